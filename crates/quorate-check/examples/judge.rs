@@ -1,7 +1,8 @@
-//! Judges a history of registers: JSON lines on standard input, the verdict on standard output.
+//! Checks a history of registers: JSON lines on standard input, the verdict on standard output.
 //!
-//! `cargo run -p quorate-check --example judge [revision|lock|cycles] [TIMELINE.html] < history.jsonl` ends with 0 if the history
-//! holds, 1 if it is broken, 2 if it cannot be judged. The first argument chooses another kind of history than registers.
+//! `cargo run -p quorate-check --example judge [revision|lock|cycles] [TIMELINE.html] <
+//! history.jsonl` exits with 0 if the history holds, 1 if it is broken, 2 if it cannot be checked.
+//! The first argument selects a kind of history other than registers.
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "a program for people")]
 

@@ -1,14 +1,16 @@
 //! Transactions over lists: each step appends a unique element to a list or reads a whole list.
 //!
-//! A read of a list shows the order in which elements came, so the order of all versions of a list is known from its longest read,
-//! and with it who depends on whom (Kingsbury and Alvaro, "Elle", VLDB 2020):
+//! A read of a list shows the order in which elements were appended, so the order of all versions
+//! of a list is known from its longest read, and with it the dependencies between transactions
+//! (Kingsbury and Alvaro, "Elle", VLDB 2020):
 //! - *ww*: a transaction appended right after another one's element;
 //! - *wr*: it read a list whose last element the other one appended;
 //! - *rw*: it read a list to which the other one appended the next element;
-//! - *real time*: it began after the other one had been answered.
+//! - *real time*: it began after the other one had returned.
 //!
-//! A cycle of these is an anomaly, named after its edges (Adya, "Weak consistency", 1999): G0 has ww only, G1c ww and wr, G-single one
-//! rw, G2 several. One that needs real time is serializable but not strictly so.
+//! A cycle of these is an anomaly, named after its edges (Adya, "Weak consistency", 1999): G0 has
+//! ww only, G1c ww and wr, G-single one rw, G2 several. One that needs real time is serializable
+//! but not strictly so.
 //!
 //! Left out: predicates, and registers whose version order has to be guessed.
 
@@ -39,7 +41,7 @@ pub enum Step {
     Read {
         /// The list.
         key: String,
-        /// What was read.
+        /// The elements read.
         elements: Option<Vec<u64>>,
     },
 }
@@ -81,7 +83,7 @@ fn answers(request: &[Step], reply: &[Step]) -> bool {
         })
 }
 
-/// The worst kinds of cycles first; a weaker kind is looked for only when no worse one is there.
+/// Finds a cycle, trying the most severe kinds first.
 fn cycle(graph: &Graph) -> Option<Finding> {
     let plain = |rule, edges| move |graph: &Graph| graph.cycle(edges).map(|cycle| (rule, cycle));
     let g0 = plain(Rule::G0, EdgeSet::of(&[Kind::Ww]));

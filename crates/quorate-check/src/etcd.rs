@@ -1,7 +1,7 @@
-//! etcd's key space as a judge sees it: pairs, ranges, transactions, events, and a store that replays them.
+//! A model of etcd's key space: pairs, ranges, transactions, events, and a store that replays them.
 //!
-//! It is written from etcd's documentation of its data model, and not from any store of this workspace. Only what histories of
-//! the judges use is here.
+//! It is written from etcd's documentation of its data model, and not from any store of this
+//! workspace. It covers only what the checkers' histories use.
 //!
 //! Left out: sorting and limits of ranges, leases (see [`crate::lease`]), nested transactions.
 
@@ -16,20 +16,20 @@ pub struct KeyValue {
     pub key: String,
     /// The value.
     pub value: String,
-    /// The revision at which the key came into being.
+    /// The revision at which the key was created.
     pub create_revision: i64,
     /// The revision of its last change.
     pub mod_revision: i64,
-    /// How often it was put since it came into being.
+    /// The number of puts since its creation.
     pub version: i64,
 }
 
-/// A key, or all keys from `key` up to but without `end`.
+/// A key, or all keys from `key` up to `end`, exclusive.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Range {
     /// The first key.
     pub key: String,
-    /// Where the range ends; `None` for one key, `"\0"` for no end.
+    /// The end of the range; `None` for one key, `"\0"` for no end.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub end: Option<String>,
 }
@@ -92,7 +92,7 @@ pub enum Step {
     Delete(Range),
 }
 
-/// What a step answers.
+/// The result of a step.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum StepReply {
@@ -100,7 +100,7 @@ pub enum StepReply {
     Got(Vec<KeyValue>),
     /// To a put.
     Put,
-    /// To a delete: how many keys there were.
+    /// To a delete: the number of keys deleted.
     Deleted(u64),
 }
 
@@ -110,9 +110,9 @@ pub struct Txn {
     /// All must hold for `success`.
     #[serde(default)]
     pub compare: Vec<Compare>,
-    /// Carried out if they do.
+    /// The steps to run if they do.
     pub success: Vec<Step>,
-    /// Carried out if one does not.
+    /// The steps to run otherwise.
     #[serde(default)]
     pub failure: Vec<Step>,
 }
@@ -136,14 +136,14 @@ pub struct RevisionEvents {
     pub events: Vec<Event>,
 }
 
-/// The key space with its past, by replay.
+/// The key space with its history, built by replay.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Space {
     /// Each key's changes in order; `None` for a deletion.
     past: BTreeMap<String, Vec<(i64, Option<KeyValue>)>>,
 }
 
-/// What a transaction does to a state.
+/// The effect of a transaction on a state.
 #[derive(Debug)]
 pub(crate) struct Effect {
     pub(crate) succeeded: bool,
@@ -169,7 +169,7 @@ impl Space {
         keys.filter_map(|key| self.get(key, revision)).cloned().collect()
     }
 
-    /// Takes the events of the next revision over.
+    /// Applies the events of the next revision.
     pub(crate) fn apply(&mut self, events: &[Event]) {
         for event in events {
             let pair = (!event.deleted).then(|| event.pair.clone());
@@ -178,7 +178,7 @@ impl Space {
         }
     }
 
-    /// Carries a transaction out as `revision`, without keeping its effect.
+    /// Runs a transaction as `revision`, without keeping its effect.
     pub(crate) fn run(&self, txn: &Txn, revision: i64) -> Effect {
         let before = revision - 1;
         let succeeded = txn.compare.iter().all(|compare| self.holds(compare, before));

@@ -1,19 +1,21 @@
-//! What clients saw: one [`Operation`] for each request, with the time it was sent, the time it was answered, and how.
+//! Histories: one [`Operation`] for each client request, with its invocation time, return time and
+//! outcome.
 //!
-//! A history is a slice of operations in any order; every judge sorts for itself. On disk it is JSON lines, one operation
-//! a line, so that a history can be grown by appending and read by any program. The judges differ only in what a
-//! request and a reply are, so both are type parameters here.
+//! A history is a slice of operations in any order; each checker sorts it. On disk it is JSON
+//! lines, one operation a line, so that a history can be grown by appending and read by any
+//! program. The checkers differ only in their requests and replies, so both are type parameters
+//! here.
 //!
-//! Times are nanoseconds of one clock that all clients of the history share (they run in one process, or in one
-//! simulated world). An operation that is invoked at the very instant at which another returns counts as concurrent with it:
-//! a judge never convicts on a tie.
+//! Times are nanoseconds of one clock that all clients of the history share (they run in one
+//! process, or in one simulated world). An operation that is invoked at the very instant at which
+//! another returns counts as concurrent with it: a tie is never reported as a violation.
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-/// The longest line that [`read_lines`] takes, in bytes.
+/// The longest line that [`read_lines`] accepts, in bytes.
 pub const LINE_BYTES_MAX: usize = 16 << 20;
 
-/// How a request ended, as far as its client knows.
+/// The outcome of a request, as far as its client knows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome<R> {
@@ -21,7 +23,8 @@ pub enum Outcome<R> {
     Ok(R),
     /// Refused: it has had no effect and never will.
     Failed,
-    /// A timeout, a lost connection, a client that died: it may take effect at any time after its invocation, or never.
+    /// A timeout, a lost connection, a client that died: it may take effect at any time after its
+    /// invocation, or never.
     Unknown,
 }
 
@@ -38,27 +41,29 @@ impl<R> Outcome<R> {
 /// One request of one client.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Operation<Q, R> {
-    /// Who asked. A client that goes on after an unknown outcome may keep its number.
+    /// The client's number. A client that continues after an unknown outcome may keep its number.
     pub client: u64,
     /// When the request was sent, in nanoseconds.
     pub invoke: u64,
-    /// When the client stopped waiting, in nanoseconds; `None` if it never did. Judges use it only of answered requests.
+    /// When the client stopped waiting, in nanoseconds; `None` if it never did. Checkers use it
+    /// only for answered requests.
     #[serde(rename = "return", default, skip_serializing_if = "Option::is_none")]
     pub returned: Option<u64>,
-    /// What was asked.
+    /// The request.
     pub request: Q,
-    /// How it ended.
+    /// Its outcome.
     pub outcome: Outcome<R>,
 }
 
 impl<Q, R> Operation<Q, R> {
-    /// The time after which the operation cannot take effect any more: its return if it was answered.
+    /// The time after which the operation cannot take effect any more: its return if it was
+    /// answered.
     pub fn deadline(&self) -> Option<u64> {
         self.outcome.reply().and(self.returned)
     }
 }
 
-/// Why a history cannot be judged at all.
+/// The reason that a history cannot be checked at all.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -67,7 +72,7 @@ pub enum Error {
     Line {
         /// Counted from 1.
         line: usize,
-        /// What the parser said.
+        /// The parser's error.
         #[source]
         source: serde_json::Error,
     },
@@ -84,23 +89,23 @@ pub enum Error {
     Write {
         /// Counted from 0.
         operation: usize,
-        /// What the writer said.
+        /// The serialiser's error.
         #[source]
         source: serde_json::Error,
     },
     /// An answered operation returns before it is invoked, or has no return.
     #[error("operation {operation} is answered at no time after its invocation")]
     Time {
-        /// Its place in the history, from 0.
+        /// Its index in the history, from 0.
         operation: usize,
     },
     /// A reply is of another kind than its request.
     #[error("operation {operation} has a reply that its request cannot have")]
     ReplyKind {
-        /// Its place in the history, from 0.
+        /// Its index in the history, from 0.
         operation: usize,
     },
-    /// The list of persisted revisions is not in rising order.
+    /// The list of persisted revisions is not in ascending order.
     #[error("persisted revision {revision} comes after a revision that is not lower")]
     PersistedOrder {
         /// The later one.

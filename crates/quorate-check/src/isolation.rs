@@ -3,12 +3,12 @@
 //! Three things must hold:
 //! - a transaction starts above every start, and at or above every commit, that was answered before
 //!   it was invoked;
-//! - all appends of a transaction become visible at one timestamp: that of its commit, or none if it
-//!   failed;
+//! - all appends of a transaction become visible at one timestamp: that of its commit, or none if
+//!   it failed;
 //! - the dependencies have no cycle but write skew (see [`cycles`]).
 //!
-//! Reads count whether or not their transaction commits. A lost append shows only if its list is read
-//! later, so a history should end with a read of all lists.
+//! Reads count whether or not their transaction commits. A lost append shows only if its list is
+//! read later, so a history should end with a read of all lists.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ use crate::{
     verdict::{Finding, Rule, Verdict},
 };
 
-/// What one transaction did.
+/// The steps and start timestamp of one transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotTxn {
     /// `None` if it never got a timestamp.

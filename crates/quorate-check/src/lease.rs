@@ -1,13 +1,15 @@
-//! Leases: a key goes with its lease, not before the lease can have run out, and not long after.
+//! Leases: a key expires with its lease, neither before the lease can have run out nor long after.
 //!
-//! The server renews a lease at some instant between a renewal's invocation and its return. So a key may be gone, at
-//! the earliest, one time-to-live after the *invocation* of the last acknowledged renewal, and it must be gone, at the latest, one
-//! time-to-live after the *return* of the last renewal that can have counted, plus what the operator grants. A renewal that is told
-//! that there is no such lease has looked, too. Whoever asks for the time left is told no less than what the same renewals
-//! protect.
+//! The server renews a lease at some instant between a renewal's invocation and its return. So a
+//! key may be gone, at the earliest, one time-to-live after the *invocation* of the last
+//! acknowledged renewal, and it must be gone, at the latest, one time-to-live after the *return* of
+//! the last renewal that can have counted, plus the allowed slack. A renewal that finds no such
+//! lease also counts as an observation. A reported remaining time must be no less than the same
+//! renewals guarantee.
 //!
-//! Left out: renewals of unknown outcome can reach the server at any later time, so from the first one on nothing of
-//! that lease is too late. A change of leader lengthens leases in etcd: that belongs in [`Bounds::late`].
+//! Left out: renewals of unknown outcome can reach the server at any later time, so from the first
+//! one on that lease is never reported as late. A change of leader lengthens leases in etcd: that
+//! belongs in [`Bounds::late`].
 
 use std::collections::BTreeMap;
 
@@ -18,33 +20,33 @@ use crate::{
     verdict::{Finding, Rule, Verdict},
 };
 
-/// What happened to a lease.
+/// A request about a lease.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Request {
-    /// It came into being with keys under it, or was renewed.
+    /// Grants the lease with keys attached, or renews it.
     Renew {
-        /// Which.
+        /// The lease id.
         lease: i64,
     },
-    /// A client ended it, or deleted its keys.
+    /// Revokes the lease, or deletes its keys.
     Revoke {
-        /// Which.
+        /// The lease id.
         lease: i64,
     },
-    /// Somebody looked for its keys.
+    /// Reads the lease's keys.
     Look {
-        /// Which.
+        /// The lease id.
         lease: i64,
     },
-    /// Somebody asked how much time it has left.
+    /// Queries the remaining time-to-live.
     TimeToLive {
-        /// Which.
+        /// The lease id.
         lease: i64,
     },
 }
 
-/// What was answered.
+/// The reply to a request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Reply {
@@ -56,19 +58,22 @@ pub enum Reply {
     Revoked,
     /// To a look: whether the keys were there.
     Present(bool),
-    /// To a question for the time left: at most this, in nanoseconds; etcd tells whole seconds, so add what it cut off.
+    /// To a time-to-live query: an upper bound, in nanoseconds. etcd truncates to whole seconds, so
+    /// round its value up.
     Left(u64),
 }
 
 /// One request about a lease. Looks must be linearizable reads.
 pub type Operation = history::Operation<Request, Reply>;
 
-/// By how much a lease may miss its end.
+/// The tolerances for a lease's expiry.
 #[derive(Clone, Copy, Debug)]
 pub struct Bounds {
-    /// How far the servers' clocks may run ahead of the clients' in one time-to-live, in nanoseconds.
+    /// The most that the servers' clocks may gain on the clients' in one time-to-live, in
+    /// nanoseconds.
     pub early: u64,
-    /// How long after its end a lease may live on, in nanoseconds: expiry is looked for in intervals, and a new leader starts anew.
+    /// The time that a lease may outlive its end, in nanoseconds. Expiry is checked periodically,
+    /// and a new leader restarts the timers.
     pub late: u64,
 }
 
@@ -125,7 +130,8 @@ fn judge(lease: i64, part: &[(usize, &Operation)], bounds: Bounds) -> Vec<Findin
 
 type Breach = (Rule, usize, String);
 
-/// Gone at `seen`: too early if an answered renewal, or the grant, still protected it, and nobody had asked to end it.
+/// Checks keys that were gone at `seen`. That is too early if an acknowledged renewal or the grant
+/// still protected the lease, and no client had requested its revocation.
 fn early(part: &[(usize, &Operation)], seen: u64, bounds: Bounds) -> Option<Breach> {
     if was_ended(part, seen) {
         return None;
@@ -135,7 +141,8 @@ fn early(part: &[(usize, &Operation)], seen: u64, bounds: Bounds) -> Option<Brea
     (seen.saturating_add(bounds.early) < end).then_some((Rule::LeaseEarly, cause, what))
 }
 
-/// With `left` to go, asked for in this time: too short if a renewal that was answered before protects it for longer.
+/// Checks a reported remaining time of `left`. It is too short if an earlier acknowledged renewal
+/// protects the lease for longer.
 fn short(
     part: &[(usize, &Operation)],
     (invoke, returned): (u64, u64),
@@ -151,7 +158,7 @@ fn short(
     (told.saturating_add(bounds.early) < end).then_some((Rule::LeaseEarly, cause, what))
 }
 
-/// Whether somebody may have ended it up to `seen`.
+/// Whether a client may have revoked the lease by `seen`.
 fn was_ended(part: &[(usize, &Operation)], seen: u64) -> bool {
     part.iter().any(|(_, one)| {
         matches!(one.request, Request::Revoke { .. })
@@ -160,7 +167,7 @@ fn was_ended(part: &[(usize, &Operation)], seen: u64) -> bool {
     })
 }
 
-/// The latest end that renewals answered up to `seen` protect, and the one that does.
+/// The latest expiry that renewals acknowledged by `seen` guarantee, and the renewal that does.
 fn protected(part: &[(usize, &Operation)], seen: u64) -> Option<(u64, usize)> {
     let renewed = part.iter().filter_map(|(id, one)| match one.outcome.reply()? {
         Reply::Granted(ttl) if one.returned? <= seen => {
@@ -173,7 +180,8 @@ fn protected(part: &[(usize, &Operation)], seen: u64) -> Option<(u64, usize)> {
     renewed.max()
 }
 
-/// There at `seen`, the invocation of a look: too late if the last renewal that can have counted ended long before, or if it had been revoked.
+/// Checks keys that were present at `seen`, the invocation of a look. That is too late if the last
+/// renewal that can have counted expired long before, or if the lease had been revoked.
 fn late(part: &[(usize, &Operation)], seen: u64, bounds: Bounds) -> Option<Breach> {
     let revoked = part.iter().find(|(_, one)| {
         matches!(one.outcome, Outcome::Ok(Reply::Revoked))

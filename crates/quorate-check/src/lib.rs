@@ -1,19 +1,20 @@
-//! Judges of histories: given what clients saw, was every promise kept?
+//! History checkers: they verify a store's guarantees from what its clients observed.
 //!
-//! Each judge takes a history as plain values and gives a [`Verdict`]; [`timeline_html`] draws what it convicts.
+//! Each checker takes a history as plain values and returns a [`Verdict`]; [`timeline_html`] draws
+//! the violations.
 //!
-//! | Judge | Promise | Cost |
+//! | Checker | Guarantee | Cost |
 //! |---|---|---|
 //! | [`linear`] | each key is a linearizable register, whatever the store is | n log n, exponential in open compare-and-sets a key |
 //! | [`revision`] | etcd's key space is strict serializable, transactions and old reads included | n log n |
 //! | [`watch`] | etcd's watch guarantees | n log n |
-//! | [`lease`] | no key of a lease goes early or stays late | n log n |
+//! | [`lease`] | no key of a lease expires early or late | n log n |
 //! | [`lock`] | one holder at a time, rising fencing tokens | n log n |
-//! | [`cycles`] | list-append transactions are strict serializable | n log n, but for explaining what is broken |
+//! | [`cycles`] | list-append transactions are strict serializable | n log n, except for explaining a violation |
 //! | [`isolation`] | list-append transactions with timestamps have snapshot isolation | the same, and for each list its appends times its reads' length |
 //!
-//! What this crate does not know: any other crate of this workspace, so that a mistake in the store cannot be repeated in its
-//! judge; how histories are gathered; clocks.
+//! This crate depends on no other crate of this workspace, so that a mistake in the store cannot be
+//! repeated in its checker. It neither gathers histories nor reads clocks.
 
 pub mod cycles;
 pub mod etcd;

@@ -1,9 +1,10 @@
 //! Locks: one holder at a time, and a fencing token that always rises.
 //!
-//! A lock that stands on a lease is advisory: its holder may be paused past the end of the lease and not know it. What a store can promise
-//! is that tokens (etcd: the revision at which the holder's key was created) rise from holder to holder, so that the resource that is
-//! guarded can refuse whoever comes late. Exclusion is judged as well, between the instants at which a holder surely
-//! held: from the answer to its acquisition to its release, or to the moment from which its lease may have run out.
+//! A lock that is based on a lease is advisory: its holder may be paused past the end of the lease
+//! without knowing. A store can guarantee that tokens (etcd: the revision at which the holder's key
+//! was created) rise from holder to holder, so that the guarded resource can refuse a stale holder.
+//! Mutual exclusion is checked as well, over the interval in which a holder certainly held the
+//! lock: from the reply to its acquisition until its release, or until its lease may have run out.
 //!
 //! Source: Jepsen's analysis of etcd 3.4.3 (2020), "Locks".
 //!
@@ -18,32 +19,33 @@ use crate::{
     verdict::{Finding, Rule, Verdict},
 };
 
-/// What a client does.
+/// A client's request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Request {
     /// Waits for the lock.
     Acquire {
-        /// Which.
+        /// The lock's name.
         lock: String,
     },
-    /// Gives it back, or from now on may have lost it. Counts from its invocation on, whatever its outcome.
+    /// Releases the lock, or marks the time from which it may be lost. Counts from its invocation
+    /// on, whatever its outcome.
     Release {
-        /// Which.
+        /// The lock's name.
         lock: String,
-        /// What the acquisition gave.
+        /// The token of the acquisition.
         token: i64,
     },
-    /// Writes to the guarded resource, which knows tokens.
+    /// Writes to the guarded resource, which checks tokens.
     Guarded {
-        /// Which lock guards it.
+        /// The name of the lock that guards it.
         lock: String,
-        /// What the acquisition gave.
+        /// The token of the acquisition.
         token: i64,
     },
 }
 
-/// What was answered.
+/// The reply to a request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Reply {
@@ -51,14 +53,14 @@ pub enum Reply {
     Token(i64),
     /// To a release.
     Released,
-    /// To a guarded write: it was taken. A refused one has failed.
+    /// To a guarded write: it was accepted. A refused one has failed.
     Written,
 }
 
 /// One request about a lock.
 pub type Operation = history::Operation<Request, Reply>;
 
-/// A time for which somebody surely held a lock.
+/// An interval in which a client certainly held a lock.
 #[derive(Clone, Copy)]
 struct Hold {
     id: usize,
@@ -68,7 +70,7 @@ struct Hold {
     to: u64,
 }
 
-/// Whether every lock excluded, and every token rose.
+/// Checks that every lock was exclusive and that its tokens rose.
 ///
 /// # Errors
 /// [`Error::Time`] or [`Error::ReplyKind`] if the history is malformed.
@@ -120,7 +122,8 @@ fn holds(part: &[(usize, &Operation)]) -> Vec<Hold> {
     held.collect()
 }
 
-/// Of two acquisitions of which one was answered before the other was asked for, the later has the higher token; none is given twice.
+/// If one acquisition returned before another was invoked, the later one has the higher token. No
+/// token is issued twice.
 fn fencing(lock: &str, holds: &[Hold]) -> Vec<Finding> {
     let mut answered: Vec<Hold> = holds.to_vec();
     answered.sort_by_key(|hold| hold.from);
@@ -156,7 +159,7 @@ fn of(rule: Rule, what: String, one: Hold, two: Hold) -> Finding {
     Finding::new(rule, what).of([one.id, two.id]).within(one.invoke.min(two.invoke), to)
 }
 
-/// No two sure holds overlap.
+/// No two certain holds overlap.
 fn exclusion(lock: &str, holds: &mut [Hold]) -> Vec<Finding> {
     holds.sort_by_key(|hold| hold.from);
     let mut longest: Option<Hold> = None;
@@ -172,7 +175,7 @@ fn exclusion(lock: &str, holds: &mut [Hold]) -> Vec<Finding> {
     findings
 }
 
-/// The resource takes no token that is lower than one of a write that it had answered before.
+/// The resource accepts no token lower than that of a write that it had already acknowledged.
 fn guarded(lock: &str, part: &[(usize, &Operation)]) -> Vec<Finding> {
     let taken = part.iter().filter_map(|(id, one)| match (&one.request, one.deadline()) {
         (Request::Guarded { token, .. }, Some(from)) => {

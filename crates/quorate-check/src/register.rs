@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::history;
 
-/// What a client can ask of a key.
+/// A request on one key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Request {
@@ -37,7 +37,7 @@ pub enum Request {
 }
 
 impl Request {
-    /// The register that is asked.
+    /// The key of the register.
     pub fn key(&self) -> &str {
         match self {
             Self::Put { key, .. }
@@ -48,7 +48,7 @@ impl Request {
     }
 }
 
-/// What it answers.
+/// The reply to a request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Reply {

@@ -1,16 +1,18 @@
-//! Strict serializability of etcd's key space, by the order that replies carry themselves.
+//! Strict serializability of etcd's key space, checked in the order of the replies' revisions.
 //!
-//! Every reply names a revision. A write's revision is its place in the one order of all writes; a read stands right behind the
-//! write of its revision. So nothing has to be searched: sort by revision, replay, compare every reply with the
-//! state at its place, and sweep once over time to see that nobody was answered with a past that somebody else
-//! had already left behind. That is O(n log n) for any number of clients, keys and steps; each persisted write without an answer costs one more pass over
-//! the unknown ones that are left.
+//! Every reply names a revision. A write's revision is its position in the total order of writes; a
+//! read comes right after the write of its revision. So no search is needed: sort by revision,
+//! replay, compare every reply with the state at its position, and sweep once over time to check
+//! that no reply is older than one that returned before its invocation. That is O(n log n) for any
+//! number of clients, keys and steps. Each persisted write without a reply costs one more pass over
+//! the remaining unknown ones.
 //!
-//! Writes of unknown outcome: the events that were persisted (from logs or from a watch over everything) say which took effect.
-//! An event set that no answered write explains must be what one of the unknown ones would have done there.
+//! Writes of unknown outcome: the events that were persisted (from logs or from a watch over
+//! everything) say which took effect. An event set that no answered write explains must be what one
+//! of the unknown ones would have done there.
 //!
-//! Left out: compaction (an old read must still be in the state), and searching for an order when events are not known: a gap
-//! that unknown writes may fill is [`Verdict::Undecided`].
+//! Left out: compaction (an old read must still be in the state), and searching for an order when
+//! events are not known: a gap that unknown writes may fill is [`Verdict::Undecided`].
 
 use std::collections::BTreeMap;
 
@@ -25,18 +27,18 @@ use crate::{
 /// The revision of an empty store: the first write gets the next one.
 pub const EMPTY_REVISION: i64 = 1;
 
-/// What a client can ask.
+/// A client's request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Request {
     /// Reads a range.
     Read {
-        /// Which keys.
+        /// The keys to read.
         range: Range,
-        /// At which revision; `None` for the newest.
+        /// The revision to read at; `None` for the newest.
         #[serde(default)]
         at: Option<i64>,
-        /// Whether any member may answer from what it has: real time is not judged then.
+        /// Whether any member may reply from its local state. Real time is not checked then.
         #[serde(default)]
         serializable: bool,
     },
@@ -44,23 +46,25 @@ pub enum Request {
     Txn(Txn),
 }
 
-/// What it answers.
+/// The reply to a request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reply {
     /// The revision in the header.
     pub revision: i64,
     /// Whether the conditions held; `true` for a read.
     pub succeeded: bool,
-    /// An answer for each step; for a read, one.
+    /// The result of each step; a read has one.
     pub steps: Vec<StepReply>,
 }
 
 /// One request to etcd.
 pub type Operation = history::Operation<Request, Reply>;
 
-/// Whether the history is strict serializable in the order of its revisions, from an empty store on.
+/// Whether the history is strict serializable in the order of its revisions, from an empty store
+/// on.
 ///
-/// `persisted` is every revision that is known to be in the store, in order; empty if nothing is known but the replies.
+/// `persisted` is every revision that is known to be in the store, in order; empty if nothing is
+/// known except the replies.
 ///
 /// # Errors
 /// [`Error::Time`] or [`Error::PersistedOrder`].
@@ -82,7 +86,7 @@ fn check_order(persisted: &[RevisionEvents]) -> Result<(), Error> {
     late.map_or(Ok(()), |revision| Err(Error::PersistedOrder { revision }))
 }
 
-/// Whether the reply is that of a write, which has its revision for itself.
+/// Whether the reply is that of a write, which has a revision of its own.
 fn wrote(reply: &Reply) -> bool {
     reply.steps.iter().any(|step| match step {
         StepReply::Put => true,
@@ -96,9 +100,9 @@ struct Judge<'a> {
     persisted: BTreeMap<i64, &'a [Event]>,
     /// Answered operations by the revision whose state they saw.
     seen: BTreeMap<i64, Vec<(usize, &'a Reply)>>,
-    /// Transactions of unknown outcome that have not been found yet, earliest first.
+    /// Transactions of unknown outcome that have not been resolved yet, earliest first.
     unknown: Vec<(usize, &'a Txn)>,
-    /// The revision of each that was found.
+    /// The revision of each resolved one.
     resolved: Vec<(usize, i64)>,
     space: Space,
     findings: Vec<Finding>,
@@ -128,7 +132,7 @@ impl<'a> Judge<'a> {
         Self { history, persisted, seen, unknown, resolved, space, findings, undecided: None }
     }
 
-    /// Walks up the revisions: first the write, then everybody who saw its state.
+    /// Replays the revisions in order: first the write, then every operation that saw its state.
     fn replay(&mut self) {
         let last = |revisions: Option<i64>| revisions.unwrap_or(EMPTY_REVISION);
         let newest = last(self.seen.keys().next_back().copied())
@@ -169,7 +173,7 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// Finds who wrote `revision`, and takes its events over.
+    /// Finds the writer of `revision`, and applies its events.
     fn write(&mut self, revision: i64, seen: &[(usize, &Reply)]) {
         let writers: Vec<usize> =
             seen.iter().filter(|(_, reply)| wrote(reply)).map(|(id, _)| *id).collect();
@@ -210,7 +214,8 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// The earliest unknown write that would have done this is the best choice: none is bound to return.
+    /// Attributes `events` to an unknown write. The earliest match is the best choice, since none
+    /// has a return time.
     fn resolve(&mut self, revision: i64, events: &[Event]) -> Vec<Event> {
         let space = &self.space;
         let found =
@@ -225,7 +230,7 @@ impl<'a> Judge<'a> {
         events.to_vec()
     }
 
-    /// Compares a reply with the state at its place.
+    /// Compares a reply with the state at its position.
     fn compare(&mut self, revision: i64, id: usize, reply: &Reply) {
         let (succeeded, steps) = match self.history.get(id).map(|one| &one.request) {
             Some(Request::Read { range, .. }) => {
@@ -254,11 +259,11 @@ impl<'a> Judge<'a> {
     }
 }
 
-/// An answered or found operation at one of its ends.
+/// The invocation or return of an answered or resolved operation.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Instant {
     at: u64,
-    /// Its return; invocations sort first, so that a tie convicts nobody.
+    /// Whether it is the return. Invocations sort first, so that a tie is never a violation.
     returns: bool,
     id: usize,
     revision: i64,
@@ -282,7 +287,8 @@ fn instants(history: &[Operation], resolved: &[(usize, i64)]) -> Vec<Instant> {
     instants
 }
 
-/// Whoever is invoked after a return stands behind it: a write strictly, a read not before.
+/// An operation invoked after another returned must follow it: a write at a higher revision, a read
+/// at no lower one.
 fn real_time(history: &[Operation], resolved: &[(usize, i64)]) -> Vec<Finding> {
     let mut newest: Option<Instant> = None;
     let mut findings = Vec::new();

@@ -1,9 +1,10 @@
-//! A failing window as a picture: one row for each client, one bar for each operation, time from left to right.
+//! A failing window as a picture: one row for each client, one bar for each operation, time from
+//! left to right.
 //!
-//! The page is one file without scripts, fonts or links, so that it can be kept beside a seed and opened anywhere. A bar's tooltip
-//! holds the whole request and outcome.
+//! The page is one file without scripts, fonts or links, so that it can be kept beside a seed and
+//! opened anywhere. A bar's tooltip holds the whole request and outcome.
 //!
-//! Left out: more than `SHOWN_MAX` operations; nobody reads them.
+//! Left out: more than `SHOWN_MAX` operations, which would be unreadable.
 
 use std::{collections::BTreeSet, fmt::Debug, fmt::Write as _};
 
@@ -12,7 +13,7 @@ use crate::{
     verdict::Verdict,
 };
 
-/// How many operations a picture shows at most.
+/// The maximum number of operations in a picture.
 pub(crate) const SHOWN_MAX: usize = 400;
 
 const WIDTH: f64 = 1100.0;
@@ -20,16 +21,16 @@ const LEFT: f64 = 90.0;
 const ROW: f64 = 26.0;
 const TOP: f64 = 30.0;
 
-/// How many characters of a label stand in a bar; the rest is in its tooltip.
+/// The number of a label's characters that are shown in a bar; the rest is in its tooltip.
 const LABEL_CHARS: usize = 24;
 
-/// What a picture needs to know of an operation.
+/// The properties of an operation that a picture shows.
 pub trait Shown {
-    /// Who asked.
+    /// The client's number.
     fn client(&self) -> u64;
-    /// From when to when; `None` if it was never answered.
+    /// The invocation and return times; the return is `None` if there was no reply.
     fn span(&self) -> (u64, Option<u64>);
-    /// The request and what came of it.
+    /// The request and its outcome.
     fn label(&self) -> String;
     /// The colour class: `ok`, `failed` or `unknown`.
     fn class(&self) -> &'static str;
@@ -61,7 +62,8 @@ impl<Q: Debug, R: Debug> Shown for Operation<Q, R> {
     }
 }
 
-/// Draws the operations that `verdict` names, or the first ones of a history in which nothing is wrong.
+/// Draws the operations that `verdict` names, or the first ones of a history in which nothing is
+/// wrong.
 pub fn timeline_html<T: Shown>(history: &[T], verdict: &Verdict) -> String {
     let named: BTreeSet<usize> =
         verdict.findings().iter().flat_map(|finding| finding.operations.iter().copied()).collect();
@@ -89,7 +91,7 @@ fn page(verdict: &Verdict, picture: &str, left_out: usize) -> String {
     )
 }
 
-/// Where times lie on the paper.
+/// Maps times to horizontal positions.
 struct Scale {
     from: u64,
     to: u64,

@@ -1,10 +1,11 @@
-//! What a judge says: the history keeps the promise, breaks it (and where), or is too hard to decide within the limits.
+//! A checker's verdict: the history keeps the guarantee, violates it (and where), or is too hard to
+//! decide within the limits.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// The promise that a history breaks.
+/// The guarantee that a history violates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
@@ -15,7 +16,7 @@ pub enum Rule {
     RealTime,
     /// Two writes were answered with one revision.
     RevisionUnique,
-    /// A revision that nobody wrote, or that is not what its writer asked for.
+    /// A revision that no operation wrote, or whose content differs from its writer's request.
     RevisionContent,
     /// A revision is missing between two known ones, and no unknown write can have taken it.
     RevisionGap,
@@ -29,15 +30,15 @@ pub enum Rule {
     WatchAtomic,
     /// Watch: an event between two delivered ones is missing.
     WatchReliable,
-    /// Watch: the first event is not the first one from the asked revision on.
+    /// Watch: the first event is not the first one from the requested revision on.
     WatchResumable,
     /// Watch: a progress notice came before an event that it covers.
     WatchBookmarkable,
-    /// Watch: the previous pair is wrong, missing, or was not asked for.
+    /// Watch: the previous pair is wrong, missing, or was not requested.
     WatchPrevKv,
-    /// Watch: an event that the range or the filters leave out.
+    /// Watch: an event that the range or the filters exclude.
     WatchFilter,
-    /// Watch: creation and change are mixed up.
+    /// Watch: a creation is reported as an update, or the reverse.
     WatchIsCreate,
     /// Watch: an event that never happened.
     WatchContent,
@@ -49,11 +50,11 @@ pub enum Rule {
     LockExclusive,
     /// A later holder has no higher fencing token.
     LockFencing,
-    /// The guarded resource took a write with a token lower than one it had seen.
+    /// The guarded resource accepted a write with a token lower than one it had seen.
     LockStaleWrite,
     /// A transaction saw what an aborted one wrote.
     G1a,
-    /// A transaction saw the middle of another one.
+    /// A transaction saw an intermediate state of another one.
     G1b,
     /// A cycle of write dependencies.
     G0,
@@ -65,24 +66,24 @@ pub enum Rule {
     G2,
     /// A cycle that only real time closes: serializable, but not strictly.
     GRealTime,
-    /// Two reads of one list of which neither continues the other, or an element twice.
+    /// Two reads of one list of which neither is a prefix of the other, or a duplicate element.
     ListOrder,
     /// A transaction contradicts its own earlier steps.
     Internal,
 }
 
-/// One breach.
+/// One violation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Finding {
-    /// The promise.
+    /// The violated guarantee.
     pub rule: Rule,
-    /// What was seen, and what should have been.
+    /// The observed and the expected behaviour.
     pub detail: String,
-    /// The operations that show it, by their place in the history: the failing window.
+    /// The operations that show it, by their index in the history: the failing window.
     pub operations: Vec<usize>,
-    /// Where the window starts, in nanoseconds; 0 where the judge knows no time.
+    /// The start of the window, in nanoseconds; 0 if the checker has no times.
     pub from: u64,
-    /// Where it ends.
+    /// The end of the window.
     pub to: u64,
 }
 
@@ -112,15 +113,15 @@ impl fmt::Display for Finding {
     }
 }
 
-/// What a judge says of a history.
+/// A checker's verdict on a history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Verdict {
-    /// Every promise is kept.
+    /// Every guarantee is kept.
     Holds,
-    /// At least one is broken. Never empty.
+    /// At least one guarantee is violated. The list is never empty.
     Broken(Vec<Finding>),
-    /// The limits of the judge are too small for this history: neither proof nor refutation.
+    /// The history exceeds the checker's limits, so it is neither proved nor refuted.
     Undecided(String),
 }
 
@@ -129,12 +130,12 @@ impl Verdict {
         if findings.is_empty() { Self::Holds } else { Self::Broken(findings) }
     }
 
-    /// Whether every promise is kept for sure.
+    /// Whether every guarantee is proved to be kept.
     pub fn holds(&self) -> bool {
         *self == Self::Holds
     }
 
-    /// What is broken; empty unless [`Verdict::Broken`].
+    /// The violations; empty unless [`Verdict::Broken`].
     pub fn findings(&self) -> &[Finding] {
         match self {
             Self::Broken(findings) => findings,
@@ -142,7 +143,7 @@ impl Verdict {
         }
     }
 
-    /// Whether `rule` is among what is broken.
+    /// Whether `rule` is violated.
     pub fn breaks(&self, rule: Rule) -> bool {
         self.findings().iter().any(|finding| finding.rule == rule)
     }

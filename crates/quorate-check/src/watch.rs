@@ -1,12 +1,14 @@
-//! etcd's watch guarantees: ordered, unique, reliable, atomic, resumable, bookmarkable; and that each event is right.
+//! etcd's watch guarantees: ordered, unique, reliable, atomic, resumable, bookmarkable; and that
+//! each event is correct.
 //!
-//! The judge knows everything that happened ([`RevisionEvents`], without a gap from an empty store on) and what each watch was told. What a watch
-//! must be told follows: the events of its range from its first revision on that its filters leave, revision by revision.
+//! The checker knows the full history ([`RevisionEvents`], without a gap from an empty store on)
+//! and what each watch received. A watch must receive, revision by revision, the events in its
+//! range from its first revision on that pass its filters.
 //!
 //! Source: etcd's "KV API guarantees, Watch APIs"; the names are those of etcd's robustness tests.
 //!
-//! Left out: that events come in time. A watch that is never told anything breaks nothing, unless a progress notice
-//! or [`Watch::complete_to`] says that it should have been.
+//! Left out: timeliness. A watch that receives nothing violates nothing, unless a progress notice
+//! or [`Watch::complete_to`] shows that it should have.
 
 use std::collections::BTreeMap;
 
@@ -17,25 +19,26 @@ use crate::{
     verdict::{Finding, Rule, Verdict},
 };
 
-/// What one watch asked for and was told.
+/// One watch's request and the responses that it received.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Watch {
-    /// Which keys.
+    /// The watched keys.
     pub range: Range,
-    /// The first revision it wants; 0 for whatever comes after its creation.
+    /// The first requested revision; 0 for all revisions after its creation.
     pub start_revision: i64,
-    /// Whether events carry the pair before.
+    /// Whether events carry the previous pair.
     #[serde(default)]
     pub prev_kv: bool,
-    /// Leaves puts out.
+    /// Filters out puts.
     #[serde(default)]
     pub no_put: bool,
-    /// Leaves deletions out.
+    /// Filters out deletions.
     #[serde(default)]
     pub no_delete: bool,
-    /// What came, in order. Of a watch that was broken off and resumed, each part is a watch of its own.
+    /// The responses, in order. If a watch was interrupted and resumed, each part is a separate
+    /// watch.
     pub responses: Vec<Response>,
-    /// The watch must have been told everything up to this revision; `None` if that is not known.
+    /// The watch must have received everything up to this revision; `None` if that is not known.
     #[serde(default)]
     pub complete_to: Option<i64>,
 }
@@ -45,20 +48,20 @@ pub struct Watch {
 pub struct Response {
     /// The revision in the header.
     pub revision: i64,
-    /// A notice that everything up to `revision` has been told.
+    /// A notice that everything up to `revision` has been delivered.
     #[serde(default)]
     pub progress: bool,
-    /// What happened.
+    /// The events.
     #[serde(default)]
     pub events: Vec<Told>,
 }
 
-/// An event as the watch was told it.
+/// An event as the watch received it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Told {
     /// The event.
     pub event: Event,
-    /// The pair before.
+    /// The previous pair.
     #[serde(default)]
     pub prev: Option<KeyValue>,
 }
@@ -70,9 +73,9 @@ impl Watch {
     }
 }
 
-/// Whether every watch was told the truth, the whole truth, once and in order.
+/// Checks that every watch received exactly the right events, once and in order.
 ///
-/// Findings name watches by their place in `watches`.
+/// Findings name watches by their index in `watches`.
 pub fn check(watches: &[Watch], history: &[RevisionEvents]) -> Verdict {
     let mut space = Space::default();
     for one in history {
@@ -97,7 +100,7 @@ impl Truth<'_> {
         findings.into_iter().map(|finding| finding.of([id])).collect()
     }
 
-    /// What is wrong with one event, if anything.
+    /// Checks the content of one event.
     fn content(&self, watch: &Watch, told: &Told) -> Option<Finding> {
         let pair = &told.event.pair;
         let before = self.space.get(&pair.key, pair.mod_revision - 1);
@@ -126,7 +129,7 @@ impl Truth<'_> {
         Some(Finding::new(rule, what))
     }
 
-    /// Events that should have come: those before the first told one, and those between two told ones.
+    /// Missing events: those before the first delivered one, and those between two delivered ones.
     fn missing(&self, watch: &Watch) -> Vec<Finding> {
         let mut count: BTreeMap<(i64, &str), usize> = BTreeMap::new();
         for told in told(watch) {
@@ -156,18 +159,18 @@ fn told(watch: &Watch) -> impl Iterator<Item = &Told> {
     watch.responses.iter().flat_map(|response| &response.events)
 }
 
-/// Whether the pair came into being with its last change.
+/// Whether the pair was created by its last change.
 fn is_create(pair: &KeyValue) -> bool {
     pair.create_revision == pair.mod_revision
 }
 
-/// The revision up to which a watch must have been told everything.
+/// The revision up to which a watch must have received everything.
 fn due(watch: &Watch) -> Option<i64> {
     let notices = watch.responses.iter().filter(|response| response.progress);
     notices.map(|response| response.revision).max().max(watch.complete_to)
 }
 
-/// Ordered, unique, atomic: what can be seen without knowing what happened.
+/// Checks ordering, uniqueness and atomicity, which need no history.
 fn order(watch: &Watch) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut newest = 0;

@@ -1,17 +1,19 @@
-//! Who depends on whom, and the cycles in it.
+//! The dependency graph, and the search for cycles in it.
 //!
-//! Real time would give an edge for each pair of transactions that do not overlap. A chain of instants gives the same paths with a
-//! few edges each: a transaction leads to the instant of its return, instants lead to later ones, and
-//! the last instant before an invocation leads to that transaction.
+//! Real time would give an edge for each pair of transactions that do not overlap. A chain of
+//! instants gives the same paths with a few edges each: a transaction leads to the instant of its
+//! return, instants lead to later ones, and the last instant before an invocation leads to that
+//! transaction.
 
 use std::collections::VecDeque;
 
 use super::{Operation, lists::Lists};
 
-/// How many anti-dependencies inside cycles are tried before a cycle is called G2 without looking for a better name.
+/// The number of anti-dependencies in cycles that are tried for G-single before a cycle is reported
+/// as G2.
 const SEARCHES_MAX: usize = 1000;
 
-/// Why one transaction comes before another.
+/// The kind of dependency between two transactions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Kind {
     Ww,
@@ -20,7 +22,7 @@ pub(super) enum Kind {
     Time,
 }
 
-/// Some kinds of edges.
+/// A set of edge kinds.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct EdgeSet(u8);
 
@@ -41,7 +43,7 @@ pub(super) struct Graph {
     edges: Vec<Vec<(usize, Kind)>>,
 }
 
-/// Transactions of a cycle, each with the kind of edge that leads on.
+/// Transactions of a cycle, each with the kind of its outgoing edge.
 type Cycle = Vec<(usize, Kind)>;
 
 impl Graph {
@@ -110,7 +112,8 @@ impl Graph {
         Some(self.shown([(start, kind)].into_iter().chain(path)))
     }
 
-    /// A cycle with exactly one anti-dependency, if it is among the first [`SEARCHES_MAX`] that may be one.
+    /// A cycle with exactly one anti-dependency, if it is among the first [`SEARCHES_MAX`] that may
+    /// be one.
     pub(super) fn single_cycle(&self) -> Option<Cycle> {
         let component = self.components(EdgeSet::of(&[Kind::Ww, Kind::Wr, Kind::Rw]));
         let rest = EdgeSet::of(&[Kind::Ww, Kind::Wr]);
@@ -168,7 +171,8 @@ impl Graph {
         Some(path)
     }
 
-    /// The strongly connected component of each node (Tarjan, 1972, with a stack of its own instead of recursion).
+    /// The strongly connected component of each node (Tarjan, 1972, with an explicit stack instead
+    /// of recursion).
     fn components(&self, edges: EdgeSet) -> Vec<usize> {
         let mut walk = Walk::new(self.edges.len());
         for root in 0..self.edges.len() {

@@ -1,4 +1,5 @@
-//! What the reads say about each list, and what is wrong with them before any cycle is looked for.
+//! Derives each list's version order from the reads, and finds the anomalies that need no cycle
+//! search.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,9 +15,10 @@ pub(super) struct List<'a> {
     /// Its longest read: the order of its versions.
     pub(super) order: &'a [u64],
     longest: usize,
-    /// Who appended each element.
+    /// The transaction that appended each element.
     pub(super) writer: BTreeMap<u64, usize>,
-    /// Each read by an answered transaction that had not appended to the list before, with the transaction's number.
+    /// Each read by an answered transaction that had not appended to the list before, with the
+    /// transaction's number.
     pub(super) reads: Vec<(usize, &'a [u64])>,
 }
 
@@ -25,7 +27,7 @@ pub(super) struct List<'a> {
 pub(super) struct Lists<'a>(pub(super) BTreeMap<&'a str, List<'a>>);
 
 impl<'a> Lists<'a> {
-    /// Reads the history; whatever contradicts the very idea of a list goes to `findings`.
+    /// Collects the lists of a history. Violations of list semantics go to `findings`.
     pub(super) fn gather(history: &'a [Operation], findings: &mut Vec<Finding>) -> Self {
         let mut lists = Self::default();
         for (id, one) in history.iter().enumerate() {
@@ -74,7 +76,8 @@ impl<'a> Lists<'a> {
     }
 }
 
-/// A read that does not end in what the transaction itself had appended, or differs from its earlier read.
+/// A read that does not end in what the transaction itself had appended, or differs from its
+/// earlier read.
 fn contradiction(
     id: usize,
     key: &str,
@@ -109,7 +112,8 @@ impl<'a> List<'a> {
             let writer = self.writer.get(*element).and_then(|writer| history.get(*writer));
             writer.is_none_or(|writer| matches!(writer.outcome, Outcome::Failed))
         };
-        // Every shorter read is a beginning of the longest one, so looking at that one is enough for most histories.
+        // Every shorter read is a prefix of the longest one, so checking that one is enough for
+        // most histories.
         let suspects = if id == self.longest {
             read
         } else {

@@ -1,17 +1,19 @@
-//! Linearizability of registers: is there an order of the operations, each at some instant between its invocation and its
-//! return, that explains every reply?
+//! Linearizability of registers: is there an order of the operations, each at some instant between
+//! its invocation and its return, that explains every reply?
 //!
-//! Keys are independent, and a history is linearizable if and only if each key's part is (Herlihy and Wing, "Linearizability",
-//! TOPLAS 1990: locality), so the history is split first. Each part is swept once in time order (`search`), with the set
-//! of all worlds that may be the true one. The sweep is just-in-time linearization (Lowe, "Testing for linearizability",
-//! 2017): an operation takes effect as late as possible, when something that returns needs it.
+//! Keys are independent, and a history is linearizable if and only if each key's part is (Herlihy
+//! and Wing, "Linearizability", TOPLAS 1990: locality), so the history is split first. Each part is
+//! swept once in time order (`search`), with the set of all possible configurations. The sweep is
+//! just-in-time linearization (Lowe, "Testing for linearizability", 2017): an operation takes
+//! effect as late as possible, when something that returns needs it.
 //!
-//! The general problem is NP-complete (Gibbons and Korach, 1997), and the cost is exponential in how many compare-and-sets
-//! are open on one key at one instant, never in the length of the history. Plain reads and writes cost little however many are open,
-//! because of the two reductions that `search` explains. The worlds are limited by [`CONFIGS_MAX`] and open operations by
+//! The general problem is NP-complete (Gibbons and Korach, 1997), and the cost is exponential in
+//! how many compare-and-sets are open on one key at one instant, never in the length of the
+//! history. Plain reads and writes cost little however many are open, because of the two reductions
+//! that `search` explains. Configurations are limited by [`CONFIGS_MAX`] and open operations by
 //! [`OPEN_MAX`]; beyond that the verdict is [`Verdict::Undecided`].
 //!
-//! Left out: operations over several keys. The judge in [`crate::revision`] takes those.
+//! Left out: operations over several keys. The checker in [`crate::revision`] handles those.
 
 mod bits;
 mod search;
@@ -26,13 +28,14 @@ use crate::{
     verdict::{Finding, Rule, Verdict},
 };
 
-/// How many worlds of one key are kept at most.
+/// The maximum number of configurations kept for one key.
 pub const CONFIGS_MAX: usize = 1 << 13;
 
-/// How many operations may be open on one key at one instant, with those of unknown outcome.
+/// The maximum number of operations open on one key at one instant, including those of unknown
+/// outcome.
 pub const OPEN_MAX: usize = 256;
 
-/// How many returned operations before the failure are shown in its window.
+/// The number of operations that returned before a failure and are shown in its window.
 const BEFORE_FAILURE: usize = 8;
 
 /// Whether every key of the history behaves as one register.
@@ -81,7 +84,7 @@ impl<'a> Values<'a> {
     }
 }
 
-/// What the operation does to the register, or `None` if it says nothing about it.
+/// The operation's action on the register, or `None` if it says nothing about it.
 fn action<'a>(
     id: usize,
     operation: &'a Operation,
@@ -113,8 +116,8 @@ fn action<'a>(
     Ok(Some(action))
 }
 
-/// Drops writes of unknown outcome whose value nobody saw: they can explain nothing, unless a compare-and-set failed for
-/// the mere presence of another value.
+/// Drops writes of unknown outcome whose value was never observed: they can explain nothing, unless
+/// a compare-and-set failed for the mere presence of another value.
 fn without_idle(mut calls: Vec<Call>) -> Vec<Call> {
     if calls.iter().any(|call| matches!(call.action, Action::Miss(_))) {
         return calls;
@@ -126,7 +129,8 @@ fn without_idle(mut calls: Vec<Call>) -> Vec<Call> {
     calls
 }
 
-/// The window of a failure: what was open when no world was left, and what had returned just before.
+/// The window of a failure: the operations that were open when no configuration was left, and those
+/// that returned just before.
 fn explain(key: &str, part: &[Call], failed: usize, history: &[Operation]) -> Finding {
     let last = part.get(failed);
     let to = last.and_then(|call| call.returned).unwrap_or(u64::MAX);

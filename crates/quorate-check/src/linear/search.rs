@@ -1,20 +1,25 @@
 //! The sweep over one register.
 //!
-//! A *config* is a world that may be the true one: the value of the register, which of the open operations have taken effect,
-//! and when a blind write (a put or a delete) last did. At an invocation nothing happens but that a slot opens. At a return, each config in which
-//! the operation has not taken effect yet is replaced by all configs in which it has; when none is left, no order exists.
+//! A *config* is one possible state of the linearization: the value of the register, which of the
+//! open operations have taken effect, and when a blind write (a put or a delete) last did. An
+//! invocation only opens a slot. At a return, each config in which the operation has not taken
+//! effect yet is replaced by all configs in which it has; when none is left, no order exists.
 //!
-//! What keeps the configs few:
-//! - *Observers are taken at once.* A read of the present value, or a compare-and-set that missed because of it, takes effect the moment it
-//!   can: it changes nothing, and one duty less is never worse.
-//! - *Blind writes hide each other.* A put that nobody needed can be laid, afterwards, right before any later blind write
-//!   that took effect while it was open: it was overwritten at once. So a put takes effect before its return only when
-//!   something needs its value, and at its return it is either the present value or hidden, together with the observers of its
-//!   value that were open then. Without this rule every subset of open puts would be a config of its own.
+//! These reductions keep the configs few:
+//! - *Observers are taken at once.* A read of the present value, or a compare-and-set that missed
+//!   because of it, takes effect the moment it can: it changes nothing, and having one obligation
+//!   fewer is never worse.
+//! - *Blind writes hide each other.* A put whose value no operation needed can later be placed
+//!   right before any later blind write that took effect while it was open: it was overwritten at
+//!   once. So a put takes effect before its return only when something needs its value, and at its
+//!   return it is either the present value or hidden, together with the observers of its value that
+//!   were open then. Without this rule every subset of open puts would be a config of its own.
 //! - *Equal writes are interchangeable*: the one that returns first goes first.
-//! - *Dominated configs are dropped*: same value, no duty more, nothing less to draw on.
+//! - *Dominated configs are dropped*: another has the same value, no more obligations, and no fewer
+//!   writes still available.
 //!
-//! Left out: the order that was found. A config does not remember how it came about, which keeps memory independent of length.
+//! Left out: the order that was found. A config does not record its derivation, which keeps memory
+//! independent of the history's length.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -23,7 +28,7 @@ use super::{CONFIGS_MAX, OPEN_MAX, bits::Bits};
 /// Dominance compares all pairs, so it is left out when there are more configs than this.
 const DOMINANCE_MAX: usize = 256;
 
-/// What an operation does to a register; values are small numbers.
+/// An operation's action on a register; values are small numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Action {
     Set(u32),
@@ -53,7 +58,7 @@ impl Action {
         }
     }
 
-    /// Whether it only looks, and can look now.
+    /// Whether it only reads, and is consistent with `state`.
     fn observes(self, state: u32) -> bool {
         match self {
             Self::Read(value) => value == state,
@@ -66,7 +71,7 @@ impl Action {
 /// One operation on the register.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Call {
-    /// Its place in the history.
+    /// Its index in the history.
     pub(super) id: usize,
     pub(super) action: Action,
     pub(super) invoke: u64,
@@ -74,7 +79,7 @@ pub(super) struct Call {
     pub(super) returned: Option<u64>,
 }
 
-/// Why the sweep stopped.
+/// The reason that the sweep stopped.
 #[derive(Debug)]
 pub(super) enum Failure {
     /// When this call returned, no config was left.
@@ -177,9 +182,10 @@ impl<'a> Sweep<'a> {
         Ok(())
     }
 
-    /// Every config that follows from a present one and in which `due` has taken effect, but for dominated ones.
+    /// Every config that follows from a present one and in which `due` has taken effect, except
+    /// dominated ones.
     ///
-    /// Those that draw on little come first, so that they are there to dominate those that draw on more.
+    /// Configs that use few operations come first, so that they can dominate those that use more.
     fn all_done(&self, due: Open) -> Result<Vec<Config>, Failure> {
         let mut seen: BTreeMap<u32, Vec<Config>> = BTreeMap::new();
         let mut count = 0;
@@ -213,7 +219,8 @@ impl<'a> Sweep<'a> {
         hidden.into_iter().filter(move |config| config.done.has(due.slot))
     }
 
-    /// Lays `write` right before the last blind write, with all observers that can look there.
+    /// Places `write` right before the last blind write, with all observers that are consistent
+    /// there.
     fn hide(&self, mut config: Config, write: Open, value: u32) -> Config {
         config.done.insert(write.slot);
         let there = self.open.iter().filter(|open| open.since < config.blind);
@@ -223,7 +230,8 @@ impl<'a> Sweep<'a> {
         config
     }
 
-    /// Configs in which one more operation has taken effect now, and it was `due` or may lead there.
+    /// Configs in which one more operation has taken effect now, and it was `due` or may lead
+    /// there.
     fn next(&self, config: &Config, due: Open) -> Vec<Config> {
         let mut next = Vec::new();
         for (write, value) in self.writes(config, |_| true) {

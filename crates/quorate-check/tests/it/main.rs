@@ -1,4 +1,5 @@
-//! The judges are judged: by brute force, by published histories, and by histories that were broken by hand.
+//! Tests of the checkers: against brute force, published histories, and deliberately broken
+//! histories.
 
 #![allow(
     clippy::indexing_slicing,

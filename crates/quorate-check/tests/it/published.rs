@@ -42,7 +42,7 @@ fn a_failing_window_is_drawn_and_named() {
         !page.contains("http") || page.matches("http").count() == 1,
         "only the namespace of SVG"
     );
-    // What was read is what is written.
+    // The history round-trips through JSON.
     let again: Vec<Operation> = read_lines(&write_lines(&history).unwrap()).unwrap();
     assert_eq!(again, history);
 }

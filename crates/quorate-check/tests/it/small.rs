@@ -45,7 +45,7 @@ fn some_order(history: &[Operation], done: u32, state: Option<&str>) -> bool {
     })
 }
 
-/// The state after the operation, or `None` if it cannot stand here.
+/// The state after the operation, or `None` if it cannot take effect here.
 #[expect(clippy::option_option, reason = "no state, and a state that is empty")]
 fn effect<'a>(one: &'a Operation, state: Option<&'a str>) -> Option<Option<&'a str>> {
     let reply = match &one.outcome {
@@ -78,7 +78,8 @@ proptest! {
     }
 }
 
-/// Two lists, three transactions and a reader of everything at the end; replies are from one order, then one read may be changed.
+/// Two lists, three transactions and a reader of everything at the end; replies are from one order,
+/// then one read may be changed.
 fn lists() -> impl Strategy<Value = Vec<cycles::Operation>> {
     let step = (0_usize..2, any::<bool>());
     let transaction = (proptest::collection::vec(step, 1..3), 0_u64..6, 0_u64..6);

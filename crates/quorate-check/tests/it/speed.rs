@@ -1,4 +1,4 @@
-//! Large histories, as a store that works would give them.
+//! Large histories, as a correct store would produce them.
 
 use quorate_check::{
     Operation as Op, Outcome, Rule,
@@ -18,7 +18,8 @@ impl Dice {
     }
 }
 
-/// `count` operations of `clients` clients on `keys` keys: each takes effect at a random instant of its span.
+/// `count` operations of `clients` clients on `keys` keys: each takes effect at a random instant of
+/// its span.
 fn history(count: u64, clients: u64, keys: u64, unknown_percent: u64) -> Vec<Operation> {
     let mut dice = Dice(count + clients);
     let mut spans: Vec<(u64, u64, u64, u64)> = Vec::new();
@@ -93,7 +94,7 @@ fn one_key_and_thirty_clients() {
     check(operations(2_000), 30, 1, 0);
 }
 
-/// `CHECK_OPERATIONS` sets another length, to measure with.
+/// `CHECK_OPERATIONS` sets another length, for measurements.
 fn operations(normal: u64) -> u64 {
     std::env::var("CHECK_OPERATIONS").ok().and_then(|count| count.parse().ok()).unwrap_or(normal)
 }
@@ -126,7 +127,7 @@ fn transactions(count: u64) -> Vec<cycles::Operation> {
 fn many_transactions() {
     let mut history = transactions(operations(20_000));
     assert!(cycles::check(&history).unwrap().holds());
-    // One read among all of them misses what had been answered long before.
+    // One read among all of them misses an append acknowledged long before.
     let stale = history.iter_mut().rev().find_map(|one| match &mut one.outcome {
         Outcome::Ok(steps) => match steps.first_mut() {
             Some(Step::Read { elements: Some(elements), .. }) if elements.len() > 8 => {

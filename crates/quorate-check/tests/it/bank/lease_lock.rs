@@ -61,7 +61,8 @@ fn lease_rows() -> usize {
     convict(&leases(), &rows, |history| lease::check(history, BOUNDS).unwrap())
 }
 
-/// Three holders in a row, each of which writes; the second writes once more after it let go, and is refused.
+/// Three holders in a row, each of which writes; the second writes once more after its release, and
+/// is refused.
 fn locks() -> Vec<lock::Operation> {
     use lock::{Reply, Request};
     let name = || "l".to_owned();

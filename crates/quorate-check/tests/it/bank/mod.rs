@@ -1,4 +1,5 @@
-//! Histories that were broken by hand: each row says what was done to a good history and which promise the judge must miss.
+//! Deliberately broken histories. Each row gives a change to a valid history and the violation that
+//! the checker must detect.
 
 mod cycles;
 mod isolation;
@@ -11,10 +12,10 @@ use std::fmt::Debug;
 
 use quorate_check::{Operation, Outcome, Rule, Verdict};
 
-/// What was broken, what must be found, and how it is broken.
+/// A description, the expected violation, and the change.
 type Row<H> = (&'static str, Rule, fn(&mut H));
 
-/// The original holds; each broken copy does not, for the right reason. Gives the number of rows.
+/// The original holds; each broken copy does not, for the right reason. Returns the number of rows.
 fn convict<H: Clone + PartialEq + Debug>(
     good: &H,
     rows: &[Row<H>],

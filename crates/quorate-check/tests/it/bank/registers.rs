@@ -23,7 +23,7 @@ fn cas(expected: &str, value: &str) -> Request {
     Request::Cas { key: "a".into(), expected: Some(expected.into()), value: value.into() }
 }
 
-/// Two clients; operation 3 overlaps 2, and 7 is lost on its way.
+/// Two clients; operation 3 overlaps 2, and 7 is lost in transit.
 fn good() -> Vec<Operation> {
     let mut history = vec![
         op(1, (0, 10), get(), Reply::Value(None)),

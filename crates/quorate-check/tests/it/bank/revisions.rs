@@ -46,7 +46,8 @@ fn got(revision: i64, pairs: Vec<KeyValue>) -> Reply {
     told(revision, vec![StepReply::Got(pairs)])
 }
 
-/// What happened, revision by revision: two keys, a transaction over both, a deletion, and a write whose answer was lost.
+/// The events, revision by revision: two keys, a transaction over both, a deletion, and a write
+/// whose reply was lost.
 pub(super) fn events() -> Vec<RevisionEvents> {
     let all = [
         vec![set("a", "1", [2, 2, 1])],

@@ -19,7 +19,8 @@ fn response(revision: i64, events: Vec<Told>) -> Response {
     Response { revision, progress: false, events }
 }
 
-/// A watch over everything from revision 3 on that knows what was before; and one over one key that wants no deletions.
+/// A watch over everything from revision 3 on with previous pairs, and one over a single key that
+/// filters out deletions.
 fn good() -> Vec<Watch> {
     let txn = vec![
         told(set("a", "2", [2, 4, 2]), Some(kv("a", "1", [2, 2, 1]))),
