@@ -94,7 +94,7 @@ pub enum Error {
         source: serde_json::Error,
     },
     /// An answered operation returns before it is invoked, or has no return.
-    #[error("operation {operation} is answered at no time after its invocation")]
+    #[error("operation {operation} has a reply but no return time after its invocation")]
     Time {
         /// Its index in the history, from 0.
         operation: usize,

@@ -154,7 +154,7 @@ fn short(
     }
     let (end, cause) = protected(part, invoke)?;
     let told = returned.saturating_add(left);
-    let what = format!("told to end at {told} ns, protected to {end} ns");
+    let what = format!("reported to end at {told} ns, protected to {end} ns");
     (told.saturating_add(bounds.early) < end).then_some((Rule::LeaseEarly, cause, what))
 }
 

@@ -224,7 +224,7 @@ impl<'a> Judge<'a> {
             let (id, _) = self.unknown.remove(found);
             self.resolved.push((id, revision));
         } else {
-            let what = format!("revision {revision} holds {events:?}, which nobody asked for");
+            let what = format!("revision {revision} holds {events:?}, which no client requested");
             self.findings.push(Finding::new(Rule::RevisionContent, what));
         }
         events.to_vec()

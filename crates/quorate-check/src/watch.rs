@@ -151,7 +151,8 @@ impl Truth<'_> {
             Some(first) if event.pair.mod_revision == first => Rule::WatchAtomic,
             Some(_) | None => Rule::WatchResumable,
         };
-        lost.map(|event| Finding::new(rule(event), format!("{event:?} was never told"))).collect()
+        lost.map(|event| Finding::new(rule(event), format!("{event:?} was never delivered")))
+            .collect()
     }
 }
 
@@ -185,7 +186,7 @@ fn order(watch: &Watch) -> Vec<Finding> {
             if !seen.insert((revision, key)) {
                 find(Rule::WatchUnique, "told twice".to_owned());
             } else if revision < newest {
-                find(Rule::WatchOrdered, format!("told after revision {newest}"));
+                find(Rule::WatchOrdered, format!("delivered after revision {newest}"));
             } else if revision == before {
                 find(
                     Rule::WatchAtomic,

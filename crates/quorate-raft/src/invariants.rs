@@ -47,7 +47,7 @@ impl Core {
     fn check_fields(&self) -> Result<(), Broken> {
         let last = self.log.last();
         all(&[
-            (self.log.is_consistent(), "the log agrees with itself"),
+            (self.log.is_consistent(), "the log is consistent"),
             (
                 self.configurations.is_consistent(self.log.compacted().index, last.index),
                 "every change of the membership is in the log",
@@ -56,14 +56,11 @@ impl Core {
                 self.durability.is_consistent(last.index),
                 "the ledger of writes agrees with itself and the log",
             ),
-            (self.durability.covers(last.index), "every entry is durable or on its way"),
+            (self.durability.covers(last.index), "every entry is durable or being written"),
             (self.reads.is_consistent(), "reads are in order of their rounds"),
-            (self.emitted <= self.commit, "only what is committed is given out"),
+            (self.emitted <= self.commit, "only committed entries are emitted"),
             (self.commit <= last.index, "the commit index lies within the log"),
-            (
-                self.log.compacted().index <= self.emitted,
-                "only what was given out is dropped from the log",
-            ),
+            (self.log.compacted().index <= self.emitted, "only emitted entries are compacted"),
             (last.term <= self.term, "no entry has a later term than its member"),
             (
                 !self.staged.hard_state && self.staged.append.is_none(),
@@ -83,11 +80,11 @@ impl Core {
             ),
             (!stands || self.vote == own, "a candidate or leader voted for itself"),
             (role == Role::Follower || self.fault.is_none(), "a faulted member only follows"),
-            (role == Role::Follower || self.may_be_needed(), "only voters stand or lead"),
-            (self.vote.is_none() || self.term > Term(0), "nobody votes in term 0"),
+            (role == Role::Follower || self.may_be_needed(), "only voters campaign or lead"),
+            (self.vote.is_none() || self.term > Term(0), "no member votes in term 0"),
             (
                 !self.is_quiet || (self.is_at_rest() && self.leader.is_some()),
-                "only who has a leader and everything else is quiet",
+                "a quiet member has a leader and no pending work",
             ),
         ])
     }
@@ -113,15 +110,18 @@ impl Core {
         let end = self.log.last().index;
         let streams = peer.state == ProgressState::Replicate;
         all(&[
-            (peer.match_index < peer.next_index, "the next index lies behind the match"),
-            (peer.next_index <= end.next(), "the next index lies within the log or just behind it"),
+            (peer.match_index < peer.next_index, "the next index is above the match index"),
+            (peer.next_index <= end.next(), "the next index is within the log or just after it"),
             (streams || peer.inflights.is_empty(), "the window is empty outside Replicate"),
             (
                 peer.inflights.is_consistent(self.config.inflight_appends_max),
                 "the window is in order",
             ),
-            (peer.commit_sent <= self.commit, "nobody is told more than is committed"),
-            (peer.round_acked <= self.reads.asked(), "nobody answers a round that was not begun"),
+            (peer.commit_sent <= self.commit, "no peer is sent an index above the commit index"),
+            (
+                peer.round_acked <= self.reads.asked(),
+                "no peer acknowledges a round that was not begun",
+            ),
         ])
     }
 }
@@ -177,7 +177,7 @@ impl Past {
                 "a term has one leader",
             ),
             (core.commit >= self.commit, "the commit index never falls"),
-            (core.emitted >= self.emitted, "commits are given out once"),
+            (core.emitted >= self.emitted, "commits are emitted once"),
             (
                 committed.is_none() || self.commit_term.is_none() || committed == self.commit_term,
                 "a committed entry never changes",

@@ -65,7 +65,7 @@ pub enum RecordError {
     #[error("the record ends in the middle")]
     Ended,
     /// A word is invalid at its position.
-    #[error("{value} is no {what}")]
+    #[error("{value} is not a valid {what}")]
     Value {
         /// Name of the expected value.
         what: &'static str,

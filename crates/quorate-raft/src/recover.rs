@@ -48,7 +48,7 @@ pub enum RecoverError {
     #[error("bad membership: {0}")]
     Membership(&'static str),
     /// A term or index exceeds its limit.
-    #[error("{what} {value} is beyond the greatest one, {max}")]
+    #[error("{what} {value} exceeds the maximum, {max}")]
     OutOfRange {
         /// Name of the value.
         what: &'static str,
@@ -108,7 +108,7 @@ pub enum RecoverError {
         found: Term,
     },
     /// The log was compacted beyond the applied index.
-    #[error("the log starts behind {compacted}, but it is applied only up to {applied}")]
+    #[error("the log starts after {compacted}, but it is applied only up to {applied}")]
     AppliedBehindLog {
         /// The applied index.
         applied: Index,

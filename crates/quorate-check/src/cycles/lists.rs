@@ -102,7 +102,7 @@ impl<'a> List<'a> {
         let finding =
             |rule, what: String| Some(Finding::new(rule, format!("{key}: {what}")).of([id]));
         if !self.order.starts_with(read) {
-            let what = format!("{key}: {read:?} is no beginning of {:?}", self.order);
+            let what = format!("{key}: {read:?} is not a prefix of {:?}", self.order);
             return Some(Finding::new(Rule::ListOrder, what).of([id, self.longest]));
         }
         if id == self.longest && read.iter().collect::<BTreeSet<_>>().len() < read.len() {

@@ -200,7 +200,7 @@ impl<'a> Sweep<'a> {
             alike.push(config);
             count += 1;
             if count > CONFIGS_MAX {
-                return Err(Failure::Limit("too many possible worlds"));
+                return Err(Failure::Limit("too many possible configurations"));
             }
             if !finished {
                 work.extend(self.hidden(&config, due));

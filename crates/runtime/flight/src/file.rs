@@ -22,7 +22,7 @@ const UNFINISHED: u32 = 1;
 #[non_exhaustive]
 pub enum FlightError {
     /// The file is not a recording.
-    #[error("this is no flight recording: its first bytes are others")]
+    #[error("this is no flight recording: its magic bytes are wrong")]
     NotARecording,
     /// The recording has another version.
     #[error("the recording is of version {found}; this program reads version {VERSION}")]
@@ -47,7 +47,7 @@ pub enum FlightError {
         what: &'static str,
     },
     /// The checksums match, but the content is invalid.
-    #[error("the recording makes no sense at byte {offset}: {source}")]
+    #[error("the recording is invalid at byte {offset}: {source}")]
     Senseless {
         /// The byte offset of the invalid part.
         offset: usize,
@@ -202,7 +202,7 @@ fn read_header(rest: &mut Rest<'_>) -> Result<(u32, GroupId), FlightError> {
     let count = rest.u32("its beginning")?;
     rest.take::<4>("its beginning")?;
     if computed != crc {
-        return Err(FlightError::Damaged { offset, what: "the checksum of the beginning" });
+        return Err(FlightError::Damaged { offset, what: "the checksum of the header" });
     }
     Ok((count, group))
 }

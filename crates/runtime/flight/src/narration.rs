@@ -105,7 +105,7 @@ fn describe_step(step: &ReplayStep<'_>, shown: Shown, zero: Mono) -> String {
 pub fn state(now: &Standing) -> String {
     let Standing { term, commit, emitted, compacted, last, durable, .. } = now;
     format!(
-        "{} of term {term}, voted for {}, leader {}, commit {commit}, given out {emitted}, log {compacted} to {last}, durable {durable}",
+        "{} of term {term}, voted for {}, leader {}, commit {commit}, emitted {emitted}, log {compacted} to {last}, durable {durable}",
         role(now.role),
         node(now.vote),
         node(now.leader),
@@ -165,7 +165,7 @@ pub fn event(event: &RecordedEvent) -> String {
                 part.iter().map(|node| name(*node)).collect::<Vec<_>>().join(", ")
             };
             let (voters, learners) = (names(&membership.voters), names(&membership.learners));
-            format!("the members shall be {voters}, and as learners {learners}")
+            format!("change membership to voters {voters}, learners {learners}")
         }
         RecordedEvent::Read { context } => format!("read {context}"),
         RecordedEvent::IoDone { token } => format!("write {token} is done"),
@@ -183,8 +183,8 @@ pub fn event(event: &RecordedEvent) -> String {
         RecordedEvent::SnapshotReceived { from, term, snapshot } => {
             format!("the snapshot {} is here from {}, term {term}", snapshot.last, name(*from))
         }
-        RecordedEvent::Compacted { upto } => format!("the log is cut up to {upto}"),
-        RecordedEvent::TransferLeader { to } => format!("leadership shall go to {}", name(*to)),
+        RecordedEvent::Compacted { upto } => format!("the log is compacted up to {upto}"),
+        RecordedEvent::TransferLeader { to } => format!("transfer leadership to {}", name(*to)),
     }
 }
 
@@ -216,16 +216,16 @@ pub fn message<E>(message: &Message<E>) -> String {
             format!("{name} {}", if *granted { "granted" } else { "refused" })
         }
         Message::AppendEntries { prev, commit, round, .. } => {
-            format!("AppendEntries behind {prev}, commit {commit}, round {round}")
+            format!("AppendEntries after {prev}, commit {commit}, round {round}")
         }
         Message::AppendEntriesReply { round, outcome: AppendOutcome::Matched(index), .. } => {
             format!("AppendEntriesReply up to {index}, round {round}")
         }
         Message::AppendEntriesReply { outcome: AppendOutcome::Rejected { prev, hint }, .. } => {
-            format!("AppendEntriesReply nothing behind {prev}, try {hint}")
+            format!("AppendEntriesReply rejected at {prev}, try {hint}")
         }
         Message::AppendEntriesReply { outcome: AppendOutcome::Lost { last }, .. } => {
-            format!("AppendEntriesReply lost what was behind {last}")
+            format!("AppendEntriesReply lost the entries after {last}")
         }
         Message::Heartbeat { commit, round, .. } => {
             format!("Heartbeat, commit {commit}, round {round}")
@@ -254,7 +254,7 @@ fn effects(effects: &Effects) -> Vec<String> {
         format!("sends to {}{after}: {}{entries}", name(send.to), message(&send.message))
     }));
     if let Some(commit) = effects.commit {
-        lines.push(format!("gives out {commit}"));
+        lines.push(format!("emits {commit}"));
     }
     lines.extend(
         effects

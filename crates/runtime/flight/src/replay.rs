@@ -39,10 +39,10 @@ pub enum Problem {
     #[error("the core panics")]
     Panicked,
     /// The live run had a different output in this step.
-    #[error("the live run gave out something else in this step")]
+    #[error("the live run had a different output in this step")]
     Diverged,
     /// The replayed core differs from the next image.
-    #[error("the live run came to another state than these steps lead to")]
+    #[error("the replayed state differs from the live run's")]
     ImageDiffers,
     /// The recording is invalid from here on.
     #[error(transparent)]
@@ -205,7 +205,7 @@ impl<F: FnMut(&Scene<'_>)> Player<F> {
         if segment.unfinished {
             self.step(&mut take, false);
         } else if !take.words.is_empty() {
-            let what = "a segment has more than its steps";
+            let what = "a segment has bytes after its last step";
             let offset = take.offset + take.words.at();
             self.blame(&take, Problem::Senseless(FlightError::Damaged { offset, what }));
         }
@@ -353,10 +353,10 @@ fn judge(
     }
     if let Some(EntryRange { first, last }) = effects.commit {
         if first != before.emitted.next() || last != now.emitted {
-            problems.push(Problem::Contract("commits are given out once and in order"));
+            problems.push(Problem::Contract("commits are emitted once and in order"));
         }
         if last > now.commit || last > now.durable {
-            problems.push(Problem::Contract("what is given out is committed and durable"));
+            problems.push(Problem::Contract("emitted entries are committed and durable"));
         }
     }
     let speaks_ahead = |send: &quorate_raft::Send| {
@@ -368,6 +368,6 @@ fn judge(
         !is_pre_vote && send.message.term() > now.term
     };
     if effects.send.iter().any(speaks_ahead) {
-        problems.push(Problem::Contract("nobody speaks of a later term than its own"));
+        problems.push(Problem::Contract("no message has a later term than its sender"));
     }
 }

@@ -46,7 +46,7 @@ pub(crate) fn listen(shared: &Arc<Shared>, listener: &PeerListener) {
         match accepted {
             Ok((stream, _)) => take(shared, stream, listener.1),
             Err(error) => {
-                warn!(%error, "could not take a peer connection");
+                warn!(%error, "could not accept a peer connection");
                 shared.pause();
             }
         }
@@ -293,7 +293,7 @@ fn read(
             let event = match body.map_err(io::Error::other).map_err(unreadable)? {
                 Body::Message(_) if is_store_node(hello.from) => {
                     let refusal =
-                        io::Error::other("a store that is no member sent a member's message");
+                        io::Error::other("a store that is not a member sent a member's message");
                     return Err(unreadable(refusal));
                 }
                 Body::Message(message) => PeerEvent::Message(message),

@@ -108,7 +108,7 @@ pub(crate) fn connect(address: &str, patience: Duration) -> io::Result<Socket> {
     if let Some(path) = socket_path(address) {
         return connect_unix(&SockAddr::unix(path)?, patience);
     }
-    let mut outcome = Err(io::Error::other("it names no address"));
+    let mut outcome = Err(io::Error::other("the name resolves to no address"));
     for address in place(address).to_socket_addrs()? {
         outcome = TcpStream::connect_timeout(&address, patience);
         if outcome.is_ok() {

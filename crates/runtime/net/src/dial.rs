@@ -47,13 +47,13 @@ const REASONS_TOLD_MAX: usize = 8;
 enum DialError {
     #[error("connect")]
     Connect(#[source] io::Error),
-    #[error("agree on TLS")]
+    #[error("TLS handshake")]
     Tls(#[source] io::Error),
     #[error("authenticate the peer")]
     Unauthentic(#[source] Unauthentic),
-    #[error("introduce ourselves")]
+    #[error("peer handshake")]
     Introduce(#[source] io::Error),
-    #[error("the peer's answer makes no sense: {0}")]
+    #[error("invalid handshake reply: {0}")]
     Answer(String),
     #[error(
         "refused ({verdict}): the peer is member {from:x} of cluster {cluster_id:x}, protocol {version}"
@@ -61,9 +61,9 @@ enum DialError {
     Refused { verdict: HandshakeResult, from: u64, cluster_id: u64, version: u16 },
     #[error("the address belongs to member {0:x}")]
     WrongTarget(u64),
-    #[error("it speaks from directory {0:x}, which is another one than the member's")]
+    #[error("the peer's data directory {0:x} is not the one recorded for this member id")]
     OtherDirectory(u64),
-    #[error("this member can't remember whom it meets")]
+    #[error("this member can't persist its peers' identities")]
     Unavailable,
 }
 

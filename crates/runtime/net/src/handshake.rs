@@ -120,10 +120,10 @@ impl fmt::Display for HandshakeResult {
             Self::Accepted => "accepted",
             Self::WrongCluster => "another cluster",
             Self::WrongTarget => "another member has that address",
-            Self::UnknownSender => "the caller is no known member",
+            Self::UnknownSender => "the caller is not a known member",
             Self::WrongVersion => "another version of the protocol",
             Self::OtherDirectory => "the caller is known with another data directory",
-            Self::Unavailable => "the member can't write down whom it meets",
+            Self::Unavailable => "the member can't persist its peers' identities",
             Self::Told => "only the members were asked for",
             Self::Removed => "the caller was removed",
             Self::WrongCertificate => "the caller has no certificate that is bound to it",
@@ -162,10 +162,10 @@ pub enum HandshakeError {
         value: u8,
     },
     /// JSON that is not a valid handshake.
-    #[error("a JSON handshake that says nothing we understand")]
+    #[error("an invalid JSON handshake")]
     Json,
     /// The address is not UTF-8.
-    #[error("the handshake's address is no text")]
+    #[error("the handshake's address is not UTF-8")]
     Address,
 }
 

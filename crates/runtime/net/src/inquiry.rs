@@ -38,7 +38,7 @@ pub const ROSTER_BYTES_MAX: usize = 256 << 10;
 #[non_exhaustive]
 pub enum InquiryError {
     /// The connection could not be made, or broke.
-    #[error("ask {address} who the members are")]
+    #[error("ask {address} for the member list")]
     Io {
         /// The address, as it was given.
         address: String,
@@ -47,7 +47,7 @@ pub enum InquiryError {
         source: io::Error,
     },
     /// The node at that address did not return the list.
-    #[error("{address} does not tell who the members are: {answer}")]
+    #[error("{address} did not return the member list: {answer}")]
     Answer {
         /// The address, as it was given.
         address: String,

@@ -65,7 +65,7 @@ impl Layered {
             }
             socket.set_read_timeout(Some(left))?;
             if !is_open || tls.read_tls(&mut socket)? == 0 {
-                return Err(io::Error::other("the peer hung up while inner keys were agreed on"));
+                return Err(io::Error::other("the peer hung up during the inner key exchange"));
             }
             tls.process_new_packets().map_err(|error| io::Error::other(explained(&error)))?;
         }

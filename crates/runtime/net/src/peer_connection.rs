@@ -167,7 +167,7 @@ impl PeerConnection {
 
     /// Closes a broken connection, so that its writer and reader threads end and report it.
     fn give_up(&self, stream: &PeerStream, error: &io::Error) -> SendError {
-        tracing::debug!(%error, "a peer connection broke under a message");
+        tracing::debug!(%error, "a peer connection broke during a write");
         self.queue.close();
         // It may be shut already.
         let _ = stream.socket().shutdown(Shutdown::Both);

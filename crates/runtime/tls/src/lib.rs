@@ -127,7 +127,9 @@ pub enum TlsError {
     #[error("{0}")]
     Config(String),
     /// A valid certificate whose name is not allowed.
-    #[error("client certificate authentication failed: it names {found}, and {expected} is let in")]
+    #[error(
+        "client certificate authentication failed: it names {found}, but only {expected} is allowed"
+    )]
     NotAllowed {
         /// The name in the certificate.
         found: String,
@@ -136,11 +138,11 @@ pub enum TlsError {
     },
     /// A valid certificate that is not usable by a server.
     #[error(
-        "the certificate is a client's and no member's: it names no host, or is not for servers"
+        "a client certificate cannot be used by a member: it names no host, or is not for servers"
     )]
     OnlyClient,
     /// A valid certificate that is presented from an address that it does not cover.
-    #[error("the certificate is good for {good_for}, and is shown from {remote}")]
+    #[error("the certificate is valid for {good_for}, but is presented from {remote}")]
     Elsewhere {
         /// The names and addresses in it.
         good_for: String,
@@ -201,7 +203,7 @@ impl Tls {
     /// No server certificate is configured.
     pub fn server(&self) -> Result<Arc<ServerConfig>, TlsError> {
         let server = self.with_state(|state| state.sides.server.clone());
-        server.ok_or_else(|| TlsError::Config("there is no certificate to show".to_owned()))
+        server.ok_or_else(|| TlsError::Config("no server certificate is configured".to_owned()))
     }
 
     /// The dialling side's configuration for its next connection.
@@ -299,7 +301,7 @@ impl Tls {
 impl State {
     fn log_problems(&self) {
         for error in self.files.problems() {
-            tracing::error!(error, "changed certificates can't be used; the old ones go on");
+            tracing::error!(error, "changed certificates can't be used; the old ones stay in use");
         }
         if let Some(error) = self.sides.verifier.trust.unusable_revocations() {
             tracing::error!(

@@ -49,7 +49,7 @@ pub(crate) fn check_address(
     certificate: &CertificateDer<'_>,
     remote: IpAddr,
 ) -> Result<(), TlsError> {
-    let unreadable = || TlsError::Elsewhere { good_for: "nobody knows whom".to_owned(), remote };
+    let unreadable = || TlsError::Elsewhere { good_for: "unreadable names".to_owned(), remote };
     let (_, parsed) = X509Certificate::from_der(certificate).map_err(|_| unreadable())?;
     let names = parsed.subject_alternative_name().map_err(|_| unreadable())?;
     let Some(names) = names else { return Ok(()) };

@@ -39,7 +39,7 @@ impl SidesBuilder {
         let listens = config.identity.is_some();
         if listens && config.requires_client_cert && config.trusted_ca_file.is_none() {
             return Err(TlsError::Config(
-                "client certificates are asked for, and no authority for them is known: a trusted CA file is missing".to_owned(),
+                "client certificates are required, but a trusted CA file is missing".to_owned(),
             ));
         }
         let (provider, versions) = (config.policy.provider()?, config.policy.versions()?);

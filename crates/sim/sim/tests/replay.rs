@@ -65,7 +65,7 @@ fn each_step_is_told_with_what_it_changed() {
     let text = told(Telling::default());
     let expected = "\
 #0 +0.000000s image of member 1
-      follower of term 0, voted for nobody, leader nobody, commit 0, given out 0, log 0/0 to 0/0, durable 0
+      follower of term 0, voted for nobody, leader nobody, commit 0, emitted 0, log 0/0 to 0/0, durable 0
 #0 +0.000000s time has passed
       role follower -> pre-candidate
       sends to 2: PreVote, last 0/0 (term 1)
@@ -78,8 +78,8 @@ fn each_step_is_told_with_what_it_changed() {
 #2 +2.000000s from 2: RequestVoteReply granted (term 1)
       role candidate -> leader, leader nobody -> 1, last 0/0 -> 1/1
       writes 2: [1..1]
-      sends to 2 once 1 is done: AppendEntries behind 0/0, commit 0, round 0 (term 1), entries [1..1]
-      sends to 3 once 1 is done: AppendEntries behind 0/0, commit 0, round 0 (term 1), entries [1..1]
+      sends to 2 once 1 is done: AppendEntries after 0/0, commit 0, round 0 (term 1), entries [1..1]
+      sends to 3 once 1 is done: AppendEntries after 0/0, commit 0, round 0 (term 1), entries [1..1]
 #3 +3.000000s 2 entries proposed, 11 bytes: they are [2..3] of term 1
       last 1/1 -> 1/3
       writes 3: [2..3]
@@ -89,7 +89,7 @@ fn each_step_is_told_with_what_it_changed() {
       commit 0 -> 3
 ";
     assert!(text.starts_with(expected), "{text}");
-    assert!(text.contains("      gives out [1..3]\n"), "{text}");
+    assert!(text.contains("      emits [1..3]\n"), "{text}");
 }
 
 #[test]
@@ -104,7 +104,7 @@ fn only_the_steps_and_the_state_that_were_asked_for_are_told() {
     assert_eq!(
         text,
         "#4 +4.000000s write 3 is done\n      leader of term 1, voted for 1, leader 1, commit 0, \
-         given out 0, log 0/0 to 1/3, durable 3\n"
+         emitted 0, log 0/0 to 1/3, durable 3\n"
     );
 }
 
@@ -128,7 +128,7 @@ fn the_program_says_by_its_last_line_and_exit_code_how_it_went() {
     assert_eq!(code, Some(0));
 
     let (last, code) = replay_file("lie", &recording_without(Some(5)));
-    let violation = "#5 +5.000000s VIOLATION: the live run gave out something else in this step";
+    let violation = "#5 +5.000000s VIOLATION: the live run had a different output in this step";
     assert_eq!(last, format!("steps=6 images=1 violations=1 < {violation}"));
     assert_eq!(code, Some(1));
 

@@ -247,7 +247,7 @@ impl BlockFile {
             None => self.report.corrupt(at, format!("block {block} {what}")),
             Some(offset) => self.report.corrupt(
                 offset,
-                format!("this checksum block is not whole, and block {block} at {at} {what} in the one before"),
+                format!("this checksum block is invalid, and block {block} at {at} {what} in the previous one"),
             ),
         }
     }
@@ -291,7 +291,7 @@ impl BlockFile {
             newest = Group::newest(self.salt, &slots, number);
         }
         let group = newest.map_err(|slot| {
-            let what = format!("no whole checksum block for group {number}");
+            let what = format!("no valid checksum block for group {number}");
             self.report.corrupt(sum_offset(number, slot), what)
         })?;
         if !self.is_possible(group.generation) {
@@ -476,7 +476,7 @@ fn read_header(file: &dyn VfsFile, report: &Report) -> io::Result<Header> {
         return Err(report.corrupt(size, "the file ends inside its header"));
     }
     let header = Header::newest(&bytes)
-        .ok_or_else(|| report.corrupt(0, "none of the four header blocks is whole"))?;
+        .ok_or_else(|| report.corrupt(0, "none of the four header blocks is valid"))?;
     let needed = file_bytes(header.length);
     if size < needed {
         let what = format!("the file ends here, but its header says {needed} bytes");

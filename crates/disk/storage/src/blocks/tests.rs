@@ -126,7 +126,7 @@ fn a_torn_sum_block_condemns_no_neighbour() {
     }
     let error = read(&file, 7).unwrap_err().to_string();
     let expected =
-        format!("corrupt at offset {}: this checksum block is not whole", sum_offset(0, 1));
+        format!("corrupt at offset {}: this checksum block is invalid", sum_offset(0, 1));
     assert!(error.contains(&expected), "{error}");
 }
 

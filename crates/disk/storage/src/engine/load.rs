@@ -48,7 +48,8 @@ pub(super) fn read_pairs(
             Record::Pair(key, value) => put(&table, &key, &value)?,
             Record::Kept(first, last) => {
                 let Some(base) = base else {
-                    return Err(reader.reject("it leaves out what is not here".into()));
+                    return Err(reader
+                        .reject("the snapshot omits data that this member does not have".into()));
                 };
                 copy(base, &table, (&first, &last), put)?;
             }

@@ -30,7 +30,7 @@ pub(crate) fn changes(
             Record::Table(name) => {
                 writes.close(base, gap.take(), Bound::Unbounded)?;
                 let table = base.tables.iter().copied().find(|table| table.0 == name);
-                let table = table.ok_or_else(|| reader.reject(format!("no table is {name}")))?;
+                let table = table.ok_or_else(|| reader.reject(format!("unknown table {name}")))?;
                 unnamed.retain(|other| *other != table);
                 gap = Some(Gap::whole(table));
             }

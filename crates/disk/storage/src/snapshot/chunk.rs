@@ -112,7 +112,7 @@ pub(super) struct Decoded<'a> {
 /// The payload length in a chunk's header. Only its limit is checked here.
 pub(super) fn payload_bytes(header: &[u8], framing: Framing) -> Result<usize, String> {
     let (Some(magic), Some(length)) = (header.first_chunk::<4>(), u32_at(header, 8)) else {
-        return Err(format!("{} bytes are no chunk", header.len()));
+        return Err(format!("{} bytes are too short for a chunk", header.len()));
     };
     let found = version(magic).ok_or_else(|| format!("no chunk starts with {magic:02x?}"))?;
     if found != framing.version() {
@@ -130,12 +130,12 @@ pub(super) fn decode(bytes: &[u8], framing: Framing) -> Result<Decoded<'_>, Stri
     let length = payload_bytes(bytes, framing)?;
     let (header, payload) = bytes.split_at_checked(framing.header_bytes()).unwrap_or((bytes, &[]));
     if payload.len() != length {
-        return Err(format!("{} bytes of payload where {length} are named", payload.len()));
+        return Err(format!("{} bytes of payload, but the header says {length}", payload.len()));
     }
     let sum = u32_at(bytes, 4).unwrap_or_default();
     let actual = crc32c::crc32c(bytes.get(8..).unwrap_or_default());
     if sum != actual {
-        return Err(format!("its checksum is {actual:08x} where {sum:08x} is named"));
+        return Err(format!("its checksum is {actual:08x}, but the header says {sum:08x}"));
     }
     Ok(Decoded {
         sequence: u64_at(bytes, 16).unwrap_or_default(),

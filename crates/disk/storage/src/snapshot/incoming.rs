@@ -143,7 +143,9 @@ impl IncomingSnapshot {
             match record {
                 Record::Head(head) => self.head = Some(head),
                 Record::Kept(..) if !self.may_lack => {
-                    return Err(self.corrupt("it leaves out what nobody said is here".into()));
+                    return Err(
+                        self.corrupt("the snapshot omits data, but no delta was requested".into())
+                    );
                 }
                 Record::Table(_) | Record::Pair(..) | Record::Kept(..) | Record::End { .. } => {}
             }

@@ -233,7 +233,7 @@ fn record_bytes(bytes: &[u8]) -> Result<Option<usize>, String> {
             u32_at(bytes, 1).zip(u32_at(bytes, 5)).map(|(one, other)| PAIR_BYTES + one + other)
         }
         END => Some(END_BYTES),
-        other => return Err(format!("no record is of kind {other}")),
+        other => return Err(format!("unknown record kind {other}")),
     };
     match length {
         Some(bytes) if bytes > RECORD_BYTES_MAX => {
@@ -267,7 +267,7 @@ fn parse(mut raw: Bytes, before: Totals) -> Result<Record, String> {
             let (pairs, bytes, sum) = (raw.get_u64_le(), raw.get_u64_le(), raw.get_u32_le());
             if (pairs, bytes, sum) != (before.pairs, before.bytes, before.sum) {
                 return Err(format!(
-                    "{} pairs, {} bytes, sum {:08x} where {pairs}, {bytes}, {sum:08x} are named",
+                    "{} pairs, {} bytes, sum {:08x}, but the end record says {pairs}, {bytes}, {sum:08x}",
                     before.pairs, before.bytes, before.sum
                 ));
             }

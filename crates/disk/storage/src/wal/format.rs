@@ -286,7 +286,7 @@ pub(super) fn batch_at<'a>(
         records.push(raw);
     }
     if at != records_end {
-        return Err("records end behind their batch");
+        return Err("records end beyond their batch");
     }
     let chain = footer_at(image, at, chain, records.len(), at + FOOTER_BYTES - offset)?;
     Ok(Batch { header, end: at + FOOTER_BYTES, chain })

@@ -238,7 +238,7 @@ impl LogIndex {
         if let Change::Install { base, .. } | Change::Compacted { base } = change
             && base.last.index.0 == u64::MAX
         {
-            let what = "the log would start behind the last index";
+            let what = "the log would start beyond the last index";
             return Err(Misfit { index: base.last.index, what });
         }
         let mut edit = Edit { state, usage: &mut self.usage, place };
@@ -255,7 +255,7 @@ impl LogIndex {
                 if !known {
                     *edit.state = told;
                 } else if !edit.state.same_as_checkpoint(&told) {
-                    let what = "a segment's account of a group differs from what came before";
+                    let what = "a segment's group state differs from the earlier records";
                     return Err(Misfit { index: *next, what });
                 }
             }

@@ -96,7 +96,7 @@ impl Marks {
         let path = dir.join(FILE_NAME);
         let file = vfs.open(&path, Open::Create).map_err(|e| error::io(&path, "open", e))?;
         vfs.sync_dir(dir).map_err(|e| error::io(dir, "sync directory", e))?;
-        let size = file.size_bytes().map_err(|e| error::io(&path, "ask for its length", e))?;
+        let size = file.size_bytes().map_err(|e| error::io(&path, "read its length", e))?;
         let size = usize::try_from(size).unwrap_or(usize::MAX).min(MARKS * MARK_BYTES);
         let mut ring = vec![0; size];
         file.read_exact_at(&mut ring, 0).map_err(|e| error::io(&path, "read", e))?;

@@ -68,7 +68,7 @@ pub(super) struct Entries<'a> {
 impl<'a> Entries<'a> {
     fn decode(fields: &mut Fields<'a>, count: u32, term: Option<Term>) -> Result<Self, Flaw> {
         let first = Index(fields.u64()?);
-        first.0.checked_add(u64::from(count)).ok_or("entries end behind the last index")?;
+        first.0.checked_add(u64::from(count)).ok_or("entries end beyond the last index")?;
         let table_bytes =
             (count as usize).checked_mul(row_bytes(term.is_some())).ok_or("too many entries")?;
         let table = fields.take(table_bytes)?;
@@ -176,7 +176,7 @@ fn hard_state_flags(hard_state: &HardState) -> u8 {
 fn decode_meta(fields: &mut Fields<'_>) -> Result<SnapshotMeta, Flaw> {
     let (index, term) = (Index(fields.u64()?), Term(fields.u64()?));
     if index.0 == u64::MAX {
-        return Err("log starts behind the last index");
+        return Err("log starts beyond the last index");
     }
     let (voters, outgoing, learners) = (fields.u32()?, fields.u32()?, fields.u32()?);
     let lease_ms = fields.u32()?;

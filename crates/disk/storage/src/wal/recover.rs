@@ -323,7 +323,7 @@ impl Replay {
             (at, seed) = (at + raw.bytes, next);
         }
         let name = record::guess_name(image.get(at..).unwrap_or_default());
-        format!("{flaw}, in an acknowledged batch, from {at} on, where {name} seems to stand")
+        format!("{flaw}, in an acknowledged batch, from {at} on, apparently in {name}")
     }
 
     fn finish(self, image: &[u8], strays: Vec<u64>) -> Result<Replayed, LogError> {

@@ -110,7 +110,7 @@ impl Segments {
         let path = self.path(number);
         let failed = |what, source| error::io(&path, what, source);
         let file = self.vfs.open(&path, Open::Existing).map_err(|e| failed("open", e))?;
-        let size_bytes = file.size_bytes().map_err(|e| failed("ask for its length", e))?;
+        let size_bytes = file.size_bytes().map_err(|e| failed("read its length", e))?;
         // A fresh allocation is zeroed for free; clearing the old buffer is not.
         *image = vec![0; usize::try_from(size_bytes).unwrap_or(usize::MAX)];
         file.read_exact_at(image, 0).map_err(|e| failed("read", e))?;

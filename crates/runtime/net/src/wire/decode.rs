@@ -28,7 +28,7 @@ pub enum DecodeError {
     #[error("{0} bytes follow after the end of the message")]
     Trailing(usize),
     /// JSON that is not a valid body.
-    #[error("a JSON body that says nothing we understand")]
+    #[error("an invalid JSON body")]
     Json,
     /// A compressed body that cannot be decompressed.
     #[error("a compressed body can't be unpacked")]

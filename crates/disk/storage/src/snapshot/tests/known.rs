@@ -116,9 +116,15 @@ fn what_was_left_out_has_to_be_here() {
     engine.commit(batch(&many(None)), Durability::Durable).unwrap();
     let change = chunks_over(&view_of(&many(Some(7))), &base(&engine), 1_000);
     let error = super::receive(&dir, &change).unwrap_err();
-    assert!(error.to_string().contains("it leaves out what nobody said is here"), "{error}");
+    assert!(
+        error.to_string().contains("the snapshot omits data, but no delta was requested"),
+        "{error}"
+    );
     let error = dir.install(receive(&dir, &change).unwrap(), None).unwrap_err();
-    assert!(error.to_string().contains("it leaves out what is not here"), "{error}");
+    assert!(
+        error.to_string().contains("the snapshot omits data that this member does not have"),
+        "{error}"
+    );
 }
 
 #[test]
