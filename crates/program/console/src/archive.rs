@@ -1,4 +1,4 @@
-//! Samples from before this process's own hour: those that the adviser keeps on disk.
+//! Samples older than this process's in-memory hour, which the adviser keeps on disk.
 
 #![allow(clippy::cast_precision_loss, reason = "ages become points of plots")]
 
@@ -7,11 +7,11 @@ use serde_json::Value;
 
 use crate::history::rounded;
 
-/// About so many points fill a plot.
+/// The approximate number of points in a plot.
 const POINTS: u64 = 720;
 
-/// Puts the archived samples of the last `seconds` before the recent ones in `samples`. A figure
-/// that is not archived gets gaps, and so does a time in which the member did not run.
+/// Prepends the archived samples of the last `seconds` to the recent ones in `samples`. Figures
+/// that are not archived, and times when the member was down, become gaps.
 pub(crate) fn prepend(samples: &mut Value, history: &SeriesHistory, now_ms: u64, seconds: u64) {
     let Some(columns) = samples.as_object_mut() else { return };
     let oldest = columns.get("ages").and_then(|ages| ages.get(0)?.as_f64()).unwrap_or(0.0);

@@ -1,8 +1,8 @@
 //! The console of a member with `--consensus bft`.
 //!
-//! It serves the same files. Its calls are the picture of the cluster, the members' history, this
-//! member's settings and the state of consensus; the others are refused by name. Another member's
-//! report is that member's word.
+//! It serves the same files. It supports the calls for the cluster overview, the members' history,
+//! this member's settings and the state of consensus, and refuses the others by name. Another
+//! member's report is shown unverified.
 
 use std::{
     sync::Arc,
@@ -55,7 +55,7 @@ pub struct BftConsole {
 }
 
 impl BftConsole {
-    /// Opens the console of a running member, which answers those of the others from now on.
+    /// Opens the console of a running member. From now on it answers the other members' consoles.
     pub fn open(
         handle: &BftHandle,
         metrics: &Arc<Metrics>,
@@ -77,7 +77,7 @@ impl BftConsole {
         console
     }
 
-    /// Keeps the history. Call it every [`quorate_etcd_server::TICK`].
+    /// Records the history. Call it every [`quorate_etcd_server::TICK`].
     pub fn tick(&self) {
         let (now, status) = (self.opened.elapsed(), self.handle.status());
         self.history.lock().note(now, &status, &self.metrics, || Readings {
@@ -121,7 +121,8 @@ impl BftConsole {
                 let check =
                     async { tokio::task::spawn_blocking(move || calls::yaml_problem(&text)).await };
                 let problem = self.turns.yaml_checks.turn(user, check).await?;
-                let problem = problem.map_err(|_| Status::internal("the check gave no answer"))?;
+                let problem =
+                    problem.map_err(|_| Status::internal("the YAML check did not finish"))?;
                 Ok(json!({ "problem": problem }))
             }
             Call::Consensus(_) => Ok(self.consensus()),
@@ -146,12 +147,12 @@ impl BftConsole {
             ("Certified height", report.certified_height.to_string()),
         ];
         let counters = report.refusals.iter().map(|((peer, kind), count)| {
-            let explanation = "Refused, and without effect. A count is no proof of who sent it.";
+            let explanation = "Refused without effect. The count does not prove the sender.";
             json!({ "peer": hex(*peer), "kind": kind, "count": count, "explanation": explanation })
         });
         json!({
             "mode": "bft",
-            "notes": ["This mode has not been audited.", "This page is the serving member's word."],
+            "notes": ["This mode has not been audited.", "Only the serving member vouches for this."],
             "figures": figures.map(|(name, value)| json!({ "name": name, "value": value })),
             "counters": counters.collect::<Value>(),
             "evidence": [],
@@ -161,7 +162,7 @@ impl BftConsole {
 }
 
 impl Respondent for BftConsole {
-    /// A peer may lie about its user, so it is told only what `/metrics` tells.
+    /// A peer may lie about its user, so it gets only what `/metrics` exposes anyway.
     fn respond(self: Arc<Self>, question: &[u8], respond: Respond) {
         let (now, history) = (self.opened.elapsed(), &self.history);
         let answer = match serde_json::from_slice(question) {

@@ -1,4 +1,5 @@
-//! What a browser may ask. Every caller is a user, or authentication is off: the front door has seen to that.
+//! The calls that a browser can make. The client API has already authenticated the caller, unless
+//! authentication is off.
 
 use std::sync::Arc;
 
@@ -13,7 +14,7 @@ use tonic::Status;
 
 use crate::{Console, member::Question, regions::RegionQuery};
 
-/// How much of a parser's complaint is told. It may quote all of its input, escaped.
+/// The most characters of a parser's error that are returned. It may quote all its input, escaped.
 const COMPLAINT_CHARS_MAX: usize = 300;
 
 /// The body of `POST /ui/api`.
@@ -22,15 +23,15 @@ const COMPLAINT_CHARS_MAX: usize = 300;
 enum Call {
     /// All members, and the caller's own rights.
     Cluster,
-    /// The live check.
+    /// The live check of the invariants.
     Invariants,
     /// A question to the member with this id.
     Ask { member: String, question: Question },
-    /// What is wrong with this text as YAML, if anything. Browsers have no parser for it.
+    /// Checks this text's YAML syntax, since browsers have no parser for it.
     CheckYaml(String),
-    /// Has the member with this id lead.
+    /// Transfers leadership to the member with this id.
     MoveLeader { to: String },
-    /// The mode of consensus.
+    /// A call about the consensus mode.
     Consensus(crate::ConsensusCall),
     /// The stores with their load.
     Stores,
@@ -40,7 +41,7 @@ enum Call {
     Regions(RegionQuery),
     /// The locks in the regions from this region key on.
     Locks { from: String },
-    /// One of placement's routes. With a body it changes something.
+    /// A call of one of placement's routes. With a body it is a change.
     Placement { route: String, body: Option<Value> },
 }
 
@@ -48,13 +49,11 @@ impl Call {
     fn parse(body: &[u8]) -> Result<Self, Status> {
         serde_json::from_slice(body).map_err(|error| {
             let why = error.to_string();
-            Status::invalid_argument(format!(
-                "not a call of the console: {why:.COMPLAINT_CHARS_MAX$}"
-            ))
+            Status::invalid_argument(format!("invalid console call: {why:.COMPLAINT_CHARS_MAX$}"))
         })
     }
 
-    /// Keys, the names of clients and all changes are for `root` alone.
+    /// Keys, client names and all changes need the `root` role.
     fn needs_root(&self) -> bool {
         match self {
             Self::Cluster | Self::Invariants | Self::CheckYaml(_) | Self::Stores => false,
@@ -68,19 +67,21 @@ impl Call {
         }
     }
 
-    /// Regions may answer a member that is cut off from etcd's majority, and so has not heard that
-    /// authentication was turned on. It must neither read their keys nor change them.
+    /// Whether the call needs a read barrier. Regions may still serve a member that is cut off from
+    /// etcd's majority, and so has not learned that authentication was turned on. It must neither
+    /// read their keys nor change them.
     fn needs_majority(&self) -> bool {
         matches!(self, Self::Locks { .. } | Self::Placement { body: Some(_), .. })
     }
 }
 
 pub(crate) fn member_id(text: &str) -> Result<u64, Status> {
-    let unknown = |_| Status::invalid_argument("a member's id is a hexadecimal number");
+    let unknown = |_| Status::invalid_argument("a member id must be a hexadecimal number");
     u64::from_str_radix(text, 16).map_err(unknown)
 }
 
-/// What `user get` and `role get` tell the caller of themselves. Pages offer only what will be allowed; the gateway decides.
+/// The caller's own permissions, as `user get` and `role get` would show them. Pages use them to
+/// offer only allowed actions; the gateway enforces them.
 pub(crate) fn rights(handle: &impl Backend, visitor: &SiteVisitor) -> Value {
     let reader = handle.reader();
     let auth = reader.auth();
@@ -95,7 +96,7 @@ pub(crate) fn rights(handle: &impl Backend, visitor: &SiteVisitor) -> Value {
     json!({ "user": visitor.user, "is_root": visitor.is_root, "permissions": permissions.collect::<Value>() })
 }
 
-/// Leaves a line like those of the API's audit log.
+/// Logs a line in the format of the API's audit log.
 pub(crate) fn audit(visitor: &SiteVisitor, subject: &str, outcome: &Result<Value, Status>) {
     let (user, error) = (visitor.user.as_deref(), outcome.as_ref().err().map(Status::message));
     let subject = format!("{subject:.COMPLAINT_CHARS_MAX$}");
@@ -112,7 +113,8 @@ impl Console {
         if call.needs_root() && !visitor.is_root {
             return Err(EtcdError::PermissionDenied.into());
         }
-        // Awaited when it is the call's turn, since the role may have been revoked meanwhile.
+        // Awaited only when the call leaves the queue, since the role may be revoked while it
+        // waits.
         let confirmed = {
             let (handle, caller) = (self.handle.clone(), visitor.caller.clone());
             let (needs_root, needs_majority) = (call.needs_root(), call.needs_majority());
@@ -132,9 +134,9 @@ impl Console {
                 let check = Arc::clone(self).invariants(visitor.clone());
                 self.turns.invariant_checks.turn(user, check).await?
             }
-            // It would name its own caller.
+            // A browser could put any user into this question.
             Call::Ask { question: Question::HandOver { .. }, .. } => {
-                Err(Status::invalid_argument("the leader is moved by the call move_leader"))
+                Err(Status::invalid_argument("use the move_leader call to transfer leadership"))
             }
             Call::Ask { member, question } => {
                 let (id, console) = (member_id(&member)?, Arc::clone(self));
@@ -159,7 +161,8 @@ impl Console {
             Call::CheckYaml(text) => {
                 let check = async move { spawn_blocking(move || yaml_problem(&text)).await };
                 let problem = self.turns.yaml_checks.turn(user, check).await?;
-                let problem = problem.map_err(|_| Status::internal("the check gave no answer"))?;
+                let problem =
+                    problem.map_err(|_| Status::internal("the YAML check did not finish"))?;
                 Ok(json!({ "problem": problem }))
             }
             Call::MoveLeader { to } => {
@@ -229,7 +232,8 @@ impl Console {
     }
 }
 
-/// Checks the syntax only. Building values copies what is under anchors and in keys, once for each level: thousands of times the text.
+/// Checks the syntax only. Building values would copy the content of anchors and keys once per
+/// nesting level, which can take thousands of times the text's size.
 pub(crate) fn yaml_problem(text: &str) -> Option<String> {
     let options = options! { emit_comments: false };
     let error = Parser::new_from_str_with_options(text, options).find_map(Result::err)?;

@@ -1,4 +1,4 @@
-//! The picture of all members, as the serving one gathers it.
+//! The overview of all members, which the serving member gathers.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ impl Console {
         self.turns.picture(async move { console.gather().await }).await
     }
 
-    /// Puts a question to a member.
+    /// Sends a question to a member.
     pub(crate) fn ask(
         &self,
         member: u64,
@@ -46,7 +46,7 @@ impl Console {
     }
 }
 
-/// The members with the reports that `ask` gets of them, and the key space.
+/// Builds the cluster overview: the members with the reports that `ask` fetches, and the key space.
 pub(crate) async fn picture<F>(
     handle: &impl Backend,
     txn_ops_max: usize,

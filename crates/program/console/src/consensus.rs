@@ -1,5 +1,5 @@
-//! The mode of consensus: its figures, evidence, counters and keys. `quorate ctl audit` makes the
-//! same calls as the page.
+//! The consensus mode's figures, evidence, counters and keys. `quorate ctl audit` makes the same
+//! calls as the page.
 
 use std::{fmt::Debug, sync::Arc};
 
@@ -11,16 +11,16 @@ use tonic::Status;
 
 use crate::{Console, calls::audit};
 
-/// How many calls about the mode run at once. A receipt waits for the next batch.
+/// The most concurrent calls about the consensus mode. A receipt waits for the next batch.
 pub(crate) const CONSENSUS_CALLS_MAX: usize = 16;
 
-/// A call about the mode of consensus.
+/// A call about the consensus mode.
 #[derive(Clone, Debug, Deserialize, PartialEq, Eq)]
 #[serde(rename_all = "snake_case")]
 pub enum ConsensusCall {
     /// The `mode`, and the lists `notes`, `figures`, `evidence`, `counters` and `keys`.
     Status,
-    /// The same, once the mode is fixed in the replicated state.
+    /// Like `Status`, once the mode is fixed in the replicated state.
     Ready,
     /// The statements that the member keeps.
     Statements,
@@ -81,6 +81,6 @@ impl Console {
             subject.inspect(|subject| audit(&visitor, subject, &outcome));
             outcome
         };
-        spawn_blocking(answer).await.map_err(|_| Status::internal("the call gave no answer"))?
+        spawn_blocking(answer).await.map_err(|_| Status::internal("the call did not finish"))?
     }
 }

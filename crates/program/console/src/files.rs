@@ -1,9 +1,10 @@
-//! What the browser loads: files that are part of the binary, the same for everybody.
+//! The static files. They are embedded in the binary, and the same for every user.
 
 use bytes::Bytes;
 use http::{HeaderValue, Method, Response, StatusCode, header, request::Parts};
 
-/// Nothing inline, nothing from or to elsewhere, no framing; and the browser refuses to parse any string as markup.
+/// The content security policy: no inline code, no other origins, no framing, and no parsing of
+/// strings as markup.
 const CONTENT_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
     connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
     require-trusted-types-for 'script'; trusted-types 'none'";
@@ -90,7 +91,7 @@ fn response(status: StatusCode, content_type: &'static str, text: &'static str) 
         (header::CONTENT_TYPE, content_type),
         (header::CONTENT_SECURITY_POLICY, CONTENT_POLICY),
         (header::REFERRER_POLICY, "same-origin"),
-        // The browser asks each time whether its copy is good, so an upgrade shows at once.
+        // The browser revalidates its copy each time, so an upgrade takes effect at once.
         (header::CACHE_CONTROL, "no-cache"),
     ];
     response

@@ -1,4 +1,5 @@
-//! A flight recording that somebody steps through. It stays with its member, which replays the part that is looked at.
+//! A flight recording that a user steps through. It stays on its member, which replays the part
+//! being viewed.
 
 use std::time::Duration;
 
@@ -12,11 +13,11 @@ use serde_json::{Value, json};
 
 use crate::hex;
 
-/// How long a recording is kept in memory.
+/// The time a recording is kept in memory.
 const RECORDING_AGE_MAX: Duration = Duration::from_mins(30);
-/// How many steps one answer has.
+/// The most steps in one answer.
 const STEPS_TOLD_MAX: u64 = 100;
-/// How many changes of role, term or leader a summary names: the newest.
+/// The most changes of role, term or leader in a summary. The newest are listed.
 const MARKS_MAX: usize = 50;
 
 /// A recording, and when it was taken.
@@ -31,7 +32,7 @@ impl Taken {
         Self { file, at }
     }
 
-    /// Tells it from the one before and the one after.
+    /// An id that distinguishes it from earlier and later recordings.
     pub(crate) fn id(&self) -> u64 {
         u64::try_from(self.at.as_micros()).unwrap_or_default()
     }
@@ -40,7 +41,7 @@ impl Taken {
         now > self.at + RECORDING_AGE_MAX
     }
 
-    /// Replays all of it with every invariant checked, and finds the steps that are worth a look.
+    /// Replays the whole recording with every invariant checked, and lists the notable steps.
     pub(crate) fn summary(&self) -> Result<Value, FlightError> {
         let recording = Recording::read(&self.file)?;
         let (first, zero) = beginning(&recording);
@@ -72,7 +73,7 @@ impl Taken {
         }))
     }
 
-    /// The steps from the one with this place in the recording on.
+    /// A page of steps, starting at position `from` in the recording.
     pub(crate) fn steps(&self, from: u64) -> Result<Value, FlightError> {
         let mut recording = Recording::read(&self.file)?;
         let (first, zero) = beginning(&recording);
@@ -94,7 +95,7 @@ impl Taken {
     }
 }
 
-/// The number of its first step, and the time of it.
+/// The number and the time of the recording's first step.
 fn beginning(recording: &Recording<'_>) -> (u64, Mono) {
     recording.segments.first().map_or((0, Mono(0)), |segment| (segment.first_step, segment.begun))
 }
@@ -134,7 +135,7 @@ mod tests {
 
     use super::*;
 
-    /// Of a ring that has forgotten its beginning.
+    /// A recording whose ring has wrapped around.
     fn recording() -> Vec<u8> {
         let snapshot = SnapshotMeta {
             last: EntryId::default(),

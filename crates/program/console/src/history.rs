@@ -1,6 +1,7 @@
-//! A member's last hour: differences of the counters behind `/metrics`, and who led.
+//! A member's last hour: differences of the counters behind `/metrics`, and the leader changes.
 //!
-//! Times are since the console was opened. What has no value, such as the latency of no requests, is NaN, and `null` in JSON.
+//! Times count from the opening of the console. An undefined value, such as the latency of no
+//! requests, is NaN, and `null` in JSON.
 
 #![allow(clippy::cast_precision_loss, reason = "counts become points of plots")]
 
@@ -15,17 +16,17 @@ use serde_json::{Value, json};
 
 use crate::{hex, workload::TikvCounts};
 
-/// How far samples are apart, at least.
+/// The minimum interval between samples.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
-/// An hour of them.
+/// An hour of samples.
 const SAMPLES_MAX: usize = 720;
-/// How many changes of the leader are remembered.
+/// The number of leader changes that are kept.
 const REIGNS_MAX: usize = 128;
 
-/// Works a figure out of what was counted in one interval.
+/// Computes a figure from the counts of one interval.
 type Figure = fn(&Counts) -> f64;
 
-/// What a sample holds. Rates are per second, latencies in seconds.
+/// The figures of a sample. Rates are per second, latencies in seconds.
 const FIGURES: [(&str, Figure); 23] = [
     ("fsync_p99", |it| it.fsyncs.quantile(0.99)),
     ("fsync_p50", |it| it.fsyncs.quantile(0.5)),
@@ -52,7 +53,7 @@ const FIGURES: [(&str, Figure); 23] = [
     ("tikv_p99", |it| it.levels.given.tikv.p99.unwrap_or(f64::NAN)),
 ];
 
-/// What a sample needs beside the status and the metrics.
+/// A sample's inputs other than the status and the metrics.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Readings {
     pub(crate) watchers: usize,
@@ -61,7 +62,7 @@ pub(crate) struct Readings {
     pub(crate) tikv: TikvCounts,
 }
 
-/// Two rings, oldest first.
+/// Rings of samples and of leaders, oldest first.
 #[derive(Debug, Default)]
 pub(crate) struct History {
     /// The counters at the last sample.
@@ -70,7 +71,7 @@ pub(crate) struct History {
     reigns: VecDeque<Reign>,
 }
 
-/// A time with one leader, or with none.
+/// A period with one leader, or with none.
 #[derive(Debug)]
 struct Reign {
     since: Duration,
@@ -131,7 +132,7 @@ impl History {
         self.samples.iter().map(|(_, [fsync_p99, ..])| *fsync_p99).rfind(|took| !took.is_nan())
     }
 
-    /// Who led, and since how many seconds.
+    /// The recent leaders, each with the seconds since it took over.
     pub(crate) fn reigns(&self, now: Duration) -> Value {
         let row = |reign: &Reign| {
             let age = now.saturating_sub(reign.since).as_secs_f64();
@@ -153,7 +154,7 @@ pub(crate) fn rounded(figure: f64) -> f64 {
     format!("{figure:.3e}").parse().unwrap_or(f64::NAN)
 }
 
-/// What was counted in some time.
+/// The counts over a period.
 #[derive(Debug, Default)]
 struct Counts {
     seconds: f64,
@@ -169,7 +170,7 @@ struct Counts {
     levels: Levels,
 }
 
-/// What is read at the end of that time, and is no difference.
+/// Gauges read at the end of the period, which are not differenced.
 #[derive(Clone, Copy, Debug, Default)]
 struct Levels {
     memory_bytes: f64,
@@ -213,7 +214,7 @@ impl Counts {
             errors: self.errors - earlier.errors,
             cpu_seconds: self.cpu_seconds - earlier.cpu_seconds,
             levels: self.levels,
-            // A peer that is removed takes its counts along.
+            // The sum drops when a peer is removed.
             sent_bytes: (self.sent_bytes - earlier.sent_bytes).max(0.0),
             saved_bytes: (self.saved_bytes - earlier.saved_bytes).max(0.0),
         }

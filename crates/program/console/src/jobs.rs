@@ -1,18 +1,18 @@
-//! Long answers, which only `root` can ask for, such as replays and rankings: a few at a time, and
-//! none on a thread that serves others.
+//! Runs expensive questions such as replays and rankings, which only `root` can ask: a few at a
+//! time, each on its own thread.
 
 use std::{sync::Arc, thread};
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// How many a member works on at once.
+/// The most jobs that a member runs at once.
 const CONSOLE_JOBS_MAX: usize = 4;
 
-/// The room for jobs.
+/// The slots for jobs.
 #[derive(Debug)]
 pub(crate) struct Jobs(Arc<Semaphore>);
 
-/// The room of one, until it is dropped.
+/// One job's slot, held until it is dropped.
 pub(crate) struct Job(OwnedSemaphorePermit);
 
 impl Default for Jobs {
@@ -24,20 +24,19 @@ impl Default for Jobs {
 impl Jobs {
     pub(crate) fn admit(&self) -> Result<Job, &'static str> {
         let room = Arc::clone(&self.0).try_acquire_owned();
-        room.map(Job)
-            .map_err(|_| "the member is busy with other questions of the console; try again")
+        room.map(Job).map_err(|_| "the member is busy with other console requests; try again")
     }
 }
 
 impl Job {
-    /// Does `work` on a thread of its own. The room is free before `done` is told.
+    /// Runs `work` on its own thread. The slot is freed before `done` is called.
     pub(crate) fn run<T>(
         self,
         work: impl FnOnce() -> T + Send + 'static,
         done: impl FnOnce(T) + Send + 'static,
     ) {
         let thread = thread::Builder::new().name("console".into());
-        // Without a thread `done` is dropped, and whoever waits reports that no answer came.
+        // If the spawn fails, `done` is dropped and the caller reports that no answer came.
         let _ = thread.spawn(move || {
             let outcome = work();
             drop(self.0);

@@ -1,5 +1,5 @@
-//! Moving the leader from any member's console. etcd's API takes that request only at the leader,
-//! which a browser can't reach from another member's page.
+//! Leadership transfer from any member's console. etcd's API accepts that request only at the
+//! leader, which a browser cannot reach from another member's page.
 
 use quorate_etcd_api::backend::Backend;
 use quorate_etcd_kv::auth::Caller;
@@ -9,7 +9,7 @@ use tonic::Status;
 use crate::{Console, member::Question};
 
 impl Console {
-    /// Has the leader hand over to `to`. The leader checks the caller's role again.
+    /// Asks the leader to transfer leadership to `to`. The leader checks the caller's role again.
     pub(crate) async fn move_leader(
         &self,
         caller: Option<Caller>,

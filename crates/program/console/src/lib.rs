@@ -1,18 +1,22 @@
-//! The web console of a member: its files, and what it gathers from the cluster.
+//! A member's web console: its static files, and the API that gathers data from the cluster.
 //!
-//! The pages are the modules under `assets/`, served as they are written. Keys, leases and logging in go from the browser to the
-//! JSON gateway, so this crate never sees a stored value or a password. Everything else is a call to `/ui/api`, which the serving
-//! member answers by putting questions to the members, itself included:
+//! The pages are the modules under `assets/`, served as they are written. Keys, leases and logging
+//! in go from the browser to the JSON gateway, so this crate never sees a stored value or a
+//! password. Everything else is a call to `/ui/api`, which the serving member answers by putting
+//! questions to the members, itself included:
 //!
-//! - `files`: what the browser loads, and its content policy;
-//! - `calls`: what a browser may ask, and who; `cluster`: the picture of all members; `consensus`: the mode and its evidence;
-//! - `turns`, `lines`, `jobs`: how much of that is done at once, and for whom;
-//! - `member`: what one member answers; `history`: its last hour; `archive`: its weeks before; `flight`: its recording, step by step;
+//! - `files`: the static files and their content security policy;
+//! - `calls`: the browser's calls and their permissions; `cluster`: the overview of all members;
+//!   `consensus`: the mode and its evidence;
+//! - `turns`, `lines`, `jobs`: concurrency limits, and fairness between users;
+//! - `member`: one member's answers; `history`: its last hour; `archive`: the weeks before;
+//!   `flight`: its recording, step by step;
 //! - `workload`: its sampled requests; `regions`: its store; `leadership`: moving the leader;
 //! - `bft`: the console of a Byzantine-safe member.
 //!
-//! Ids, terms, indexes and revisions are strings in JSON: JavaScript's numbers have 53 bits. Times are ages, so no two clocks need to
-//! agree. Why it is built so: `docs/decisions/0027-the-console-is-plain-modules.md`.
+//! Ids, terms, indexes and revisions are strings in JSON, because JavaScript's numbers have 53
+//! bits. Times are ages, so no two clocks need to agree. The design is explained in
+//! `docs/decisions/0027-the-console-is-plain-modules.md`.
 
 mod archive;
 mod bft;
@@ -74,27 +78,27 @@ pub struct Console {
     store: OnceLock<Arc<dyn ConsoleStoreSource>>,
     /// Unset with `--advice off`.
     adviser: OnceLock<Arc<MemberAdviser>>,
-    /// The last census of regions, and until when it is shown.
+    /// The last census of regions, and when it expires.
     census: Mutex<Option<(Instant, serde_json::Value)>>,
     turns: BrowserTurns,
     jobs: Jobs,
 }
 
-/// One row of the page of settings.
+/// One row of the Settings page.
 #[derive(Clone, Debug, Serialize)]
 pub struct SettingInForce {
     /// The flag, without dashes.
     pub name: &'static str,
-    /// `None`: it is a secret.
+    /// The value; `None` for a secret.
     pub value: Option<String>,
-    /// The flag, variable, or file and line that gave it; `None`: it is the default.
+    /// The flag, variable, or file and line that set it; `None` for the default.
     pub origin: Option<String>,
-    /// What it does.
+    /// The setting's help text.
     pub help: String,
 }
 
 impl Console {
-    /// Opens the console of a running member, which answers those of the others from now on.
+    /// Opens the console of a running member. From now on it answers the other members' consoles.
     pub fn open(
         handle: &Handle,
         metrics: &Arc<Metrics>,
@@ -130,12 +134,13 @@ impl Console {
         self.store.get_or_init(|| source);
     }
 
-    /// Adds the page of advice, and older samples to the plots. Only the first call has an effect.
+    /// Adds the Advice page, and older samples to the plots. Only the first call has an effect.
     pub fn attach_adviser(&self, adviser: Arc<MemberAdviser>) {
         self.adviser.get_or_init(|| adviser);
     }
 
-    /// Keeps the history. Call it every [`quorate_etcd_server::TICK`], which is how exactly elections are timed.
+    /// Records the history. Call it every [`quorate_etcd_server::TICK`], which is also the
+    /// resolution of the recorded leader changes.
     pub fn tick(&self) {
         let (now, status) = (self.opened.elapsed(), self.handle.status());
         self.history.lock().note(now, &status, &self.metrics, || {
@@ -159,7 +164,7 @@ impl Site for Console {
     }
 }
 
-/// A member or a cluster, as `quorate ctl` names it.
+/// Formats a member's or a cluster's id as `quorate ctl` does.
 fn hex(id: u64) -> String {
     format!("{id:x}")
 }

@@ -1,4 +1,4 @@
-//! Work for which there is little room. Users wait in line, and none can take all of it.
+//! Fair queues for work with limited concurrency: no single user can take all slots.
 
 use std::{
     collections::BTreeMap,
@@ -9,28 +9,28 @@ use parking_lot::Mutex;
 use quorate_etcd_api::backend::ServerError;
 use tokio::sync::Semaphore;
 
-/// How many calls of one user work or wait in one line.
+/// The most calls of one user that run or wait in one queue.
 const USER_CALLS_MAX: usize = 64;
 
-/// A line in front of some room. A user holds or waits for half of the room at most; their other
-/// calls wait behind those.
+/// A queue in front of a fixed number of slots. A user holds or waits for at most half of the
+/// slots; the user's other calls wait behind those.
 #[derive(Debug)]
 pub(crate) struct Line {
     room: Arc<Semaphore>,
     size: usize,
-    /// The share of each user who has a call here. `None`: authentication is off, and callers
-    /// can't be told apart.
+    /// The share of each user with a call here. The key is `None` when authentication is off, so
+    /// that callers are indistinguishable.
     shares: Mutex<BTreeMap<Option<String>, Weak<Semaphore>>>,
 }
 
 impl Line {
-    /// With room for `size` calls, two at least.
+    /// A queue with `size` slots, which must be at least two.
     pub(crate) fn new(size: usize) -> Self {
         Self { room: Arc::new(Semaphore::new(size)), size, shares: Mutex::default() }
     }
 
-    /// Does `work` when it is this user's turn. A turn lasts in a task of its own: hanging up
-    /// does not end it.
+    /// Runs `work` when this user gets a slot. It runs in its own task, so a disconnect does not
+    /// cancel it.
     pub(crate) async fn turn<T: Send + 'static>(
         &self,
         user: Option<&str>,
@@ -76,7 +76,7 @@ mod tests {
 
     const WORK: Duration = Duration::from_secs(1);
 
-    /// Each user makes one call more than they may, which is refused.
+    /// Each user makes one call more than the limit, which is refused.
     async fn flooded(users: &[&'static str]) -> (Arc<Line>, JoinSet<Result<(), ServerError>>) {
         let (line, mut calls) = (Arc::new(Line::new(2)), JoinSet::new());
         for &user in users {

@@ -1,4 +1,4 @@
-//! What one member answers about itself, to its own console and to those of the others.
+//! A member's answers about itself, to its own console and to those of the other members.
 
 use std::{
     sync::{Arc, mpsc},
@@ -26,7 +26,7 @@ use crate::{
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Question {
-    /// How it is now.
+    /// Its current status.
     Report,
     /// Its samples of the last seconds.
     History { seconds: u64 },
@@ -34,27 +34,28 @@ pub(crate) enum Question {
     Advice,
     /// Its settings.
     Settings,
-    /// Takes a flight recording, in place of the last one.
+    /// Takes a flight recording, which replaces the last one.
     Record,
     /// Steps of that recording, counted from its beginning.
     Steps { recording: u64, from: u64 },
-    /// Who loads it.
+    /// The ranking of its sampled requests.
     Ranking(SampleQuery),
     /// Its part of the heat map.
     Heat(SampleQuery),
     /// The transactions that wait for a lock at its store.
     LockWaits,
-    /// To the leader, for this user and revision of the auth store. Never a browser's own question.
+    /// Asks the leader to transfer leadership, on behalf of this user and auth revision. A browser
+    /// may not send it directly.
     HandOver { to: u64, caller: Option<(String, u64)> },
 }
 
 impl Question {
-    /// What neither a member's status nor `/metrics` tells is for `root` alone.
+    /// Anything that neither a member's status nor `/metrics` exposes needs the `root` role.
     pub(crate) fn needs_root(&self) -> bool {
         !matches!(self, Self::Report | Self::History { .. } | Self::Advice)
     }
 
-    /// How long its answer is waited for.
+    /// The timeout for its answer.
     pub(crate) fn patience(&self) -> Duration {
         Duration::from_secs(match self {
             Self::Report => 1,
@@ -69,7 +70,7 @@ impl Respondent for Console {
     fn respond(self: Arc<Self>, question: &[u8], respond: Respond) {
         let done = |answer: Result<Value, String>| respond(json!(answer).to_string().into());
         match serde_json::from_slice(question) {
-            Err(error) => done(Err(format!("this member does not know the question: {error}"))),
+            Err(error) => done(Err(format!("this member does not support the request: {error}"))),
             Ok(
                 question @ (Question::Report
                 | Question::History { seconds: ..=3600 }
@@ -141,7 +142,7 @@ impl Console {
     }
 }
 
-/// How a member is now.
+/// A member's current status.
 pub(crate) fn report(
     handle: &impl Backend,
     metrics: &Metrics,
@@ -195,7 +196,7 @@ fn link(id: u64, peer: &PeerMetrics) -> Value {
     })
 }
 
-/// The members with which a snapshot is under way.
+/// The members with which a snapshot transfer is in progress.
 fn under_way(snapshots: &Labelled<Gauge, 1>) -> Vec<&String> {
     snapshots.series().filter(|(_, count)| count.get() > 0).map(|([member], _)| member).collect()
 }

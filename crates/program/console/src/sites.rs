@@ -1,4 +1,4 @@
-//! The page of sites: a parent's sites and grants, or a site's own record.
+//! The Sites page: a parent's sites and grants, or a site's own record.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -10,7 +10,7 @@ use tonic::Status;
 use crate::Console;
 
 impl Console {
-    /// What the serving member has applied.
+    /// The sites and grants in the serving member's applied state.
     pub(crate) fn sites(&self) -> Result<Value, Status> {
         let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let now_ms = u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX);

@@ -1,4 +1,4 @@
-//! Answers share the peer connections and the processors with Raft, so browsers take turns.
+//! Limits on browsers' calls, whose answers share the peer connections and the CPUs with Raft.
 
 use std::{sync::Arc, time::Duration};
 
@@ -8,19 +8,21 @@ use tokio::{sync::Mutex, time::Instant};
 
 use crate::lines::Line;
 
-/// How long a picture is shown again. So members are asked no more often, however many pages are open.
+/// The time a cluster overview is cached. It bounds how often members are asked, however many pages
+/// are open.
 const PICTURE_AGE_MAX: Duration = Duration::from_millis(250);
-/// How many other questions of browsers are under way at once.
+/// The most other questions from browsers in flight at once.
 const QUESTIONS_MAX: usize = 4;
-/// How many checks of YAML run at once, and how many of the invariants.
+/// The most concurrent YAML checks, and likewise invariant checks.
 const CHECKS_MAX: usize = 2;
 
 #[derive(Debug)]
 pub(crate) struct BrowserTurns {
-    /// The last picture of the cluster, and when it was complete. Whoever holds the lock gathers for all who wait.
+    /// The last cluster overview, and when it was completed. The lock's holder gathers for all
+    /// waiters.
     picture: Arc<Mutex<Option<(Instant, Value)>>>,
     pub(crate) questions: Line,
-    /// Calls of the store. Those that change something may wait for minutes, in a line of their own.
+    /// Reads of the store. Changes may wait for minutes, so they have their own queue, `actions`.
     pub(crate) store_reads: Line,
     pub(crate) actions: Line,
     pub(crate) yaml_checks: Line,
@@ -41,7 +43,8 @@ impl BrowserTurns {
         }
     }
 
-    /// The last picture, or else the one that `gather` makes, in a task of its own: hanging up does not end it.
+    /// The cached overview, or else a new one from `gather`. That runs in its own task, so a
+    /// disconnect does not cancel it.
     pub(crate) async fn picture(
         &self,
         gather: impl Future<Output = Result<Value, ServerError>> + Send + 'static,

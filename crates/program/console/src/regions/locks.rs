@@ -14,16 +14,16 @@ use tonic::Status;
 
 use super::{ConsoleStore, RegionQuery, from_hex, to_hex};
 
-/// The regions that one call searches.
+/// The most regions that one call searches.
 pub(super) const SEARCHED_REGIONS_MAX: usize = 256;
-/// The locks that are read of one region. A call also ends with the region that passes this many.
+/// The most locks read from one region. A call also ends after the region that reaches this total.
 const LISTED_LOCKS_MAX: u32 = 500;
-/// How many regions are read at a time.
+/// The number of regions read concurrently.
 const CONCURRENT_READS: usize = 8;
-/// How much of a key is shown.
+/// The most bytes of a key that are shown.
 const SHOWN_KEY_BYTES: usize = 256;
 
-/// What one call has found.
+/// The result of one call.
 #[derive(Debug, Default, Serialize)]
 struct LockSearch {
     /// The timestamp of the search.

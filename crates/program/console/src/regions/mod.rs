@@ -1,5 +1,6 @@
-//! The sharded side, through the serving member's store: the census behind the banner, pages of
-//! regions, and placement's own routes for load, plans and draining. `locks` finds transactions.
+//! The pages about TiKV's regions, served through this member's store: the census behind the
+//! banner, pages of regions, and placement's own routes for load, plans and draining. `locks` finds
+//! transactions.
 //!
 //! Region keys are hexadecimal, as in PD's API.
 
@@ -26,9 +27,9 @@ use tonic::Status;
 
 use crate::Console;
 
-/// The regions of one page.
+/// The most regions on one page.
 const PAGE_REGIONS_MAX: usize = 50;
-/// A census is shown again for so many times as long as it took.
+/// A census is cached for this multiple of the time it took.
 const CENSUS_PAUSE_FACTOR: u32 = 50;
 
 /// The running store of the serving member.
@@ -36,19 +37,19 @@ const CENSUS_PAUSE_FACTOR: u32 = 50;
 pub struct ConsoleStore {
     /// Placement's agent.
     pub agent: Arc<PdAgent>,
-    /// PD's service, without a gate in front.
+    /// PD's service, without access control.
     pub pd: Arc<dyn Service>,
-    /// TiKV's side.
+    /// The store's TiKV API.
     pub tikv: Arc<TikvStore>,
 }
 
-/// Where the console finds its member's store, which opens later than the console.
+/// Provides the member's store, which opens later than the console.
 pub trait ConsoleStoreSource: Debug + Send + Sync {
     /// The store, or why it does not run.
     fn store(&self) -> Result<ConsoleStore, String>;
 }
 
-/// Which regions a page lists.
+/// A filter for a page of regions.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct RegionQuery {
@@ -97,8 +98,8 @@ impl Console {
         self.store.get().ok_or_else(none)?.store().map_err(Status::unavailable)
     }
 
-    /// The stores and the census, for the picture of the cluster. It has no keys, so any user may
-    /// see it. `null` without `--tikv`.
+    /// The stores and the census, for the cluster overview. It has no keys, so any user may see it.
+    /// `null` without `--tikv`.
     pub(crate) async fn sharding(&self) -> Value {
         let agent = match self.store.get().map(|source| source.store()) {
             None => return Value::Null,
@@ -117,7 +118,8 @@ impl Console {
             });
             json!({ "stores": stores.collect::<Value>(), "census": agent.region_census() })
         });
-        let census = census.await.unwrap_or_else(|_| json!({ "obstacle": "the member stops" }));
+        let census =
+            census.await.unwrap_or_else(|_| json!({ "obstacle": "the member is stopping" }));
         *self.census.lock() = Some((begun + begun.elapsed() * CENSUS_PAUSE_FACTOR, census.clone()));
         census
     }
@@ -147,7 +149,7 @@ impl ConsoleStore {
             agent.walk_regions(&from, |found| page.offer(found, length, &query));
             page
         });
-        walk.await.map_err(|_| Status::unavailable("the member stops"))
+        walk.await.map_err(|_| Status::unavailable("the member is stopping"))
     }
 
     /// The load of the stores, without the keys of their hottest regions.
@@ -171,7 +173,7 @@ impl ConsoleStore {
         let Ok(body) = body.collect().await;
         let answer: Value = serde_json::from_slice(&body.to_bytes())
             .map_err(|error| Status::internal(format!("placement's answer: {error}")))?;
-        let why = || answer.as_str().unwrap_or("placement refuses").to_owned();
+        let why = || answer.as_str().unwrap_or("placement refused the request").to_owned();
         match head.status {
             StatusCode::OK => Ok(answer),
             status if status.is_client_error() => Err(Status::invalid_argument(why())),
@@ -180,12 +182,13 @@ impl ConsoleStore {
     }
 }
 
-/// The pages need the operators and Quorate's own routes. PD's others can answer with all regions.
+/// Allows only the routes that the pages need: the operators and Quorate's own. PD's other routes
+/// can return all regions.
 fn checked_route(route: &str) -> Result<&str, Status> {
     if route == "operators" || route.starts_with("quorate/") {
         return Ok(route);
     }
-    Err(Status::invalid_argument("the route is `operators`, or begins with `quorate/`"))
+    Err(Status::invalid_argument("the route must be `operators` or begin with `quorate/`"))
 }
 
 fn region(found: &RegionOverview) -> Value {

@@ -11,7 +11,7 @@ use crate::history::rounded;
 /// The page joins the rows of all members into fewer.
 const HEAT_ROWS_MAX: usize = 128;
 const COLUMNS: u32 = 60;
-/// The map ends so long ago that every member has closed its window of that time.
+/// The map ends this long ago, so that every member has closed its window for that time.
 const LAG: Duration = Duration::from_millis(5500);
 
 /// Rows with equally many of the sampled keys, each with its estimated rates, oldest first.

@@ -1,5 +1,5 @@
-//! A member's sampled requests of the last hour. `ranking` tells from them who loads the member,
-//! and `heat` which keys were used when.
+//! A member's sampled requests of the last hour. `ranking` finds the sources of load in them, and
+//! `heat` shows which keys were used when.
 //!
 //! Samples come in windows of some seconds. A window is thinned as it ages, so an hour fits into a
 //! few megabytes at any rate. Keys are Base64 in JSON.
@@ -19,7 +19,7 @@ pub(crate) use self::{heat::heat, ranking::ranking};
 
 /// An hour of windows.
 const SAMPLE_WINDOWS_MAX: usize = 720;
-/// Behind so many newer windows, a window keeps so many samples and so many of its slowest requests.
+/// After this many newer windows, a window is thinned to this many samples and slowest requests.
 const THINNING: [(usize, usize, usize); 2] = [(13, 128, 8), (121, 32, 2)];
 
 /// The requests between two times, counted from the opening of the console.
@@ -71,7 +71,7 @@ enum Api {
     Tikv,
 }
 
-/// What is ranked or painted.
+/// The quantity that is ranked or plotted.
 #[derive(Clone, Copy, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "snake_case")]
 enum Measure {
@@ -79,7 +79,7 @@ enum Measure {
     Reads,
     Writes,
     Bytes,
-    /// The seconds that requests were under way.
+    /// The seconds that requests were in flight.
     Time,
     Errors,
 }
@@ -99,7 +99,7 @@ impl Measure {
     }
 }
 
-/// Which samples a question is about.
+/// A filter for samples.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub(crate) struct SampleQuery {
     seconds: u32,

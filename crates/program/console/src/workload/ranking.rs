@@ -1,4 +1,5 @@
-//! Who loads a member: its busiest clients, prefixes, keys and methods, and its slowest requests.
+//! The sources of a member's load: its busiest clients, prefixes, keys and methods, and its slowest
+//! requests.
 
 use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 
@@ -9,9 +10,9 @@ use serde_json::{Value, json};
 use super::{Filter, Measure, SampleQuery, Window, Workload, client_of};
 use crate::history::rounded;
 
-/// The rows of each list. The page shows fewer, of the sums over all members.
+/// The most rows in each list. The page sums them over all members, and shows fewer.
 const RANKED_MAX: usize = 40;
-/// How many segments of a key, behind the part that is asked for, make its prefix at most.
+/// The most segments in a key's prefix, after the part that the query gives.
 const PREFIX_SEGMENTS: usize = 2;
 /// The length of a prefix in a key without separators: that of a table's rows in TiDB.
 const PREFIX_BYTES: usize = 11;
@@ -86,9 +87,9 @@ fn slow(sample: &RequestSample, age: Duration) -> Value {
     })
 }
 
-/// The beginning of `key` by which it is grouped: some segments that end in `/` or `:`. Without
-/// one, its text up to a number. Either is counted from the end of `known`, so that asking for a
-/// prefix shows the next level.
+/// The prefix by which `key` is grouped: a few segments that end in `/` or `:`, or without
+/// separators its text up to a digit. Both are counted from the end of `known`, so that a query for
+/// a prefix shows the next level.
 fn prefix<'a>(key: &'a [u8], known: &[u8]) -> &'a [u8] {
     let rest = key.strip_prefix(known).unwrap_or(key);
     let behind_first = || rest.iter().zip(0..).skip(1);
