@@ -1,6 +1,8 @@
-//! A simulated world for the real code: one seed decides everything, and judges look at every step.
+//! Deterministic simulation of the real code: one seed determines a run, and invariants are checked
+//! after every step.
 //!
-//! It knows no clock, no file and no chance but [`Rng`], and no thread but those that share the work of the explorer.
+//! It uses no clock, no file, no randomness except [`Rng`], and no threads except the explorer's
+//! workers.
 
 pub mod chart;
 pub mod cluster;

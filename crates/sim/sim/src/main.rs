@@ -6,11 +6,12 @@ mod commands;
 
 use std::process::ExitCode;
 
-/// Worlds of servers allocate much, and small.
+/// Worlds of servers make many small allocations.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// One subcommand: its name, what it does, and the function that takes the arguments behind the name.
+/// One subcommand: its name, what it does, and the function that takes the arguments behind the
+/// name.
 struct Command {
     name: &'static str,
     about: &'static str,
@@ -19,15 +20,15 @@ struct Command {
 
 /// All subcommands.
 const COMMANDS: &[Command] = &[
-    Command { name: "help", about: "Say what there is", run: |_| Ok(help()) },
+    Command { name: "help", about: "List the commands", run: |_| Ok(help()) },
     Command {
         name: "elections",
-        about: "Say how long a group is without a leader, with fixed and with adaptive timeouts: --deaths N --hours N --seed N",
+        about: "Measure failover time with fixed and with adaptive election timeouts: --deaths N --hours N --seed N",
         run: commands::elections::run,
     },
     Command {
         name: "explore",
-        about: "See every state within a bound: --bound A|B|C|D|E|F",
+        about: "Check every reachable state within a bound: --bound A|B|C|D|E|F",
         run: commands::explore::run,
     },
     Command {
@@ -37,7 +38,7 @@ const COMMANDS: &[Command] = &[
     },
     Command {
         name: "mutants",
-        about: "Convict every bug of the catalogue (needs --features mutants): --only N --parts N --part K --shrink DIR",
+        about: "Check that every injected bug is detected (needs --features mutants): --only N --parts N --part K --shrink DIR",
         run: commands::mutants::run,
     },
     Command {
@@ -52,7 +53,7 @@ const COMMANDS: &[Command] = &[
     },
     Command {
         name: "shrink",
-        about: "Cut a failing run of the core world down and write its script: --seed S --mutant N --tries N --out DIR",
+        about: "Shrink a failing run and write its script: --seed S --mutant N --tries N --out DIR",
         run: commands::shrink::shrink,
     },
     Command {

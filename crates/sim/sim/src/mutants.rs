@@ -1,8 +1,10 @@
-//! Bugs that others have had, brought back one at a time, so that the judges can be judged: one that never convicts is no judge.
+//! Known bugs, injected one at a time to test the checkers: a checker that never fails proves
+//! nothing.
 //!
-//! Those of the core are the [`Mutant`]s of `quorate-raft`, which are one-line switches there, compiled only with the feature
-//! `mutants` and chosen by `Config::mutant`. Those of a driver, from number 100 on, are switches in [`world`](crate::core::world). Those between the core and the
-//! clients, from number 200 on, are switches in `quorate-etcd-server`, compiled only with the same feature; they are hunted in a
+//! The core's bugs are the [`Mutant`]s of `quorate-raft`: one-line switches that are compiled only
+//! with the feature `mutants` and selected by `Config::mutant`. A driver's bugs, numbered from 100,
+//! are switches in [`world`](crate::core::world). The bugs between the core and the clients,
+//! numbered from 200, are switches in `quorate-etcd-server` under the same feature; they need a
 //! [world of whole servers](crate::cluster).
 
 use quorate_raft::Mutant;
@@ -31,18 +33,18 @@ pub(crate) mod driver {
     pub(crate) const TORN_FOR_DAMAGED: u16 = 107;
     /// A voter whose disk was wiped starts again under its id.
     pub(crate) const REJOIN_WIPED: u16 = 108;
-    /// A frame's checksum is not looked at.
+    /// A frame's checksum is not verified.
     pub(crate) const BAD_FRAME: u16 = 109;
 }
 
-/// A bug that can be brought back, wherever it is.
+/// A bug that can be injected, in any layer.
 #[derive(Clone, Copy, Debug)]
 pub struct KnownBug {
     /// Its number.
     pub number: u16,
-    /// What is wrong.
+    /// A description of the bug.
     pub title: &'static str,
-    /// Who had it, or which rule of the paper it breaks.
+    /// The project that had it, or the rule of the paper that it breaks.
     pub source: &'static str,
 }
 
@@ -57,10 +59,10 @@ const fn of(number: u16, title: &'static str, source: &'static str) -> KnownBug 
     KnownBug { number, title, source }
 }
 
-/// All of them: those of the core, of its drivers, and of whole servers.
+/// All bugs: those of the core, of its drivers, and of whole servers.
 pub fn catalogue() -> impl Iterator<Item = KnownBug> {
-    // Only a world of whole servers shows what uses up the terms; it is number 222 there, and a lease that
-    // begins too late (63) is 302. Witnesses are the explorer's to judge.
+    // Only a world of whole servers exposes the exhaustion of terms, as number 222, and a lease
+    // that begins too late (63), as 302. The explorer checks witnesses.
     let is_for_others = |mutant: Mutant| {
         matches!(mutant, Mutant::TermUnbounded | Mutant::WitnessKnowsMost) || mutant.id() == 63
     };
@@ -161,14 +163,14 @@ const OUTSIDE_THE_CORE: &[KnownBug] = &[
     of(304, "a member is removed just after others have died", "Quorate, 91dd2a3"),
 ];
 
-/// Who convicted a mutant.
+/// The detection of a mutant.
 #[derive(Clone, Copy, Debug)]
 pub struct Caught {
-    /// By which property.
+    /// The violated property.
     pub judge: Judge,
-    /// In which seed.
+    /// The failing seed.
     pub seed: u64,
-    /// After how many seeds, itself included.
+    /// The number of seeds that were run, including that one.
     pub seeds: u64,
 }
 

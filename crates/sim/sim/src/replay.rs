@@ -1,4 +1,4 @@
-//! A flight recording of a live member, told step by step in the words of [`quorate_flight::narration`].
+//! Prints a live member's flight recording step by step, using [`quorate_flight::narration`].
 
 use std::io;
 
@@ -6,10 +6,10 @@ pub use quorate_flight::narration::{Shown, Telling};
 use quorate_flight::{Recording, ReplayReport, narration::describe, replay};
 use quorate_raft::Mono;
 
-/// Plays a recording and tells it, as far as it is whole.
+/// Replays and prints a recording, as far as it is intact.
 ///
 /// # Errors
-/// `out` takes no more.
+/// Writing to `out` failed.
 pub fn tell(
     recording: &Recording<'_>,
     telling: Telling,

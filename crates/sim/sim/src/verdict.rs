@@ -1,4 +1,4 @@
-//! Panics of the code under test are verdicts: they are told with the run that they end, and nowhere else.
+//! Turns panics of the code under test into violations, which are reported only with their run.
 
 use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind, set_hook, take_hook};
@@ -6,18 +6,18 @@ use std::sync::Once;
 
 use crate::core::world::{Judge, Violation};
 
-/// The usual message is held back from now on, where a verdict is made of it.
+/// Installs the panic hook that suppresses the usual message for panics that become violations.
 static HELD_BACK: Once = Once::new();
 
 thread_local! {
-    /// What the last panic said, while this thread runs something whose panics are verdicts.
+    /// The last panic's message, while this thread runs code whose panics become violations.
     static SAID: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
-/// Runs something, and convicts it if it panics, with what the panic said and where.
+/// Calls `run`, and turns a panic into a violation with its message and location.
 ///
 /// # Errors
-/// Its own, or its panic.
+/// The violation that `run` returned, or its panic.
 pub(crate) fn judged<T>(run: impl FnOnce() -> Result<T, Violation>) -> Result<T, Violation> {
     HELD_BACK.call_once(hold_back);
     let outside = SAID.replace(Some(String::new()));

@@ -1,12 +1,12 @@
-//! Runs of the explorer, told as golden scripts to the runner of the core's own tests: another driver, which judges for itself,
-//! must bring other cores to the same end.
+//! Replays the explorer's runs as golden scripts in the runner of the core's own tests. That driver
+//! has its own checks, and must bring other cores to the same final state.
 
 use goldenscript::generate;
 use quorate_sim::explore::{Bound, Bug, Story, stroll};
 
 use crate::script::Script;
 
-/// The script says at its end what the runner finds there.
+/// Asserts that the runner reproduces the script's expected output.
 fn assert_retold(story: &Story) {
     let again = generate(&mut Script::default(), &story.golden)
         .unwrap_or_else(|error| panic!("{error}\n{}\n{}", story.golden, story.chart));
@@ -37,7 +37,7 @@ fn honest_runs_end_the_same_under_another_driver() {
     assert!(steps > 10_000 && seen.iter().all(|count| *count > 0), "{steps} {seen:?}");
 }
 
-/// In a build with the feature `mutants`: what the explorer convicts is seen by the other driver too.
+/// With the feature `mutants`: the explorer's counterexamples reproduce under the other driver.
 #[cfg(feature = "mutants")]
 #[test]
 fn convicted_bugs_of_the_core_show_under_another_driver() {

@@ -1,4 +1,5 @@
-//! The charts of the book are what the cores do today. `UPDATE_GOLDENFILES=1` draws them anew: then read the text beside them again.
+//! The book's charts match what the cores do. `UPDATE_GOLDENFILES=1` redraws them; then reread the
+//! text beside them.
 
 use std::{env, fs, path::Path};
 

@@ -1,4 +1,5 @@
-//! The simulated worlds, judged: an honest run is let go, a planted bug is convicted, cut down and convicted again.
+//! Tests of the simulator: correct runs pass, and a planted bug is detected, shrunk and detected
+//! again.
 
 #[cfg(test)]
 #[allow(
@@ -112,7 +113,8 @@ mod tests {
         assert_eq!(outcome.hash, run_seed(0, &options).hash);
     }
 
-    /// In a build with the feature `mutants`, the bugs of the core as well; the rarest are left to the command.
+    /// In a build with the feature `mutants`, the bugs of the core as well; the rarest are left to
+    /// the command.
     #[cfg(feature = "mutants")]
     #[test]
     fn bugs_of_the_core_are_convicted() {

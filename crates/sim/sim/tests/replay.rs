@@ -1,4 +1,4 @@
-//! A flight recording as `quorate-sim replay` tells it.
+//! The output of `quorate-sim replay` for a flight recording.
 
 use std::process::Command;
 
@@ -16,7 +16,7 @@ fn recording() -> Vec<u8> {
     recording_without(None)
 }
 
-/// The same; what this step gave out is kept from the recorder.
+/// The same recording, with the effects of `step` hidden from the recorder.
 fn recording_without(step: Option<u64>) -> Vec<u8> {
     let membership = Membership::of_voters((1..=3).map(NodeId));
     let snapshot = SnapshotMeta { last: EntryId::default(), membership };
@@ -108,7 +108,7 @@ fn only_the_steps_and_the_state_that_were_asked_for_are_told() {
     );
 }
 
-/// What the program prints last, and its exit code.
+/// The program's last two lines, and its exit code.
 fn replay_file(name: &str, bytes: &[u8]) -> (String, Option<i32>) {
     let path = std::env::temp_dir().join(format!("quorate-{}-{name}.flight", std::process::id()));
     std::fs::write(&path, bytes).unwrap();

@@ -1,17 +1,18 @@
-//! From moments to places on the page: moments at which something is told are at least a line apart, and idle times are short.
+//! Maps times to positions on the page. Labelled times are at least a line apart, and idle periods
+//! are compressed.
 
 use super::Unit;
 
-/// Between two moments at least, in pixels.
+/// The minimum gap between two times, in pixels.
 const LEAST: f64 = 4.0;
-/// In front of a moment with a text at least.
+/// The minimum gap before a time with a label.
 const LINE: f64 = 14.0;
-/// Between two moments at most.
+/// The maximum gap between two times.
 const MOST: f64 = 56.0;
-/// What a pixel stands for in between, in nanoseconds.
+/// The scale between those limits, in nanoseconds per pixel.
 const NS_PER_PIXEL: f64 = 500_000.0;
 
-/// Where each moment stands.
+/// The position of each time.
 #[derive(Debug, Default)]
 pub(super) struct Axis {
     unit: Unit,
@@ -19,9 +20,10 @@ pub(super) struct Axis {
 }
 
 impl Axis {
-    /// An axis of these moments, each with whether there is a text beside it; in any order, and repeated as may be.
+    /// An axis for these times, each with whether it has a label. They may be unsorted and
+    /// repeated.
     pub(super) fn of(unit: Unit, mut moments: Vec<(u64, bool)>) -> Self {
-        // A moment with a text comes first among its like.
+        // Among equal times, a labelled one sorts first.
         moments.sort_unstable_by_key(|(moment, told)| (*moment, !told));
         moments.dedup_by_key(|(moment, _)| *moment);
         let mut places: Vec<(u64, f64)> = Vec::with_capacity(moments.len());
@@ -33,18 +35,18 @@ impl Axis {
         Self { unit, places }
     }
 
-    /// Where a moment stands; one before the first at the top, one behind the last at the end.
+    /// The position of a time, clamped to the ends of the axis.
     pub(super) fn place(&self, moment: u64) -> f64 {
         let at = self.places.partition_point(|(known, _)| *known <= moment);
         at.checked_sub(1).and_then(|at| self.places.get(at)).map_or(0.0, |(_, place)| *place)
     }
 
-    /// How long it is.
+    /// The axis's length in pixels.
     pub(super) fn length(&self) -> f64 {
         self.places.last().map_or(0.0, |(_, place)| *place)
     }
 
-    /// Moments to name at the axis, at least two lines apart.
+    /// The tick labels, at least two lines apart.
     pub(super) fn ticks(&self) -> Vec<(f64, String)> {
         let mut ticks: Vec<(f64, String)> = Vec::new();
         for (moment, place) in &self.places {
@@ -55,7 +57,7 @@ impl Axis {
         ticks
     }
 
-    /// A moment in words.
+    /// Formats a time.
     pub(super) fn name(&self, moment: u64) -> String {
         match self.unit {
             Unit::Steps => format!("{moment}"),

@@ -1,4 +1,4 @@
-//! Lines, bars, arrows and words.
+//! Draws a trace as SVG lines, bars, arrows and labels.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -6,38 +6,38 @@ use std::fmt::Write as _;
 use super::axis::Axis;
 use super::{EVENTS_MAX, Event, Fate, Kind, Role, Trace, Window};
 
-/// Left of the first lane: the time.
+/// The width left of the first lane, for the time axis.
 const MARGIN: f64 = 230.0;
-/// From lane to lane.
+/// The distance between lanes.
 const PITCH: f64 = 300.0;
-/// Above the first moment.
+/// The margin above the first time.
 const TOP: f64 = 12.0;
-/// For what is wrong with the network.
+/// The width reserved for network faults.
 const NETWORK: f64 = 340.0;
-/// How many faults of the network stand beside each other.
+/// The number of network faults that fit side by side.
 const COLUMNS: usize = 5;
-/// A text beside a lane has at most so many letters; all of it is shown under the pointer.
+/// The most characters in a label beside a lane. The tooltip has the full text.
 const LETTERS_MAX: usize = 44;
 
-/// What became of a drawing.
+/// A finished drawing.
 #[derive(Debug, Default)]
 pub(super) struct Drawing {
-    /// The picture's elements.
+    /// The SVG elements.
     pub(super) body: String,
     pub(super) width: f64,
     pub(super) height: f64,
-    /// How many events of the window are not shown.
+    /// The number of events in the window that are not shown.
     pub(super) omitted: usize,
 }
 
-/// The side of a lane that a text stands at.
+/// The side of a lane on which a label is placed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Side {
     Left,
     Right,
 }
 
-/// Texts by where they stand, so that those at one place are written one behind the other.
+/// Labels by position, so that those at the same position are joined.
 type Labels = BTreeMap<(usize, Side, u64), Vec<(String, &'static str)>>;
 
 struct Pen<'a> {
@@ -46,20 +46,20 @@ struct Pen<'a> {
     lanes: usize,
     out: String,
     labels: Labels,
-    /// How many messages were lost on their way from a lane, to its left or right, at a moment.
+    /// The number of lost messages by sending lane, direction and time.
     lost: BTreeMap<(usize, bool, u64), u32>,
-    /// Until when each column of the network's faults is taken.
+    /// The time until which each column of network faults is occupied.
     columns: [u64; COLUMNS],
     trace: &'a Trace,
 }
 
-/// The horizontal place of a lane.
+/// The x coordinate of a lane.
 #[allow(clippy::cast_precision_loss, reason = "a place on a page")]
 pub(super) fn lane(number: usize) -> f64 {
     MARGIN + PITCH * number as f64 + PITCH / 2.0 - 60.0
 }
 
-/// Text without what has a meaning in XML.
+/// Escapes text for XML.
 pub(super) fn plain(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
 }
@@ -71,7 +71,7 @@ fn short(text: &str) -> String {
     text.chars().take(LETTERS_MAX - 1).chain(['…']).collect()
 }
 
-/// Draws what a window shows.
+/// Draws the events in a window.
 pub(super) fn draw(trace: &Trace, window: Window) -> Drawing {
     let mut shown: Vec<&Event> = trace.events.iter().filter(|event| window.shows(event)).collect();
     shown.sort_by_key(|event| event.at);
@@ -137,7 +137,7 @@ impl Pen<'_> {
         }
     }
 
-    /// Each lane's bar, from state to state.
+    /// Draws each lane's bar, from one state change to the next.
     fn states(&mut self) {
         for number in 0..self.lanes {
             let mut own: Vec<(u64, Role, u64, &str)> = Vec::new();
@@ -205,7 +205,7 @@ impl Pen<'_> {
         }
     }
 
-    /// A small sign on a lane, with its text.
+    /// Draws a marker on a lane, with its label.
     fn mark(&mut self, number: usize, event: &Event, class: &'static str, side: Side) {
         let (x, y) = (lane(number), self.y(event.at));
         self.put(format_args!(
@@ -261,7 +261,7 @@ impl Pen<'_> {
         ))
     }
 
-    /// A place for a fault of the network beside those that last.
+    /// Finds a free column for a network fault, and returns its x coordinate.
     fn column(&mut self, event: &Event) -> f64 {
         let mut x = lane(self.lanes);
         for until in &mut self.columns {
@@ -274,7 +274,7 @@ impl Pen<'_> {
         x
     }
 
-    /// Something that is wrong for a while: beside its lane, or in the network's.
+    /// Draws a fault's duration, beside its member's lane or in the network's.
     fn span(&mut self, event: &Event, number: usize) {
         let at_member = event.member.is_some();
         let x = if at_member { lane(number) - 18.0 } else { self.column(event) };
@@ -288,7 +288,7 @@ impl Pen<'_> {
         self.label(number, side, event.at.max(self.window.from), event.text.clone(), "wrong");
     }
 
-    /// Writes all texts.
+    /// Draws all labels.
     fn words(&mut self) {
         for ((number, side, at), words) in std::mem::take(&mut self.labels) {
             let (x, anchor) = match side {

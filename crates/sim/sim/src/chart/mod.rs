@@ -1,9 +1,10 @@
-//! Sequence charts: a run as a picture, for people, who look before they read.
+//! Sequence charts of a run.
 //!
-//! Whoever runs something writes down a [`Trace`]: a plain list of [`Event`]s, each with its time, its [`Kind`], its member,
-//! its peer and a short text. [`html`] and [`svg`] draw it: a column for each member on one axis of time that runs down the
-//! page, roles and terms as coloured bars, messages as arrows, and at the right what is wrong with the network. Nothing here
-//! knows a world or a core, so any world, the explorer or a recording can be drawn.
+//! The caller records a [`Trace`]: a list of [`Event`]s, each with a time, a [`Kind`], a member, a
+//! peer and a short text. [`html`] and [`svg`] draw it: one column per member along a time axis
+//! that runs down the page, roles and terms as coloured bars, messages as arrows, and network
+//! faults at the right. The module knows no world or core, so it can draw any world, the explorer
+//! or a recording.
 //!
 //! ```
 //! use quorate_sim::chart::{Event, Fate, Kind, Role, Trace, Window, html};
@@ -15,12 +16,12 @@
 //! assert!(html(&trace, Window::of(&trace)).contains("LogMatching"));
 //! ```
 //!
-//! Events may be written down in any order. Time is not drawn to scale: moments at which something is told stand at
-//! least a line apart, and a long time in which nothing happens takes little room; the axis says what time it is. A chart draws at
-//! most [`EVENTS_MAX`] events of its window and says how many it left out.
+//! Events may be recorded in any order. Time is not to scale: labelled times are at least a line
+//! apart, long idle periods are compressed, and the axis shows the actual times. A chart draws at
+//! most [`EVENTS_MAX`] events of its window, and says how many it omitted.
 //!
-//! The page is one file without scripts; what can be hidden is hidden by style sheets. Left out: zooming, and more than
-//! one group in one chart.
+//! The page is one file without scripts; what can be hidden is hidden by style sheets. Left out:
+//! zooming, and more than one group in one chart.
 
 mod axis;
 mod draw;

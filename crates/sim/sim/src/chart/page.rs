@@ -1,4 +1,4 @@
-//! The drawing as a file: a bare SVG, or a page whose head stays in sight.
+//! Wraps a drawing in a file: a bare SVG, or an HTML page with a sticky header.
 
 use std::fmt::Write as _;
 
@@ -22,14 +22,14 @@ path.disk{fill:#777}text.disk{fill:#777}text.state{font-weight:600}
 
 const FIGURE_STYLE: &str = "svg{font-size:14px}text{stroke-width:5px;stroke-linejoin:round}text.minor,.lost.minor text{fill:#666}";
 
-/// Room for words beside the outer lanes of a figure.
+/// The margin for labels beside the outer lanes of a figure.
 const FIGURE_MARGIN: f64 = 200.0;
 
 const MARKER: &str = r##"<defs><marker id="head" viewBox="0 0 8 8" refX="7" refY="4" markerWidth="7" markerHeight="7" orient="auto"><path d="M0 0L8 4L0 8z" fill="#345"/></marker></defs>"##;
 
 const LEGEND: &str = r#"<p class="legend"><span style="background:#b9c9de">follower</span> <span style="background:#f4dc9c">pre-candidate</span> <span style="background:#eea93b">candidate</span> <span style="background:#3c9d5c;color:#fff">leader</span> <span style="border:1px dashed #b00020">down</span> &#8594; delivered; dashed violet: a further copy; dotted red with a cross: lost; green sign: commit; blue: a request; grey: disk; red bar: a fault, as long as it lasts; red line: a broken property. Time is not to scale.</p>"#;
 
-/// What stands above the lanes.
+/// The headings of the lanes.
 fn names(trace: &Trace) -> String {
     let mut out = String::new();
     for (number, name) in trace.lanes.iter().map(String::as_str).chain(["network"]).enumerate() {
@@ -43,7 +43,7 @@ fn names(trace: &Trace) -> String {
     out
 }
 
-/// What a chart leaves out.
+/// A caption with the window's range and the number of omitted events.
 fn note(drawing: &Drawing, window: Window, trace: &Trace) -> String {
     let (from, to) = (window.from, window.to.min(trace.end()));
     let range = match trace.unit {
@@ -87,7 +87,7 @@ pub fn figure(trace: &Trace) -> String {
     )
 }
 
-/// The chart as one page, which needs nothing else.
+/// The chart as a self-contained HTML page.
 pub fn html(trace: &Trace, window: Window) -> String {
     let drawing = draw(trace, window);
     let Drawing { width, height, .. } = drawing;

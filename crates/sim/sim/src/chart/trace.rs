@@ -1,109 +1,110 @@
-//! What is drawn: events, in plain words and numbers.
+//! The input of a chart: events as plain text and numbers.
 
 use super::EVENTS_MAX;
 
-/// The part that a member plays.
+/// A member's role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
     /// Its process does not run.
     Down,
-    /// It follows, or waits.
+    /// It is a follower, with or without a leader.
     Follower,
-    /// It asks whether it would win an election.
+    /// It is in the pre-vote phase.
     PreCandidate,
-    /// It asks for votes.
+    /// It requests votes.
     Candidate,
     /// It leads.
     Leader,
 }
 
-/// What becomes of a message.
+/// The outcome of sending a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
     /// It arrives.
     Delivered,
-    /// A further copy of one that arrived, or will, arrives.
+    /// A duplicate of the message arrives.
     Again,
     /// It does not arrive.
     Lost,
 }
 
-/// What happens.
+/// The kind of an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// From now on the member plays this part, in this term.
+    /// The member takes this role, in this term.
     State(Role, u64),
     /// A message goes from the member to the peer; it leaves at `at` and arrives at `until`.
     Message(Fate),
-    /// The member learns that more is committed.
+    /// The member's commit index advances.
     Commit,
-    /// A client, or an operator, asks the member for something.
+    /// A client or an operator sends the member a request.
     Call,
     /// The member's disk, its log or its state changes.
     Disk,
-    /// Something goes wrong, until `until`: with the member, or, without one, with the network or the whole group.
+    /// A fault that lasts until `until`. Without a member it affects the network or the whole
+    /// group.
     Fault,
-    /// A broken property is seen, and the run is over.
+    /// A property is violated, which ends the run.
     Broken,
 }
 
-/// One thing that happens.
+/// One event of a trace.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
-    /// When, in the trace's unit.
+    /// The start, in the trace's unit.
     pub at: u64,
-    /// When it is over; the same as `at` for what takes no time, `u64::MAX` for what does not end.
+    /// The end: equal to `at` for an instant, `u64::MAX` for an event that never ends.
     pub until: u64,
-    /// What kind of thing it is.
+    /// The kind of event.
     pub kind: Kind,
-    /// The lane of the member it happens at; for a message, of the sender.
+    /// The lane of the event's member; for a message, of the sender.
     pub member: Option<usize>,
     /// For a message, the lane of the receiver.
     pub peer: Option<usize>,
-    /// A few words.
+    /// A short label.
     pub text: String,
-    /// It happens all the time, such as a sign of life, and may be hidden.
+    /// Whether it is routine, such as a heartbeat, and may be hidden.
     pub minor: bool,
 }
 
 impl Event {
-    /// Something that happens at a moment.
+    /// An instantaneous event.
     pub fn at(at: u64, kind: Kind) -> Self {
         Self { at, until: at, kind, member: None, peer: None, text: String::new(), minor: false }
     }
 
-    /// The same, at this member.
+    /// Sets the member.
     #[must_use]
     pub fn of(self, member: usize) -> Self {
         Self { member: Some(member), ..self }
     }
 
-    /// The same, to this peer.
+    /// Sets the peer.
     #[must_use]
     pub fn to(self, peer: usize) -> Self {
         Self { peer: Some(peer), ..self }
     }
 
-    /// The same, over at this moment, or at once if that is before it began.
+    /// Sets the end, but not before the start.
     #[must_use]
     pub fn until(self, until: u64) -> Self {
         Self { until: until.max(self.at), ..self }
     }
 
-    /// The same, with a text.
+    /// Sets the label.
     #[must_use]
     pub fn says(self, text: impl Into<String>) -> Self {
         Self { text: text.into(), ..self }
     }
 
-    /// The same, as one of many.
+    /// Sets whether the event is routine.
     #[must_use]
     pub fn minor(self, minor: bool) -> Self {
         Self { minor, ..self }
     }
 }
 
-/// What time is counted in.
+/// The unit of a trace's times.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Unit {
     /// Nanoseconds from the start of the run.
@@ -116,18 +117,18 @@ pub enum Unit {
 /// A run, or a part of one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Trace {
-    /// What it is.
+    /// The chart's title.
     pub title: String,
     /// The members' names.
     pub lanes: Vec<String>,
-    /// What time is counted in.
+    /// The unit of the events' times.
     pub unit: Unit,
-    /// What happens, in any order.
+    /// The events, in any order.
     pub events: Vec<Event>,
 }
 
 impl Trace {
-    /// Nothing has happened yet to these members.
+    /// An empty trace with these lanes.
     pub fn new(
         title: impl Into<String>,
         lanes: impl IntoIterator<Item = impl Into<String>>,
@@ -136,12 +137,12 @@ impl Trace {
         Self { title: title.into(), lanes, ..Self::default() }
     }
 
-    /// Writes an event down.
+    /// Records an event.
     pub fn push(&mut self, event: Event) {
         self.events.push(event);
     }
 
-    /// The last moment at which something begins.
+    /// The start of the last event.
     pub fn end(&self) -> u64 {
         self.events.iter().map(|event| event.at).max().unwrap_or(0)
     }
@@ -150,14 +151,15 @@ impl Trace {
 /// A part of a trace's time, both ends included.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Window {
-    /// The first moment.
+    /// The start.
     pub from: u64,
-    /// The last one.
+    /// The end.
     pub to: u64,
 }
 
 impl Window {
-    /// The part of a trace that a chart can show whole: the last one, if the trace ends with something broken, and otherwise the first.
+    /// The part of a trace that fits into one chart: its end if it has a violation, or else its
+    /// beginning.
     pub fn of(trace: &Trace) -> Self {
         let mut moments: Vec<u64> = trace.events.iter().map(|event| event.at).collect();
         moments.sort_unstable();
@@ -172,7 +174,7 @@ impl Window {
         Self { from: 0, to: moments.get(EVENTS_MAX / 2).copied().unwrap_or(end) }
     }
 
-    /// Whether an event is, at least in part, within.
+    /// Whether an event overlaps the window.
     pub(super) fn shows(self, event: &Event) -> bool {
         event.at <= self.to && event.until >= self.from
     }

@@ -1,7 +1,7 @@
 //! The absurd adviser: sets every knob of a member to a random value at every tick.
 //!
-//! It goes straight to the member's hooks, past the envelope of `quorate-advice`, so the clamps of
-//! the host, the node and the core are all that protects the cluster.
+//! It calls the member's hooks directly, bypassing the envelope of `quorate-advice`, so only the
+//! clamps of the host, the node and the core protect the cluster.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use quorate_host::HostTuning;
 
 use crate::rng::Rng;
 
-/// Nothing, an extreme, or a number of any magnitude.
+/// Draws no value, an extreme, or a number of any magnitude.
 fn value(rng: &mut Rng) -> Option<u64> {
     match rng.below(8) {
         0 => None,
@@ -21,7 +21,7 @@ fn value(rng: &mut Rng) -> Option<u64> {
     }
 }
 
-/// Gives one piece of advice. Its random stream is its own, so the seed's other choices stay.
+/// Applies one round of advice. It has its own random stream, so the seed's other choices stay.
 pub(super) fn advise_absurdly(handle: &Handle, seed: u64, now: u64) {
     let rng = &mut Rng::fork(seed, now);
     let mut tuning = HostTuning::default();

@@ -31,29 +31,29 @@ use crate::{
     rng::Rng,
 };
 
-/// How often a leader whose answers come late is given a write and a read.
+/// The interval at which a leader with delayed acknowledgements gets a write and a read.
 const PROBE_EVERY_NS: u64 = 50 * MS;
-/// How long it is cut off: time for an election, a lease and a commit.
+/// The time that leader is then isolated: enough for an election, a lease and a commit.
 const DEPOSED_NS: u64 = 4 * SECOND;
-/// How many of a million membership entries restart a member, at each of their stages.
+/// The chance that a membership entry restarts a member, at each of its stages, in ppm.
 const RESTART_PPM: u32 = 120_000;
-/// How many of a million removals follow the death of other voters.
+/// The share of removals before which other voters crash, in ppm.
 const DEATHS_PPM: u32 = 400_000;
-/// How long after a member is reached again a snapshot for it has usually begun.
+/// The time after a member reconnects by which a snapshot for it has usually begun.
 const SNAPSHOT_BEGINS_NS: u64 = 8 * SECOND;
-/// A poll of a watch stream passes about so many points at which the apply side may run.
+/// The approximate number of points in a watch stream's poll at which the apply side may run.
 const WATCH_POINTS: u64 = 4;
 
 /// A later step of a fault.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum FaultStep {
-    /// The member is cut off until then.
+    /// Isolates the member until `until`.
     Isolate { member: usize, until: u64 },
-    /// The member gets a read; also a write, before `writes_until`.
+    /// Sends the member a read, and before `writes_until` also a write.
     Probe { member: usize, writes_until: u64, until: u64 },
 }
 
-/// How far a membership entry has come at a member.
+/// The progress of a membership entry at a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Stage {
     Durable,
@@ -61,11 +61,11 @@ enum Stage {
     Applied,
 }
 
-/// A linearizable read that is under way.
+/// A linearizable read in flight.
 struct Probe {
-    /// The end of what was committed when it began.
+    /// The commit index when the read began.
     committed: u64,
-    /// Whether it is confirmed.
+    /// Resolves to whether the read was confirmed.
     answer: Pin<Box<dyn Future<Output = bool> + Send>>,
 }
 
@@ -75,20 +75,21 @@ impl std::fmt::Debug for Probe {
     }
 }
 
-/// The state of all of this.
+/// The state of the coincidences and their checks.
 #[derive(Debug)]
 pub(super) struct Boundaries {
     rng: Rng,
-    /// By member.
+    /// The read in flight at each member.
     probes: BTreeMap<usize, Probe>,
-    /// Member, index and stage of the membership entries that had their chance.
+    /// The member, index and stage of each membership entry for which a restart was already drawn.
     passed: BTreeSet<(usize, u64, Stage)>,
     /// The leases of the state at each index, and the index at which each member was last compared.
     leases: BTreeMap<u64, Vec<i64>>,
     compared: BTreeMap<usize, u64>,
-    /// The member that is removed last, and the members that were down before that was asked for, each with its count of starts.
+    /// The member being removed, and the members that were down before the request, each with its
+    /// boot count.
     removal: Option<(usize, BTreeMap<usize, u64>)>,
-    /// How often a coincidence was brought about.
+    /// The number of coincidences that were produced.
     pub(super) hits: u64,
 }
 
@@ -105,7 +106,7 @@ impl Boundaries {
         }
     }
 
-    /// A process has ended.
+    /// Drops the read of a process that has ended.
     pub(super) fn disconnect(&mut self, member: usize) {
         self.probes.remove(&member);
     }
@@ -124,7 +125,7 @@ impl World {
         one.running.as_ref().filter(|running| is_free && !running.raft.is_installing())
     }
 
-    /// Before a watch stream is polled: the apply side is to run in the middle of that.
+    /// Arranges for the apply side to run in the middle of a watch stream's next poll.
     pub(super) fn arm_interleaving(&mut self, member: usize) {
         if !self.provokes(Focus::WatchSteps) {
             return;
@@ -138,7 +139,8 @@ impl World {
         }
     }
 
-    /// After that poll. Entries may pile up for the watcher's next turn, which then comes soon.
+    /// Cleans up after that poll. Entries may pile up for the watcher's next turn, which comes
+    /// soon.
     ///
     /// # Errors
     /// The apply side failed.
@@ -167,7 +169,8 @@ impl World {
         outcome.or_else(|error| self.stopped(member, &error))
     }
 
-    /// After a round: the process may die if a membership entry is the last that it has written, committed or applied.
+    /// After a round, may crash the process if a membership entry is the last that it has written,
+    /// committed or applied.
     ///
     /// # Errors
     /// Its state can't be made durable.
@@ -197,8 +200,8 @@ impl World {
         Ok(())
     }
 
-    /// The leader hears the others ever later, though without a gap that would make it step down. Then it is cut off, with the
-    /// last acknowledgements still under way.
+    /// Delays the messages to the leader more and more, though without a gap that would make it
+    /// step down. Then isolates it, with the last acknowledgements still in flight.
     pub(super) fn delay_answers(&mut self) {
         let Some(member) = self.leader() else { return };
         let cut_at = self.now + self.rng.within(100 * MS, 700 * MS);
@@ -209,10 +212,12 @@ impl World {
         self.put(self.now, Event::FaultStep(probe));
     }
 
-    /// A member stops applying, and is then cut off until it needs a snapshot. Among the entries that it has left is the grant of a
-    /// lease that ends meanwhile: a row that is neither in its state nor in the snapshot, only in between.
+    /// Stalls a member's apply side, then isolates it until it needs a snapshot. Its unapplied
+    /// entries include the grant of a lease that expires meanwhile: a row that is neither in its
+    /// state nor in the snapshot, only in between.
     pub(super) fn lag_then_isolate(&mut self, member: usize) {
-        // The leader must go on applying, or it never cuts its log: one follower at a time.
+        // Stall one follower at a time. The leader must keep applying, or it never compacts its
+        // log.
         let is_lagging = |running: &Running| running.busy_until(Side::Apply) > self.now + SECOND;
         if self.members.iter().filter_map(|one| one.running.as_ref()).any(is_lagging) {
             return;
@@ -235,7 +240,8 @@ impl World {
         self.plan_rounds(leader.number);
     }
 
-    /// A member has told the sender of a snapshot what its state holds, and goes on applying.
+    /// Resumes a member's apply side after it has reported its state's contents to a snapshot's
+    /// sender.
     pub(super) fn move_base(&mut self, member: usize) {
         if self.provokes(Focus::MovingBase)
             && let Some(running) = self.members.get_mut(member).and_then(|one| one.running.as_mut())
@@ -245,7 +251,8 @@ impl World {
         }
     }
 
-    /// Whether the operator begins with a removal. That leaves an even number of voters, for which one death more can be too many.
+    /// Whether the operator begins with a removal. That leaves an even number of voters, for which
+    /// one more crash can lose the quorum.
     pub(super) fn removes_first(&mut self) -> bool {
         self.provokes(Focus::MembershipRestarts)
             && self.plan.members >= 3
@@ -254,8 +261,8 @@ impl World {
             && self.boundaries.rng.chance(700_000)
     }
 
-    /// The operator is about to ask for the removal of `old`. So many of the others may die just before that the rest would be no
-    /// quorum.
+    /// Prepares the operator's request to remove `old`. It may first crash so many of the others
+    /// that the rest are not a quorum.
     pub(super) fn before_removal(&mut self, old: usize) {
         if self.provokes(Focus::MembershipRestarts) && self.boundaries.rng.chance(DEATHS_PPM) {
             let leader = self.leader();
@@ -271,11 +278,11 @@ impl World {
         self.boundaries.removal = Some((old, down));
     }
 
-    /// No leader begins a removal whose remaining voters, but for those that have been down since before it was asked for, are no
-    /// quorum.
+    /// Checks that no leader begins a removal that leaves no quorum, not counting the voters that
+    /// have been down since before the request.
     ///
     /// # Errors
-    /// Some member has the entry of one.
+    /// A member's log has the entry of such a removal.
     pub(super) fn check_removal(&self) -> Result<(), Violation> {
         let Some((old, down)) = &self.boundaries.removal else { return Ok(()) };
         let Some(id) = self.members.get(*old).map(|one| one.id) else { return Ok(()) };
@@ -332,7 +339,7 @@ impl World {
         }
     }
 
-    /// A member whose state holds the newest membership entry of its log lists those members.
+    /// Checks that a member which has applied its newest membership entry lists those members.
     ///
     /// # Errors
     /// It lists others.
@@ -356,8 +363,8 @@ impl World {
         })
     }
 
-    /// Every state is compared in full, leases included, with the others at its index: a row that a patch has left behind may be
-    /// gone again a few entries later.
+    /// Compares every state in full, leases included, with the others at its index. A stale row
+    /// left by a patch may be gone again a few entries later.
     ///
     /// # Errors
     /// They differ.
@@ -407,7 +414,7 @@ fn membership_stage(running: &Running) -> Option<(u64, Stage)> {
     let view = running.raft.view(SYSTEM_GROUP)?;
     let index = view.membership_index?;
     let stage = if running.handle.reader().applied().index == index.0 {
-        // With more to apply, it would stop behind the entry.
+        // With more to apply, it would stop after the entry instead of at it.
         (!running.apply().is_ready()).then_some(Stage::Applied)?
     } else if view.commit == index {
         Stage::Committed

@@ -1,4 +1,4 @@
-//! Bugs between the core and the clients, by their number in [`mutants`](crate::mutants).
+//! Injected bugs between the core and the clients, by their number in [`mutants`](crate::mutants).
 
 #[cfg(feature = "mutants")]
 use quorate_etcd_api::HandlerBug;
@@ -14,39 +14,39 @@ use super::{focus::Focus, plan::InjectedFault};
 /// The first number of a bug that only a world of whole servers can show.
 pub(crate) const FIRST: u16 = 200;
 
-/// A bug of installs, which takes a world of its own.
+/// A bug in snapshot installation, which needs its own plan.
 pub(super) const OF_INSTALLS: u16 = 210;
 
-/// A bug of the disk: salts can be guessed.
+/// A bug of the disk: salts are predictable.
 const GUESSED_SALTS: u16 = 211;
 
-/// A member's disk. Where salts can be guessed, whoever forges headers of the log uses the right one.
+/// A member's disk. With predictable salts, a client that forges log headers uses the right one.
 pub(super) fn disk(mutant: u16, seed: u64) -> MemoryVfs {
     if mutant == GUESSED_SALTS { MemoryVfs::predictable() } else { MemoryVfs::with_seed(seed) }
 }
 
-/// A bug of the transport: a frame's checksum is not looked at.
+/// A bug of the transport: a frame's checksum is not verified.
 pub(super) const UNCHECKED_FRAMES: u16 = 275;
 
-/// A bug of a leader whose apply side stands still.
+/// A bug of a leader whose apply side is stalled.
 pub(super) const OF_LEADERSHIPS: u16 = 241;
 
-/// A bug of members that have just started, best all at once.
+/// A bug of members that have just started, most likely when all restart at once.
 const OF_STARTS: u16 = 242;
 
-/// A bug that takes several groups.
+/// A bug that needs several groups.
 pub(super) const OF_GROUPS: u16 = 280;
 
-/// A bug of members that read and write more than they count.
+/// A bug of members that read and write more than they account for.
 pub(super) const OF_READS: u16 = 276;
 
-/// A bug that only a client in no hurry shows.
+/// A bug that only a slow reader exposes.
 pub(super) const OF_VIEWS: u16 = 244;
 
 /// A bug of proposals that other members forward.
 pub(super) const OF_FORWARDS: u16 = 254;
 
-/// A bug that shows where states that are still read are replaced by snapshots.
+/// A bug that shows when a snapshot replaces a state that is still being read.
 pub(super) const OF_REPLACED_STATES: u16 = 243;
 
 /// The focus that a bug needs.
@@ -61,7 +61,7 @@ pub(super) fn focus(mutant: u16) -> Option<Focus> {
     }
 }
 
-/// What goes wrong in the world of a bug that takes one of its own.
+/// The faults for a bug that needs its own set.
 pub(super) fn faults(mutant: u16) -> Option<Vec<InjectedFault>> {
     match mutant {
         OF_INSTALLS => Some(vec![InjectedFault::Strand, InjectedFault::InstallCut]),
@@ -75,7 +75,7 @@ pub(super) fn faults(mutant: u16) -> Option<Vec<InjectedFault>> {
     }
 }
 
-/// What shows a bug beside the usual faults.
+/// The fault that exposes a bug, in addition to the usual ones.
 pub(super) fn further_fault(mutant: u16) -> Option<InjectedFault> {
     match mutant {
         202 => Some(InjectedFault::Depose),
@@ -133,13 +133,13 @@ const BUGS: &[(u16, Bug)] = &[
     (304, Bug::RemovalUnchecked),
 ];
 
-/// Switches a bug on, in a build that has switches.
+/// Enables a bug, in a build with the `mutants` feature.
 #[cfg(feature = "mutants")]
 pub(super) fn switch_on(config: &mut ServerConfig, number: u16) {
     let bug = BUGS.iter().find(|(known, _)| *known == number).map(|(_, bug)| *bug);
     config.breaks.bug = bug;
 }
 
-/// Switches nothing on: this build has no switches.
+/// Does nothing: this build has no injected bugs.
 #[cfg(not(feature = "mutants"))]
 pub(super) const fn switch_on(_: &mut ServerConfig, _: u16) {}

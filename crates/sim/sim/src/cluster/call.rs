@@ -1,4 +1,4 @@
-//! One request under way: the front door's own future, polled by the world.
+//! One request in flight: the request handler's own future, polled by the world.
 
 use std::{
     future::Future,
@@ -22,38 +22,38 @@ use quorate_etcd_server::Handle;
 
 use super::{wire, workloads::warden};
 
-/// What a client asks.
+/// A client's request.
 #[derive(Clone, Debug)]
 pub(super) enum Ask {
-    /// For keys. What is put is under this lease; 0 for none.
+    /// A request for keys. Puts use this lease; 0 for none.
     Keys(Request, i64),
-    /// Forget the history before this revision.
+    /// Compacts the history before this revision.
     Compact(i64),
-    /// Rewrite the file of the state. The client does not wait for the end, which has no time limit.
+    /// Defragments the state's file. The client does not wait for the end, which has no time limit.
     Defragment,
-    /// Raise the feature level to 4, so that the members migrate their states.
+    /// Raises the feature level to 4, so that the members migrate their states.
     Finalize,
-    /// A lease of this id and time to live, in seconds.
+    /// Grants a lease with this id and TTL in seconds.
     Grant(i64, i64),
-    /// Its time anew.
+    /// Renews a lease.
     Renew(i64),
-    /// How much time it has left.
+    /// Asks for a lease's remaining TTL.
     TimeToLive(i64),
-    /// Its end.
+    /// Revokes a lease.
     Revoke(i64),
     /// A change of users or roles.
     Auth(AuthChange),
-    /// Whether a user with few permissions may do this.
+    /// A transaction of a user with few permissions, to see whether it is allowed.
     AsGuest(pb::TxnRequest),
 }
 
-/// What it hears.
+/// The reply to a request.
 #[derive(Clone, Debug)]
 pub(super) enum Answer {
     Keys(Reply),
-    /// The time to live, in seconds; 0: there is no such lease.
+    /// The TTL in seconds; 0 if there is no such lease.
     Lease(i64),
-    /// The time that is left, in whole seconds; -1: there is no such lease.
+    /// The remaining TTL in whole seconds; -1 if there is no such lease.
     Left(i64),
     Permitted(bool),
     Done,
@@ -77,9 +77,9 @@ type Outcome = Result<Answer, ServerError>;
 pub(super) struct Call {
     pub(super) ask: Ask,
     pub(super) invoke: u64,
-    /// When the client stops waiting.
+    /// The time at which the client gives up.
     pub(super) give_up_at: u64,
-    /// When its member last did a slice of it and had more to do, perhaps.
+    /// The last time that its member worked on a slice of it, possibly with more to do.
     pub(super) advanced_at: u64,
     answer: Pin<Box<dyn Future<Output = Outcome> + Send>>,
 }
@@ -91,7 +91,7 @@ impl std::fmt::Debug for Call {
 }
 
 impl Call {
-    /// Sends.
+    /// Sends the request.
     pub(super) fn begin(
         front: &Arc<Front<Handle>>,
         ask: Ask,
@@ -102,7 +102,7 @@ impl Call {
         Self { ask, invoke: now, give_up_at, advanced_at: now, answer }
     }
 
-    /// The answer, if it is there.
+    /// Polls for the answer.
     pub(super) fn poll(&mut self, alarm: &Arc<Alarm>) -> Option<Outcome> {
         let waker = Waker::from(Arc::clone(alarm));
         match self.answer.as_mut().poll(&mut Context::from_waker(&waker)) {
@@ -115,12 +115,12 @@ impl Call {
 /// No lease has this id.
 const NO_LEASE: i64 = 0;
 
-/// Whether somebody was woken.
+/// A waker that sets a flag.
 #[derive(Debug, Default)]
 pub(super) struct Alarm(AtomicBool);
 
 impl Alarm {
-    /// Whether it was, since it was asked last.
+    /// Whether it was woken since the last call.
     pub(super) fn take(&self) -> bool {
         self.0.swap(false, SeqCst)
     }
@@ -156,7 +156,7 @@ async fn serve(front: Arc<Front<Handle>>, ask: Ask) -> Outcome {
             lease::grant(&front, request).await.map(|response| Answer::Lease(response.ttl))
         }
         Ask::Renew(id) => {
-            // Not alone: what waits on a client's stream is renewed together.
+            // Send two ids, because renewals queued on a client's stream are batched.
             let renewed = lease::keep_alive(&front, vec![NO_LEASE, id]).await?;
             Ok(Answer::Lease(renewed.last().map_or(0, |response| response.ttl)))
         }
@@ -184,7 +184,7 @@ async fn keys(front: &Front<Handle>, request: Request, lease: i64) -> Result<Rep
     }
 }
 
-/// Whether an error promises that nothing was and will be done.
+/// Whether an error guarantees that the request has no effect, now or later.
 pub(super) fn is_definite(error: &ServerError) -> bool {
     matches!(
         error,

@@ -1,11 +1,11 @@
-//! A run as people want to see it, written down only when somebody asked for it.
+//! Records a run for a chart, if one was requested.
 
 use quorate_node::PeerMessage;
 use quorate_raft::{Role as RaftRole, View};
 
 use crate::chart::{Event, Fate, Kind, Role, Trace};
 
-/// Writes down what happens, or nothing.
+/// A recorder of events, which is off by default.
 #[derive(Debug, Default)]
 pub(super) struct Chronicle {
     trace: Option<Trace>,
@@ -13,18 +13,18 @@ pub(super) struct Chronicle {
 }
 
 impl Chronicle {
-    /// One that writes.
+    /// A recorder that is on.
     pub(super) fn writing(title: String, members: usize) -> Self {
         let lanes = (0..members).map(|number| format!("m{number}"));
         Self { trace: Some(Trace::new(title, lanes)), last: vec![(Role::Down, 0, 0); members] }
     }
 
-    /// What was written.
+    /// The recorded trace.
     pub(super) fn into_trace(self) -> Trace {
         self.trace.unwrap_or_default()
     }
 
-    /// What a member looks like now.
+    /// Records changes of a member's role, term and commit index.
     pub(super) fn note(&mut self, now: u64, member: usize, view: &View<'_>) {
         let Some(trace) = &mut self.trace else { return };
         let role = match view.role {
@@ -44,7 +44,7 @@ impl Chronicle {
         *last = (role, term, commit);
     }
 
-    /// A message leaves.
+    /// Records a sent message.
     pub(super) fn message(
         &mut self,
         now: u64,
@@ -68,7 +68,7 @@ impl Chronicle {
         }
     }
 
-    /// A process is gone.
+    /// Records a crash.
     pub(super) fn crash(&mut self, now: u64, member: usize) {
         if let Some(trace) = &mut self.trace {
             trace.push(Event::at(now, Kind::State(Role::Down, 0)).of(member));
@@ -78,7 +78,7 @@ impl Chronicle {
         }
     }
 
-    /// Something goes wrong, or ends.
+    /// Records a fault, or its end.
     pub(super) fn fault(
         &mut self,
         now: u64,
@@ -91,7 +91,7 @@ impl Chronicle {
         trace.push(Event { member, ..event });
     }
 
-    /// The run ends with something broken.
+    /// Records the violation that ends the run.
     pub(super) fn broken(&mut self, now: u64, text: String) {
         if let Some(trace) = &mut self.trace {
             trace.push(Event::at(now, Kind::Broken).says(text));

@@ -1,4 +1,4 @@
-//! The world's side of its clients: their turns, and what they are woken for.
+//! Schedules the clients' turns, and polls the clients that were woken.
 
 use super::{
     member::Member,
@@ -13,11 +13,11 @@ use crate::{
     rng::Rng,
 };
 
-/// How often a client that takes its time looks at its member.
+/// The interval between a slow reader's turns.
 const SLOW_READER_POLL_NS: u64 = 500 * MS;
 
 impl World {
-    /// Polls whoever was woken at a member.
+    /// Polls the clients that were woken at a member.
     pub(super) fn wake_clients(&mut self, member: usize) -> Result<(), Violation> {
         for number in 0..self.sessions.len() {
             let Some(session) = self.sessions.get_mut(number) else { continue };
@@ -44,7 +44,7 @@ impl World {
         Ok(())
     }
 
-    /// Plans a client's next turn, unless it comes by then anyway.
+    /// Schedules a client's next turn, unless an earlier one is scheduled.
     pub(super) fn plan_turn(&mut self, number: usize) {
         let now = self.now;
         let Some(session) = self.sessions.get_mut(number) else { return };
@@ -55,7 +55,7 @@ impl World {
         }
     }
 
-    /// A client's turn: to ask, or to look whether it has waited long enough.
+    /// A client's turn: sends a request, or checks whether the one in flight has timed out.
     pub(super) fn turn(&mut self, number: usize) -> Result<(), Violation> {
         let (now, closing) = (self.now, self.closing);
         let Some(session) = self.sessions.get_mut(number) else { return Ok(()) };
@@ -78,7 +78,7 @@ impl World {
                 session.begin(&running.front, now);
                 session.poll(now, &mut self.history);
             }
-            // What was sent to a process that stands still is read when it goes on.
+            // A request to a paused process is read when the process resumes.
             (Some(_), None) if self.rng.chance(500_000) => session.next_at = one.paused_until,
             (_, None) => session.move_on(now),
             (_, Some(call)) if reachable || call.give_up_at <= now => {
@@ -91,7 +91,7 @@ impl World {
         self.settle(member)
     }
 
-    /// A watcher's turn: to open its stream, or to ask how far it is.
+    /// A watcher's turn: opens its stream, or requests a progress notification.
     pub(super) fn turn_of_watcher(&mut self, number: usize) -> Result<(), Violation> {
         let now = self.now;
         let Some(watcher) = self.watchers.get(number) else { return Ok(()) };
@@ -122,7 +122,7 @@ impl World {
         watcher.forgive(polled, excused, &mut self.history.watches)
     }
 
-    /// A slow reader's turn: to ask for the state, or for more of it.
+    /// A slow reader's turn: requests the state, or its next chunk.
     pub(super) fn turn_of_slow_reader(&mut self, number: usize) -> Result<(), Violation> {
         let now = self.now;
         let Some(slow_reader) = self.slow_readers.get_mut(number) else { return Ok(()) };
@@ -143,7 +143,7 @@ impl World {
         self.settle(member)
     }
 
-    /// Whoever heard of a revision at a member looks there at once, and finds it.
+    /// Checks that a revision which a member has reported to a client is readable there at once.
     pub(super) fn look_where_told(&mut self, member: usize) -> Result<(), Violation> {
         let told = self.sessions.iter_mut().filter(|session| session.member == member);
         let told = told.filter_map(|session| session.told.take());
@@ -158,7 +158,7 @@ impl World {
     }
 }
 
-/// Everybody who asks for things.
+/// The request clients of a plan.
 pub(super) fn sessions(plan: &Plan) -> Vec<Session> {
     let load = plan.load;
     let keys = (0..load.clients).map(|_| Box::new(Keys(load)) as Box<dyn Workload>);
@@ -173,7 +173,7 @@ pub(super) fn sessions(plan: &Plan) -> Vec<Session> {
     (0..).zip(keys.chain(lists).chain(leases).chain(large).chain(warden)).map(session).collect()
 }
 
-/// Everybody who watches.
+/// The watchers of a plan.
 pub(super) fn watchers(plan: &Plan) -> Vec<Watcher> {
     let watcher = |number| {
         let rng = Rng::fork(plan.seed, 0x3a7c4 + number as u64);

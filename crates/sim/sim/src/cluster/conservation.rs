@@ -1,4 +1,5 @@
-//! What must come back to nothing: when everything is mended and every client has gone, no member holds anything for anybody.
+//! The leak check: once all faults are healed and all clients have left, no member may hold any
+//! resource for them.
 
 use std::sync::{Arc, Weak};
 
@@ -10,7 +11,7 @@ use super::{
     world::World,
 };
 
-/// A view that a member had published. Only the newest may still be there in the end.
+/// The views that a member has published. Only the newest may be alive at the end.
 #[derive(Debug, Default)]
 pub(super) struct Views(Vec<Weak<dyn View>>);
 
@@ -25,7 +26,7 @@ impl Views {
         self.0.push(newest);
     }
 
-    /// How many are pinned beside the newest.
+    /// The number of live views other than the newest.
     fn pinned(&self) -> usize {
         let alive = self.0.iter().filter(|known| known.strong_count() > 0);
         alive.count().saturating_sub(1)
@@ -33,7 +34,7 @@ impl Views {
 }
 
 impl World {
-    /// Every client goes, without a word to its member.
+    /// Disconnects every client without notifying its member.
     pub(super) fn dismiss_clients(&mut self) {
         let revision = self.members.iter().filter_map(|one| Some(one.reader()?.revision())).max();
         let now = self.now;
@@ -46,7 +47,7 @@ impl World {
         self.slow_readers.clear();
     }
 
-    /// What somebody still holds.
+    /// Describes a resource that is still held, if any.
     pub(super) fn held(&self) -> Option<String> {
         let ghosts = self.lost.iter().filter(|host| host.strong_count() > 0).count();
         if ghosts > 0 {
@@ -85,5 +86,5 @@ fn held_by(member: &Member) -> Option<String> {
     })
 }
 
-/// Files that are there only while something is under way, by the ends of their names.
+/// The suffixes of temporary files, which exist only during an operation.
 const LEFTOVERS: [&str; 3] = [".incoming", ".new", ".tmp"];

@@ -1,6 +1,7 @@
-//! A plan as a short text: what it was drawn from, what of it was made simpler, and which of its faults are left out.
+//! A shrunk plan as short text: its seed and options, the simplified settings, and the skipped
+//! faults.
 //!
-//! It means the same as long as seeds are drawn in the same way, as a seed does.
+//! Like a seed, the text keeps its meaning only as long as plans are drawn in the same way.
 
 use std::fmt::Write as _;
 
@@ -10,7 +11,8 @@ use crate::core::Options;
 /// The first line.
 pub const HEAD: &str = "quorate-sim full 1";
 
-/// What can be made simpler, each with its simplest values: the first that does is taken, in this order.
+/// The settings that can be simplified, with their simplest values. They are tried in this order,
+/// and the first value that still fails is kept.
 pub(super) const SIMPLER: [(&str, u64); 34] = [
     ("seconds", 2),
     ("seconds", 5),
@@ -49,7 +51,7 @@ pub(super) const SIMPLER: [(&str, u64); 34] = [
 ];
 
 impl Plan {
-    /// Sets a value by its name. `None`: there is no such thing.
+    /// Sets a value by its name. `None` if the name is unknown.
     pub(super) fn set(&mut self, name: &str, value: u64) -> Option<()> {
         let count = usize::try_from(value).ok()?;
         let ns = value.checked_mul(1_000)?;
@@ -93,24 +95,24 @@ impl Plan {
     }
 }
 
-/// A seed's plan with cuts.
+/// A seed's plan with the shrinker's simplifications.
 #[derive(Clone, Debug)]
 pub(super) struct Cuts {
     pub(super) seed: u64,
     pub(super) options: Options,
-    /// What was made simpler: names and values.
+    /// The names and values of the simplified settings.
     pub(super) set: Vec<(String, u64)>,
     /// The faults that are left out.
     pub(super) skipped: Vec<u64>,
 }
 
 impl Cuts {
-    /// None yet.
+    /// A plan without simplifications.
     pub(super) fn none(seed: u64, options: &Options) -> Self {
         Self { seed, options: options.clone(), set: Vec::new(), skipped: Vec::new() }
     }
 
-    /// What is left of the plan. `None`: something of it does not exist.
+    /// The simplified plan. `None` if a setting is unknown.
     pub(super) fn plan(&self) -> Option<Plan> {
         let mut plan = Plan::new(self.seed, &self.options);
         self.set.iter().try_for_each(|(name, value)| plan.set(name, *value))?;
@@ -118,7 +120,7 @@ impl Cuts {
         Some(plan)
     }
 
-    /// The same, with one thing simpler. `None`: it is so already.
+    /// A copy with one more setting simplified. `None` if that setting already is.
     pub(super) fn with(&self, name: &str, value: u64) -> Option<Self> {
         if self.set.iter().any(|(known, _)| known == name) {
             return None;
@@ -128,7 +130,7 @@ impl Cuts {
         Some(simpler)
     }
 
-    /// As a text.
+    /// Formats the cuts as text.
     pub(super) fn text(&self) -> String {
         let mut text = format!("{HEAD}\nseed {}\nmutant {}\n", self.seed, self.options.mutant);
         let asked = [
@@ -151,10 +153,10 @@ impl Cuts {
         text
     }
 
-    /// Reads such a text.
+    /// Parses the format of [`Self::text`].
     ///
     /// # Errors
-    /// The line that can't be read.
+    /// A line cannot be parsed.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         let mut cuts = Self::none(0, &Options::default());
         let told = text.lines().map(|line| line.split('#').next().unwrap_or_default().trim());

@@ -1,8 +1,9 @@
-//! Who talks to whom, as the handshake of real connections decides it, and members whose disk is lost.
+//! Peer admission, as the real transport's handshake decides it, and members whose disk is lost.
 //!
-//! A member that starts on an empty disk draws another directory's number. Every other member must refuse it, and its process
-//! must end; it is gone for the rest of the run. What the group loses that way, it does without: at most as many members as a
-//! quorum can miss. A disk is lost only when all others have met its member, since who has not can't know better.
+//! A member that starts on an empty disk draws a new directory id. Every other member must refuse
+//! it, and its process must end; it is gone for the rest of the run. It is not replaced, so at most
+//! a minority is lost that way. A disk is lost only after all other members have met its owner,
+//! since one that has not cannot detect the change.
 
 use std::collections::BTreeSet;
 
@@ -17,17 +18,17 @@ use super::{
 };
 use crate::core::world::{Judge, Violation};
 
-/// What a process says that may not go on because its directory is another one than its member's.
+/// The error text of a process that must stop because its directory is not its member's.
 const REFUSED: &str = "has already been bootstrapped";
 
-/// Who met whom, and whose disk is lost.
+/// The members that have met, and those whose disk is lost.
 #[derive(Debug, Default)]
 pub(super) struct Doors {
-    /// Who has met whom, durably.
+    /// The pairs in which the first member has durably recorded the second one's directory.
     met: BTreeSet<(usize, usize)>,
-    /// Members whose disk was lost, with the promises on it.
+    /// The members whose disk was lost, with the votes and entries on it.
     wiped: BTreeSet<usize>,
-    /// Until then, snapshots are sent with others that tell a wrong end.
+    /// Until this time, each snapshot is preceded by a copy with a wrong last index.
     pub(super) mislabels_until: u64,
 }
 
@@ -39,7 +40,7 @@ impl Doors {
 }
 
 impl World {
-    /// Loses a disk, if the group can do without it.
+    /// Wipes a disk, if the group can tolerate the loss.
     pub(super) fn wipe(&mut self, member: usize) {
         let spare = (self.members.len() - 1) / 2;
         let others = (0..self.members.len()).filter(|other| *other != member);
@@ -61,12 +62,12 @@ impl World {
         }
     }
 
-    /// The card of a member that runs.
+    /// The handshake information of a running member.
     pub(super) fn card(&self, member: usize) -> Option<PeerInfo> {
         Some(self.members.get(member)?.running.as_ref()?.handle.card())
     }
 
-    /// Whether `member` talks to `peer`, which says `card` of itself.
+    /// Whether `member` admits `peer`, which presents `card`.
     pub(super) fn admits(&mut self, member: usize, peer: usize, card: PeerInfo) -> Admission {
         let unavailable = Admission::Unavailable;
         let Some(id) = self.members.get(peer).map(|one| one.id) else { return unavailable };
@@ -79,7 +80,8 @@ impl World {
         admitted
     }
 
-    /// Whether `member` talks to `peer` as it is now; a peer that doesn't run is not asked who it is.
+    /// Whether `member` would connect to `peer` now. The identity of a peer that is down is not
+    /// checked.
     pub(super) fn would_dial(&mut self, member: usize, peer: usize) -> bool {
         let id = self.members.get(peer).map(|one| one.id).unwrap_or_default();
         let running = self.members.get(member).and_then(|one| one.running.as_ref());
@@ -90,7 +92,7 @@ impl World {
         card.is_none_or(|card| self.admits(member, peer, card) == Admission::Admitted)
     }
 
-    /// A message reaches its receiver, if the sender is one to be listened to.
+    /// Delivers a message, if the receiver admits the sender.
     pub(super) fn arrive(
         &mut self,
         (from, to): (usize, usize),
@@ -133,17 +135,18 @@ impl World {
         self.settle(to)
     }
 
-    /// What a leader that mislabels its snapshots sends before this message.
+    /// The mislabelled copy that a faulty leader sends before this snapshot chunk.
     pub(super) fn mislabelled(&self, message: &PeerMessage) -> Option<PeerMessage> {
         let mut wrong = message.clone();
         let PeerMessage::SnapshotChunk { transfer, snapshot, .. } = &mut wrong else { return None };
-        // An earlier one, so that the true one begins anew behind it.
+        // An earlier transfer id, so that the real transfer starts afresh after it.
         *transfer = transfer.wrapping_sub(1);
         snapshot.last.index.0 += 1;
         (self.doors.mislabels_until > self.now).then_some(wrong)
     }
 
-    /// A member hears that `by` knows it from another directory, if it is still the process that was refused.
+    /// Tells a member that `by` knows it with another directory, if it is still the process that
+    /// was refused.
     pub(super) fn refused(
         &mut self,
         member: usize,
@@ -165,7 +168,8 @@ impl World {
         self.settle(member)
     }
 
-    /// A process ended because of its directory. Only one whose disk was lost may; it does not come back.
+    /// Handles a process that ended because of its directory. Only a member whose disk was lost may
+    /// do that, and it does not restart.
     pub(super) fn ends_for_its_directory(
         &mut self,
         member: usize,
@@ -186,7 +190,8 @@ impl World {
         Ok(true)
     }
 
-    /// What is not yet as it must be: who lost its disk has ended, and everybody else knows everybody's directory by the log.
+    /// Describes what is still outstanding: each member that lost its disk must have ended, and all
+    /// others must know every member's directory from the log.
     pub(super) fn unknown_directory(&self) -> Option<String> {
         let lost = |number: &usize| self.doors.is_wiped(*number) && self.card(*number).is_some();
         let numbers = 0..self.members.len();

@@ -1,4 +1,4 @@
-//! What goes wrong, and the end of it.
+//! Injects faults, and heals them.
 
 use std::{
     future::Future,
@@ -30,18 +30,19 @@ use crate::{
     rng::Rng,
 };
 
-/// How many proposals a member is left with that is cut off, at most.
+/// The most proposals that are left at an isolated member.
 const STRANDED_MAX: u64 = 40;
-/// How long a forged value is, in bytes.
+/// The length of a forged value, in bytes.
 const FORGED_BYTES: usize = 12 << 10;
-/// About how many calls of the disk an install takes, with the log's record of it.
+/// The approximate number of disk calls in a snapshot install, including its log record.
 const INSTALL_CALLS: u64 = 140;
-/// How long the state machine of a deposed leader hangs: time for others to lead, and for leases to end that they renew.
+/// The time a deposed leader's state machine hangs: enough for other leaders to take over, and for
+/// the leases that they renew to reach their original expiry.
 const DEPOSED_HANGS_NS: u64 = 10 * SECOND;
 
 impl World {
-    /// Something goes wrong, and the next fault is planned. Each draws numbers of its own, so that one that is left out changes
-    /// none of the others.
+    /// Injects a fault, and schedules the next one. Each fault has its own random stream, so
+    /// skipping one does not change the others.
     pub(super) fn inject(&mut self) {
         if self.healed_at.is_some() {
             return;
@@ -138,15 +139,15 @@ impl World {
         }
     }
 
-    /// Anybody, or whoever leads.
+    /// Picks a random member, with a bias towards the leader.
     fn victim(&mut self) -> usize {
         let anybody = self.rng.position(self.members.len());
         let leader = self.leader();
         leader.filter(|_| self.rng.chance(400_000)).unwrap_or(anybody)
     }
 
-    /// Cuts off whoever leads, for as long as it takes others to lead. Its state machine hangs beyond that, unless there is a
-    /// member with one that does.
+    /// Isolates the leader long enough for another to be elected. Its state machine hangs for
+    /// longer, unless another member's already does.
     fn depose(&mut self) {
         let hangs = |member: &Member| {
             member
@@ -165,7 +166,7 @@ impl World {
         self.cut(until, |from, to| from == leader || to == leader);
     }
 
-    /// The member that leads, or says so.
+    /// A member that believes it is the leader.
     pub(super) fn leader(&self) -> Option<usize> {
         let leads = |member: &&Member| {
             let view = member.running.as_ref().and_then(|running| running.raft.view(SYSTEM_GROUP));
@@ -180,13 +181,13 @@ impl World {
         }
     }
 
-    /// Whether the run hunts a bug that shows after a crash between a state's install and the
-    /// log's record of it. A random call of the disk seldom falls there.
+    /// Whether the run targets a bug that needs a crash between a snapshot's install and its log
+    /// record. A randomly chosen disk call seldom falls there.
     pub(super) fn aims_at_installs(&self) -> bool {
         self.plan.mutant == super::bugs::OF_INSTALLS
     }
 
-    /// The power goes at one of the next calls of the disk, also of one that is about to start again.
+    /// Cuts the power at one of the next disk calls, also for a member that is about to restart.
     fn power_off(&mut self, member: usize) {
         let call = self.rng.below(60);
         let faults = Faults { power_off_at_call: Some(call), ..Faults::default() };
@@ -203,7 +204,8 @@ impl World {
         files.iter().filter_map(number).max().unwrap_or(1)
     }
 
-    /// Removes a key that is not there. Nobody waits for the answers, and nothing is changed: no history has to know of them.
+    /// Proposes `count` deletions of a missing key. No client waits for them and they change
+    /// nothing, so no history needs to record them.
     pub(super) fn leave_proposals(&mut self, member: usize, count: u64, key: &[u8]) {
         let Some(one) = self.members.get(member) else { return };
         let Some(running) = &one.running else { return };
@@ -216,7 +218,8 @@ impl World {
         self.plan_rounds(member);
     }
 
-    /// The power goes at one of the next calls of the disk when an install is under way and one was to be cut short.
+    /// Cuts the power at one of the next disk calls, if an install is in progress and such a cut is
+    /// pending.
     pub(super) fn maybe_cut_install(&mut self, member: usize, installs: bool) {
         if installs && std::mem::take(&mut self.install_cut) {
             let call = self.rng.below(INSTALL_CALLS);
@@ -239,7 +242,7 @@ impl World {
         self.break_disk(member, Faults { capacity_bytes, ..Faults::default() });
     }
 
-    /// Nothing passes between a member and the others until then.
+    /// Partitions a member from all others until `until`.
     pub(super) fn isolate(&mut self, member: usize, until: u64) {
         self.cut(until, |from, to| from == member || to == member);
     }
@@ -254,7 +257,7 @@ impl World {
         }
     }
 
-    /// A broken process, or one of a later version, forwards what nobody can apply.
+    /// Forwards proposals that no member can apply, as a broken process or a later version might.
     fn forward_garbage(&mut self) {
         let leads = |member: &Member| {
             let view = member.running.as_ref()?.raft.view(SYSTEM_GROUP)?;
@@ -273,7 +276,8 @@ impl World {
         self.put(self.now, Event::Arrival { from, to, card, message: Box::new(message) });
     }
 
-    /// A broken process speaks for another member, and claims one of the last terms that there are.
+    /// Sends a message in another member's name with a term near the maximum, as a broken process
+    /// might.
     fn claim_a_wild_term(&mut self, to: usize) {
         let from = self.rng.position(self.members.len());
         let Some(card) = self.card(from).filter(|_| from != to) else { return };
@@ -290,7 +294,7 @@ impl World {
         self.put(self.now, Event::Arrival { from, to, card, message: Box::new(message) });
     }
 
-    /// The connections of a member break, both ways, and come back.
+    /// Resets a member's connections in both directions.
     fn reset(&mut self, member: usize) {
         self.forget_arrivals(member);
         for other in (0..self.members.len()).filter(|other| *other != member) {
@@ -303,12 +307,14 @@ impl World {
         }
     }
 
-    /// A bit flips in a file of a member that is about to start. On a copy of its disk a server must refuse to start, or show
-    /// the same state. Then the member starts from the disk as it was: an operator who replaces members does so elsewhere.
+    /// Flips a bit in a file of a member that is about to start. On that copy of its disk, a server
+    /// must refuse to start or show the same state. The member then starts from the undamaged disk;
+    /// the operator's replacement of members is tested elsewhere.
     pub(super) fn try_a_flipped_bit(&mut self, number: usize) -> Result<(), Violation> {
         let (now, further) = (self.now, (self.group_config(), Ledger::default()));
         let Some(member) = self.members.get_mut(number) else { return Ok(()) };
-        // A lost machine may lose the marks that tell damage to the very last batch from a torn one: docs/formats/wal.md.
+        // A power loss may drop the marks that distinguish a damaged last batch from a torn one:
+        // docs/formats/wal.md.
         let told = if member.power_was_lost { Told::default() } else { self.witness.told(number) };
         let good = member.disk.crashed_copy(CrashStyle::KeepAll, 0);
         let bad = member.disk.crashed_copy(CrashStyle::KeepAll, 0);
@@ -331,7 +337,7 @@ impl World {
         Ok(())
     }
 
-    /// The safety phase ends: everything is mended, and from now on nothing goes wrong.
+    /// Ends the safety phase: heals all faults, and injects no more.
     pub(super) fn heal(&mut self) {
         self.healed_at = Some(self.now);
         self.chronicle.fault(self.now, None, "heals".into(), None);
@@ -345,7 +351,7 @@ impl World {
             one.hung_until = 0;
             let is_up = one.running.is_some();
             if self.excused.contains(&member) {
-                // A disk that failed once can't be trusted by who knows it: its process ends.
+                // A process cannot trust a disk that has failed it, so it ends.
                 if is_up {
                     self.crash(member);
                 } else if let Some(one) = self.members.get(member) {
@@ -357,13 +363,13 @@ impl World {
     }
 }
 
-/// What a server with a flipped bit shows that it must not.
+/// Checks that a server with a flipped bit shows the same state and log as one without.
 fn compare(truth: &Running, shown: &Running, told: Told) -> Result<(), String> {
     let (right, wrong) = (truth.handle.reader(), shown.handle.reader());
     if right.applied() != wrong.applied() {
         return Err(format!("applied {:?} instead of {:?}", wrong.applied(), right.applied()));
     }
-    // A flipped bit that is found when it is read is an error, and no wrong answer.
+    // A flipped bit that is detected on reading gives an error, which is not a wrong answer.
     if let (Ok(right), Ok(wrong)) = (right.hash_kv(0), wrong.hash_kv(0))
         && right != wrong
     {
@@ -376,7 +382,7 @@ fn compare(truth: &Running, shown: &Running, told: Told) -> Result<(), String> {
     if wrong.last.index.0 < told.durable.min(right.last.index.0) {
         return Err(format!("its log ends at {} instead of {}", wrong.last, right.last));
     }
-    // Of a step in which the process died, nothing was told: its record may go.
+    // The step in which the process died was never acknowledged, so its record may be lost.
     let is_back = wrong.term.0 < told.term.min(right.term.0);
     let forgets = wrong.term.0 == told.term && told.vote.is_some() && wrong.vote != told.vote;
     if is_back || forgets {

@@ -1,7 +1,8 @@
 //! A share of the seeds concentrates on one subject that random faults seldom reach.
 //!
-//! A focus changes the plan after everything else is drawn, and draws from streams of its own: a seed without one runs as if
-//! there were none. A bug that needs a focus is hunted in the same worlds as ordinary seeds of that focus.
+//! A focus changes the plan after everything else is drawn, and draws from streams of its own: a
+//! seed without one runs as if there were none. A bug that needs a focus is hunted in the same
+//! worlds as ordinary seeds of that focus.
 
 use quorate_etcd_server::LowerLimits;
 
@@ -14,22 +15,25 @@ use crate::rng::Rng;
 /// The label of the stream that picks the focus.
 const STREAM: u64 = 0xf0_c4cc;
 
-/// What a seed concentrates on.
+/// The subject that a seed concentrates on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Focus {
-    /// Users, roles and grants change while callers of all kinds try their rights: see [`access`](super::access).
+    /// Users, roles and grants change while callers of all kinds use their permissions: see
+    /// [`access`](super::access).
     Access,
     /// Entries are applied between two steps of a watch stream.
     WatchSteps,
-    /// Members restart when a membership entry is the last that they have written, committed or applied.
+    /// Members restart when a membership entry is the last that they have written, committed or
+    /// applied.
     MembershipRestarts,
     /// A leader with a read lease gets its acknowledgements late, and is then cut off.
     LateAnswers,
-    /// A follower applies entries while the difference between its state and a snapshot is sent to it.
+    /// A follower applies entries while the difference between its state and a snapshot is sent to
+    /// it.
     MovingBase,
 }
 
-/// Each focus, and how many of a hundred seeds have it.
+/// Each focus with its share of the seeds, in percent.
 const SHARES: [(Focus, u64); 5] = [
     (Focus::Access, 12),
     (Focus::WatchSteps, 4),
@@ -46,7 +50,8 @@ impl Focus {
 }
 
 impl Plan {
-    /// Gives a share of the plans a focus. Members that are far apart get none: they carry no further load.
+    /// Gives a share of the plans a focus. Plans with distant members get none, since they cannot
+    /// carry more load.
     pub(super) fn concentrate(&mut self) {
         let rng = &mut Rng::fork(self.seed, STREAM);
         let drawn = Focus::draw(rng);
@@ -61,7 +66,8 @@ impl Plan {
                 self.fault_every_ns = self.fault_every_ns.clamp(2 * SECOND, 5 * SECOND);
             }
             Some(Focus::WatchSteps) => {
-                // Previous values show how old the view of a stream is: few keys, and history that stays.
+                // Previous values reveal the age of a stream's view, so use few keys and no
+                // compaction.
                 (self.load.watchers, self.load.keys, self.load.compacts) = (2, 2, false);
                 self.load.pause_ns = self.load.pause_ns.min(300 * MS);
                 self.apply_bytes_max = 64 << 20;
@@ -89,7 +95,7 @@ impl Plan {
         }
     }
 
-    /// Two of three faults are this one, with time between them for it to play out.
+    /// Makes `fault` two thirds of all faults, with enough time between them for it to play out.
     fn prefer(&mut self, fault: InjectedFault) {
         let others = self.faults.len().max(1);
         self.faults.extend(std::iter::repeat_n(fault, 2 * others));

@@ -1,5 +1,5 @@
-//! Messages as they pass a wire: in some seeds each becomes a frame of the real transport and is read again by the real receiver, and
-//! now and then a bit of it flips on the way.
+//! Messages on the wire. In some seeds each is encoded as a frame of the real transport and decoded
+//! by the real receiver, and occasionally a bit flips in transit.
 
 use bytes::Bytes;
 use quorate_net::{
@@ -16,10 +16,10 @@ use super::{
 };
 use crate::core::world::{Judge, Violation};
 
-/// The largest frame, as large as members take.
+/// The largest frame that members accept.
 const FRAME_BYTES_MAX: usize = 64 << 20;
 
-/// Members begin to compress later; here more is.
+/// Lower than the members' real threshold, so that more frames are compressed.
 const COMPRESSED_BYTES_MIN: usize = 64;
 
 /// The frame of a message.
@@ -35,10 +35,10 @@ fn frame(message: PeerMessage) -> Result<Vec<u8>, String> {
     Ok(frame)
 }
 
-/// What a receiver makes of a frame.
+/// Decodes a frame as a receiver does.
 ///
 /// # Errors
-/// Its words, after which the connection is closed.
+/// The receiver's error, after which the connection is closed.
 fn read(frame: &[u8], is_checked: bool) -> Result<PeerMessage, String> {
     let body = if is_checked { body(frame)? } else { Bytes::copy_from_slice(unchecked(frame)) };
     match wire::decode(&body).map_err(|error| error.to_string())? {
@@ -49,7 +49,7 @@ fn read(frame: &[u8], is_checked: bool) -> Result<PeerMessage, String> {
     }
 }
 
-/// What a receiver that looks at no checksum takes for the body.
+/// The body as a receiver that skips the checksum sees it.
 fn unchecked(frame: &[u8]) -> &[u8] {
     frame.get(HEADER_BYTES..).unwrap_or_default()
 }
@@ -69,10 +69,10 @@ fn body(frame: &[u8]) -> Result<Bytes, String> {
     body.ok_or_else(|| "the frame is not whole".to_owned())
 }
 
-/// The message as it arrives; with `flip`, less the bit at this place of its frame.
+/// Encodes and decodes a message. With `flip`, the bit at that position of the frame is flipped.
 ///
 /// # Errors
-/// What a good frame became, which must not be; or, with `flip`, what the receiver said of a bad one.
+/// An intact frame did not round-trip; or, with `flip`, the receiver rejected the damaged frame.
 fn pass(message: &PeerMessage, flip: Option<u64>, is_checked: bool) -> Result<PeerMessage, String> {
     let mut frame = frame(message.clone())?;
     let Some(flip) = flip else {
@@ -89,10 +89,11 @@ fn pass(message: &PeerMessage, flip: Option<u64>, is_checked: bool) -> Result<Pe
 }
 
 impl World {
-    /// Sends a message as a frame where the seed wants it. `None`: a bit flipped, and the connection is closed.
+    /// Passes a message through a frame, if the plan says so. `None` if a bit flipped and the
+    /// connection was closed.
     ///
     /// # Errors
-    /// A whole frame is refused, or a damaged one is taken.
+    /// An intact frame was refused, or a damaged one accepted.
     pub(super) fn over_the_wire(
         &mut self,
         (from, to): (usize, usize),
@@ -116,7 +117,7 @@ impl World {
         }
     }
 
-    /// The connection of one member to another is closed, and comes back.
+    /// Closes the connection between two members, and schedules its reopening.
     fn lose_connection(&mut self, from: usize, to: usize) {
         self.forget_arrivals_between(from, to);
         for (at, peer) in [(from, to), (to, from)] {

@@ -1,10 +1,12 @@
-//! Further groups beside the key space: in a share of the seeds up to seven at a time, made and removed while everything else happens.
+//! Additional Raft groups beside the key space. A share of the seeds has up to seven at a time,
+//! which are created and removed during the faults.
 //!
-//! Each member is told by itself which groups there are, when it is awake; until then others of the group do without it. What must hold
-//! of a group is what must hold of any: one history for all members, nothing acknowledged is lost, nothing of another group in it, and
-//! progress when everything is mended.
+//! Each member is told separately which groups exist, when it is not paused; until then the group
+//! runs without it. Every group must have one history on all members, lose nothing acknowledged,
+//! contain no command of another group, and make progress after the faults are healed.
 //!
-//! An id names one group for ever: now and then a member is told to make a group that was removed from it, and has to refuse.
+//! A group id is never reused: occasionally a member is told to create a group that was removed
+//! from it, and must refuse.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -28,31 +30,31 @@ use super::{
 };
 use crate::core::world::{Judge, Violation};
 
-/// How many groups there are at a time, at most, the key space included.
+/// The most groups at a time, including the key space.
 const GROUPS_MAX: usize = 8;
-/// What the flight recorder of a further group keeps, in bytes.
+/// The size of an additional group's flight recorder, in bytes.
 const FLIGHT_BYTES: usize = 16 << 10;
-/// The mean time between two things that happen to groups.
+/// The mean interval between two group events.
 const PAUSE_NS: u64 = 300 * MS;
 
-/// How many of a million turns of a member end in an attempt to make a group again that was removed from it.
+/// The chance per turn that a member is told to recreate a removed group, in ppm.
 const AGAIN_PPM: u32 = 50_000;
 
-/// How often a group answered: ever, and since everything was mended.
+/// A group's successful replies: in total, and since the faults were healed.
 #[derive(Debug, Default)]
 struct Answers {
     ever: AtomicU64,
     mended: AtomicU64,
 }
 
-/// Which groups there are to be.
+/// The groups that should exist, and their statistics.
 #[derive(Debug, Default)]
 pub(super) struct Groups {
     wanted: BTreeSet<GroupId>,
     made: u64,
-    /// From which members which groups were removed, durably.
+    /// The pairs of a member and a group that was durably removed from it.
     removed: BTreeSet<(usize, GroupId)>,
-    /// How often one of them was to be made again.
+    /// The number of refused attempts to recreate one of them.
     refused: u64,
     commands: u64,
     answered: BTreeMap<GroupId, Arc<Answers>>,
@@ -60,7 +62,7 @@ pub(super) struct Groups {
 }
 
 impl Groups {
-    /// This member has lost its disk, and with it what it knew of groups.
+    /// Forgets the removals at a member that has lost its disk.
     pub(super) fn disk_lost(&mut self, member: usize) {
         self.removed.retain(|(of, _)| *of != member);
     }
@@ -72,7 +74,7 @@ pub(super) struct Further {
     replica: Arc<Replica>,
     pending: Arc<Pending<quorate_raft::Index>>,
     pub(super) apply: ApplyLoop<Tally>,
-    /// It is being removed: whether the log has forgotten it.
+    /// Set during its removal. The flag says whether the log has forgotten the group.
     leaving: Option<Arc<AtomicBool>>,
     /// Its apply side has ended.
     ended: bool,
@@ -88,7 +90,7 @@ impl Further {
     ) -> anyhow::Result<Self> {
         let OpenState { dir, engine, .. } = state;
         let newest = Arc::new(Newest::of(&*engine)?);
-        // Numbers of an earlier run of the process mean nothing: it has another time.
+        // Start from the clock, so that the sequence numbers differ from an earlier run's.
         let first = host.clock.now().0 << 8;
         let pending = Arc::new(Pending::new(host.identity.me, first));
         let parts = Parts {
@@ -117,13 +119,13 @@ impl Further {
         Ok(())
     }
 
-    /// When its apply side has something to do: now, or at the latest then.
+    /// Whether its apply side is ready now, and its next deadline.
     pub(super) fn next_round(&self) -> (bool, Option<Mono>) {
         if self.ended { (false, None) } else { (self.apply.is_ready(), self.apply.next_deadline()) }
     }
 }
 
-/// Groups that a member's log knows beside the key space are opened with it.
+/// Opens the additional groups that a member's log knows.
 pub(super) fn open(
     opening: &mut HostBuilder,
     config: GroupConfig,
@@ -144,7 +146,7 @@ pub(super) fn open(
 }
 
 impl Running {
-    /// Makes the groups that are wanted and not here, and removes those that are here and not wanted.
+    /// Creates the wanted groups that are missing here, and removes those no longer wanted.
     fn align(
         &mut self,
         member: usize,
@@ -185,7 +187,7 @@ impl Running {
         self.remove_leftovers(&host)
     }
 
-    /// Removes the files of groups that are gone. Those that a job uses at this moment go another time.
+    /// Deletes the files of removed groups. Files that a job still uses are left for a later call.
     fn remove_leftovers(&mut self, host: &Host) -> anyhow::Result<()> {
         for group in std::mem::take(&mut self.leftovers) {
             match host.remove_state(group) {
@@ -198,7 +200,7 @@ impl Running {
         Ok(())
     }
 
-    /// Tries to make a group that was removed from here.
+    /// Tries to recreate a group that was removed from this member, which must fail.
     fn make_again(&self, group: GroupId) -> Result<(), Violation> {
         let detail = match self.handle.host().make_state(group) {
             Err(error) if error.downcast_ref() == Some(&Error::Removed) => return Ok(()),
@@ -211,18 +213,18 @@ impl Running {
 }
 
 impl World {
-    /// How a further group is set.
+    /// The configuration of an additional group.
     pub(super) fn group_config(&self) -> GroupConfig {
         GroupConfig {
             snapshot_count: self.plan.snapshot_count,
             snapshot_catchup_entries: self.plan.catchup_entries,
-            // Only a group without a recorder is put away when it is quiet.
+            // Only a group without a recorder hibernates when idle.
             flight_bytes_max: if self.plan.quiesces { 0 } else { FLIGHT_BYTES },
             ..GroupConfig::default()
         }
     }
 
-    /// Something happens to the groups: one is made, or removed, or told a command.
+    /// One group event: may create or remove a group, and proposes a command.
     pub(super) fn turn_of_groups(&mut self) -> Result<(), Violation> {
         let again = self.now + self.rng.within(PAUSE_NS / 2, 3 * PAUSE_NS / 2);
         if self.closing {
@@ -247,7 +249,8 @@ impl World {
         Ok(())
     }
 
-    /// A member that is awake hears which groups there are, and perhaps proposes something to one of them.
+    /// Tells a member that is not paused which groups exist, and optionally proposes a command to
+    /// one.
     fn align(&mut self, member: usize, proposes: bool) -> Result<(), Violation> {
         let (now, config) = (self.now, self.group_config());
         let Some(one) = self.members.get_mut(member) else { return Ok(()) };
@@ -291,13 +294,13 @@ impl World {
         further.replica.propose(&further.pending, &command, Scope::Anywhere, waiter);
     }
 
-    /// What a member's state machine did that it must not.
+    /// Reports a violation by a group's state machine.
     pub(super) fn look_at_groups(&self) -> Result<(), Violation> {
         let failure = self.groups.ledger.take_failure();
         failure.map_or(Ok(()), |detail| Err(Violation::new(Judge::StateMachineSafety, detail)))
     }
 
-    /// A group that has answered nobody since everything was mended.
+    /// Describes a group that has answered no command since the faults were healed.
     pub(super) fn silent_group(&self) -> Option<String> {
         let is_silent = |group: &&GroupId| {
             let answers = self.groups.answered.get(group);
@@ -307,19 +310,19 @@ impl World {
         Some(format!("group {group} has answered nobody"))
     }
 
-    /// How many commands to groups were answered.
+    /// The number of commands that groups have answered.
     #[cfg(test)]
     pub(super) fn group_answers(&self) -> u64 {
         self.groups.answered.values().map(|answers| answers.ever.load(SeqCst)).sum()
     }
 
-    /// How often a member refused to make a group again.
+    /// The number of times that a member refused to recreate a group.
     #[cfg(test)]
     pub(super) fn groups_refused(&self) -> u64 {
         self.groups.refused
     }
 
-    /// The first thing that happens to groups, in worlds that have some.
+    /// Schedules the first group event, if the plan has groups.
     pub(super) fn plan_groups(&mut self) {
         if self.plan.groups > 0 {
             self.put(SECOND, Event::Groups);

@@ -1,4 +1,4 @@
-//! What clients saw, and what the judges of histories say of it.
+//! The clients' histories, and their checks.
 
 use std::collections::BTreeMap;
 
@@ -12,29 +12,29 @@ use quorate_check::{
 
 use crate::core::world::{Judge, Violation};
 
-/// All that clients saw.
+/// All operations that clients have observed.
 #[derive(Debug, Default)]
 pub(super) struct History {
     pub(super) requests: Vec<revision::Operation>,
     pub(super) lists: Vec<cycles::Operation>,
     pub(super) leases: Vec<lease::Operation>,
     pub(super) watches: Vec<watch::Watch>,
-    /// The newest revision in an answer to anybody.
+    /// The newest revision in any reply.
     acknowledged: i64,
-    /// The revision that was acknowledged when each member started: it shows nothing older.
+    /// The acknowledged revision when each member started. The member must show nothing older.
     floors: BTreeMap<usize, i64>,
-    /// The first answer from before a member's start.
+    /// The first reply that showed a revision from before its member's start.
     went_back: Option<String>,
-    /// The first answer against a grant or a revocation that was acknowledged.
+    /// The first reply that contradicted an acknowledged grant or revocation.
     misjudged: Option<String>,
-    /// A member told a client of a failure of its own.
+    /// An internal error that a member returned to a client.
     failure: Option<String>,
-    /// When a member last acted with a disk that was told to fail.
+    /// The last time that a member ran with an injected disk fault.
     pub(super) disk_fault_at: Option<u64>,
 }
 
 impl History {
-    /// How many reads were answered.
+    /// The number of answered reads.
     pub(super) fn reads(&self) -> u64 {
         let read = |one: &&revision::Operation| {
             matches!(one.request, Request::Read { .. }) && one.outcome.reply().is_some()
@@ -42,27 +42,27 @@ impl History {
         self.requests.iter().filter(read).count() as u64
     }
 
-    /// A member told a client that it failed.
+    /// Records an internal error that a member returned to a client.
     pub(super) fn fails(&mut self, text: &str) {
         self.failure = Some(text.to_owned());
     }
 
-    /// A member let somebody in who may not, or refused somebody who may.
+    /// Records a wrong access decision.
     pub(super) fn misjudges(&mut self, text: String) {
         self.misjudged.get_or_insert(text);
     }
 
-    /// The failure that was told since it was asked for last.
+    /// Takes the internal error recorded since the last call.
     pub(super) fn take_failure(&mut self) -> Option<String> {
         self.failure.take()
     }
 
-    /// A member starts. Its clients must see what anybody was told before.
+    /// Records a member's start. Its clients must see everything acknowledged before.
     pub(super) fn starts(&mut self, member: usize) {
         self.floors.insert(member, self.acknowledged);
     }
 
-    /// A member shows its state at a revision.
+    /// Records that a member showed its state at a revision.
     pub(super) fn shows(&mut self, member: usize, revision: i64) {
         self.acknowledged = self.acknowledged.max(revision);
         if let Some(known) = self.floors.get(&member).filter(|floor| revision < **floor) {
@@ -73,10 +73,10 @@ impl History {
         }
     }
 
-    /// Judges everything against what is known to have happened.
+    /// Checks all histories against the revisions that were persisted.
     ///
     /// # Errors
-    /// The first broken promise.
+    /// The first violation.
     pub(super) fn judge(
         &self,
         persisted: &[RevisionEvents],
@@ -92,13 +92,14 @@ impl History {
         settle("watches", Ok(watch::check(&self.watches, persisted)))
     }
 
-    /// The requests for registers: keys that nobody touches but alone. Without the revisions that came with them.
+    /// The operations on registers, without their revisions. A register is a key that only
+    /// single-key requests touch.
     fn registers(&self) -> Vec<register::Operation> {
         self.requests.iter().filter_map(register_of).collect()
     }
 }
 
-/// Registers have keys that begin so.
+/// The prefix of the registers' keys.
 pub(super) const REGISTER_PREFIX: &str = "r";
 
 fn register_of(one: &revision::Operation) -> Option<register::Operation> {
@@ -145,7 +146,7 @@ fn register_request(request: &Request) -> Option<register::Request> {
 fn settle(what: &str, verdict: Result<Verdict, quorate_check::Error>) -> Result<(), Violation> {
     match verdict {
         Ok(Verdict::Holds) => Ok(()),
-        // An order could not be found within the limits: nothing is said against the store.
+        // The search hit its limits without a verdict, which is no evidence of a bug.
         Ok(Verdict::Undecided(_)) => Ok(()),
         Ok(broken @ Verdict::Broken(_)) => {
             Err(Violation::new(Judge::History, format!("{what}: {broken}")))

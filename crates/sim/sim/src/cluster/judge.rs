@@ -1,12 +1,12 @@
-//! What must hold after every step of a world of servers.
+//! The invariants that are checked after every step of a world of servers.
 //!
-//! | Judge | What |
+//! | Invariant | Meaning |
 //! |---|---|
 //! | election safety | one leader in a term |
-//! | disk monotony | term and commit of a running member never go back; what it told to be durable is there after a crash |
-//! | durable quorum | what anybody knows to be committed lies on a quorum's disks |
+//! | disk monotony | term and commit of a running member never go back; what it reported durable survives a crash |
+//! | durable quorum | every entry known to be committed is on a quorum's disks |
 //! | log and state agree | the log's entry at a member's applied index has the term of the entry that was applied |
-//! | state machine safety | the same applied index shows the same state, every revision the same events, whoever applied it |
+//! | state machine safety | the same applied index shows the same state, every revision the same events, on every member |
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,28 +18,28 @@ use quorate_raft::{Index, Membership, NodeId, Role, View};
 use super::{member::Member, wire};
 use crate::core::world::{Judge, Violation};
 
-/// The states that are compared in full: one in this many applied entries.
+/// States are compared in full once in this many applied entries.
 const HASH_EVERY: u64 = 16;
-/// How many bytes of events are looked at in one go.
+/// The most bytes of events that are read at once.
 const EVENTS_BYTES: usize = 1 << 20;
 
-/// What was seen so far.
+/// The checker's observations so far.
 #[derive(Debug, Default)]
 pub(super) struct Witness {
     leaders: BTreeMap<u64, usize>,
     seen: Vec<Seen>,
-    /// The end of what anybody knew to be committed.
+    /// The highest commit index of any member.
     committed: u64,
-    /// What stood after an entry: its term, the revisions, and now and then a hash.
+    /// The state after each entry: its term, the revisions, and for some a hash.
     states: BTreeMap<u64, State>,
     hashes: BTreeMap<u64, u32>,
-    /// Every revision, as the first who applied it did.
+    /// Every revision, as the first member to apply it produced it.
     revisions: Vec<RevisionEvents>,
 }
 
 type State = (u64, i64, i64);
 
-/// What a member has told to be durable: the end of its log, its term, its vote.
+/// The state that a member has reported durable: the end of its log, its term and its vote.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Told {
     pub(super) durable: u64,
@@ -47,7 +47,7 @@ pub(super) struct Told {
     pub(super) vote: Option<NodeId>,
 }
 
-/// What was last seen of a member.
+/// The last observation of a member.
 #[derive(Clone, Copy, Debug, Default)]
 struct Seen {
     id: NodeId,
@@ -71,26 +71,27 @@ impl Witness {
         &self.revisions
     }
 
-    /// How many leaders there were.
+    /// The number of terms that had a leader.
     pub(super) fn leaders(&self) -> u64 {
         self.leaders.len() as u64
     }
 
-    /// The end of what is committed.
+    /// The highest commit index of any member.
     pub(super) fn committed(&self) -> u64 {
         self.committed
     }
 
-    /// What a member has told to be durable.
+    /// The state that a member has reported durable.
     pub(super) fn told(&self, member: usize) -> Told {
         let seen = self.seen.get(member).copied().unwrap_or_default();
         Told { durable: seen.durable, term: seen.term, vote: seen.vote }
     }
 
-    /// Looks at a member after it did something. One that is `excused` may be unreadable: its disk was told to fail.
+    /// Checks a member after a step. An `excused` member has an injected disk fault, and may be
+    /// unreadable.
     ///
     /// # Errors
-    /// What it broke.
+    /// The invariant that it violated.
     pub(super) fn look(&mut self, member: &Member, excused: bool) -> Result<(), Violation> {
         let Some(running) = &member.running else { return Ok(()) };
         if let Some(view) = running.raft.view(SYSTEM_GROUP) {
@@ -109,8 +110,8 @@ impl Witness {
         let (term, commit, durable) = (view.term.0, view.commit.0, view.durable.0);
         if seen.boot != boot {
             let (had, has) = (seen.durable, view.last.index.0);
-            // A later leader may have replaced what this member did not know to be committed, in the very step in which it
-            // died. Within a term nothing is ever replaced.
+            // A later leader may have replaced what this member did not know to be committed, in
+            // the very step in which it died. Within a term nothing is ever replaced.
             let is_kept = has >= had.min(seen.commit) && view.last.term.0 != seen.last_term;
             hold(has >= had || is_kept, Judge::DiskMonotony, || {
                 format!("member {number} told that {had} is durable and starts again with {has}")
@@ -132,7 +133,9 @@ impl Witness {
         self.look_at_quorum(commit, view.membership)
     }
 
-    /// Whoever knows of a later membership than the one that committed this has at least one of the two that overlap with it.
+    /// Checks that a new commit index is durable on a quorum. A member that knows a later
+    /// membership than the one that committed it still has at least one voter set that overlaps
+    /// with that one.
     fn look_at_quorum(&mut self, commit: u64, members: &Membership) -> Result<(), Violation> {
         if commit <= self.committed {
             return Ok(());
@@ -150,7 +153,7 @@ impl Witness {
 
     fn look_at_state(&mut self, member: &Member) -> Result<(), Look> {
         if member.id.is_witness() {
-            // It has another state than all others.
+            // A witness's state differs from that of all other members.
             return Ok(());
         }
         let Some(reader) = member.reader() else { return Ok(()) };
@@ -237,16 +240,16 @@ fn look_at_both(member: &Member) -> Result<(), Violation> {
     })
 }
 
-/// What a look at a state comes to, if it is not good.
+/// The reason why the check of a state failed.
 #[derive(Debug)]
 pub(super) enum Look {
-    /// The disk doesn't give it.
+    /// The state cannot be read from the disk.
     Unreadable(ReadError),
     Broken(Violation),
 }
 
 impl Look {
-    /// Nobody is excused.
+    /// Converts to a violation, counting an unreadable state as one.
     pub(super) fn into_violation(self) -> Violation {
         match self {
             Self::Unreadable(error) => {

@@ -1,4 +1,4 @@
-//! One member: a real server behind its sockets, over a disk in memory, with a clock of its own.
+//! One member: a real server without its sockets, on an in-memory disk, with its own clock.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -36,15 +36,15 @@ use super::{
 };
 use crate::rng::{Rng, mix};
 
-/// What a flight recorder keeps, in bytes: enough to wrap around in a long run.
+/// The size of a flight recorder, in bytes. It wraps around in a long run.
 const FLIGHT_BYTES: usize = 256 << 10;
-/// So little that writes, snapshots and crashes come between the steps of a rewrite.
+/// Small enough that writes, snapshots and crashes fall between the steps of a defragmentation.
 const DEFRAGMENT_STEP_BYTES: usize = 500;
 
-/// How further groups are set, and who notes what they do.
+/// The configuration of additional groups, and the ledger that records their states.
 pub(super) type FurtherPlan = (GroupConfig, Ledger);
 
-/// Where the member of this number is found by the others.
+/// The peer URLs of the member with this number.
 pub(super) fn peer_urls(number: usize) -> Vec<String> {
     vec![format!("http://m{number}:2380")]
 }
@@ -56,71 +56,72 @@ pub(super) struct Member {
     pub(super) id: NodeId,
     identity: Identity,
     config: ServerConfig,
-    /// As whom its clients call.
+    /// The identity with which its clients call.
     caller: Option<Caller>,
     pub(super) disk: MemoryVfs,
     clock: MemberClock,
     pub(super) running: Option<Running>,
-    /// How often it was started.
+    /// The number of starts so far.
     pub(super) boots: u64,
-    /// What its process draws at its starts.
+    /// The source of its processes' random seeds.
     rng: Rng,
-    /// How many of a million places between two things that its apply side makes visible end the round.
+    /// The chance that its apply side yields between publishing two things, in ppm.
     turn_ppm: u32,
-    /// Nothing happens here before: the process stands still.
+    /// The process is paused until this time.
     pub(super) paused_until: u64,
-    /// Whether the last crash was that of a machine, which loses what its disk had not synced.
+    /// Whether the last crash was a power loss, which drops unsynced writes.
     pub(super) power_was_lost: bool,
-    /// How many clients may raise the feature level. Their proposals take no room of the clients'.
+    /// The number of clients that may raise the feature level. Their proposals do not count against
+    /// the clients' limit.
     finalizers: u64,
     /// Whether it was seen at the feature level at which its state migrates.
     pub(super) has_risen: bool,
-    /// Every sync takes this much longer until then.
+    /// The time until which syncs are slow, and their extra delay.
     pub(super) slow_disk: (u64, u64),
-    /// Nothing is written to its disk before.
+    /// Its disk completes no write before this time.
     pub(super) hung_until: u64,
-    /// Since when its process has run without standing still.
+    /// The time since which its process has run without a pause.
     pub(super) awake_since: u64,
-    /// Since when it has served clients. Before, they wait without an end of their own.
+    /// The time since which it has served clients. Before that, their requests have no timeout.
     pub(super) serves_since: u64,
-    /// Since when a write has been under way.
+    /// The start of the disk write in progress.
     pub(super) writes_since: Option<u64>,
-    /// Since when its state has been becoming a snapshot.
+    /// The start of the snapshot install in progress.
     pub(super) installs_since: Option<u64>,
-    /// Since when something has waited for its Raft side.
+    /// The time since which a message has waited for its Raft side.
     pub(super) unheard_since: Option<u64>,
 }
 
-/// The process.
+/// A member's running process.
 pub(super) struct Running {
     pub(super) handle: Handle,
     pub(super) raft: RaftLoop,
     pub(super) log: LogLoop,
-    /// Shared only while it is to run in the middle of a request.
+    /// Shared only while it is armed to run in the middle of a request.
     pub(super) apply: Arc<Mutex<ApplyLoop>>,
     pub(super) turns: Arc<Chances>,
-    /// The further groups that are here.
+    /// The additional groups on this member.
     pub(super) groups: BTreeMap<GroupId, Further>,
-    /// Groups that were removed from here and whose files are still to go.
+    /// Removed groups whose files have yet to be deleted.
     pub(super) leftovers: BTreeSet<GroupId>,
     pub(super) tasks: LeaderTasks,
     pub(super) front: Arc<Front<Handle>>,
     pub(super) outbox: Arc<Outbox>,
-    /// How many proposals of clients may be on their way.
+    /// The most client proposals that may be in flight.
     pub(super) proposals_max: u64,
-    /// What a run of its state machine may make, in bytes.
+    /// The most bytes that one run of its state machine may produce.
     pub(super) run_bytes_max: usize,
     /// The views that it has published.
     pub(super) views: Views,
-    /// When the next round of each side is planned.
+    /// The time for which each side's next round is scheduled.
     pub(super) planned: [Option<u64>; 4],
-    /// The state machine does nothing until then.
+    /// The state machine is stalled until this time.
     busy_until: u64,
-    /// The last to go.
+    /// The last field, so that it is dropped last.
     pub(super) backlog: OwnBacklog,
 }
 
-/// Whoever still waits for an answer may hold the whole process in memory.
+/// Answers all waiters, since one that remains may keep the whole process in memory.
 impl Drop for Running {
     fn drop(&mut self) {
         self.handle.answer_all();
@@ -139,17 +140,17 @@ impl Running {
         self.apply.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The state machine does nothing before `until`.
+    /// Stalls the state machine until `until`.
     pub(super) fn hang(&mut self, until: u64) {
         self.busy_until = self.busy_until.max(until);
     }
 
-    /// The state machine goes on now.
+    /// Resumes the state machine now.
     pub(super) fn resume(&mut self) {
         self.busy_until = 0;
     }
 
-    /// When an apply side has something to do: now, or at the latest then.
+    /// Whether any apply side is ready now, and the earliest deadline.
     fn next_apply(&self) -> (bool, Option<Mono>) {
         let apply = self.apply();
         let first = (apply.is_ready(), apply.next_deadline());
@@ -159,7 +160,7 @@ impl Running {
         })
     }
 
-    /// Until when a side does nothing.
+    /// The time until which a side is stalled.
     pub(super) fn busy_until(&self, side: Side) -> u64 {
         if side == Side::Apply { self.busy_until } else { 0 }
     }
@@ -169,7 +170,7 @@ impl Running {
 #[derive(Clone, Debug)]
 struct MemberClock {
     shown: Arc<AtomicU64>,
-    /// How much faster than the world's, in millionths; it may be negative.
+    /// Its drift against the world's clock, in ppm. A negative drift is slower.
     drift_ppm: i64,
 }
 
@@ -179,7 +180,7 @@ impl MemberClock {
         u64::try_from(i128::from(world) + gained).unwrap_or(0)
     }
 
-    /// The first moment of the world at which it shows at least `local`.
+    /// The earliest world time at which this clock shows at least `local`.
     fn world(&self, local: u64) -> u64 {
         let scaled = i128::from(local) * 1_000_000 / i128::from(1_000_000 + self.drift_ppm);
         let mut world = u64::try_from(scaled).unwrap_or(0);
@@ -257,10 +258,10 @@ impl Member {
         (0..plan.everybody()).filter_map(member).collect()
     }
 
-    /// Becomes a member of a cluster that runs, by what one of the others told.
+    /// Joins a running cluster, using the roster from one of its members.
     ///
     /// # Errors
-    /// It is not the one that was added.
+    /// The roster does not list this member as added.
     pub(super) fn join(&mut self, told: Vec<u8>, list: &[Listed]) -> anyhow::Result<()> {
         let own = peer_urls(self.number);
         let name = |one: &Listed| {
@@ -273,12 +274,12 @@ impl Member {
         Ok(())
     }
 
-    /// Shows the world's time on this member's clock.
+    /// Sets this member's clock from the world's time.
     pub(super) fn tell_time(&self, now: u64) {
         self.clock.shown.store(self.clock.local(now), SeqCst);
     }
 
-    /// When this member's clock shows `local`.
+    /// The world time at which this member's clock shows `local`.
     pub(super) fn world_time(&self, local: u64) -> u64 {
         self.clock.world(local)
     }
@@ -286,7 +287,7 @@ impl Member {
     /// Starts the process on its disk.
     ///
     /// # Errors
-    /// What the server says of its disk.
+    /// The server cannot start from its disk.
     pub(super) fn start(&mut self, now: u64, further: &FurtherPlan) -> anyhow::Result<()> {
         self.running = None;
         let running = self.start_on(&self.disk.clone(), now, further)?;
@@ -296,7 +297,7 @@ impl Member {
         Ok(())
     }
 
-    /// Starts a process on a disk that looks like this member's.
+    /// Starts a process on `disk`, which is this member's or a copy of it.
     pub(super) fn start_on(
         &mut self,
         disk: &MemoryVfs,
@@ -362,7 +363,7 @@ impl Member {
         }
     }
 
-    /// The process, if clients find anything there: they go on from a witness.
+    /// The process, if it serves clients. A witness does not, so its clients move on.
     pub(super) fn served(&self) -> Option<&Running> {
         self.running.as_ref().filter(|_| !self.id.is_witness())
     }
@@ -375,7 +376,7 @@ impl Member {
 }
 
 impl Member {
-    /// When the state is the snapshot that it is to become, if it is to become one.
+    /// The time at which the snapshot install in progress ends; 0 without one.
     pub(super) fn install_end(&mut self, side: Side, now: u64, lasts_ns: u64) -> u64 {
         let installs = self.running.as_ref().is_some_and(|running| running.raft.is_installing());
         if side != Side::Apply || !installs {
@@ -385,7 +386,7 @@ impl Member {
         *self.installs_since.get_or_insert(now) + lasts_ns
     }
 
-    /// When a side has something to do; `None`: not before something happens.
+    /// The time at which a side next has work; `None` if it waits for another event.
     pub(super) fn next_round(&self, side: Side, now: u64) -> Option<u64> {
         let running = self.running.as_ref()?;
         let busy = running.busy_until(side);

@@ -1,4 +1,4 @@
-//! Which engine holds the key space, and power cuts that aim at the migration between the two.
+//! The choice of the key space's engine, and power cuts during the migration between engines.
 
 use quorate_etcd_kv::{FEATURE_LEVEL_FIRST, FEATURE_LEVEL_STORES};
 use quorate_vfs::Faults;
@@ -6,12 +6,12 @@ use quorate_vfs::Faults;
 use super::{plan::Plan, world::World};
 use crate::rng::Rng;
 
-/// About how many calls of the disk a migration takes.
+/// The approximate number of disk calls in a migration.
 const MIGRATION_CALLS: u64 = 80;
 
 impl Plan {
     /// A quarter of the seeds stay in redb. The others migrate: half when the cluster is founded,
-    /// half under load. Where a bug is hunted, half stay.
+    /// half under load. With an injected bug, half stay.
     pub(super) fn choose_engine(&mut self) {
         let drawn = Rng::fork(self.seed, 0x15_3e46).below(8);
         if drawn < if self.mutant == 0 { 2 } else { 4 } {
@@ -27,7 +27,7 @@ impl Plan {
 }
 
 impl World {
-    /// When a member reaches the level under load, its power often goes during the migration.
+    /// Often cuts the power during the migration, when a member reaches the level under load.
     pub(super) fn maybe_cut_migration(&mut self, member: usize) {
         if !self.plan.load.finalizes || self.healed_at.is_some() {
             return;

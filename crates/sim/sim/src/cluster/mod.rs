@@ -1,31 +1,35 @@
-//! Worlds of whole servers: everything behind the sockets is the real code, over disks in memory, with clients.
+//! Worlds of whole servers: everything behind the sockets is the real code, over disks in memory,
+//! with clients.
 //!
-//! A member is a `quorate-etcd-server` as it ships: its node, its write-ahead log and its state in redb or in
-//! table files, its leases and watches, and etcd's request handlers in front. Only sockets, threads and the clock are this
-//! world's. Clients read, write, compare, append to lists, hold leases and watch; the members crash at any call of their disks,
-//! stand still, are cut off, run out of space, find flipped bits. One seed decides all of it.
+//! A member is a `quorate-etcd-server` as it ships: its node, its write-ahead log, its state in
+//! redb or in table files, its leases and watches, and etcd's request handlers. Only sockets,
+//! threads and the clock are simulated. Clients read, write, compare, append to lists, hold leases
+//! and watch. Members crash at any disk call, pause, are partitioned, run out of space and find
+//! flipped bits. One seed determines all of it.
 //!
-//! A run has two phases. In the first, safety: judges look after every step (`judge`). Then everything is mended,
-//! and the cluster must come to rest: every client is answered, every member has applied everything, all states are
-//! equal. What the members' flight recorders kept is replayed and must agree. In the end the clients' histories are judged by `quorate-check`, which knows none of our code.
+//! A run has two phases. The safety phase checks the invariants after every step (`judge`). Then
+//! all faults are healed, and the cluster must converge: every client is answered, every member has
+//! applied everything, and all states are equal. The members' flight recordings are replayed and
+//! must agree. Finally `quorate-check`, which shares none of our code, checks the clients'
+//! histories.
 //!
 //! | File | What |
 //! |---|---|
-//! | `plan` | what the seed decides beforehand |
+//! | `plan` | the plan that a seed determines |
 //! | `focus`, `boundaries`, `access` | seeds that concentrate on a coincidence, or on authentication |
-//! | `world` | the queue of all that happens |
-//! | `member`, `ports`, `processes` | one server, its ports, its beginning and end |
-//! | `network`, `frames` | what lies between members |
+//! | `world` | the event queue |
+//! | `member`, `ports`, `processes` | one server, its ports, its starts and stops |
+//! | `network`, `frames` | the simulated network |
 //! | `adviser` | absurd values for every knob |
-//! | `faults` | what goes wrong |
+//! | `faults` | fault injection |
 //! | `clients`, `session`, `workloads`, `watcher`, `slow_reader`, `call` | clients |
-//! | `shrink`, `cuts` | cutting a failing run down, and what is left of it as a text |
-//! | `doors` | who admits whom; members whose disk is lost |
-//! | `operator` | members that come and go |
-//! | `history`, `wire` | what they saw, for the judges |
-//! | `judge`, `patience`, `conservation` | what must hold after every step, and what must be gone in the end |
+//! | `shrink`, `cuts` | shrinking a failing run, and the result as text |
+//! | `doors` | peer admission; members whose disk is lost |
+//! | `operator` | membership changes |
+//! | `history`, `wire` | the clients' histories, for the checkers |
+//! | `judge`, `patience`, `conservation` | invariants, responsiveness and leak checks |
 //!
-//! Left out: syncs that lie: a majority of such disks loses data whatever one does.
+//! Not simulated: disks that lie about syncs. A majority of them loses data under any protocol.
 
 mod access;
 mod adviser;
@@ -83,15 +87,15 @@ use crate::{
     verdict::judged,
 };
 
-/// After the faults are over, everything must be well within this time.
+/// The cluster must converge within this time after the faults are healed.
 const LIVENESS_NS: u64 = 60 * SECOND;
-/// How long a healed world goes on at least.
+/// The minimum time that a healed world keeps running.
 const HEALED_LEAST_NS: u64 = 3 * SECOND;
-/// How long it goes on when nobody asks any more and everything is applied, so that watches hear of everything.
+/// The time it keeps running after the last request is applied, so that watches receive everything.
 const REST_NS: u64 = 2 * SECOND;
-/// How many answers each client must get in a healed world.
+/// The number of answers that each client must get in a healed world.
 const ANSWERS_LEAST: u64 = 2;
-/// How late a lease may end: whoever has no leader can't end one.
+/// The allowed delay of a lease's expiry. It is long because no lease expires without a leader.
 const LATE_NS: u64 = 3_600 * SECOND;
 
 /// Runs the world of a seed.
@@ -99,14 +103,15 @@ pub fn run_seed(seed: u64, options: &Options) -> Outcome {
     run(Plan::new(seed, options), Chronicle::default()).0
 }
 
-/// Runs the world of a seed and gives the members' flight recordings at its end, for `quorate-sim replay`.
+/// Runs the world of a seed and gives the members' flight recordings at its end, for
+/// `quorate-sim replay`.
 pub fn recordings(seed: u64, options: &Options) -> Vec<Vec<u8>> {
     let (_, world) = run(Plan::new(seed, options), Chronicle::default());
     let recording = |member: &Member| member.running.as_ref()?.raft.recording(SYSTEM_GROUP);
     world.members.iter().filter_map(recording).collect()
 }
 
-/// Runs the world of a seed and writes down what happens, all of it whatever the window.
+/// Runs the world of a seed and records a trace of the whole run, whatever the window.
 pub fn chart_seed(seed: u64, options: &Options, _: Option<Window>) -> (Outcome, Trace) {
     let plan = Plan::new(seed, options);
     let title = format!("full world, seed {seed}");
@@ -160,15 +165,17 @@ fn play(world: &mut World) -> Result<(), Violation> {
         if world.now > end {
             return Err(Violation::new(Judge::Conservation, held));
         }
-        // Heartbeats are always under way somewhere, and look alike at equal distances: between two of them there is nothing.
+        // Check after every step: heartbeats are always in flight somewhere, so checks at a fixed
+        // interval could miss the idle moments between them.
         world.step()?;
     }
     world.conclude()?;
     world.members.iter().try_for_each(replay_flight)
 }
 
-/// Nobody asks any more: everything ends and is applied, and then there is time to tell watches of it. What is applied
-/// last, the end of a lease mostly, may not be visible yet when it is.
+/// Runs without new requests until everything has expired and is applied, and then long enough for
+/// watches to receive it. The last entry, usually a lease's expiry, may not be visible as soon as
+/// it is applied.
 fn rest(world: &mut World, patience_ns: u64) -> Result<(), Violation> {
     let begun = world.now;
     let mut busy_at = begun;
@@ -183,7 +190,7 @@ fn rest(world: &mut World, patience_ns: u64) -> Result<(), Violation> {
     Ok(())
 }
 
-/// When the last client has gone, a member holds nothing for clients any more.
+/// Checks that a member holds nothing for clients after the last one has left.
 fn returned(member: &Member) -> Result<(), Violation> {
     let loads = member.running.as_ref().map(|running| running.front.loads()).unwrap_or_default();
     match loads.into_iter().find(|(_, load)| *load != Load::default()) {
@@ -196,15 +203,16 @@ fn returned(member: &Member) -> Result<(), Violation> {
 }
 
 impl Member {
-    /// No more proposals of clients are on their way than may be, whether their clients still wait or not, and no more of other
-    /// members' wait for their leader; and no run of the state machine has made more than one may and a command.
+    /// Checks the limits on client proposals in flight (even if their clients have left), on
+    /// forwarded proposals that wait at the leader, and on the bytes that one run of the state
+    /// machine produces, which may exceed its limit by one command.
     ///
     /// # Errors
-    /// There are more.
+    /// A limit is exceeded.
     fn look_at_limits(&self, lower: Option<&LowerLimits>) -> Result<(), Violation> {
         let Some(running) = &self.running else { return Ok(()) };
         let (forwarded, bytes) = running.raft.forwarded(SYSTEM_GROUP);
-        // One of any size is taken.
+        // A single forward is accepted at any size.
         if lower.is_some_and(|lower| forwarded > 1 && bytes > lower.inbox_bytes_max) {
             let number = self.number;
             let detail = format!("member {number} holds {forwarded} forwards of {bytes} bytes");
@@ -222,7 +230,7 @@ impl Member {
     }
 }
 
-/// What a member's flight recorder kept is what its core did.
+/// Checks that a member's flight recording replays to what its core did.
 fn replay_flight(member: &Member) -> Result<(), Violation> {
     let running = member.running.as_ref();
     let Some(file) = running.and_then(|running| running.raft.recording(SYSTEM_GROUP)) else {
@@ -240,7 +248,7 @@ fn replay_flight(member: &Member) -> Result<(), Violation> {
     }
 }
 
-/// Lets everything happen that happens within this time.
+/// Runs the world for `lasts_ns`.
 fn step_for(world: &mut World, lasts_ns: u64) -> Result<(), Violation> {
     let end = world.now + lasts_ns;
     while world.now < end {
@@ -250,10 +258,11 @@ fn step_for(world: &mut World, lasts_ns: u64) -> Result<(), Violation> {
 }
 
 impl World {
-    /// What is not yet as it must be in a healed world. Clients go on, so that somebody may always be an entry behind; but what
-    /// was committed when it healed, everybody gets.
+    /// Describes what has not yet converged in a healed world. Clients keep writing, so a member
+    /// may always be an entry behind; but every member must apply what was committed at the
+    /// healing.
     fn unrest(&self, committed: u64) -> Option<String> {
-        // A full state takes no writes until an operator says so.
+        // A full state accepts no writes until an operator clears the alarm.
         let mut states = self.members.iter().filter_map(Member::reader);
         let is_full = states.any(|state| state.is_out_of_space());
         let is_served = |session: &Session| is_full || session.answers >= ANSWERS_LEAST;
@@ -269,7 +278,8 @@ impl World {
             .or_else(|| self.silent_group())
     }
 
-    /// What is not yet as it must be when nobody asks any more: leases end, and everybody applies everything.
+    /// Describes what is outstanding after the last request: leases must expire, and every member
+    /// must apply everything.
     fn remainder(&self) -> Option<String> {
         let lease = |member: &Member| Some(member.reader()?.leases().ok()?.first()?.0);
         let lease = self.members.iter().find_map(lease);
@@ -277,7 +287,7 @@ impl World {
         self.difference(self.witness.committed()).or(lease).or_else(|| self.unknown_directory())
     }
 
-    /// Who has not applied everything up to there.
+    /// Describes a member that has not applied everything up to `committed`.
     fn difference(&self, committed: u64) -> Option<String> {
         let kept = self.members.iter().filter(|member| !self.is_out(member.number));
         kept.into_iter().find_map(|member| match member.reader() {
@@ -290,7 +300,7 @@ impl World {
         })
     }
 
-    /// The run is over: all states are equal, and no client saw anything that it must not.
+    /// The final checks: all states are equal, and the clients' histories are valid.
     fn conclude(&mut self) -> Result<(), Violation> {
         for member in self.members.iter().filter(|member| !member.id.is_witness()) {
             let Some(reader) = member.reader() else { continue };

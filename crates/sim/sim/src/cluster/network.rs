@@ -1,4 +1,4 @@
-//! The way between members: who reaches whom, how long it takes, and what gets lost.
+//! The simulated network: partitions, delays and message loss.
 
 use std::{collections::BTreeMap, ops::Range};
 
@@ -7,18 +7,19 @@ use quorate_node::PeerMessage;
 use super::plan::NetworkPlan;
 use crate::rng::Rng;
 
-/// What lies between members; they are numbered from 0.
+/// The links between members, which are numbered from 0.
 #[derive(Clone, Debug)]
 pub(super) struct Network {
     plan: NetworkPlan,
     rng: Rng,
-    /// The directions in which nothing passes, and until when.
+    /// The time until which each directed link is cut.
     cut: BTreeMap<(usize, usize), u64>,
-    /// The members that are reached ever later: during which time, and by how many times what has passed of it.
+    /// The members whose incoming delay grows: the period, and the factor on the time elapsed in
+    /// it.
     slowing: BTreeMap<usize, (Range<u64>, u64)>,
-    /// When the last message of a lane arrives.
+    /// The arrival time of the last message on each lane.
     last_arrival: BTreeMap<(usize, usize, bool), u64>,
-    /// When a lane is free of what it carries already.
+    /// The time at which each lane has sent its queued messages.
     free_at: BTreeMap<(usize, usize, bool), u64>,
 }
 
@@ -34,7 +35,7 @@ impl Network {
         }
     }
 
-    /// When copies of a message that leaves now arrive.
+    /// The arrival times of the copies of a message sent now.
     pub(super) fn arrivals(
         &mut self,
         now: u64,
@@ -45,7 +46,8 @@ impl Network {
             return Vec::new();
         }
         let copies = 1 + u64::from(self.rng.chance(self.plan.twice_ppm));
-        // A transfer relies on the order of its connection: without it, every chunk would wait for the next resend.
+        // A transfer relies on the order of its connection: without it, every chunk would wait for
+        // the next resend.
         let is_chunk = matches!(message, PeerMessage::SnapshotChunk { .. });
         let overtakes = self.plan.overtakes && !is_chunk;
         let lane = (from, to, message.is_urgent());
@@ -59,7 +61,7 @@ impl Network {
             .collect()
     }
 
-    /// When all of a message has left, behind what its lane carries already.
+    /// The time at which a message has been sent in full, after those queued on its lane.
     fn departure(&mut self, now: u64, lane: (usize, usize, bool), message: &PeerMessage) -> u64 {
         let Some(bytes_per_second) = self.plan.bytes_per_second else { return now };
         let lasts_ns = message.content_bytes().saturating_mul(1_000_000_000) / bytes_per_second;
@@ -79,23 +81,24 @@ impl Network {
         *last
     }
 
-    /// Whether nothing passes from one to the other.
+    /// Whether the link from one member to the other is cut.
     pub(super) fn is_cut(&self, now: u64, from: usize, to: usize) -> bool {
         self.cut.get(&(from, to)).is_some_and(|until| *until > now)
     }
 
-    /// Nothing passes in this direction until then.
+    /// Cuts a directed link until `until`.
     pub(super) fn cut(&mut self, from: usize, to: usize, until: u64) {
         let end = self.cut.entry((from, to)).or_default();
         *end = until.max(*end);
     }
 
-    /// What is sent to a member during `time` is late by `factor` times what has passed of that time, as behind a queue that fills.
+    /// Delays the messages sent to a member during `time` by `factor` times the elapsed part of
+    /// that period, like a queue that fills up.
     pub(super) fn slow_down_towards(&mut self, member: usize, time: Range<u64>, factor: u64) {
         self.slowing.insert(member, (time, factor));
     }
 
-    /// From now on everything passes, soon and once.
+    /// From now on, delivers every message promptly and exactly once.
     pub(super) fn heal(&mut self) {
         self.cut.clear();
         self.slowing.clear();
@@ -105,7 +108,7 @@ impl Network {
     }
 }
 
-/// A time with this mean, such that short ones are most frequent; at most ten times the mean.
+/// An exponentially distributed time with this mean, capped at ten times the mean.
 pub(super) fn exponential(rng: &mut Rng, mean_ns: u64) -> u64 {
     // A geometric number of eighths of the mean: integers, so that every machine draws the same.
     let step = (mean_ns / 8).max(1);

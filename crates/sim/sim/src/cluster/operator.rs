@@ -1,7 +1,8 @@
-//! Whoever runs the cluster: adds a member, waits until it votes, removes another one, and begins again.
+//! The simulated operator: adds a member, waits until it votes, removes another one, and repeats.
 //!
-//! He asks as clients do, of any member that runs, and looks at the members' lists for what became of it. Whoever was removed has to end
-//! by itself, and nobody else may end so. What was begun is finished in a healed world.
+//! It sends its requests to any running member, as clients do, and learns their outcome from the
+//! members' lists. A removed member must end by itself, and no other may. A change that has begun
+//! must finish in a healed world.
 
 use std::{
     collections::BTreeSet,
@@ -24,25 +25,25 @@ use super::{
 };
 use crate::core::world::{Judge, Violation, hold};
 
-/// How often he looks.
+/// The interval between the operator's turns.
 const LOOKS_NS: u64 = 100 * MS;
-/// How long he waits between two changes, at most.
+/// The longest pause between two changes.
 const RESTS_NS: u64 = 10 * SECOND;
 
-/// What he is at.
+/// The operator's current step.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Step {
     #[default]
     Rests,
-    /// The member of this number is to come.
+    /// Adds the member with this number.
     Adds(usize),
-    /// It is to get its vote.
+    /// Waits until that member is a voter.
     Waits(usize),
-    /// The member of this number is to go.
+    /// Removes the member with this number.
     Removes(usize),
 }
 
-/// What he asked of a member, while he waits for its answer.
+/// The operator's request in flight.
 struct Asked {
     member: usize,
     boot: u64,
@@ -55,50 +56,50 @@ impl std::fmt::Debug for Asked {
     }
 }
 
-/// He, and what he knows.
+/// The operator's state.
 #[derive(Debug, Default)]
 pub(super) struct Operator {
     step: Step,
     asked: Option<Asked>,
-    /// He does nothing before.
+    /// The earliest time of the next change.
     next_at: u64,
-    /// Who has never been a member.
+    /// The members that have not joined yet.
     to_come: BTreeSet<usize>,
-    /// Whom he has begun to remove.
+    /// The members whose removal has begun.
     removed: BTreeSet<usize>,
-    /// Who has ended since.
+    /// The removed members that have ended.
     gone: BTreeSet<usize>,
 }
 
 impl Operator {
-    /// The members of these numbers are to come.
+    /// An operator that will add the members with these numbers.
     pub(super) fn new(to_come: impl Iterator<Item = usize>) -> Self {
         Self { to_come: to_come.collect(), ..Self::default() }
     }
 
-    /// Whether there is no such member, not yet or not any more.
+    /// Whether the member has not joined yet, or has left.
     pub(super) fn is_out(&self, member: usize) -> bool {
         self.to_come.contains(&member) || self.gone.contains(&member)
     }
 
-    /// How many have never been members.
+    /// The number of members that have not joined yet.
     pub(super) fn to_come(&self) -> usize {
         self.to_come.len()
     }
 
-    /// A process ends: it answers nobody.
+    /// Drops the request to a process that has ended.
     pub(super) fn disconnect(&mut self, member: usize) {
         self.asked = self.asked.take().filter(|asked| asked.member != member);
     }
 
-    /// What he has not finished.
+    /// Describes the unfinished change, if any.
     pub(super) fn unfinished(&self) -> Option<String> {
         (self.step != Step::Rests).then(|| format!("the operator is at {:?}", self.step))
     }
 }
 
 impl World {
-    /// He looks, and does the next thing.
+    /// The operator's turn: checks the progress of its change, and takes the next step.
     pub(super) fn turn_of_operator(&mut self) -> Result<(), Violation> {
         self.put(self.now + LOOKS_NS, Event::Operator);
         self.hear_answer();
@@ -159,13 +160,13 @@ impl World {
         Ok(())
     }
 
-    /// What each running member says of the members.
+    /// The member list of each running member.
     fn lists(&self) -> impl Iterator<Item = (usize, Vec<Listed>)> {
         let list = |one: &Member| Some((one.number, one.running.as_ref()?.handle.members()));
         self.members.iter().filter_map(list)
     }
 
-    /// The answer may have come, or never will.
+    /// Clears the request in flight if it was answered or its process has ended.
     fn hear_answer(&mut self) {
         let Some(asked) = &mut self.operator.asked else { return };
         let Some(one) = self.members.get(asked.member) else { return };
@@ -178,7 +179,7 @@ impl World {
         }
     }
 
-    /// Asks anybody for a change, unless he waits for an answer.
+    /// Requests a change at a random member, unless a request is in flight.
     fn change(&mut self, change: MembersChange) {
         let member = self.rng.position(self.members.len());
         let Some(one) = self.members.get(member) else { return };
@@ -187,13 +188,13 @@ impl World {
         };
         if self.operator.asked.is_none() {
             let handle: Handle = running.handle.clone();
-            // Whatever he is told, the lists show what became of it.
+            // The reply is ignored, since the member lists show the outcome.
             let answer = Box::pin(async move { drop(handle.change_members(change).await) });
             self.operator.asked = Some(Asked { member, boot: one.boots, answer });
         }
     }
 
-    /// Starts a new member, if it was added. It knows of the others what one of them tells.
+    /// Starts a new member once it has been added, with the roster of one of the others.
     fn join(&mut self, new: usize) -> Result<bool, Violation> {
         let found = self.lists().find(|(_, list)| list.iter().any(|one| is(one, new)));
         let Some((by, list)) = found else { return Ok(false) };
@@ -210,7 +211,7 @@ impl World {
         Ok(true)
     }
 
-    /// A process ends since its member was removed; it does not come back.
+    /// Handles a process that ends because its member was removed. It does not restart.
     pub(super) fn leaves(&mut self, member: usize) -> Result<(), Violation> {
         hold(self.operator.removed.contains(&member), Judge::Contract, || {
             format!("member {member} ends as one that was removed, and it was not")
@@ -224,8 +225,8 @@ impl World {
         Ok(())
     }
 
-    /// Whoever has no connection to this member tries again and again. One that was removed is told so; one that is not known here is
-    /// heard of.
+    /// Simulates the redials of peers that have no connection to this member. A removed peer is
+    /// told of its removal; an unknown one is reported to the member.
     pub(super) fn redialled(&self, member: usize) {
         let Some(one) = self.members.get(member) else { return };
         let Some(running) = &one.running else { return };
@@ -248,10 +249,10 @@ impl World {
     }
 }
 
-/// Whether it is the member of this number.
+/// Whether `listed` is the member with this number.
 fn is(listed: &Listed, number: usize) -> bool {
     listed.peer_ur_ls == peer_urls(number)
 }
 
-/// No member has it.
+/// An id that no member has.
 pub(super) const NOBODY: NodeId = NodeId(0);

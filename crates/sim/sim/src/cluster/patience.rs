@@ -1,5 +1,6 @@
-//! What a running member owes to whoever waits: its Raft side looks at what came in, nothing on the way there waits for the
-//! disk, a leader whose disk hangs leads no longer, and every request gets some answer within the time of a request.
+//! Responsiveness checks for a running member: its Raft side handles incoming messages, nothing on
+//! their path waits for the disk, a leader whose disk hangs steps down, and every request gets some
+//! reply within the request timeout.
 
 use quorate_etcd_api::backend::ServerError;
 use quorate_etcd_server::SYSTEM_GROUP;
@@ -16,33 +17,34 @@ use super::{
 };
 use crate::core::world::{Judge, Violation};
 
-/// How long what came in may wait for the Raft side.
+/// The longest time that an incoming message may wait for the Raft side.
 const UNHEARD_NS: u64 = SECOND;
-/// How long a client waits longer than a member may take, for clocks that run slow and a round or two.
+/// Slack on top of the request timeout, for slow clocks and a round or two.
 const SLACK_NS: u64 = 600 * MS;
-/// How much longer, while its member works for it: where limits are lowered a read takes one key at a time, and a turn each.
+/// Further slack while the member works on the request: with lowered limits a read takes one turn
+/// per key.
 const SLICES_NS: u64 = 5 * SECOND;
-/// A member that has done nothing for a client for so long does not work for it.
+/// A member that has not advanced a request for this long is not working on it.
 const IDLE_NS: u64 = 200 * MS;
-/// How long a cluster that was mended may take to come to itself, before nothing may fail any more: some elections.
+/// The election timeouts that a healed cluster may take to settle, after which no request may fail.
 const CALM_ELECTIONS: u64 = 15;
-/// How long it is looked at then.
+/// The time for which the settled cluster is observed.
 const CALM_NS: u64 = 12 * SECOND;
-/// A client that waits longer than this did not lack patience.
+/// A client that gives up after waiting longer than this counts as failed.
 const GIVEN_UP_NS: u64 = 6 * SECOND;
 
 impl Member {
-    /// Notes whether clients are served.
+    /// Records whether the member serves clients.
     pub(super) fn note_service(&mut self, now: u64) {
         if self.running.as_ref().is_none_or(|running| !running.handle.serves()) {
             self.serves_since = now;
         }
     }
 
-    /// Looks whether this member neglects anybody.
+    /// Checks that this member is responsive.
     ///
     /// # Errors
-    /// Whom.
+    /// It has left peers' messages unread, or still leads with a hung disk.
     pub(super) fn look_awake(&self, now: u64, plan: &Plan) -> Result<(), Violation> {
         let Some(running) = &self.running else { return Ok(()) };
         let number = self.number;
@@ -51,7 +53,7 @@ impl Member {
             let detail = format!("member {number} has not heard its peers for {waited_ms} ms");
             return Err(Violation::new(Judge::Liveness, detail));
         }
-        // Where there is nobody else, nobody else can lead.
+        // A single member has no other to hand over to.
         let leads = running.raft.view(SYSTEM_GROUP).is_some_and(|view| view.role == Role::Leader);
         let leads = leads && plan.members > 1;
         let since = self.writes_since.filter(|_| leads);
@@ -66,11 +68,11 @@ impl Member {
 }
 
 impl Session {
-    /// Looks whether a request has no answer after the time of a request, though its member served clients and ran without
-    /// standing still.
+    /// Checks that no request outlives the request timeout while its member serves clients and is
+    /// not paused.
     ///
     /// # Errors
-    /// Which.
+    /// The overdue request.
     pub(super) fn look_patient(
         &self,
         now: u64,
@@ -82,7 +84,8 @@ impl Session {
         let Some(call) = call else { return Ok(()) };
         let limit_ns = 5 * SECOND + 2 * plan.election_ns;
         let limit_ns = limit_ns + limit_ns * plan.drift_ppm / 1_000_000 + SLACK_NS;
-        // Who is refused at first waits until the member has caught up, and then for its proposal.
+        // A request that is refused at first waits for the member to catch up, then for its
+        // proposal.
         let limit_ns = if matches!(call.ask, Ask::AsGuest(_)) { 2 * limit_ns } else { limit_ns };
         let works = now < call.advanced_at + IDLE_NS;
         let limit_ns = limit_ns + if works { SLICES_NS } else { 0 };
@@ -100,13 +103,14 @@ impl Session {
 }
 
 impl Plan {
-    /// How long after everything was mended nothing may fail any more; zero where that is not looked at.
+    /// The time after healing from which no request may fail; zero if that is not checked.
     fn calm_after_ns(&self) -> u64 {
         if self.is_far() { CALM_ELECTIONS * self.election_ns } else { 0 }
     }
 
-    /// How long an entry takes where members are far apart and their limits are lowered, at worst to one entry at a time: there and
-    /// back, and a sync on both sides. Zero elsewhere: entries travel together, or soon.
+    /// The time per entry when members are far apart and their limits are lowered, at worst to one
+    /// entry at a time: a round trip, and a sync on both sides. Otherwise zero, because entries are
+    /// batched or fast.
     fn entry_ns(&self) -> u64 {
         if !self.is_far() || self.lower_limits.is_none() {
             return 0;
@@ -118,17 +122,18 @@ impl Plan {
 }
 
 impl World {
-    /// What stands still until then has not neglected anybody before.
+    /// Exempts a member that is stalled until `until` from the responsiveness checks.
     pub(super) fn excuse_until(&mut self, member: usize, until: u64) {
         if let Some(one) = self.members.get_mut(member) {
             (one.awake_since, one.unheard_since) = (until + SECOND, None);
         }
     }
 
-    /// Looks whether somebody for whom heartbeats and votes wait has used the disk since `before`, which may hang at any call.
+    /// Checks that `who`, which heartbeats and votes wait for, has made no disk call since
+    /// `before`. Any disk call may hang.
     ///
     /// # Errors
-    /// Who has.
+    /// It has made one.
     pub(super) fn look_at_calls(
         &self,
         member: usize,
@@ -145,11 +150,11 @@ impl World {
         Err(Violation::new(Judge::Contract, detail))
     }
 
-    /// Clients whose members are far apart must get their answers, once all is well: no request ends with an error of the
-    /// cluster, and nobody gives up after a long time.
+    /// Checks that distant members serve their clients once the cluster has settled: no request
+    /// fails with a cluster error, and no client gives up after a long wait.
     ///
     /// # Errors
-    /// Who did not.
+    /// The request that failed.
     pub(super) fn stay_calm(&mut self) -> Result<(), Violation> {
         if !self.plan.is_far_and_able() {
             return Ok(());
@@ -168,14 +173,14 @@ impl World {
         }
     }
 
-    /// How long a mended world may take to come to itself: longer where a member may lack all that was committed, and gets it
-    /// entry by entry.
+    /// The time a healed world may take to converge. It is longer if a member may have to fetch the
+    /// whole log one entry at a time.
     pub(super) fn patience_ns(&self, committed: u64) -> u64 {
         LIVENESS_NS + self.healed_least_ns() + committed * self.plan.entry_ns()
     }
 
-    /// From here on answers are counted, and clients ask for half of what is carried at worst: if they asked for more, some of
-    /// them would wait in vain, rightly.
+    /// Starts counting answers, and limits the clients to half of the worst-case throughput. At a
+    /// higher rate some of them would legitimately time out.
     pub(super) fn count_answers(&mut self) {
         let pause_least_ns = 2 * self.sessions.len() as u64 * self.plan.entry_ns();
         for session in &mut self.sessions {
@@ -183,17 +188,18 @@ impl World {
         }
     }
 
-    /// How long a mended world goes on at least.
+    /// The minimum time that a healed world keeps running.
     pub(super) fn healed_least_ns(&self) -> u64 {
         HEALED_LEAST_NS.max(self.plan.calm_after_ns())
     }
 }
 
 impl Session {
-    /// Looks whether a request was refused for want of a leader although it still had time: in nobody's log, it can wait.
+    /// Checks that no request failed for lack of a leader before its timeout. It is in no log yet,
+    /// so it can wait.
     ///
     /// # Errors
-    /// Which.
+    /// The request that was refused early.
     pub(super) fn look_refused(&mut self, plan: &Plan) -> Result<(), Violation> {
         let Some((waited_ns, what)) = self.refusal.take() else { return Ok(()) };
         let limit_ns = 5 * SECOND + 2 * plan.election_ns;
@@ -205,7 +211,7 @@ impl Session {
         Err(Violation::new(Judge::Contract, detail))
     }
 
-    /// Notes how a request ended, if it was not answered as it should be.
+    /// Records a request that timed out or failed with a cluster error.
     pub(super) fn note_failure(
         &mut self,
         now: u64,

@@ -1,6 +1,7 @@
-//! What one seed decides beforehand: how large the world is, how bad, and what its clients do.
+//! The plan that a seed determines up front: the world's size, its faults, and its workload.
 //!
-//! Swarm testing: each seed leaves kinds of faults out, so that the others come more often and meet in other ways.
+//! Swarm testing: each seed leaves kinds of faults out, so that the others come more often and meet
+//! in other ways.
 
 use std::collections::BTreeSet;
 
@@ -16,136 +17,137 @@ pub(super) const MS: u64 = 1_000_000;
 /// One second, in nanoseconds.
 pub(super) const SECOND: u64 = 1_000 * MS;
 
-/// What the answer to a write may tell, in bytes: some ask for more.
+/// The most bytes that the reply to a write may return. Some requests ask for more.
 const WRITE_READS_BYTES_MAX: u64 = 16 << 10;
 
-/// What a state may hold, in bytes, where history is compacted and where it is not: more than it does, and so little that its
-/// file grows past its bound while somebody reads an old state.
+/// The state's quota in bytes, with and without compaction. The data fits, but the file outgrows
+/// its bound while a client reads an old view.
 const QUOTA_BYTES: (u64, u64) = (300 << 10, 2 << 20);
 
-/// How often clients renew a lease that ends soon, and one that they hold for as long as they live, at most.
+/// The most renewals of a short-lived lease, and of one that a client holds for its lifetime.
 const RENEWALS_MAX: u64 = 4;
 const RENEWALS_OF_HOLDER_MAX: u64 = 200;
 
-/// How long the safety phase is when nothing else is said, in seconds.
+/// The default duration of the safety phase, in seconds.
 const SECONDS: u64 = 60;
 
 /// Everything a run needs.
 #[derive(Clone, Debug)]
 pub(super) struct Plan {
     pub(super) seed: u64,
-    /// How many members.
+    /// The number of founding members.
     pub(super) members: usize,
-    /// How many members come later, each in the place of another one.
+    /// The number of members that join later, each replacing another.
     pub(super) joins: usize,
     /// Whether the first of them is a witness.
     pub(super) has_witness: bool,
-    /// How many further groups there may be at a time, beside the key space.
+    /// The most groups at a time besides the key space.
     pub(super) groups: usize,
-    /// How long the safety phase is.
+    /// The duration of the safety phase.
     pub(super) safety_ns: u64,
     pub(super) network: NetworkPlan,
     pub(super) disk: DiskPlan,
     /// The mean time between faults.
     pub(super) fault_every_ns: u64,
-    /// The kinds of faults that happen, each as often as it stands here.
+    /// The kinds of faults to draw from. A repeated kind is more likely.
     pub(super) faults: Vec<InjectedFault>,
     /// The faults that do not happen, by their number in the run.
     pub(super) skipped: BTreeSet<u64>,
-    /// How often a leader gives a sign of life, and how long a follower waits for one at least.
+    /// The heartbeat interval, and the minimum election timeout.
     pub(super) heartbeat_ns: u64,
     pub(super) election_ns: u64,
-    /// How far a member's clock may run from the world's, in millionths.
+    /// The maximum drift of a member's clock, in ppm.
     pub(super) drift_ppm: u64,
-    /// How many applied entries pile up before the log is cut, and how many stay.
+    /// The applied entries that trigger a log compaction, and the entries that it retains.
     pub(super) snapshot_count: u64,
     pub(super) catchup_entries: u64,
-    /// How much committed content may wait for a state machine, in bytes.
+    /// The most committed bytes that may wait for a state machine.
     pub(super) apply_bytes_max: u64,
     pub(super) store_limits: StoreLimits,
     pub(super) memtable_bytes: usize,
     /// Whether the cluster rises to feature level 4 when it is founded.
     pub(super) begins_migrated: bool,
-    /// How long it takes until the state is a snapshot that has arrived.
+    /// The time it takes to install a received snapshot.
     pub(super) install_ns: u64,
-    /// How long work beside may wait for its turn, at most.
+    /// The longest time that a background job waits to run.
     pub(super) job_delay_ns: u64,
-    /// Limits that are lowered to where they are hit.
+    /// Limits that are lowered so that the run hits them.
     pub(super) lower_limits: Option<LowerLimits>,
-    /// How long segments of the log are, in bytes.
+    /// The size of a WAL segment, in bytes.
     pub(super) segment_bytes: u64,
-    /// How many of a million places between two things that an apply side makes visible give others a turn.
+    /// The chance that an apply side yields between publishing two things, in ppm.
     pub(super) turn_ppm: u32,
-    /// How often the time that is left of long leases is noted.
+    /// The interval between checkpoints of long leases' remaining TTL.
     pub(super) lease_checkpoint_seconds: u64,
-    /// Whether leaders answer reads alone while they surely lead.
+    /// Whether leaders serve reads locally under a read lease.
     pub(super) read_leases: bool,
     pub(super) absurd_adviser: bool,
-    /// Whether members wait for less than an election timeout while leaders are seldom silent.
+    /// Whether members shorten the election timeout while heartbeats arrive regularly.
     pub(super) adaptive_timeout: bool,
-    /// Whether groups in which nothing happens fall silent.
+    /// Whether idle groups hibernate.
     pub(super) quiesces: bool,
     pub(super) load: Load,
-    /// How much clients may take of a member: in a share of the seeds so little that they reach it.
+    /// The limits on clients' requests. In a share of the seeds they are low enough to be reached.
     pub(super) limits: Limits,
-    /// What the state may hold, in bytes.
+    /// The state's quota, in bytes.
     pub(super) quota_bytes: u64,
-    /// What the seed concentrates on.
+    /// The subject that the seed concentrates on.
     pub(super) focus: Option<Focus>,
-    /// A bug that is switched on, by its number; 0: none.
+    /// The number of the injected bug; 0 for none.
     pub(super) mutant: u16,
 }
 
-/// How messages travel.
+/// The network's behaviour.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct NetworkPlan {
-    /// The least time that a message takes.
+    /// The minimum delay of a message.
     pub(super) delay_least_ns: u64,
-    /// The mean of what comes on top.
+    /// The mean additional delay.
     pub(super) delay_more_ns: u64,
-    /// How much content passes in one direction of a link in a second, in bytes; `None`: any.
+    /// The bandwidth of a link in each direction; `None` for unlimited.
     pub(super) bytes_per_second: Option<u64>,
-    /// How many of a million are lost.
+    /// The share of messages that are lost, in ppm.
     pub(super) lost_ppm: u32,
-    /// How many of a million arrive twice.
+    /// The share of messages that are duplicated, in ppm.
     pub(super) twice_ppm: u32,
-    /// How many of a million become a frame on the way in which a bit flips; `None`: messages pass as values.
+    /// The share of frames with a flipped bit, in ppm. With `None`, messages are not encoded at
+    /// all.
     pub(super) damaged_ppm: Option<u32>,
     /// Whether a message may overtake an earlier one of its lane.
     pub(super) overtakes: bool,
 }
 
-/// How long a disk takes.
+/// The disk's latency.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct DiskPlan {
-    /// The least time for one sync.
+    /// The minimum duration of a sync.
     pub(super) sync_least_ns: u64,
-    /// The mean of what comes on top.
+    /// The mean additional duration.
     pub(super) sync_more_ns: u64,
 }
 
-/// What clients do.
+/// The workload.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Load {
-    /// How many ask for keys.
+    /// The number of clients that read and write keys.
     pub(super) clients: usize,
-    /// How many watch.
+    /// The number of watchers.
     pub(super) watchers: usize,
-    /// How many take the whole state as a stream, in their own time.
+    /// The number of clients that slowly stream the whole state.
     pub(super) slow_readers: usize,
-    /// How many hold leases.
+    /// The number of clients that hold leases.
     pub(super) lessees: usize,
-    /// How often one lease is renewed, at most.
+    /// The most renewals of one lease.
     pub(super) renewals_max: u64,
-    /// How many append to lists.
+    /// The number of clients that append to lists.
     pub(super) appenders: usize,
-    /// How many make members read and write much with requests of a few bytes.
+    /// The number of clients whose small requests make members read and write a lot.
     pub(super) askers_of_much: usize,
-    /// Whether somebody turns authentication on. All others call as root then.
+    /// Whether a client turns authentication on. All others then call as root.
     pub(super) has_warden: bool,
     /// The mean time between an answer and the next request.
     pub(super) pause_ns: u64,
-    /// How many keys there are.
+    /// The number of keys.
     pub(super) keys: u64,
     /// Whether history is compacted now and then.
     pub(super) compacts: bool,
@@ -155,58 +157,60 @@ pub(super) struct Load {
     pub(super) finalizes: bool,
 }
 
-/// What can go wrong.
+/// A kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum InjectedFault {
     /// A process dies between two steps.
     Crash,
-    /// The power goes at some call of the disk a little later, perhaps while the member starts again.
+    /// The power fails at a disk call shortly afterwards, perhaps while the member restarts.
     PowerOff,
     /// All processes die at once.
     CrashAll,
-    /// A process stands still and goes on.
+    /// A process is paused for a while.
     Pause,
-    /// One member can't talk to the others.
+    /// One member is partitioned from the others.
     Isolate,
-    /// Two sides, between which nothing passes.
+    /// The members are partitioned into two sides.
     Split,
-    /// Nothing passes in one direction.
+    /// One member's outgoing messages are dropped.
     OneWay,
-    /// Everybody reaches one member, and nobody anybody else.
+    /// All links are cut except those to and from one member.
     Bridge,
-    /// A disk takes much longer.
+    /// A disk becomes much slower.
     SlowDisk,
     /// A member's state machine makes no progress; the rest of it goes on.
     ApplyHangs,
-    /// Whoever leads is cut off, with a state machine that makes no progress. Where there is such a member already, it may well
-    /// lead next, and knows nothing of what the others did in between.
+    /// The leader is isolated, and its state machine stalls. If another member is already stalled,
+    /// that one may well lead next without having applied what happened in between.
     Depose,
-    /// A disk hangs: what is written is done only when it goes on.
+    /// A disk hangs: writes complete only when it resumes.
     DiskHangs,
     /// A sync fails.
     SyncFails,
     /// A disk is full.
     DiskFull,
-    /// A bit flips in a file of a member that is down: it must refuse it, or show the same state.
+    /// A bit flips in a file of a member that is down. It must refuse to start, or show the same
+    /// state.
     BitFlip,
-    /// A disk is lost with all that was on it: its member starts again with an empty one, and must count nowhere.
+    /// A disk is lost. Its member restarts with an empty one, and must count towards no quorum.
     Wipe,
-    /// A member hears of a term that nobody can have reached.
+    /// A member receives an impossibly high term.
     WildTerm,
-    /// The leader is sent proposals that nobody can apply.
+    /// The leader receives proposals that no member can apply.
     BadProposal,
-    /// For a while, snapshots that are sent come with another one that tells a wrong end.
+    /// For a while, each snapshot is preceded by a copy with a wrong last index.
     Mislabel,
-    /// All connections of a member break, and what is under way on them is lost.
+    /// All connections of a member are reset, and the messages in flight on them are lost.
     Reset,
     /// A client stores what looks like the headers of the log, for segments that are still to come.
     Forge,
-    /// One member can't talk to the others, and its clients leave it many proposals that change nothing: where it leads, a long
-    /// tail that is never committed.
+    /// One member is isolated with many proposals that change nothing. If it leads, its log gets a
+    /// long tail that is never committed.
     Strand,
-    /// The power goes at some call of the disk while the next snapshot is installed, at whichever member.
+    /// The power fails at a disk call during the next snapshot install, at any member.
     InstallCut,
-    /// Acknowledgements reach the leader ever later, and then it is cut off. Only with a focus.
+    /// Acknowledgements reach the leader with a growing delay, and then it is isolated. Only with a
+    /// focus.
     LateAnswers,
     /// A member stops applying, and is cut off until it needs a snapshot. Only with a focus.
     LagThenIsolate,
@@ -246,14 +250,14 @@ impl Plan {
         self.network.delay_least_ns > 20 * MS
     }
 
-    /// Whether the members carry, from afar, what these clients ask for: with limits that low they don't, nor while their states
-    /// are snapshots being installed for most of the time.
+    /// Whether the members are far apart and can still carry the workload. They cannot with very
+    /// low limits, or if they spend most of their time installing snapshots.
     pub(super) fn is_far_and_able(&self) -> bool {
         let waits = self.limits.proposal_bytes_max == 1 || self.install_ns >= SECOND;
         self.is_far() && self.lower_limits.is_none() && !waits
     }
 
-    /// What `seed` decides, but for what `options` say.
+    /// Draws a plan from `seed`, except for the values that `options` fix.
     pub(super) fn new(seed: u64, options: &Options) -> Self {
         let mut rng = Rng::fork(seed, 0x0f11);
         let members = options.voters.unwrap_or_else(|| if rng.chance(150_000) { 5 } else { 3 });
@@ -329,7 +333,7 @@ impl Plan {
         plan.concentrate();
         plan.choose_engine();
         if plan.is_far() {
-            // Members far apart carry little beside the key space.
+            // Distant members can carry little load besides the key space.
             (plan.groups, plan.joins) = (0, 0);
         }
         if plan.joins > 0 {
@@ -341,17 +345,17 @@ impl Plan {
         plan
     }
 
-    /// All members that there ever are.
+    /// The number of members over the whole run.
     pub(super) fn everybody(&self) -> usize {
         self.members + self.joins
     }
 
-    /// None in most of the seeds, and where a bug is hunted.
+    /// Draws the number of joins: none in most seeds, and none with an injected bug.
     fn joins(rng: &mut Rng, mutant: u16) -> usize {
         if mutant == 0 && rng.chance(250_000) { 1 + rng.position(2) } else { 0 }
     }
 
-    /// None in half of the seeds, and where a bug is hunted.
+    /// Draws the number of groups: none in half of the seeds, and none with most injected bugs.
     fn groups(rng: &mut Rng, mutant: u16) -> usize {
         match mutant {
             0 if rng.chance(500_000) => 1 + rng.position(7),
@@ -360,7 +364,8 @@ impl Plan {
         }
     }
 
-    /// For a planted bug: a world in which leadership moves, leases matter and snapshots are sent, so that few seeds are needed.
+    /// For a planted bug: a world in which leadership moves, leases matter and snapshots are sent,
+    /// so that few seeds are needed.
     fn aim(&mut self) {
         self.faults = vec![InjectedFault::Isolate, InjectedFault::Pause, InjectedFault::Crash];
         if (230..240).contains(&self.mutant) {
@@ -377,7 +382,7 @@ impl Plan {
             self.network.damaged_ppm = Some(3_000);
         }
         self.lease_checkpoint_seconds = 1;
-        // Whoever asks for much shows nothing else, either.
+        // Large requests expose only their own bug.
         self.load.askers_of_much = 0;
         self.load.has_warden = false;
         if self.mutant == bugs::OF_READS {
@@ -385,7 +390,7 @@ impl Plan {
             self.store_limits.run_bytes_max = 2_000;
             self.limits = Limits { write_reads_bytes_max: u64::MAX, ..usual_limits() };
         }
-        // A client in no hurry shows nothing else.
+        // Slow readers expose only their own bugs.
         let slow_readers = match self.mutant {
             bugs::OF_VIEWS | bugs::OF_REPLACED_STATES => 3,
             _ => 0,
@@ -395,22 +400,23 @@ impl Plan {
         self.load = Load { slow_readers, pause_ns, ..load };
     }
 
-    /// For a planted bug of installs: leaders are cut off with a tail, and are soon so far behind that they need a snapshot which
-    /// ends within it.
+    /// For a planted bug of installs: leaders are cut off with a tail, and are soon so far behind
+    /// that they need a snapshot which ends within it.
     fn aim_at_installs(&mut self) {
         (self.snapshot_count, self.catchup_entries) = (3, 0);
         self.job_delay_ns = MS;
         (self.limits, self.lower_limits) = (usual_limits(), None);
     }
 
-    /// For a planted bug of leaders that led before: leases are renewed for long, by one leader after the other.
+    /// For a planted bug of leaders that led before: leases are renewed for long, by one leader
+    /// after the other.
     fn aim_at_leaderships(&mut self) {
         self.load.renewals_max = RENEWALS_OF_HOLDER_MAX;
         (self.limits, self.lower_limits) = (usual_limits(), None);
     }
 
-    /// For a planted bug of forwarded proposals: they are taken in any number, but not of any size, and wait for a leader that has
-    /// enough on its hands.
+    /// For a planted bug of forwarded proposals: their size limit is reached before their count
+    /// limit, and they queue at a busy leader.
     fn aim_at_forwards(&mut self) {
         let drawn = Self::drawn_limits(&mut Rng::fork(self.seed, 0x10_3e8));
         self.lower_limits = Some(LowerLimits {
@@ -437,7 +443,7 @@ impl Plan {
         usize::try_from(one_of(rng, &[2_000, 20_000, 4 << 20, 4 << 20])).unwrap_or(1)
     }
 
-    /// In half of the seeds so little that clients reach it.
+    /// Draws the clients' limits, which in half of the seeds are low enough to be reached.
     fn limits(rng: &mut Rng) -> Limits {
         let usual = usual_limits();
         if rng.chance(500_000) {
@@ -455,7 +461,7 @@ impl Plan {
         }
     }
 
-    /// In a share of the seeds.
+    /// Draws lowered limits, in a share of the seeds.
     fn lower_limits(rng: &mut Rng) -> Option<LowerLimits> {
         let drawn = Self::drawn_limits(rng);
         let is_lowered = rng.chance(250_000);
@@ -464,7 +470,7 @@ impl Plan {
         is_lowered.then_some(LowerLimits { inbox_bytes_max, unwritten_bytes_max, ..drawn })
     }
 
-    /// All but the bytes of whole members.
+    /// Draws all lowered limits except the per-member byte limits.
     pub(super) fn drawn_limits(rng: &mut Rng) -> LowerLimits {
         let mut size = |of: &[u64]| usize::try_from(one_of(rng, of)).unwrap_or(1);
         LowerLimits {
@@ -485,7 +491,7 @@ impl Plan {
         }
     }
 
-    /// In a share of the seeds: frames are what takes most time of a run.
+    /// Enables frames only in a share of the seeds, because they dominate the cost of a run.
     fn damage(rng: &mut Rng) -> Option<u32> {
         let ppm = one_of(rng, &[0, 300, 3_000, 30_000]);
         rng.chance(150_000).then_some(u32::try_from(ppm).unwrap_or(0))
@@ -503,7 +509,7 @@ impl Plan {
         }
     }
 
-    /// `rate`: requests of all clients that ask for keys, in a second.
+    /// Draws the workload. `rate` is the total of the key clients' requests per second.
     fn load(rng: &mut Rng, rate: Option<u64>) -> Load {
         let clients = rng.within(2, 4);
         let rate = rate.unwrap_or_else(|| one_of(rng, &[3, 6, 12])).max(1);
@@ -525,14 +531,14 @@ impl Plan {
     }
 }
 
-/// The usual limits, and the same on every machine.
+/// The default limits, made independent of the machine.
 fn usual_limits() -> Limits {
     Limits { slices_at_once: 1, write_reads_bytes_max: WRITE_READS_BYTES_MAX, ..Limits::default() }
 }
 
-/// How far the members are apart, and what an operator makes of it.
+/// The distance between the members, and the operator's timeouts for it.
 struct Far {
-    /// How long a message takes at least, where they are far apart.
+    /// The minimum delay of a message, if the members are far apart.
     delay_ns: Option<u64>,
     bytes_per_second: Option<u64>,
     heartbeat_ns: u64,
@@ -540,8 +546,9 @@ struct Far {
 }
 
 impl Far {
-    /// In one of ten seeds a message takes up to a quarter of a second; half of the operators leave the settings as they are,
-    /// the others set heartbeats to a round trip and elections to ten of them (etcd, "Tuning").
+    /// In one seed of ten, a message takes up to a quarter of a second. Half of the operators keep
+    /// the default timeouts; the others set the heartbeat interval to a round trip and the election
+    /// timeout to ten (etcd, "Tuning").
     fn draw(rng: &mut Rng) -> Self {
         let (heartbeat_ns, election_ns) = (100 * MS, SECOND);
         let near = Self { delay_ns: None, bytes_per_second: None, heartbeat_ns, election_ns };

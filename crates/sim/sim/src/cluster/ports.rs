@@ -1,4 +1,4 @@
-//! The ports of a simulated server: what it sends and what it wants done beside lies here until the world takes it.
+//! The ports of a simulated server, which queue its messages and background jobs for the world.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -15,7 +15,7 @@ use quorate_raft::NodeId;
 
 use crate::rng::Rng;
 
-/// What was sent and not yet carried away, and whom the sender knows.
+/// The sent messages that the network has not taken yet, and the peers that the sender knows.
 #[derive(Debug, Default)]
 pub(super) struct Outbox {
     sent: Mutex<Vec<(NodeId, PeerMessage)>>,
@@ -23,12 +23,12 @@ pub(super) struct Outbox {
 }
 
 impl Outbox {
-    /// Takes all of it.
+    /// Takes all queued messages.
     pub(super) fn take(&self) -> Vec<(NodeId, PeerMessage)> {
         std::mem::take(&mut *lock(&self.sent))
     }
 
-    /// Whether this one is a member, or was one; as real sockets know it.
+    /// Whether `node` is a member, a removed one or unknown, as the real transport would see it.
     pub(super) fn standing(&self, node: NodeId) -> CallerStanding {
         match &*lock(&self.known) {
             Some((members, removed)) if !members.contains(&node) => {
@@ -55,7 +55,7 @@ impl Peers for Outbox {
     }
 }
 
-/// Work beside: what is short, and what may take long. Each oldest first.
+/// The queues of short and of long background jobs, each oldest first.
 #[derive(Default)]
 pub(super) struct Backlog(Mutex<[VecDeque<Job>; 2]>);
 
@@ -68,7 +68,7 @@ impl Backlog {
         lock(&self.0).iter_mut().find_map(VecDeque::pop_front)
     }
 
-    /// How many there are.
+    /// The number of queued jobs.
     pub(super) fn len(&self) -> usize {
         lock(&self.0).iter().map(VecDeque::len).sum()
     }
@@ -94,8 +94,8 @@ impl Jobs for Backlog {
     }
 }
 
-/// The backlog of a process. What is left of it when the process ends is done too, on a disk that takes nothing any more: what waits
-/// for a job may hold the whole process in memory.
+/// The backlog of a process. Jobs that remain when the process ends are still run, on a disk that
+/// accepts no more writes, because a task waiting for one may keep the whole process in memory.
 #[derive(Debug)]
 pub(super) struct OwnBacklog(pub(super) Arc<Backlog>);
 
@@ -115,11 +115,11 @@ impl Drop for OwnBacklog {
     }
 }
 
-/// Where a round gives others a turn: by chance.
+/// Decides at random where a round yields.
 #[derive(Debug)]
 pub(super) struct Chances {
     rng: Mutex<Rng>,
-    /// How many of a million places are such.
+    /// The chance of yielding at each point, in ppm.
     ppm: u32,
     interleaving: Mutex<Interleaving>,
 }
@@ -129,7 +129,7 @@ pub(super) struct Chances {
 enum Interleaving {
     #[default]
     Off,
-    /// It runs after so many further points have passed.
+    /// The round runs after this many further yield points.
     Armed(Arc<Mutex<ApplyLoop>>, u64),
     Ran(anyhow::Result<()>),
 }
@@ -139,12 +139,12 @@ impl Chances {
         Self { rng: Mutex::new(rng), ppm, interleaving: Mutex::default() }
     }
 
-    /// The apply side is to run inside the next request, after `skipped` points at which it could.
+    /// Arranges for the apply side to run inside the next request, after `skipped` yield points.
     pub(super) fn arm(&self, apply: &Arc<Mutex<ApplyLoop>>, skipped: u64) {
         *lock(&self.interleaving) = Interleaving::Armed(Arc::clone(apply), skipped);
     }
 
-    /// What became of that round, if it ran.
+    /// The outcome of that round, if it ran.
     pub(super) fn disarm(&self) -> Option<anyhow::Result<()>> {
         match std::mem::take(&mut *lock(&self.interleaving)) {
             Interleaving::Ran(outcome) => Some(outcome),

@@ -1,4 +1,4 @@
-//! Processes begin and end: by themselves, by a crash, and again.
+//! Starts, stops, crashes and restarts the members' processes.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use super::{
 use crate::core::world::{Judge, Violation};
 
 impl World {
-    /// A process is gone: its clients notice, its peers a little later.
+    /// Removes a process that has ended. Its clients notice at once, its peers a little later.
     pub(super) fn lose_process(&mut self, member: usize) {
         let now = self.now;
         for session in self.sessions.iter_mut().filter(|session| session.member == member) {
@@ -38,17 +38,18 @@ impl World {
         self.connections(member, false);
     }
 
-    /// The member of this number has an id now.
+    /// Records the id of the member with this number.
     pub(super) fn meet(&mut self, id: NodeId, number: usize) {
         self.numbers.insert(id, number);
     }
 
-    /// Whether this member counts for nothing: its disk is lost, it is not one yet, or not any more.
+    /// Whether this member is out of the cluster: its disk is lost, it has not joined, or it has
+    /// left.
     pub(super) fn is_out(&self, member: usize) -> bool {
         self.doors.is_wiped(member) || self.operator.is_out(member)
     }
 
-    /// The other members hear of this one.
+    /// Schedules the events by which the other members see this one connect or disconnect.
     fn connections(&mut self, member: usize, up: bool) {
         let others = (0..self.members.len()).filter(|other| *other != member);
         for other in others.filter(|other| !self.operator.is_out(*other)).collect::<Vec<_>>() {
@@ -60,7 +61,7 @@ impl World {
         }
     }
 
-    /// A process ended by itself, with an error: it must have been told so by its disk.
+    /// Handles a process that ended with an error, which only an injected disk fault may cause.
     pub(super) fn stopped(
         &mut self,
         member: usize,
@@ -78,14 +79,14 @@ impl World {
         Ok(())
     }
 
-    /// The process dies, and what its disk had not made durable is in doubt. It starts again in a while.
+    /// Crashes a process, which may lose its unsynced writes, and schedules its restart.
     pub(super) fn crash(&mut self, member: usize) {
         self.counts.crashes += 1;
         let style = self.rng.pick(&CrashStyle::ALL).copied().unwrap_or(CrashStyle::LoseAll);
         let seed = self.rng.draw();
         self.chronicle.crash(self.now, member);
         if let Some(one) = self.members.get_mut(member) {
-            // First, so that nothing that is dropped can still write.
+            // Crash the disk first, so that no destructor can still write to it.
             one.disk.crash(style, seed);
             one.power_was_lost = style != CrashStyle::KeepAll;
         }

@@ -1,4 +1,4 @@
-//! Clients: each asks one thing after another of the member it is connected to, and moves on when that is gone.
+//! Clients. Each sends one request at a time to its member, and moves on when that member is gone.
 
 use std::sync::Arc;
 
@@ -18,9 +18,9 @@ use super::{
     workloads::{Heard, Who, Workload, lease_key},
 };
 
-/// How long a client waits for an answer, at least and at most.
+/// The range of a client's timeout.
 const PATIENCE_NS: (u64, u64) = (2 * SECOND, 9 * SECOND);
-/// How often a call is looked at: every one waits for time as well.
+/// The interval at which a call is polled, since every call also waits for a timer.
 const LOOK_NS: u64 = 50 * MS;
 
 /// One client.
@@ -28,26 +28,26 @@ const LOOK_NS: u64 = 50 * MS;
 pub(super) struct Session {
     pub(super) who: Who,
     workload: Box<dyn Workload>,
-    /// How many members there are, and the one that it is connected to.
+    /// The number of members, and the one that it is connected to.
     members: usize,
     pub(super) member: usize,
     pub(super) call: Option<Call>,
-    /// When it asks again.
+    /// The time of its next request.
     pub(super) next_at: u64,
-    /// When its next turn is; those at other times are not meant any more.
+    /// The time of its next turn. Turns queued for other times are stale.
     pub(super) planned: Option<u64>,
     /// The mean time between an answer and the next request.
     pause_ns: u64,
     /// The least time between an answer and the next request.
     pub(super) pause_least_ns: u64,
     pub(super) alarm: Arc<Alarm>,
-    /// When a request was sent that did not end as it should, and how it ended: the latest.
+    /// The latest request that failed: when it was sent, and how it ended.
     pub(super) failure: Option<(u64, String)>,
-    /// How long the latest request waited that was refused for want of a leader, and which it was.
+    /// The latest request that was refused for lack of a leader: its wait, and a description.
     pub(super) refusal: Option<(u64, String)>,
-    /// Answers to linearizable requests.
+    /// The number of answers to linearizable requests.
     pub(super) answers: u64,
-    /// The newest revision that the last answer showed, until a judge has looked.
+    /// The revision in the last answer, until the checker takes it.
     pub(super) told: Option<i64>,
 }
 
@@ -77,14 +77,14 @@ impl Session {
         }
     }
 
-    /// Asks the next thing.
+    /// Sends the next request.
     pub(super) fn begin(&mut self, front: &Arc<Front<Handle>>, now: u64) {
         let ask = self.workload.ask(&mut self.who, now);
         let patience = self.who.rng.within(PATIENCE_NS.0, PATIENCE_NS.1);
         self.call = Some(Call::begin(front, ask, (now, now + patience)));
     }
 
-    /// Sees whether the answer is there, or too late.
+    /// Polls for the answer, and gives up after the timeout.
     pub(super) fn poll(&mut self, now: u64, history: &mut History) {
         let Some(call) = &mut self.call else { return };
         match call.poll(&self.alarm) {
@@ -94,20 +94,20 @@ impl Session {
         }
     }
 
-    /// The connection is lost, and with it the answer.
+    /// Drops the connection, and with it any pending answer.
     pub(super) fn disconnect(&mut self, now: u64, history: &mut History) {
         if self.call.is_some() {
             self.finish(now, None, history);
         }
     }
 
-    /// Looks for another member.
+    /// Switches to a random member.
     pub(super) fn move_on(&mut self, now: u64) {
         self.member = self.who.rng.position(self.members);
         self.next_at = now + LOOK_NS;
     }
 
-    /// When it wants to be looked at.
+    /// The time of its next poll or request.
     pub(super) fn due(&self, now: u64) -> u64 {
         match &self.call {
             Some(call) => call.give_up_at.min(now + LOOK_NS),
@@ -124,7 +124,8 @@ impl Session {
         let Some(call) = self.call.take() else { return };
         self.note_failure(now, &call, outcome.as_ref());
         if outcome.is_none() || matches!(call.ask, Ask::Auth(_)) {
-            // Perhaps this member is cut off; and what one has granted, another one is asked for.
+            // This member may be cut off; and a grant made at one member should be tested at
+            // another.
             self.member = self.who.rng.position(self.members);
         }
         // A healthy member passes on the failure of a leader whose disk was told to fail.
@@ -155,7 +156,7 @@ impl Session {
     }
 }
 
-/// Writes a request for keys down.
+/// Records a request for keys in the history.
 fn note_keys(
     who: &mut Who,
     request: &Request,

@@ -52,7 +52,7 @@ pub(super) struct SlowReader {
     pub(super) member: usize,
     pub(super) alarm: Arc<Alarm>,
     stream: Option<Open>,
-    /// When it asks for a stream, or for more of one.
+    /// The time of its next request for a stream or a chunk.
     pub(super) next_at: u64,
     quota_bytes: u64,
 }
@@ -62,11 +62,11 @@ struct Open {
     stage: Stage,
     /// Whether the client is waiting for a response.
     asks: bool,
-    /// How large the file of the state was when the stream began, in bytes; or soon after that.
+    /// The size of the state's file at, or soon after, the start of the stream.
     file_bytes: u64,
     /// The stream has no view yet, or got one since the last check.
     begins: bool,
-    /// Since when the file has exceeded both that size and its bound.
+    /// The time since which the file has exceeded both that size and its bound.
     outgrown_since: Option<u64>,
     /// The member keeps an old view for this client alone. A chunk that was ready before the
     /// revocation may still arrive late.
@@ -148,8 +148,8 @@ impl SlowReader {
         }
     }
 
-    /// Takes the next piece, if it is there and asked for. A member that is `excused` may be unable
-    /// to read it: its disk was told to fail.
+    /// Takes the next chunk, if one was requested and is ready. An `excused` member has an injected
+    /// disk fault, and may be unable to read it.
     ///
     /// # Errors
     /// The view should have been revoked, or cannot be read.

@@ -1,5 +1,5 @@
-//! A small state machine for further groups: it chains all commands into one sum, so that two members that differ in any of them,
-//! or in their order, differ from there on.
+//! A small state machine for additional groups. It chains all commands into one hash, so two
+//! members that differ in a command or in their order differ from there on.
 
 use std::{
     collections::BTreeMap,
@@ -18,19 +18,19 @@ use crate::rng::mix;
 const TALLY: Table = Table("tally");
 const STATE: &[u8] = b"state";
 
-/// What the groups' state machines did at each place, whoever did it first.
+/// The state of each group at each index, as the first member to apply it reported it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Ledger(Arc<Mutex<Noted>>);
 
 #[derive(Debug, Default)]
 struct Noted {
     sums: BTreeMap<(GroupId, Index), u64>,
-    /// What somebody did that differs, or that is another group's.
+    /// The first divergence, or command of another group.
     failure: Option<String>,
 }
 
 impl Ledger {
-    /// A member's state behind the entry at `index`.
+    /// Records a member's state after the entry at `index`.
     fn note(&self, group: GroupId, index: Index, sum: u64) {
         let mut noted = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if *noted.sums.entry((group, index)).or_insert(sum) != sum {
@@ -44,13 +44,13 @@ impl Ledger {
         noted.failure.get_or_insert(detail);
     }
 
-    /// The first thing that was wrong, once.
+    /// Takes the first failure.
     pub(super) fn take_failure(&self) -> Option<String> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).failure.take()
     }
 }
 
-/// A command to `group`, which is no other one.
+/// A unique command for `group`.
 pub(super) fn command(group: GroupId, number: u64) -> Vec<u8> {
     [group.0.to_le_bytes(), number.to_le_bytes()].concat()
 }
@@ -70,7 +70,7 @@ impl StateSource for Newest {
 }
 
 impl Newest {
-    /// What an engine holds.
+    /// Reads the state in an engine.
     ///
     /// # Errors
     /// It can't be read.
@@ -79,7 +79,7 @@ impl Newest {
     }
 }
 
-/// What an engine holds, and the sum in it.
+/// Reads the state in an engine, and its hash.
 fn newest(engine: &dyn Engine) -> anyhow::Result<(NewestState, u64)> {
     let view = engine.view()?;
     let row = view.get(TALLY, STATE)?.unwrap_or_default();
@@ -105,7 +105,7 @@ pub(super) struct Tally {
 }
 
 impl Tally {
-    /// As its engine has it.
+    /// Opens the state machine from its engine.
     ///
     /// # Errors
     /// It can't be read.

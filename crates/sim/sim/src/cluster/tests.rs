@@ -1,4 +1,4 @@
-//! The world of whole servers, judged: honest runs are let go, much happens in them, and they repeat.
+//! Tests of the cluster world: correct runs pass, have plenty of activity, and are reproducible.
 
 use super::{World, chronicle::Chronicle, focus::Focus, plan::Plan, run, run_seed};
 use crate::{core::Options, core::world::Counts};
@@ -87,7 +87,7 @@ fn the_same_seed_gives_the_same_run() {
     assert_ne!(one.hash, run_seed(4, &short()).hash);
 }
 
-/// Cut down, a planted bug still shows, and what is left tells nothing against the honest code.
+/// The shrunk script still exposes the planted bug, and passes on the correct code.
 #[cfg(feature = "mutants")]
 #[test]
 fn a_failing_seed_is_cut_down() {

@@ -30,7 +30,7 @@ use crate::{
     rng::Rng,
 };
 
-/// What the client says on its stream.
+/// The client's requests on its stream.
 #[derive(Clone, Debug, Default)]
 struct Requests(Arc<Mutex<VecDeque<WatchRequest>>>);
 
@@ -47,7 +47,7 @@ impl Stream for Requests {
     fn poll_next(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         match self.0.lock().unwrap_or_else(PoisonError::into_inner).pop_front() {
             Some(request) => Poll::Ready(Some(Ok(request))),
-            // Whoever says something polls the stream.
+            // No waker is needed: the sender of a request polls the stream itself.
             None => Poll::Pending,
         }
     }
@@ -61,15 +61,15 @@ pub(super) struct Watcher {
     pub(super) member: usize,
     session: Option<(Requests, Box<WatchSession<Handle, Requests>>)>,
     pub(super) alarm: Arc<Alarm>,
-    /// What this part of the watch asked for and was told.
+    /// The request and the responses of the current part of the watch.
     current: Watch,
-    /// Whether the server has said that the watch is there.
+    /// Whether the server has confirmed the watch's creation.
     created: bool,
-    /// The first revision that it has not been told everything of.
+    /// The first revision that it has not received in full.
     pub(super) next_revision: i64,
-    /// The newest revision that it was told something of, until a judge has looked.
+    /// The newest revision that it has received, until the checker takes it.
     pub(super) told: Option<i64>,
-    /// When it opens a stream again, or says something on it.
+    /// The time at which it next opens a stream or sends a request.
     pub(super) next_at: u64,
 }
 
@@ -83,7 +83,7 @@ impl Watcher {
         let current = Watch {
             range,
             start_revision: 1,
-            // After a compaction the pair before may be gone, and then isn't told.
+            // After a compaction the previous pair may be gone, and is then omitted.
             prev_kv: !plan.load.compacts
                 && (rng.chance(300_000) || plan.focus == Some(Focus::WatchSteps)),
             no_put: rng.chance(100_000),
@@ -110,7 +110,7 @@ impl Watcher {
         self.session.is_some()
     }
 
-    /// Opens a stream at the member in front.
+    /// Opens a stream at the member behind `front`.
     pub(super) fn open(&mut self, front: &Arc<Front<Handle>>, now: u64) {
         let requests = Requests::default();
         requests.say(RequestUnion::CreateRequest(self.create_request()));
@@ -137,7 +137,7 @@ impl Watcher {
         }
     }
 
-    /// Asks how far the watch is.
+    /// Requests a progress notification.
     pub(super) fn ask_for_progress(&mut self, now: u64) {
         self.next_at = now + self.rng.within(SECOND, 5 * SECOND);
         if let Some((requests, _)) = &self.session {
@@ -145,7 +145,7 @@ impl Watcher {
         }
     }
 
-    /// The stream is broken off: what it told becomes a watch of its own, to be judged.
+    /// Closes the stream. Its responses become a separate watch in the history.
     pub(super) fn disconnect(&mut self, now: u64, watches: &mut Vec<Watch>) {
         if self.session.take().is_none() {
             return;
@@ -155,22 +155,22 @@ impl Watcher {
         if self.created {
             watches.push(told);
         }
-        // What it was told holds for the member that it leaves.
+        // That revision says nothing about the next member.
         self.told = None;
         self.member = self.rng.position(self.members);
         self.next_at = now + self.rng.within(MS, 500 * MS);
     }
 
-    /// The run is over: the watch must have been told everything up to this revision.
+    /// Ends the watch, which must have received everything up to this revision.
     pub(super) fn end(&mut self, revision: i64, watches: &mut Vec<Watch>) {
         self.current.complete_to = self.created.then_some(revision);
         self.disconnect(0, watches);
     }
 
-    /// A member whose disk was told to fail may end the stream.
+    /// Tolerates the end of a stream at a member with an injected disk fault.
     ///
     /// # Errors
-    /// Nobody else may.
+    /// The stream ended at any other member.
     pub(super) fn forgive(
         &mut self,
         polled: Result<(), Violation>,
@@ -184,10 +184,10 @@ impl Watcher {
         polled
     }
 
-    /// Takes what the stream has to tell.
+    /// Takes the stream's pending responses.
     ///
     /// # Errors
-    /// The stream ended by itself, or told something that can't be.
+    /// The stream ended by itself, or sent an impossible response.
     pub(super) fn poll(&mut self, now: u64, watches: &mut Vec<Watch>) -> Result<(), Violation> {
         loop {
             let Some((_, session)) = &mut self.session else { return Ok(()) };
@@ -207,7 +207,7 @@ impl Watcher {
 
     fn take(&mut self, response: &WatchResponse, now: u64, watches: &mut Vec<Watch>) {
         if response.canceled {
-            // Its history is gone: what comes after the compaction is another watch.
+            // The history was compacted, so a new watch starts after the compaction.
             let compacted = response.compact_revision;
             self.disconnect(now, watches);
             self.next_revision = self.next_revision.max(compacted + 1);

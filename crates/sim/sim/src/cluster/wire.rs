@@ -1,4 +1,4 @@
-//! Between etcd's messages and the plain values that judges know.
+//! Converts between etcd's messages and the checkers' plain values.
 
 use bytes::Bytes;
 use quorate_check::{
@@ -12,7 +12,7 @@ use quorate_etcd_proto::{
     mvccpb::{self, event::EventType},
 };
 
-/// A range as etcd takes it.
+/// Builds etcd's range request.
 pub(super) fn range(range: &Range, at: Option<i64>, serializable: bool) -> pb::RangeRequest {
     pb::RangeRequest {
         key: Bytes::copy_from_slice(if range.key.is_empty() {
@@ -31,7 +31,8 @@ fn end(range: &Range) -> Bytes {
     range.end.as_deref().map_or_else(Bytes::new, |end| Bytes::copy_from_slice(end.as_bytes()))
 }
 
-/// A transaction as etcd takes it. Puts are under `lease`; 0 for none. One of the value that the key must have anyway keeps it.
+/// Builds etcd's transaction. Puts use `lease`; 0 for none. A put of the value that the transaction
+/// compares against sets `ignore_value`.
 pub(super) fn txn(txn: &Txn, lease: i64) -> pb::TxnRequest {
     let steps = |steps: &[Step]| steps.iter().map(|one| step(one, &txn.compare, lease)).collect();
     pb::TxnRequest {
@@ -84,13 +85,13 @@ fn step(of: &Step, compare: &[Compare], lease: i64) -> pb::RequestOp {
     pb::RequestOp { request: Some(request) }
 }
 
-/// What a range answers.
+/// Converts a range response.
 pub(super) fn range_reply(response: &pb::RangeResponse) -> Reply {
     let revision = response.header.map_or(0, |header| header.revision);
     Reply { revision, succeeded: true, steps: vec![got(response)] }
 }
 
-/// What a transaction answers.
+/// Converts a transaction's response.
 pub(super) fn txn_reply(response: &pb::TxnResponse) -> Reply {
     let revision = response.header.map_or(0, |header| header.revision);
     let steps = response.responses.iter().filter_map(|one| match one.response.as_ref()? {
@@ -108,7 +109,7 @@ fn got(response: &pb::RangeResponse) -> StepReply {
     StepReply::Got(response.kvs.iter().map(pair).collect())
 }
 
-/// A pair.
+/// Converts a key-value pair.
 pub(super) fn pair(of: &mvccpb::KeyValue) -> KeyValue {
     KeyValue {
         key: text(&of.key),
@@ -123,13 +124,13 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-/// A change.
+/// Converts an event.
 pub(super) fn event(of: &mvccpb::Event) -> Event {
     let pair = of.kv.as_ref().map_or_else(|| pair(&mvccpb::KeyValue::default()), pair);
     Event { pair, deleted: of.r#type == i32::from(EventType::Delete) }
 }
 
-/// What happened in a revision.
+/// Converts the events of a revision.
 pub(super) fn revision_events(of: &quorate_etcd_kv::RevisionEvents) -> RevisionEvents {
     RevisionEvents { revision: of.revision, events: of.events.iter().map(event).collect() }
 }

@@ -1,4 +1,4 @@
-//! `quorate-sim elections`: what adaptive timeouts are worth, as a table.
+//! `quorate-sim elections`: a table that compares fixed and adaptive election timeouts.
 
 use std::process::ExitCode;
 
@@ -10,21 +10,21 @@ use super::arguments::Arguments;
 const MS: u64 = 1_000_000;
 const MINUTE: u64 = 60_000 * MS;
 
-/// Ways between members, with their names.
+/// The simulated links between members, with their names.
 const WAYS: [(&str, Way); 3] = [
     ("1 ms round trip", Way { delay_ns: MS / 2, jitter_ns: MS / 10, lost_ppm: 0 }),
     ("100 ms round trip", Way { delay_ns: 50 * MS, jitter_ns: 5 * MS, lost_ppm: 0 }),
     ("100 ms, 2% lost", Way { delay_ns: 50 * MS, jitter_ns: 5 * MS, lost_ppm: 20_000 }),
 ];
 
-/// How leaders are missed.
+/// The way a leader's failure is detected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Timing {
     Fixed,
     Adaptive,
-    /// Adaptive, with the advice of the family `timing`.
+    /// Adaptive, with advice from the `timing` family.
     Advised,
-    /// Adaptive, and it is seen that a process has ended.
+    /// Adaptive, and the end of the leader's process is noticed directly.
     EndSeen,
 }
 
@@ -115,7 +115,7 @@ fn calm(timing: Timing, ways: Vec<Way>) -> ElectionScene {
     }
 }
 
-/// The means, each beside that of the first cell, which `fixed` keeps.
+/// Formats a row's means, each relative to the baseline's, which `fixed` keeps.
 fn cell(seen: &mut Seen, fixed: &mut Option<[u64; 2]>) -> String {
     seen.outages_ns.sort_unstable();
     let mean = |times: &[u64]| times.iter().sum::<u64>() / MS / (times.len() as u64).max(1);

@@ -1,4 +1,4 @@
-//! What `quorate-sim` can be told, a file for each command.
+//! The subcommands of `quorate-sim`, one per file.
 
 pub(crate) mod arguments;
 pub(crate) mod elections;

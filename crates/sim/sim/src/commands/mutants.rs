@@ -1,5 +1,6 @@
-//! `quorate-sim mutants`: every bug of the catalogue must be convicted; with `--shrink DIR` in few events, which the honest code survives.
-//! With `--parts N --part K` only one of `N` parts of the catalogue is looked at, from 0 on; a larger `K` begins again.
+//! `quorate-sim mutants`: checks that every bug in the catalogue is detected. With `--shrink DIR`
+//! each failure is shrunk to a short script, which the correct code must pass. `--parts N --part K`
+//! runs only one of `N` parts of the catalogue, counted from 0; a larger `K` wraps around.
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -12,7 +13,7 @@ use super::output::write_out;
 use super::shrink::{ENOUGH, TRIES};
 use super::worlds::{WORLD_OPTIONS, only_core, options};
 
-/// After how many seeds a bug counts as not caught.
+/// The number of seeds after which a bug counts as not caught.
 const SEEDS_MAX: u64 = 2_000;
 
 /// The subcommand.
@@ -58,7 +59,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<ExitCode, String> {
     Ok(report(&found))
 }
 
-/// Cuts the story of a mutant down, writes it out, and tells it to the honest code, which must survive it.
+/// Shrinks a mutant's failure, writes the script, and checks that the correct code passes it.
 fn shrink_row(
     mutant: &KnownBug,
     caught: Caught,

@@ -1,4 +1,4 @@
-//! Files that are written about seeds: charts, scripts, hashes.
+//! The output files about seeds: charts, scripts and hashes.
 
 use std::path::{Path, PathBuf};
 
@@ -7,10 +7,10 @@ use quorate_sim::core::Options;
 
 use super::arguments::Arguments;
 
-/// Where charts and scripts of failing seeds go, unless `--out` says otherwise.
+/// The default directory for the charts and scripts of failing seeds; `--out` overrides it.
 const OUT: &str = "target/sim";
 
-/// Where something about a seed goes that nobody gave a name.
+/// The default path of an output file about a seed.
 pub(crate) fn out_file(
     arguments: &Arguments,
     world: &str,
@@ -24,7 +24,7 @@ pub(crate) fn out_file(
         .join(format!("{world}-seed-{seed}{bug}.{ending}"))
 }
 
-/// Writes a chart: an SVG if the name says so, and otherwise a page.
+/// Writes a chart: an SVG if the name ends in `.svg`, and otherwise an HTML page.
 pub(crate) fn write_chart(
     file: &Path,
     trace: &Trace,
@@ -35,7 +35,7 @@ pub(crate) fn write_chart(
     write_out(file, if is_svg { svg(trace, window) } else { html(trace, window) })
 }
 
-/// Writes a file, and makes the directory it lies in.
+/// Writes a file, creating its directory.
 pub(crate) fn write_out(file: &Path, content: impl AsRef<[u8]>) -> Result<(), String> {
     if let Some(folder) = file.parent().filter(|folder| !folder.as_os_str().is_empty()) {
         std::fs::create_dir_all(folder).map_err(|why| format!("{}: {why}", folder.display()))?;

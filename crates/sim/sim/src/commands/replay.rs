@@ -8,7 +8,7 @@ use quorate_sim::replay::{Shown, Telling, tell};
 
 use super::arguments::Arguments;
 
-/// The subcommand. Ends with 1 when something is violated, with 2 when the file is not whole.
+/// The subcommand. Exits with 1 on a violation, and with 2 if the file is damaged.
 pub(crate) fn run(arguments: &[String]) -> Result<ExitCode, String> {
     let Some((path, rest)) = arguments.split_first().filter(|(path, _)| !path.starts_with("--"))
     else {
@@ -33,7 +33,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<ExitCode, String> {
         Ok(outcome) if outcome.violation_count > 0 => Ok(ExitCode::from(1)),
         Ok(_) if recording.damage.is_some() => Ok(ExitCode::from(2)),
         Ok(_) => Ok(ExitCode::SUCCESS),
-        // Whoever read along has seen enough.
+        // The reader of the pipe has exited.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(ExitCode::SUCCESS),
         Err(error) => Err(error.to_string()),
     }

@@ -1,4 +1,4 @@
-//! `quorate-sim topology`: what sites and the placing of leaders are worth, as tables.
+//! `quorate-sim topology`: tables that measure the effect of sites and of leader placement.
 
 use std::{fs::File, io::Read, process::ExitCode, time::Duration};
 

@@ -6,25 +6,26 @@ use quorate_sim::core::{self, Options, Outcome, Shrunk};
 
 use super::arguments::Arguments;
 
-/// The options that say what world it is.
+/// The options that configure a world.
 pub(crate) const WORLD_OPTIONS: [&str; 8] =
     ["world", "members", "learners", "rate", "seconds", "mutant", "atlas", "adviser"];
 
 type Shrink = fn(u64, &Options, usize, usize) -> Result<Shrunk, Outcome>;
 
-/// A world: what it is called, and how a seed is run and drawn in it.
+/// A world: its name, and the functions that run and draw a seed in it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct World {
     pub(crate) name: &'static str,
     pub(crate) run_seed: fn(u64, &Options) -> Outcome,
     pub(crate) chart_seed: fn(u64, &Options, Option<Window>) -> (Outcome, Trace),
-    /// How a seed that fails is cut down: how many other seeds may be tried to find a shorter story, and how few events are enough.
+    /// Shrinks a failing seed, given how many other seeds may be tried for a shorter script, and
+    /// how few events are enough.
     pub(crate) shrink: Shrink,
     /// The members' flight recordings at the end.
     pub(crate) recordings: fn(u64, &Options) -> Vec<Vec<u8>>,
 }
 
-/// All of them; the first is meant when none is named.
+/// All worlds. The first is the default.
 const WORLDS: [World; 2] = [
     World {
         name: "core",
@@ -42,7 +43,7 @@ const WORLDS: [World; 2] = [
     },
 ];
 
-/// The world that is asked for.
+/// The world that `--world` selects.
 pub(crate) fn world(arguments: &Arguments) -> Result<World, String> {
     let name = arguments.text("world").unwrap_or("core");
     let known = WORLDS.iter().find(|world| world.name == name).copied();
@@ -52,7 +53,7 @@ pub(crate) fn world(arguments: &Arguments) -> Result<World, String> {
     })
 }
 
-/// Refuses every world but that of cores, for what is made for it alone.
+/// Refuses every world except `core`, for commands that support only that one.
 pub(crate) fn only_core(arguments: &Arguments) -> Result<(), String> {
     match arguments.text("world") {
         None | Some("core") => Ok(()),
@@ -60,7 +61,7 @@ pub(crate) fn only_core(arguments: &Arguments) -> Result<(), String> {
     }
 }
 
-/// Reads the options that say what world it is.
+/// Parses the options that configure a world.
 pub(crate) fn options(arguments: &Arguments) -> Result<Options, String> {
     let size = |name| -> Result<Option<usize>, String> {
         Ok(arguments.number(name)?.and_then(|number| usize::try_from(number).ok()))

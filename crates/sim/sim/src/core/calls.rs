@@ -1,11 +1,12 @@
-//! What each call of a tape does to a world.
+//! Applies the calls of a tape to a world.
 
 use quorate_raft::{Fault, Message, Mono, Verdict};
 
 use super::tape::Act;
 use crate::core::world::{Body, Disk, Input, Parcel, Violation, World, fault_of, id_of};
 
-/// What a frame with a flipped bit says to whoever does not look at its checksum.
+/// The message that a receiver which skips the checksum would decode from a frame with a flipped
+/// bit.
 pub(super) fn garbled(parcel: &Parcel) -> Parcel {
     let mut parcel = parcel.clone();
     match &mut parcel.body {
@@ -50,7 +51,8 @@ pub(super) fn code_of(act: &Act) -> u64 {
     }
 }
 
-/// Makes a call to a world. Deliveries need a message at hand, and are made by whoever has it.
+/// Makes a call to a world. A delivery needs its message, so the caller that holds it makes that
+/// call itself.
 pub(super) fn perform(
     world: &mut World,
     seat: usize,

@@ -2,7 +2,7 @@
 
 use quorate_raft::Mono;
 
-/// Local time as a straight line through a point, until the next change.
+/// A clock whose local time is a linear function of true time, until the next change.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock {
     true_ns: u64,
@@ -21,14 +21,14 @@ impl Clock {
         Self { true_ns: 0, local_ns: offset_ns, rate_ppm: EVEN }
     }
 
-    /// What it shows at a true moment.
+    /// The local time at a true time.
     pub(crate) fn local(&self, now: u64) -> Mono {
         let past = now - self.true_ns;
         let shown = if self.rate_ppm == EVEN { past } else { scale(past, self.rate_ppm, EVEN) };
         Mono(self.local_ns + shown)
     }
 
-    /// The first true moment at which it shows `local` or more.
+    /// The first true time at which it shows `local` or more.
     pub(crate) fn when(&self, local: Mono) -> u64 {
         let left = local.0.saturating_sub(self.local_ns);
         let past = if self.rate_ppm == EVEN {

@@ -1,6 +1,7 @@
-//! A plan as a short text: what it was drawn from, what of it was made simpler, and which of its faults are left.
+//! A shrunk plan as short text: its seed and options, its simplifications, and the faults that
+//! remain.
 //!
-//! It means the same as long as seeds are drawn in the same way, as a seed does.
+//! Like a seed, the text keeps its meaning only as long as plans are drawn in the same way.
 
 use std::fmt::Write as _;
 
@@ -12,33 +13,33 @@ pub(crate) const HEAD: &str = "quorate-sim plan 1";
 /// One way to make a plan simpler.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Simpler {
-    /// Only so many voters.
+    /// At most this many voters.
     Voters(usize),
     /// No learners.
     NoLearners,
-    /// Things go wrong for so many seconds only.
+    /// Faults happen only for this many seconds.
     Seconds(u64),
-    /// The network of a healthy group neither loses nor repeats, and is equally quick always.
+    /// Outside faults, the network has no loss, duplication or jitter.
     Calm,
     /// Every sync takes the same short time.
     QuickDisks,
-    /// An operation a second.
+    /// At most one operation per second.
     FewOperations,
-    /// No reads but those that look for progress.
+    /// No reads except those of the liveness check.
     NoReads,
-    /// A payload at a time.
+    /// One payload per proposal.
     SinglePayloads,
-    /// The log is hardly ever cut, but where a fault does so.
+    /// The log is rarely compacted, except by a fault.
     LongLogs,
     /// Snapshots are not announced.
     Unannounced,
-    /// What is under way arrives although the link is cut.
+    /// Messages in flight arrive even if their link is cut.
     InFlightArrives,
     /// Limits are the defaults.
     Roomy,
 }
 
-/// In this order they are tried.
+/// The simplifications with their names, in the order in which they are tried.
 const WAYS: [(Simpler, &str); 18] = [
     (Simpler::NoLearners, "no-learners"),
     (Simpler::Voters(1), "voters-1"),
@@ -61,7 +62,7 @@ const WAYS: [(Simpler, &str); 18] = [
 ];
 
 impl Simpler {
-    /// All ways.
+    /// All simplifications.
     pub(crate) fn all() -> impl Iterator<Item = Self> {
         WAYS.iter().map(|(way, _)| *way)
     }
@@ -74,7 +75,7 @@ impl Simpler {
         WAYS.iter().find(|(_, known)| *known == name).map(|(way, _)| *way)
     }
 
-    /// Makes a plan simpler. Says whether that changes anything.
+    /// Simplifies a plan, and returns whether it changed.
     fn apply(self, plan: &mut Plan) -> bool {
         let before = plan.clone();
         match self {
@@ -111,9 +112,9 @@ impl Simpler {
 pub(crate) struct Draft {
     pub(crate) seed: u64,
     pub(crate) options: Options,
-    /// What was made simpler, in this order.
+    /// The simplifications, in order.
     pub(crate) simpler: Vec<Simpler>,
-    /// Which of the faults that the seed draws are left, in order.
+    /// The positions of the seed's faults that remain, in order.
     pub(crate) kept: Vec<usize>,
 }
 
@@ -136,7 +137,7 @@ impl Draft {
         plan
     }
 
-    /// The same, made simpler in one more way; `None` if that changes nothing.
+    /// A copy with one more simplification; `None` if that changes nothing.
     pub(crate) fn with(&self, way: Simpler) -> Option<Self> {
         let changes = way.apply(&mut self.plan());
         let mut simpler = self.clone();
@@ -173,7 +174,7 @@ impl Draft {
     /// Reads what [`text`](Self::text) wrote.
     ///
     /// # Errors
-    /// Which line is not understood.
+    /// A line cannot be parsed.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let options = Options::default();
         let mut draft = Self { seed: 0, options, simpler: Vec::new(), kept: Vec::new() };

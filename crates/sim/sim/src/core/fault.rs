@@ -1,19 +1,19 @@
-//! What can go wrong, or be asked for by an operator.
+//! The faults and operator actions that a plan can contain.
 
 use super::plan::{MILLISECOND, NetworkConditions, SECOND};
 use crate::core::world::Part;
 use crate::rng::Rng;
 
-/// A family of faults that a seed has or has not.
+/// A family of faults, which a seed enables or leaves out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Class {
     /// Processes die between steps.
     Crash,
     /// Processes die in the middle of a step.
     CrashInside,
-    /// Processes stand still, and then go on as if nothing was.
+    /// Processes are paused, and then resume unaware of it.
     Pause,
-    /// A node takes long for everything.
+    /// All of a node's messages are slow.
     SlowNode,
     /// Clocks jump and drift.
     Clock,
@@ -37,35 +37,36 @@ pub(crate) enum Class {
     Transfer,
     /// A transport reports losses.
     Unreachable,
-    /// State is saved and the log cut.
+    /// The state is saved and the log compacted.
     Compaction,
-    /// Processes are killed; the system writes what they gave it.
+    /// Processes are killed; the operating system still completes their writes.
     Kill,
-    /// Drives report syncs of what they hold only in their cache.
+    /// Drives acknowledge syncs of data that is only in their cache.
     LyingDisk,
     /// Bits flip and writes go to the wrong place.
     Damage,
-    /// A disk is empty.
+    /// A disk is wiped.
     Wipe,
-    /// A disk takes no more.
+    /// A disk is full.
     FullDisk,
     /// A disk does not answer until the power is cut.
     HungDisk,
-    /// Clocks stand still.
+    /// Clocks stop.
     ClockStall,
     /// Frames arrive damaged.
     Corruption,
 }
 
 impl Class {
-    /// Those that ruin a disk for good: there are one or two in a run.
+    /// The classes that destroy a disk permanently. A run has at most two such faults.
     pub(crate) const RUIN: [Self; 3] = [Self::LyingDisk, Self::Damage, Self::Wipe];
 
-    /// Those that came later, and are drawn apart, so that seeds mean what they meant.
+    /// The classes drawn from a separate random stream, so that they do not change a seed's other
+    /// faults.
     pub(crate) const LATER: [Self; 5] =
         [Self::Kill, Self::FullDisk, Self::HungDisk, Self::ClockStall, Self::Corruption];
 
-    /// The first of them.
+    /// The classes drawn from the plan's main random stream.
     pub(crate) const ALL: [Self; 16] = [
         Self::Crash,
         Self::CrashInside,
@@ -86,54 +87,54 @@ impl Class {
     ];
 }
 
-/// Whom it hits: the leader of the moment, or else this seat.
+/// The member that a fault hits: the current leader, or else this seat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Target {
-    /// The seat, if there is no leader or it is not aimed at.
+    /// The seat that is hit if the leader is not targeted, or there is none.
     pub(crate) seat: usize,
-    /// Whether the leader is aimed at.
+    /// Whether the leader is targeted.
     pub(crate) leader: bool,
 }
 
-/// Which links are cut.
+/// The set of links that a partition cuts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Pattern {
     /// One member from all others.
     Isolate(Target),
-    /// Those in the set from those outside.
+    /// The members in the set from those outside it.
     Split(u8),
-    /// Two halves that only one member reaches.
+    /// Two halves that are connected only through one member.
     Bridge(usize),
-    /// Everybody reaches only its neighbours in a ring.
+    /// Each member reaches only its neighbours in a ring.
     Ring,
-    /// Everybody reaches only its neighbours in a row.
+    /// Each member reaches only its neighbours in a row.
     Chain,
     /// One link, both ways.
     Link(usize, usize),
     /// One link, one way.
     OneWay(usize, usize),
-    /// What one member sends is lost.
+    /// One member's outgoing messages are lost.
     Mute(Target),
-    /// What is sent to one member is lost.
+    /// One member's incoming messages are lost.
     Deaf(Target),
 }
 
 /// One fault. Durations are in nanoseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum InjectedFault {
-    /// Power is lost; `kept` pending writes make it; it starts again.
+    /// A member loses power and restarts; `kept` pending writes survive.
     Crash { target: Target, kept: usize, down_ns: u64 },
-    /// As before, after so many effects of the next step.
+    /// Like `Crash`, after `units` effects of the member's next step.
     CrashInside { target: Target, units: u32, down_ns: u64 },
-    /// Everybody loses power at once.
+    /// All members lose power at once.
     CrashAll { kept: usize, down_ns: u64 },
-    /// Everybody but the leader dies, and loses nothing that it has written.
+    /// All members except the leader are killed, and lose no writes.
     RestartOthers { down_ns: u64 },
-    /// The process stands still.
+    /// The process is paused.
     Pause { target: Target, for_ns: u64 },
     /// Messages to and from it take longer.
     SlowNode { target: Target, lag_ns: u64, for_ns: u64 },
-    /// What goes from one to another takes longer.
+    /// Messages on one directed link take longer.
     SlowLink { from: usize, to: usize, lag_ns: u64, for_ns: u64 },
     /// The clock jumps forward.
     ClockJump { target: Target, by_ns: u64 },
@@ -143,61 +144,61 @@ pub(crate) enum InjectedFault {
     Cut { pattern: Pattern, for_ns: u64 },
     /// Links are cut, and heal, in turn.
     Flap { pattern: Pattern, period_ns: u64, for_ns: u64 },
-    /// Another conditions.
+    /// The network conditions change.
     NetworkConditions { conditions: NetworkConditions, for_ns: u64 },
     /// Messages of one kind are lost.
     TargetedLoss { kind: usize, ppm: u32, for_ns: u64 },
     /// Syncs take longer.
     SlowDisk { target: Target, sync_ns: u64, for_ns: u64 },
-    /// A sync fails: the process hears it, and is started again later.
+    /// A sync fails. The process gets the error, and restarts later.
     SyncFailure { target: Target, kept: usize, down_ns: u64 },
     /// Full, corrupt or reported slow, until repaired.
     DiskFault { target: Target, which: u64, for_ns: u64 },
-    /// The process dies, and loses nothing that it has written.
+    /// The process is killed, and loses no writes.
     Kill { target: Target, down_ns: u64 },
     /// Syncs reach only the drive's cache.
     LyingDisk { target: Target, for_ns: u64 },
     /// A part of the disk is damaged; it may be read at once.
     Damage { target: Target, part: Part, read: bool },
-    /// The disk is empty.
+    /// The disk is wiped.
     Wipe { target: Target },
-    /// The next write is refused; there is room again later.
+    /// The next write fails with a full disk; space is freed later.
     FullDisk { target: Target, for_ns: u64 },
-    /// Syncs take for ever, until the machine is switched off.
+    /// Syncs hang until the machine is power-cycled.
     HungDisk { target: Target, kept: usize, for_ns: u64 },
-    /// The clock stands still.
+    /// The clock stops.
     ClockStall { target: Target, for_ns: u64 },
-    /// Frames arrive damaged, so many of a million.
+    /// This share of the frames arrives damaged.
     Corruption { ppm: u32, for_ns: u64 },
     /// The leader is asked to hand over to this seat.
     Transfer { to: usize },
-    /// The leader is asked for other members, which the number decides.
+    /// The leader is asked for a membership change, which `draw` selects.
     Change { draw: u64 },
-    /// A member hears that messages to another are being lost.
+    /// A member is notified that messages to a peer are being lost.
     Unreachable { target: Target, peer: usize },
-    /// A member hears that another one's process has ended, whatever is true.
+    /// A member is notified, perhaps wrongly, that a peer's process has ended.
     Gone { target: Target, peer: usize },
-    /// A member saves its state and drops its log but for so many entries.
+    /// A member saves its state and compacts its log, retaining `kept` entries.
     Compact { target: Target, kept: u64 },
 }
 
-/// A fault and its moment.
+/// A fault and its start time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Planned {
     /// Nanoseconds from the start.
     pub(crate) at: u64,
-    /// What happens.
+    /// The fault.
     pub(crate) fault: InjectedFault,
 }
 
-/// How many kinds of messages there are; the last is the snapshot itself.
+/// The number of message kinds; the last is the snapshot itself.
 pub(crate) const KINDS: usize = 11;
 
 fn target(rng: &mut Rng, members: usize) -> Target {
     Target { seat: rng.position(members), leader: rng.chance(500_000) }
 }
 
-/// Most are short, some are very long.
+/// Draws a duration. Most are short, and some very long.
 fn span(rng: &mut Rng) -> u64 {
     let longest = [100 * MILLISECOND, SECOND, 3 * SECOND, 10 * SECOND];
     let longest = rng.pick(&longest).copied().unwrap_or(SECOND);
@@ -292,7 +293,8 @@ fn targeted(rng: &mut Rng) -> InjectedFault {
 }
 
 impl InjectedFault {
-    /// Whom it hits, or nobody alone, and for how long, if it is a state that lasts and not a call that is made.
+    /// The target, if there is a single one, and the duration of a lasting fault. `None` for a
+    /// fault that is just a call to the world.
     pub(crate) fn lasts(&self) -> Option<(Option<Target>, u64)> {
         match *self {
             Self::Pause { target, for_ns }
@@ -328,7 +330,8 @@ impl InjectedFault {
         }
     }
 
-    /// Bends a clock no further than leases bear it. `false`: then there is nothing left of the fault.
+    /// Limits a clock fault to the drift that leases tolerate. Returns `false` if the fault must be
+    /// dropped.
     pub(crate) fn keep_clocks_even(&mut self) -> bool {
         if let Self::ClockRate { ppm, .. } = self {
             *ppm = (*ppm).clamp(950_000, 1_050_000);
@@ -336,7 +339,7 @@ impl InjectedFault {
         !matches!(self, Self::ClockJump { .. } | Self::ClockStall { .. })
     }
 
-    /// Draws one of a class.
+    /// Draws a fault of a class.
     pub(crate) fn draw(class: Class, members: usize, rng: &mut Rng) -> Self {
         let target = target(rng, members);
         match class {

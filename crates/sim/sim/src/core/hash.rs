@@ -1,4 +1,4 @@
-//! The fingerprint of a run: two runs with the same one did the same.
+//! The fingerprint of a run. Two runs with the same fingerprint did the same.
 
 /// A rolling hash of 128 bits. Not for secrets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,7 +1,10 @@
-//! The liveness phase: one random quorum is made well, everything else is cut off for ever, and there must be progress.
+//! The liveness phase: one random quorum is healed, all other members are cut off permanently, and
+//! the group must make progress.
 //!
-//! Progress is: a leader, a proposal made after the healing that is committed, a read made after it that is granted, and every healthy
-//! member with the same log, all of it applied, no change of the members half done, or at least nearer to that than it was before. Source: `TigerBeetle`'s simulator.
+//! Progress means that there is a leader, a proposal made after the healing is committed, and a
+//! read made after it is granted. Every healthy member must also have the same log, fully applied
+//! and with no membership change half done, or at least be closer to that than before. Source:
+//! `TigerBeetle`'s simulator.
 
 use std::cmp::Reverse;
 
@@ -13,10 +16,10 @@ use super::run::{CLIENT, Run};
 use super::tape::Act;
 use crate::core::world::{Judge, Violation, hold, id_of, seat_of};
 
-/// How long healing may take, in election timeouts. A few elections may be split; a leader may have to find out first that it is
-/// none.
+/// The time allowed for recovery, in election timeouts. A few votes may be split, and a stale
+/// leader may first have to step down.
 const PATIENCE_TIMEOUTS: u64 = 40;
-/// How often clients try again.
+/// The interval at which clients retry.
 const RETRY_NS: u64 = 250 * MILLISECOND;
 
 impl Run<'_> {
@@ -34,7 +37,8 @@ impl Run<'_> {
                 return self.expect_rest();
             }
             if served && self.behind() < lag {
-                // Whoever gets one entry at a time over a slow network needs long, and gets there.
+                // A member that gets one entry at a time over a slow network is slow but
+                // progressing.
                 (end, lag) = (self.now + patience, self.behind());
             }
             if !served {
@@ -47,13 +51,13 @@ impl Run<'_> {
         Err(Violation::new(Judge::Liveness, detail))
     }
 
-    /// Nobody asks for anything any more: hardly anybody says anything, and every member that is well has a leader in the end, also if it loses its
-    /// connection to it. A quiet leader knows who is there.
+    /// Checks the idle group: it sends few messages, and every healthy member ends up with a
+    /// leader, even after losing its connection to it. A quiet leader knows which peers are up.
     fn expect_rest(&mut self) -> Result<(), Violation> {
         let config = &self.plan.config;
         let (timeout_ns, beat_ns) = (config.election_timeout_ns, config.heartbeat_interval_ns);
         self.run_to(self.now + 2 * timeout_ns)?;
-        // A learner, if there is one: it can't ask for votes.
+        // Prefer a learner, which cannot start an election.
         if let Some(seat) = (0..self.plan.members()).rfind(|seat| self.is_healthy(*seat)) {
             let leader = self.world.view(seat).and_then(|view| view.leader).map(seat_of);
             if let Some(peer) = leader.filter(|leader| *leader != seat) {
@@ -68,12 +72,12 @@ impl Run<'_> {
             format!("{said} messages in {beats} heartbeats while nobody asks for anything")
         })?;
         let leader = self.leader().and_then(|leader| self.world.view(leader));
-        // Who hears nobody, or is heard by nobody, may go on to ask for votes.
+        // A member that is cut off in one direction may keep asking for votes.
         let may_rest = self.plan.config.quiesces && self.plan.fate < 2 && self.plan.members() > 1;
         hold(!may_rest || leader.is_some_and(|view| view.is_quiet), Judge::Liveness, || {
             format!("a group in which nothing happens does not fall silent: {}", self.describe())
         })?;
-        // Somebody may take a late heartbeat for none in this very moment, and ask.
+        // A member may be in a pre-vote right now because of a late heartbeat.
         let end = self.now + 2 * timeout_ns;
         while self.now < end && self.is_anybody_asking() {
             self.run_to(self.now + beat_ns)?;
@@ -104,7 +108,7 @@ impl Run<'_> {
         })
     }
 
-    /// Whoever was removed is a member again, so that all can be held against each other.
+    /// Adds the removed members back, so that all can be compared.
     fn reunite(&mut self) -> Result<(), Violation> {
         let Some(seat) = self.leader().filter(|seat| self.is_healthy(*seat)) else { return Ok(()) };
         let member = self.world.members.get(seat);
@@ -117,7 +121,8 @@ impl Run<'_> {
     fn try_again(&mut self, write: bool) -> Result<(), Violation> {
         let reader = usize::try_from(self.plan.healthy.trailing_zeros()).unwrap_or(0);
         let Some(seat) = self.leader().filter(|seat| self.is_healthy(*seat)) else {
-            // Who relies on a leader that is heard, but hears nobody, looks for another one when it is asked for something.
+            // A quiet member that can send but not receive looks for another leader only when it
+            // gets a request.
             let is_quiet = self.world.view(reader).is_some_and(|view| view.is_quiet);
             return if is_quiet && self.plan.fate == 2 { self.read(reader) } else { Ok(()) };
         };
@@ -131,7 +136,7 @@ impl Run<'_> {
         self.plan.healthy & (1 << seat) != 0
     }
 
-    /// How many committed entries the slowest healthy member has not applied.
+    /// The number of committed entries that the slowest healthy member has not applied.
     fn behind(&self) -> u64 {
         let emitted = |seat: usize| self.world.view(seat).map_or(0, |view| view.emitted.0);
         let healthy = (0..self.plan.members()).filter(|seat| self.is_healthy(*seat));
@@ -189,7 +194,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// What is under way arrives by then: a snapshot on a bad link may take longer than there is patience.
+    /// Makes all messages in flight arrive by `latest`. A snapshot on a bad link could otherwise
+    /// outlast the liveness deadline.
     fn hasten(&mut self, latest: u64) {
         let under_way = std::mem::take(&mut self.heap).into_iter();
         let sooner =
@@ -223,7 +229,7 @@ impl Run<'_> {
         self.arm(seat)
     }
 
-    /// The links from and to those that are not healthy.
+    /// The links from and to the unhealthy members.
     fn cut_off(&self) -> Matrix {
         let (hears, is_heard) = match self.plan.fate {
             2 => (false, true),
@@ -243,7 +249,7 @@ impl Run<'_> {
         matrix
     }
 
-    /// A few words about each member, and about each peer of one that leads.
+    /// Summarizes each member's state, and a leader's view of each peer.
     fn describe(&self) -> String {
         let member = |seat| match self.world.view(seat) {
             None => format!("{} down", id_of(seat)),

@@ -1,4 +1,4 @@
-//! What each fault does to a run, and how it ends.
+//! The effect of each fault on a run, and its end.
 
 use std::cmp::Reverse;
 
@@ -11,12 +11,12 @@ use super::tape::Act;
 use super::words;
 use crate::core::world::{Part, Violation};
 
-/// A sync of a disk that hangs never ends: it takes longer than any run.
+/// The duration of a sync on a hung disk: longer than any run.
 const HUNG_NS: u64 = 1_000_000 * SECOND;
-/// A clock that runs as it should.
+/// The rate of an accurate clock.
 const EVEN_PPM: u64 = 1_000_000;
 
-/// What makes something well again.
+/// The end of a fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Ending {
     Restart(usize),
@@ -33,7 +33,8 @@ pub(crate) enum Ending {
     ClockRuns(usize),
     Intact,
     Repair(usize),
-    /// The links of a pattern change between cut and whole until a moment; `cut` says what comes next.
+    /// Toggles the links of a pattern between cut and healed until `until`; `cut` is the next
+    /// state.
     Flap {
         number: u32,
         matrix: [u8; MEMBERS_MAX],
@@ -44,7 +45,7 @@ pub(crate) enum Ending {
 }
 
 impl Run<'_> {
-    /// Everything that goes wrong, or well again, now.
+    /// Starts and ends all faults that are due.
     pub(crate) fn inject_due(&mut self) -> Result<(), Violation> {
         while let Some(planned) =
             self.plan.faults.get(self.faults_done).filter(|planned| planned.at <= self.now)
@@ -193,7 +194,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Something happens at a target that ends after a time.
+    /// Makes a call at a target, and schedules its ending.
     fn act_for(
         &mut self,
         target: Target,
@@ -206,7 +207,8 @@ impl Run<'_> {
         self.act(seat, act)
     }
 
-    /// A target whose disk may be ruined, if there is one; with `any`, it is as good as another.
+    /// Picks a target whose disk may be destroyed, if there is one. With `any`, every member
+    /// qualifies.
     fn spare(&self, target: Target, any: bool) -> Target {
         let (aimed, members) = (self.aim(target), self.plan.members());
         let spare = |seat: &usize| any || self.plan.spare() >> seat & 1 == 1;
@@ -214,7 +216,7 @@ impl Run<'_> {
         Target { seat: seat.unwrap_or(aimed), leader: false }
     }
 
-    /// Damage is found by whoever reads: at once, or at the next start.
+    /// Damages a disk. The damage is found on reading: at once, or at the next start.
     fn damage(&mut self, target: Target, part: Part, read: bool) -> Result<(), Violation> {
         let seat = self.aim(self.spare(target, false));
         self.act(seat, Act::Damage { part })?;
@@ -227,14 +229,14 @@ impl Run<'_> {
         self.act(seat, Act::Kill)
     }
 
-    /// The leader is asked for other members than its log has.
+    /// Asks the leader for a membership that differs from the one in its log.
     fn change_members(&mut self, draw: u64) -> Result<(), Violation> {
         let Some(seat) = self.leader() else { return Ok(()) };
         let is_alone = (0..self.plan.members())
             .filter(|other| *other != seat)
             .all(|other| self.network.is_cut(seat, other));
         if draw == LEASES_END && is_alone {
-            // It is meant for whoever leads next.
+            // This change is meant for the next leader.
             return Ok(());
         }
         let now = self.world.members.get(seat).map(|member| member.log.seats());
@@ -279,7 +281,7 @@ impl Run<'_> {
         u32::try_from(self.numbers).unwrap_or(u32::MAX)
     }
 
-    /// An alarm that is set rings no earlier than this.
+    /// Postpones an alarm, if it is set, to `until` at the earliest.
     fn put_off(&mut self, alarm: usize, until: u64) {
         let due = self.alarm(alarm);
         if due != u64::MAX {
@@ -364,7 +366,8 @@ impl Run<'_> {
         }
     }
 
-    /// Starts a member that is down. One that was to die inside a step and has not yet gets its start later.
+    /// Starts a member that is down. If its crash inside a step is still pending, the start is
+    /// postponed.
     fn restart(&mut self, seat: usize) -> Result<(), Violation> {
         if self.world.running(seat).is_some_and(|member| member.doom.is_some()) {
             self.end_in(SECOND, Ending::Restart(seat));

@@ -1,6 +1,8 @@
-//! A short scene for a chart. Its text says what happens to the members; every message, role and commit is the real cores' answer.
+//! A short scene for a chart. Its text scripts the members' inputs; every message, role and commit
+//! comes from real cores.
 //!
-//! The text begins with a line of comment, the settings of a [script](super::script), and an empty line. All members are started. Then, one a line:
+//! The text begins with a comment line, the settings of a [script](super::script), and an empty
+//! line. All members are started. Then each line is one of:
 //!
 //! | Line | What happens |
 //! |---|---|
@@ -10,7 +12,7 @@
 //! | `wait MS` | so many milliseconds pass |
 //! | `chart` | what came before is left out of the chart |
 //!
-//! Nobody wakes unless the text says so, and the world's checker judges every step.
+//! No member wakes unless the text says so, and the world's checker verifies every step.
 
 use std::collections::VecDeque;
 
@@ -28,7 +30,7 @@ use crate::chart::{EVENTS_MAX, Event, Fate, Kind, Trace};
 /// Plays a lesson.
 ///
 /// # Errors
-/// Which line is not understood, or breaks a property.
+/// A line cannot be parsed, or violates a property.
 pub fn play_lesson(text: &str) -> Result<Trace, String> {
     let (settings, _) = text.split_once("\n\n").ok_or("no empty line follows the settings")?;
     let script = Script::parse(&format!("{} {settings}", script::HEAD))?;
@@ -41,9 +43,9 @@ pub fn play_lesson(text: &str) -> Result<Trace, String> {
     Ok(scene.recorder.end(scene.row, None))
 }
 
-/// What is under way.
+/// Work in flight.
 enum Pending {
-    /// With the row in which it was sent.
+    /// A message, with the row in which it was sent.
     Message(Parcel, u64),
     /// The writes of the member at this seat.
     Writes(usize),
@@ -54,7 +56,7 @@ struct Scene {
     world: World,
     recorder: Recorder,
     pending: VecDeque<Pending>,
-    /// Bits, by seat.
+    /// The isolated members, as a bit set of seats.
     isolated: u8,
     now: Mono,
     /// The chart's last row.
@@ -150,7 +152,7 @@ impl Scene {
         self.follow(to)
     }
 
-    /// Draws what a step has changed, and takes over what it has begun.
+    /// Draws what a step has changed, and queues the writes and messages that it began.
     fn follow(&mut self, seat: usize) -> Result<(), Violation> {
         if self.world.take_granted_reads() > 0 {
             self.mark(seat, Kind::Commit, "read is answered");

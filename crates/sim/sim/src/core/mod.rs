@@ -2,15 +2,15 @@
 //!
 //! | Files | What |
 //! |---|---|
-//! | `plan`, `fault`, `draft` | what a seed stands for; what can go wrong; a plan as a short text, made simpler |
-//! | `run`, `calls`, `inject`, `heal` | one run on one line of time: the calls to the world, faults and their ends, and the healing |
-//! | `network`, `clock`, `hash` | what messages and clocks do; the fingerprint of a run |
+//! | `plan`, `fault`, `draft` | a seed's plan; the faults; a simplified plan as text |
+//! | `run`, `calls`, `inject`, `heal` | one run on one timeline: the calls to the world, faults and their ends, and the healing |
+//! | `network`, `clock`, `hash` | simulated messages and clocks; the fingerprint of a run |
 //! | `tape`, `script`, `stage` | the calls of a run, as a text, and played again |
-//! | `shrink`, `story`, `alike` | cutting a failing plan and its calls down, as long as they fail in the same way |
+//! | `shrink`, `story`, `alike` | shrinking a failing plan and its calls, as long as they fail in the same way |
 //! | `lesson` | short scenes that are written by hand, for the charts of the book |
 //! | `record`, `words` | a run as a trace for a chart, in words |
 //!
-//! Left out: changes of membership, and clients that do more than propose and read; those are the full world's.
+//! Not simulated here: clients that do more than propose and read. The full world has those.
 
 mod alike;
 mod calls;

@@ -1,7 +1,7 @@
 //! The network: which messages arrive, how often, and when.
 //!
-//! A message's fate is a hash of the seed, its link and how many the link carried before it, so taking one fault or operation out of a
-//! plan leaves the fate of what other links carry as it was.
+//! A message's fate is a hash of the seed, its link and its position on that link. So removing a
+//! fault or an operation from a plan does not change the fate of messages on other links.
 
 use quorate_raft::Message;
 
@@ -10,7 +10,7 @@ use super::plan::{MEMBERS_MAX, MILLISECOND, NetworkConditions};
 use crate::core::world::Body;
 use crate::rng::mix;
 
-/// From which seat (the position) to which (the bit) nothing arrives.
+/// The cut links: one row per sender's seat, with one bit per receiver's.
 pub(crate) type Matrix = [u8; MEMBERS_MAX];
 
 /// The network.
@@ -18,38 +18,38 @@ pub(crate) type Matrix = [u8; MEMBERS_MAX];
 pub(crate) struct Network {
     seed: u64,
     pub(crate) conditions: NetworkConditions,
-    /// Loss by kind of message, of a million.
+    /// The loss rate for each kind of message, in ppm.
     pub(crate) targeted: [u32; KINDS],
-    /// What a slow node adds.
+    /// The extra delay of each slow node.
     pub(crate) lag_ns: [u64; MEMBERS_MAX],
-    /// What a slow link adds.
+    /// The extra delay of each slow link.
     link_ns: [[u64; MEMBERS_MAX]; MEMBERS_MAX],
-    /// Cuts under way, by number.
+    /// The active partitions, by number.
     cuts: Vec<(u32, Matrix)>,
     blocked: Matrix,
-    /// Frames that arrive damaged, of a million.
+    /// The share of frames that arrive damaged, in ppm.
     pub(crate) corrupt_ppm: u32,
-    /// Until when a link is down because its connection broke.
+    /// The time until which each link is down after its connection broke.
     down_until: [[u64; MEMBERS_MAX]; MEMBERS_MAX],
     carried: [[u64; MEMBERS_MAX]; MEMBERS_MAX],
     latest: [[u64; MEMBERS_MAX]; MEMBERS_MAX],
 }
 
-/// How long a link is down after its connection broke.
+/// The time that a link is down after its connection broke.
 const RECONNECT_NS: u64 = 50 * MILLISECOND;
-/// Makes another draw of a message's.
+/// A salt that derives the corruption draw from a message's draw.
 const CORRUPT: u64 = 0x636f_7272_7570_7400;
 
-/// When copies of a message arrive, after it was sent.
+/// The arrival times of a message's copies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Fate {
     pub(crate) first: Option<u64>,
     pub(crate) second: Option<u64>,
-    /// It arrives damaged, and its connection breaks.
+    /// The time at which it arrives damaged, which breaks its connection.
     pub(crate) broken: Option<u64>,
 }
 
-/// Which kind of message it is.
+/// The number of a message's kind.
 pub(crate) fn kind_of(body: &Body) -> usize {
     match body {
         Body::Message(message) => match message {
@@ -68,7 +68,7 @@ pub(crate) fn kind_of(body: &Body) -> usize {
     }
 }
 
-/// Twenty bits of `draw`, as a number of a million.
+/// Scales twenty bits of `draw` to parts per million.
 fn millionth(draw: u64, shift: u32) -> u32 {
     u32::try_from((((draw >> shift) & 0xf_ffff) * 1_000_000) >> 20).unwrap_or(0)
 }
@@ -95,7 +95,7 @@ impl Network {
         self.blocked.get(from).is_some_and(|row| row & (1 << to) != 0)
     }
 
-    /// Decides on a message that leaves now.
+    /// Decides the fate of a message sent now.
     pub(crate) fn fate(&mut self, now: u64, from: usize, to: usize, kind: usize) -> Fate {
         if self.is_cut(from, to) {
             return Fate::default();
@@ -151,7 +151,7 @@ impl Network {
         delay_ns + u64::try_from(random).unwrap_or(0) + lag(from) + lag(to) + link
     }
 
-    /// Not before what the link carries already.
+    /// Delays an arrival until after the link's earlier messages.
     fn queue(&mut self, from: usize, to: usize, at: u64) -> u64 {
         let Some(latest) = self.latest.get_mut(from).and_then(|row| row.get_mut(to)) else {
             return at;
@@ -176,7 +176,7 @@ impl Network {
         self.unite();
     }
 
-    /// Every link is whole and quick again.
+    /// Heals every link, and removes all extra delays.
     pub(crate) fn mend_all(&mut self) {
         self.link_ns = [[0; MEMBERS_MAX]; MEMBERS_MAX];
         self.lag_ns = [0; MEMBERS_MAX];

@@ -1,7 +1,9 @@
-//! What one seed stands for: the group, its conditions, its clients, and everything that will go wrong, with the moment.
+//! The plan of one seed: the group, its network conditions, its clients, and every fault with its
+//! time.
 //!
-//! Each seed leaves some classes of faults out (swarm testing: Groce and others, ISSTA 2012): runs without, say, crashes go
-//! elsewhere than runs where a crash cuts everything short. The plan is data, so a failing one can be cut down part by part.
+//! Each seed leaves some classes of faults out (swarm testing: Groce and others, ISSTA 2012): a run
+//! without crashes, say, reaches states that frequent crashes would prevent. The plan is data, so a
+//! failing one can be shrunk part by part.
 
 use quorate_raft::Config;
 
@@ -10,13 +12,14 @@ use super::script::Arm as _;
 use crate::core::world::World;
 use crate::rng::Rng;
 
-/// One thousandth of a second, in nanoseconds.
+/// One millisecond, in nanoseconds.
 pub(crate) const MILLISECOND: u64 = 1_000_000;
 /// One second, in nanoseconds.
 pub(crate) const SECOND: u64 = 1_000_000_000;
 /// The most members of a simulated group.
 pub(crate) const MEMBERS_MAX: usize = 8;
-/// A planted bug of the core that takes a world of its own: an answer to an earlier question confirms a later read.
+/// A planted bug of the core that needs its own faults: the reply to an earlier request confirms a
+/// later read.
 const OF_LATE_ANSWERS: u16 = 21;
 
 /// Bugs of the core that show only where the membership changes.
@@ -24,87 +27,91 @@ const BUGS_OF_CHANGES: [u16; 8] = [47, 48, 51, 52, 53, 54, 55, 62];
 /// Those of them that show only where leaders hold leases.
 const BUGS_OF_LEASES: [u16; 4] = [53, 54, 55, 62];
 
-/// Those that show only where groups fall silent.
+/// The bugs that show only where groups hibernate.
 const BUGS_OF_QUIET: [u16; 3] = [57, 58, 59];
 
-/// The draws of changes that begin and end leases, and change nobody.
+/// The draws of the membership changes that turn leases on and off, and change no member.
 const LEASES_BEGIN: u64 = 0b11 << 8;
 pub(crate) const LEASES_END: u64 = 0b01 << 8;
 
-/// How messages travel.
+/// The network's behaviour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct NetworkConditions {
-    /// Lost, of a million.
+    /// The share of messages that are lost, in ppm.
     pub(crate) loss_ppm: u32,
-    /// Delivered twice, of a million.
+    /// The share of messages that are duplicated, in ppm.
     pub(crate) duplicate_ppm: u32,
-    /// The shortest way.
+    /// The minimum delay.
     pub(crate) delay_ns: u64,
-    /// How much longer it may take; now and then, up to eight times as much.
+    /// The maximum additional delay; occasionally up to eight times as much.
     pub(crate) jitter_ns: u64,
     /// Messages of a link do not overtake each other.
     pub(crate) in_order: bool,
 }
 
-/// What the user of the simulator fixes; everything else is drawn.
+/// The values that the simulator's user fixes; everything else is drawn.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Options {
-    /// How many voters.
+    /// The number of voters.
     pub voters: Option<usize>,
-    /// How many learners.
+    /// The number of learners.
     pub learners: Option<usize>,
-    /// Client operations a second.
+    /// Client operations per second.
     pub rate: Option<u64>,
-    /// How long the safety phase is, in simulated seconds.
+    /// The duration of the safety phase, in simulated seconds.
     pub seconds: Option<u64>,
-    /// Disks are ruined at anybody, and whoever forgot what it acknowledged comes back: the atlas is off.
+    /// Turns the atlas off: any member's disk may be destroyed, and a member that lost acknowledged
+    /// data restarts.
     pub atlas_off: bool,
     /// Every knob gets a random value at every tick. In the full world only.
     pub absurd_adviser: bool,
-    /// A bug to switch on, by its number in [`mutants`](crate::mutants); those of the core need the feature `mutants`.
+    /// A bug to switch on, by its number in [`mutants`](crate::mutants); those of the core need the
+    /// feature `mutants`.
     pub mutant: u16,
 }
 
 /// Everything a run needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Plan {
-    /// What it was drawn from, and what decides the fate of every message.
+    /// The seed of the plan, which also decides the fate of every message.
     pub(crate) seed: u64,
-    /// How many voters.
+    /// The number of voters.
     pub(crate) voters: usize,
-    /// How many learners.
+    /// The number of learners.
     pub(crate) learners: usize,
     /// A bug that is switched on, by its number.
     pub(crate) mutant: u16,
-    /// Whether the atlas lets everything happen.
+    /// Whether the atlas allows every fault.
     pub(crate) atlas_off: bool,
     /// Every member's settings but the id.
     pub(crate) config: Config,
-    /// The conditions while nothing is wrong.
+    /// The network conditions outside faults.
     pub(crate) conditions: NetworkConditions,
-    /// How long a sync takes, at least and at most, while nothing is wrong.
+    /// The range of a sync's duration outside faults.
     pub(crate) sync_ns: (u64, u64),
     /// Mean time between client operations.
     pub(crate) client_gap_ns: u64,
-    /// How many operations are reads, of a million.
+    /// The share of operations that are reads, in ppm.
     pub(crate) read_ppm: u32,
     /// The most payloads of one proposal.
     pub(crate) batch_max: u64,
-    /// A member drops its log's head when it is longer than this.
+    /// A member compacts its log when it is longer than this.
     pub(crate) log_max: u64,
     /// Whether snapshots are announced.
     pub(crate) announce: bool,
-    /// Whether a cut also takes what was under way.
+    /// Whether a cut also drops the messages in flight.
     pub(crate) cuts_in_flight: bool,
-    /// Whether changes of the membership also begin and end leases. Clocks are bent only as far as leases bear it then.
+    /// Whether membership changes also turn leases on and off. Clocks then drift only as far as
+    /// leases tolerate.
     pub(crate) leases: bool,
-    /// How long things go wrong.
+    /// The duration of the safety phase.
     pub(crate) safety_ns: u64,
-    /// What goes wrong, in order of time.
+    /// The faults, ordered by time.
     pub(crate) faults: Vec<Planned>,
-    /// Those of them that must be well again at the end; the others are cut off. Bits, by seat.
+    /// The members that are healed at the end, as a bit set of seats. The others are cut off.
     pub(crate) healthy: u8,
-    /// How those that are not are cut off: 0 down, 1 both ways, 2 they hear nothing, 3 they are not heard.
+    /// The way the others are cut off: 0 down, 1 both directions, 2 incoming messages, 3 outgoing
+    /// messages.
     pub(crate) fate: u64,
 }
 
@@ -170,13 +177,13 @@ impl Plan {
             plan.client_gap_ns = lulls.within(100 * MILLISECOND, 8 * SECOND);
         }
         if has_changes {
-            // Any of them may be needed.
+            // With membership changes, any voter may be needed for a quorum.
             plan.healthy = (0..voters).fold(0, |set, seat| set | 1 << seat);
         }
         plan
     }
 
-    /// The world that the plan begins with: nobody runs.
+    /// The plan's initial world, in which no member runs yet.
     pub(crate) fn world(&self) -> World {
         let mut world = World::new(&self.config, self.voters, self.learners);
         world.announce = self.announce;
@@ -185,7 +192,7 @@ impl Plan {
         world
     }
 
-    /// Makes the group smaller; there are no more than these voters and learners. Some majority stays well.
+    /// Shrinks the group to at most this many voters and learners, keeping a healthy majority.
     pub(crate) fn shrink_to(&mut self, voters: usize, learners: usize) {
         let (voters, learners) = (voters.clamp(1, self.voters), learners.min(self.learners));
         let seats = |from: usize, count: usize| {
@@ -202,26 +209,26 @@ impl Plan {
         (self.voters, self.learners) = (voters, learners);
     }
 
-    /// Whose disks may be ruined: of whoever is not needed in the end.
+    /// The members whose disks may be destroyed: those not needed at the end.
     pub(crate) fn spare(&self) -> u8 {
         let all = (0..self.members()).fold(0_u8, |set, seat| set | 1 << seat);
         all & !self.healthy
     }
 
-    /// Forgets tight limits.
+    /// Resets tight limits to the defaults.
     pub(crate) fn set_default_limits(&mut self) {
         let Config { adaptive_timeout, quiesces, .. } = self.config;
         self.config = Config { adaptive_timeout, quiesces, ..Config::default() };
         self.config.arm(self.mutant);
     }
 
-    /// How many members there are.
+    /// The number of members.
     pub(crate) fn members(&self) -> usize {
         self.voters + self.learners
     }
 }
 
-/// Often so short that whoever misses little needs a snapshot.
+/// Draws the log's length limit, often so short that a slightly lagging member needs a snapshot.
 fn draw_log_max(rng: &mut Rng) -> u64 {
     if rng.chance(600_000) { rng.within(3, 20) } else { rng.within(20, 400) }
 }
@@ -256,7 +263,8 @@ fn draw_fair_weather(rng: &mut Rng) -> NetworkConditions {
     }
 }
 
-/// In one of twelve seeds the members are far apart: a message takes up to a quarter of an election timeout.
+/// In one of twelve seeds the members are far apart: a message takes up to a quarter of an election
+/// timeout.
 fn slow_down(conditions: NetworkConditions, rng: &mut Rng) -> NetworkConditions {
     if !rng.chance(83_000) {
         return conditions;
@@ -269,7 +277,8 @@ fn draw_sync(rng: &mut Rng) -> (u64, u64) {
     (least, least + rng.within(0, 20 * MILLISECOND))
 }
 
-/// Whether members come and go: in a quarter of the seeds with three voters and no learner, and where a bug of that is hunted.
+/// Draws whether the membership changes: in a quarter of the seeds with at least three voters and
+/// no learner, and for planted bugs that need it. Also returns the number of learners.
 fn draw_churn(seed: u64, (voters, learners): (usize, usize), options: &Options) -> (usize, bool) {
     let is_hunted = BUGS_OF_CHANGES.contains(&options.mutant);
     let may = voters >= 3 && !options.atlas_off;
@@ -289,8 +298,9 @@ fn draw_changes(rng: &mut Rng, until_ns: u64) -> Vec<Planned> {
     faults
 }
 
-/// Moments at which somebody else leads while the leader may still hold its lease: it is cut off while all others start again, or right
-/// after it was told to hand over. Somebody may have missed what went before, and may soon be told to lead.
+/// Draws leader changes while the old leader may still hold its lease: it is cut off while all
+/// others restart, or right after it is asked to transfer leadership. A lagging member may be asked
+/// to lead soon after.
 fn draw_usurpers(rng: &mut Rng, voters: usize, until_ns: u64) -> Vec<Planned> {
     let mut faults = Vec::new();
     let mut at = 2 * SECOND;
@@ -313,8 +323,8 @@ fn draw_usurpers(rng: &mut Rng, voters: usize, until_ns: u64) -> Vec<Planned> {
     faults
 }
 
-/// Somebody misses what goes before a change of leaders `at` this moment, and that leases begin. Whoever leads next ends them at once, and
-/// hands over to it.
+/// Isolates a member before the leader change `at` this time, so that it misses the start of
+/// leases. The next leader ends them at once, and transfers leadership to that member.
 fn draw_laggard(rng: &mut Rng, voters: usize, at: u64) -> impl Iterator<Item = Planned> {
     let seat = rng.position(voters);
     let pattern = Pattern::Isolate(Target { seat, leader: false });
@@ -333,7 +343,8 @@ fn draw_laggard(rng: &mut Rng, voters: usize, at: u64) -> impl Iterator<Item = P
     [cut, begin].into_iter().chain(ends).chain(transfers)
 }
 
-/// How many of the learners are well in the end: all, or none, so that their disks may be ruined too.
+/// Draws how many learners are healed at the end: all, or none so that their disks may be destroyed
+/// too.
 fn draw_learners(seed: u64, learners: usize) -> usize {
     if Rng::fork(seed, 5).chance(300_000) { 0 } else { learners }
 }
@@ -348,7 +359,7 @@ fn draw_quorum(rng: &mut Rng, voters: usize, learners: usize) -> u8 {
     (voters..voters + learners).fold(healthy, |set, seat| set | 1 << seat)
 }
 
-/// Faults of the later classes, in half of the seeds, and at most two ruined disks.
+/// Draws faults of [`Class::LATER`] in half of the seeds, with at most two destroyed disks.
 fn draw_later(rng: &mut Rng, members: usize, until_ns: u64) -> Vec<Planned> {
     let mut faults = Vec::new();
     if rng.chance(500_000) {
@@ -370,7 +381,8 @@ fn draw_later(rng: &mut Rng, members: usize, until_ns: u64) -> Vec<Planned> {
     faults
 }
 
-/// For a planted bug of answers that arrive when others lead: leadership is handed over, also by who then stands still.
+/// For a planted bug of replies that arrive after a leader change: transfers leadership, also from
+/// a leader that is then paused.
 fn draw_handovers(rng: &mut Rng, members: usize, until_ns: u64) -> Vec<Planned> {
     let mut at = 0;
     let next = || {
@@ -381,7 +393,7 @@ fn draw_handovers(rng: &mut Rng, members: usize, until_ns: u64) -> Vec<Planned> 
     std::iter::from_fn(next).collect()
 }
 
-/// Members hear that others have gone, who are there as a rule.
+/// Draws notifications that a peer's process has ended, most of which are false.
 fn draw_alarms(rng: &mut Rng, members: usize, until_ns: u64) -> Vec<Planned> {
     let mut at = 0;
     let next = || {

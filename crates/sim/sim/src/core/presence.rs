@@ -1,7 +1,8 @@
-//! Who hears whose node: what a driver has to know for members that are quiet, and owes them ([`quorate_raft::View::is_quiet`]).
+//! Node-level liveness, which a driver must track and report for quiet members
+//! ([`quorate_raft::View::is_quiet`]).
 //!
-//! Nodes exchange signs of life all the time, once for all that they have in common. They are not messages here: once a heartbeat
-//! interval it is looked at who hears whom.
+//! Real nodes exchange pings continuously, once for all their common groups. Here these are not
+//! messages: once per heartbeat interval the simulator checks which nodes can reach which.
 
 use quorate_raft::{Role, View};
 
@@ -10,17 +11,18 @@ use super::run::Run;
 use super::tape::Act;
 use crate::core::world::{Violation, id_of};
 
-/// What each member's node knows of the others.
+/// Each node's knowledge of its peers' liveness.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Presence {
-    /// When it heard each of them last.
+    /// The time at which it last heard from each peer.
     heard: [[u64; MEMBERS_MAX]; MEMBERS_MAX],
-    /// Whom it takes for silent, as bits by seat.
+    /// The peers that it considers silent, as a bit set of seats.
     silent: [u8; MEMBERS_MAX],
 }
 
 impl Presence {
-    /// The node at `seat` heard that of `peer`. Whether it had taken it for silent.
+    /// Records that the node at `seat` heard from `peer`. Returns whether it had considered it
+    /// silent.
     fn hear(&mut self, seat: usize, peer: usize, now: u64) -> bool {
         let (Some(heard), Some(silent)) = (self.heard.get_mut(seat), self.silent.get_mut(seat))
         else {
@@ -34,7 +36,8 @@ impl Presence {
         was_silent
     }
 
-    /// The node at `seat` did not hear that of `peer` now. Whether it has not for `timeout_ns`, which is news.
+    /// Records that the node at `seat` did not hear from `peer`. Returns whether the peer has just
+    /// become silent, after `timeout_ns`.
     fn miss(&mut self, seat: usize, peer: usize, now: u64, timeout_ns: u64) -> bool {
         let heard = self.heard.get(seat).and_then(|heard| heard.get(peer)).copied().unwrap_or(0);
         let Some(silent) = self.silent.get_mut(seat) else { return false };
@@ -45,7 +48,7 @@ impl Presence {
 }
 
 impl Run<'_> {
-    /// Nodes say that they live, and members that are quiet hear what follows from it.
+    /// Exchanges pings between all nodes, and notifies quiet members of changes.
     pub(crate) fn exchange_signs(&mut self) -> Result<(), Violation> {
         self.arm_signs();
         let members = self.plan.members();

@@ -1,4 +1,4 @@
-//! Writes a run down as a trace, for a chart.
+//! Records a run as a trace for a chart.
 
 use quorate_raft::{Role as CoreRole, View};
 
@@ -9,7 +9,7 @@ use super::words;
 use crate::chart::{Event, Fate, Kind, Role, Trace, Unit, Window};
 use crate::core::world::{Violation, id_of};
 
-/// What a member was when it was last looked at.
+/// A member's last recorded state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Seen {
     role: Role,
@@ -45,7 +45,7 @@ fn role(role: CoreRole) -> Role {
 }
 
 impl Recorder {
-    /// Records a run of a plan; with a window, only what is to be seen in it.
+    /// Records a run of a plan; with a window, only the events in it.
     pub(crate) fn new(plan: &Plan, unit: Unit, window: Option<Window>) -> Self {
         let title = format!("core world, seed {}{}", plan.seed, bug(plan.mutant));
         let trace = Trace { unit, ..Trace::new(title, names(plan.voters, plan.members())) };
@@ -60,7 +60,7 @@ impl Recorder {
         Self { trace, window: None, seen: [None; MEMBERS_MAX] }
     }
 
-    /// What was recorded, with how it ended.
+    /// Finishes the trace, with the violation if there was one.
     pub(crate) fn end(mut self, at: u64, failure: Option<&Violation>) -> Trace {
         if let Some(violation) = failure {
             self.trace.push(Event::at(at, Kind::Broken).says(violation.to_string()));
@@ -68,19 +68,19 @@ impl Recorder {
         self.trace
     }
 
-    /// How many events there are.
+    /// The number of events.
     pub(crate) fn len(&self) -> usize {
         self.trace.events.len()
     }
 
-    /// Anything else that is to be seen.
+    /// Records any other event, if it is in the window.
     pub(crate) fn push(&mut self, event: Event) {
         if self.window.is_none_or(|window| event.at <= window.to && event.until >= window.from) {
             self.trace.push(event);
         }
     }
 
-    /// What a member shows after a step; `None`: it is down.
+    /// Records a member's state after a step; `None` if it is down.
     pub(crate) fn state(&mut self, at: u64, seat: usize, view: Option<View<'_>>) {
         let now = view.map_or(Seen { role: Role::Down, term: 0, commit: 0 }, |view| Seen {
             role: role(view.role),
@@ -100,7 +100,7 @@ impl Recorder {
         }
     }
 
-    /// A call that is not a message's arrival.
+    /// Records a call other than a message's arrival.
     pub(crate) fn act(&mut self, at: u64, seat: usize, act: &Act) {
         let kind = match act {
             Act::Wake | Act::Deliver { .. } | Act::Sync { count: 0 } => return,
@@ -130,13 +130,13 @@ impl Recorder {
         let seen = self.seen.get(seat).copied().flatten();
         let is_down = seen.is_none_or(|seen| seen.role == Role::Down);
         if is_down && !act.is_of_disk() && !matches!(act, Act::Start { .. }) {
-            // Nobody is there to hear it.
+            // The member is down, so the call has no effect.
             return;
         }
         self.push(Event::at(at, kind).of(seat).says(words::act(act)));
     }
 
-    /// A message that left at `span.0` arrives at `span.1`, or does not.
+    /// Records a message that was sent at `span.0` and arrives at `span.1`, or is lost.
     pub(crate) fn message(
         &mut self,
         span: (u64, u64),
@@ -149,7 +149,7 @@ impl Recorder {
         self.push(event.says(text).minor(minor));
     }
 
-    /// Something goes wrong, with one member or with the whole group.
+    /// Records a fault of one member or of the whole group.
     pub(crate) fn fault(&mut self, seat: Option<usize>, span: (u64, u64), text: String) {
         let event = Event { member: seat, ..Event::at(span.0, Kind::Fault) };
         self.push(event.until(span.1).says(text));

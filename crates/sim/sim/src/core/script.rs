@@ -1,4 +1,4 @@
-//! A short story that can be told again: who takes part, and the calls that are made to their world, one a line.
+//! A replayable script: the group's settings, and the calls to its world, one per line.
 //!
 //! ```text
 //! quorate-sim script 1
@@ -12,10 +12,13 @@
 //! 2 1203000000 deliver 1 RequestVote 1 93ab01
 //! ```
 //!
-//! A line of a call says whose it is, what that member's own clock shows (nanoseconds), the call, and its arguments. `deliver` names the
-//! sender, the kind of the message, its term and a hash of its content: of the messages that this sender has sent, the one that is most
-//! like it. What stands behind `|` or `#` is for people. The disks of the members after `prompt` make every write durable at once.
-//! `change` is followed by the voters and the learners to be, as bits by seat. After `spare` stand those whose disks the [atlas](crate::core::world::Atlas) lets be ruined, unless it is off (`atlas off`). Limits that are not the defaults follow `limits`.
+//! A call's line has the member's id, that member's own clock in nanoseconds, the call, and its
+//! arguments. `deliver` gives the sender, the message's kind, its term and a hash of its content,
+//! and selects the most similar message that this sender has sent. Text after `|` or `#` is a
+//! comment. The members listed after `prompt` make every write durable at once. `change` is
+//! followed by the new voters and learners, as bit sets of seats. `spare` lists the members whose
+//! disks the [atlas](crate::core::world::Atlas) allows to be destroyed, unless it is off
+//! (`atlas off`). Limits that are not the defaults follow `limits`.
 
 use std::fmt::Write as _;
 
@@ -29,22 +32,22 @@ use crate::core::world::{Part, Seats, World, id_of};
 /// The first line.
 pub(crate) const HEAD: &str = "quorate-sim script 1";
 
-/// Who takes part, and what they do.
+/// The group's settings and its calls.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Script {
-    /// How many voters.
+    /// The number of voters.
     pub(crate) voters: usize,
-    /// How many learners.
+    /// The number of learners.
     pub(crate) learners: usize,
     /// A bug that is switched on.
     pub(crate) mutant: u16,
     /// Whether snapshots are announced.
     pub(crate) announce: bool,
-    /// Whose disks are at once done with every write. Bits, by seat.
+    /// The members whose writes are durable at once, as a bit set of seats.
     pub(crate) prompt: u8,
-    /// Whose disks the atlas lets be ruined. Bits, by seat.
+    /// The members whose disks the atlas allows to be destroyed, as a bit set of seats.
     pub(crate) spare: u8,
-    /// Whether the atlas lets everything happen.
+    /// Whether the atlas allows every fault.
     pub(crate) atlas_off: bool,
     /// Every member's settings but the id.
     pub(crate) config: Config,
@@ -53,7 +56,7 @@ pub(crate) struct Script {
 }
 
 impl Script {
-    /// What happened in a run of a plan.
+    /// The script of a plan's run.
     pub(crate) fn of(plan: &Plan, tape: Vec<Taped>) -> Self {
         Self {
             voters: plan.voters,
@@ -68,12 +71,12 @@ impl Script {
         }
     }
 
-    /// How many members there are.
+    /// The number of members.
     pub(crate) fn members(&self) -> usize {
         self.voters + self.learners
     }
 
-    /// The world that it begins with: nobody runs.
+    /// The script's initial world, in which no member runs yet.
     pub(crate) fn world(&self) -> World {
         let mut world = World::new(&self.config, self.voters, self.learners);
         world.announce = self.announce;
@@ -82,7 +85,7 @@ impl Script {
         world
     }
 
-    /// Everything in front of the calls.
+    /// Formats the settings that precede the calls.
     pub(crate) fn head(&self) -> String {
         let Self { voters, learners, mutant, announce, .. } = self;
         let announce = u8::from(*announce);
@@ -115,7 +118,7 @@ impl Script {
     /// Reads what [`head`](Self::head) and [`line`] wrote.
     ///
     /// # Errors
-    /// Which line is not understood.
+    /// A line cannot be parsed.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let mut script = Self {
             voters: 3,
@@ -169,9 +172,9 @@ impl Script {
     }
 }
 
-/// A bug of the core, where it can be switched on.
+/// Enables a planted bug of the core, in builds that have them.
 pub(crate) trait Arm {
-    /// Switches it on.
+    /// Enables the bug with this number.
     fn arm(&mut self, mutant: u16);
 }
 
@@ -215,7 +218,7 @@ fn set_limits(config: &mut Config, numbers: &[&str]) -> Result<(), String> {
     Ok(())
 }
 
-/// A call as a line.
+/// Formats a call as a line.
 pub(crate) fn line(taped: &Taped) -> String {
     format!("{} {} {}", id_of(taped.seat), taped.now.0, encode(&taped.act))
 }

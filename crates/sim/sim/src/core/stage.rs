@@ -1,4 +1,4 @@
-//! Plays a script: a world, and what is on its way in it.
+//! Plays a script: a world, and the messages in flight in it.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -16,21 +16,22 @@ use crate::core::world::{Input, Parcel, Violation, World, id_of};
 use crate::mutants::driver;
 use crate::verdict::judged;
 
-/// How literally calls are taken.
+/// The strictness with which calls are matched.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reading {
-    /// As they stand: a message of another term is another message, and whoever wakes too early sleeps on.
+    /// Exact: a message of another term does not match, and a wake before the deadline has no
+    /// effect.
     Literal,
-    /// As they are meant: a message stands for its kind, and whoever wakes wakes at the next deadline.
+    /// Loose: any message of the same kind matches, and a wake happens at the next deadline.
     Free,
 }
 
-/// What became of a script.
+/// The outcome of a script.
 #[derive(Debug)]
 pub(crate) struct Played {
-    /// The calls that made sense, as they were made, up to the failure.
+    /// The calls that were applicable, as they were made, up to the failure.
     pub(crate) tape: Vec<Taped>,
-    /// What broke.
+    /// The violation, if any.
     pub(crate) failure: Option<Violation>,
 }
 
@@ -49,7 +50,7 @@ pub(crate) struct Stage<'a> {
     pub(crate) world: World,
     script: &'a Script,
     reading: Reading,
-    /// By sender, receiver and kind, in the order in which they were sent.
+    /// The sent messages by sender, receiver and kind, in the order of sending.
     pool: BTreeMap<(NodeId, NodeId, usize), Vec<Flying>>,
     clocks: [Mono; MEMBERS_MAX],
     calls: u64,
@@ -86,7 +87,8 @@ impl<'a> Stage<'a> {
         }
     }
 
-    /// Makes a call. Says how it was made; `None`: it made no sense. Fails with the call that broke a property.
+    /// Makes a call, and returns it as it was made; `None` if it was not applicable. Fails with the
+    /// call that violated a property.
     pub(crate) fn play_safely(
         &mut self,
         call: &Taped,
@@ -98,7 +100,7 @@ impl<'a> Stage<'a> {
         }
     }
 
-    /// When a call is made: its member's clock does not go back.
+    /// The time of a call. A member's clock never goes back.
     fn time_of(&self, call: &Taped) -> Mono {
         let before = self.clocks.get(call.seat).copied().unwrap_or_default();
         let wakes = self.reading == Reading::Free && call.act == Act::Wake;
@@ -138,7 +140,7 @@ impl<'a> Stage<'a> {
         }
     }
 
-    /// Makes writes durable where that takes no time, and takes what was sent.
+    /// Syncs the writes of a prompt disk, and collects the sent messages.
     fn settle(&mut self, seat: usize, now: Mono) -> Result<(), Violation> {
         while self.script.prompt >> seat & 1 == 1 {
             let waiting = self.world.running(seat).map_or(0, |member| member.disk.queue.len());
@@ -159,7 +161,7 @@ impl<'a> Stage<'a> {
         Ok(())
     }
 
-    /// Reports of what never happened would be lies of the driver.
+    /// Whether a correct driver could make this call. It never reports what did not happen.
     fn possible(&self, taped: &Taped) -> bool {
         match taped.act {
             Act::SnapshotSent { to, last } => self.world.view(taped.seat).is_some_and(|view| {
@@ -198,7 +200,7 @@ impl<'a> Stage<'a> {
         }
     }
 
-    /// The message on this link that is most like the one on the tape; one that was not delivered yet, if there is one.
+    /// Takes the message on this link that best matches `mark`, preferring one not yet delivered.
     fn take(&mut self, from: usize, to: usize, mark: Mark) -> Option<(Parcel, Mark)> {
         let alike = self.pool.get_mut(&(id_of(from), id_of(to), mark.kind))?;
         let literal = self.reading == Reading::Literal;
@@ -213,7 +215,7 @@ impl<'a> Stage<'a> {
             .iter_mut()
             .filter(|flying| !literal || flying.mark.term == mark.term)
             .min_by_key(|flying| {
-                // Freely read, the newest is meant rather than one that is long out of date.
+                // In a free reading, prefer the newest message to a long outdated one.
                 let age = if literal { Reverse(0) } else { Reverse(flying.sent) };
                 (flying.mark != mark, flying.mark.term != mark.term, flying.delivered, age)
             })?;

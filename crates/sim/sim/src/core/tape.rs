@@ -1,4 +1,4 @@
-//! What happened in a run, as the calls that were made to its world: enough to play it again, or only a part of it.
+//! A run as the calls that were made to its world, which is enough to replay all or part of it.
 
 use quorate_raft::{EntryId, Message, Mono};
 
@@ -43,11 +43,11 @@ pub(crate) enum Act {
     Unreachable {
         peer: usize,
     },
-    /// A member hears, rightly or not, that another one's process has ended.
+    /// A member is notified, perhaps wrongly, that a peer's process has ended.
     Gone {
         peer: usize,
     },
-    /// A member's node has heard nothing of another one's for an election timeout.
+    /// A member's node has not heard from a peer's node for an election timeout.
     Silent {
         peer: usize,
     },
@@ -58,23 +58,23 @@ pub(crate) enum Act {
     Transfer {
         to: usize,
     },
-    /// A leader is asked to change who is a member.
+    /// A leader is asked to change the membership.
     Change {
         to: Seats,
     },
-    /// The process dies; the system lives on.
+    /// The process is killed; the operating system keeps running.
     Kill,
     /// The drive begins to lie about syncs.
     Lie,
-    /// The drive writes down what it lied about.
+    /// The drive persists the writes that it lied about.
     OwnUp,
     Damage {
         part: Part,
     },
     Wipe,
-    /// No write is taken any more.
+    /// The disk is full.
     Full,
-    /// There is room again.
+    /// The disk has space again.
     Room,
 }
 
@@ -85,7 +85,7 @@ impl Act {
     }
 }
 
-/// Which of the messages of a link it is: their kind and term, and a hash of their content.
+/// Identifies a message on a link by its kind, its term and a hash of its content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Mark {
     pub(crate) kind: usize,
@@ -93,7 +93,7 @@ pub(crate) struct Mark {
     pub(crate) digest: u64,
 }
 
-/// A call, to whom, and when on its own clock.
+/// A call, with its member and the time on that member's clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Taped {
     pub(crate) seat: usize,

@@ -1,4 +1,4 @@
-//! What messages, calls and faults are called, for people.
+//! Human-readable descriptions of messages, calls and faults.
 
 use quorate_raft::{AppendOutcome, Message};
 
@@ -260,7 +260,7 @@ pub(crate) fn fault(fault: &InjectedFault) -> String {
     }
 }
 
-/// Whose seats these bits are.
+/// Formats a bit set of seats as member ids.
 fn ids(set: u8) -> String {
     let seats = (0..8).filter(|seat| set >> seat & 1 == 1);
     seats.map(|seat| id_of(seat).to_string()).collect::<Vec<_>>().join(",")

@@ -1,20 +1,23 @@
-//! How far an exploration goes, and which bug is planted in it.
+//! The bound of an exploration, and the bug planted in it.
 //!
-//! A and C have no faults but reordering and a disk that takes its time (C may crash); B has one of each fault; E has reads; F
-//! drops the head of a log and sends snapshots, and begins with a leader, since all that comes late in a run; D begins there too, and
-//! changes who has a vote; in G the third member is a witness. A is small enough to be seen whole; C, D and F are for deep runs.
+//! A and C have no faults except reordering and slow disks (C may crash). B has one of each fault.
+//! E has reads. F compacts a log and sends snapshots, and begins with a leader, since those come
+//! late in a run. D also begins with a leader, and changes the voters. In G the third member is a
+//! witness. A is small enough to explore completely; C, D and F are for deep runs.
 //!
-//! A bound limits terms and logs (a step beyond is not taken), and how often each thing that nobody forces may happen. Delivery
-//! of messages, in any order, and completion of writes are never limited.
+//! A bound limits terms and log lengths (a step beyond them is not taken), and the number of each
+//! kind of optional event. Message deliveries, in any order, and write completions are never
+//! limited.
 //!
-//! The network is a set: a message equal to one that is under way is lost. A message that is never delivered is as good as
-//! lost, so every loss is in every bound; the budget of drops is for losses that the sender's driver *notices*.
+//! The network is a set: a message equal to one in flight is dropped. A message that is never
+//! delivered is equivalent to a lost one, so every bound includes all losses; the budget of drops
+//! is for losses that the sender's driver *notices*.
 
 use std::fmt;
 
 use super::entry::{ALL, Seats, WITH_WITNESS};
 
-/// What an exploration may spend. Each is a count of events in one run.
+/// A kind of optional event, which has a budget per run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Spend {
     /// Election timeouts.
@@ -33,20 +36,20 @@ pub(super) enum Spend {
     Duplicates,
     /// Linearizable reads.
     Reads,
-    /// Heads of logs dropped, because the state machine has them.
+    /// Log compactions.
     Compactions,
-    /// Changes of who has a vote, each to any other set of voters.
+    /// Membership changes, each to any other set of voters.
     Changes,
 }
 
-/// How many kinds of spending there are.
+/// The number of budgets.
 pub const SPENDS: usize = 10;
-/// Bits for each of them.
+/// The bits for each packed budget.
 const SPEND_BITS: u32 = 4;
-/// The most of one kind.
+/// The largest budget.
 pub const SPEND_MAX: u8 = (1 << SPEND_BITS) - 1;
 
-/// How far to go.
+/// The limits of an exploration.
 #[derive(Clone, Copy, Debug)]
 pub struct Bound {
     /// Its letter.
@@ -55,14 +58,15 @@ pub struct Bound {
     pub term_max: u64,
     /// No log goes beyond this many entries.
     pub log_max: usize,
-    /// What has happened before the exploration begins, as commands of a golden script. It spends nothing.
+    /// The golden-script commands that run before the exploration begins. They use no budget.
     pub prelude: &'static [&'static str],
-    /// Who began the group.
+    /// The group's initial membership.
     pub(super) founders: Seats,
     budgets: [u8; SPENDS],
 }
 
-/// Member 1 leads, and 2 has its first entry, which is committed; 3 voted, but its entry is still under way.
+/// Member 1 leads, and 2 has its first entry, which is committed; 3 voted, but its entry is still
+/// in flight.
 const LED: [&str; 14] = [
     "due 1 election",
     "deliver 1 2 \"PreVote t1 last=0/0\"",
@@ -80,7 +84,7 @@ const LED: [&str; 14] = [
     "deliver 2 1 \"AppendEntriesReply t1 matched=1 round=0\"",
 ];
 
-/// The bounds that can be asked for.
+/// The predefined bounds.
 pub const BOUNDS: [Bound; 8] = [
     // timeouts, beats, checks, proposals, crashes, drops, duplicates, reads, compactions, changes
     Bound {
@@ -155,36 +159,36 @@ impl Bound {
         BOUNDS.into_iter().find(|bound| bound.name.eq_ignore_ascii_case(name))
     }
 
-    /// The same with other budgets, each at most [`SPEND_MAX`]: timeouts, beats, checks, proposals, crashes, drops, duplicates,
-    /// reads, compactions, changes.
+    /// This bound with other budgets, each at most [`SPEND_MAX`]: timeouts, beats, checks,
+    /// proposals, crashes, drops, duplicates, reads, compactions, changes.
     #[must_use]
     pub fn with_budgets(self, budgets: [u8; SPENDS]) -> Self {
         Self { budgets: budgets.map(|budget| budget.min(SPEND_MAX)), ..self }
     }
 
-    /// All that may be spent, packed: four bits for each kind.
+    /// All budgets, packed into four bits each.
     pub(super) fn budgets(&self) -> u64 {
         let kinds = self.budgets.iter().rev();
         kinds.fold(0, |packed, budget| packed << SPEND_BITS | u64::from(*budget))
     }
 
-    /// The same, but as many timeouts as a prelude may need.
+    /// The packed budgets, with as many timeouts as a prelude may need.
     pub(super) fn prelude_budgets(&self) -> u64 {
         self.budgets() | u64::from(SPEND_MAX) << shift(Spend::Timeouts)
     }
 
-    /// How many reads may be asked for in all.
+    /// The budget of reads.
     pub(super) fn reads(&self) -> u64 {
         left(self.budgets(), Spend::Reads)
     }
 }
 
-/// How much is left of one kind.
+/// The remaining budget of one kind.
 pub(super) fn left(budgets: u64, spend: Spend) -> u64 {
     budgets >> shift(spend) & u64::from(SPEND_MAX)
 }
 
-/// What is left after spending one.
+/// The budgets after spending one event.
 pub(super) fn spent(budgets: u64, spend: Option<Spend>) -> u64 {
     budgets - spend.map_or(0, |spend| 1 << shift(spend))
 }
@@ -193,10 +197,10 @@ fn shift(spend: Spend) -> u32 {
     SPEND_BITS * spend as u32
 }
 
-/// A bug planted in the driver, or in the core itself, so that the judges can be judged.
+/// A bug planted in the driver or in the core, to test the checkers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Bug {
-    /// The driver does its duties.
+    /// No bug.
     #[default]
     None,
     /// A crash loses the vote.
@@ -205,14 +209,15 @@ pub enum Bug {
     AckBeforeDurable,
     /// A write is reported durable and is lost.
     LoseWrites,
-    /// Reads are served at once, by whomever.
+    /// Any member serves reads at once from its own state.
     ReadLocally,
-    /// The core's historical bug of this number; without effect in a build without the feature `mutants`.
+    /// The core's historical bug of this number; without effect in a build without the feature
+    /// `mutants`.
     Core(u16),
 }
 
 impl Bug {
-    /// Those of the driver, by the names that the command line knows.
+    /// The driver's bugs, by their names on the command line.
     pub const NAMED: [(&'static str, Self); 5] = [
         ("none", Self::None),
         ("forget-vote", Self::ForgetVote),

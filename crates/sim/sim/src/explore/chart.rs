@@ -1,4 +1,4 @@
-//! A run for people: one line for each action, and the same as a chart with a lifeline for each member.
+//! Formats a run: one line per action, and a text chart with a lifeline for each member.
 
 use std::fmt::Write as _;
 
@@ -16,7 +16,7 @@ const PITCH: usize = 34;
 /// Columns in front of the first lifeline.
 const MARGIN: usize = 4;
 
-/// What an action is called.
+/// Describes an action.
 fn name(action: Action, universe: &Universe) -> Result<String, String> {
     let node = action.place + 1;
     Ok(match action.act {
@@ -49,13 +49,13 @@ fn name(action: Action, universe: &Universe) -> Result<String, String> {
     })
 }
 
-/// What is said of a run that breaks none.
+/// The verdict on a run without a violation.
 pub(super) const NOTHING_BROKEN: &str = "no promise is broken";
 
-/// The run that these actions are, each the number of one in its world's list.
+/// Replays a path, in which each number selects an action from its world's list.
 ///
 /// # Errors
-/// An action is not possible where it stands.
+/// An action is not possible in its world.
 pub(super) fn by_numbers(
     what: String,
     path: &[u8],
@@ -70,7 +70,7 @@ pub(super) fn by_numbers(
     run.end(what, universe)
 }
 
-/// A run being told.
+/// A run being replayed and formatted.
 #[derive(Debug)]
 pub(super) struct Run {
     pub(super) world: World,
@@ -81,19 +81,19 @@ pub(super) struct Run {
 }
 
 impl Run {
-    /// Where the exploration begins, with what came before.
+    /// The run at the start of the exploration, after the bound's prelude.
     pub(super) fn begin(universe: &mut Universe) -> Result<Self, String> {
         let mut run = Self::fresh(universe)?;
         for command in universe.bound.prelude {
             let action = golden::action(command, &run.world, universe)?;
             run.take(action, universe)?;
         }
-        // What comes before the exploration spends nothing.
+        // The prelude uses no budget.
         run.world.budgets = universe.bound.budgets();
         Ok(run)
     }
 
-    /// Where nothing has happened yet.
+    /// The empty run.
     fn fresh(universe: &mut Universe) -> Result<Self, String> {
         let mut chart = " ".repeat(MARGIN);
         for node in 1..=MEMBERS {
@@ -103,14 +103,15 @@ impl Run {
         Ok(Self { world: World::fresh(universe)?, script: Vec::new(), chart, broken: None })
     }
 
-    /// What can happen now.
+    /// The actions that are possible now.
     pub(super) fn possible(&self, universe: &Universe) -> Result<Vec<Action>, String> {
         let mut actions = Vec::new();
         self.world.actions(universe, &mut actions)?;
         Ok(actions)
     }
 
-    /// Goes on by one action. Says which promise it breaks, if any; the run is over then. `None`: nothing happened.
+    /// Takes one action. Returns the violation, if any, which ends the run; `None` if the action
+    /// had no effect.
     pub(super) fn take(
         &mut self,
         action: Action,
@@ -139,7 +140,7 @@ impl Run {
         Ok(Some(verdict))
     }
 
-    /// The last step breaks a rule: says how the member stands then.
+    /// Summarizes the member's state after a last step that broke a rule.
     fn break_down(&mut self, action: Action, universe: &Universe) -> Result<String, String> {
         let before = self.world.members.get(action.place).copied().unwrap_or_default();
         let member = universe.advance(before, action.act)?;
@@ -148,7 +149,7 @@ impl Run {
         Ok(after)
     }
 
-    /// The whole run, and what it shows.
+    /// Finishes the run, with `what` as its verdict.
     pub(super) fn end(self, what: String, universe: &Universe) -> Result<Story, String> {
         let [one, two, three] = self.world.members;
         let mut members = [
@@ -195,7 +196,7 @@ impl Run {
     }
 }
 
-/// Writes text over what stands there; what does not fit is cut off.
+/// Overwrites a line's characters from `at` on, cutting off what does not fit.
 fn put(line: &mut [char], at: usize, text: &str) {
     for (cell, letter) in line.iter_mut().skip(at).zip(text.chars()) {
         *cell = letter;

@@ -1,7 +1,7 @@
-//! An entry of a log: its term, and who decides from there on, if it changes that.
+//! A log entry: its term, and the new membership if it changes that.
 //!
-//! In one term one leader makes at most one entry at a position, so a term and a position would name an entry; what it changes is kept
-//! with it, since two worlds may differ in nothing else.
+//! A term's leader creates at most one entry per position, so a term and a position identify an
+//! entry. Its membership is stored too, since two worlds may differ in nothing else.
 
 use std::collections::BTreeSet;
 
@@ -18,29 +18,30 @@ pub(super) struct Entry {
 }
 
 impl Entry {
-    /// One that changes no membership.
+    /// An entry that changes no membership.
     pub(super) fn plain(term: Term) -> Self {
         Self { term, seats: None }
     }
 
-    /// Writes it out as one word, members renamed.
+    /// Encodes it as one word, with members renamed.
     pub(super) fn word(self, renaming: usize) -> u64 {
         self.term.0 << 16 | self.seats.map_or(0, |seats| seats.word(renaming))
     }
 }
 
-/// Who has a vote: a bit for each member, its number from 0 on. A witness has the last number, and a bit of its own.
+/// The voters, as one bit per member, numbered from 0. A witness has the last number, and its own
+/// bit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Seats {
     /// The voters.
     voters: u8,
-    /// During a change the voters of before; their majority is needed too (Raft paper 6).
+    /// The outgoing voters of a joint configuration; their majority is needed too (Raft paper 6).
     outgoing: u8,
 }
 
-/// Where most explorations begin: all are voters, and have data.
+/// The usual initial membership: all members are voters with data.
 pub(super) const ALL: Seats = Seats { voters: (1 << MEMBERS) - 1, outgoing: 0 };
-/// The same, but the last one is a witness.
+/// The initial membership in which the last member is a witness.
 pub(super) const WITH_WITNESS: Seats =
     Seats { voters: 1 << MEMBERS | ((1 << (MEMBERS - 1)) - 1), outgoing: 0 };
 
@@ -51,13 +52,13 @@ impl Default for Seats {
 }
 
 impl Seats {
-    /// As the core says it.
+    /// Converts from the core's membership.
     pub(super) fn of(membership: &Membership) -> Self {
         let bits = |part: &BTreeSet<NodeId>| part.iter().fold(0, |bits, node| bits | bit(*node));
         Self { voters: bits(&membership.voters), outgoing: bits(&membership.voters_outgoing) }
     }
 
-    /// As the core takes it.
+    /// Converts to the core's membership.
     pub(super) fn membership(self) -> Membership {
         let nodes = |bits: u8| everybody().filter(|node| bits & bit(*node) != 0).collect();
         Membership {
@@ -72,18 +73,18 @@ impl Seats {
         everybody().filter(move |node| self.voters & bit(*node) != 0)
     }
 
-    /// All that voters can be changed to. No change brings a witness.
+    /// All sets of voters that a change can lead to. No change adds a witness.
     pub(super) fn targets(self) -> impl Iterator<Item = Self> {
         let others = (1..=ALL.voters).filter(move |voters| *voters != self.voters);
         others.map(|voters| Self { voters, outgoing: 0 })
     }
 
-    /// Both those of `target` and these.
+    /// The joint configuration of these voters and those of `target`.
     pub(super) fn joined_by(self, target: Self) -> Self {
         Self { voters: target.voters, outgoing: self.voters }
     }
 
-    /// Without the voters of before; `None` outside a change.
+    /// This membership without its outgoing voters; `None` if it is not joint.
     pub(super) fn left(self) -> Option<Self> {
         (self.outgoing != 0).then_some(Self { outgoing: 0, ..self })
     }
@@ -92,7 +93,7 @@ impl Seats {
         (self.voters | self.outgoing) & bit(node) != 0
     }
 
-    /// Whether those for whom `holds` is true decide.
+    /// Whether the members for which `holds` is true are a quorum.
     pub(super) fn is_quorum(self, holds: impl Fn(NodeId) -> bool) -> bool {
         let holders =
             everybody().filter(|node| holds(*node)).fold(0, |bits, node| bits | bit(node));
@@ -100,12 +101,12 @@ impl Seats {
             && (self.outgoing == 0 || is_majority(self.outgoing, holders))
     }
 
-    /// The same for the voters to come alone.
+    /// Like [`Self::is_quorum`], ignoring the outgoing voters.
     pub(super) fn is_quorum_to_come(self, holds: impl Fn(NodeId) -> bool) -> bool {
         Self { outgoing: 0, ..self }.is_quorum(holds)
     }
 
-    /// Never zero: there is always a voter.
+    /// Encodes it as one word, with members renamed. Never zero: there is always a voter.
     pub(super) fn word(self, renaming: usize) -> u64 {
         let renamed = |bits: u8| {
             let nodes = everybody().filter(|node| bits & bit(*node) != 0);
@@ -114,7 +115,7 @@ impl Seats {
         renamed(self.voters) << 8 | renamed(self.outgoing)
     }
 
-    /// As golden scripts say it.
+    /// Formats it as in golden scripts.
     pub(super) fn text(self) -> String {
         let list = |bits: u8| {
             let nodes = everybody().filter(|node| bits & bit(*node) != 0);
@@ -139,22 +140,23 @@ fn bit(node: NodeId) -> u8 {
     if node.is_witness() { 1 << MEMBERS } else { 1 << (number_of(node) - 1) }
 }
 
-/// A member's number, from 1 on, whatever it is.
+/// A member's number, from 1, whether or not it is a witness.
 pub(super) fn number_of(node: NodeId) -> u64 {
     node.0 & 7
 }
 
-/// Where a member stands in a list.
+/// A member's position in a list.
 pub(super) fn place_of(node: NodeId) -> usize {
     usize::try_from(number_of(node)).unwrap_or(0).wrapping_sub(1)
 }
 
-/// Who decides by a log, in a group that `founders` began.
+/// The newest membership in a log, or `founders` if it has none.
 pub(super) fn newest_seats(log: &[Entry], founders: Seats) -> Seats {
     log.iter().rev().find_map(|entry| entry.seats).unwrap_or(founders)
 }
 
-/// What the core knows of these entries, which follow one of the term `before`. A leader's first entry is empty.
+/// The core's metadata for these entries, which follow one of the term `before`. A leader's first
+/// entry is empty.
 pub(super) fn metas(before: Term, entries: &[Entry]) -> Vec<EntryMeta> {
     let befores = std::iter::once(before).chain(entries.iter().map(|entry| entry.term));
     let meta = |(before, entry): (Term, &Entry)| {

@@ -1,7 +1,9 @@
-//! Worlds found and not yet looked into, as few bytes as is easy: numbers of seven bits a byte, the lowest first, in batches
-//! that are handed from thread to thread and let go as soon as they are read.
+//! The frontier: worlds that are found but not yet expanded. They are stored as varints (seven bits
+//! a byte, lowest first), in batches that pass between threads and are freed as soon as they are
+//! read.
 
-/// How many worlds a batch holds: enough work to be worth a lock, little enough that no thread waits long for another one.
+/// The worlds in a batch: enough to be worth a lock, and few enough that no thread waits long for
+/// another.
 const BATCH_WORLDS: usize = 1024;
 
 /// Lists of numbers.
@@ -12,7 +14,7 @@ pub(super) struct Batch {
 }
 
 impl Batch {
-    /// Appends a list of so many numbers to the last of these batches, or to a new one.
+    /// Appends a list of `count` numbers to the last of these batches, or to a new one.
     pub(super) fn push(batches: &mut Vec<Self>, count: usize, numbers: impl Iterator<Item = u64>) {
         if batches.last().is_none_or(|batch| batch.lists >= BATCH_WORLDS) {
             if let Some(full) = batches.last_mut() {
@@ -28,12 +30,12 @@ impl Batch {
         }
     }
 
-    /// How many lists it holds.
+    /// The number of lists.
     pub(super) fn len(&self) -> usize {
         self.lists
     }
 
-    /// How many bytes it takes.
+    /// The allocated size in bytes.
     pub(super) fn size_bytes(&self) -> usize {
         self.bytes.capacity()
     }
@@ -44,7 +46,7 @@ impl Batch {
     }
 }
 
-/// What is left to read of a batch.
+/// A cursor over a batch.
 #[derive(Debug)]
 pub(super) struct Reader<'a> {
     bytes: std::slice::Iter<'a, u8>,

@@ -1,11 +1,12 @@
-//! A run as a golden script, in the language that the tests of `quorate-raft` read: one command for each action, and at the end
-//! what each member must then say of itself. There another driver does the same things to other cores, so that such a script
-//! stands on its own: as a regression test, and as evidence that a run is not the explorer's own mistake.
+//! A run as a golden script, in the language of the tests of `quorate-raft`: one command per
+//! action, and each member's expected status at the end. Those tests run it with another driver on
+//! other cores, so a script stands on its own: as a regression test, and as evidence that a run is
+//! not an artefact of the explorer.
 //!
 //! Scripts are also how runs are saved here ([`replay`](super::replay)).
 //!
-//! Left out: bugs of the explorer's driver. Their scripts name what happened, and the other driver, which has no such bug, may
-//! come to another end. So may it with a witness, since it has none.
+//! Scripts do not reproduce bugs of the explorer's driver: the other driver has no such bug, and
+//! may reach another result. The same holds for witnesses, which it lacks.
 
 use std::fmt::Write as _;
 
@@ -18,7 +19,7 @@ use super::member::{Member, Parcel};
 use super::universe::{Act, Universe};
 use super::world::{Action, World};
 
-/// The command that an action is. Different actions of one world have different commands.
+/// Formats an action as a command. Different actions of one world have different commands.
 pub(super) fn command(action: Action, universe: &Universe) -> Result<String, String> {
     let node = action.place + 1;
     Ok(match action.act {
@@ -53,7 +54,7 @@ fn timer_name(timer: Timer) -> &'static str {
     }
 }
 
-/// The action that a command is in a world.
+/// Finds the action of a world that a command names.
 ///
 /// # Errors
 /// It is not possible there.
@@ -68,7 +69,7 @@ pub(super) fn action(command: &str, world: &World, universe: &Universe) -> Resul
     Err(format!("not possible: {command}"))
 }
 
-/// The whole script: what the run shows, its commands, and how the members end.
+/// The whole script: the run's verdict, its commands, and the members' final states.
 pub(super) fn script(
     what: &str,
     (bound, bug): (Bound, Bug),
@@ -109,14 +110,14 @@ pub(super) fn script(
     text
 }
 
-/// The commands of a script that was saved, without what stands around them.
+/// Extracts the commands from a saved script.
 pub(super) fn commands(text: &str) -> Vec<String> {
     let silent = |line: &str| Some(line.strip_prefix('(')?.strip_suffix(')')?.to_owned());
     let lines = text.lines().filter_map(|line| silent(line.trim()));
     lines.filter(|line| !line.starts_with("cluster ")).collect()
 }
 
-/// What a member says of itself.
+/// A member's status line.
 fn status(view: &View<'_>) -> String {
     let leader = view.leader.map_or("-".to_owned(), |leader| leader.to_string());
     let vote = view.vote.map_or("-".to_owned(), |vote| vote.to_string());
@@ -137,7 +138,7 @@ fn status(view: &View<'_>) -> String {
     text
 }
 
-/// A message in quotes, as the scripts show it, and what else tells it from others.
+/// A message in quotes, as scripts show it, with any number needed to distinguish it from others.
 fn said(parcel: &Parcel) -> String {
     let message = &parcel.message;
     let number = match message {

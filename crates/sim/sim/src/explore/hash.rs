@@ -1,8 +1,9 @@
-//! Fingerprints: 128 bits that stand for a part of the world, or for all of it.
+//! Fingerprints: 128-bit hashes of a world or of one of its parts.
 //!
-//! Parts are hashed once, in each of the ways that members can be renamed, when they are first seen. The whole is the sum of
-//! its parts, so that the order of messages does not matter and a step changes the sum by what it adds and removes. Two worlds
-//! that differ only in who is who have the same six sums in another order; the least of them is the world's fingerprint.
+//! A part is hashed when it is first seen, once under each renaming of the members. A world's hash
+//! is the sum of its parts' hashes, so the order of messages does not matter and a step updates it
+//! incrementally. Two worlds that differ only in the members' names have the same six sums in
+//! another order; the least of them is the world's fingerprint.
 //!
 //! With 10^8 worlds the odds that any two share a fingerprint are below 10^-22.
 
@@ -12,17 +13,18 @@ use super::MEMBERS;
 use super::entry::place_of;
 use crate::rng::mix;
 
-/// In how many ways three members can be renamed.
+/// The number of permutations of three members.
 pub(super) const RENAMINGS: usize = 6;
 
-/// Who is called what: the new name of members 1, 2 and 3. The first one changes nothing.
+/// The new names of members 1, 2 and 3 under each renaming. The first is the identity.
 const NAMES: [[u64; MEMBERS]; RENAMINGS] =
     [[1, 2, 3], [1, 3, 2], [2, 1, 3], [2, 3, 1], [3, 1, 2], [3, 2, 1]];
 
 /// A fingerprint under every renaming.
 pub(super) type Prints = [u128; RENAMINGS];
 
-/// A member under another name; whoever is no member keeps the name. A witness stays one, so nobody else can be taken for it.
+/// A member's id under a renaming; a non-member keeps its id. A witness stays a witness, so it is
+/// never confused with another member.
 pub(super) fn rename(renaming: usize, node: NodeId) -> NodeId {
     let names = NAMES.get(renaming).copied().unwrap_or([1, 2, 3]);
     let kind = node.0 & !u64::from(u32::MAX);
@@ -40,7 +42,7 @@ pub(super) fn print_of(kind: u64, words: &[u64]) -> u128 {
     u128::from(mix(high ^ length)) << 64 | u128::from(mix(low.wrapping_add(length) ^ high))
 }
 
-/// Hashes something in every renaming; `write` writes its words in one.
+/// Hashes a part under every renaming; `write` encodes it under one.
 pub(super) fn prints_of(kind: u64, write: impl Fn(usize, &mut Vec<u64>)) -> Prints {
     let mut words = Vec::new();
     let mut prints = [0; RENAMINGS];

@@ -1,14 +1,20 @@
-//! What must hold between members in every world (Raft paper, figure 3).
+//! The invariants between members, checked in every world (Raft paper, figure 3).
 //!
-//! - *Election safety*, *state machine safety* and linearizable reads: [`Past`] refuses to learn anything else.
-//! - *Log matching*: two logs, in memory or on disk, that have the same term at a position are equal up to there.
-//! - *Leader completeness*: who leads a term has all that was known to be committed in it or before.
-//! - *Durability*: what is committed is on the disks of a quorum: of the voters to come, once a change of them is committed.
-//! - *No way back*: nobody who lacks a committed entry has a log with which a quorum, as that log names it and as it would be after a
-//!   crash of all, could elect it. This is leader completeness ahead of time, and speaks long before a wrong leader is elected.
-//! - *Somebody can lead*: a witness asks for no votes, and has nothing that no member with data has on its disk.
+//! - *Election safety*, *state machine safety* and linearizable reads: [`Past`] rejects any step
+//!   that contradicts them.
+//! - *Log matching*: two logs, in memory or on disk, that have the same term at a position are
+//!   equal up to there.
+//! - *Leader completeness*: a term's leader has every entry known to be committed in that term or
+//!   before.
+//! - *Durability*: committed entries are on the disks of a quorum; once a membership change is
+//!   committed, a quorum of the new voters.
+//! - *No way back*: no member that lacks a committed entry could be elected, by the membership in
+//!   its own log and the others' logs after a crash of all. This anticipates leader completeness,
+//!   and fails long before a wrong leader is elected.
+//! - *Somebody can lead*: a witness requests no votes, and its log is never ahead of the disks of
+//!   all members with data.
 //!
-//! What must hold of one member alone is judged when the member is first seen.
+//! The invariants of a single member are checked when its state is first seen.
 
 use quorate_raft::NodeId;
 
@@ -17,7 +23,7 @@ use super::entry::{Seats, place_of};
 use super::past::Past;
 use super::universe::{Face, Terms};
 
-/// Judges three members after the one at `place` has changed.
+/// Checks the three members after the one at `place` has changed.
 pub(super) fn world(faces: &[&Face; MEMBERS], place: usize, past: &Past) -> Result<(), String> {
     log_matching(faces, place)?;
     somebody_can_lead(faces)?;
@@ -70,7 +76,7 @@ fn log_matching(faces: &[&Face; MEMBERS], place: usize) -> Result<(), String> {
     Ok(())
 }
 
-/// Behind the first difference no term is the same.
+/// Whether no term is equal after the first difference.
 fn match_each_other(one: Terms, two: Terms) -> bool {
     let (common, end) = (one.common(two), one.len().min(two.len()));
     (common + 1..=end).all(|index| one.at(index) != two.at(index))
@@ -157,7 +163,8 @@ mod tests {
         assert!(verdict([&[1, 2], &[1], &[1]], &[1, 2]).is_err());
     }
 
-    /// Raft paper, figure 8: a majority has the entry of term 2, but one that lacks it can still win.
+    /// Raft paper, figure 8: a majority has the entry of term 2, but one that lacks it can still
+    /// win.
     #[test]
     fn an_entry_of_an_older_term_can_be_lost_although_a_majority_has_it() {
         assert!(

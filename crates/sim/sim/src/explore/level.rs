@@ -1,14 +1,17 @@
-//! One level of the search, looked through by several threads.
+//! One level of the breadth-first search, expanded by several threads.
 //!
-//! The worlds of a level lie in batches. A thread takes the next batch, looks into each of its worlds, and keeps what it found
-//! beside the batch's place; when all are done, the findings are put together in the order of the batches. So worlds are
-//! numbered as one thread would have numbered them, but for which of two threads came first to a world that both found.
+//! The worlds of a level are in batches. A thread takes the next batch, expands each of its worlds,
+//! and stores the results under the batch's position; at the end they are concatenated in that
+//! order. So worlds are numbered as a single thread would number them, except where two threads
+//! race to the same new world.
 //!
-//! What the threads share: the set of worlds seen, shard by shard; and the universe, which is read by all and written seldom. A
-//! thread lets go of it after every world, so that whoever must write waits for one world and not for a batch.
+//! The threads share the visited set, locked per shard, and the universe, which all read and seldom
+//! write. A thread releases the universe after every world, so a writer waits for one world and not
+//! for a batch.
 //!
-//! Which worlds a level has does not depend on who finds them. So the counts of a search that is not cut short are the same
-//! for any number of threads, and so is the length of the run to a broken promise; which of several such runs is told may differ.
+//! The worlds of a level do not depend on which thread finds them. So a complete search has the
+//! same counts for any number of threads, and the same length of counterexample; which
+//! counterexample is reported may differ.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -19,7 +22,7 @@ use super::universe::{Halt, Lack, Universe};
 use super::visited::Visited;
 use super::world::{Action, Fate, World};
 
-/// A batch in waiting.
+/// A batch that waits to be expanded.
 #[derive(Debug)]
 struct Lot {
     place: usize,
@@ -28,43 +31,43 @@ struct Lot {
     batch: Batch,
 }
 
-/// What was found in one batch of worlds.
+/// The result of expanding one batch of worlds.
 #[derive(Debug, Default)]
 pub(super) struct Harvest {
     place: usize,
     /// The new worlds.
     pub(super) worlds: Vec<Batch>,
-    /// For each of them, which action led to it.
+    /// The action that led to each of them.
     pub(super) actions: Vec<u8>,
-    /// For each world of the batch, how many new ones it led to.
+    /// The number of new successors of each world in the batch.
     pub(super) children: Vec<u8>,
     /// Steps taken, to worlds new or known.
     generated: u64,
 }
 
-/// A world from which an action breaks a promise.
+/// A world in which an action violates a property.
 #[derive(Debug)]
 pub(super) struct Violation {
     /// The number of the world.
     pub(super) world: usize,
-    /// Which of its actions.
+    /// The number of the action.
     pub(super) action: u8,
-    /// Which promise.
+    /// The violated property.
     pub(super) what: String,
 }
 
 /// Counts that all threads add to after each batch.
 #[derive(Debug, Default)]
 pub(super) struct Tally {
-    /// Different worlds.
+    /// Distinct worlds.
     pub(super) unique: AtomicU64,
     /// Steps taken.
     pub(super) generated: AtomicU64,
-    /// Bytes of worlds in waiting.
+    /// The bytes of the worlds that wait to be expanded.
     pub(super) frontier_bytes: AtomicU64,
 }
 
-/// A level under way.
+/// A level being expanded.
 #[derive(Debug)]
 pub(super) struct Level<'a> {
     universe: &'a RwLock<Universe>,
@@ -77,7 +80,7 @@ pub(super) struct Level<'a> {
     is_over: AtomicBool,
 }
 
-/// Buffers for one world's turn.
+/// Buffers for expanding one world.
 #[derive(Default)]
 struct Desk {
     world: World,
@@ -88,7 +91,7 @@ struct Desk {
 }
 
 impl<'a> Level<'a> {
-    /// Prepares to look through these worlds, of which the first has this number.
+    /// Prepares to expand these worlds, which are numbered from `first`.
     pub(super) fn new(
         (universe, visited, tally): (&'a RwLock<Universe>, &'a Visited, &'a Tally),
         unique_max: u64,
@@ -113,10 +116,10 @@ impl<'a> Level<'a> {
         }
     }
 
-    /// Looks through all of it. `stop` is asked by this thread after each of its batches.
+    /// Expands the whole level. This thread calls `stop` after each of its batches.
     ///
     /// # Errors
-    /// What the explorer itself can't handle.
+    /// An internal error of the explorer.
     pub(super) fn run(
         &self,
         threads: usize,
@@ -135,7 +138,7 @@ impl<'a> Level<'a> {
         })
     }
 
-    /// What was found, in order; and the first world, if any, that leads to a broken promise. `None` if the level was cut short.
+    /// The results in order, or `None` if the level was cut short; and the first violation, if any.
     pub(super) fn end(self) -> (Option<Vec<Harvest>>, Option<Violation>) {
         let mut harvests = self.harvests.into_inner().unwrap_or_else(PoisonError::into_inner);
         harvests.sort_unstable_by_key(|harvest| harvest.place);
@@ -170,7 +173,7 @@ impl<'a> Level<'a> {
         lock(&self.harvests).push(harvest);
     }
 
-    /// Looks into the worlds of a batch. Says whether into all of them.
+    /// Expands the worlds of a batch. Returns whether it got through all of them.
     fn look_through(&self, lot: &Lot, desk: &mut Desk) -> Result<bool, String> {
         let known = self.tally.unique.load(Ordering::Relaxed);
         let mut reader = lot.batch.reader();
@@ -192,10 +195,10 @@ impl<'a> Level<'a> {
         Ok(true)
     }
 
-    /// Tries all that is possible in the world on the desk.
+    /// Tries every possible action in the desk's world.
     ///
     /// # Errors
-    /// Which action breaks which promise.
+    /// The action and the property that it violates.
     fn look_into(
         &self,
         mut universe: RwLockReadGuard<'a, Universe>,
@@ -238,7 +241,7 @@ impl<'a> Level<'a> {
     }
 }
 
-/// A lock's content. A thread that panics takes the search with it, so what it leaves is never looked at.
+/// Locks a mutex, ignoring poison. A panic ends the search, so the data is never used after one.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

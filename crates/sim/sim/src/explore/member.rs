@@ -1,12 +1,14 @@
-//! One member with what surrounds it: the real core, its disk, and a driver that does the core's duties.
+//! One member and its environment: the real core, its disk, and a driver that carries out the
+//! core's effects.
 //!
-//! The disk has two parts: what is durable, and writes on their way, in order. A crash keeps the durable part and any number of
-//! the oldest writes, as a real disk may. Messages that wait for a write stay in the outbox until that write is done. The state
-//! machine is volatile: after a crash everything committed is applied anew.
+//! The disk has two parts: durable data, and pending writes in order. A crash keeps the durable
+//! part and any number of the oldest writes, as a real disk may. Messages that wait for a write
+//! stay in the outbox until that write is done. The state machine is volatile: after a crash
+//! everything committed is applied again.
 //!
-//! A log keeps what was dropped from its head, for the judges to compare; the core knows nothing of it. What is dropped is in the
-//! state machine, durably, and a snapshot is all entries that were applied. It travels as one message, and its sender hears
-//! that it was sent, or was not, at any moment after.
+//! A log keeps its compacted entries for the checkers to compare; the core does not see them. They
+//! are durably in the state machine, and a snapshot consists of all applied entries. It travels as
+//! one message, and its sender is notified of success or failure at any later moment.
 //!
 //! Left out: disk faults, transfers that a client asks for, snapshots that are announced first.
 
@@ -30,20 +32,21 @@ pub(super) struct Parcel {
     pub(super) from: NodeId,
     pub(super) to: NodeId,
     pub(super) message: Message<Vec<Entry>>,
-    /// What a snapshot holds: all that it stands for.
+    /// A snapshot's content: all entries that it covers.
     pub(super) state: Vec<Entry>,
 }
 
-/// What can happen to one member.
+/// An input to one member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Input<'a> {
-    /// A message arrives; `silent`: the receiver has not heard its leader for a while.
+    /// A message arrives. `silent` means that the receiver has not heard from its leader for a
+    /// while.
     Deliver { parcel: &'a Parcel, silent: bool },
     /// A timer is due.
     Fire(Timer),
     /// A client proposes an entry.
     Propose,
-    /// Somebody changes who has a vote.
+    /// An operator changes the voters.
     Change(Seats),
     /// A client reads.
     Read(ReadContext),
@@ -53,13 +56,13 @@ pub(super) enum Input<'a> {
     Crash { kept: usize },
     /// The driver saw that messages to a peer are lost.
     Unreachable(NodeId),
-    /// All that was applied is saved in the state machine, and dropped from the log.
+    /// The applied entries are saved in the state machine, and compacted from the log.
     Compact,
-    /// A snapshot to this peer was sent, or was not.
+    /// A snapshot transfer to this peer succeeded or failed.
     Sent { to: NodeId, failed: bool },
 }
 
-/// One write on its way.
+/// A pending write.
 #[derive(Clone, Debug)]
 struct Write {
     hard_state: Option<HardState>,
@@ -67,12 +70,12 @@ struct Write {
     install: Option<Vec<Entry>>,
 }
 
-/// What a crash leaves.
+/// The data that survives a crash.
 #[derive(Clone, Debug, Default)]
 struct Disk {
     hard_state: HardState,
     log: Vec<Entry>,
-    /// How much of the log is dropped, being in the state machine.
+    /// The number of compacted entries, which are in the state machine.
     base: usize,
 }
 
@@ -81,22 +84,22 @@ struct Disk {
 pub(super) struct Member {
     core: Core,
     disk: Disk,
-    /// What the core's log holds.
+    /// The core's log, from the first entry on.
     log: Vec<Entry>,
     unsynced: VecDeque<Write>,
     /// Messages and the number of the unfinished write that each waits for, from 1.
     outbox: Vec<(u64, Parcel)>,
-    /// Snapshots under way: to whom, and where each ends.
+    /// The snapshots in flight: each one's receiver and last entry.
     sending: Vec<(NodeId, EntryId)>,
-    /// Who began the group.
+    /// The group's initial membership.
     founders: Seats,
-    /// How often it was started again.
+    /// The number of restarts.
     starts: u64,
-    /// The same member by the rules of the paper.
+    /// The same member in the executable specification of the paper.
     spec: Server,
 }
 
-/// What came of an input.
+/// The result of an input.
 #[derive(Debug)]
 pub(super) struct Stepped {
     pub(super) member: Member,
@@ -137,14 +140,14 @@ fn recover(
     Ok(core)
 }
 
-/// What stands for a log that starts at the first entry.
+/// The snapshot metadata for a log that starts at the first entry.
 fn snapshot_of(log: &[Entry], founders: Seats) -> SnapshotMeta {
     let term = log.last().map(|entry| entry.term).unwrap_or_default();
     let last = EntryId { term, index: Index(log.len() as u64) };
     SnapshotMeta { last, membership: newest_seats(log, founders).membership() }
 }
 
-/// Nobody's disk loses what it acknowledged in these worlds.
+/// Checks that no member reports lost entries: no disk loses acknowledged data in these worlds.
 fn check_honest(sent: &[Parcel]) -> Result<(), String> {
     let is_loss = |message: &Message<_>| {
         matches!(message, Message::AppendEntriesReply { outcome: AppendOutcome::Lost { .. }, .. })
@@ -157,7 +160,7 @@ fn check_honest(sent: &[Parcel]) -> Result<(), String> {
     }
 }
 
-/// Where a position is in a list; positions are few here.
+/// Converts a log index to a position in a list; logs are short here.
 fn place(index: Index) -> usize {
     usize::try_from(index.0.saturating_sub(1)).unwrap_or(usize::MAX)
 }
@@ -180,7 +183,7 @@ impl Member {
     /// A member that has never run.
     ///
     /// # Errors
-    /// Says why the core refuses.
+    /// The core refuses to start.
     pub(super) fn fresh(id: NodeId, founders: Seats, bug: Bug) -> Result<Self, String> {
         let disk = Disk::default();
         let core = recover(id, &disk, (founders, 0), bug)?;
@@ -201,7 +204,7 @@ impl Member {
         &self.core
     }
 
-    /// Who decides by a log of this group.
+    /// The newest membership in a log of this group.
     pub(super) fn seats_of(&self, log: &[Entry]) -> Seats {
         newest_seats(log, self.founders)
     }
@@ -211,7 +214,7 @@ impl Member {
         &self.log
     }
 
-    /// The same as far as it is durable.
+    /// Its durable log.
     pub(super) fn disk_log(&self) -> &[Entry] {
         &self.disk.log
     }
@@ -221,26 +224,26 @@ impl Member {
         self.disk.hard_state.term
     }
 
-    /// How many writes are on their way.
+    /// The number of pending writes.
     pub(super) fn unsynced(&self) -> usize {
         self.unsynced.len()
     }
 
-    /// To whom a snapshot is under way: a bit for each.
+    /// The peers with a snapshot in flight, as a bit set.
     pub(super) fn sending(&self) -> u8 {
         self.sending.iter().fold(0, |bits, (to, _)| bits | 1 << number_of(*to))
     }
 
-    /// Whether something of its log is applied, durable, and not dropped yet.
+    /// Whether its log has applied and durable entries that are not compacted yet.
     pub(super) fn can_compact(&self) -> bool {
         let view = self.core.view();
         view.compacted.index < view.emitted && view.emitted <= view.durable
     }
 
-    /// Does one thing to it.
+    /// Applies one input, and checks the result.
     ///
     /// # Errors
-    /// Says which rule the core, or the driver, broke.
+    /// The rule that the core or the driver broke.
     pub(super) fn step(&self, input: Input<'_>, bug: Bug) -> Result<Stepped, String> {
         let (mut stepped, verdict) = self.advance(input, bug)?;
         if !matches!(input, Input::Crash { .. }) {
@@ -251,7 +254,7 @@ impl Member {
         Ok(stepped)
     }
 
-    /// The same, and nobody judges.
+    /// Applies one input without checking the result.
     ///
     /// # Errors
     /// The core or the driver can't go on at all.
@@ -328,7 +331,7 @@ impl Member {
         self.core.step(NOW, event, out)
     }
 
-    /// Sends what was applied before this step to whom the log has nothing for.
+    /// Sends the state from before this step to the peers whose entries are compacted.
     fn send_snapshots(&mut self, out: &mut Effects, applied: Index) {
         let view = self.core.view();
         let (from, term) = (view.id, view.term);
@@ -359,7 +362,8 @@ impl Member {
         Ok(Stepped { member: self, sent, grants, dropped })
     }
 
-    /// The driver's duties: writes are on their way, messages wait for them.
+    /// Carries out the core's effects: queues writes, and holds messages until their writes are
+    /// done.
     fn perform(&mut self, out: &mut Effects, input: Input<'_>, bug: Bug) -> Result<(), String> {
         for io in out.io.drain(..) {
             let write = match io {
@@ -412,13 +416,13 @@ impl Member {
         Ok(Write { hard_state: Some(hard_state), append: None, install })
     }
 
-    /// Takes out the messages that wait for nothing.
+    /// Takes the messages that wait for no write.
     fn leave(&mut self) -> Vec<Parcel> {
         let ready = |(token, _): &mut (u64, Parcel)| *token == 0;
         self.outbox.extract_if(.., ready).map(|(_, parcel)| parcel).collect()
     }
 
-    /// What must hold of one member across one step.
+    /// Checks the invariants of one member across one step.
     fn judge(&self, before: &Self, verdict: Verdict) -> Result<(), String> {
         let id = self.core.view().id;
         if let Verdict::Rejected(
@@ -446,7 +450,7 @@ impl Member {
         Ok(())
     }
 
-    /// Writes out all that decides what this member can still do, members renamed.
+    /// Encodes all state that affects this member's future behaviour, with members renamed.
     pub(super) fn words(&self, renaming: usize, out: &mut Vec<u64>) {
         let name = |node: NodeId| rename(renaming, node);
         self.core.explore_words(&name, out);
@@ -489,7 +493,7 @@ impl Member {
         out.extend(waiting.into_iter().flatten());
     }
 
-    /// One line about it.
+    /// A one-line summary.
     pub(super) fn summary(&self) -> String {
         let view = self.core.view();
         let vote = view.vote.map_or("-".to_owned(), |node| node.to_string());
@@ -516,7 +520,7 @@ impl Member {
     }
 }
 
-/// The entries to append; `seats` are those that the core goes by then.
+/// The entries to append; `seats` is the core's membership after the append.
 fn appended(origin: Origin, range: EntryRange, input: Input<'_>, seats: Seats) -> Vec<Entry> {
     match (origin, input) {
         (Origin::Noop { term }, _) => vec![Entry::plain(term)],

@@ -1,21 +1,24 @@
-//! The explorer: every state that three real cores can reach within a bound, and whether all promises hold in each.
+//! The explorer, a model checker: it visits every state that three real cores can reach within a
+//! bound, and checks all properties in each.
 //!
-//! A *world* is three members (core, durable disk, writes on their way, messages that wait for them), the network as a set of
-//! messages, the past that judges remember, and budgets for what nobody forces: timeouts, proposals, crashes, drops, duplicates,
-//! reads (`bound`). From each world everything possible is tried: any message, any timer of any member, a write done, a crash
-//! that keeps any part of the unfinished writes.
+//! A *world* consists of three members (core, durable disk, pending writes, messages that wait for
+//! them), the network as a set of messages, the history that the checkers need, and budgets for
+//! optional events: timeouts, proposals, crashes, drops, duplicates, reads (`bound`). Every
+//! possible action is tried in each world: any message, any timer of any member, a completed write,
+//! a crash that keeps any part of the pending writes.
 //!
-//! How it gets far (`search`, `universe`, `visited`, `hash`):
-//! - The code explored is [`quorate_raft::Core`] itself. It runs once for each pair of a member and an input; worlds share.
-//! - Worlds seen are kept as 128-bit fingerprints and two bytes that lead back to the first world; only the worlds not yet
-//!   looked into are kept whole, as a few numbers each.
-//! - Worlds that differ only in who is who count once.
+//! These techniques make it scale (`search`, `universe`, `visited`, `hash`):
+//! - The code explored is [`quorate_raft::Core`] itself. It runs once for each pair of a member and
+//!   an input, and worlds share the results.
+//! - A visited world is kept as a 128-bit fingerprint and two bytes that lead back to the first
+//!   world. Only unexpanded worlds are kept whole, as a few numbers each.
+//! - Worlds that differ only in the members' names count once.
 //!
-//! Time: the core takes it as an argument. No timer runs here; each may be due at any moment. So nothing rests on how clocks of
-//! members relate, and any skew between them is in every bound.
+//! The core takes time as an argument. No timer runs here; each may fire at any moment. So nothing
+//! depends on how the members' clocks relate, and every bound includes any skew between them.
 //!
-//! Left out: learners, transfers that a client asks for, disk faults other than lost writes, more than
-//! three members, and everything beyond the bound.
+//! Left out: learners, transfers that a client asks for, disk faults other than lost writes, more
+//! than three members, and everything beyond the bound.
 
 mod bound;
 mod chart;
@@ -41,5 +44,5 @@ pub use replay::{Replay, replay};
 pub use search::{Limits, Report, Search, Story};
 pub use walk::{stroll, walk};
 
-/// How many members a world has.
+/// The number of members in a world.
 const MEMBERS: usize = 3;

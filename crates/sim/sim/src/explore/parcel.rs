@@ -1,4 +1,4 @@
-//! Messages on their way: their entries, hashed, and named for people.
+//! Messages in flight: their entries, their encoding for hashing, and their labels.
 
 use quorate_raft::{AppendOutcome, EntryMeta, Message};
 
@@ -14,7 +14,7 @@ pub(super) fn entries(message: &Sent) -> &[Entry] {
     if let Message::AppendEntries { entries, .. } = message { entries } else { &[] }
 }
 
-/// The same as a core takes them.
+/// The metadata of those entries, as a core takes it.
 pub(super) fn metas_of(message: &Sent) -> Vec<EntryMeta> {
     if let Message::AppendEntries { prev, entries, .. } = message {
         metas(prev.term, entries)
@@ -23,7 +23,7 @@ pub(super) fn metas_of(message: &Sent) -> Vec<EntryMeta> {
     }
 }
 
-/// Writes out a message, members renamed.
+/// Encodes a message, with members renamed.
 pub(super) fn words(parcel: &Parcel, renaming: usize, out: &mut Vec<u64>) {
     out.extend([rename(renaming, parcel.from).0, rename(renaming, parcel.to).0]);
     let term = parcel.message.term().0;
@@ -67,10 +67,11 @@ pub(super) fn words(parcel: &Parcel, renaming: usize, out: &mut Vec<u64>) {
     }
 }
 
-/// Whether this message can never again do anything at the member that has this face: an answer to what it will never ask again.
+/// Whether this message can never again affect the member with this face, because it answers a
+/// request that the member will never repeat.
 ///
-/// Answers and snapshots of a term that is over, on disk too, are passed over, whatever comes. Votes count only for a candidate of their
-/// term, and nobody stands twice in one term.
+/// Replies and snapshots of a term that is over, on disk too, are always ignored. Votes count only
+/// for a candidate of their term, and no member is a candidate twice in one term.
 pub(super) fn is_dead(message: &Sent, face: &Face) -> bool {
     let term = message.term().0;
     match message {
@@ -92,7 +93,7 @@ pub(super) fn is_dead(message: &Sent, face: &Face) -> bool {
     }
 }
 
-/// What it says, in few words.
+/// A short description of the message.
 pub(super) fn label(message: &Sent) -> String {
     let term = message.term();
     match message {

@@ -1,6 +1,7 @@
-//! What a judge must remember of a run: what was ever committed, who ever led, and what reads were promised.
+//! The history that the checkers need: all committed entries, all leaders, and the pending reads.
 //!
-//! It is part of the world, since the same members after different pasts must be judged differently.
+//! It is part of the world, since the same members can be correct after one history and wrong after
+//! another.
 
 use quorate_raft::NodeId;
 
@@ -8,7 +9,7 @@ use super::entry::{ALL, Seats};
 use super::hash::rename;
 use super::universe::{Answer, Face, Terms};
 
-/// How many terms and reads a past can hold.
+/// The most terms and reads that a past can hold.
 const SLOTS: usize = 16;
 
 /// The past of one world.
@@ -18,11 +19,12 @@ pub(super) struct Past {
     pub(super) committed: Terms,
     /// For each of them, the term in which it was first known to be committed.
     pub(super) committed_in: Terms,
-    /// Who decides by them.
+    /// The membership according to those entries.
     pub(super) seats: Seats,
-    /// By term: who led it; 0 for nobody yet.
+    /// The leader of each term; 0 for none yet.
     leaders: [u8; SLOTS],
-    /// By context: 0 for no read under way, else one more than what was committed when it was asked.
+    /// For each read context, one more than the commit index when the read began; 0 if none is
+    /// pending.
     reads: [u8; SLOTS],
 }
 
@@ -34,7 +36,7 @@ impl Default for Past {
 }
 
 impl Past {
-    /// Whether a member's present is in it already.
+    /// Whether a member's current state adds nothing to this past.
     pub(super) fn knows(&self, node: u8, face: &Face) -> bool {
         let known = self.committed.first(face.commit) == face.log.first(face.commit);
         known && (!face.leads || self.leader_of(face.term) == Some(node))
@@ -50,7 +52,7 @@ impl Past {
         self.leaders.get(usize::try_from(term).ok()?).copied()
     }
 
-    /// Takes in a member's present.
+    /// Adds a member's current state.
     ///
     /// # Errors
     /// State machine safety or election safety is broken (Raft paper, figure 3).
@@ -81,7 +83,7 @@ impl Past {
         Ok(())
     }
 
-    /// A read is asked for now.
+    /// Records the start of a read.
     pub(super) fn ask(&mut self, context: u64) {
         let floor = u8::try_from(self.committed.len() + 1).unwrap_or(u8::MAX);
         if let Some(read) = usize::try_from(context).ok().and_then(|slot| self.reads.get_mut(slot))
@@ -90,10 +92,11 @@ impl Past {
         }
     }
 
-    /// A read is answered.
+    /// Checks the answer to a read.
     ///
     /// # Errors
-    /// The read is not linearizable: it misses what was committed before it was asked, or was answered before.
+    /// The read is not linearizable: it misses what was committed before it was asked, or was
+    /// answered before.
     pub(super) fn answer(&mut self, answer: Answer) -> Result<(), String> {
         let slot = usize::try_from(answer.context).ok().and_then(|slot| self.reads.get_mut(slot));
         let read = slot.ok_or_else(|| "a read that nobody asked for is answered".to_owned())?;
@@ -110,7 +113,7 @@ impl Past {
         }
     }
 
-    /// Writes it out, members renamed.
+    /// Encodes it, with members renamed.
     pub(super) fn words(&self, renaming: usize, out: &mut Vec<u64>) {
         out.extend([self.committed.0, self.committed_in.0, self.seats.word(renaming)]);
         out.extend(self.leaders.iter().map(|node| rename(renaming, NodeId(u64::from(*node))).0));

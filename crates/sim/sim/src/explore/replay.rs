@@ -1,5 +1,5 @@
-//! Runs that were saved as golden scripts: each line names an action, and so means the same whatever else has become possible
-//! beside it. Every step is judged as it is in a search.
+//! Replays runs that were saved as golden scripts. Each line names an action, so it keeps its
+//! meaning when other actions become possible. Every step is checked as in a search.
 
 use super::bound::{Bound, Bug};
 use super::chart::{NOTHING_BROKEN, Run};
@@ -7,19 +7,20 @@ use super::golden;
 use super::search::Story;
 use super::universe::Universe;
 
-/// What became of a run that was done again.
+/// The outcome of a replay.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Replay {
-    /// Whether it breaks a promise; if so, it ends there.
+    /// Whether the run violates a property; if so, it ends there.
     pub is_convicted: bool,
     /// The run, as far as it went.
     pub run: Story,
 }
 
-/// Does again what a golden script says, and tells which promise it breaks, if any.
+/// Replays a golden script, and reports the property that it violates, if any.
 ///
 /// # Errors
-/// It does not begin with the bound's prelude, or a line names something that is not possible there, or that changes nothing.
+/// It does not begin with the bound's prelude, or a line names something that is not possible
+/// there, or that changes nothing.
 pub fn replay(bound: Bound, bug: Bug, script: &str) -> Result<Replay, String> {
     let mut universe = Universe::new(bound, bug);
     let mut run = Run::begin(&mut universe)?;

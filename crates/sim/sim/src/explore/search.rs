@@ -1,8 +1,10 @@
-//! Breadth first through all worlds, level by level, so that the first counterexample is a shortest one.
+//! Breadth first through all worlds, level by level, so that the first counterexample is a shortest
+//! one.
 //!
-//! Worlds are numbered in the order in which they are found, and looked into in the same order. So the children of one world
-//! have consecutive numbers, and those of an earlier world come earlier: it takes one byte for each world to know how many
-//! children it has, and one for which action led to it, to find the way back from any world to the first.
+//! Worlds are numbered in the order in which they are found, and expanded in the same order. So the
+//! children of one world have consecutive numbers, and those of an earlier world come earlier. Two
+//! bytes per world, its number of children and the action that led to it, then suffice to find the
+//! path from any world back to the first.
 
 use std::sync::atomic::Ordering;
 use std::sync::{PoisonError, RwLock};
@@ -15,19 +17,19 @@ use super::universe::Universe;
 use super::visited::Visited;
 use super::world::World;
 
-/// When to stop before all is explored.
+/// The limits of a search.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// After so many different worlds, or soon after.
+    /// The search stops at, or soon after, this many distinct worlds.
     pub unique_max: u64,
-    /// How many threads work at it.
+    /// The number of threads.
     pub threads: usize,
 }
 
-/// What an exploration found.
+/// The result of an exploration.
 #[derive(Clone, Debug, Default)]
 pub struct Report {
-    /// Different worlds, up to renaming.
+    /// Distinct worlds, up to renaming.
     pub unique: u64,
     /// Steps taken, to worlds new or known.
     pub generated: u64,
@@ -35,39 +37,39 @@ pub struct Report {
     pub depth: u64,
     /// Whether everything within the bound was seen.
     pub complete: bool,
-    /// Bytes for the worlds seen: fingerprints and the way back.
+    /// The bytes for visited worlds: fingerprints and parent links.
     pub seen_bytes: u64,
-    /// The most bytes for the worlds that were still to be looked into.
+    /// The peak bytes for unexpanded worlds.
     pub frontier_bytes_max: u64,
-    /// Different members, messages, and steps of one member.
+    /// The numbers of distinct members, messages, and steps of one member.
     pub parts: [usize; 3],
-    /// The run that breaks a promise, if there is one.
+    /// The run that violates a property, if there is one.
     pub counterexample: Option<Story>,
 }
 
-/// A run, told.
+/// A run in several formats.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Story {
-    /// Which promise it breaks, if any.
+    /// The property that it violates, if any.
     pub what: String,
     /// The run, a line for each action, for reading and for replaying.
     pub script: Vec<String>,
     /// The run as a sequence chart.
     pub chart: String,
-    /// The run as a golden script: the same lines as commands, and how the members end.
+    /// The run as a golden script: the same lines as commands, and the members' final states.
     pub golden: String,
 }
 
-/// An exploration under way.
+/// An exploration in progress.
 #[derive(Debug)]
 pub struct Search {
     universe: RwLock<Universe>,
     visited: Visited,
-    /// By number of a world: which action of its parent led to it.
+    /// For each world by number, the action of its parent that led to it.
     actions: Vec<u8>,
-    /// By number of a world that was looked into: how many new worlds it led to.
+    /// For each expanded world by number, the count of its new successors.
     children: Vec<u8>,
-    /// The worlds of the level that is next.
+    /// The worlds of the next level.
     worlds: Vec<Batch>,
     tally: Tally,
     report: Report,
@@ -77,7 +79,7 @@ impl Search {
     /// Prepares an exploration.
     ///
     /// # Errors
-    /// Says why the core refuses to start.
+    /// The core refuses to start.
     pub fn new(bound: Bound, bug: Bug) -> Result<Self, String> {
         let mut universe = Universe::new(bound, bug);
         let world = World::first(&mut universe)?;
@@ -98,10 +100,11 @@ impl Search {
         })
     }
 
-    /// Explores level by level, until all is seen, a promise is broken, or `stop` says so; it is asked once in a while.
+    /// Explores level by level until the bound is exhausted, a property is violated, or `stop`
+    /// returns true. `stop` is called periodically.
     ///
     /// # Errors
-    /// What the explorer itself can't handle.
+    /// An internal error of the explorer.
     pub fn run(
         mut self,
         limits: Limits,
@@ -130,14 +133,14 @@ impl Search {
         Ok(self.close(true))
     }
 
-    /// Puts what was found in one batch behind what was found in the batches before it.
+    /// Appends one batch's results to those of the earlier batches.
     fn store(&mut self, harvest: Harvest) {
         append(&mut self.actions, &harvest.actions);
         append(&mut self.children, &harvest.children);
         self.worlds.extend(harvest.worlds);
     }
 
-    /// From the world, an action breaks a promise.
+    /// Builds the counterexample for a violation.
     fn convict(&mut self, violation: Violation) -> Result<(), String> {
         let Violation { world, action, what } = violation;
         let mut path = path_to(world, &self.actions, &self.children);
@@ -165,7 +168,7 @@ fn take_stock(report: &mut Report, tally: &Tally) {
     report.frontier_bytes_max = report.frontier_bytes_max.max(bytes);
 }
 
-/// Appends, and makes room a sixteenth at a time; a vector left to itself would double.
+/// Appends, growing the capacity by a sixteenth at a time instead of doubling it.
 fn append(links: &mut Vec<u8>, more: &[u8]) {
     if links.capacity() - links.len() < more.len() {
         links.reserve_exact(more.len() + (links.len() >> 4));
@@ -173,7 +176,8 @@ fn append(links: &mut Vec<u8>, more: &[u8]) {
     links.extend_from_slice(more);
 }
 
-/// The actions from the first world to the one with this number, which has no smaller number than any that was looked into.
+/// The actions from the first world to the one with this number, which is not less than that of any
+/// expanded world.
 fn path_to(world: usize, actions: &[u8], children: &[u8]) -> Vec<u8> {
     let mut path = Vec::new();
     let mut wanted = world;
@@ -203,7 +207,8 @@ mod tests {
         search.run(Limits { unique_max, threads: 2 }, &mut |_| false).expect("an exploration")
     }
 
-    /// Each planted bug is found, the run leads to it again, and the same run is harmless without the bug.
+    /// Each planted bug is found, the run leads to it again, and the same run is harmless without
+    /// the bug.
     fn convicts(bound: &str, bug: Bug, promise: &str) {
         let report = explore(bound, bug, 300_000);
         let found = report.counterexample.unwrap_or_else(|| panic!("{bug:?} was not found"));
@@ -237,7 +242,7 @@ mod tests {
         convicts("E", Bug::ReadLocally, "linearizable reads");
     }
 
-    /// Historical bugs in the core itself, each convicted by another judge.
+    /// Historical bugs in the core itself, each detected by a different check.
     #[cfg(feature = "mutants")]
     #[test]
     fn bugs_of_the_core_are_found() {
@@ -259,7 +264,7 @@ mod tests {
         assert!(report.complete && report.unique > 1_000, "{report:?}");
     }
 
-    /// What is found does not depend on how many threads look for it.
+    /// The results do not depend on the number of threads.
     #[test]
     fn two_threads_find_what_one_finds() {
         let bound =

@@ -1,14 +1,17 @@
-//! The rules of the Raft paper (figure 2), executable: what one server may do at one input, written anew and as plainly as
-//! possible. Every step of the real core must be one of these.
+//! The rules of the Raft paper (figure 2) as an executable specification: what one server may do on
+//! one input, written independently and as plainly as possible. Every step of the real core must
+//! conform to it.
 //!
-//! The specification keeps its own account of votes and of what peers hold, from messages alone. Where the paper leaves a
-//! choice (to ignore a message, to give no vote, to stand or not, to give up), the core's choice is looked at and must be
-//! allowed; where it leaves none, the result must be equal. Two rules are the thesis': a rehearsal of a vote changes nothing
-//! (9.6), and a leader may step down by itself (6.2). A leader's first entry is its own (paper 8). Logs here are whole: what the core
-//! has dropped from the head of its log counts as there (paper 7). Who decides is what the newest entry of the own log says that changes it;
-//! a change passes through both majorities, one at a time, and whoever leads when that is committed leaves it (6).
+//! The specification tracks votes and peers' logs itself, from messages alone. Where the paper
+//! leaves a choice (to ignore a message, refuse a vote, start an election or step down), the core's
+//! choice must be an allowed one; elsewhere the result must be equal. Two rules come from the
+//! thesis: a pre-vote changes nothing (9.6), and a leader may step down by itself (6.2). A leader
+//! begins with an entry of its own (paper 8). Logs here are whole: entries that the core has
+//! compacted count as present (paper 7). The membership is the newest one in a server's own log.
+//! Changes go through a joint configuration, one at a time, and the leader leaves it once it is
+//! committed (6).
 //!
-//! Left out: reads (judged by [`Past`](super::past::Past)), and which messages are sent when.
+//! Left out: reads (checked by [`Past`](super::past::Past)), and which messages are sent when.
 
 use quorate_raft::{AppendOutcome, EntryId, Message, NodeId, Role, Term, Timer};
 
@@ -16,7 +19,7 @@ use super::MEMBERS;
 use super::entry::{Entry, Seats, newest_seats, number_of, place_of};
 use super::member::{Input, Member, Parcel};
 
-/// The parts of figure 4.
+/// The server states of figure 4.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Part {
     #[default]
@@ -37,7 +40,7 @@ pub(super) struct Server {
     commit: u64,
     /// Candidate: a bit for each server that voted for it.
     votes: u64,
-    /// Leader: up to where each server's log equals its own and is durable.
+    /// Leader: the index up to which each server's log matches its own and is durable.
     matches: [u64; MEMBERS],
 }
 
@@ -47,12 +50,12 @@ impl Server {
         Self { id: number_of(id), founders, ..Self::default() }
     }
 
-    /// Who decides by its log.
+    /// The newest membership in its log.
     fn seats(&self) -> Seats {
         newest_seats(&self.log, self.founders)
     }
 
-    /// What can be seen of a member, with this server's own account.
+    /// A member's observable state, combined with this server's own bookkeeping.
     fn seen(&self, member: &Member) -> Self {
         let view = member.core().view();
         let part = match view.role {
@@ -69,7 +72,7 @@ impl Server {
         Self { part: Part::Follower, votes: 0, matches: [0; MEMBERS], ..self.seen(member) }
     }
 
-    /// The server after an input that made the member what it is now.
+    /// The server after an input, given the member's state after the same input.
     ///
     /// # Errors
     /// The paper does not allow that.
@@ -91,7 +94,7 @@ impl Server {
         }
         next.learn_commit(&seen, member.core().view().durable.0)?;
         if seen.part == Part::Follower {
-            // To stop standing or leading is always allowed.
+            // Stepping down to follower is always allowed.
             next.part = Part::Follower;
         }
         if next.part == Part::Follower {
@@ -104,8 +107,8 @@ impl Server {
         Err(format!("the paper's rules lead to {next:?}, the core to {seen:?}"))
     }
 
-    /// "If RPC request or response contains term T > currentTerm: set currentTerm = T, convert to follower" (5.1), and then what
-    /// each message does in its own term.
+    /// "If RPC request or response contains term T > currentTerm: set currentTerm = T, convert to
+    /// follower" (5.1), and then what each message does in its own term.
     fn receive(&mut self, parcel: &Parcel, seen: &Self) -> Result<(), String> {
         let (from, message) = (parcel.from, &parcel.message);
         let rehearsal = matches!(
@@ -176,8 +179,9 @@ impl Server {
         self.commit = self.commit.max(commit.min(prev.index.0 + entries.len() as u64));
     }
 
-    /// `InstallSnapshot`, receiver: a log that holds the snapshot's last entry stays as it is (rule 6), any other one is thrown
-    /// away (rule 7). A snapshot of what is known to be committed brings nothing.
+    /// `InstallSnapshot`, receiver: a log that holds the snapshot's last entry stays as it is (rule
+    /// 6), and any other is discarded (rule 7). A snapshot of entries known to be committed has no
+    /// effect.
     fn install(&mut self, state: &[Entry]) {
         let end = state.len() as u64;
         if end <= self.commit {
@@ -193,7 +197,8 @@ impl Server {
         self.log.last().map(|entry| entry.term).unwrap_or_default()
     }
 
-    /// A leader's log gets what both the voters of now and `target` must agree to, unless another change is under way (6).
+    /// Appends the joint configuration of the current voters and `target`. No other change may be
+    /// in progress (6).
     fn begin_change(&mut self, target: Seats) -> Result<(), String> {
         let changed_at = self.log.iter().rposition(|entry| entry.seats.is_some());
         let is_open = changed_at.is_some_and(|place| place as u64 >= self.commit);
@@ -205,7 +210,8 @@ impl Server {
         Ok(())
     }
 
-    /// "Once C-old,new has been committed, it is safe for the leader to create a log entry describing C-new" (6).
+    /// "Once C-old,new has been committed, it is safe for the leader to create a log entry
+    /// describing C-new" (6).
     fn leave_joint(&mut self) {
         let changed_at = self.log.iter().rposition(|entry| entry.seats.is_some());
         let is_committed = changed_at.is_none_or(|place| (place as u64) < self.commit);
@@ -214,7 +220,7 @@ impl Server {
         }
     }
 
-    /// What a server does because it chooses to: stand for election.
+    /// Starts an election if the core did, and checks that it had a cause.
     fn stand(&mut self, input: &Input<'_>, seen: &Self) -> Result<(), String> {
         if seen.term == self.term.next() && seen.part != Part::Follower {
             let cause = match input {
@@ -252,8 +258,9 @@ impl Server {
         }
     }
 
-    /// "If there exists an N such that N > commitIndex, a majority of matchIndex[i] >= N, and log[N].term == currentTerm: set
-    /// commitIndex = N" (5.3, 5.4). A leader counts itself only as far as its own disk goes.
+    /// "If there exists an N such that N > commitIndex, a majority of matchIndex[i] >= N, and
+    /// log[N].term == currentTerm: set commitIndex = N" (5.3, 5.4). A leader counts itself only as
+    /// far as its own disk goes.
     fn learn_commit(&mut self, seen: &Self, durable: u64) -> Result<(), String> {
         if self.part != Part::Leader || seen.commit <= self.commit {
             return Ok(());
@@ -272,7 +279,7 @@ impl Server {
         Ok(())
     }
 
-    /// Writes out its own account, members renamed by `name`.
+    /// Encodes its own bookkeeping, with members renamed by `name`.
     pub(super) fn words(&self, name: &dyn Fn(NodeId) -> NodeId, out: &mut Vec<u64>) {
         let mut account = [(0, 0); MEMBERS];
         for (node, held) in (1..).map(NodeId).zip(&self.matches) {
@@ -284,7 +291,8 @@ impl Server {
     }
 }
 
-/// Who hears from the leader of its term follows it. A leader hears from no other leader of its term.
+/// A server that hears from its term's leader becomes a follower. A leader must not hear from
+/// another leader of its term.
 fn follower_of(part: Part, from: NodeId) -> Result<Part, String> {
     match part {
         Part::Leader => Err(format!("a leader hears from {from}, another one of its term")),

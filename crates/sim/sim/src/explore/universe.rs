@@ -1,11 +1,11 @@
-//! Everything that was ever seen of one member, one message, or the past, each once, with a number.
+//! Interns every member state, message and past that was ever seen, and numbers them.
 //!
-//! A world is then a few numbers, and what an input does to a member is worked out once, by the real core, and looked up ever
-//! after: the core is a function, and there are far fewer members than worlds. Two members are the same when the words that
-//! they write out are ([`Member::words`]).
+//! A world is then a few numbers. The real core computes the effect of an input on a member once,
+//! and the result is cached: the core is a pure function, and there are far fewer member states
+//! than worlds. Two members are equal when their encodings are ([`Member::words`]).
 //!
-//! Nearly all of the time it is only read, by all threads at once. Whoever meets something new makes it learn that, and
-//! then asks again.
+//! Nearly all of the time it is only read, by all threads at once. A thread that meets something
+//! new adds it, and then repeats its lookup.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
@@ -77,52 +77,52 @@ impl Terms {
         if index == 0 || index > 16 { 0 } else { self.0 >> (4 * (index - 1)) & 15 }
     }
 
-    /// What "up-to-date" compares (Raft paper 5.4.1).
+    /// The last term and the length, which "up-to-date" compares (Raft paper 5.4.1).
     pub(super) fn end(self) -> (u64, u32) {
         (self.at(self.len()), self.len())
     }
 
-    /// How many entries agree from the start on.
+    /// The length of the common prefix.
     pub(super) fn common(self, other: Self) -> u32 {
         ((self.0 ^ other.0).trailing_zeros() / 4).min(self.len().min(other.len()))
     }
 }
 
-/// What the judges need of a member, at hand.
+/// A cached summary of a member, for the checkers.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Face {
     pub(super) term: u64,
     /// Has no data, and may not lead.
     pub(super) is_witness: bool,
     pub(super) leads: bool,
-    /// Counts votes in its term.
+    /// Whether it is a candidate.
     pub(super) stands: bool,
-    /// Never again is it in a term below this one.
+    /// The term on its disk, below which it never goes again.
     pub(super) durable_term: u64,
     /// Knows a leader other than itself.
     pub(super) follows: bool,
     pub(super) commit: u32,
     pub(super) log: Terms,
     pub(super) disk: Terms,
-    /// Who decides, by its log, by that on its disk, and by what it knows to be committed.
+    /// The memberships in its log, in its durable log, and in its committed entries.
     pub(super) seats: Seats,
     pub(super) disk_seats: Seats,
     pub(super) committed_seats: Seats,
     pub(super) unsynced: u8,
-    /// A bit for each member that a snapshot is under way to.
+    /// A bit for each peer with a snapshot in flight.
     pub(super) sending: u8,
     /// A bit for each member that it sends entries to.
     pub(super) peers: u8,
-    /// Something of the log can be dropped.
+    /// Whether the log can be compacted.
     pub(super) can_compact: bool,
 }
 
-/// Why an action could not be looked up.
+/// The reason why an action could not be looked up.
 #[derive(Debug)]
 pub(super) enum Halt {
     /// It breaks this rule.
     Broken(String),
-    /// The universe must first learn this; then the same can be asked again.
+    /// The universe must first learn this; then the lookup can be repeated.
     Lacks(Lack),
 }
 
@@ -132,16 +132,16 @@ impl From<String> for Halt {
     }
 }
 
-/// What the universe has not seen yet.
+/// An item that the universe has not seen yet.
 #[derive(Debug)]
 pub(super) enum Lack {
-    /// What an act does to a member.
+    /// The effect of an act on a member.
     Outcome(Id, Act),
     /// A past.
     Past(Past),
 }
 
-/// A member, seen once.
+/// An interned member state.
 #[derive(Debug)]
 pub(super) struct Local {
     pub(super) member: Member,
@@ -149,10 +149,10 @@ pub(super) struct Local {
     pub(super) prints: Prints,
 }
 
-/// What an input did to a member.
+/// The effect of an input on a member.
 #[derive(Clone, Debug)]
 pub(super) struct Outcome {
-    /// The member now.
+    /// The member's new state.
     pub(super) member: Id,
     /// The messages that left, in the universe's list.
     pub(super) sent: Range<u32>,
@@ -194,7 +194,7 @@ impl<T> Catalog<T> {
     }
 }
 
-/// All there is.
+/// All interned members, messages, pasts and outcomes.
 #[derive(Debug)]
 pub(super) struct Universe {
     pub(super) bound: Bound,
@@ -223,7 +223,7 @@ pub(super) enum Act {
 }
 
 impl Act {
-    /// Different for different acts.
+    /// A unique code for the act.
     fn code(self) -> u64 {
         match self {
             Self::Deliver { parcel, silent } => u64::from(parcel) << 1 | u64::from(silent),
@@ -240,7 +240,7 @@ impl Act {
     }
 }
 
-/// What can't happen unless this module is wrong.
+/// The error for an unknown id, which is a bug in this module.
 fn unknown() -> String {
     "the explorer lost a part of the world".to_owned()
 }
@@ -283,7 +283,7 @@ impl Universe {
         self.answers.get(range.start as usize..range.end as usize).unwrap_or_default()
     }
 
-    /// How many different members, messages and steps were seen.
+    /// The numbers of distinct members, messages and steps seen.
     pub(super) fn counts(&self) -> [usize; 3] {
         [self.members.things.len(), self.parcels.things.len(), self.outcomes.len()]
     }
@@ -311,15 +311,15 @@ impl Universe {
         self.parcels.number(prints[0], || (parcel, prints))
     }
 
-    /// What an act does to a member, if that was worked out before.
+    /// The cached effect of an act on a member.
     pub(super) fn outcome(&self, member: Id, act: Act) -> Result<&Outcome, Halt> {
         self.outcomes.get(&key_of(member, act)).ok_or(Halt::Lacks(Lack::Outcome(member, act)))
     }
 
-    /// Takes in what was asked for and not known.
+    /// Adds an item that a lookup lacked.
     ///
     /// # Errors
-    /// Says which rule the member broke.
+    /// The rule that the member broke.
     pub(super) fn learn(&mut self, lack: Lack) -> Result<(), String> {
         match lack {
             Lack::Past(past) => {
@@ -333,7 +333,7 @@ impl Universe {
         Ok(())
     }
 
-    /// An act as a member takes it.
+    /// Converts an act to a member's input.
     fn input(&self, act: Act) -> Result<Input<'_>, String> {
         Ok(match act {
             Act::Deliver { parcel, silent } => {
@@ -351,7 +351,7 @@ impl Universe {
         })
     }
 
-    /// The member that an act makes, whatever rules that breaks; `None` if the act can't be done at all.
+    /// The member's state after an act, even if it breaks rules; `None` if the act is impossible.
     pub(super) fn advance(&self, id: Id, act: Act) -> Result<Option<Member>, String> {
         let member = &self.local(id)?.member;
         let stepped = member.advance(self.input(act)?, self.bug);

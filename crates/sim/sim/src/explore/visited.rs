@@ -1,21 +1,23 @@
-//! The set of worlds seen: 16 bytes a fingerprint, nothing else, in tables that are nearly full.
+//! The set of visited worlds: only a 16-byte fingerprint each, in tables that are nearly full.
 //!
-//! Each shard is an array in order of fingerprints, with gaps: an element's home is where it would stand if all were spread
-//! evenly, and it stands there or a little behind, never before. A search ends at the first gap or greater element, so it is
-//! short even when six slots of seven are taken, and growing is one pass in order.
+//! Each shard is a sorted array of fingerprints with gaps. An element's home is its slot if all
+//! were spread evenly, and it is stored there or slightly after, never before. A search ends at the
+//! first gap or greater element, so it is short even when six slots of seven are taken, and growing
+//! takes one sequential pass.
 //!
-//! Invariants, of each shard: elements rise; none stands before its home; there is no gap between an element and its home. A
-//! zero is a gap; a fingerprint of zero counts as one.
+//! The invariants of a shard: elements ascend; none is before its home; there is no gap between an
+//! element and its home. A zero is a gap, so a fingerprint of zero is stored as one.
 //!
 //! Each shard has a lock of its own: two threads seldom want the same one.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// How many tables share the load, by the first bits of the fingerprint. Each grows alone, so that growing needs little room.
+/// The leading bits of a fingerprint that select its shard. Shards grow separately, so growing
+/// needs little extra memory.
 const SHARDS_BITS: u32 = 8;
 /// A shard grows when more than this many slots of 100 are taken.
 const FULL_PERCENT: usize = 87;
-/// By how much, in percent.
+/// The growth of a shard, in percent.
 const GROWTH_PERCENT: usize = 10;
 /// Slots of a new shard.
 const SLOTS_MIN: usize = 64;
@@ -42,20 +44,20 @@ impl Visited {
         Self { shards: (0..1_usize << SHARDS_BITS).map(shard).collect() }
     }
 
-    /// Adds a fingerprint; says whether it is new.
+    /// Adds a fingerprint, and returns whether it is new.
     pub(super) fn insert(&self, print: u128) -> bool {
         let print = print.max(1);
         let shard = usize::try_from(print >> (128 - SHARDS_BITS)).unwrap_or(0);
         self.shards.get(shard).is_some_and(|shard| open(shard).insert(print))
     }
 
-    /// How many bytes the tables take.
+    /// The tables' size in bytes.
     pub(super) fn size_bytes(&self) -> usize {
         self.shards.iter().map(|shard| open(shard).slots.capacity() * size_of::<u128>()).sum()
     }
 }
 
-/// A shard for this thread alone. Nothing that is done with one can fail half way.
+/// Locks a shard, ignoring poison: no operation on one can fail halfway.
 fn open(shard: &Mutex<Shard>) -> MutexGuard<'_, Shard> {
     shard.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -65,7 +67,7 @@ impl Shard {
         Self { slots: vec![0; homes + SLACK], homes, count: 0 }
     }
 
-    /// Where an element stands if nobody is in its way.
+    /// An element's slot if there are no collisions.
     fn home(&self, print: u128) -> usize {
         let rest = (print << SHARDS_BITS) >> 64;
         usize::try_from((rest * self.homes as u128) >> 64).unwrap_or(0)
@@ -88,7 +90,7 @@ impl Shard {
         true
     }
 
-    /// Puts an element at `place` and pushes back what stands from there to the next gap.
+    /// Inserts an element at `place`, shifting the elements from there to the next gap.
     fn put(&mut self, place: usize, print: u128) {
         let run = self.slots.get(place..).unwrap_or_default();
         let (gap, end) = (run.iter().position(|slot| *slot == 0), run.len());
@@ -102,7 +104,7 @@ impl Shard {
         }
     }
 
-    /// One more slot at the end; a vector left to itself would double.
+    /// Appends a slot without doubling the vector's capacity.
     fn append(&mut self, print: u128) {
         if self.slots.len() == self.slots.capacity() {
             self.slots.reserve_exact(SLACK);

@@ -1,5 +1,5 @@
-//! Random walks: far fewer worlds than a search, but as deep as one likes. Each starts anew and does one possible thing after
-//! another, until nothing is possible or it is long enough.
+//! Random walks, which visit far fewer worlds than a search but can go much deeper. Each starts
+//! from the first world and takes random actions until none is possible or it is long enough.
 
 use super::bound::{Bound, Bug};
 use super::chart;
@@ -10,13 +10,13 @@ use crate::Rng;
 
 /// The most steps of one walk.
 const STEPS_MAX: u64 = 400;
-/// How many different members and messages may be remembered before everything is forgotten.
+/// The most distinct members and messages that are cached before the universe is reset.
 const PARTS_MAX: usize = 400_000;
 
-/// Walks until a promise is broken or `stop` says so.
+/// Walks until a property is violated or `stop` returns true.
 ///
 /// # Errors
-/// What the explorer itself can't handle.
+/// An internal error of the explorer.
 pub fn walk(
     bound: Bound,
     bug: Bug,
@@ -39,10 +39,10 @@ pub fn walk(
     Ok(report)
 }
 
-/// One walk, told from its start to its end.
+/// One walk, formatted from start to end.
 ///
 /// # Errors
-/// What the explorer itself can't handle.
+/// An internal error of the explorer.
 pub fn stroll(bound: Bound, bug: Bug, seed: u64) -> Result<Story, String> {
     let mut universe = Universe::new(bound, bug);
     let (mut path, mut report) = (Vec::new(), Report::default());
@@ -51,7 +51,7 @@ pub fn stroll(bound: Bound, bug: Bug, seed: u64) -> Result<Story, String> {
     chart::by_numbers(what, &path, &mut universe)
 }
 
-/// One walk; says which promise was broken.
+/// Does one walk, and returns the violated property, if any.
 fn one(
     universe: &mut Universe,
     rng: &mut Rng,

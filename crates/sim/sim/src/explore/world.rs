@@ -1,4 +1,5 @@
-//! A world: three members, what is on the network, the past, and what may still be spent. What can happen in it, and then.
+//! A world: three members, the messages in flight, the past and the remaining budgets; with its
+//! possible actions and their successors.
 
 use quorate_raft::{Message, NodeId, Timer};
 
@@ -11,22 +12,22 @@ use super::past::Past;
 use super::universe::{Act, Halt, Id, Universe};
 use super::{MEMBERS, golden, judge, parcel};
 
-/// The most things that may be possible in one world: the number of one fits a byte.
+/// The most actions in one world, so that an action's number fits into a byte.
 const ACTIONS_MAX: usize = 255;
 
-/// A world, as numbers of the universe's things.
+/// A world, as ids of the universe's items.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct World {
     pub(super) members: [Id; MEMBERS],
     pub(super) past: Id,
     pub(super) budgets: u64,
-    /// In order, each once.
+    /// The messages in flight, sorted and without duplicates.
     network: Vec<Id>,
     /// The sum of the parts' fingerprints.
     sums: Prints,
 }
 
-/// One thing that can happen.
+/// A possible action.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Action {
     /// The member that acts, from 0.
@@ -37,7 +38,7 @@ pub(super) struct Action {
     pub(super) spend: Option<Spend>,
 }
 
-/// What came of an action.
+/// The result of an action.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fate {
     /// Nothing happened.
@@ -48,16 +49,16 @@ pub(super) enum Fate {
     Next,
 }
 
-/// The members of which each is a bit.
+/// The members in a bit set.
 fn others(bits: u8, universe: &Universe) -> impl Iterator<Item = NodeId> {
     universe.bound.founders.nodes().filter(move |node| bits >> number_of(*node) & 1 == 1)
 }
 
 impl World {
-    /// Where the exploration begins.
+    /// The world in which the exploration begins.
     ///
     /// # Errors
-    /// Says why the core refuses to start, or what of the bound's prelude is not possible.
+    /// The core refuses to start, or a command of the bound's prelude is not possible.
     pub(super) fn first(universe: &mut Universe) -> Result<Self, String> {
         let (mut world, mut next) = (Self::fresh(universe)?, Self::default());
         for command in universe.bound.prelude {
@@ -72,10 +73,10 @@ impl World {
         Ok(world)
     }
 
-    /// Where nothing has happened yet.
+    /// The initial world, before the prelude.
     ///
     /// # Errors
-    /// Says why the core refuses to start.
+    /// The core refuses to start.
     pub(super) fn fresh(universe: &mut Universe) -> Result<Self, String> {
         let mut world = Self { budgets: universe.bound.prelude_budgets(), ..Self::default() };
         let founders = universe.bound.founders;
@@ -105,7 +106,7 @@ impl World {
         Ok(())
     }
 
-    /// Puts itself at the end of the worlds in waiting.
+    /// Appends this world to the frontier.
     pub(super) fn pack(&self, queue: &mut Vec<Batch>) {
         let [one, two, three] = self.members;
         let head =
@@ -117,7 +118,7 @@ impl World {
         );
     }
 
-    /// Becomes the next world of a batch; `false` if there is none. `numbers` is a buffer.
+    /// Loads the next world of a batch; `false` if there is none. `numbers` is a buffer.
     pub(super) fn unpack(
         &mut self,
         reader: &mut Reader<'_>,
@@ -139,7 +140,7 @@ impl World {
         Ok(true)
     }
 
-    /// All that may be possible, always in the same order. Some of it may turn out to change nothing.
+    /// Lists all candidate actions, always in the same order. Some may turn out to change nothing.
     pub(super) fn actions(&self, universe: &Universe, out: &mut Vec<Action>) -> Result<(), String> {
         out.clear();
         for parcel in &self.network {
@@ -223,12 +224,13 @@ impl World {
         Ok(())
     }
 
-    /// Does one thing, into `next`.
+    /// Takes an action, and writes the successor to `next`.
     ///
-    /// A message that changes nothing stays where it is: the world without it can do nothing that this one can't.
+    /// A message that changes nothing stays in flight, since the world without it has no behaviour
+    /// that this one lacks.
     ///
     /// # Errors
-    /// Says which rule is broken then, or what the universe must learn first.
+    /// The rule that the action breaks, or the item that the universe must learn first.
     pub(super) fn act(
         &self,
         action: Action,
@@ -263,10 +265,10 @@ impl World {
         Ok(Fate::Next)
     }
 
-    /// The same for whoever has the universe to itself.
+    /// Like [`Self::act`], for a caller with exclusive access to the universe.
     ///
     /// # Errors
-    /// Says which rule is broken then.
+    /// The rule that the action breaks.
     pub(super) fn act_alone(
         &self,
         action: Action,
@@ -282,7 +284,7 @@ impl World {
         }
     }
 
-    /// Takes messages off the network that can never do anything again.
+    /// Removes the messages that can never have an effect again.
     fn bury(&mut self, universe: &Universe) -> Result<(), String> {
         let [one, two, three] = self.members;
         let faces = [universe.face(one)?, universe.face(two)?, universe.face(three)?];
@@ -309,7 +311,7 @@ impl World {
         Ok(())
     }
 
-    /// The past grows by what the member that acted shows, and by reads.
+    /// Extends the past with the acting member's state, and with reads.
     fn remember(
         &mut self,
         action: Action,
@@ -338,10 +340,10 @@ impl World {
         Ok(())
     }
 
-    /// Judges it, after the member at `place` has changed.
+    /// Checks the invariants after the member at `place` has changed.
     ///
     /// # Errors
-    /// Says which rule is broken.
+    /// The rule that is broken.
     pub(super) fn judge(&self, place: usize, universe: &Universe) -> Result<(), String> {
         let [one, two, three] = self.members;
         let faces = [universe.face(one)?, universe.face(two)?, universe.face(three)?];

@@ -1,9 +1,9 @@
 //! Raft groups spread over the places of a topology file: the real core and the real rule for
 //! placing leaders, in virtual time.
 //!
-//! `group` runs one group under requests. The studies here put several such runs side by side. A
-//! site is a group of its own, so its requests for its own keys never use a link. What sites and
-//! the parent say to each other is simulated in `quorate-sites`, and takes no time here.
+//! `group` runs one group under requests. The studies here compare several such runs. A site is a
+//! group of its own, so its requests for its own keys never use a link. The traffic between sites
+//! and the parent is simulated in `quorate-sites`, and takes no time here.
 
 mod group;
 
@@ -14,17 +14,17 @@ use quorate_advice::locality::{Demand, Distances, GroupLayout, Hop, LatencyModel
 pub use self::group::{GroupRecord, GroupScene};
 use crate::{Rng, core::world::Violation};
 
-/// How long a synced write takes on average.
+/// The mean duration of a synced write.
 const SYNC: Duration = Duration::from_millis(2);
 const REQUEST_BYTES: f64 = 256.0;
-/// How long the requests of a comparison are measured.
+/// The duration of a comparison's measurement.
 const COMPARED_TIME: Duration = Duration::from_mins(1);
 /// Long enough for a leader's rest, and for a second move if it wanted one.
 const LANDING_TIME: Duration = Duration::from_mins(25);
-/// How long shifting clients stay in one place.
+/// The time that shifting clients stay in one place.
 pub const SHIFT_TIME: Duration = Duration::from_hours(4);
 
-/// So many requests a second from a place, half of them writes.
+/// A demand of `requests` per second from a place, half of them writes.
 fn demand(place: usize, requests: f64) -> Demand {
     let (half, bytes) = (requests / 2.0, requests / 2.0 * REQUEST_BYTES);
     Demand { place, reads: half, writes: half, read_bytes: bytes, written_bytes: bytes }
@@ -45,11 +45,11 @@ fn best_of(latencies: &[f64]) -> usize {
 /// The latencies of one design, in seconds.
 #[derive(Clone, Debug, Default)]
 pub struct DesignLatencies {
-    /// Of the requests from a site for its own keys.
+    /// The latencies of a site's requests for its own keys.
     pub local: Vec<f64>,
-    /// Of all others.
+    /// The latencies of all other requests.
     pub other: Vec<f64>,
-    /// What the model predicts as the mean of both.
+    /// The model's prediction of the mean over both.
     pub predicted: f64,
 }
 
@@ -102,18 +102,18 @@ pub fn compare(
     Ok([stretched, layered])
 }
 
-/// Where a leader has ended up that began in the worst place.
+/// The final placement of a leader that began in the worst place.
 #[derive(Clone, Copy, Debug)]
 pub struct Landing {
     /// The predicted latency where it began, in seconds.
     pub first: f64,
-    /// The same in the best place.
+    /// The predicted latency in the best place.
     pub best: f64,
-    /// The same where it has landed.
+    /// The predicted latency in its final place.
     pub predicted: f64,
     /// The mean latency after the last move.
     pub measured: f64,
-    /// How often it has moved.
+    /// The number of moves.
     pub moves: usize,
 }
 
@@ -166,8 +166,8 @@ pub fn land(seed: u64) -> Result<Landing, Violation> {
     })
 }
 
-/// The parent under clients that go round its places. For one minute in twenty, a burst that is four
-/// times as large comes from the next place.
+/// The parent under clients that go round its places. For one minute in twenty, a burst that is
+/// four times as large comes from the next place.
 ///
 /// # Errors
 /// An invariant of Raft does not hold.
@@ -188,7 +188,7 @@ pub fn follow(topology: &Topology, lasts: Duration, seed: u64) -> Result<GroupRe
     GroupScene { distances, voters, first_leader: 0, demand: &shifting, lasts }.run(seed)
 }
 
-/// 0 of nothing.
+/// The mean of `values`; 0 if there are none.
 pub fn mean(values: &[f64]) -> f64 {
     values.iter().sum::<f64>() / values.iter().map(|_| 1.0).sum::<f64>().max(1.0)
 }

@@ -1,6 +1,7 @@
-//! Checks what callers were told against the rules at each index of the log.
+//! Checks the callers' replies against the access rules at each log index.
 //!
-//! Every reply has a window of indices. It ends with what was committed when the reply arrived, and begins:
+//! Every reply has a window of indices. It ends with what was committed when the reply arrived, and
+//! begins:
 //!
 //! | Call | The window begins with |
 //! |---|---|
@@ -8,11 +9,13 @@
 //! | serializable reads, status, hashes, the member list, the creation of a watch | what its member had applied then, and at least what was committed when that member started |
 //! | an event of a watch | the same, or the entry before its revision if that is later |
 //!
-//! A call succeeds only if the rules at some index of its window allow it, and is refused only if some refuse it. It shows no
-//! state from before its window. A call without a reply is not judged, and need not be: what it changed is in the rules.
+//! A call may succeed only if the rules at some index of its window allow it, and may be refused
+//! only if some refuse it. It must show no state from before its window. A call without a reply
+//! needs no check, since its effects show in the rules.
 //!
-//! Members apply several entries at once, so the rules are known at some indices only. A window is widened to known ones, and
-//! where more than one change may lie between two of them, any reply is accepted.
+//! Members apply several entries at once, so the rules are known at some indices only. A window is
+//! widened to known ones, and where more than one change may lie between two of them, any reply is
+//! accepted.
 
 use std::collections::{BTreeMap, btree_map::Entry};
 
@@ -22,7 +25,7 @@ use super::{
 };
 use crate::core::world::{Judge, Violation, hold};
 
-/// What matters here of the state at one index.
+/// The relevant part of the state at one index.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct State {
     pub(super) revision: i64,
@@ -31,27 +34,27 @@ pub(super) struct State {
     pub(super) rules: Rules,
 }
 
-/// Where the log stood at some moment of a call.
+/// The log's position at some moment of a call.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Position {
     pub(super) committed: u64,
-    /// What the member that is called had applied.
+    /// The applied index of the member that is called.
     pub(super) applied: u64,
 }
 
-/// A reply, with all that is needed to judge it.
+/// A reply, with everything needed to check it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Record {
     pub(super) member: usize,
     pub(super) user: Option<&'static str>,
     pub(super) request: Request,
     pub(super) reply: Reply,
-    /// What was committed when the member started.
+    /// The commit index when the member started.
     pub(super) start: u64,
-    /// When the headers were sent, and when the message was.
+    /// The positions when the headers and when the message were sent.
     pub(super) opened: Position,
     pub(super) sent: Position,
-    /// What was committed when the reply arrived.
+    /// The commit index when the reply arrived.
     pub(super) end: u64,
 }
 
@@ -60,7 +63,7 @@ pub(super) struct Record {
 pub(super) struct Timeline(BTreeMap<u64, State>);
 
 impl Timeline {
-    /// Notes the state of a member.
+    /// Records the state of a member.
     ///
     /// # Errors
     /// Another member had other rules at this index.
@@ -86,7 +89,7 @@ impl Timeline {
         self.0.values().next_back().map(|state| &state.rules)
     }
 
-    /// Judges a reply, once everything that was committed is applied.
+    /// Checks a reply. Call it once all committed entries are applied.
     ///
     /// # Errors
     /// No state in its window explains it.
@@ -114,7 +117,7 @@ impl Timeline {
         if !self.may_hold((first, end), allows) {
             return fail("serves a call that is not allowed");
         }
-        // Watches hear of a state a moment after reads do.
+        // Watches see a state slightly later than reads do.
         let oldest = if matches!(request, Request::Watch(_)) { start } else { first };
         match (request, reply) {
             (_, Reply::Backup { index }) if index < first => fail("gives a backup that is too old"),

@@ -1,12 +1,15 @@
 //! Authentication under faults: no call succeeds that the linearized permissions refuse.
 //!
-//! Root turns authentication on and off, and changes users, roles and grants. Meanwhile root, two other users and anonymous
-//! callers read, write, watch, take backups, and change members and users. They call any member, with a preference for the one
-//! that started last, which is often cut off just then. Some send their message seconds after their headers.
+//! Root turns authentication on and off, and changes users, roles and grants. Meanwhile root, two
+//! other users and anonymous callers read, write, watch, take backups, and change members and
+//! users. They call any member, with a preference for the one that started last, which is often cut
+//! off just then. Some send their message seconds after their headers.
 //!
-//! Callers are known by certificate. Passwords and tokens are left out: they need threads, salts and the system's clock.
+//! Callers authenticate by certificate. Passwords and tokens are left out: they need threads, salts
+//! and the system's clock.
 //!
-//! [`checker`] says exactly what must hold, by the model in [`rules`]; [`requests`] makes the calls.
+//! [`checker`] says exactly what must hold, by the model in [`rules`]; [`requests`] makes the
+//! calls.
 
 mod checker;
 mod requests;
@@ -38,37 +41,37 @@ use crate::{
     rng::Rng,
 };
 
-/// How often calls are begun, and those under way polled for their timers.
+/// The interval at which calls are started, and those in flight are polled for their timers.
 const TURN_NS: u64 = 100 * MS;
-/// The most calls under way, beside the administrator's.
+/// The most calls in flight, not counting the administrator's.
 const CALLS_MAX: usize = 12;
-/// In how many of a million turns the administrator begins a change, and another caller a call.
+/// The chances per turn that the administrator starts a change and another caller a call, in ppm.
 const CHANGE_PPM: u32 = 250_000;
 const CALL_PPM: u32 = 600_000;
-/// How many of a million calls hold their message back, and for how long at most.
+/// The share of calls that delay their message, in ppm, and the longest delay.
 const HELD_PPM: u32 = 200_000;
 const HELD_NS_MAX: u64 = 4 * SECOND;
-/// How many of a million starts find the member cut off, and for how long at most.
+/// The share of starts at which the member is isolated, in ppm, and the longest isolation.
 const CUT_OFF_PPM: u32 = 400_000;
 const CUT_OFF_NS_MAX: u64 = 10 * SECOND;
 
-/// The callers, and what they were told.
+/// The callers and their replies.
 #[derive(Debug)]
 pub(super) struct Access {
     rng: Rng,
     calls: Vec<Call>,
     timeline: Timeline,
-    /// The index at which each member's state was last noted.
+    /// The index at which each member's state was last recorded.
     noted: BTreeMap<usize, u64>,
-    /// What was committed when each member last started.
+    /// The commit index when each member last started.
     starts: BTreeMap<usize, u64>,
     started_last: usize,
     records: Vec<Record>,
 }
 
-/// A call under way.
+/// A call in flight.
 struct Call {
-    /// What is known of it so far.
+    /// The call's record so far.
     record: Record,
     is_administrator: bool,
     send_at: u64,
@@ -97,20 +100,20 @@ impl Access {
         }
     }
 
-    /// A process has ended, and its calls with it.
+    /// Drops the calls of a process that has ended.
     pub(super) fn disconnect(&mut self, member: usize) {
         self.calls.retain(|call| call.record.member != member);
     }
 
-    /// Judges every reply, once everything is applied.
+    /// Checks every reply. Call it once everything is applied.
     ///
     /// # Errors
-    /// The first that no state explains.
+    /// The first reply that no state explains.
     pub(super) fn check(&self) -> Result<(), Violation> {
         self.records.iter().try_for_each(|record| self.timeline.check(record))
     }
 
-    /// How many replies there were: all, refusals, and backups.
+    /// The numbers of all replies, of refusals, and of backups.
     #[cfg(test)]
     pub(super) fn counts(&self) -> [usize; 3] {
         let count = |is: fn(Reply) -> bool| self.records.iter().filter(|it| is(it.reply)).count();
@@ -120,7 +123,7 @@ impl Access {
 }
 
 impl World {
-    /// A member starts, and may find itself cut off.
+    /// Records a member's start, and sometimes isolates it.
     pub(super) fn note_start(&mut self, member: usize) {
         let access = &mut self.access;
         access.starts.insert(member, self.witness.committed());
@@ -131,7 +134,7 @@ impl World {
         }
     }
 
-    /// Notes the rules of a member, and polls the calls that were woken there.
+    /// Records a member's rules, and polls its calls that were woken.
     ///
     /// # Errors
     /// Its rules differ from another member's; a backup can't be read.
@@ -167,14 +170,15 @@ impl World {
             polled.is_pending()
         });
         if has_polled {
-            // The member has work from them, and may have called the leader.
+            // The calls gave the member work, and it may have sent a request to the leader.
             self.carry(member)?;
             self.plan_rounds(member);
         }
         outcome
     }
 
-    /// The callers' turn: to give up, to begin calls, and to poll those that wait for a time.
+    /// The callers' turn: drops expired calls, starts new ones, and polls those that wait for a
+    /// timer.
     pub(super) fn turn_of_callers(&mut self) -> Result<(), Violation> {
         if self.healed_at.is_some() {
             self.access.calls.clear();
@@ -238,7 +242,7 @@ impl World {
 }
 
 impl Call {
-    /// Sends the message when it is due, and notes the replies.
+    /// Sends the message when it is due, and records the replies.
     fn poll(
         &mut self,
         now: u64,
@@ -256,7 +260,7 @@ impl Call {
     }
 }
 
-/// What a caller other than the administrator asks.
+/// Draws a request for a caller other than the administrator.
 fn draw_request(rng: &mut Rng, change: rules::Change, (id, number): (u64, usize)) -> Request {
     let prefix = rng.pick(&PREFIXES).copied().unwrap_or_default();
     match rng.below(100) {

@@ -1,4 +1,5 @@
-//! What callers ask, as gRPC calls that take the same way into a member as those from a socket.
+//! The callers' requests, as gRPC calls that take the same path into a member as those from a
+//! socket.
 
 use std::{
     path::Path,
@@ -36,14 +37,15 @@ pub(super) enum Request {
     },
     /// Deletes a key that is not there: it goes through the log, and no history has to know of it.
     Write(u8),
-    /// From now on.
+    /// Watches a prefix from the current revision on.
     Watch(u8),
     Status,
     MemberList,
     Hash,
     UserList,
     Backup,
-    /// Gives a member the peer URL that it has: the leader makes the change, and the cluster stays as it is.
+    /// Gives a member the peer URL that it has: the leader makes the change, and the cluster stays
+    /// as it is.
     UpdateMember {
         id: u64,
         number: usize,
@@ -51,7 +53,7 @@ pub(super) enum Request {
     Change(Change),
 }
 
-/// What a caller hears. Errors that say nothing of its rights are left out.
+/// A caller's reply. Errors unrelated to permissions are left out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Reply {
     Refused,
@@ -84,7 +86,8 @@ impl Request {
         }
     }
 
-    /// Whether it is held to everything that was committed before it, rather than to what its member has.
+    /// Whether the call must see everything committed before it, rather than only its member's
+    /// state.
     pub(super) fn is_linearizable(self) -> bool {
         match self {
             Self::Read { serializable, .. } => !serializable,
@@ -98,16 +101,16 @@ impl Request {
     }
 }
 
-/// What the world and a call under way share.
+/// The state shared by the world and a call in flight.
 #[derive(Debug, Default)]
 pub(super) struct Exchange {
-    /// The message is sent. The world polls the call when it sets this.
+    /// Whether the message has been sent. The world polls the call when it sets this.
     pub(super) is_sent: AtomicBool,
     replies: Mutex<Vec<Reply>>,
 }
 
 impl Exchange {
-    /// What was heard since the last time.
+    /// Takes the replies received since the last call.
     pub(super) fn take_replies(&self) -> Vec<Reply> {
         std::mem::take(&mut *self.replies.lock().unwrap_or_else(PoisonError::into_inner))
     }
@@ -264,7 +267,7 @@ impl Client {
 /// The last reply of a call, if it has one.
 type Outcome = Result<Option<Reply>, Status>;
 
-/// Whether an error's text says that the caller lacks a right or a name.
+/// Whether an error's text says that the caller lacks a permission or a user name.
 fn refuses(text: &str) -> bool {
     text.ends_with("permission denied") || text.ends_with("user name is empty")
 }

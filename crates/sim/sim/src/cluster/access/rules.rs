@@ -1,4 +1,4 @@
-//! A model of users, roles and grants: what it allows, and changes that lead from one state to another.
+//! A model of users, roles and grants: its access decisions, and the changes between its states.
 //!
 //! The model takes its data from an applied state, and shares no decision with the product's code.
 
@@ -10,19 +10,20 @@ use quorate_etcd_proto::authpb::{Permission, permission::Type};
 
 use crate::rng::Rng;
 
-/// The users beside root, who come and go.
+/// The users other than root, which are added and deleted.
 pub(super) const USERS: [&str; 2] = ["alice", "bob"];
-/// The roles beside root.
+/// The roles other than root.
 const ROLES: [&str; 2] = ["one", "two"];
-/// The key ranges that are granted, each by the letter that its keys begin with. Other clients write to both.
+/// The key ranges that are granted, each identified by its keys' first letter. Other clients write
+/// to both.
 pub(super) const PREFIXES: [u8; 2] = *b"kr";
 
-/// What a call needs while authentication is on.
+/// The permission that a call needs while authentication is on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Need {
     /// A certificate with any name.
     Name,
-    /// The role root.
+    /// The `root` role.
     Root,
     Read(u8),
     Write(u8),
@@ -48,7 +49,7 @@ pub(super) struct Rules {
     pub(super) is_enabled: bool,
     /// The roles of each user.
     users: BTreeMap<String, Vec<String>>,
-    /// What each role may do with each prefix.
+    /// Each role's permission for each prefix.
     roles: BTreeMap<String, BTreeMap<u8, Type>>,
 }
 
@@ -67,7 +68,7 @@ impl Rules {
         }
     }
 
-    /// Whether a caller has what a call needs; `None` is anonymous.
+    /// Whether a caller has the permission that a call needs; `None` is anonymous.
     pub(super) fn allows(&self, user: Option<&str>, need: Need) -> bool {
         let Some(user) = user.filter(|_| self.is_enabled) else { return !self.is_enabled };
         let is_granted = |prefix, kind| {
@@ -85,7 +86,7 @@ impl Rules {
             }
     }
 
-    /// Whether the rules are as `change` leaves them.
+    /// Whether the rules reflect `change`.
     pub(super) fn shows(&self, change: Change) -> bool {
         match change {
             Change::Enable(is_enabled) => self.is_enabled == is_enabled,
@@ -102,7 +103,8 @@ impl Rules {
         }
     }
 
-    /// A change that makes a difference to these rules. Root keeps its role: all other clients call as root.
+    /// A change that makes a difference to these rules. Root keeps its role: all other clients call
+    /// as root.
     pub(super) fn draw_change(&self, rng: &mut Rng) -> Change {
         let user = rng.pick(&USERS).copied().unwrap_or(ROOT);
         let role = rng.pick(&ROLES).copied().unwrap_or(ROOT);

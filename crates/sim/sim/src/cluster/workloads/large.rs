@@ -1,4 +1,4 @@
-//! One large key, which requests of a few bytes make members read many times, and write again.
+//! One large key, which small requests make members read many times and rewrite.
 
 use quorate_check::{
     etcd::{Compare, Range, Step, Txn},
@@ -8,18 +8,18 @@ use quorate_check::{
 use super::{Heard, Who, Workload, put};
 use crate::cluster::{call::Ask, history::History};
 
-/// How long the value is, in bytes.
+/// The value's length, in bytes.
 const VALUE_BYTES: usize = 400;
-/// The most often that one request reads it.
+/// The most reads of it in one request.
 const READS_MAX: u64 = 60;
-/// The most that one command of any client makes the state machine write, and read for its reply, in bytes: what stands around a value
-/// in memory counts, too.
+/// The most bytes that any client's command makes the state machine write, and read for its reply.
+/// A value's overhead in memory counts too.
 pub(in crate::cluster) const COMMAND_BYTES_MAX: usize = 64 << 10;
 
-/// Asks for much with little.
+/// Sends small requests that cause a lot of work.
 #[derive(Debug, Default)]
 pub(in crate::cluster) struct Large {
-    /// What it put last.
+    /// The value of its last put.
     value: String,
 }
 
@@ -31,7 +31,7 @@ impl Workload for Large {
                 self.value = format!("{:.<VALUE_BYTES$}", who.value());
                 put(key, self.value.clone())
             }
-            // The value as it is: a put that keeps it.
+            // A put that keeps the current value.
             2..5 => {
                 let value = self.value.clone();
                 let compare = vec![Compare::Value { key: key.clone(), value: value.clone() }];

@@ -1,4 +1,5 @@
-//! One lease after the other: granted, a key under it, renewed a few times, then revoked or left alone until the key is gone.
+//! One lease at a time: grants it, puts a key under it, renews it a few times, then revokes it or
+//! lets it expire, and waits until the key is gone.
 
 use quorate_check::{
     Outcome,
@@ -14,22 +15,23 @@ use crate::cluster::{
     plan::{MS, SECOND},
 };
 
-/// How often a client looks whether its key is gone.
+/// The interval at which a client checks whether its key is gone.
 const LOOK_EVERY_NS: u64 = 300 * MS;
 
 /// Holds leases.
 #[derive(Debug, Default)]
 pub(in crate::cluster) struct Leases {
-    /// How many there were.
+    /// The number of leases so far.
     count: i64,
     stage: Stage,
-    /// When the grant was asked for.
+    /// The time at which the grant was requested.
     since: u64,
     ttl: i64,
-    /// How often the one at hand is still renewed, and how often one is at most.
+    /// The remaining renewals of the current lease, and the most for any lease.
     renewals: u64,
     renewals_max: u64,
-    /// Whether it is renewed when little of its time is left, and not after a third as etcd's clients do.
+    /// Whether it is renewed shortly before it expires, instead of after a third of its TTL as
+    /// etcd's clients do.
     is_renewed_late: bool,
 }
 
@@ -41,10 +43,10 @@ enum Stage {
     Confirm,
     Put,
     Renew,
-    /// Asks how much time is left.
+    /// Asks for the remaining TTL.
     Ask,
     Revoke,
-    /// Looks until the key is gone.
+    /// Reads the key until it is gone.
     Look,
 }
 
@@ -92,7 +94,7 @@ impl Workload for Leases {
 }
 
 impl Leases {
-    /// Each is renewed at most so often.
+    /// A workload that renews each lease at most `renewals_max` times.
     pub(in crate::cluster) fn new(renewals_max: u64) -> Self {
         Self { renewals_max, ..Self::default() }
     }
@@ -101,7 +103,7 @@ impl Leases {
         who.client.cast_signed() * 10_000 + self.count
     }
 
-    /// What the judge of leases is to know of this.
+    /// The operation to record for the lease checker, if any.
     fn for_the_books(
         &self,
         who: &Who,
@@ -157,7 +159,7 @@ impl Leases {
             }
             (Stage::Look, Outcome::Ok(answer)) if !shows_key(answer) => self.begin_anew(),
             (Stage::Renew | Stage::Ask | Stage::Revoke | Stage::Look, _) => Stage::Look,
-            // Whether there is such a lease or key is not known.
+            // It is unknown whether the lease or the key exists.
             (Stage::Grant | Stage::Confirm | Stage::Put, _) => self.begin_anew(),
         }
     }

@@ -1,4 +1,5 @@
-//! Appends to lists, in transactions that also read: a read of all lists, then a write on the condition that none has changed.
+//! Appends to lists, in transactions that also read: a read of all lists, then a write on the
+//! condition that none has changed.
 
 use quorate_check::{
     Outcome, cycles,
@@ -13,7 +14,7 @@ use crate::cluster::{
     plan::MS,
 };
 
-/// How many lists there are.
+/// The number of lists.
 const LISTS: u64 = 2;
 
 /// Appends to lists.
@@ -25,7 +26,7 @@ pub(in crate::cluster) struct Lists(Option<Append>);
 struct Append {
     invoke: u64,
     lists: Vec<Vec<u64>>,
-    /// To which list, and what; `None` while the read is under way.
+    /// The list and the element to append; `None` while the read is in flight.
     adds: Option<(u64, u64)>,
 }
 
@@ -76,7 +77,7 @@ impl Append {
         Request::Txn(Txn { compare, ..put(list_key(list), join(&elements)) })
     }
 
-    /// The transaction as the judge of lists takes it; with what was read, or without.
+    /// The transaction as the list checker takes it, with the elements read if it was `answered`.
     fn steps(&self, answered: bool) -> Vec<cycles::Step> {
         let read = |list: u64| {
             let elements = self.lists.get(usize::try_from(list).unwrap_or(0));
@@ -107,7 +108,7 @@ fn unchanged(list: u64, value: String) -> Compare {
     }
 }
 
-/// The lists in an answer to the read of all.
+/// Parses the lists in the reply to the read.
 fn lists_of(reply: &Reply) -> Vec<Vec<u64>> {
     let Some(StepReply::Got(pairs)) = reply.steps.first() else { return Vec::new() };
     let list = |number: u64| {

@@ -1,4 +1,4 @@
-//! What clients do for a living.
+//! The clients' workloads.
 
 mod keys;
 mod large;
@@ -23,23 +23,24 @@ use super::{
 };
 use crate::rng::Rng;
 
-/// A way to ask one thing after another.
+/// A generator of one client's requests.
 pub(super) trait Workload: std::fmt::Debug {
-    /// What to ask next.
+    /// The next request.
     fn ask(&mut self, who: &mut Who, now: u64) -> Ask;
 
-    /// What was heard of it, for the books. When to ask again; `None`: after the usual pause.
+    /// Handles a request's outcome, and records it in the history. Returns the time of the next
+    /// request, or `None` for the usual pause.
     fn hear(&mut self, who: &mut Who, heard: &Heard<'_>, history: &mut History) -> Option<u64>;
 }
 
-/// A client as its workload knows it.
+/// A client's state, as its workload sees it.
 #[derive(Debug)]
 pub(super) struct Who {
     pub(super) client: u64,
     pub(super) rng: Rng,
-    /// The newest revision it has heard of.
+    /// The newest revision that it has seen.
     pub(super) revision: i64,
-    /// How much it has written.
+    /// The number of values that it has written.
     pub(super) written: u64,
 }
 
@@ -48,20 +49,20 @@ impl Who {
         Self { client, rng, revision: 1, written: 0 }
     }
 
-    /// A number that nobody has written before.
+    /// A number that no client has written before.
     fn number(&mut self) -> u64 {
         self.written += 1;
         self.client * 1_000_000 + self.written
     }
 
-    /// A value that nobody has written before.
+    /// A value that no client has written before.
     fn value(&mut self) -> String {
         self.written += 1;
         format!("{}.{}", self.client, self.written)
     }
 }
 
-/// The end of a call.
+/// A finished call.
 #[derive(Debug)]
 pub(super) struct Heard<'a> {
     pub(super) now: u64,

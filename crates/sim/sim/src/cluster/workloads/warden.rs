@@ -1,4 +1,5 @@
-//! Turns authentication on, then grants a guest one key after another and takes it away again. The guest tries each time, at any member.
+//! Turns authentication on, then grants a guest one key after another and takes it away again. The
+//! guest tries each time, at any member.
 
 use quorate_check::Outcome;
 use quorate_etcd_api::{
@@ -24,7 +25,7 @@ use crate::cluster::{
 
 const GUEST: &str = "guest";
 
-/// What is asked about one key, in this order.
+/// The stages for one key, in order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Stage {
     #[default]
@@ -34,12 +35,13 @@ enum Stage {
     Revoked,
 }
 
-/// Holds every member to each grant and revocation that was acknowledged.
+/// Checks that every member honours each acknowledged grant and revocation.
 #[derive(Debug, Default)]
 pub(in crate::cluster) struct Warden {
-    /// How much of [`preparations`] is done.
+    /// The number of [`preparations`] that are done.
     prepared: usize,
-    /// No key is granted twice: a change whose outcome is unknown may still come.
+    /// The current key. No key is granted twice, since a change with an unknown outcome may still
+    /// apply.
     key: u64,
     stage: Stage,
 }
@@ -66,7 +68,7 @@ impl Workload for Warden {
                 }))
             }
             Stage::Granted | Stage::Revoked => {
-                // One that is nested goes through the log, and changes nothing.
+                // A nested transaction goes through the log, and changes nothing.
                 let nested =
                     pb::RequestOp { request: Some(Request::RequestTxn(pb::TxnRequest::default())) };
                 let success = who.rng.chance(500_000).then_some(nested).into_iter().collect();
@@ -101,7 +103,7 @@ impl Workload for Warden {
     }
 }
 
-/// Each may be carried out twice.
+/// The changes that set up authentication. Each is safe to repeat.
 fn preparations() -> [AuthChange; 6] {
     let user =
         |name: &'static str| AuthChange::UserAdd(User { name: name.into(), ..User::default() });
@@ -121,7 +123,7 @@ fn preparations() -> [AuthChange; 6] {
     ]
 }
 
-/// Changes users or roles, unless an earlier try has.
+/// Changes users or roles, and succeeds if an earlier attempt already has.
 pub(in crate::cluster) async fn change(
     front: &Front<Handle>,
     change: AuthChange,
@@ -135,7 +137,7 @@ pub(in crate::cluster) async fn change(
     }
 }
 
-/// Whether the guest may.
+/// Runs a transaction as the guest, and returns whether it was allowed.
 pub(in crate::cluster) async fn as_guest(
     front: &Front<Handle>,
     txn: pb::TxnRequest,

@@ -1,36 +1,40 @@
-//! Keeps every set of injected disk faults recoverable, and says when one is not.
+//! Keeps every set of injected disk faults recoverable, and reports when one is not.
 //!
-//! Raft survives members that stop for ever, as long as a majority is left. It does not survive a voter that goes on, under the
-//! same id, without something that it has acknowledged: of three, one such voter is enough to elect a leader that lacks a committed
-//! entry, or two leaders of one term. Changes of membership, which could bring it back as somebody else, do not exist yet. So:
+//! Raft survives members that stop permanently, as long as a majority is left. It does not survive
+//! a voter that continues under the same id without something that it has acknowledged: of three
+//! voters, one such is enough to elect a leader that lacks a committed entry, or two leaders in one
+//! term. This world does not bring a member back under a new id. So:
 //!
-//! - A disk may be *ruined* (damaged, wiped, or made to lie) only at a member outside the quorum that will be healed at the
-//!   end of the run. Then a majority keeps an intact copy of everything that was committed or promised.
-//! - Whoever lost something that it acknowledged does not start again: it is gone for good. But for one case: two majorities of
-//!   an even number of voters share two members at least, so one forgetful voter of four may come back.
+//! - A disk may be *ruined* (damaged, wiped, or made to lie) only at a member outside the quorum
+//!   that will be healed at the end of the run. Then a majority keeps an intact copy of everything
+//!   that was committed or promised.
+//! - A member that lost something it acknowledged never starts again. There is one exception: two
+//!   majorities of an even number of voters share at least two members, so one such voter of four
+//!   may come back.
 //!
-//! What is asked for beyond that is refused, and counted. With the atlas off nothing is refused, and the world must be convicted: the
-//! judges see what the atlas is for. Idea: `TigerBeetle`'s simulator.
+//! Faults beyond that are refused, and counted. With the atlas off nothing is refused, and the
+//! checkers must detect a violation, which shows that the atlas is needed. Idea: `TigerBeetle`'s
+//! simulator.
 
 use super::id_of;
 
-/// What may be ruined, and who is gone.
+/// The disks that may be ruined, and the members that have lost data.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Atlas {
-    /// How many voters there are; they sit first.
+    /// The number of voters, which have the first seats.
     pub voters: usize,
-    /// Whose disks may be ruined. Bits, by seat.
+    /// The members whose disks may be ruined, as a bit set of seats.
     pub spare: u8,
     /// Nothing is refused.
     pub off: bool,
-    /// How many faults were refused.
+    /// The number of refused faults.
     pub refused: u64,
-    /// Who lost what it acknowledged. Bits, by seat.
+    /// The members that lost acknowledged data, as a bit set of seats.
     lost: u8,
 }
 
 impl Atlas {
-    /// For a group of so many voters; no disk may be ruined.
+    /// An atlas for this many voters, in which no disk may be ruined.
     pub fn of(voters: usize) -> Self {
         Self { voters, ..Self::default() }
     }
@@ -42,8 +46,8 @@ impl Atlas {
         may
     }
 
-    /// Whether the member at a seat may be stopped for good; counts a refusal. Without a quorum there is no progress to judge, so
-    /// this holds also with the atlas off.
+    /// Whether the member at a seat may be stopped permanently; counts a refusal. This holds with
+    /// the atlas off too, since progress cannot be checked without a quorum.
     pub fn may_stop(&mut self, seat: usize) -> bool {
         let may = self.is_spare(seat);
         self.refused += u64::from(!may);
@@ -54,7 +58,8 @@ impl Atlas {
         self.spare >> seat & 1 == 1
     }
 
-    /// The member at a seat lost what it acknowledged. Says whether it may start again.
+    /// Records that the member at a seat lost acknowledged data. Returns whether it may start
+    /// again.
     pub fn lose(&mut self, seat: usize) -> bool {
         self.lost |= 1 << seat;
         self.off || self.is_survivable()
@@ -72,7 +77,7 @@ impl Atlas {
         (self.lost & voters).count_ones() < shared
     }
 
-    /// Why this set of faults can't be survived, if it can't.
+    /// Explains why this set of faults is not survivable, if it is not.
     pub fn verdict(&self) -> Option<String> {
         if !self.off || self.is_survivable() {
             return None;

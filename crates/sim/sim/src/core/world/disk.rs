@@ -1,24 +1,26 @@
-//! One member's disk: what is durable, and behind it the writes that are not yet, one for each token.
+//! One member's disk: its durable image, and the queue of unsynced writes, one per token.
 //!
-//! A sync covers the writes that were queued when it began, and makes them durable together. A power cut keeps a prefix of what was
-//! queued: a write is one checksummed record, so a torn one is as good as none, and records are written in order. A process that is
-//! killed loses nothing: the system still writes what it was given.
+//! A sync covers the writes that were queued when it began, and makes them durable together. A
+//! power cut keeps a prefix of the queue: a write is one checksummed record, so a torn one counts
+//! as missing, and records are written in order. A killed process loses nothing, because the
+//! operating system still completes its writes.
 //!
-//! This is a model of what `quorate-storage` makes of a disk (`docs/formats/wal.md`,
-//! `docs/formats/state.md`, `docs/formats/snapshot.md`), and of what the server does then:
+//! This models how `quorate-storage` handles a disk's faults (`docs/formats/wal.md`,
+//! `docs/formats/state.md`, `docs/formats/snapshot.md`), and how the server reacts:
 //!
 //! | Fault | What the real one does | Here |
 //! |---|---|---|
 //! | torn write, lost tail | cut off: it was never acknowledged | a power cut keeps a prefix of the queue |
-//! | sync fails | final: the process ends | the core hears it, then the process dies |
-//! | sync that lies | not seen before the power goes; then a witness (mark, or a later batch) shows that acknowledged batches are missing, and the member refuses to start. Without a witness nobody can tell | the cache is lost with the power; the member is gone, but for the case that the atlas knows |
+//! | sync fails | final: the process ends | the core is notified, then the process dies |
+//! | sync that lies | not seen before the power goes; then a witness (mark, or a later batch) shows that acknowledged batches are missing, and the member refuses to start. Without a witness it goes undetected | the cache is lost with the power; the member is gone, but for the case that the atlas knows |
 //! | bit flip, misdirected write | a checksum, or a broken chain, when it is read: at the next start, or when a snapshot is sent. The process ends and says where | damage to a record, the hard state or the snapshot, found at the same moments; the member is gone |
 //! | full disk | the write is refused, the process ends; it starts when there is room | the same, at whatever write comes next |
 //! | slow, hung disk | the sync takes as long as it takes | the same; a hung one ends with the machine being switched off |
-//! | wiped disk | a member without a log and with an id of old is a new voter who forgot its votes: it must not start | gone for good |
+//! | wiped disk | a member with its old id and no log is a voter that has forgotten its votes: it must not start | gone for good |
 //!
-//! Which members these may happen to is the [atlas](super::Atlas)'s business. Left out: damage that is repaired from a peer (a damaged member
-//! stays down), and one that hits only what was compacted away in the meantime.
+//! The [atlas](super::Atlas) decides which members these may happen to. Not modelled: damage that
+//! is repaired from a peer (a damaged member stays down), and damage only to data that has since
+//! been compacted.
 
 use std::collections::VecDeque;
 
@@ -34,14 +36,14 @@ pub struct Snapshot {
     pub last: EntryId,
     /// The hash over everything up to it.
     pub state: u64,
-    /// Who is a member there.
+    /// The membership at that entry.
     pub seats: Seats,
 }
 
 /// One write: an atomic record.
 #[derive(Clone, Debug)]
 pub struct Write {
-    /// What `IoDone` reports.
+    /// The token that `IoDone` reports.
     pub token: IoToken,
     /// Term, vote and commit hint, when they changed.
     pub hard_state: Option<HardState>,
@@ -51,7 +53,7 @@ pub struct Write {
     pub install: Option<Snapshot>,
 }
 
-/// What survives a crash for sure.
+/// The durable contents of a disk.
 #[derive(Clone, Debug, Default)]
 pub struct Image {
     /// Term, vote and commit hint.
@@ -63,7 +65,7 @@ pub struct Image {
 }
 
 impl Image {
-    /// Of a member that never ran, in a group of these.
+    /// The image of a member that never ran, in a group with the members `first`.
     fn fresh(first: Seats) -> Self {
         Self {
             hard_state: HardState::default(),
@@ -72,19 +74,19 @@ impl Image {
         }
     }
 
-    /// What is to be held against what it was.
+    /// A summary for comparing two images.
     pub fn summary(&self) -> (HardState, EntryId, Snapshot) {
         (self.hard_state, self.log.last(), self.checkpoint)
     }
 
-    /// A driver that takes a damaged record for the end of the log.
+    /// Models a faulty driver that takes a damaged record for the end of the log.
     pub(crate) fn cut_in_the_middle(&mut self) {
         for _ in 0..self.log.entries().count().div_ceil(2) {
             self.log.drop_last();
         }
     }
 
-    /// Takes a write in. Says whether it leaves no gap in the log.
+    /// Applies a write. Returns whether it leaves no gap in the log.
     pub fn keep(&mut self, write: &Write) -> bool {
         if let Some(hard_state) = write.hard_state {
             self.hard_state = hard_state;
@@ -97,7 +99,7 @@ impl Image {
     }
 }
 
-/// What of a disk is damaged.
+/// The damaged part of a disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Part {
     /// A record of the log.
@@ -109,40 +111,40 @@ pub enum Part {
 }
 
 impl Part {
-    /// All of them.
+    /// All parts.
     pub const ALL: [Self; 3] = [Self::Record, Self::Snapshot, Self::HardState];
 }
 
-/// The image, the writes behind it, and the sync under way.
+/// The durable image, the unsynced writes, and the sync in progress.
 #[derive(Clone, Debug, Default)]
 pub struct Disk {
-    /// What is durable.
+    /// The durable contents.
     pub image: Image,
-    /// What is not, oldest first.
+    /// The unsynced writes, oldest first.
     pub queue: VecDeque<Write>,
-    /// How many of the oldest the sync under way covers; 0: there is none.
+    /// The number of writes that the sync in progress covers; 0 if there is none.
     pub syncing: usize,
     /// The newest durable token of this run of the process.
     pub done: IoToken,
-    /// While the drive lies: what is left of the image when the power goes.
+    /// While the drive lies: the image that would remain after a power loss.
     pub platter: Option<Image>,
-    /// What is damaged and was not read since.
+    /// The damaged part, until it is read.
     pub damage: Option<Part>,
-    /// No write is taken.
+    /// Whether writes fail for lack of space.
     pub is_full: bool,
-    /// What the image was before it was lost, each time. It was promised, and counts as promised.
+    /// The images that were lost. Their contents were acknowledged, and still count as such.
     ghosts: Vec<Image>,
-    /// Who the members are of a group that begins.
+    /// The group's initial membership.
     pub first: Seats,
 }
 
 impl Disk {
-    /// The disk of a member that never ran, in a group of these.
+    /// The disk of a member that never ran, in a group with the members `first`.
     pub fn new(first: Seats) -> Self {
         Self { image: Image::fresh(first), first, ..Self::default() }
     }
 
-    /// Begins a sync of everything that waits for one. Says whether there was anything, and no sync under way.
+    /// Begins a sync of all queued writes, unless one is in progress. Returns whether it began one.
     pub fn begin_sync(&mut self) -> bool {
         let begins = self.syncing == 0 && !self.queue.is_empty();
         if begins {
@@ -151,14 +153,14 @@ impl Disk {
         begins
     }
 
-    /// The process is gone, and knows nothing of its tokens any more.
+    /// Drops the queue and the tokens of a process that has ended.
     pub fn forget(&mut self) {
         self.queue.clear();
         self.syncing = 0;
         self.done = IoToken(0);
     }
 
-    /// Power is lost, and with it what the drive had only in its cache. Says whether that was anything.
+    /// Cuts the power, which drops the drive's cache. Returns whether acknowledged data was lost.
     pub fn power_off(&mut self) -> bool {
         self.forget();
         let Some(platter) = self.platter.take() else { return false };
@@ -176,24 +178,25 @@ impl Disk {
         }
     }
 
-    /// The drive writes its cache down, and is honest again.
+    /// The drive flushes its cache, and stops lying about syncs.
     pub fn own_up(&mut self) {
         self.platter = None;
     }
 
-    /// Everything is gone.
+    /// Erases the disk.
     pub fn wipe(&mut self) {
         self.forget();
         self.platter = None;
         self.ghosts.push(std::mem::replace(&mut self.image, Image::fresh(self.first)));
     }
 
-    /// Whether this entry is durable here, or was promised before the disk was lost.
+    /// Whether this entry is durable here, or was acknowledged before the disk was lost.
     pub fn vouches_for(&self, id: EntryId) -> bool {
         self.image.log.holds(id) || self.ghosts.iter().any(|ghost| ghost.log.holds(id))
     }
 
-    /// Whether this member voted for `leader` in `term`, or moved on to a later one, in which that can't be told any more.
+    /// Whether this member voted for `leader` in `term`, or has moved on to a later term, so that
+    /// its vote is no longer known.
     pub fn voted(&self, term: Term, leader: NodeId) -> bool {
         let voted = |state: HardState| {
             state.term > term || (state.term == term && state.vote == Some(leader))

@@ -1,4 +1,4 @@
-//! Entries with content, and the part of a log that is still there.
+//! Entries with content, and the uncompacted part of a log.
 
 use std::collections::VecDeque;
 
@@ -6,10 +6,11 @@ use quorate_raft::{EntryId, EntryMeta, EntryRange, Index, Term};
 
 use super::seats::Seats;
 
-/// An entry with its content, which is a number: the proposal's own, or 0 for a leader's first entry.
+/// An entry with its content, which is a number: the proposal's own, or 0 for a leader's first
+/// entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// What the core knows of it.
+    /// The metadata that the core sees.
     pub meta: EntryMeta,
     /// Its content.
     pub payload: u64,
@@ -20,34 +21,34 @@ pub fn size_of(payload: u64) -> u32 {
     u32::try_from(payload % 97).unwrap_or(0) + 1
 }
 
-/// Entries behind a base.
+/// A log: the entries after a base.
 #[derive(Clone, Debug, Default)]
 pub struct Shelf {
     base: EntryId,
-    /// Who is a member at the base.
+    /// The membership at the base.
     first: Seats,
     entries: VecDeque<Entry>,
-    /// Which of the entries change that.
+    /// The membership changes among the entries.
     changes: VecDeque<(Index, Seats)>,
 }
 
 impl Shelf {
-    /// Nothing behind `base`, where these are the members.
+    /// An empty log after `base`, with the membership `first`.
     pub fn new(base: EntryId, first: Seats) -> Self {
         Self { base, first, ..Self::default() }
     }
 
-    /// Who is a member at the base.
+    /// The membership at the base.
     pub fn first_seats(&self) -> Seats {
         self.first
     }
 
-    /// What the entries make of that, one after another.
+    /// The memberships that the entries introduce, in order.
     pub fn all_seats(&self) -> impl Iterator<Item = Seats> {
         self.changes.iter().map(|(_, seats)| *seats)
     }
 
-    /// Who is a member by the newest entry that changes it.
+    /// The newest membership.
     pub fn seats(&self) -> Seats {
         self.all_seats().last().unwrap_or(self.first)
     }
@@ -77,7 +78,7 @@ impl Shelf {
         self.get(index).map(|entry| entry.meta.term)
     }
 
-    /// Everything that is held.
+    /// All entries that are held.
     pub fn entries(&self) -> impl Iterator<Item = &Entry> {
         self.entries.iter()
     }
@@ -95,7 +96,7 @@ impl Shelf {
         (range.first.0..=range.last.0).map(|index| self.get(Index(index)).copied()).collect()
     }
 
-    /// Replaces everything from `first` on. Says whether that leaves no gap.
+    /// Replaces everything from `first` on. Returns whether that leaves no gap.
     pub fn put(&mut self, first: Index, entries: &[Entry]) -> bool {
         let fits = first > self.base.index && first <= self.last().index.next();
         if fits {

@@ -1,13 +1,15 @@
-//! What must hold of all members together, looked at after every step of any of them.
+//! The invariants over all members, checked after every step of any of them.
 //!
-//! All checks are incremental: a step costs what it changed. What is remembered of the past is indexed by position, term or
-//! proposal, so that a check is an array access.
+//! All checks are incremental: a step's cost is proportional to what it changed. The history is
+//! indexed by position, term or proposal, so that a check is an array access.
 //!
-//! Three of them are stronger than the Raft paper's figure 3 and find most bugs before harm is done: *nothing is said before what
-//! it promises is durable* (looked at when a message leaves), *a committed entry lies on a quorum's durable logs* (when it is
-//! first committed, and whenever a disk replaces one), and *a read sees all that was committed anywhere when it began*.
+//! Three checks are stronger than the Raft paper's figure 3, and find most bugs before they do
+//! harm: *no message is sent before what it promises is durable* (checked when it leaves), *a
+//! committed entry is in the durable logs of a quorum* (when it is first committed, and whenever a
+//! disk replaces one), and *a read sees everything that was committed anywhere when it began*.
 //!
-//! Quorums are counted here by itself, not by the core's arithmetic, and by the membership that the leader's log had when it counted.
+//! The checker counts quorums itself, without the core's arithmetic, and by the membership that the
+//! leader's log had when it counted.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +25,7 @@ use super::seats::Seats;
 use super::violation::{Judge as Property, Violation, hold};
 use crate::rng::mix;
 
-/// What is known of an entry id: its content, and the term before it.
+/// The known content of an entry id, and the term of the entry before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Variant {
     term: Term,
@@ -37,7 +39,7 @@ struct Committed {
     term: Term,
     payload: u64,
     state: u64,
-    /// Who is a member there.
+    /// The membership at that position.
     seats: Seats,
     /// The term of the leader that committed it: no less than its own.
     by: Term,
@@ -46,9 +48,9 @@ struct Committed {
 /// One proposed payload.
 #[derive(Clone, Copy, Debug)]
 struct Proposal {
-    /// What was committed when it was made.
+    /// The commit index when it was proposed.
     behind: Index,
-    /// Where it was committed; 0 while it was not.
+    /// The index at which it was committed; 0 until then.
     at: Index,
 }
 
@@ -59,7 +61,7 @@ struct OpenRead {
     least: Index,
 }
 
-/// How often interesting things happened: a run in which nothing happens proves nothing.
+/// Counts of notable events. A run in which nothing happens proves nothing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     /// Leaders that took office.
@@ -74,12 +76,12 @@ pub struct Counts {
     pub crashes: u64,
 }
 
-/// Remembers what the properties speak of.
+/// The history that the properties are checked against.
 #[derive(Debug, Default)]
 pub struct Checker {
-    /// How much happened.
+    /// The counts of notable events.
     pub counts: Counts,
-    /// Who the members are of a group that begins.
+    /// The group's initial membership.
     beginners: Seats,
     leaders: Vec<Option<NodeId>>,
     first: Vec<Option<Variant>>,
@@ -87,7 +89,7 @@ pub struct Checker {
     committed: Vec<Committed>,
     proposals: Vec<Proposal>,
     reads: Vec<OpenRead>,
-    /// What each member's disk was when it was last written.
+    /// A summary of each member's disk at its last write.
     disks: Vec<(HardState, EntryId, Snapshot)>,
 }
 
@@ -95,18 +97,18 @@ fn place(number: u64) -> usize {
     usize::try_from(number).unwrap_or(usize::MAX)
 }
 
-/// The state machine: what the state is after `payload` was applied at `index`.
+/// The state machine: returns the state after `payload` is applied at `index`.
 pub(super) fn advance(state: u64, index: Index, payload: u64) -> u64 {
     mix(state ^ mix(index.0 ^ payload.rotate_left(32)))
 }
 
 impl Checker {
-    /// A checker for a group that begins with these.
+    /// A checker for a group with this initial membership.
     pub fn new(beginners: Seats) -> Self {
         Self { beginners, ..Self::default() }
     }
 
-    /// How far anything is known to be committed.
+    /// The highest commit index of any member.
     pub fn commit_index(&self) -> Index {
         Index(self.committed.len() as u64)
     }
@@ -117,7 +119,7 @@ impl Checker {
         EntryId { term, index: self.commit_index() }
     }
 
-    /// Numbers `count` new proposals, from the one returned on.
+    /// Registers `count` new proposals, and returns the first one's number.
     pub fn propose(&mut self, count: u64) -> u64 {
         let proposal = Proposal { behind: self.commit_index(), at: Index(0) };
         let first = self.proposals.len() as u64 + 1;
@@ -130,7 +132,7 @@ impl Checker {
         self.reads.push(OpenRead { node, context, least: self.commit_index() });
     }
 
-    /// How many reads of `node` wait for an answer.
+    /// The number of reads at `node` that wait for an answer.
     pub fn reads_open(&self, node: NodeId) -> usize {
         self.reads.iter().filter(|read| read.node == node).count()
     }
@@ -139,7 +141,7 @@ impl Checker {
         self.committed.get(place(index.0.checked_sub(1)?))
     }
 
-    /// A member appended `range` to its log.
+    /// Checks the entries in `range`, which a member has appended to its log.
     pub fn appended(&mut self, member: &Member, range: EntryRange) -> Result<(), Violation> {
         (range.first.0..=range.last.0).try_for_each(|index| self.check_entry(member, Index(index)))
     }
@@ -154,7 +156,7 @@ impl Checker {
         })
     }
 
-    /// What is known of the id of `seen`; itself, if nothing was.
+    /// The known variant with the id of `seen`. If there is none, `seen` is recorded and returned.
     fn variant(&mut self, index: Index, seen: Variant) -> Variant {
         let at = place(index.0);
         if self.first.len() <= at {
@@ -167,13 +169,15 @@ impl Checker {
         }
     }
 
-    /// Whether a member is the only voter. Nobody joins it, or leaves all others alone.
+    /// Whether a member is the only voter. No membership change here leads to or from a single
+    /// voter.
     fn is_lone(&self, node: NodeId) -> bool {
         self.beginners.is_lone() && self.beginners.voters == 1 << seat_of(node)
     }
 
-    /// A lone voter leads, and appends, before its term is durable. What it loses in a crash nobody else has seen, and it may lead
-    /// that term again.
+    /// Forgets a lone voter's entries of terms after `kept`. It leads and appends before its term
+    /// is durable; no other member has seen what it loses in a crash, and it may lead that term
+    /// again.
     pub fn forget_term_behind(&mut self, lone: NodeId, kept: Term) {
         if !self.is_lone(lone) {
             return;
@@ -184,7 +188,7 @@ impl Checker {
         self.others.retain(|id, _| id.term <= kept);
     }
 
-    /// A lone voter lost entries of a term that it may lead on.
+    /// Forgets the entries that a lone voter lost in a term that it may continue to lead.
     pub fn forget_entries_behind(&mut self, lone: NodeId, last: Index) {
         if self.is_lone(lone) {
             self.first.truncate(place(last.0 + 1));
@@ -192,13 +196,14 @@ impl Checker {
         }
     }
 
-    /// `node` stopped: nobody waits for its reads.
+    /// Records that `node` has stopped, and drops its pending reads.
     pub fn crashed(&mut self, node: NodeId) {
         self.counts.crashes += 1;
         self.reads.retain(|read| read.node != node);
     }
 
-    /// Looks at the member that has just made a step. Its log holds what the step appended; nothing of it is applied yet.
+    /// Checks the member that has just made a step. Its log holds what the step appended, but none
+    /// of that is applied yet.
     pub fn after_step(&mut self, members: &[Member], seat: usize) -> Result<(), Violation> {
         let Some(member) = members.get(seat) else { return Ok(()) };
         let Some(core) = &member.core else { return Ok(()) };
@@ -223,7 +228,8 @@ impl Checker {
         Ok(())
     }
 
-    /// Votes that moved on to a later term can't be told any more, and count.
+    /// Checks that a quorum durably voted for a new leader. A member that has moved on to a later
+    /// term counts, since its vote is no longer known.
     fn check_votes(members: &[Member], leader: &Member, term: Term) -> Result<(), Violation> {
         let id = leader.id();
         let votes = |seat: usize| {
@@ -264,8 +270,8 @@ impl Checker {
         })
     }
 
-    /// The last entry that a leader of an earlier term than this committed. Leaders of later terms may have committed more by the
-    /// time that a candidate of this term hears that it won.
+    /// The last entry committed by a leader of a term before `term`. Leaders of later terms may
+    /// have committed more by the time a candidate of this term learns that it won.
     fn last_committed_before(&self, term: Term) -> EntryId {
         let earlier = |entry: &Committed| entry.by < term;
         let count = self.committed.iter().rposition(earlier).map_or(0, |at| at + 1);
@@ -316,7 +322,7 @@ impl Checker {
         })
     }
 
-    /// A member applied the entry at `index`, and its state is now `state`.
+    /// Checks the entry that a member applied at `index`, and its resulting `state`.
     pub fn applied(
         &self,
         node: NodeId,
@@ -333,7 +339,7 @@ impl Checker {
         })
     }
 
-    /// A member's state becomes that of a snapshot.
+    /// Checks a snapshot that a member installs.
     pub fn installed(&mut self, node: NodeId, snapshot: Snapshot) -> Result<(), Violation> {
         self.counts.installs += 1;
         let known = self.committed_at(snapshot.last.index);
@@ -346,7 +352,7 @@ impl Checker {
         })
     }
 
-    /// A read is granted.
+    /// Checks a granted read.
     pub fn granted(&mut self, node: NodeId, grant: ReadGrant) -> Result<(), Violation> {
         let least = self.close_read(node, grant.context.0)?;
         self.counts.grants += 1;
@@ -355,7 +361,7 @@ impl Checker {
         })
     }
 
-    /// A read will get no answer.
+    /// Closes a read that will get no answer.
     pub fn dropped(&mut self, node: NodeId, context: u64) -> Result<(), Violation> {
         self.close_read(node, context).map(|_| ())
     }
@@ -369,7 +375,7 @@ impl Checker {
         Ok(self.reads.swap_remove(at).least)
     }
 
-    /// Remembers what a disk holds.
+    /// Records a disk's contents.
     pub fn wrote(&mut self, seat: usize, image: &Image) {
         if self.disks.len() <= seat {
             self.disks.resize(seat + 1, Default::default());
@@ -379,7 +385,7 @@ impl Checker {
         }
     }
 
-    /// A member starts from a disk, which must hold what was durable.
+    /// Checks that the disk from which a member starts holds everything that was durable.
     pub fn check_disk(&self, seat: usize, image: &Image) -> Result<(), Violation> {
         let found = image.summary();
         let known = self.disks.get(seat).copied().unwrap_or_default();
@@ -388,7 +394,7 @@ impl Checker {
         })
     }
 
-    /// A write is about to become durable.
+    /// Checks a write that is about to become durable.
     pub fn check_write(&self, node: NodeId, image: &Image, write: &Write) -> Result<(), Violation> {
         if let Some(new) = write.hard_state {
             let old = image.hard_state;
@@ -409,7 +415,8 @@ impl Checker {
         let Some(known) = self.committed_at(*first) else { return Ok(()) };
         let held = image.log.term_at(*first) == Some(known.term);
         let stays = entries.first().is_some_and(|entry| entry.meta.term == known.term);
-        // A leader of a term before the one in which it was committed may not have had it; its write may come late to the disk.
+        // A leader from before the entry's commit may have lacked it, and that leader's write may
+        // reach the disk late.
         let is_older = write.hard_state.unwrap_or(image.hard_state).term < known.by;
         hold(!held || stays || is_older, Property::DurableQuorum, || {
             format!("node {node} replaces the committed entry {}/{first} on disk", known.term)
@@ -423,7 +430,8 @@ fn convict_past(broken: quorate_raft::Broken, node: NodeId) -> Violation {
     Violation::new(judge, format!("node {node}: {broken}"))
 }
 
-/// An entry is first committed at `leader`. A step that leaves a joint configuration may count by the one or by the other.
+/// Checks that an entry first committed at `leader` is durable on a quorum. A step that leaves a
+/// joint configuration may count by the old membership or the new.
 fn check_quorum(members: &[Member], leader: &Member, id: EntryId) -> Result<(), Violation> {
     let holds =
         |seat: usize| members.get(seat).is_some_and(|member: &Member| member.disk.vouches_for(id));
@@ -434,7 +442,7 @@ fn check_quorum(members: &[Member], leader: &Member, id: EntryId) -> Result<(), 
     })
 }
 
-/// A leader of a later term was elected before `id` was committed: it must hold it all the same.
+/// Checks that the leaders of later terms hold `id`, although they were elected before its commit.
 fn check_later_leaders(members: &[Member], id: EntryId, term: Term) -> Result<(), Violation> {
     for member in members {
         let Some(view) = member.core.as_ref().map(quorate_raft::Core::view) else { continue };
@@ -449,8 +457,8 @@ fn check_later_leaders(members: &[Member], id: EntryId, term: Term) -> Result<()
     Ok(())
 }
 
-/// Whether all that a message promises is durable at its sender, in the moment it leaves. `acknowledged` is the term of the entry
-/// that it acknowledges, if it does.
+/// Checks that everything a message promises is durable at its sender when it leaves.
+/// `acknowledged` is the term of the entry that it acknowledges, if any.
 pub(crate) fn check_promise(
     member: &Member,
     to: NodeId,
@@ -490,7 +498,7 @@ fn is_durable(member: &Member, index: Index, term: Option<Term>) -> bool {
         || (log.term_at(index).is_some() && log.term_at(index) == term)
 }
 
-/// What a later state is held against.
+/// Saves the core's state, against which its next one is checked.
 pub(crate) fn remember(member: &mut Member) {
     member.past = member.core.as_ref().map(Past::of);
 }

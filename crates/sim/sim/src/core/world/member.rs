@@ -1,4 +1,5 @@
-//! One member with everything a driver owes the core: content of entries, disk, held-back messages, state machine.
+//! One member with everything a driver provides for the core: entry contents, a disk, held-back
+//! messages and a state machine.
 
 use std::collections::VecDeque;
 
@@ -18,12 +19,12 @@ use crate::mutants::driver as bugs;
 /// A message with its entries.
 pub type Wire = Message<Vec<Entry>>;
 
-/// What goes from member to member.
+/// The content of a parcel between members.
 #[derive(Clone, Debug)]
 pub enum Body {
     /// A message of the core.
     Message(Wire),
-    /// A snapshot, whole.
+    /// A whole snapshot.
     Snapshot {
         /// The sender's term.
         term: Term,
@@ -32,34 +33,34 @@ pub enum Body {
     },
 }
 
-/// Something on its way.
+/// A message or snapshot in flight.
 #[derive(Clone, Debug)]
 pub struct Parcel {
-    /// Who sent it.
+    /// The sender.
     pub from: NodeId,
-    /// Who should get it.
+    /// The receiver.
     pub to: NodeId,
-    /// What it is.
+    /// The content.
     pub body: Body,
 }
 
-/// An event, with what the core does not see of it.
+/// An event, including the contents that the core does not see.
 #[derive(Clone, Debug)]
 pub enum Input {
-    /// The deadline is here.
+    /// The core's deadline has come.
     Wake,
-    /// Something arrived.
+    /// A parcel arrived.
     Arrival {
-        /// Who sent it.
+        /// The sender.
         from: NodeId,
-        /// What it is.
+        /// The content.
         body: Body,
     },
     /// `count` payloads from `first` on.
     Propose {
         /// The first payload.
         first: u64,
-        /// How many.
+        /// The number of payloads.
         count: u64,
     },
     /// A linearizable read.
@@ -76,18 +77,18 @@ pub enum Input {
     Gone(NodeId),
     /// [`Event::Silent`].
     Silent(NodeId),
-    /// A snapshot was sent, or not.
+    /// A snapshot transfer has ended.
     SnapshotSent {
-        /// To whom.
+        /// The receiver.
         to: NodeId,
-        /// Its end, if it arrived.
+        /// The snapshot's last entry, if it arrived.
         last: Option<EntryId>,
     },
-    /// Save the state, and drop the log up to here.
+    /// Saves the state, and compacts the log up to this index.
     Compact(Index),
-    /// Hand leadership over.
+    /// Transfers leadership.
     Transfer(NodeId),
-    /// Change who is a member.
+    /// Changes the membership.
     Change(Seats),
 }
 
@@ -95,8 +96,8 @@ pub enum Input {
 struct Held {
     after: IoToken,
     parcel: Parcel,
-    /// The term of the entry that an acknowledgement speaks of, as it was when it was made: a later leader may have replaced
-    /// that entry in memory, and the disk still holds what was acknowledged.
+    /// The term of the acknowledged entry when the acknowledgement was made. A later leader may
+    /// have replaced that entry in memory, while the disk still holds what was acknowledged.
     acknowledged: Option<Term>,
 }
 
@@ -115,7 +116,7 @@ pub struct Member {
     pub config: Config,
     /// Its core, while it runs.
     pub core: Option<Core>,
-    /// What its next state is held against.
+    /// The previous state, against which its next one is checked.
     pub past: Option<Past>,
     /// Its disk.
     pub disk: Disk,
@@ -123,13 +124,13 @@ pub struct Member {
     pub log: Shelf,
     /// Its state machine in memory.
     pub state: Snapshot,
-    /// After how many more effects of its next step it crashes.
+    /// The number of effects of its next step after which it crashes.
     pub doom: Option<u32>,
-    /// It does not start again.
+    /// Whether it is down permanently.
     pub is_gone: bool,
     /// A bug of the driver that is switched on, by its number; see [`mutants`](crate::mutants).
     pub bug: u16,
-    /// Who was a member by its log before its last step.
+    /// The membership in its log before its last step.
     pub counted: Seats,
     held: VecDeque<Held>,
     metas: Vec<EntryMeta>,
@@ -156,12 +157,12 @@ impl Member {
         }
     }
 
-    /// Which member it is.
+    /// The member's id.
     pub fn id(&self) -> NodeId {
         self.config.id
     }
 
-    /// Starts with what the disk gives back.
+    /// Starts the member from its disk.
     ///
     /// # Errors
     /// The disk breaks an invariant.
@@ -190,7 +191,7 @@ impl Member {
         Ok(())
     }
 
-    /// The process stops. What it had in memory is gone.
+    /// Stops the process, which loses everything in memory.
     pub fn stop(&mut self) {
         self.core = None;
         self.past = None;
@@ -264,7 +265,7 @@ impl Member {
         }
     }
 
-    /// Makes `count` of the oldest writes durable, and says the newest token.
+    /// Makes `count` of the oldest writes durable, and returns the newest token.
     pub(crate) fn sync(
         &mut self,
         count: usize,
@@ -292,7 +293,8 @@ impl Member {
         Ok(newest)
     }
 
-    /// Puts a write into the disk's queue, and its entries into the log in memory. Says what was appended.
+    /// Queues a write on the disk, and puts its entries into the log in memory. Returns the
+    /// appended range.
     pub(crate) fn begin_write(
         &mut self,
         io: &Io,
@@ -339,7 +341,7 @@ impl Member {
         }
     }
 
-    /// What `quorate-node` writes along with every write.
+    /// The hard state, which `quorate-node` includes in every write.
     fn hard_state(&self) -> Option<HardState> {
         let View { term, vote, commit, .. } = self.core.as_ref()?.view();
         Some(HardState { term, vote, commit })
@@ -399,7 +401,7 @@ impl Member {
         Ok(())
     }
 
-    /// Writes are durable: what waited for them may leave.
+    /// Releases the held messages whose writes are now durable.
     pub(crate) fn let_go(&mut self, outbox: &mut Vec<Parcel>) -> Result<(), Violation> {
         for _ in 0..self.held.len() {
             let Some(held) = self.held.pop_front() else { break };
@@ -412,7 +414,7 @@ impl Member {
         Ok(())
     }
 
-    /// Sends the state to a peer whose next entry the log holds no more.
+    /// Sends the state to a peer whose next entry has been compacted.
     pub(crate) fn send_snapshot(&self, to: NodeId, announce: bool, outbox: &mut Vec<Parcel>) {
         let Some(core) = &self.core else { return };
         let (term, mut snapshot) = (core.view().term, self.state);
@@ -447,7 +449,7 @@ impl Member {
         Ok(())
     }
 
-    /// The log is dropped up to here, after the state was saved.
+    /// Saves the state, and compacts the log up to `upto`.
     pub(crate) fn compact(&mut self, upto: Index) {
         let before = self.disk.image.checkpoint.state;
         self.disk.image.checkpoint = self.state;
@@ -459,12 +461,13 @@ impl Member {
     }
 }
 
-/// What the core is told of a snapshot.
+/// A snapshot's metadata, as the core sees it.
 fn meta_of(snapshot: &Snapshot) -> SnapshotMeta {
     SnapshotMeta { last: snapshot.last, membership: snapshot.seats.membership() }
 }
 
-/// The entries an append stands for: of the event of the same step, or of the core's own, when it changes the members to `newest`.
+/// The entries of an append: those from the same step's input, or the core's own. A membership
+/// entry holds `newest`.
 fn content(append: Append, input: &Input, newest: &Membership) -> Option<Vec<Entry>> {
     let entry =
         |term, kind, payload, bytes| Entry { meta: EntryMeta { term, kind, bytes }, payload };

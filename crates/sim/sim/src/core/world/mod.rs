@@ -1,8 +1,9 @@
-//! Members of one group with their disks, and the checker that looks at every step. It has no clock and no network: whoever plays
-//! with it says which member steps when, and carries what they send.
+//! The members of one group with their disks, and the checker that verifies every step. There is no
+//! clock and no network: the caller decides which member steps when, and delivers the messages.
 //!
-//! Every sequence of calls is a legal run, as long as messages are delivered to whom they are sent: a member that is not woken is
-//! paused, a message that is not delivered is lost, a write that is not synced is slow. So a run can be cut down call by call.
+//! Every sequence of calls is a legal run, as long as messages go only to their addressees: a
+//! member that is not woken is paused, a message that is not delivered is lost, and a write that is
+//! not synced is slow. So a run can be shrunk call by call.
 
 mod atlas;
 mod disk;
@@ -29,11 +30,11 @@ pub use violation::{Judge, Violation};
 /// All members of one group.
 #[derive(Debug)]
 pub struct World {
-    /// In order of their ids, which begin at 1.
+    /// The members in the order of their ids, which begin at 1.
     pub members: Vec<Member>,
-    /// Who looks at them.
+    /// The checker of their steps.
     pub checker: Checker,
-    /// What was sent and not taken yet.
+    /// The sent parcels that the caller has not taken yet.
     pub outbox: Vec<Parcel>,
     /// Whether snapshots are announced before they are sent.
     pub announce: bool,
@@ -47,13 +48,13 @@ pub fn id_of(seat: usize) -> NodeId {
     NodeId(seat as u64 + 1)
 }
 
-/// Where the member with this id sits.
+/// The seat of the member with this id.
 pub fn seat_of(id: NodeId) -> usize {
     usize::try_from(id.0.wrapping_sub(1)).unwrap_or(usize::MAX)
 }
 
 impl World {
-    /// Fresh members, none of which runs: `voters`, and behind them `learners`.
+    /// Fresh members, none of which runs: first `voters`, then `learners`.
     pub fn new(config: &Config, voters: usize, learners: usize) -> Self {
         let first = Seats::of(&Membership {
             learners: (voters..voters + learners).map(id_of).collect(),
@@ -80,12 +81,12 @@ impl World {
         self.members.get(seat).filter(|member| member.core.is_some())
     }
 
-    /// What a running member shows.
+    /// The view of a running member's core.
     pub fn view(&self, seat: usize) -> Option<quorate_raft::View<'_>> {
         self.members.get(seat)?.core.as_ref().map(quorate_raft::Core::view)
     }
 
-    /// How many reads the last step has granted; each is told once.
+    /// Takes the number of reads that the last step granted.
     pub(crate) fn take_granted_reads(&mut self) -> usize {
         self.effects.reads.drain(..).count()
     }
@@ -100,7 +101,7 @@ impl World {
             return Ok(());
         }
         if member.disk.damage.is_some() && member.bug != bugs::TORN_FOR_DAMAGED {
-            // It reads all of its disk, and says where it is damaged.
+            // Recovery reads the whole disk, and reports the damage.
             member.is_gone = true;
             return Ok(());
         }
@@ -111,10 +112,10 @@ impl World {
         self.checker.after_step(&self.members, seat)
     }
 
-    /// Power is lost at a member; the `kept` oldest of its pending writes made it to the disk.
+    /// Cuts a member's power. The `kept` oldest of its pending writes reach the disk.
     ///
     /// # Errors
-    /// One of those writes breaks a promise.
+    /// One of those writes violates a property.
     pub fn crash(&mut self, seat: usize, kept: usize) -> Result<(), Violation> {
         let Some(member) = self.members.get_mut(seat) else { return Ok(()) };
         if member.core.is_none() {
@@ -129,10 +130,10 @@ impl World {
         Ok(())
     }
 
-    /// A process is killed; the system still writes all that it was given.
+    /// Kills a process. The operating system still completes all its writes.
     ///
     /// # Errors
-    /// One of those writes breaks a promise.
+    /// One of those writes violates a property.
     pub fn kill(&mut self, seat: usize) -> Result<(), Violation> {
         if self.running(seat).is_some() { self.stop(seat, usize::MAX) } else { Ok(()) }
     }
@@ -149,7 +150,8 @@ impl World {
         Ok(())
     }
 
-    /// A member's disk does not hold any more what was acknowledged. It is gone, unless the atlas lets it come back.
+    /// Handles a disk that has lost acknowledged data. Its member is gone, unless the atlas lets it
+    /// come back.
     fn lost(&mut self, seat: usize) {
         let may_return = self.atlas.lose(seat);
         let Some(member) = self.members.get_mut(seat) else { return };
@@ -160,7 +162,7 @@ impl World {
         }
     }
 
-    /// The drive of a member begins to report syncs of what it holds only in its cache.
+    /// Makes a member's drive acknowledge syncs of data that is only in its cache.
     pub fn lie(&mut self, seat: usize) {
         if self.atlas.may_lose(seat)
             && let Some(member) = self.members.get_mut(seat)
@@ -169,7 +171,7 @@ impl World {
         }
     }
 
-    /// A part of a member's disk is damaged: a bit flipped, or a write went to the wrong place.
+    /// Damages a part of a member's disk, as a flipped bit or a misdirected write would.
     pub fn damage(&mut self, seat: usize, part: Part) {
         if self.atlas.may_stop(seat)
             && let Some(member) = self.members.get_mut(seat)
@@ -178,10 +180,10 @@ impl World {
         }
     }
 
-    /// A member's disk is empty, and its process dead.
+    /// Crashes a member, and wipes its disk.
     ///
     /// # Errors
-    /// A write that was under way breaks a promise.
+    /// A pending write violates a property.
     pub fn wipe(&mut self, seat: usize) -> Result<(), Violation> {
         if !self.atlas.may_lose(seat) {
             return Ok(());
@@ -193,7 +195,7 @@ impl World {
         Ok(())
     }
 
-    /// The `count` oldest pending writes of a member become durable, and it hears of it.
+    /// Makes the `count` oldest pending writes of a member durable, and notifies its core.
     ///
     /// # Errors
     /// A property is broken.
@@ -246,7 +248,7 @@ impl World {
         self.step(seat, now, Input::Read(context))
     }
 
-    /// The state is saved, and the log dropped but for its `kept` newest applied entries.
+    /// Saves the state, and compacts the log except for its `kept` newest applied entries.
     ///
     /// # Errors
     /// A property is broken.
@@ -260,17 +262,19 @@ impl World {
         self.step(seat, now, Input::Compact(upto))
     }
 
-    /// How far a member may drop its log and keep its `kept` newest applied entries; `None` if there is nothing to drop.
+    /// The index up to which a member may compact its log while retaining its `kept` newest applied
+    /// entries; `None` if there is nothing to compact.
     pub fn compactable(&self, seat: usize, kept: u64) -> Option<Index> {
         let view = self.view(seat)?;
         let upto = Index(view.emitted.min(view.durable).0.saturating_sub(kept));
-        // What a snapshot brought is in the state machine only when it is durable.
+        // An installed snapshot is in the state machine only once it is durable.
         let installing = |write: &Write| write.install.is_some();
         let waits = self.members.get(seat)?.disk.queue.iter().any(installing);
         (upto > view.compacted.index && !waits).then_some(upto)
     }
 
-    /// Gives one event to a member, does what its core wants, and looks at what has become of it. `None`: it does not run.
+    /// Gives one event to a member, carries out its core's effects, and checks the result. `None`
+    /// if the member does not run.
     ///
     /// # Errors
     /// A property is broken.
@@ -307,7 +311,7 @@ impl World {
             member.let_go(&mut self.outbox)?;
         }
         if member.disk.is_full && !effects.io.is_empty() {
-            // The write is refused, and the process ends before it says anything of it.
+            // The write fails, and the process ends before it sends anything about it.
             self.kill(seat)?;
             return Ok(Some(verdict));
         }
@@ -353,7 +357,7 @@ impl World {
         Ok(())
     }
 
-    /// The process dies after `units` of the effects of this step were carried out.
+    /// Crashes the process after carrying out `units` of this step's effects.
     fn die_within(
         &mut self,
         seat: usize,
@@ -377,7 +381,8 @@ impl World {
     }
 }
 
-/// Honest peers never contradict the protocol, and a driver that keeps its contract is never refused.
+/// Checks that no input is rejected: correct peers never contradict the protocol, and the driver
+/// keeps its contract.
 fn check_verdict(member: &Member, input: &Input, verdict: Verdict) -> Result<(), Violation> {
     let arrived = matches!(input, Input::Arrival { .. });
     let malformed =
@@ -389,7 +394,7 @@ fn check_verdict(member: &Member, input: &Input, verdict: Verdict) -> Result<(),
     })
 }
 
-/// Only who lost what it had acknowledged is taken for somebody who did.
+/// Checks that a member is reported to have lost acknowledged entries only if it has.
 fn check_losses(atlas: &Atlas, effects: &Effects) -> Result<(), Violation> {
     effects.notices.iter().try_for_each(|notice| {
         let Notice::AcknowledgedLost { member, .. } = *notice else { return Ok(()) };
@@ -399,7 +404,7 @@ fn check_losses(atlas: &Atlas, effects: &Effects) -> Result<(), Violation> {
     })
 }
 
-/// The disk faults that a running member can hear of.
+/// The disk faults that can be reported to a running member.
 pub fn fault_of(number: u64) -> Fault {
     match number % 3 {
         0 => Fault::DiskFull,

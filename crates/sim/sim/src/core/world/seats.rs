@@ -1,30 +1,32 @@
-//! Who is a member, by seats: what an entry that changes it holds in this world, where content is one number.
+//! A membership as bit sets of seats. It fits into an entry of this world, whose content is one
+//! number.
 
 use quorate_raft::{Membership, NodeId};
 
 use super::{id_of, seat_of};
 
-/// Marks a number that is a membership and no proposal's.
+/// Marks a payload as a membership rather than a proposal.
 const MARK: u64 = 1 << 63;
 
-/// How long a lease is, in milliseconds, where there is one: less than the shortest election timeout of these worlds.
+/// The duration of a lease in milliseconds: less than the shortest election timeout of these
+/// worlds.
 const LEASE_MS: u32 = 875;
 
-/// Members as bits, by seat.
+/// A membership as bit sets of seats.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Seats {
-    /// Those that vote.
+    /// The voters.
     pub voters: u8,
-    /// In a joint configuration, those that voted before and count as well.
+    /// In a joint configuration, the outgoing voters, which also count.
     pub outgoing: u8,
-    /// Those that only listen.
+    /// The learners.
     pub learners: u8,
-    /// Leaders may answer reads alone.
+    /// Whether leaders may serve reads under a lease.
     pub lease: bool,
 }
 
 impl Seats {
-    /// Of a membership.
+    /// Converts from the core's membership.
     pub fn of(membership: &Membership) -> Self {
         let bits = |part: &std::collections::BTreeSet<NodeId>| {
             part.iter().fold(0, |set, node| set | 1_u8 << (seat_of(*node) % 8))
@@ -38,7 +40,7 @@ impl Seats {
         }
     }
 
-    /// As the core knows it.
+    /// Converts to the core's membership.
     pub fn membership(self) -> Membership {
         let ids = |set: u8| (0..8).filter(|seat| set >> seat & 1 == 1).map(id_of).collect();
         Membership {
@@ -49,34 +51,36 @@ impl Seats {
         }
     }
 
-    /// The content of an entry that makes them the members.
+    /// Encodes this membership as an entry's content.
     pub fn to_payload(self) -> u64 {
         let lease = u8::from(self.lease);
         MARK | u64::from_le_bytes([self.voters, self.outgoing, self.learners, lease, 0, 0, 0, 0])
     }
 
-    /// What [`Self::to_payload`] made; `None`: it is a proposal's, or nobody's.
+    /// Decodes the result of [`Self::to_payload`]; `None` for any other payload.
     pub fn from_payload(payload: u64) -> Option<Self> {
         let [voters, outgoing, learners, lease, ..] = payload.to_le_bytes();
         let lease = lease != 0;
         (payload & MARK != 0).then_some(Self { voters, outgoing, learners, lease })
     }
 
-    /// Whether those at the seats for which `has` holds decide: a majority of the voters, and of those of before.
+    /// Whether the seats for which `has` holds are a quorum: a majority of the voters, and of the
+    /// outgoing voters.
     pub fn is_quorum(self, has: impl Fn(usize) -> bool) -> bool {
         let with = (0..8).filter(|seat| has(*seat)).fold(0_u8, |set, seat| set | 1 << seat);
         let decides = |part: u8| 2 * (part & with).count_ones() > part.count_ones();
         decides(self.voters) && (self.outgoing == 0 || decides(self.outgoing))
     }
 
-    /// Whether one member decides alone.
+    /// Whether one member is a quorum by itself.
     pub fn is_lone(self) -> bool {
         self.voters.is_power_of_two() && self.outgoing == 0
     }
 
-    /// Another one that an operator might want, of members at the first `seats`: a voter less, a learner more, a learner that votes, or
-    /// other voters altogether. There are always two voters at least. `None`: there is no such change. Where there `may_be_leases`, half of
-    /// the changes only begin them or end them.
+    /// Draws a membership change among the first `seats` seats: one voter fewer, one more learner,
+    /// a promotion, or a different set of voters. At least two voters always remain; `None` if the
+    /// drawn change is impossible. With `may_be_leases`, half of the changes only turn leases on or
+    /// off.
     pub fn drawn(self, draw: u64, seats: usize, may_be_leases: bool) -> Option<Self> {
         if may_be_leases && draw >> 8 & 1 == 1 {
             return (self.outgoing == 0).then_some(Self { lease: draw >> 9 & 1 == 1, ..self });
@@ -104,7 +108,8 @@ impl Seats {
         (voters.count_ones() >= 2).then_some(Self { voters, outgoing: 0, learners, ..self })
     }
 
-    /// The same where nobody ever sat at `gone`; `None`: nobody would vote.
+    /// This membership with the seat `gone` removed and later seats shifted down; `None` if no
+    /// voter remains.
     pub fn without(self, gone: usize) -> Option<Self> {
         let below = (0..gone).fold(0_u8, |set, seat| set | 1 << seat);
         let moved = |set: u8| set & below | set >> 1 & !below;

@@ -1,4 +1,4 @@
-//! What disks do to members.
+//! Tests of how disk faults affect members.
 
 use quorate_raft::{Config, EntryId, Index, Mono, Term};
 
@@ -6,7 +6,7 @@ use super::{Part, Snapshot, World, Write};
 
 const DAY_NS: u64 = 86_400_000_000_000;
 
-/// The last of so many voters is spare.
+/// A running group whose last voter is spare.
 fn world(voters: usize) -> World {
     let mut world = World::new(&Config::default(), voters, 0);
     world.atlas.spare = 1 << (voters - 1);

@@ -1,8 +1,8 @@
-//! What a judge says of a run that must not have happened.
+//! The properties that are checked, and the report of a violation.
 
 use std::fmt;
 
-/// Which property is broken. The first five are the Raft paper's (figure 3).
+/// A checked property. The first five are the Raft paper's (figure 3).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum Judge {
@@ -12,17 +12,17 @@ pub enum Judge {
     LeaderAppendOnly,
     /// Two logs with the same id at a position agree up to there.
     LogMatching,
-    /// What is committed is in the log of every later leader.
+    /// A committed entry is in the log of every later leader.
     LeaderCompleteness,
-    /// Nobody applies something else at a position.
+    /// No two members apply different entries at the same index.
     StateMachineSafety,
-    /// Nothing is said before what it promises is durable.
+    /// No message is sent before what it promises is durable.
     Promise,
     /// Term, vote, commit and applied never go back on disk.
     DiskMonotony,
     /// A leader commits by counting only entries of its own term (5.4.2).
     CommitRule,
-    /// A committed entry lies on a quorum's durable logs.
+    /// A committed entry is in the durable logs of a quorum.
     DurableQuorum,
     /// A read sees everything that was committed before it.
     ReadLinearizability,
@@ -40,34 +40,34 @@ pub enum Judge {
     Panic,
     /// The same seed gives the same run.
     Determinism,
-    /// What clients saw is what etcd promises (`quorate-check`).
+    /// The clients' histories satisfy etcd's guarantees (`quorate-check`).
     History,
-    /// What a client was told of can be read at once where it was told.
+    /// A revision that a member has reported to a client is readable there at once.
     Visibility,
-    /// What was taken for a time is given back: slots, permits, buffers, files.
+    /// Every temporary resource is released: slots, permits, buffers, files.
     Conservation,
-    /// Damaged bytes are never taken for good ones.
+    /// Corrupt bytes are never accepted as valid.
     Corruption,
 }
 
-/// A broken property, with what was seen.
+/// A violated property, with the evidence.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{judge:?}: {detail}")]
 pub struct Violation {
-    /// Which property.
+    /// The property.
     pub judge: Judge,
-    /// What was seen.
+    /// The evidence.
     pub detail: String,
 }
 
 impl Violation {
-    /// Convicts by `judge`, because of `detail`.
+    /// A violation of the property `judge`, with `detail` as evidence.
     pub fn new(judge: Judge, detail: impl fmt::Display) -> Self {
         Self { judge, detail: detail.to_string() }
     }
 
-    /// Whether two runs failed in the same way: the same property, told in the same words. Numbers may differ, and so may values,
-    /// which stand behind a bracket or in quotes.
+    /// Whether two runs failed in the same way: the same property, with the same wording. Numbers
+    /// may differ, and so may values, which follow a bracket or a quote.
     pub(crate) fn is_like(&self, other: &Self) -> bool {
         self.judge == other.judge && self.words().eq(other.words())
     }
