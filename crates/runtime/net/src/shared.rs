@@ -1,4 +1,4 @@
-//! What the threads of a transport share.
+//! The state that the threads of a transport share.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

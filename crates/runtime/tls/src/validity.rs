@@ -6,7 +6,7 @@ use rustls::pki_types::CertificateDer;
 
 use crate::{Tls, certificate};
 
-/// What a dated item is used for.
+/// The use of a dated item.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DatedKind {
     /// A certificate that this side presents, or one of its chain.
