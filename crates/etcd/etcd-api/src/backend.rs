@@ -172,7 +172,9 @@ pub trait Backend: Clone + Send + Sync + 'static {
         change: MembersChange,
     ) -> impl Future<Output = Result<u64, ServerError>> + Send {
         let _ = (caller, change);
-        std::future::ready(Err(ServerError::Unimplemented("this server's members stay")))
+        std::future::ready(Err(ServerError::Unimplemented(
+            "this server does not support membership changes",
+        )))
     }
 
     /// The same on the server's own authority, which is `root`'s. Never for a client's request.
@@ -271,7 +273,12 @@ pub trait Backend: Clone + Send + Sync + 'static {
         level: u32,
     ) -> impl Future<Output = Result<(), ServerError>> + Send {
         let _ = caller;
-        async move { Err(ServerError::LevelRefused(level, "this server has no levels".to_owned())) }
+        async move {
+            Err(ServerError::LevelRefused(
+                level,
+                "this server does not support feature levels".to_owned(),
+            ))
+        }
     }
 
     /// Adds the families that only this kind of server has to `/metrics`.
@@ -473,7 +480,7 @@ pub enum ServerError {
     ReadTooLarge(usize),
     /// The write was applied, but the result of its ranges has grown since admission and is not
     /// returned.
-    #[error("request was carried out, and its answer is too large")]
+    #[error("request was applied, but its response is too large")]
     AnswerTooLarge,
     /// More alarms are raised than a cluster can have; the new one was not raised.
     #[error("too many alarms are raised")]
@@ -524,7 +531,7 @@ pub enum ServerError {
     Members(#[from] MembersError),
     /// A stream was ended because its pinned state retained too much space. A retry gets a newer
     /// state.
-    #[error("the state of this stream kept too much space; ask again")]
+    #[error("the stream was canceled because its old state retained too much disk space; retry")]
     ViewTakenBack,
     /// A watch stream was ended because its caller may no longer read all that it watches.
     #[error("permissions have changed; watch again")]

@@ -96,7 +96,7 @@ pub fn examine_key_space(
 
 fn refusal(name: &str, kind: &str) -> HealthFinding {
     if kind == "other_directory" {
-        let what = format!("{name} has called with another data directory than its own.");
+        let what = format!("{name} has connected with a data directory that is not its own.");
         return MEMBER_WIPED.finding(Warning, what);
     }
     PEER_REFUSED.finding(Warning, format!("A connection of {name} was refused: {kind}."))

@@ -464,7 +464,7 @@ macro_rules! proposed_with_room {
             $front.propose(quorate_etcd_kv::Command::$kind($request)).await?;
         let quorate_etcd_kv::Reply::$kind(mut response) = answer else {
             return Err($crate::backend::ServerError::Internal(
-                "a command was answered with a reply of another kind".into(),
+                "the reply's kind does not match the command".into(),
             ));
         };
         $front.complete(&mut response.header);

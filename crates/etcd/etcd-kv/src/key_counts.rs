@@ -139,7 +139,8 @@ impl KeyCounts {
 impl CountedSpans {
     fn around(&mut self, position: &[u8]) -> (&[u8], &mut CountedSpan) {
         let mut before = self.by_start.range_mut::<[u8], _>((Unbounded, Included(position)));
-        let (start, span) = before.next_back().expect("the first span begins before all");
+        let (start, span) =
+            before.next_back().expect("the first span begins at the empty position");
         (start, span)
     }
 

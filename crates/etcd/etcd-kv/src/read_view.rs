@@ -51,7 +51,7 @@ impl ReadView<'_> {
         let bytes = self
             .view
             .get(REV, &key)?
-            .ok_or_else(|| schema::malformed(REV, "history, a missing change", &key))?;
+            .ok_or_else(|| schema::malformed(REV, "history (a change is missing)", &key))?;
         decode_pair(&key, bytes)
     }
 }

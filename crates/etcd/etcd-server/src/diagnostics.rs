@@ -60,7 +60,7 @@ pub(crate) fn disk_error(shared: &Shared) -> Option<String> {
 pub(crate) fn damage_error(shared: &Shared) -> Option<String> {
     let damage = shared.config.known_damage.as_ref()?;
     Some(format!(
-        "a file is damaged, and nobody could replace this member when it started: {damage}"
+        "a file is damaged, and this member could not be replaced when it started: {damage}"
     ))
 }
 
@@ -105,7 +105,7 @@ impl LeaderMonitor {
                     "no leader: nothing is written, and only serializable reads are answered"
                 );
                 if is_outvoted {
-                    tracing::warn!(%unreachable, "a witness may know of writes that this member lacks: start who is unreachable");
+                    tracing::warn!(%unreachable, "a witness may know of writes that this member lacks: start the unreachable members");
                 }
             }
         }

@@ -152,7 +152,12 @@ impl LeaderTasks {
         let streams = views.take_back(file_bytes);
         if streams > 0 {
             metrics.views_taken_back.add(streams as u64);
-            tracing::warn!(file_bytes, bound_bytes, streams, "old states of clients taken back");
+            tracing::warn!(
+                file_bytes,
+                bound_bytes,
+                streams,
+                "canceled client streams that pinned old states"
+            );
         }
     }
 
@@ -169,7 +174,12 @@ impl LeaderTasks {
         let streams = views.take_back_older_half(STREAMS_SPARED);
         if streams > 0 {
             metrics.views_taken_back.add(streams as u64);
-            tracing::warn!(pinned_bytes, bound_bytes, streams, "old states of clients taken back");
+            tracing::warn!(
+                pinned_bytes,
+                bound_bytes,
+                streams,
+                "canceled client streams that pinned old states"
+            );
         }
     }
 

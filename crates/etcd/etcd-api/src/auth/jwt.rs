@@ -36,7 +36,7 @@ pub enum JwtError {
     #[error("sign-method must be EdDSA, or one of RS, PS, ES, HS with 256, 384 or 512")]
     Method,
     /// There is no key to verify tokens with.
-    #[error("priv-key is missing or empty, and there is no pub-key that would do")]
+    #[error("priv-key is missing or empty, and there is no usable pub-key")]
     NoKey,
     /// The private key does not fit the method.
     #[error("priv-key holds no key for this sign-method")]

@@ -69,7 +69,9 @@ pub fn mix_entropy_with(mix: fn(&mut [u8])) {
 /// Cryptographically secure random bytes.
 pub(crate) fn random<const N: usize>() -> Result<[u8; N], crate::backend::ServerError> {
     let mut bytes = [0; N];
-    let failed = |_| crate::backend::ServerError::Internal("the system gives no randomness".into());
+    let failed = |_| {
+        crate::backend::ServerError::Internal("the system's random number generator failed".into())
+    };
     aws_lc_rs::rand::fill(&mut bytes).map_err(failed)?;
     if let Some(mix) = ENTROPY.get() {
         mix(&mut bytes);

@@ -72,7 +72,9 @@ async fn relay<B: Backend>(front: &Front<B>, member: u64) -> Result<AdviceRespon
     let health = answer.and_then(|json| serde_json::from_slice::<ProcessHealth>(&json).ok());
     // The console of an older release answers with JSON too.
     let health = health.filter(|health| health.member == member);
-    let silent = || Status::failed_precondition("it hangs, or is an older release");
+    let silent = || {
+        Status::failed_precondition("the member did not answer: it hangs, or runs an older release")
+    };
     let health = health.ok_or_else(silent)?;
     // A witness has no users, so it cannot authorize access to other members' details.
     health_response(&if front.backend.is_witness() { health.codes_only() } else { health })

@@ -113,10 +113,8 @@ pub fn check_member_loss(
     let knows_regions = subsystems.all().iter().any(|it| it.name() == REGIONS_SUBSYSTEM);
     let reason = match verdict {
         Ok(()) if knows_regions => return Ok(()),
-        Ok(()) => {
-            "only a member with --tikv, whose store is open, can tell whether regions need it"
-                .to_owned()
-        }
+        Ok(()) => "only a member with --tikv and an open store can check whether regions need it"
+            .to_owned(),
         Err(why @ (UnsafeStep::Majority { .. } | UnsafeStep::LastCopy { .. })) => {
             format!("regions would lose their majority or their data ({why})")
         }

@@ -328,7 +328,7 @@ impl<B: Backend> Drop for Leaving<B> {
             };
             runtime.spawn(async move {
                 if let Err(error) = delete_if(&front, key, unchanged).await {
-                    tracing::debug!(%error, "a place in a line is given up by its lease");
+                    tracing::debug!(%error, "failed to delete a waiter's key; it stays until its lease expires");
                 }
             });
         }

@@ -30,7 +30,7 @@ use crate::{
 };
 
 /// The error text for a client that was too slow.
-const STALLED: &str = "the client took too little of the stream for too long";
+const STALLED: &str = "the client read the stream too slowly for too long";
 
 /// The bytes that a connection must read from all its guarded streams, on average, between two
 /// checks. A client that trickles would otherwise hold its permit forever.

@@ -242,7 +242,7 @@ impl Head {
             Ok(())
         };
         file.walk(|name| buckets.contains(&name), note)?;
-        ensure!(head.has_meta, "it is no database of etcd: it has no bucket {META}");
+        ensure!(head.has_meta, "it is not an etcd database: it has no bucket {META}");
         let is_known =
             schema::minor_version(&head.version).is_some_and(|it| it <= schema::VERSION_NEWEST);
         ensure!(
@@ -258,7 +258,7 @@ impl Head {
             let number = value.try_into().ok().map(u64::from_be_bytes);
             let number = number.filter(|number| *number <= POSITION_MAX);
             number.with_context(|| {
-                format!("{} is no number up to {POSITION_MAX}", key.escape_ascii())
+                format!("{} is not a number up to {POSITION_MAX}", key.escape_ascii())
             })
         };
         match key {

@@ -44,7 +44,7 @@ pub enum Error {
         found: String,
     },
     /// The backup was abandoned because the disk hung.
-    #[error("given up while the disk hung")]
+    #[error("the backup was abandoned because the disk hung")]
     GivenUp,
     /// A restore into this directory was interrupted.
     #[error("a restore into {} was not finished", .0.display())]
@@ -62,7 +62,7 @@ pub enum Error {
     #[error("no voter can have the id {0:x}")]
     ReservedId(u64),
     /// The member of etcd with this id is a learner, or was removed.
-    #[error("member {0:x} is no voter of its cluster")]
+    #[error("member {0:x} is not a voter of its cluster")]
     NotAVoter(u64),
     /// The entry of etcd's log with this index changes a key twice.
     #[error("entry {0} of etcd's log changes a key twice, and the database lacks it: {REMEDY}")]

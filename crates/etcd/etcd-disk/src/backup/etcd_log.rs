@@ -157,7 +157,12 @@ impl EtcdLog {
             known.max(log.snapshot.index)
         );
         log.term = log.term.max(last.term);
-        ensure!(log.term <= POSITION_MAX, "{} has the term {}", dir.display(), log.term);
+        ensure!(
+            log.term <= POSITION_MAX,
+            "{} has the implausible term {}",
+            dir.display(),
+            log.term
+        );
         Ok(log)
     }
 

@@ -151,7 +151,7 @@ pub(crate) fn derive(
             cluster.apply(change).with_context(|| format!("entry {} of its log", entry.index))?;
         }
     }
-    ensure!(!cluster.members.is_empty(), "its snapshot and log name none: {REMEDY}");
+    ensure!(!cluster.members.is_empty(), "its snapshot and log name no members: {REMEDY}");
     let mut members: Vec<_> = cluster.members.into_values().collect();
     members.sort_by_cached_key(|member| format!("{:x}", member.id));
     // A member publishes its name and client URLs by a normal entry, which also writes its row.

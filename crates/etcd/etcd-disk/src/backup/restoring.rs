@@ -62,9 +62,7 @@ pub fn restore<E: Into<Cause>>(
     }
     // Space alarms refer to other members' files and quotas, so no member here would clear them.
     if loader.clear_space_alarms()? > 0 {
-        tracing::info!(
-            "the alarm NOSPACE is left behind: a member that is out of quota raises it anew"
-        );
+        tracing::info!("cleared the NOSPACE alarm: a member that is out of quota raises it again");
     }
     let is_alone = identity.members.len() == 1;
     let first = Applied { index: 1, term: if is_alone { term.max(1) } else { 1 } };

@@ -119,7 +119,7 @@ impl StreamBackup {
                     visit(table, &key, &value).with_context(|| format!("read {shown}"))?;
                 }
                 Record::Kept(..) | _ => {
-                    bail!("{shown} is no backup: it leaves out part of its state")
+                    bail!("{shown} is not a backup: it leaves out part of its state")
                 }
             }
         }

@@ -218,7 +218,7 @@ impl BulkLoad for SnapshotLoad<'_> {
         let table = TABLES.into_iter().find(|table| table.0 == name);
         let table = table.ok_or_else(|| Error::Backend {
             location: self.state.dir.path().display().to_string(),
-            what: format!("the snapshot has a table {name:?}, which the key space has not"),
+            what: format!("the snapshot has a table {name:?}, which the key space does not have"),
         })?;
         self.bytes += (key.len() + value.len()) as u64;
         self.writer.put(table, key, value)

@@ -386,7 +386,7 @@ impl KvMachine {
         let previous = self.shared.state.reader.load().compact_revision();
         match hashes::start(Arc::clone(&self.shared), reader.clone(), previous) {
             Ok(()) => self.hashing = true,
-            Err(error) => tracing::warn!(%error, "a compaction is not hashed"),
+            Err(error) => tracing::warn!(%error, "failed to hash a compaction"),
         }
     }
 

@@ -25,9 +25,9 @@ use crate::shared::{Respond, Respondent, Shared};
 const COMPACTIONS_LOST_TOLERATED: u64 = 1;
 
 const REPLACED: &str =
-    "The member has itself replaced if the others are a majority; else restore a backup.";
+    "The member gets itself replaced if the others are a majority; otherwise restore a backup.";
 const REFUSED: &str = "The member refuses to start. Replace it with `quorate ctl member replace`.";
-const NOTE: &str = "It is a note that the member writes anew, or does without.";
+const NOTE: &str = "The member recreates this file, or runs without it.";
 
 const FILES: &[OwnedFile] = &[
     OwnedFile { path: "identity", when_damaged: REFUSED },
@@ -36,7 +36,7 @@ const FILES: &[OwnedFile] = &[
     OwnedFile { path: "state", when_damaged: REPLACED },
     OwnedFile { path: "groups", when_damaged: REPLACED },
     OwnedFile { path: "flight", when_damaged: "Delete the recording; the member never reads it." },
-    OwnedFile { path: "token", when_damaged: "The start names what does not match." },
+    OwnedFile { path: "token", when_damaged: "The error at startup names the mismatch." },
     OwnedFile { path: "restoring", when_damaged: "It is empty. Restore the backup again." },
     OwnedFile { path: "peers", when_damaged: NOTE },
     OwnedFile { path: "damaged", when_damaged: NOTE },

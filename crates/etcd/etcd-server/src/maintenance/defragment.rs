@@ -154,11 +154,7 @@ impl Defragmenter {
             || self.left.is_some_and(is_as_left);
         // A full compaction of dense files rewrites little.
         if is_dense && !is_log_structured && shared.config.defragment_step_bytes.is_none() {
-            tracing::info!(
-                file_bytes,
-                live_bytes,
-                "Skipping defragmentation: nothing to give back"
-            );
+            tracing::info!(file_bytes, live_bytes, "Skipping defragmentation: no space to reclaim");
             return self.end(shared, None);
         }
         let copy_bytes = if is_log_structured { COMPACTION_STEP_BYTES } else { 2 * live_bytes };

@@ -67,7 +67,7 @@ pub(crate) fn tick(shared: &Arc<Shared>) {
     if alarm.room_since.take_if(|since| clock.elapsed(*since) >= ROOM_LASTED).is_some() {
         alarm.is_proposed = true;
         drop(alarm);
-        tracing::info!(live_bytes, quota_bytes, "room was made: the alarm NOSPACE is taken back");
+        tracing::info!(live_bytes, quota_bytes, "space was freed: the NOSPACE alarm is cleared");
         propose(shared, AlarmAction::Deactivate);
     }
 }

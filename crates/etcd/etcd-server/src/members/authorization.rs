@@ -21,8 +21,8 @@ use crate::config::Bug;
 use crate::messages::{Answer, ChangeOutcome, ForwardedChange, Requester};
 use crate::shared::Shared;
 
-const SENDER_LAGS: &str = "this member lacks the latest users and roles, and its release does not \
-                           tell the leader who calls: ask another member";
+const SENDER_LAGS: &str = "this member lacks the latest users and roles, and its release does \
+                           not forward the caller's identity to the leader: ask another member";
 
 impl Requester {
     /// Whether this is a client that lacks the role `root` in the newest state here.

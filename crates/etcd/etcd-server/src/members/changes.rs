@@ -194,7 +194,7 @@ pub(crate) fn promote_ready(shared: &Arc<Shared>, turn: usize) {
         if changed == ChangeOutcome::Done {
             tracing::info!(
                 member = format!("{id:x}"),
-                "has what the leader has, and votes from now on"
+                "the learner has caught up, and is promoted to a voter"
             );
         }
     });

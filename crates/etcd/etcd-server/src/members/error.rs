@@ -32,15 +32,15 @@ pub enum InitialClusterError {
 #[non_exhaustive]
 pub enum JoinError {
     /// A member list cannot be decoded.
-    #[error("what the cluster tells of its members can't be read")]
+    #[error("the member list from the cluster is malformed")]
     Malformed(#[source] prost::DecodeError),
     /// No member sent a list.
-    #[error("nobody tells who the members are")]
+    #[error("no peer returned the member list")]
     NoAnswer,
     /// The cluster writes commands of this version, which is too new for this program.
     #[error(
         "the cluster writes commands of version {0}, and this program knows {COMMAND_VERSION}: \
-         start a later one"
+         start a later release"
     )]
     TooOld(u32),
     /// A configured member was not added to the cluster.
@@ -82,10 +82,10 @@ pub enum JoinError {
     Ambiguous(Vec<String>),
     /// The founding member with this id has run before, from another directory.
     #[error(
-        "member {0:x} has started before, and this directory does not say that it is that \
-         member's. Put its own back as it was when it last ran; if it is lost, `quorate ctl member \
-         replace {0:x}` makes room for a new member, which is to be started like this one, with an \
-         empty directory"
+        "member {0:x} has started before, but this data directory is not that member's. Put its \
+         own back as it was when it last ran; if it is lost, `quorate ctl member replace {0:x}` \
+         makes room for a new member, which is to be started like this one, with an empty \
+         directory"
     )]
     StartedBefore(u64),
     /// Too few voters answer to rule out that a founding member has run before.

@@ -261,6 +261,6 @@ mod tests {
         let mut started = MemberListing::decode(&*roster(1)).unwrap();
         started.members[2].name = "m3".into();
         assert!(refusal(&[1, 2, 3], &started.encode_to_vec()).contains("member replace 3"));
-        assert!(refusal(&[1, 2, 3], b"what").contains("can't be read"));
+        assert!(refusal(&[1, 2, 3], b"what").contains("is malformed"));
     }
 }

@@ -94,7 +94,7 @@ pub fn fate_by(
     }
     let Some(listed) = by_id.get(&me.0) else {
         // Or the answering members lag. A removed member learns of its removal when it runs.
-        let why = "it is not among the members that the others know: it may have been removed";
+        let why = "it is not in the other members' member list: it may have been removed";
         return Ok((ReplacementStatus::Stuck(why.to_owned()), found));
     };
     let voters: Vec<_> = roster.members.iter().filter(|one| !one.is_learner).collect();
@@ -102,11 +102,11 @@ pub fn fate_by(
     let stuck = if !same_urls(&listed.peer_ur_ls, peer_urls, same) {
         let (theirs, ours) = (listed.peer_ur_ls.join(","), peer_urls.join(","));
         Some(format!(
-            "the others find it at {theirs}, and this process is started for {ours:?}: is the directory a copy?"
+            "the other members list it at {theirs}, but this process is started for {ours:?}: is the directory a copy?"
         ))
     } else if 2 * there <= voters.len() {
         let all = voters.len();
-        Some(format!("{there} of {all} voters answer, which is no majority without this member"))
+        Some(format!("{there} of {all} voters answer, which is not a majority without this member"))
     } else {
         None
     };
@@ -126,7 +126,10 @@ pub(crate) fn replace(shared: &Arc<Shared>, damaged: NodeId, directory: Director
     let member = format!("{:x}", damaged.0);
     if !shared.host.knows(damaged, directory) {
         if shared.impostors.lock().is_due(shared.host.clock.now()) {
-            tracing::warn!(member, "somebody asks to replace a member, and is not known to be it");
+            tracing::warn!(
+                member,
+                "a peer asked to replace a member, but is not verified to be that member"
+            );
         }
         return;
     }
@@ -210,7 +213,7 @@ mod tests {
         let foreign = roster(8, &[2, 3], 99);
         assert!(stuck(&own, std::slice::from_ref(&foreign)).starts_with("no other member answers"));
         let told = [here, roster(9, &[2, 3], 82), foreign];
-        assert!(stuck(&own, &told).starts_with("it is not among the members"));
+        assert!(stuck(&own, &told).starts_with("it is not in the other members' member list"));
         let new = replacement_id(me, directory);
         let ReplacementStatus::Replaced(identity) = judge(&own, &[roster(9, &[2, 3, new.0], 8)])
         else {

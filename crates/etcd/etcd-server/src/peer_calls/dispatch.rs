@@ -159,7 +159,7 @@ pub(crate) fn take_request(shared: &Arc<Shared>, from: NodeId, id: u64, body: &[
         return;
     }
     let Some(call) = Call::decode(from, body) else {
-        tracing::warn!(from = format!("{:x}", from.0), id, "a call that is not known");
+        tracing::warn!(from = format!("{:x}", from.0), id, "unknown peer call");
         return;
     };
     let (server, is_frequent) = (Arc::clone(shared), call.is_frequent());

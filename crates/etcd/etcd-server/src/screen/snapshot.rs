@@ -45,7 +45,7 @@ pub(super) fn read(vfs: &dyn Vfs, file: &Path, base: Option<&Base>) -> anyhow::R
             behind = key.clone();
         } else if let Record::Kept(first, last) = &record {
             ensure!(behind < first && first <= last, "the keys of {} do not ascend", table.0);
-            let base = base.context("it leaves out what is not here")?;
+            let base = base.context("it leaves out data that this member does not have")?;
             let (range, mut done) = ((Bound::Included(&**first), Bound::Included(&**last)), Ok(()));
             base.view.scan(table, range, Direction::Forward, &mut |key, value| {
                 done = row(key, value);

@@ -254,7 +254,7 @@ impl<M: StateMachine> ApplyLoop<M> {
             replaced.extend(old.filter(|_| !host.makes(Bug::ReplacedStateCloses)));
             Ok(new)
         };
-        self.machine.restore(Box::new(install)).context("become a snapshot")?;
+        self.machine.restore(Box::new(install)).context("switch to a snapshot")?;
         let applied = self.machine.applied();
         anyhow::ensure!(
             applied == snapshot.last,

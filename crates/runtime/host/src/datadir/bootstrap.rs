@@ -107,5 +107,5 @@ fn mark(vfs: &dyn Vfs, dir: &Path) -> Result<Box<dyn VfsLock>, DataDirError> {
     let mark = dir.join(MARK_FILE);
     let made = vfs.open(&mark, Open::Create).and_then(|_| vfs.sync_dir(dir));
     made.map_err(DataDirError::io("make", &mark))?;
-    vfs.lock(&mark).map_err(DataDirError::io("another process restores into", dir))
+    vfs.lock(&mark).map_err(DataDirError::io("another process is restoring into", dir))
 }

@@ -62,8 +62,8 @@ impl PriorUse {
         match self {
             Self::Entries => "the log beside it holds a member's entries: restore the file",
             Self::Met => {
-                "the file members beside it names others that this directory has met, so what wal/ and state/ held is lost as \
-                 well: restore all three as they were"
+                "the file members beside it lists peers that this directory has seen, so what \
+                 wal/ and state/ held is lost as well: restore all three as they were"
             }
         }
     }
@@ -206,7 +206,7 @@ impl DataDir {
                 cluster = format!("{:x}", identity.cluster_id),
                 configured_member = format!("{:x}", configured.me.0),
                 configured_cluster = format!("{:x}", configured.cluster_id),
-                "the directory says whose it is: who the members are is configured at its first start only"
+                "the data directory already has an identity: the member configuration applies only at its first start"
             );
         }
         let name = configured.members.get(&configured.me).map(|own| &own.name);
@@ -263,7 +263,7 @@ impl DataDir {
         if self.forces && new.is_none() {
             tracing::warn!(
                 data_dir = %self.dir.display(),
-                "no new cluster is forced: the directory is new, or the last start was to do so as well. Start without it from now on"
+                "no new cluster is forced: the directory is new, or the last start asked for one as well. Start without that option from now on"
             );
         }
         new
@@ -377,7 +377,7 @@ fn encode(identity: &Identity, note: Option<Marker>) -> String {
 fn decode(path: &Path, bytes: &[u8]) -> Result<(Identity, Option<Marker>), DataDirError> {
     let corrupt = |reason| DataDirError::IdentityCorrupt { path: path.to_owned(), reason };
     format_version::check(path, bytes, VERSION_LINE)?;
-    let text = std::str::from_utf8(bytes).map_err(|_| corrupt("it is no text"))?;
+    let text = std::str::from_utf8(bytes).map_err(|_| corrupt("it is not UTF-8 text"))?;
     let (body, sum) = text.rsplit_once("sum ").ok_or_else(|| corrupt("it has no checksum"))?;
     if sum != format!("{:08x}\n", crc32c::crc32c(body.as_bytes())) {
         return Err(corrupt("it fails its checksum"));

@@ -23,7 +23,7 @@ pub enum DataDirError {
         source: io::Error,
     },
     /// The system gave no random number for the directory's id.
-    #[error("draw the directory's number")]
+    #[error("generate the directory's random number")]
     Random(#[source] io::Error),
     /// Another process holds the lock of this directory.
     #[error("{} is in use by another process", .0.display())]
@@ -38,12 +38,13 @@ pub enum DataDirError {
     #[error("a restore or an import into {} was not finished: run it again", .0.display())]
     UnfinishedBootstrap(PathBuf),
     /// This directory changed its owner after it was read.
-    #[error("{} is another member's by now", .0.display())]
+    #[error("{} now belongs to another member", .0.display())]
     OwnerChanged(PathBuf),
     /// The directory has an owner, but lacks the log or the state.
     #[error(
-        "{} is used, but {missing} in it is missing or empty: this member would break what it promised. Restore what is missing, and keep \
-         the directory: without it the member is lost, and can only be replaced",
+        "{} is used, but {missing} in it is missing or empty: this member could contradict its \
+         earlier votes and acknowledgements. Restore what is missing, and keep the directory: \
+         without it the member is lost, and can only be replaced",
         dir.display()
     )]
     Incomplete {
@@ -130,7 +131,7 @@ pub enum DataDirError {
         source: Box<dyn std::error::Error + Send + Sync>,
     },
     /// The state in this directory began with a snapshot that has no readable membership.
-    #[error("{} began with a snapshot of nobody", .0.display())]
+    #[error("{} began with a snapshot that has no readable membership", .0.display())]
     SnapshotWithoutMembers(PathBuf),
     /// The log failed.
     #[error("{action}")]

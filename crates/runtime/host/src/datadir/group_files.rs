@@ -118,7 +118,10 @@ pub(crate) fn tidy(
     for group in marked(MADE).filter(|group| !is_known(*group)) {
         if let Err(error) = remove(vfs, data_dir, group) {
             let error = error.into_anyhow();
-            tracing::warn!(error = format!("{error:#}"), "something stays of group {group}");
+            tracing::warn!(
+                error = format!("{error:#}"),
+                "failed to remove the files of group {group}"
+            );
         }
     }
     Ok(marked(REMOVED).collect())

@@ -41,7 +41,7 @@ pub(crate) fn open(
     draw: impl FnOnce() -> u64,
 ) -> Result<PeerRegistry, DataDirError> {
     let path = dir.join(FILE);
-    remove_draft(vfs, &path).map_err(DataDirError::io("tidy up beside", &path))?;
+    remove_draft(vfs, &path).map_err(DataDirError::io("remove temporary files beside", &path))?;
     // A killed process may have renamed the file without a sync. Its content counts only once a
     // power cut cannot undo it.
     vfs.sync_dir(dir).map_err(DataDirError::io("sync", dir))?;
@@ -137,7 +137,8 @@ fn decode(path: &Path, bytes: &[u8], me: NodeId) -> Result<PeerRegistry, DataDir
 }
 
 fn parse(bytes: &[u8], me: NodeId) -> Result<PeerRegistry, String> {
-    let text = std::str::from_utf8(bytes).map_err(|error| format!("it is no text: {error}"))?;
+    let text =
+        std::str::from_utf8(bytes).map_err(|error| format!("it is not UTF-8 text: {error}"))?;
     let (content, sum) = text.rsplit_once("crc32c ").ok_or("it has no checksum")?;
     let right = format!("{:08x}\n", crc32c::crc32c(content.as_bytes()));
     if sum != right {

@@ -194,7 +194,7 @@ mod tests {
         drop(running);
         let stale = RecoveredIdentity { identity: successor(&recovered), ..recovered.clone() };
         let refused = stale.leave_to(successor(&recovered), &disk, data).unwrap_err().to_string();
-        assert!(refused.contains("another member's by now"), "{refused}");
+        assert!(refused.contains("now belongs to another member"), "{refused}");
         assert_eq!(recovered.identity.me, ME);
         for gone in ["identity", "members"] {
             let copy = vfs.crashed_copy(CrashStyle::KeepAll, 0);

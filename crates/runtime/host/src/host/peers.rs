@@ -154,7 +154,7 @@ impl Host {
             Ok(true) => Admission::Admitted,
             Ok(false) => Admission::OtherDirectory,
             Err(error) => {
-                self.end(error.into_anyhow().context("remember a member"));
+                self.end(error.into_anyhow().context("record a member's data directory"));
                 Admission::Unavailable
             }
         }

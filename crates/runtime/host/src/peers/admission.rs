@@ -23,10 +23,11 @@ use crate::datadir::{DataDirError, members_file};
 /// The cluster knows this member with another data directory.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "member {member:x} has already been bootstrapped: {by} knows it from another data directory than {dir}, which \
-     holds nothing of what the member has promised. Put the member's own data directory back as it was when the member \
-     last ran; an older copy will not do. If it is lost, so is this member: `quorate ctl member replace {member:x}` puts a \
-     new one in its place"
+    "member {member:x} has already been bootstrapped: {by} knows it from another data directory \
+     than {dir}, which holds none of the member's votes and acknowledged entries. Put the \
+     member's own data directory back as it was when the member last ran; an older copy will not \
+     do. If it is lost, so is this member: `quorate ctl member replace {member:x}` puts a new one \
+     in its place"
 )]
 pub struct AlreadyBootstrapped {
     member: u64,
@@ -136,7 +137,7 @@ impl PeerAdmission {
             peer = format!("{:x}", peer.0),
             directory = format!("{:x}", card.directory.0),
             command_version = card.command_version,
-            "a member was met"
+            "recorded a peer's data directory"
         );
         Ok(self.verdict(judged).unwrap_or_default())
     }

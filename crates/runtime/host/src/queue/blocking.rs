@@ -62,7 +62,7 @@ impl BlockingQueue {
         drop(queue);
         let behind = self.clone();
         if let Err(error) = jobs.run(self.name, Box::new(move || behind.drain())) {
-            tracing::error!(%error, "nowhere to do what may have to wait");
+            tracing::error!(%error, "failed to start a thread for blocking work");
             self.refuse();
         }
     }

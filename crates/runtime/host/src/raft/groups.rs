@@ -47,7 +47,7 @@ impl RaftLoop {
         self.host.replicas.insert(&replica);
         self.active.note(&replica, &self.node);
         self.replicas.insert(group, replica);
-        tracing::info!(group = group.0, "a group begins");
+        tracing::info!(group = group.0, "a group is started");
         Ok(())
     }
 
@@ -81,7 +81,7 @@ impl RaftLoop {
             tracing::error!(
                 group = group.0,
                 error = format!("{error:#}"),
-                "a group is not removed"
+                "failed to remove a group"
             );
             return self.end_removal(group, Err(Error::Disk));
         }

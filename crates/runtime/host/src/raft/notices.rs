@@ -73,11 +73,15 @@ impl Notices {
         let from = format!("{:x}", from.0);
         if let Some(version) = version {
             let newest = host.config.command_versions.1;
-            let what =
-                "a member sent commands of a version that not all members can apply: not taken in";
+            let what = "rejected a member's commands of a version that not all members can apply";
             tracing::warn!(from, count, version, newest, more, "{what}");
         } else {
-            tracing::warn!(from, count, more, "a member sent what is no command: not taken in");
+            tracing::warn!(
+                from,
+                count,
+                more,
+                "rejected a member's proposal that is not a valid command"
+            );
         }
     }
 }

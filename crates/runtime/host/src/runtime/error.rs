@@ -34,8 +34,8 @@ pub enum StartError {
     },
     /// A group's state does not continue in its log.
     #[error(
-        "the state and the log in {} don't belong together: put back what is not as this member left it, or replace the member \
-         (`quorate ctl member replace`)",
+        "the state and the log in {} don't belong together: restore the files as this member \
+         left them, or replace the member (`quorate ctl member replace`)",
         data_dir.display()
     )]
     StateAndLogDiffer {
@@ -45,7 +45,7 @@ pub enum StartError {
         source: StateLogMismatch,
     },
     /// A membership entry cannot be read from the log, or cannot be decoded.
-    #[error("read who is a member")]
+    #[error("read the membership")]
     Membership(#[source] Box<dyn std::error::Error + Send + Sync>),
     /// The node refused a group.
     #[error(transparent)]

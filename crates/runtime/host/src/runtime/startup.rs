@@ -78,7 +78,7 @@ impl HostBuilder {
             tracing::warn!(
                 cluster = format!("{cluster_id:x}"),
                 old_cluster = format!("{:x}", identity.cluster_id),
-                "a new cluster is made of this member alone: all others are given up"
+                "forcing a new cluster of this member alone: all other members are removed"
             );
             identity.cluster_id = cluster_id;
         }
@@ -288,10 +288,10 @@ fn catch_up(host: &Host, mut start: GroupStart, log: &mut Wal) -> Result<GroupSt
         source,
     })?;
     if let Some((hard_state, snapshot)) = installed {
-        tracing::info!(last = %snapshot.last, "the log goes on behind an installed snapshot");
+        tracing::info!(last = %snapshot.last, "the log continues after an installed snapshot");
         let record = LogRecord::Install { group: start.group, hard_state, snapshot: &snapshot };
-        log.append(&[record]).map_err(DataDirError::log("note an installed snapshot"))?;
-        log.sync().map_err(DataDirError::log("note an installed snapshot"))?;
+        log.append(&[record]).map_err(DataDirError::log("record an installed snapshot"))?;
+        log.sync().map_err(DataDirError::log("record an installed snapshot"))?;
     }
     start.memberships = read_memberships(&start, log)?;
     Ok(start)

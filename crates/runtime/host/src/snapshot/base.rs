@@ -57,7 +57,7 @@ impl BaseScan {
         let (names, is_last) = match read {
             Err(error) if number > 0 => return Err(error),
             Err(error) => {
-                tracing::warn!(%error, "the state here is damaged: all of it is sent anew");
+                tracing::warn!(%error, "the local state is damaged: the snapshot is sent in full");
                 self.base = None;
                 (Bytes::new(), true)
             }

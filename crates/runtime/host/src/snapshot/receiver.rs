@@ -145,7 +145,7 @@ impl Receiver {
             return;
         };
         if let Err(error) = file.discard() {
-            tracing::warn!(%error, "a snapshot that nobody wants stays until the next one");
+            tracing::warn!(%error, "failed to remove an unneeded snapshot; it stays until the next one");
         }
     }
 
@@ -292,7 +292,7 @@ impl Receiver {
                     }
                     Err(error) => {
                         replica.snapshots().note_damage();
-                        tracing::warn!(%error, "the state here is damaged: a snapshot begins anew");
+                        tracing::warn!(%error, "the local state is damaged: restarting the snapshot transfer");
                         SnapshotProgress::Refused
                     }
                 }
@@ -344,7 +344,7 @@ fn stated_bytes(file: &IncomingSnapshot) -> u64 {
 fn check_end(file: &IncomingSnapshot, told: &SnapshotMeta) -> anyhow::Result<()> {
     let found = file.head().and_then(read_head).context("its head can't be read")?;
     let (last, said) = (told.last, found.last);
-    anyhow::ensure!(said == last, "it was told to be of entry {last}, and its head says {said}");
+    anyhow::ensure!(said == last, "it was announced for entry {last}, but its head says {said}");
     anyhow::ensure!(found == *told, "its head names other members than its sender did");
     Ok(())
 }

@@ -96,7 +96,7 @@ impl Sender {
             tables = replica.state().witness_tables();
         }
         let membership = replica.membership_at(applied.index);
-        let membership = membership.context("who the members of that state were is forgotten")?;
+        let membership = membership.context("the membership of that state is no longer known")?;
         let snapshot = SnapshotMeta { last: applied, membership };
         let head = head(&snapshot, held_bytes);
         let salt = replica.env().vfs.random()?;
@@ -162,7 +162,9 @@ impl Sender {
             SnapshotProgress::Refused => anyhow::bail!("the receiver refused it"),
             // Later chunks are sent only after the first is acknowledged, so this is no reordered
             // reply.
-            SnapshotProgress::Expect(0) => anyhow::bail!("the receiver has lost what it had"),
+            SnapshotProgress::Expect(0) => {
+                anyhow::bail!("the receiver has lost the chunks that it had")
+            }
             // An acknowledgement of a chunk that was never sent is ignored.
             SnapshotProgress::Expect(next) if next > self.acked && next <= self.furthest => {
                 (self.acked..next).for_each(|_| drop(self.kept.pop_front()));

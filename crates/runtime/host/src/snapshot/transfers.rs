@@ -293,7 +293,7 @@ impl Snapshots {
         let behind = Arc::clone(replica);
         let remove = move || behind.snapshots().remove_unwanted(&behind);
         if let Err(error) = replica.env().jobs.run("discard", Box::new(remove)) {
-            tracing::warn!(%error, "a snapshot that nobody wants is removed a little later");
+            tracing::warn!(%error, "failed to remove an unneeded snapshot; it is removed later");
         }
     }
 
@@ -324,13 +324,13 @@ impl Snapshots {
             if incoming.is_silent(behind.env().clock.now()) {
                 incoming.discard();
                 if behind.snapshots().is_healing() {
-                    let why = "the state is damaged, and what was to replace it did not come";
+                    let why = "the state is damaged, and the snapshot to replace it did not arrive";
                     behind.fail_process(anyhow::Error::msg(why));
                 }
             }
         };
         if let Err(error) = replica.env().jobs.run("discard", Box::new(give_up)) {
-            tracing::warn!(%error, "a snapshot that nobody sends any more is removed a little later");
+            tracing::warn!(%error, "failed to remove an abandoned snapshot; it is removed later");
         }
     }
 

@@ -225,7 +225,7 @@ pub enum ProposeError {
     #[error("no leader")]
     NoLeader,
     /// It timed out after it was sent to a leader that is gone, and there is no new leader.
-    #[error("the leader was lost with the proposal")]
+    #[error("the leader was lost while the proposal was in flight")]
     LeaderLost,
     /// It was bound to a leadership that has ended, and has no effect.
     #[error("not the leader")]

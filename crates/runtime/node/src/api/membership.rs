@@ -44,10 +44,10 @@ pub enum ChangeError {
     #[error("the group is not on this member")]
     NoGroup,
     /// This node lost leadership. The next leader may complete the change or never see it.
-    #[error("outcome unknown: the leader was lost with the change")]
+    #[error("outcome unknown: the leader was lost while the change was in flight")]
     LeaderLost,
     /// The request timed out. The change continues.
-    #[error("the change takes longer than a request may, and goes on")]
+    #[error("the request timed out; the change is still in progress")]
     Timeout,
 }
 

@@ -231,7 +231,7 @@ impl MessageReader {
                 }
                 Some(Err(error)) => {
                     self.ended = true;
-                    let text = format!("the client's stream broke off: {error}");
+                    let text = format!("the client's stream failed: {error}");
                     return Poll::Ready(Some(Err(Status::new(Code::Cancelled, text))));
                 }
                 None => {

@@ -89,7 +89,9 @@ impl Server {
                     () = self.serve_http(&dispatcher, protocol, io, stop) => {}
                 }
             }
-            Ok(Err(error)) => tracing::debug!(%error, "a connection broke before it spoke HTTP"),
+            Ok(Err(error)) => {
+                tracing::debug!(%error, "a connection failed before its protocol was detected")
+            }
             Err(_) => metrics.hit("header_timeout"),
         }
         metrics.connections.add(-1);
@@ -169,6 +171,6 @@ impl Server {
 /// Clients cause these errors, so they are logged at debug level only.
 fn log_end<E: Display>(ended: Result<(), E>) {
     if let Err(error) = ended {
-        tracing::debug!(%error, "a connection ended badly");
+        tracing::debug!(%error, "a connection ended with an error");
     }
 }

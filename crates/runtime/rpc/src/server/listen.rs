@@ -319,7 +319,7 @@ pub(super) async fn accept_all(
         let (slots, workers) = (Arc::clone(&slots), workers.clone());
         accepting.spawn(async move {
             if let Err(error) = listener.accept(role, slots, workers).await {
-                tracing::error!(%error, "accepting has ended");
+                tracing::error!(%error, "a listener stopped accepting connections");
             }
         });
     }

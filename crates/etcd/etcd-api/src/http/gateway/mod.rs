@@ -68,7 +68,7 @@ pub(super) async fn serve<B: Backend>(
     if head.method != http::Method::POST {
         return refusal(&Status::unimplemented("Method Not Allowed"));
     }
-    let broken = |error| Status::cancelled(format!("the client's stream broke off: {error}"));
+    let broken = |error| Status::cancelled(format!("the client's stream failed: {error}"));
     let is_stream = call.method.is_response_stream();
     match call.start(front, Box::pin(BodyDataStream::new(body).map_err(broken))).await {
         Ok(answers) => respond(answers, is_stream).await,

@@ -121,7 +121,7 @@ pub(super) fn accept<B: Backend>(
     let (front, socket) = (Arc::clone(front), WebSocket { upgrade: upgrade.clone(), call });
     response.extensions_mut().insert(UpgradeTask::new(async move {
         if let Err(error) = socket.serve(&front).await {
-            tracing::debug!(%error, "a connection ended badly");
+            tracing::debug!(%error, "a connection ended with an error");
         }
     }));
     response

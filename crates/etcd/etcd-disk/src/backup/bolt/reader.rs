@@ -67,7 +67,7 @@ impl BoltFile {
         ensure!(pages <= FILE_PAGES_MAX, "it has {pages} pages, more than {FILE_PAGES_MAX}");
         ensure!(
             pages * page_bytes <= size_bytes,
-            "it is cut short: {size_bytes} bytes are no {pages} pages of {page_bytes}"
+            "it is cut short: {size_bytes} bytes do not make {pages} pages of {page_bytes}"
         );
         Ok(Self { file, meta })
     }
@@ -200,7 +200,7 @@ impl Walk<'_> {
 
     fn leaf(&mut self, node: &[u8], order: &mut Order, visit: &mut VisitPair<'_>) -> Result<()> {
         let header @ Header { page, kind, .. } = Header::parse(node)?;
-        ensure!(kind == LEAF, "page {page} is of kind {kind:#x}, and no leaf");
+        ensure!(kind == LEAF, "page {page} is of kind {kind:#x}, not a leaf");
         let mut table = header.table(node)?;
         let mut end = HEADER_BYTES + table.len();
         for number in 0..header.elements {
@@ -210,7 +210,8 @@ impl Walk<'_> {
             let start = distance.saturating_add(HEADER_BYTES + number * ELEMENT_BYTES);
             ensure!(start == end, wrong("does not follow the one before it"));
             end = start.saturating_add(key_bytes).saturating_add(value_bytes);
-            let pair = node.get(start..end).with_context(|| wrong("ends behind its node"))?;
+            let pair =
+                node.get(start..end).with_context(|| wrong("extends past the end of its node"))?;
             let (key, value) = pair.split_at(key_bytes);
             ensure!(key > order.last.as_slice(), wrong("is out of order"));
             key.clone_into(&mut order.last);
@@ -225,11 +226,11 @@ impl Walk<'_> {
         let mut head = [0; HEADER_BYTES];
         file.read_exact_at(&mut head, page * meta.page_bytes)?;
         let header = Header::parse(&head)?;
-        ensure!(header.page == page, "page {page} says to be page {}", header.page);
+        ensure!(header.page == page, "page {page} has the header of page {}", header.page);
         let bytes = (header.further_pages + 1) * meta.page_bytes;
         ensure!(
             bytes <= NODE_BYTES_MAX,
-            "page {page} begins {bytes} bytes, more than {NODE_BYTES_MAX}"
+            "page {page} begins a node of {bytes} bytes, more than {NODE_BYTES_MAX}"
         );
         (1..=header.further_pages).try_for_each(|further| self.claim(page + further))?;
         let mut node = vec![0; usize::try_from(bytes)?];
@@ -240,7 +241,8 @@ impl Walk<'_> {
     fn claim(&mut self, page: u64) -> Result<()> {
         let pages = self.of.meta.pages;
         let seen = self.seen.get_mut(usize::try_from(page / 8)?).filter(|_| page < pages);
-        let seen = seen.with_context(|| format!("page {page} lies behind the file's {pages}"))?;
+        let seen =
+            seen.with_context(|| format!("page {page} is beyond the file's {pages} pages"))?;
         let bit = 1 << (page % 8);
         ensure!(*seen & bit == 0, "page {page} is reached twice");
         *seen |= bit;

@@ -109,7 +109,7 @@ fn members_that_can_not_be_derived_are_refused() {
     let vfs = disk("3.5", &[1, 2], &log(5));
     vfs.flip(Path::new(SNAPSHOT_FILE), 40, 1);
     assert_refused(open(&vfs), "fails its checksum");
-    assert_refused(open(&disk("3.5", &[1], &empty_from(1))), "name none");
+    assert_refused(open(&disk("3.5", &[1], &empty_from(1))), "name no members");
 }
 
 #[test]

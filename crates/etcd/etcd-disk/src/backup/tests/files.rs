@@ -94,7 +94,7 @@ fn a_branch_that_leads_astray_is_refused() {
     let mut content = sample_file();
     let branch = content.chunks(4096).position(is_branch).unwrap();
     for (child, words) in
-        [(branch as u64, "reached twice"), (1 << 30, "behind the file"), (0, "no leaf")]
+        [(branch as u64, "reached twice"), (1 << 30, "beyond the file"), (0, "not a leaf")]
     {
         content[branch * 4096 + 24..][..8].copy_from_slice(&child.to_le_bytes());
         assert_refused(loaded(&holding(&content)), words);
@@ -159,7 +159,7 @@ fn a_key_that_one_transaction_deleted_and_put_outlives_a_compaction() {
 #[test]
 fn a_position_that_could_overflow_is_refused() {
     let pairs = vec![(b"term".to_vec(), u64::MAX.to_be_bytes().to_vec())];
-    assert_refused(loaded(&holding(&written("meta", &pairs))), "term is no number up to");
+    assert_refused(loaded(&holding(&written("meta", &pairs))), "term is not a number up to");
 }
 
 #[test]

@@ -64,7 +64,8 @@ fn a_backup_that_stalls_lets_its_state_go_and_leaves_no_file() {
         keep: 1.try_into().unwrap(),
     };
     assert!(
-        format!("{:#}", anyhow::Error::new(dir.take(&source, 1).unwrap_err())).contains("given up")
+        format!("{:#}", anyhow::Error::new(dir.take(&source, 1).unwrap_err()))
+            .contains("abandoned")
     );
     assert_eq!(paths(&vfs).len(), 0);
 }

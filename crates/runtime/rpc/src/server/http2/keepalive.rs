@@ -59,7 +59,7 @@ impl KeepAlive {
         if let Some(ping_pong) = &mut self.ping_pong
             && let Err(error) = ping_pong.send_ping(Ping::opaque())
         {
-            tracing::debug!(%error, "a client could not be asked whether it lives");
+            tracing::debug!(%error, "failed to send a keepalive ping");
         }
     }
 }
