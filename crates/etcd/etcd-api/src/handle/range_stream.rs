@@ -59,7 +59,7 @@ pub async fn range_stream<B: Backend>(
     Ok(StallGuard::with_view(chunks, front.stall_policy(), (front.backend.views(), file_bytes)))
 }
 
-/// etcd tells sorting and filtering apart in its refusal.
+/// etcd distinguishes sorting from filtering in its refusal.
 fn refuse_unsupported(request: &RangeRequest) -> Result<(), ServerError> {
     let sorted = !check::is_default_ordering(request);
     match check::range_stream(request) {

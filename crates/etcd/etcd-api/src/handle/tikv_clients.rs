@@ -23,7 +23,7 @@ use crate::{
 /// The key that holds the safe point, in decimal.
 pub const SAFE_POINT_KEY: &[u8] = b"/tidb/store/gcworker/saved_safe_point";
 
-/// What etcd's API needs to know of TiKV's, when both are served on one port.
+/// The view that etcd's API has of TiKV's, when both are served on one port.
 pub trait TikvSide: fmt::Debug + Send + Sync {
     /// Whether a client that is connected like this may use TiKV's API now.
     fn admits(&self, client: &ClientInfo) -> bool;

@@ -7,7 +7,7 @@ use crate::{
     front::Front,
 };
 
-/// Tells the feature level, and what every member runs.
+/// Returns the feature level, and the build that every member runs.
 ///
 /// # Errors
 /// The state can't be read.

@@ -111,7 +111,7 @@ fn answer(address: SocketAddr, head: &str) -> String {
     answer
 }
 
-/// What probes, scrapers and browsers send besides a plain GET.
+/// Requests that probes, scrapers and browsers send besides a plain GET.
 #[test]
 fn odd_requests_are_answered_as_etcd_answers_them() {
     let home = Home::open();

@@ -2,7 +2,7 @@
 
 use tonic::Status;
 
-/// Which sides of a call send more than one message.
+/// The sides of a call that send more than one message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MethodKind {
     /// Neither.
@@ -20,7 +20,7 @@ pub enum MethodKind {
 pub struct MethodSpec {
     /// `/package.Service/Method`.
     pub path: &'static str,
-    /// Which sides stream.
+    /// The sides that stream.
     pub kind: MethodKind,
     /// See [`blocking`](Self::blocking).
     pub is_blocking: bool,

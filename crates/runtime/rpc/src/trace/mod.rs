@@ -43,13 +43,13 @@ pub struct EndedSpan {
     pub parent_id: Option<u64>,
     /// `service/method` of a call, or the name of a step.
     pub name: &'static str,
-    /// When it began and ended.
+    /// Its start and end.
     pub time: Range<SystemTime>,
     /// Its kind and its result.
     pub outcome: SpanOutcome,
 }
 
-/// How a span ended.
+/// The outcome of a span.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SpanOutcome {
     /// A whole call, with its status.
