@@ -1,4 +1,4 @@
-//! What cargo itself checks, fixes and tests.
+//! The checks, fixes and tests that cargo runs.
 
 use std::{env, process::Command};
 
@@ -19,7 +19,8 @@ pub(crate) const DOC: [&str; 6] = [
     "--quiet",
 ];
 
-/// Whether the other workspaces' lock files still fit: they depend on crates of the main one, whose dependencies change.
+/// Checks that the other workspaces' lock files are current: they depend on crates of the main one,
+/// whose dependencies change.
 pub(crate) fn locks() -> Result<()> {
     for workspace in OTHER_WORKSPACES {
         let manifest = format!("{workspace}/Cargo.toml");
@@ -33,7 +34,7 @@ pub(crate) fn locks() -> Result<()> {
     Ok(())
 }
 
-/// Whether every file is formatted.
+/// Checks that every file is formatted.
 pub(crate) fn fmt_check() -> Result<()> {
     cargo(&["fmt", "--all", "--check"])
 }
@@ -43,30 +44,31 @@ pub(crate) fn clippy() -> Result<()> {
     cargo(&["clippy", "--workspace", "--all-targets", "--locked", "--", "-D", "warnings"])
 }
 
-/// Documentation builds without a warning.
+/// Checks that the documentation builds without a warning.
 pub(crate) fn doc() -> Result<()> {
     let mut command = command(&DOC);
     run(command.env("RUSTDOCFLAGS", "-D warnings"))
 }
 
-/// Formats, and applies what clippy can.
+/// Formats the code, and applies clippy's fixes.
 pub(crate) fn fix() -> Result<()> {
     cargo(&["clippy", "--workspace", "--all-targets", "--fix", "--allow-dirty", "--allow-staged"])?;
     cargo(&["fmt", "--all"])
 }
 
-/// Tests, with the injected bugs compiled in, so that CI needs no other build; `more` goes to the test programs.
+/// Tests, with the injected bugs compiled in, so that CI needs no other build; `more` goes to the
+/// test programs.
 pub(crate) fn test(more: &[String]) -> Result<()> {
     let mut command =
         command(&["test", "--workspace", "--profile=ci", "--features=mutants", "--locked"]);
     if !more.is_empty() {
         command.arg("--").args(more);
     }
-    // Else a test program says that there are more.
+    // Otherwise a test binary reports that there are more tests.
     run(command.env("QUORATE_TEST_ALL", "1"))
 }
 
-/// Runs what must pass before a change lands.
+/// Runs the checks that must pass before a change lands.
 pub(crate) fn ci(arguments: &[String]) -> Result<()> {
     run(Command::new(source::root().join(".ci/run")).args(arguments).current_dir(source::root()))
 }
@@ -77,7 +79,7 @@ pub(crate) fn codegen(arguments: &[&str]) -> Result<()> {
     run(command.arg("--").args(arguments))
 }
 
-/// What cargo prints about the workspace's own packages, as JSON.
+/// Cargo's metadata of the workspace's own packages, as JSON.
 pub(crate) fn metadata() -> Result<String> {
     let output = command(&["metadata", "--no-deps", "--format-version", "1"])
         .output()

@@ -135,7 +135,7 @@ fn test_modules<'a>(module: &[&'a str], source: &'a Source) -> Vec<Vec<&'a str>>
 
 /// The shipped lines of `source`, without single items that are compiled for tests only.
 fn product_lines(source: &Source) -> Vec<(usize, &str)> {
-    // Inside such an item: how many of its brackets are open.
+    // Inside such an item: the number of its open brackets.
     let mut open: Option<usize> = None;
     let mut lines = source.shipped();
     lines.retain(|(_, line)| {
@@ -205,7 +205,7 @@ fn root_name(depth: usize, path: &str) -> Option<&str> {
 mod tests {
     use super::*;
 
-    /// What the check says of a crate with these files; `b` imports `a` in each.
+    /// The check's result for a crate with these files; `b` imports `a` in each.
     fn verdict(root: &str, files: &[(&str, &str)]) -> Result<(), String> {
         let source = |(path, text): &(&str, &str)| Source {
             path: format!("crates/quorate/src/{path}"),

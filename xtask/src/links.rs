@@ -1,4 +1,5 @@
-//! A link to a heading finds it, and the book's table of contents lists every page below `docs/`.
+//! Checks that every link to a heading resolves, and that the book's table of contents lists every
+//! page below `docs/`.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +8,7 @@ use crate::source::Source;
 const BOOK: &str = "docs/";
 const CONTENTS: &str = "docs/SUMMARY.md";
 
-/// What is wrong with the links between these pages.
+/// The problems with the links between these pages.
 pub(crate) fn problems(pages: &[Source]) -> Vec<String> {
     let find = |path: &str| pages.iter().find(|page| page.path == path);
     let mut problems = Vec::new();
@@ -35,7 +36,7 @@ fn prose(page: &Source) -> impl Iterator<Item = &str> {
     })
 }
 
-/// Where each link leads: a path from the repository's root, and an anchor, which may be empty.
+/// The target of each link: a path from the repository's root, and an anchor, which may be empty.
 fn links(page: &Source) -> impl Iterator<Item = (String, &str)> {
     let behind = prose(page).flat_map(|line| line.split("](").skip(1));
     behind.filter_map(|rest| rest.split(')').next()).map(|target| {

@@ -1,9 +1,10 @@
-//! Development tasks: `cargo xtask check | folders | fix | promise | outside | test | ci | mutate | codegen`.
+//! Development tasks: `cargo xtask check | folders | fix | promise | outside | test | ci | mutate |
+//! codegen`.
 //!
-//! `check` only reads; `fix` writes. Each check has a file: [`layers`] for what a crate may use, [`purity`] for what pure
-//! code may touch, [`tidy`] for what a reviewer would otherwise say twice, [`pages`] for what pages and code say of each other,
-//! [`folders`] for import cycles inside a crate,
-//! [`api`] for what other programs can name. Nothing is to be installed beyond Rust.
+//! `check` only reads; `fix` writes. Each check has a file: [`layers`] for the dependencies between
+//! crates, [`purity`] for the APIs that pure code may use, [`tidy`] for recurring review comments,
+//! [`pages`] for references between pages and code, [`folders`] for import cycles inside a crate,
+//! [`api`] for the public API. Only Rust needs to be installed.
 
 #![allow(clippy::print_stdout, reason = "a tool for a terminal says what it does")]
 
@@ -89,7 +90,7 @@ fn dispatch(arguments: &[String]) -> Result<()> {
     }
 }
 
-/// Runs all checks, or those named, and says at the end which failed.
+/// Runs all checks, or those named, and reports at the end which failed.
 fn check(names: &[String]) -> Result<()> {
     let (codegen, names): (Vec<&String>, Vec<&String>) =
         names.iter().partition(|name| *name == "--codegen");

@@ -1,6 +1,6 @@
-//! The crates as others get them: from `cargo package`, or by a git URL.
+//! The crates as users get them: from `cargo package`, or by a git URL.
 //!
-//! [`check`] looks at what is packaged. [`outside`] builds from either source in a temporary
+//! [`check`] inspects the packages' content. [`outside`] builds from either source in a temporary
 //! directory, where nothing of this checkout's workspace or configuration applies.
 
 use std::{
@@ -18,7 +18,7 @@ use crate::{cargo, source};
 /// The libraries that programs depend on.
 const LIBRARIES: [&str; 4] = ["quorate", "quorate-testkit", "quorate-raft", "quorate-check"];
 
-/// The example that is built outside, and the end of what it prints.
+/// The example that is built outside, and the end of its output.
 const EXAMPLE: (&str, &str) = ("crates/quorate/examples/counter.rs", "is back, and reads 40\n");
 
 #[derive(Deserialize)]
@@ -46,7 +46,8 @@ struct Dependency {
     kind: Option<String>,
 }
 
-/// Every crate can be packaged, and those that the libraries need are fit for a registry.
+/// Checks that every crate can be packaged, and that those that the libraries need are fit for a
+/// registry.
 pub(crate) fn check() -> Result<()> {
     let workspace: Workspace = serde_json::from_str(&cargo::metadata()?)?;
     let problems: Vec<String> = needed(&workspace.packages).flat_map(Package::gaps).collect();
@@ -97,7 +98,7 @@ pub(crate) fn outside(install_from: &[String]) -> Result<()> {
     let place = Outside { directory: directory.path(), workspace: &workspace };
     let installs = |name: &str| install_from.iter().any(|from| from == name);
 
-    // Git gives the last commit, without what has changed since.
+    // Git gives the last commit, without uncommitted changes.
     let url = format!("file://{}", source::root().canonicalize()?.display());
     place.run_example("from-git", &format!("{{ git = {url:?} }}"))?;
     if installs("git") {
@@ -176,7 +177,7 @@ impl Outside<'_> {
     }
 }
 
-/// What `command` prints, if it succeeds.
+/// The output of `command`, if it succeeds.
 fn output(command: &mut Command) -> Result<String> {
     let output = command.output().with_context(|| format!("run {command:?}"))?;
     let complaint = String::from_utf8_lossy(&output.stderr);

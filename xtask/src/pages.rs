@@ -1,10 +1,13 @@
-//! What the pages say of the code, and the code of the pages, is there: functions, rules of etcd, other pages.
+//! Checks that references between pages and code resolve: functions, etcd's rules and other pages.
 //!
-//! - `` `path/to/file.rs::function` `` in a page names a function of that file; `file.rs::Type::function` does, too.
-//! - `etcd-semantics#name` anywhere cites the rule under that heading of `docs/etcd-semantics.md`. Each rule there has
-//!   lines that name its source in etcd and a test of ours.
-//! - Each row of `docs/limits.tsv` has all columns, and ends with the name of a function that exists.
-//! - A link to a file, and a page cited by its path, lead somewhere; [`links`] looks at anchors and at the contents of the book.
+//! - `` `path/to/file.rs::function` `` in a page names a function of that file;
+//!   `file.rs::Type::function` does, too.
+//! - `etcd-semantics#name` anywhere cites the rule under that heading of `docs/etcd-semantics.md`.
+//!   Each rule there has lines that name its source in etcd and a test of ours.
+//! - Each row of `docs/limits.tsv` has all columns, and ends with the name of a function that
+//!   exists.
+//! - A link to a file, and a page cited by its path, lead somewhere; [`links`] looks at anchors and
+//!   at the contents of the book.
 
 use std::{collections::BTreeSet, fs, path::Path};
 
@@ -21,7 +24,7 @@ const RULES: &str = "docs/etcd-semantics.md";
 /// The table of all limits: tab-separated, with a header.
 const LIMITS: &str = "docs/limits.tsv";
 
-/// What stands before the name of a cited rule.
+/// The prefix of a cited rule's name.
 const CITATION: &str = "etcd-semantics#";
 
 /// Checks every page and every citation.
@@ -31,7 +34,7 @@ pub(crate) fn check() -> Result<()> {
     let rules = rules(&pages);
     let mut problems: Vec<String> = rules.iter().filter_map(Rule::problem).collect();
     let names: BTreeSet<&str> = rules.iter().map(|rule| rule.name).collect();
-    // This file's tests cite what is not there.
+    // This file's tests cite rules that do not exist.
     for text in sources.iter().filter(|source| source.path != "xtask/src/pages.rs").chain(&pages) {
         problems.extend(unknown_rules(text, &names));
         problems.extend(absent_pages(text, &|path| source::root().join(path).exists()));
@@ -129,8 +132,8 @@ fn defines(text: &str, item: &str) -> bool {
     text.contains(owner) && text.split(&head).skip(1).any(starts)
 }
 
-/// What a page or a comment cites or links to, and what is not there. A path in backticks begins at any folder around
-/// the file; pages of other repositories are cited by their address.
+/// The missing files that a page or a comment cites or links to. A path in backticks begins at any
+/// folder around the file; pages of other repositories are cited by their address.
 fn absent_pages(source: &Source, exists: &dyn Fn(&str) -> bool) -> Vec<String> {
     let folder = source.path.rsplit_once('/').map_or("", |(folder, _)| folder);
     let beside = |path: &str| exists(format!("{folder}/{path}").trim_start_matches('/'));

@@ -1,9 +1,9 @@
-//! What pure code may not touch: clocks, files, sockets, threads, the environment, randomness, and maps whose order differs
-//! from run to run.
+//! The APIs that pure code may not use: clocks, files, sockets, threads, the environment,
+//! randomness, and maps whose order differs from run to run.
 //!
-//! It reads the source and not the compiled program: a `use` is flattened first, and a path in the middle of code counts as
-//! well. Something hidden behind a macro of another crate would pass; the list of crates in [`layers`] is the
-//! answer to that.
+//! It reads the source and not the compiled program: a `use` is flattened first, and a path in the
+//! middle of code counts as well. Something hidden behind a macro of another crate would pass; the
+//! list of crates in [`layers`] is the answer to that.
 
 use anyhow::{Result, bail};
 
@@ -13,7 +13,7 @@ use crate::{
     uses,
 };
 
-/// A path that is not for pure code, and what to use instead.
+/// A path that pure code may not use, and its replacement.
 struct Ban {
     path: &'static str,
     instead: &'static str,
@@ -63,7 +63,7 @@ fn ban(text: &str) -> Option<&'static Ban> {
     BANS.iter().find(|ban| names(text, ban.path))
 }
 
-/// Whether `path` stands in `text` as a whole, and is the beginning of a path there.
+/// Whether `path` occurs in `text` as a whole, at the start of a path.
 fn names(text: &str, path: &str) -> bool {
     let is_word = |c: char| c.is_alphanumeric() || c == '_';
     text.match_indices(path).any(|(start, _)| {

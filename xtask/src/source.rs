@@ -10,13 +10,13 @@ use anyhow::{Context, Result};
 /// Folders that hold Rust code written by hand.
 const FOLDERS: [&str; 4] = ["crates", "xtask", "bench", "fuzz"];
 
-/// Folders whose files nobody here wrote by hand.
+/// Folders of generated or third-party files.
 const NOT_OURS: [&str; 5] = ["target", "generated", "node_modules", ".build", ".git"];
 
 /// One file.
 #[derive(Debug)]
 pub(crate) struct Source {
-    /// From the repository's root.
+    /// The path from the repository's root.
     pub(crate) path: String,
     pub(crate) text: String,
 }
@@ -73,8 +73,8 @@ fn read(path: &Path) -> Result<Source> {
     Ok(Source { path, text })
 }
 
-/// The crate that `path` belongs to. `crates/etcd/etcd-kv` holds `quorate-etcd-kv`; a promised crate
-/// stands directly under `crates/`, by its full name.
+/// The crate that `path` belongs to. `crates/etcd/etcd-kv` holds `quorate-etcd-kv`; a promised
+/// crate stands directly under `crates/`, by its full name.
 pub(crate) fn package_of(path: &str) -> Option<String> {
     let mut folders = path.strip_prefix("crates/")?.split('/');
     match folders.next()? {

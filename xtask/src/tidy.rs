@@ -1,4 +1,5 @@
-//! What a reviewer would otherwise say twice: long files, skipped tests, tests that wait, notes left behind.
+//! Checks for recurring review comments: long files, skipped tests, tests that wait, notes left
+//! behind.
 
 use anyhow::{Result, bail};
 
@@ -7,7 +8,7 @@ use crate::source::{self, Source};
 /// A file with more lines than this, without its tests, has a second idea in it.
 const FILE_LINES_MAX: usize = 600;
 
-/// Files that were longer when the limit came, and how long they may be: a number here may only become smaller.
+/// Files that may exceed the limit, each with its own limit. A number here may only decrease.
 const LONGER_FILES: [(&str, usize); 0] = [];
 
 /// Words that no line of code may hold, with the reason.
@@ -33,7 +34,7 @@ const MARKS: [&str; 3] = ["TODO", "FIXME", "XXX"];
 
 /// Checks every file.
 pub(crate) fn check() -> Result<()> {
-    // This file names what it looks for.
+    // This file contains the patterns that it looks for.
     let sources = source::all()?.into_iter().filter(|source| source.path != "xtask/src/tidy.rs");
     let problems: Vec<String> = sources.flat_map(|source| problems(&source)).collect();
     if problems.is_empty() { Ok(()) } else { bail!("{}", problems.join("\n")) }
@@ -61,7 +62,7 @@ fn length_problem(source: &Source) -> Option<String> {
     })
 }
 
-/// Every file begins by saying what it is.
+/// Every file must begin with a `//!` comment.
 fn head_problem(source: &Source) -> Option<String> {
     let good = source.is_test() || source.text.starts_with("//!");
     (!good).then(|| format!("{}: does not begin with a line of `//!`", source.path))

@@ -1,4 +1,5 @@
-//! `use` declarations, flattened: `use std::{fs, io::{self, Read}};` names `std::fs`, `std::io` and `std::io::Read`.
+//! `use` declarations, flattened: `use std::{fs, io::{self, Read}};` names `std::fs`, `std::io` and
+//! `std::io::Read`.
 
 /// Every path that a `use` in these lines brings in, with the line where its declaration begins.
 pub(crate) fn paths(lines: &[(usize, &str)]) -> Vec<(usize, String)> {
@@ -25,7 +26,7 @@ pub(crate) fn imports(lines: &[(usize, &str)]) -> Vec<(usize, String, String)> {
     paths
 }
 
-/// What follows `use`, when the line begins a declaration.
+/// The text after `use`, when the line begins a declaration.
 fn declaration(line: &str) -> Option<&str> {
     let line = match line.strip_prefix("pub") {
         Some(public) if public.starts_with('(') => public.split_once(')')?.1.trim_start(),

@@ -1,5 +1,5 @@
-//! The last word of plain `cargo test` in the repository's root, which tests this package alone: the root's default
-//! member is the program, so that `cargo run` there starts it.
+//! The final hint of plain `cargo test` in the repository's root, which tests this package alone:
+//! the root's default member is the program, so that `cargo run` there starts it.
 
 #![allow(clippy::print_stdout, reason = "it is here to say something")]
 

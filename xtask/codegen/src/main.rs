@@ -1,7 +1,8 @@
-//! Writes the Rust code of `quorate-etcd-proto` and `quorate-tikv-proto` from their protocol definitions, or with `--check` says whether it is current.
+//! Writes the Rust code of `quorate-etcd-proto` and `quorate-tikv-proto` from their protocol
+//! definitions, or with `--check` reports whether it is current.
 //!
-//! Messages go to `src/generated/*.rs`; clients, which need tonic, go to `*.grpc.rs` beside them; tables that describe
-//! both go to `schema.rs`.
+//! Messages go to `src/generated/*.rs`; clients, which need tonic, go to `*.grpc.rs` beside them;
+//! tables that describe both go to `schema.rs`.
 
 mod schema;
 

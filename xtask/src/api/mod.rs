@@ -1,8 +1,9 @@
-//! What other programs can name.
+//! The check of the libraries' public API.
 //!
-//! `docs/api` has a listing of each promised library, so that a change shows in a diff, and `docs/api/released.txt`: what releases
-//! have offered, which every later commit must still offer ([`promise`]). Commands, flags, routes and metrics are checked by the
-//! tests of the program.
+//! `docs/api` has a listing of each promised library, so that a change shows in a diff, and
+//! `docs/api/released.txt`: the API that releases have offered, which every later commit must still
+//! offer ([`promise`]). Commands, flags, routes and metrics are checked by the tests of the
+//! program.
 
 mod promise;
 pub(crate) mod rustdoc;
@@ -17,11 +18,11 @@ use crate::source;
 /// The libraries whose public items are promised.
 const LIBRARIES: [&str; 4] = ["quorate", "quorate-check", "quorate-raft", "quorate-testkit"];
 
-/// The listing of what releases have offered.
+/// The listing of the released API.
 const RELEASED: &str = "released";
 
-/// Whether the listings are those of today's code, and it offers all that was released. Only the oldest compiler that can build it
-/// is asked, as each describes code in a form of its own.
+/// Checks that the listings match the current code, and that it offers the whole released API. Only
+/// the oldest supported compiler is used, since each version has its own output format.
 pub(crate) fn check() -> Result<()> {
     if !is_oldest_compiler()? {
         println!("  left out: only the compiler that Cargo.toml names as rust-version checks this");
@@ -54,7 +55,7 @@ pub(crate) fn write() -> Result<()> {
     LIBRARIES.iter().try_for_each(|library| write_lines(library, descriptions.listing(library)?))
 }
 
-/// Adds what today's code offers to what is promised: a step of each release.
+/// Adds the current API to the promised one. This is a step of each release.
 pub(crate) fn release() -> Result<()> {
     let mut lines = released()?;
     lines.extend(promise::offered(&Descriptions::write()?, &LIBRARIES)?);

@@ -1,9 +1,10 @@
-//! What the promised libraries offer, as lines of which none may ever go.
+//! The API of the promised libraries, as lines that may never be removed.
 //!
-//! There is a line for each public item of those libraries, and for each member of a type of an internal crate that such a line
-//! names, and so on. An addition can break programs too: a variant of an exhaustive enum, a field of a struct that programs can
-//! build, a trait's function without a default. So each such type has a `closed` line that lists its members. Private modules are
-//! left out of all paths, so code may move.
+//! There is a line for each public item of those libraries, and for each member of a type of an
+//! internal crate that such a line names, and so on. An addition can break programs too: a variant
+//! of an exhaustive enum, a field of a struct that programs can build, a trait's function without a
+//! default. So each such type has a `closed` line that lists its members. Private modules are left
+//! out of all paths, so code may move.
 //!
 //! A type may be renamed if its old name stays as an alias, `pub type Old<'a> = New<'a>`: lines are
 //! then compared with the new name in place of the old.
@@ -27,7 +28,8 @@ const INTERNAL: [&str; 8] = [
     "quorate-vfs",
 ];
 
-/// Modules that became crates. The old path re-exports the crate, which a test of the old crate checks.
+/// Modules that became crates. The old path re-exports the crate, which a test of the old crate
+/// checks.
 const MOVED: [(&str, &str); 1] = [("quorate_storage::vfs::", "quorate_vfs::")];
 
 /// Automatic traits that follow from private fields and that programs do not ask for.
@@ -87,7 +89,8 @@ fn renaming(line: &str) -> Option<(&str, &str)> {
     (!parameters.starts_with(':') && target.strip_prefix(new)? == parameters).then_some((old, new))
 }
 
-/// `promised`, and those of the `internal` lines that belong to a type that programs can reach from there.
+/// `promised`, and those of the `internal` lines that belong to a type that programs can reach from
+/// there.
 fn with_exposed(promised: &[String], internal: &[String]) -> BTreeSet<String> {
     let modules = promised.iter().chain(internal).filter_map(|line| line.strip_prefix("pub mod "));
     let modules: BTreeSet<&str> = modules.collect();
@@ -124,7 +127,8 @@ fn types(text: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-/// The type of which a line tells; none for functions and modules, and for the head of an inherent `impl`.
+/// The type that a line describes; none for functions and modules, and for the head of an inherent
+/// `impl`.
 fn owner(line: &str) -> Option<&str> {
     if line.starts_with("impl") {
         let (_, implementor) = line.split_once(" for ")?;
@@ -157,7 +161,8 @@ fn closed_types(description: &Value) -> Vec<String> {
     closed.collect()
 }
 
-/// What a program must name to match, build or implement `item`; `None` if no program can, or more may come.
+/// The members that a program must name to match, build or implement `item`; `None` if no program
+/// can, or more may be added.
 fn members(description: &Value, item: &Value) -> Option<String> {
     let is_open = list(item, "/attrs").any(|attribute| attribute == "non_exhaustive")
         || is(item, "/inner/struct/kind/plain/has_stripped_fields", true);

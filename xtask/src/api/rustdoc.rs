@@ -1,7 +1,8 @@
 //! rustdoc's descriptions of the workspace's libraries, as JSON.
 //!
-//! That form is not stable, so rustdoc needs `RUSTC_BOOTSTRAP`. Build scripts watch that variable, and everything would be built
-//! anew if cargo saw it. So cargo is given this program as its rustdoc, and only the real one behind it gets the variable.
+//! That form is not stable, so rustdoc needs `RUSTC_BOOTSTRAP`. Build scripts watch that variable,
+//! and everything would be rebuilt if cargo saw it. So cargo is given this program as its rustdoc,
+//! and only the real one behind it gets the variable.
 
 use std::{
     env, fs,
@@ -32,7 +33,7 @@ impl Descriptions {
     pub(super) fn write() -> Result<Self> {
         let mut command = cargo::command(&cargo::DOC);
         command.env("RUSTDOC", env::current_exe()?).env(STANDS_IN, "1");
-        // `quorate_api` shows what is promised, but hidden from the manual.
+        // `quorate_api` shows items that are promised but hidden from the manual.
         let flags = "-Z unstable-options --output-format json --cfg quorate_api";
         cargo::run(command.env("RUSTDOCFLAGS", flags))?;
         let metadata: Value = serde_json::from_str(&cargo::metadata()?)?;
@@ -40,7 +41,7 @@ impl Descriptions {
         Ok(Self(PathBuf::from(target.context("cargo names no target directory")?).join("doc")))
     }
 
-    /// One line for each public item, sorted, without what every type has or derives.
+    /// One line for each public item, sorted, without the items that every type has or derives.
     pub(super) fn listing(&self, library: &str) -> Result<Vec<String>> {
         self.lines(library, true)
     }

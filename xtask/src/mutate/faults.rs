@@ -4,14 +4,14 @@ use std::fmt;
 
 use crate::source::Source;
 
-/// A line of a file, and what it becomes.
+/// A line of a file, and its mutation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Fault {
-    /// Whose tests are to notice it.
+    /// The package whose tests should detect the fault.
     pub(super) package: String,
-    /// From the repository's root.
+    /// The path from the repository's root.
     pub(super) path: String,
-    /// From 1.
+    /// The line number, from 1.
     pub(super) number: usize,
     pub(super) before: String,
     pub(super) after: String,
@@ -26,12 +26,12 @@ impl fmt::Display for Fault {
 }
 
 impl Fault {
-    /// What the names of the tests that are run contain. The log's take a fraction of the time of its crate's.
+    /// The filter on test names. The log's tests take a fraction of the time of their crate's.
     pub(super) fn test_filter(&self) -> &'static str {
         if self.path.starts_with("crates/disk/storage/src/wal") { "wal::" } else { "" }
     }
 
-    /// The same for the same fault wherever its line moves within the file.
+    /// A fingerprint of the fault that does not depend on the line's position in the file.
     pub(super) fn fingerprint(&self) -> u64 {
         let bytes =
             [&self.path, &self.before, &self.after].into_iter().flat_map(|text| text.bytes());
@@ -41,7 +41,8 @@ impl Fault {
     }
 }
 
-/// Words and what each becomes. A word here stands between spaces or brackets, so that nothing else is taken for it.
+/// Tokens and their replacements. Each is surrounded by spaces or brackets, so that nothing else
+/// matches it.
 const SWAPS: [(&str, &str); 22] = [
     (" < ", " <= "),
     (" <= ", " < "),
@@ -67,7 +68,8 @@ const SWAPS: [(&str, &str); 22] = [
     ("(false", "(true"),
 ];
 
-/// Lines that begin so are no place for a fault: their words mean something else there, or the compiler wants them as they are.
+/// Lines with these prefixes are not mutated: the tokens mean something else there, or the mutation
+/// would not compile.
 const SPARED: [&str; 12] = [
     "#",
     "use ",
@@ -83,7 +85,8 @@ const SPARED: [&str; 12] = [
     "tracing::",
 ];
 
-/// Files that the tests of their own crate leave out, by how their paths begin, and the crate whose tests have them.
+/// Path prefixes of files that their own crate's tests do not cover, each with the crate whose
+/// tests do.
 const JUDGED_ELSEWHERE: [(&str, &str); 2] = [
     ("crates/quorate-raft/src/record", "quorate-flight"),
     ("crates/quorate-raft/src/explore", "quorate-sim"),
@@ -110,7 +113,7 @@ pub(super) fn in_source(source: &Source) -> Vec<Fault> {
     faults
 }
 
-/// What a line may become.
+/// The possible mutations of a line.
 fn in_line(code: &str) -> Vec<String> {
     let words = code.trim_start();
     let inside_text = words.contains('"');
@@ -131,7 +134,7 @@ fn in_line(code: &str) -> Vec<String> {
     after
 }
 
-/// A statement that calls something for its effect is left out.
+/// Removes a statement that calls a function for its effect.
 fn without_call(code: &str) -> Option<String> {
     let words = code.trim();
     let name = words.split('(').next()?;
@@ -141,7 +144,7 @@ fn without_call(code: &str) -> Option<String> {
     is_call.then(String::new)
 }
 
-/// A number that has a name is one more.
+/// Adds one to a named constant.
 fn other_constant(code: &str) -> Option<String> {
     let (head, value) = code.split_once(" = ")?;
     let is_constant = head.trim_start().trim_start_matches("pub(crate) ").starts_with("const ");

@@ -1,10 +1,13 @@
-//! `cargo xtask mutate`: plants small faults in product code, one at a time, and runs the tests of the crate. A fault that no test
-//! notices is a survivor: a line that nobody judges, or one that does not matter.
+//! `cargo xtask mutate`: plants small faults in product code, one at a time, and runs the tests of
+//! the crate. A fault that no test notices is a survivor: a line that no test checks, or one that
+//! does not matter.
 //!
-//! Everything happens in a copy of the repository (`target/mutate`), which shares only the built dependencies with it. What is planted is decided by
-//! the seed. A fault that does not compile is no fault; another one is drawn.
+//! Everything happens in a copy of the repository (`target/mutate`), which shares only the built
+//! dependencies with it. The seed determines the faults. A fault that does not compile does not
+//! count; another one is drawn.
 //!
-//! Source of the idea: "Hints on test data selection: help for the practicing programmer", IEEE Computer, 1978.
+//! Source of the idea: "Hints on test data selection: help for the practicing programmer", IEEE
+//! Computer, 1978.
 
 mod faults;
 mod tree;
@@ -23,7 +26,7 @@ use self::{
 };
 use crate::source;
 
-/// Where faults are planted when nobody says where: what must not lose data.
+/// The default paths for faults: the code that must not lose data.
 const PATHS: [&str; 5] = [
     "crates/quorate-raft/",
     "crates/runtime/node/",
@@ -31,22 +34,24 @@ const PATHS: [&str; 5] = [
     "crates/disk/storage/src/wal",
     "crates/runtime/net/",
 ];
-/// How many are planted when nobody says how many.
+/// The default number of faults.
 const SAMPLE: usize = 20;
-/// For one that is planted, so many may be drawn that do not compile.
+/// The most faults that may be drawn, including those that do not compile, for each one that is
+/// planted.
 const DRAWS_PER_FAULT: usize = 10;
 
-/// What is asked for.
+/// The command's options.
 #[derive(Debug)]
 struct Order {
     sample: usize,
     seed: u64,
     paths: Vec<String>,
-    /// With one, only the crate of the first fault is built and tried.
+    /// With a deadline, only the crate of the first fault is built and tried.
     deadline: Option<Instant>,
 }
 
-/// The task: `--sample N --seed S --seconds N --path PREFIX` (more than once). Survivors are reported, and are no error.
+/// The task: `--sample N --seed S --seconds N --path PREFIX` (more than once). Survivors are
+/// reported, and are not an error.
 pub(crate) fn run(arguments: &[String]) -> Result<()> {
     let order = order(arguments)?;
     let mut faults = Vec::new();
@@ -120,7 +125,7 @@ fn report(verdicts: &[(Fault, Verdict)]) {
     }
 }
 
-/// In an order that the seed decides.
+/// Shuffles the faults in an order that the seed determines.
 fn shuffled(mut faults: Vec<Fault>, seed: u64) -> Vec<Fault> {
     faults.sort_by_cached_key(|fault| mix(seed ^ mix(fault.fingerprint())));
     faults

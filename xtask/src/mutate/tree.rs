@@ -14,14 +14,14 @@ use anyhow::{Context, Result, ensure};
 use super::faults::Fault;
 use crate::source;
 
-/// How long a build, or tests without a fault, may take.
+/// The timeout of a build, or of tests without a fault.
 const CARGO_TIME_MAX: Duration = Duration::from_mins(15);
 /// With a fault, tests hang when they take this much more than three times as long as without.
 const HUNG_AFTER: Duration = Duration::from_secs(20);
-/// With what `timeout` ends when the time was over.
+/// The exit code of `timeout` when the time is up.
 const TIMED_OUT: i32 = 124;
 
-/// What became of a fault.
+/// The outcome of a fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     /// A test failed.
@@ -42,12 +42,13 @@ pub(super) struct Tree {
     root: PathBuf,
     target: PathBuf,
     deadline: Option<Instant>,
-    /// How long tests take without a fault, by crate and filter.
+    /// The duration of the tests without a fault, by crate and filter.
     usual: BTreeMap<(String, &'static str), Duration>,
 }
 
 impl Tree {
-    /// Makes the copy the same as the repository; files that are so already stay untouched, so that little is built again.
+    /// Makes the copy the same as the repository; files that are so already stay untouched, so that
+    /// little is built again.
     pub(super) fn copy(deadline: Option<Instant>) -> Result<Self> {
         let whole = source::root().canonicalize().context("find the repository")?;
         let target = whole.join(env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into()));
@@ -84,7 +85,7 @@ impl Tree {
         Ok(verdict?.0)
     }
 
-    /// How long the tests that judge `fault` take without it; `None` if the run ends first.
+    /// The duration of the tests for `fault` when it is not planted; `None` if the run ends first.
     fn usual_time(&mut self, fault: &Fault) -> Result<Option<Duration>> {
         let tests = (fault.package.clone(), fault.test_filter());
         if let Some(known) = self.usual.get(&tests) {
@@ -100,7 +101,7 @@ impl Tree {
         Ok(Some(took))
     }
 
-    /// Builds and runs the tests that judge `fault`; with how long they ran.
+    /// Builds and runs the tests for `fault`, and measures their duration.
     fn test(&self, fault: &Fault, time_max: Duration) -> Result<(Verdict, Duration)> {
         let built = self.cargo_test(fault, "--no-run", CARGO_TIME_MAX)?;
         let begun = Instant::now();
@@ -118,7 +119,8 @@ impl Tree {
         command.arg(left.min(time_max).as_secs().max(1).to_string());
         command.arg(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
         command.args(["test", "--tests", "-p", &fault.package, argument]).current_dir(&self.root);
-        // Under a wrapper cargo keeps the workspace's own crates apart: no other build gets one with a fault.
+        // Under a wrapper cargo keeps the workspace's own crates apart: no other build gets one
+        // with a fault.
         command.env("CARGO_TARGET_DIR", &self.target).env("RUSTC_WORKSPACE_WRAPPER", "env");
         command.env("CARGO_INCREMENTAL", "1").env("PROPTEST_MAX_SHRINK_ITERS", "0");
         let mut child =
@@ -149,7 +151,7 @@ impl Tree {
         std::os::unix::fs::symlink(target, &path).with_context(|| format!("make {name}"))
     }
 
-    /// Writes a file of the copy, if it is another one.
+    /// Writes a file of the copy, if its content differs.
     fn write(&self, name: &str, content: &[u8]) -> Result<()> {
         let path = self.root.join(name);
         if fs::read(&path).is_ok_and(|known| known == content) {

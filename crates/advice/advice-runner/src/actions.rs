@@ -15,7 +15,7 @@ pub(crate) async fn carry_out(handle: Handle, action: ClusterAction) -> Result<(
     let change = |change| async { handle.change_members(change).await.map(drop) };
     let work = async {
         if !matches!(action, ClusterAction::MoveLeader { .. } | ClusterAction::Throttle { .. }) {
-            // A deposed leader must change no member, nor judge by an old table of stores. A
+            // A deposed leader must not change the membership or rely on a stale store table. A
             // follower passes the barrier too, and would forward the change.
             handle.read_barrier().await.map_err(|error| error.to_string())?;
             if handle.status().leader != Some(handle.identity().member_id) {

@@ -28,11 +28,12 @@ use crate::{
     service::{PeerQuestion, WaitingQuestion, ask, reply},
 };
 
-/// How long vitals count.
+/// The age up to which vitals are valid.
 pub(crate) const VITALS_AGE: Duration = Duration::from_secs(3);
-/// How long a tick waits for the peers' vitals. Later ones count for the next tick.
+/// The time that a tick waits for the peers' vitals. Late ones are used in the next tick.
 const VITALS_WAIT: Duration = Duration::from_millis(100);
-/// How often the families' state is saved, if it has changed; also after each action and command.
+/// The interval at which the families' state is saved, if it has changed. It is also saved after
+/// each action and command.
 const SAVE_EVERY: Duration = Duration::from_mins(1);
 
 pub(crate) struct Driver {

@@ -26,7 +26,7 @@ const FILES: &[OwnedFile] = &[OwnedFile {
 /// The adviser holds the member, which owns the registry, so this holds it weakly.
 pub(crate) struct AdviserDuties {
     adviser: Weak<MemberAdviser>,
-    /// The last findings, which stand in while a tick holds the adviser.
+    /// The last findings, which are reported while a tick holds the adviser.
     found: Mutex<Vec<HealthFinding>>,
 }
 

@@ -1,7 +1,7 @@
 //! `advice/history` and `advice/state` in the data directory.
 //!
-//! Neither is synced, and neither is needed: what is damaged is dropped, and what can't be written
-//! is lost, each with a line in the log.
+//! Neither is synced, and neither is essential: damaged data is dropped and a failed write is lost,
+//! each with a log line.
 
 use std::{
     fs::{self, DirBuilder, File},
@@ -32,7 +32,7 @@ pub(crate) enum FileWrite {
     State(Vec<u8>),
 }
 
-/// Gives the adviser what its directory holds.
+/// Loads the files in `dir` into the adviser.
 pub(crate) fn load(dir: &Path, adviser: &mut Adviser) {
     let drop_file = |name| {
         let path = dir.join(name);

@@ -1,8 +1,8 @@
 //! The adviser of a running member: the clock, the disk and the connections of `quorate-advice`.
 //!
 //! One thread ticks once a second. It samples this member, asks the others for their vitals, runs
-//! the families, and carries out what they may do. A second thread writes the files, so that a slow
-//! disk does not blind the first. The member serves on if either fails.
+//! the families, and executes their permitted actions. A second thread writes the files, so that a
+//! slow disk does not stall the first. The member keeps serving if either fails.
 //!
 //! | Module | Topic |
 //! |---|---|

@@ -80,7 +80,7 @@ impl Counters {
             (Series::CpuShare, process_cpu_seconds().unwrap_or(f64::NAN)),
             // The first election since the start is no change.
             (Series::Elections, metrics.leader_changes_seen.get().saturating_sub(1) as f64),
-            // What a member learns while it catches up is no load of that moment.
+            // Entries that a member applies while it catches up are not current load.
             (
                 Series::Commits,
                 if handle.serves() { handle.status().commit_index as f64 } else { f64::NAN },
@@ -90,7 +90,7 @@ impl Counters {
         Self { at: Instant::now(), reads, writes, fsyncs, batches, totals, sent }
     }
 
-    /// The vitals since these counters were read, and the writes of that time. Reads them anew.
+    /// The vitals since these counters were read, and the writes of that time. Reads them again.
     pub(crate) fn advance(
         &mut self,
         adviser: &MemberAdviser,
@@ -160,7 +160,7 @@ fn rate(growth: f64, seconds: f64) -> f64 {
     if seconds < RATE_FROM { f64::NAN } else { growth.clamp(0.0, f64::MAX) / seconds }
 }
 
-/// The connections as they stand now, with the rates of the `last` tick.
+/// The current state of the connections, with the rates of the `last` tick.
 pub(crate) fn links_now(metrics: &Metrics, last: &[LinkVitals]) -> Vec<LinkVitals> {
     let mut links = links(metrics, &BTreeMap::new(), 1.0);
     for link in &mut links {

@@ -34,11 +34,11 @@ const ADVICE_CALL_BYTES_MAX: usize = 1000;
 /// The calls that wait for the loop. More are refused.
 const ADVICE_CALLS_WAITING_MAX: usize = 32;
 
-/// Has this process set its files aside and go on as a new member, or says why it can't. It must
-/// not block.
+/// Makes this process move its files aside and continue as a new member, or returns the reason why
+/// it cannot. It must not block.
 pub type RebuildHook = Box<dyn Fn() -> Result<(), String> + Send + Sync>;
 
-/// What one member asks another's adviser.
+/// A request from one member to another member's adviser.
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum PeerQuestion {
@@ -59,7 +59,7 @@ pub struct MemberAdviser {
     pub(crate) adviser: Mutex<Adviser>,
     /// The answer to [`PeerQuestion::Vitals`], and when it was made.
     pub(crate) vitals: Mutex<Option<(Instant, Bytes)>>,
-    /// Why the last write of a file failed.
+    /// The error of the last failed file write.
     pub(crate) write_error: Arc<Mutex<Option<String>>>,
     pub(crate) rebuild: RebuildHook,
     pub(crate) region_requests: OnceLock<Box<dyn Fn() -> u64 + Send + Sync>>,
@@ -174,7 +174,7 @@ impl AdviceService for MemberAdviser {
             let named = Some(request.member).filter(|member| *member != 0);
             let member = named.or(self.handle.status().leader).unwrap_or(me);
             let mut answer = ask(&self.handle, member, &question).await;
-            // The leader may be what is wrong.
+            // The leader itself may be the faulty member.
             if answer.is_err() && is_read && named.is_none() && member != me {
                 answer = ask(&self.handle, me, &question).await;
             }
@@ -183,7 +183,7 @@ impl AdviceService for MemberAdviser {
     }
 }
 
-/// Stands in where there can be no adviser, and refuses every call with the reason.
+/// A placeholder for a member that cannot have an adviser. It refuses every call with the reason.
 #[derive(Debug)]
 pub struct AbsentAdviser(pub &'static str);
 

@@ -7,19 +7,19 @@ use quorate_etcd_server::ServerConfig;
 
 use crate::{families, knobs};
 
-/// How the adviser is set up.
+/// The adviser's configuration.
 #[derive(Clone, Debug, Default)]
 pub struct AdviserSettings {
     /// Families, or `all`, with their modes, in the order in which they were given.
     pub modes: Vec<(String, AdviceMode)>,
-    /// What recovery does without asking.
+    /// The remedies that recovery runs without approval.
     pub automatic: AutomaticRemedies,
     /// Whether this member should lead.
     pub preference: LeaderPreference,
 }
 
 impl AdviserSettings {
-    /// Reads the flags' values. `None`: there is to be no adviser.
+    /// Parses the flags' values. Returns `None` if the adviser is off.
     ///
     /// # Errors
     /// A family, a mode or a remedy is unknown.

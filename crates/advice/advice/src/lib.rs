@@ -1,4 +1,4 @@
-//! What a cluster learns about itself, as advice that can't break it.
+//! Learns from a cluster's own measurements, and gives advice that cannot break the cluster.
 //!
 //! An [`Adviser`] runs on every member. Once a second it gets an [`ObservedCluster`], keeps the
 //! member's [history](SeriesHistory), compares the members, and runs each [`Family`]. A family may

@@ -1,9 +1,9 @@
 //! The family `placement`: leadership follows the round trips, the bandwidth and the requests.
 //!
-//! `quorate-advice` has the model and the rule. Here each member measures its own links, and
-//! shares them with the operator's preference for it. A link's round trip is the least of its recent
-//! ones. Its bandwidth is known only once it has been full: round trips then grow, and what is sent
-//! meanwhile is what it carries.
+//! `quorate-advice` has the model and the rule. Here each member measures its own links, and shares
+//! them with the operator's preference for it. A link's round trip is the minimum of its recent
+//! ones. Its bandwidth is known only once it has been saturated: round trips then grow, and the
+//! send rate during that time is its capacity.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -22,17 +22,18 @@ use crate::{
     ObservedCluster, ReportTable, Series, Severity, codes,
 };
 
-/// A link's round trip is the least of so many, one a second.
+/// A link's round trip is the minimum of this many samples, one per second.
 const ROUND_TRIP_SAMPLES: usize = 300;
-/// A link is full while round trips are so many seconds longer than the least, and twice as long.
+/// A link is saturated while round trips exceed the minimum by this many seconds, and are twice as
+/// long.
 const QUEUE_SECONDS: f32 = 0.05;
-/// But only if it carries so many bytes a second, for so many seconds in a row.
+/// A saturated link must also carry this many bytes per second, for several seconds in a row.
 const FULL_RATE_LEAST: f32 = 50_000.0;
 const FULL_SECONDS: u32 = 10;
-/// A bandwidth is believed for so long.
+/// The time for which a measured bandwidth is valid.
 const BANDWIDTH_LASTS_MS: u64 = 3_600_000;
 
-/// What a member tells the others.
+/// The data that a member shares with its peers.
 #[derive(Debug, Default, Deserialize, Serialize)]
 struct Told {
     /// Above 0: prefer; below: avoid.
@@ -89,9 +90,9 @@ pub struct PlacementFamily {
     /// The term in which this member leads.
     leading: Option<(u64, LeaderPlacer)>,
     verdict: LeaderVerdict,
-    /// Why a move that is due has not begun.
+    /// The reason why a due move has not begun.
     obstacle: Option<String>,
-    /// How many handovers succeeded and failed.
+    /// The numbers of successful and failed leadership transfers.
     moves: (u64, u64),
 }
 

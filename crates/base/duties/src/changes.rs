@@ -1,4 +1,4 @@
-//! Which findings have appeared or cleared, so that the log tells each once.
+//! Tracks which findings have appeared or cleared, so that each change is logged once.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,10 +19,11 @@ pub enum FindingChange {
     Cleared(String),
 }
 
-/// Compares each examination with what was told.
+/// Compares each examination with the findings last logged.
 #[derive(Debug, Default)]
 pub struct FindingChanges {
-    /// By code: what was told, and for how many examinations the findings have differed from it.
+    /// By code: the findings last logged, and the number of examinations that have differed from
+    /// them.
     told: BTreeMap<String, (Shape, u32)>,
 }
 

@@ -6,7 +6,7 @@ use crate::{HealthFinding, Severity, codes::process::CLOCK_SKEW, span_text};
 const SKEW_TOLERATED_MS: i64 = 1000;
 /// A smaller step against the monotonic clock is no jump.
 const JUMP_FROM_MS: u64 = 2000;
-/// How long a jump is reported, unless the clock is set back.
+/// The time for which a jump is reported, unless the clock is set back.
 const JUMP_REPORTED_MS: u64 = 600_000;
 
 /// By how much another clock is ahead of the observer's. The time of the exchange makes it a range.

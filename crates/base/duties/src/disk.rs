@@ -1,4 +1,4 @@
-//! The reserve of a disk: how large it is, and when growth stops.
+//! A disk's reserve: its size, and the point at which growth stops.
 //!
 //! Logs, flushes and compactions write before they free, and so do deletions. A process whose disk
 //! has no room for that ends, and ends again at each start. So writes that add data are refused
@@ -21,7 +21,7 @@ const COPIES_PER_WRITE: u64 = 2;
 /// With so much room, writes between two measurements are not counted.
 const UNCOUNTED_ROOM_BYTES: u64 = 4 << 30;
 
-/// What keeps its files on a disk.
+/// A component that keeps its files on a disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DiskUser {
     /// etcd's key space, on a member without a store.
@@ -53,7 +53,7 @@ pub fn shrink_factor(disk_bytes: u64) -> u64 {
     LARGE_DISK_BYTES.div_ceil(disk_bytes.max(1)).next_power_of_two().min(SHRINK_FACTOR_MAX)
 }
 
-/// How full a disk is. The order of the variants is part of a message between stores.
+/// The fill level of a disk. The order of the variants is part of a message between stores.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum DiskLevel {
     /// It has room.
@@ -63,15 +63,17 @@ pub enum DiskLevel {
     Low,
     /// It is down to the reserve. Growth is refused.
     Full,
-    /// Half of the reserve is gone too. Only what frees space or ends a transaction is written.
+    /// Half of the reserve is used too. Only writes that free space or end a transaction are
+    /// accepted.
     Exhausted,
 }
 
 impl DiskLevel {
     const ALL: [Self; 4] = [Self::Ok, Self::Low, Self::Full, Self::Exhausted];
 
-    /// The level after a measurement. A disk stays full or low until it has a quarter of its reserve
-    /// above the limit, so that the level does not change with each segment that a log gives back.
+    /// The level after a measurement. A disk stays full or low until it has a quarter of its
+    /// reserve above the limit, so that the level does not change with each segment that a log
+    /// frees.
     #[must_use]
     pub fn after(self, free_bytes: u64, reserve_bytes: u64) -> Self {
         let above =
@@ -100,12 +102,12 @@ pub struct DiskRoom {
     level: AtomicU8,
     free_bytes: AtomicU64,
     reserve_bytes: AtomicU64,
-    /// What writes have taken since the last measurement.
+    /// The bytes written since the last measurement.
     taken_bytes: AtomicU64,
 }
 
 impl DiskRoom {
-    /// Takes in a measurement. Returns the level if it has changed.
+    /// Records a measurement. Returns the level if it has changed.
     pub fn observe(&self, free_bytes: u64, reserve_bytes: u64) -> Option<DiskLevel> {
         self.free_bytes.store(free_bytes, Relaxed);
         self.reserve_bytes.store(reserve_bytes, Relaxed);
@@ -116,7 +118,7 @@ impl DiskRoom {
         (level != before).then_some(level)
     }
 
-    /// How full the disk is.
+    /// The disk's fill level.
     pub fn level(&self) -> DiskLevel {
         DiskLevel::ALL.get(usize::from(self.level.load(Relaxed))).copied().unwrap_or_default()
     }

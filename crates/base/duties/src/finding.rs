@@ -7,19 +7,19 @@ use serde::{Deserialize, Serialize};
 pub struct FindingCode {
     /// The name that `quorate explain` takes, in kebab case.
     pub name: &'static str,
-    /// What is wrong and what follows from it, in one or two sentences.
+    /// The problem and its consequences, in one or two sentences.
     pub meaning: &'static str,
-    /// What the operator does about it, with the commands.
+    /// The operator's remedy, with the commands.
     pub remedy: &'static str,
 }
 
-/// How urgent a finding is.
+/// The urgency of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Severity {
     /// Worth knowing; nothing needs to be done now.
     Note,
-    /// Service goes on, but will suffer unless the operator acts.
+    /// Service continues, but will degrade unless the operator acts.
     Warning,
     /// Requests fail or data is at risk now, or after one more failure.
     Critical,
@@ -31,11 +31,11 @@ pub struct HealthFinding {
     /// The name of its [`FindingCode`]. Release 8b1d4e8c sends none.
     #[serde(default = "older_release")]
     pub code: String,
-    /// How urgent it is.
+    /// The urgency.
     pub severity: Severity,
-    /// What was seen, as a sentence with names and figures.
+    /// The observation, as a sentence with names and figures.
     pub what: String,
-    /// What to do.
+    /// The action to take.
     pub remedy: String,
 }
 
@@ -70,7 +70,7 @@ impl HealthFinding {
     }
 }
 
-/// What one process has examined, and what it found.
+/// The subjects that one process has examined, and its findings.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HealthReport {
     /// The things that were examined, as short noun phrases: "majorities of regions".
@@ -80,7 +80,7 @@ pub struct HealthReport {
 }
 
 impl HealthReport {
-    /// Records that `subject` was examined, with what was found there, if anything.
+    /// Records that `subject` was examined, with its findings, if any.
     pub fn check(&mut self, subject: &str, findings: impl IntoIterator<Item = HealthFinding>) {
         if !self.checked.iter().any(|known| known == subject) {
             self.checked.push(subject.to_owned());

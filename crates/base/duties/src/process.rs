@@ -23,7 +23,7 @@ pub struct ProcessHealth {
     pub clock_ms: u64,
     /// The caller's permission could not be checked, so only codes and severities are given.
     pub is_codes_only: bool,
-    /// What was examined and found.
+    /// The examined subjects and the findings.
     pub health: HealthReport,
     /// The parts that a whole backup must have.
     pub backup_parts: BTreeSet<BackupPart>,
@@ -31,7 +31,7 @@ pub struct ProcessHealth {
     pub settings: Vec<ClusterSetting>,
     /// Each subsystem's share of the disk.
     pub space: BTreeMap<String, SpaceUse>,
-    /// Each subsystem's paths, with what happens when they are damaged.
+    /// Each subsystem's paths, with the consequences of damage to them.
     pub files: BTreeMap<String, BTreeMap<String, String>>,
     /// The cluster's members, as this process knows them.
     pub members: Vec<ListedMember>,
@@ -46,7 +46,7 @@ pub struct ListedMember {
     pub id: u64,
     /// Its name, or its peer URLs before its first start.
     pub name: String,
-    /// Where it serves clients.
+    /// The URLs at which it serves clients.
     pub client_urls: Vec<String>,
 }
 
@@ -70,7 +70,8 @@ impl ProcessHealth {
         process
     }
 
-    /// Keeps no more than `/metrics` tells anybody: each finding becomes its code's general text.
+    /// Keeps only information that `/metrics` exposes without authentication: each finding becomes
+    /// its code's general text.
     #[must_use]
     pub fn codes_only(self) -> Self {
         let general = |it: &HealthFinding| {

@@ -41,7 +41,7 @@ impl SubsystemRegistry {
         report
     }
 
-    /// Refuses to let `member` go if any subsystem needs it.
+    /// Refuses the loss of `member` if any subsystem needs it.
     pub fn check_member_loss(&self, member: u64) -> Result<(), UnsafeStep> {
         self.all().iter().try_for_each(|subsystem| subsystem.check_member_loss(member))
     }

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-/// How much of its group's data a replica has.
+/// The completeness of a replica's copy of its group's data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CopyState {
     /// All of it, as far as is known.
@@ -27,7 +27,7 @@ pub struct ReplicaCopy {
     pub state: CopyState,
 }
 
-/// What is known of one replicated group.
+/// The known state of one replicated group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupCopies {
     /// The name for messages: "region 7".
@@ -45,16 +45,17 @@ pub struct GroupCopies {
 pub enum ReplicaStep {
     /// The holder gets a replica.
     Add(u64),
-    /// The group commits the holder's removal, so that its majority shrinks, and the data goes.
+    /// The group commits the holder's removal, so that its majority shrinks, and the data is
+    /// deleted.
     Remove(u64),
     /// The holder's data and votes are given up while the group still counts it as a voter.
     Lose(u64),
 }
 
-/// Why a step is refused.
+/// The reason why a step is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UnsafeStep {
-    /// No whole copy that answers would be left.
+    /// No intact, reachable copy would be left.
     #[error("{group} has no other whole copy that answers")]
     LastCopy {
         /// Its name.
@@ -75,13 +76,13 @@ pub enum UnsafeStep {
     /// The groups are not known well enough to decide.
     #[error("it is not known to be safe: {why}")]
     Unknown {
-        /// What is missing.
+        /// The missing information.
         why: String,
     },
 }
 
 /// Allows a step only if, for each of the `groups` that it touches, a majority of the voters and
-/// one whole copy still answer after it.
+/// one intact copy still answer after it.
 ///
 /// A group that has no majority now keeps all its replicas, since any of them may bring it back.
 pub fn check_step<'a>(

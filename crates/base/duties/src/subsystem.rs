@@ -12,7 +12,7 @@ pub trait Subsystem: Send + Sync {
     /// The name under which reports list it: "regions".
     fn name(&self) -> &'static str;
 
-    /// Health: adds what it has examined, and the trouble that holds now.
+    /// Health: adds the examined subjects and the current findings.
     fn examine(&self, report: &mut HealthReport);
 
     /// Safety: whether the member with this id may be removed or replaced together with its
@@ -21,7 +21,7 @@ pub trait Subsystem: Send + Sync {
     /// [`check_step`]: crate::check_step
     fn check_member_loss(&self, member: u64) -> Result<(), UnsafeStep>;
 
-    /// Space: what its files take, and how to make that less. `None`: it writes no files.
+    /// Space: the size of its files, and how to reduce it. `None`: it writes no files.
     fn space(&self) -> Option<SpaceUse>;
 
     /// Damage: the files that it owns.
@@ -30,7 +30,7 @@ pub trait Subsystem: Send + Sync {
     /// Backup: the part of a whole backup that saves its data. `None`: it has nothing to save.
     fn backup(&self) -> Option<BackupPart>;
 
-    /// Settings: those that belong to the cluster, and that a flag only seeds.
+    /// Settings: the cluster-wide ones, for which a flag only gives the initial value.
     fn settings(&self) -> Vec<ClusterSetting>;
 }
 
@@ -39,7 +39,7 @@ pub trait Subsystem: Send + Sync {
 pub struct SpaceUse {
     /// The bytes of its files.
     pub used_bytes: u64,
-    /// How an operator frees some, as a sentence.
+    /// One sentence on how an operator frees space.
     pub remedy: String,
 }
 
@@ -48,7 +48,7 @@ pub struct SpaceUse {
 pub struct OwnedFile {
     /// The path below the member's directory. It covers every path that begins with it.
     pub path: &'static str,
-    /// What happens by itself when the file is damaged, or else what the operator does.
+    /// The automatic repair if the file is damaged, or else the operator's remedy.
     pub when_damaged: &'static str,
 }
 

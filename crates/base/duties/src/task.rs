@@ -11,7 +11,7 @@ pub struct BackgroundTask {
 }
 
 impl BackgroundTask {
-    /// One that reports through `examine`, which must not block.
+    /// Creates a task that reports through `examine`, which must not block.
     pub fn new(
         name: &'static str,
         examine: impl Fn(&mut HealthReport) + Send + Sync + 'static,

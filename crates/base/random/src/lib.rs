@@ -5,7 +5,7 @@
 //!
 //! Source: Steele, Lea and Flood, "Fast splittable pseudorandom number generators", 2014.
 
-/// What the state advances by with each number: 2^64 divided by the golden ratio, made odd.
+/// The state's increment per number: 2^64 divided by the golden ratio, made odd.
 const GAMMA: u64 = 0x9e37_79b9_7f4a_7c15;
 
 /// A stream of numbers that its seed determines.

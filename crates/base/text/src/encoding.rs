@@ -44,7 +44,7 @@ impl Encoding {
     }
 }
 
-/// Why a file is not text. It quotes nothing of the file.
+/// The reason why a file is not text. It never quotes the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TextError {
     /// The file is binary, and of this kind.
@@ -129,7 +129,7 @@ impl LineDecoder {
     }
 
     /// The next line, without its end or a byte order mark; `None` at the stream's end. Invalid
-    /// UTF-8 is passed on, for the caller to judge.
+    /// UTF-8 is passed on, for the caller to handle.
     pub fn next_line(&mut self, input: &mut dyn BufRead) -> io::Result<Option<Vec<u8>>> {
         let encoding = match self.0 {
             Some(known) => known,

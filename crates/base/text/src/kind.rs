@@ -37,7 +37,7 @@ pub enum FileKind {
 }
 
 impl FileKind {
-    /// How many of a file's first bytes decide its kind.
+    /// The number of leading bytes that determine a file's kind.
     pub const START_BYTES: usize = 1024;
 
     /// The kind of the file that begins with `start`, if it is a known one.

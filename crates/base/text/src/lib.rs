@@ -6,7 +6,7 @@
 //! | `kind` | [`FileKind`], which names a file that was given in place of another |
 //! | `private_keys` | finding private keys in arguments, and hiding them in messages |
 //!
-//! It opens no file, and does not know what a text means.
+//! It opens no file, and does not interpret the text.
 
 mod encoding;
 mod kind;

@@ -8,7 +8,7 @@ const PEM_LABEL_END: &str = "PRIVATE KEY-----";
 /// A shorter run of characters is prose about keys.
 const KEY_CHARACTERS_MIN: usize = 16;
 
-/// How keys of one word begin: age's, ours, and PEM in Base64, as Kubernetes shows secrets.
+/// The prefixes of single-word keys: age's, ours, and PEM in Base64, as Kubernetes shows secrets.
 const PREFIXES: [&str; 5] = [
     "AGE-SECRET-KEY-",
     "age-secret-key-pq-1",
@@ -17,7 +17,7 @@ const PREFIXES: [&str; 5] = [
     "LS0tLS1CRUdJTi",
 ];
 
-/// How the Base64 of DER keys begins, with `?` for the characters that hold lengths.
+/// The prefixes of DER keys in Base64, with `?` for the characters that hold lengths.
 const DER_STARTS: [&str; 8] = [
     "MC4CAQAwBQYDK2V", // PKCS#8: Ed25519, X25519
     "MIG?AgEAMB",      // PKCS#8: EC

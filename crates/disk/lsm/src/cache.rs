@@ -17,11 +17,12 @@ use bytes::Bytes;
 
 use crate::{keys::mix, table::filter::place};
 
-/// What an entry costs beside its block: the map's slot, the queue's and the allocator's headers.
+/// An entry's memory overhead beyond its block: the map's slot, the queue's and the allocator's
+/// headers.
 const ENTRY_OVERHEAD_BYTES: usize = 160;
-/// A cache has one shard for so many bytes, up to 16 shards.
+/// A cache has one shard per this many bytes, up to 16 shards.
 const SHARD_BYTES: usize = 2 << 20;
-/// A shard remembers one missed block for so many of its bytes: about half as many as it holds.
+/// A shard remembers one missed block per this many of its bytes: about half as many as it holds.
 const BYTES_PER_MISS: usize = 8 << 10;
 
 /// A file's number and an offset in it.

@@ -1,6 +1,7 @@
 //! The sizes that shape the tree and bound its memory.
 
-/// What an [`Lsm`](crate::Lsm) may use. Any value may change between two openings of a directory.
+/// The resource limits of an [`Lsm`](crate::Lsm). Any value may change between two openings of a
+/// directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LsmConfig {
     /// With this many bytes in the memtable the engine wants a flush; with twice as many a commit
@@ -17,7 +18,7 @@ pub struct LsmConfig {
     /// Runs in a table's level 0 at which compaction is due. [Pressure](crate::Lsm::pressure)
     /// starts to rise at twice as many, and is full at five times as many.
     pub level0_runs: usize,
-    /// How many times larger a level is than the one above it.
+    /// The size ratio of a level to the one above it.
     pub level_ratio: u64,
 }
 
@@ -62,7 +63,7 @@ impl LsmConfig {
         rules.into_iter().try_for_each(|(holds, rule)| if holds { Ok(()) } else { Err(rule) })
     }
 
-    /// The smallest target size of a level: about what one compaction of level 0 brings.
+    /// The smallest target size of a level: about the output of one compaction of level 0.
     pub(crate) fn base_bytes(&self) -> u64 {
         (self.memtable_bytes as u64).saturating_mul(self.level0_runs as u64)
     }

@@ -17,7 +17,7 @@ use crate::{LsmConfig, cache::BlockCache};
 
 const TABLE_SUFFIX: &str = ".table";
 
-/// What the engine, its jobs, its views and its ingest writers share.
+/// The state shared by the engine, its jobs, its views and its ingest writers.
 pub(crate) struct Directory {
     pub(crate) vfs: Arc<dyn Vfs>,
     pub(crate) path: PathBuf,
@@ -25,7 +25,7 @@ pub(crate) struct Directory {
     /// The tables whose new files get filters of stems.
     pub(crate) versioned: &'static [Table],
     pub(crate) cache: BlockCache,
-    /// Whether any read has met damage. Spares healthy stores the search for it.
+    /// Whether any read has found damage. Spares healthy stores the search for it.
     pub(crate) has_damage: AtomicBool,
     /// Bytes written to table files and manifests.
     pub(crate) written_bytes: AtomicU64,

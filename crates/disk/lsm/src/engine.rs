@@ -45,7 +45,7 @@ pub struct Lsm {
     retired: Vec<Weak<memtable::Shared>>,
     /// Shared with every view.
     views: Arc<()>,
-    /// How often the content has changed since the opening.
+    /// The number of changes to the content since the engine was opened.
     changes: u64,
     /// [`LsmConfig::memtable_bytes`], unless the memory was resized.
     memtable_bytes: usize,
@@ -112,10 +112,10 @@ impl Lsm {
         LsmReader::open(vfs, dir, config)
     }
 
-    /// Takes in finished background work, and gives the next bounded step of compaction, to be run
-    /// on any thread; `None` while one is under way or none is due. Call it again whenever a job
-    /// has returned, after [`Self::replace`], and now and then: these jobs also remove the files
-    /// that the last view has let go of.
+    /// Collects finished background work, and returns the next bounded step of compaction, to be
+    /// run on any thread; `None` while one is under way or none is due. Call it again whenever a
+    /// job has returned, after [`Self::replace`], and now and then: these jobs also remove the
+    /// files that the last view has released.
     ///
     /// # Errors
     /// A job has failed, which is final. Damage that a job meets is not an error here.
@@ -135,7 +135,7 @@ impl Lsm {
         })))
     }
 
-    /// Sets the sizes of the memtable and the cache anew. The shape of the levels stays.
+    /// Resizes the memtable and the cache. The shape of the levels stays.
     pub fn resize_memory(&mut self, memtable_bytes: usize, cache_bytes: usize) {
         self.memtable_bytes = memtable_bytes.max(1);
         self.store.directory.cache.resize(cache_bytes);
@@ -180,10 +180,11 @@ impl Lsm {
         Ok(())
     }
 
-    /// What is stored in `range`, memtables included. Reads two blocks of each run at most.
+    /// Estimates the data stored in `range`, memtables included. Reads two blocks of each run at
+    /// most.
     ///
     /// # Errors
-    /// Those of a read.
+    /// The same as for a read.
     pub fn estimate(&self, range: &TableRange) -> Result<RangeSize, Error> {
         estimate::size(&self.content, range)
     }
@@ -192,7 +193,7 @@ impl Lsm {
     /// `None` if there is none. Deleted keys count as stored until compaction drops them.
     ///
     /// # Errors
-    /// Those of a read.
+    /// The same as for a read.
     pub fn split_key(&self, range: &TableRange) -> Result<Option<Vec<u8>>, Error> {
         estimate::split_key(&self.content, range)
     }
@@ -204,8 +205,8 @@ impl Lsm {
         self.memory_pressure().max(self.content.files.pressure)
     }
 
-    /// The key ranges in which a read or a compaction has met damage. Reads that need a damaged
-    /// block fail, everything else goes on, and [`Self::replace`] over a range heals it.
+    /// The key ranges in which a read or a compaction has found damage. Reads that need a damaged
+    /// block fail, everything else continues, and [`Self::replace`] over a range repairs it.
     pub fn damaged(&self) -> Vec<TableRange> {
         self.content.files.damaged()
     }
@@ -241,7 +242,7 @@ impl Lsm {
         share(self.content.memtable.held_bytes().saturating_sub(limit), limit)
     }
 
-    /// Takes in what jobs have published.
+    /// Picks up the results that jobs have published.
     fn refresh(&mut self) -> Result<(), Error> {
         let (files, is_flushing) = self.store.newest()?;
         self.content.files = files;

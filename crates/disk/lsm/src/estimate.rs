@@ -15,8 +15,8 @@ use crate::{
 /// A split key is chosen among samples that each stand for about this fraction of the range.
 const SAMPLES: u64 = 32;
 
-/// What is stored in a key range. Overwritten and deleted pairs count until compaction drops them,
-/// so both numbers are upper bounds.
+/// The amount of data in a key range. Overwritten and deleted pairs count until compaction drops
+/// them, so both numbers are upper bounds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RangeSize {
     /// Bytes of keys and values.

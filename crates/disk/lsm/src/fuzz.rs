@@ -1,7 +1,7 @@
 //! Entry points for the fuzz target `lsm_file`. Not part of the interface.
 //!
-//! Each puts untrusted bytes into a directory, with valid checksums where it says so, and then
-//! uses the engine in every way that reads files. Any error is fine; a panic or a hang is not.
+//! Each puts untrusted bytes into a directory, with valid checksums where stated, and then uses the
+//! engine in every way that reads files. Any error is fine; a panic or a hang is not.
 
 use std::{ops::ControlFlow, path::Path, sync::Arc};
 
@@ -20,8 +20,8 @@ use crate::{
 const DIR: &str = "/lsm";
 const TABLE: Table = Table("t");
 
-/// Changes a small valid directory as `input` says. The first byte chooses among: the rest is the
-/// manifest; it is the manifest behind a valid header and checksum; it lists changes to the
+/// Changes a small valid directory according to `input`. The first byte chooses among: the rest is
+/// the manifest; it is the manifest behind a valid header and checksum; it lists changes to the
 /// manifest; it lists changes to a table file; the same with all checksums made valid again.
 ///
 /// # Panics
@@ -88,8 +88,8 @@ fn change(bytes: &mut [u8], changes: &[u8]) {
     }
 }
 
-/// Mends the checksums in the block at `pointer`, which has `depth` levels of blocks below it, and
-/// gives its own.
+/// Recomputes the checksums in the block at `pointer`, which has `depth` levels of blocks below it,
+/// and returns its own.
 fn reseal(original: &[u8], changed: &mut [u8], pointer: BlockPointer, depth: u8) -> u32 {
     let start = usize::try_from(pointer.offset).expect("a small file");
     let range = start..start + pointer.bytes;

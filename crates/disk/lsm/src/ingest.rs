@@ -121,7 +121,7 @@ impl IngestFiles {
         self.runs.iter().map(inside).collect()
     }
 
-    /// Lets go of files that the engine has taken, without removing any file on this thread.
+    /// Releases files that the engine has taken, without removing any file on this thread.
     pub(crate) fn release(mut self) {
         self.directory = None;
     }
@@ -131,7 +131,7 @@ impl Drop for IngestFiles {
     fn drop(&mut self) {
         self.runs.clear();
         if let Some(directory) = &self.directory {
-            // What cannot be removed now is an orphan, which the next opening removes.
+            // A file that cannot be removed now is an orphan, which the next opening removes.
             let _ = directory.remove_unused();
         }
     }

@@ -22,7 +22,7 @@ use crate::{
 pub struct LevelStats {
     /// The table.
     pub table: Table,
-    /// From 0, where flushes go, to 6. Level 7 holds the ranges in which compaction met damage.
+    /// From 0, where flushes go, to 6. Level 7 holds the ranges in which compaction found damage.
     pub level: u8,
     /// Sorted runs; a read may have to look at each.
     pub runs: usize,

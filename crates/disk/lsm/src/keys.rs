@@ -101,7 +101,7 @@ pub(crate) fn successor(key: &[u8]) -> Vec<u8> {
     [key, &[0]].concat()
 }
 
-/// What the versions of `key` have in common.
+/// The part that all versions of `key` have in common.
 #[inline]
 pub(crate) fn stem(key: &[u8]) -> &[u8] {
     key.split_at(key.len().saturating_sub(VERSION_BYTES)).0
@@ -114,7 +114,7 @@ pub(crate) fn compare(one: &[u8], other: &[u8]) -> Ordering {
     one.get(shared).cmp(&other.get(shared))
 }
 
-/// How many leading bytes are equal.
+/// The length of the common prefix.
 #[inline]
 pub(crate) fn shared_prefix(one: &[u8], other: &[u8]) -> usize {
     let mut shared = 0;

@@ -27,7 +27,7 @@ use crate::{
 const REPACK_BYTES: usize = 16 << 10;
 /// A large batch is split into chunks of about this size.
 const CHUNK_BYTES: usize = 1 << 20;
-/// The filter has one word of 64 bits for so many bytes of the memtable.
+/// The filter has one word of 64 bits per this many bytes of the memtable.
 const BYTES_PER_FILTER_WORD: usize = 512;
 
 #[derive(Clone)]
@@ -38,7 +38,7 @@ pub(crate) struct Memtable {
     held_bytes: usize,
 }
 
-/// What all copies of a memtable have in common.
+/// The state shared by all copies of a memtable.
 pub(crate) struct Shared {
     /// A Bloom filter of all keys so far. Older copies see later keys as false positives. There is
     /// one writer, and a copy reaches another thread only through synchronisation.
@@ -53,7 +53,7 @@ pub(crate) struct MemoryRun {
     slots: Vec<Slot>,
     chunks: Vec<Arc<Vec<u8>>>,
     chunk_bytes: usize,
-    /// What all keys begin with.
+    /// The common prefix of all keys.
     prefix: Vec<u8>,
     older: Option<Arc<Self>>,
 }
@@ -63,7 +63,7 @@ struct Slot {
     /// The first eight bytes of the key behind the run's prefix, padded with zeroes.
     head: u64,
     chunk: u32,
-    /// Where the key begins in its chunk. The value follows it.
+    /// The key's offset in its chunk. The value follows it.
     offset: u32,
     key_bytes: u32,
     /// [`DELETION`] if there is no value.

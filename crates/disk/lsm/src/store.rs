@@ -34,7 +34,7 @@ use crate::{
 /// Ascending, disjoint key ranges of some tables.
 pub(crate) type Ranges = std::collections::BTreeMap<Table, Vec<SpanBuf>>;
 
-/// The content of one manifest, and what follows from it.
+/// The content of one manifest, and the values derived from it.
 pub(crate) struct FileSet {
     pub(crate) directory: Arc<Directory>,
     pub(crate) trees: Trees,
@@ -246,7 +246,7 @@ impl Store {
         }
     }
 
-    /// Writes a run for each table: `newer` over what `older` has outside `clear`.
+    /// Writes a run for each table: `newer` merged over the data of `older` outside `clear`.
     fn write(
         &self,
         newer: &Memtable,

@@ -17,7 +17,8 @@ use crate::{
 
 /// The deepest level. It holds the oldest data, and takes ingested files.
 pub(crate) const BOTTOM: u8 = 6;
-/// Where key ranges go in which compaction has met damage: still read, but never compacted.
+/// The level for key ranges in which compaction has found damage. They are still read, but never
+/// compacted.
 pub(crate) const QUARANTINE: u8 = BOTTOM + 1;
 
 /// The position of a run. Of two entries for a key, the one in the lesser place is newer.
@@ -45,7 +46,7 @@ pub(crate) struct Tree {
     pub(crate) runs: BTreeMap<Place, Run>,
 }
 
-/// The files of all tables, by name: what a manifest holds.
+/// The files of all tables, by name: the content of a manifest.
 pub(crate) type Trees = BTreeMap<String, Tree>;
 
 impl Tree {
@@ -96,7 +97,8 @@ impl Tree {
     }
 
     /// Moves all data in the damaged key ranges of the levels to the quarantine, in its order.
-    /// Compaction can then go on, and what is readable stays so. Answers whether there was any.
+    /// Compaction can then continue, and readable data stays readable. Returns whether there was
+    /// any.
     pub(crate) fn quarantine(&mut self, mut next_number: impl FnMut() -> u64) -> bool {
         let levels = || self.runs.iter().filter(|(place, _)| place.level < QUARANTINE);
         let damaged = damage_in(levels().flat_map(|(_, run)| run));

@@ -23,7 +23,7 @@ use crate::{
 #[derive(Clone)]
 pub(crate) struct Content {
     pub(crate) memtable: Memtable,
-    /// What a flush is writing. `files` may have the same writes already.
+    /// The memtable that a flush is writing. `files` may have the same writes already.
     pub(crate) frozen: Option<Arc<Memtable>>,
     pub(crate) files: Arc<FileSet>,
 }
@@ -37,7 +37,8 @@ impl Content {
         self.files.trees.get(table.0)
     }
 
-    /// With the hash of the one stem that all keys in the range have, runs that lack it are skipped.
+    /// With the hash of the one stem that all keys in the range have, runs that lack it are
+    /// skipped.
     fn scan(
         &self,
         table: Table,

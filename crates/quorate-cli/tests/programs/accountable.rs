@@ -40,7 +40,7 @@ fn start(home: &Path, port: u16) -> Demo {
     Demo::start(port, &["--consensus", "accountable", "--data-dir", text(home)])
 }
 
-/// Has node3 sign two votes in one term. Returns the records of its certificate and of each vote.
+/// Makes node3 sign two votes in one term. Returns the records of its certificate and of each vote.
 fn double_vote(home: &Path) -> [JournalRecord; 3] {
     let read = |name: &str| fs::read_to_string(home.join("pki").join(name)).unwrap();
     let key = SigningKey::from_pem(&read("members/node3/signing.key")).unwrap();
@@ -124,7 +124,7 @@ fn accountable_cluster_gives_receipts_and_removes_a_proved_liar() {
     fs::write(home.join("altered"), MisdeedProof::encode_file(&altered)).unwrap();
     check(home, &format!("audit verify altered {root}"), 1, "signature does not match");
 
-    // The running members find the same by passing their statements on.
+    // The running members detect the same by gossiping their statements.
     let demo = start(home, port);
     wait_for(&demo.endpoint(0), &["audit", "status"], "Alarm: node3 voted for two candidates");
     wait_for(&demo.endpoint(1), &["endpoint", "status"], "misdeed proved: member node3");

@@ -1,4 +1,4 @@
-//! What the verbs of advice say when they refuse.
+//! The error messages of the advice verbs.
 
 use std::time::Instant;
 

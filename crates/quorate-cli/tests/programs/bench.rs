@@ -1,4 +1,5 @@
-//! `quorate bench` on somebody's cluster: under TLS, as a user, and without a trace among the keys.
+//! `quorate bench` on an existing cluster: with TLS, with authentication, and without leaving keys
+//! behind.
 
 use std::path::Path;
 

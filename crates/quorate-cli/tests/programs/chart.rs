@@ -21,7 +21,8 @@ quorate() {
 }
 "#;
 
-/// What the hook does about five members, one of which may be down, for so many replicas.
+/// The hook's actions for `replicas` replicas in a cluster of five members, of which one may be
+/// down.
 fn hook(replicas: u8, down: &str) -> String {
     hook_with(replicas, &[("DOWN", down), ("TIKV", "false"), ("LISTED", NOT_SERVED)])
 }
@@ -94,7 +95,8 @@ fn upgrade_without_tikv_goes_on_only_if_there_are_surely_no_stores() {
     assert_eq!(hook("Error: not served yet: the cluster is at feature level 3"), "");
 }
 
-/// Whether the start script takes a volume with these files, and the links of a start, for a member's.
+/// Whether the start script takes a volume with these files, and the links of a start, for a
+/// member's.
 fn is_restart(files: &[&str], has_links: bool) -> bool {
     let volume = tempfile::tempdir().unwrap();
     for file in files.iter().map(|file| volume.path().join(file)) {

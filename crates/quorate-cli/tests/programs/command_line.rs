@@ -1,4 +1,4 @@
-//! What is wrong is said at once, with exit code 2; what is asked is answered.
+//! Usage errors are reported at once, with exit code 2, and requests for information are answered.
 
 use std::{os::unix::fs::symlink, process::Command};
 

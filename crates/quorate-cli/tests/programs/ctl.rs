@@ -1,4 +1,5 @@
-//! `quorate ctl` before servers that go away, and before servers that are there and do nothing.
+//! `quorate ctl` against servers that disappear, and against servers that accept connections but
+//! never answer.
 
 use std::net::TcpListener;
 
@@ -39,7 +40,7 @@ fn changes(store: i64, revisions: &[i64]) -> WatchResponse {
     WatchResponse { created: false, events, ..created(store) }
 }
 
-/// From which revision the next watch was asked for.
+/// The start revision of the next watch request.
 fn start_revision(server: &FakeEtcd) -> i64 {
     match server.called::<WatchRequest>() {
         (_, WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }) => {
@@ -72,7 +73,8 @@ fn a_watch_that_is_taken_up_again_misses_nothing_since_it_was_created() {
     lines_until(&mut program.stdout, "value 25");
 }
 
-/// etcd's header has the store's revision, while a watch that catches up gets a thousand revisions at a time.
+/// etcd's header has the store's revision, while a watch that catches up gets a thousand revisions
+/// at a time.
 #[test]
 fn a_watch_that_breaks_while_it_catches_up_goes_on_where_it_was() {
     let server = FakeEtcd::start([
@@ -121,7 +123,7 @@ fn a_lease_that_nobody_renews_any_more_is_an_error() {
 
 #[test]
 fn every_command_goes_on_behind_an_endpoint_that_takes_connections_and_is_silent() {
-    // The system takes connections for it, as for a process that is stopped.
+    // The kernel accepts connections for this listener, as it does for a stopped process.
     let listener = TcpListener::bind(("127.0.0.1", 0)).unwrap();
     let silent = listener.local_addr().unwrap().to_string();
     let range = RangeResponse {

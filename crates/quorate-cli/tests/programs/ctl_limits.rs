@@ -1,4 +1,4 @@
-//! How much `quorate ctl` sends and takes at once.
+//! The size limits of the requests and responses of `quorate ctl`.
 
 use quorate_etcd_proto::{
     etcdserverpb::{

@@ -8,7 +8,7 @@ use crate::process::{
     Program, ctl, ctl_at_last, free_ports, kill, lines_until, text, wait_closed, wait_logged,
 };
 
-/// A demo that says it is ready.
+/// A demo that has reported that it is ready.
 pub(crate) struct Demo {
     pub(crate) program: Program,
     pub(crate) port: u16,
@@ -33,7 +33,7 @@ impl Demo {
         format!("127.0.0.1:{}", self.port + 100 * node)
     }
 
-    /// Nothing listens any more.
+    /// Asserts that none of the demo's ports has a listener.
     fn assert_ports_free(port: u16) {
         for port in [0, 1, 100, 101, 200, 201].map(|more| port + more) {
             TcpListener::bind(("127.0.0.1", port)).unwrap();
@@ -67,7 +67,7 @@ fn a_given_directory_is_kept_and_used_again() {
     assert!(demo.program.end(Signal::INT).success());
 }
 
-/// It once waited for a minute, and then did not know why.
+/// The demo must fail at once and name the cause.
 #[test]
 fn a_directory_of_a_demo_with_other_ports_or_nodes_is_refused_with_the_reason() {
     let home = tempfile::tempdir().unwrap();
@@ -119,7 +119,7 @@ fn nodes_do_not_outlive_a_demo_that_is_killed() {
     for more in [0, 1, 100, 101, 200, 201] {
         wait_closed(port + more);
     }
-    // Nobody was left to remove it.
+    // No process was left to remove the directory.
     std::fs::remove_dir_all(home).unwrap();
 }
 
@@ -175,7 +175,8 @@ fn a_signal_for_the_recorders_goes_on_to_all_nodes_and_ends_none() {
 
 #[test]
 fn a_terminal_that_goes_away_ends_a_demo_as_ctrl_c_does() {
-    // Under nohup the demo would inherit that the signal is ignored, and go on. A handler is not inherited.
+    // Under nohup the demo would inherit the ignored signal and keep running. A handler is not
+    // inherited.
     let acts_as_default = std::sync::Arc::new(true.into());
     signal_hook::flag::register_conditional_default(Signal::HUP.as_raw(), acts_as_default).unwrap();
     let demo = Demo::start(free_ports(), &[]);

@@ -1,4 +1,4 @@
-//! The reserve of the disk. A reserve larger than any disk stands for a disk that is full.
+//! The reserve of the disk. A reserve larger than any disk simulates a full disk.
 
 use std::path::Path;
 

@@ -12,7 +12,7 @@ use crate::process::{
     PATIENCE, Program, cluster, ctl, ctl_at_last, free_ports, quorate, wait_logged,
 };
 
-/// Waits for a diagnosis that `is_wanted`; gives it with the exit code.
+/// Waits for a diagnosis that `is_wanted`; returns it with the exit code.
 fn diagnosis(endpoint: &str, flags: &[&str], is_wanted: impl Fn(&Value) -> bool) -> (Value, i32) {
     let began = Instant::now();
     loop {

@@ -1,5 +1,5 @@
-//! Codes are found by the words of errors, so each error is made to happen here: one that is reworded, or a code that nothing
-//! provokes, fails the test.
+//! Error codes are looked up by message text, so each error is provoked here. A reworded error, or
+//! a code that nothing provokes, fails the test.
 
 use std::{
     fs,
@@ -19,7 +19,8 @@ use crate::{
     server::start_with,
 };
 
-/// Words that take too much to provoke, beside others of their codes that don't; and the file that has to hold them.
+/// Message texts that are too costly to provoke, and the file that must contain each. Other texts
+/// of the same codes are provoked.
 const LOOKED_UP: &[(&str, &str)] = &[
     ("request timed out", "etcd/etcd-api/src/errors.rs"),
     ("has already been bootstrapped", "runtime/host/src/peers/admission.rs"),
@@ -28,15 +29,15 @@ const LOOKED_UP: &[(&str, &str)] = &[
     ("no space left", "runtime/node/src/log/store.rs"),
     ("sha256 checksum not found", "program/ctl/src/verbs/maintenance/snapshot.rs"),
 ];
-/// musl's words for what glibc calls "Address already in use".
+/// musl's text for glibc's "Address already in use".
 const OF_ANOTHER_SYSTEM: &str = "Address in use";
 
-/// What was printed, by the code that came with it.
+/// The printed errors, each with its code.
 #[derive(Default)]
 struct Provoked(Mutex<Vec<(&'static str, String)>>);
 
 impl Provoked {
-    /// The command fails with these words and this code, and with none of the libraries' words.
+    /// Asserts that the command fails with this text and this code, and without any library's text.
     #[track_caller]
     fn check(&self, line: &str, words: &str, code: &'static str) {
         let (exit, _, stderr) = called(quorate().args(line.split(' ')));
@@ -65,7 +66,7 @@ fn every_code_is_provoked_by_each_of_its_words() {
     });
     let (provoked, crates) =
         (provoked.0.into_inner().unwrap(), Path::new(env!("CARGO_MANIFEST_DIR")).join(".."));
-    // That pages and codes agree is the test beside the codes.
+    // The test next to the codes checks that pages and codes agree.
     for page in fs::read_dir(crates.join("../docs/book/errors")).unwrap() {
         let path = page.unwrap().path();
         let (code, page) = (path.file_stem().unwrap(), fs::read_to_string(&path).unwrap());
@@ -85,7 +86,7 @@ fn every_code_is_provoked_by_each_of_its_words() {
     }
 }
 
-/// A line of `ctl` that waits as long as a busy machine needs.
+/// A `ctl` command line whose timeouts suffice on a busy machine.
 fn at(port: u16, verb: &str) -> String {
     format!("ctl --dial-timeout 1m --command-timeout 1m --endpoints 127.0.0.1:{port} {verb}")
 }
@@ -109,7 +110,7 @@ fn by_itself(all: &Provoked) {
     all.note("disk-full", called(quorate().arg("version").stdout(full)).2);
 }
 
-/// What answers is no member.
+/// The endpoint answers, but is not a member.
 fn strangers(all: &Provoked) {
     let (web, alert) =
         (&b"HTTP/1.1 404 Not Found\r\n\r\n"[..], &b"\x15\x03\x03\x00\x02\x02\x28"[..]);
@@ -168,7 +169,7 @@ fn requests(all: &Provoked) {
     check("del a", "corrupt", "members-differ");
 }
 
-/// As a member does that finds another hash than its own.
+/// Raises the alarm as a member does when it finds a hash that differs from its own.
 fn raise_corrupt(port: u16) {
     let body = r#"{"action":"ACTIVATE","memberID":7,"alarm":"CORRUPT"}"#;
     let head =
@@ -277,7 +278,8 @@ fn changed_files(all: &Provoked, dir: &Path, start: &str) {
         all.check(&format!("log verify {}", text(dir)), "1 of 1", "directory-damaged");
     });
 
-    // Behind the magic come the checksum of the header's rest, and the version (`docs/formats/wal.md`).
+    // The magic is followed by the checksum of the rest of the header, and the version
+    // (`docs/formats/wal.md`).
     let mut header = [0; 72];
     fs::File::open(&segment).unwrap().read_exact(&mut header).unwrap();
     header[12..16].copy_from_slice(&999_u32.to_le_bytes());

@@ -1,4 +1,5 @@
-//! A server that says what a test has written down, call by call: gRPC by hand over hyper, so that every failure is at will.
+//! A server that gives scripted replies, call by call. It implements gRPC directly on hyper, so
+//! that a test can inject any failure.
 
 use std::{
     collections::VecDeque,
@@ -28,10 +29,10 @@ use tonic::Status;
 
 use crate::process::PATIENCE;
 
-/// gRPC's code for "the server is not there", which every call without a script gets.
+/// gRPC's status code for an unavailable server, which every call without a script gets.
 const UNAVAILABLE: u8 = 14;
 
-/// What one call is answered.
+/// The scripted reply to one call.
 #[derive(Debug)]
 pub(crate) struct Script {
     frames: VecDeque<Frame<Bytes>>,
@@ -48,22 +49,22 @@ impl Script {
         Self { frames, hangs: false, refusal: None }
     }
 
-    /// These, and a good end.
+    /// Sends these messages and ends successfully.
     pub(crate) fn done(messages: &[impl Message]) -> Self {
         Self::new(messages, 0)
     }
 
-    /// These, then the server is gone.
+    /// Sends these messages and then fails like a lost server.
     pub(crate) fn broken(messages: &[impl Message]) -> Self {
         Self::new(messages, UNAVAILABLE)
     }
 
-    /// A refusal, in the headers.
+    /// Refuses the call in the response headers.
     pub(crate) fn refused(status: Status) -> Self {
         Self { frames: VecDeque::new(), hangs: false, refusal: Some(status) }
     }
 
-    /// These, then nothing.
+    /// Sends these messages and then hangs.
     pub(crate) fn hanging(messages: &[impl Message]) -> Self {
         let mut script = Self::new(messages, 0);
         script.frames.pop_back();
@@ -95,14 +96,14 @@ fn framed(message: &impl Message) -> Frame<Bytes> {
     Frame::data(bytes.freeze())
 }
 
-/// A running one; it ends with the test's process.
+/// A running fake server. It ends with the test process.
 pub(crate) struct FakeEtcd {
     pub(crate) endpoint: String,
     calls: Receiver<(String, Bytes)>,
 }
 
 impl FakeEtcd {
-    /// Serves one script a call, in the order of the calls.
+    /// Serves one script per call, in the order of the calls.
     pub(crate) fn start(scripts: impl IntoIterator<Item = Script>) -> Self {
         let scripts = Arc::new(Mutex::new(scripts.into_iter().collect::<VecDeque<_>>()));
         let listener = StdListener::bind(("127.0.0.1", 0)).unwrap();
@@ -137,7 +138,7 @@ async fn serve(
             async move {
                 let method = request.uri().path().to_owned();
                 let first = first_message(request.into_body()).await;
-                // The test may have heard enough.
+                // The test may have stopped receiving.
                 let _ = calls.send((method, first));
                 let script = scripts.lock().unwrap().pop_front();
                 let script = script.unwrap_or_else(|| Script::broken(&[(); 0]));
@@ -149,14 +150,14 @@ async fn serve(
             }
         });
         let connection = http2::Builder::new(TokioExecutor::new());
-        // A client that goes away is no failure.
+        // A client that disconnects is not a failure.
         tokio::spawn(async move {
             let _ = connection.serve_connection(TokioIo::new(stream), answer).await;
         });
     }
 }
 
-/// Reads as far as the first message goes; waits for ever when the client leaves before.
+/// Reads the first message. Waits forever if the client disconnects before it is complete.
 async fn first_message(mut body: Incoming) -> Bytes {
     let mut bytes = BytesMut::new();
     loop {

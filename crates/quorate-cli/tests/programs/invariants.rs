@@ -1,4 +1,4 @@
-//! `quorate ctl endpoint invariants` before three real members.
+//! `quorate ctl endpoint invariants` against three real members.
 
 use std::time::Instant;
 
@@ -66,7 +66,7 @@ fn wait_ready(program: &mut Program) {
 
 const INVARIANTS: [&str; 2] = ["endpoint", "invariants"];
 
-/// Asserts that every line but the last says so, and what the last one says.
+/// Asserts that every line but the last has `verdict`, and checks the last line against `last`.
 fn assert_judged(printed: &str, verdict: &str, last: &str) {
     let lines: Vec<&str> = printed.lines().collect();
     let (end, lines) = lines.split_last().unwrap();
@@ -99,7 +99,7 @@ fn all_hold_through_a_kill_and_a_restart() {
 
     programs.remove(2).end(Signal::KILL);
     put(&members.endpoint(0), "while it was away");
-    // A follower or the leader: what it was, the others go on.
+    // The others continue, whether the stopped member was a follower or the leader.
     let (code, away, complaint) = partly_judged(&members.endpoints());
     assert_eq!(code, Some(7), "{away}");
     let expected = format!(": unknown: 2 of 3 members answered: {}: ", members.endpoint(2));
@@ -143,7 +143,8 @@ fn members_without_a_leader_are_judged() {
     }
 }
 
-/// Two halves of a cluster that never met, since one member lost its directory between: what each committed is another history.
+/// Two halves of a cluster that never met, because one member lost its directory in between. They
+/// have committed different histories.
 #[test]
 fn members_with_different_histories_are_convicted() {
     let members = Members::new();
@@ -192,7 +193,7 @@ fn a_member_without_a_quorum_says_whom_it_does_not_reach() {
     assert!(line["seconds"].as_u64().is_some(), "{line}");
 }
 
-/// All of them, elections, entries, forwarded writes and reads included.
+/// This covers all traffic: elections, entries, forwarded writes and reads.
 #[test]
 fn a_cluster_runs_on_http_and_json() {
     let members = Members::new();

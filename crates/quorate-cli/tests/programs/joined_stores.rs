@@ -82,7 +82,7 @@ impl Machine {
         serde_json::from_str(&self.ctl(&format!("{command} -w json"))).unwrap()
     }
 
-    /// Waits until every region has so many voters.
+    /// Waits until every region has `count` voters.
     fn wait_replicas(&self, count: usize) {
         let is_voter = |peer: &&Value| peer["role"].as_u64().is_none_or(|role| role == 0);
         let is_done = |region: &Value| {

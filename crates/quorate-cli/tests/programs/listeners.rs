@@ -1,4 +1,5 @@
-//! Every kind of address that a member listens on, and who gets in there. `docs/advisories.md` names some of these tests.
+//! Every kind of address that a member listens on, and the clients that it admits.
+//! `docs/advisories.md` names some of these tests.
 
 use std::{
     fs,
@@ -26,7 +27,8 @@ const PEER: &str = "unixs://@/localhost:0";
 const CLIENT: &str = "unixs://@/localhost:1";
 const HOSTS: &[&str] = &["localhost", "127.0.0.1"];
 
-/// A directory with one authority for clients and members. The certificate named `revoked` is on its list.
+/// A directory with one authority for clients and members. The certificate named `revoked` is on
+/// its list.
 pub(crate) struct Site {
     home: TempDir,
     authority: Issuer<'static, KeyPair>,
@@ -70,7 +72,8 @@ impl Site {
         line.split_whitespace().map(|word| word.replace('@', text(self.home.path()))).collect()
     }
 
-    /// Writes a certificate and its key into the file `name`, and gives what its owner dials with.
+    /// Writes a certificate and its key into the file `name`, and returns its owner's client
+    /// configuration.
     pub(crate) fn issue(
         &self,
         name: &str,
@@ -107,7 +110,7 @@ impl Site {
         member
     }
 
-    /// Asks the peer port of that cluster who the members are.
+    /// Requests the member list from that cluster's peer port.
     fn inquire(&self, caller: &TlsConfig) -> Result<Vec<u8>, quorate_net::InquiryError> {
         let tls = Tls::open(caller.clone()).unwrap();
         quorate_net::inquire(&self.words(PEER)[0], None, Some(&tls), PATIENCE)

@@ -1,4 +1,5 @@
-//! Every line that the members of a cluster log in an eventful life is one for people.
+//! Checks that every log line of a cluster's members is human-readable, across many kinds of
+//! events.
 
 use std::{fs, path::Path};
 
@@ -7,7 +8,8 @@ use serde_json::{Map, Value};
 
 use crate::process::{Program, ctl_at_last, free_ports, text, wait_logged};
 
-/// Judges the lines of one log. `members` are ids in hexadecimal, each with all that it may be called.
+/// Checks the lines of one log. `members` are ids in hexadecimal, each with all its permitted
+/// names.
 pub(crate) fn judge(log: &str, members: &[(String, Vec<String>)]) {
     for line in log.lines() {
         let fields: Map<String, Value> = serde_json::from_str(line).unwrap();
@@ -30,7 +32,7 @@ pub(crate) fn judge(log: &str, members: &[(String, Vec<String>)]) {
     }
 }
 
-/// Whether it has what `{:?}` makes of an option, a tuple, a structure or a list of texts.
+/// Whether `text` contains the `{:?}` form of an option, a tuple, a struct or a list of strings.
 fn is_rust(text: &str) -> bool {
     let is_called = |(before, _): (&str, &str)| before.ends_with(char::is_alphanumeric);
     let mut parts = text.match_indices('(').map(|(at, _)| text.split_at(at));
@@ -76,7 +78,7 @@ impl Member {
     }
 
     fn ctl(&self, line: &str) -> String {
-        // A change of the members that was given up could not be asked for again.
+        // A membership change that timed out could not be requested again.
         let line = format!("--dial-timeout=1m --command-timeout=1m {line}");
         ctl_at_last(&self.endpoint(), &line.split(' ').collect::<Vec<_>>())
     }
@@ -109,13 +111,14 @@ fn through_elections_and_changes_of_members_no_line_has_rust_or_a_bare_id() {
 
     let added = stays.ctl(&format!("member add n3 --learner --peer-urls={}", joiner.peer_url()));
     ids.push(added.split_whitespace().nth(1).unwrap().to_owned());
-    // Each tries to reach it, and takes a moment to know what to call it.
+    // Each member tries to reach it, and takes a moment to learn its name.
     for one in first {
         wait_logged(&one.log, &format!(r#""peer-name":"{}""#, joiner.peer_url()));
     }
     running.push(joiner.start(&all, "existing"));
     stays.ctl(&format!("member promote {}", ids[3]));
-    // A line gets its names before it waits for the file, so one without may follow one with. None waits through a promotion.
+    // A line gets its member names before it waits for the log file, so a line without names may
+    // follow one with them. No line waits as long as a promotion takes.
     let mut early_bytes = vec![0; all.len()];
     for (bytes, one) in early_bytes.iter_mut().zip(first) {
         *bytes = fs::read(&one.log).unwrap().iter().rposition(|it| *it == b'\n').unwrap() + 1;

@@ -1,4 +1,4 @@
-//! Starting programs, reading what they print, ending them.
+//! Starts programs, reads their output, and stops them.
 
 use std::{
     io::{BufRead, BufReader, Read},
@@ -11,7 +11,7 @@ use std::{
 
 use rustix::process::{Pid, Signal, kill_process};
 
-/// Nothing that must happen takes longer.
+/// The timeout for anything that must happen.
 pub(crate) const PATIENCE: Duration = Duration::from_mins(1);
 
 /// The program that is tested.
@@ -42,13 +42,13 @@ impl Program {
         Self { child, stdout, stderr }
     }
 
-    /// Sends a signal and waits for the end.
+    /// Sends a signal and waits for the program to exit.
     pub(crate) fn end(mut self, signal: Signal) -> ExitStatus {
         kill(self.child.id(), signal);
         self.child.wait().unwrap()
     }
 
-    /// The most memory that it has had.
+    /// The program's peak memory.
     pub(crate) fn peak_bytes(&self) -> u64 {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.child.id())).unwrap();
         let mut words = status.split_whitespace().skip_while(|word| *word != "VmHWM:");
@@ -65,7 +65,7 @@ impl Program {
         kill(self.child.id(), Signal::TERM);
     }
 
-    /// Waits until it ends by itself; gives how, and what it printed on standard error.
+    /// Waits until the program exits, and returns its status and its standard error.
     pub(crate) fn ended(mut self) -> (ExitStatus, String) {
         let mut text = String::new();
         self.stderr.read_to_string(&mut text).unwrap();
@@ -75,13 +75,13 @@ impl Program {
 
 impl Drop for Program {
     fn drop(&mut self) {
-        // One that has ended already needs no killing.
+        // The program may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
-/// Reads lines until one holds `wanted`; gives all of them.
+/// Reads lines until one contains `wanted`, and returns all of them.
 pub(crate) fn lines_until(output: &mut impl BufRead, wanted: &str) -> Vec<String> {
     let mut lines = Vec::new();
     loop {
@@ -101,7 +101,7 @@ pub(crate) fn kill(process: u32, signal: Signal) {
     kill_process(process, signal).unwrap();
 }
 
-/// Runs `quorate ctl` and gives what it printed, if it was content.
+/// Runs `quorate ctl`, and returns its output if it succeeded.
 pub(crate) fn ctl(endpoint: &str, arguments: &[&str]) -> Result<String, String> {
     let Output { status, stdout, stderr } =
         quorate().args(["ctl", "--endpoints", endpoint]).args(arguments).output().unwrap();
@@ -112,7 +112,7 @@ pub(crate) fn ctl(endpoint: &str, arguments: &[&str]) -> Result<String, String> 
     }
 }
 
-/// Runs `quorate ctl` until it is content: a cluster that has lost its leader needs a moment.
+/// Runs `quorate ctl` until it succeeds: a cluster that has lost its leader needs a moment.
 pub(crate) fn ctl_at_last(endpoint: &str, arguments: &[&str]) -> String {
     let began = Instant::now();
     loop {
@@ -123,7 +123,7 @@ pub(crate) fn ctl_at_last(endpoint: &str, arguments: &[&str]) -> String {
     }
 }
 
-/// Waits until nobody listens on the port.
+/// Waits until the port has no listener.
 pub(crate) fn wait_closed(port: u16) {
     let began = Instant::now();
     while TcpStream::connect(("127.0.0.1", port)).is_ok() {
@@ -139,11 +139,11 @@ pub(crate) fn wait_logged(log: &Path, wanted: &str) {
     }
 }
 
-/// A port such that this one, those 100 and 200 behind it, and the ones after each are free.
+/// A port that is free, as are those 100 and 200 above it and the ones after each.
 pub(crate) fn free_ports() -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
-    // Different runs begin at different places; all lie below the ports that systems give out by themselves. None is given out again soon: whoever
-    // got it may not listen there yet.
+    // Different runs start at different ports, all below the ephemeral range. A port is not reused
+    // soon, since its last taker may not be listening yet.
     let start = u16::try_from(std::process::id() % 40).unwrap() * 300;
     loop {
         let step = NEXT.fetch_add(1, SeqCst);

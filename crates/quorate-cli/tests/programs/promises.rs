@@ -1,4 +1,5 @@
-//! Every route, RPC and metric of a release is still served. The lists in `testdata/released` only grow.
+//! Every route, RPC and metric of a release is still served. The lists in `testdata/released` only
+//! grow.
 
 use std::{
     io::{BufRead, BufReader, Read, Write},
@@ -20,7 +21,7 @@ use crate::{
     process::{PATIENCE, cluster, ctl_at_last, free_ports},
 };
 
-/// Sends `METHOD PATH` with a body that is no JSON, so that nothing is carried out.
+/// Sends `METHOD PATH` with a body that is not JSON, so that nothing is executed.
 fn send(endpoint: &str, route: &str) -> BufReader<TcpStream> {
     let mut stream = TcpStream::connect(endpoint).unwrap();
     stream.set_read_timeout(Some(PATIENCE)).unwrap();
@@ -88,7 +89,7 @@ async fn released_routes_rpcs_and_metrics_of_stores_are_served() {
     let (_member, url) = cluster(home.path(), &["m0"], |_| "--tikv".to_owned());
     let endpoint = url.replace("http://", "");
     ctl_at_last(&endpoint, &["raw", "put", "k", "v"]);
-    // A route answers 404 for a region or a store that this member has not heard of yet.
+    // A route answers 404 for a region or a store that this member does not know yet.
     let routes = include_str!("../../testdata/released/tikv-routes.txt");
     let began = Instant::now();
     while let Some(route) = routes.lines().find(|route| !is_routed(&endpoint, route)) {

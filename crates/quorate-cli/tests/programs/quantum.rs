@@ -43,7 +43,7 @@ fn await_metric(port: u16, sample: &str, fits: impl Fn(u64) -> bool) {
     }
 }
 
-/// Waits until `ctl doctor` says `words`.
+/// Waits until `ctl doctor` prints `words`.
 fn await_finding(endpoint: &str, words: &str) {
     let began = Instant::now();
     loop {

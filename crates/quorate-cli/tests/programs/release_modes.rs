@@ -1,5 +1,5 @@
-//! Servers of this build start on the directories that release 8b1d4e8c wrote in each mode, and
-//! its backups are restored. `testdata/modes/write_modes.py` says what they hold.
+//! Servers of this build start on the directories that release 8b1d4e8c wrote in each mode, and its
+//! backups are restored. `testdata/modes/write_modes.py` describes their content.
 
 use std::{
     fs,
@@ -110,7 +110,7 @@ impl ModeFixture {
         self.ctl(server, "upgrade finalize 5", "feature level 5\n");
     }
 
-    /// No server has given up a file or its identity to get there.
+    /// No server has discarded a file or its identity in order to start.
     fn assert_nothing_was_repaired(&self) {
         for (name, ..) in &self.servers {
             let log = self.read(&format!("{name}.log"));

@@ -1,4 +1,4 @@
-//! The commands that read files, on what the programs of releases wrote.
+//! The commands that read files, run on files written by released programs.
 
 use std::{
     fs,
@@ -15,7 +15,7 @@ fn fixture(release: &str, name: &str) -> PathBuf {
     all.join(release).join(name)
 }
 
-/// Unpacks a file or a directory into the directory `to`, and says where it is.
+/// Unpacks a file or a directory into the directory `to`, and returns its path.
 fn unpack(from: &Path, to: &Path) -> PathBuf {
     let to = to.join(from.file_stem().unwrap());
     if from.is_dir() {

@@ -1,4 +1,4 @@
-//! `quorate server`: one member by itself.
+//! `quorate server` with a single member.
 
 use std::{
     io::{Read, Write},
@@ -12,12 +12,12 @@ use rustix::process::Signal;
 
 use crate::process::{PATIENCE, Program, ctl, free_ports, lines_until, quorate, text};
 
-/// A member that says it is ready.
+/// Starts a member and waits until it reports that it is ready.
 fn start(home: &Path, port: u16) -> Program {
     start_with(home, port, &[]).0
 }
 
-/// The same, with more flags; and what it has logged until it was ready.
+/// The same, with more flags. Also returns the member's log up to that point.
 pub(crate) fn start_with(home: &Path, port: u16, more: &[&str]) -> (Program, Vec<String>) {
     let url = |more| format!("http://127.0.0.1:{}", port + more);
     let arguments = [
@@ -104,7 +104,7 @@ fn a_signal_keeps_a_flight_recording_that_can_be_played_again() {
     assert_eq!(ctl(&endpoint, &["get", "c"]).as_deref(), Ok("c\nsecret-value\n"));
 }
 
-/// What `/metrics` answers.
+/// The response of `/metrics`.
 fn metrics(port: u16) -> String {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
     stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: n1\r\nConnection: close\r\n\r\n").unwrap();
@@ -139,7 +139,7 @@ fn batches_are_counted_by_entries_and_bytes() {
     assert!(value("quorate_raft_batch_bytes_sum ") > Some(50_000.0), "{page}");
 }
 
-/// It once went on asking for up to 15 s.
+/// The member must stop at once, without finishing its retries.
 #[test]
 fn a_member_that_asks_to_be_replaced_stops_when_it_is_told_to() {
     let home = tempfile::tempdir().unwrap();
@@ -315,7 +315,7 @@ fn a_second_process_on_a_data_directory_says_that_it_is_in_use() {
     assert!(log.contains("is in use by another process"), "{log}");
 }
 
-/// The directory was once its member's for good by then, under the mistyped address.
+/// The failed start must not bind the directory to a member with the mistyped address.
 #[test]
 fn a_first_start_that_can_not_listen_claims_nothing() {
     let home = tempfile::tempdir().unwrap();

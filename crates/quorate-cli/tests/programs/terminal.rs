@@ -1,4 +1,4 @@
-//! What a new operator reads: hints, logs, progress, and `top`.
+//! The output that a new operator sees: hints, logs, progress, and `top`.
 
 use std::{os::unix::fs::symlink, process::Command};
 

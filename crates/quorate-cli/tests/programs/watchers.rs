@@ -1,4 +1,4 @@
-//! What a million watchers cost a real process. `docs/limits.md` states the bound.
+//! The cost of a million watchers in a real process. `docs/limits.md` states the bound.
 
 use quorate_etcd_proto::{
     etcdserverpb::{WatchCreateRequest, WatchRequest, watch_request::RequestUnion},

@@ -1,4 +1,4 @@
-//! Reads, and the refresh of what they see.
+//! Reads, and the refresh of the cache that serves them.
 
 use std::ops::Bound;
 
@@ -17,13 +17,13 @@ const PAGE_KEYS: i64 = 256;
 /// One page of a refresh.
 #[derive(Clone, Debug)]
 pub struct CacheRefresh {
-    /// What to send. It is linearizable, so its answer has every write that was delivered.
+    /// The request to send. It is linearizable, so its answer has every write that was delivered.
     pub request: pb::RangeRequest,
     delivered: u64,
 }
 
 impl Device {
-    /// The key's value: this device's last write of it, or what a later refresh has found.
+    /// The key's value: this device's last write of it, or the value from a later refresh.
     ///
     /// # Errors
     /// [`Error::ForeignKey`], [`Error::Storage`].

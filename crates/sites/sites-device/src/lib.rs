@@ -4,12 +4,12 @@
 //! sends them with any client, whenever there is a network, to a site, a parent or an etcd.
 //!
 //! Each [`Delivery`] is a transaction that also moves the device's *marker*, the key
-//! `PREFIX.devices/ID`, and only if the marker stands where the device last saw it. So a delivery
-//! whose answer was lost can be sent again, and nothing is applied twice or out of order.
-//! Between devices, the last delivery wins.
+//! `PREFIX.devices/ID`, and only if the marker is where the device last saw it. So a delivery whose
+//! answer was lost can be sent again, and nothing is applied twice or out of order. Between
+//! devices, the last delivery wins.
 //!
 //! Every page of the file is verified when it is opened, and every record when it is read (`seal`).
-//! After [`Error::Damaged`], [`Device::repair`] saves what is whole.
+//! After [`Error::Damaged`], [`Device::repair`] saves the intact data.
 //!
 //! ```
 //! # fn send(_: &quorate_etcd_proto::etcdserverpb::TxnRequest) -> Option<quorate_etcd_proto::etcdserverpb::TxnResponse> { None }
@@ -66,12 +66,12 @@ const SPARE_STATE: TableDefinition<'_, (), &[u8]> = TableDefinition::new("spare"
 const SUMS: TableDefinition<'_, &[u8], u32> = TableDefinition::new("sums");
 /// The writes that wait, by sequence number.
 const OUTBOX: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("outbox");
-/// What reads see: the last refresh, and this device's writes over it.
+/// The cache that serves reads: the last refresh, and this device's writes over it.
 const CACHE: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("cache");
 /// The keys in the outbox, with their last sequence number. A refresh leaves them alone.
 const WAITING: TableDefinition<'_, &[u8], u64> = TableDefinition::new("waiting");
 
-/// Why a device does not do something. Its file is then as it was.
+/// The error of a device operation. The file is then unchanged.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -93,13 +93,15 @@ pub enum Error {
     /// See [`OUTBOX_BYTES_MAX`].
     #[error("the outbox is full: it has {OUTBOX_BYTES_MAX} bytes that are not delivered")]
     OutboxFull,
-    /// The marker was deleted or set back, or a copy of this file has moved it. The device can't
-    /// tell what the server has; [`Device::start_over`] delivers the outbox regardless.
+    /// The marker was deleted or set back, or a copy of this file has moved it. The device cannot
+    /// determine which writes the server has; [`Device::start_over`] delivers the outbox
+    /// regardless.
     #[error("the server's marker of this device is {0:?}, which is no place in the outbox")]
     Diverged(String),
 }
 
-/// Linux's `EIO`, `EBADMSG` and `EUCLEAN`: a sector is unreadable, or fails the file system's check.
+/// Linux's `EIO`, `EBADMSG` and `EUCLEAN`: a sector is unreadable, or fails the file system's
+/// check.
 const UNREADABLE: [i32; 3] = [5, 74, 117];
 
 fn is_damage(error: &io::Error) -> bool {
@@ -157,7 +159,7 @@ struct State {
     delivered: u64,
     #[prost(uint64, tag = "6")]
     last: u64,
-    /// A checksum over all writes, which tells this file from a copy that went another way.
+    /// A checksum over all writes, which distinguishes this file from a copy that has diverged.
     #[prost(uint32, tag = "7")]
     chain: u32,
     #[prost(uint64, tag = "8")]
@@ -170,14 +172,14 @@ struct State {
     generation: u64,
 }
 
-/// How a device stands.
+/// The status of a device.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeviceStatus {
     /// Its prefix.
     pub prefix: Bytes,
-    /// How many writes the server has confirmed.
+    /// The number of writes that the server has confirmed.
     pub delivered: u64,
-    /// How many wait in the outbox.
+    /// The number of writes in the outbox.
     pub waiting: u64,
     /// Their size.
     pub waiting_bytes: u64,
@@ -232,7 +234,7 @@ impl Device {
         Ok(device)
     }
 
-    /// How it stands.
+    /// Returns the device's status.
     ///
     /// # Errors
     /// [`Error::Storage`].

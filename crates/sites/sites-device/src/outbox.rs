@@ -81,7 +81,7 @@ impl Write {
 /// The oldest writes of the outbox, as one transaction. Sending it more than once does no harm.
 #[derive(Clone, Debug)]
 pub struct Delivery {
-    /// What to send.
+    /// The request to send.
     pub request: pb::TxnRequest,
     /// The marker's value before it and behind it.
     markers: (String, String),
@@ -99,7 +99,7 @@ impl Device {
     /// Deletes a key, in the same way.
     ///
     /// # Errors
-    /// Those of [`Device::put`].
+    /// The same as for [`Device::put`].
     pub fn delete(&self, key: &[u8]) -> Result<(), Error> {
         self.write(key, None)
     }
@@ -126,7 +126,7 @@ impl Device {
         state.commit(change)
     }
 
-    /// What to send next; `None` if the outbox is empty.
+    /// The next delivery; `None` if the outbox is empty.
     ///
     /// # Errors
     /// [`Error::Storage`].
@@ -178,7 +178,7 @@ impl Device {
         Ok(Some(Delivery { request, markers: (state.marker, marker) }))
     }
 
-    /// Takes the server's answer to a delivery, and empties the outbox as far as the marker says.
+    /// Processes the server's response to a delivery, and empties the outbox up to the marker.
     ///
     /// # Errors
     /// [`Error::Diverged`], [`Error::Storage`].

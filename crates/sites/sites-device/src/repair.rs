@@ -1,4 +1,4 @@
-//! Making a whole file from what is left of a damaged one.
+//! Rebuilds an intact file from the remains of a damaged one.
 //!
 //! redb reads a copy in memory as far as it can. Sealed records that its trees no longer lead to
 //! are then searched for in the bytes. Writes keep their numbers, so none is delivered twice.
@@ -27,18 +27,18 @@ use crate::{
 
 const SECTOR_BYTES: usize = 4096;
 
-/// What a repair has done.
+/// The result of a repair.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeviceRepair {
-    /// How many writes are in the new outbox.
+    /// The number of writes in the new outbox.
     pub saved: u64,
-    /// How many writes of the outbox could not be read.
+    /// The number of outbox writes that could not be read.
     pub lost: u64,
-    /// Where the damaged file is now.
+    /// The new path of the damaged file.
     pub damaged_file: PathBuf,
 }
 
-/// What could be read.
+/// The data that could be read.
 #[derive(Default)]
 struct Remains {
     state: Option<State>,
@@ -49,11 +49,11 @@ struct Remains {
 }
 
 impl Device {
-    /// Replaces a damaged file by one with its whole records, and keeps the damaged one beside it.
+    /// Replaces a damaged file by one with its intact records, and keeps the damaged one beside it.
     /// `None` if the file is not damaged. The cache may lack keys until the next refresh.
     ///
     /// # Errors
-    /// [`Error::Storage`], also if nothing in the file tells the device's state.
+    /// [`Error::Storage`], also if the device's state cannot be recovered from the file.
     pub fn repair(path: &Path) -> Result<Option<DeviceRepair>, Error> {
         match Self::open(path, None) {
             Err(Error::Damaged(_)) => {}
@@ -169,7 +169,7 @@ fn newest_state(read: Option<State>, found: &[(u64, u64, &[u8])]) -> Option<Stat
     let sealed = found.iter().filter(|(_, seq, _)| *seq == STATE_SEQ);
     let mut states: Vec<State> =
         sealed.filter_map(|(_, _, row)| State::decode(*row).ok()).collect();
-    // A value may hold records of another file. Without the trees they cannot be told apart.
+    // A value may hold records of another file. Without the trees they cannot be distinguished.
     let file = read.as_ref().or(states.first())?.file;
     if read.is_none() && states.iter().any(|state| state.file != file) {
         return None;

@@ -47,7 +47,7 @@ pub(crate) fn verify(row: &[u8], file: u64, seq: u64) -> Result<(), Error> {
     }
 }
 
-/// What the file has of one key.
+/// The file's record of one key.
 #[derive(Debug, Default)]
 pub(crate) struct CachedKey {
     pub(crate) value: Option<Vec<u8>>,
@@ -168,7 +168,7 @@ pub(crate) fn complete(change: WriteTransaction, mut state: State) -> Result<(),
             let previous = chain.take();
             let Some(row) = outbox.get(seq)?.map(|row| row.value().to_vec()) else { continue };
             let write = Write::decode(&row[..])?;
-            // That release may have copied a damaged page into a whole one.
+            // That release may have copied a damaged page into an intact one.
             if previous.is_some_and(|previous| !write.follows(previous)) {
                 return Err(Error::Damaged(format!(
                     "write {seq} of the outbox fails its checksum"

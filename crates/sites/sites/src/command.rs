@@ -15,12 +15,12 @@ pub struct SiteCommand {
     /// The proposing member's clock, in milliseconds.
     #[prost(uint64, tag = "1")]
     pub now_ms: u64,
-    /// What it does.
+    /// The change to apply.
     #[prost(oneof = "SiteChange", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16")]
     pub change: Option<SiteChange>,
 }
 
-/// What a command does. All but `Join` and `Absorb` are a parent's.
+/// A command's change. All but `Join` and `Absorb` are applied at a parent.
 #[derive(Clone, PartialEq, Eq, prost::Oneof)]
 pub enum SiteChange {
     /// Adds a site, or changes its settings.
@@ -70,25 +70,25 @@ pub enum SiteChange {
     Lapse(LapsedGrants),
 }
 
-/// What became of a command.
+/// The outcome of a command.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct SiteOutcome {
-    /// Why nothing was done; empty if it was.
+    /// The reason for a refusal; empty on success.
     #[prost(string, tag = "1")]
     pub refusal: String,
-    /// Of forwarded writes: the feed's position afterwards.
+    /// For forwarded writes: the feed's position afterwards.
     #[prost(uint64, tag = "2")]
     pub position: u64,
-    /// Of forwarded writes: the feed had moved on, so they were not made.
+    /// For forwarded writes: the feed had moved on, so they were not made.
     #[prost(bool, tag = "3")]
     pub is_overtaken: bool,
-    /// How many keys were recovered or discarded.
+    /// The number of keys recovered or discarded.
     #[prost(uint64, tag = "4")]
     pub done: u64,
-    /// How many stay stranded.
+    /// The number of keys that stay stranded.
     #[prost(uint64, tag = "5")]
     pub kept: u64,
-    /// Where the next part of a recovery or discard begins.
+    /// The start of the next part of a recovery or discard.
     #[prost(bytes = "bytes", optional, tag = "6")]
     pub next: Option<Bytes>,
 }

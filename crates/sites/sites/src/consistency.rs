@@ -11,12 +11,12 @@ use crate::{KeyHome, PrefixHolding, SiteRefusal, SiteSpan, SiteView, locate, par
 pub const LEVEL_HEADER: &str = "quorate-consistency";
 /// The metadata with a [`SessionToken`], in both directions.
 pub const SESSION_HEADER: &str = "quorate-session";
-/// The reply's metadata that says how stale it may be: milliseconds, or `unknown`.
+/// The reply's metadata that bounds its staleness: milliseconds, or `unknown`.
 pub const STALENESS_HEADER: &str = "quorate-staleness-ms";
 /// The most clusters in one session.
 pub const SESSION_PLACES_MAX: usize = 32;
 
-/// What a request asks for, or what its reply got.
+/// The consistency level that a request asks for, or that its reply has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Consistency {
     /// Linearizable, and the parent has it.
@@ -25,13 +25,13 @@ pub enum Consistency {
     Site,
     /// No older than anything that the session has read or written.
     Session,
-    /// At most so many milliseconds old.
+    /// At most this many milliseconds old.
     Bounded(u64),
-    /// Whatever this member has.
+    /// This member's current state, however stale.
     Local,
 }
 
-/// Why a request does not get its level.
+/// The reason why a request's level cannot be met.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConsistencyError {
     /// The site can't serve the keys.
@@ -105,18 +105,18 @@ impl fmt::Display for Consistency {
     }
 }
 
-/// What a reply says of itself.
+/// The consistency metadata of a reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Receipt {
     /// The level that it got.
     pub level: Consistency,
-    /// How stale it may be, if that is known.
+    /// The bound on its staleness, if known.
     pub staleness_ms: Option<u64>,
 }
 
 impl Receipt {
-    /// Of a linearizable request for keys with this home. A site's keys are `global` only once the
-    /// parent has them.
+    /// The receipt of a linearizable request for keys with this home. A site's keys are `global`
+    /// only once the parent has them.
     pub fn current(home: &KeyHome) -> Self {
         let is_at_site = matches!(home, KeyHome::Site(_));
         let level = if is_at_site { Consistency::Site } else { Consistency::Global };
@@ -124,8 +124,8 @@ impl Receipt {
     }
 }
 
-/// What a session has seen: for each cluster its revision and, of a site, the end of its stream.
-/// The parent's name is empty.
+/// The progress that a session has observed: for each cluster its revision and, of a site, the end
+/// of its stream. The parent's name is empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SessionToken(BTreeMap<String, (i64, u64)>);
 
@@ -162,7 +162,7 @@ impl fmt::Display for SessionToken {
     }
 }
 
-/// What a read must do next.
+/// The next step of a read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReadStep {
     /// Wait for a read barrier of this cluster, and set [`ReadGate::has_barrier`].
@@ -183,7 +183,7 @@ pub struct ReadGate<'a> {
     pub spans: &'a [SiteSpan],
     /// The level.
     pub level: Consistency,
-    /// What the session has seen.
+    /// The progress that the session has observed.
     pub session: &'a SessionToken,
     /// A read barrier has passed since the request came.
     pub has_barrier: bool,
@@ -221,7 +221,8 @@ impl ReadGate<'_> {
                 if self.session.0.get(&here).is_some_and(|seen| seen.0 > view.revision()) {
                     return Ok(ReadStep::Wait);
                 }
-                // Revisions of other clusters say nothing here: only a current read covers them.
+                // Revisions of other clusters are not comparable here: only a current read covers
+                // them.
                 self.session.0.keys().all(|place| *place == here)
             }
             Consistency::Bounded(bound_ms) => staleness_ms.is_some_and(|ms| ms <= bound_ms),
@@ -277,12 +278,12 @@ impl ConsistencyError {
 }
 
 impl KeyHome {
-    /// Whether keys that had this home have it still, and were not loaded anew in between.
+    /// Whether keys that had this home have it still, and were not reloaded in between.
     pub fn is_kept(&self, now: &Self) -> bool {
         match (self, now) {
             (Self::Cache(then), Self::Cache(now)) => then.load_round == now.load_round,
             (Self::Site(then), Self::Site(now)) => then == now,
-            // A parent's keys never go back in time, whoever gets them.
+            // A parent's keys never go back in time, whichever cluster comes to own them.
             (Self::Parent | Self::Granted { .. }, _) => true,
             (Self::Cache(_) | Self::Site(_), _) => false,
         }

@@ -1,4 +1,4 @@
-//! The findings of a site and of a parent, from their state and what a member has observed.
+//! The findings of a site and of a parent, from their state and a member's observations.
 
 use quorate_duties::{FindingCode, HealthReport, Severity, codes::sites as codes};
 
@@ -8,10 +8,10 @@ use crate::{
 
 /// A link that is silent for so long is cut.
 pub const CUT_OFF_MS: u64 = 10_000;
-/// A finding about many sites or prefixes names so many of them.
+/// A finding about many sites or prefixes names this many of them.
 const NAMED_MAX: usize = 5;
 
-/// Why a site is not in step with its parent.
+/// The reason why a site is not in sync with its parent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LinkFault {
     /// No member of the parent answers.
@@ -62,7 +62,8 @@ impl KeptSpan {
     }
 }
 
-/// Examines a site, or a cluster that is to become one. `status` is [`crate::parent::status`].
+/// Examines a site, or a cluster that is configured to become one. `status` is
+/// [`crate::parent::status`].
 pub fn examine_site(status: &AdminReply, failure: Option<&LinkFailure>, report: &mut HealthReport) {
     let (link, now_ms) = (status.link.clone().unwrap_or_default(), status.now_ms);
     let silent_ms = now_ms.saturating_sub(link.heard_ms);
@@ -133,7 +134,7 @@ fn examine_terms(link: &LinkState, now_ms: u64, report: &mut HealthReport) {
     report.check("the terms of grants", over.into_iter().chain(ending));
 }
 
-/// What a parent's member has observed beside the state.
+/// The observations of a parent's member that are not part of the state.
 #[derive(Clone, Copy, Debug)]
 pub struct ParentObservations<'a> {
     /// The sites' silence.

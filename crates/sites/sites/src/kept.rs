@@ -1,9 +1,9 @@
 //! A site's keys that its parent may lack.
 //!
 //! When the parent stops following a site, it may have been restored, and the site may have the
-//! only copy of what it owned or cached. The site keeps those keys and notes their spans. Nothing
-//! clears a kept span. A load replaces it page by page, and each key that differs goes into the
-//! backlog first, for the parent to strand. Kept spans are disjoint.
+//! only copy of the keys that it owned or cached. The site keeps those keys and notes their spans.
+//! Nothing clears a kept span. A load replaces it page by page, and each key that differs goes into
+//! the backlog first, for the parent to strand. Kept spans are disjoint.
 
 use std::collections::BTreeMap;
 
@@ -66,7 +66,7 @@ pub(crate) fn settle(
     is_diverged: bool,
 ) {
     let is_followed = reply.is_bound && !is_diverged;
-    // Then the site is the old copy. The parent has all that it had, but for the backlog.
+    // Then the site is the old copy. The parent has all that it had, except for the backlog.
     let is_parent_ahead = is_diverged && reply.delivered.seq > link.acked.seq;
     if reply.is_rolled_back || is_diverged {
         link.followed = Some(RenewalMark::default());

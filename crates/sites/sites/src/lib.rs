@@ -11,18 +11,19 @@
 //! Any message may be lost, repeated or late. These rules keep a prefix to one owner:
 //!
 //! - a grant is issued only when the one before has ended, and has a new epoch;
-//! - the parent writes nothing under a granted prefix, and the site nothing before it has loaded it;
+//! - the parent writes nothing under a granted prefix, and the site nothing before it has loaded
+//!   it;
 //! - a site counts a term from when it *sent* a renewal, less a [margin](term::margin_ms), and the
 //!   parent from when it received it;
-//! - a site that releases a grant never writes under it again, and the parent takes the release only
-//!   when it has every write;
+//! - a site that releases a grant never writes under it again, and the parent takes the release
+//!   only when it has every write;
 //! - a write of an ended epoch is stranded, never applied.
 //!
 //! A site never overwrites a key that its parent may lack without stranding it first (`kept`).
 //! Rules that release 8b1d4e8c lacks ask [`SiteView::has_recovery_rules`].
 //!
-//! This crate knows no Raft, clock, socket or revision history. Its state lies behind [`SiteSpace`],
-//! which the key space implements. Format: `docs/formats/sites.md`.
+//! This crate knows no Raft, clock, socket or revision history. Its state lies behind
+//! [`SiteSpace`], which the key space implements. Format: `docs/formats/sites.md`.
 
 mod command;
 mod consistency;
@@ -62,19 +63,20 @@ pub const SITES_MAX: u64 = 10_000;
 pub const SITE_PREFIXES_MAX: usize = 64;
 /// The longest prefix.
 pub const PREFIX_BYTES_MAX: usize = 256;
-/// What a site may hold undelivered, unless it was added with another bound.
+/// The bound on a site's undelivered writes, unless the site was added with another one.
 pub const BACKLOG_BYTES_DEFAULT: u64 = 64 << 20;
-/// A shared prefix keeps so many bytes of changes. A cache that lags more is loaded again.
+/// A shared prefix keeps this many bytes of changes. A cache that lags more is loaded again.
 pub const FEED_BYTES_MAX: u64 = 4 << 20;
-/// What one message carries, beside its last value. A larger revision travels in parts.
+/// The payload limit of one message, not counting its last value. A larger revision travels in
+/// parts.
 pub const LINK_BATCH_BYTES: usize = 512 << 10;
-/// A parent remembers so many deleted keys under a prefix whose grant ended without a handover.
+/// A parent remembers this many deleted keys under a prefix whose grant ended without a handover.
 pub const TRACKED_DELETIONS_MAX: u64 = 4096;
 
 /// Checks a site's name.
 ///
 /// # Errors
-/// What is wrong with it.
+/// A description of the problem.
 pub fn check_site_name(name: &str) -> Result<(), String> {
     let is_allowed = |c: u8| c.is_ascii_lowercase() || c.is_ascii_digit() || b"-_.".contains(&c);
     if (1..=63).contains(&name.len()) && name.bytes().all(is_allowed) {

@@ -1,4 +1,4 @@
-//! What sites and operators send to a parent, and what it answers.
+//! The requests of sites and operators to a parent, and its replies.
 
 use bytes::Bytes;
 
@@ -30,7 +30,7 @@ pub struct SyncRequest {
     /// The site's clock before this was sent.
     #[prost(uint64, tag = "5")]
     pub sent_ms: u64,
-    /// The terms of its grants begin anew.
+    /// The terms of its grants restart.
     #[prost(bool, tag = "6")]
     pub renews: bool,
     /// The place before `batches`.
@@ -51,7 +51,7 @@ pub struct SyncRequest {
     /// The parent's clock at a moment before `last` was read.
     #[prost(uint64, tag = "12")]
     pub parent_ms: u64,
-    /// What it holds.
+    /// The prefixes that the site holds.
     #[prost(message, repeated, tag = "13")]
     pub holdings: Vec<PrefixHolding>,
     /// See [`LinkState::followed`].
@@ -65,7 +65,7 @@ pub struct SyncRequest {
     pub may_exceed_quota: bool,
 }
 
-/// What a site's backlog leaves of its keys, up to its last deletion.
+/// The net effect of a site's backlog on its keys, up to its last deletion.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct BacklogEffect {
     /// The sequence number of that deletion's batch.
@@ -101,16 +101,16 @@ pub struct LapsedGrants {
     pub grants: Vec<SilentGrant>,
 }
 
-/// All that a site is to hold, and what it lacks of that.
+/// All prefixes that a site should hold, and the data of them that it lacks.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct SyncReply {
     /// The site's enrolment; 0 if it has none.
     #[prost(uint64, tag = "1")]
     pub nonce: u64,
-    /// Why the site holds nothing, if it is refused.
+    /// The reason why the site is refused and holds nothing, if it is.
     #[prost(string, tag = "2")]
     pub refusal: String,
-    /// How far the parent has taken the stream.
+    /// The position up to which the parent has accepted the stream.
     #[prost(message, required, tag = "3")]
     pub delivered: StreamMark,
     /// The parent's clock before this was read.
@@ -128,7 +128,7 @@ pub struct SyncReply {
     /// See [`SiteRecord::renewals`].
     #[prost(uint64, tag = "8")]
     pub renewals: u64,
-    /// The parent has forgotten something that it told this site.
+    /// The parent has lost state that it had sent to this site.
     #[prost(bool, tag = "9")]
     pub is_rolled_back: bool,
 }
@@ -151,7 +151,7 @@ pub struct PrefixOffer {
     /// The grant's term.
     #[prost(uint64, tag = "5")]
     pub term_ms: u64,
-    /// The grant is to be handed over.
+    /// The site must hand the grant over.
     #[prost(bool, tag = "6")]
     pub is_releasing: bool,
     /// The load begins with the first key.
@@ -166,7 +166,7 @@ pub struct PrefixOffer {
     /// The next keys of a load, at that position.
     #[prost(message, optional, tag = "10")]
     pub page: Option<LoadPage>,
-    /// How far that position may lag behind the owners of the keys, if it is the newest.
+    /// The most that this position may lag behind the keys' owners, if it is the newest.
     #[prost(uint64, optional, tag = "11")]
     pub behind_ms: Option<u64>,
 }
@@ -211,7 +211,7 @@ pub struct Forwarded {
     /// The id of its feed.
     #[prost(uint64, tag = "3")]
     pub feed: u64,
-    /// The writes are made only if the feed still stands here.
+    /// The writes are made only if the feed is still at this position.
     #[prost(uint64, optional, tag = "4")]
     pub if_position: Option<u64>,
     /// One revision.
@@ -247,7 +247,7 @@ pub struct SiteEnrolment {
     pub backlog_bytes_max: u64,
 }
 
-/// A prefix that is to go to a site.
+/// An order to grant a prefix to a site.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct GrantOrder {
     /// The prefix.
@@ -273,10 +273,10 @@ pub struct PrefixOrder {
     /// Do not wait for the site; of a recovery, overwrite newer data.
     #[prost(bool, tag = "3")]
     pub is_forced: bool,
-    /// Of a share: writes are forwarded.
+    /// For a share: writes are forwarded.
     #[prost(bool, tag = "4")]
     pub is_writable: bool,
-    /// Where the last part of a long task ended.
+    /// The position at which the previous part of a long task ended.
     #[prost(bytes = "bytes", tag = "5")]
     pub from: Bytes,
 }
@@ -290,7 +290,7 @@ pub struct WriteListing {
     /// Only keys with this prefix.
     #[prost(bytes = "bytes", tag = "2")]
     pub prefix: Bytes,
-    /// Where the last part ended.
+    /// The position at which the previous part ended.
     #[prost(bytes = "bytes", tag = "3")]
     pub from: Bytes,
 }
@@ -298,10 +298,10 @@ pub struct WriteListing {
 /// A part of a listing.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct ListedWrites {
-    /// Those of one key in their order.
+    /// The writes. Those of one key are in order.
     #[prost(message, repeated, tag = "1")]
     pub writes: Vec<KeyWrite>,
-    /// Where the next part begins.
+    /// The start of the next part.
     #[prost(bytes = "bytes", optional, tag = "2")]
     pub next: Option<Bytes>,
 }
@@ -323,10 +323,10 @@ pub struct AdminReply {
     /// The answering member's clock.
     #[prost(uint64, tag = "1")]
     pub now_ms: u64,
-    /// Of an order.
+    /// The outcome of an order.
     #[prost(message, optional, tag = "2")]
     pub outcome: Option<SiteOutcome>,
-    /// Of a question.
+    /// The result of a query.
     #[prost(message, optional, tag = "3")]
     pub listed: Option<ListedWrites>,
     /// A parent's sites.
@@ -341,7 +341,8 @@ pub struct AdminReply {
     /// A site's own record.
     #[prost(message, optional, tag = "7")]
     pub link: Option<LinkState>,
-    /// Why the answering member of a site is not in step with the parent; empty if it is.
+    /// The reason why the answering member of a site is not in sync with the parent; empty if it
+    /// is.
     #[prost(string, tag = "8")]
     pub link_error: String,
     /// A site's keys that its parent may lack.
@@ -366,12 +367,12 @@ pub struct LinkRequest {
     /// The site that calls, which the parent checks against the certificate.
     #[prost(string, tag = "1")]
     pub site: String,
-    /// What it wants. The parent replaces every name in it by `site`.
+    /// The site's call. The parent replaces every name in it by `site`.
     #[prost(oneof = "LinkCall", tags = "2, 3, 4")]
     pub call: Option<LinkCall>,
 }
 
-/// What a site may ask.
+/// The calls that a site may make.
 #[derive(Clone, PartialEq, Eq, prost::Oneof)]
 pub enum LinkCall {
     /// The exchange that its leader repeats.
@@ -393,7 +394,7 @@ impl SyncRequest {
 }
 
 impl SyncReply {
-    /// Whether it tells the site of `request` something that should not wait.
+    /// Whether the reply has urgent news for the site that sent `request`.
     pub fn has_news(&self, request: &SyncRequest) -> bool {
         let is_known = |(offer, held): (&PrefixOffer, &PrefixHolding)| {
             (offer.id, offer.position, offer.is_releasing, offer.is_writable)

@@ -1,4 +1,5 @@
-//! Whose keys a request names, and what every ordinary write goes through when it is applied.
+//! The ownership of a request's keys, and the checks that every ordinary write passes when it is
+//! applied.
 
 use bytes::Bytes;
 
@@ -8,7 +9,7 @@ use crate::{
     site, term,
 };
 
-/// Why a request is not served where it was made. Nothing was done.
+/// The reason why this cluster does not serve a request. The request had no effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub enum SiteRefusal {
     /// At a parent, a site owns the key; at a site, it is only cached.
@@ -31,7 +32,7 @@ pub enum SiteRefusal {
     BacklogFull,
 }
 
-/// Where the keys of a request are at home.
+/// The owner of a request's keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum KeyHome {
     /// This cluster is no site, and owns them.
@@ -44,7 +45,7 @@ pub enum KeyHome {
     Granted {
         /// Each such prefix, with its owner.
         owners: Vec<(Bytes, String)>,
-        /// How far the copy here may lag behind them.
+        /// The most that the local copy may lag behind them.
         lag_ms: u64,
         /// Whether one site owns them all.
         is_one_owner: bool,
@@ -127,10 +128,10 @@ fn locate_at_site(
     Ok(KeyHome::Site(found.iter().map(|held| held.id).collect()))
 }
 
-/// Checks a client's write at its place in the log: `spans` are all keys that it may read or change.
-/// Terms are checked by the member that takes the request, since the log has no clock.
-/// A write that does not grow the keys may fill the backlog twice, since it may be what gives a
-/// full parent room again.
+/// Checks a client's write at its place in the log: `spans` are all keys that it may read or
+/// change. Terms are checked by the member that takes the request, since the log has no clock. A
+/// write that does not grow the keys may fill the backlog twice, since it may free space at a full
+/// parent.
 ///
 /// # Errors
 /// This cluster does not own them all, or its backlog is full.

@@ -1,10 +1,11 @@
-//! What the protocol stores. Each record is one row, whose key begins with a letter for its kind.
+//! The protocol's stored records. Each record is one row, whose key begins with a letter for its
+//! kind.
 
 use bytes::Bytes;
 
 use crate::SiteSpan;
 
-/// [`ParentHead`], and the only row that tells a parent.
+/// [`ParentHead`], and the only row that identifies a parent.
 pub(crate) const HEAD: u8 = b'h';
 /// [`SiteRecord`] by name.
 pub(crate) const SITE: u8 = b's';
@@ -18,7 +19,7 @@ pub(crate) const FEED_BATCH: u8 = b'e';
 pub(crate) const STRANDED: u8 = b'x';
 /// [`AccessCount`] by site and prefix.
 pub(crate) const COUNT: u8 = b'c';
-/// [`LinkState`], and the only row that tells a site.
+/// [`LinkState`], and the only row that identifies a site.
 pub(crate) const LINK: u8 = b'l';
 /// [`ChangeBatch`] by sequence number.
 pub(crate) const BACKLOG: u8 = b'b';
@@ -49,10 +50,10 @@ pub struct KeyWrite {
 /// A place in a site's upward stream.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct StreamMark {
-    /// How many batches lie before it.
+    /// The number of batches before it.
     #[prost(uint64, tag = "1")]
     pub seq: u64,
-    /// A checksum over them all. It differs if a site was rolled back and has written anew.
+    /// A checksum over them all. It differs if a site was rolled back and has written again.
     #[prost(uint32, tag = "2")]
     pub chain: u32,
 }
@@ -77,7 +78,7 @@ pub(crate) struct ParentHead {
     /// Rises with every change that a site may wait for.
     #[prost(uint64, tag = "2")]
     pub version: u64,
-    /// How many sites there are.
+    /// The number of sites.
     #[prost(uint64, tag = "3")]
     pub sites: u64,
 }
@@ -88,7 +89,7 @@ pub struct SiteRecord {
     /// Its name, and the common name of its certificate.
     #[prost(string, tag = "1")]
     pub name: String,
-    /// Tells this enrolment from an earlier one of the name, and from other parents'.
+    /// Distinguishes this enrolment from an earlier one of the name, and from other parents'.
     #[prost(uint64, tag = "2")]
     pub nonce: u64,
     /// It needs no certificate.
@@ -100,7 +101,7 @@ pub struct SiteRecord {
     /// The data that it is bound to; 0 before its first contact.
     #[prost(uint64, tag = "5")]
     pub incarnation: u64,
-    /// How far its stream has been taken.
+    /// The position up to which its stream has been accepted.
     #[prost(message, required, tag = "6")]
     pub delivered: StreamMark,
     /// Batches up to this one stem from another enrolment, and are stranded.
@@ -112,13 +113,13 @@ pub struct SiteRecord {
     /// The parent has all that the site acknowledged before this time.
     #[prost(uint64, tag = "9")]
     pub complete_ms: u64,
-    /// How many writes it last reported as waiting.
+    /// The number of waiting writes that it last reported.
     #[prost(uint64, tag = "10")]
     pub backlog_writes: u64,
     /// Their size.
     #[prost(uint64, tag = "11")]
     pub backlog_bytes: u64,
-    /// How many of its writes are stranded.
+    /// The number of its stranded writes.
     #[prost(uint64, tag = "12")]
     pub stranded_writes: u64,
     /// Their size.
@@ -136,12 +137,12 @@ pub struct SiteRecord {
     /// Its latest grants that ended without a handover.
     #[prost(message, repeated, tag = "17")]
     pub ended: Vec<EndedGrant>,
-    /// How many of its renewals were taken at feature level 5.
+    /// The number of its renewals that were accepted at feature level 5.
     #[prost(uint64, tag = "18")]
     pub renewals: u64,
 }
 
-/// A count of renewals that a parent has told a site. A parent with fewer was rolled back.
+/// A count of renewals that a parent has sent to a site. A parent with fewer was rolled back.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct RenewalMark {
     /// The enrolment.
@@ -175,7 +176,7 @@ pub(crate) struct DeletionLog {
     /// It has every deletion behind this revision.
     #[prost(int64, tag = "2")]
     pub since: i64,
-    /// How many rows it has.
+    /// The number of its rows.
     #[prost(uint64, tag = "3")]
     pub rows: u64,
 }
@@ -214,7 +215,7 @@ pub struct PrefixGrant {
     /// No other grant of this parent has it.
     #[prost(uint64, tag = "3")]
     pub epoch: u64,
-    /// How long it lasts without a renewal; 0: for ever.
+    /// Its lifetime without a renewal; 0 means unlimited.
     #[prost(uint64, tag = "4")]
     pub term_ms: u64,
     /// When it was issued.
@@ -257,10 +258,10 @@ pub(crate) struct Feed {
     pub readers: u64,
 }
 
-/// How many requests named keys under a prefix.
+/// The number of requests for keys under a prefix.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct AccessCount {
-    /// Where they were made; empty: at the parent.
+    /// The site at which they were made; empty for the parent.
     #[prost(string, tag = "1")]
     pub site: String,
     /// A granted or shared prefix.
@@ -280,13 +281,13 @@ pub struct LinkState {
     /// Its name.
     #[prost(string, tag = "1")]
     pub name: String,
-    /// A random number that stands for this data. A restored site has another.
+    /// A random number that identifies this data. A restored site has another.
     #[prost(uint64, tag = "2")]
     pub incarnation: u64,
     /// The enrolment that it follows; 0: none.
     #[prost(uint64, tag = "3")]
     pub nonce: u64,
-    /// How many replies it has taken.
+    /// The number of replies that it has processed.
     #[prost(uint64, tag = "4")]
     pub round: u64,
     /// When it sent the last renewal that was answered, by its own clock.
@@ -295,7 +296,7 @@ pub struct LinkState {
     /// The parent's clock before the last reply.
     #[prost(uint64, tag = "6")]
     pub parent_ms: u64,
-    /// How far the parent has taken the stream.
+    /// The position up to which the parent has accepted the stream.
     #[prost(message, required, tag = "7")]
     pub acked: StreamMark,
     /// The end of the stream.
@@ -310,10 +311,10 @@ pub struct LinkState {
     /// From this size on, writes are refused.
     #[prost(uint64, tag = "11")]
     pub backlog_bytes_max: u64,
-    /// What it was given.
+    /// The prefixes that it was given.
     #[prost(message, repeated, tag = "12")]
     pub holdings: Vec<PrefixHolding>,
-    /// Why the parent refuses it, if it does.
+    /// The parent's reason for refusing the site, if it does.
     #[prost(string, tag = "13")]
     pub refusal: String,
     /// When it sent the last request that was answered.
@@ -351,7 +352,7 @@ pub struct PrefixHolding {
     /// The round in which the load began.
     #[prost(uint64, tag = "7")]
     pub load_round: u64,
-    /// How far the cache has followed the feed.
+    /// The cache's position in the feed.
     #[prost(uint64, tag = "8")]
     pub position: u64,
     /// The cache has all that was acknowledged before this time; 0: unknown.
@@ -376,14 +377,15 @@ impl KeyWrite {
         Self { key: key.into(), is_delete: true, ..Self::default() }
     }
 
-    /// What it counts for in every bound: key, value and an allowance for its framing.
+    /// The size that counts against every bound: key, value and an allowance for its framing.
     pub fn bytes(&self) -> usize {
         self.key.len() + self.value.len() + 32
     }
 }
 
 impl ChangeBatch {
-    /// Cuts a revision's writes into batches. Only one beyond the default limit of a request is cut.
+    /// Cuts a revision's writes into batches. Only one beyond the default limit of a request is
+    /// cut.
     pub(crate) fn split(writes: Vec<KeyWrite>) -> Vec<Self> {
         let (mut batches, mut bytes) = (Vec::<Self>::new(), 0);
         for write in writes {

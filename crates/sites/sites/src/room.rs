@@ -1,9 +1,9 @@
-//! How a parent shares its quota with its sites.
+//! The sharing of a parent's quota with its sites.
 //!
 //! Sites' puts stop short of the quota, so that a site cannot stop the parent's own clients. The
-//! stream is in order, so the site's deletions then wait behind its puts. The site therefore tells
-//! what its backlog amounts to, and the parent takes a backlog that leaves no more than it has.
-//! The member that a site calls decides this before it proposes the request.
+//! stream is in order, so the site's deletions then wait behind its puts. The site therefore
+//! reports the net effect of its backlog, and the parent accepts a backlog that does not grow its
+//! data. The member that a site calls decides this before it proposes the request.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +18,7 @@ pub const QUOTA_RESERVE_PART: u64 = 10;
 /// A parent's size, as one member sees it.
 #[derive(Clone, Copy, Debug)]
 pub struct QuotaUse {
-    /// What the quota counts.
+    /// The bytes that count against the quota.
     pub used_bytes: u64,
     /// The quota.
     pub quota_bytes: u64,
@@ -26,7 +26,7 @@ pub struct QuotaUse {
     pub is_full: bool,
 }
 
-/// At a site: what its backlog amounts to. `None` if that deletes nothing.
+/// At a site: the net effect of its backlog. `None` if that deletes nothing.
 pub fn backlog_effect(view: &dyn SiteView) -> Option<BacklogEffect> {
     let (mut sizes, mut since_deletion, mut through) = (BTreeMap::new(), BTreeMap::new(), None);
     let first = site::batch_key(site::link(view)?.acked.seq + 1);
@@ -86,7 +86,7 @@ pub fn admit_batches(view: &dyn SiteView, request: &mut SyncRequest, quota: Quot
 }
 
 /// Whether the parent's copies of the site's keys that the backlog replaces are at least as large
-/// as what it leaves.
+/// as the data that replaces them.
 fn shrinks(view: &dyn SiteView, site: &SiteRecord, effect: &BacklogEffect) -> bool {
     let keys: BTreeSet<_> = effect.keys.iter().collect();
     let owned = keys.into_iter().filter(|key| site.granted.iter().any(|it| key.starts_with(it)));

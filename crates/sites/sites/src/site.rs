@@ -149,7 +149,7 @@ pub(crate) fn absorb(space: &mut dyn SiteSpace, absorption: &Absorption) -> Resu
     link.refusal.clone_from(&reply.refusal);
     let is_diverged = reply.is_bound && !acknowledge(space, &mut link, reply.delivered);
     if is_diverged {
-        // One side was rolled back. The parent refuses the new incarnation until it is added anew.
+        // One side was rolled back. The parent refuses the new incarnation until it is added again.
         link.incarnation = link.incarnation.wrapping_add(1).max(1);
         link.nonce = 0;
     } else if *renews && reply.is_bound {
@@ -186,7 +186,7 @@ pub(crate) fn absorb(space: &mut dyn SiteSpace, absorption: &Absorption) -> Resu
     }
     let mut holdings = std::mem::take(&mut link.holdings);
     for (held, offer) in holdings.iter_mut().zip(&reply.offers) {
-        // After a word from the wrong cluster, running grants are loaded again. The parent's keys
+        // After a reply from the wrong cluster, running grants are loaded again. The parent's keys
         // must have the site's writes by then.
         let is_early = held.is_owned && link.acked.seq < link.unfollowed_at;
         let page = offer.page.as_ref().filter(|_| !is_early);
@@ -251,7 +251,7 @@ fn take_offer(
     }
 }
 
-/// Makes the keys of `span` those of the page. Watchers hear only of what differs.
+/// Replaces the keys of `span` with those of the page. Watchers are notified only of differences.
 fn take_page(space: &mut dyn SiteSpace, mut span: SiteSpan, page: &LoadPage, prefix: &[u8]) {
     // Writing a key again takes it off the lease that it had under an earlier grant.
     let rewrites = space.has_leased_keys(prefix);

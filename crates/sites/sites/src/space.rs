@@ -8,7 +8,7 @@ use prost::Message;
 
 use crate::{KeyWrite, SiteSpan};
 
-/// Gets a row's key and value, and says whether to go on.
+/// Receives a row's key and value, and returns whether to continue.
 pub type RowVisitor<'a> = dyn FnMut(&[u8], &[u8]) -> bool + 'a;
 
 /// One applied state.
@@ -78,7 +78,7 @@ pub enum SiteBug {
     TakesOldReply,
     /// A site serves a prefix before it has loaded it.
     ServesBeforeLoad,
-    /// A site goes on writing after its release.
+    /// A site keeps writing after its release.
     WritesAfterRelease,
     /// The parent takes a release before it has every write.
     ReleaseBeforeDelivery,
@@ -145,7 +145,7 @@ pub(crate) fn load_all<M: Message + Default>(view: &dyn SiteView, prefix: &[u8])
     load_from(view, prefix, prefix, usize::MAX).0.into_iter().map(|(_, record)| record).collect()
 }
 
-/// Of the rows of one kind, whose keys go on with disjoint prefixes, those that overlap `span`.
+/// Of the rows of one kind, whose keys continue with disjoint prefixes, those that overlap `span`.
 pub(crate) fn overlapping<M: Message + Default>(
     view: &dyn SiteView,
     kind: u8,

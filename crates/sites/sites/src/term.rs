@@ -1,4 +1,4 @@
-//! The term of a grant, and what it assumes of clocks.
+//! The term of a grant, and its assumptions about clocks.
 //!
 //! No clock of a site is compared with one of the parent. Within each cluster, the members' clocks
 //! must measure any interval to 1 % and [`CLOCK_SKEW_MS`]. A site then stops after at most
@@ -7,12 +7,12 @@
 
 /// By how much the clocks of one cluster's members may differ, or one be set.
 pub const CLOCK_SKEW_MS: u64 = 500;
-/// The shortest term. 0 stands for a grant that never ends by itself.
+/// The shortest term. 0 stands for a grant that never expires.
 pub const TERM_MS_MIN: u64 = 3_000;
-/// A site renews its grants at least this often, which also tells the parent how current it is.
+/// A site renews its grants at least this often, which also shows the parent how current it is.
 pub const RENEWAL_MS: u64 = 1_000;
 
-/// How much earlier than its term a site stops using a grant.
+/// The time by which a site stops using a grant before its term ends.
 pub const fn margin_ms(term_ms: u64) -> u64 {
     term_ms.div_ceil(50) + 2 * CLOCK_SKEW_MS
 }

@@ -1,4 +1,4 @@
-//! What one client's requests may take of a store: memory, and the work of a round.
+//! The limits on one client's use of a store: memory, and the work of a round.
 
 use std::sync::Arc;
 
@@ -7,10 +7,10 @@ use quorate_tikv_store::RegionError;
 use quorate_tikv_txn::{TxnCommand, TxnReply};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// How many commands that read stored rows one stream has between proposal and apply. A command of
-/// a few bytes may read megabytes, and a message has thousands of them.
+/// The most commands that read stored rows which one stream may have between proposal and apply. A
+/// command of a few bytes may read megabytes, and a message has thousands of them.
 const STREAM_COMMANDS_MAX: u32 = 256;
-/// How many of those a command with a large response counts for.
+/// The weight, in such commands, of a command with a large response.
 const LARGE_REPLY_WEIGHT: u32 = STREAM_COMMANDS_MAX / 4;
 /// A smaller response is paid for by the charge of its request.
 const CHARGED_REPLY_BYTES_MIN: usize = 1 << 10;
@@ -24,7 +24,7 @@ pub(crate) struct ClientBudget {
     commands: Option<Arc<Semaphore>>,
 }
 
-/// What a command holds from its proposal until it is applied.
+/// The permit that a command holds from its proposal until it is applied.
 #[derive(Debug, Default)]
 pub(crate) struct CommandPermit {
     _turn: Option<OwnedSemaphorePermit>,
@@ -85,7 +85,7 @@ mod tests {
 
     use super::*;
 
-    /// How many of a thousand commands are proposed at once.
+    /// The number of commands, out of a thousand, that are proposed at once.
     fn admitted(budget: &ClientBudget, withheld_bytes: Option<usize>) -> usize {
         let swap = RawCasRequest { key: "k".into(), ..Default::default() };
         let Ok(CheckedRequest::Write(mut command)) = quorate_tikv_txn::check(swap.into(), 0) else {

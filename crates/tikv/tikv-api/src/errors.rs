@@ -1,19 +1,19 @@
 //! A store's errors as the region errors that TiKV's clients retry.
 //!
 //! The Rust client hands `ServerIsBusy`, `MaxTimestampNotSynced` and `RaftEntryTooLarge` to the
-//! program, so those stand only for overload and oversize.
+//! program, so those are used only for overload and oversize.
 
 use quorate_tikv_proto::{errorpb, metapb};
 use quorate_tikv_region::RegionId;
 use quorate_tikv_store::RegionError;
 use quorate_tikv_txn::{KvMethod, KvResponse};
 
-/// A write may or may not take effect, and a region error would tell the client that it has not.
-/// The call must fail as a broken connection would.
+/// A write may or may not take effect, and a region error would signal to the client that it has
+/// not. The call must fail as a broken connection would.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UnknownOutcome;
 
-/// Why a request ends before it is evaluated.
+/// The reason why a request is rejected before it is evaluated.
 #[derive(Debug)]
 pub(crate) enum Refusal {
     Region(RegionError),

@@ -1,4 +1,4 @@
-//! What a request costs its region, for placement's balancing.
+//! A request's load on its region, for placement's balancing.
 
 use std::{future::poll_fn, pin::Pin, time::Duration};
 

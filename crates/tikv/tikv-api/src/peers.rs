@@ -28,7 +28,7 @@ use tokio::sync::oneshot;
 
 use crate::TikvStore;
 
-/// A lock wait ends by itself after this long, so a later answer is of no use.
+/// A lock wait times out after this long, so a later answer is of no use.
 const DETECT_TIMEOUT_MS: u64 = 1_000;
 /// Long enough for an election. A pass of garbage collection waits so long for a lost message.
 const CALL_TIMEOUT_MS: u64 = 3_000;

@@ -1,4 +1,4 @@
-//! Where long reads run, so that they don't hold up a serving thread.
+//! The executor for long reads, so that they don't block a serving thread.
 
 use std::{
     fmt,
@@ -9,9 +9,9 @@ use std::{
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-/// How many long reads run at a time. Each may hold a whole response in memory.
+/// The number of long reads that run at a time. Each may hold a whole response in memory.
 const SCAN_THREADS: usize = 2;
-/// How many may wait. More are refused as overload.
+/// The most scans that may wait. More are refused as overload.
 const SCANS_WAITING_MAX: usize = 4096;
 
 type Scan = Box<dyn FnOnce() + Send>;
@@ -38,7 +38,7 @@ pub(crate) struct ScanThreads(OnceLock<mpsc::SyncSender<Scan>>);
 
 impl ScanExecutor for ScanThreads {
     fn run(&self, scan: Scan) {
-        // Dropping the scan tells its caller.
+        // Dropping the scan notifies its caller.
         let _ = self.0.get_or_init(start_threads).try_send(scan);
     }
 }

@@ -1,8 +1,8 @@
 //! Refusing growth when a disk is full: this store's, or that of another replica of the region.
 //!
-//! A follower must store whatever its leader commits. So a full store tells all others, again and
-//! again, and they refuse growth in the regions that it has. A store that falls silent stops
-//! counting: a majority with room goes on without it.
+//! A follower must store whatever its leader commits. So a full store notifies all others
+//! periodically, and they refuse growth in the regions that it has. A store that falls silent stops
+//! counting: a majority with room continues without it.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -14,20 +14,20 @@ use quorate_tikv_txn::{Growth, KvResponse, TxnCommand};
 
 use crate::{TikvStore, errors::described, peers::PeerCall};
 
-/// How often a full store says so.
+/// The interval between a full store's notices.
 const NOTICE_INTERVAL_MS: u64 = 250;
-/// How long its word holds.
+/// The time for which a notice is valid.
 const NOTICE_LIFE_MS: u64 = 2_000;
 /// The feature level from which all stores read the notice.
 const NOTICE_FEATURE_LEVEL: u8 = 5;
 
-/// What a store knows of disks.
+/// A store's knowledge of disk levels.
 #[derive(Debug, Default)]
 pub(crate) struct Disks {
     own: Option<Arc<DiskRoom>>,
     /// The other stores that are full, and until when that holds.
     full: BTreeMap<StoreId, (DiskLevel, u64)>,
-    /// The level that the others were last told, and when.
+    /// The level last sent to the other stores, and when.
     told: (DiskLevel, u64),
 }
 

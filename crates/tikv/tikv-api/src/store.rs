@@ -28,9 +28,9 @@ use crate::{
 /// The settings of TiKV's API on a store.
 #[derive(Clone, Debug)]
 pub struct TikvConfig {
-    /// Where long reads run. By default on two threads.
+    /// The executor for long reads. The default has two threads.
     pub scans: Arc<dyn ScanExecutor>,
-    /// How often the regions that this store leads are searched for expired raw keys.
+    /// The interval at which the regions that this store leads are searched for expired raw keys.
     pub cleanup_interval: Duration,
     /// The injected bug. It has no effect without the feature `mutants`.
     pub bugs: Injection,
@@ -92,8 +92,8 @@ impl TikvStore {
         self.tick_cleanup();
     }
 
-    /// Drops the background work, which keeps this store and its engine's views alive. Call it after
-    /// the last tick, once the store behind the handle has stopped.
+    /// Drops the background work, which keeps this store and its engine's views alive. Call it
+    /// after the last tick, once the store behind the handle has stopped.
     pub fn stop(&self) {
         self.peers.stop();
         self.cleanup.stop();
@@ -198,7 +198,7 @@ impl TikvStore {
         self.leaderships.waits()
     }
 
-    /// Where a client's context points, if it is meant for this store.
+    /// The route in a client's context, if the request is meant for this store.
     pub(crate) fn route(
         &self,
         context: Option<&Context>,

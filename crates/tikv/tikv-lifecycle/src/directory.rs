@@ -1,12 +1,12 @@
-//! What a store's directory says of itself.
+//! The metadata in a store's directory.
 
 use quorate_etcd_kv::StoreTable;
 
-/// The file by which an operator has a store opened although it is an old copy, or although no
-/// running store can tell whether it may return. It counts for one start.
+/// The file with which an operator forces a store to open although it is an old copy, or although
+/// no running store can determine whether it may return. It is valid for one start.
 pub const USE_ANYWAY_FILE: &str = "use-anyway";
 
-/// Which store a directory holds.
+/// The store that a directory holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StoreClaim {
     /// The nonce of the store table that gave out the id.
@@ -18,7 +18,7 @@ pub struct StoreClaim {
 /// A directory that has a store's log or engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FoundStore {
-    /// Which store that is.
+    /// The identity of that store.
     pub claim: StoreClaim,
     /// The number of the last start from these files.
     pub start: u64,

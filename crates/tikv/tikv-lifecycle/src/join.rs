@@ -6,7 +6,7 @@ use quorate_tikv_region::StoreId;
 
 use crate::{FoundStore, StoreClaim};
 
-/// What a joined store says of itself.
+/// A joined store's description of itself.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct JoinRequest<'a> {
     /// The id of its data directory.
@@ -15,7 +15,7 @@ pub struct JoinRequest<'a> {
     pub nonce: u64,
     /// Its id; 0 while it has none.
     pub store: u32,
-    /// Where it is reached.
+    /// The store's peer URL.
     pub peer_url: &'a str,
     /// Its process has had no answer yet. Only then may it change the store's URL.
     pub is_starting: bool,
@@ -25,12 +25,12 @@ pub struct JoinRequest<'a> {
     pub start: u64,
 }
 
-/// What a member does about a [`JoinRequest`].
+/// A member's decision on a [`JoinRequest`].
 #[derive(Debug, PartialEq, Eq)]
 pub enum JoinDecision {
     /// Change the table, and decide again.
     Change(StoreChange),
-    /// Tell the store the cluster's state.
+    /// Send the cluster's state to the store.
     Admit,
     /// End the store's process, for this reason.
     Refuse(String),
@@ -78,7 +78,7 @@ pub fn decide_join(table: &StoreTable, request: &JoinRequest<'_>) -> JoinDecisio
     JoinDecision::Refuse(refusal)
 }
 
-/// What a joined store does with its directory, once a member has admitted it.
+/// A joined store's action on its directory, once a member has admitted it.
 #[derive(Debug, PartialEq, Eq)]
 pub enum JoinedStart {
     /// Claim the directory, and make the files. This is its first start.

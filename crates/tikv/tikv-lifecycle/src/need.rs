@@ -2,22 +2,22 @@
 
 use quorate_duties::{GroupCopies, ReplicaStep, check_step};
 
-/// What a running store says of one that is not, from its region table.
+/// A running store's verdict on whether a stopped store is needed, based on its region table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StoreNeed {
     /// No region has a replica on it.
     Unused,
-    /// Each region that has a replica on it keeps a majority and a whole copy without it.
+    /// Each region that has a replica on it keeps a majority and an intact copy without it.
     Spare,
     /// A region that has a replica on it may not do without it, for this reason.
     Needed(String),
-    /// It can't be told, for this reason.
+    /// It cannot be determined, for this reason.
     Unknown(String),
 }
 
 impl StoreNeed {
-    /// Judges by the known `groups` that have a replica on `store`. `is_complete`: the region table
-    /// has no hole.
+    /// Decides from the known `groups` that have a replica on `store`. `is_complete`: the region
+    /// table has no hole.
     pub fn of(store: u32, groups: &[GroupCopies], is_complete: bool) -> Self {
         let hole = || "not all regions are known".to_owned();
         match (check_step(groups, ReplicaStep::Lose(store.into())), groups.is_empty()) {
@@ -30,8 +30,8 @@ impl StoreNeed {
     }
 
     /// The verdict of several stores. One that can do without the store outranks one that cannot:
-    /// it has heard from a majority of each region, while the other may be cut off or starting.
-    /// A store that finds it unused may be cut off too, and is not believed against one that needs it.
+    /// it has heard from a majority of each region, while the other may be cut off or starting. A
+    /// store that finds it unused may be cut off too, and does not override one that needs it.
     pub fn combine(answers: impl IntoIterator<Item = Self>) -> Self {
         let mut answers: Vec<_> = answers.into_iter().collect();
         if answers.iter().any(|need| matches!(need, Self::Needed(_))) {

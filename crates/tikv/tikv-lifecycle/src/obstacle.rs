@@ -1,4 +1,4 @@
-//! Why a member's store stays closed, and the ways out.
+//! The reasons why a member's store stays closed, and their remedies.
 
 use quorate_duties::{HealthFinding, Severity, codes::lifecycle::STORE_MISSING};
 use quorate_etcd_kv::FEATURE_LEVEL_RECOVERY;
@@ -9,7 +9,7 @@ const RECOVER: &str = "If the files are lost for good, the member begins a new s
                        once the regions can do without this one: start the other stores, or run \
                        `quorate ctl store recover`.";
 
-/// Why a member serves etcd's API alone, and leaves its store's files as they are.
+/// The reason why a member serves only etcd's API, and leaves its store's files as they are.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StoreObstacle {
     /// The directory lacks the member's store, which can't be retired.
@@ -36,7 +36,7 @@ pub enum StoreObstacle {
     ReturnUnconfirmed {
         /// Its id.
         store: u32,
-        /// What is missing.
+        /// The missing information.
         why: String,
     },
     /// The directory has a retired store that regions may need, and the level allows no return.
@@ -51,7 +51,7 @@ pub enum StoreObstacle {
 }
 
 impl StoreObstacle {
-    /// What the operator does about it. `path` is the store's directory.
+    /// The operator's remedy. `path` is the store's directory.
     pub fn remedy(&self, path: &str) -> String {
         let anyway = format!("create the file {path}/{USE_ANYWAY_FILE}");
         match self {

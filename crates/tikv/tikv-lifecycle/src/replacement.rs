@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-/// How long a disk has to keep what it was given.
+/// The shortest time for which a disk must keep its data.
 const KEEPS_AT_LEAST: Duration = Duration::from_hours(24);
 
 /// Whether a disk whose member was last replaced so long ago may be given all data once more.

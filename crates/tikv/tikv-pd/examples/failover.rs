@@ -1,8 +1,8 @@
 //! Times routing and timestamps after the death of placement's leader: `failover [REGIONS]`.
 //!
 //! Three stores run on their own threads in this process, with their files in memory and their
-//! packets passed by calls. The store that leads placement is stopped. The others are told at once,
-//! as a closed connection tells them when a process dies.
+//! packets passed by calls. The store that leads placement is stopped. The others are notified at
+//! once, as by a closed connection when a process dies.
 
 #![allow(clippy::print_stdout, reason = "the figures are its output")]
 
@@ -34,9 +34,9 @@ type Stores = Arc<RwLock<BTreeMap<StoreId, (StoreHandle, Arc<PdAgent>)>>>;
 
 const TICK: Duration = Duration::from_millis(25);
 const PATIENCE: Duration = Duration::from_mins(5);
-/// How many regions one request makes.
+/// The number of regions that one request creates.
 const SPLIT_BATCH: usize = 1_000;
-/// How many regions are looked up after the death, one after the other.
+/// The number of regions that are looked up in sequence after the store dies.
 const LOOKUPS: u32 = 10;
 
 /// Placement, and regions without data.

@@ -55,28 +55,28 @@ pub struct PdConfig {
     pub store: StoreInfo,
     /// The lowest id that no founding region has.
     pub first_free_region_id: u64,
-    /// Tells this run's messages from those of the store's earlier runs. [`PdConfig::new`] draws it
-    /// at random; a simulator sets it, to another value at each start.
+    /// Distinguishes this run's messages from those of the store's earlier runs. [`PdConfig::new`]
+    /// draws it at random; a simulator sets it, to another value at each start.
     pub incarnation: u64,
-    /// How many voters a region has, if there are as many stores.
+    /// The number of voters per region, if there are enough stores.
     pub replicas: usize,
     /// The stores' [`StoreConfig::split_bytes`]. Neighbours merge up to a quarter of it.
     pub split_bytes: u64,
     /// The stores' [`StoreConfig::split_keys`], likewise.
     pub split_keys: u64,
-    /// How long old versions are kept, unless a client manages the safe point.
+    /// The time for which old versions are kept, unless a client manages the safe point.
     pub gc_life_time: Duration,
     /// Whether the scheduler runs. Without it regions change only on request.
     pub schedules: bool,
-    /// How long a range stays before it may be merged.
+    /// The time for which a range must be unchanged before it may be merged.
     pub merge_delay: Duration,
     /// The same for a boundary that a client asked for.
     pub requested_merge_delay: Duration,
-    /// How long a store is down before its replicas are replaced.
+    /// The time for which a store must be down before its replicas are replaced.
     pub replace_delay: Duration,
-    /// How long a store is up before its regions are balanced or merged.
+    /// The time for which a store must be up before its regions are balanced or merged.
     pub steady_delay: Duration,
-    /// How long the scheduler leaves a region where a client has put it.
+    /// The time for which the scheduler leaves a region where a client has put it.
     pub manual_delay: Duration,
     /// This store's disk. Without it and a capacity, the store never counts as full.
     pub disk: Option<Arc<dyn DiskGauge>>,

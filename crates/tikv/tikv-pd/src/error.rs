@@ -1,9 +1,9 @@
-//! Why a request to placement failed.
+//! The errors of requests to placement.
 
 use quorate_tikv_store::RegionError;
 use serde::{Deserialize, Serialize};
 
-/// Why a request to placement failed.
+/// The error of a request to placement.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum PdError {
     /// The request is wrong, or can't be carried out. Repeating it won't help.

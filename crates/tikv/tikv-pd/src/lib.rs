@@ -1,9 +1,9 @@
 //! Placement's agent on each store, and PD's API on top of it.
 //!
 //! Every store runs a [`PdAgent`]. The agents report their replicas to each other, so each has the
-//! whole region table and routes clients by itself. The agent whose store leads the placement region
-//! is PD's leader: it gives out timestamps and ids, advances the safe point and runs the scheduler.
-//! The others forward to it. `quorate-tikv-placement` has the rules.
+//! whole region table and routes clients on its own. The agent whose store leads the placement
+//! region is PD's leader: it allocates timestamps and ids, advances the safe point and runs the
+//! scheduler. The others forward to it. `quorate-tikv-placement` has the rules.
 //!
 //! | Folder | Holds |
 //! |---|---|

@@ -1,8 +1,8 @@
 //! Time that one wall clock cannot move. `docs/decisions/` has the reasons for the rules.
 //!
 //! A store's *steady* time follows its wall clock, but runs on the monotonic clock across a step.
-//! It takes the step once that has stood for a while, unless a majority of the stores is against
-//! it. Deleting goes by the *proven* time, which takes a step much later still.
+//! It adopts the step once that has persisted for a while, unless a majority of the stores
+//! disagrees. Deletion uses the *proven* time, which adopts a step much later still.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -15,16 +15,16 @@ use crate::{ClockReading, oracle::LATEST_MS};
 const STEP_MS_MIN: u64 = 1_000;
 /// Two stores' clocks agree if they are this close.
 const AGREEMENT_MS: u64 = 3_000;
-/// How long a step stands before the steady time takes it.
+/// The time for which a clock step must persist before the steady time adopts it.
 pub const STEP_PROBATION: Duration = Duration::from_mins(5);
-/// How long the steady time runs without a step before anything is deleted by it.
+/// The time for which the steady time must run without a step before anything is deleted by it.
 pub const PROOF_TIME: Duration = Duration::from_hours(1);
-/// A slower answer says too little about its sender's clock.
+/// A slower reply is too imprecise a measure of its sender's clock.
 const ROUND_TRIP_MAX: Duration = Duration::from_secs(1);
-/// How long another store's answer counts.
+/// The time for which another store's reply is valid.
 const WITNESS_LIFE: Duration = Duration::from_secs(10);
 
-/// What a store says of its clocks.
+/// A store's report of its clocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClockReport {
     wall_ms: u64,
@@ -75,7 +75,7 @@ pub struct SteadyClock {
     has_stepped: bool,
     /// `None` after a start, when a wrong clock looks just like a long downtime.
     proven: Option<Offset>,
-    /// A step of the wall clock that is not taken yet, and since when it stands.
+    /// A step of the wall clock that is not adopted yet, and the time at which it was first seen.
     step: Option<(Offset, Duration)>,
     /// Whether a majority of at least two stores agrees with the steady time.
     is_confirmed: bool,
@@ -96,7 +96,8 @@ impl SteadyClock {
         }
     }
 
-    /// Takes the time as proven, because the cluster is new and no earlier clock has dated anything.
+    /// Takes the time as proven, because the cluster is new and no earlier clock has dated
+    /// anything.
     pub fn found(&mut self) {
         self.proven.get_or_insert(self.steady);
     }
@@ -128,7 +129,7 @@ impl SteadyClock {
         ClockReport { wall_ms, steady_ms, is_proven: self.is_proven() }
     }
 
-    /// Takes in a store's answer to a question that was sent at `asked_at`.
+    /// Records a store's reply to a probe that was sent at `asked_at`.
     pub fn hear(&mut self, from: StoreId, report: ClockReport, asked_at: Duration, now: Duration) {
         if let Some(round_trip) = now.checked_sub(asked_at).filter(|it| *it <= ROUND_TRIP_MAX) {
             let offset = |unix_ms| Offset::of(unix_ms, asked_at + round_trip / 2);
@@ -138,7 +139,7 @@ impl SteadyClock {
         }
     }
 
-    /// Judges the wall clock, in a cluster of so many `stores`. Call it several times a second.
+    /// Checks the wall clock, in a cluster of `stores` stores. Call it several times a second.
     pub fn review(&mut self, now: ClockReading, stores: usize) {
         let (wall, now) = (Offset::of(now.unix_ms, now.elapsed), now.elapsed);
         self.witnesses.retain(|_, it| now < it.heard_at + WITNESS_LIFE);
@@ -177,7 +178,7 @@ impl SteadyClock {
         }
     }
 
-    /// How far this store's wall clock is ahead of its steady time, if they disagree.
+    /// The amount by which this store's wall clock is ahead of its steady time, if they disagree.
     pub fn own_skew_ms(&self, now: ClockReading) -> Option<i64> {
         self.skew_ms(Offset::of(now.unix_ms, now.elapsed))
     }
@@ -205,7 +206,7 @@ pub struct SafePointPace {
 }
 
 impl SafePointPace {
-    /// Whether it has been told a point.
+    /// Whether it has been given a point.
     pub fn has_begun(&self) -> bool {
         self.lowest.is_some()
     }

@@ -7,7 +7,7 @@ use quorate_tikv_region::{RegionDescriptor, RegionId, ReplicaId, StoreId};
 
 use crate::{OperatorStep, RegionTable, StoreProfile, ZoneRule};
 
-/// What decides whether a replica may be added, removed or lost.
+/// The facts that decide whether a replica may be added, removed or lost.
 #[derive(Clone, Copy, Debug)]
 pub struct CopyFacts<'a> {
     /// The regions, and which of their replicas are damaged.

@@ -1,5 +1,6 @@
 //! A union of key ranges. The safe point becomes collectable when the ranges that were found free
-//! of old locks cover every key. Counting ranges, not regions, stays right across splits and merges.
+//! of old locks cover every key. Counting ranges, not regions, stays right across splits and
+//! merges.
 
 use std::{collections::BTreeMap, ops::Bound};
 

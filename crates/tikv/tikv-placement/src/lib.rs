@@ -1,4 +1,4 @@
-//! The rules of placement: what TiKV's Placement Driver (PD) decides.
+//! The rules of placement: the decisions of TiKV's Placement Driver (PD).
 //!
 //! | Module | Decides |
 //! |---|---|

@@ -11,7 +11,7 @@ use crate::RegionTable;
 
 /// The time for an operator that sends no snapshot.
 const QUICK_TIMEOUT: Duration = Duration::from_secs(10);
-/// What a split gets in addition for each key.
+/// The additional timeout of a split for each key.
 const TIMEOUT_PER_KEY: Duration = Duration::from_millis(200);
 /// The time for an operator that may send a snapshot.
 const MOVE_TIMEOUT: Duration = Duration::from_mins(10);
@@ -23,7 +23,7 @@ pub enum Operator {
     Split(BTreeSet<Bytes>),
     /// One region has absorbed its neighbour.
     Merge {
-        /// The region that goes. It moves to the target's stores first.
+        /// The region that is absorbed. It moves to the target's stores first.
         source: RegionId,
         /// The source's first key.
         key: Bytes,
@@ -36,7 +36,7 @@ pub enum Operator {
     Lead(RegionId, StoreId),
 }
 
-/// What to do next for an operator. Orders go to the leader of the region that they name first.
+/// The next step of an operator. Orders go to the leader of the region that they name first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OperatorStep {
     /// The goal is reached.
@@ -71,7 +71,7 @@ impl Operator {
         }
     }
 
-    /// How long it may take.
+    /// The operator's timeout.
     pub fn timeout(&self) -> Duration {
         match self {
             Self::Split(keys) => {

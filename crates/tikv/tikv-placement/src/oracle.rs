@@ -2,7 +2,7 @@
 //!
 //! Timestamps rise strictly if the caller keeps three rules. None of them rests on a clock:
 //! 1. An oracle starts from the bound that a linearizable read found, and serves only that term.
-//! 2. It is told of a higher bound only once that is committed in its term.
+//! 2. It is given a higher bound only once that is committed in its term.
 //! 3. A request is granted only after a linearizable read in its term that began after the request.
 //!
 //! By 1 and 2 a later term's timestamps are above all of an earlier term's. By 3 a deposed leader
@@ -16,8 +16,8 @@ pub const LOGICAL_BITS: u32 = 18;
 /// The most timestamps of one request. A request's timestamps share a millisecond.
 pub const TIMESTAMP_COUNT_MAX: u32 = 1 << 17;
 
-/// How far the bound is ahead. A new leader jumps to it, which ages all locks by as much, so it is
-/// well below the 3 s for which clients' locks live.
+/// The distance by which the bound is ahead. A new leader jumps to it, which ages all locks by as
+/// much, so it is well below the 3 s for which clients' locks live.
 const WINDOW_MS: u64 = 1_000;
 /// The bound is raised in advance for so long after a grant.
 const ACTIVE_TIME: Duration = Duration::from_secs(5);
@@ -36,7 +36,7 @@ pub struct ClockReading {
     pub unix_ms: u64,
 }
 
-/// Gives out timestamps up to a committed bound.
+/// Allocates timestamps up to a committed bound.
 #[derive(Clone, Debug)]
 pub struct TimestampOracle {
     term: u64,
@@ -92,7 +92,7 @@ impl TimestampOracle {
         }
     }
 
-    /// Gives out only timestamps above `floor`, a bound that was committed in `term`.
+    /// Allocates only timestamps above `floor`, a bound that was committed in `term`.
     pub fn skip_to(&mut self, term: u64, floor: u64, now: ClockReading) {
         if term == self.term && floor > self.last {
             (self.last, self.bound) = (floor, self.bound.max(floor));

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use quorate_tikv_region::{RangeIndex, RegionDescriptor, RegionId, ReplicaId, StoreId};
 use serde::{Deserialize, Serialize};
 
-/// What a store says of one of its replicas.
+/// A store's report of one of its replicas.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RegionReport {
     /// The region as the replica has applied it.
@@ -27,16 +27,16 @@ pub struct RegionReport {
     pub term: u64,
     /// The leader of that term, if it knows one.
     pub leader: Option<ReplicaId>,
-    /// What it has measured, if it leads.
+    /// The replica's measurements, if it leads.
     pub measured: LeaderReport,
 }
 
-/// What only a region's leader knows.
+/// The data that only a region's leader has.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaderReport {
     /// The estimated bytes and keys.
     pub size: Option<(u64, u64)>,
-    /// Where to split the region, if it is too large.
+    /// The split key, if the region is too large.
     pub split_key: Option<Bytes>,
     /// Whether it takes part in a merge.
     pub is_merging: bool,
@@ -49,11 +49,11 @@ pub struct RegionEntry {
     pub descriptor: Arc<RegionDescriptor>,
     /// The highest known term.
     pub term: u64,
-    /// What a leader last measured of this range.
+    /// A leader's latest measurements of this range.
     pub measured: LeaderReport,
     /// When the table first saw this range.
     pub range_since: Duration,
-    /// Until when the scheduler leaves alone what a client has arranged.
+    /// The time until which the scheduler does not change a client's placement.
     pub manual_until: Duration,
     leader: Option<ReplicaId>,
 }
@@ -66,7 +66,8 @@ impl RegionEntry {
 
     fn take_leadership(&mut self, report: &RegionReport) {
         let leads = report.leader == Some(report.replica);
-        // Within a term only the leader's own word counts: a follower may miss that it stepped down.
+        // Within a term only the leader's own report counts: a follower may miss that it stepped
+        // down.
         let is_own_word = leads || self.leader == Some(report.replica);
         if report.term > self.term || (report.term == self.term && is_own_word) {
             (self.term, self.leader) = (report.term, report.leader);
@@ -103,7 +104,7 @@ pub struct RegionTable {
 }
 
 impl RegionTable {
-    /// Takes in a store's report.
+    /// Records a store's report.
     pub fn report(&mut self, report: &RegionReport, now: Duration) {
         self.learn(&report.descriptor, now);
         if let Some(mut entry) = self.remove(report.descriptor.id) {
@@ -112,7 +113,7 @@ impl RegionTable {
         }
     }
 
-    /// Takes in a committed descriptor, unless a newer one is known.
+    /// Records a committed descriptor, unless a newer one is known.
     pub fn learn(&mut self, region: &RegionDescriptor, now: Duration) {
         if self.get(region.id).is_some_and(|old| old.descriptor.epoch >= region.epoch) {
             return;
@@ -213,7 +214,7 @@ impl RegionTable {
         self.counts.get(&store).copied().unwrap_or_default()
     }
 
-    /// How many regions have a replica of any kind on a store, the placement region included.
+    /// The number of regions with a replica of any kind on a store, the placement region included.
     pub fn replicas_on(&self, store: StoreId) -> usize {
         self.by_store.get(&store).map_or(0, BTreeSet::len)
     }

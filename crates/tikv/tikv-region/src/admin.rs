@@ -40,7 +40,7 @@ pub struct MergeAttempt {
     pub index: Index,
 }
 
-/// What the target records of an attempt.
+/// The target's record of a merge attempt.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MergeIntent {
     /// The attempt.
@@ -113,7 +113,7 @@ pub enum AdminCommand {
     Checksum,
 }
 
-/// Why an [`AdminCommand`] changes nothing.
+/// The reason why an [`AdminCommand`] has no effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AdminRefusal {
     /// The region has changed since the command was made.

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 /// The format that is written, and the only one that is read.
 pub const REGION_FORMAT: u8 = 1;
 
-/// Why bytes can't be read.
+/// A decoding error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CodecError {
     /// Another version of the program wrote them.

@@ -1,4 +1,4 @@
-//! What a region is at one index of its log: range, epoch and replicas.
+//! A region's descriptor at one index of its log: range, epoch and replicas.
 
 use std::collections::BTreeSet;
 
@@ -103,7 +103,7 @@ impl RegionDescriptor {
         self.epoch.conf_version >= replica.generation() && !self.members.contains(replica.member())
     }
 
-    /// What makes this descriptor impossible, if anything does. For descriptors from outside.
+    /// The reason why this descriptor is invalid, if it is. For descriptors from outside.
     pub fn problem(&self) -> Option<&'static str> {
         let stores: BTreeSet<StoreId> = self.replicas().map(ReplicaId::store).collect();
         let joined =

@@ -9,7 +9,7 @@ use quorate_raft::{Membership, NodeId};
 
 use crate::{RegionDescriptor, ReplicaId, StoreId};
 
-/// What a leader does next.
+/// A leader's next step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PlacingStep {
     /// The region is where it should be.
@@ -22,9 +22,9 @@ pub enum PlacingStep {
 
 /// The next step towards one voter on each of `stores` and no other replica.
 ///
-/// `discard` names a replica to remove first, even if its store is to have a voter. `is_current`
-/// says whether a replica is reachable and keeps up with the log. No step leaves the region without
-/// a quorum of current voters.
+/// `discard` names a replica to remove first, even if its store should have a voter. `is_current`
+/// returns whether a replica is reachable and keeps up with the log. No step leaves the region
+/// without a quorum of current voters.
 pub fn next_placing_step(
     region: &RegionDescriptor,
     stores: &BTreeSet<StoreId>,

@@ -11,9 +11,9 @@
 //!                    +---- Executor: log writes, flushes, compactions, snapshot chunks, checksums
 //! ```
 //!
-//! [`StoreThreads`] gives rounds and jobs threads. A simulator calls them itself, in an order that a
-//! seed decides. Both run the same code. A thread that brings input may run a
-//! [brief round](RegionStore::brief_round) itself, which saves waking the coordinator's thread.
+//! [`StoreThreads`] gives rounds and jobs threads. A simulator calls them itself, in an order that
+//! a seed decides. Both run the same code. A thread that brings input may run a [brief
+//! round](RegionStore::brief_round) itself, which saves waking the coordinator's thread.
 //!
 //! | Folder | Holds |
 //! |---|---|
@@ -33,8 +33,8 @@
 //! - A replica is removed only on proof that a committed change removed it or merged its region,
 //!   or by a recovery. A leader proposes such a change only while a verified copy outlasts it.
 //!
-//! The store does not know what commands mean ([`RegionMachine`]), and does not decide where regions
-//! go: placement gives it an [`RegionOrder`].
+//! The store does not interpret commands ([`RegionMachine`]), and does not decide where regions go:
+//! placement gives it a [`RegionOrder`].
 
 mod api;
 mod coordinator;

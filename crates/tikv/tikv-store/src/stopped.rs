@@ -1,8 +1,8 @@
 //! Reading a stopped store without changing its directory.
 //!
 //! The engine lags behind the log, so the log is replayed into memory, over the engine's view. The
-//! log's budget bounds that memory. A store that was killed cannot tell how much of its log was
-//! committed; the caller, which sees all stores, says which log of each region counts.
+//! log's budget bounds that memory. A store that was killed does not know how much of its log was
+//! committed; the caller, which sees all stores, decides which log of each region counts.
 
 use std::{collections::BTreeMap, path::Path, sync::Arc};
 
@@ -21,7 +21,7 @@ use crate::{
     wire::entry::{self, Content},
 };
 
-/// How much of the log is read at a time.
+/// The bytes of the log that are read at a time.
 const REPLAY_READ_BYTES: u64 = 4 << 20;
 /// Many stores may be open at once, and each is read in order.
 const CACHE_BYTES: usize = 8 << 20;
@@ -42,7 +42,7 @@ pub struct StoppedStore {
 /// A stopped store after the replay of its log.
 #[derive(Debug)]
 pub struct ReplayedStore {
-    /// Which store it is.
+    /// The store's identity.
     pub identity: StoreIdentity,
     /// The data of all its replicas.
     pub view: Arc<dyn View>,
@@ -52,7 +52,7 @@ pub struct ReplayedStore {
     pub failed: Vec<(RegionDescriptor, EntryId)>,
     /// Whether its log could be opened. If not, it lacks writes that it has acknowledged.
     pub has_log: bool,
-    /// What could not be read, in words.
+    /// Descriptions of the data that could not be read.
     pub problems: Vec<String>,
     _engine: Lsm,
 }
@@ -85,7 +85,7 @@ impl StoppedStore {
         Ok(Self { identity, engine, wal, logs, replicas, problems })
     }
 
-    /// Which store it is.
+    /// The store's identity.
     pub fn identity(&self) -> StoreIdentity {
         self.identity
     }
@@ -159,7 +159,7 @@ impl StoppedStore {
             if applied.index < log.base().index {
                 return Err(StoreError::of_region(region, "its engine is older than its log"));
             }
-            // A crash came before the log heard of a snapshot.
+            // A crash occurred before the log recorded a snapshot.
             if log.term_at(applied.index) != Some(applied.term) {
                 break;
             }

@@ -29,7 +29,7 @@ const JOB_THREADS: [(JobKind, &str); 5] = [
     (JobKind::Checksum, "store-checksum"),
 ];
 
-/// The brief rounds that a thread runs in a row: one for its input, and one for what that caused.
+/// The brief rounds that a thread runs in a row: one for its input, and one for the resulting work.
 const BRIEF_ROUNDS: usize = 2;
 
 /// Runs a store's jobs on threads. The threads end when it is dropped.
@@ -173,9 +173,9 @@ pub(crate) struct Driver {
 struct DriverState {
     /// `None` once the coordinator's thread has stopped it.
     store: Option<RegionStore>,
-    /// When the coordinator's thread wakes by itself.
+    /// The time of the coordinator thread's next timed wake-up.
     alarm: Duration,
-    /// How a round has failed. No round runs after that.
+    /// The error of a failed round. No round runs after that.
     failure: Option<StoreError>,
 }
 

@@ -1,4 +1,4 @@
-//! What the leader refuses before it reads or proposes: everything that needs no state.
+//! The stateless checks that the leader runs before it reads or proposes.
 
 use std::collections::BTreeSet;
 
@@ -24,8 +24,9 @@ pub const KEY_BYTES_MAX: usize = 8 << 10;
 /// The largest write, as TiKV's limit on a Raft entry. The primary key counts once for each lock.
 pub const COMMAND_BYTES_MAX: usize = 8 << 20;
 
-/// What a write of one pair may have beyond [`COMMAND_BYTES_MAX`]: two more copies of its key, and
-/// the other fields. So a pair that any write has stored can be written again, as a restore does.
+/// The bytes by which a write of one pair may exceed [`COMMAND_BYTES_MAX`]: two more copies of its
+/// key, and the other fields. So a pair that any write has stored can be written again, as a
+/// restore does.
 const SINGLE_PAIR_SLACK_BYTES: usize = 4 * KEY_BYTES_MAX;
 
 /// The most keys, secondaries and transactions that a transactional write names. Every replica

@@ -1,4 +1,4 @@
-//! A write as it stands in the Raft log, and its evaluation.
+//! A write as it is stored in the Raft log, and its evaluation.
 
 use bytes::{Buf, Bytes};
 use prost::Message;
@@ -26,7 +26,7 @@ pub(crate) const REPLY_BYTES_MAX: usize = 64 << 20;
 /// The largest response that a write gets before its leader has set memory aside for it.
 const UNRESERVED_REPLY_BYTES_MAX: usize = 64 << 10;
 
-/// What a command does to the size of its region.
+/// A command's effect on the size of its region.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Growth {
     /// It removes data, or ends or keeps up a transaction that has begun.
@@ -37,7 +37,8 @@ pub enum Growth {
     Stores,
 }
 
-/// A checked request without its context, and what the leader adds to make it deterministic.
+/// A checked request without its context, and the values that the leader adds to make it
+/// deterministic.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TxnCommand {
     pub(crate) header: CommandHeader,
@@ -67,7 +68,7 @@ pub(crate) struct CommandHeader {
     pub(crate) is_reply_reserved: bool,
 }
 
-/// Why bytes are no [`TxnCommand`].
+/// An error in decoding a [`TxnCommand`].
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum CommandDecodeError {
@@ -155,7 +156,7 @@ impl TxnCommand {
         matches!(self.request.method(), RawPut | RawBatchPut | RawDelete | RawBatchDelete)
     }
 
-    /// What it does to the size of its region.
+    /// The command's effect on the size of its region.
     #[expect(clippy::wildcard_enum_match_arm, reason = "no other request stores values or locks")]
     pub fn growth(&self) -> Growth {
         let stores = |mutation: &Mutation| matches!(mutation.op(), Op::Put | Op::Insert);
@@ -271,7 +272,7 @@ pub(crate) struct Evaluation<'a> {
     pub(crate) changes: Changes,
 }
 
-/// What a command does if it succeeds.
+/// The changes that a command makes if it succeeds.
 #[derive(Default)]
 pub(crate) struct Changes {
     rows: Vec<(Table, Bytes, Option<Bytes>)>,

@@ -1,4 +1,4 @@
-//! Why a request fails, in TiKV's errors.
+//! The failures of a request, as TiKV's errors.
 //!
 //! Some clients look for TiKV's name of an error in its text, so the texts begin with that name.
 
@@ -12,7 +12,7 @@ use quorate_tikv_proto::{
 
 use crate::{KeySpan, KvMethod, KvResponse};
 
-/// What a pair or lock costs in a response beside its bytes.
+/// The size charged for a pair or lock in a response, beyond its bytes.
 const ITEM_OVERHEAD_BYTES: usize = 80;
 
 #[derive(Debug)]

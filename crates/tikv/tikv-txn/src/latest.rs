@@ -1,7 +1,7 @@
 //! The newest value of every key of a cluster that has stopped, for a backup.
 //!
-//! No transaction can go on, so every lock is decided, without writing anything: by its primary's
-//! record, or for an async commit by whether all its locks exist.
+//! No transaction can continue, so every lock is decided, without writing anything: by its
+//! primary's record, or for an async commit by whether all its locks exist.
 
 use std::collections::BTreeSet;
 
@@ -19,13 +19,13 @@ use crate::{
     tables::{LOCK, WRITE, decode_key, row_key, scan_while},
 };
 
-/// How many keys of a table are listed at a time.
+/// The number of a table's keys that are listed at a time.
 const PAGE_KEYS: usize = 1024;
 
 /// Is given a client's key, its value, and its expiry in Unix milliseconds or 0.
 pub type PairVisitor<'a, E> = dyn FnMut(Bytes, Bytes, u64) -> Result<(), E> + 'a;
 
-/// What became of the locks that would change a value.
+/// The outcomes of the locks that would change a value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LockOutcomes {
     /// Their transactions had committed, so their changes count.
@@ -164,7 +164,7 @@ impl FinalState<'_> {
     }
 }
 
-/// What a transaction has left on one key.
+/// The trace that a transaction has left on one key.
 enum Trace {
     Missing,
     /// Whether it has committed. Without a prewrite it has not.

@@ -53,7 +53,7 @@
 //! **Garbage.** Publish the safe point to the checks above, and let the writes that passed the old
 //! one be applied. Then resolve all locks that started below it, in all regions, or collect only up
 //! to the [`oldest_lock`] of all regions: a secondary lock needs its primary's record. Then propose
-//! what [`find_garbage`] returns. A client's `KvGC` is checked against that last safe point.
+//! the result of [`find_garbage`]. A client's `KvGC` is checked against that last safe point.
 //!
 //! **`UnsafeDestroyRange`** names no region. The store applies it to each region that overlaps
 //! [`TxnCommand::destroyed_span`].

@@ -11,7 +11,7 @@ use crate::{
     raw,
 };
 
-/// How many times the budget of its response a read may pass over.
+/// The bytes that a read may scan, as a multiple of its response budget.
 const WORK_PER_RESPONSE_BYTE: usize = 8;
 
 /// A checked request that changes nothing.

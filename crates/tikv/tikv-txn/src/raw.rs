@@ -25,7 +25,7 @@ const PERMANENT: u8 = 0;
 /// The first byte of a row with an expiry.
 const EXPIRING: u8 = 1;
 
-/// Where a column family of one API version is stored.
+/// The storage location of a column family of one API version.
 #[derive(Clone, Copy)]
 pub(crate) struct RawTable {
     pub(crate) rows: Table,

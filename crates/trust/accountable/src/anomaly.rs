@@ -1,4 +1,5 @@
-//! What is counted for each peer. No count lowers trust: none of them proves anything.
+//! The anomalies that are counted for each peer. No count lowers trust: none of them proves
+//! anything.
 
 /// A refused message, or odd voting or timing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -47,7 +48,7 @@ pub enum PeerAnomaly {
     OverQuota,
     /// Its snapshot is too large or could not be used.
     BadSnapshot,
-    /// It alone says that this member must stop, or answered for another member.
+    /// The peer alone claims that this member must stop, or it answered for another member.
     Hearsay,
     /// It claims a build without this mode.
     OldBuild,
@@ -59,7 +60,7 @@ impl PeerAnomaly {
         self.words().0
     }
 
-    /// What it means, and its harmless causes.
+    /// The anomaly's meaning, and its harmless causes.
     pub fn explanation(self) -> &'static str {
         self.words().1
     }

@@ -35,7 +35,8 @@ pub struct AuditFindings {
 /// The most statements of one certified name that an audit compares.
 pub(crate) const AUDITED_STATEMENTS_MAX: usize = 1 << 16;
 
-/// An audit that takes one journal after the other, and keeps only what the root has certified.
+/// An audit that takes one journal after the other, and keeps only statements whose keys the root
+/// has certified.
 #[derive(Debug)]
 pub struct Auditor {
     keyring: Keyring,
@@ -43,7 +44,7 @@ pub struct Auditor {
     proofs: BTreeMap<(String, Misdeed), (Conviction, MisdeedProof)>,
     ledgers: BTreeMap<(String, String, Signatory), Ledger>,
     hashes: BTreeMap<(u64, u64), ChainHash>,
-    /// How many statements of each name were compared, of at most `statements_max`.
+    /// The number of statements compared for each name, up to `statements_max`.
     compared: BTreeMap<String, usize>,
     pub(crate) statements_max: usize,
 }
@@ -123,7 +124,7 @@ impl Auditor {
         true
     }
 
-    /// What the journals show.
+    /// Returns the findings from all journals.
     pub fn finish(self) -> AuditFindings {
         AuditFindings { proofs: self.proofs.into_values().collect(), ..self.findings }
     }

@@ -148,7 +148,7 @@ pub(crate) struct ChainWindow {
     /// The hash before the first link.
     start: ChainHash,
     links: VecDeque<ChainLink>,
-    /// So many links at the front have lost their content.
+    /// This many links at the front have lost their content.
     stripped: usize,
     content_bytes: usize,
 }

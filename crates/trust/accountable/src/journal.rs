@@ -41,7 +41,7 @@ pub(crate) const AUDITED_RECORDS_MAX: usize = 1 << 18;
 pub(crate) const JOURNAL_RECORD_BYTES_MAX: usize = 2 << 20;
 
 /// The body of the frame at the start of `bytes`, as far as it is there, whether it is whole and
-/// matches its checksum, and what follows it. `None`: no frame begins here.
+/// matches its checksum, and the bytes after it. `None`: no frame begins here.
 fn split_frame(bytes: &[u8]) -> Option<(&[u8], bool, &[u8])> {
     let (length, rest) = bytes.split_first_chunk::<8>()?;
     let (length_sum, rest) = rest.split_first_chunk::<4>()?;

@@ -1,4 +1,4 @@
-//! The ports for signing and verifying, and the cache of what was verified.
+//! The ports for signing and verifying, and the cache of verification results.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -38,7 +38,7 @@ pub trait StatementVerifier: Debug + Send + Sync {
     fn verify(&self, certificate: &[u8], member: u64, message: &[u8], signature: &[u8]) -> bool;
 }
 
-/// What the root certifies about a key.
+/// The root's certified claims about a key.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct KeyHolder {
     /// The cluster's token.

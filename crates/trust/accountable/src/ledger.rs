@@ -66,8 +66,8 @@ impl Ledger {
         is_new
     }
 
-    /// Drops the oldest statements beyond the limits. Those after `term` or `index` get half of
-    /// the room, or a liar could fill it with far ones and have none of its real ones kept.
+    /// Drops the oldest statements beyond the limits. Those after `term` or `index` get half of the
+    /// room, or a liar could fill it with far-future ones and have none of its real ones kept.
     pub(crate) fn trim(&mut self, term: u64, index: u64) {
         for (kept, now, most) in [
             (&mut self.votes, term, LEDGER_VOTES_MAX),

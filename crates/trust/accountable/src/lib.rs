@@ -1,4 +1,4 @@
-//! Accountable Raft: members sign what they do, so that a member that cheats can be named.
+//! Accountable Raft: members sign their actions, so that a member that cheats can be identified.
 //!
 //! Raft's quorums and decisions stay as they are. Beside each core runs an [`Accountant`]:
 //!

@@ -17,7 +17,7 @@ use crate::{
 /// The first bytes of a file with proofs.
 pub const PROOF_MAGIC: &[u8] = b"quorate proof 1\n";
 
-/// What a proof shows.
+/// The misbehaviour that a proof shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Misdeed {
     /// Votes for two candidates in one term.
@@ -117,7 +117,7 @@ pub struct Conviction {
     pub by: Signatory,
     /// The later of the statements' terms.
     pub term: u64,
-    /// What the member did.
+    /// The member's misbehaviour.
     pub misdeed: Misdeed,
 }
 

@@ -34,7 +34,7 @@ pub struct WriteReceipt {
 
 impl WriteReceipt {
     /// Checks the receipt with nothing but the root's public key. Returns the cluster's token and
-    /// the signers' names with their keys' serials; the caller judges whether they are enough.
+    /// the signers' names with their keys' serials; the caller decides whether they are enough.
     pub fn verify(
         &self,
         verifier: &Arc<dyn StatementVerifier>,

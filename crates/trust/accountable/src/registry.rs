@@ -2,7 +2,7 @@
 //!
 //! It holds certificates and revocations as bytes. Both carry the root's signature, and each member
 //! checks that before it uses them. A liar can fill the registry with other bytes, so a full list
-//! drops its oldest row, and the members add again what they miss.
+//! drops its oldest row, and the members re-add the rows that are missing.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,4 @@
-//! What members sign.
+//! The statements that members sign.
 
 use serde::{Deserialize, Serialize};
 
@@ -19,7 +19,7 @@ pub struct Signatory {
     pub directory: u64,
 }
 
-/// What a statement says.
+/// The claim of a statement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StatementClaim {
     /// A vote. A member's vote for itself is its request for votes.
@@ -62,7 +62,7 @@ pub struct StatementBody {
     pub term: u64,
     /// Rises with each of its statements.
     pub sequence: u64,
-    /// What it says.
+    /// The claim.
     pub claim: StatementClaim,
 }
 
@@ -90,7 +90,7 @@ impl StatementBody {
 /// A statement with its signature.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SignedStatement {
-    /// What was signed.
+    /// The signed content.
     pub body: StatementBody,
     /// The signature over [`StatementBody::message`].
     pub signature: Vec<u8>,

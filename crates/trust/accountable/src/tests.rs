@@ -1,4 +1,4 @@
-//! The simulator's runs, and what a liar may send.
+//! The simulator's runs, and the messages that a liar may send.
 
 use std::sync::Arc;
 

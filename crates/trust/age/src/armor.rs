@@ -9,10 +9,11 @@ use crate::error::{Error, Result};
 
 const BEGIN: &[u8] = b"-----BEGIN AGE ENCRYPTED FILE-----";
 const END: &[u8] = b"-----END AGE ENCRYPTED FILE-----";
-/// How much of one line is read. age writes 64 characters.
+/// The most bytes that are read of one line. age writes 64 characters.
 pub(crate) const ARMOR_LINE_BYTES_MAX: u64 = 4 << 10;
 
-/// Writes the encrypted file that is inside the armor. [`AgeFile`](crate::AgeFile) authenticates it.
+/// Writes the encrypted file that is inside the armor. [`AgeFile`](crate::AgeFile) authenticates
+/// it.
 pub fn dearmor(input: &mut dyn BufRead, out: &mut dyn Write) -> Result<()> {
     let (mut decoder, mut has_begun) = (LineDecoder::new(), false);
     for number in 1.. {

@@ -19,7 +19,7 @@ pub struct DecryptingVfs {
 }
 
 impl DecryptingVfs {
-    /// `path` stands for `file`.
+    /// Serves `file` under `path`.
     pub fn new(path: &Path, file: AgeFile) -> Self {
         Self { path: path.to_owned(), file: Arc::new(Mutex::new(file)) }
     }

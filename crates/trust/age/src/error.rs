@@ -1,10 +1,10 @@
-//! Why a key or an encrypted file is refused.
+//! The errors for keys and encrypted files.
 
 use std::io;
 
 pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// Why a key or an encrypted file is refused. Offsets are those of the encrypted file.
+/// The reason why a key or an encrypted file is rejected. Offsets are those of the encrypted file.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -28,7 +28,7 @@ pub enum Error {
     Armor {
         /// The line's number.
         line: u64,
-        /// What is wrong with it.
+        /// A description of the problem.
         what: &'static str,
     },
     /// The file has only recipients that are not supported.

@@ -8,7 +8,7 @@ use crate::{
     kdf::{FileKey, derive},
 };
 
-/// What an age file of any version begins with.
+/// The prefix of an age file of any version.
 const AGE_MAGIC: &[u8] = b"age-encryption.org/";
 const VERSION_LINE: &str = "age-encryption.org/v1";
 const BODY_COLUMNS: usize = 64;

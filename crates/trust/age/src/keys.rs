@@ -18,7 +18,7 @@ use crate::{
 
 /// The keys in one key file.
 pub(crate) const FILE_KEYS_MAX: usize = 16;
-/// The size of a key file: so many `McEliece` public keys fit.
+/// The size limit of a key file, chosen to fit several `McEliece` public keys.
 pub(crate) const KEY_FILE_BYTES_MAX: u64 = 12 << 20;
 
 const PUBLIC_HRP: &str = "age1pq";
@@ -29,12 +29,12 @@ const MCELIECE_PRIVATE: &str = "QUORATE-MCELIECE-SECRET-KEY-V1:";
 const OTHER_IDENTITIES: [&str; 2] = ["AGE-SECRET-KEY-1", "AGE-PLUGIN-"];
 const CLASSICAL_STANZAS: [&str; 4] = ["X25519", "scrypt", "ssh-ed25519", "ssh-rsa"];
 
-/// Which KEMs protect a backup. All of them have to be broken to read it.
+/// The KEMs that protect a backup. All of them have to be broken to read it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BackupKeySuite {
     /// ML-KEM-768 and X25519.
     Hybrid,
-    /// Those, and Classic `McEliece`.
+    /// The same algorithms, plus Classic `McEliece`.
     HybridMcEliece,
 }
 
@@ -61,9 +61,9 @@ impl BackupKeySuite {
 
 /// The texts of two new key files.
 pub struct BackupKeyPair {
-    /// What [`BackupRecipients`] reads.
+    /// The public key, in the form that [`BackupRecipients`] reads.
     pub public: String,
-    /// What [`BackupIdentities`] reads.
+    /// The private key, in the form that [`BackupIdentities`] reads.
     pub private: Zeroizing<String>,
 }
 

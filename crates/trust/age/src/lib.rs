@@ -2,14 +2,14 @@
 //!
 //! [`AgeWriter`] encrypts a stream to [`BackupRecipients`]. [`AgeFile`] reads one at any offset
 //! with [`BackupIdentities`], so that a restore needs no decrypted copy. Both hold a few chunks of
-//! 64 KiB, whatever the file's size, and no byte is given out before its chunk is authenticated.
+//! 64 KiB, whatever the file's size, and no byte is returned before its chunk is authenticated.
 //!
 //! The default recipient is age's `mlkem768x25519`, and `age` 1.3 reads such files. A second one,
 //! of our own, needs a Classic `McEliece` key in addition. Classical recipients and passphrases are
 //! left out, and armor is only read. A file is not signed: the public key is enough to make one.
 //!
 //! Primitives are those of AWS-LC, except ML-KEM's key expansion, SHAKE256 and `McEliece`, which it
-//! does not offer. The crate does not know what a backup holds.
+//! does not offer. The crate does not interpret a backup's content.
 //!
 //! Sources: c2sp.org/age; RFC 9180; `docs/formats/encrypted-backup.md`.
 

@@ -1,4 +1,4 @@
-//! Decrypts a file at any offset, and says what is wrong with one that fails.
+//! Decrypts a file at any offset, and diagnoses a file that fails to decrypt.
 
 use std::{
     collections::VecDeque,
@@ -18,7 +18,8 @@ const PLAIN_BYTES: u64 = CHUNK_BYTES as u64;
 const SEALED_BYTES: u64 = (CHUNK_BYTES + TAG_BYTES) as u64;
 /// The decrypted chunks that are kept: a walk of a tree alternates between a few places.
 pub(crate) const CACHED_CHUNKS_MAX: usize = 8;
-/// How far from its place a failing chunk's own number is looked for. Beyond, it counts as altered.
+/// The search distance for the true number of a chunk that fails. A chunk not found within it
+/// counts as altered.
 pub(crate) const REORDER_CHUNKS_MAX: u64 = 1024;
 
 /// The bytes of a file, at any offset.
@@ -30,7 +31,7 @@ impl<T: Read + Seek + Send> AgeInput for T {}
 pub struct AgeFile {
     input: Box<dyn AgeInput>,
     key: PayloadKey,
-    /// Where the first chunk begins, and where the file ends.
+    /// The offsets of the first chunk and of the end of the file.
     start: u64,
     end: u64,
     chunks: u64,
@@ -40,7 +41,7 @@ pub struct AgeFile {
 }
 
 impl AgeFile {
-    /// Opens a file, and authenticates all of it. `progress` is told the bytes that have passed.
+    /// Opens a file, and authenticates all of it. `progress` is called with the bytes processed.
     pub fn open(
         input: Box<dyn AgeInput>,
         identities: &BackupIdentities,

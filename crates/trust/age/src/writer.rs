@@ -13,8 +13,8 @@ use crate::{
     payload::{CHUNK_BYTES, PayloadKey, TAG_BYTES},
 };
 
-/// Encrypts what is written to it. Without [`finish`](Self::finish) the file is refused as cut
-/// short, and after an error it takes nothing more.
+/// Encrypts the data written to it. Without [`finish`](Self::finish) the file is rejected as
+/// truncated, and after an error the writer accepts no more data.
 pub struct AgeWriter<W> {
     out: W,
     file_key: FileKey,

@@ -1,4 +1,4 @@
-//! What an engine is started with: the members, the timing, and the port for cryptography.
+//! An engine's configuration: the members, the timing, and the port for cryptography.
 
 use std::collections::BTreeSet;
 
@@ -42,7 +42,7 @@ pub struct BftMember {
     pub id: BftId,
     /// Its public key, as [`BftCrypto::verify`] takes it.
     pub key: Bytes,
-    /// What the host needs to reach it. The engine does not read this.
+    /// The information that the host needs to reach the member. The engine does not read this.
     pub info: Bytes,
 }
 
@@ -74,11 +74,12 @@ pub struct BftConfig {
     pub id: BftId,
     /// The cluster.
     pub genesis: BftGenesis,
-    /// How often an idle leader proposes, and lost messages are sent again.
+    /// The interval at which an idle leader proposes, and lost messages are resent.
     pub heartbeat_ms: u64,
-    /// How long a member waits for a commit before it complains; doubled by each failed view.
+    /// The time that a member waits for a commit before it complains; doubled by each failed view.
     pub timeout_ms: u64,
-    /// How many batches a member sends before it has seen them in a block. Each costs a signature.
+    /// The most batches that a member sends before it has seen them in a block. Each costs a
+    /// signature.
     pub batches_ahead: usize,
     /// An injected bug; ignored without the feature `mutants`.
     pub mutant: Option<BftMutant>,

@@ -1,6 +1,6 @@
 //! Errors for the host, and the reasons for which a peer's message is refused.
 
-/// Why the engine did not start, or did not take an event.
+/// The reason why the engine did not start, or rejected an event.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum BftError {
@@ -18,7 +18,7 @@ pub enum BftError {
     Record {
         /// Its place among the records given, from 0.
         index: usize,
-        /// What is wrong with it.
+        /// The reason for the refusal.
         reason: BftRefusal,
     },
     /// A request is longer than [`crate::REQUEST_BYTES_MAX`].
@@ -41,7 +41,7 @@ pub enum BftError {
     },
 }
 
-/// Why a message was refused.
+/// The reason why a message was refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum BftRefusal {

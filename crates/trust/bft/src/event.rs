@@ -1,4 +1,4 @@
-//! What goes into the engine and what comes out.
+//! The engine's inputs and outputs.
 
 use bytes::Bytes;
 
@@ -29,7 +29,7 @@ pub enum BftEvent {
     Tick,
     /// A message has arrived.
     Message {
-        /// The sender, by the transport's word. Counters and replies use it; safety does not.
+        /// The sender, according to the transport. Counters and replies use it; safety does not.
         from: BftId,
         /// The message.
         bytes: Bytes,
@@ -122,7 +122,7 @@ pub struct BftBatch {
     pub requests: Vec<Bytes>,
 }
 
-/// What an anchor proves.
+/// The checkpoint that an anchor proves.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BftCheckpoint {
     /// The epoch of the block after it.
@@ -137,7 +137,7 @@ pub struct BftCheckpoint {
     pub members: Vec<BftMember>,
 }
 
-/// Where a member stands.
+/// A member's status.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BftStatus {
     /// Counts changes of members.

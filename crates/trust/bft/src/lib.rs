@@ -1,8 +1,8 @@
 //! Byzantine-safe consensus as a pure function: events in, effects out. **It is unaudited.**
 //!
-//! Of `n >= 3f + 1` members, `f` may do anything. The others commit the same blocks whatever the
-//! network does, and go on committing once it delivers in time. The crate knows no clock, disk,
-//! socket or cipher, and not what requests mean.
+//! Of `n >= 3f + 1` members, `f` may behave arbitrarily. The others commit the same blocks whatever
+//! the network does, and keep committing once it delivers in time. The crate uses no clock, disk,
+//! socket or cipher, and does not interpret requests.
 //!
 //! # Protocol
 //!

@@ -29,8 +29,8 @@ pub const FETCHES_MAX: usize = 32;
 
 /// A batch, or an answer to a request for blocks, is closed at this size.
 pub(crate) const CHUNK_BYTES: usize = 1 << 20;
-/// What may be lost is sent again after a heartbeat for each so many bytes of it. More copies
-/// would fill a slow link, and keep votes and timeouts from crossing it.
+/// Data that may have been lost is resent after one heartbeat interval per this many bytes. More
+/// copies would fill a slow link, and keep votes and timeouts from crossing it.
 pub(crate) const REPEATED_BYTES: usize = 256 << 10;
 /// An answer to a request for blocks is closed at this many.
 pub(crate) const CHUNK_BLOCKS: usize = 256;

@@ -1,4 +1,4 @@
-//! Injected bugs, which show that the explorer and the simulator detect what they should.
+//! Injected bugs, which show that the explorer and the simulator detect such faults.
 
 /// A bug. It has an effect only in a build with the feature `mutants`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -9,7 +9,7 @@ pub enum BftMutant {
     TimeoutHidesLock,
     /// A member votes for several blocks of one round.
     VoteTwice,
-    /// A member goes on voting in a view that it has timed out.
+    /// A member keeps voting in a view that it has timed out.
     VoteAfterTimeout,
     /// A block is committed when any child is certified, not only one of the next round.
     CommitAcrossGap,

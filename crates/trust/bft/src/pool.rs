@@ -63,7 +63,7 @@ impl Pool {
         fits
     }
 
-    /// Drops what the ledger has executed or passed over.
+    /// Drops the batches that the ledger has executed or skipped.
     pub(crate) fn settle(&mut self, ledger: &CommittedLedger, now_ms: u64) {
         for (id, origin) in &mut self.origins {
             let executed = ledger.last_executed(*id);

@@ -1,4 +1,4 @@
-//! Transports with the certificates of a directory: each holder speaks as itself only.
+//! Transports with the certificates of a directory: each holder can authenticate only as itself.
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "helpers of tests")]
 

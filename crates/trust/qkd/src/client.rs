@@ -23,7 +23,7 @@ use zeroize::Zeroizing;
 
 use crate::SIMULATED;
 
-/// How long a request may take, with its connection.
+/// The timeout of a request, including its connection.
 const KME_PATIENCE: Duration = Duration::from_secs(2);
 /// The size of a body, of a request or of an answer.
 pub(crate) const KME_BODY_BYTES_MAX: usize = 64 << 10;
@@ -84,7 +84,7 @@ impl FromStr for KmeUrl {
     }
 }
 
-/// Why a KME gave no key.
+/// The reason why a KME returned no key.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum KmeError {
@@ -109,7 +109,7 @@ pub(crate) struct QuantumKey {
     pub(crate) bytes: Zeroizing<Vec<u8>>,
 }
 
-/// Where keys come from. Calls wait for the answer.
+/// A source of keys. Calls block until the reply arrives.
 pub(crate) trait KeyDelivery: fmt::Debug + Send + Sync {
     /// One to `number` new keys, which `slave` can then ask for by their ids.
     fn new_keys(&self, slave: &SaeId, number: usize) -> Result<Vec<QuantumKey>, KmeError>;
@@ -117,7 +117,7 @@ pub(crate) trait KeyDelivery: fmt::Debug + Send + Sync {
     /// The key that `master` was given under this id.
     fn key_with_id(&self, master: &SaeId, id: &str) -> Result<QuantumKey, KmeError>;
 
-    /// Whether any answer has said that its keys are simulated.
+    /// Whether any reply has marked its keys as simulated.
     fn is_simulated(&self) -> bool;
 }
 

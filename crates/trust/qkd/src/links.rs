@@ -1,4 +1,4 @@
-//! What all links of a member share: the KME, the pools, the policy and the figures.
+//! The state shared by all links of a member: the KME, the pools, the policy and the statistics.
 
 use std::{
     collections::BTreeMap,
@@ -19,13 +19,14 @@ use crate::{KmeClient, SaeId, client::KeyDelivery, pool::KeyPool, session::Sessi
 
 /// The peers that a member shares keys with. Each has a pool and a thread.
 pub(crate) const QKD_PEERS_MAX: usize = 256;
-/// How long a refusal is warned of, and how often the log repeats that a peer's links lack keys.
+/// The duration of the warning after a refusal, and the interval at which the log repeats that a
+/// peer's links lack keys.
 pub(crate) const ALARM_INTERVAL: Duration = Duration::from_mins(1);
 
-/// What becomes of a link that has no fresh quantum key.
+/// The handling of a link that has no fresh quantum key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum QkdPolicy {
-    /// It goes on under the keys that it has, with an alarm.
+    /// The link continues with its current keys, and raises an alarm.
     #[default]
     Degrade,
     /// It is closed, or not opened.
@@ -44,23 +45,23 @@ impl FromStr for QkdPolicy {
     }
 }
 
-/// How a member uses quantum keys.
+/// A member's settings for quantum keys.
 #[derive(Clone, Debug)]
 pub struct QkdSettings {
     /// Its own id.
     pub own: SaeId,
-    /// Those of its peers. Its own is skipped, so that all members can have one list.
+    /// The SAE ids of its peers. Its own is skipped, so that all members can have one list.
     pub peers: Vec<SaeId>,
     /// For a link without a fresh key.
     pub policy: QkdPolicy,
-    /// How often a link that this member has dialled takes a new key.
+    /// The interval at which a link that this member has dialled takes a new key.
     pub rekey_interval: Duration,
 }
 
 /// The state of a member's links, in both directions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QkdFigures {
-    /// Whether the KME has said that it is a simulation.
+    /// Whether the KME has identified itself as a simulation.
     pub is_simulated: bool,
     /// Links with a fresh quantum key.
     pub keyed_links: u64,
@@ -79,7 +80,7 @@ pub struct QkdFigures {
 }
 
 impl QkdFigures {
-    /// What an operator should know.
+    /// A warning for the operator, if any.
     pub fn warning(&self) -> Option<String> {
         let what = if self.is_refusing {
             "it has refused peer links without a fresh quantum key in the last minute".to_owned()

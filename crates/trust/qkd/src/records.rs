@@ -33,7 +33,7 @@ impl ChainSecret {
         self.derive(&[], &[b"confirm"]).map(|tag| *tag)
     }
 
-    /// The key of what the dialling side sends, or the other.
+    /// The key for one direction: from the dialling side, or to it.
     pub(crate) fn direction(&self, from_dialler: bool) -> io::Result<Direction> {
         let label: &[u8] = if from_dialler { b"dialler" } else { b"listener" };
         let key = UnboundKey::new(&CHACHA20_POLY1305, &*self.derive(&[], &[label])?);

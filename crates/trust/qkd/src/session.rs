@@ -34,7 +34,7 @@ const NO_KEY: u8 = 3;
 const SWITCH: u8 = 4;
 const DECLINE: u8 = 5;
 
-/// How long a new link waits for a pool that is being refilled.
+/// The time that a new link waits for a pool that is being refilled.
 const POOL_PATIENCE: Duration = Duration::from_secs(1);
 /// A key is fresh for its interval and this long, in which pings carry the next one's steps.
 const REKEY_GRACE: Duration = Duration::from_secs(10);
@@ -42,7 +42,7 @@ const REKEY_GRACE: Duration = Duration::from_secs(10);
 pub(crate) struct Session {
     standing: Standing,
     dials: bool,
-    /// The peer's id, once it has said it.
+    /// The peer's id, once it has sent it.
     peer: Option<SaeId>,
     secret: ChainSecret,
     sending: Direction,
@@ -186,7 +186,7 @@ impl Session {
     }
 
     /// A link whose key is still fresh stays as it is. A new one is refused only after the peer was
-    /// told, so that it can drop keys that are lost.
+    /// notified, so that it can drop keys that are lost.
     fn decline(&mut self, is_lost: bool, why: &str) -> io::Result<()> {
         self.sending.seal(DECLINE, &[is_lost.into()], &mut self.unsent)?;
         match self.standing.is_keyed {

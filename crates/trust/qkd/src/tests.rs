@@ -80,7 +80,7 @@ fn member(kme: &SimulatedKme, caller: &'static str, policy: QkdPolicy) -> (QkdLi
     (QkdLinks::start_with(Arc::clone(&direct) as _, settings(caller, policy)).unwrap(), direct)
 }
 
-/// Sends `plain` in pieces, and returns what arrives.
+/// Sends `plain` in pieces, and returns the received bytes.
 fn pass(from: &mut Session, to: &mut Session, plain: &[u8]) -> io::Result<Vec<u8>> {
     let (mut sealed, mut opened) = (Vec::new(), Vec::new());
     from.seal(plain, &mut sealed)?;

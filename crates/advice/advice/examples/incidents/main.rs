@@ -1,6 +1,7 @@
 //! Seeded synthetic incidents of eight kinds: recovery by its record against fixed playbooks.
 //!
-//! `cargo run --release -p quorate-advice --example incidents -- [FIRST_SEED [CLUSTERS [INCIDENTS]]]`
+//! `cargo run --release -p quorate-advice --example incidents -- [FIRST_SEED [CLUSTERS
+//! [INCIDENTS]]]`
 //!
 //! Every policy has the same detection, remedies, guard and cool-down, and needs no approval. Each
 //! cluster begins without a record. Seeds below 1,000 are for tests and tuning.

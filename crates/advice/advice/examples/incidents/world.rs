@@ -1,8 +1,9 @@
-//! A synthetic cluster, second by second. It has no Raft: a table says what each fault costs.
+//! A synthetic cluster, second by second. It has no Raft: a table gives the cost of each fault.
 //!
-//! The adviser sees only vitals. Behind each symptom is a hidden cause, which decides what cures
-//! it. Each cluster has a usual cause for each kind, drawn from its seed, behind 70 % of its
-//! incidents. All chance is drawn before an incident begins, so every policy meets the same ones.
+//! The adviser sees only vitals. Behind each symptom is a hidden cause, which determines the
+//! effective remedy. Each cluster has a usual cause for each kind, drawn from its seed, behind 70 %
+//! of its incidents. All random values are drawn before an incident begins, so every policy sees
+//! the same incidents.
 
 use quorate_advice::{
     Adviser, ClusterAction, LinkVitals, MemberView, ObservedCluster, Series, SeriesSample,
@@ -31,7 +32,7 @@ enum Cause {
     State,
     /// Another leader cures it.
     Role,
-    /// It ends by itself.
+    /// The incident ends without intervention.
     Transient,
 }
 
@@ -88,7 +89,7 @@ pub(crate) fn incidents(seed: u64, count: usize) -> Vec<Incident> {
     usual.iter().cycle().take(count).filter_map(draw).collect()
 }
 
-/// What incidents have cost.
+/// The accumulated cost of incidents.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Cost {
     /// The share of requests that failed, summed over the seconds.
@@ -198,7 +199,7 @@ impl World {
         }
     }
 
-    /// One adviser stands for all, since they share their log. It sits on the leader.
+    /// One adviser represents all, since they share their log. It runs on the leader.
     fn observe(&self, adviser: &Adviser, now_ms: u64, harm: f64) -> ObservedCluster {
         let any = self.machines.iter().find(|it| self.is_up(it.number)).map(|it| it.id);
         let me = self.leader.or(any).unwrap_or(1);

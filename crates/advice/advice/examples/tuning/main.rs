@@ -33,7 +33,7 @@ const LOADS: [Load; 3] = [
     Load { name: "3,000/s, 256 B", writes_per_second: 3_000.0, bytes: 256.0 },
     Load { name: "700/s, 16 KiB", writes_per_second: 700.0, bytes: 16_384.0 },
 ];
-/// How long each setting is measured exactly: one cycle of the drift.
+/// The duration of each setting's exact measurement: one cycle of the drift.
 const EXACT_SECONDS: u32 = 60;
 
 /// The exact p99 of settings, on a seed of its own.

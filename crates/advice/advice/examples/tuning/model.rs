@@ -111,8 +111,8 @@ impl Model {
         }
     }
 
-    /// How long a write takes. Each append costs CPU, and a checkpoint makes the disk slower while
-    /// it writes what has changed.
+    /// The duration of a write. Each append costs CPU, and a checkpoint makes the disk slower while
+    /// it writes the changed data.
     fn write(&mut self, begin: f64, count: f64, appends: f64, checkpoint_seconds: f64) -> f64 {
         let Disk { sync_seconds, bytes_per_second, .. } = self.disk;
         let (checkpointed, _, dirty) = self.checkpoint;

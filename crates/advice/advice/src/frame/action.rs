@@ -1,7 +1,7 @@
 //! Actions on the cluster, and the guard that each must pass.
 //!
-//! The guard's rule: after an action, the voters that answer and have the log are a majority,
-//! and if the cluster could survive another failure before, it still can. A copy of the data goes
+//! The guard's rule: after an action, the voters that answer and have the log are a majority, and
+//! if the cluster could survive another failure before, it still can. A copy of the data is deleted
 //! only while the leader and another voter have a sound one. The member checks a change of
 //! membership again when it makes it, as it does an operator's.
 
@@ -14,7 +14,7 @@ use crate::{
 
 /// The pause after an action, on any member, before the next one.
 const COOL_DOWN_MS: u64 = 30_000;
-/// How long a throttle holds.
+/// The duration of a throttle.
 const THROTTLE_LASTS_MS: u64 = 60_000;
 /// The most that a throttle holds a write back.
 const THROTTLE_MS_MAX: u64 = 100;
@@ -167,9 +167,10 @@ fn is_sound(member: &MemberView, symptoms: &[Symptom]) -> bool {
 pub(super) struct ActionSlot {
     /// The action that runs, and its family.
     pub(super) running: Option<(&'static str, ClusterAction)>,
-    /// The member has yet to be told of it.
+    /// The action has not been passed to the member yet.
     pub(super) is_new: bool,
-    /// The leader has changed since the last tick, so what the former one began is not known yet.
+    /// The leader has changed since the last tick, so the previous leader's actions are not known
+    /// yet.
     pub(super) is_out_of_date: bool,
     ended_ms: Option<u64>,
     /// The delay, and until when it holds.
@@ -177,7 +178,8 @@ pub(super) struct ActionSlot {
 }
 
 impl ActionSlot {
-    /// Why no action may begin now. A plan's later steps do not wait for the cool-down.
+    /// The reason why no action may begin now, if any. A plan's later steps do not wait for the
+    /// cool-down.
     pub(super) fn obstacle(
         &self,
         now_ms: u64,

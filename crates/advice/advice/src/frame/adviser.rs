@@ -1,4 +1,4 @@
-//! The adviser of one member: it runs the families, and holds what they share.
+//! The adviser of one member: it runs the families, and holds their shared state.
 
 use std::collections::BTreeMap;
 
@@ -20,10 +20,10 @@ use crate::{
 const SHARED_BYTES_MAX: usize = 4 << 10;
 /// The most that a family may keep across restarts; more is not saved.
 const SAVED_BYTES_MAX: usize = 256 << 10;
-/// The beginning of what is saved. Its last byte is the version.
+/// The header of the saved state. Its last byte is the version.
 const SAVED_HEADER: &[u8] = b"QRT-ADV\x01";
 
-/// What the member is to do after a tick.
+/// The work for the member after a tick.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct AdviserOutput {
     /// Knobs with their new values.
@@ -43,7 +43,7 @@ struct FamilyEntry {
     given: AdviceGiven,
 }
 
-/// What all families see and use.
+/// The state that all families share.
 #[derive(Debug, Default)]
 struct Common {
     now_ms: u64,
@@ -114,7 +114,7 @@ impl Adviser {
                 self.common.envelope.withdraw(entry.family.name(), None);
             }
         }
-        // An action that the member has not been told of yet is not begun any more.
+        // An action that has not been passed to the member yet is cancelled.
         let slot = &self.common.slot;
         let is_named = slot.running.is_some_and(|(owner, _)| family == "all" || family == owner);
         if mode < AdviceMode::Advise && slot.is_new && is_named {
@@ -243,8 +243,8 @@ impl Adviser {
         ReportTable::new("Advice", &columns, rows.collect())
     }
 
-    /// What is wrong or soon will be. Every adviser sees all members, so only one that `leads`, or
-    /// knows no leader, speaks of more than its own disk.
+    /// The current and predicted findings. Every adviser sees all members, so only one that
+    /// `leads`, or knows no leader, reports more than its own disk.
     pub fn doctor(&self, leads: bool) -> Vec<HealthFinding> {
         let Common { now_ms, cluster, history, symptoms, .. } = &self.common;
         let mut findings = Vec::from_iter(doctor::filling_disk(*now_ms, cluster, history));
@@ -256,7 +256,7 @@ impl Adviser {
         findings
     }
 
-    /// What the families keep across restarts, with a checksum.
+    /// Encodes the families' persistent state, with a checksum.
     pub fn save(&self) -> Vec<u8> {
         let states = collect(self.families.iter(), SAVED_BYTES_MAX, |family| family.save());
         let mut saved =
@@ -319,7 +319,7 @@ mod tests {
     use super::*;
     use crate::frame::knob::tests::{BATCH, advice};
 
-    /// Asks for everything at every tick, and shares and saves so many bytes.
+    /// Asks for everything at every tick, and shares and saves this many bytes.
     #[derive(Debug)]
     struct Eager(usize);
 

@@ -1,4 +1,4 @@
-//! What `ctl` asks a member's adviser, and the answer. Both travel as JSON.
+//! Requests from `ctl` to a member's adviser, and their replies. Both are encoded as JSON.
 
 use quorate_duties::HealthFinding;
 use serde::{Deserialize, Serialize};
@@ -24,7 +24,7 @@ pub struct AdviceAnswer {
     pub member: String,
     /// For `Status`.
     pub families: Vec<FamilyStatus>,
-    /// For `Status`: those of the member's registry, which its loop adds.
+    /// For `Status`: the findings of the member's registry, which its loop adds.
     pub findings: Vec<HealthFinding>,
     /// For `Command`.
     pub report: FamilyReport,

@@ -1,4 +1,4 @@
-//! The findings that need no family: the symptoms, and what the last hour shows.
+//! The findings that need no family: the symptoms, and the trends of the last hour.
 
 use quorate_duties::{
     HealthFinding,

@@ -1,4 +1,4 @@
-//! A family of advice, its modes, and what it may do at a tick.
+//! A family of advice, its modes, and its context during a tick.
 
 use std::{collections::BTreeMap, fmt, str::FromStr};
 
@@ -10,7 +10,7 @@ use crate::{
     observe::{ObservedCluster, Symptom},
 };
 
-/// How far a family may go.
+/// The degree of autonomy of a family.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum AdviceMode {
@@ -87,14 +87,14 @@ pub trait Family: fmt::Debug + Send {
         Vec::new()
     }
 
-    /// Takes back what was saved, perhaps by another release. What can't be read is ignored.
+    /// Restores saved state, which may be from another release. Unreadable state is ignored.
     fn restore(&mut self, _saved: &[u8]) {}
 }
 
 /// A family's latest advice for each knob, with the reason if it was not taken.
 pub(super) type AdviceGiven = BTreeMap<&'static str, (Advice, Option<String>)>;
 
-/// What a family sees and may do.
+/// The inputs and the permitted actions of a family.
 #[derive(Debug)]
 pub struct FamilyContext<'a> {
     /// The time.
@@ -105,7 +105,7 @@ pub struct FamilyContext<'a> {
     pub cluster: &'a ObservedCluster,
     /// This member's past.
     pub history: &'a SeriesHistory,
-    /// What the comparison of the members has found, the most pressing first.
+    /// The symptoms found by comparing the members, most urgent first.
     pub symptoms: &'a [Symptom],
     pub(super) family: &'static str,
     pub(super) envelope: &'a mut KnobEnvelope,
@@ -156,12 +156,12 @@ impl FamilyContext<'_> {
         action.check(self.cluster, self.symptoms)
     }
 
-    /// What the same family on a member shares.
+    /// The data shared by the same family on `member`.
     pub fn shared(&self, member: u64) -> Option<&[u8]> {
         self.cluster.vitals(member)?.shared.get(self.family).map(Vec::as_slice)
     }
 
-    /// Why no action can begin now, whatever the mode.
+    /// The reason why no action can begin now, regardless of the mode.
     pub(crate) fn obstacle(&self) -> Option<String> {
         self.slot.obstacle(self.now_ms, self.cluster, false)
     }

@@ -1,6 +1,6 @@
 //! Knobs, and the envelope that clamps, rate-limits and reverts advice for them.
 
-/// How long advice holds at most, unless it is renewed.
+/// The longest lifetime of advice that is not renewed.
 const ADVICE_AGE_MS_MAX: u64 = 3_600_000;
 
 /// A value that a family recommends for a knob.
@@ -12,7 +12,7 @@ pub struct Advice {
     pub value: f64,
     /// When the knob goes back to its default.
     pub expires_ms: u64,
-    /// Why, in a sentence.
+    /// The reason, in one sentence.
     pub evidence: String,
 }
 
@@ -39,7 +39,7 @@ pub struct KnobSpec {
 struct Knob {
     spec: KnobSpec,
     value: f64,
-    /// The value that the member was last told.
+    /// The value last passed to the member.
     told: f64,
     changed_ms: Option<u64>,
     /// The family whose advice is in force, and until when.

@@ -1,4 +1,4 @@
-//! The frame around all families: what they see, what they may do, and what they report.
+//! The framework for all families: their inputs, their actions and their reports.
 
 mod action;
 mod adviser;

@@ -1,4 +1,4 @@
-//! What a family shows of itself. `ctl` and the console print it without knowing the family.
+//! A family's status report. `ctl` and the console print it without knowing the family.
 
 use quorate_duties::HealthFinding;
 use serde::{Deserialize, Serialize};
@@ -16,7 +16,7 @@ pub struct FamilyReport {
     pub record: Vec<(String, String)>,
     /// Anything longer.
     pub tables: Vec<ReportTable>,
-    /// What `ctl doctor` says for it, unless it is in shadow.
+    /// The family's findings for `ctl doctor`, unless it is in shadow mode.
     pub findings: Vec<HealthFinding>,
 }
 
@@ -34,7 +34,7 @@ pub struct FamilyStatus {
 /// A table of text.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 pub struct ReportTable {
-    /// What it lists.
+    /// The title of the table.
     pub title: String,
     /// The heads of the columns.
     pub columns: Vec<String>,

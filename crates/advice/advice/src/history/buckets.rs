@@ -1,6 +1,6 @@
 //! Histograms as plain values, to be added and subtracted.
 
-/// Upper bounds with the count of each bucket. Those that are combined have the same bounds.
+/// Upper bounds with the count of each bucket. Histograms that are combined have the same bounds.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct LatencyBuckets(pub Vec<(f64, f64)>);
 
@@ -23,7 +23,7 @@ impl LatencyBuckets {
         }
     }
 
-    /// What was counted after `earlier`.
+    /// The counts added since `earlier`.
     #[must_use]
     pub fn since(&self, earlier: &Self) -> Self {
         let pairs = self.0.iter().zip(earlier.counts());

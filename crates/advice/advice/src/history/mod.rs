@@ -36,7 +36,7 @@ impl Resolution {
         }
     }
 
-    /// How many steps are kept.
+    /// The number of steps that are kept.
     pub const fn steps(self) -> u64 {
         match self {
             Self::Seconds5 => 1_440,
@@ -106,7 +106,7 @@ impl SeriesHistory {
         }
     }
 
-    /// Adds a sample. Returns what to write to the history's file: offsets with their bytes.
+    /// Adds a sample. Returns the writes for the history file: offsets with their bytes.
     pub fn record(&mut self, now_ms: u64, sample: &SeriesSample) -> Vec<(u64, Vec<u8>)> {
         let add = |resolution: Resolution| {
             let step = now_ms / resolution.millis();

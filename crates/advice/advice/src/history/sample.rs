@@ -58,7 +58,7 @@ series! {
     CpuShare "cpu_share",
     /// Resident memory.
     MemoryBytes "memory_bytes",
-    /// What the quota counts.
+    /// The bytes that count against the quota.
     DataBytes "data_bytes",
     /// That, as a share of the quota.
     QuotaShare "quota_share",
@@ -83,7 +83,7 @@ series! {
 }
 
 impl Series {
-    /// How many there are.
+    /// The number of series.
     pub const COUNT: usize = Self::ALL.len();
 }
 

@@ -30,7 +30,7 @@ pub struct Distances {
 }
 
 impl Distances {
-    /// So many places, none of which reaches another.
+    /// Creates `places` places, none of which reaches another.
     pub fn new(places: usize) -> Self {
         let mut distances = Self { places, hops: vec![None; places * places] };
         (0..places).for_each(|place| distances.set(place, place, Hop::default()));
@@ -49,7 +49,7 @@ impl Distances {
         *self.hops.get(self.position(from, to)?)?
     }
 
-    /// Gives each pair without a hop of its own the shortest way through other places.
+    /// Gives each pair without a hop of its own the shortest path through other places.
     pub(crate) fn complete(&mut self) {
         let places = 0..self.places;
         let pairs = || places.clone().flat_map(|from| (0..from).map(move |to| (from, to)));

@@ -1,8 +1,9 @@
 //! When a leader hands over to a member that is nearer to the clients and to a majority.
 //!
-//! A member keeps a [`LeaderPlacer`] for as long as it leads. The operator's preferences come first.
-//! Among equally preferred members, leadership moves only for a gain that is large and has lasted,
-//! and only from a leader that has had its rest, so that shifting clients cause no oscillation.
+//! A member keeps a [`LeaderPlacer`] for as long as it leads. The operator's preferences come
+//! first. Among equally preferred members, leadership moves only for a gain that is large and has
+//! lasted, and only from a leader that has had its rest, so that shifting clients cause no
+//! oscillation.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -15,7 +16,7 @@ const GAIN_SECONDS_LEAST: f64 = 0.005;
 /// Predictions are averaged over this fraction of the time that a gain has to last.
 const SMOOTHING_DIVISOR: u32 = 5;
 
-/// The operator's word on whether a member should lead.
+/// The operator's preference on whether a member should lead.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LeaderPreference {
     /// Only while no other member can.
@@ -47,13 +48,13 @@ pub struct Seat {
     pub id: u64,
     /// Its place in the model's distances.
     pub place: usize,
-    /// The operator's word.
+    /// The operator's preference.
     pub preference: LeaderPreference,
     /// Whether it could take over now: it is reachable, up to date, healthy, and no witness.
     pub is_ready: bool,
 }
 
-/// What the leader knows at one moment.
+/// The leader's view at one moment.
 #[derive(Clone, Copy, Debug)]
 pub struct LeaderFacts<'a> {
     /// The measured network.
@@ -66,12 +67,13 @@ pub struct LeaderFacts<'a> {
     pub demand: &'a [Demand],
 }
 
-/// How patient a leader is.
+/// The delays before a leadership transfer.
 #[derive(Clone, Copy, Debug)]
 pub struct LeaderPolicy {
-    /// How long a gain has to last. A leader leads at least twice as long before it moves for one.
+    /// The time for which a gain must last. A leader leads at least twice as long before it moves
+    /// for one.
     pub hold: Duration,
-    /// How long a more preferred member has to be ready.
+    /// The time for which a more preferred member must be ready.
     pub pin_hold: Duration,
 }
 
@@ -118,7 +120,7 @@ impl LeaderPlacer {
         Self { policy, leading_since: now, last_look: now, averages, better_since }
     }
 
-    /// Takes in new measurements. Call it every few seconds.
+    /// Records new measurements. Call it every few seconds.
     pub fn look(&mut self, facts: &LeaderFacts<'_>, now: Duration) -> LeaderVerdict {
         let latencies = self.predict(facts, now);
         let own = facts.seats.iter().find(|seat| seat.id == facts.leader);

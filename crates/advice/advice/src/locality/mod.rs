@@ -1,4 +1,4 @@
-//! Where leaders and data should be, given the distances between places and the origin of requests.
+//! Placement of leaders and data, based on the distances between places and the origin of requests.
 //!
 //! | Module | Topic |
 //! |---|---|

@@ -11,7 +11,7 @@ use crate::locality::Distances;
 /// A link counts as no busier than this, so that overloaded layouts can still be ranked.
 const UTILIZATION_CEILING: f64 = 0.99;
 
-/// What the clients at one place ask for in a second.
+/// The requests per second of the clients at one place.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Demand {
     /// Their place.
@@ -33,7 +33,7 @@ impl Demand {
     }
 }
 
-/// Where a group is.
+/// The location of a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupLayout {
     /// The place of each voter.
@@ -42,12 +42,12 @@ pub struct GroupLayout {
     pub leader: usize,
 }
 
-/// What a prediction rests on, beside the layout and the demand.
+/// The inputs of a prediction, other than the layout and the demand.
 #[derive(Clone, Copy, Debug)]
 pub struct LatencyModel<'a> {
     /// The network.
     pub distances: &'a Distances,
-    /// How long a member takes to make an entry durable.
+    /// The time that a member takes to make an entry durable.
     pub sync: Duration,
     /// Whether a leader answers reads without asking a majority.
     pub has_read_leases: bool,

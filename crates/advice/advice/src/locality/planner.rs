@@ -1,10 +1,10 @@
-//! Choosing where data goes: first what its constraints permit, then what costs least.
+//! Data placement: the cheapest of the layouts that the constraints permit.
 
 use std::time::Duration;
 
 use crate::locality::{DataSpec, Demand, GroupLayout, LatencyModel, Topology};
 
-/// Of more zones, only so many of the nearest to the clients are combined.
+/// If there are more zones, only this many of those nearest to the clients are combined.
 const COMBINED_ZONES_MAX: usize = 12;
 /// Data moves only if that saves this fraction of its cost.
 const SAVING_LEAST: f64 = 0.15;
@@ -13,14 +13,14 @@ const SAVING_AMOUNT_LEAST: f64 = 0.01;
 const MONTH_SECONDS: f64 = 30.0 * 86_400.0;
 const GIGABYTE: f64 = 1e9;
 
-/// What a layout costs in a month, in the unit of the file's prices.
+/// The monthly cost of a layout, in the unit of the file's prices.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct MonthlyCost {
-    /// Of the time that requests wait.
+    /// The cost of request latency.
     pub latency: f64,
-    /// Of the bytes between places.
+    /// The cost of traffic between places.
     pub traffic: f64,
-    /// Of the bytes at rest.
+    /// The cost of storage.
     pub storage: f64,
 }
 
@@ -36,20 +36,20 @@ impl MonthlyCost {
 pub struct Candidate {
     /// The owning site, by its position in the file; `None` for the parent, and for regions.
     pub site: Option<usize>,
-    /// Where the replicas and the leader would be.
+    /// The locations of the replicas and the leader.
     pub layout: GroupLayout,
     /// The predicted mean latency, in seconds.
     pub latency: f64,
-    /// What it would cost.
+    /// The cost of this layout.
     pub cost: MonthlyCost,
-    /// Why the constraints forbid it.
+    /// The reason why the constraints forbid this layout, if they do.
     pub forbidden: Option<String>,
 }
 
 /// The candidates for one prefix.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Assessment {
-    /// How it is placed now, if that is known.
+    /// The current placement, if known.
     pub present: Option<Candidate>,
     /// The permitted ones from the cheapest, and then the others.
     pub candidates: Vec<Candidate>,
@@ -94,14 +94,14 @@ pub struct Planner<'a> {
     pub demand: &'a [Demand],
     /// The size of one copy.
     pub bytes: f64,
-    /// How long a member takes to make an entry durable.
+    /// The time that a member takes to make an entry durable.
     pub sync: Duration,
 }
 
 impl Planner<'_> {
     /// The parent and each site as the owner. `present` is the owning site, `parent_leader` the
-    /// place of the parent's leader. The parent keeps a copy of what a site owns, so its places
-    /// have to be permitted too.
+    /// place of the parent's leader. The parent keeps a copy of a site's data, so its places have
+    /// to be permitted too.
     pub fn owners(&self, present: Option<usize>, parent_leader: usize) -> Assessment {
         let parent = GroupLayout { voters: self.topology.parent.clone(), leader: parent_leader };
         let copies = self.candidate(None, parent.clone(), false);

@@ -1,4 +1,4 @@
-//! A small LSTM that forecasts what seasonal decomposition and ETS leave unexplained.
+//! A small LSTM that forecasts the residual of seasonal decomposition and ETS.
 //!
 //! It reads the last day of the remainder and predicts the errors of the next day's ETS forecast,
 //! so season and trend are not counted twice. It has 512 weights and trains in about a second.
@@ -13,9 +13,9 @@ use quorate_random::SplitMix64;
 
 use self::network::LstmNetwork;
 
-/// How many examples a batch has.
+/// The number of examples in a batch.
 const BATCH: usize = 8;
-/// How many batches the first origin trains on, and how many each later one.
+/// The number of training batches for the first origin, and for each later one.
 const BATCHES: (usize, usize) = (150, 15);
 
 /// ETS with seasonal decomposition, corrected by the LSTM.

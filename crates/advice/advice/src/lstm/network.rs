@@ -16,7 +16,7 @@ const GATE_WEIGHTS: usize = CELLS * 4 * INPUTS;
 const WEIGHTS: usize = GATE_WEIGHTS + HORIZON * CELLS;
 const LEARNING_RATE: f64 = 0.003;
 
-/// What one step of the forward pass leaves for the backward pass.
+/// The values that one step of the forward pass saves for the backward pass.
 #[derive(Clone, Copy, Debug, Default)]
 struct LstmStep {
     input: [f64; INPUTS],

@@ -13,13 +13,13 @@ use crate::history::Series;
 const WINDOW_MASK: u16 = (1 << 10) - 1;
 const BEGINS_AT: u32 = 8;
 const ENDS_AT: u32 = 2;
-/// Verdicts are forgotten after this long without a new one: an idle disk says nothing.
+/// Verdicts are forgotten after this long without a new one: an idle disk yields no measurements.
 const FORGET_AFTER_MS: u64 = 60_000;
-/// How many times worse than its peers, or than its own past, counts as slow.
+/// A member is slow if it is this many times worse than its peers or than its own past.
 const RATIO: f64 = 5.0;
 /// Faster syncs and round trips are never slow, in seconds.
 const SLOW_FROM: f64 = 0.02;
-/// A member lags when it lacks what was committed this many ticks ago.
+/// A member lags when it lacks entries that were committed this many ticks ago.
 const LAG_TICKS: usize = 5;
 const MIB: f64 = 1_048_576.0;
 

@@ -1,4 +1,4 @@
-//! What a member knows of its cluster at one tick, and the symptoms that it finds there.
+//! A member's view of its cluster at one tick, and the symptoms found in it.
 
 mod comparison;
 mod symptom;
@@ -40,11 +40,12 @@ pub struct MemberView {
     pub is_witness: bool,
     /// It is a learner that gets a vote when it has caught up.
     pub awaits_vote: bool,
-    /// What it told in the last seconds. `None`: it is silent, or runs without an adviser.
+    /// The member's report from the last few seconds. `None`: it is silent, or runs without an
+    /// adviser.
     pub vitals: Option<Vitals>,
 }
 
-/// What a member tells the others once a second.
+/// The report that a member sends to its peers once a second.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub struct Vitals {
     /// Its last second.
@@ -59,11 +60,11 @@ pub struct Vitals {
     pub faults: Vec<String>,
     /// A file of it is damaged, or its state differs from the others'.
     pub is_damaged: bool,
-    /// How long ago its last action ended; 0 while one runs.
+    /// The time since its last action ended; 0 while one runs.
     pub acted_ms_ago: Option<u64>,
-    /// By how long writes are to be held back. Only the leader's counts.
+    /// The delay to add to writes. Only the leader's value is used.
     pub throttle_ms: u64,
-    /// What its families share, by their names.
+    /// The data that its families share, by family name.
     pub shared: BTreeMap<String, Vec<u8>>,
 }
 
@@ -72,7 +73,7 @@ pub struct Vitals {
 pub struct LinkVitals {
     /// The peer.
     pub peer: u64,
-    /// Whether it stands.
+    /// Whether the connection is up.
     pub is_connected: bool,
     /// The latest round trip in seconds; 0: unknown.
     pub round_trip: f32,

@@ -1,4 +1,4 @@
-//! What can be wrong with a member.
+//! The symptoms that a member can have.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 pub struct Symptom {
     /// The member; for an overload, the leader.
     pub member: u64,
-    /// What it is.
+    /// The kind of symptom.
     pub kind: SymptomKind,
     /// When it was established.
     pub since_ms: u64,
@@ -32,7 +32,7 @@ pub enum SymptomKind {
     Memory,
     /// It is seconds behind the others in applying.
     Lagging,
-    /// The cluster takes in more writes than it can apply.
+    /// The cluster accepts more writes than it can apply.
     Overload,
 }
 

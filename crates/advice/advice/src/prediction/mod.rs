@@ -27,9 +27,9 @@ use crate::{
     ReportTable, Series, Severity, SymptomKind, codes, observe::duration_text,
 };
 
-/// How far ahead a prediction holds.
+/// The time span that a prediction covers.
 const HORIZON_MS: u64 = 600_000;
-/// How often a member's features become an example.
+/// The interval at which a member's features become a training example.
 const EXAMPLE_EVERY_MS: u64 = 10_000;
 /// The failures on which the model must have been scored before it may leave the shadow.
 const FAILURES_TO_JUDGE: u64 = 5;
@@ -39,7 +39,7 @@ const WELL_FOR_MS: u64 = 60_000;
 /// The scored predictions that are shown; the tallies count all.
 const PREDICTIONS_KEPT_MAX: usize = 30;
 
-/// What outlasts a restart.
+/// The state that survives a restart.
 #[derive(Debug, Default, Deserialize, Serialize)]
 struct Learned {
     model: Model,
@@ -87,7 +87,7 @@ pub struct FailurePrediction {
 }
 
 impl FailurePrediction {
-    /// One that has learned nothing. The seed picks the examples that are kept.
+    /// An untrained instance. The seed picks the examples that are kept.
     pub fn new(seed: u64) -> Self {
         let (learned, watched) = (Learned::default(), BTreeMap::new());
         Self { learned, watched, random: SplitMix64::new(seed), now_ms: 0, fit_at_ms: 0 }
@@ -134,7 +134,7 @@ impl FailurePrediction {
         for over in watched.open.extract_if(.., |it| now_ms >= it.at_ms + HORIZON_MS) {
             learned.score(over, Ending::FalseAlarm);
         }
-        // What is seen while a failure is being established predicts nothing.
+        // Samples taken while a failure is being confirmed have no predictive value.
         if !is_watched || is_stalled || member.vitals.is_none() {
             return;
         }
@@ -212,7 +212,7 @@ impl Family for FailurePrediction {
     fn report(&self, _: &ObservedCluster) -> FamilyReport {
         let (learned, trusts_model) = (&self.learned, self.learned.trusts_model());
         let open = self.watched.values().flat_map(|watched| &watched.open);
-        // The doctor names the symptoms by itself.
+        // The doctor already reports the symptoms.
         let warnings = open.clone().filter(|it| trusts_model && it.predictor == Predictor::Model);
         let findings = warnings.map(|it| HealthFinding {
             code: codes::members::FAILURE_PREDICTED.name.to_owned(),

@@ -69,14 +69,14 @@ impl Model {
         self.fitted.map(|(weights, bias)| score(&weights, bias, features))
     }
 
-    /// What each feature adds to the score's log-odds.
+    /// Each feature's contribution to the score's log-odds.
     pub(super) fn contributions(&self, features: &Features) -> Features {
         let mut parts = self.fitted.unwrap_or_default().0;
         parts.iter_mut().zip(features).for_each(|(weight, feature)| *weight *= feature);
         parts
     }
 
-    /// How many examples it has before failures, and healthy ones.
+    /// The numbers of examples that precede a failure, and of healthy examples.
     pub(super) fn examples(&self) -> (usize, usize) {
         (self.before_failure.kept.len(), self.healthy.kept.len())
     }

@@ -2,9 +2,9 @@
 //!
 //! Remedies are tried one after another until one helps, and the expected harm of such a search is
 //! least in the order of cost over chance of success. Both are estimated from the latest attempts
-//! for the same symptom, on a leader or on a follower, plus one imagined attempt that puts them in
-//! the playbook's order. That attempt is optimistic, so a remedy that keeps failing gives way to
-//! one that was never tried. There is no randomness: `dry-run` shows what will be done.
+//! for the same symptom, on a leader or on a follower, plus one fictitious attempt that puts them
+//! in the playbook's order. That attempt is optimistic, so a remedy that keeps failing gives way to
+//! one that was never tried. There is no randomness: `dry-run` shows the actual choice.
 
 use super::{
     log::{RecoveryLog, Stage},
@@ -12,12 +12,12 @@ use super::{
 };
 use crate::{FamilyContext, Symptom};
 
-/// How many of the latest attempts count.
+/// The number of recent attempts that are considered.
 const ATTEMPTS_COUNTED: usize = 20;
-/// What a second of a recovery costs even if no request suffers, in seconds of unavailability.
+/// The cost of one second of recovery even if no request is affected, in seconds of unavailability.
 const TIME_WEIGHT: f64 = 0.1;
 
-/// How a remedy is chosen. The playbooks are baselines for measurements.
+/// The policy for choosing a remedy. The playbooks are baselines for measurements.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum RecoveryPolicy {
     /// By the record.
@@ -29,7 +29,7 @@ pub enum RecoveryPolicy {
     Static,
 }
 
-/// A remedy as it stands now.
+/// A remedy with its current assessment.
 #[derive(Clone, Debug)]
 pub(super) struct Candidate {
     pub(super) remedy: Remedy,

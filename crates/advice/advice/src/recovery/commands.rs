@@ -119,7 +119,7 @@ fn dry_run(manager: &RecoveryManager, cx: &FamilyContext<'_>) -> FamilyReport {
     FamilyReport { state, tables, ..FamilyReport::default() }
 }
 
-/// The preconditions are checked anew: the cluster may have changed since the proposal.
+/// The preconditions are checked again: the cluster may have changed since the proposal.
 fn approve(
     manager: &mut RecoveryManager,
     cx: &mut FamilyContext<'_>,

@@ -11,7 +11,7 @@ use crate::{FamilyContext, Symptom, SymptomKind};
 pub(super) const RECOVERY_RECORDS_MAX: usize = 200;
 /// A record is shared for this long after a change.
 const NEWS_FOR_MS: u64 = 60_000;
-/// The bytes that are shared and saved, within what the frame takes.
+/// The sizes of the shared and the saved data, within the framework's limits.
 const ROOM_BYTES: (usize, usize) = (4000, 250_000);
 /// A running recovery changes at every tick. One that has not for this long has lost its member.
 const ABANDONED_AFTER_MS: u64 = 10_000;
@@ -57,14 +57,14 @@ pub(super) struct Record {
     pub(super) evidence: String,
     pub(super) remedy: Remedy,
     pub(super) stage: Stage,
-    /// Its member is to get its vote back.
+    /// The member is demoted, and will be promoted again.
     pub(super) is_demoted: bool,
     pub(super) began_ms: u64,
     pub(super) took_seconds: f32,
     /// The share of requests that failed or were slow, summed over its seconds.
     pub(super) cost_seconds: f32,
     pub(super) alternatives: Vec<(Remedy, String)>,
-    /// What happened, and when.
+    /// The events, with their times.
     pub(super) events: Vec<(u64, String)>,
     /// When this copy last changed, by this member's clock.
     #[serde(skip)]
@@ -91,7 +91,7 @@ impl RecoveryLog {
         self.0.values().rev()
     }
 
-    /// Those that were run to an end, the newest first.
+    /// The recoveries that ran to completion, newest first.
     pub(super) fn attempts(&self) -> impl Iterator<Item = &Record> + Clone {
         self.records()
             .filter(|it| matches!(it.stage, Stage::Helped | Stage::NoHelp | Stage::Failed))
@@ -116,8 +116,8 @@ impl RecoveryLog {
         Some(record)
     }
 
-    /// The id of the proposal of `best`, which is made unless it stands. An approved proposal must
-    /// be the one that the operator has read, so another remedy gets another id.
+    /// The id of the proposal of `best`, which is created unless it is already open. An approved
+    /// proposal must be the one that the operator has read, so another remedy gets another id.
     pub(super) fn propose(
         &mut self,
         cx: &FamilyContext<'_>,
@@ -171,7 +171,7 @@ impl RecoveryLog {
         self.close(now_ms, is_over, Stage::Withdrawn, "it is no longer the remedy to choose");
     }
 
-    /// Whether another member still judges a recovery that it began as the leader.
+    /// Whether another member is still evaluating a recovery that it began as the leader.
     pub(super) fn runs_elsewhere(&mut self, now_ms: u64) -> bool {
         let is_over = |it: &Record| {
             it.stage == Stage::Running && now_ms >= it.changed_ms + ABANDONED_AFTER_MS
@@ -190,8 +190,8 @@ impl RecoveryLog {
         }
     }
 
-    /// What has changed lately, what is still open, and the newest record, whose id the next
-    /// follows.
+    /// The recently changed records, the open ones, and the newest one, which determines the next
+    /// id.
     pub(super) fn news(&self, now_ms: u64) -> Vec<u8> {
         let newest = self.records().next().map(|it| it.id);
         let is_news = |it: &&Record| {

@@ -37,9 +37,9 @@ use crate::{
 
 /// The most recoveries that begin within an hour without approval.
 const RECOVERIES_PER_HOUR_MAX: usize = 12;
-/// How long a member is silent before anything is done: a restart takes less.
+/// The time for which a member must be silent before recovery acts. A restart takes less.
 const SILENT_FOR_MS: u64 = 120_000;
-/// How long a demoted member is well before it gets its vote back.
+/// The time for which a demoted member must be healthy before it is promoted again.
 const WELL_FOR_MS: u64 = 60_000;
 
 /// The family.

@@ -49,7 +49,7 @@ impl Remedy {
         })
     }
 
-    /// What to try for a symptom, in the order that holds while there is no record.
+    /// The remedies for a symptom, in the order that applies while there is no record.
     pub(super) const fn playbook(kind: SymptomKind) -> &'static [Self] {
         use Remedy::{Demote, MoveLeader, Rebuild, Replace, Throttle};
         match kind {
@@ -89,7 +89,8 @@ impl Remedy {
                 (MoveLeader { to: best.ok_or("no healthy voter could lead")?.id }, None)
             }
             Self::Throttle => (Throttle { millis: THROTTLE_MS }, Some(Throttle { millis: 0 })),
-            // Its vote comes back when it is well, however the demotion is judged.
+            // The member is promoted again once it is healthy, whatever the outcome of the
+            // demotion.
             Self::Demote => (Demote { member }, None),
             Self::Rebuild => (Rebuild { member }, None),
             Self::Replace => {

@@ -8,15 +8,15 @@ use super::{
 };
 use crate::{ClusterAction, FamilyContext, ObservedCluster, Series, Symptom, SymptomKind};
 
-/// How long a step's guard may refuse: the step before it takes a moment to show.
+/// The time for which a step's guard may refuse: the previous step takes a moment to show.
 const STEP_WAIT_MS: u64 = 10_000;
 /// After a pause of this length the steps that are left are dropped: their reason may be gone.
 const PAUSE_MS: u64 = 10_000;
-/// How long a remedy has to help after its last step.
+/// The time in which a remedy must help after its last step.
 const SETTLE_MS: u64 = 30_000;
-/// How long a rebuilt member has to get its vote.
+/// The time in which a rebuilt member must become a voter.
 const REBUILD_MS: u64 = 1_800_000;
-/// How long a symptom takes to show on a rebuilt member.
+/// The time that a symptom takes to show on a rebuilt member.
 const RELAPSE_MS: u64 = 12_000;
 /// A member's writes count as unavailable from this mean latency on, in seconds.
 const SLOW_WRITE: f64 = 0.1;
@@ -48,7 +48,7 @@ impl Harm {
 #[derive(Debug)]
 pub(super) struct Run {
     pub(super) id: u64,
-    /// How the step that was under way has ended.
+    /// The outcome of the running step.
     pub(super) outcome: Option<Result<(), String>>,
     todo: VecDeque<ClusterAction>,
     back: Option<ClusterAction>,
@@ -84,7 +84,7 @@ impl Run {
         }
     }
 
-    /// Goes on by one tick. Returns false when the recovery is over.
+    /// Advances by one tick. Returns false when the recovery is over.
     pub(super) fn advance(
         &mut self,
         cx: &mut FamilyContext<'_>,
@@ -151,7 +151,7 @@ impl Run {
         self.since_ms = now_ms;
     }
 
-    /// Whether it has helped; `None`: it is too early to say.
+    /// Whether the remedy has helped; `None` if that is not known yet.
     fn judge(&mut self, cx: &FamilyContext<'_>, record: &Record, harm: &Harm) -> Option<bool> {
         let waited_ms = cx.now_ms.saturating_sub(self.since_ms);
         let is_same = |it: &Symptom| {

@@ -20,7 +20,7 @@ impl Scene {
         Self { adviser, cluster, now_ms: 0, failing: None }
     }
 
-    /// The actions of so many seconds.
+    /// Runs for `seconds` and returns the actions.
     fn run(&mut self, seconds: u64) -> Vec<ClusterAction> {
         let mut actions = Vec::new();
         for _ in 0..seconds {

@@ -4,23 +4,23 @@ use std::time::Duration;
 
 use crate::KnobSpec;
 
-/// How often a leader sends heartbeats, in milliseconds.
+/// The leader's heartbeat interval, in milliseconds.
 pub const HEARTBEAT_INTERVAL: &str = "heartbeat-interval";
-/// How long a follower waits, in percent of the leader's longest recent silence.
+/// A follower's timeout, in percent of the leader's longest recent silence.
 pub const TIMEOUT_MARGIN: &str = "timeout-margin";
 /// The most proposals that a leader appends at once.
 pub const BATCH_ENTRIES: &str = "batch-entries";
-/// The most content of one append to a peer, in KiB.
+/// The largest payload of one append to a peer, in KiB.
 pub const APPEND_SIZE: &str = "append-size";
 /// The most unanswered appends to a peer.
 pub const INFLIGHT_APPENDS: &str = "inflight-appends";
-/// The most unanswered content to a peer, in KiB.
+/// The most unacknowledged payload in flight to a peer, in KiB.
 pub const INFLIGHT_SIZE: &str = "inflight-size";
 /// The shortest time between two writes of the log, in milliseconds.
 pub const LOG_SYNC_INTERVAL: &str = "log-sync-interval";
 /// The longest time between two checkpoints of the state, in seconds.
 pub const CHECKPOINT_INTERVAL: &str = "checkpoint-interval";
-/// How many entries accumulate before the log is compacted, in percent of `--snapshot-count`.
+/// The entries that accumulate before the log is compacted, in percent of `--snapshot-count`.
 pub const SNAPSHOT_COUNT: &str = "snapshot-count";
 /// The time until the next trough of the load, in seconds.
 pub const TROUGH_IN: &str = "trough-in";

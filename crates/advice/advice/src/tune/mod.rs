@@ -6,8 +6,8 @@
 //! | `tuning` | `tuning` | batch, window, log and snapshot settings, by experiment |
 //! | `forecast` | `forecast` | the time until the next trough of the load |
 //!
-//! [`knobs`] names the knobs and their bounds. The crate knows no clock, disk or socket, and not
-//! what a knob does: the member's host, node and core clamp every value again.
+//! [`knobs`] names the knobs and their bounds. The crate uses no clock, disk or socket, and does
+//! not know a knob's effect: the member's host, node and core clamp every value again.
 
 mod forecast;
 pub mod knobs;

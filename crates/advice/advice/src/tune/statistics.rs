@@ -1,4 +1,4 @@
-//! Summaries of samples. Those of an empty sample are 0.
+//! Summaries of samples. They are 0 for an empty sample.
 
 pub(crate) fn mean(values: &[f64]) -> f64 {
     values.iter().sum::<f64>() / values.len().max(1) as f64

@@ -1,9 +1,9 @@
 //! The family `timing`: a heartbeat interval that follows the round trip, and a timeout that stays
 //! close to the leader's longest silence.
 //!
-//! The core measures the silences and backs off after a false alarm. This family only says how
-//! often to send, and what margin to keep. A busy member keeps the configured timing, since its
-//! pauses are hard to foresee.
+//! The core measures the silences and backs off after a false alarm. This family only advises the
+//! heartbeat interval and the margin. A busy member keeps the configured timing, since its pauses
+//! are hard to predict.
 
 use std::time::Duration;
 
@@ -18,16 +18,16 @@ const BEATS_PER_ROUND_TRIP: u32 = 4;
 const MARGIN_PERCENT: u64 = 125;
 /// From this share of the CPUs on, a member counts as busy.
 const CPU_BUSY: f64 = 0.8;
-/// How long it then keeps the configured timing.
+/// The time for which a busy member keeps the configured timing.
 const BUSY_MS: u64 = 60_000;
 const ADVICE_MS: u64 = 30_000;
 
 /// The advised timing of elections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ElectionTiming {
-    /// How often the leader sends heartbeats.
+    /// The leader's heartbeat interval.
     pub heartbeat_interval: Duration,
-    /// How long a follower waits, in percent of the longest recent silence.
+    /// A follower's timeout, in percent of the longest recent silence.
     pub margin_percent: u64,
 }
 

@@ -1,4 +1,4 @@
-//! What concerns one process: its flags, clock, certificates and background work.
+//! The codes for one process: its flags, clock, certificates and background work.
 
 codes! {
     SETTING_DIFFERS = "setting-differs",

@@ -1,4 +1,4 @@
-//! Which compaction is due, and how far behind it is. Reads no file.
+//! Selects the compaction that is due, and measures the backlog. Reads no file.
 //!
 //! Levels fill from the bottom: the bottom level's size sets the targets of those above it, and
 //! level 0 is compacted into the highest level that has a target.
@@ -13,7 +13,7 @@ use crate::{
 
 /// The score of work that has just become due, and the pressure at which commits wait.
 pub(crate) const FULL: u16 = 1000;
-/// So many adjacent small segments are merged.
+/// This many adjacent small segments are merged.
 const SMALL_SEGMENTS: usize = 8;
 /// Deletions are pushed down once they are this fraction of the entries in their key range.
 const DELETION_SHARE: u64 = 8;
@@ -28,7 +28,7 @@ pub(crate) enum Work {
     Shrink(u8),
     /// A level's segment has to go to the next level.
     PushDown(u8, usize),
-    /// Adjacent segments of a level are written anew.
+    /// Adjacent segments of a level are rewritten.
     Rewrite(u8, Range<usize>),
 }
 
@@ -132,7 +132,8 @@ fn has_dense_deletions(tree: &Tree, place: Place, segment: &Segment) -> bool {
         && segment.tally.deletions * DELETION_SHARE >= older.saturating_add(segment.tally.entries)
 }
 
-/// From 0 to [`FULL`]. Level 0 tells for all levels, since the highest score is served first.
+/// From 0 to [`FULL`]. Level 0 is representative of all levels, since the highest score is served
+/// first.
 pub(crate) fn pressure(tree: &Tree, config: &LsmConfig) -> u16 {
     let excess = tree.runs_in(0).count().saturating_sub(2 * config.level0_runs);
     share(excess, 3 * config.level0_runs)

@@ -1,7 +1,7 @@
 //! A full compaction: pushes everything that was flushed before it down to the bottom level.
 //!
-//! It drains one level after the other, each of what was there when it reached that level. So it
-//! ends however fast new files come.
+//! It drains the levels in turn, each of the files that it had when the compaction reached it. So
+//! it ends however fast new files arrive.
 
 use super::due::Work;
 use crate::{

@@ -63,7 +63,7 @@ impl BlockBuilder {
 #[derive(Clone, Default)]
 pub(crate) struct Block {
     bytes: Bytes,
-    /// Where the entries end and the offsets of the restarts begin.
+    /// The offset at which the entries end and the restart offsets begin.
     entries_end: usize,
     restarts: usize,
 }
@@ -133,7 +133,7 @@ impl Block {
 pub(crate) struct BlockCursor {
     block: Block,
     key: Vec<u8>,
-    /// Where the entry begins, where its value begins, and where both end.
+    /// The offsets of the entry, of its value, and of their end.
     offset: usize,
     value_offset: usize,
     next_offset: usize,

@@ -34,9 +34,9 @@ pub(crate) struct RunCursor<'a> {
 }
 
 struct BlockReader {
-    /// How many more blocks go through the cache.
+    /// The number of further blocks that are read through the cache.
     cached_blocks: usize,
-    /// What was read ahead: the file's number, the offset and the bytes.
+    /// The read-ahead buffer: the file's number, the offset and the bytes.
     window: (u64, u64, Bytes),
 }
 
@@ -82,7 +82,7 @@ impl<'a> RunCursor<'a> {
         if moved == Some(true) && !self.is_last_block { Ok(true) } else { self.settle(moved) }
     }
 
-    /// Goes on from a move within a block until an entry is wanted, or none is left.
+    /// Continues after a move within a block until an entry is wanted, or none is left.
     fn settle(&mut self, mut moved: Option<bool>) -> Result<bool, Error> {
         loop {
             if let Some((index, wanted)) = &mut self.position {

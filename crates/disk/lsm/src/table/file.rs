@@ -35,7 +35,8 @@ pub(crate) struct TableFile {
     pub(crate) size_bytes: u64,
     pub(crate) root: BlockPointer,
     pub(crate) tally: Tally,
-    /// Whether a manifest that a crash may leave names the file. If not, it goes with this value.
+    /// Whether a manifest that a crash may leave names the file. If not, the file is deleted when
+    /// this value is dropped.
     pub(crate) is_listed: AtomicBool,
     damage: Mutex<Vec<Damage>>,
 }
@@ -48,7 +49,7 @@ pub(crate) struct Damage {
     pub(crate) what: &'static str,
 }
 
-/// Why a block could not be had.
+/// The reason why a block could not be read.
 pub(crate) enum Fault {
     Damaged(u64, &'static str),
     Io(io::Error),
@@ -60,7 +61,7 @@ impl Fault {
     }
 }
 
-/// What the newest entry for a key says.
+/// The result of looking up the newest entry for a key.
 pub(crate) enum Lookup {
     Absent,
     Deleted,
@@ -165,7 +166,7 @@ impl TableFile {
         self.report(Fault::Damaged(self.root.offset, "the index is malformed"), Span::ALL)
     }
 
-    /// Looks up `key`, whose hash is `hash`. `is_oldest` tells that no run lies below this file's.
+    /// Looks up `key`, whose hash is `hash`. `is_oldest` means that no run lies below this file's.
     pub(crate) fn get(&self, key: &[u8], hash: u64, is_oldest: bool) -> Result<Lookup, Error> {
         let root = self.root()?;
         let part = root.first_above(key).ok_or_else(|| self.malformed())?;

@@ -22,7 +22,7 @@ pub(crate) const HEADER: &[u8; 12] = b"QUORATET\x01\0\0\0";
 /// The largest key and value together: twice a peer's frame, since escaping may double a key.
 pub(crate) const PAIR_BYTES_MAX: usize = 128 << 20;
 
-/// Where a block lies, and its CRC-32C.
+/// A block's location and its CRC-32C.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct BlockPointer {
     pub(crate) offset: u64,
@@ -50,7 +50,7 @@ impl BlockPointer {
 /// The size of some entries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Tally {
-    /// Of keys and values, before prefix compression.
+    /// The size of keys and values, before prefix compression.
     pub(crate) bytes: u64,
     /// Puts and deletions.
     pub(crate) entries: u64,

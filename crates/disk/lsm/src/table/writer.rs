@@ -14,7 +14,7 @@ use crate::{
 
 /// Finished blocks are collected up to this size for one write.
 const WRITE_BYTES: usize = 256 << 10;
-/// How often one run may end a file early behind a stretch of deletions.
+/// The most files that one run may end early after a stretch of deletions.
 const EARLY_ENDS: usize = 4;
 
 /// Writes one sorted run, as files of bounded size. Dropped, it leaves its files unused.
@@ -87,7 +87,7 @@ fn out_of_order(directory: &Directory) -> Error {
 }
 
 struct FileWriter {
-    /// Complete but for the size and the root. Removes the file if the writer is dropped.
+    /// Complete except for the size and the root. Removes the file if the writer is dropped.
     table: TableFile,
     file: Box<dyn VfsFile>,
     /// Finished blocks that follow the `table.size_bytes` written ones.
@@ -95,7 +95,7 @@ struct FileWriter {
     data: BlockBuilder,
     index: BlockBuilder,
     root: BlockBuilder,
-    /// Of the keys under the current index block.
+    /// The hashes of the keys under the current index block.
     hashes: Vec<u64>,
     filters_stems: bool,
     /// The entries before the current data block, and before the current index block.

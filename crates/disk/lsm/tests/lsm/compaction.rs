@@ -1,4 +1,4 @@
-//! What compaction costs, what it gives back, and what happens without it.
+//! The cost of compaction, the space that it reclaims, and the behaviour without it.
 
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
-//! Jobs that are in the middle of their work while the engine goes on.
+//! Jobs that are paused in the middle of their work while the engine continues.
 //!
-//! The job's thread stops whenever it creates a table file, and goes on when the test says so. Only
-//! one thread runs at a time, so a seed gives one interleaving.
+//! The job's thread stops whenever it creates a table file, and continues when the test resumes it.
+//! Only one thread runs at a time, so a seed gives one interleaving.
 
 use std::{
     io,
@@ -23,7 +23,7 @@ use crate::workload::{Workload, content, dir, probe, settle, table_bytes};
 struct PausingVfs {
     inner: MemoryVfs,
     test_thread: ThreadId,
-    /// Tells that the job has stopped (true) or returned (false).
+    /// Signals that the job has stopped (true) or returned (false).
     paused: Sender<bool>,
     resume: Mutex<Receiver<()>>,
 }

@@ -103,11 +103,11 @@ pub(crate) struct Workload {
     pub(crate) model: Model,
     /// Jobs that are handed out and have not run.
     pub(crate) jobs: Vec<Flush>,
-    /// How many commits and replacements were begun; the table `meta` stores it.
+    /// The number of commits and replacements begun; the table `meta` stores it.
     pub(crate) commits: u64,
-    /// How many of them the engine has called durable.
+    /// The number of them that the engine has reported as durable.
     pub(crate) durable: u64,
-    /// How many the last flush covers.
+    /// The number that the last flush covers.
     flushing: u64,
     /// The model after each of them, if that is wanted.
     pub(crate) history: Option<Vec<Model>>,

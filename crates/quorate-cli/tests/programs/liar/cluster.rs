@@ -67,7 +67,7 @@ impl Cluster {
 
     fn kill(&mut self) {
         for mut server in self.servers.drain(..) {
-            // One that has ended needs no killing.
+            // The server may have exited already.
             let _ = server.kill();
             let _ = server.wait();
         }
@@ -95,8 +95,8 @@ impl Cluster {
         }
     }
 
-    /// Starts the liar anew. It claims this `command_version`, answers handshakes with `verdict`,
-    /// and may tell the others that they were removed.
+    /// Restarts the liar. It claims this `command_version`, answers handshakes with `verdict`, and
+    /// may notify the others that they were removed.
     pub(super) fn connect(&mut self, command_version: u8, verdict: Admission, removes: bool) {
         self.fall_silent();
         // A process that another test is starting may hold a copy of the old listener.
@@ -160,7 +160,7 @@ impl Cluster {
         let (one, other) = (self.inspect(0)?, self.inspect(1)?);
         let follows = |it: &RaftResponse| (it.term, it.leader) == (term.0, self.ids[2].0);
         if one.last != other.last {
-            // An honest leader levels the logs for the next attempt.
+            // An honest leader makes the logs equal for the next attempt.
             self.ctl(0, &["del", "none"]).ok()?;
         }
         let last =
@@ -191,13 +191,13 @@ impl Cluster {
         read().unwrap_or(0)
     }
 
-    /// How often a member has counted this `kind` for `peer`.
+    /// A member's count of anomalies of this `kind` for `peer`.
     pub(super) fn counted(&self, member: usize, peer: usize, kind: &str) -> u64 {
         let (peer, kind) = (format!("peer=\"{:x}\"", self.ids[peer].0), format!("kind=\"{kind}\""));
         self.metric(member, &["quorate_peer_anomalies_total", &peer, &kind])
     }
 
-    /// The most memory that an honest member has had.
+    /// The highest peak memory of the honest members.
     pub(super) fn peak_bytes(&self) -> u64 {
         let peak = |server: &Child| {
             let status = fs::read_to_string(format!("/proc/{}/status", server.id())).unwrap();

@@ -1,7 +1,7 @@
 //! A lying member meets two honest servers in accountable mode, over the real peer transport.
 //!
-//! The honest members must stay up, count what they refuse, commit once the liar is silent, and
-//! start again. `QUORATE_LIAR_MESSAGES` sets the number of random messages.
+//! The honest members must stay up, count the messages that they reject, commit once the liar is
+//! silent, and be able to restart. `QUORATE_LIAR_MESSAGES` sets the number of random messages.
 
 mod cluster;
 mod noise;
@@ -50,7 +50,7 @@ fn append(term: Term, prev: EntryId, entries: Vec<Entry>) -> Message<Vec<Entry>>
     Message::AppendEntries { term, prev, entries, commit: Index(0), round: 0 }
 }
 
-/// The liar leads and does `lie`, until the first member counts it as `kind` for `peer`.
+/// The liar leads and runs `lie`, until the first member counts it as `kind` for `peer`.
 #[track_caller]
 fn as_leader(
     cluster: &mut Cluster,
@@ -67,7 +67,7 @@ fn as_leader(
     });
 }
 
-/// Sends an empty state as the snapshot of entry `index`, with a head that says `held_bytes`.
+/// Sends an empty state as the snapshot of entry `index`, with a header that claims `held_bytes`.
 fn send_snapshot(cluster: &Cluster, term: Term, index: u64, held_bytes: u64) {
     let last = EntryId { term, index: Index(index) };
     let snapshot = SnapshotMeta { last, membership: Membership::of_voters(cluster.ids) };

@@ -37,7 +37,8 @@ impl Noise {
         self.pick(&[false, true])
     }
 
-    /// Mostly the present one, or the others would refuse most messages for their term alone.
+    /// Usually the current term. Otherwise the others would reject most messages for their term
+    /// alone.
     fn term(&mut self) -> Term {
         let other = self.pick(&[0, self.term + 1, self.term + 1, self.term.saturating_sub(1)]);
         Term(if self.random.draw().is_multiple_of(16) { other } else { self.term })

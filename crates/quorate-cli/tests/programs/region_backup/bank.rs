@@ -38,7 +38,8 @@ impl Drop for Closes<'_> {
 }
 
 impl Bank {
-    /// Transfers between accounts that are far apart, so that a backup reads them at different times.
+    /// Transfers between accounts that are far apart, so that a backup reads them at different
+    /// times.
     fn run(&self, client: &Client, teller: usize) {
         for step in (teller..).step_by(7).take_while(|_| !self.is_closed.load(SeqCst)) {
             let is_done = transfer(client, &account(step), &account(step + ACCOUNTS / 2));
@@ -79,7 +80,7 @@ fn restored(file: &str) -> Vec<i64> {
     (0..ACCOUNTS).map(balance).collect()
 }
 
-/// Asks for the safe point to be now, and returns what it becomes.
+/// Requests the current time as the safe point, and returns the resulting safe point.
 fn advance_safe_point(client: &Client) -> u64 {
     let request =
         pdpb::UpdateGcSafePointRequest { header: client.inner.header(), safe_point: client.now() };

@@ -28,7 +28,7 @@ impl Cluster {
         Self::start_on(size, flags, |_| {})
     }
 
-    /// The same, after `prepare` was given the flags that say who each member is.
+    /// The same, after `prepare` was given the flags that identify each member.
     pub(super) fn start_on(size: usize, flags: &str, prepare: impl Fn(&str)) -> Self {
         let home = tempfile::tempdir().unwrap();
         let ports: Vec<_> = (0..size).map(|_| free_ports()).collect();
@@ -136,7 +136,7 @@ impl Client {
         error.map_or_else(|| Ok((!not_found).then(|| string(&value))), Err)
     }
 
-    /// Locks one key with the settings of `txn`. Whether it did.
+    /// Locks one key with the settings of `txn`. Returns whether it succeeded.
     pub(super) fn prewrite(&self, txn: &pb::PrewriteRequest, key: &str, value: &str) -> bool {
         let request = |context, key| pb::PrewriteRequest {
             context,

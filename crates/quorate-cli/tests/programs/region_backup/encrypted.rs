@@ -1,4 +1,4 @@
-//! Encrypted backups of both APIs, asked for and on a schedule.
+//! Encrypted backups of both APIs, on demand and scheduled.
 
 use std::{fs, path::Path};
 
@@ -33,7 +33,7 @@ fn encrypted_backups_restore_with_their_key_and_damaged_ones_leave_nothing() {
     );
     let twice = ctl(&source, "snapshot save x --encrypt-to a.pub --encrypt-to b.pub").unwrap_err();
     assert!(twice.contains("more than once") && !home.join("x").exists(), "{twice}");
-    // The second flag ends a server that has accepted the first.
+    // The second flag stops a server that has accepted the first.
     let unused = run("server --backup-encrypt-to=a.pub --data-dir=a.pub/x").unwrap_err();
     assert!(unused.contains("--backup-encrypt-to needs --backup-dir"), "{unused}");
     let file = fs::read(home.join("keys.age")).unwrap();

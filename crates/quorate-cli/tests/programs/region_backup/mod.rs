@@ -316,7 +316,7 @@ fn import_and_schedule_speak_tls_with_an_authority_for_each_side() {
     });
 }
 
-/// How many keys each backup of regions in a directory has.
+/// The number of keys in each region backup in a directory.
 fn scheduled(dir: &Path) -> Vec<u64> {
     let paths = fs::read_dir(dir).into_iter().flatten().map(|entry| entry.unwrap().path());
     let paths = paths.filter(|path| path.extension().is_some_and(|it| it == "regions"));

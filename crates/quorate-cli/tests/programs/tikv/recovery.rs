@@ -29,7 +29,7 @@ fn lost_stores_are_recovered_from_and_set_aside_when_they_return() {
     let refusal = ctl(first, &["store", "recover", &ids[0].to_string(), "--yes"]).unwrap_err();
     assert!(refusal.contains("still answers"), "{refusal}");
 
-    // The member goes on without its store, so etcd keeps its majority.
+    // The member keeps running without its store, so etcd keeps its majority.
     stop(programs.remove(1));
     let away = members.home.path().join("away");
     fs::rename(members.store_dir(1), &away).unwrap();

@@ -2,7 +2,7 @@
 //!
 //! A compaction makes a deleted key look like one that never existed. A recovery must leave the
 //! first alone and apply the second, so the parent remembers deletions itself. A log that is full
-//! is dropped, and a recovery then keeps the writes that it cannot judge.
+//! is dropped, and a recovery then keeps the writes that it cannot decide on.
 
 use bytes::Bytes;
 

@@ -117,7 +117,7 @@ fn trim(space: &mut dyn SiteSpace, feed: &mut Feed, bytes_max: u64) {
     }
 }
 
-/// Checks a site's request for a cached prefix, and tells where the feed stands. From a
+/// Checks a site's request for a cached prefix, and returns the feed's position. From a
 /// linearizable view this is the whole answer to a request without writes.
 ///
 /// # Errors

@@ -1,4 +1,4 @@
-//! Who owns a prefix: how a grant begins, and the three ways in which it ends.
+//! Prefix ownership: how a grant begins, and the three ways in which it ends.
 
 use bytes::Bytes;
 

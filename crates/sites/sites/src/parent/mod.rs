@@ -1,4 +1,4 @@
-//! The parent: its sites (`roster`), who owns what (`grants`), the sites' writes (`stream`,
+//! The parent: its sites (`roster`), prefix ownership (`grants`), the sites' writes (`stream`,
 //! `stranded`, `deletions`), their caches (`feeds`) and their silence (`silence`).
 //!
 //! A site's request touches only that site's rows, so the cost of many sites adds up and no more.
@@ -59,7 +59,7 @@ pub fn status(view: &dyn SiteView, now_ms: u64) -> AdminReply {
     }
 }
 
-/// How far the parent's copy of a granted prefix may lag behind its owner.
+/// The most that the parent's copy of a granted prefix may lag behind its owner.
 pub(crate) fn lag_ms(view: &dyn SiteView, grant: &PrefixGrant, now_ms: u64) -> u64 {
     let complete_ms = site(view, &grant.site).map_or(0, |site| site.complete_ms);
     // A time in the future stems from a wrong clock, and vouches for nothing.

@@ -1,4 +1,4 @@
-//! Which sites there are, what each may be given, and what their clients ask for.
+//! The list of sites, the prefixes that each may be given, and their clients' requests.
 
 use std::collections::BTreeSet;
 

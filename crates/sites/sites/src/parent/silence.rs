@@ -1,8 +1,8 @@
-//! How long each site has been silent, by a member's monotonic clock.
+//! The duration of each site's silence, by a member's monotonic clock.
 //!
 //! The end of a term cannot be undone, so no wall clock decides it. A member counts from when it
 //! first saw a site's last renewal, which is after the site sent it. A member that restarts counts
-//! anew, so a term may end late, and never early.
+//! from zero, so a term may end late, and never early.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +27,7 @@ pub struct SilenceWatch {
 }
 
 impl SilenceWatch {
-    /// Looks at a state. `steady_ms` is a monotonic clock, read after `view` was taken.
+    /// Observes a state. `steady_ms` is a monotonic clock, read after `view` was taken.
     pub fn observe(&mut self, view: &dyn SiteView, steady_ms: u64) {
         let site = |site: SiteRecord| {
             let renewal = (site.renewals, site.renewed_ms);
@@ -57,7 +57,8 @@ impl SilenceWatch {
             let grants: Vec<_> = lapsed.take(LAPSES_AT_ONCE).collect();
             return (!grants.is_empty()).then_some(SiteChange::Lapse(LapsedGrants { grants }));
         }
-        // This command ends whatever the wall clock says, so both clocks must agree on all of it.
+        // This command ends every grant that has expired by the wall clock, so both clocks must
+        // agree on all of them.
         let due = grants::expired(view, now_ms);
         let is_agreed = due.iter().all(|grant| self.lapsed(grant.epoch).is_some());
         (is_agreed && !due.is_empty()).then_some(SiteChange::Expire(()))

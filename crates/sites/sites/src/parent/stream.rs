@@ -1,4 +1,5 @@
-//! The parent's half of the exchange: it takes a site's request, and tells the site what to hold.
+//! The parent's half of the exchange: it processes a site's request, and replies with the prefixes
+//! that the site should hold.
 
 use std::collections::BTreeSet;
 
@@ -109,9 +110,9 @@ fn take_holding(space: &mut dyn SiteSpace, site: &SiteRecord, held: &PrefixHoldi
     }
 }
 
-/// The reply of a parent that has forgotten what it told this site, as on an old copy of its
-/// directory. The request must then not be committed, which would hide that. `view` shows all that
-/// was committed before the request arrived.
+/// The reply of a parent that has lost state that it had sent to this site, as on an old copy of
+/// its directory. The request must then not be committed, which would hide that. `view` shows all
+/// that was committed before the request arrived.
 pub fn answer_if_rolled_back(view: &dyn SiteView, request: &SyncRequest) -> Option<SyncReply> {
     let site = site(view, &request.site).filter(|_| !view.makes(SiteBug::MissesRollback))?;
     let told = request.followed.filter(|mark| mark.nonce == site.nonce);
@@ -124,7 +125,8 @@ pub fn answer_if_rolled_back(view: &dyn SiteView, request: &SyncRequest) -> Opti
 }
 
 /// Answers `request` from a view that shows all that was committed before the request arrived, the
-/// request included. `now_ms` was read before the view. The reply carries about `bytes_max` of keys.
+/// request included. `now_ms` was read before the view. The reply carries about `bytes_max` of
+/// keys.
 pub fn answer(
     view: &dyn SiteView,
     request: &SyncRequest,
@@ -161,7 +163,7 @@ pub fn answer(
     reply
 }
 
-/// `room` is what the reply may still carry; `None` once it is full.
+/// `room` is the space left in the reply; `None` once it is full.
 fn offer(
     view: &dyn SiteView,
     site: &SiteRecord,

@@ -1,8 +1,8 @@
 //! `UnsafeDestroyRange`, which names no region.
 //!
 //! Clients send it to every store, and TiKV deletes from that store's engine. Here it goes through
-//! each region's log, so that replicas stay equal. Every store covers the whole range: covering only
-//! the regions that it leads would miss one whose leadership moves meanwhile.
+//! each region's log, so that replicas stay equal. Every store covers the whole range: covering
+//! only the regions that it leads would miss one whose leadership moves meanwhile.
 
 use quorate_tikv_proto::kvrpcpb::{Context, UnsafeDestroyRangeRequest, UnsafeDestroyRangeResponse};
 use quorate_tikv_txn::{CheckedRequest, KvMethod, KvResponse};
@@ -10,7 +10,7 @@ use quorate_tikv_txn::{CheckedRequest, KvMethod, KvResponse};
 use crate::TikvStore;
 
 const METHOD: KvMethod = KvMethod::UnsafeDestroyRange;
-/// How often a region is looked up again after it has moved or changed.
+/// The most lookups of a region after it has moved or changed.
 const ATTEMPTS_MAX: usize = 16;
 
 impl TikvStore {

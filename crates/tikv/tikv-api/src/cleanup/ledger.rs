@@ -1,4 +1,5 @@
-//! Which regions were written since the last pass, and which safe points the writes in flight passed.
+//! Tracks the regions written since the last pass, and the safe points that the writes in flight
+//! passed.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -17,7 +18,7 @@ pub(crate) struct WriteLedger(Arc<Mutex<Entries>>);
 
 #[derive(Debug, Default)]
 struct Entries {
-    /// How many transactional writes are in flight, by the safe point that they passed.
+    /// The number of transactional writes in flight, by the safe point that they passed.
     in_flight: BTreeMap<u64, usize>,
     written: BTreeMap<RegionId, Written>,
 }
@@ -32,8 +33,8 @@ pub(crate) struct LedgerEntry {
 }
 
 impl WriteLedger {
-    /// Enters a transactional write, and returns the safe point that it must pass. The point is read
-    /// under the lock, so a pass either sees the entry or began with a point that is no later.
+    /// Enters a transactional write, and returns the safe point that it must pass. The point is
+    /// read under the lock, so a pass either sees the entry or began with a point that is no later.
     pub(crate) fn transaction(
         &self,
         region: RegionId,

@@ -15,7 +15,7 @@ use quorate_tikv_txn::{KvMethod, KvRequest, KvResponse, memcomparable};
 
 use crate::{TikvStore, peers::context_of};
 
-/// How many locks are read at a time.
+/// The number of locks read per scan.
 const LOCKS_PER_SCAN: u32 = 256;
 
 impl TikvStore {

@@ -4,8 +4,8 @@
 //! region's locks below it and reports. Only when every key is covered does the point become
 //! *collectable*, because an unresolved lock needs its primary's commit record.
 //!
-//! A pass remembers what it found in each region, and every write notes its region. So an idle
-//! region without garbage is read once a leadership. After that it is woken only to confirm its
+//! A pass remembers its findings for each region, and every write notes its region. So an idle
+//! region without garbage is read once per leadership. After that it is woken only to confirm its
 //! leader for a new safe point.
 
 mod destroy;
@@ -29,7 +29,8 @@ pub(crate) use self::ledger::WriteLedger;
 use self::ledger::Written;
 use crate::{TikvStore, errors::Refusal, machine::span_of, scans::offload};
 
-/// How many regions a pass works on at a time. Each makes one step a tick, which paces the pass.
+/// The most regions that a pass works on at a time. Each makes one step a tick, which paces the
+/// pass.
 const CLEANED_REGIONS_MAX: usize = 16;
 
 #[derive(Default)]
@@ -52,7 +53,7 @@ struct Points {
     collectable: u64,
 }
 
-/// What a region held when it was last read. It stays true while the route does and nothing is
+/// The result of a region's last scan. It stays valid while the route is unchanged and nothing is
 /// written.
 #[derive(Clone, Copy, Debug)]
 struct Findings {

@@ -1,4 +1,4 @@
-//! What a region's leader does around a read or a write. `quorate-tikv-txn` lists the steps.
+//! The work of a region's leader around a read or a write. `quorate-tikv-txn` lists the steps.
 //!
 //! A [`Leadership`] belongs to one term and one range of a region, and every transactional request
 //! is bound to that term and range in the store. So an election, a split or a merge starts a new
@@ -20,7 +20,7 @@ use tokio::sync::oneshot;
 pub(crate) use self::timestamps::TimestampLimit;
 use crate::{TikvStore, errors::Refusal};
 
-/// How often a request starts over because the region has had another election.
+/// The most restarts of a request because of a new election in the region.
 const ELECTIONS_PER_REQUEST_MAX: usize = 3;
 /// A leadership without requests is forgotten after one to two such periods.
 const IDLE_PERIOD_MS: u64 = 30_000;
@@ -49,7 +49,7 @@ pub(crate) struct Leaderships(Mutex<Registry>);
 struct Registry {
     /// With whether a request has used it in this idle period.
     current: BTreeMap<RegionId, (Arc<Leadership>, bool)>,
-    /// Those with lock waits, also replaced ones.
+    /// The leaderships that have lock waits, including replaced ones.
     waiting: Vec<Arc<Leadership>>,
     period_ends_ms: u64,
 }
@@ -140,7 +140,8 @@ impl TikvStore {
             return Ok(known);
         }
         let term = Some(self.view(route).await?.term);
-        // An earlier leader may have collected garbage below a safe point that is news here.
+        // An earlier leader may have collected garbage below a safe point that this store does not
+        // know yet.
         Box::pin(self.agent.refresh_safe_point()).await?;
         let state = Mutex::new(LeaderState {
             manager: ConcurrencyManager::with(self.config.bugs),

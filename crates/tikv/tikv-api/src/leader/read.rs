@@ -15,7 +15,7 @@ const INLINE_RESPONSE_BYTES_MAX: usize = 256 << 10;
 /// The largest response. A scan that needs more fails, since a client would take a shortened one
 /// for the end of the region.
 const RESPONSE_BYTES_MAX: usize = 128 << 20;
-/// How many prewrites in flight a read waits for before it reports the lock to its client.
+/// The most in-flight prewrites that a read waits for before it reports the lock to its client.
 const PREWRITE_WAITS_MAX: usize = 16;
 
 impl TikvStore {

@@ -7,9 +7,10 @@ use crate::{TikvStore, errors::Refusal};
 
 /// The bits of a timestamp below its milliseconds.
 const LOGICAL_BITS: u32 = 18;
-/// How far a timestamp may be ahead of the estimate of placement's clock.
+/// The most that a timestamp may be ahead of the estimate of placement's clock.
 const ALLOWANCE_MS: u64 = 500;
-/// How long the estimate runs on the local clock. A later timestamp needs a fresh one to compare.
+/// The longest time for which the estimate is extrapolated with the local clock. A later timestamp
+/// needs a fresh one to compare.
 const ESTIMATE_MS_MAX: u64 = 10_000;
 
 /// The newest timestamp from placement, and the monotonic milliseconds at which it came.

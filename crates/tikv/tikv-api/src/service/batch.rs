@@ -30,13 +30,13 @@ use quorate_tikv_txn::KvRequest;
 use super::{REQUEST_FIELDS_MAX, TikvService, count_fields, not_served};
 use crate::budget::ClientBudget;
 
-/// A stream is not read while so many of its requests are unanswered.
+/// A stream is not read while this many of its requests are unanswered.
 const IN_FLIGHT_MAX: usize = 4096;
-/// The most requests in one message. The Go client sends 128 unless it is told otherwise.
+/// The most requests in one message. The Go client sends 128 by default.
 const BATCH_REQUESTS_MAX: usize = 16_384;
 /// A message of responses ends with the one that takes it over this size.
 const BATCH_RESPONSE_BYTES: usize = 1 << 20;
-/// About what a request in flight takes beside its keys and values.
+/// The approximate memory of a request in flight, beyond its keys and values.
 const REQUEST_OVERHEAD_BYTES: usize = 2048;
 
 pub(super) struct BatchStream {

@@ -36,8 +36,8 @@ pub(super) async fn drive<F: Future>(store: &StoreHandle, mut call: Pin<&mut F>)
     .await
 }
 
-/// The tasks of one runtime that are to be woken. Waking a task from outside its runtime costs a
-/// system call, and from inside none.
+/// The tasks of one runtime that need waking. Waking a task from outside its runtime costs a system
+/// call, and from inside none.
 struct Mailbox {
     runtime: Handle,
     tasks: Mutex<Vec<Waker>>,

@@ -27,11 +27,11 @@ use crate::{TikvStore, UnknownOutcome, budget::ClientBudget, errors::described};
 /// The largest request. Well above the largest entry, so that an oversized write gets TiKV's error,
 /// and a batch of several large ones does not end its stream.
 const REQUEST_BYTES_MAX: usize = 64 << 20;
-/// The most keys, pairs or mutations in a request, or in a batch of them. Each takes about 100 bytes
-/// once decoded, however few it took on the wire.
+/// The most keys, pairs or mutations in a request, or in a batch of them. Each takes about 100
+/// bytes once decoded, however few it took on the wire.
 const REQUEST_FIELDS_MAX: usize = 1 << 20;
 
-/// What a method of `tikvpb.Tikv` does here.
+/// The handling of a `tikvpb.Tikv` method.
 #[derive(Clone, Copy, Debug)]
 enum Handler {
     Kv(KvMethod),
@@ -67,7 +67,7 @@ struct TikvService {
     feedbacks: AtomicU64,
 }
 
-/// What [`tikv_service`] serves, for a server that listens before its store is open.
+/// The methods of [`tikv_service`], for a server that listens before its store is open.
 pub fn tikv_service_spec() -> ServiceSpec {
     let spec = |(path, handler): &'static (String, Handler)| {
         if matches!(handler, Handler::BatchCommands) {

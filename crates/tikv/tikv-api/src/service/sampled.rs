@@ -1,4 +1,4 @@
-//! Executes a client's request, and tells the request sampler of it.
+//! Executes a client's request, and reports it to the request sampler.
 
 use bytes::Bytes;
 use quorate_rpc::{ClientConnection, sampling::SampledApi};

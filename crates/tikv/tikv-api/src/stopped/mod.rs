@@ -2,7 +2,7 @@
 //!
 //! A key's version rises with every split and merge, so of two replicas that have a key, the one
 //! with the higher version, and then the later entry, is newer. Each range is read from its newest
-//! replicas that can be read to the end. Whatever falls short of that is named.
+//! replicas that can be read to the end. Every range that falls short of that is reported.
 
 #[cfg(test)]
 mod tests;
@@ -27,7 +27,7 @@ use quorate_tikv_txn::{FinalState, KeySpan};
 use self::view::{EqualReplicas, JoinedRanges};
 use crate::machine::span_of;
 
-/// How a range falls short.
+/// The kind of data that a range lacks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RangeShortfall {
     /// No store has a replica.
@@ -45,7 +45,7 @@ pub enum RangeShortfall {
 pub struct RangeReport {
     /// The region keys; `None` for placement, which has the keyspaces' names.
     pub span: Option<KeySpan>,
-    /// What it lacks.
+    /// The data that the range lacks.
     pub shortfall: RangeShortfall,
 }
 
@@ -103,9 +103,9 @@ struct Candidate<'a> {
 pub struct StoppedRegions {
     ranges: JoinedRanges,
     placement: Option<EqualReplicas>,
-    /// Where the regions start, in ascending order and without the first.
+    /// The regions' start keys, in ascending order and without the first.
     pub boundaries: Vec<Bytes>,
-    /// What is or may be lacking. Neighbours with the same shortfall are joined.
+    /// The ranges that lack data, or may lack it. Neighbours with the same shortfall are joined.
     pub reports: Vec<RangeReport>,
 }
 

@@ -66,7 +66,8 @@ fn old_versions_go_without_further_writes() {
 
 #[test]
 fn collection_resolves_the_locks_of_dead_clients() {
-    // The protocol, whether the secondary is prewritten, whether the primary commits, the value left.
+    // The protocol, whether the secondary is prewritten, whether the primary commits, the value
+    // left.
     for (protocol, is_complete, commits, value) in [
         (Protocol::TwoPhase, true, true, "new"),
         (Protocol::TwoPhase, true, false, "old"),
@@ -108,7 +109,8 @@ fn collection_rolls_back_an_async_commit_that_fell_back() {
 fn deposed_leader_does_not_report_its_region_as_resolved() {
     on_two_regions(short_life(), async |cluster, client| {
         let ([deposed, second, third, fourth], m) = (STORES, key("m"));
-        // Placement's leader hears all stores, and has no replica of the region of "m".
+        // Placement's leader receives messages from all stores, and has no replica of the region of
+        // "m".
         while let Some(leader) = cluster.tikv(deposed).unwrap().agent.leader().or(Some(deposed))
             && leader != fourth
         {

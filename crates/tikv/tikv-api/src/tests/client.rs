@@ -22,7 +22,7 @@ use quorate_tikv_txn::{KvRequest, KvResponse, memcomparable};
 use super::cluster::{Cluster, STORES};
 use crate::{TikvStore, peers::context_of};
 
-/// How often a step is tried before the client gives up.
+/// The number of attempts of a step before the client gives up.
 pub(super) const ATTEMPTS: u64 = 12;
 
 /// A region and the store of its leader.
@@ -186,7 +186,8 @@ impl Client {
         None
     }
 
-    /// Removes `lock` if its transaction has ended or expired. A reader gives its `caller_start_ts`.
+    /// Removes `lock` if its transaction has ended or expired. A reader gives its
+    /// `caller_start_ts`.
     pub(super) async fn resolve(&self, lock: &LockInfo, caller_start_ts: u64) -> Option<Action> {
         let (current_ts, start_version) = (self.timestamp().await, lock.lock_version);
         let is_expired = (start_version >> 18) + lock.lock_ttl < current_ts >> 18;

@@ -1,4 +1,5 @@
-//! Four stores with their agents. Time moves in steps of a millisecond, and a seed decides the rest.
+//! Four stores with their agents. Time moves in steps of a millisecond, and a seed decides the
+//! rest.
 
 use std::{
     cell::{Cell, RefCell},
@@ -50,7 +51,7 @@ pub(super) struct Settings {
     pub(super) seed: u64,
     pub(super) bugs: Injection,
     pub(super) gc_life_time_ms: u64,
-    /// Whether placement's scheduler splits, merges and moves regions by itself.
+    /// Whether placement's scheduler splits, merges and moves regions automatically.
     pub(super) schedules: bool,
 }
 
@@ -60,7 +61,7 @@ impl Default for Settings {
     }
 }
 
-/// What is wrong with the cluster. Tests change it as they go.
+/// The faults injected into the cluster. Tests change it as they go.
 #[derive(Default)]
 pub(super) struct Faults {
     /// Packets from the first store to the second are lost.
@@ -70,7 +71,7 @@ pub(super) struct Faults {
     pub(super) stalled: BTreeSet<StoreId>,
     /// These stores' [`TikvStore`]s get no ticks.
     pub(super) unticked: BTreeSet<StoreId>,
-    /// One in so many packets and requests is lost, one is late and one packet is repeated.
+    /// One in this many packets and requests is lost, one is late and one packet is repeated.
     pub(super) odds: u64,
 }
 
@@ -265,7 +266,7 @@ impl Cluster {
         self.within(patience_ms, answer).await?.ok().filter(|_| !is_lost)
     }
 
-    /// Gives an order to a store, and says whether it was carried out.
+    /// Gives an order to a store, and returns whether it was carried out.
     pub(super) async fn order(
         &self,
         store: StoreId,
@@ -290,7 +291,7 @@ impl Cluster {
         self.hosts.borrow()[&store].clock.skew_ms.store(skew_ms, Relaxed);
     }
 
-    /// Gives `store` news of its connection to `other`.
+    /// Notifies `store` of an event of its connection to `other`.
     pub(super) fn link(&self, store: StoreId, other: StoreId, event: LinkEvent) {
         if let Some(tikv) = self.tikv(store).filter(|_| store != other) {
             tikv.handle.link(other, event);

@@ -1,4 +1,4 @@
-//! What the clients of a simulation saw, and the checks of snapshot isolation.
+//! The history that a simulation's clients observed, and the checks of snapshot isolation.
 
 use std::collections::BTreeMap;
 
@@ -97,7 +97,8 @@ fn check_cycles(history: &[Record]) -> Result<(), String> {
         },
     };
     let verdict = cycles::check(&history.iter().map(operation).collect::<Vec<_>>()).unwrap();
-    // `check_real_time` covers cycles through real time, of which those with write skew are allowed.
+    // `check_real_time` covers cycles through real time, of which those with write skew are
+    // allowed.
     let found = verdict.findings().iter().find(|it| !matches!(it.rule, Rule::G2 | Rule::GRealTime));
     found.map_or(Ok(()), |finding| Err(format!("{finding:?}")))
 }

@@ -1,4 +1,4 @@
-//! What a leader guarantees: `max_ts`, locks in memory, lock waits, and refusals.
+//! A leader's guarantees: `max_ts`, locks in memory, lock waits, and refusals.
 
 use std::{rc::Rc, sync::Arc};
 
@@ -36,7 +36,7 @@ pub(super) fn on_two_regions<T>(
     })
 }
 
-/// What happens between a read and the prewrite of an older transaction.
+/// The event between a read and the prewrite of an older transaction.
 #[derive(Clone, Copy, Debug)]
 enum Change {
     Nothing,

@@ -192,8 +192,8 @@ fn response_over_128_mib_is_an_error() {
     });
 }
 
-/// Serves the first store on a socket. The cluster stands still meanwhile, so no request that
-/// needs the store is answered.
+/// Serves the first store on a socket. The cluster is paused meanwhile, so no request that needs
+/// the store is answered.
 fn over_grpc(cluster: &Cluster, test: impl AsyncFnOnce(SendRequest<Bytes>)) {
     let service = tikv_service(second_service(cluster, TikvConfig::default()));
     let listen = vec!["127.0.0.1:0".parse().unwrap()];

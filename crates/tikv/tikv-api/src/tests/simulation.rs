@@ -1,9 +1,9 @@
 //! Bank and list-append transactions under crashes, partitions, clock jumps, splits, merges, moves
 //! and garbage collection.
 //!
-//! `QUORATE_TXN_SEEDS=100..200 cargo test -p quorate-tikv-api seeds_show -- --nocapture` runs other seeds.
-//! With `QUORATE_TXN_COUNT=1000000` it runs crowded seeds on all cores until so many transactions
-//! have committed.
+//! `QUORATE_TXN_SEEDS=100..200 cargo test -p quorate-tikv-api seeds_show --
+//! --nocapture` runs other seeds. With `QUORATE_TXN_COUNT=1000000` it runs crowded seeds on all
+//! cores until that many transactions have committed.
 
 use std::{
     cell::{Cell, RefCell},
@@ -30,7 +30,7 @@ use super::{
 const ACCOUNTS: [&str; 6] = ["a0", "a1", "a2", "a3", "a4", "a5"];
 const LISTS: [&str; 10] = ["l0", "l1", "l2", "l3", "l4", "l5", "l6", "l7", "l8", "l9"];
 const CLIENTS: usize = 6;
-/// A crowded seed has so many groups of clients. They share the stores' rounds, which cost more
+/// A crowded seed has this many groups of clients. They share the stores' rounds, which cost more
 /// than the transactions of one group.
 const CROWD_GROUPS: usize = 16;
 const FAULTS_END_MS: u64 = 6_000;
@@ -38,7 +38,7 @@ const FAULTS_END_MS: u64 = 6_000;
 /// A group of clients with keys of its own, which lie between those of the other groups.
 struct Simulation {
     cluster: Rc<Cluster>,
-    /// What its keys end with. The first group has nothing there.
+    /// The suffix of its keys. It is empty for the first group.
     suffix: String,
     history: RefCell<Vec<Record>>,
     /// Crashes, splits, merges and moves that were carried out.
@@ -119,7 +119,7 @@ impl Simulation {
         Some(())
     }
 
-    /// Reads and buffers. Says whether there is something to commit.
+    /// Reads and buffers. Returns whether there is something to commit.
     async fn prepare(
         &self,
         client: &Client,
@@ -284,7 +284,7 @@ impl Simulation {
         let client = Client::new(&self.cluster);
         let collects = self.cluster.settings.gc_life_time_ms < FAULTS_END_MS;
         let end_ts = client.timestamp().await;
-        // Before the last read, so that it shows what the collection of dead clients' locks did.
+        // Before the last read, so that it shows the effect of collecting dead clients' locks.
         while collects && self.cluster.tikv(STORES[0]).unwrap().agent.gc_safe_point() < end_ts {
             client.timestamp().await;
             self.cluster.wait(200).await;
@@ -334,7 +334,7 @@ fn describe(counts: [usize; 7]) -> String {
         .join(" ")
 }
 
-/// Runs and checks a seed. Returns what is [`COUNTED`].
+/// Runs and checks a seed. Returns the counts named in [`COUNTED`].
 fn check_seed(seed: u64, groups: usize) -> [usize; 7] {
     let (histories, [crashes, splits, merges, moves]) =
         simulate(seed, groups, Injection::default());

@@ -23,7 +23,7 @@ pub(super) enum Protocol {
     OnePhase,
 }
 
-/// What the program is told.
+/// The outcome that the application sees.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ending {
     Committed(u64),
@@ -138,7 +138,7 @@ impl Transaction<'_> {
         }
     }
 
-    /// Prewrites keys of one region. The error is what it means for the transaction.
+    /// Prewrites keys of one region. The error is the transaction's resulting outcome.
     pub(super) async fn prewrite(&self, keys: &[Bytes]) -> Result<PrewriteResponse, Ending> {
         let is_in_doubt = Cell::new(false);
         for attempt in 0..ATTEMPTS {
@@ -185,7 +185,8 @@ impl Transaction<'_> {
         if is_in_doubt.get() { Ending::Unknown } else { Ending::Failed }
     }
 
-    /// Goes as far as a client does before it answers its program. Also says whether locks are left.
+    /// Runs up to the point at which a client answers its application. Also returns whether locks
+    /// are left.
     pub(super) async fn decide(&self) -> (Ending, bool) {
         let mut batches: BTreeMap<_, Vec<Bytes>> = BTreeMap::new();
         for key in &self.keys {

@@ -1,6 +1,6 @@
 //! A member's next step towards an open store.
 //!
-//! A store runs only after the table says that its directory was created. So a directory that is
+//! A store runs only after the table records that its directory was created. So a directory that is
 //! empty despite that mark may have held votes, and the member needs a new store id. A store whose
 //! files are whole has kept its promises, and is safe to run after any absence, under any member.
 
@@ -16,7 +16,7 @@ use crate::{FoundStore, StoreClaim, StoreNeed, StoreObstacle};
 /// The most stores that begin with the first regions.
 const FOUNDERS_MAX: usize = 3;
 
-/// What a member has observed. Nothing of it is older than the start of its process.
+/// A member's observations. None is older than the start of its process.
 #[derive(Clone, Copy, Debug)]
 pub struct MemberStart<'a> {
     /// The store table, once the stores are founded.
@@ -33,7 +33,7 @@ pub struct MemberStart<'a> {
     pub counted: Option<u64>,
 }
 
-/// One step. The member observes anew after each.
+/// One step. The member observes again after each.
 #[derive(Debug, PartialEq, Eq)]
 pub enum StartStep {
     /// Make the store table.

@@ -1,4 +1,4 @@
-//! What an operator does, by the documented remedies alone.
+//! A simulated operator, which uses only the documented remedies.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -71,7 +71,7 @@ impl World {
     }
 
     /// `store recover`. A refounded region keeps its other survivors as learners, and reads from
-    /// them what its voter cannot.
+    /// them the data that its voter cannot read.
     fn recover(&mut self, holders: &mut [BTreeSet<u32>], serves: &mut [bool]) {
         let open = (1..=self.table.last_id).filter(|store| self.host(*store).is_some());
         let stores: BTreeSet<_> = open.map(StoreId).collect();

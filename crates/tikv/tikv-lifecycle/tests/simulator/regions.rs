@@ -10,7 +10,7 @@ use crate::world::{Bug, Directory, Violation, World};
 pub(crate) const REGIONS: usize = 3;
 pub(crate) const KEYS: usize = 3;
 
-/// What a region has committed. A value is the index of its write.
+/// A region's committed state. A value is the index of its write.
 #[derive(Clone, Debug)]
 pub(crate) struct Region {
     pub(crate) voters: BTreeSet<u32>,

@@ -1,4 +1,4 @@
-//! The machines, their faults, and what a server process does with each decision.
+//! The machines, their faults, and a server process's handling of each decision.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -27,7 +27,7 @@ pub(crate) enum Bug {
     RetirementIsFinal,
     /// A store opens from any copy of its files.
     OldCopyRuns,
-    /// A damaged replica is deleted although no whole one is left.
+    /// A damaged replica is deleted although no intact one is left.
     RepairUnchecked,
 }
 

@@ -1,4 +1,4 @@
-//! What operators ask about balance: the load, the scheduler's settings, and draining a store.
+//! Operators' requests about balance: the load, the scheduler's settings, and draining a store.
 
 use std::{
     cmp::Reverse,
@@ -19,12 +19,12 @@ use crate::PdError;
 /// A region that is not idle, with the store that leads it.
 pub(crate) type ActiveRegion = (Arc<RegionDescriptor>, Option<StoreId>, LoadRates);
 
-/// How far a drain has come.
+/// The progress of a drain.
 pub(crate) struct DrainStatus {
     pub(crate) stage: StoreStage,
     pub(crate) replicas: usize,
     pub(crate) leaders: usize,
-    /// What keeps it from finishing, as far as this store can tell.
+    /// The obstacle to its completion, as far as this store knows.
     pub(crate) obstacle: Option<String>,
 }
 
@@ -101,7 +101,7 @@ impl Core {
         regions
     }
 
-    /// The settings as this store last heard of them.
+    /// The latest settings known to this store.
     pub(crate) fn known_settings(&self) -> SchedulerSettings {
         self.state.lock().catalog.scheduler
     }
@@ -169,7 +169,7 @@ impl Core {
         Ok(DrainStatus { stage, replicas, leaders: state.table.counts(store).leaders, obstacle })
     }
 
-    /// What keeps a drain that has begun from finishing.
+    /// The obstacle that keeps a running drain from finishing.
     pub(super) fn stuck_drain(&self, state: &State, store: StoreId) -> Option<String> {
         if state.catalog.stage(store) != StoreStage::Draining || state.table.replicas_on(store) == 0
         {

@@ -14,13 +14,13 @@ use super::{
 };
 use crate::PdError;
 
-/// How many calls of one store wait for an answer.
+/// The most calls of one store that wait for a reply.
 const PENDING_CALLS_MAX: usize = 1 << 16;
 
 /// The region of a call that is for a store.
 const NO_REGION: RegionId = RegionId(0);
 
-/// How long one attempt of a call waits, and how long all do together.
+/// The timeouts of one attempt of a call, and of all attempts together.
 #[derive(Clone, Copy)]
 struct Timeouts {
     attempt: Duration,

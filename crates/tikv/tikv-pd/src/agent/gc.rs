@@ -12,7 +12,7 @@ use quorate_tikv_region::PLACEMENT_REGION;
 use super::{Core, State, message::Message, unexpected_reply};
 use crate::PdError;
 
-/// The safe point advances so many times in one life time.
+/// The safe point advances this many times in one life time.
 const STEPS_PER_LIFE_TIME: u32 = 10;
 /// It advances at least so often, so that restarts can't keep a long life time from passing.
 const STEP_INTERVAL_MAX: Duration = Duration::from_mins(1);
@@ -24,7 +24,7 @@ const RESOLVED_BYTES_MAX: usize = 256 << 10;
 pub(super) struct Resolved {
     point: u64,
     coverage: KeyCoverage,
-    /// Where the next message to the leader begins.
+    /// The start key of the next message to the leader.
     next_key: Bytes,
 }
 
@@ -51,7 +51,7 @@ impl Core {
         safe_points(self.read(PlacementQuery::Catalog).await?)
     }
 
-    /// Announces a client's safe point. From now on it does not advance by itself.
+    /// Announces a client's safe point. From now on it does not advance automatically.
     pub(crate) async fn announce(self: &Arc<Self>, point: u64) -> Result<SafePoints, PdError> {
         self.check_past("safe point", point).await?;
         let now_s = self.proven_seconds();
@@ -59,7 +59,7 @@ impl Core {
         safe_points(self.write(command).await?)
     }
 
-    /// Holds the safe point at `point` for `ttl_s` seconds; 0 lets it go.
+    /// Holds the safe point at `point` for `ttl_s` seconds; 0 releases it.
     pub(crate) async fn hold_safe_point(
         self: &Arc<Self>,
         service: Bytes,
@@ -105,8 +105,8 @@ impl Core {
         self.send(leader, Message::Resolved { point: *point, ranges });
     }
 
-    /// Tells the pace where the safe point would be by the time alone. Every store does so, since
-    /// any may lead next. After a start the pace begins at the point that was last announced.
+    /// Feeds the pace with the safe point that follows from the time alone. Every store does so,
+    /// since any may lead next. After a start the pace begins at the point that was last announced.
     pub(super) fn pace_safe_point(&self, state: &mut State) {
         let life_time = self.gc_life_time(state).filter(|_| state.catalog.revision > 0);
         let Some(life_time) = life_time else { return };
@@ -119,7 +119,8 @@ impl Core {
         state.pace.note(before(time_ms, life_time).max(announced_ms), life_time, now.elapsed);
     }
 
-    /// While no point was ever announced, only the timestamps' bound tells of the time before.
+    /// Until a point has been announced, the timestamp bound is the only record of the earlier
+    /// time.
     pub(super) fn pace_from_bound(&self, state: &mut State, bound: u64) {
         if let Some(life_time) = self.gc_life_time(state)
             && state.catalog.gc.announced == 0

@@ -21,21 +21,21 @@ use quorate_tikv_region::{PLACEMENT_REGION, RegionDescriptor, RegionId, ReplicaI
 
 use super::{Core, PdAgent, State};
 
-/// How long a store is silent before it is reported, with its regions.
+/// The time for which a store must be silent before it is reported, with its regions.
 const DOWN_GRACE: Duration = Duration::from_secs(5);
 /// The same for placement's leader.
 const LEADERLESS_GRACE: Duration = Duration::from_secs(10);
 /// The time that the scheduler has to add replicas after the stores or the settings have changed.
 const REPAIR_GRACE: Duration = Duration::from_mins(1);
-/// How long a plan or a pass of garbage collection may make no progress.
+/// The time for which a plan or a garbage collection pass may make no progress.
 pub(super) const STALL_GRACE: Duration = Duration::from_mins(5);
-/// A service is reported when it keeps the safe point back by so many life times.
+/// A service is reported when it keeps the safe point back by this many life times.
 const HELD_LIFE_TIMES: u32 = 2;
 /// Timestamps that are further ahead of the clock are reported.
 const AHEAD_MS_MIN: u64 = 60_000;
-/// How many regions or stores one finding names.
+/// The most regions or stores that one finding names.
 const NAMED_MAX: usize = 8;
-/// How many regions with differing checksums are remembered.
+/// The most regions with differing checksums that are remembered.
 const DIVERGED_KEPT_MAX: usize = 64;
 
 /// Since when the things have been as they are.
@@ -45,7 +45,7 @@ pub(super) struct HealthWatch {
     pub(super) settings_since: Duration,
     /// The collectable point, and when it last moved or had nothing to wait for.
     collected: (u64, Duration),
-    /// The two replicas that differed. The entry goes when either is replaced.
+    /// The two replicas that differed. The entry is removed when either is replaced.
     diverged: BTreeMap<RegionId, [ReplicaId; 2]>,
 }
 

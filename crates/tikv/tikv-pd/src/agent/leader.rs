@@ -1,4 +1,4 @@
-//! PD's leader: its reads and writes of the placement region, and what it writes unasked.
+//! PD's leader: its reads and writes of the placement region, and its background writes.
 
 use std::{sync::Arc, time::Duration};
 
@@ -12,10 +12,10 @@ use quorate_tikv_store::{RegionRoute, RegionView, StoreHandle};
 use super::{Core, State, calls::unreadable, message::Message, task, unexpected_reply};
 use crate::PdError;
 
-/// How long the leader leaves the stores' records alone after one was refused.
+/// The pause in the leader's updates of store records after one was refused.
 const REFUSAL_PAUSE: Duration = Duration::from_mins(1);
 
-/// The leader's unasked writes. One is in flight at a time.
+/// The leader's background writes. One is in flight at a time.
 #[derive(Default)]
 pub(super) struct Duties {
     is_busy: bool,
@@ -95,8 +95,8 @@ impl Core {
         }
     }
 
-    /// Loads a new term's state, or starts the next write that is due. A failure is met again by
-    /// the next pass.
+    /// Loads a new term's state, or starts the next write that is due. After a failure the next
+    /// pass tries again.
     pub(super) fn do_duties(self: &Arc<Self>) {
         let mut state = self.state.lock();
         let Some(term) = state.leading_term().filter(|_| !state.duties.is_busy) else { return };

@@ -1,4 +1,4 @@
-//! What TiKV's service on the same store asks of the agent.
+//! The agent's interface for the TiKV service on the same store.
 
 use std::{sync::Arc, time::Duration};
 
@@ -31,7 +31,7 @@ impl PdAgent {
         Some((route.region, route.leader?.store()))
     }
 
-    /// Brings this agent's safe points up to what placement has stored, by a linearizable read.
+    /// Updates this agent's safe points to those that placement has stored, by a linearizable read.
     pub async fn refresh_safe_point(&self) -> Result<(), PdError> {
         let PlacementReply::Catalog(catalog) = self.core.read(PlacementQuery::Catalog).await?
         else {

@@ -1,4 +1,4 @@
-//! What agents say to each other. Any message may be lost, repeated or delayed.
+//! The messages between agents. Any message may be lost, repeated or delayed.
 //!
 //! The order of fields and variants is part of the format; a new variant goes last.
 
@@ -47,7 +47,7 @@ pub(super) enum Message {
     Return(Ticket, Result<Outcome, PdError>),
     /// A client waits for this region's election.
     Hurry(RegionId),
-    /// A client's operator holds these regions, or has failed and lets them go.
+    /// A client's operator holds these regions, or has failed and releases them.
     Manual {
         regions: BTreeSet<RegionId>,
         holds: bool,
@@ -59,7 +59,7 @@ pub(super) enum Message {
     },
     /// For the receiver's listeners.
     Program(Bytes),
-    /// What the sender has served in the last second.
+    /// The load that the sender has served in the last second.
     Load(StoreLoadReport),
     /// Asks for a `Status`, with the sender's incarnation and monotonic time. From feature level 5.
     Probe(u64, Duration),

@@ -23,11 +23,11 @@ use super::{Core, PdAgent, message::Message};
 
 /// More threads than these share shards.
 const SHARDS: usize = 32;
-/// How many regions one shard tells apart in a window.
+/// The most regions that one shard tracks in a window.
 const METERED_REGIONS_MAX: usize = 16_384;
-/// How many regions a report names.
+/// The most regions in a report.
 const REPORTED_REGIONS_MAX: usize = 1_024;
-/// How many of those have their samples kept, and so can be split for their load.
+/// The most reported regions whose samples are kept, and which can thus be split by load.
 const SAMPLED_REGIONS_MAX: usize = 64;
 
 /// A region and the version of its range.
@@ -95,7 +95,7 @@ impl Meter {
         }
     }
 
-    /// Ends the window if it is over, and says whether its report is worth sending.
+    /// Ends the window if it is over, and returns whether its report is worth sending.
     fn end_window(&self, now: Duration) -> Option<(bool, StoreLoadReport)> {
         let mut window = self.window.lock();
         let length = now.saturating_sub(window.began);
@@ -158,7 +158,7 @@ impl PdAgent {
         self.core.meter.record((route.region, route.version), counts, key);
     }
 
-    /// How many requests this store has served, up to the end of the last window.
+    /// The number of requests that this store has served, up to the end of the last window.
     pub fn requests_served(&self) -> u64 {
         let LoadRates { reads, writes, .. } = self.core.served();
         reads.saturating_add(writes)
@@ -181,7 +181,7 @@ impl Core {
         state.load.average(&state.table, now);
     }
 
-    /// What this store has served up to the end of the last window.
+    /// The load that this store has served up to the end of the last window.
     pub(crate) fn served(&self) -> LoadRates {
         self.meter.window.lock().totals
     }

@@ -69,10 +69,10 @@ use self::{
 };
 use crate::{PdClock, PdConfig, PdError};
 
-/// How often the leader looks for something to write or to schedule.
+/// The interval at which the leader looks for something to write or to schedule.
 const PASS_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Is told what happens on a store, after the agent has taken it in.
+/// Receives a store's events after the agent has processed them.
 pub trait PdListener: Send + Sync {
     /// As [`StoreObserver::observe`]. The messages are those given to [`PdAgent::send`].
     fn observe(&self, events: &[StoreEvent]);
@@ -106,7 +106,8 @@ impl PdAgent {
         self.core.tick();
     }
 
-    /// Takes in news of the connection to a store. [`StoreHandle::link`] has to be told as well.
+    /// Processes an event of the connection to a store. [`StoreHandle::link`] must be called as
+    /// well.
     pub fn link(&self, store: StoreId, event: LinkEvent) {
         self.core.link(&mut self.core.state.lock(), store, event);
         self.core.wake_waiters();
@@ -172,7 +173,8 @@ impl PdAgent {
         &self.core.clock
     }
 
-    /// Sends a message to the listeners of a store, which may be this one. It may be lost or repeated.
+    /// Sends a message to the listeners of a store, which may be this one. It may be lost or
+    /// repeated.
     pub fn send(&self, to: StoreId, message: Bytes) {
         self.core.send(to, Message::Program(message));
     }
@@ -202,7 +204,7 @@ impl Drop for PdAgent {
     }
 }
 
-/// What the agent shares with its tasks and its service.
+/// The state that the agent shares with its tasks and its service.
 pub(crate) struct Core {
     pub(crate) config: PdConfig,
     pub(crate) clock: Arc<dyn PdClock>,

@@ -23,11 +23,11 @@ use super::{
 };
 use crate::PdError;
 
-/// How many regions have a client's operator on one store.
+/// The most regions with a client's operator on one store.
 const MANUAL_REGIONS_MAX: usize = 4_096;
-/// How many keys one request splits at.
+/// The most split keys in one request.
 const REQUESTED_SPLIT_KEYS_MAX: usize = 16_384;
-/// How long an order is left to its leader before it is given again.
+/// The time that a region's leader gets for an order before the order is sent again.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause after an order that has not brought its result.
 pub(super) const RETRY_DELAY: Duration = Duration::from_millis(200);
@@ -102,7 +102,7 @@ impl Core {
         found.ok_or_else(|| PdError::Invalid(format!("region {id} not found")))
     }
 
-    /// Carries out a client's operator. Only a move or a merge goes on if the future is dropped.
+    /// Carries out a client's operator. Only a move or a merge continues if the future is dropped.
     pub(crate) async fn operate(self: &Arc<Self>, operator: Operator) -> Result<(), PdError> {
         let reservation = self.reserve(operator.name(), &operator)?;
         if matches!(operator, Operator::Place(..) | Operator::Merge { .. }) {
@@ -165,7 +165,7 @@ impl Core {
         }
     }
 
-    /// Tells all stores, since any may be PD's next leader.
+    /// Notifies all stores, since any may be PD's next leader.
     pub(super) fn announce_manual(
         &self,
         state: &mut State,
@@ -239,7 +239,7 @@ impl Core {
         }
     }
 
-    /// The operator's next step, unless something stands in its way.
+    /// The operator's next step, unless it is blocked.
     fn next_step(&self, operator: &Operator) -> OperatorStep {
         let mut state = self.state.lock();
         let step = operator.step(&state.table);
@@ -306,7 +306,7 @@ impl Core {
 }
 
 impl State {
-    /// Why a store takes no new replica.
+    /// The reason why a store accepts no new replica, if any.
     fn refusal_of(&self, store: StoreId) -> Option<String> {
         let stage = self.catalog.stage(store);
         if self.peers.is_up(store) {

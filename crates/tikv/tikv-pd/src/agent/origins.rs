@@ -1,4 +1,4 @@
-//! Counting requests by region and client address, for as long as somebody asks for the counts.
+//! Counts requests by region and client address, for as long as the counts are being polled.
 
 use std::{
     collections::BTreeMap,
@@ -13,7 +13,7 @@ use quorate_tikv_region::RegionId;
 
 use super::{Core, PdAgent};
 
-/// How many pairs of a region and an address are told apart.
+/// The most pairs of a region and an address that are tracked.
 const COUNTED_ORIGINS_MAX: usize = 65_536;
 /// Counting ends so long after the last question.
 const COUNTING_TIME: Duration = Duration::from_mins(1);
@@ -22,7 +22,7 @@ const COUNTING_TIME: Duration = Duration::from_mins(1);
 #[derive(Clone, Default)]
 pub(crate) struct OriginCounts {
     pub(crate) counts: BTreeMap<(RegionId, IpAddr), LoadRates>,
-    /// Those beyond the limit.
+    /// The requests beyond the limit.
     pub(crate) uncounted: u64,
     until: Duration,
 }

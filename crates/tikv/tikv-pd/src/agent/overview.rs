@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{PdAgent, State};
 
-/// How many regions are looked at under one lock.
+/// The number of regions examined per acquisition of the lock.
 const CHUNK_REGIONS: usize = 512;
 
 /// Whether a region's stores are up.
@@ -62,9 +62,9 @@ pub struct StoreOverview {
 pub struct RegionCensus {
     /// Their number.
     pub regions: u64,
-    /// Those that are [`RegionHealth::Degraded`].
+    /// The regions that are [`RegionHealth::Degraded`].
     pub degraded: u64,
-    /// Those that are [`RegionHealth::Unavailable`].
+    /// The regions that are [`RegionHealth::Unavailable`].
     pub unavailable: u64,
     /// Their estimated size, counting one replica of each.
     pub bytes: u64,

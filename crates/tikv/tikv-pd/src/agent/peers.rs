@@ -1,4 +1,4 @@
-//! The other stores: which exist, which are up, and what they say of themselves.
+//! The other stores: which exist, which are up, and what they report.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -123,7 +123,7 @@ impl Peers {
         self.live.is_some().then(|| self.known_conditions(now))
     }
 
-    /// The conditions of the stores that this one has heard of, and that are not known to be gone.
+    /// The conditions of the stores that this one knows, and that are not known to be gone.
     pub(super) fn known_conditions(&self, now: Duration) -> BTreeMap<StoreId, StoreCondition> {
         let own = (self.me, StoreCondition { is_up: true, since: self.started_at });
         let all = self.others.iter().map(|(store, peer)| (*store, peer.condition)).chain([own]);
@@ -153,7 +153,7 @@ impl StoreView {
 }
 
 impl State {
-    /// Takes a catalog if it is newer, and says whether it was.
+    /// Adopts a catalog if it is newer, and returns whether it was.
     pub(super) fn adopt(&mut self, catalog: PlacementCatalog, now: Duration) -> bool {
         let is_newer = catalog.revision > self.catalog.revision;
         if is_newer {
@@ -183,7 +183,7 @@ impl Core {
 
     pub(super) fn store_views(&self, state: &State) -> Vec<StoreView> {
         let (peers, now) = (&state.peers, self.now());
-        // The catalog outranks what a store said before it went down.
+        // The catalog overrides a store's last report from before it went down.
         let heard = |is_up| {
             let peers = peers.others.values().filter(move |peer| peer.condition.is_up == is_up);
             peers.filter_map(|peer| peer.info.as_ref())

@@ -27,7 +27,7 @@ use super::{
 };
 use crate::PdError;
 
-/// How long a store waits for its own table to show the result of a plan that is done.
+/// The time that a store waits for its own table to show the result of a plan that is done.
 const REPORT_WAIT: Duration = Duration::from_secs(2);
 
 /// The leader's part in the plans.
@@ -40,7 +40,7 @@ pub(super) struct OpenPlans {
     /// Counts the changes that this store has proposed.
     pub(super) changes: u64,
     is_busy: bool,
-    /// How many plans this store has seen end, as their leader.
+    /// The number of plans that ended while this store was the leader.
     ended: BTreeMap<PlanState, u64>,
 }
 
@@ -52,7 +52,7 @@ struct Watch {
     next_order: Option<Duration>,
 }
 
-/// What one pass has decided.
+/// The decisions of one pass.
 #[derive(Default)]
 struct Decisions {
     changes: Vec<PlanChange>,
@@ -61,7 +61,7 @@ struct Decisions {
 }
 
 impl State {
-    /// The running plans whose step has long met an obstacle, while this store leads.
+    /// The running plans whose step has long been blocked, while this store leads.
     pub(super) fn stuck_plans(&self, now: Duration) -> impl Iterator<Item = String> {
         let open = self.plans.open.iter().filter(|_| self.leading_term().is_some());
         open.filter_map(move |plan| {
@@ -187,7 +187,7 @@ impl Core {
             let drafts = scheduler.plan(&cluster).into_iter();
             decisions.changes.extend(drafts.map(|draft| PlanChange::Add(Box::new(draft))));
         }
-        // A store that has only just started may not have heard of the latest moves.
+        // A store that has only just started may not know the latest moves.
         let is_informed = now >= state.peers.started_at + self.config.steady_delay;
         let is_empty = |store: &StoreId| {
             state.table.replicas_on(*store) == 0
@@ -244,8 +244,8 @@ impl Core {
         plans_of(reply)?.pop().ok_or_else(unexpected_reply)
     }
 
-    /// Stores a client's move or merge as a plan, and waits for its end. The plan goes on if the
-    /// client leaves.
+    /// Stores a client's move or merge as a plan, and waits for its end. The plan continues if the
+    /// client disconnects.
     pub(super) async fn request_plan(self: &Arc<Self>, operator: Operator) -> Result<(), PdError> {
         let draft =
             self.requested_draft(&self.state.lock(), &operator).map_err(PdError::Invalid)?;

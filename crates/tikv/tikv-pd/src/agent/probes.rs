@@ -1,4 +1,4 @@
-//! What tests need to see of an agent's state.
+//! Accessors to an agent's state, for tests.
 
 use quorate_tikv_placement::{Operator, PlanCause, PlanDraft, PlanState, RegionPlan};
 use quorate_tikv_region::{RegionId, StoreId};
@@ -17,7 +17,7 @@ impl Core {
         PlanDraft::new(table, table.get(region).unwrap(), cause, String::new(), steps)
     }
 
-    /// Where an open plan stands, if this store has read it as the leader.
+    /// The position of an open plan, if this store has read it as the leader.
     pub(crate) fn position_of(&self, id: u64) -> Option<(PlanState, usize, usize)> {
         self.state.lock().plans.open.iter().find(|plan| plan.id == id).map(RegionPlan::position)
     }

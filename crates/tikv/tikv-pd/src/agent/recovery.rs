@@ -25,7 +25,7 @@ use crate::PdError;
 
 /// A store counts as lost only after it has been silent for so long.
 const LOST_AFTER: Duration = Duration::from_secs(5);
-/// How long a store may take to answer.
+/// The timeout for a store's reply.
 const ANSWER_WAIT: Duration = Duration::from_secs(10);
 /// For how long one call takes steps.
 const WORK_TIME: Duration = Duration::from_secs(10);
@@ -49,10 +49,10 @@ pub(super) enum RecoveryAnswer {
     Done,
 }
 
-/// What a store knows of the cluster.
+/// A store's view of the cluster.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct StoreOutlook {
-    /// The stores in its copy of the store table, but for drained ones: those that answer it, those
+    /// The stores in its copy of the store table, except drained ones: those that answer it, those
     /// that do not, and whether one of the latter has only just fallen silent.
     up: BTreeSet<StoreId>,
     down: BTreeSet<StoreId>,
@@ -72,7 +72,7 @@ pub(super) struct LostStores {
     written_off: BTreeSet<StoreId>,
 }
 
-/// What an operator asks for.
+/// An operator's request for a recovery.
 #[derive(Debug)]
 pub(crate) struct RecoveryRequest {
     /// The lost stores. If there are none, all that do not answer are taken.
@@ -92,8 +92,8 @@ pub(crate) struct RecoveryOutcome {
 }
 
 impl PdAgent {
-    /// The stores that an operator has declared lost since the last call. The caller writes them off
-    /// in the store table if it can. They are named again until that has happened.
+    /// The stores that an operator has declared lost since the last call. The caller writes them
+    /// off in the store table if it can. They are named again until that has happened.
     pub fn take_lost_stores(&self) -> BTreeSet<StoreId> {
         std::mem::take(&mut self.core.state.lock().lost_stores.wanted)
     }

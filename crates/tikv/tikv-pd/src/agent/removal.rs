@@ -1,4 +1,4 @@
-//! What a member whose own store is closed needs to know before it gives that store up.
+//! The information that a member whose own store is closed needs before it gives that store up.
 
 use quorate_duties::GroupCopies;
 use quorate_tikv_region::{RegionId, StoreId};

@@ -23,14 +23,14 @@ use super::{
     peers::Peer,
 };
 
-/// How many replicas one piece reports.
+/// The most replicas that one piece reports.
 const REPORTS_PER_PIECE_MAX: usize = 1_024;
 /// A piece ends with the report that takes its keys over this size.
 const PIECE_KEY_BYTES_MAX: usize = 1 << 20;
-/// How long a piece waits for its acknowledgement.
+/// The time that a piece waits for its acknowledgement.
 const RESEND_DELAY: Duration = Duration::from_millis(300);
 
-/// What one receiver has yet to get.
+/// The reports that one receiver has yet to get.
 pub(super) struct Feed {
     changed: BTreeSet<RegionId>,
     /// The regions after this one have never been sent.
@@ -162,7 +162,7 @@ impl Core {
         self.send(from, Message::ReportsTaken(ticket));
     }
 
-    /// Updates the table, and tells the store if its replica turns out to be removed.
+    /// Updates the table, and notifies the store if its replica turns out to be removed.
     fn take_report(&self, state: &mut State, report: &RegionReport, now: Duration) {
         let region = report.descriptor.id;
         state.table.report(report, now);

@@ -11,12 +11,12 @@ use quorate_tikv_region::{PLACEMENT_REGION, RegionDescriptor, RegionId, ReplicaI
 use super::{Core, State, message::Message};
 use crate::PdError;
 
-/// How long a lookup waits. The Rust client's deadline for a call is 2 s.
+/// The time that a lookup waits. The Rust client's deadline for a call is 2 s.
 const HOLD_TIME: Duration = Duration::from_secs(1);
-/// How many regions without a leader one lookup hurries at a time.
+/// The most leaderless regions that one lookup hurries at a time.
 const HURRIED_PER_LOOKUP_MAX: usize = 64;
 
-/// What a client wants to find.
+/// The target of a client's lookup.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Lookup<'a> {
     /// The region that contains a key.
@@ -25,12 +25,12 @@ pub(crate) enum Lookup<'a> {
     Before(&'a [u8]),
     /// A region, if it exists.
     Id(RegionId),
-    /// So many regions of these ascending ranges.
+    /// Up to this many regions of these ascending ranges.
     Ranges(&'a [(&'a [u8], &'a [u8])], usize),
 }
 
 impl<'a> Lookup<'a> {
-    /// `None` if the table has a hole there, or has not heard of the id.
+    /// `None` if the table has a hole there, or does not know the id.
     fn find(self, table: &'a RegionTable) -> Option<Vec<&'a RegionEntry>> {
         match self {
             Self::Key(key) => Some(vec![table.find(key)?]),

@@ -1,4 +1,4 @@
-//! The check that every order to add or remove a replica passes, whoever gives it.
+//! The check that every order to add or remove a replica passes, whatever its origin.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,7 +1,7 @@
 //! The cluster's settings: seeded once from the members' flags, and then changed only on request.
 //!
-//! Until then each member goes by its flags. A joined store's flags must not cost data, so while
-//! it leads placement it keeps the regions' replicas and all old versions.
+//! Until then each member uses its flags. A joined store's flags must not cost data, so while it
+//! leads placement it keeps the regions' replicas and all old versions.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -14,7 +14,7 @@ use quorate_tikv_region::PLACEMENT_REGION;
 use super::{Core, PdAgent, State, message::Message, unexpected_reply};
 use crate::PdError;
 
-/// How long a request waits for a new cluster's settings.
+/// The time that a request waits for a new cluster's settings.
 const SEED_WAIT: Duration = Duration::from_secs(3);
 
 impl PdAgent {
@@ -68,7 +68,7 @@ impl Core {
         state.scheduler.configure(config);
     }
 
-    /// Takes settings if they are newer, and says whether they were.
+    /// Adopts settings if they are newer, and returns whether they were.
     pub(super) fn adopt_settings(&self, state: &mut State, settings: ReplicatedSettings) -> bool {
         let is_newer = settings.revision > state.settings.revision;
         if is_newer {

@@ -1,4 +1,5 @@
-//! What stores ask each other once a second: clocks, settings, flags and damaged replicas.
+//! The status that stores request from each other once a second: clocks, settings, flags and
+//! damaged replicas.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,9 +16,10 @@ use super::{Core, State, message::Message};
 /// The feature level from which stores read these messages, and the commands for settings.
 const STATUS_LEVEL: u8 = 5;
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
-/// How long news of damage counts. The store's own list follows it by up to a sweep.
+/// The time for which a report of damage is valid. The store's own list follows it by up to a
+/// sweep.
 const DAMAGE_MEMORY: Duration = Duration::from_secs(2);
-/// How many damaged replicas one answer names.
+/// The most damaged replicas in one reply.
 const DAMAGED_REPORTED_MAX: usize = 16_384;
 
 /// The answer to a [`Message::Probe`].
@@ -34,7 +36,7 @@ pub(super) struct StoreStatusReport {
 #[derive(Default)]
 pub(super) struct StatusExchange {
     next_probe: Duration,
-    /// This store's damaged replicas, each with the time of the last news.
+    /// This store's damaged replicas, each with the time of the last report.
     damaged: BTreeMap<RegionId, Duration>,
 }
 

@@ -7,8 +7,8 @@ use quorate_tikv_placement::ClockReading;
 use super::{Core, PdAgent, State};
 
 impl PdAgent {
-    /// For a write that both judges a TTL and sets one: the Unix time of a read, and the seconds
-    /// by which a new TTL starts later than that.
+    /// For a write that both checks a TTL and sets one: the Unix time of a read, and the seconds by
+    /// which a new TTL starts later than that.
     pub fn ttl_swap_time(&self) -> (u64, u64) {
         let (now, steady) = (self.core.wall_clocks(), self.core.steady.read());
         let read_ms = steady.earliest_ms(now);

@@ -13,7 +13,7 @@ use quorate_tikv_placement::{
 use super::{Core, number, task};
 use crate::PdError;
 
-/// How many requests wait for the next read.
+/// The most requests that wait for the next read.
 const TIMESTAMP_QUEUE_MAX: usize = 1 << 16;
 
 #[derive(Default)]

@@ -17,7 +17,7 @@ use crate::{
     agent::{Core, Lookup, StoreView},
 };
 
-/// How long a call waits for the first heartbeat of a store, which has its address.
+/// The time that a call waits for the first heartbeat of a store, which has its address.
 const ADDRESS_WAIT: Duration = Duration::from_millis(600);
 
 /// The members, and their leader unless an election takes too long.

@@ -27,10 +27,10 @@ use crate::{
 
 /// The size of a request's body.
 const PD_BODY_BYTES_MAX: usize = 1 << 20;
-/// How long a request's body may take.
+/// The timeout for receiving a request's body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How many regions the load lists unless it is told.
+/// The default number of regions in the load report.
 const LISTED_REGIONS: usize = 100;
 
 /// A status other than 200, with its reason.

@@ -7,7 +7,7 @@ use super::balance::balance;
 use crate::PdAgent;
 
 impl PdAgent {
-    /// Writes this store's load and disk, and what it knows of the cluster's balance.
+    /// Writes this store's load and disk, and its view of the cluster's balance.
     pub fn write_metrics(&self, page: &mut MetricsPage) {
         let core = &self.core;
         let (me, stores, loads) = (core.config.store.id, core.stores(), core.store_loads());

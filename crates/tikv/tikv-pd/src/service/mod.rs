@@ -1,7 +1,7 @@
 //! PD's API on the client port. Every store serves all of it, leader or not.
 //!
-//! The server answers a method that is not listed here with `UNIMPLEMENTED` and its name, which is
-//! what makes clients fall back to the older calls.
+//! The server answers a method that is not listed here with `UNIMPLEMENTED` and its name, which
+//! makes clients fall back to the older calls.
 
 mod admin;
 mod balance;
@@ -37,7 +37,7 @@ pub fn pd_service(agent: Arc<PdAgent>) -> Arc<dyn Service> {
     Arc::new(PdService { agent })
 }
 
-/// What [`pd_service`] serves, for a server that listens before its store is open.
+/// The methods of [`pd_service`], for a server that listens before its store is open.
 pub fn pd_service_spec() -> ServiceSpec {
     let unary = UNARY.iter().map(|path| MethodSpec::unary(path));
     ServiceSpec {

@@ -1,4 +1,5 @@
-//! `POST /pd/api/v1/operators`: PD's operators by name. Unlike PD's, the answer waits for the result.
+//! `POST /pd/api/v1/operators`: PD's operators by name. Unlike PD's, the answer waits for the
+//! result.
 
 use std::{collections::BTreeSet, sync::Arc};
 

@@ -81,7 +81,7 @@ pub(crate) async fn scan_regions(
     })
 }
 
-/// A reply never has a hole, whatever `contain_all_key_range` says.
+/// A reply never has a hole, regardless of `contain_all_key_range`.
 pub(crate) async fn batch_scan_regions(
     core: &Arc<Core>,
     request: pdpb::BatchScanRegionsRequest,
@@ -117,7 +117,7 @@ async fn split(core: &Arc<Core>, keys: &[Bytes]) -> Result<Vec<u64>, PdError> {
     Ok(regions)
 }
 
-/// The moves go on after the reply. `GetOperator` shows them.
+/// The moves continue after the reply. `GetOperator` shows them.
 pub(crate) async fn scatter_region(
     core: &Arc<Core>,
     request: pdpb::ScatterRegionRequest,

@@ -10,7 +10,7 @@ use quorate_tikv_proto::pdpb::{self, TsoRequest, TsoResponse};
 use super::checked;
 use crate::agent::{Core, number};
 
-/// How many requests of one stream are answered by one call to the leader.
+/// The most requests of one stream that are answered by one call to the leader.
 const TSO_BATCH_MAX: usize = 256;
 
 /// Answers requests in order. The stream outlives a change of leader, since each batch goes to the

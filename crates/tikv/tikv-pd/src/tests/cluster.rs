@@ -64,7 +64,7 @@ impl RegionMachine for Machine {
     }
 }
 
-/// One run of a store: its clock, and what it has sent and spawned.
+/// One run of a store: its clock, and its sent packets and spawned tasks.
 pub(super) struct Ports {
     time_ms: Arc<AtomicU64>,
     pub(super) skew_ms: AtomicI64,

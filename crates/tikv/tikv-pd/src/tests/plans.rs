@@ -62,7 +62,7 @@ fn ended(cluster: &mut Cluster, at: u32, id: u64) -> RegionPlan {
     }
 }
 
-/// What interrupts a plan.
+/// An event that interrupts a plan.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Blow {
     /// The store is killed, and stays down until the plan has ended or for 8 s.
@@ -131,7 +131,7 @@ fn strike_at_every_step(
             cluster.until(&case, |it| match plan.state {
                 PlanState::Done => is_whole(it, &new),
                 PlanState::RolledBack => is_whole(it, &old),
-                // The way back led over the dead store.
+                // The rollback needed the dead store.
                 PlanState::Failed => plan.note.contains("stays on") && is_whole(it, &new),
                 state @ (PlanState::Proposed
                 | PlanState::Running

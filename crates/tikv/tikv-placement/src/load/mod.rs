@@ -17,18 +17,18 @@ use crate::{RegionEntry, RegionTable};
 
 /// The time that one report covers, and between two calls of [`LoadTable::average`].
 pub const LOAD_WINDOW: Duration = Duration::from_secs(1);
-/// A report stands for so long, unless the next one replaces it.
+/// A report is valid for this long, unless the next one replaces it.
 const REPORT_LIFE_TIME: Duration = Duration::from_millis(2_500);
-/// A new window has at least the weight of one in so many.
+/// A new window has at least the weight of one in this many.
 const AVERAGED_WINDOWS: u64 = 8;
-/// An average is trusted after so many windows, of which the first is partial and is dropped.
+/// An average is trusted after this many windows, of which the first is partial and is dropped.
 const WARM_WINDOWS: u64 = 3;
 /// Averages are kept in this fraction of a unit.
 const SCALE: u64 = 256;
-/// So many bytes weigh as much as a request.
+/// This many bytes weigh as much as a request.
 const BYTES_PER_UNIT: u64 = 4_096;
 
-/// Requests and what they took: per second, or as a count.
+/// Requests and their cost: per second, or as a count.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LoadRates {
     /// Requests that change nothing.
@@ -74,7 +74,7 @@ impl AddAssign for LoadRates {
     }
 }
 
-/// What a store has served of one region in one window.
+/// The load that a store has served for one region in one window.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RegionLoadReport {
     /// The region.
@@ -87,7 +87,7 @@ pub struct RegionLoadReport {
     pub median: Option<Bytes>,
 }
 
-/// What a store has served in one window.
+/// The load that a store has served in one window.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoreLoadReport {
     /// Its busiest regions.
@@ -113,7 +113,7 @@ impl RegionLoad {
         self.scaled.map(|value| value.saturating_add(SCALE / 2) / SCALE)
     }
 
-    /// How much load may be missing from the average or wrongly in it; `None` once it is trusted.
+    /// The load that may be missing from the average or wrongly in it; `None` once it is trusted.
     pub(crate) fn doubt(&self, entry: &RegionEntry) -> Option<u64> {
         let is_warm =
             self.windows >= WARM_WINDOWS && self.version == entry.descriptor.epoch.version;
@@ -139,7 +139,7 @@ pub struct LoadTable {
 }
 
 impl LoadTable {
-    /// Takes in a store's report.
+    /// Records a store's report.
     pub fn report(&mut self, store: StoreId, report: StoreLoadReport, now: Duration) {
         self.reports.insert(store, (now, report));
     }
@@ -201,7 +201,7 @@ impl LoadTable {
         sums
     }
 
-    /// What each store serves beside the regions that it reports.
+    /// The load that each store serves outside the regions that it reports.
     pub(crate) fn unlisted(&self) -> impl Iterator<Item = (StoreId, LoadRates)> {
         self.reports.iter().map(|(store, (_, report))| (*store, report.rest))
     }

@@ -1,16 +1,16 @@
-//! Where to split a hot region: the median of the keys that were sampled from its requests.
+//! The split key of a hot region: the median of the keys that were sampled from its requests.
 
 use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-/// How many keys of a region are sampled in one window.
+/// The most keys of a region that are sampled in one window.
 pub const WINDOW_SAMPLES_MAX: usize = 64;
-/// How many windows of samples are kept.
+/// The most windows of samples that are kept.
 const SAMPLED_WINDOWS_MAX: usize = 4;
-/// Fewer samples say too little.
+/// Fewer samples are not representative.
 const SAMPLES_MIN: usize = 32;
-/// Each side of a split has at least one in so many requests.
+/// Each side of a split has at least one in this many requests.
 const SIDE_DIVISOR: usize = 8;
 
 /// The sampled keys of one range, as boundaries, by window.

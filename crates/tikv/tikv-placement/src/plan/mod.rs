@@ -1,4 +1,4 @@
-//! Plans: the operators that change one region, with the reason and the way back.
+//! Plans: the operators that change one region, with the reason and the rollback.
 //!
 //! ```text
 //! Proposed --> Running --> Done
@@ -20,10 +20,10 @@ use serde::{Deserialize, Serialize};
 pub use self::progress::{PlanAction, StepWatch};
 use crate::{Operator, RegionEntry, RegionTable};
 
-/// How long a proposal waits for its approval.
+/// The time that a proposal waits for its approval.
 const PROPOSAL_TIMEOUT: Duration = Duration::from_mins(10);
 
-/// Why a plan was made. A new variant goes last.
+/// The reason why a plan was made. A new variant goes last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PlanCause {
     /// The region is too large.
@@ -66,7 +66,7 @@ impl PlanCause {
     }
 }
 
-/// Where a plan stands. A new variant goes last.
+/// The state of a plan. A new variant goes last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum PlanState {
     /// It waits for approval.
@@ -81,7 +81,7 @@ pub enum PlanState {
     RolledBack,
     /// It never began, or a client's operator took its region over.
     Cancelled,
-    /// The region could not return. The scheduler repairs what is left.
+    /// The region could not be rolled back. The scheduler repairs the remaining state.
     Failed,
 }
 
@@ -105,7 +105,7 @@ impl PlanState {
     }
 }
 
-/// What a plan is to do. It never changes once it is stored.
+/// The content of a plan. It never changes once it is stored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlanDraft {
     /// The region that it changes; a merge's source.
@@ -116,13 +116,13 @@ pub struct PlanDraft {
     pub epoch: RegionEpoch,
     /// The rule that made it.
     pub cause: PlanCause,
-    /// What was observed, for people.
+    /// The observation that led to the plan, for display.
     pub reason: String,
-    /// What is expected, for people.
+    /// The expected effect, for display.
     pub effect: String,
     /// The way forward.
     pub steps: Vec<Operator>,
-    /// The way back, from any step.
+    /// The rollback steps, valid from any step.
     pub undo: Vec<Operator>,
 }
 
@@ -137,7 +137,7 @@ impl PlanDraft {
     ) -> Self {
         let region = &entry.descriptor;
         // Placing a region where it is changes nothing, but its leader answers only when earlier
-        // orders have ended. So the way back begins that way even if no replica moves.
+        // orders have ended. So the rollback begins that way even if no replica moves.
         let stay =
             |it: &RegionEntry| Operator::Place(it.descriptor.id, it.descriptor.voter_stores());
         let target = steps.iter().find_map(Operator::merge_target).and_then(|id| table.get(id));
@@ -179,17 +179,17 @@ impl PlanDraft {
 pub struct RegionPlan {
     /// Counts up from 1.
     pub id: u64,
-    /// What it is to do.
+    /// The plan's content.
     pub draft: PlanDraft,
-    /// Where it stands.
+    /// The plan's state.
     pub state: PlanState,
-    /// How many of its steps are done.
+    /// The number of completed steps.
     pub step: usize,
-    /// How many steps of the way back are done.
+    /// The number of completed rollback steps.
     pub undone: usize,
     /// Whether a client has cancelled it.
     pub is_withdrawn: bool,
-    /// Why it was taken back, or has failed.
+    /// The reason why the plan was rolled back or has failed.
     pub note: String,
     /// When it was stored, in Unix time.
     pub created_s: u64,
@@ -216,7 +216,7 @@ impl RegionPlan {
         }
     }
 
-    /// How long it may stay at its position.
+    /// The time for which the plan may stay at its position.
     pub(crate) fn timeout(&self) -> Duration {
         match self.state {
             PlanState::Proposed => PROPOSAL_TIMEOUT,

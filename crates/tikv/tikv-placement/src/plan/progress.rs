@@ -1,4 +1,4 @@
-//! What placement's leader does next for a stored plan.
+//! The placement leader's next action for a stored plan.
 //!
 //! A region's leader may be working on an order that the table does not show yet. So a step that
 //! places replicas counts as done only once that leader has answered it: the answer proves that
@@ -18,19 +18,19 @@ use crate::{
 /// A plan waits so long for a store that is down. A new leader waits as long beyond a deadline,
 /// which another store's clock has set.
 const PLAN_GRACE: Duration = Duration::from_secs(5);
-/// A step fails when its region's leader has refused it so many times.
+/// A step fails when its region's leader has refused it this many times.
 const REFUSALS_TO_FAIL: u32 = 3;
 
-/// What the leader has seen of a plan at its present position. It is not stored.
+/// The leader's observations of a plan at its current position. It is not stored.
 #[derive(Clone, Debug, Default)]
 pub struct StepWatch {
     /// When this leader first saw the position.
     pub since: Duration,
     /// The last order that was answered with success.
     pub acknowledged: Option<OperatorStep>,
-    /// How many orders were refused.
+    /// The number of refused orders.
     pub refusals: u32,
-    /// Why the last order failed.
+    /// The error of the last failed order.
     pub obstacle: Option<String>,
     /// Whether a client's operator has taken one of the plan's regions since then.
     pub is_taken: bool,
@@ -245,7 +245,7 @@ fn new_stores(
     stores - &voters.unwrap_or_default()
 }
 
-/// Why a plan no longer counts on `store`.
+/// The reason why a plan can no longer rely on `store`, if any.
 fn loss_of(store: StoreId, cluster: &ClusterFacts<'_>) -> Option<String> {
     let Some(profile) = cluster.stores.get(&store) else {
         return Some(format!("store {store} has left the cluster"));

@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{Operator, PlanCause, RegionEntry};
 
-/// Of the mean load.
+/// In percent of the mean load.
 const UPPER_PERCENT: u64 = 120;
 const LOWER_PERCENT: u64 = 110;
 /// The least that a move takes off the higher of its two stores' loads, unless the region has less.
@@ -29,9 +29,9 @@ const SPLIT_LEAST_PERCENT: u64 = 12;
 const SPLIT_LEAST_DIVISOR: u64 = 4;
 /// A move is tried before a split if it takes at least this fraction of the store's excess.
 const WORTHWHILE_DIVISOR: u64 = 8;
-/// How many stores one round relieves.
+/// The most stores that one round relieves.
 const RELIEVED_STORES_MAX: usize = 32;
-/// How many of the idlest stores one round tries for a replica.
+/// The number of least loaded stores that one round tries for a replica.
 const RECEIVERS_TRIED_MAX: usize = 16;
 
 /// A region whose leader could go to `to`, in the place of the voter on `replaced` if need be.

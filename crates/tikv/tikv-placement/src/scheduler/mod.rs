@@ -35,29 +35,30 @@ use crate::{
     SchedulerSettings, ZoneRule,
 };
 
-/// How many regions one round sweeps, and how many it looks at on stores that have to be emptied.
+/// The most regions that one round sweeps, and the most that it examines on stores that must be
+/// emptied.
 const REGIONS_PER_PASS_MAX: usize = 256;
-/// How long a region is left alone after its plan has failed.
+/// The time for which a region gets no plan after its plan has failed.
 const FAILURE_PAUSE: Duration = Duration::from_secs(10);
 /// The same after a client has cancelled a plan that the cluster can do without.
 const CANCEL_PAUSE: Duration = Duration::from_mins(10);
-/// How long a region stays where it was put for its load.
+/// The time for which a region stays in place after it was moved for its load.
 const LOAD_PAUSE: Duration = Duration::from_secs(30);
 
 /// The scheduler's limits and delays.
 #[derive(Clone, Debug)]
 pub struct SchedulerConfig {
-    /// How many voters a region has, if there are as many stores.
+    /// The number of voters per region, if there are enough stores.
     pub replicas: usize,
     /// Neighbours merge if together they have at most these bytes and keys.
     pub merge_size: (u64, u64),
-    /// How long a range stays before it may be merged.
+    /// The time for which a range must be unchanged before it may be merged.
     pub merge_delay: Duration,
     /// The same for a boundary that a client asked for.
     pub requested_merge_delay: Duration,
-    /// How long a store is down before its replicas are replaced.
+    /// The time for which a store must be down before its replicas are replaced.
     pub replace_delay: Duration,
-    /// How long a store is up before it is given more by balancing.
+    /// The time for which a store must be up before balancing gives it more.
     pub steady_delay: Duration,
     /// The least time between two rounds that even out counts.
     pub balance_interval: Duration,
@@ -117,21 +118,22 @@ impl ClusterFacts<'_> {
 /// The ids for a split's new regions, from `2 * count` unused ones that begin at `first`.
 ///
 /// A requested split takes odd ids, and a scheduled one even ones. A new region ends at its split
-/// key, and keeps that end in later splits and scheduled merges. So the id tells every later
+/// key, and keeps that end in later splits and scheduled merges. So the id shows every later
 /// scheduler whether a client asked for the boundary.
 pub fn ids_for_split(first: u64, is_requested: bool) -> impl Iterator<Item = RegionId> {
     (first..).filter(move |id| id.is_multiple_of(2) != is_requested).map(RegionId)
 }
 
-/// Makes plans. What it remembers between rounds only paces it, so a new leader starts afresh.
+/// Makes plans. The state that it keeps between rounds only paces it, so a new leader starts
+/// afresh.
 #[derive(Debug)]
 pub struct Scheduler {
     config: SchedulerConfig,
-    /// Until when a region gets no plan at all, after a failure.
+    /// The time until which a region gets no plan at all, after a failure.
     paused: BTreeMap<RegionId, Duration>,
-    /// Until when a region gets none for a cause that was cancelled.
+    /// The time until which a region gets no plan for a cause that was cancelled.
     withdrawn: BTreeMap<RegionId, Duration>,
-    /// Until when a region is not moved for balance.
+    /// The time until which a region is not moved for balance.
     resting: BTreeMap<RegionId, Duration>,
     /// The stores that have gone over the upper limit of load, and not yet under the lower.
     relieved: BTreeSet<StoreId>,
@@ -229,7 +231,7 @@ impl Scheduler {
         }
     }
 
-    /// How many plans the settings allow now.
+    /// The number of plans that the settings allow now.
     fn allowance(&self, cluster: &ClusterFacts<'_>) -> usize {
         let SchedulerSettings { mode, plans_per_minute, .. } = cluster.settings;
         match Duration::from_mins(1).checked_div(plans_per_minute) {

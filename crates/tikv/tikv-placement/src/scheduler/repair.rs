@@ -16,7 +16,7 @@ use crate::{
     operator::{is_placed, store_list},
 };
 
-/// Why replicas have to leave a store, from the most urgent.
+/// The reason why replicas must leave a store, most urgent first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Eviction {
     Gone,

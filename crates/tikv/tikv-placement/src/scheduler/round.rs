@@ -11,10 +11,11 @@ use quorate_tikv_region::{RegionId, ReplicaId, StoreId};
 use super::{ClusterFacts, DiskState, Scheduler, SchedulerConfig};
 use crate::{Operator, PlanCause, PlanDraft, PlanState, RegionEntry, StoreStage};
 
-/// How many splits run at a time. They have their own limit, since they don't wait for snapshots.
+/// The most splits that run at a time. They have their own limit, since they don't wait for
+/// snapshots.
 const SCHEDULED_SPLITS_MAX: usize = 8;
 
-/// What a store will have.
+/// A store's projected share.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Share {
     pub(super) voters: u64,
@@ -37,7 +38,7 @@ pub(super) struct Round<'a> {
     /// Over the stores that are up and serving.
     pub(super) mean_load: u64,
     pub(super) highest_load: u64,
-    /// How many voters a region should have.
+    /// The target number of voters per region.
     pub(super) replicas: usize,
     /// Whether the stores are in more than one location.
     pub(super) has_locations: bool,
@@ -242,8 +243,8 @@ impl<'a> Round<'a> {
         lead.into_iter().chain([Operator::Place(region, goal)]).collect()
     }
 
-    /// Adds a plan if it is safe, and says whether it did. Without an `effect` it gets the changes
-    /// to the stores' shares.
+    /// Adds a plan if it is safe, and returns whether it did. Without an `effect` it gets the
+    /// changes to the stores' shares.
     pub(super) fn propose(
         &mut self,
         entry: &RegionEntry,

@@ -1,4 +1,4 @@
-//! What the scheduler knows of a store: whether it is up, where it is, and how full.
+//! The scheduler's view of a store: whether it is up, where it is, and how full.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ pub struct StoreCondition {
     pub since: Duration,
 }
 
-/// How full a store's disk is. The gap between the two limits keeps regions from moving back.
+/// The fill level of a store's disk. The gap between the two limits keeps regions from moving back.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DiskState {
     /// It has room.
@@ -31,7 +31,7 @@ pub enum DiskState {
 }
 
 impl DiskState {
-    /// The reserve is a tenth of what the store uses and could use, and at least one region.
+    /// The reserve is a tenth of the store's used and free space, and at least one region.
     pub fn of(used_bytes: u64, free_bytes: Option<u64>, region_bytes: u64) -> Self {
         let Some(free_bytes) = free_bytes else { return Self::Ok };
         let reserve = (used_bytes.saturating_add(free_bytes) / RESERVE_DIVISOR).max(region_bytes);
@@ -85,9 +85,9 @@ pub struct StoreProfile {
     pub condition: StoreCondition,
     /// Whether it is leaving.
     pub stage: StoreStage,
-    /// How full it is.
+    /// The fill level of its disk.
     pub disk: DiskState,
-    /// Where it is.
+    /// Its location.
     pub location: StoreLocation,
 }
 

@@ -8,11 +8,11 @@ use serde::{Deserialize, Serialize};
 
 use super::{SchedulerSettings, ZoneRule};
 
-/// How many stores are on record, removed ones included.
+/// The most stores on record, including removed ones.
 const STORE_RECORDS_MAX: usize = 1_024;
 /// The size of an encoded [`StoreInfo`].
 const STORE_INFO_BYTES_MAX: usize = 8 << 10;
-/// How many services may hold the safe point back.
+/// The most services that may hold the safe point back.
 const SERVICE_SAFE_POINTS_MAX: usize = 1_024;
 /// The length of a service's name.
 const SERVICE_NAME_BYTES_MAX: usize = 256;
@@ -20,7 +20,7 @@ const SERVICE_NAME_BYTES_MAX: usize = 256;
 /// PD's name for the service that runs garbage collection.
 pub const GC_WORKER: &[u8] = b"gc_worker";
 
-/// What a store says of itself.
+/// A store's description of itself.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoreInfo {
     /// The store.
@@ -29,9 +29,9 @@ pub struct StoreInfo {
     pub member_id: u64,
     /// Its member's name.
     pub name: String,
-    /// Where clients reach it. The first is the store's address.
+    /// The URLs for clients. The first is the store's address.
     pub client_urls: Vec<String>,
-    /// Where other members reach it.
+    /// The URLs for other members.
     pub peer_urls: Vec<String>,
     /// Its labels.
     pub labels: Vec<(String, String)>,
@@ -39,7 +39,7 @@ pub struct StoreInfo {
     pub version: String,
 }
 
-/// How far a store is on its way out. A new variant goes last.
+/// A store's stage of removal. A new variant goes last.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StoreStage {
     /// It takes replicas.
@@ -65,7 +65,7 @@ impl StoreStage {
 /// A store on record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoreRecord {
-    /// What it last said of itself.
+    /// Its latest description of itself.
     pub info: StoreInfo,
     /// Whether it has left the cluster.
     pub is_removed: bool,
@@ -73,7 +73,8 @@ pub struct StoreRecord {
     pub stage: StoreStage,
 }
 
-/// Stores, safe points and settings. Every copy is committed, so the higher revision is the later one.
+/// Stores, safe points and settings. Every copy is committed, so the higher revision is the later
+/// one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlacementCatalog {
     /// Rises with each change.
@@ -169,7 +170,7 @@ impl SafePoints {
         live.min_by_key(|(_, claim)| claim.point)
     }
 
-    /// What announcing `point` would make the announced point.
+    /// The announced point that would result from announcing `point`.
     pub fn allowed(&self, point: u64, now_s: u64) -> u64 {
         let limit = self.lowest_service(now_s).map_or(u64::MAX, |(_, claim)| claim.point);
         point.min(limit).max(self.announced)

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 /// A setting that counts for all stores. A new variant goes last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum SettingName {
-    /// How many voters a region has, if there are as many stores.
+    /// The number of voters per region, if there are enough stores.
     Replicas,
     /// The bytes above which a region is split.
     SplitSize,

@@ -11,7 +11,7 @@ use super::{PlacementReply, get, put};
 const DEFAULT_NAME: &str = "DEFAULT";
 const LAST_KEYSPACE: &[u8] = b"last_keyspace";
 
-/// How many keyspaces a cluster has beside the default one.
+/// The most keyspaces of a cluster, not counting the default one.
 const KEYSPACES_MAX: u32 = 4_096;
 /// The length of a keyspace's name.
 const KEYSPACE_NAME_BYTES_MAX: usize = 64;
@@ -27,7 +27,7 @@ pub enum KeyspaceStatus {
     Disabled,
     /// Out of use for good.
     Archived,
-    /// Forgotten, but for its name and id.
+    /// Deleted, except for its name and id.
     Tombstone,
 }
 

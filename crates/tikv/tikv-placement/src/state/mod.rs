@@ -44,12 +44,12 @@ const SETTINGS: &[u8] = b"settings";
 pub enum PlacementCommand {
     /// Takes consecutive unused ids.
     AllocateIds {
-        /// How many.
+        /// The number of ids.
         count: u32,
         /// The lowest id that founding left free.
         floor: u64,
     },
-    /// Lets the leader give out timestamps up to this one.
+    /// Lets the leader allocate timestamps up to this one.
     RaiseTimestampBound(u64),
     /// Records a store, or its new address and labels.
     PutStore(StoreInfo),
@@ -59,7 +59,7 @@ pub enum PlacementCommand {
     AnnounceSafePoint {
         /// The new point. No timestamp at or below it is given out any more.
         point: u64,
-        /// Whether a client asks. From then on the point no longer advances by itself.
+        /// Whether a client asks. From then on the point no longer advances automatically.
         is_by_client: bool,
         /// The proposer's Unix time.
         now_s: u64,
@@ -110,7 +110,7 @@ pub enum PlacementCommand {
         store: StoreId,
         /// Its new stage.
         stage: StoreStage,
-        /// How many other stores must be serving for a drain to begin.
+        /// The number of other stores that must be serving for a drain to begin.
         replicas: usize,
     },
     /// Replaces all rules that tie ranges to zones.
@@ -137,7 +137,7 @@ pub enum PlacementQuery {
     Keyspaces {
         /// The first id.
         start: u32,
-        /// How many at most; 0: all.
+        /// The most to return; 0 means all.
         limit: u32,
     },
     /// The open and the recently ended plans, newest first.

@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 use super::{PLACEMENT, PlacementReply, SchedulerMode, catalog, get, put};
 use crate::{PlanCause, PlanChange, PlanDraft, PlanState, RegionPlan};
 
-/// How many plans are open at a time.
+/// The most plans that are open at a time.
 const OPEN_PLANS_MAX: usize = 256;
-/// How many ended plans are kept.
+/// The most ended plans that are kept.
 const ENDED_PLANS_MAX: usize = 64;
 
 const PLAN_INDEX: &[u8] = b"plans";

@@ -1,8 +1,7 @@
-//! What placement's state must be at least when it comes back from one survivor, or from none.
+//! The lower bounds on placement's state when it is recovered from one survivor, or from none.
 //!
-//! The lost replicas may have given out timestamps and ids of which no survivor has heard, so both
-//! jump. The surviving stores' copies of the catalog and the settings may be newer than the
-//! replica's.
+//! The lost replicas may have allocated timestamps and ids that no survivor knows, so both jump.
+//! The surviving stores' copies of the catalog and the settings may be newer than the replica's.
 
 use quorate_engine::{Batch, Error, View};
 use quorate_tikv_region::codec;
@@ -14,9 +13,9 @@ use super::{
 };
 use crate::{LOGICAL_BITS, oracle::LATEST_MS};
 
-/// How far timestamps jump beyond the known bound and the clock.
+/// The jump of timestamps beyond the known bound and the clock.
 const TIMESTAMP_JUMP_MS: u64 = 60_000;
-/// How far ids, and the revisions of the catalog and the settings, jump.
+/// The jump of ids, and of the revisions of the catalog and the settings.
 const ID_JUMP: u64 = 1 << 32;
 
 /// The highest values that any surviving store knows.
@@ -33,7 +32,7 @@ pub struct PlacementFloors {
 }
 
 impl PlacementFloors {
-    /// Takes in what another store knows, but for its clock.
+    /// Merges in another store's values, except its clock.
     pub fn raise(&mut self, other: Self) {
         if other.catalog.revision > self.catalog.revision {
             self.catalog = other.catalog;

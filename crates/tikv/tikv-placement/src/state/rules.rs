@@ -4,12 +4,12 @@ use bytes::Bytes;
 use quorate_tikv_region::RegionDescriptor;
 use serde::{Deserialize, Serialize};
 
-/// How many rules a cluster has.
+/// The most rules of a cluster.
 const ZONE_RULES_MAX: usize = 256;
 /// The size of all their keys and names. Every store keeps a copy.
 const ZONE_RULES_BYTES_MAX: usize = 256 << 10;
 
-/// Where the regions of a key range are. Zones are values of the stores' label `zone`.
+/// The placement of the regions of a key range. Zones are values of the stores' label `zone`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ZoneRule {
     /// The range's first boundary.
@@ -43,7 +43,7 @@ impl ZoneRule {
     }
 }
 
-/// The rules in the order of their keys, or what is wrong with them.
+/// Returns the rules in key order, or the reason why they are invalid.
 pub(super) fn checked(mut rules: Vec<ZoneRule>) -> Result<Vec<ZoneRule>, String> {
     if rules.len() > ZONE_RULES_MAX
         || rules.iter().map(ZoneRule::bytes).sum::<usize>() > ZONE_RULES_BYTES_MAX

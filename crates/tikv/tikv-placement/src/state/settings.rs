@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 /// The most moves, merges and transfers that can be allowed at a time.
 const SCHEDULED_MOVES_MAX: u32 = 32;
 
-/// Whether the scheduler's plans run. Those of a client's request always do.
+/// Whether the scheduler's plans run. Plans that a client requested always do.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum SchedulerMode {
@@ -14,18 +14,18 @@ pub enum SchedulerMode {
     Auto,
     /// They wait for approval, except those of a drain.
     Ask,
-    /// It makes none. Those that are running finish.
+    /// The scheduler makes no plans. Running ones finish.
     Paused,
 }
 
-/// What an operator can set while the cluster runs.
+/// The settings that an operator can change at run time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SchedulerSettings {
     /// Whether plans run.
     pub mode: SchedulerMode,
-    /// How many plans it makes in a minute, evenly spaced; 0: no limit.
+    /// The plans made per minute, evenly spaced; 0 means no limit.
     pub plans_per_minute: u32,
-    /// How many moves, merges and transfers run at a time.
+    /// The most moves, merges and transfers that run at a time.
     pub moves: u32,
 }
 

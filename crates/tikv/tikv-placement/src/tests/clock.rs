@@ -56,7 +56,7 @@ impl Stores {
         }
     }
 
-    /// How far each store's time of one kind is from the truth.
+    /// The error of each store's time of one kind.
     fn errors(&self, time: fn(&SteadyClock, ClockReading) -> u64) -> Vec<i64> {
         let error = |(at, clock)| {
             time(clock, self.reading(at)).cast_signed() - self.true_ms().cast_signed()

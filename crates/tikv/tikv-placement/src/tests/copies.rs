@@ -1,4 +1,4 @@
-//! Moves, merges and losses of stores, as the one check of steps judges them.
+//! Moves, merges and losses of stores, under the shared safety check of steps.
 
 use std::{collections::BTreeMap, time::Duration};
 

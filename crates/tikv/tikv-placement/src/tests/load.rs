@@ -69,7 +69,7 @@ impl Clients {
         served
     }
 
-    /// The busiest store's reads in so many seconds, in percent of the mean.
+    /// The busiest store's reads over `seconds`, in percent of the mean.
     fn run(&mut self, world: &mut World, seconds: usize) -> usize {
         let mut served: BTreeMap<StoreId, usize> = BTreeMap::new();
         for _ in 0..seconds {

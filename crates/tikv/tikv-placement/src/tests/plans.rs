@@ -1,4 +1,4 @@
-//! Stored plans: approval, guards, deadlines and the way back.
+//! Stored plans: approval, guards, deadlines and rollback.
 
 use std::time::Duration;
 

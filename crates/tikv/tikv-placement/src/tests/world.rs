@@ -33,7 +33,8 @@ pub(super) struct World {
 }
 
 impl World {
-    /// `count` regions with a range on `founders` stores. Nothing merges unless `config` says so.
+    /// `count` regions with a range on `founders` stores. Nothing merges unless `config` enables
+    /// it.
     pub(super) fn new(founders: u32, count: u16, config: Option<SchedulerConfig>) -> Self {
         let config = config.unwrap_or(SchedulerConfig { merge_size: (0, 0), ..Default::default() });
         let boundaries: Vec<_> = (1..count).map(|at| key(100 * at)).collect();
@@ -140,7 +141,8 @@ impl World {
         }
     }
 
-    /// Lets so many minutes pass, and carries out plans until there are none. Returns their count.
+    /// Lets this many minutes pass, and carries out plans until there are none. Returns their
+    /// count.
     pub(super) fn settle(&mut self, minutes: u64) -> usize {
         self.now += Duration::from_mins(minutes);
         let before = self.ended.len();

@@ -10,8 +10,8 @@
 //!    keeps only the keys that no newer one has.
 //! 3. A range that no replica covers begins empty.
 //!
-//! The lost stores must be cut off for good before the first step. Epochs and terms jump beyond
-//! what those stores may have told clients and region tables.
+//! The lost stores must be cut off for good before the first step. Epochs and terms jump beyond the
+//! values that those stores may have sent to clients and region tables.
 
 #[cfg(test)]
 mod tests;
@@ -28,9 +28,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::{PLACEMENT_REGION, RegionDescriptor, RegionEpoch, RegionId, ReplicaId, StoreId};
 
-/// How far both numbers of an epoch jump.
+/// The jump of both numbers of an epoch.
 const EPOCH_JUMP: u64 = 100_000;
-/// How far a term jumps.
+/// The jump of a term.
 const TERM_JUMP: u64 = 1_000;
 
 /// A replica on a surviving store.
@@ -58,7 +58,7 @@ pub struct SurvivingReplica {
     pub is_stalled: bool,
 }
 
-/// What a recovery is planned from.
+/// The inputs for planning a recovery.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecoveryFacts {
     /// The surviving stores. Every other store is lost for good.
@@ -71,7 +71,7 @@ pub struct RecoveryFacts {
     pub known_term: Term,
     /// The first of [`RecoveryPlan::new_ids`] unused ids.
     pub first_free_id: u64,
-    /// Whether a region whose voters are all damaged gives up what none of them can read.
+    /// Whether a region whose voters are all damaged gives up the data that none of them can read.
     pub gives_up_damage: bool,
 }
 
@@ -80,8 +80,8 @@ pub struct RecoveryFacts {
 pub enum RecoveryStep {
     /// The replica takes its log as committed, short of its own removal.
     ApplyLog(RegionId, ReplicaId),
-    /// The replica stalls, takes its unreadable ranges from other replicas even if those are
-    /// older, and clears what none can read.
+    /// The replica stalls, takes its unreadable ranges from other replicas even if those are older,
+    /// and clears the data that none can read.
     Salvage(RegionId, ReplicaId),
     /// The replica keeps its data, and becomes the only voter of its region.
     Refound {
@@ -120,7 +120,7 @@ impl RecoveryStep {
     }
 }
 
-/// Where a recovered range's data comes from, which says what may be lost.
+/// The source of a recovered range's data, which determines what may be lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RecoverySource {
     /// The region's newest survivor. Writes that reached only lost stores are lost.
@@ -148,7 +148,7 @@ pub struct RecoveredRange {
     pub source: RecoverySource,
 }
 
-/// What is to be done.
+/// The plan of a recovery.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecoveryPlan {
     /// The outcome as far as it is known now: a log that has yet to be applied may hold a split.
@@ -157,7 +157,7 @@ pub struct RecoveryPlan {
     pub steps: Vec<(StoreId, RecoveryStep)>,
     /// Regions with a majority whose replicas must catch up before the rest can be decided.
     pub waits_for: BTreeSet<RegionId>,
-    /// How many new regions the steps make.
+    /// The number of new regions that the steps create.
     pub new_ids: u32,
 }
 

@@ -7,7 +7,7 @@ use quorate_storage::wal::WalConfig;
 use quorate_tikv_region::StoreId;
 use serde::{Deserialize, Serialize};
 
-/// Which store a directory belongs to. Written once.
+/// The store that a directory belongs to. Written once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoreIdentity {
     /// The cluster.
@@ -23,46 +23,48 @@ pub struct StoreConfig {
     pub engine: LsmConfig,
     /// The log's files.
     pub wal: WalConfig,
-    /// How often an active region's leader sends heartbeats.
+    /// The heartbeat interval of an active region's leader.
     pub heartbeat_interval: Duration,
-    /// How long a follower waits for its leader at most before it campaigns.
+    /// The longest time that a follower waits for its leader before it campaigns.
     pub election_timeout: Duration,
-    /// How many idle regions start or wake in a heartbeat interval after a restart or the loss of
-    /// a store. Regions with a request go first and don't count.
+    /// The most idle regions that start or wake in a heartbeat interval after a restart or the loss
+    /// of a store. Regions with a request go first and don't count.
     pub wakes_per_heartbeat: usize,
     /// A follower waits the whole election timeout for a silent leader, and does not adapt.
     pub waits_full_timeout: bool,
-    /// How long a request waits for an election, a split or a merge before it is refused.
+    /// The time that a request waits for an election, a split or a merge before it is refused.
     pub hold_time: Duration,
-    /// How many requests may be unanswered. More are refused as overload.
+    /// The most unanswered requests. More are refused as overload.
     pub requests_max: usize,
-    /// How many bytes their commands may have together.
+    /// The limit on the total size of their commands.
     pub request_bytes_max: usize,
-    /// How many bytes of packets may wait for the coordinator. More are dropped.
+    /// The limit on the size of the packets that wait for the coordinator. More are dropped.
     pub packet_backlog_bytes_max: usize,
-    /// The budget of all regions' log entries. From half of it on, active regions' logs are cut too.
+    /// The budget of all regions' log entries. From half of it on, active regions' logs are cut
+    /// too.
     pub log_bytes_max: u64,
-    /// How long an idle store keeps applied entries only in memory and the log.
+    /// The time for which an idle store keeps applied entries only in memory and the log.
     pub idle_flush_delay: Duration,
-    /// How many threads evaluate a round's committed entries, the coordinator included.
+    /// The number of threads that evaluate a round's committed entries, the coordinator included.
     pub apply_workers: usize,
-    /// How many entries make a round worth spreading over the workers.
+    /// The fewest entries for which a round is spread over the workers.
     pub parallel_apply_entries_min: usize,
     /// A larger region reports a split key.
     pub split_bytes: u64,
     /// So does a region with more keys in its tables.
     pub split_keys: u64,
-    /// How many snapshots are sent at a time, and how many are received.
+    /// The most snapshots that are sent at a time, and the most that are received.
     pub transfers_max: usize,
     /// The size of a snapshot's chunks.
     pub chunk_bytes: usize,
-    /// How long a snapshot's other end may be silent before the transfer is dropped.
+    /// The time for which a snapshot's other end may be silent before the transfer is dropped.
     pub transfer_timeout: Duration,
-    /// How long a merge may wait for a store before it is aborted.
+    /// The time that a merge may wait for a store before it is aborted.
     pub merge_timeout: Duration,
-    /// How long a move may take before its order fails.
+    /// The time that a move may take before its order fails.
     pub move_timeout: Duration,
-    /// How often a store has one of the regions that it leads compare checksums. `None`: never.
+    /// The interval at which a store has one of the regions that it leads compare checksums.
+    /// `None`: never.
     pub checksum_interval: Option<Duration>,
     /// The memory of the flight recorders that active regions take turns with. 0: none.
     pub flight_bytes_max: usize,

@@ -1,11 +1,12 @@
-//! Why a request failed, and why a store stops.
+//! The errors of requests, and the errors that stop a store.
 
 use std::path::PathBuf;
 
 use quorate_node::LogError;
 use quorate_tikv_region::{RegionDescriptor, RegionId, ReplicaId};
 
-/// Why a request failed. It has no effect, now or later, unless the error is `Undetermined`.
+/// The error of a request. The request has no effect, now or later, unless the error is
+/// `Undetermined`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RegionError {
     /// This store has no replica of the region.
@@ -41,7 +42,7 @@ pub enum RegionError {
     Undetermined,
 }
 
-/// Why a store can't start or can't go on.
+/// An error that keeps a store from starting or continuing.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StoreError {
@@ -56,7 +57,7 @@ pub enum StoreError {
     Directory {
         /// The store's directory.
         dir: PathBuf,
-        /// What is wrong with it.
+        /// A description of the problem.
         what: String,
     },
     /// A region's record or log breaks an invariant.
@@ -64,7 +65,7 @@ pub enum StoreError {
     Region {
         /// The region.
         region: RegionId,
-        /// What does not hold.
+        /// The violated condition.
         what: String,
     },
     /// A thread could not start, or has panicked.

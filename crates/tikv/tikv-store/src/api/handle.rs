@@ -14,10 +14,10 @@ use super::{
 };
 use crate::{RegionStore, StoreError, wire::entry};
 
-/// The largest command: an entry of TiKV's 8 MiB, and room for what the leader adds.
+/// The largest command: an entry of TiKV's 8 MiB, and room for the leader's additions.
 pub const COMMAND_BYTES_MAX: usize = 9 << 20;
 
-/// What the transport knows of another store.
+/// A transport event about another store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LinkEvent {
     /// It is connected.
@@ -33,15 +33,15 @@ pub enum LinkEvent {
 pub struct StoreStats {
     /// Replicas on the store.
     pub replicas: u64,
-    /// Those that lead.
+    /// The replicas that lead.
     pub leaders: u64,
-    /// Those with damaged data.
+    /// The replicas with damaged data.
     pub damaged_replicas: u64,
     /// Bytes of the engine's files.
     pub engine_bytes: u64,
     /// Bytes of the entries in the log.
     pub log_bytes: u64,
-    /// How far compaction lags, from 0 to 1,000.
+    /// The compaction backlog, from 0 to 1,000.
     pub write_pressure: u16,
     /// Commands applied.
     pub commands_applied: u64,
@@ -61,7 +61,7 @@ pub struct StoreStats {
     pub ranges_patched: u64,
     /// Checksums compared with another replica's.
     pub checksums_compared: u64,
-    /// Those that differed.
+    /// The checksums that differed.
     pub checksums_differed: u64,
     /// Packets and messages that were malformed.
     pub packets_refused: u64,
@@ -88,23 +88,25 @@ impl StoreHandle {
     }
 
     /// The cluster's feature level. A command or message that an earlier release cannot read waits
-    /// for its level. A store that was told no level has no earlier release beside it.
+    /// for its level. A store that was given no level has no earlier release beside it.
     pub fn feature_level(&self) -> u8 {
         self.inbox.feature_level.load(Relaxed)
     }
 
-    /// Tells the store the cluster's feature level: before its first round, and when it rises.
+    /// Sets the cluster's feature level. Call it before the store's first round, and when the level
+    /// rises.
     pub fn set_feature_level(&self, level: u8) {
         self.inbox.feature_level.store(level, Relaxed);
     }
 
-    /// Tells the store how full its disk is. A full store takes no new replica, and hurries to give
-    /// back the space of deleted rows and of its log.
+    /// Sets the fill level of the store's disk. A full store takes no new replica, and promptly
+    /// reclaims the space of deleted rows and of its log.
     pub fn set_disk_level(&self, level: quorate_duties::DiskLevel) {
         *self.inbox.disk_level.lock() = level;
     }
 
-    /// Replaces [`StoreConfig::split_bytes`](crate::StoreConfig::split_bytes) from the next sweep on.
+    /// Replaces [`StoreConfig::split_bytes`](crate::StoreConfig::split_bytes) from the next sweep
+    /// on.
     pub fn set_split_bytes(&self, bytes: u64) {
         self.inbox.split_bytes.store(bytes, Relaxed);
     }
@@ -150,7 +152,8 @@ impl StoreHandle {
         self.request(0, done, |responder| Request::Order { region, epoch, order, responder });
     }
 
-    /// Lists the next replicas behind the region `after`, for a recovery. An empty page is the last.
+    /// Lists the next replicas behind the region `after`, for a recovery. An empty page is the
+    /// last.
     pub fn survey(
         &self,
         after: RegionId,
@@ -178,12 +181,13 @@ impl StoreHandle {
         self.inbox.quietly(put)
     }
 
-    /// Takes in a packet from another store's [`StoreNetwork`](crate::StoreNetwork).
+    /// Receives a packet from another store's [`StoreNetwork`](crate::StoreNetwork).
     pub fn receive(&self, from: StoreId, packet: Bytes) {
         self.inbox.push(Input::Packet(from, packet));
     }
 
-    /// Takes in news of the connection to another store. Stores count as up until told otherwise.
+    /// Processes an event of the connection to another store. Stores count as up until reported
+    /// down.
     pub fn link(&self, store: StoreId, event: LinkEvent) {
         self.inbox.push(Input::Link(store, event));
     }
@@ -194,7 +198,8 @@ impl StoreHandle {
         self.inbox.push(Input::Send(to, message));
     }
 
-    /// Shows the store a committed descriptor. It removes its replica if the descriptor excludes it.
+    /// Shows the store a committed descriptor. It removes its replica if the descriptor excludes
+    /// it.
     pub fn learn(&self, region: RegionDescriptor) {
         self.inbox.push(Input::Learn(region));
     }

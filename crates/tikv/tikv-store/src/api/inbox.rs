@@ -22,10 +22,10 @@ use crate::{
     threads::{Attendance, Driver},
 };
 
-/// What is left to do on the coordinator when a job has ended.
+/// The work that remains for the coordinator when a job has ended.
 pub(crate) type Completion = Box<dyn FnOnce(&mut RegionStore) -> Result<(), StoreError> + Send>;
 
-/// One thing for the coordinator to take in.
+/// One input for the coordinator.
 pub(crate) enum Input {
     Request(Request),
     Packet(StoreId, Bytes),
@@ -84,7 +84,7 @@ struct Queue {
     is_closed: bool,
 }
 
-/// What handles, jobs and the coordinator share.
+/// The state shared by handles, jobs and the coordinator.
 pub(crate) struct Inbox {
     pub(crate) store: StoreId,
     pub(crate) stats: Mutex<StoreStats>,
@@ -125,11 +125,12 @@ impl Drop for Permit {
     }
 }
 
-/// What a queued packet costs beside its content, so that empty ones are bounded too.
+/// The size charged for a queued packet beyond its content, so that empty ones are bounded too.
 const PACKET_OVERHEAD_BYTES: usize = 128;
 
 impl Inbox {
-    /// Sequence numbers start at `seed`, so that an earlier run's entry answers no request of this one.
+    /// Sequence numbers start at `seed`, so that an earlier run's entry answers no request of this
+    /// one.
     pub(crate) fn new(store: StoreId, config: &StoreConfig, seed: u64) -> Self {
         Self {
             store,
@@ -153,7 +154,7 @@ impl Inbox {
         self.sequence.fetch_add(1, Relaxed)
     }
 
-    /// Room for a request of so many bytes, if there is any.
+    /// Room for a request of this many bytes, if there is any.
     pub(super) fn permit(&self, bytes: usize) -> Option<Permit> {
         let requests = self.load.requests.fetch_add(1, Relaxed);
         let held = self.load.bytes.fetch_add(bytes, Relaxed);

@@ -1,4 +1,5 @@
-//! What a program sees of a store: its settings, the handle for requests, and the ports it fills.
+//! A store's public interface: its settings, the handle for requests, and the ports that the
+//! program implements.
 
 mod config;
 mod error;

@@ -1,4 +1,5 @@
-//! What a store needs from its program. A server and a simulator fill these ports differently.
+//! The ports that a store needs from its program. A server and a simulator implement them
+//! differently.
 
 use std::{any::Any, fmt, sync::Arc};
 
@@ -16,7 +17,8 @@ pub type MachineReply = Box<dyn Any + Send>;
 pub trait RegionMachine: fmt::Debug + Send + Sync {
     /// The tables of `region`: one list for the placement region, and one for all others. A region
     /// owns its key range in each of its tables; the placement region owns its tables whole. Names
-    /// that begin with `store.` are taken. The order is part of the snapshot format: add at the end.
+    /// that begin with `store.` are taken. The order is part of the snapshot format: add at the
+    /// end.
     fn tables(&self, region: RegionId) -> &'static [Table];
 
     /// Applies a command. Every replica must write the same, and only inside `region`.
@@ -34,7 +36,7 @@ pub trait RegionMachine: fmt::Debug + Send + Sync {
     fn boundary(&self, table: Table, key: &[u8]) -> Vec<u8>;
 }
 
-/// Which connection a packet takes. Packets of one lane should arrive in order.
+/// The connection that a packet uses. Packets of one lane should arrive in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum PacketLane {
     /// Votes, heartbeats and acknowledgements.
@@ -45,7 +47,8 @@ pub enum PacketLane {
 
 /// The way to the other stores. Packets may be lost, repeated or delayed, but not changed.
 pub trait StoreNetwork: fmt::Debug + Send + Sync {
-    /// Sends without waiting, and says whether the packet was taken. `to` is never this store.
+    /// Sends without waiting, and returns whether the packet was accepted. `to` is never this
+    /// store.
     fn send(&self, to: StoreId, lane: PacketLane, packet: Bytes) -> bool;
 }
 
@@ -95,7 +98,7 @@ pub struct RegionStatus {
     pub is_merging: bool,
     /// The region's estimated size. Only a leader measures it, and not at once after a change.
     pub size: Option<RangeSize>,
-    /// Where to split the region, if it is too large.
+    /// The split key, if the region is too large.
     pub split_key: Option<Bytes>,
 }
 
@@ -114,7 +117,7 @@ pub enum StoreEvent {
     Changed(RegionStatus),
     /// This store no longer has a replica of the region.
     Removed(RegionId),
-    /// What a store gave to [`StoreHandle::send`](crate::StoreHandle::send).
+    /// A message that a store passed to [`StoreHandle::send`](crate::StoreHandle::send).
     Message(StoreId, Bytes),
     /// A replica's data is damaged, for the given reason.
     Damaged(RegionId, String),
@@ -129,7 +132,7 @@ pub enum StoreEvent {
     },
 }
 
-/// Is told what happens on a store.
+/// Receives a store's events.
 pub trait StoreObserver: fmt::Debug + Send + Sync {
     /// The events of one round. It runs inside that round, on any thread, so it must be short and
     /// must not wait for a request. It may make one.
@@ -145,7 +148,7 @@ pub struct StoreEnv {
     pub machine: Arc<dyn RegionMachine>,
     /// The other stores.
     pub network: Arc<dyn StoreNetwork>,
-    /// Where jobs run.
+    /// The executor for jobs.
     pub executor: Arc<dyn Executor>,
     /// Placement's agent on this store.
     pub observer: Arc<dyn StoreObserver>,

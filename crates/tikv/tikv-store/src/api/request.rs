@@ -43,7 +43,7 @@ pub enum RegionOrder {
     /// this kind, so the stores of before take a move back. The order is lost with the leadership,
     /// and can be given to the next leader.
     Place(BTreeSet<StoreId>),
-    /// Hand leadership to the voter on this store. The answer says only that the transfer began.
+    /// Hand leadership to the voter on this store. The reply means only that the transfer began.
     TransferLeader(StoreId),
     /// Have the replicas compare checksums. A difference is a
     /// [`StoreEvent::Diverged`](crate::StoreEvent::Diverged).

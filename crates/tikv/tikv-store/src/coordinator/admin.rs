@@ -1,4 +1,4 @@
-//! Applying a region's admin and membership entries: what a split or a merge does to the store.
+//! Applying a region's admin and membership entries: the effect of a split or a merge on the store.
 
 use std::sync::Arc;
 

@@ -34,7 +34,7 @@ struct Run {
 
 #[derive(Default)]
 struct RunOutcome {
-    /// How many of the run's entries are applied.
+    /// The number of the run's entries that are applied.
     entries: usize,
     commands: u64,
     bytes: u64,
@@ -52,7 +52,7 @@ impl Run {
     }
 }
 
-/// What all runs of a batch are evaluated with.
+/// The context in which all runs of a batch are evaluated.
 #[derive(Clone)]
 struct Evaluator {
     store: StoreId,
@@ -73,7 +73,7 @@ impl Evaluator {
         })
     }
 
-    /// `None`: a run has failed, and its writes can't be told from the others'.
+    /// `None`: a run has failed, and its writes can't be separated from the others'.
     fn evaluate_together(&self, runs: &mut [Run]) -> Option<Batch> {
         let mut staged = Staged::new(Arc::clone(&self.view));
         for run in &mut *runs {
@@ -197,7 +197,8 @@ impl RegionStore {
         (runs, batch)
     }
 
-    /// Answers a run's proposals, now that its writes are visible. Returns the entries that are left.
+    /// Answers a run's proposals, now that its writes are visible. Returns the entries that are
+    /// left.
     fn end_run(&mut self, mut run: Run) -> Result<(RegionId, VecDeque<Entry>), StoreError> {
         let (region, applied) = (run.region.id, run.last_applied());
         let RunOutcome { entries, commands, bytes, replies, failure } = run.outcome;

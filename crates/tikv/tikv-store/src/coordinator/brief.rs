@@ -1,9 +1,9 @@
 //! Brief rounds, which a thread that brings input runs itself.
 //!
 //! Such a thread serves clients, reads a peer's connection or writes the log, so it must not be
-//! held for long. A brief round takes only everyday work: requests, the messages of running
+//! held for long. A brief round takes only routine work: requests, the messages of running
 //! replicas, a finished write of the log, and a few committed writes. It never waits for a sync.
-//! Whatever else it meets is left, in its order, to a full round, which is then due at once.
+//! All other work is left, in order, to a full round, which is then due at once.
 
 use std::time::Duration;
 

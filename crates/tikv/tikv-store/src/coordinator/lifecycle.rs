@@ -1,4 +1,4 @@
-//! How a replica enters Raft and how it leaves the store.
+//! The start of a replica's Raft group, and the removal of a replica from the store.
 //!
 //! The engine leads the log in both directions. A replica's record is durable before its first
 //! write to the log, and its tombstone is durable before the log forgets it.
@@ -21,13 +21,14 @@ use crate::{
     wire::entry,
 };
 
-/// The entry behind which a new region's log begins. Not 0, so a new replica always needs a snapshot.
+/// The entry behind which a new region's log begins. Not 0, so a new replica always needs a
+/// snapshot.
 pub(crate) const BIRTH: EntryId = EntryId { term: Term(1), index: Index(1) };
 
 /// The most vote requests that wait for their region's split.
 const EARLY_VOTES_MAX: usize = 1024;
 
-/// Why a replica goes.
+/// The reason why a replica is removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Removal {
     /// A membership change removed it.
@@ -69,7 +70,7 @@ impl Lifecycle {
     }
 }
 
-/// What a replica's group starts from, and the record that its log needs first, if any.
+/// The initial state of a replica's group, and the record that its log needs first, if any.
 pub(super) fn group_start(
     replica: &RegionReplica,
     log: GroupLog<EntryMeta>,
@@ -199,7 +200,7 @@ impl RegionStore {
         self.became_durable()
     }
 
-    /// Drops a replica whose tombstone is committed, and fails what waits for it.
+    /// Drops a replica whose tombstone is committed, and fails the requests that wait for it.
     pub(crate) fn forget(&mut self, region: RegionId) {
         self.replicas.remove(region);
         self.committed.retain(|apply| apply.group != region.group());

@@ -1,4 +1,5 @@
-//! Messages from and to other stores: finding their replica, and answering for one that is not here.
+//! Messages from and to other stores: finding their replica, and answering for one that is not
+//! here.
 
 use quorate_node::{Entry, NodeEvent, PeerMessage};
 use quorate_raft::{Message, NodeId};
@@ -11,8 +12,8 @@ use crate::{
     wire::{StoreMessage, WireEntry, decode_packet},
 };
 
-/// For so many heartbeat intervals after a write, its region counts as busy. Fewer than the eight
-/// after which a leader falls quiet, so the heartbeat that says so is never left out.
+/// For this many heartbeat intervals after a write, its region counts as busy. Fewer than the eight
+/// after which a leader hibernates, so the heartbeat that announces hibernation is never omitted.
 const BUSY_HEARTBEATS: u64 = 4;
 
 impl RegionStore {
@@ -35,10 +36,10 @@ impl RegionStore {
         messages.into_iter().try_for_each(|message| self.dispatch(from, message))
     }
 
-    /// Tells a region that a copy of its entries is durable, and leaves out the heartbeats with
-    /// which its leader would announce a commit at once. Followers serve no clients, so they can
-    /// learn of a committed write with the next append or periodic heartbeat. That halves the
-    /// messages of a lone write.
+    /// Notifies a region that a copy of its entries is durable, and omits the heartbeats with which
+    /// its leader would announce a commit at once. Followers serve no clients, so they can learn of
+    /// a committed write with the next append or periodic heartbeat. That halves the messages of a
+    /// lone write.
     pub(super) fn step_acknowledgement(&mut self, region: RegionId, event: NodeEvent) {
         let before = self.effects.send.len();
         self.step(event);
@@ -251,7 +252,7 @@ impl RegionStore {
         Ok(())
     }
 
-    /// Asks `other` for a snapshot if this store never had `replica`. Says whether it has asked.
+    /// Asks `other` for a snapshot if this store never had `replica`. Returns whether it has asked.
     fn tell_if_absent(
         &mut self,
         other: StoreId,
@@ -267,8 +268,9 @@ impl RegionStore {
         Ok(is_absent)
     }
 
-    /// Asks for the members that a quiet leader has left behind. One that exists wakes the leader
-    /// by itself, but a store that missed a split or a snapshot knows nothing of the region.
+    /// Probes the members that a hibernating leader has left behind. One that exists wakes the
+    /// leader on its own, but a store that missed a split or a snapshot knows nothing of the
+    /// region.
     pub(crate) fn probe_members(&mut self, region: RegionId) {
         let Some(view) = self.node.view(region.group()).filter(|view| view.is_quiet) else {
             return;
@@ -281,7 +283,8 @@ impl RegionStore {
         }
     }
 
-    /// Tells another store's replica that it is removed, if this store has proof. Says whether it has.
+    /// Notifies another store's replica that it is removed, if this store has proof. Returns
+    /// whether it has.
     fn tell_if_removed(
         &mut self,
         region: RegionId,

@@ -1,7 +1,7 @@
 //! The coordinator: one state machine over all of a store's regions, driven in rounds.
 //!
-//! A round takes in everything that waits, lets the node decide, sends, starts the log's next batch,
-//! and applies what is committed while the disk works.
+//! A round receives all waiting input, steps the node, sends, starts the log's next batch, and
+//! applies committed entries while the disk works.
 
 mod admin;
 mod apply;
@@ -83,7 +83,7 @@ pub struct RegionStore {
     postponed: Vec<Input>,
     /// An empty list, to swap with the inbox's.
     spare_inputs: Vec<Input>,
-    /// The node was told something since it last finished a round.
+    /// The node has received input since it last finished a round.
     is_unfinished: bool,
     seed: u64,
 }
@@ -135,9 +135,9 @@ impl RegionStore {
         Duration::from_nanos(self.due_at().since(ORIGIN).saturating_add(self.skipped_ns))
     }
 
-    /// A round counts as one heartbeat interval late at most, as if ticks were dropped. Otherwise an
-    /// overloaded store's timeouts would start elections faster than it can end them, and its
-    /// regions would never fall quiet again. No lease depends on this clock.
+    /// A round counts as one heartbeat interval late at most, as if ticks were dropped. Otherwise
+    /// an overloaded store's timeouts would start elections faster than it can end them, and its
+    /// regions would never hibernate again. No lease depends on this clock.
     fn advance_clock(&mut self, elapsed: Duration) {
         let real = ORIGIN.after(nanos(elapsed).saturating_sub(self.skipped_ns));
         let latest = self.due_at().max(self.now).after(nanos(self.config.heartbeat_interval));
@@ -171,14 +171,14 @@ impl RegionStore {
         self.replicas.iter().map(RegionReplica::region).filter(|region| !self.is_idle(*region))
     }
 
-    /// Whether a region is quiet, or has no other replica to send to.
+    /// Whether a region is hibernating, or has no other replica to send to.
     pub(crate) fn is_idle(&self, region: RegionId) -> bool {
         let view = self.node.view(region.group());
         view.is_some_and(|view| view.is_quiet || view.membership.members().len() == 1)
     }
 
-    /// The flight recordings of the regions that have a recorder now, for `quorate-sim replay`. Also
-    /// works after a round has failed or panicked.
+    /// The flight recordings of the regions that have a recorder now, for `quorate-sim replay`.
+    /// Also works after a round has failed or panicked.
     pub fn recordings(&self) -> Vec<(RegionId, Vec<u8>)> {
         let recording = |group| Some((RegionId::from(group), self.node.recording(group)?));
         self.node.groups().filter_map(recording).collect()
@@ -312,7 +312,7 @@ impl RegionStore {
         Ok(())
     }
 
-    /// Goes on with what waited for a flush.
+    /// Resumes the work that waited for a flush.
     pub(crate) fn became_durable(&mut self) -> Result<(), StoreError> {
         self.settle_lifecycle()?;
         self.upkeep.logs.note_durable(self.engine.take_checkpoints());

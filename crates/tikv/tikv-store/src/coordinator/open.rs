@@ -35,10 +35,11 @@ use crate::{
     wire::Outbox,
 };
 
-/// A group that is in every store's log from its start, so that a lost log is told from a new one.
+/// A group that is in every store's log from its start, so that a lost log can be distinguished
+/// from a new one.
 const SENTINEL: GroupId = GroupId(0);
-/// The sentinel's term once the engine has its identity, so that a lost engine is told from a crash
-/// during the founding.
+/// The sentinel's term once the engine has its identity, so that a lost engine can be distinguished
+/// from a crash during the founding.
 const FOUNDED: Term = Term(2);
 
 type Logs = BTreeMap<GroupId, GroupLog<EntryMeta>>;
@@ -47,8 +48,8 @@ impl RegionStore {
     /// Opens the store in `dir`, or makes it. A new store gets a replica of each of the `founding`
     /// regions that names it; an existing one ignores them. `seed` must differ at each start.
     ///
-    /// A store whose whole directory is lost can't be told from a new one here, and must not come
-    /// back under its old id: it would have forgotten its votes.
+    /// A store whose whole directory is lost can't be distinguished from a new one here, and must
+    /// not come back under its old id: it would have forgotten its votes.
     pub fn open(
         dir: &Path,
         identity: StoreIdentity,

@@ -1,8 +1,9 @@
 //! A store's part in a recovery from a lost majority. `quorate_tikv_region::plan_recovery` decides.
 //!
-//! The Raft core has no way to overrule a majority, and gets none. The store speaks to it as the
-//! leader of a new term would: a heartbeat commits its log, and a snapshot, whose data is in place
-//! already, gives it new members. So the files change only in ways that every start understands.
+//! The Raft core has no way to overrule a majority, and gets none. The store sends it the messages
+//! that the leader of a new term would send: a heartbeat commits its log, and a snapshot, whose
+//! data is in place already, gives it new members. So the files change only in ways that every
+//! start understands.
 
 use quorate_engine::{Batch, Error, View};
 use quorate_lsm::{IngestFiles, TableRange};
@@ -31,7 +32,7 @@ const SURVEY_KEY_BYTES_MAX: usize = 1 << 20;
 /// Makes the rows that are committed together with a region's new members.
 pub(crate) type RecoveredRows = Box<dyn FnOnce(&dyn View) -> Result<Batch, Error> + Send>;
 
-/// The leader in whose name the store speaks. No replica has generation 0.
+/// The leader that the store impersonates. No replica has generation 0.
 fn stand_in() -> ReplicaId {
     ReplicaId::new(StoreId(STORE_ID_MAX), 0)
 }

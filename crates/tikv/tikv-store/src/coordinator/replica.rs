@@ -1,4 +1,4 @@
-//! What the coordinator keeps of each replica, beside its Raft group.
+//! The coordinator's state for each replica, other than its Raft group.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -35,7 +35,7 @@ pub(crate) enum Health {
     Sound,
     /// Some of it can't be read. The replica asks to be replaced.
     Damaged,
-    /// A command met the damage, so the replica applies no more. It still votes and logs.
+    /// A command hit the damage, so the replica applies no more. It still votes and logs.
     Stalled,
 }
 
@@ -69,14 +69,14 @@ pub(crate) struct RegionReplica {
     pub(crate) full_member: Option<(ReplicaId, Mono)>,
     /// At a damaged leader: until when it refuses writes, so that replicas can exchange patches.
     pub(crate) paused_until: Mono,
-    /// During a salvage: when it clears what is still unreadable.
+    /// During a salvage: the time at which it clears the data that is still unreadable.
     pub(crate) salvage_until: Option<Mono>,
 }
 
 /// A replica, for checks and inspection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicaSummary {
-    /// What placement is told of it.
+    /// The status reported to placement.
     pub status: RegionStatus,
     /// Its last applied entry.
     pub applied: EntryId,
@@ -133,7 +133,7 @@ impl RegionReplica {
         RegionState { descriptor: (*self.descriptor).clone(), merge: self.merge.clone() }
     }
 
-    /// What a snapshot of its applied state is to Raft.
+    /// The Raft metadata of a snapshot of its applied state.
     pub(crate) fn snapshot_meta(&self) -> SnapshotMeta {
         SnapshotMeta { last: self.applied, membership: self.descriptor.members.clone() }
     }
@@ -166,9 +166,9 @@ pub(crate) struct Replicas {
     /// Boxed: a map's nodes are often half empty.
     by_id: BTreeMap<RegionId, Box<RegionReplica>>,
     pub(crate) ranges: RangeIndex,
-    /// Those that take part in a merge.
+    /// The regions that take part in a merge.
     pub(crate) merging: BTreeSet<RegionId>,
-    /// Those that have changed or gone in this round.
+    /// The regions that were changed or removed in this round.
     pub(super) unreported: BTreeSet<RegionId>,
 }
 

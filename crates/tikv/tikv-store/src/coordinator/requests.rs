@@ -19,7 +19,7 @@ use crate::{
 /// At a pressure of `p`, writes are admitted at one byte in `p * p / PRESSURE_DIVISOR` ns: 10 MB/s
 /// where the engine would stop them, and 110 MB/s at three tenths of that.
 const PRESSURE_DIVISOR: u64 = 10_000;
-/// How far admission may run ahead of that rate.
+/// The most that admission may run ahead of that rate.
 const GATE_SLACK_NS: u64 = 2_000_000;
 
 /// A proposal of this store that has no outcome yet.
@@ -111,7 +111,7 @@ impl Requests {
         }
     }
 
-    /// Whether a write of so many bytes may go now. If so, it is charged.
+    /// Whether a write of this many bytes may proceed now. If so, it is charged.
     fn passes_gate(&mut self, bytes: usize, pressure: u16, now: Mono) -> bool {
         let is_open = self.gate <= now.after(GATE_SLACK_NS);
         if is_open {
@@ -122,7 +122,7 @@ impl Requests {
     }
 }
 
-/// Why a request is not admitted.
+/// The reason why a request is not admitted.
 pub(crate) enum Obstacle {
     /// The request is refused at once.
     Final(RegionError),
@@ -241,7 +241,7 @@ impl RegionStore {
         if route.version < version {
             Err(Obstacle::Final(self.epoch_changed(&replica.descriptor)))
         } else if route.version > version {
-            // A new leader has yet to apply what the caller has seen.
+            // A new leader has yet to apply the change that the caller has seen.
             Err(Obstacle::Passing(self.epoch_changed(&replica.descriptor)))
         } else if route.term.is_some_and(|term| term != replica.term) {
             Err(Obstacle::Final(RegionError::TermChanged))
@@ -350,8 +350,8 @@ impl RegionStore {
             self.requests.refuse_reads(region, &error);
         }
         // A leader steps down when a write of its log takes an election timeout. If large entries
-        // are the reason, the next leader commits them, and a client that was told too early would
-        // send them again and again.
+        // are the reason, the next leader commits them, and a client that got an error too early
+        // would send them again and again.
         let mebibytes = self.log.unwritten_bytes >> 20;
         let writing_ns = nanos(self.config.election_timeout).saturating_mul(mebibytes);
         let deadline = self.hold_deadline().after(writing_ns);

@@ -15,7 +15,7 @@ const CHECKS_PER_HEARTBEAT: u64 = 10;
 
 #[derive(Debug, Default)]
 pub(super) struct SpareHeartbeats {
-    /// Those held since the last check, and those held since the one before.
+    /// The heartbeats held since the last check, and those held since the check before it.
     recent: Vec<Spare>,
     older: Vec<Spare>,
     /// It stays set while reads keep coming, so that a read does not move the store's alarm.

@@ -9,7 +9,7 @@ use quorate_tikv_region::{RegionDescriptor, RegionId};
 
 use crate::RegionMachine;
 
-/// What a region owns in the engine.
+/// The key ranges that a region owns in the engine.
 pub(crate) fn ranges_of(machine: &dyn RegionMachine, region: &RegionDescriptor) -> Vec<TableRange> {
     let end = (!region.end.is_empty()).then(|| region.end.to_vec());
     let range =
@@ -25,9 +25,9 @@ pub(crate) struct SharedEngine {
     pub(crate) lsm: Lsm,
     /// The last commit.
     pub(crate) view: Arc<dyn View>,
-    /// How many commits this run has made. A commit's number is the count just after it.
+    /// The number of commits in this run. A commit's number is the count just after it.
     pub(crate) commits: u64,
-    /// How many of them are durable.
+    /// The number of them that are durable.
     pub(crate) durable: u64,
     /// Something waits for a commit to be durable.
     pub(crate) is_flush_wanted: bool,
@@ -83,7 +83,7 @@ impl SharedEngine {
         Ok(())
     }
 
-    /// Takes in a flush that has ended.
+    /// Completes a flush that has ended.
     pub(crate) fn end_flush(&mut self) -> Result<(), Error> {
         if self.flushing.is_some()
             && self.lsm.end_flush()?
@@ -115,7 +115,7 @@ impl SharedEngine {
         self.lsm.begin_flush().map(Some)
     }
 
-    /// The next step of compaction. Also lets go of files that the last step replaced.
+    /// The next step of compaction. Also releases files that the last step replaced.
     pub(crate) fn next_compaction(&mut self) -> Result<Option<Flush>, Error> {
         let step = self.lsm.next_compaction()?;
         self.view = self.lsm.view()?;

@@ -1,5 +1,5 @@
 //! The log that all regions share. It is lent to one job at a time, so the coordinator never waits
-//! for a sync; what it decides meanwhile is the next batch.
+//! for a sync; its writes in the meantime form the next batch.
 
 use std::collections::VecDeque;
 
@@ -7,7 +7,7 @@ use quorate_node::{Entry, LogError, LogRecord, LogStore, NodeIo};
 use quorate_raft::{EntryRange, GroupId, HardState, IoToken, SnapshotMeta};
 use quorate_storage::Wal;
 
-/// The most content of one batch. A larger record goes alone.
+/// The largest payload of one batch. A larger record is written alone.
 const LOG_BATCH_BYTES_MAX: u64 = 16 << 20;
 
 /// One record that waits to be written.
@@ -48,7 +48,7 @@ pub(crate) struct SharedLog {
     staged: VecDeque<LogWrite>,
     /// The bytes of all regions' entries, as of the last batch.
     pub(crate) live_bytes: u64,
-    /// The content of the records that are staged or being written.
+    /// The payload size of the records that are staged or being written.
     pub(crate) unwritten_bytes: u64,
     /// A brief round is running, which reads no entries from the disk.
     pub(crate) is_withheld: bool,

@@ -29,7 +29,7 @@ pub(crate) struct ReplicaRecord {
     pub(crate) installed: Index,
 }
 
-/// What a store keeps of a region that has left it, for ever.
+/// The permanent record of a region that has left the store.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Tombstone {
     /// This replica and all earlier ones are gone. A later one may come.

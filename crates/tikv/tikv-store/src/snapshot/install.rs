@@ -16,7 +16,7 @@ use crate::{
     wire::{SnapshotOffer, SnapshotReply},
 };
 
-/// What a store says to a snapshot.
+/// A store's decision on an offered snapshot.
 pub(super) enum Admission {
     /// It can be installed, over these absorbed regions.
     Replacing(Vec<RegionId>),
@@ -105,7 +105,7 @@ impl RegionStore {
         if self.config.has(StoreBug::InstallInTwoSteps) {
             self.engine.replace(&ranges, IngestFiles::default(), Batch::new())?;
         }
-        // Durable before the log hears of it: the node's record is only staged at the round's end.
+        // Durable before the log records it: the node's record is only staged at the round's end.
         self.engine.replace(&ranges, files, batch)?;
         for old in absorbed {
             self.stats.replicas_removed += 1;

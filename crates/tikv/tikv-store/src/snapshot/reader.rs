@@ -15,7 +15,7 @@ use crate::wire::Chunk;
 #[derive(Debug)]
 pub(crate) struct RangeReader {
     view: Arc<dyn View>,
-    /// What is left of each table's range.
+    /// The unread part of each table's range.
     ranges: Vec<TableRange>,
     table: usize,
     chunk_bytes: usize,

@@ -105,7 +105,7 @@ impl RegionStore {
         number: u64,
         written: Result<Written, String>,
     ) -> Result<(), StoreError> {
-        // A repeated offer may have opened the transfer anew while the job ran. The job's files hold
+        // A repeated offer may have reopened the transfer while the job ran. The job's files hold
         // the chunks up to `number`, so they fit only a transfer that waits for that chunk.
         if self.transfers.incoming.get(&(from, transfer)).is_some_and(|it| it.next != number) {
             return Ok(());

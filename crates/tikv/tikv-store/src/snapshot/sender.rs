@@ -107,7 +107,8 @@ impl RegionStore {
             reader: Some(reader),
             sent: (0, message),
             resend_at: self.now.after(nanos(self.config.election_timeout)),
-            // An offer needs no disk: a store that does not answer it must not hold a slot for long.
+            // An offer needs no disk: a store that does not answer it must not hold a slot for
+            // long.
             deadline: self.now.after(2 * nanos(self.config.election_timeout)),
         };
         self.transfers.outgoing.insert(transfer, outgoing);

@@ -1,7 +1,7 @@
 //! Comparing replicas in the background. An entry makes each read its data at the same index, which
 //! also finds damage in blocks that no client reads.
 //!
-//! A difference is reported and not repaired: checksums don't say which replica is right.
+//! A difference is reported and not repaired: checksums don't show which replica is right.
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -51,7 +51,7 @@ impl RegionStore {
         }
     }
 
-    /// Reads the region as it is now, and tells all of its stores the result.
+    /// Reads the region as it is now, and sends the result to all of its stores.
     pub(crate) fn compute_checksum(&mut self, region: RegionId) {
         let has_room = self.upkeep.checksums.jobs < CHECKSUM_JOBS_MAX;
         let Some(replica) = self.replicas.get(region).filter(|_| has_room) else { return };

@@ -12,13 +12,13 @@ use quorate_tikv_region::{ReplicaId, StoreId};
 
 use crate::{RegionStore, coordinator::RegionReplica};
 
-/// The pause between two requests for checksums doubles so many times.
+/// The pause between two requests for checksums doubles this many times.
 const DOUBLINGS_MAX: u32 = 5;
 
 /// The checksums that a leader gathers for one change of members.
 #[derive(Debug)]
 pub(super) struct CopyCheck {
-    /// The `conf_version` that is to be changed.
+    /// The `conf_version` that the change applies to.
     pub(super) conf_version: u64,
     /// Only checksums behind this index count.
     after: Index,
@@ -63,7 +63,8 @@ impl CopyCheck {
 }
 
 impl RegionStore {
-    /// Allows the change to `next` if a verified copy and a majority outlast each replica that goes.
+    /// Allows the change to `next` if a verified copy and a majority outlast each replica that is
+    /// removed.
     pub(super) fn check_change(
         &self,
         leader: &RegionReplica,

@@ -1,8 +1,8 @@
 //! Damaged data costs only the replicas in its range, which are replaced by new ones.
 //!
-//! A damaged replica deletes nothing itself. It keeps voting and logging, and tells the other
-//! members. The leader removes it only once `copies` has verified a whole one. While there is none,
-//! `patches` repairs the replicas from each other.
+//! A damaged replica deletes nothing itself. It keeps voting and logging, and notifies the other
+//! members. The leader removes it only once `copies` has verified an intact copy. While there is
+//! none, `patches` repairs the replicas from each other.
 //!
 //! A stalled replica can't cut its log: while another store is down, that log is the only second
 //! copy of new writes. So once it has filled the budget, the leader refuses the region's writes
@@ -51,7 +51,7 @@ impl RegionStore {
         Ok(())
     }
 
-    /// Marks the replicas in the ranges where reads or compactions have met damage.
+    /// Marks the replicas in the ranges where reads or compactions have found damage.
     pub(super) fn find_damage(&mut self) -> Result<(), StoreError> {
         let (mut unowned, mut unreadable) = (Vec::new(), BTreeSet::new());
         for range in self.engine.lsm.damaged() {
@@ -143,13 +143,13 @@ impl RegionStore {
         }
     }
 
-    /// Whether `member`, which may be `own` itself, is damaged by its own word.
+    /// Whether `member`, which may be `own` itself, has reported itself as damaged.
     pub(super) fn is_known_damaged(&self, own: &RegionReplica, member: ReplicaId) -> bool {
         (member == own.id && own.health != Health::Sound)
             || self.upkeep.damage_reports.contains_key(&(own.region(), member))
     }
 
-    /// Tells the other members. A leader also hands over, unless that helps no client.
+    /// Notifies the other members. A leader also transfers leadership, unless that helps no client.
     fn ask_for_replacement(&mut self, region: RegionId) {
         let Some(replica) = self.replicas.get(region) else { return };
         let members = replica.descriptor.replicas().chain(replica.leader);

@@ -1,4 +1,4 @@
-//! What a store does by the clock.
+//! A store's periodic work.
 //!
 //! *Ticks* come four times a heartbeat interval, and only while something is under way: a merge, a
 //! move, a transfer or a held request. *Sweeps* come once an election timeout and look at a bounded
@@ -29,7 +29,7 @@ use crate::{
 };
 
 const TICKS_PER_HEARTBEAT: u64 = 4;
-/// How many regions one sweep looks at.
+/// The most regions that one sweep examines.
 const SWEEP_REGIONS_MAX: usize = 128;
 
 #[derive(Debug)]
@@ -160,8 +160,8 @@ impl RegionStore {
         Ok(())
     }
 
-    /// Checks a region's core. A leader measures the region, since compaction changes its size. Each
-    /// replica makes sure that it has not been removed while it was idle or cut off.
+    /// Checks a region's core. A leader measures the region, since compaction changes its size.
+    /// Each replica makes sure that it has not been removed while it was idle or cut off.
     fn look_at(&mut self, region: RegionId) -> Result<(), StoreError> {
         let Some(replica) = self.replicas.get(region).filter(|it| it.is_running()) else {
             return Ok(());

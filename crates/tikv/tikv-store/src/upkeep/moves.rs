@@ -1,4 +1,5 @@
-//! Driving a region towards a set of stores. `quorate_tikv_region::next_placing_step` decides each step.
+//! Driving a region towards a set of stores. `quorate_tikv_region::next_placing_step` decides each
+//! step.
 
 use std::collections::BTreeSet;
 
@@ -16,9 +17,9 @@ use crate::{RegionStore, api::OrderResponder, coordinator::nanos};
 #[derive(Debug)]
 pub(super) struct Move {
     stores: BTreeSet<StoreId>,
-    /// A damaged replica, which goes first.
+    /// A damaged replica, which is removed first.
     discard: Option<ReplicaId>,
-    /// What is known of the copies that would outlast the next change.
+    /// The known state of the copies that would remain after the next change.
     check: Option<CopyCheck>,
     deadline: Mono,
     responder: Option<OrderResponder>,

@@ -3,8 +3,8 @@
 //! A patch counts only if both replicas have applied the same entry, so it changes no key's value.
 //! The leader pauses writes now and then, so that they come to the same entry.
 //!
-//! Only a [salvage](quorate_tikv_region::RecoveryStep::Salvage), which an operator orders, takes older
-//! patches and clears what no replica can read.
+//! Only a [salvage](quorate_tikv_region::RecoveryStep::Salvage), which an operator orders, takes
+//! older patches and clears the data that no replica can read.
 
 use std::{
     ops::{Bound, ControlFlow},
@@ -28,9 +28,10 @@ use crate::{
 pub const RECOVERY_FEATURE_LEVEL: u8 = 5;
 /// The most patches that a store reads at a time, and that a replica asks for at a time.
 const PATCH_JOBS_MAX: usize = 8;
-/// A leader pauses writes for so many election timeouts, and then admits them for so many.
+/// A leader pauses writes for the first number of election timeouts, and then admits them for the
+/// second.
 const PAUSE_TIMEOUTS: (u64, u64) = (3, 30);
-/// A salvage ends when no patch has come for so many election timeouts.
+/// A salvage ends when no patch has come for this many election timeouts.
 const SALVAGE_TIMEOUTS: u64 = 10;
 
 impl RegionStore {
@@ -76,7 +77,8 @@ impl RegionStore {
         }
     }
 
-    /// Says whether it has asked. While another voter may be whole, a replacement is the repair.
+    /// Returns whether it has asked. While another voter may be intact, a replacement is the
+    /// repair.
     fn ask_for_patches(&mut self, region: RegionId) -> bool {
         let Some(replica) = self.replicas.get(region) else { return false };
         let is_other = |it: &ReplicaId| *it != replica.id && !self.down.contains(&it.store());

@@ -8,7 +8,7 @@ use quorate_tikv_region::{BOUNDARY_BYTES_MAX, RegionDescriptor, RegionId};
 
 use crate::{RegionStore, StoreError, disk::ranges_of};
 
-/// How many regions one tick measures.
+/// The most regions that one tick measures.
 const MEASURED_PER_TICK_MAX: usize = 64;
 /// A region is measured again after writes of this fraction of the split size, and a new size is
 /// reported when it differs by this fraction.

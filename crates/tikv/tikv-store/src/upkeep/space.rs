@@ -1,4 +1,4 @@
-//! What a store does on a full disk.
+//! A store's behaviour on a full disk.
 
 use quorate_duties::DiskLevel;
 use quorate_engine::Engine;

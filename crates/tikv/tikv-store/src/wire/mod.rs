@@ -1,7 +1,7 @@
-//! What stores exchange: packets of messages, and the entries of regions' logs.
+//! The wire formats between stores: packets of messages, and the entries of regions' logs.
 //!
-//! A packet is a list of [`StoreMessage`]s in `quorate_tikv_region::codec`'s encoding, so the votes and
-//! heartbeats of many regions travel together. `docs/formats/regions.md` describes the formats.
+//! A packet is a list of [`StoreMessage`]s in `quorate_tikv_region::codec`'s encoding, so the votes
+//! and heartbeats of many regions travel together. `docs/formats/regions.md` describes the formats.
 
 pub(crate) mod entry;
 mod outbox;
@@ -18,7 +18,8 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::outbox::Outbox;
 use crate::PacketLane;
 
-/// The program's messages up to this size, such as requests for timestamps, don't wait behind entries.
+/// The program's messages up to this size, such as requests for timestamps, don't wait behind
+/// entries.
 const URGENT_PROGRAM_BYTES: usize = 4 << 10;
 
 /// One message between stores. The order of the variants is part of the format.
@@ -84,7 +85,8 @@ pub(crate) enum StoreMessage {
     },
     /// For the receiver's observer.
     Program(Bytes),
-    /// A quiet leader asks whether a member's replica exists. Only a "no" is answered, as `Absent`.
+    /// A hibernating leader asks whether a member's replica exists. Only a "no" is answered, as
+    /// `Absent`.
     Probe {
         region: RegionId,
         replica: ReplicaId,
@@ -94,7 +96,7 @@ pub(crate) enum StoreMessage {
         region: RegionId,
         replica: ReplicaId,
     },
-    /// The sender can't read these keys, and knows of no whole replica. From feature level 5.
+    /// The sender can't read these keys, and knows of no intact replica. From feature level 5.
     PatchWanted(RegionSpan),
     /// The answer, for the first of those keys that the sender can read.
     Patch(RangePatch),
@@ -136,7 +138,7 @@ impl From<WireEntry> for Entry {
     }
 }
 
-/// What a snapshot is of.
+/// The description of an offered snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SnapshotOffer {
     pub(crate) from: ReplicaId,
@@ -180,7 +182,7 @@ impl StoreMessage {
         if is_bulk { PacketLane::Bulk } else { PacketLane::Urgent }
     }
 
-    /// About how many bytes it takes in a packet.
+    /// Its approximate size in a packet.
     fn size_hint(&self) -> usize {
         const HEAD_BYTES: usize = 48;
         if let Self::Raft { message: Message::AppendEntries { entries, .. }, .. } = self {

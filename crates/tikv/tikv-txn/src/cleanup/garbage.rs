@@ -20,7 +20,7 @@ use crate::{
     tables::{GARBAGE, LOCK, RAW_V1_EXPIRY, RAW_V2_EXPIRY, WRITE, corrupt, scan_while, versioned},
 };
 
-/// What a region has to collect.
+/// The garbage that a region has to collect.
 #[derive(Clone, Debug, Default)]
 pub struct GarbageReport {
     /// To propose, each followed by its [`next`](crate::TxnReply::next) parts; then search again.

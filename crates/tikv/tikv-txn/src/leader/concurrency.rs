@@ -240,7 +240,7 @@ impl TxnCommand {
     }
 }
 
-/// The greatest timestamp means "the latest", and says nothing about time.
+/// The greatest timestamp means "the latest", and is not a point in time.
 fn finite(ts: u64) -> u64 {
     if ts == u64::MAX { 0 } else { ts }
 }

@@ -8,7 +8,7 @@ use quorate_tikv_proto::{deadlock::WaitForEntry, kvrpcpb::Deadlock};
 /// The edges in the graph; further ones are checked but not kept.
 const WAIT_EDGES_MAX: usize = 16_384;
 
-/// An edge outlives the longest wait, and goes by itself if its removal is lost.
+/// An edge outlives the longest wait, and expires if its removal is lost.
 const EDGE_TTL_MS: u64 = 3000;
 
 /// The waiting transaction, the one that it waits for, and the key's hash.

@@ -26,7 +26,7 @@ pub struct LockWait {
     pub start_ts: u64,
     /// The transaction that holds the lock.
     pub lock_ts: u64,
-    /// How long it waits.
+    /// The timeout of the wait.
     pub timeout_ms: u64,
     /// It holds no lock yet, so it cannot be part of a deadlock.
     pub is_first_lock: bool,
@@ -77,7 +77,7 @@ impl LockWait {
 /// The key, the waiter's start timestamp, and a serial number.
 type Position = (Bytes, u64, u64);
 
-/// The waiters of one region. `T` is what the leader needs to answer or repeat a request.
+/// The waiters of one region. `T` is the data that the leader needs to answer or repeat a request.
 #[derive(Debug)]
 pub struct LockWaitQueue<T> {
     waiters: BTreeMap<Position, (u64, LockWait, T)>,

@@ -1,4 +1,4 @@
-//! What a leader keeps in memory. Nothing here has a mutex or a clock: the caller brings both.
+//! A leader's in-memory state. Nothing here has a mutex or a clock: the caller brings both.
 
 pub(crate) mod concurrency;
 pub(crate) mod deadlock;

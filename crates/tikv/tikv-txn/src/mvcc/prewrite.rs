@@ -35,7 +35,7 @@ pub(crate) fn prewrite(
     let mut ready = Vec::with_capacity(request.mutations.len());
     let (mut locks, mut error, mut assertion) = (Vec::new(), None, None);
     let mut budget = ResponseBudget::new(REPLY_BYTES_MAX);
-    // What the locks of an earlier copy of this request say.
+    // The state found in the locks of an earlier copy of this request.
     let (mut is_repeated, mut has_fallen_back, mut commit_ts) = (false, false, 0);
     for (index, mutation) in request.mutations.iter().enumerate() {
         let action = request.pessimistic_actions.get(index).filter(|_| request.for_update_ts != 0);
@@ -168,7 +168,7 @@ struct ReadyKey<'r, 'v> {
     key: TxnKey,
     versions: Versions<'v>,
     held: Option<LockRecord>,
-    /// What this key demands of a commit timestamp that the server computes.
+    /// This key's lower bound on a commit timestamp that the server computes.
     min_commit_ts: u64,
 }
 
@@ -235,7 +235,7 @@ impl<'r> Item<'r> {
         }
         let mut info = lock.info(&self.mutation.key);
         if self.is_unchecked() {
-            // The client's other locks exclude a live owner; TTL 0 tells it to resolve at once.
+            // The client's other locks exclude a live owner; TTL 0 makes it resolve at once.
             info.lock_ttl = 0;
         }
         Ok(KeyState::Locked(info))

@@ -112,21 +112,21 @@ pub(crate) struct WriteRecord {
     pub(crate) kind: i32,
     #[prost(fixed64, tag = "2")]
     pub(crate) start_ts: u64,
-    /// Of a rollback: `start_ts`.
+    /// For a rollback, this is `start_ts`.
     #[prost(fixed64, tag = "3")]
     pub(crate) commit_ts: u64,
     #[prost(bytes = "bytes", optional, tag = "4")]
     pub(crate) short_value: Option<Bytes>,
-    /// Of `Lock` and `Rollback`: the newest `Put` or `Del` below, or 0.
+    /// For `Lock` and `Rollback`: the newest `Put` or `Del` below, or 0.
     #[prost(fixed64, tag = "5")]
     pub(crate) last_change_ts: u64,
-    /// Of a rollback: a later rollback does not collapse it.
+    /// For a rollback: a later rollback does not collapse it.
     #[prost(bool, tag = "6")]
     pub(crate) is_protected: bool,
     /// The transaction that started at `commit_ts` is rolled back.
     #[prost(bool, tag = "7")]
     pub(crate) has_overlapped_rollback: bool,
-    /// Of a key's newest record: the garbage table lists the key. Otherwise this is a `Put` and
+    /// For a key's newest record: the garbage table lists the key. Otherwise this is a `Put` and
     /// the key's only record.
     #[prost(bool, tag = "8")]
     pub(crate) is_listed: bool,
@@ -161,7 +161,7 @@ impl WriteRecord {
         self.is_put() && self.short_value.is_none()
     }
 
-    /// The error of the transaction `start_ts`, which this record is in the way of.
+    /// The error of the transaction `start_ts`, which conflicts with this record.
     pub(crate) fn conflict(
         &self,
         start_ts: u64,

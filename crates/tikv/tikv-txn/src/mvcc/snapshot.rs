@@ -28,10 +28,10 @@ use crate::{
 /// The keys that a scan takes from a table at a time.
 const CHUNK_KEYS: usize = 256;
 
-/// After so many old versions of one key, a seek is cheaper than stepping over the rest.
+/// After this many old versions of one key, a seek is cheaper than stepping over the rest.
 const STEPS_BEFORE_SEEK: usize = 16;
 
-/// The error of a read at `ts` that `lock` on `key` is in the way of.
+/// The error of a read at `ts` that is blocked by `lock` on `key`.
 pub(crate) fn lock_conflict(
     lock: &LockRecord,
     key: &Bytes,
@@ -92,7 +92,7 @@ fn point(
     Ok(pair)
 }
 
-/// A stored lock stands in key order and counts towards the limit.
+/// A stored lock is listed in key order and counts towards the limit.
 pub(crate) fn scan(reading: &mut Reading<'_>, request: &ScanRequest) -> Fallible<ScanResponse> {
     let (span, direction) = scan_span(request);
     let mut rest = Some(span.intersection(reading.range));
@@ -196,7 +196,7 @@ impl Lookup {
 /// The next keys of a scan, with their newest records and locks.
 struct Chunk {
     rows: BTreeMap<Bytes, (Option<WriteRecord>, Option<LockRecord>)>,
-    /// What is left of the span.
+    /// The unread part of the span.
     rest: Option<KeySpan>,
 }
 

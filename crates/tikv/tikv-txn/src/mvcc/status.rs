@@ -1,5 +1,5 @@
-//! How a client that meets a lock learns, or decides, the fate of its transaction; and how the
-//! owner keeps the lock alive.
+//! Status checks, by which a client that meets a lock learns or decides the outcome of its
+//! transaction, and the heartbeats by which the owner keeps the lock alive.
 
 use prost::Message;
 use quorate_tikv_proto::kvrpcpb::{
@@ -58,7 +58,7 @@ fn locked_primary(
         return Ok(alive(&lock, Action::NoAction));
     }
     if lock.is_expired(request.current_ts) {
-        // Before its prewrite a transaction may still choose another primary, and go on.
+        // Before its prewrite a transaction may still choose another primary, and continue.
         if lock.is_pessimistic() && request.resolving_pessimistic_lock {
             key.unlock(&mut step.changes);
             return Ok(acted(Action::TtlExpirePessimisticRollback));
@@ -142,7 +142,7 @@ pub(crate) fn secondaries(
     fits.map(|()| response)
 }
 
-/// What older clients send in place of `CheckTxnStatus`.
+/// Handles the request that older clients send in place of `CheckTxnStatus`.
 pub(crate) fn cleanup(
     step: &mut Evaluation<'_>,
     request: &CleanupRequest,
@@ -150,7 +150,7 @@ pub(crate) fn cleanup(
     let key = TxnKey::new(step.range, &request.key)?;
     let mut response = CleanupResponse::default();
     if let Some(lock) = key.lock_of(step.view, request.start_version)? {
-        // An async commit may be complete, which only its secondaries can tell.
+        // An async commit may be complete, which only its secondaries can show.
         let is_alive = request.current_ts != 0 && !lock.is_expired(request.current_ts);
         if is_alive || lock.use_async_commit {
             return Err(locked(lock.info(&key.client)).into());

@@ -17,7 +17,7 @@ use crate::{
     tables::{DEFAULT, GARBAGE, WRITE, corrupt, scan_while, versioned},
 };
 
-/// What a key's records say about a transaction.
+/// A transaction's status according to a key's records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TxnStatus {
     Committed(u64),

@@ -1,4 +1,4 @@
-//! A region with its leader, driven as the crate's documentation says, and requests for it.
+//! A region with its leader, driven as the crate's documentation describes, and requests for it.
 
 mod bounds;
 mod cleanup;

@@ -112,7 +112,7 @@ impl World {
         let unlocked = txn.mutations.iter().find(|it| !txn.locked.contains_key(&it.key));
         let pending = txn.mutations.iter().filter(|it| !txn.prewritten.contains_key(&it.key));
         let pending = self.rng.choice(pending.collect::<Vec<_>>());
-        // The owner may not have heard that another client rolled it back.
+        // The owner may not know that another client rolled it back.
         let outcome = txn.outcome.filter(|commit_ts| *commit_ts != 0 || self.rng.u32(..4) == 0);
         let request = match (outcome, unlocked.filter(|_| txn.is_pessimistic), pending) {
             (Some(0), ..) => rollback(&any_key, start_ts).into(),
@@ -148,7 +148,7 @@ impl World {
         self.proposed.extend(self.region.start(request).ok());
     }
 
-    /// Applies a proposal, and tells its owner.
+    /// Applies a proposal, and notifies its owner.
     fn apply(&mut self, index: usize) {
         let proposed = self.proposed.swap_remove(index);
         let request = proposed.0.request().clone();

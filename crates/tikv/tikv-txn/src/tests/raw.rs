@@ -1,4 +1,4 @@
-//! The raw API, and what `check` refuses.
+//! The raw API, and the requests that `check` refuses.
 
 use super::*;
 use crate::memcomparable::encode;

@@ -14,9 +14,9 @@ use crate::{
     statement::{SignedStatement, StatementClaim},
 };
 
-/// Every so many ticks a member passes on the latest statements, and one of its proofs.
+/// At this interval in ticks, a member gossips the latest statements, and one of its proofs.
 const GOSSIP_TICKS: u64 = 10;
-/// After so many ticks a missing signature is counted.
+/// After this many ticks a missing signature is counted.
 const LATE_TICKS: u64 = 50;
 /// The most batches that wait for a quorum.
 pub(crate) const OPEN_BATCHES_MAX: usize = 64;
@@ -24,7 +24,7 @@ pub(crate) const OPEN_BATCHES_MAX: usize = 64;
 pub(crate) const FORK_DIGESTS_MAX: usize = 16_384;
 
 impl Accountant {
-    /// Does the periodic work: a leader signs what it has applied since its last batch.
+    /// Does the periodic work: a leader signs the entries that it has applied since its last batch.
     pub fn tick(
         &mut self,
         cluster: &dyn AccountedCluster,

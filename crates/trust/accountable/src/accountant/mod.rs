@@ -1,5 +1,5 @@
-//! One member's accountant. This file has its state and its votes; `inbound` checks what peers
-//! send, and `attestation` signs batches and acknowledgements.
+//! One member's accountant. This file has its state and its votes; `inbound` checks peers'
+//! messages, and `attestation` signs batches and acknowledgements.
 
 mod attestation;
 mod inbound;
@@ -33,7 +33,7 @@ use crate::{
 /// The most pairs of a peer and a kind that are counted apart. Further peers count as peer 0.
 pub(crate) const ANOMALY_COUNTERS_MAX: usize = 1024;
 
-/// What the driver knows of its cluster now. It must be read after the last [`Accountant::follow`].
+/// The driver's current view of its cluster. It must be read after the last [`Accountant::follow`].
 pub trait AccountedCluster {
     /// The term, and its leader if that is known.
     fn leadership(&self) -> (u64, Option<u64>);
@@ -45,7 +45,7 @@ pub trait AccountedCluster {
     fn voters(&self) -> BTreeSet<u64>;
 }
 
-/// What the driver must do, in this order.
+/// The effects that the driver must execute, in this order.
 #[derive(Clone, Debug, Default)]
 pub struct AccountantEffects {
     /// Records for the journal. They may wait unless `must_sync` is set.
@@ -60,7 +60,8 @@ pub struct AccountantEffects {
     pub alarms: Vec<Conviction>,
 }
 
-/// Whether a Raft message travels only as a signed statement. Pre-votes and refusals bind nobody.
+/// Whether a Raft message travels only as a signed statement. Pre-votes and refusals are not
+/// binding.
 pub fn needs_signature<E>(message: &Message<E>) -> bool {
     matches!(
         message,
@@ -69,7 +70,7 @@ pub fn needs_signature<E>(message: &Message<E>) -> bool {
     )
 }
 
-/// What is known of one member.
+/// The record of one member.
 #[derive(Clone, Debug, Default)]
 struct Dossier {
     ledger: Ledger,

@@ -50,7 +50,7 @@ impl Log {
     }
 }
 
-/// What survives a crash.
+/// The state that survives a crash.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Disk {
     log: Log,
@@ -99,7 +99,7 @@ pub(crate) struct Member {
     pub(crate) effects: AccountantEffects,
     /// Messages for one member, or for all peers.
     pub(crate) outbox: Vec<(Option<u64>, Wire)>,
-    /// How often it has truncated its log, and installed a snapshot.
+    /// The numbers of its log truncations and snapshot installations.
     pub(crate) events: (u64, u64),
 }
 

@@ -21,7 +21,7 @@ const PASSIVE: u64 = 1_000_000;
 /// The liar is the first process.
 const LIAR: u64 = 1;
 
-/// What a run without a liar came to.
+/// The outcome of a run without a liar.
 #[derive(Clone, Debug, Default)]
 pub struct HonestOutcome {
     /// The members that an accountant or the audit blames. It must be empty.
@@ -119,7 +119,7 @@ pub enum MisdeedScript {
     RolledBackVoter,
     /// A member rolls its disk back, and has itself elected.
     RolledBackCandidate,
-    /// A candidate tells each voter of another log.
+    /// A candidate claims a different log to each voter.
     TwoFacedCandidate,
     /// A candidate claims a longer log than it has.
     BoastingCandidate,
@@ -274,14 +274,14 @@ fn inject(world: &mut World, term: u64, claim: StatementClaim) {
     world.run(2);
 }
 
-/// What a scripted misdeed came to.
+/// The outcome of a scripted misbehaviour.
 #[derive(Clone, Debug)]
 pub struct MisdeedOutcome {
     /// The liar's name.
     pub liar: String,
-    /// What an audit of the honest members' journals proves.
+    /// The misbehaviour that an audit of the honest members' journals proves.
     pub audited: Vec<Conviction>,
-    /// What the honest members have proved by themselves, and raised an alarm for.
+    /// The misbehaviour that the honest members have proved on their own, and raised an alarm for.
     pub alarms: Vec<Conviction>,
 }
 
@@ -295,7 +295,7 @@ pub fn misdeed_run(script: MisdeedScript, seed: u64) -> MisdeedOutcome {
     }
 }
 
-/// How an equivocating leader breaks Raft, and is named for it.
+/// The outcome of a run in which an equivocating leader breaks Raft and is identified.
 #[derive(Clone, Debug)]
 pub struct EquivocationOutcome {
     /// The leader's name.
@@ -306,7 +306,7 @@ pub struct EquivocationOutcome {
     pub committed: [(String, String); 2],
     /// The names in the verified proofs.
     pub blamed: Vec<String>,
-    /// What was proved, as a sentence without its subject.
+    /// The proven misbehaviour, as a sentence without its subject.
     pub misdeed: String,
 }
 

@@ -33,7 +33,7 @@ pub(crate) struct World {
     steps: u64,
     /// Whether messages are lost, repeated and reordered, and syncs are late.
     pub(crate) is_rough: bool,
-    /// This member signs what `Tamper` makes of its statements, and passes on no proofs.
+    /// This member signs its statements as modified by `Tamper`, and passes on no proofs.
     pub(crate) liar: Option<(u64, Tamper)>,
 }
 

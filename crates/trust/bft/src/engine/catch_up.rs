@@ -1,8 +1,8 @@
 //! Members that lag: statuses spread certificates, missing blocks are fetched, and a member that
 //! stays below a certified checkpoint asks its host for a snapshot.
 //!
-//! Nothing here rests on a peer's word. Blocks come with their QCs and checkpoints with their
-//! certificates, and each retry goes to another peer.
+//! Nothing here trusts a peer. Blocks come with their QCs and checkpoints with their certificates,
+//! and each retry goes to another peer.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use crate::{
     },
 };
 
-/// What a peer last said of itself, and what it has asked since the last heartbeat.
+/// A peer's last reported status, and its requests since the last heartbeat.
 #[derive(Debug, Clone, Default)]
 struct Peer {
     epoch: u64,
@@ -100,7 +100,7 @@ impl<C: BftCrypto> BftEngine<C> {
         Ok(())
     }
 
-    /// Asks for blocks if the highest QC's is missing: first `hint`, which has just spoken of it,
+    /// Asks for blocks if the highest QC's is missing: first `hint`, which has just referred to it,
     /// then another member at each heartbeat.
     pub(super) fn fetch_missing(&mut self, hint: BftId) {
         if !self.misses_blocks() {

@@ -160,7 +160,7 @@ impl<C: BftCrypto> BftEngine<C> {
         }
     }
 
-    /// Makes the certificate if a quorum has signed what this member has.
+    /// Builds the certificate if a quorum has signed the same state as this member.
     fn gather(&mut self, height: u64) {
         let Some(Open { ledger, own: Some((state, digest)), cert: None }) =
             self.checkpoints.open.get(&height)
@@ -175,7 +175,7 @@ impl<C: BftCrypto> BftEngine<C> {
         }
     }
 
-    /// Tells the host of a checkpoint that has both its hash and a certificate.
+    /// Notifies the host of a checkpoint that has both its hash and a certificate.
     fn stabilize(&mut self, height: u64) {
         let Some(Open { own: Some((state, _)), cert: Some(cert), .. }) =
             self.checkpoints.open.get(&height)

@@ -1,4 +1,4 @@
-//! What a QC does: it raises the lock, ends a round, and may commit blocks.
+//! The effects of a QC: it raises the lock, ends a round, and may commit blocks.
 
 use super::BftEngine;
 use crate::{
@@ -20,7 +20,7 @@ impl<C: BftCrypto> BftEngine<C> {
         qc.votes.iter().try_for_each(|vote| self.verify_vote(qc.subject, vote))
     }
 
-    /// Verifies and takes a QC, unless it tells nothing new.
+    /// Verifies and adopts a QC, unless it carries no new information.
     pub(super) fn learn_qc(&mut self, qc: &QuorumCert) -> Checked {
         self.check_epoch(qc.subject.epoch)?;
         if qc.subject.round > self.epoch.high.subject.round || self.commits_more(qc) {

@@ -1,7 +1,7 @@
 //! One member's engine: its state, and the dispatch of events.
 //!
-//! `voting` is the steady state, `pacemaker` the change of views, `requests` the way of a request
-//! to the leader, `commit` and `checkpoints` what follows a QC, `catch_up` the help for members
+//! `voting` is the steady state, `pacemaker` the change of views, `requests` the path of a request
+//! to the leader, `commit` and `checkpoints` the effects of a QC, `catch_up` the help for members
 //! that lag, and `recovery` the log's records.
 
 mod catch_up;
@@ -28,7 +28,7 @@ use crate::{
     tree::Tree,
 };
 
-/// What begins anew with each epoch.
+/// The state that is reset with each epoch.
 #[derive(Debug, Clone)]
 struct Epoch {
     rules: VotingRules,
@@ -97,7 +97,7 @@ pub struct BftEngine<C> {
     outbox: requests::Outbox,
     checkpoints: checkpoints::Checkpoints,
     catch_up: catch_up::CatchUp,
-    /// The members of all epochs so far. A removed one is still told that it was.
+    /// The members of all epochs so far. A removed member is still notified of its removal.
     known: BTreeSet<BftId>,
     refusals: BTreeMap<(BftId, BftRefusal), u64>,
     now: BftNow,
@@ -143,7 +143,7 @@ impl<C: BftCrypto> BftEngine<C> {
         self.checkpoints.check_agreement()
     }
 
-    /// Where this member stands.
+    /// This member's status.
     pub fn status(&self) -> BftStatus {
         BftStatus {
             epoch: self.ledger.epoch,

@@ -9,11 +9,12 @@ use crate::{
     },
 };
 
-/// How often failed views double the timeout.
+/// The most times that failed views double the timeout.
 const DOUBLINGS: u32 = 5;
 
 impl<C: BftCrypto> BftEngine<C> {
-    /// Complains if nothing commits, or a batch does not. Heartbeats repeat what may be lost.
+    /// Complains if nothing commits, or a batch does not. Heartbeats resend messages that may have
+    /// been lost.
     pub(super) fn watch_leader(&mut self, is_heartbeat: bool) {
         if !self.takes_part() {
             return;
@@ -109,7 +110,8 @@ impl<C: BftCrypto> BftEngine<C> {
         self.resend_batches();
     }
 
-    /// The view just ended is let through in silence: a TC is made before the last timeout arrives.
+    /// The view that has just ended is accepted silently: a TC is made before the last timeout
+    /// arrives.
     fn check_view(&self, view: u64) -> Checked {
         BftRefusal::Replayed.unless(view.saturating_add(1) >= self.view())
     }
@@ -130,7 +132,7 @@ impl<C: BftCrypto> BftEngine<C> {
             || self.epoch.timed_out.as_ref().is_some_and(|(view, _)| *view == self.view())
     }
 
-    /// Gives up the current view, or says again that it has.
+    /// Abandons the current view, or repeats the timeout message for it.
     fn time_out(&mut self) {
         let (epoch, view) = (self.ledger.epoch, self.view());
         let message = if let Some((_, sent)) =

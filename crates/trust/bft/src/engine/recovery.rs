@@ -17,7 +17,7 @@ use crate::{
 };
 
 enum Record {
-    /// What this member has promised. Its epoch is that of the QCs.
+    /// This member's promises. Their epoch is that of the QCs.
     Promises {
         incarnation: u64,
         voted_round: u64,
@@ -40,8 +40,8 @@ wire_enum!(Record {
 impl<C: BftCrypto> BftEngine<C> {
     /// Starts a member from its snapshot's anchor, if it has one, and all records of its log.
     ///
-    /// The effects name the members and commit again what the records hold above the anchor. The
-    /// host must sync the record among them before the first step.
+    /// The effects name the members and commit again the records' blocks above the anchor. The host
+    /// must sync the record among them before the first step.
     pub fn start(
         config: BftConfig,
         crypto: C,

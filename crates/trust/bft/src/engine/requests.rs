@@ -13,7 +13,7 @@ use crate::{
     protocol::{BatchNumber, BftBlock, BftMessage, SignedBatch, block::Body, codec::Checked},
 };
 
-/// What a queued request is charged beside its length, so that empty ones are bounded too.
+/// The size charged for a queued request beyond its length, so that empty ones are bounded too.
 const REQUEST_OVERHEAD_BYTES: usize = 32;
 
 /// This member's own requests.

@@ -166,5 +166,5 @@ impl<C: BftCrypto> BftEngine<C> {
     }
 }
 
-/// A vote that is at most so many rounds late is dropped without being counted as a replay.
+/// A vote that is at most this many rounds late is dropped without being counted as a replay.
 const LATE_ROUNDS: u64 = 64;

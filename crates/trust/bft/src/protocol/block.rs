@@ -43,7 +43,7 @@ pub struct SignedBatch {
     pub number: BatchNumber,
     /// The content. One that does not decode executes as nothing.
     pub body: Bytes,
-    /// Of [`BftStatement::Batch`].
+    /// The signature of [`BftStatement::Batch`].
     pub signature: Bytes,
 }
 
@@ -87,7 +87,7 @@ impl SignedBatch {
     }
 }
 
-/// What a batch holds.
+/// The content of a batch.
 pub(crate) enum Body {
     Requests(Vec<Bytes>),
     Approval { epoch: u64, members: Vec<BftMember> },

@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{BftHash, BftId, BftRefusal};
 
-/// What a vote is for. It names the parent too, so a QC alone shows what it commits.
+/// The subject of a vote. It names the parent too, so a QC alone shows what it commits.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct BlockSubject {
     /// The block's epoch.
@@ -32,7 +32,7 @@ pub struct SignedVote {
     pub signer: BftId,
     /// Its wall clock.
     pub time_ms: u64,
-    /// Of [`BftStatement::Vote`].
+    /// The signature of [`BftStatement::Vote`].
     pub signature: Bytes,
 }
 
@@ -68,7 +68,7 @@ pub struct SignedTimeout {
     pub signer: BftId,
     /// The round of its highest QC.
     pub high_round: u64,
-    /// Of [`BftStatement::Timeout`].
+    /// The signature of [`BftStatement::Timeout`].
     pub signature: Bytes,
 }
 

@@ -38,7 +38,7 @@ pub struct CommittedLedger {
 }
 
 impl CommittedLedger {
-    /// The members that certify what comes after this, and their epoch.
+    /// The members that certify the blocks after this checkpoint, and their epoch.
     pub(crate) fn successors(&self) -> (u64, &[BftMember]) {
         match &self.next_members {
             Some(next) => (self.epoch.saturating_add(1), next),
@@ -52,11 +52,11 @@ impl CommittedLedger {
 pub struct CheckpointShare {
     /// The member.
     pub signer: BftId,
-    /// Of [`BftStatement::Checkpoint`].
+    /// The signature of [`BftStatement::Checkpoint`].
     pub signature: Bytes,
 }
 
-/// A quorum's word that the ledger and the host's state were these at a height.
+/// A quorum's certificate of the ledger and the host's state at a height.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CheckpointCert {
     /// The engine's state.
@@ -67,7 +67,7 @@ pub struct CheckpointCert {
     pub shares: Vec<CheckpointShare>,
 }
 
-/// What the shares of a checkpoint sign.
+/// The digest that the shares of a checkpoint sign.
 pub(crate) fn digest(
     signer: &BftSigner<impl BftCrypto>,
     ledger: &CommittedLedger,

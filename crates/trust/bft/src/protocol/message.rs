@@ -17,11 +17,11 @@ pub struct BftProposal {
     pub block: BftBlock,
     /// Ends the view before, if the block's QC is not of the round before.
     pub tc: Option<TimeoutCert>,
-    /// Of [`super::BftStatement::Proposal`].
+    /// The signature of [`super::BftStatement::Proposal`].
     pub signature: Bytes,
 }
 
-/// A message. Whatever can change a member's state is signed or certified.
+/// A message. Every message that can change a member's state is signed or certified.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[expect(missing_docs, reason = "each variant's text describes its fields")]
 pub enum BftMessage {
@@ -43,7 +43,7 @@ pub enum BftMessage {
     Fetch { epoch: u64, above: u64 },
     /// The answer: consecutive blocks, each with the QC for it.
     Blocks { blocks: Vec<(BftBlock, QuorumCert)> },
-    /// To all: the signer's word on a checkpoint.
+    /// To all: the signer's attestation of a checkpoint.
     Share { epoch: u64, height: u64, digest: BftHash, share: CheckpointShare },
     /// To a member that is behind: the certificates from its epoch to the newest checkpoint.
     Anchor { chain: Vec<CheckpointCert> },

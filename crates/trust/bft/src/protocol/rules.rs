@@ -1,6 +1,6 @@
 //! The rules on which safety rests. The engine and the explorer run this same code.
 //!
-//! Why they suffice: let block B of round r be committed, so a quorum voted for its child in round
+//! Safety argument: let block B of round r be committed, so a quorum voted for its child in round
 //! r + 1, and each honest voter's `high_round` is at least r from then on. A later certified block
 //! either has a QC of the round before it, or a TC. The TC's quorum shares an honest member with
 //! those voters, which timed out after it voted and so reported at least r. Either way the block's
@@ -23,12 +23,12 @@ pub fn last_round(view: u64) -> u64 {
     first_round(view) | u64::from(u32::MAX)
 }
 
-/// How many of so many members may lie.
+/// The number of Byzantine members that a cluster of this size tolerates.
 pub fn liars_tolerated(members: usize) -> usize {
     members.saturating_sub(1) / 3
 }
 
-/// What a member has promised in an epoch. It is durable before a vote or timeout leaves.
+/// A member's promises in an epoch. They are durable before a vote or timeout is sent.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct VotingRules {
     /// The member votes in no round up to this.

@@ -1,4 +1,5 @@
-//! What is signed and hashed. Each kind has its own tag, and all are bound to the genesis.
+//! The encodings that are signed and hashed. Each kind has its own tag, and all are bound to the
+//! genesis.
 
 use bytes::Bytes;
 
@@ -41,7 +42,7 @@ wire_enum!(BftStatement {
     6 => Checkpoint { height, digest },
 });
 
-/// What a hash is taken of.
+/// The input of a hash.
 #[derive(Clone, Copy)]
 pub(crate) enum Hashed {
     Genesis = 16,

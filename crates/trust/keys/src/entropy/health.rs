@@ -28,7 +28,7 @@ impl FromStr for MinEntropy {
 }
 
 impl MinEntropy {
-    /// How many samples hold `bits` of entropy.
+    /// The number of samples that hold `bits` of entropy.
     pub(crate) fn samples_for(self, bits: u16) -> u16 {
         (1..=bits).find(|count| f64::from(*count) * self.0 >= f64::from(bits)).unwrap_or(bits)
     }
@@ -49,13 +49,13 @@ impl MinEntropy {
     }
 }
 
-/// Which test a source has failed.
+/// The test that a source has failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HealthFailure {
-    /// One value came so many times in a row.
+    /// One value occurred this many times in a row.
     #[error("it is stuck: one value came {0} times in a row (repetition count test)")]
     Stuck(u16),
-    /// One value came so many times in a window.
+    /// One value occurred this many times in a window.
     #[error("it is biased: one value came {0} times in 512 (adaptive proportion test)")]
     Biased(u16),
 }

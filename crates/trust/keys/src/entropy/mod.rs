@@ -30,7 +30,7 @@ pub use crate::entropy::{
 
 static INSTALLED: OnceLock<EntropyPool> = OnceLock::new();
 
-/// Why a source is not used.
+/// The reason why a source is not used.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -65,7 +65,7 @@ pub fn mix(bytes: &mut [u8]) {
 /// Fills `bytes` from the system's generator and the installed pool.
 ///
 /// # Errors
-/// The system's generator fails. The pool never stands in for it.
+/// The system's generator fails. The pool never replaces it.
 pub fn fill(bytes: &mut [u8]) -> io::Result<()> {
     aws_lc_rs::rand::fill(bytes).map_err(|_| io::Error::other("the system gives no randomness"))?;
     mix(bytes);

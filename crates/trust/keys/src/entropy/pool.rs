@@ -23,10 +23,10 @@ const IDLE_TEST_INTERVAL: Duration = Duration::from_secs(1);
 /// Entropy of one source. Its thread ends with the source, or after the pool is dropped.
 pub struct EntropyPool(Arc<Shared>);
 
-/// What a pool has and has done.
+/// A pool's state and counters.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EntropyStatus {
-    /// Why the source was dropped, if it was.
+    /// The reason why the source was dropped, if it was.
     pub dropped: Option<String>,
     /// Blocks of 32 bytes in the pool.
     pub blocks: usize,
@@ -37,7 +37,8 @@ pub struct EntropyStatus {
 }
 
 impl EntropyStatus {
-    /// What an operator should know. A silent source fails no test: only its empty pool shows it.
+    /// A warning for the operator, if any. A silent source fails no test: only its empty pool shows
+    /// it.
     pub fn warning(&self) -> Option<&'static str> {
         if self.dropped.is_some() {
             return Some("its entropy source was dropped");
@@ -105,7 +106,7 @@ impl EntropyPool {
         self.wait_for(0, Duration::ZERO)
     }
 
-    /// Waits until the pool has so many blocks or the source is dropped, for `patience` at most.
+    /// Waits until the pool has this many blocks or the source is dropped, for `patience` at most.
     pub fn wait_for(&self, blocks: usize, patience: Duration) -> EntropyStatus {
         let mut state = self.0.state.lock();
         let waits = |it: &mut State| it.blocks.len() < blocks && it.status.dropped.is_none();

@@ -15,7 +15,7 @@ use crate::pki::PkiError;
 /// The largest file of a key or a key certificate that is read.
 pub const KEY_FILE_BYTES_MAX: usize = 64 << 10;
 
-/// Who may read a file.
+/// The read permission of a file.
 #[derive(Clone, Copy)]
 pub(crate) enum Access {
     Owner = 0o600,

@@ -31,30 +31,30 @@ use crate::pki::{
     x509::Authority,
 };
 
-/// Why nothing was made.
+/// The reason why nothing was created.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum PkiError {
     /// A file or directory cannot be read or written.
     #[error("{action} {}", path.display())]
     Io {
-        /// What was tried.
+        /// The operation that failed.
         action: &'static str,
         /// With which path.
         path: PathBuf,
-        /// What the system says.
+        /// The operating system's error.
         #[source]
         source: io::Error,
     },
-    /// Something is in the way.
+    /// The path exists already.
     #[error("{} exists already, and is never overwritten", .0.display())]
     Exists(PathBuf),
-    /// A file does not hold what it should.
+    /// A file has unexpected content.
     #[error("{}: {what}", path.display())]
     Content {
-        /// Which.
+        /// The file's path.
         path: PathBuf,
-        /// What is wrong with it.
+        /// A description of the problem.
         what: String,
     },
     /// A name cannot be that of a directory.
@@ -63,7 +63,7 @@ pub enum PkiError {
     /// A name is given twice.
     #[error("the name {0:?} is given twice")]
     Repeated(String),
-    /// A host cannot stand in a certificate.
+    /// A host is not valid in a certificate.
     #[error("{0:?} is no host name or IP address; give it without scheme and port")]
     Host(String),
     /// A key or a statement cannot be made.
@@ -74,7 +74,7 @@ pub enum PkiError {
     X509(#[from] rcgen::Error),
 }
 
-/// What a certificate's owner is.
+/// The role of a certificate's holder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HolderRole {
     /// A member; it gets a signing key too.
@@ -95,10 +95,10 @@ impl HolderRole {
     }
 }
 
-/// Who is to get a certificate.
+/// An applicant for a certificate.
 #[derive(Clone, Debug)]
 pub struct Applicant {
-    /// What it is.
+    /// The applicant's role.
     pub role: HolderRole,
     /// A member's `--name`, or a client's user.
     pub name: String,
@@ -106,7 +106,7 @@ pub struct Applicant {
     pub member_id: Option<u64>,
     /// The host names and addresses of a member or store.
     pub hosts: Vec<String>,
-    /// How long its X.509 certificate is valid.
+    /// The validity period of its X.509 certificate.
     pub validity: Duration,
     /// The suite of a member's signing key; `None`: hybrid under a post-quantum root.
     pub suite: Option<SignatureSuite>,
@@ -159,7 +159,7 @@ impl PkiDirectory {
         Ok(Self { path: path.to_owned(), ..made })
     }
 
-    /// Opens what [`Self::init`] made.
+    /// Opens a directory that [`Self::init`] created.
     pub fn open(path: &Path) -> Result<Self, PkiError> {
         let root = read_key_file(&path.join("root.key"), RootKey::from_pem)?;
         let cluster = read_key_file(&path.join("ca-endorsed.crt"), |text| {
@@ -176,7 +176,7 @@ impl PkiDirectory {
         &self.cluster
     }
 
-    /// What its root signs with.
+    /// The signature algorithm of its root.
     pub fn root_algorithm(&self) -> RootAlgorithm {
         self.root.public_key().algorithm()
     }

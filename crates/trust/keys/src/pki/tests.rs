@@ -1,4 +1,4 @@
-//! What a directory holds, and what it refuses.
+//! The content of a PKI directory, and the requests that it refuses.
 
 use std::os::unix::fs::PermissionsExt;
 

@@ -14,7 +14,7 @@ const SLH_DSA_SIGNATURE_BYTES: usize = 7856;
 /// The longest signature of a member: Ed25519's and ML-DSA-65's together.
 pub const SIGNATURE_BYTES_MAX: usize = 3373;
 
-/// What a member signs with.
+/// The signature suite of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum SignatureSuite {
     /// RFC 8032.
@@ -76,7 +76,7 @@ impl FromStr for SignatureSuite {
     }
 }
 
-/// What a root signs with.
+/// The signature algorithm of a root.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RootAlgorithm {
     /// RFC 8032.

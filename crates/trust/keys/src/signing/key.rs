@@ -29,7 +29,7 @@ impl SigningKey {
         Self::from_seed(suite, &*random_seed()?)
     }
 
-    /// The key that `seed` determines. Whoever knows the seed has the key.
+    /// Derives the key from `seed`. The seed is as secret as the key.
     pub fn from_seed(suite: SignatureSuite, seed: &[u8; 32]) -> Result<Self, SigningError> {
         let failed = |_| SigningError::Library("derive a key");
         let ed25519 = Ed25519KeyPair::from_seed_unchecked(&*derive(seed, suite.id(), "ed25519"))
@@ -43,7 +43,7 @@ impl SigningKey {
         Ok(Self { seed: Seed::new(*seed), ed25519, ml_dsa, public })
     }
 
-    /// Reads what [`Self::to_pem`] wrote.
+    /// Parses the output of [`Self::to_pem`].
     pub fn from_pem(text: &str) -> Result<Self, SigningError> {
         let (id, seed) = pem::decode_seed(LABEL, text)?;
         let suite = SignatureSuite::from_id(id).ok_or(SigningError::Malformed("private key"))?;
@@ -55,7 +55,7 @@ impl SigningKey {
         pem::encode_seed(LABEL, self.suite().id(), &self.seed)
     }
 
-    /// What it signs with.
+    /// The key's signature suite.
     pub fn suite(&self) -> SignatureSuite {
         self.public.suite()
     }
@@ -98,7 +98,7 @@ struct Parsed {
 }
 
 impl VerifyingKey {
-    /// Reads what [`Self::as_bytes`] gave.
+    /// Parses the output of [`Self::as_bytes`].
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, SigningError> {
         let parse = || {
             let (id, keys) = bytes.split_first()?;
@@ -122,7 +122,7 @@ impl VerifyingKey {
         &self.0.bytes
     }
 
-    /// What its owner signs with.
+    /// The signature suite of the key's owner.
     pub fn suite(&self) -> SignatureSuite {
         self.0.suite
     }

@@ -1,4 +1,4 @@
-//! What one member signs with, and whose keys it accepts.
+//! One member's signing key, and the keys that it accepts.
 
 use std::sync::Arc;
 
@@ -38,7 +38,7 @@ impl MemberKeys {
         Ok(keys)
     }
 
-    /// Keys for tests and simulators, which anybody can derive from the names. Their root is the
+    /// Keys for tests and simulators, derived from the names and thus not secret. Their root is the
     /// Ed25519 key of a seed of zeros.
     pub fn for_tests(
         cluster: &str,
@@ -58,7 +58,7 @@ impl MemberKeys {
         Self::new(key, certificate, root.public_key().clone(), false)
     }
 
-    /// What the member's own certificate says.
+    /// The claims of the member's own certificate.
     pub fn claims(&self) -> &KeyClaims {
         self.certificate.unverified_claims()
     }

@@ -1,9 +1,9 @@
 //! Members' signing keys, and the root key that certifies and revokes them.
 //!
 //! A member signs with a [`SigningKey`]. The cluster's [`RootKey`], which no member holds, binds
-//! that key to the member's name in a [`KeyCertificate`]. So anybody who has the [`RootPublicKey`]
-//! can tell who signed a statement. Every signature is made under a context, and is valid under no
-//! other.
+//! that key to the member's name in a [`KeyCertificate`]. So the [`RootPublicKey`] suffices to
+//! identify the signer of a statement. Every signature is made under a context, and is valid under
+//! no other.
 //!
 //! This crate implements no primitive, and has no files or clock. The bytes are specified in
 //! `docs/formats/signing.md`.
@@ -28,7 +28,7 @@ pub use statement::{
     RootStatement, check_name,
 };
 
-/// Why a key, a signature or a certificate is refused. No error quotes a private key.
+/// The reason why a key, a signature or a certificate is refused. No error quotes a private key.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SigningError {
@@ -55,7 +55,7 @@ pub enum SigningError {
     RefusedAlgorithm {
         /// As it was asked for.
         name: String,
-        /// Why, and what to use.
+        /// The reason, and the alternative to use.
         reason: &'static str,
     },
     /// A member's or a cluster's name cannot be certified.
@@ -109,8 +109,8 @@ fn derive(seed: &[u8; 32], algorithm: u8, component: &str) -> Seed {
     derived
 }
 
-/// What the primitives sign. The algorithm's id keeps half of a hybrid signature from being valid
-/// by itself.
+/// The bytes that the primitives sign. The algorithm's id keeps half of a hybrid signature from
+/// being valid on its own.
 fn framed(algorithm: u8, context: &str, message: &[u8]) -> Vec<u8> {
     let length = (context.len() as u64).to_be_bytes();
     [b"quorate".as_slice(), &[algorithm], &length, context.as_bytes(), message].concat()

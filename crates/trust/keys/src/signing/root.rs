@@ -32,7 +32,7 @@ impl RootKey {
         Self::from_seed(algorithm, &*random_seed()?)
     }
 
-    /// The key that `seed` determines. Whoever knows the seed has the key.
+    /// Derives the key from `seed`. The seed is as secret as the key.
     pub fn from_seed(algorithm: RootAlgorithm, seed: &[u8; 32]) -> Result<Self, SigningError> {
         let component = |name| derive(seed, algorithm.id(), name);
         let (key, pair) = match algorithm {
@@ -50,7 +50,7 @@ impl RootKey {
         Ok(Self { seed: Seed::new(*seed), pair, public })
     }
 
-    /// Reads what [`Self::to_pem`] wrote.
+    /// Parses the output of [`Self::to_pem`].
     pub fn from_pem(text: &str) -> Result<Self, SigningError> {
         let (id, seed) = pem::decode_seed(PRIVATE_LABEL, text)?;
         let algorithm = RootAlgorithm::from_id(id).ok_or(SigningError::Malformed("private key"))?;
@@ -107,7 +107,7 @@ pub struct RootPublicKey {
 }
 
 impl RootPublicKey {
-    /// Reads what [`Self::as_bytes`] gave.
+    /// Parses the output of [`Self::as_bytes`].
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, SigningError> {
         let algorithm = bytes.first().and_then(|id| RootAlgorithm::from_id(*id));
         let parts = algorithm.zip(bytes.try_into().ok());
@@ -120,7 +120,7 @@ impl RootPublicKey {
         &self.bytes
     }
 
-    /// Reads what [`Self::to_pem`] wrote.
+    /// Parses the output of [`Self::to_pem`].
     pub fn from_pem(text: &str) -> Result<Self, SigningError> {
         Self::from_bytes(&pem::decode(PUBLIC_LABEL, text)?)
     }
@@ -130,7 +130,7 @@ impl RootPublicKey {
         pem::encode(PUBLIC_LABEL, &self.bytes)
     }
 
-    /// What the root signs with.
+    /// The root's signature algorithm.
     pub fn algorithm(&self) -> RootAlgorithm {
         self.algorithm
     }

@@ -1,5 +1,5 @@
-//! What a root signs: certificates and revocations of signing keys, and endorsements of X.509
-//! authorities. Each statement has exactly one encoding.
+//! The statements that a root signs: certificates and revocations of signing keys, and endorsements
+//! of X.509 authorities. Each statement has exactly one encoding.
 
 use std::{fmt, sync::Arc};
 
@@ -14,7 +14,7 @@ pub type KeyRevocation = RootSigned<RevokedKey>;
 /// Vouches for an X.509 authority.
 pub type CaEndorsement = RootSigned<EndorsedCa>;
 
-/// What a [`KeyCertificate`] says.
+/// The claims of a [`KeyCertificate`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyClaims {
     /// The cluster's `--initial-cluster-token`.
@@ -29,7 +29,7 @@ pub struct KeyClaims {
     pub key: VerifyingKey,
 }
 
-/// What a [`KeyRevocation`] says.
+/// The claims of a [`KeyRevocation`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RevokedKey {
     /// As in the certificate.
@@ -49,7 +49,7 @@ impl RevokedKey {
     }
 }
 
-/// What a [`CaEndorsement`] says.
+/// The claims of a [`CaEndorsement`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EndorsedCa {
     /// The cluster's `--initial-cluster-token`.
@@ -79,7 +79,7 @@ pub trait RootStatement: Sized {
 pub struct RootSigned<T> {
     statement: T,
     bytes: Arc<[u8]>,
-    /// Where the signature begins.
+    /// The offset of the signature.
     signed_bytes: usize,
 }
 
@@ -92,7 +92,7 @@ impl<T: RootStatement> RootSigned<T> {
         Ok(Self { statement, bytes: bytes.into(), signed_bytes })
     }
 
-    /// Reads what [`Self::as_bytes`] gave.
+    /// Parses the output of [`Self::as_bytes`].
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, SigningError> {
         if let Some(version) = bytes.first().filter(|version| **version != VERSION) {
             return Err(SigningError::UnknownVersion(*version));
@@ -140,7 +140,7 @@ impl<T: RootStatement> RootSigned<T> {
         is_valid.then_some(&self.statement).ok_or(SigningError::Untrusted(T::NAME))
     }
 
-    /// The statement, whoever has signed it.
+    /// The statement's claims, without a check of the signer.
     pub fn unverified_claims(&self) -> &T {
         &self.statement
     }

@@ -17,7 +17,7 @@ use crate::bb84::chance::Chance;
 /// Each pass from the third on finds a remaining pair of errors with a probability of one half.
 const PASSES: usize = 14;
 
-/// What correcting has cost and found.
+/// The cost and the result of error correction.
 #[derive(Default)]
 pub(crate) struct CascadeCost {
     /// Each one that Alice disclosed.

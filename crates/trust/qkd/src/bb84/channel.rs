@@ -2,7 +2,7 @@
 
 use crate::bb84::{Bb84SettingError, chance::Chance};
 
-/// What happens to a photon.
+/// The model of a photon's passage through the channel.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct OpticalChannel {
     /// Loss of fibre and detectors together, in decibels: 0 to 80.

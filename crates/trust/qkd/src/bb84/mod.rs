@@ -47,7 +47,7 @@ const VERIFICATION_BITS: usize = 64;
 #[error("{0}")]
 pub struct Bb84SettingError(&'static str);
 
-/// Why a run gives no key.
+/// The reason why a run yields no key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Bb84Abort {
     /// The sample has too many errors.
@@ -72,7 +72,7 @@ pub struct Bb84Link {
 /// One run, up to privacy amplification.
 #[derive(Debug)]
 pub struct Bb84Run {
-    /// How many photons were sent.
+    /// The number of photons sent.
     pub pulses: u64,
     /// The error rate in the disclosed sample.
     pub sampled_error_rate: f64,
@@ -87,7 +87,7 @@ pub struct ReconciledKeys {
     pub error_rate: f64,
     /// The parities that it disclosed, as a multiple of the Shannon limit.
     pub efficiency: f64,
-    /// How many bits privacy amplification leaves; may be none.
+    /// The number of bits left after privacy amplification, which may be 0.
     pub secret_bits: usize,
     sides: [Vec<bool>; 2],
 }

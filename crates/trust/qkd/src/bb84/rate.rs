@@ -1,4 +1,4 @@
-//! How many bits of a corrected key are secret.
+//! The number of secret bits in a corrected key.
 
 /// Estimation and privacy amplification each fail with a probability of about 2^-33, or 1e-10.
 const FAILURE_EXPONENT: f64 = 33.0;
@@ -8,7 +8,8 @@ pub fn binary_entropy(p: f64) -> f64 {
     if p <= 0.0 || p >= 1.0 { 0.0 } else { -p * p.log2() - (1.0 - p) * (1.0 - p).log2() }
 }
 
-/// Where the rate of an endless key, `1 - h(Q) - f h(Q)`, is zero for the efficiency `f`.
+/// The error rate at which the asymptotic key rate, `1 - h(Q) - f h(Q)`, is zero for the efficiency
+/// `f`.
 pub fn error_rate_of_zero_key(efficiency: f64) -> f64 {
     least(0.5, |rate| (1.0 + efficiency) * binary_entropy(rate) >= 1.0)
 }

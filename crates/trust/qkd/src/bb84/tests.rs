@@ -1,4 +1,4 @@
-//! The simulation against what theory says of it.
+//! Compares the simulation with theory.
 
 use super::*;
 

@@ -1,6 +1,6 @@
 //! A SIMULATED key manager: the server of ETSI GS QKD 014, with keys of a simulated BB84 link.
 //!
-//! One process stands for the KMEs of all sites. A caller's SAE id is the common name of its
+//! One process simulates the KMEs of all sites. A caller's SAE id is the common name of its
 //! certificate. `store` has the API's rules, and this file its sockets and the link's thread.
 
 pub(crate) mod store;

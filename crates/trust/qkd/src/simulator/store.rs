@@ -182,7 +182,7 @@ fn parameters(query: &str) -> Map<String, Value> {
     pairs.map(|(name, text)| (name.to_owned(), value(text))).collect()
 }
 
-/// Of version 4. It does not follow the seed, so that a restart never issues an id again.
+/// A UUID of version 4. It does not follow the seed, so that a restart never issues an id again.
 fn uuid() -> Result<String, Refusal> {
     let mut bytes = [0; 16];
     aws_lc_rs::rand::fill(&mut bytes)

@@ -21,7 +21,7 @@ fn seats() -> [Seat; 3] {
     })
 }
 
-/// Whom the leader hands over to within an hour, and after how many seconds.
+/// The target of the first leadership transfer within an hour, and its time in seconds.
 fn first_move(
     distances: &Distances,
     seats: &[Seat],

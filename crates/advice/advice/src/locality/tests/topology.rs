@@ -1,4 +1,4 @@
-//! What a topology file means, and how a wrong one is refused.
+//! Parsing of topology files, and rejection of invalid ones.
 
 use super::{DALLAS, EXAMPLE, FACTORY, FRANKFURT, SHOP, example};
 use crate::locality::{TOPOLOGY_BYTES_MAX, Topology};

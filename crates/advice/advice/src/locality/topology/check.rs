@@ -9,11 +9,11 @@ use super::{
 };
 use crate::locality::{Distances, Hop};
 
-/// How many places a file has.
+/// The most places in a file.
 const PLACES_MAX: usize = 64;
-/// How many members the parent has.
+/// The most members of the parent.
 const PARENT_MEMBERS_MAX: usize = 9;
-/// How many prefixes the sites own, and how many are placed.
+/// The limit on the prefixes that the sites own, and on those that are placed.
 const LISTED_PREFIXES_MAX: usize = 256;
 const NAME_BYTES: RangeInclusive<usize> = 1..=40;
 const PREFIX_BYTES: RangeInclusive<usize> = 1..=512;

@@ -17,7 +17,7 @@ use crate::locality::Distances;
 /// The size of a topology file.
 pub const TOPOLOGY_BYTES_MAX: usize = 1 << 20;
 
-/// What is wrong with a topology file.
+/// An error in a topology file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}: {cause}")]
 pub struct TopologyError {
@@ -32,7 +32,7 @@ pub struct TopologyError {
 pub struct PlaceSpec {
     /// Its name.
     pub name: String,
-    /// Whose law holds there.
+    /// The place's jurisdiction.
     pub jurisdiction: Option<String>,
     /// The requests a second that the simulator makes there.
     pub requests: f64,
@@ -44,15 +44,15 @@ pub struct PlaceSpec {
 /// A cluster below the parent. It has the name of its place.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SiteSpec {
-    /// Where all its members are.
+    /// The place of all the site's members.
     pub place: usize,
-    /// How many there are.
+    /// The number of members.
     pub members: usize,
     /// The prefixes that it is granted at first.
     pub owns: Vec<String>,
 }
 
-/// Whose key space a prefix is in.
+/// The API whose key space contains a prefix.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum DataApi {
@@ -63,7 +63,7 @@ pub enum DataApi {
     Tikv,
 }
 
-/// A prefix that is to be placed.
+/// A prefix for the planner to place.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DataSpec {
     /// The prefix.
@@ -76,12 +76,12 @@ pub struct DataSpec {
     pub jurisdictions: Vec<String>,
 }
 
-/// What makes latency and traffic comparable with storage.
+/// The prices that make latency and traffic comparable with storage.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Prices {
-    /// Of a millisecond for a million requests.
+    /// The price of one millisecond of latency for a million requests.
     pub latency: f64,
-    /// Of a gigabyte between two places.
+    /// The price of a gigabyte sent between two places.
     pub traffic: f64,
 }
 

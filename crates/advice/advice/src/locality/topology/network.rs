@@ -3,7 +3,7 @@
 use core::net::IpAddr;
 
 const ADDRESS_BITS: u32 = 128;
-/// An IPv4 address is the end of an IPv6 address with a fixed beginning of so many bits.
+/// An IPv4 address is the end of an IPv6 address with a fixed prefix of this many bits.
 const MAPPED_BITS: u32 = 96;
 
 /// The IPv6 addresses that share their first `bits` with `first`.

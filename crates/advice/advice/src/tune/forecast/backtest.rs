@@ -1,7 +1,7 @@
 //! Back-tests on rolling origins, bands, and the choice of a model.
 //!
-//! At the same hour of each of the last days a model forecasts the next day from what was known
-//! then. Its error is the MASE: the mean absolute error, divided by that of repeating the day
+//! At the same hour of each of the last days a model forecasts the next day from the data known at
+//! that time. Its error is the MASE: the mean absolute error, divided by that of repeating the day
 //! before over the known past. A band is made of the quantiles of the model's errors at earlier
 //! origins, so its coverage is out of sample too.
 

@@ -1,5 +1,5 @@
-//! The family `forecast`: back-tests the models once an hour, says when the next trough begins, and
-//! warns of saturation and of a full quota.
+//! The `forecast` family: back-tests the models once an hour, predicts the next trough, and warns
+//! of saturation and of a full quota.
 //!
 //! The load is the cluster's commits, this member's reads and its store's requests, per second.
 //! Commands: `history` gives the hourly load, and `adopt HOUR LOW,VALUE,HIGH,...` takes a forecast
@@ -19,9 +19,9 @@ use crate::tune::statistics::mean;
 
 const MINUTE_MS: u64 = 60_000;
 const HOUR_MS: u64 = 60 * MINUTE_MS;
-/// How many hours of history are read.
+/// The hours of history that are read.
 const HISTORY_HOURS: u64 = 10 * WEEK as u64;
-/// The state's growth is judged over this many hours.
+/// The state's growth is estimated over this many hours.
 const GROWTH_HOURS: u64 = 3 * DAY as u64;
 /// A quota that is full within this many hours is a warning.
 const QUOTA_WARNING_HOURS: f64 = 14.0 * 24.0;

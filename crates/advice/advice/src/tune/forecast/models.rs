@@ -12,7 +12,7 @@ use crate::tune::statistics::{mean, trimmed_mean};
 pub const DAY: usize = 24;
 /// The hours of a week.
 pub const WEEK: usize = 7 * DAY;
-/// How many hours a forecast covers.
+/// The hours that a forecast covers.
 pub const HORIZON: usize = DAY;
 /// A model needs this many hours.
 pub(super) const PAST_LEAST: usize = 2 * DAY;
@@ -22,7 +22,7 @@ const WINDOW: usize = 6 * WEEK;
 const DAMPING: f64 = 0.98;
 /// The smoothing factors of the level that are tried.
 const ALPHAS: [f64; 6] = [0.01, 0.03, 0.07, 0.15, 0.3, 0.6];
-/// Those of the trend, as shares of the level's.
+/// The smoothing factors of the trend, as fractions of the level's.
 const BETAS: [f64; 2] = [0.0, 0.02];
 /// The factors are chosen by their errors at these distances, in hours.
 const FITTED_DISTANCES: [usize; 4] = [3, 9, 15, 21];
@@ -88,7 +88,7 @@ pub(super) fn last(values: &[f64], count: usize) -> &[f64] {
     values.get(values.len().saturating_sub(count)..).unwrap_or_default()
 }
 
-/// What is added before a logarithm is taken. It scales with the series.
+/// The offset that is added before a logarithm is taken. It scales with the series.
 pub(super) fn offset_of(past: &[f64]) -> f64 {
     (mean(last(past, WINDOW)) / 4.0).max(1e-9)
 }
@@ -133,7 +133,7 @@ impl EtsFit {
         Self { offset, season, adjusted, states: best.map(|best| best.1).unwrap_or_default() }
     }
 
-    /// What neither the season nor the level explains, for each hour.
+    /// The residual of each hour, after season and level are removed.
     pub fn remainder(&self) -> Vec<f64> {
         self.adjusted.iter().zip(&self.states).map(|(value, state)| value - state.level).collect()
     }

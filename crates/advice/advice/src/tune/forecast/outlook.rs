@@ -1,5 +1,5 @@
-//! What follows from a forecast: the next trough, the load that saturates a member, and when the
-//! quota is full.
+//! Conclusions from a forecast: the next trough, the load that saturates a member, and the time
+//! until the quota is full.
 
 use super::backtest::BandPoint;
 use crate::tune::statistics::{line, mean, quantile};
@@ -12,11 +12,12 @@ const PEAK_LEAST: f64 = 1.0;
 const TROUGH_SHARE: f64 = 0.25;
 /// A member is saturated at this share of its CPUs.
 const CPU_SATURATED: f64 = 0.85;
-/// Or when its writes take this many times as long as in the quieter half of its hours.
+/// A member is also saturated when its writes take this many times as long as in the quieter half
+/// of its hours.
 const LATENCY_SATURATED: f64 = 5.0;
 /// A latency counts as the load's effect once this many of the busiest hours had it.
 const SLOW_HOURS_LEAST: usize = 3;
-/// The growth of the state is judged from this many points on.
+/// The fewest points from which the state's growth is estimated.
 const GROWTH_POINTS_LEAST: usize = 18;
 
 /// The first hour of `hours` that lies in a trough; `None` if the load is flat.

@@ -1,4 +1,5 @@
-//! Chooses the next setting: `LinUCB` with the load as its context, over arms that open step by step.
+//! Chooses the next setting: `LinUCB` with the load as its context, over arms that open step by
+//! step.
 //!
 //! An arm's reward is its gain over the baseline in one pair of blocks. Each arm has a linear model
 //! of that gain in the logarithm of the load, whose prior is its parent's gain. The arm with the
@@ -22,7 +23,7 @@ pub(super) const GAIN_LEAST: f64 = 0.03;
 /// No more arms are opened.
 const ARMS: usize = 96;
 
-/// A setting, and what was seen of it.
+/// A setting and its observations.
 #[derive(Clone, Debug)]
 pub(super) struct BanditArm {
     pub(super) setting: KnobSetting,
@@ -56,7 +57,7 @@ impl BanditArm {
     }
 }
 
-/// What the baseline's blocks have shown.
+/// The measurements of the baseline's blocks.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct BaselineFacts {
     /// The standard deviation of a pair's gain.
@@ -82,8 +83,8 @@ impl Bandit {
     ) {
         for knob in LADDERS.iter().map(|ladder| ladder.knob).filter(|knob| wanted(knob)) {
             for setting in parent.further(knob) {
-                // A sync interval can add its own length to a write, so it must be small beside the
-                // baseline's latency, or be paid for by the parent's gain.
+                // A sync interval can add its own length to a write, so it must be small compared
+                // to the baseline's latency, or be paid for by the parent's gain.
                 let delay_ms = |it: KnobSetting| it.value(LOG_SYNC_INTERVAL).unwrap_or(0.0);
                 let room_ms = facts.latency_ms * (1.0 + 2.0 * HARM - (-gain).exp());
                 let is_safe =

@@ -17,12 +17,12 @@ use super::setting::KnobSetting;
 use crate::tune::knobs::CHECKPOINT_INTERVAL;
 use crate::tune::statistics::{interval, mean, quantile};
 
-/// How many seconds at the start of a block do not count.
+/// The seconds at the start of a block that are discarded.
 const WASHOUT_SECONDS: u64 = 3;
 /// A trial is cut short after two seconds in a row that are this many times as slow as the worst
 /// recent second of the baseline.
 const ABORT_FACTOR: f64 = 1.5;
-/// How many seconds of the baseline are recent.
+/// The seconds of the baseline that count as recent.
 const RECENT_SECONDS: usize = 20;
 /// A run ends after this many blocks of the baseline in a row with too few writes.
 const IDLE_BLOCKS: u32 = 3;
@@ -100,7 +100,7 @@ impl TuningExperiment {
         arm.and_then(|arm| self.bandit.arms.get(arm)).map(|arm| arm.setting).unwrap_or_default()
     }
 
-    /// How many blocks have ended.
+    /// The number of completed blocks.
     pub fn blocks(&self) -> u64 {
         self.blocks
     }
@@ -249,8 +249,8 @@ impl TuningExperiment {
         }
     }
 
-    /// What counts of a block spans whole checkpoint intervals. Otherwise a longer interval would
-    /// seem to gain by leaving its checkpoint to the next block.
+    /// The measured part of a block spans whole checkpoint intervals. Otherwise a longer interval
+    /// would seem to gain by leaving its checkpoint to the next block.
     fn block_seconds(&self, arm: Option<usize>) -> u64 {
         let arm = arm.and_then(|arm| self.bandit.arms.get(arm));
         let interval = arm.and_then(|arm| arm.setting.value(CHECKPOINT_INTERVAL)).unwrap_or(1.0);
@@ -282,7 +282,7 @@ impl TuningExperiment {
         });
     }
 
-    /// The verdict, or what the run is doing.
+    /// The verdict, or the run's current activity.
     pub fn state(&self) -> String {
         if let Some((_, verdict)) = &self.outcome {
             return verdict.clone();

@@ -1,8 +1,8 @@
 //! The family `tuning`: runs an experiment on the leader, and keeps its winner.
 //!
-//! Commands: `start OBJECTIVE BUDGET BLOCK` with times in seconds, `poll`, `stop` and `reset`. A run
-//! ends when it is not polled, or when its member stops leading. Followers take the leader's trial
-//! setting from what it shares, and share the latencies of their own clients' writes.
+//! Commands: `start OBJECTIVE BUDGET BLOCK` with times in seconds, `poll`, `stop` and `reset`. A
+//! run ends when it is not polled, or when its member stops leading. Followers take the leader's
+//! trial setting from its shared data, and share the latencies of their own clients' writes.
 //!
 //! A winner is kept by every member, across restarts; the newest decision spreads. The leader drops
 //! it when writes stay slower than the baseline was.
@@ -48,7 +48,7 @@ pub struct TuningFamily {
     run: Option<TuningExperiment>,
     polled_ms: u64,
     kept: KeptSetting,
-    /// Why this member dropped the kept setting.
+    /// The reason why this member dropped the kept setting.
     dropped: Option<String>,
     /// The setting that the leader tries, if that is another member.
     followed: Option<KnobSetting>,
@@ -78,7 +78,7 @@ impl TuningFamily {
         (self.slow_minutes, self.dropped) = (0, None);
     }
 
-    /// Takes what the other members share. Returns the last second's writes of all.
+    /// Reads the other members' shared data. Returns all members' writes of the last second.
     fn listen(&mut self, cx: &FamilyContext<'_>) -> LatencyBuckets {
         let mut writes = cx.cluster.write_latency.clone();
         let counted_ms = std::mem::take(&mut self.counted_ms);

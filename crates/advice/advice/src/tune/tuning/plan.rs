@@ -1,4 +1,4 @@
-//! What an operator asks of a tuning run.
+//! The operator's parameters for a tuning run.
 
 use crate::LatencyBuckets;
 
@@ -9,7 +9,7 @@ const BLOCKS_LEAST: u64 = 10;
 /// The longest budget, in seconds.
 const BUDGET_SECONDS_LONGEST: u64 = 86_400;
 
-/// What a run improves. All are of clients' writes.
+/// The quantity that a run optimises. All are measured on clients' writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TuningObjective {
     /// The median latency.
@@ -40,12 +40,12 @@ impl TuningObjective {
         }
     }
 
-    /// How many writes a block needs.
+    /// The fewest writes that a block needs.
     pub(super) fn writes_least(self) -> f64 {
         (1.0 / (1.0 - self.share())).round().max(20.0)
     }
 
-    /// The logarithm of what a block costs; `None` if it has too few writes.
+    /// The logarithm of a block's cost; `None` if it has too few writes.
     pub(super) fn log_cost(self, writes: &LatencyBuckets, seconds: f64) -> Option<f64> {
         let is_rate = self == Self::Throughput;
         let cost = if is_rate { seconds / writes.count() } else { writes.quantile(self.share()) };
