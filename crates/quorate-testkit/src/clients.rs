@@ -208,7 +208,7 @@ impl<T: Test> World<'_, T> {
                 Reply::Operator(_) => continue,
             };
             let words = outcome.as_ref().map_or_else(ToString::to_string, Clone::clone);
-            self.story.tell(self.now, format!("client {} hears: {words}", number + 1));
+            self.story.tell(self.now, format!("client {} receives: {words}", number + 1));
             if let Some(client) = self.clients.get_mut(number).filter(|_| outcome.is_ok()) {
                 client.insists = false;
                 self.answered_at = self.now;

@@ -50,16 +50,18 @@ impl fmt::Display for Fault {
         let millis = self.lasts / MS % 1_000;
         match self.kind {
             Kind::Crash(member, style) => {
-                write!(f, "member {} loses its power ({style:?})", member + 1)
+                write!(f, "member {} loses power ({style:?})", member + 1)
             }
-            Kind::PowerCut(style) => write!(f, "every member loses its power ({style:?})"),
-            Kind::Pause(member) => write!(f, "member {} stands still", member + 1),
+            Kind::PowerCut(style) => write!(f, "every member loses power ({style:?})"),
+            Kind::Pause(member) => write!(f, "member {} is paused", member + 1),
             Kind::SlowDisk(member) => write!(f, "the disk of member {} is slow", member + 1),
-            Kind::Isolate(member) => write!(f, "member {} is cut off", member + 1),
-            Kind::Split(side) => write!(f, "the network splits (one side: {side:#b})"),
-            Kind::OneWay(from, to) => write!(f, "nothing gets from {} to {}", from + 1, to + 1),
+            Kind::Isolate(member) => write!(f, "member {} is isolated", member + 1),
+            Kind::Split(side) => write!(f, "the network is partitioned (one side: {side:#b})"),
+            Kind::OneWay(from, to) => {
+                write!(f, "messages from member {} to member {} are dropped", from + 1, to + 1)
+            }
             Kind::Change { member, .. } => {
-                return write!(f, "member {} is to be exchanged", member + 1);
+                return write!(f, "the replacement of member {} begins", member + 1);
             }
         }?;
         write!(f, ", for {seconds}.{millis:03} s")

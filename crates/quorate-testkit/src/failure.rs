@@ -29,13 +29,13 @@ impl fmt::Display for Promise {
         f.write_str(match self {
             Self::Deterministic => {
                 "the same commands give the same answers and the same snapshot \
-                 (does it look at a clock, random numbers or the order of a HashMap?)"
+                 (does the state machine use a clock, random numbers or a HashMap's order?)"
             }
-            Self::RoundTrip => "a restored snapshot is the state that it was taken of",
-            Self::Linearizable => "answers and reads are those of one machine, in one order",
-            Self::Durable => "what was acknowledged stays, in its place, and once",
+            Self::RoundTrip => "restoring a snapshot gives the state that was saved",
+            Self::Linearizable => "answers and reads are linearizable",
+            Self::Durable => "acknowledged commands keep their index and are applied once",
             Self::Progress => "after the last fault every member answers again",
-            Self::Survives => "no command, snapshot or crash ends a member",
+            Self::Survives => "no command, snapshot or crash makes a member panic or fail",
         })
     }
 }
@@ -72,11 +72,11 @@ impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { seed, promise, evidence, whole, cut, story } = self;
         writeln!(f, "seed {seed} breaks a promise: {promise}\n\n{evidence}\n")?;
-        writeln!(f, "It still does with {cut}; at first there were {whole}.\n")?;
+        writeln!(f, "Shrunk to {cut}; the original run had {whole}.\n")?;
         writeln!(f, "{story}")?;
         write!(
             f,
-            "This run alone: `Plan {{ seeds: {seed}..{}, ..plan }}`, with the plan of this test",
+            "To repeat this run: `Plan {{ seeds: {seed}..{}, ..plan }}`, with the plan of this test",
             seed + 1
         )
     }

@@ -115,7 +115,7 @@ impl<'a, T: Test> Judge<'a, T> {
             let evidence = state_difference(&place, ("its state", &found), ("the log's", &right));
             return Err(Breach::new(
                 Promise::Durable,
-                format!("Another state on disk: {evidence}"),
+                format!("The state on disk differs: {evidence}"),
             ));
         }
         Ok(entry.map_or(0, |entry| entry.index))
@@ -184,14 +184,14 @@ impl<'a, T: Test> Judge<'a, T> {
             self.log.get(place).filter(|entry| (entry.index, entry.proposal) == (index, proposal));
         let entry = entry.ok_or_else(|| {
             lost(format!(
-                "member {member} applies another command at index {index} than others did"
+                "member {member} applies a different command at index {index} than its peers"
             ))
         })?;
         let previous = place.checked_sub(1).and_then(|place| self.log.get(place));
         let previous = previous.map_or(0, |entry| entry.index);
         if previous != before {
             return Err(lost(format!(
-                "member {member} applies index {index} after {before}, and leaves out {previous}"
+                "member {member} applies index {index} after {before}, and skips {previous}"
             )));
         }
         Ok(entry)
@@ -260,7 +260,7 @@ impl<'a, T: Test> Judge<'a, T> {
         }
         self.restored.restore(&newest.snapshot);
         self.follows = self.random.within(1, 10);
-        let who = if is_new { "a new machine" } else { "a machine that stood behind" };
+        let who = if is_new { "a new machine" } else { "a lagging machine" };
         let place = format!("{who} restored a snapshot of index {}", newest.index);
         same_snapshot(&place, &newest.snapshot, &self.restored.snapshot())
     }
@@ -276,7 +276,7 @@ impl<'a, T: Test> Judge<'a, T> {
     ) -> Result<(), Breach> {
         if self.places.get(&proposal) != Some(&index) {
             let evidence =
-                format!("a client is answered for index {index}, which is not its command");
+                format!("a client's reply names index {index}, which holds another command");
             return Err(Breach::new(Promise::Linearizable, evidence));
         }
         self.acknowledge(index, floor, index > floor)?;
@@ -284,7 +284,7 @@ impl<'a, T: Test> Judge<'a, T> {
         match self.log.get(place) {
             Some(entry) if entry.answer != *answer => {
                 let place = format!("index {index}");
-                let (told, right) = (("a client hears", answer), ("the answer", &entry.answer));
+                let (told, right) = (("the client's reply", answer), ("the answer", &entry.answer));
                 Err(Breach::new(Promise::Linearizable, difference(&place, told, right)))
             }
             _ => Ok(()),
@@ -301,7 +301,7 @@ impl<'a, T: Test> Judge<'a, T> {
         if !self.refused.contains(&proposal) {
             return Ok(());
         }
-        let evidence = "a client was told that its command has no effect, and it was applied";
+        let evidence = "a command was reported to have no effect, but was applied";
         Err(Breach::new(Promise::Durable, evidence))
     }
 
@@ -315,7 +315,7 @@ impl<'a, T: Test> Judge<'a, T> {
     fn acknowledge(&mut self, index: u64, floor: u64, is_later: bool) -> Result<(), Breach> {
         if !is_later {
             let evidence = format!(
-                "a client is shown index {index}, and asked after index {floor} was acknowledged"
+                "a request sent after index {floor} was acknowledged saw only index {index}"
             );
             return Err(Breach::new(Promise::Linearizable, evidence));
         }
@@ -334,9 +334,9 @@ impl<'a, T: Test> Judge<'a, T> {
                 model.apply(entry.index, &entry.command);
             }
             let right = self.test.read(&machine, &mut read.random.clone());
-            judge_read(read, "another machine says", &right)?;
+            judge_read(read, "another machine returns", &right)?;
             if let Some(right) = model.read(&mut read.random.clone()) {
-                judge_read(read, "the model says", &right)?;
+                judge_read(read, "the model returns", &right)?;
             }
         }
         Ok(())
@@ -362,11 +362,11 @@ fn compare<A: PartialEq + std::fmt::Debug>(
     let other = "a machine that only applied the log";
     if *answer != entry.answer {
         let evidence = difference(place, (who, answer), (other, &entry.answer));
-        return Err(Breach::new(promise, format!("Another answer at {evidence}")));
+        return Err(Breach::new(promise, format!("The answers differ at {evidence}")));
     }
     if *snapshot != entry.snapshot {
         let evidence = state_difference(place, (who, snapshot), (other, &entry.snapshot));
-        return Err(Breach::new(promise, format!("Another snapshot after {evidence}")));
+        return Err(Breach::new(promise, format!("The snapshots differ after {evidence}")));
     }
     Ok(())
 }

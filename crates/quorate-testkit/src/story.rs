@@ -26,7 +26,7 @@ impl fmt::Display for Story {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let left_out = self.0.len().saturating_sub(LINES_MAX);
         if left_out > 0 {
-            writeln!(f, "  ({left_out} lines before)")?;
+            writeln!(f, "  ({left_out} earlier lines omitted)")?;
         }
         for (now, what) in self.0.iter().skip(left_out) {
             let micros = now / 1_000;

@@ -101,11 +101,14 @@ pub(crate) fn run<T: Test>(test: &T, draft: &Draft) -> (Result<(), Breach>, Stor
 
 fn words(panic: &(dyn Any + Send)) -> &str {
     let text = panic.downcast_ref::<String>().map(String::as_str);
-    text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("without words")
+    text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no message")
 }
 
 fn ended(number: usize, error: &anyhow::Error) -> Breach {
-    Breach::new(Promise::Survives, format!("member {} ended: {error:#}", number + 1))
+    Breach::new(
+        Promise::Survives,
+        format!("member {} stopped with an error: {error:#}", number + 1),
+    )
 }
 
 impl<'a, T: Test> World<'a, T> {
@@ -182,10 +185,10 @@ impl<'a, T: Test> World<'a, T> {
     fn heal(&mut self) {
         let left_out = self.operations.len();
         if left_out > 0 {
-            let told = format!("nobody is answered: {left_out} operations are left out");
+            let told = format!("no client gets a reply: {left_out} operations are skipped");
             self.story.tell(self.now, told);
         }
-        self.story.tell(self.now, "all faults are over: now every member has to answer");
+        self.story.tell(self.now, "all faults have ended: every member must now answer");
         self.healed_at = Some(self.now);
         self.network = Network::CALM;
         self.cuts.clear();
@@ -215,7 +218,7 @@ impl<'a, T: Test> World<'a, T> {
         };
         let waiting = self.clients.iter().enumerate().filter_map(waits);
         let shows = |(number, member): (usize, &Member<T::Machine>)| {
-            format!("member {} shows index {}", number + 1, member.index().unwrap_or(0))
+            format!("member {} is at index {}", number + 1, member.index().unwrap_or(0))
         };
         let states = self.members.iter().enumerate().map(shows);
         let all: Vec<_> = waiting.chain(self.operator.waits()).chain(states).collect();
@@ -245,7 +248,7 @@ impl<'a, T: Test> World<'a, T> {
                     member.running.as_ref().map_or(Ok(()), |it| simulation::tick(&it.member));
                 self.put(now + TICK_NS, Event::Member(number, boot, Happening::Tick));
                 if ticked.is_err() && self.operator.removes(number) {
-                    self.story.tell(now, format!("member {} hears of its removal", number + 1));
+                    self.story.tell(now, format!("member {} learns of its removal", number + 1));
                     self.crash(number, CrashStyle::LoseAll, now + SECOND);
                     return Ok(());
                 }
@@ -416,9 +419,9 @@ mod tests {
         let stories: Vec<Story> = (0..10).map(story).collect();
         for what in [
             "leads term 2",
-            "loses its power",
+            "loses power",
             "restores a snapshot",
-            "stands still",
+            "is paused",
             "Replace is done",
             "Promote is done",
             "to open a session",

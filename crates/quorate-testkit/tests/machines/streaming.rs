@@ -123,9 +123,9 @@ fn planted_bugs_of_streams_disks_and_codecs_are_found() {
     for (bug, promise, evidence) in [
         (Bug::NotFrozen, Promise::RoundTrip, "A frozen state changes"),
         (Bug::ShortRead, Promise::RoundTrip, "Not the same bytes"),
-        (Bug::IndexAhead, Promise::Durable, "Another state on disk"),
+        (Bug::IndexAhead, Promise::Durable, "The state on disk differs"),
         (Bug::NoSync, Promise::Survives, "but had synced index"),
-        (Bug::LossyCodec, Promise::Linearizable, "a client hears"),
+        (Bug::LossyCodec, Promise::Linearizable, "the client's reply"),
     ] {
         let failure = judge(&Plan::default(), &Adding(bug)).expect_err("the bug is not found");
         assert!(
