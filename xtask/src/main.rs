@@ -29,13 +29,13 @@ const USAGE: &str = "Usage: cargo xtask <task>
 
   check [NAME...]  Read only: layers, folders, purity, tidy, pages, locks, fmt, package, api, clippy, doc; with --codegen also whether generated code is current
   folders CRATE    Print the imports between the top-level modules of a crate, and refuse a cycle
-  fix              Format, apply what clippy can, and list the libraries' public API in docs/api
+  fix              Format, apply clippy's fixes, and list the libraries' public API in docs/api
   api              Only list the libraries' public API in docs/api
-  promise          For a release: add the libraries' public API to what later commits must keep, docs/api/released.txt
+  promise          For a release: add the libraries' public API to docs/api/released.txt, which later commits must keep
   outside [FROM..] Run an example outside the checkout, from the packages and from git; also install the program from `packages`, `git` or both
   test             All tests that need only Rust and a C compiler
-  ci               All that must pass before a change lands: `.ci/run`; --all for every share of the deep checks
-  mutate           Plant faults in product code and tell which of them no test notices: --sample N --seed S --path PREFIX --seconds N
+  ci               All checks that must pass before a change lands: `.ci/run`; --all for every share of the deep checks
+  mutate           Plant faults in product code and report those that no test detects: --sample N --seed S --path PREFIX --seconds N
   codegen          Write quorate-etcd-proto's code from its protocol definitions";
 
 /// A check that reads only.

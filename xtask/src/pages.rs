@@ -57,7 +57,7 @@ impl Rule<'_> {
     fn problem(&self) -> Option<String> {
         let has = |mark: &str| self.text.lines().any(|line| line.starts_with(mark));
         let missing = match (has("- etcd: "), has("- here: `")) {
-            (false, _) => "where etcd says so",
+            (false, _) => "its source in etcd",
             (_, false) => "a test of ours",
             (true, true) => return None,
         };

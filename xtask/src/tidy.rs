@@ -13,7 +13,7 @@ const LONGER_FILES: [(&str, usize); 0] = [];
 
 /// Words that no line of code may hold, with the reason.
 const NOWHERE: [(&str, &str); 5] = [
-    ("#[ignore", "a test that is skipped proves nothing: mend or remove it"),
+    ("#[ignore", "a test that is skipped proves nothing: fix or remove it"),
     ("todo!(", "finish it, or leave it out"),
     ("unimplemented!(", "return an error that says so"),
     ("dbg!(", "use tracing"),
@@ -22,8 +22,8 @@ const NOWHERE: [(&str, &str); 5] = [
 
 /// Words that no test may hold, with the reason.
 const NOT_IN_TESTS: [(&str, &str); 2] = [
-    ("thread::sleep", "wait for what must happen, not for a time"),
-    ("time::sleep(", "wait for what must happen, not for a time"),
+    ("thread::sleep", "wait for a condition, not for a fixed time"),
+    ("time::sleep(", "wait for a condition, not for a fixed time"),
 ];
 
 /// Examples that measure in real time, and that no test runs.
@@ -58,7 +58,7 @@ fn length_problem(source: &Source) -> Option<String> {
     let allowed = LONGER_FILES.iter().find(|(path, _)| *path == source.path);
     let limit = allowed.map_or(FILE_LINES_MAX, |(_, lines)| *lines);
     (lines > limit).then(|| {
-        format!("{}: {lines} lines are more than {limit}: look for its second idea", source.path)
+        format!("{}: {lines} lines are more than {limit}: split the file by topic", source.path)
     })
 }
 

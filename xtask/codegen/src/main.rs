@@ -128,7 +128,7 @@ fn write(home: &Path, fresh: &Generated) -> Result<()> {
 fn check(home: &Path, fresh: &Generated) -> Result<()> {
     for (name, text) in fresh {
         if fs::read_to_string(home.join(name)).ok().as_ref() != Some(text) {
-            bail!("{name} is not what the protocol definitions give: run `cargo xtask codegen`");
+            bail!("{name} does not match the protocol definitions: run `cargo xtask codegen`");
         }
     }
     Ok(())

@@ -73,7 +73,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<()> {
 fn order(arguments: &[String]) -> Result<Order> {
     let mut order = Order { sample: SAMPLE, seed: 0, paths: Vec::new(), deadline: None };
     for pair in arguments.chunks(2) {
-        let [name, value] = pair else { bail!("{pair:?}: a name and a value, please") };
+        let [name, value] = pair else { bail!("{pair:?}: expected a name and a value") };
         match name.as_str() {
             "--sample" => order.sample = value.parse().context("--sample")?,
             "--seed" => order.seed = value.parse().context("--seed")?,

@@ -77,7 +77,9 @@ impl Tree {
             fs::read_to_string(&path).with_context(|| format!("read {}", path.display()))?;
         let mut lines: Vec<&str> = whole.split('\n').collect();
         let line = fault.number.checked_sub(1).and_then(|number| lines.get_mut(number));
-        let line = line.filter(|line| **line == fault.before).context("the copy is another one")?;
+        let line = line
+            .filter(|line| **line == fault.before)
+            .context("the copy differs from the repository")?;
         *line = &fault.after;
         self.write(&fault.path, lines.join("\n").as_bytes())?;
         let verdict = self.test(fault, usual * 3 + HUNG_AFTER);
@@ -95,7 +97,11 @@ impl Tree {
         if verdict == Verdict::OutOfTime {
             return Ok(None);
         }
-        ensure!(verdict == Verdict::Unnoticed, "the tests of {} fail as it is", fault.package);
+        ensure!(
+            verdict == Verdict::Unnoticed,
+            "the tests of {} fail without any fault",
+            fault.package
+        );
         println!("the tests of {} take {took:.0?}", fault.package);
         self.usual.insert(tests, took);
         Ok(Some(took))

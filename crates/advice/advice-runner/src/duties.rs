@@ -20,7 +20,7 @@ const STOPPED_AFTER: Duration = Duration::from_mins(1);
 
 const FILES: &[OwnedFile] = &[OwnedFile {
     path: "advice",
-    when_damaged: "What is damaged is dropped, and the adviser learns it anew.",
+    when_damaged: "Damaged data is dropped, and the adviser learns it again.",
 }];
 
 /// The adviser holds the member, which owns the registry, so this holds it weakly.

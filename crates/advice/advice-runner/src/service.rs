@@ -149,7 +149,9 @@ impl fmt::Debug for MemberAdviser {
 impl Respondent for MemberAdviser {
     fn respond(self: Arc<Self>, question: &[u8], respond: Respond) {
         match serde_json::from_slice(question.get(1..).unwrap_or_default()) {
-            Err(error) => respond(reply(Err(format!("it does not know the question: {error}")))),
+            Err(error) => {
+                respond(reply(Err(format!("it does not understand the request: {error}"))))
+            }
             Ok(PeerQuestion::Vitals) => {
                 let fresh = self.vitals.lock().clone().filter(|(at, _)| at.elapsed() < VITALS_AGE);
                 respond(fresh.map_or_else(|| reply(Err("no vitals".into())), |(_, reply)| reply));

@@ -63,7 +63,7 @@ mod tests {
             modes,
             [("all".into(), AdviceMode::Shadow), ("recovery".into(), AdviceMode::Act)]
         );
-        assert!(of("recover=act").unwrap_err().starts_with("\"recover\" is no family"));
-        assert!(of("recovery=on").unwrap_err().starts_with("\"on\" is no mode"));
+        assert!(of("recover=act").unwrap_err().starts_with("\"recover\" is not a family"));
+        assert!(of("recovery=on").unwrap_err().starts_with("\"on\" is not a mode"));
     }
 }

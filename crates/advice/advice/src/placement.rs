@@ -27,7 +27,7 @@ const ROUND_TRIP_SAMPLES: usize = 300;
 /// A link is saturated while round trips exceed the minimum by this many seconds, and are twice as
 /// long.
 const QUEUE_SECONDS: f32 = 0.05;
-/// A saturated link must also carry this many bytes per second, for several seconds in a row.
+/// It must also carry this many bytes per second, for `FULL_SECONDS` in a row.
 const FULL_RATE_LEAST: f32 = 50_000.0;
 const FULL_SECONDS: u32 = 10;
 /// The time for which a measured bandwidth is valid.

@@ -49,7 +49,7 @@ impl QuorumView {
         } else if up < needed {
             let what = format!("Only {up} of {voters} voters can be reached");
             findings.push(match self.votes_needed {
-                None => NO_MAJORITY.finding(Critical, format!("{what}, which is no majority.")),
+                None => NO_MAJORITY.finding(Critical, format!("{what}, which is not a majority.")),
                 Some(_) => NO_MAJORITY
                     .finding(Critical, format!("{what}, and {needed} are needed."))
                     .with_remedy(format!("Start or reconnect {names}.")),

@@ -60,7 +60,9 @@ impl SubsystemRegistry {
 fn overruled_flag(setting: &ClusterSetting) -> Option<HealthFinding> {
     let ClusterSetting { name, value, flag } = setting;
     let flag = flag.as_ref().filter(|flag| *flag != value)?;
-    let what = format!("--{name} is {flag}, but the cluster's setting is {value}, which holds.");
+    let what = format!(
+        "--{name} is {flag}, but the cluster's setting is {value}, which takes precedence."
+    );
     Some(codes::process::SETTING_DIFFERS.finding(Severity::Warning, what))
 }
 

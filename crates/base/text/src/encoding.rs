@@ -56,7 +56,7 @@ pub enum TextError {
 impl fmt::Display for TextError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Binary(kind) => write!(f, "it is no text, but {kind}"),
+            Self::Binary(kind) => write!(f, "it is not text, but {kind}"),
             Self::Encoding(line) => {
                 write!(f, "line {line}: it is not UTF-8; save the file in that encoding")
             }

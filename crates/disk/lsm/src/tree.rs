@@ -129,7 +129,7 @@ impl Tree {
         });
         known.or_else(|| {
             let segment = self.runs_in(QUARANTINE).next()?.1.first()?;
-            Some(segment.file.corrupt(0, "compaction met damage in a key range of this file"))
+            Some(segment.file.corrupt(0, "compaction found damage in a key range of this file"))
         })
     }
 

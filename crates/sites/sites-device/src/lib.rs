@@ -96,7 +96,7 @@ pub enum Error {
     /// The marker was deleted or set back, or a copy of this file has moved it. The device cannot
     /// determine which writes the server has; [`Device::start_over`] delivers the outbox
     /// regardless.
-    #[error("the server's marker of this device is {0:?}, which is no place in the outbox")]
+    #[error("the server's marker of this device is {0:?}, which is not a position in the outbox")]
     Diverged(String),
 }
 

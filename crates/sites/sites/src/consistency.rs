@@ -84,7 +84,7 @@ impl FromStr for Consistency {
             "local" => Ok(Self::Local),
             _ => bounded().ok_or_else(|| {
                 ConsistencyError::Malformed(format!(
-                    "{} is no consistency level: use global, site, session, local, or bounded(T) \
+                    "{} is not a consistency level: use global, site, session, local, or bounded(T) \
                      with a whole number of ms, s, m or h",
                     shown(text.as_bytes())
                 ))

@@ -175,7 +175,7 @@ pub fn examine_parent(
     check(subject, &codes::SITE_CUT_OFF, "Sites are silent", silent);
     check(subject, &codes::SITE_REFUSED, "Sites are refused", failed(LinkFault::Refused));
     let unproven = failed(LinkFault::Certificate);
-    check(subject, &codes::SITE_CERTIFICATE, "Callers are not taken for sites", unproven);
+    check(subject, &codes::SITE_CERTIFICATE, "Callers are not accepted as sites", unproven);
 
     let ending = status.grants.iter().filter(|grant| grant.term_ms > 0).filter_map(|grant| {
         let at = status.sites.binary_search_by(|site| site.name.cmp(&grant.site)).ok()?;

@@ -82,5 +82,5 @@ pub fn check_site_name(name: &str) -> Result<(), String> {
     if (1..=63).contains(&name.len()) && name.bytes().all(is_allowed) {
         return Ok(());
     }
-    Err(format!("{name:?} is no name of a site: use 1 to 63 of a-z, 0-9, '-', '_' and '.'"))
+    Err(format!("{name:?} is not a valid site name: use 1 to 63 of a-z, 0-9, '-', '_' and '.'"))
 }

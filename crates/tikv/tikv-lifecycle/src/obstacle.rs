@@ -5,7 +5,7 @@ use quorate_etcd_kv::FEATURE_LEVEL_RECOVERY;
 
 use crate::USE_ANYWAY_FILE;
 
-const RECOVER: &str = "If the files are lost for good, the member begins a new store by itself \
+const RECOVER: &str = "If the files are lost for good, the member creates a new store on its own \
                        once the regions can do without this one: start the other stores, or run \
                        `quorate ctl store recover`.";
 

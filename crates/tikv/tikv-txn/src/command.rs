@@ -79,7 +79,7 @@ pub enum CommandDecodeError {
     #[error("the command has format version {0}; this release reads version {FORMAT_VERSION}")]
     Version(u8),
     /// Its method is unknown, or is a read.
-    #[error("the command has method {0}, which is no write")]
+    #[error("the command has method {0}, which is not a write")]
     Method(u32),
     /// It is no valid protobuf.
     #[error("the command is malformed")]

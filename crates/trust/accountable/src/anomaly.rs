@@ -125,7 +125,7 @@ impl PeerAnomaly {
             }
             Self::BadCommand => (
                 "bad-command",
-                "Refused: an entry or proposal is malformed, over a limit, too new, or not its sender's to make.",
+                "Refused: an entry or proposal is malformed, over a limit, too new, or not permitted for its sender.",
             ),
             Self::IgnoredCommand => (
                 "ignored-command",
@@ -133,7 +133,7 @@ impl PeerAnomaly {
             ),
             Self::OverQuota => (
                 "over-quota",
-                "Refused: it went on writing far beyond this member's quota. Members need the same quota.",
+                "Refused: it kept writing far beyond this member's quota. Members need the same quota.",
             ),
             Self::BadSnapshot => (
                 "bad-snapshot",

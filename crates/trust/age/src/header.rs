@@ -63,7 +63,7 @@ impl<'a> Header<'a> {
             if stanzas.len() == AGE_STANZAS_MAX {
                 return Err(Error::Header("it has too many recipients"));
             }
-            let words = line.strip_prefix("-> ").ok_or(Error::Header("a line is no stanza"))?;
+            let words = line.strip_prefix("-> ").ok_or(Error::Header("a line is not a stanza"))?;
             let words: Vec<_> = words.split(' ').map(str::to_owned).collect();
             if words.iter().any(String::is_empty) {
                 return Err(Error::Header("a stanza has an empty argument"));

@@ -109,7 +109,7 @@ impl BackupRecipients {
         let keys = parse_lines(text, &[], Recipient::parse)?;
         let with_mceliece = keys.iter().filter(|key| key.mceliece.is_some()).count();
         if with_mceliece != 0 && with_mceliece != keys.len() {
-            let why = "keys with and without McEliece are mixed, and the weaker would decide";
+            let why = "keys with and without McEliece are mixed, which would be only as strong as the weaker kind";
             return Err(Error::Key(why.to_owned()));
         }
         let recipients = Self(keys);
@@ -140,9 +140,9 @@ impl Recipient {
         } else if line.starts_with("AGE-SECRET-KEY-") || line.starts_with(MCELIECE_PRIVATE) {
             Err("this is a private key, and backups are encrypted to the public one")
         } else if line.starts_with("age1") || line.starts_with("ssh-") {
-            Err("only post-quantum keys are taken, which begin with age1pq1")
+            Err("only post-quantum keys are accepted, which begin with age1pq1")
         } else {
-            Err("this is no public key; `quorate snapshot keygen` makes one")
+            Err("this is not a public key; `quorate snapshot keygen` makes one")
         }
     }
 
@@ -203,7 +203,7 @@ impl Identity {
         } else if line.starts_with("age1") || line.starts_with(MCELIECE_PUBLIC) {
             return Err("this is a public key, and decrypting needs the private one");
         } else {
-            return Err("this is no post-quantum private key");
+            return Err("this is not a post-quantum private key");
         };
         let (seed, second) = bytes.split_first_chunk().ok_or(DAMAGED)?;
         let hybrid = HybridPrivateKey::from_seed(seed).map_err(|_| DAMAGED)?;

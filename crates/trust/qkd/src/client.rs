@@ -161,7 +161,7 @@ impl KmeClient {
             let message = text("/message").unwrap_or_default().chars().take(200).collect();
             return Err(KmeError::Refused { status: status.as_u16(), message });
         }
-        value.ok_or(KmeError::Malformed("it is no JSON"))
+        value.ok_or(KmeError::Malformed("it is not JSON"))
     }
 
     async fn exchange(

@@ -85,7 +85,10 @@ impl QkdFigures {
         let what = if self.is_refusing {
             "it has refused peer links without a fresh quantum key in the last minute".to_owned()
         } else if self.degraded_links > 0 {
-            format!("{} of its peer links go on without a fresh quantum key", self.degraded_links)
+            format!(
+                "{} of its peer links continue without a fresh quantum key",
+                self.degraded_links
+            )
         } else {
             return None;
         };
@@ -236,7 +239,7 @@ impl Standing {
         if self.is_keyed != Some(false) {
             if self.member.is_news(peer, false, Instant::now()) {
                 let peer = peer.map(tracing::field::display);
-                tracing::error!(peer, why, "a peer link goes on without a fresh quantum key");
+                tracing::error!(peer, why, "a peer link continues without a fresh quantum key");
             }
             self.set(Some(false));
         }

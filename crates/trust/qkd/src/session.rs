@@ -111,7 +111,7 @@ impl Session {
                 let peer = str::from_utf8(body).ok().and_then(|id| id.parse().ok());
                 self.peer = Some(peer.ok_or_else(unexpected)?);
                 if self.dials && !self.offer(POOL_PATIENCE)? {
-                    self.degrade(self.unlisted().unwrap_or("no quantum key is at hand"))?;
+                    self.degrade(self.unlisted().unwrap_or("no quantum key is available"))?;
                     self.sending.seal(NO_KEY, &[], &mut self.unsent)?;
                 }
                 Ok(())

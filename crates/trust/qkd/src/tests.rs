@@ -175,7 +175,7 @@ fn eavesdropped_link_degrades_or_is_refused_and_recovers() {
     let [mut dialler, mut listener] = connect(&a, &b).unwrap();
     assert_eq!(pass(&mut dialler, &mut listener, b"x").unwrap(), b"x");
     assert_eq!((a.figures().degraded_links, b.figures().degraded_links), (1, 1));
-    let warning = "1 of its peer links go on without a fresh quantum key (SIMULATED)";
+    let warning = "1 of its peer links continue without a fresh quantum key (SIMULATED)";
     assert_eq!(a.figures().warning().unwrap(), warning);
     kme.distil(&mut Bb84Link::new(OpticalChannel::default(), 1 << 14, 2).unwrap());
     filled(&a);

@@ -86,7 +86,7 @@ impl ClusterAction {
             | Self::Remove { member } => member,
         };
         let name = cluster.name(id);
-        let member = cluster.member(id).ok_or_else(|| format!("{name} is no member"))?;
+        let member = cluster.member(id).ok_or_else(|| format!("{name} is not a member"))?;
         let require =
             |holds: bool, why: &str| if holds { Ok(()) } else { Err(format!("{name} {why}")) };
         require(cluster.leader != Some(id), "is the leader")?;
@@ -138,8 +138,8 @@ impl ClusterAction {
                     cluster.voters().filter(counts).filter(|it| it.id != id && !it.is_witness);
                 let (leader, others): (Vec<_>, Vec<_>) =
                     copies.partition(|it| cluster.leader == Some(it.id));
-                require(!leader.is_empty(), "keeps its data while the leader is not sound")?;
-                require(!others.is_empty(), "keeps its data while only the leader has a copy")
+                require(!leader.is_empty(), "must keep its data while the leader is unhealthy")?;
+                require(!others.is_empty(), "must keep its data while only the leader has a copy")
             }
             (Some(_), Some(_)) => Ok(()),
         }
@@ -279,7 +279,7 @@ mod tests {
         let mut seven = ObservedCluster::healthy(7);
         seven.vitals_mut(1).is_damaged = true;
         for action in [Rebuild { member: 2 }, Remove { member: 2 }] {
-            assert!(action.check(&seven, &[]).unwrap_err().ends_with("the leader is not sound"));
+            assert!(action.check(&seven, &[]).unwrap_err().ends_with("the leader is unhealthy"));
         }
         let mut three = ObservedCluster::healthy(3);
         (three.vitals_mut(1).commit, three.members[2].is_witness) = (5000, true);

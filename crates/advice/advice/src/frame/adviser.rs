@@ -135,7 +135,7 @@ impl Adviser {
         if names.contains(&family) {
             return Ok(());
         }
-        Err(format!("{family:?} is no family: there are {}", names.join(", ")))
+        Err(format!("{family:?} is not a family: expected one of {}", names.join(", ")))
     }
 
     /// Records this member's sample, compares the members, and runs the families.

@@ -42,7 +42,7 @@ impl FromStr for AdviceMode {
     fn from_str(text: &str) -> Result<Self, String> {
         let mut all = [Self::Off, Self::Shadow, Self::Advise, Self::Act].into_iter();
         all.find(|mode| mode.name() == text)
-            .ok_or_else(|| format!("{text:?} is no mode: there are off, shadow, advise and act"))
+            .ok_or_else(|| format!("{text:?} is not a mode: expected off, shadow, advise or act"))
     }
 }
 

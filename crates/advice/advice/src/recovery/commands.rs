@@ -17,7 +17,7 @@ pub(super) fn run(
     cx: &mut FamilyContext<'_>,
     words: &[String],
 ) -> Result<FamilyReport, String> {
-    let id = |text: &str| text.parse().map_err(|_| format!("{text:?} is no number of a recovery"));
+    let id = |text: &str| text.parse().map_err(|_| format!("{text:?} is not a recovery id"));
     match words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         ["log"] => Ok(log(manager, cx.now_ms)),
         ["why", number] => Ok(why(manager.log.get(id(number)?)?, cx.now_ms)),
@@ -143,8 +143,8 @@ fn approve(
     let symptom = cx.symptoms.iter().find(|it| (it.member, it.kind) == wanted);
     let candidates = manager.candidates(cx, symptom.ok_or("the symptom is gone")?);
     let chosen = candidates.iter().find(|it| it.remedy == remedy);
-    let chosen =
-        chosen.ok_or_else(|| format!("{} is no remedy for {}", remedy.name(), wanted.1.name()))?;
+    let chosen = chosen
+        .ok_or_else(|| format!("{} is not a remedy for {}", remedy.name(), wanted.1.name()))?;
     if let Err(why) = &chosen.plan {
         return Err(format!("{} is not possible: {why}", remedy.name()));
     }

@@ -45,7 +45,10 @@ impl Remedy {
 
     pub(super) fn named(name: &str) -> Result<Self, String> {
         Self::ALL.into_iter().find(|it| it.name() == name).ok_or_else(|| {
-            format!("{name:?} is no action: there are {}", Self::ALL.map(Self::name).join(", "))
+            format!(
+                "{name:?} is not an action: expected one of {}",
+                Self::ALL.map(Self::name).join(", ")
+            )
         })
     }
 
@@ -75,7 +78,7 @@ impl Remedy {
         let (cluster, member) = (cx.cluster, symptom.member);
         let name = cluster.name(member);
         if !cluster.member(member).is_some_and(|it| it.is_voter) {
-            return Err(format!("{name} has no vote, and holds nothing up"));
+            return Err(format!("{name} has no vote, so it delays no commit"));
         }
         let (first, back) = match self {
             Self::MoveLeader if cluster.leader != Some(member) => {
@@ -152,7 +155,7 @@ impl FromStr for AutomaticRemedies {
             let kind = SymptomKind::ALL.into_iter().find(|kind| kind.name() == name);
             let kind = kind.ok_or_else(|| {
                 let names = SymptomKind::ALL.map(SymptomKind::name).join(", ");
-                format!("{name:?} is no symptom: there are {names}")
+                format!("{name:?} is not a symptom: expected one of {names}")
             })?;
             Ok((Some(kind), Remedy::named(remedy)?))
         };

@@ -140,7 +140,7 @@ fn run_reverts_on_all_members_when_its_command_dies() {
         assert_eq!([leader.is_configured(), follower.is_configured()], [is_reverted; 2]);
         (0..11).for_each(|_| leader.write(0.05));
     }
-    assert_eq!(leader.state(), "stopped and reverted: the command has gone");
+    assert_eq!(leader.state(), "stopped and reverted: the command has stopped polling");
 }
 
 #[test]

@@ -3,7 +3,7 @@
 codes! {
     BACKUP_FAILED = "backup-failed",
         "The last scheduled backup failed.",
-        "Remove the cause that the finding names; the next backup is tried by itself.";
+        "Remove the cause that the finding names; the next backup is tried automatically.";
     BACKUP_OVERDUE = "backup-overdue",
         "No scheduled backup has succeeded for more than twice `--backup-interval`.",
         "Take one now with `quorate ctl backup save DIR`. Then check the disk of `--backup-dir`, and the member's log.";

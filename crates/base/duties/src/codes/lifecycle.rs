@@ -2,7 +2,7 @@
 
 codes! {
     STORE_MISSING = "store-missing",
-        "A member's store is missing, an old copy or unreadable, and is not given up. The member serves etcd's keys alone.",
+        "A member's store is missing, an old copy or unreadable, and cannot be retired. The member serves only etcd's keys.",
         "Mount or put back the directory, and restart the member. If it is lost for good, start the other stores, or run `quorate ctl store recover`.";
 
     MEMBER_REPLACED = "member-replaced",
@@ -10,7 +10,7 @@ codes! {
         "Check its disk; the file member/quorate/replaced has the cause. Delete that file to end this finding.";
 
     STORE_REPLACED = "store-replaced",
-        "A member started without its store. The regions could spare that, so a new store gets their replicas.",
+        "A member started without its store. The regions did not depend on it, so a new store gets their replicas.",
         "Nothing is lost. If a volume was not mounted, stop the member, move the new member/quorate/store away, mount the volume, and start the member: it gets its replicas once more. A start that finds the same store again ends this finding.";
 
     DATA_SET_ASIDE = "data-set-aside",

@@ -26,15 +26,15 @@ codes! {
         "Compact or delete keys, or raise --quota-backend-bytes.";
 
     QUOTA_ALARM = "quota-alarm",
-        "The alarm NOSPACE is raised. Puts are refused; reads and deletions go on.",
-        "If that member's disk is full, give it space. Otherwise delete keys, and run `quorate ctl compaction REVISION`; the alarm clears by itself at 90 % of the quota, unless it was raised by hand. Or raise --quota-backend-bytes, and run `quorate ctl alarm disarm`.";
+        "The alarm NOSPACE is raised. Puts are refused; reads and deletions continue.",
+        "If that member's disk is full, give it space. Otherwise delete keys, and run `quorate ctl compaction REVISION`; the alarm clears automatically at 90 % of the quota, unless it was raised by hand. Or raise --quota-backend-bytes, and run `quorate ctl alarm disarm`.";
 
     CORRUPT_ALARM = "corrupt-alarm",
         "The alarm CORRUPT is raised: the members' histories differ, and every change is refused.",
         "Compare them with `quorate ctl endpoint hashkv --cluster`, replace the member that differs, and run `quorate ctl alarm disarm`. If no majority agrees, restore a backup.";
 
     DISK_HANGS = "disk-hangs",
-        "A write or a read of a member's log does not end, so the member makes nothing durable.",
+        "A write or a read of a member's log hangs, so the member makes nothing durable.",
         "Send clients to the other members. If the disk does not come back, kill the member.";
 
     LOG_CONFLICT = "log-conflict",
@@ -43,10 +43,10 @@ codes! {
 
     ENTRIES_LOST = "entries-lost",
         "A member came back without entries that it had acknowledged.",
-        "Its disk does not keep what is synced, or an older copy of its directory was put back. Replace it with `quorate ctl member replace`.";
+        "Its disk loses synced writes, or an older copy of its directory was put back. Replace it with `quorate ctl member replace`.";
 
     MEMBER_WIPED = "member-wiped",
-        "A member came back with another data directory than its own, and its peers refuse it.",
+        "A member came back with a different data directory, and its peers refuse it.",
         "Mount or put back its directory. If that is lost, run `quorate ctl member replace`.";
 
     PEER_REFUSED = "peer-refused",
@@ -82,22 +82,22 @@ codes! {
         "Give it more CPU, or fewer clients.";
 
     OVERLOAD = "overload",
-        "The cluster takes in more requests than it can serve, or is forecast to.",
-        "Find the writers on the console's page Workload.";
+        "The cluster receives more requests than it can serve, or is forecast to.",
+        "Find the writers on the console's Workload page.";
 
     FREQUENT_ELECTIONS = "frequent-elections",
         "The leader changes often.",
-        "Unless you did that, look for slow disks, a lossy network or starved CPUs.";
+        "Unless you moved the leader, look for slow disks, a lossy network or starved CPUs.";
 
     FAILURE_PREDICTED = "failure-predicted",
         "The adviser's model expects a member to fail soon.",
         "Move the leader and the clients away from it, and look at its machine.";
 
     RECOVERY_PENDING = "recovery-pending",
-        "A recovery waits for approval, or has taken a member's vote for a while.",
+        "A recovery waits for approval, or has temporarily demoted a member.",
         "Read `quorate ctl recovery log`.";
 
     LEADER_MISPLACED = "leader-misplaced",
-        "Another leader would serve the clients sooner.",
+        "Another leader would give the clients lower latency.",
         "Hand leadership over with `quorate ctl move-leader`.";
 }

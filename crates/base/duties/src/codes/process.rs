@@ -18,19 +18,19 @@ codes! {
         "Replace the files; they are reloaded without a restart.";
 
     CERTIFICATE_UNUSABLE = "certificate-unusable",
-        "A changed certificate, key or trusted file cannot be used, so the old one still is; or a certificate is not valid yet.",
+        "A changed certificate, key or trusted file cannot be used, so the old one stays in use; or a certificate is not valid yet.",
         "Correct the file, or the clock; files are reloaded without a restart.";
 
     REVOCATIONS_UNUSABLE = "revocations-unusable",
         "The revocation list cannot be used, so every certificate is refused.",
-        "Put a whole, signed list in its place; it is reloaded without a restart.";
+        "Put a complete, signed list in its place; it is reloaded without a restart.";
 
     REVOCATIONS_OUTDATED = "revocations-outdated",
-        "A revocation list is past its next update. It still counts, but may lack newer revocations.",
+        "A revocation list is past its next update. It is still enforced, but may lack newer revocations.",
         "Fetch the authority's current list; it is reloaded without a restart.";
 
     QUANTUM_KEYS_LACKING = "quantum-keys-lacking",
-        "Peer links have no fresh quantum key. They go on under TLS and their last key, or are refused, as --qkd-policy says.",
+        "Peer links have no fresh quantum key. They continue under TLS and their last key, or are refused, as --qkd-policy says.",
         "Read the member's log, and check its key manager and the peer's with `quorate qkd status`.";
 
     ENTROPY_FAILING = "entropy-failing",
@@ -42,7 +42,7 @@ codes! {
         "Start an OTLP/gRPC collector at --distributed-tracing-address, or correct the address.";
 
     ADVISER_FAILING = "adviser-failing",
-        "The adviser has stopped, or cannot write its files. The member serves on.",
+        "The adviser has stopped, or cannot write its files. The member keeps serving.",
         "Read the member's log, and check its disk. A restart starts the adviser again.";
 
     NOT_EXAMINED = "not-examined",

@@ -27,15 +27,15 @@ codes! {
 
     PLAN_STUCK = "plan-stuck",
         "A move or a merge has made no progress for five minutes.",
-        "Remove the obstacle that the finding names, or take the plan back with `quorate ctl region plan cancel ID`.";
+        "Remove the obstacle that the finding names, or cancel the plan with `quorate ctl region plan cancel ID`.";
 
     DRAIN_STUCK = "drain-stuck",
         "A store that is being drained cannot give up its replicas.",
-        "Remove the obstacle that the finding names, or take the drain back with `quorate ctl store undrain ID`.";
+        "Remove the obstacle that the finding names, or cancel the drain with `quorate ctl store undrain ID`.";
 
     GC_STALLED = "gc-stalled",
         "Old versions of transactions' keys are not collected, so the stores grow.",
-        "Every region needs a leader and readable data: mend the regions that other findings name.";
+        "Every region needs a leader and readable data: repair the regions that other findings name.";
 
     STORE_DOWN = "store-down",
         "A store does not answer.",

@@ -30,7 +30,7 @@ codes! {
         "Restore the uplink or make room at the parent. `quorate ctl site add NAME --backlog-bytes BYTES` at the parent raises the bound.";
 
     SITE_HELD_BACK = "site-held-back",
-        "A parent takes no more of a site's writes: nine tenths of its quota are used, or the site's stranded writes are at their bound.",
+        "A parent accepts no more of a site's writes: nine tenths of its quota are used, or the site's stranded writes are at their bound.",
         "Delete keys at the site or the parent and run `quorate ctl compact` at the parent, or raise its --quota-backend-bytes. Recover or discard stranded writes, or raise their bound with `site add NAME --backlog-bytes BYTES`.";
 
     WRITES_STRANDED = "writes-stranded",

@@ -82,7 +82,7 @@ impl Core {
         let core = Arc::clone(self);
         task::spawn(async move {
             if let Err(error) = core.pass(term).await {
-                tracing::debug!(%error, "a pass over the plans is left to the next");
+                tracing::debug!(%error, "a pass over the plans failed; the next pass tries again");
             }
             core.state.lock().plans.is_busy = false;
         });

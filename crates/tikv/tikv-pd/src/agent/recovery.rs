@@ -350,7 +350,7 @@ impl StoreOutlook {
             )));
         }
         if self.is_unsettled {
-            return Err(PdError::Unavailable("a store has only just fallen silent".into()));
+            return Err(PdError::Unavailable("a store has only just stopped answering".into()));
         }
         match self.down.difference(lost).next().filter(|_| !lost.is_empty()) {
             Some(store) => Err(PdError::Invalid(format!(

@@ -27,7 +27,7 @@ pub(super) async fn settings(
         let found = SettingName::ALL.into_iter().find(|it| it.flag() == name);
         found.map(|name| (name, value)).ok_or_else(|| {
             let names = SettingName::ALL.map(SettingName::flag).join(", ");
-            PdError::Invalid(format!("{name:?} is no setting; there are {names}"))
+            PdError::Invalid(format!("{name:?} is not a setting; expected one of {names}"))
         })
     };
     let values = core.cluster_settings(change.map(named).transpose()?).await?.into_iter();
@@ -82,7 +82,7 @@ pub(super) struct TimestampFloor {
 pub(super) async fn reset_ts(core: &Arc<Core>, floor: TimestampFloor) -> Result<Value, PdError> {
     let TimestampFloor { tso, is_forced } = floor;
     let floor: u64 =
-        tso.parse().map_err(|_| PdError::Invalid(format!("{tso:?} is no timestamp")))?;
+        tso.parse().map_err(|_| PdError::Invalid(format!("{tso:?} is not a timestamp")))?;
     let now = core.timestamps(1).await?;
     if !is_forced && (floor < now || (floor - now) >> LOGICAL_BITS > UNFORCED_JUMP_MS_MAX) {
         return Err(PdError::Invalid(format!(

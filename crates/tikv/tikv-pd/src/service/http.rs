@@ -142,7 +142,7 @@ async fn route(core: &Arc<Core>, head: &Parts, body: RequestBody) -> Result<Stri
         }
         ("PUT", ["v2", "keyspaces", name, "state"]) => {
             let NewState { state } = read_json(core, body).await?;
-            let unknown = || bad_request(format!("{state:?} is no keyspace state"));
+            let unknown = || bad_request(format!("{state:?} is not a keyspace state"));
             let state = KeyspaceState::from_str_name(&state.to_uppercase()).ok_or_else(unknown)?;
             let id = existing(keyspaces::load(core, (*name).into()).await?)?.id;
             shapes::keyspace(&existing(keyspaces::set_state(core, id, state).await?)?)

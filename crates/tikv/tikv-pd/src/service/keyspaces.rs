@@ -113,7 +113,8 @@ pub(crate) async fn update_keyspace_state(
     request: keyspacepb::UpdateKeyspaceStateRequest,
 ) -> Result<keyspacepb::UpdateKeyspaceStateResponse, Status> {
     let header = checked(core, request.header.as_ref())?;
-    let unknown = |_| Status::invalid_argument(format!("{} is no keyspace state", request.state));
+    let unknown =
+        |_| Status::invalid_argument(format!("{} is not a keyspace state", request.state));
     let keyspace = set_state(core, request.id, request.state.try_into().map_err(unknown)?).await?;
     let header = if keyspace.is_some() { header } else { Some(not_found(core)) };
     Ok(keyspacepb::UpdateKeyspaceStateResponse { header, keyspace })

@@ -49,6 +49,6 @@ pub(super) async fn rules(core: &Arc<Core>, new: Option<Vec<RuleShape>>) -> Resu
 
 fn bound(text: &str) -> Result<bytes::Bytes, PdError> {
     let key = from_hex(text)?;
-    let refusal = || PdError::Invalid(format!("{text:?} is no memcomparable key"));
+    let refusal = || PdError::Invalid(format!("{text:?} is not a memcomparable key"));
     memcomparable::decode(&key).map(|_| key).ok_or_else(refusal)
 }

@@ -209,7 +209,8 @@ fn recover(
     let mut repairs: Vec<LogRecord<'_>> = begun.iter().map(LogWrite::record).collect();
     for group in logs.into_keys() {
         if records::tombstone(&*engine.view, group.into())?.is_none() {
-            let what = "the log has it and the engine does not: they are not of the same time";
+            let what =
+                "the log has it and the engine does not: they are from different points in time";
             return Err(StoreError::of_region(group.into(), what));
         }
         repairs.push(LogRecord::Removed { group });

@@ -47,7 +47,7 @@ impl RegionStore {
             return Err(error.into());
         }
         // The view may be older than the replica's data. The next sweep asks the engine.
-        tracing::warn!(%region, %error, "a read met damage");
+        tracing::warn!(%region, %error, "a read found damage");
         Ok(())
     }
 
@@ -85,7 +85,7 @@ impl RegionStore {
                 self.replicas.get_mut(*region).filter(|it| it.health == Health::Damaged)
             {
                 (it.health, it.paused_until) = (Health::Sound, it.paused_until.min(self.now));
-                tracing::info!(%region, "a replica's data is whole again");
+                tracing::info!(%region, "a replica's data is intact again");
             }
         }
         self.upkeep.damage_reports.retain(|_, until| self.now < *until);

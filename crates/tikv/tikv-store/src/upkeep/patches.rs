@@ -54,7 +54,7 @@ impl RegionStore {
             let spans = self.unreadable_spans(replica);
             let ranges: Vec<_> = spans.iter().filter_map(|span| self.range_of(span)).collect();
             self.engine.replace(&ranges, IngestFiles::default(), Batch::new())?;
-            tracing::warn!(%region, ranges = ranges.len(), "cleared what no replica can read");
+            tracing::warn!(%region, ranges = ranges.len(), "cleared the keys that no replica can read");
             self.replicas.get_mut(region).into_iter().for_each(|it| it.salvage_until = None);
             return self.became_durable();
         }
@@ -157,7 +157,7 @@ impl RegionStore {
         }
         self.engine.replace(&[range], IngestFiles::default(), batch)?;
         self.stats.ranges_patched += 1;
-        tracing::info!(%region, store = %from, "took a damaged range from another replica");
+        tracing::info!(%region, store = %from, "repaired a damaged range from another replica");
         if let Some(replica) = self.replicas.get_mut(region)
             && replica.salvage_until.take().is_some()
         {

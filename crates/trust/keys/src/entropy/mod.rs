@@ -67,7 +67,8 @@ pub fn mix(bytes: &mut [u8]) {
 /// # Errors
 /// The system's generator fails. The pool never replaces it.
 pub fn fill(bytes: &mut [u8]) -> io::Result<()> {
-    aws_lc_rs::rand::fill(bytes).map_err(|_| io::Error::other("the system gives no randomness"))?;
+    aws_lc_rs::rand::fill(bytes)
+        .map_err(|_| io::Error::other("the system's random number generator failed"))?;
     mix(bytes);
     Ok(())
 }

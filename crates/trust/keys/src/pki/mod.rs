@@ -64,7 +64,7 @@ pub enum PkiError {
     #[error("the name {0:?} is given twice")]
     Repeated(String),
     /// A host is not valid in a certificate.
-    #[error("{0:?} is no host name or IP address; give it without scheme and port")]
+    #[error("{0:?} is not a host name or IP address; give it without scheme and port")]
     Host(String),
     /// A key or a statement cannot be made.
     #[error(transparent)]

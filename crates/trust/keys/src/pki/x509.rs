@@ -74,7 +74,7 @@ impl Authority {
 
 /// The hosts of a certificate that [`Authority::issue`] made, and the member id that it binds.
 pub(crate) fn holder_of(pem: &str) -> Result<(Vec<String>, Option<u64>), &'static str> {
-    const UNREADABLE: &str = "it is no X.509 certificate with alternative names";
+    const UNREADABLE: &str = "it is not an X.509 certificate with alternative names";
     let (_, pem) = parse_x509_pem(pem.as_bytes()).map_err(|_| UNREADABLE)?;
     let certificate = pem.parse_x509().map_err(|_| UNREADABLE)?;
     let names = certificate.subject_alternative_name().ok().flatten().ok_or(UNREADABLE)?;

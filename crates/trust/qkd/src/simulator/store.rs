@@ -186,7 +186,7 @@ fn parameters(query: &str) -> Map<String, Value> {
 fn uuid() -> Result<String, Refusal> {
     let mut bytes = [0; 16];
     aws_lc_rs::rand::fill(&mut bytes)
-        .map_err(|_| Refusal(503, "the system gives no randomness"))?;
+        .map_err(|_| Refusal(503, "the system's random number generator failed"))?;
     (bytes[6], bytes[8]) = (bytes[6] & 0x0f | 0x40, bytes[8] & 0x3f | 0x80);
     let mut id = String::new();
     for (at, byte) in bytes.into_iter().enumerate() {

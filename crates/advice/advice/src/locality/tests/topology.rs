@@ -25,7 +25,7 @@ fn byte_order_mark_and_windows_line_ends_change_nothing() {
 fn wrong_file_is_refused_with_line_and_cause() {
     for (old, new, told) in [
         ("name: dallas", "name: washington", "line 7: a second place is called washington"),
-        ("name: dallas", "name: ../x", "line 7: \"../x\" is no name"),
+        ("name: dallas", "name: ../x", "line 7: \"../x\" is not a name"),
         ("[shop, dallas]", "[shop, dalas]", "line 16: \"dalas\" is not among the places"),
         ("[shop, dallas]", "[shop, shop]", "line 16: a link is between two different places"),
         ("[shop, dallas]", "[dallas, washington]", "line 16: a second link is between"),
@@ -39,7 +39,7 @@ fn wrong_file_is_refused_with_line_and_cause() {
         ("prefix: /orders/", "{prefix: /o, zones: []}", "line 28: an empty list permits nothing"),
         ("prefix: /orders/", "{prefix: /o, zones: }", "line 28: "),
         ("prefix: /orders/", "{prefix: /o, jurisdictions: [ch]}", "line 28: no place has the"),
-        ("requests: 50}", "networks: [10.1.2.0/16]}", "line 9: \"10.1.2.0/16\" is no network"),
+        ("requests: 50}", "networks: [10.1.2.0/16]}", "line 9: \"10.1.2.0/16\" is not a network"),
     ] {
         let refusal = refusal(&EXAMPLE.replacen(old, new, 1));
         assert!(refusal.starts_with(told), "{new}: {refusal}");

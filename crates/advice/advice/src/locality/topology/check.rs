@@ -73,7 +73,10 @@ fn places(listed: &Spanned<Vec<file::Place>>) -> Checked<Vec<PlaceSpec>> {
         let mut networks = Vec::new();
         for text in &place.networks {
             let Some(network) = IpNetwork::parse(&text.value) else {
-                return wrong(text, format!("{:?} is no network such as 10.1.0.0/16", text.value));
+                return wrong(
+                    text,
+                    format!("{:?} is not a network such as 10.1.0.0/16", text.value),
+                );
             };
             if let Some(other) = places.iter().find(|other| other.networks.contains(&network)) {
                 return wrong(text, format!("{} is also a network of {}", text.value, other.name));
@@ -181,7 +184,10 @@ fn name(text: &Spanned<String>) -> Checked<String> {
     let is_plain = |it: char| it.is_ascii_lowercase() || it.is_ascii_digit() || it == '-';
     if !NAME_BYTES.contains(&name.len()) || !name.chars().all(is_plain) || name.starts_with('-') {
         let most = NAME_BYTES.end();
-        return wrong(text, format!("{name:?} is no name of up to {most} of a-z, 0-9 and -"));
+        return wrong(
+            text,
+            format!("{name:?} is not a name of up to {most} characters from a-z, 0-9 and -"),
+        );
     }
     Ok(name.clone())
 }

@@ -135,7 +135,7 @@ impl TuningFamily {
 
     fn start(&mut self, cx: &FamilyContext<'_>, terms: [&str; 3]) -> Result<(), String> {
         let [objective, budget, block] = terms;
-        let seconds = |text: &str| text.parse().map_err(|_| format!("{text:?} is no number"));
+        let seconds = |text: &str| text.parse().map_err(|_| format!("{text:?} is not a number"));
         let plan = TuningPlan::new(objective, seconds(budget)?, seconds(block)?)?;
         if cx.mode != AdviceMode::Act {
             return Err("tuning may not act: `quorate ctl advice mode tuning act`".to_owned());
@@ -168,7 +168,7 @@ impl Family for TuningFamily {
         if !is_guarded {
             self.stop("the leader or the mode has changed");
         } else if now_ms.saturating_sub(self.polled_ms) > POLL_PATIENCE_MS {
-            self.stop("the command has gone");
+            self.stop("the command has stopped polling");
         }
         if let Some(run) = self.run.as_mut().filter(|run| !run.is_over()) {
             run.second(&writes);

@@ -75,7 +75,8 @@ impl TuningPlan {
     pub fn new(objective: &str, budget_seconds: u64, block_seconds: u64) -> Result<Self, String> {
         let known = TuningObjective::ALL.into_iter().find(|it| it.name() == objective);
         let names = TuningObjective::NAMES.join(", ");
-        let objective = known.ok_or(format!("{objective:?} is no objective: there are {names}"))?;
+        let objective =
+            known.ok_or(format!("{objective:?} is not an objective: expected one of {names}"))?;
         let (least, most) = BLOCK_SECONDS;
         if !(least..=most).contains(&block_seconds) {
             return Err(format!("a block takes {least} to {most} s, not {block_seconds} s"));
