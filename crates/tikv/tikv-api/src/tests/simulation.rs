@@ -1,9 +1,9 @@
 //! Bank and list-append transactions under crashes, partitions, clock jumps, splits, merges, moves
 //! and garbage collection.
 //!
-//! `QUORATE_TXN_SEEDS=100..200 cargo test -p quorate-tikv-api seeds_show --
-//! --nocapture` runs other seeds. With `QUORATE_TXN_COUNT=1000000` it runs crowded seeds on all
-//! cores until that many transactions have committed.
+//! `QUORATE_TXN_SEEDS=100..200 cargo test -p quorate-tikv-api seeds_show -- --nocapture` runs
+//! other seeds. With `QUORATE_TXN_COUNT=1000000` it runs crowded seeds on all cores until that many
+//! transactions have committed.
 
 use std::{
     cell::{Cell, RefCell},
