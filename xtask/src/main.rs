@@ -1,9 +1,10 @@
-//! Development tasks: `cargo xtask check | folders | fix | promise | outside | test | ci | mutate | codegen`.
+//! Development tasks: `cargo xtask check | folders | fix | promise | outside | test | ci | mutate |
+//! codegen`.
 //!
-//! `check` only reads; `fix` writes. Each check has a file: [`layers`] for what a crate may use, [`purity`] for what pure
-//! code may touch, [`tidy`] for what a reviewer would otherwise say twice, [`pages`] for what pages and code say of each other,
-//! [`folders`] for import cycles inside a crate,
-//! [`api`] for what other programs can name. Nothing is to be installed beyond Rust.
+//! `check` only reads; `fix` writes. Each check has a file: [`layers`] for the dependencies between
+//! crates, [`purity`] for the APIs that pure code may use, [`tidy`] for recurring review comments,
+//! [`pages`] for references between pages and code, [`folders`] for import cycles inside a crate,
+//! [`api`] for the public API. Only Rust needs to be installed.
 
 #![allow(clippy::print_stdout, reason = "a tool for a terminal says what it does")]
 
@@ -28,13 +29,13 @@ const USAGE: &str = "Usage: cargo xtask <task>
 
   check [NAME...]  Read only: layers, folders, purity, tidy, pages, locks, fmt, package, api, clippy, doc; with --codegen also whether generated code is current
   folders CRATE    Print the imports between the top-level modules of a crate, and refuse a cycle
-  fix              Format, apply what clippy can, and list the libraries' public API in docs/api
+  fix              Format, apply clippy's fixes, and list the libraries' public API in docs/api
   api              Only list the libraries' public API in docs/api
-  promise          For a release: add the libraries' public API to what later commits must keep, docs/api/released.txt
+  promise          For a release: add the libraries' public API to docs/api/released.txt, which later commits must keep
   outside [FROM..] Run an example outside the checkout, from the packages and from git; also install the program from `packages`, `git` or both
   test             All tests that need only Rust and a C compiler
-  ci               All that must pass before a change lands: `.ci/run`; --all for every share of the deep checks
-  mutate           Plant faults in product code and tell which of them no test notices: --sample N --seed S --path PREFIX --seconds N
+  ci               All checks that must pass before a change lands: `.ci/run`; --all for every share of the deep checks
+  mutate           Plant faults in product code and report those that no test detects: --sample N --seed S --path PREFIX --seconds N
   codegen          Write quorate-etcd-proto's code from its protocol definitions";
 
 /// A check that reads only.
@@ -89,7 +90,7 @@ fn dispatch(arguments: &[String]) -> Result<()> {
     }
 }
 
-/// Runs all checks, or those named, and says at the end which failed.
+/// Runs all checks, or those named, and reports at the end which failed.
 fn check(names: &[String]) -> Result<()> {
     let (codegen, names): (Vec<&String>, Vec<&String>) =
         names.iter().partition(|name| *name == "--codegen");

@@ -1,15 +1,17 @@
-//! What must hold of one member after every step. Tests, simulations, explorations and replays call this after each one; a running
-//! server does so now and then (`quorate-flight`).
+//! Invariants of one member, which hold after every step. Tests, simulations, explorations and
+//! replays check them after each step; a running server does so periodically (`quorate-flight`).
 //!
-//! The five properties of the Raft paper (figure 3) speak of all members at once. Each has a part that a single member can
-//! check, and that is here, beside the agreement of the core's own fields:
-//! - *Election safety*: in one term a member votes for one candidate and knows one leader; a leader voted for itself.
+//! The five properties of the Raft paper (figure 3) concern the whole group. This module checks the
+//! part of each that is local to one member, and the consistency of the core's own fields:
+//! - *Election safety*: in one term a member votes for one candidate and knows one leader; a leader
+//!   voted for itself.
 //! - *Leader append-only*: a leader's log only grows.
-//! - *Log matching*: terms in the log never fall, and none is above the member's own.
-//! - *Leader completeness*: what is committed stays in the log, and the commit index never falls.
-//! - *State machine safety*: commits are given out once, in order, and only of what is committed.
+//! - *Log matching*: terms in the log never decrease, and none is above the member's own.
+//! - *Leader completeness*: what is committed stays in the log, and the commit index never
+//!   decreases.
+//! - *State machine safety*: only committed entries are emitted, once and in order.
 //!
-//! Left out: everything that needs two members; the harness of the tests has those.
+//! Left out: properties that involve two members. The test harness checks those.
 
 use crate::election::{Leadership, State};
 use crate::machine::Core;
@@ -29,10 +31,10 @@ fn all(rules: &[(bool, &'static str)]) -> Result<(), Broken> {
 }
 
 impl Core {
-    /// Checks the state between two steps. Takes time in proportion to the log.
+    /// Checks the state between two steps. Takes time linear in the log's length.
     ///
     /// # Errors
-    /// [`Broken`] says which invariant does not hold: a defect of this crate.
+    /// [`Broken`] names the violated invariant, which is a bug in this crate.
     pub fn check(&self) -> Result<(), Broken> {
         self.check_fields()?;
         self.check_role()?;
@@ -45,7 +47,7 @@ impl Core {
     fn check_fields(&self) -> Result<(), Broken> {
         let last = self.log.last();
         all(&[
-            (self.log.is_consistent(), "the log agrees with itself"),
+            (self.log.is_consistent(), "the log is consistent"),
             (
                 self.configurations.is_consistent(self.log.compacted().index, last.index),
                 "every change of the membership is in the log",
@@ -54,14 +56,11 @@ impl Core {
                 self.durability.is_consistent(last.index),
                 "the ledger of writes agrees with itself and the log",
             ),
-            (self.durability.covers(last.index), "every entry is durable or on its way"),
+            (self.durability.covers(last.index), "every entry is durable or being written"),
             (self.reads.is_consistent(), "reads are in order of their rounds"),
-            (self.emitted <= self.commit, "only what is committed is given out"),
+            (self.emitted <= self.commit, "only committed entries are emitted"),
             (self.commit <= last.index, "the commit index lies within the log"),
-            (
-                self.log.compacted().index <= self.emitted,
-                "only what was given out is dropped from the log",
-            ),
+            (self.log.compacted().index <= self.emitted, "only emitted entries are compacted"),
             (last.term <= self.term, "no entry has a later term than its member"),
             (
                 !self.staged.hard_state && self.staged.append.is_none(),
@@ -81,11 +80,11 @@ impl Core {
             ),
             (!stands || self.vote == own, "a candidate or leader voted for itself"),
             (role == Role::Follower || self.fault.is_none(), "a faulted member only follows"),
-            (role == Role::Follower || self.may_be_needed(), "only voters stand or lead"),
-            (self.vote.is_none() || self.term > Term(0), "nobody votes in term 0"),
+            (role == Role::Follower || self.may_be_needed(), "only voters campaign or lead"),
+            (self.vote.is_none() || self.term > Term(0), "no member votes in term 0"),
             (
                 !self.is_quiet || (self.is_at_rest() && self.leader.is_some()),
-                "only who has a leader and everything else is quiet",
+                "a quiet member has a leader and no pending work",
             ),
         ])
     }
@@ -111,20 +110,23 @@ impl Core {
         let end = self.log.last().index;
         let streams = peer.state == ProgressState::Replicate;
         all(&[
-            (peer.match_index < peer.next_index, "the next index lies behind the match"),
-            (peer.next_index <= end.next(), "the next index lies within the log or just behind it"),
+            (peer.match_index < peer.next_index, "the next index is above the match index"),
+            (peer.next_index <= end.next(), "the next index is within the log or just after it"),
             (streams || peer.inflights.is_empty(), "the window is empty outside Replicate"),
             (
                 peer.inflights.is_consistent(self.config.inflight_appends_max),
                 "the window is in order",
             ),
-            (peer.commit_sent <= self.commit, "nobody is told more than is committed"),
-            (peer.round_acked <= self.reads.asked(), "nobody answers a round that was not begun"),
+            (peer.commit_sent <= self.commit, "no peer is sent an index above the commit index"),
+            (
+                peer.round_acked <= self.reads.asked(),
+                "no peer acknowledges a round that was not begun",
+            ),
         ])
     }
 }
 
-/// What a later state of the same member, without a restart between, is held against.
+/// An earlier state of a member, for checking a later state with no restart in between.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Past {
     role: Role,
@@ -138,7 +140,7 @@ pub struct Past {
 }
 
 impl Past {
-    /// Remembers a member as it is.
+    /// Captures the member's current state.
     pub fn of(core: &Core) -> Self {
         Self {
             role: core.state.role(),
@@ -152,10 +154,10 @@ impl Past {
         }
     }
 
-    /// Checks what may never happen between then and now.
+    /// Checks the invariants that relate the captured state to the current one.
     ///
     /// # Errors
-    /// [`Broken`] says which invariant does not hold: a defect of this crate.
+    /// [`Broken`] names the violated invariant, which is a bug in this crate.
     pub fn check(&self, core: &Core) -> Result<(), Broken> {
         let same_term = core.term == self.term;
         let leads_on = same_term && self.role == Role::Leader && core.state.role() == Role::Leader;
@@ -175,7 +177,7 @@ impl Past {
                 "a term has one leader",
             ),
             (core.commit >= self.commit, "the commit index never falls"),
-            (core.emitted >= self.emitted, "commits are given out once"),
+            (core.emitted >= self.emitted, "commits are emitted once"),
             (
                 committed.is_none() || self.commit_term.is_none() || committed == self.commit_term,
                 "a committed entry never changes",

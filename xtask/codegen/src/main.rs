@@ -1,7 +1,8 @@
-//! Writes the Rust code of `quorate-etcd-proto` and `quorate-tikv-proto` from their protocol definitions, or with `--check` says whether it is current.
+//! Writes the Rust code of `quorate-etcd-proto` and `quorate-tikv-proto` from their protocol
+//! definitions, or with `--check` reports whether it is current.
 //!
-//! Messages go to `src/generated/*.rs`; clients, which need tonic, go to `*.grpc.rs` beside them; tables that describe
-//! both go to `schema.rs`.
+//! Messages go to `src/generated/*.rs`; clients, which need tonic, go to `*.grpc.rs` beside them;
+//! tables that describe both go to `schema.rs`.
 
 mod schema;
 
@@ -127,7 +128,7 @@ fn write(home: &Path, fresh: &Generated) -> Result<()> {
 fn check(home: &Path, fresh: &Generated) -> Result<()> {
     for (name, text) in fresh {
         if fs::read_to_string(home.join(name)).ok().as_ref() != Some(text) {
-            bail!("{name} is not what the protocol definitions give: run `cargo xtask codegen`");
+            bail!("{name} does not match the protocol definitions: run `cargo xtask codegen`");
         }
     }
     Ok(())

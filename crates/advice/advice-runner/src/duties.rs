@@ -20,13 +20,13 @@ const STOPPED_AFTER: Duration = Duration::from_mins(1);
 
 const FILES: &[OwnedFile] = &[OwnedFile {
     path: "advice",
-    when_damaged: "What is damaged is dropped, and the adviser learns it anew.",
+    when_damaged: "Damaged data is dropped, and the adviser learns it again.",
 }];
 
 /// The adviser holds the member, which owns the registry, so this holds it weakly.
 pub(crate) struct AdviserDuties {
     adviser: Weak<MemberAdviser>,
-    /// The last findings, which stand in while a tick holds the adviser.
+    /// The last findings, which are reported while a tick holds the adviser.
     found: Mutex<Vec<HealthFinding>>,
 }
 

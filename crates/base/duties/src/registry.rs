@@ -41,7 +41,7 @@ impl SubsystemRegistry {
         report
     }
 
-    /// Refuses to let `member` go if any subsystem needs it.
+    /// Refuses the loss of `member` if any subsystem needs it.
     pub fn check_member_loss(&self, member: u64) -> Result<(), UnsafeStep> {
         self.all().iter().try_for_each(|subsystem| subsystem.check_member_loss(member))
     }
@@ -60,7 +60,9 @@ impl SubsystemRegistry {
 fn overruled_flag(setting: &ClusterSetting) -> Option<HealthFinding> {
     let ClusterSetting { name, value, flag } = setting;
     let flag = flag.as_ref().filter(|flag| *flag != value)?;
-    let what = format!("--{name} is {flag}, but the cluster's setting is {value}, which holds.");
+    let what = format!(
+        "--{name} is {flag}, but the cluster's setting is {value}, which takes precedence."
+    );
     Some(codes::process::SETTING_DIFFERS.finding(Severity::Warning, what))
 }
 

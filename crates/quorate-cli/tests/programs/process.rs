@@ -1,4 +1,4 @@
-//! Starting programs, reading what they print, ending them.
+//! Starts programs, reads their output, and stops them.
 
 use std::{
     io::{BufRead, BufReader, Read},

@@ -89,7 +89,7 @@ async fn released_routes_rpcs_and_metrics_of_stores_are_served() {
     let (_member, url) = cluster(home.path(), &["m0"], |_| "--tikv".to_owned());
     let endpoint = url.replace("http://", "");
     ctl_at_last(&endpoint, &["raw", "put", "k", "v"]);
-    // A route answers 404 for a region or a store that this member has not heard of yet.
+    // A route answers 404 for a region or a store that this member does not know yet.
     let routes = include_str!("../../testdata/released/tikv-routes.txt");
     let began = Instant::now();
     while let Some(route) = routes.lines().find(|route| !is_routed(&endpoint, route)) {

@@ -1,5 +1,5 @@
-//! Servers of this build start on the directories that release 8b1d4e8c wrote in each mode, and
-//! its backups are restored. `testdata/modes/write_modes.py` says what they hold.
+//! Servers of this build start on the directories that release 8b1d4e8c wrote in each mode, and its
+//! backups are restored. `testdata/modes/write_modes.py` describes their content.
 
 use std::{
     fs,

@@ -1,4 +1,4 @@
-//! `quorate server`: one member by itself.
+//! `quorate server` with a single member.
 
 use std::{
     io::{Read, Write},

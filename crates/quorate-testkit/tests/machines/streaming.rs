@@ -1,4 +1,4 @@
-//! A streamed state on disk, with sessions: an honest one passes, and each planted bug is found.
+//! A streamed on-disk state with sessions: a correct one passes, and each planted bug is found.
 
 use std::{
     io::Read,
@@ -13,9 +13,9 @@ use quorate_testkit::{Plan, Promise, Random, Test, judge};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Bug {
     None,
-    /// A snapshot's writer looks at the live state.
+    /// The snapshot's writer reads the live state.
     NotFrozen,
-    /// One `read` is taken to fill its buffer.
+    /// `restore` assumes that one `read` fills its buffer.
     ShortRead,
     /// The index reaches the disk before the command's effect.
     IndexAhead,
@@ -123,9 +123,9 @@ fn planted_bugs_of_streams_disks_and_codecs_are_found() {
     for (bug, promise, evidence) in [
         (Bug::NotFrozen, Promise::RoundTrip, "A frozen state changes"),
         (Bug::ShortRead, Promise::RoundTrip, "Not the same bytes"),
-        (Bug::IndexAhead, Promise::Durable, "Another state on disk"),
+        (Bug::IndexAhead, Promise::Durable, "The state on disk differs"),
         (Bug::NoSync, Promise::Survives, "but had synced index"),
-        (Bug::LossyCodec, Promise::Linearizable, "a client hears"),
+        (Bug::LossyCodec, Promise::Linearizable, "the client's reply"),
     ] {
         let failure = judge(&Plan::default(), &Adding(bug)).expect_err("the bug is not found");
         assert!(

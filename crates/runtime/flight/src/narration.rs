@@ -1,7 +1,7 @@
-//! A replay in words: what the member was told, what became of it, what it gave out.
+//! A replay as text: each event, the member's resulting state, and its effects.
 //!
-//! One line names the event, with the number of the step and the time since the recording begins; lines below it are indented.
-//! Violations are told wherever they are, also outside the steps that were asked for.
+//! One line names the event, with the number of the step and the time since the recording begins;
+//! lines below it are indented. Violations are always printed, even outside the requested steps.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -13,25 +13,25 @@ use quorate_raft::{
 
 use crate::{ReplayStep, Scene, Standing};
 
-/// How much of a member's state is told with each step.
+/// The amount of a member's state that is printed with each step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shown {
     /// All of it.
     Every,
-    /// What the step changed, and what it gave out.
+    /// The step's state changes and effects.
     Changes,
     /// Nothing: only the events.
     None,
 }
 
-/// What of a recording is told.
+/// The part of a recording to print.
 #[derive(Clone, Copy, Debug)]
 pub struct Telling {
     /// The first step.
     pub from: u64,
     /// The last step, included.
     pub to: u64,
-    /// How much with each.
+    /// The detail for each step.
     pub shown: Shown,
 }
 
@@ -41,7 +41,7 @@ impl Default for Telling {
     }
 }
 
-/// The lines about a scene of a recording that begins at `zero`; none if it is not to be told.
+/// The text for a scene of a recording that begins at `zero`; empty if the scene is not selected.
 pub fn describe(scene: &Scene<'_>, telling: Telling, zero: Mono) -> String {
     let is_told = |step: u64| (telling.from..=telling.to).contains(&step);
     match scene {
@@ -101,11 +101,11 @@ fn describe_step(step: &ReplayStep<'_>, shown: Shown, zero: Mono) -> String {
     text
 }
 
-/// All that a member is, in one line.
+/// A member's state, in one line.
 pub fn state(now: &Standing) -> String {
     let Standing { term, commit, emitted, compacted, last, durable, .. } = now;
     format!(
-        "{} of term {term}, voted for {}, leader {}, commit {commit}, given out {emitted}, log {compacted} to {last}, durable {durable}",
+        "{} of term {term}, voted for {}, leader {}, commit {commit}, emitted {emitted}, log {compacted} to {last}, durable {durable}",
         role(now.role),
         node(now.vote),
         node(now.leader),
@@ -144,12 +144,12 @@ fn node(node: Option<NodeId>) -> String {
     node.map_or_else(|| "nobody".to_owned(), name)
 }
 
-/// As the server's log and `ctl` name members.
+/// Formats a member id as the server's log and `ctl` do.
 fn name(node: NodeId) -> String {
     format!("{:x}", node.0)
 }
 
-/// What a core was told.
+/// Describes an event.
 pub fn event(event: &RecordedEvent) -> String {
     match event {
         RecordedEvent::Wake => "time has passed".to_owned(),
@@ -165,7 +165,7 @@ pub fn event(event: &RecordedEvent) -> String {
                 part.iter().map(|node| name(*node)).collect::<Vec<_>>().join(", ")
             };
             let (voters, learners) = (names(&membership.voters), names(&membership.learners));
-            format!("the members shall be {voters}, and as learners {learners}")
+            format!("change membership to voters {voters}, learners {learners}")
         }
         RecordedEvent::Read { context } => format!("read {context}"),
         RecordedEvent::IoDone { token } => format!("write {token} is done"),
@@ -183,8 +183,8 @@ pub fn event(event: &RecordedEvent) -> String {
         RecordedEvent::SnapshotReceived { from, term, snapshot } => {
             format!("the snapshot {} is here from {}, term {term}", snapshot.last, name(*from))
         }
-        RecordedEvent::Compacted { upto } => format!("the log is cut up to {upto}"),
-        RecordedEvent::TransferLeader { to } => format!("leadership shall go to {}", name(*to)),
+        RecordedEvent::Compacted { upto } => format!("the log is compacted up to {upto}"),
+        RecordedEvent::TransferLeader { to } => format!("transfer leadership to {}", name(*to)),
     }
 }
 
@@ -216,16 +216,16 @@ pub fn message<E>(message: &Message<E>) -> String {
             format!("{name} {}", if *granted { "granted" } else { "refused" })
         }
         Message::AppendEntries { prev, commit, round, .. } => {
-            format!("AppendEntries behind {prev}, commit {commit}, round {round}")
+            format!("AppendEntries after {prev}, commit {commit}, round {round}")
         }
         Message::AppendEntriesReply { round, outcome: AppendOutcome::Matched(index), .. } => {
             format!("AppendEntriesReply up to {index}, round {round}")
         }
         Message::AppendEntriesReply { outcome: AppendOutcome::Rejected { prev, hint }, .. } => {
-            format!("AppendEntriesReply nothing behind {prev}, try {hint}")
+            format!("AppendEntriesReply rejected at {prev}, try {hint}")
         }
         Message::AppendEntriesReply { outcome: AppendOutcome::Lost { last }, .. } => {
-            format!("AppendEntriesReply lost what was behind {last}")
+            format!("AppendEntriesReply lost the entries after {last}")
         }
         Message::Heartbeat { commit, round, .. } => {
             format!("Heartbeat, commit {commit}, round {round}")
@@ -254,7 +254,7 @@ fn effects(effects: &Effects) -> Vec<String> {
         format!("sends to {}{after}: {}{entries}", name(send.to), message(&send.message))
     }));
     if let Some(commit) = effects.commit {
-        lines.push(format!("gives out {commit}"));
+        lines.push(format!("emits {commit}"));
     }
     lines.extend(
         effects
@@ -290,7 +290,7 @@ fn write_of(io: &Io) -> String {
     }
 }
 
-/// Changes of role are told by the state.
+/// Describes a notice. Role changes are omitted, since the state shows them.
 fn notice(notice: &Notice) -> Option<String> {
     if matches!(notice, Notice::RoleChanged { .. }) { None } else { Some(format!("{notice:?}")) }
 }

@@ -1,7 +1,7 @@
 //! Actions on the cluster, and the guard that each must pass.
 //!
-//! The guard's rule: after an action, the voters that answer and have the log are a majority,
-//! and if the cluster could survive another failure before, it still can. A copy of the data goes
+//! The guard's rule: after an action, the voters that answer and have the log are a majority, and
+//! if the cluster could survive another failure before, it still can. A copy of the data is deleted
 //! only while the leader and another voter have a sound one. The member checks a change of
 //! membership again when it makes it, as it does an operator's.
 
@@ -14,7 +14,7 @@ use crate::{
 
 /// The pause after an action, on any member, before the next one.
 const COOL_DOWN_MS: u64 = 30_000;
-/// How long a throttle holds.
+/// The duration of a throttle.
 const THROTTLE_LASTS_MS: u64 = 60_000;
 /// The most that a throttle holds a write back.
 const THROTTLE_MS_MAX: u64 = 100;
@@ -86,7 +86,7 @@ impl ClusterAction {
             | Self::Remove { member } => member,
         };
         let name = cluster.name(id);
-        let member = cluster.member(id).ok_or_else(|| format!("{name} is no member"))?;
+        let member = cluster.member(id).ok_or_else(|| format!("{name} is not a member"))?;
         let require =
             |holds: bool, why: &str| if holds { Ok(()) } else { Err(format!("{name} {why}")) };
         require(cluster.leader != Some(id), "is the leader")?;
@@ -138,8 +138,8 @@ impl ClusterAction {
                     cluster.voters().filter(counts).filter(|it| it.id != id && !it.is_witness);
                 let (leader, others): (Vec<_>, Vec<_>) =
                     copies.partition(|it| cluster.leader == Some(it.id));
-                require(!leader.is_empty(), "keeps its data while the leader is not sound")?;
-                require(!others.is_empty(), "keeps its data while only the leader has a copy")
+                require(!leader.is_empty(), "must keep its data while the leader is unhealthy")?;
+                require(!others.is_empty(), "must keep its data while only the leader has a copy")
             }
             (Some(_), Some(_)) => Ok(()),
         }
@@ -167,9 +167,10 @@ fn is_sound(member: &MemberView, symptoms: &[Symptom]) -> bool {
 pub(super) struct ActionSlot {
     /// The action that runs, and its family.
     pub(super) running: Option<(&'static str, ClusterAction)>,
-    /// The member has yet to be told of it.
+    /// The action has not been passed to the member yet.
     pub(super) is_new: bool,
-    /// The leader has changed since the last tick, so what the former one began is not known yet.
+    /// The leader has changed since the last tick, so the previous leader's actions are not known
+    /// yet.
     pub(super) is_out_of_date: bool,
     ended_ms: Option<u64>,
     /// The delay, and until when it holds.
@@ -177,7 +178,8 @@ pub(super) struct ActionSlot {
 }
 
 impl ActionSlot {
-    /// Why no action may begin now. A plan's later steps do not wait for the cool-down.
+    /// The reason why no action may begin now, if any. A plan's later steps do not wait for the
+    /// cool-down.
     pub(super) fn obstacle(
         &self,
         now_ms: u64,
@@ -277,7 +279,7 @@ mod tests {
         let mut seven = ObservedCluster::healthy(7);
         seven.vitals_mut(1).is_damaged = true;
         for action in [Rebuild { member: 2 }, Remove { member: 2 }] {
-            assert!(action.check(&seven, &[]).unwrap_err().ends_with("the leader is not sound"));
+            assert!(action.check(&seven, &[]).unwrap_err().ends_with("the leader is unhealthy"));
         }
         let mut three = ObservedCluster::healthy(3);
         (three.vitals_mut(1).commit, three.members[2].is_witness) = (5000, true);

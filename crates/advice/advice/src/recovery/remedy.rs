@@ -45,11 +45,14 @@ impl Remedy {
 
     pub(super) fn named(name: &str) -> Result<Self, String> {
         Self::ALL.into_iter().find(|it| it.name() == name).ok_or_else(|| {
-            format!("{name:?} is no action: there are {}", Self::ALL.map(Self::name).join(", "))
+            format!(
+                "{name:?} is not an action: expected one of {}",
+                Self::ALL.map(Self::name).join(", ")
+            )
         })
     }
 
-    /// What to try for a symptom, in the order that holds while there is no record.
+    /// The remedies for a symptom, in the order that applies while there is no record.
     pub(super) const fn playbook(kind: SymptomKind) -> &'static [Self] {
         use Remedy::{Demote, MoveLeader, Rebuild, Replace, Throttle};
         match kind {
@@ -75,7 +78,7 @@ impl Remedy {
         let (cluster, member) = (cx.cluster, symptom.member);
         let name = cluster.name(member);
         if !cluster.member(member).is_some_and(|it| it.is_voter) {
-            return Err(format!("{name} has no vote, and holds nothing up"));
+            return Err(format!("{name} has no vote, so it delays no commit"));
         }
         let (first, back) = match self {
             Self::MoveLeader if cluster.leader != Some(member) => {
@@ -89,7 +92,8 @@ impl Remedy {
                 (MoveLeader { to: best.ok_or("no healthy voter could lead")?.id }, None)
             }
             Self::Throttle => (Throttle { millis: THROTTLE_MS }, Some(Throttle { millis: 0 })),
-            // Its vote comes back when it is well, however the demotion is judged.
+            // The member is promoted again once it is healthy, whatever the outcome of the
+            // demotion.
             Self::Demote => (Demote { member }, None),
             Self::Rebuild => (Rebuild { member }, None),
             Self::Replace => {
@@ -151,7 +155,7 @@ impl FromStr for AutomaticRemedies {
             let kind = SymptomKind::ALL.into_iter().find(|kind| kind.name() == name);
             let kind = kind.ok_or_else(|| {
                 let names = SymptomKind::ALL.map(SymptomKind::name).join(", ");
-                format!("{name:?} is no symptom: there are {names}")
+                format!("{name:?} is not a symptom: expected one of {names}")
             })?;
             Ok((Some(kind), Remedy::named(remedy)?))
         };

@@ -140,7 +140,7 @@ pub(crate) fn derive(
     let entries =
         entries.with_context(|| format!("its log lacks entries after {base}: {REMEDY}"))?;
     let changes = decode(&entries)?;
-    // etcd rejects learners beyond a limit that is a flag. One that it accepted has left a trace.
+    // etcd rejects learners beyond a limit that a flag sets. One that it accepted has left a trace.
     let is_traced = |id| {
         bucket.iter().any(|row| row.id == id)
             || changes.iter().any(|it| it.member == id && it.kind != ADD_LEARNER)
@@ -151,7 +151,7 @@ pub(crate) fn derive(
             cluster.apply(change).with_context(|| format!("entry {} of its log", entry.index))?;
         }
     }
-    ensure!(!cluster.members.is_empty(), "its snapshot and log name none: {REMEDY}");
+    ensure!(!cluster.members.is_empty(), "its snapshot and log name no members: {REMEDY}");
     let mut members: Vec<_> = cluster.members.into_values().collect();
     members.sort_by_cached_key(|member| format!("{:x}", member.id));
     // A member publishes its name and client URLs by a normal entry, which also writes its row.

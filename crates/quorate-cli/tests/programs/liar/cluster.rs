@@ -160,7 +160,7 @@ impl Cluster {
         let (one, other) = (self.inspect(0)?, self.inspect(1)?);
         let follows = |it: &RaftResponse| (it.term, it.leader) == (term.0, self.ids[2].0);
         if one.last != other.last {
-            // An honest leader levels the logs for the next attempt.
+            // An honest leader makes the logs equal for the next attempt.
             self.ctl(0, &["del", "none"]).ok()?;
         }
         let last =

@@ -27,10 +27,10 @@ use crate::{
 
 /// The size of a request's body.
 const PD_BODY_BYTES_MAX: usize = 1 << 20;
-/// How long a request's body may take.
+/// The timeout for receiving a request's body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How many regions the load lists unless it is told.
+/// The default number of regions in the load report.
 const LISTED_REGIONS: usize = 100;
 
 /// A status other than 200, with its reason.
@@ -142,7 +142,7 @@ async fn route(core: &Arc<Core>, head: &Parts, body: RequestBody) -> Result<Stri
         }
         ("PUT", ["v2", "keyspaces", name, "state"]) => {
             let NewState { state } = read_json(core, body).await?;
-            let unknown = || bad_request(format!("{state:?} is no keyspace state"));
+            let unknown = || bad_request(format!("{state:?} is not a keyspace state"));
             let state = KeyspaceState::from_str_name(&state.to_uppercase()).ok_or_else(unknown)?;
             let id = existing(keyspaces::load(core, (*name).into()).await?)?.id;
             shapes::keyspace(&existing(keyspaces::set_state(core, id, state).await?)?)

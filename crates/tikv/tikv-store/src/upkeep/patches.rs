@@ -3,8 +3,8 @@
 //! A patch counts only if both replicas have applied the same entry, so it changes no key's value.
 //! The leader pauses writes now and then, so that they come to the same entry.
 //!
-//! Only a [salvage](quorate_tikv_region::RecoveryStep::Salvage), which an operator orders, takes older
-//! patches and clears what no replica can read.
+//! Only a [salvage](quorate_tikv_region::RecoveryStep::Salvage), which an operator orders, takes
+//! older patches and clears the data that no replica can read.
 
 use std::{
     ops::{Bound, ControlFlow},
@@ -28,9 +28,10 @@ use crate::{
 pub const RECOVERY_FEATURE_LEVEL: u8 = 5;
 /// The most patches that a store reads at a time, and that a replica asks for at a time.
 const PATCH_JOBS_MAX: usize = 8;
-/// A leader pauses writes for so many election timeouts, and then admits them for so many.
+/// A leader pauses writes for the first number of election timeouts, and then admits them for the
+/// second.
 const PAUSE_TIMEOUTS: (u64, u64) = (3, 30);
-/// A salvage ends when no patch has come for so many election timeouts.
+/// A salvage ends when no patch has come for this many election timeouts.
 const SALVAGE_TIMEOUTS: u64 = 10;
 
 impl RegionStore {
@@ -53,7 +54,7 @@ impl RegionStore {
             let spans = self.unreadable_spans(replica);
             let ranges: Vec<_> = spans.iter().filter_map(|span| self.range_of(span)).collect();
             self.engine.replace(&ranges, IngestFiles::default(), Batch::new())?;
-            tracing::warn!(%region, ranges = ranges.len(), "cleared what no replica can read");
+            tracing::warn!(%region, ranges = ranges.len(), "cleared the keys that no replica can read");
             self.replicas.get_mut(region).into_iter().for_each(|it| it.salvage_until = None);
             return self.became_durable();
         }
@@ -76,7 +77,8 @@ impl RegionStore {
         }
     }
 
-    /// Says whether it has asked. While another voter may be whole, a replacement is the repair.
+    /// Returns whether it has asked. While another voter may be intact, a replacement is the
+    /// repair.
     fn ask_for_patches(&mut self, region: RegionId) -> bool {
         let Some(replica) = self.replicas.get(region) else { return false };
         let is_other = |it: &ReplicaId| *it != replica.id && !self.down.contains(&it.store());
@@ -155,7 +157,7 @@ impl RegionStore {
         }
         self.engine.replace(&[range], IngestFiles::default(), batch)?;
         self.stats.ranges_patched += 1;
-        tracing::info!(%region, store = %from, "took a damaged range from another replica");
+        tracing::info!(%region, store = %from, "repaired a damaged range from another replica");
         if let Some(replica) = self.replicas.get_mut(region)
             && replica.salvage_until.take().is_some()
         {
