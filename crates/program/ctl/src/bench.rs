@@ -52,8 +52,19 @@ pub fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
         bench.subjects.push(Subject::running("cluster", session.endpoints()));
     }
     let loads = bench.loads().map_err(|error| CliError::Usage(format!("{:#}", anyhow!(error))))?;
+    if let Some(warning) = build_warning(env!("QUORATE_OPT_LEVEL")) {
+        output::complain(warning);
+    }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(measure(&bench, &loads, &session, plot))
+}
+
+/// The warning for a build with this optimisation level; none for `release` and `dist`.
+fn build_warning(level: &str) -> Option<&'static str> {
+    (level != "3").then_some(
+        "warning: this is not a release build, so its figures are too low; \
+         measure with the program of `cargo build --release`",
+    )
 }
 
 async fn measure(
@@ -106,5 +117,16 @@ impl Dial for Session {
             let token = self.credentials.token(usual).await;
             Ok(channel.with_token(token.map_err(|status| anyhow!(CallError::from(status).text))?))
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_release_build_has_no_warning() {
+        assert!(build_warning("0").unwrap().contains("--release"));
+        assert_eq!(build_warning("3"), None);
     }
 }
