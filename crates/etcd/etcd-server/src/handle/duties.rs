@@ -10,6 +10,7 @@ use quorate_duties::{
     codes::{
         damage::FILE_DAMAGED,
         members::{COMPACTION_FAILING, DISK_HANGS, ENTRIES_LOST, LOG_CONFLICT, UPGRADE_UNFINISHED},
+        space::SNAPSHOT_NO_ROOM,
     },
 };
 use quorate_etcd_api::{backend::Backend, examination};
@@ -81,6 +82,11 @@ impl Subsystem for KeySpace {
         examination::examine_key_space(&handle, metrics, (config.quota_bytes(), None), report);
         let hangs = diagnostics::disk_error(&handle.0).map(|it| DISK_HANGS.finding(Critical, it));
         report.check("the log's disk", hangs);
+        let refusal = replica.snapshot_without_room().map(|why| {
+            let what = format!("Member {} refuses the leader's snapshot: {why}.", config.name);
+            SNAPSHOT_NO_ROOM.finding(Critical, what)
+        });
+        report.check("room for snapshots", refusal);
         let damage = diagnostics::damage_error(&handle.0);
         report.check("damaged files", damage.map(|it| FILE_DAMAGED.finding(Critical, it)));
         let conflicts = replica.errors().into_iter().map(|it| LOG_CONFLICT.finding(Warning, it));

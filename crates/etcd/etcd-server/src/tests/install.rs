@@ -3,6 +3,7 @@
 use quorate_etcd_api::backend::Backend;
 use quorate_etcd_kv::{Command, Reader};
 use quorate_etcd_proto::etcdserverpb::{PutRequest, RangeRequest};
+use quorate_vfs::Faults;
 
 use crate::SYSTEM_GROUP;
 use crate::config::ServerConfig;
@@ -47,6 +48,26 @@ fn a_reader_outlives_the_state_that_a_snapshot_replaces() {
     assert!(installed >= cut_at && cut_at.0 > 20, "no snapshot was needed");
     assert_eq!(count(&cluster.handle(follower).reader()), 40);
     assert_eq!(count(&before), 5);
+}
+
+#[test]
+fn snapshot_without_room_is_a_finding_until_it_is_installed() {
+    let (mut cluster, _, follower) = one_behind(200_000);
+    let (disk, capacity_bytes) = (cluster.copy_disk(follower), 1 << 40);
+    disk.set_faults(Faults { capacity_bytes: Some(capacity_bytes), ..Faults::default() });
+    cluster.put_back(follower, disk);
+    let handle = cluster.handle(follower);
+    let is_reported = || {
+        let findings = handle.0.metrics.subsystems.examine().findings;
+        findings.iter().any(|it| it.code == "snapshot-no-room")
+    };
+    handle.0.host.keep_free_of_snapshots(capacity_bytes);
+    assert!(!is_reported());
+    cluster.pass_ms(3_000);
+    assert!(is_reported());
+    handle.0.host.keep_free_of_snapshots(1);
+    cluster.run_until(|_| count(&handle.reader()) == 40);
+    assert!(!is_reported());
 }
 
 /// Its sender once sent the rest of it, which was of no use, until it gave up after 40 s.

@@ -193,6 +193,13 @@ impl Replica {
         self.refusals.errors(self.host.clock.now())
     }
 
+    /// Describes, for operators, why the disk had no room for the snapshot that this replica still
+    /// needs.
+    pub fn snapshot_without_room(&self) -> Option<String> {
+        let (last, why) = self.snapshots.lack_of_room.lock().clone()?;
+        (self.status.applied() < last.0).then_some(why)
+    }
+
     /// Releases the group's directory, so that another process can open it or it can be removed.
     /// Call it when all loops have ended, or the apply loop of a removed group.
     pub fn close(&self) {

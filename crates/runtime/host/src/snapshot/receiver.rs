@@ -232,13 +232,19 @@ impl Receiver {
     /// space while it installs one ends, and does so again after each start.
     fn check_room(&self, replica: &impl Owner) -> anyhow::Result<()> {
         let kept = replica.env().kept_free_bytes.load(std::sync::atomic::Ordering::Relaxed);
-        let (Self::Receiving { file, .. }, 1..) = (self, kept) else { return Ok(()) };
+        let (Self::Receiving { head, file, .. }, 1..) = (self, kept) else { return Ok(()) };
         let needed = stated_bytes(file).saturating_add(kept);
         let free = replica.env().vfs.free_bytes(file.path()).unwrap_or(u64::MAX);
-        anyhow::ensure!(
-            free >= needed,
-            "installing it needs {needed} bytes, and the disk has {free}: give it more space"
-        );
+        if free < needed {
+            let why = format!("installing it needs {needed} bytes, and the disk has {free}");
+            *replica.snapshots().lack_of_room.lock() =
+                Some((head.snapshot.last.index, why.clone()));
+            anyhow::bail!("{why}: give it more space");
+        }
+        // Before the file's head has arrived, the size is not known.
+        if file.head().is_some() {
+            *replica.snapshots().lack_of_room.lock() = None;
+        }
         Ok(())
     }
 

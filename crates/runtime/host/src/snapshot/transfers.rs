@@ -11,7 +11,7 @@ use std::{
 use anyhow::Context;
 use parking_lot::Mutex;
 use quorate_node::{NodeEvent, PeerMessage, SnapshotOrder, SnapshotProgress};
-use quorate_raft::{Mono, NodeId, SnapshotMeta};
+use quorate_raft::{Index, Mono, NodeId, SnapshotMeta};
 use quorate_storage::{StateDir, snapshot::SnapshotWriter};
 
 use super::{
@@ -45,6 +45,8 @@ pub(crate) struct Snapshots {
     /// A complete snapshot that the node does not want. Unlike `incoming`, never locked during disk
     /// I/O.
     unwanted: Mutex<Option<SnapshotMeta>>,
+    /// The last entry of a snapshot that the disk had no room for, and the figures.
+    pub(crate) lack_of_room: Mutex<Option<(Index, String)>>,
 }
 
 impl Snapshots {
@@ -59,6 +61,7 @@ impl Snapshots {
             incoming: Mutex::default(),
             is_healing: AtomicBool::new(false),
             unwanted: Mutex::default(),
+            lack_of_room: Mutex::default(),
         }
     }
 
