@@ -22,15 +22,14 @@ pub(crate) async fn carry_out(handle: Handle, action: ClusterAction) -> Result<(
                 return Err("this member does not lead any more".into());
             }
         }
-        if let ClusterAction::Remove { member } | ClusterAction::Rebuild { member } = action {
-            let is_rebuilt = matches!(action, ClusterAction::Rebuild { .. });
-            handle.check_member_loss(member, is_rebuilt).map_err(|error| error.to_string())?;
+        if let ClusterAction::Rebuild { member } = action {
+            handle.check_member_loss(member, true).map_err(|error| error.to_string())?;
         }
         let outcome = match action {
             ClusterAction::MoveLeader { to } => handle.move_leader(to).await,
             ClusterAction::Demote { member } => change(MembersChange::Demote(member)).await,
             ClusterAction::Promote { member } => change(MembersChange::Promote(member)).await,
-            ClusterAction::Remove { member } => change(MembersChange::Remove(member)).await,
+            ClusterAction::Remove { member } => handle.remove_spare_member(member).await,
             // The members read it from the leader's vitals.
             ClusterAction::Throttle { .. } => Ok(()),
             ClusterAction::Rebuild { member } => {

@@ -164,6 +164,22 @@ pub trait Backend: Clone + Send + Sync + 'static {
         std::future::ready(Err(ServerError::Unimplemented("this server's members stay")))
     }
 
+    /// Makes a removal only while all of `relies_on` are still members. A server without stores of
+    /// regions gets an empty list.
+    ///
+    /// # Errors
+    /// [`ServerError::Refused`] if one of them was removed first, and those of
+    /// [`Backend::change_members_for`].
+    fn change_members_relying_on(
+        &self,
+        caller: Option<&Caller>,
+        change: MembersChange,
+        relies_on: Vec<u64>,
+    ) -> impl Future<Output = Result<u64, ServerError>> + Send {
+        let _ = relies_on;
+        self.change_members_for(caller, change)
+    }
+
     /// The same on the server's own authority, which is `root`'s. Never for a client's request.
     ///
     /// # Errors

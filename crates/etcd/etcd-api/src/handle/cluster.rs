@@ -1,7 +1,7 @@
 //! Cluster requests: the members, and changing who they are. Their headers have no revision, as in etcd.
 
 use quorate_duties::{SubsystemRegistry, UnsafeStep};
-use quorate_etcd_kv::StoreTable;
+use quorate_etcd_kv::{Reader, StoreTable};
 use quorate_etcd_proto::etcdserverpb::{
     Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse,
     MemberPromoteRequest, MemberPromoteResponse, MemberRemoveRequest, MemberRemoveResponse,
@@ -73,16 +73,42 @@ pub(crate) async fn member_remove_as<B: Backend>(
     let force = if is_forced { " --force" } else { "" };
     let change = MembersChange::Remove(request.id);
     front.audit(format_args!("member {}{force}", words(&change)));
+    let mut relies_on = Vec::new();
     if !is_forced {
         if front.backend.reader().store_table()?.is_some() {
             // The table must show an earlier removal that another member has answered.
             front.backend.read_barrier().await?;
         }
+        relies_on =
+            other_store_members(&front.backend.reader(), &front.backend.members(), request.id)?;
         let table = front.backend.reader().store_table()?;
         check_member_loss(&front.metrics.subsystems, table.as_ref(), request.id)?;
     }
-    let (_, members) = make(front, change).await?;
+    let (_, members) = make(front, change, relies_on).await?;
     Ok(MemberRemoveResponse { header: Some(header(front)), members })
+}
+
+/// The members on whose stores [`check_member_loss`] counts; none if `leaving` has no store. Call
+/// it before that check. The leader removes `leaving` only while all of them are members.
+///
+/// # Errors
+/// The state cannot be read.
+pub fn other_store_members(
+    reader: &Reader,
+    members: &[Member],
+    leaving: u64,
+) -> Result<Vec<u64>, ServerError> {
+    let has_store = |table: &StoreTable| table.of_member(leaving).is_some_and(|it| it.is_created);
+    let Some(table) = reader.store_table()?.filter(has_store) else { return Ok(Vec::new()) };
+    let infos = reader.member_infos()?;
+    // A removed member's store stays in the table until its tombstone is applied, so it counts. A
+    // successor that has only been handed a store is no member yet, and that store is down.
+    let is_or_was_member = |id: &u64| {
+        members.iter().any(|it| it.id == *id)
+            || infos.iter().any(|it| it.id == *id && it.attributes.is_some())
+    };
+    let others = table.stores.iter().filter(|row| row.is_created && row.member != leaving);
+    Ok(others.map(|row| row.member).filter(is_or_was_member).collect())
 }
 
 /// Refuses to let `member` go with its directory if a subsystem needs it. Every removal and
@@ -167,14 +193,16 @@ async fn change<B: Backend>(
         return Err(ServerError::Members(MembersError::BadUrls));
     }
     front.audit(format_args!("member {}", words(&change)));
-    make(front, change).await
+    make(front, change, Vec::new()).await
 }
 
 async fn make<B: Backend>(
     front: &Front<B>,
     change: MembersChange,
+    relies_on: Vec<u64>,
 ) -> Result<(u64, Vec<Member>), ServerError> {
-    let id = front.backend.change_members_for(front.caller.as_ref(), change).await?;
+    let id =
+        front.backend.change_members_relying_on(front.caller.as_ref(), change, relies_on).await?;
     // A member that removed itself can't ask anybody any more, and shows what it has.
     let _ = front.backend.read_barrier().await;
     Ok((id, front.backend.members()))

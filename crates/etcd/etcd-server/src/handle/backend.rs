@@ -230,6 +230,15 @@ impl Backend for Handle {
         caller: Option<&Caller>,
         change: MembersChange,
     ) -> Result<u64, ServerError> {
+        self.change_members_relying_on(caller, change, Vec::new()).await
+    }
+
+    async fn change_members_relying_on(
+        &self,
+        caller: Option<&Caller>,
+        change: MembersChange,
+        relies_on: Vec<u64>,
+    ) -> Result<u64, ServerError> {
         if self.0.config.is_accountable
             && matches!(change, MembersChange::Add { is_witness: true, .. })
         {
@@ -265,7 +274,7 @@ impl Backend for Handle {
         let promotes = promotes && members.learners.contains(&NodeId(id));
         let removes = matches!(change, MembersChange::Remove(_));
         let requester = Requester::Client(caller.cloned());
-        let call = Call::Members(ForwardedChange { id, change, requester });
+        let call = Call::Members(ForwardedChange { id, change, requester, relies_on });
         let (clock, beats) = (&self.0.host.clock, self.0.config.heartbeat_interval * HEARD_WITHIN);
         let asked_at = clock.now();
         let mut answer = self.ask_leader(&call).await?;

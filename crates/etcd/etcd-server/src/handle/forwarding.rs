@@ -1,7 +1,7 @@
 //! Sends a client's call to the leader, and retries until the request times out.
 
-use quorate_etcd_api::backend::{Backend, MembersChange, ServerError};
-use quorate_etcd_kv::{RequestError, auth::Caller};
+use quorate_etcd_api::backend::{Backend, ServerError};
+use quorate_etcd_kv::{FEATURE_LEVEL_RECOVERY, RequestError, auth::Caller};
 use quorate_host::{
     nanoseconds,
     oneshot::{Slot, Wait, WakeBatch},
@@ -34,8 +34,10 @@ impl Handle {
     pub(crate) async fn ask_leader(&self, call: &Call) -> Result<Answer, ServerError> {
         let clock = &self.0.host.clock;
         let deadline = clock.now().after(nanoseconds(self.0.request_timeout()));
-        let relied_on = self.other_store_members(call)?;
         loop {
+            if self.is_overtaken(call) {
+                return Err(ServerError::Refused(REMOVED_MEANWHILE.to_owned()));
+            }
             let answer = self.ask_once(call, deadline).await;
             if answer != Answer::TryAgain {
                 return Ok(answer);
@@ -45,31 +47,14 @@ impl Handle {
                 return Err(if leaderless { ServerError::NoLeader } else { ServerError::Timeout });
             }
             clock.sleep_until(clock.now().after(nanoseconds(ASK_AGAIN_AFTER))).await;
-            if let Some((leaving, others)) = &relied_on {
-                let members = self.0.replica.members();
-                if members.contains(*leaving) && others.iter().any(|it| !members.contains(*it)) {
-                    return Err(ServerError::Refused(REMOVED_MEANWHILE.to_owned()));
-                }
-            }
         }
     }
 
-    /// For a removal: the member that leaves, and the others that have a store. The check that the
-    /// regions can spare the first has counted on those.
-    fn other_store_members(
-        &self,
-        call: &Call,
-    ) -> Result<Option<(NodeId, Vec<NodeId>)>, ServerError> {
-        let Call::Members(ForwardedChange { change: MembersChange::Remove(id), .. }) = call else {
-            return Ok(None);
-        };
-        let (table, members) =
-            (self.0.state.reader.load().store_table()?, self.0.replica.members());
-        let Some(table) = table.filter(|table| table.of_member(*id).is_some()) else {
-            return Ok(None);
-        };
-        let all = table.stores.iter().map(|row| NodeId(row.member));
-        Ok(Some((NodeId(*id), all.filter(|it| it.0 != *id && members.contains(*it)).collect())))
+    /// Whether `call` is a removal that is still to be made, and relies on a removed member.
+    fn is_overtaken(&self, call: &Call) -> bool {
+        let Call::Members(change) = call else { return false };
+        let members = self.0.replica.members();
+        members.contains(NodeId(change.id)) && !change.has_support_in(&members)
     }
 
     async fn ask_once(&self, call: &Call, deadline: Mono) -> Answer {
@@ -101,6 +86,10 @@ impl Handle {
             return Answer::TryAgain;
         };
         let mut change = change.clone();
+        // A leader of release 8b1d4e8c cannot decode the list.
+        if !self.reader().feature_level().is_ok_and(|level| level >= FEATURE_LEVEL_RECOVERY) {
+            change.relies_on.clear();
+        }
         if !is_checked && let Requester::Client(caller) = &change.requester {
             match self.require_root_now(caller.as_ref()).await {
                 Ok(()) => change.requester = Requester::Member(self.0.host.identity.me),

@@ -1,7 +1,13 @@
 //! The entry points for the program's store of regions.
 
-use quorate_etcd_api::{backend::ServerError, handle::cluster::check_member_loss};
-use quorate_etcd_kv::{Command, StoreChange, StoreCommand};
+use quorate_etcd_api::{
+    backend::{Backend, MembersChange, ServerError},
+    handle::cluster::{check_member_loss, other_store_members},
+};
+use quorate_etcd_kv::{
+    Command, StoreChange, StoreCommand,
+    auth::{Caller, ROOT},
+};
 use quorate_host::Waiter;
 use quorate_node::Scope;
 
@@ -45,6 +51,14 @@ impl Handle {
             return Ok(());
         }
         check_member_loss(&self.0.metrics.subsystems, table.as_ref(), member)
+    }
+
+    /// Removes `member` on the server's own authority, unless a subsystem needs it.
+    pub async fn remove_spare_member(&self, member: u64) -> Result<(), ServerError> {
+        let relies_on = other_store_members(&self.reader(), &self.members(), member)?;
+        self.check_member_loss(member, false)?;
+        let (root, change) = (Caller::certified(ROOT), MembersChange::Remove(member));
+        self.change_members_relying_on(Some(&root), change, relies_on).await.map(drop)
     }
 
     /// Warns, if the cluster has stores, that a backup which is being taken lacks their regions.

@@ -64,14 +64,13 @@ impl ForwardedChange {
     }
 
     fn make(self, shared: &Arc<Shared>, done: impl FnOnce(Answer) + Send + 'static) {
-        let Self { id, change, requester } = self;
         let then = |changed| match changed {
             ChangeOutcome::TryAgain => done(Answer::TryAgain),
             ChangeOutcome::Done | ChangeOutcome::Refused(_) | ChangeOutcome::Unknown => {
                 done(Answer::Members(changed));
             }
         };
-        changes::make(shared, id, change, requester, then);
+        changes::make(shared, self, then);
     }
 }
 

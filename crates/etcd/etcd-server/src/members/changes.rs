@@ -27,7 +27,7 @@ use quorate_raft::{Membership, NodeId, PeerView, Role, Term};
 use super::{are_free, health_check};
 use crate::config::Bug;
 use crate::members;
-use crate::messages::{ChangeOutcome, Requester};
+use crate::messages::{ChangeOutcome, ForwardedChange, Requester};
 use crate::screen::sizes::ACCOUNTABLE_MEMBERS_MAX;
 use crate::shared::{Failure, Healthy, Requirement, Shared};
 
@@ -51,13 +51,11 @@ struct Plan {
     requirement: Requirement,
 }
 
-/// Makes a change, for the member `id`, if this node leads. A requester that has lost its right
-/// gets [`ChangeOutcome::TryAgain`], and the reason at its next try.
+/// Makes a change if this node leads. A requester that has lost its right, or relies on a removed
+/// member, gets [`ChangeOutcome::TryAgain`], and the reason at its next try.
 pub(crate) fn make(
     shared: &Arc<Shared>,
-    id: u64,
-    change: MembersChange,
-    requester: Requester,
+    asked: ForwardedChange,
     done: impl FnOnce(ChangeOutcome) + Send + 'static,
 ) {
     if shared.changes_members.swap(true, SeqCst) {
@@ -76,8 +74,12 @@ pub(crate) fn make(
             }
             let (list, membership) = (members::list(&plans), plans.replica.members());
             let learners = Learners::count(&plans, &membership);
+            // The change is made only from this membership, so no other removal can come between.
+            let is_supported = asked.has_support_in(&membership);
+            let ForwardedChange { id, change, requester, .. } = asked;
             let planned = plan(&list, &membership, &learners, id, change);
             match planned.and_then(|plan| check_screened(&plans, plan)) {
+                Ok(_) if !is_supported => finish(&plans, ChangeOutcome::TryAgain, done),
                 Ok(plan) => check_health(&plans, &seen, (membership, plan), requester, done),
                 Err(error) => finish(&plans, ChangeOutcome::Refused(error), done),
             }
@@ -190,14 +192,19 @@ pub(crate) fn promote_ready(shared: &Arc<Shared>, turn: usize) {
         return;
     };
     let requester = Requester::Member(shared.host.identity.me);
-    make(shared, id, MembersChange::Promote(id), requester, move |changed| {
-        if changed == ChangeOutcome::Done {
-            tracing::info!(
-                member = format!("{id:x}"),
-                "has what the leader has, and votes from now on"
-            );
-        }
-    });
+    let change = MembersChange::Promote(id);
+    make(
+        shared,
+        ForwardedChange { id, change, requester, relies_on: Vec::new() },
+        move |changed| {
+            if changed == ChangeOutcome::Done {
+                tracing::info!(
+                    member = format!("{id:x}"),
+                    "has what the leader has, and votes from now on"
+                );
+            }
+        },
+    );
 }
 
 /// Turns read leases on or off to match this member's configuration. A leader calls this

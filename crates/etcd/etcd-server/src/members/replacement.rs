@@ -17,7 +17,7 @@ use std::{
 };
 
 use quorate_etcd_api::backend::{MembersChange, ServerError};
-use quorate_etcd_api::handle::cluster::check_member_loss;
+use quorate_etcd_api::handle::cluster::{check_member_loss, other_store_members};
 use quorate_etcd_kv::{Command, StoreChange, StoreCommand};
 use quorate_etcd_proto::etcdserverpb::Member;
 use quorate_host::{Identity, RecoveredIdentity};
@@ -27,8 +27,8 @@ use quorate_raft::NodeId;
 use super::JoinError;
 use super::identity::replacement_id;
 use super::join::{MemberListing, same_urls};
-use super::{addresses, changes};
-use crate::messages::{ChangeOutcome, Requester};
+use super::{addresses, changes, list};
+use crate::messages::{ChangeOutcome, ForwardedChange, Requester};
 use crate::shared::Shared;
 
 /// Whether a member with damaged files was or can be replaced.
@@ -130,10 +130,10 @@ pub(crate) fn replace(shared: &Arc<Shared>, damaged: NodeId, directory: Director
         }
         return;
     }
-    match prepare(shared, damaged, new) {
-        Ok(None) => {}
+    let relies_on = match prepare(shared, damaged, new) {
+        Ok((None, relies_on)) => relies_on,
         // The member asks again, and has no store to lose by then.
-        Ok(change) => {
+        Ok((change, _)) => {
             shared.propose(&Command::Stores(StoreCommand { change }), Scope::Anywhere, None);
             return;
         }
@@ -143,7 +143,7 @@ pub(crate) fn replace(shared: &Arc<Shared>, damaged: NodeId, directory: Director
             }
             return;
         }
-    }
+    };
     let then = move |changed| {
         let new_member = format!("{:x}", new.0);
         let outcome = match changed {
@@ -154,19 +154,25 @@ pub(crate) fn replace(shared: &Arc<Shared>, damaged: NodeId, directory: Director
         };
         tracing::warn!(member, new_member, outcome, "a member with damaged files is replaced");
     };
-    let change = MembersChange::Replace(damaged.0);
-    changes::make(shared, new.0, change, Requester::Member(damaged), then);
+    let (change, requester) = (MembersChange::Replace(damaged.0), Requester::Member(damaged));
+    changes::make(shared, ForwardedChange { id: new.0, change, requester, relies_on }, then);
 }
 
-/// The handover of the store, if that is still to be made.
-fn prepare(shared: &Shared, old: NodeId, new: NodeId) -> Result<Option<StoreChange>, ServerError> {
+/// The handover of the store, if that is still to be made, and the members that the replacement
+/// relies on if the store is retired instead.
+fn prepare(
+    shared: &Shared,
+    old: NodeId,
+    new: NodeId,
+) -> Result<(Option<StoreChange>, Vec<u64>), ServerError> {
     let reader = shared.state.reader.load();
     let (table, level) = (reader.store_table()?, reader.feature_level()?);
     let handover = table.as_ref().and_then(|table| table.handover(level, old.0, new.0));
+    let relies_on = other_store_members(&reader, &list(shared), old.0)?;
     if handover.is_none() {
         check_member_loss(&shared.metrics.subsystems, table.as_ref(), old.0)?;
     }
-    Ok(handover)
+    Ok((handover, relies_on))
 }
 
 #[cfg(test)]

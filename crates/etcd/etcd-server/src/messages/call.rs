@@ -127,8 +127,15 @@ mod tests {
         let callers = [None, Some(Caller::default()), Some(Caller::certified("ann"))];
         let clients = callers.into_iter().map(Requester::Client);
         for requester in clients.chain([Requester::Member(SENDER)]) {
-            let of = |change| ForwardedChange { id: 7, change, requester: requester.clone() };
+            let of = |change| ForwardedChange {
+                id: 7,
+                change,
+                requester: requester.clone(),
+                relies_on: Vec::new(),
+            };
             calls.extend(changes.clone().map(of).map(Call::Members));
+            let removal = of(MembersChange::Remove(7));
+            calls.push(Call::Members(ForwardedChange { relies_on: vec![8, 9], ..removal }));
         }
         for call in calls {
             assert_eq!(Call::decode(SENDER, &call.encode()), Some(call));

@@ -5,13 +5,16 @@ use prost::Message as _;
 use quorate_etcd_api::backend::{MembersChange, MembersError};
 use quorate_etcd_kv::auth::Caller;
 use quorate_etcd_proto::etcdserverpb::{MemberAddRequest, MemberUpdateRequest};
-use quorate_raft::NodeId;
+use quorate_raft::{Membership, NodeId};
 
 /// The first byte of a call that names no caller.
 pub(crate) const CALL_WITHOUT_CALLER: u8 = 3;
 
 /// The first byte of a call that names its caller.
 pub(crate) const CALL_WITH_CALLER: u8 = 6;
+
+/// The byte of a removal. From feature level 5 on, the ids that it relies on follow.
+const CHANGE_REMOVE: u8 = 2;
 
 /// A change that the leader is asked to make.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,6 +23,9 @@ pub(crate) struct ForwardedChange {
     pub(crate) id: u64,
     pub(crate) change: MembersChange,
     pub(crate) requester: Requester,
+    /// The members whose stores let the regions spare the one that leaves. The leader makes the
+    /// change only while all are members. Only a removal carries them on the wire.
+    pub(crate) relies_on: Vec<u64>,
 }
 
 /// On whose authority a change is asked for.
@@ -38,16 +44,19 @@ struct WireCaller {
 }
 
 impl ForwardedChange {
+    /// Whether all members that it relies on are in `membership`.
+    pub(crate) fn has_support_in(&self, membership: &Membership) -> bool {
+        self.relies_on.iter().all(|id| membership.contains(NodeId(*id)))
+    }
+
     /// The bytes that it holds on the heap, roughly.
     pub(crate) fn heap_bytes(&self) -> usize {
         let urls = match &self.change {
             MembersChange::Add { peer_urls, .. } | MembersChange::Update { peer_urls, .. } => {
                 peer_urls.iter().map(|url| size_of::<String>() + url.len()).sum()
             }
-            MembersChange::Remove(_)
-            | MembersChange::Demote(_)
-            | MembersChange::Promote(_)
-            | MembersChange::Replace(_) => 0,
+            MembersChange::Remove(_) => size_of_val(self.relies_on.as_slice()),
+            MembersChange::Demote(_) | MembersChange::Promote(_) | MembersChange::Replace(_) => 0,
         };
         match &self.requester {
             Requester::Client(Some(caller)) => urls + caller.user.len(),
@@ -67,6 +76,11 @@ impl ForwardedChange {
         }
         out.put_u64_le(self.id);
         put_change(&self.change, out);
+        if matches!(self.change, MembersChange::Remove(_)) {
+            for id in &self.relies_on {
+                out.put_u64_le(*id);
+            }
+        }
     }
 
     /// Reads what follows the first byte, `kind`, in a call of `sender`.
@@ -77,7 +91,13 @@ impl ForwardedChange {
             Requester::Member(sender)
         };
         let id = body.try_get_u64_le().ok()?;
-        Some(Self { id, change: change_of(id, body)?, requester })
+        let mut relies_on = Vec::new();
+        if let Some((&[CHANGE_REMOVE], mut ids)) = body.split_first_chunk() {
+            while ids.has_remaining() {
+                relies_on.push(ids.try_get_u64_le().ok()?);
+            }
+        }
+        Some(Self { id, change: change_of(id, body)?, requester, relies_on })
     }
 }
 
@@ -89,7 +109,7 @@ fn put_change(change: &MembersChange, out: &mut BytesMut) {
             let (is_learner, is_witness) = (*is_learner, *is_witness);
             (1, MemberAddRequest { peer_ur_ls, is_learner, is_witness }.encode_to_vec())
         }
-        MembersChange::Remove(_) => (2, Vec::new()),
+        MembersChange::Remove(_) => (CHANGE_REMOVE, Vec::new()),
         MembersChange::Update { id, peer_urls } => {
             let peer_ur_ls = peer_urls.clone();
             (3, MemberUpdateRequest { id: *id, peer_ur_ls }.encode_to_vec())
@@ -109,7 +129,7 @@ fn change_of(id: u64, mut body: &[u8]) -> Option<MembersChange> {
                 MemberAddRequest::decode(body).ok()?;
             Some(MembersChange::Add { peer_urls: peer_ur_ls, is_learner, is_witness })
         }
-        2 => body.is_empty().then_some(MembersChange::Remove(id)),
+        CHANGE_REMOVE => Some(MembersChange::Remove(id)),
         3 => {
             let MemberUpdateRequest { id, peer_ur_ls } = MemberUpdateRequest::decode(body).ok()?;
             Some(MembersChange::Update { id, peer_urls: peer_ur_ls })

@@ -142,7 +142,7 @@ fn change_without_a_caller_needs_a_sender_with_the_latest_users() {
     let requester = Requester::Member(cluster.handle(follower).membership().me);
     let peer_urls = vec!["http://x:1".to_owned()];
     let change = MembersChange::Add { peer_urls, is_learner: true, is_witness: false };
-    let call = Call::Members(ForwardedChange { id: 2, change, requester });
+    let call = Call::Members(ForwardedChange { id: 2, change, requester, relies_on: Vec::new() });
     let ask = |cluster: &mut Cluster| {
         let (sender, answers) = mpsc::channel();
         call.clone().serve(&cluster.handle(leader).0, move |it| sender.send(it).unwrap());
@@ -169,7 +169,7 @@ fn release_91dd2a3_is_recognized_and_gets_its_own_message() {
     assert_eq!(RaftResponse::decode(encoded).unwrap().leader, asked.0);
 
     let (change, requester) = (MembersChange::Remove(7), Requester::Member(asked));
-    let call = Call::Members(ForwardedChange { id: 7, change, requester });
+    let call = Call::Members(ForwardedChange { id: 7, change, requester, relies_on: Vec::new() });
     assert_eq!(call.encode(), Bytes::from_static(&[3, 7, 0, 0, 0, 0, 0, 0, 0, 2]));
 }
 

@@ -13,6 +13,7 @@ use crate::members::{ReplacementStatus, fate};
 use crate::testing::Cluster;
 
 mod quorum;
+mod stores;
 
 fn urls(name: &str) -> Vec<String> {
     vec![format!("http://{name}:2380")]
