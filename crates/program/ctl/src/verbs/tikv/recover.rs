@@ -19,6 +19,13 @@ const RECOVERY_POLL: Duration = Duration::from_millis(250);
 /// The time without progress after which the command gives up. It is also the timeout of one call.
 const RECOVERY_PATIENCE: Duration = Duration::from_mins(1);
 
+const HOW_TO_KEEP_A_STORE: &str = "A store counts as lost if it does not answer, even if its files are whole. To keep one, \
+     start it, wait until `quorate ctl store list` shows it Up, and plan again. After \
+     --force-new-cluster, restart every joined store, also one that still runs.";
+const HOW_TO_KEEP_REPLICAS: &str = "The survivors' other replicas of these keys are overwritten or deleted. To keep a \
+     store's data, first stop it and run `quorate backup save DIR --data-dir ITS_DIR \
+     --allow-incomplete`.";
+
 /// `store recover`
 #[derive(Debug, Args)]
 pub(crate) struct RecoverArgs {
@@ -143,24 +150,27 @@ impl Range {
     }
 }
 
+impl Recovery {
+    fn lines(&self) -> Vec<String> {
+        if self.state == "whole" {
+            return vec!["Every region has a majority: there is nothing to recover.".to_owned()];
+        }
+        let mut lines = vec![format!("surviving stores: {}", list(&self.survivors, " "))];
+        if !self.retires.is_empty() {
+            lines.push(format!("stores to retire for good: {}", list(&self.retires, " ")));
+            lines.push(HOW_TO_KEEP_A_STORE.to_owned());
+        }
+        lines.extend(self.ranges.iter().map(Range::text));
+        lines.push(HOW_TO_KEEP_REPLICAS.to_owned());
+        lines
+    }
+}
+
 impl Answer for Recovery {
     fn simple(&self, out: &mut Lines) {
-        if self.state == "whole" {
-            out.line("Every region has a majority: there is nothing to recover.");
-            return;
+        for line in self.lines() {
+            out.line(line);
         }
-        out.line(format!("surviving stores: {}", list(&self.survivors, " ")));
-        if !self.retires.is_empty() {
-            out.line(format!("stores to retire for good: {}", list(&self.retires, " ")));
-        }
-        for range in &self.ranges {
-            out.line(range.text());
-        }
-        out.line(
-            "The survivors' other replicas of these keys are overwritten or deleted. To keep a \
-             store's data, first stop it and run `quorate backup save DIR --data-dir ITS_DIR \
-             --allow-incomplete`.",
-        );
     }
 
     fn fields(&self, out: &mut Lines) {
@@ -169,5 +179,21 @@ impl Answer for Recovery {
 
     fn json(&self) -> impl Serialize {
         self
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn plan_says_how_to_keep_what_it_gives_up() {
+        let text = |retires| {
+            let plan = Recovery { state: "planned".into(), retires, ..Recovery::default() };
+            plan.lines().join("\n")
+        };
+        assert!(text(vec![4]).contains("restart every joined store"));
+        assert!(!text(vec![]).contains("joined store"));
+        assert!(text(vec![]).contains("quorate backup save DIR --data-dir"));
     }
 }
