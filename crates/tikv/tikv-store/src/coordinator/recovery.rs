@@ -166,6 +166,11 @@ impl RegionStore {
         mut batch: Batch,
     ) -> Result<(), StoreError> {
         let Some(old) = self.replicas.get(from.id) else { return Ok(()) };
+        // The target of a merge may still apply its commit here, and stalls without the source.
+        // `remove` waits for that. Parts can't wait: no other replica has their keys.
+        if parts.is_empty() && self.pinned_by(old).is_some() {
+            return self.remove(from.id, Removal::Excluded);
+        }
         records::put_tombstone(&mut batch, from.id, &tombstone_of(old, Removal::Excluded));
         let (mut gaps, mut rest) = (Vec::new(), Some(from.clone()));
         for part in &parts {

@@ -4,7 +4,7 @@ use std::sync::mpsc;
 
 use quorate_engine::{Batch, View};
 use quorate_tikv_region::{
-    RecoveryFacts, RecoveryPlan, RecoverySource, RegionId, StoreId, plan_recovery,
+    RecoveryFacts, RecoveryPlan, RecoverySource, RecoveryStep, RegionId, StoreId, plan_recovery,
 };
 use quorate_tikv_store::RegionOrder;
 
@@ -156,6 +156,35 @@ fn frozen_source_of_a_merge_serves_again() {
     rig.until(|rig| rig.running[&3].store.replicas().any(|it| it.is_frozen).then_some(()));
     (1..=2).for_each(|id| rig.stop(id));
     recover(&mut rig, false, false);
+    assert_eq!(read(&mut rig, "a"), "1");
+}
+
+#[test]
+fn frozen_source_is_not_dropped_before_its_lagging_target_has_absorbed_it() {
+    let mut rig = Rig::new(3, &["m".into()]).started(3);
+    lead(&mut rig, 3, 1);
+    rig.put(2, "a", "1");
+    let (handle, status) = rig.leader(3);
+    handle.order(RegionId(3), status.descriptor.epoch, RegionOrder::Absorb(RegionId(2)), drop);
+    rig.until(|rig| (rig.regions_on(1) == [1, 3]).then_some(()));
+    // Store 3 misses the commit.
+    rig.stop(3);
+    rig.muted = Some(3);
+    rig.start(3).unwrap();
+    rig.run(100);
+    let source = rig.running[&3].store.replicas().find(|it| it.status.descriptor.id.0 == 2);
+    let from = (*source.unwrap().status.descriptor).clone();
+
+    let (done, answer) = mpsc::channel();
+    let (step, rows) =
+        (RecoveryStep::Carve { from, parts: Vec::new() }, |_: &dyn View| Ok(Batch::new()));
+    rig.handle(3).recover(step, rows, move |it| done.send(it).unwrap());
+    rig.until(|_| answer.try_recv().ok()).unwrap();
+    assert_eq!(rig.regions_on(3), [1, 2, 3]);
+    rig.muted = None;
+    rig.run(2_000);
+    assert_eq!((rig.regions_on(3), rig.handle(3).stats().snapshots_installed), (vec![1, 3], 0));
+    lead(&mut rig, 3, 3);
     assert_eq!(read(&mut rig, "a"), "1");
 }
 
