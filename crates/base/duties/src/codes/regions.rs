@@ -13,6 +13,10 @@ codes! {
         "Some regions have fewer replicas than tikv-replicas, although there are enough stores.",
         "See whether `quorate ctl region plan` is adding them. If not, check `quorate ctl region scheduler`, the stores' free space and the rules for zones.";
 
+    TOO_FEW_STORES = "too-few-stores",
+        "The cluster has fewer stores than tikv-replicas, so every region has fewer replicas than that.",
+        "Add stores, or members with --tikv. If fewer replicas are intended, say so with `quorate ctl settings set tikv-replicas N`.";
+
     REPLICAS_DIFFER = "replicas-differ",
         "Two replicas of a region had different data at the same index of its log.",
         "Save a backup and check both disks. Then replace the wrong replica with `quorate ctl region move`.";

@@ -143,6 +143,8 @@ impl PdAgent {
         let is_settled = stores.values().all(|it| age(it) >= REPAIR_GRACE)
             && now >= state.watch.settings_since + REPAIR_GRACE;
         let wanted = if is_settled { core.replicas_in(&state).min(stores.len()) } else { 0 };
+        report
+            .check("number of stores", core.too_few_stores(&state, &stores).filter(|_| is_settled));
         drop(state);
         let answering = stores.iter().filter(|(_, it)| !is_down(it)).map(|(store, _)| *store);
         let mut findings = self.weak_regions(&answering.collect(), wanted);
@@ -188,6 +190,22 @@ impl PdAgent {
 }
 
 impl Core {
+    /// A cluster that has only ever had one store is meant to have no replication.
+    fn too_few_stores(
+        &self,
+        state: &State,
+        stores: &BTreeMap<StoreId, StoreProfile>,
+    ) -> Option<HealthFinding> {
+        let (count, wanted) = (stores.len(), self.replicas_in(state));
+        let has_had_others = state.catalog.stores.keys().any(|it| *it != self.config.store.id);
+        (count < wanted && (count > 1 || has_had_others)).then(|| {
+            let what = format!(
+                "Regions should have {wanted} replicas, but there are stores for only {count}."
+            );
+            codes::TOO_FEW_STORES.finding(Note, what)
+        })
+    }
+
     /// A store that is down may have left its address to its successor.
     fn shared_addresses(&self, state: &State) -> Vec<HealthFinding> {
         let mut by_url = BTreeMap::<String, Vec<StoreId>>::new();

@@ -238,6 +238,23 @@ fn findings_follow_the_loss_of_stores_but_not_splits_and_moves() {
 }
 
 #[test]
+fn lack_of_stores_is_noted_unless_there_was_only_ever_one() {
+    let mut cluster = Cluster::with(1, 11, |config| config.schedules = false);
+    let is_noted = |cluster: &mut Cluster| {
+        cluster.pass(65);
+        examine(cluster, 1).0.contains(&"too-few-stores".to_owned())
+    };
+    assert!(!is_noted(&mut cluster));
+    cluster.start(2);
+    assert!(is_noted(&mut cluster));
+    cluster.kill(2);
+    cluster.remove(2);
+    assert!(is_noted(&mut cluster));
+    assert_eq!(set(&mut cluster, "tikv-replicas", 1).0, 200);
+    assert!(!is_noted(&mut cluster));
+}
+
+#[test]
 fn shared_address_missing_replicas_and_stuck_work_are_reported() {
     let mut cluster = Cluster::with(1, 10, |config| {
         (config.schedules, config.store.client_urls) = (false, vec!["http://balancer:1".into()]);
