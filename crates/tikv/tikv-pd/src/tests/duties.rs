@@ -247,11 +247,11 @@ fn lack_of_stores_is_noted_unless_there_was_only_ever_one() {
     assert!(!is_noted(&mut cluster));
     cluster.start(2);
     assert!(is_noted(&mut cluster));
+    assert_eq!(set(&mut cluster, "tikv-replicas", 2).0, 200);
+    assert!(!is_noted(&mut cluster));
     cluster.kill(2);
     cluster.remove(2);
     assert!(is_noted(&mut cluster));
-    assert_eq!(set(&mut cluster, "tikv-replicas", 1).0, 200);
-    assert!(!is_noted(&mut cluster));
 }
 
 #[test]

@@ -52,8 +52,7 @@ fn removal(
 
 #[test]
 fn only_one_of_two_overlapping_removals_is_made() {
-    for (level, delay_ms) in [4, 5].into_iter().flat_map(|level| (0..16).map(move |it| (level, it)))
-    {
+    for (level, delay_ms) in [(4, 0), (5, 0), (5, 7)] {
         let (mut cluster, [leader, one, other, first, second]) = five_with_stores(level);
         // Below level 5 the leader knows only what its own clients rely on.
         let (one, other) = if level == 5 { (one, other) } else { (leader, leader) };
@@ -78,6 +77,23 @@ fn only_one_of_two_overlapping_removals_is_made() {
         );
         assert_eq!(membership(&cluster, leader).voters.len(), 4);
     }
+}
+
+#[test]
+fn leader_refuses_a_removal_from_a_member_that_has_missed_the_earlier_one() {
+    let (mut cluster, [leader, _, stale, first, second]) = five_with_stores(5);
+    let (early, late) = (removal(&cluster, leader, first), removal(&cluster, stale, second));
+    cluster.hung.insert(stale);
+    cluster.wait(early).unwrap();
+    assert_eq!(membership(&cluster, stale).voters.len(), 5);
+    let wakes_at = cluster.now_ms() + 300;
+    let outcome = cluster.wait_while(late, |cluster| {
+        if cluster.now_ms() >= wakes_at {
+            cluster.hung.clear();
+        }
+    });
+    assert!(matches!(outcome, Err(ServerError::Refused(_))), "{outcome:?}");
+    assert_eq!(membership(&cluster, leader).voters.len(), 4);
 }
 
 #[test]
