@@ -38,7 +38,7 @@ fn site_stays_insecure_until_told_otherwise_and_lists_no_sites() {
     assert_eq!(listed_after("--backlog-bytes=8000"), "shop (insecure)");
     at_last(&shop, "site status");
     let said = ctl(&shop, &["site", "list", "--command-timeout=60s"]).unwrap_err();
-    assert!(said.contains("is the site shop, and no parent"), "{said}");
+    assert!(said.contains("is the site shop, not a parent"), "{said}");
     assert_eq!(listed_after("--insecure=false"), "shop");
 }
 
