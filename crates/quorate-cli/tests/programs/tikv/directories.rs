@@ -55,8 +55,9 @@ fn missing_stores_that_regions_need_are_not_retired() {
     for number in [0, 1] {
         wait_logged(&members.log(number), "would have no majority");
     }
+    // Both stop first: once one store is back, the regions can spare the other, and it is retired.
+    programs.drain(..2).for_each(stop);
     for number in [0, 1] {
-        stop(programs.remove(0));
         fs::rename(away(number), members.store_dir(number)).unwrap();
         programs.push(members.start(number, "--tikv"));
         assert_eq!(members.store_of(number), ids[number]);
