@@ -10,7 +10,7 @@ use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use prost::Message;
 use quorate_bft::{BftGenesis, BftMember};
-use quorate_etcd_server::{ServerConfig, identity};
+use quorate_etcd_member::{ServerConfig, identity};
 use quorate_keys::signing::{KeyCertificate, KeyClaims, MemberKeys};
 
 use crate::{

@@ -22,7 +22,7 @@ use quorate_etcd_api::{
     watches::Watches,
 };
 use quorate_etcd_kv::Reader;
-use quorate_etcd_server::{Respondent, ServerConfig};
+use quorate_etcd_member::{Respondent, ServerConfig};
 use quorate_keys::signing::MemberKeys;
 use tokio::sync::{oneshot, watch};
 

@@ -8,11 +8,11 @@
 
 use std::{fmt, time::Duration};
 
+use quorate_etcd_member::{ServerConfig};
 use quorate_etcd_proto::etcdserverpb::Member;
 use quorate_host::{WarningThrottle, nanoseconds};
 use quorate_raft::{Mono, NodeId};
 
-use crate::config::ServerConfig;
 use crate::members;
 use crate::shared::Shared;
 
@@ -151,7 +151,7 @@ mod tests {
     use quorate_vfs::MemoryVfs;
 
     use super::*;
-    use crate::config::ServerConfig;
+    use quorate_etcd_member::ServerConfig;
     use crate::{SYSTEM_GROUP, testing};
 
     const SECOND: u64 = 1_000_000_000;

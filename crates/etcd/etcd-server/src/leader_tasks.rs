@@ -9,16 +9,16 @@ use std::{
     time::Duration,
 };
 
+use quorate_etcd_member::{AutoCompactor, Bug};
 use quorate_etcd_kv::{Command, MemberDirectories, MemberDirectory};
 use quorate_etcd_proto::etcdserverpb::CompactionRequest;
 use quorate_host::{Error, Inspection, Waiter, nanoseconds};
 use quorate_node::Scope;
 use quorate_raft::Mono;
 
-use crate::config::Bug;
 use crate::diagnostics::{DiskMonitor, LeaderMonitor};
 use crate::maintenance::{
-    AutoCompactor, CorruptionMonitor, SpaceMonitor, TroughWait, file_compaction, space_alarm,
+    CorruptionMonitor, SpaceMonitor, TroughWait, file_compaction, space_alarm,
 };
 use crate::members::{MembersMonitor, Removed, changes, health_check};
 use crate::shared::Shared;

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use quorate_etcd_member::{Bug};
 use quorate_etcd_kv::{
     Command, LeaseChange, Lessor,
     lessor::{REVOKE_BATCH_MAX, Renewal},
@@ -16,7 +17,6 @@ use quorate_host::Waiter;
 use quorate_node::Scope;
 use quorate_raft::Term;
 
-use crate::config::Bug;
 use crate::messages::{Answer, TimeLeft};
 use crate::shared::Shared;
 

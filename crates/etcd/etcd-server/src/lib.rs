@@ -32,13 +32,13 @@
 //! | `leases`, `members`, `maintenance` | the leader's work on leases, membership, upkeep |
 //! | `screen` | what a member of an accountable cluster refuses of its peers |
 //! | `shared` | the state that the sides share |
-//! | `messages`, `metrics`, `config` | plain values |
+//! | `messages`, `metrics` | plain values |
 //!
 //! Left out: sockets of clients (`quorate-rpc`) and of peers (`quorate-net`), signals and flags
-//! (the program).
+//! (the program). The settings and ids that its functions take are re-exported from
+//! `quorate-etcd-member`.
 
 mod apply;
-mod config;
 mod diagnostics;
 mod handle;
 pub mod invariants;
@@ -62,22 +62,17 @@ mod tests;
 mod upgrade;
 
 pub use apply::{ApplyLoop, KvMachine};
-#[cfg(feature = "mutants")]
-pub use config::Breaks;
-pub use config::{
-    AutoCompaction, BackupSchedule, Bug, CorruptionChecks, DiskSettings, LowerLimits,
-    QUOTA_BYTES_DEFAULT, ServerConfig, TICK, TikvSettings,
-};
 pub use handle::{Handle, Held, held_by_apply, held_by_raft, made_by_apply};
 pub use leader_tasks::LeaderTasks;
-pub use maintenance::{AutoCompactor, TroughWait};
+pub use maintenance::TroughWait;
 pub use members::{
-    InitialClusterError, JoinError, Removed, ReplacementStatus, fate, fate_by, identity, join,
-    join_by, same_urls,
+    JoinError, Removed, ReplacementStatus, fate, fate_by, join, join_by,
 };
-pub use metrics::count_applied;
+#[cfg(feature = "mutants")]
+pub use quorate_etcd_member::Breaks;
+pub use quorate_etcd_member::{AutoCompaction, BackupSchedule, Bug, CorruptionChecks, DiskSettings, InitialClusterError, LowerLimits, QUOTA_BYTES_DEFAULT, Respond, Respondent, ServerConfig, TikvSettings, identity, same_urls};
 pub use quorate_host::{LogLoop, RaftLoop, SYSTEM_GROUP};
 pub use screen::ACCOUNTABLE_REQUEST_BYTES_MAX;
 pub use serve::serve_clients;
-pub use shared::{Respond, Respondent};
+pub use shared::TICK;
 pub use start::{ServerStartError, Started, start, start_with};

@@ -6,8 +6,7 @@ use std::{
 };
 
 use quorate_etcd_api::metrics::{Counter, Metrics, success};
-use quorate_etcd_kv::{ApplyOutput, LeaseChange, Reply};
-use quorate_etcd_proto::mvccpb::event::EventType;
+use quorate_etcd_kv::ApplyOutput;
 use quorate_host::{Activity, Observed, Observer};
 use quorate_raft::NodeId;
 
@@ -43,38 +42,6 @@ pub(crate) fn count_purged(metrics: &Metrics, compact_revision: i64, took: Durat
     // Only reported: no decision depends on the system clock.
     metrics.purged_at.set(UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().cast_signed());
     tracing::info!(compact_revision, ?took, "finished scheduled compaction");
-}
-
-/// Counts the changes of one run of the state machine. Returns the change in the number of keys.
-pub fn count_applied(metrics: &Metrics, output: &ApplyOutput) -> i64 {
-    let is_txn = |reply: &&Result<Reply, _>| matches!(reply, Ok(Reply::Txn(_)));
-    metrics.txns.add(output.replies.iter().filter(is_txn).count() as u64);
-    let events = output.revisions.iter().flat_map(|revision| &revision.events);
-    let (mut puts, mut put_bytes, mut created) = (0, 0, 0);
-    let mut deletes: u64 = output.revisions.iter().map(|one| one.unlisted.count() as u64).sum();
-    for event in events {
-        if event.r#type == i32::from(EventType::Delete) {
-            deletes += 1;
-        } else if let Some(pair) = &event.kv {
-            puts += 1;
-            put_bytes += pair.key.len() + pair.value.len();
-            created += i64::from(pair.version == 1);
-        }
-    }
-    metrics.puts.add(puts);
-    metrics.put_bytes.shift(0, put_bytes);
-    metrics.deletes.add(deletes);
-    for change in &output.leases {
-        match change {
-            LeaseChange::Granted { ttl, .. } => {
-                metrics.leases_granted.increment();
-                metrics.lease_ttl_seconds.observe(Duration::from_secs(ttl.unsigned_abs()));
-            }
-            LeaseChange::Revoked { .. } => metrics.leases_revoked.increment(),
-            LeaseChange::Checkpointed { .. } => {}
-        }
-    }
-    created - deletes.cast_signed()
 }
 
 /// Turns the host's observations into metrics.

@@ -5,6 +5,7 @@ use std::sync::{Arc, atomic::AtomicBool};
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
+use quorate_etcd_member::{Bug, ServerConfig};
 use quorate_etcd_api::{metrics::Metrics, watches::Watches};
 use quorate_etcd_kv::{
     COMMAND_VERSION, COMMAND_VERSION_FIRST, Command, Lessor, Store, watch::WatchLimits,
@@ -18,7 +19,6 @@ use quorate_raft::{Config, NodeId};
 use quorate_storage::{EngineConfig, WalConfig, snapshot::CHUNK_BYTES};
 
 use crate::apply::{ApplyLoop, Chain, KvMachine, directory};
-use crate::config::{Bug, ServerConfig};
 use crate::handle::Handle;
 use crate::leader_tasks::LeaderTasks;
 use crate::metrics::MetricsObserver;

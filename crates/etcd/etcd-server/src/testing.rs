@@ -15,6 +15,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
+use quorate_etcd_member::{identity, ServerConfig};
 use quorate_etcd_api::backend::{Backend, ServerError};
 use quorate_etcd_kv::{Command, Reply};
 use quorate_etcd_proto::etcdserverpb::Member;
@@ -26,9 +27,8 @@ use quorate_node::{PeerMessage, Scope};
 use quorate_raft::NodeId;
 use quorate_vfs::{CrashStyle, MemoryVfs, Vfs};
 
-use crate::config::ServerConfig;
 use crate::handle::Handle;
-use crate::members::{identity, join};
+use crate::members::join;
 use crate::shared::{MachineInput, reply};
 use crate::start;
 use crate::start::Started;

@@ -12,6 +12,7 @@
 //! Sources: etcd `server/etcdserver/metrics.go`, `server/storage/{wal,backend,mvcc}/metrics.go`,
 //! `server/etcdserver/api/rafthttp/metrics.go`; Prometheus' exposition formats.
 
+mod applied;
 mod calls;
 mod families;
 mod process;

@@ -31,7 +31,7 @@ use quorate_etcd_kv::{
     watch::WatchLimits,
 };
 use quorate_etcd_proto::etcdserverpb::CompactionRequest;
-use quorate_etcd_server::{AutoCompactor, ServerConfig};
+use quorate_etcd_member::{AutoCompactor, ServerConfig};
 use quorate_keys::signing::MemberKeys;
 use quorate_raft::Mono;
 use quorate_storage::{WalConfig, wal::SyncObserver};

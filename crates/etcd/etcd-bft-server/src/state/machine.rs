@@ -20,7 +20,7 @@ use quorate_etcd_kv::{
 use quorate_etcd_proto::etcdserverpb::{
     AlarmRequest, AlarmType, LeaseRevokeRequest, alarm_request::AlarmAction,
 };
-use quorate_etcd_server::{QUOTA_BYTES_DEFAULT, count_applied};
+use quorate_etcd_member::QUOTA_BYTES_DEFAULT;
 
 use super::{
     ANNOUNCED, Layers, TOTALS,
@@ -348,7 +348,7 @@ impl Machine {
         while !rest.is_empty() {
             let output = self.store.apply(rest, Durability::Relaxed)?;
             rest = rest.get(output.replies.len()..).unwrap_or_default();
-            self.keys += count_applied(&self.metrics, &output);
+            self.keys += self.metrics.count_applied(&output);
             for change in output.leases {
                 match change {
                     LeaseChange::Granted { id, ttl } => self.leases.grant(id, ttl),

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use quorate_etcd_api::backend::{Backend, MembersChange, ServerError};
 use quorate_etcd_kv::{Command, auth::Caller};
 use quorate_etcd_proto::etcdserverpb as pb;
-use quorate_etcd_server::ServerConfig;
+use quorate_etcd_member::ServerConfig;
 use quorate_keys::signing::{MemberKeys, SignatureSuite};
 use quorate_storage::WalConfig;
 use quorate_vfs::MemoryVfs;

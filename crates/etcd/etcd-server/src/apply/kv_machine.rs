@@ -8,6 +8,7 @@
 use std::{fmt, sync::Arc};
 
 use anyhow::Context;
+use quorate_etcd_member::{Bug};
 use quorate_duties::DiskLevel;
 use quorate_engine::{Durability, Engine};
 use quorate_etcd_api::backend::Admitted;
@@ -19,7 +20,6 @@ use quorate_storage::StateDir;
 
 use super::Chain;
 use super::publication::{Publication, Publications};
-use crate::config::Bug;
 use crate::maintenance::{Defragmenter, Migrator, file_compaction};
 use crate::metrics;
 use crate::screen::commands::REFUSED;
@@ -144,7 +144,7 @@ impl StateMachine for KvMachine {
             self.hash_compaction(&self.store.reader());
         }
         self.made_bytes_most = self.made_bytes_most.max(output.made_bytes);
-        self.shared.keys.add(metrics::count_applied(&self.shared.metrics, &output));
+        self.shared.keys.add(self.shared.metrics.count_applied(&output));
         if self.purging {
             let changes: usize = output.revisions.iter().map(|one| one.changes()).sum();
             self.purge_share += PURGE_SHARE * changes.max(run.len());

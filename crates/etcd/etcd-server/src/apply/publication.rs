@@ -15,12 +15,12 @@ use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
 };
 
+use quorate_etcd_member::{Bug};
 use quorate_engine::SizeBytes;
 use quorate_etcd_kv::{ApplyOutput, LeaseChange, LeaseRecord, Reader, RevisionEvents};
 use quorate_host::{nanoseconds, oneshot::WakeBatch};
 use quorate_raft::Term;
 
-use crate::config::Bug;
 use crate::metrics::count_leases;
 use crate::shared::{Answered, Shared};
 

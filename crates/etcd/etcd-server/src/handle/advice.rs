@@ -6,13 +6,13 @@ use std::{
     time::Duration,
 };
 
+use quorate_etcd_member::{Respondent};
 use quorate_etcd_api::backend::Backend;
 use quorate_etcd_proto::etcdserverpb::AlarmType;
 use quorate_raft::NodeId;
 
 use super::Handle;
 use crate::members;
-use crate::shared::Respondent;
 
 impl Handle {
     /// Sets the handler of the [questions](Self::question) that begin with a zero byte. Only the

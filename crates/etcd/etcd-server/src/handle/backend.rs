@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use quorate_etcd_member::{later_member_id, Bug};
 use quorate_etcd_api::{
     backend::{
         Admitted, Backend, Identity, LeaseTimeToLive, MembersChange, MembersError, ServerError,
@@ -34,9 +35,8 @@ use quorate_raft::NodeId;
 
 use super::forwarding::ASK_AGAIN_AFTER;
 use super::{Handle, account::NO_WITNESS};
-use crate::config::Bug;
 use crate::maintenance::{defragment, file_compaction, space_alarm};
-use crate::members::{health_check, later_member_id, require_root, strict_reconfig};
+use crate::members::{health_check, require_root, strict_reconfig};
 use crate::messages::{Answer, Call, ChangeOutcome, ForwardedChange, Requester, TimeLeft};
 use crate::peer_calls::inspection;
 use crate::shared::{MachineInput, Shared, key_count, reply, server_error};

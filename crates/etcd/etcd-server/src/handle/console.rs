@@ -4,13 +4,13 @@
 use std::{sync::Weak, time::Duration};
 
 use bytes::Bytes;
+use quorate_etcd_member::{Respondent};
 use quorate_host::{SYSTEM_GROUP, Waiter};
 use quorate_raft::NodeId;
 
 use super::Handle;
 use crate::messages::{Answer, Call};
 use crate::peer_calls::call_once;
-use crate::shared::Respondent;
 
 impl Handle {
     /// Sets the handler of questions. Only the first call has an effect.

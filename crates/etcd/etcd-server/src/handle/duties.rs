@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, Weak, atomic::Ordering::Relaxed};
 
+use quorate_etcd_member::{Respond, Respondent, AutoCompaction};
 use quorate_duties::{
     BackupPart, ClusterSetting, CopyState, GroupCopies, HealthFinding, HealthReport, OwnedFile,
     ReplicaCopy, ReplicaStep,
@@ -18,9 +19,8 @@ use quorate_etcd_kv::COMMAND_VERSION;
 use quorate_raft::NodeId;
 
 use super::Handle;
-use crate::config::AutoCompaction;
 use crate::diagnostics;
-use crate::shared::{Respond, Respondent, Shared};
+use crate::shared::Shared;
 
 /// The proposals of one compaction that may be lost before it counts as failing.
 const COMPACTIONS_LOST_TOLERATED: u64 = 1;

@@ -2,7 +2,6 @@
 //!
 //! | File | Topic |
 //! |---|---|
-//! | `auto_compaction` | when the leader compacts old revisions |
 //! | `trough` | holding work until the load is low |
 //! | `defragment` | rewriting the state's file to return free space |
 //! | `file_compaction` | the log-structured engine's compaction jobs, and back-pressure |
@@ -10,7 +9,6 @@
 //! | `space_alarm` | raising and clearing the alarm NOSPACE |
 //! | `corruption` | comparing the members' hashes, and the alarm CORRUPT |
 
-mod auto_compaction;
 pub(crate) mod corruption;
 pub(crate) mod defragment;
 pub(crate) mod file_compaction;
@@ -18,7 +16,6 @@ mod migration;
 pub(crate) mod space_alarm;
 mod trough;
 
-pub use auto_compaction::AutoCompactor;
 pub(crate) use corruption::CorruptionMonitor;
 pub(crate) use defragment::{Defragmenter, SpaceMonitor};
 pub(crate) use migration::Migrator;

@@ -17,6 +17,7 @@ use std::{
     sync::{Arc, atomic::Ordering::SeqCst},
 };
 
+use quorate_etcd_member::{Bug};
 use quorate_etcd_api::backend::{MembersChange, MembersError};
 use quorate_etcd_kv::{Command, MemberInfo};
 use quorate_etcd_proto::etcdserverpb::Member;
@@ -25,7 +26,6 @@ use quorate_node::{ChangeError, MembershipChange, Scope};
 use quorate_raft::{Membership, NodeId, PeerView, Role, Term};
 
 use super::{are_free, health_check};
-use crate::config::Bug;
 use crate::members;
 use crate::messages::{ChangeOutcome, ForwardedChange, Requester};
 use crate::screen::sizes::ACCOUNTABLE_MEMBERS_MAX;

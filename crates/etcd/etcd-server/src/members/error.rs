@@ -1,31 +1,6 @@
-//! Why a member cannot determine its identity. The texts are written for operators.
+//! Why a member cannot join a cluster. The texts are written for operators.
 
 use quorate_etcd_kv::COMMAND_VERSION;
-
-/// Why the configured initial cluster is invalid.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum InitialClusterError {
-    /// A name or URL holds a control character.
-    #[error("{word:?} of member {name:?} holds a control character")]
-    ControlCharacter {
-        /// The name or URL.
-        word: String,
-        /// The member's name.
-        name: String,
-    },
-    /// Two members, named here, have the same peer URLs.
-    #[error("members {0:?} and {1:?} have the same peer URLs")]
-    SamePeerUrls(String, String),
-    /// This member's name is not listed.
-    #[error("member {name:?} is not in the initial cluster {listed:?}")]
-    NotListed {
-        /// This member's name.
-        name: String,
-        /// The listed names.
-        listed: Vec<String>,
-    },
-}
 
 /// Why a member cannot join a running cluster, or learn whether it was replaced.
 #[derive(Debug, thiserror::Error)]

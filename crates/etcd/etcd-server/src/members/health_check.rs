@@ -26,7 +26,7 @@ use quorate_host::{
 use quorate_node::PeerMessage;
 use quorate_raft::{Index, NodeId};
 
-use crate::config::TICK;
+use crate::shared::TICK;
 use crate::messages::{Answer, Call};
 use crate::shared::{Check, Failure, Healthy, Requirement, Shared, server_error};
 

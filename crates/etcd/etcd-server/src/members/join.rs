@@ -1,14 +1,15 @@
 //! Joining a running cluster: the member list that peers send, and the checks of the new member.
 
 use prost::Message as _;
+use quorate_etcd_member::{ServerConfig};
 use quorate_etcd_kv::COMMAND_VERSION;
+use quorate_etcd_member::same_urls;
 use quorate_etcd_proto::etcdserverpb::Member;
 use quorate_host::{Identity, MemberConfig};
 use quorate_raft::NodeId;
 use std::collections::BTreeSet;
 
 use super::{JoinError, list};
-use crate::config::ServerConfig;
 use crate::shared::Shared;
 
 /// The member list that a member sends to a joining one.
@@ -132,14 +133,6 @@ pub fn join_by(
         check_never_started(own.id, &roster, &rosters)?;
     }
     Ok(roster.identity_of(NodeId(own.id)))
-}
-
-/// Whether two lists hold the same peer URLs in any order, where `same` compares two URLs.
-pub fn same_urls(one: &[String], other: &[String], same: impl Fn(&str, &str) -> bool) -> bool {
-    let covers = |all: &[String], some: &[String]| {
-        some.iter().all(|url| all.contains(url) || all.iter().any(|known| same(known, url)))
-    };
-    covers(one, other) && covers(other, one)
 }
 
 /// The member with these peer URLs: with this spelling, or else the only one with an equivalent.

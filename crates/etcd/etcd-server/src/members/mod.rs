@@ -6,9 +6,8 @@
 //!
 //! | File | Topic |
 //! |---|---|
-//! | `identity` | member and cluster ids, computed as etcd does |
 //! | `join` | how a new member finds itself in a running cluster |
-//! | `error` | the errors of both |
+//! | `error` | the errors of joining |
 //! | `monitor` | telling the transport about peers; publishing this member's URLs |
 //! | `changes` | how the leader adds, removes, updates and promotes members |
 //! | `authorization`, `health_check`, `strict_reconfig` | the checks before a change |
@@ -18,20 +17,17 @@ mod authorization;
 pub(crate) mod changes;
 mod error;
 pub(crate) mod health_check;
-mod identity;
 mod join;
 mod monitor;
 pub(crate) mod replacement;
 pub(crate) mod strict_reconfig;
 
 pub(crate) use authorization::require_root;
-pub use error::{InitialClusterError, JoinError};
-pub use identity::identity;
-pub(crate) use identity::later_member_id;
+pub use error::JoinError;
 #[cfg(test)]
 pub(crate) use join::MemberListing;
 pub(crate) use join::roster;
-pub use join::{join, join_by, same_urls};
+pub use join::{join, join_by};
 pub(crate) use monitor::{MembersMonitor, found_at};
 pub use replacement::{ReplacementStatus, fate, fate_by};
 

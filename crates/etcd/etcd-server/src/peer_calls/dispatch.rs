@@ -215,7 +215,7 @@ pub(crate) async fn call_once(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::ServerConfig;
+    use quorate_etcd_member::ServerConfig;
     use crate::testing;
 
     #[test]

@@ -10,9 +10,9 @@ use std::{
 };
 
 use parking_lot::Mutex;
+use quorate_etcd_member::{Respondent};
 use quorate_raft::NodeId;
 
-use super::Respondent;
 
 #[derive(Debug, Default)]
 pub(crate) struct AdviceHooks {

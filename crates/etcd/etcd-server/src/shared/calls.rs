@@ -9,12 +9,12 @@ use std::{
 };
 
 use parking_lot::Mutex;
+use quorate_etcd_member::{Bug};
 use quorate_host::oneshot::{Slot, WakeBatch};
 use quorate_node::PeerMessage;
 use quorate_raft::NodeId;
 
 use super::Shared;
-use crate::config::Bug;
 use crate::messages::{Answer, Call};
 
 /// The calls to other members that await an answer.
@@ -110,7 +110,7 @@ pub(crate) fn send(shared: &Shared, to: NodeId, message: PeerMessage, is_frequen
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::ServerConfig;
+    use quorate_etcd_member::ServerConfig;
     use crate::testing;
 
     /// The slot for an answer must not leak when the client stops waiting.

@@ -18,7 +18,6 @@ pub(crate) mod key_count;
 mod maintenance;
 mod proposal_trace;
 mod readiness_gate;
-mod respondent;
 
 pub(crate) use auth_index::AuthIndex;
 pub(crate) use calls::{CallGuard, Calls, send};
@@ -30,7 +29,6 @@ pub(crate) use health_checks::{Check, Failure, HealthChecks, Healthy, Requiremen
 pub(crate) use key_count::SharedKeyCount;
 pub(crate) use maintenance::{Defragments, SpaceAlarm};
 pub(crate) use readiness_gate::Readiness;
-pub use respondent::{Respond, Respondent};
 
 use std::{
     collections::BTreeMap,
@@ -43,6 +41,7 @@ use std::{
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
+use quorate_etcd_member::{Respondent, Bug, ServerConfig};
 use quorate_engine::Table;
 use quorate_etcd_api::{
     backend::Admitted, metrics::Metrics, open_views::OpenViews, watches::Watches,
@@ -58,7 +57,6 @@ use quorate_node::{ProposeError, Scope};
 use quorate_raft::{EntryId, Index, NodeId, Term};
 
 use self::proposal_trace::ProposalTrace;
-use crate::config::{Bug, ServerConfig};
 
 /// The state machine's reply to a command.
 pub(crate) type Answered = Result<Reply, RequestError>;

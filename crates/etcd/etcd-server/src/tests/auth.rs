@@ -1,5 +1,6 @@
 //! Authentication where members crash and act by themselves.
 
+use quorate_etcd_member::{ServerConfig};
 use quorate_etcd_api::backend::Backend;
 use quorate_etcd_kv::{
     Command,
@@ -10,7 +11,6 @@ use quorate_etcd_proto::{
     etcdserverpb::{AuthUserGrantRoleRequest, LeaseGrantRequest},
 };
 
-use crate::config::ServerConfig;
 use crate::testing::Cluster;
 
 /// A cluster with one lease of two seconds, and its leader.

@@ -2,6 +2,7 @@
 
 use std::{path::Path, sync::Arc};
 
+use quorate_etcd_member::{ServerConfig};
 use quorate_engine::MemoryEngine;
 use quorate_etcd_api::backend::{Backend, MembersChange};
 use quorate_etcd_disk::backup::{Database, NewMember, Restored, Stage, StoppedMember, restore};
@@ -14,7 +15,6 @@ use quorate_etcd_proto::etcdserverpb::{
 };
 use quorate_vfs::{CrashStyle, Faults, MemoryVfs, Vfs};
 
-use crate::config::ServerConfig;
 use crate::members::identity;
 use crate::testing::{Cluster, try_start};
 

@@ -4,6 +4,7 @@ use std::sync::{Arc, mpsc};
 
 use bytes::Bytes;
 use prost::Message as _;
+use quorate_etcd_member::{ServerConfig};
 use quorate_etcd_api::{
     Front, Settings,
     backend::{Backend, MembersChange, ServerError},
@@ -20,7 +21,6 @@ use quorate_etcd_proto::{
 };
 use tokio_stream::StreamExt;
 
-use crate::config::ServerConfig;
 use crate::messages::{Answer, Call, ChangeOutcome, ForwardedChange, Requester, checks_callers};
 use crate::peer_calls::call_once;
 use crate::testing::Cluster;

@@ -5,6 +5,7 @@
 
 use std::{fs, path::Path, path::PathBuf};
 
+use quorate_etcd_member::{ServerConfig};
 use quorate_etcd_api::backend::Backend;
 use quorate_etcd_kv::Command;
 use quorate_etcd_proto::etcdserverpb::{
@@ -12,7 +13,6 @@ use quorate_etcd_proto::etcdserverpb::{
 };
 use quorate_vfs::MemoryVfs;
 
-use crate::config::ServerConfig;
 use crate::testing::Cluster;
 
 /// Each with its feature level; `docs/formats/README.md` says which formats they hold.

@@ -5,10 +5,10 @@ use std::{
     sync::{Arc, atomic::AtomicU64, atomic::Ordering::SeqCst},
 };
 
+use quorate_etcd_member::{ServerConfig};
 use quorate_flight::{Recording, replay};
 use quorate_vfs::{Faults, MemoryVfs, Vfs};
 
-use crate::config::ServerConfig;
 use crate::testing;
 
 /// The steps of the only recording, whose name ends like this.

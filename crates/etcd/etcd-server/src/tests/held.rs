@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, atomic::AtomicU64};
 
+use quorate_etcd_member::{ServerConfig};
 use quorate_etcd_kv::Command;
 use quorate_etcd_proto::etcdserverpb::PutRequest;
 use quorate_host::{SYSTEM_GROUP, Waiter, oneshot::Slot};
@@ -9,7 +10,6 @@ use quorate_node::Scope;
 use quorate_raft::Role;
 use quorate_vfs::MemoryVfs;
 
-use crate::config::ServerConfig;
 use crate::handle::{held_by_apply, held_by_raft};
 use crate::start::Started;
 use crate::testing;

@@ -1,12 +1,12 @@
 //! What clients see of a follower that installs a snapshot.
 
+use quorate_etcd_member::{ServerConfig};
 use quorate_etcd_api::backend::Backend;
 use quorate_etcd_kv::{Command, Reader};
 use quorate_etcd_proto::etcdserverpb::{PutRequest, RangeRequest};
 use quorate_vfs::Faults;
 
 use crate::SYSTEM_GROUP;
-use crate::config::ServerConfig;
 use crate::testing::Cluster;
 
 /// Two members that know of 40 keys, of as many bytes each, and one that was cut off since the

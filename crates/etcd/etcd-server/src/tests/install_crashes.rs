@@ -7,6 +7,7 @@ use std::{
 };
 
 use bytes::{Bytes, BytesMut};
+use quorate_etcd_member::{ServerConfig};
 use quorate_engine::{Durability, MemoryEngine};
 use quorate_etcd_api::backend::Backend;
 use quorate_etcd_kv::{Command, Committed, Store, TABLES};
@@ -19,7 +20,6 @@ use quorate_raft::{
 use quorate_storage::snapshot::{CHUNK_BYTES, SnapshotWriter};
 use quorate_vfs::{CrashStyle, Faults, MemoryVfs};
 
-use crate::config::ServerConfig;
 use crate::members::identity;
 use crate::start::Started;
 use crate::{SYSTEM_GROUP, testing};

@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use quorate_etcd_member::{ServerConfig};
 use quorate_etcd_api::{Front, Settings, backend::Backend, handle::lease};
 use quorate_etcd_kv::Command;
 use quorate_etcd_proto::etcdserverpb::{
@@ -10,7 +11,6 @@ use quorate_etcd_proto::etcdserverpb::{
 };
 
 use crate::SYSTEM_GROUP;
-use crate::config::ServerConfig;
 use crate::testing::Cluster;
 
 const LEASE: i64 = 7;

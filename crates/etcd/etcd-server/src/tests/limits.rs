@@ -6,6 +6,7 @@ use std::{
     task::{Context, Waker},
 };
 
+use quorate_etcd_member::{ServerConfig};
 use quorate_etcd_api::{
     Limits,
     backend::{Backend, ServerError},
@@ -15,7 +16,6 @@ use quorate_etcd_proto::etcdserverpb::PutRequest;
 use quorate_host::Waiter;
 use quorate_node::Scope;
 
-use crate::config::ServerConfig;
 use crate::handle::held_by_apply;
 use crate::maintenance::corruption;
 use crate::messages::Answer;

@@ -6,6 +6,7 @@ use std::sync::{
 };
 
 use parking_lot::Mutex;
+use quorate_etcd_member::{ServerConfig};
 use quorate_etcd_kv::Command;
 use quorate_etcd_proto::etcdserverpb::PutRequest;
 use quorate_host::{Error, SYSTEM_GROUP, Waiter};
@@ -13,7 +14,6 @@ use quorate_node::{ProposeError, Scope};
 use quorate_raft::Role;
 use quorate_vfs::MemoryVfs;
 
-use crate::config::ServerConfig;
 use crate::start::Started;
 use crate::testing;
 

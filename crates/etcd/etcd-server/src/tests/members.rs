@@ -1,6 +1,7 @@
 //! Members come and go, and the others know it.
 
 use bytes::Bytes;
+use quorate_etcd_member::{ServerConfig};
 use quorate_etcd_api::backend::{Backend, MembersChange, MembersError, ServerError};
 use quorate_etcd_kv::Command;
 use quorate_etcd_proto::etcdserverpb::{PutRequest, RangeRequest};
@@ -8,7 +9,6 @@ use quorate_host::RecoveredIdentity;
 use quorate_node::{Admission, DirectoryId};
 use quorate_raft::{Membership, NodeId};
 
-use crate::config::ServerConfig;
 use crate::members::{ReplacementStatus, fate};
 use crate::testing::Cluster;
 

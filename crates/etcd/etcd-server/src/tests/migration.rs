@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use quorate_etcd_member::{ServerConfig};
 use quorate_engine::MemoryEngine;
 use quorate_etcd_api::{
     Front, Settings,
@@ -13,7 +14,6 @@ use quorate_etcd_kv::{Command, RequestError};
 use quorate_etcd_proto::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest};
 use quorate_vfs::{Faults, MemoryVfs, Vfs};
 
-use crate::config::ServerConfig;
 use crate::maintenance::file_compaction::write_delay;
 use crate::testing::Cluster;
 

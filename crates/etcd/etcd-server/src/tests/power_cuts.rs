@@ -9,6 +9,7 @@ use std::{
     },
 };
 
+use quorate_etcd_member::{ServerConfig};
 use quorate_etcd_api::backend::Backend;
 use quorate_etcd_kv::Command;
 use quorate_etcd_proto::etcdserverpb::{PutRequest, RangeRequest};
@@ -16,7 +17,6 @@ use quorate_node::Scope;
 use quorate_raft::Role;
 use quorate_vfs::{CrashStyle, Recorded, RecordingVfs, Replay, Vfs};
 
-use crate::config::ServerConfig;
 use crate::start::Started;
 use crate::{SYSTEM_GROUP, testing};
 

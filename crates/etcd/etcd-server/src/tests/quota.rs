@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use quorate_etcd_member::{ServerConfig};
 use quorate_etcd_api::{
     Front, Settings,
     backend::{Admitted, Backend, ServerError},
@@ -10,7 +11,6 @@ use quorate_etcd_api::{
 use quorate_etcd_kv::{Command, RequestError};
 use quorate_etcd_proto::etcdserverpb::PutRequest;
 
-use crate::config::ServerConfig;
 use crate::testing::Cluster;
 
 /// Each refusal once proposed an alarm and wrote a line: without a quorum as many as clients could

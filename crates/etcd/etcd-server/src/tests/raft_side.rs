@@ -9,13 +9,13 @@ use std::sync::{
 };
 
 use parking_lot::Mutex;
+use quorate_etcd_member::{LowerLimits, ServerConfig};
 use quorate_etcd_api::backend::Backend;
 use quorate_etcd_kv::Command;
 use quorate_etcd_proto::etcdserverpb::{LeaseGrantRequest, PutRequest};
 use quorate_node::Scope;
 use quorate_vfs::MemoryVfs;
 
-use crate::config::{LowerLimits, ServerConfig};
 use crate::messages::{Answer, Call};
 use crate::start::Started;
 use crate::testing::{self, Cluster, Later, MS};

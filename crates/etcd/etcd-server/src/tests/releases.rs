@@ -2,6 +2,7 @@
 
 use std::{fs, io::Read, path::Path, path::PathBuf, sync::Arc};
 
+use quorate_etcd_member::{ServerConfig};
 use quorate_engine::MemoryEngine;
 use quorate_etcd_api::backend::{Backend, MembersChange};
 use quorate_etcd_disk::backup::{Database, NewMember, StoppedMember, restore};
@@ -11,7 +12,6 @@ use quorate_host::is_damage;
 use quorate_storage::{EngineConfig, RedbEngine};
 use quorate_vfs::{CrashStyle, Faults, MemoryVfs, Vfs};
 
-use crate::config::ServerConfig;
 use crate::members::identity;
 use crate::start::Started;
 use crate::testing::{Cluster, try_start};

@@ -1,12 +1,12 @@
 //! What clients see of a member that has just started.
 
+use quorate_etcd_member::{ServerConfig};
 use quorate_etcd_api::backend::{Backend, MembersChange, ServerError};
 use quorate_etcd_kv::Command;
 use quorate_etcd_proto::etcdserverpb::PutRequest;
 use quorate_node::Admission;
 
 use super::auth::guarded;
-use crate::config::ServerConfig;
 use crate::testing::Cluster;
 
 /// After a crash of all, a member's state is that of its last checkpoint until there is a leader

@@ -6,6 +6,7 @@ use std::{
     task::{Context, Poll, Waker},
 };
 
+use quorate_etcd_member::{ServerConfig};
 use quorate_etcd_api::{
     Front, Settings,
     backend::{Backend, ServerError},
@@ -17,7 +18,6 @@ use quorate_etcd_proto::etcdserverpb::{
 };
 use tokio_stream::{Stream, StreamExt};
 
-use crate::config::ServerConfig;
 use crate::testing::Cluster;
 
 const QUOTA_BYTES: u64 = 1 << 20;

@@ -1,13 +1,13 @@
 //! The feature level rises when an operator asks and every member agrees, or in a new cluster.
 
 use prost::Message as _;
+use quorate_etcd_member::{ServerConfig};
 use quorate_etcd_api::backend::Backend;
 use quorate_etcd_kv::{
     COMMAND_VERSION, Command, JoinedStore, StoreChange, StoreCommand, StoreFounding,
 };
 use quorate_node::PeerInfo;
 
-use crate::config::ServerConfig;
 use crate::members;
 use crate::members::MemberListing;
 use crate::testing::Cluster;

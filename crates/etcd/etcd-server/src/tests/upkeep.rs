@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use quorate_etcd_member::{CorruptionChecks, ServerConfig};
 use quorate_etcd_api::backend::{Admitted, Backend, MembersChange, MembersError, ServerError};
 use quorate_etcd_kv::Command;
 use quorate_etcd_proto::etcdserverpb::{
@@ -10,7 +11,6 @@ use quorate_etcd_proto::etcdserverpb::{
 };
 use quorate_vfs::Faults;
 
-use crate::config::{CorruptionChecks, ServerConfig};
 use crate::testing::Cluster;
 
 fn put(key: u8, bytes: usize) -> Command {

@@ -9,6 +9,7 @@ use std::{
 };
 
 use prost::Message as _;
+use quorate_etcd_member::{ServerConfig};
 use quorate_accountable::{PeerAnomaly, RegistryChange};
 use quorate_engine::{Batch, Durability, Engine, MemoryEngine, Table};
 use quorate_etcd_api::backend::{Backend, MembersChange, ServerError};
@@ -22,7 +23,6 @@ use quorate_raft::NodeId;
 
 use super::put;
 use crate::{
-    config::ServerConfig,
     messages::{Answer, Call},
     screen::{commands::*, hearsay::STRANGERS_MAX},
     shared::CallGuard,

@@ -2,6 +2,7 @@
 
 use std::{ops::Bound, path::Path, sync::Arc};
 
+use quorate_etcd_member::{ServerConfig};
 use quorate_engine::{Batch, Direction, Durability, MemoryEngine, Table};
 use quorate_etcd_api::backend::Backend;
 use quorate_etcd_kv::{Command, Committed, Store, TABLES};
@@ -11,7 +12,7 @@ use quorate_storage::snapshot::{IncomingSnapshot, SnapshotHead, SnapshotWriter};
 use quorate_vfs::MemoryVfs;
 
 use super::put;
-use crate::{SYSTEM_GROUP, config::ServerConfig, screen::snapshot::*, testing::Cluster};
+use crate::{SYSTEM_GROUP, screen::snapshot::*, testing::Cluster};
 
 fn commands() -> Vec<Command> {
     let delete = DeleteRangeRequest { key: "1".into(), range_end: "3".into(), prev_kv: false };

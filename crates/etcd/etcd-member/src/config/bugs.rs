@@ -63,19 +63,19 @@ impl ServerConfig {
     /// Whether this bug is injected: never without the feature `mutants`.
     #[cfg(not(feature = "mutants"))]
     #[allow(clippy::unused_self, reason = "the same call as in a build that makes mistakes")]
-    pub(crate) const fn makes(&self, _: Bug) -> bool {
+    pub const fn makes(&self, _: Bug) -> bool {
         false
     }
 
     /// Whether this bug is injected.
     #[cfg(feature = "mutants")]
-    pub(crate) fn makes(&self, bug: Bug) -> bool {
+    pub fn makes(&self, bug: Bug) -> bool {
         self.breaks.bug == Some(bug)
     }
 
     /// The switch of the Raft core that is on.
     #[cfg(feature = "mutants")]
-    pub(crate) fn core_mutant(&self) -> Option<quorate_raft::Mutant> {
+    pub fn core_mutant(&self) -> Option<quorate_raft::Mutant> {
         use quorate_raft::Mutant;
         let switches = [
             (Bug::TermUnbounded, Mutant::TermUnbounded),

@@ -13,8 +13,32 @@ use quorate_node::DirectoryId;
 use quorate_raft::NodeId;
 use sha1::{Digest, Sha1};
 
-use super::InitialClusterError;
 use crate::config::ServerConfig;
+
+/// Why the configured initial cluster is invalid.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum InitialClusterError {
+    /// A name or URL holds a control character.
+    #[error("{word:?} of member {name:?} holds a control character")]
+    ControlCharacter {
+        /// The name or URL.
+        word: String,
+        /// The member's name.
+        name: String,
+    },
+    /// Two members, named here, have the same peer URLs.
+    #[error("members {0:?} and {1:?} have the same peer URLs")]
+    SamePeerUrls(String, String),
+    /// This member's name is not listed.
+    #[error("member {name:?} is not in the initial cluster {listed:?}")]
+    NotListed {
+        /// This member's name.
+        name: String,
+        /// The listed names.
+        listed: Vec<String>,
+    },
+}
 
 /// Computes the identity from the configuration.
 ///
@@ -46,6 +70,14 @@ pub fn identity(config: &ServerConfig) -> Result<Identity, InitialClusterError> 
     Ok(Identity { cluster_id: cluster_id(members.keys().copied()), me, members })
 }
 
+/// Whether two lists hold the same peer URLs in any order, where `same` compares two URLs.
+pub fn same_urls(one: &[String], other: &[String], same: impl Fn(&str, &str) -> bool) -> bool {
+    let covers = |all: &[String], some: &[String]| {
+        some.iter().all(|url| all.contains(url) || all.iter().any(|known| same(known, url)))
+    };
+    covers(one, other) && covers(other, one)
+}
+
 /// A member's id.
 fn member_id(peer_urls: &[String], token: &str) -> NodeId {
     let mut urls: Vec<&str> = peer_urls.iter().map(String::as_str).collect();
@@ -72,7 +104,7 @@ fn of_kind(number: u64, is_witness: bool) -> NodeId {
 
 /// The id of a member added to a running cluster, which differs from every earlier id at the same
 /// URLs. etcd salts it with the time; this uses a random number.
-pub(crate) fn later_member_id(
+pub fn later_member_id(
     peer_urls: &[String],
     token: &str,
     (salt, is_witness): (u64, bool),
@@ -82,7 +114,7 @@ pub(crate) fn later_member_id(
 
 /// The id of a damaged member's replacement. It is the same for every retry, and cannot be derived
 /// without the directory's id.
-pub(crate) fn replacement_id(damaged: NodeId, directory: DirectoryId) -> NodeId {
+pub fn replacement_id(damaged: NodeId, directory: DirectoryId) -> NodeId {
     let mut hash = Sha1::new();
     hash.update(damaged.0.to_be_bytes());
     hash.update(directory.0.to_be_bytes());

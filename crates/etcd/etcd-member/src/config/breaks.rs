@@ -30,7 +30,7 @@ pub struct Breaks {
 
 impl Breaks {
     /// The part that the host implements.
-    pub(crate) fn of_host(self) -> quorate_host::Breaks {
+    pub fn of_host(self) -> quorate_host::Breaks {
         let bug = match self.bug {
             Some(Bug::Host(bug)) => Some(bug),
             Some(_) | None => None,

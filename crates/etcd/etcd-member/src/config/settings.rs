@@ -354,6 +354,3 @@ pub struct CorruptionChecks {
     /// `--compact-hash-check-time`).
     pub compaction_interval: Duration,
 }
-
-/// The interval of [`LeaderTasks::tick`](crate::LeaderTasks::tick).
-pub const TICK: Duration = Duration::from_millis(200);

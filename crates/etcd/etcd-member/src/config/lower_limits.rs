@@ -42,7 +42,7 @@ pub struct LowerLimits {
 
 impl LowerLimits {
     /// Applies the limits of the node and its core.
-    pub(crate) fn lower_node(&self, config: &mut NodeConfig) {
+    pub fn lower_node(&self, config: &mut NodeConfig) {
         config.raft.append_entries_max = self.append_entries_max;
         config.raft.append_bytes_max = self.append_bytes_max;
         config.raft.inflight_appends_max = self.inflight_appends_max;
@@ -58,7 +58,7 @@ impl LowerLimits {
     }
 
     /// Applies the limits of watches.
-    pub(crate) fn lower_watches(&self, limits: &mut WatchLimits) {
+    pub fn lower_watches(&self, limits: &mut WatchLimits) {
         limits.ring_revisions_max = self.watch_revisions_max;
         limits.revision_events_max = self.watch_revisions_max;
         limits.pull_bytes_max = self.watch_pull_bytes_max;

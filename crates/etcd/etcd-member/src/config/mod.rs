@@ -16,6 +16,6 @@ pub use bugs::Bug;
 pub use disk::DiskSettings;
 pub use lower_limits::LowerLimits;
 pub use settings::{
-    AutoCompaction, BackupSchedule, CorruptionChecks, QUOTA_BYTES_DEFAULT, ServerConfig, TICK,
+    AutoCompaction, BackupSchedule, CorruptionChecks, QUOTA_BYTES_DEFAULT, ServerConfig,
     TikvSettings,
 };

@@ -1,0 +1,26 @@
+//! The parts of an etcd member that are the same in `quorate-etcd-server` (Raft) and in
+//! `quorate-etcd-bft-server`.
+//!
+//! | Module | Topic |
+//! |---|---|
+//! | `config` | [`ServerConfig`], the parsed settings |
+//! | `identity` | member and cluster ids, computed as etcd does |
+//! | `auto_compaction` | when old revisions are compacted |
+//! | `respondent` | the port for the console's questions |
+//!
+//! Left out: consensus, the key space, and the parsing of flags.
+
+mod auto_compaction;
+mod config;
+mod identity;
+mod respondent;
+
+pub use auto_compaction::AutoCompactor;
+#[cfg(feature = "mutants")]
+pub use config::Breaks;
+pub use config::{
+    AutoCompaction, BackupSchedule, Bug, CorruptionChecks, DiskSettings, LowerLimits,
+    QUOTA_BYTES_DEFAULT, ServerConfig, TikvSettings,
+};
+pub use identity::{InitialClusterError, identity, later_member_id, replacement_id, same_urls};
+pub use respondent::{Respond, Respondent};
