@@ -67,7 +67,7 @@ async fn hold(said: Vec<u8>, deaf: bool) {
 }
 
 /// A connection, and the task that serves it.
-fn connect(front: &Arc<Front<Handle>>) -> (DuplexStream, JoinHandle<()>) {
+fn connect(front: &Arc<Front>) -> (DuplexStream, JoinHandle<()>) {
     let (client, server) = duplex(PIPE_BYTES);
     (client, tokio::spawn(converse(Arc::clone(front), server)))
 }

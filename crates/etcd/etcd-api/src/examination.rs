@@ -1,4 +1,4 @@
-//! The health of a member in any mode of consensus: the findings that a [`Backend`] shows, the
+//! The health of a member in any mode of consensus: the findings that a backend shows, the
 //! report that the member serves, and its answers to peers.
 
 use std::time::UNIX_EPOCH;
@@ -13,7 +13,7 @@ use quorate_duties::{
 };
 use quorate_etcd_proto::etcdserverpb::{AlarmMember, AlarmType, Member};
 
-use crate::{backend::Backend, metrics::Metrics};
+use crate::{dyn_backend::DynBackend, metrics::Metrics};
 
 /// A peer's question for the [`ProcessHealth`], which is answered as JSON.
 pub const REPORT_QUESTION: &[u8] = b"\x01report";
@@ -26,7 +26,7 @@ pub fn wall_clock_ms() -> u64 {
 }
 
 /// The answer to one of the two questions; `None`: it is another.
-pub fn answer_peer(backend: &impl Backend, metrics: &Metrics, question: &[u8]) -> Option<Bytes> {
+pub fn answer_peer(backend: &impl DynBackend, metrics: &Metrics, question: &[u8]) -> Option<Bytes> {
     match question {
         CLOCK_QUESTION => Some(wall_clock_ms().to_be_bytes().to_vec().into()),
         REPORT_QUESTION => {
@@ -37,7 +37,7 @@ pub fn answer_peer(backend: &impl Backend, metrics: &Metrics, question: &[u8]) -
 }
 
 /// The report of a member's process.
-pub fn member_health(backend: &impl Backend, metrics: &Metrics) -> ProcessHealth {
+pub fn member_health(backend: &(impl DynBackend + ?Sized), metrics: &Metrics) -> ProcessHealth {
     let table = backend.reader().store_table().ok().flatten();
     let joined = table.iter().flat_map(|table| &table.stores).filter(|row| row.member == 0);
     ProcessHealth {
@@ -61,7 +61,7 @@ pub fn listed_members(members: &[Member]) -> Vec<ListedMember> {
 
 /// Examines the quorum, the peers, the alarms and the quota. `votes_needed` is `None` under Raft.
 pub fn examine_key_space(
-    backend: &impl Backend,
+    backend: &impl DynBackend,
     metrics: &Metrics,
     (quota_bytes, votes_needed): (u64, Option<usize>),
     report: &mut HealthReport,

@@ -2,6 +2,7 @@
 
 use std::{
     collections::VecDeque,
+    pin::pin,
     sync::{
         Arc,
         atomic::{AtomicU32, AtomicU64, Ordering::Relaxed},
@@ -25,6 +26,7 @@ use crate::{
     },
     auth::{AuthSettings, Authenticator, audit::Subject},
     backend::{Admitted, Backend, ServerError},
+    dyn_backend::DynBackend,
     errors::EtcdError,
     handle::{advice::AdviceService, freshness::Freshness, tikv_clients::TikvSide},
     http::{HttpAccess, Site},
@@ -124,8 +126,8 @@ impl Settings {
 
 /// One client's way to the server behind: it shares the server, the settings and the counters with all others, and has a
 /// number of its own, by which turns are given to clients.
-pub struct Front<B> {
-    pub(crate) backend: B,
+pub struct Front {
+    pub(crate) backend: Arc<dyn DynBackend>,
     pub(crate) settings: Arc<Settings>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) admission: Arc<Admission>,
@@ -152,7 +154,7 @@ pub struct Front<B> {
     pub(crate) is_for_probe: bool,
 }
 
-impl<B> std::fmt::Debug for Front<B> {
+impl std::fmt::Debug for Front {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Front").field("client", &self.client).finish_non_exhaustive()
     }
@@ -175,9 +177,13 @@ struct Numbers {
     streams: AtomicU32,
 }
 
-impl<B: Backend> Front<B> {
+impl Front {
     /// Puts a front door before `backend`.
-    pub fn new(backend: B, settings: Settings, metrics: Arc<Metrics>) -> Self {
+    pub fn new(backend: impl Backend, settings: Settings, metrics: Arc<Metrics>) -> Self {
+        Self::of_erased(Arc::new(backend), settings, metrics)
+    }
+
+    fn of_erased(backend: Arc<dyn DynBackend>, settings: Settings, metrics: Arc<Metrics>) -> Self {
         let lease_ids = AtomicU64::new(first_lease_id(backend.identity().member_id));
         let reporting = CallReporting {
             times_calls: settings.reporting.is_extensive,
@@ -230,7 +236,7 @@ impl<B: Backend> Front<B> {
     #[must_use]
     pub fn for_caller(&self, caller: Option<Caller>) -> Self {
         Self {
-            backend: self.backend.clone(),
+            backend: Arc::clone(&self.backend),
             settings: Arc::clone(&self.settings),
             metrics: Arc::clone(&self.metrics),
             admission: Arc::clone(&self.admission),
@@ -271,6 +277,10 @@ impl<B: Backend> Front<B> {
     /// # Errors
     /// Those of [`Backend::ready`].
     pub async fn ready(&self) -> Result<(), ServerError> {
+        // The common case needs no boxed future.
+        if self.backend.catching_up().is_none() {
+            return Ok(());
+        }
         self.backend.ready().await
     }
 
@@ -332,7 +342,7 @@ impl<B: Backend> Front<B> {
             self.admit(bytes, weighed.cost, weighed.heavy).await
         };
         let timer = self.metrics.time_request(command.name());
-        let answer = timer.end(self.backend.propose(&command, admit).await)?;
+        let answer = timer.end(self.backend.propose(&command, pin!(admit)).await)?;
         self.confirm(ticket).await?;
         if matches!(answer, Reply::Cut) {
             return Err(ServerError::AnswerTooLarge);

@@ -7,6 +7,7 @@
 //! - [`serve`]: the API as a service on the client port;
 //! - `grpc` and `http`: the dispatch of requests; [`json`]: messages as the gateway spells them;
 //! - [`handle`]: what each request does, message to message;
+//! - [`DynBackend`]: the backend as a trait object, so that the handlers are compiled once;
 //! - [`auth`]: the caller and its permissions;
 //! - `admission`: [`Limits`], long reads in slices, and [`open_views`] that a server can end;
 //! - [`sites`]: the port to the layer of sites, and consistency levels as metadata;
@@ -18,6 +19,7 @@ mod admission;
 pub mod auth;
 pub mod backend;
 mod bugs;
+mod dyn_backend;
 pub mod errors;
 pub mod examination;
 mod front;
@@ -36,6 +38,7 @@ pub use admission::{
     open_views,
 };
 pub use bugs::HandlerBug;
+pub use dyn_backend::DynBackend;
 pub use front::{Front, MESSAGE_OVERHEAD_BYTES, Settings};
 pub use grpc::in_process;
 pub use handle::tikv_clients::{SAFE_POINT_KEY, TikvSide};

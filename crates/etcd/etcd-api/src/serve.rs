@@ -1,6 +1,4 @@
 //! etcd's API as a [`Service`] of `quorate-rpc`, and the server that offers it.
-//!
-//! [`serve`] instantiates every handler for its backend, so a program should call it in one place.
 
 use std::{sync::Arc, time::Duration};
 
@@ -71,7 +69,11 @@ impl Default for ServeConfig {
 ///
 /// # Errors
 /// [`ServeError::Listen`] names the address that failed; nothing is left open then.
-pub fn serve<B: Backend>(backend: B, config: &ServeConfig) -> Result<Running, ServeError> {
+pub fn serve(backend: impl Backend, config: &ServeConfig) -> Result<Running, ServeError> {
+    listen(Front::new(backend, config.settings.clone(), Arc::clone(&config.metrics)), config)
+}
+
+fn listen(front: Front, config: &ServeConfig) -> Result<Running, ServeError> {
     let ServeConfig {
         listen,
         listen_http,
@@ -79,11 +81,9 @@ pub fn serve<B: Backend>(backend: B, config: &ServeConfig) -> Result<Running, Se
         threads,
         drain,
         tls,
-        settings,
-        metrics,
         mut services,
+        ..
     } = config.clone();
-    let front = Front::new(backend, settings, metrics);
     let transport = Arc::clone(&front.connection.transport);
     services.insert(0, Arc::new(front));
     let config = ListenConfig { listen, listen_http, listen_metrics, threads, drain, tls };
@@ -96,7 +96,7 @@ pub fn method_specs() -> Vec<MethodSpec> {
 }
 
 /// Serves one connection that came by no listener, on the caller's task, until its client leaves.
-pub async fn converse<B: Backend>(front: Arc<Front<B>>, stream: impl ClientSocket + 'static) {
+pub async fn converse(front: Arc<Front>, stream: impl ClientSocket + 'static) {
     let transport = Arc::clone(&front.connection.transport);
     match server::serve_connection(&transport, vec![front], Box::new(stream)) {
         Ok(served) => served.await,
@@ -104,7 +104,7 @@ pub async fn converse<B: Backend>(front: Arc<Front<B>>, stream: impl ClientSocke
     }
 }
 
-impl<B: Backend> Service for Front<B> {
+impl Service for Front {
     fn spec(&self) -> ServiceSpec {
         let limits = self.settings.service_limits();
         ServiceSpec { methods: Method::specs(), http_prefixes: vec![""], limits }

@@ -17,7 +17,7 @@ use quorate_tls::Tls;
 use tonic::{Code, Status};
 
 use crate::{
-    backend::{Backend, ServerError},
+    backend::{ServerError},
     front::Front,
     grpc::method::Method,
 };
@@ -154,7 +154,7 @@ impl From<ConsistencyError> for ServerError {
 
 const NO_LAYER: ServerError = ServerError::Unimplemented("this server has no sites");
 
-impl<B: Backend> Front<B> {
+impl Front {
     /// The layer, if it concerns this call.
     pub(crate) fn site_layer(&self) -> Result<Option<&Arc<dyn SiteLayer>>, ServerError> {
         match &self.settings.sites {
@@ -192,8 +192,8 @@ impl<B: Backend> Front<B> {
 }
 
 /// Answers an operator, who has the role `root`.
-pub(crate) async fn admin<B: Backend>(
-    front: &Front<B>,
+pub(crate) async fn admin(
+    front: &Front,
     request: AdminRequest,
 ) -> Result<AdminReply, ServerError> {
     match request.command.as_ref().and_then(|command| command.change.as_ref()) {

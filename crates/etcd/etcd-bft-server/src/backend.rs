@@ -36,8 +36,8 @@ use crate::{
 /// How often a member that has approved a change looks whether it has taken effect.
 const APPROVAL_POLL: Duration = Duration::from_millis(20);
 
-/// Serves etcd's API of the member behind `handle`. The function is not generic, so etcd's handlers
-/// are compiled here and not in callers.
+/// Serves etcd's API of the member behind `handle`. The function is not generic, so the backend is
+/// compiled here and not in callers.
 ///
 /// # Errors
 /// [`ServeError::Listen`] names the address that failed.

@@ -5,7 +5,7 @@ use quorate_etcd_api::serve::{Running, ServeConfig, ServeError, serve};
 use crate::handle::Handle;
 
 /// Serves etcd's API of the member behind `handle`, and [`ServeConfig::services`] on the same
-/// addresses. The function is not generic, so etcd's handlers are compiled here and not in callers.
+/// addresses. The function is not generic, so the backend is compiled here and not in callers.
 ///
 /// # Errors
 /// [`ServeError::Listen`] names the address that failed; nothing is left open then.

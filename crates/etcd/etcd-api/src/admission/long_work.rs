@@ -26,7 +26,7 @@ use quorate_etcd_proto::{
 use quorate_rpc::admission::{Acquire, Permit, QueueFull, yield_to_io};
 
 use crate::{
-    backend::{Backend, ServerError},
+    backend::{ServerError},
     front::Front,
 };
 
@@ -194,7 +194,7 @@ pub(crate) struct Roomy<T> {
     pub(crate) room: Option<Permit>,
 }
 
-impl<B: Backend> Front<B> {
+impl Front {
     /// What a slice may do.
     pub(crate) fn slice(&self) -> Budget {
         Budget::new(self.settings.limits.slice_steps)
@@ -325,9 +325,9 @@ pub(crate) struct Turns {
 
 impl Turns {
     /// Waits for a turn. It is to be passed on after the slice.
-    pub(crate) fn poll<B: Backend>(
+    pub(crate) fn poll(
         &mut self,
-        front: &Front<B>,
+        front: &Front,
         cx: &mut Context<'_>,
     ) -> Poll<Turn> {
         if std::mem::take(&mut self.rests) {

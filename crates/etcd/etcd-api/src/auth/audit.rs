@@ -23,8 +23,8 @@ pub(crate) struct Audit {
 pub(crate) type Subject = OnceLock<String>;
 
 /// A call that is told when it ends, also when its client has gone: what it proposed may be carried out all the same.
-pub(crate) struct Audited<B> {
-    front: Arc<Front<B>>,
+pub(crate) struct Audited {
+    front: Arc<Front>,
     method: Method,
     error: Option<Status>,
 }
@@ -36,15 +36,15 @@ impl Method {
     }
 }
 
-impl<B> Front<B> {
+impl Front {
     /// Says what this call is about to do.
     pub(crate) fn audit(&self, subject: std::fmt::Arguments<'_>) {
         self.subject.get_or_init(|| cut(&subject.to_string()));
     }
 }
 
-impl<B> Audited<B> {
-    pub(crate) fn begin(front: &Arc<Front<B>>, method: Method) -> Self {
+impl Audited {
+    pub(crate) fn begin(front: &Arc<Front>, method: Method) -> Self {
         let error = Some(Status::cancelled("the client has gone; the outcome is unknown"));
         Self { front: Arc::clone(front), method, error }
     }
@@ -54,7 +54,7 @@ impl<B> Audited<B> {
     }
 }
 
-impl<B> Drop for Audited<B> {
+impl Drop for Audited {
     fn drop(&mut self) {
         let method = tracing::field::debug(self.method);
         let user = self.front.caller.as_ref().map(|caller| cut(&caller.user));

@@ -10,7 +10,7 @@ use quorate_etcd_kv::{
 
 use super::{policy::MethodPolicy, tokens};
 use crate::{
-    backend::{Backend, ServerError},
+    backend::{ServerError},
     front::Front,
     grpc::method::Method,
 };
@@ -35,7 +35,7 @@ impl Credentials {
     }
 }
 
-impl<B: Backend> Front<B> {
+impl Front {
     /// The same for one call, with its caller.
     pub(crate) async fn for_call(&self, method: Method, credentials: Option<Credentials>) -> Self {
         let mut front = self.for_caller(None);
@@ -81,7 +81,7 @@ impl<B: Backend> Front<B> {
     }
 
     /// Requires the role `root` now, for work that this member does alone. See
-    /// [`Backend::confirm_root`].
+    /// [`Backend::confirm_root`](crate::backend::Backend::confirm_root).
     pub(crate) async fn confirm_root(&self) -> Result<(), ServerError> {
         self.backend.confirm_root(self.caller.as_ref()).await?;
         self.check_token()

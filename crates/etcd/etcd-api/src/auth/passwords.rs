@@ -18,7 +18,7 @@ use super::{
     recent::{Digest, Recent},
 };
 use crate::{
-    backend::{Backend, ServerError},
+    backend::{ServerError},
     front::Front,
 };
 
@@ -56,8 +56,8 @@ impl Passwords {
 }
 
 /// What is stored for a new password. A client may bring a hash instead, in Base64.
-pub(crate) async fn hash<B: Backend>(
-    front: &Front<B>,
+pub(crate) async fn hash(
+    front: &Front,
     password: String,
     brought: &str,
 ) -> Result<Bytes, ServerError> {
@@ -80,8 +80,8 @@ pub(crate) async fn hash<B: Backend>(
 }
 
 /// Whether a password fits a hash. Without a hash it does not, and saying so takes as long: the time tells nobody which users exist.
-pub(crate) async fn fits<B: Backend>(
-    front: &Front<B>,
+pub(crate) async fn fits(
+    front: &Front,
     user: &str,
     password: Zeroizing<Vec<u8>>,
     hash: Option<Bytes>,
@@ -116,8 +116,8 @@ pub(crate) fn significant(password: String) -> Zeroizing<Vec<u8>> {
 }
 
 /// The turn lasts as long as the work, also when its client has gone.
-async fn aside<B: Backend, T: Send + 'static>(
-    front: &Front<B>,
+async fn aside<T: Send + 'static>(
+    front: &Front,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, ServerError> {
     let turn = front.admission.passwords.acquire(front.client, 1)?.await;

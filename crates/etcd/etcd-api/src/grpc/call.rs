@@ -27,7 +27,7 @@ use crate::{
     HandlerBug,
     admission::long_work::Roomy,
     auth::{audit::Audited, gate::Credentials},
-    backend::{Backend, ServerError},
+    backend::{ServerError},
     errors::EtcdError,
     front::Front,
     handle::{
@@ -42,8 +42,8 @@ use crate::{
 };
 
 /// Answers a call that came by no socket: one of the gateway or of the simulator.
-pub(crate) async fn serve<B: Backend>(
-    front: Arc<Front<B>>,
+pub(crate) async fn serve(
+    front: Arc<Front>,
     request: Request<RequestBody>,
     common_name: Option<Arc<str>>,
 ) -> Response<ReplyBody> {
@@ -65,8 +65,8 @@ pub(crate) async fn serve<B: Backend>(
 
 /// Reads a call's metadata and makes its handler. `common_name` is the user of a call that has no
 /// token. `is_direct`: a gRPC client made it, and not the gateway, which serves browsers too.
-pub(crate) fn start<B: Backend>(
-    mut front: Arc<Front<B>>,
+pub(crate) fn start(
+    mut front: Arc<Front>,
     mut call: GrpcCall,
     common_name: Option<Arc<str>>,
     is_direct: bool,
@@ -100,8 +100,8 @@ pub(crate) fn start<B: Backend>(
 }
 
 /// Waits until the member serves, finds the caller, and runs the method.
-async fn answer<B: Backend>(
-    front: Arc<Front<B>>,
+async fn answer(
+    front: Arc<Front>,
     method: Method,
     needs_leader: bool,
     is_direct: bool,
@@ -148,8 +148,8 @@ async fn answer<B: Backend>(
 }
 
 /// A call whose message is not read yet.
-struct EtcdCall<'c, 't, B> {
-    front: Arc<Front<B>>,
+struct EtcdCall<'c, 't> {
+    front: Arc<Front>,
     method: Method,
     needs_leader: bool,
     is_direct: bool,
@@ -157,7 +157,7 @@ struct EtcdCall<'c, 't, B> {
     timed: Option<&'c mut TimedRequest<'t>>,
 }
 
-impl<B: Backend> EtcdCall<'_, '_, B> {
+impl EtcdCall<'_, '_> {
     /// The hot methods first; the others share one boxed future, so that they do not make every call's larger.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the next function has the other methods")]
     async fn run(self) -> Result<CallReply, Status> {
@@ -383,13 +383,13 @@ impl<B: Backend> EtcdCall<'_, '_, B> {
     }
 
     /// A guard over the leader, if the call asked for one.
-    fn guard(&self) -> Option<LeaderGuard<B>> {
+    fn guard(&self) -> Option<LeaderGuard> {
         self.needs_leader.then(|| LeaderGuard::new(&self.front))
     }
 }
 
-async fn safe_point<B: Backend>(
-    front: &Front<B>,
+async fn safe_point(
+    front: &Front,
     is_direct: bool,
     request: pb::RangeRequest,
 ) -> Result<CallReply, Status> {
@@ -403,8 +403,8 @@ fn done<M: Message + 'static>(answer: &M) -> CallReply {
 }
 
 /// The same, of one that may be large.
-fn done_roomy<B: Backend, M: Message + 'static>(
-    front: &Front<B>,
+fn done_roomy<M: Message + 'static>(
+    front: &Front,
     Roomy { answer, room }: Roomy<M>,
 ) -> CallReply {
     roomy(front, framed(&answer), room)
@@ -417,7 +417,7 @@ fn framed<M: Message + 'static>(message: &M) -> Segments {
 }
 
 /// The encoded answer to a unary call, which may be large.
-fn roomy<B: Backend>(front: &Front<B>, message: Segments, room: Option<Permit>) -> CallReply {
+fn roomy(front: &Front, message: Segments, room: Option<Permit>) -> CallReply {
     match room {
         Some(room) => reply::large(message, room, front.stall_policy()),
         None => CallReply::framed(message),

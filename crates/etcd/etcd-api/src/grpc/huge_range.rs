@@ -23,7 +23,7 @@ use tonic::Status;
 use super::segments::PushEtcd;
 use crate::{
     admission::long_work::{Rest, Turns},
-    backend::{Backend, ServerError},
+    backend::{ServerError},
     front::Front,
     handle::stall::StallGuard,
 };
@@ -32,8 +32,8 @@ use crate::{
 const MESSAGE_BYTES_MAX: usize = i32::MAX as usize;
 
 /// The answer that begins with the pairs in `made`.
-pub(super) fn reply<B: Backend>(
-    front: &Arc<Front<B>>,
+pub(super) fn reply(
+    front: &Arc<Front>,
     mut made: Segments,
     rest: Rest,
     end: &RangeResponse,
@@ -58,8 +58,8 @@ pub(super) fn reply<B: Backend>(
     Ok(CallReply::pieces(StallGuard::with_view(pieces, front.stall_policy(), view)))
 }
 
-struct Pieces<B> {
-    front: Arc<Front<B>>,
+struct Pieces {
+    front: Arc<Front>,
     made: Segments,
     /// `None` once all is made.
     range: Option<LongRange>,
@@ -68,7 +68,7 @@ struct Pieces<B> {
     _room: Option<Permit>,
 }
 
-impl<B: Backend> Stream for Pieces<B> {
+impl Stream for Pieces {
     type Item = Result<Bytes, ServerError>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {

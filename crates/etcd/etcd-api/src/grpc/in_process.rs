@@ -15,14 +15,14 @@ use tokio_stream::{Stream, StreamExt};
 pub use tonic::{Code, Status};
 
 use super::call::serve;
-use crate::{backend::Backend, front::Front};
+use crate::{front::Front};
 
 /// Calls the method at `path` as a new client, whose verified certificate has `common_name`.
 ///
 /// # Errors
 /// The status with which the call is refused.
-pub async fn call<B: Backend, M: Message>(
-    front: &Front<B>,
+pub async fn call<M: Message>(
+    front: &Front,
     path: &str,
     common_name: Option<&str>,
     requests: impl Stream<Item = M> + Send + Unpin + 'static,

@@ -17,7 +17,7 @@ use http::HeaderMap;
 use tokio::time::{Instant, Sleep};
 use tonic::Status;
 
-use crate::{backend::Backend, errors::EtcdError, front::Front};
+use crate::{errors::EtcdError, front::Front};
 
 /// How many election timeouts a stream lives without a leader.
 const LEADERLESS_ELECTIONS_MAX: u32 = 3;
@@ -29,15 +29,15 @@ pub(crate) fn is_required(metadata: &HeaderMap) -> bool {
 
 /// Watches over a stream that asked for a leader.
 #[derive(Debug)]
-pub(crate) struct LeaderGuard<B> {
-    front: Arc<Front<B>>,
+pub(crate) struct LeaderGuard {
+    front: Arc<Front>,
     interval: Duration,
     timer: Pin<Box<Sleep>>,
 }
 
-impl<B: Backend> LeaderGuard<B> {
+impl LeaderGuard {
     /// A guard that looks once in each election timeout.
-    pub(crate) fn new(front: &Arc<Front<B>>) -> Self {
+    pub(crate) fn new(front: &Arc<Front>) -> Self {
         let interval = front.settings.election_timeout;
         let timer = Box::pin(tokio::time::sleep(interval));
         Self { front: Arc::clone(front), interval, timer }

@@ -19,7 +19,7 @@ use tonic::{Code, Status};
 use super::{leader::LeaderGuard, method::Method, segments::PushEtcd};
 use crate::{
     admission::long_work::Paced,
-    backend::{Backend, ServerError},
+    backend::{ServerError},
     front::Front,
     handle::stall::{StallGuard, StallPolicy},
 };
@@ -51,14 +51,13 @@ impl Stream for LargePieces {
 
 /// Streams `messages` as the reply to a call of `method`; with a guard it ends when the leader is
 /// lost.
-pub(super) fn stream<B, S, M, E>(
-    front: &Arc<Front<B>>,
+pub(super) fn stream<S, M, E>(
+    front: &Arc<Front>,
     method: Method,
     messages: S,
-    leader: Option<LeaderGuard<B>>,
+    leader: Option<LeaderGuard>,
 ) -> CallReply
 where
-    B: Backend,
     S: Stream<Item = Result<M, E>> + Paced + Send + Unpin + 'static,
     M: Message + 'static,
     E: Into<Status>,
@@ -66,16 +65,15 @@ where
     CallReply::source(Source { front: Arc::clone(front), method, messages, leader })
 }
 
-struct Source<B, S> {
-    front: Arc<Front<B>>,
+struct Source<S> {
+    front: Arc<Front>,
     method: Method,
     messages: S,
-    leader: Option<LeaderGuard<B>>,
+    leader: Option<LeaderGuard>,
 }
 
-impl<B, S, M, E> ReplySource for Source<B, S>
+impl<S, M, E> ReplySource for Source<S>
 where
-    B: Backend,
     S: Stream<Item = Result<M, E>> + Paced + Send + Unpin + 'static,
     M: Message + 'static,
     E: Into<Status>,

@@ -17,8 +17,8 @@ use crate::front::Front;
 
 /// Begins to time a call. Streams and calls that wait for other clients have no latency to speak
 /// of, and are left out.
-pub(super) fn begin<'a, B>(
-    front: &'a Front<B>,
+pub(super) fn begin<'a>(
+    front: &'a Front,
     method: Method,
     spec: &MethodSpec,
 ) -> Option<TimedRequest<'a>> {

@@ -23,7 +23,7 @@ enum Refusal {
 }
 
 /// What the lists of this encoded transaction take once it is decoded.
-pub(super) fn decoded_bytes<B>(front: &Front<B>, txn: &[u8]) -> Result<usize, Status> {
+pub(super) fn decoded_bytes(front: &Front, txn: &[u8]) -> Result<usize, Status> {
     let most = OPERATIONS_MAX.max(front.settings.max_txn_ops.saturating_mul(3));
     let mut left = most;
     match count(txn, front.settings.limits.txn_depth_max.min(TXN_DEPTH_MAX), &mut left) {

@@ -10,7 +10,7 @@ use tonic::Status;
 use crate::{
     SiteAnswer,
     auth::gate::Credentials,
-    backend::{Backend, ServerError},
+    backend::{ServerError},
     examination::{REPORT_QUESTION, member_health},
     front::Front,
     grpc::method::Method,
@@ -26,8 +26,8 @@ pub trait AdviceService: Debug + Send + Sync {
 ///
 /// Health needs no leader. A member that is catching up cannot tell who is a user, so it gives
 /// only the codes, which `/metrics` tells anybody.
-pub(crate) async fn read<B: Backend>(
-    front: &Front<B>,
+pub(crate) async fn read(
+    front: &Front,
     credentials: Option<Credentials>,
     needs_leader: bool,
     request: AdviceRequest,
@@ -39,14 +39,14 @@ pub(crate) async fn read<B: Backend>(
     let is_health = request.call == HEALTH_CALL;
     let cannot_check = is_health && front.backend.catching_up().is_some();
     if is_own && (cannot_check || request.call == HEALTH_CODES_CALL) {
-        return health_response(&member_health(&front.backend, &front.metrics).codes_only());
+        return health_response(&member_health(&*front.backend, &front.metrics).codes_only());
     }
     front.ready().await?;
     let front = &front.for_call(Method::AdviceRead, credentials).await;
     front.enter(Method::AdviceRead).await?;
     let response = match (is_health, is_own) {
         (false, _) => ask(front, request, false).await,
-        (true, true) => health_response(&member_health(&front.backend, &front.metrics)),
+        (true, true) => health_response(&member_health(&*front.backend, &front.metrics)),
         (true, false) => relay(front, request.member).await,
     };
     front.check_user()?;
@@ -63,7 +63,7 @@ pub fn health_response(health: &ProcessHealth) -> Result<AdviceResponse, Status>
 }
 
 /// Asks a peer, whose client URLs the caller may not reach.
-async fn relay<B: Backend>(front: &Front<B>, member: u64) -> Result<AdviceResponse, Status> {
+async fn relay(front: &Front, member: u64) -> Result<AdviceResponse, Status> {
     let peers = front.metrics.peers();
     if !peers.iter().any(|(id, peer)| *id == member && peer.active.get() > 0) {
         return Err(Status::unavailable("there is no connection to this member"));
@@ -82,8 +82,8 @@ async fn relay<B: Backend>(front: &Front<B>, member: u64) -> Result<AdviceRespon
 ///
 /// # Errors
 /// The caller lacks the role `root`, there is no adviser, or it refuses.
-pub async fn change<B: Backend>(
-    front: &Front<B>,
+pub async fn change(
+    front: &Front,
     request: AdviceRequest,
 ) -> Result<AdviceResponse, Status> {
     front.audit(format_args!("advice {:.300}", request.call));
@@ -91,8 +91,8 @@ pub async fn change<B: Backend>(
     ask(front, request, true).await
 }
 
-async fn ask<B: Backend>(
-    front: &Front<B>,
+async fn ask(
+    front: &Front,
     request: AdviceRequest,
     may_change: bool,
 ) -> Result<AdviceResponse, Status> {

@@ -6,7 +6,7 @@ use quorate_etcd_proto::{authpb::User, etcdserverpb as pb};
 
 use crate::{
     auth::{passwords, random, tokens},
-    backend::{Backend, ServerError},
+    backend::{ServerError},
     front::Front,
 };
 
@@ -17,8 +17,8 @@ pub type Changed = pb::AuthEnableResponse;
 ///
 /// # Errors
 /// Those of a proposal.
-pub async fn change<B: Backend>(
-    front: &Front<B>,
+pub async fn change(
+    front: &Front,
     change: AuthChange,
 ) -> Result<Changed, ServerError> {
     front.audit(format_args!("{change:?}"));
@@ -27,8 +27,8 @@ pub async fn change<B: Backend>(
 }
 
 /// The change that adds a user, with its password hashed.
-pub(crate) async fn new_user<B: Backend>(
-    front: &Front<B>,
+pub(crate) async fn new_user(
+    front: &Front,
     request: pb::AuthUserAddRequest,
 ) -> Result<AuthChange, ServerError> {
     let options = request.options.unwrap_or_default();
@@ -42,8 +42,8 @@ pub(crate) async fn new_user<B: Backend>(
 }
 
 /// The change that gives a user another password. As in etcd, nobody can log in after an empty one.
-pub(crate) async fn new_password<B: Backend>(
-    front: &Front<B>,
+pub(crate) async fn new_password(
+    front: &Front,
     request: pb::AuthUserChangePasswordRequest,
 ) -> Result<AuthChange, ServerError> {
     let password = if request.password.is_empty() && request.hashed_password.is_empty() {
@@ -62,8 +62,8 @@ pub(crate) async fn new_password<B: Backend>(
 ///
 /// # Errors
 /// The password does not fit; too many wait to have theirs checked; those of a read.
-pub async fn authenticate<B: Backend>(
-    front: &Front<B>,
+pub async fn authenticate(
+    front: &Front,
     request: pb::AuthenticateRequest,
 ) -> Result<pb::AuthenticateResponse, ServerError> {
     let password = passwords::significant(request.password);
@@ -92,8 +92,8 @@ pub async fn authenticate<B: Backend>(
 const UNKNOWN_NAME_CHARS_MAX: usize = 64;
 
 /// The hash of a user's password if there is such a user, and as of which revision.
-fn stored_hash<B: Backend>(
-    front: &Front<B>,
+fn stored_hash(
+    front: &Front,
     name: &str,
 ) -> Result<(Option<Bytes>, u64), AuthError> {
     let reader = front.backend.reader();
@@ -108,8 +108,8 @@ fn stored_hash<B: Backend>(
 }
 
 /// Whether authentication is on.
-pub(crate) async fn status<B: Backend>(
-    front: &Front<B>,
+pub(crate) async fn status(
+    front: &Front,
     _: pb::AuthStatusRequest,
 ) -> Result<pb::AuthStatusResponse, ServerError> {
     front.settle(false).await?;
@@ -119,8 +119,8 @@ pub(crate) async fn status<B: Backend>(
 }
 
 /// A user's roles.
-pub(crate) async fn user<B: Backend>(
-    front: &Front<B>,
+pub(crate) async fn user(
+    front: &Front,
     request: pb::AuthUserGetRequest,
 ) -> Result<pb::AuthUserGetResponse, ServerError> {
     front.settle(false).await?;
@@ -130,8 +130,8 @@ pub(crate) async fn user<B: Backend>(
 }
 
 /// A role's permissions.
-pub(crate) async fn role<B: Backend>(
-    front: &Front<B>,
+pub(crate) async fn role(
+    front: &Front,
     request: pb::AuthRoleGetRequest,
 ) -> Result<pb::AuthRoleGetResponse, ServerError> {
     front.settle(false).await?;
@@ -141,8 +141,8 @@ pub(crate) async fn role<B: Backend>(
 }
 
 /// The names of all users.
-pub(crate) async fn users<B: Backend>(
-    front: &Front<B>,
+pub(crate) async fn users(
+    front: &Front,
     _: pb::AuthUserListRequest,
 ) -> Result<pb::AuthUserListResponse, ServerError> {
     front.settle(false).await?;
@@ -151,8 +151,8 @@ pub(crate) async fn users<B: Backend>(
 }
 
 /// The names of all roles.
-pub(crate) async fn roles<B: Backend>(
-    front: &Front<B>,
+pub(crate) async fn roles(
+    front: &Front,
     _: pb::AuthRoleListRequest,
 ) -> Result<pb::AuthRoleListResponse, ServerError> {
     front.settle(false).await?;

@@ -9,7 +9,7 @@ use quorate_etcd_proto::etcdserverpb::{
 };
 
 use crate::{
-    backend::{Backend, MembersChange, MembersError, ServerError},
+    backend::{MembersChange, MembersError, ServerError},
     errors::status_of,
     front::Front,
     metrics::Counter,
@@ -25,8 +25,8 @@ const REGIONS_SUBSYSTEM: &str = "regions";
 ///
 /// # Errors
 /// Those of a read barrier, for a linearizable list.
-pub async fn member_list<B: Backend>(
-    front: &Front<B>,
+pub async fn member_list(
+    front: &Front,
     request: MemberListRequest,
 ) -> Result<MemberListResponse, ServerError> {
     if request.linearizable {
@@ -39,9 +39,9 @@ pub async fn member_list<B: Backend>(
 /// Adds one, and tells it.
 ///
 /// # Errors
-/// Those of [`Backend::change_members_for`].
-pub async fn member_add<B: Backend>(
-    front: &Front<B>,
+/// Those of [`Backend::change_members_for`](crate::backend::Backend::change_members_for).
+pub async fn member_add(
+    front: &Front,
     request: MemberAddRequest,
 ) -> Result<MemberAddResponse, ServerError> {
     let MemberAddRequest { peer_ur_ls: peer_urls, is_learner, is_witness } = request;
@@ -55,17 +55,17 @@ pub async fn member_add<B: Backend>(
 /// Removes one for good.
 ///
 /// # Errors
-/// [`ServerError::StoreNeeded`], and those of [`Backend::change_members_for`].
-pub async fn member_remove<B: Backend>(
-    front: &Front<B>,
+/// [`ServerError::StoreNeeded`], and those of [`Backend::change_members_for`](crate::backend::Backend::change_members_for).
+pub async fn member_remove(
+    front: &Front,
     request: MemberRemoveRequest,
 ) -> Result<MemberRemoveResponse, ServerError> {
     member_remove_as(front, request, false).await
 }
 
 /// The same. With `is_forced`, only etcd's own group can refuse it.
-pub(crate) async fn member_remove_as<B: Backend>(
-    front: &Front<B>,
+pub(crate) async fn member_remove_as(
+    front: &Front,
     request: MemberRemoveRequest,
     is_forced: bool,
 ) -> Result<MemberRemoveResponse, ServerError> {
@@ -153,9 +153,9 @@ pub fn check_member_loss(
 /// Notes where one is found from now on.
 ///
 /// # Errors
-/// Those of [`Backend::change_members_for`].
-pub async fn member_update<B: Backend>(
-    front: &Front<B>,
+/// Those of [`Backend::change_members_for`](crate::backend::Backend::change_members_for).
+pub async fn member_update(
+    front: &Front,
     request: MemberUpdateRequest,
 ) -> Result<MemberUpdateResponse, ServerError> {
     let MemberUpdateRequest { id, peer_ur_ls: peer_urls } = request;
@@ -166,9 +166,9 @@ pub async fn member_update<B: Backend>(
 /// Gives a learner a vote.
 ///
 /// # Errors
-/// Those of [`Backend::change_members_for`].
-pub async fn member_promote<B: Backend>(
-    front: &Front<B>,
+/// Those of [`Backend::change_members_for`](crate::backend::Backend::change_members_for).
+pub async fn member_promote(
+    front: &Front,
     request: MemberPromoteRequest,
 ) -> Result<MemberPromoteResponse, ServerError> {
     let failed = |error: &ServerError| {
@@ -181,8 +181,8 @@ pub async fn member_promote<B: Backend>(
 }
 
 /// Changes the members: the id of the one that it is about, and all of them afterwards.
-async fn change<B: Backend>(
-    front: &Front<B>,
+async fn change(
+    front: &Front,
     change: MembersChange,
 ) -> Result<(u64, Vec<Member>), ServerError> {
     front.ready().await?;
@@ -196,8 +196,8 @@ async fn change<B: Backend>(
     make(front, change, Vec::new()).await
 }
 
-async fn make<B: Backend>(
-    front: &Front<B>,
+async fn make(
+    front: &Front,
     change: MembersChange,
     relies_on: Vec<u64>,
 ) -> Result<(u64, Vec<Member>), ServerError> {
@@ -232,7 +232,7 @@ fn words(change: &MembersChange) -> String {
     }
 }
 
-fn header<B: Backend>(front: &Front<B>) -> ResponseHeader {
+fn header(front: &Front) -> ResponseHeader {
     ResponseHeader { revision: 0, ..front.header() }
 }
 

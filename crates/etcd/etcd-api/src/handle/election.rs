@@ -23,7 +23,7 @@ use super::{
 };
 use crate::{
     admission::long_work::Paced,
-    backend::{Backend, ServerError},
+    backend::{ServerError},
     front::Front,
 };
 
@@ -31,8 +31,8 @@ use crate::{
 ///
 /// # Errors
 /// Those of a transaction and of a watch; [`ServerError::SessionExpired`] when the lease ended while it waited.
-pub async fn campaign<B: Backend>(
-    front: &Arc<Front<B>>,
+pub async fn campaign(
+    front: &Arc<Front>,
     request: CampaignRequest,
 ) -> Result<CampaignResponse, ServerError> {
     let CampaignRequest { name, lease, value } = request;
@@ -48,16 +48,16 @@ pub async fn campaign<B: Backend>(
 ///
 /// # Errors
 /// Those of a transaction; [`ServerError::NotElected`].
-pub async fn proclaim<B: Backend>(
-    front: &Front<B>,
+pub async fn proclaim(
+    front: &Front,
     request: ProclaimRequest,
 ) -> Result<ProclaimResponse, ServerError> {
     let key = request.leader.ok_or(ServerError::NoLeaderKey)?;
     Ok(ProclaimResponse { header: say(front, &key, request.value).await? })
 }
 
-async fn say<B: Backend>(
-    front: &Front<B>,
+async fn say(
+    front: &Front,
     own: &LeaderKey,
     value: Bytes,
 ) -> Result<Option<ResponseHeader>, ServerError> {
@@ -76,8 +76,8 @@ async fn say<B: Backend>(
 ///
 /// # Errors
 /// Those of a range; [`ServerError::NobodyElected`].
-pub async fn leader<B: Backend>(
-    front: &Front<B>,
+pub async fn leader(
+    front: &Front,
     request: LeaderRequest,
 ) -> Result<LeaderResponse, ServerError> {
     let found = Line::new(&request.name).first(front).await?;
@@ -89,8 +89,8 @@ pub async fn leader<B: Backend>(
 ///
 /// # Errors
 /// Those of a transaction.
-pub async fn resign<B: Backend>(
-    front: &Front<B>,
+pub async fn resign(
+    front: &Front,
     request: ResignRequest,
 ) -> Result<ResignResponse, ServerError> {
     let LeaderKey { key, rev, .. } = request.leader.ok_or(ServerError::NoLeaderKey)?;
@@ -98,37 +98,37 @@ pub async fn resign<B: Backend>(
 }
 
 /// Who leads now, and whoever does from then on, with what they say. Not all of that: a client that is slow sees the latest.
-pub fn observe<B: Backend>(front: &Arc<Front<B>>, request: &LeaderRequest) -> ObservedLeaders<B> {
+pub fn observe(front: &Arc<Front>, request: &LeaderRequest) -> ObservedLeaders {
     let line = Line::new(&request.name);
     let (front, seen) = (Arc::clone(front), None);
     ObservedLeaders { next: Box::pin(next(front, line, seen)) }
 }
 
 /// Those who lead, one after the other.
-pub struct ObservedLeaders<B: Backend> {
-    next: Pin<Box<dyn Future<Output = Result<Seen<B>, ServerError>> + Send>>,
+pub struct ObservedLeaders {
+    next: Pin<Box<dyn Future<Output = Result<Seen, ServerError>> + Send>>,
 }
 
-impl<B: Backend> std::fmt::Debug for ObservedLeaders<B> {
+impl std::fmt::Debug for ObservedLeaders {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("ObservedLeaders").finish_non_exhaustive()
     }
 }
 
 /// What was seen last, with what is needed to see more.
-struct Seen<B: Backend> {
-    front: Arc<Front<B>>,
+struct Seen {
+    front: Arc<Front>,
     line: Line,
     header: Option<ResponseHeader>,
     pair: KeyValue,
 }
 
 /// Waits until the leader, or what it says, is another one than what was seen.
-async fn next<B: Backend>(
-    front: Arc<Front<B>>,
+async fn next(
+    front: Arc<Front>,
     line: Line,
     seen: Option<KeyValue>,
-) -> Result<Seen<B>, ServerError> {
+) -> Result<Seen, ServerError> {
     loop {
         let found = line.first(&front).await?;
         let header = found.header;
@@ -157,9 +157,9 @@ async fn next<B: Backend>(
     }
 }
 
-impl<B: Backend> Paced for ObservedLeaders<B> {}
+impl Paced for ObservedLeaders {}
 
-impl<B: Backend> Stream for ObservedLeaders<B> {
+impl Stream for ObservedLeaders {
     type Item = Result<LeaderResponse, ServerError>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {

@@ -7,6 +7,7 @@
 
 use std::{
     pin::Pin,
+    sync::Arc,
     task::{Context, Poll, ready},
     time::Duration,
 };
@@ -19,8 +20,9 @@ use tokio::time::{Instant, Sleep, sleep};
 use tokio_stream::Stream;
 
 use crate::{
+    dyn_backend::DynBackend,
     admission::long_work::Paced,
-    backend::{Backend, ServerError},
+    backend::{ServerError},
     front::Front,
 };
 
@@ -28,31 +30,31 @@ use crate::{
 const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Whether a service serves; `None` for one that is not known.
-pub fn check<B: Backend>(
-    front: &Front<B>,
+pub fn check(
+    front: &Front,
     request: &HealthCheckRequest,
 ) -> Option<HealthCheckResponse> {
-    request.service.is_empty().then(|| of_server(&front.backend))
+    request.service.is_empty().then(|| of_server(&*front.backend))
 }
 
 /// All services that [`check`] knows.
-pub fn list<B: Backend>(front: &Front<B>, _: &HealthListRequest) -> HealthListResponse {
-    HealthListResponse { statuses: [(String::new(), of_server(&front.backend))].into() }
+pub fn list(front: &Front, _: &HealthListRequest) -> HealthListResponse {
+    HealthListResponse { statuses: [(String::new(), of_server(&*front.backend))].into() }
 }
 
 /// Tells whether a service serves, now and when the member has caught up.
-pub fn watch<B: Backend>(front: &Front<B>, request: &HealthCheckRequest) -> HealthChanges<B> {
+pub fn watch(front: &Front, request: &HealthCheckRequest) -> HealthChanges {
     let unknown = HealthCheckResponse { status: ServingStatus::ServiceUnknown.into() };
     let first = check(front, request).unwrap_or(unknown);
     let changes = first.status() == ServingStatus::NotServing;
     HealthChanges {
-        backend: Box::new(front.backend.clone()),
+        backend: Arc::clone(&front.backend),
         first: Some(first),
         timer: changes.then(|| Box::pin(sleep(CATCH_UP_POLL_INTERVAL))),
     }
 }
 
-fn of_server(backend: &impl Backend) -> HealthCheckResponse {
+fn of_server(backend: &dyn DynBackend) -> HealthCheckResponse {
     let serves = backend.catching_up().is_none();
     let status = if serves { ServingStatus::Serving } else { ServingStatus::NotServing };
     HealthCheckResponse { status: status.into() }
@@ -60,17 +62,16 @@ fn of_server(backend: &impl Backend) -> HealthCheckResponse {
 
 /// The status, its one possible change, then silence until the client leaves.
 #[derive(Debug)]
-pub struct HealthChanges<B> {
-    /// Boxed, so that the stream is `Unpin`.
-    backend: Box<B>,
+pub struct HealthChanges {
+    backend: Arc<dyn DynBackend>,
     first: Option<HealthCheckResponse>,
     /// Runs while the last status sent is `NOT_SERVING`.
     timer: Option<Pin<Box<Sleep>>>,
 }
 
-impl<B> Paced for HealthChanges<B> {}
+impl Paced for HealthChanges {}
 
-impl<B: Backend> Stream for HealthChanges<B> {
+impl Stream for HealthChanges {
     type Item = Result<HealthCheckResponse, ServerError>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {

@@ -7,7 +7,7 @@ use quorate_etcd_proto::inspect::{
 };
 
 use crate::{
-    backend::{Backend, ServerError},
+    backend::{ServerError},
     front::Front,
     metrics::{Gauge, PeerMetrics},
 };
@@ -15,9 +15,9 @@ use crate::{
 /// Tells what the member's core knows at one moment. Answers without a leader, too.
 ///
 /// # Errors
-/// Those of [`Backend::raft`] and [`Backend::raft_of_witness`].
-pub async fn raft<B: Backend>(
-    front: &Front<B>,
+/// Those of [`Backend::raft`](crate::backend::Backend::raft) and [`Backend::raft_of_witness`](crate::backend::Backend::raft_of_witness).
+pub async fn raft(
+    front: &Front,
     request: RaftRequest,
 ) -> Result<RaftResponse, ServerError> {
     let picture = match request.witness {
@@ -29,7 +29,7 @@ pub async fn raft<B: Backend>(
 }
 
 /// Tells what this member sees of the ways to the others, as of its last look.
-pub fn network<B: Backend>(front: &Front<B>, _: NetworkRequest) -> NetworkResponse {
+pub fn network(front: &Front, _: NetworkRequest) -> NetworkResponse {
     let whole = |gauge: &Gauge| u64::try_from(gauge.get()).unwrap_or(0);
     let link = |(peer, seen): (u64, Arc<PeerMetrics>)| PeerLink {
         peer,

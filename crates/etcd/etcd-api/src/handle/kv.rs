@@ -14,7 +14,7 @@ use quorate_sites::SiteSpan;
 
 use crate::{
     admission::long_work::{Pairs, RangeInto, RangeParts, Roomy},
-    backend::{Backend, ServerError},
+    backend::{ServerError},
     front::{Front, proposed, proposed_with_room},
     metrics::success,
 };
@@ -24,8 +24,8 @@ use crate::{
 /// # Errors
 /// Those of [`check::range`], of a read barrier and of the read; [`ServerError::TooManyRequests`] when too many long reads
 /// wait.
-pub async fn range<B: Backend>(
-    front: &Front<B>,
+pub async fn range(
+    front: &Front,
     request: RangeRequest,
 ) -> Result<RangeResponse, ServerError> {
     let RangeParts { end, pairs: kvs, .. } = range_into(front, request, usize::MAX).await?.answer;
@@ -33,8 +33,8 @@ pub async fn range<B: Backend>(
 }
 
 /// The same, with the pairs put where they are wanted as they come.
-pub(crate) async fn range_into<B: Backend, P: Pairs>(
-    front: &Front<B>,
+pub(crate) async fn range_into<P: Pairs>(
+    front: &Front,
     request: RangeRequest,
     kept_bytes_max: usize,
 ) -> Result<Roomy<RangeParts<P>>, ServerError> {
@@ -61,8 +61,8 @@ pub(crate) async fn range_into<B: Backend, P: Pairs>(
 ///
 /// # Errors
 /// Those of [`check::put`] and of a proposal.
-pub async fn put<B: Backend>(
-    front: &Front<B>,
+pub async fn put(
+    front: &Front,
     request: PutRequest,
 ) -> Result<PutResponse, ServerError> {
     check::put(&request)?;
@@ -73,16 +73,16 @@ pub async fn put<B: Backend>(
 ///
 /// # Errors
 /// Those of [`check::delete_range`] and of a proposal.
-pub async fn delete_range<B: Backend>(
-    front: &Front<B>,
+pub async fn delete_range(
+    front: &Front,
     request: DeleteRangeRequest,
 ) -> Result<DeleteRangeResponse, ServerError> {
     Ok(delete_range_with_room(front, request).await?.answer)
 }
 
 /// The same, with the room that a large answer takes.
-pub(crate) async fn delete_range_with_room<B: Backend>(
-    front: &Front<B>,
+pub(crate) async fn delete_range_with_room(
+    front: &Front,
     request: DeleteRangeRequest,
 ) -> Result<Roomy<DeleteRangeResponse>, ServerError> {
     check::delete_range(&request)?;
@@ -93,16 +93,16 @@ pub(crate) async fn delete_range_with_room<B: Backend>(
 ///
 /// # Errors
 /// Those of [`check::txn`], of a read barrier and read, or of a proposal.
-pub async fn txn<B: Backend>(
-    front: &Front<B>,
+pub async fn txn(
+    front: &Front,
     request: TxnRequest,
 ) -> Result<TxnResponse, ServerError> {
     Ok(txn_with_room(front, request).await?.answer)
 }
 
 /// The same, with the room that a large answer takes.
-pub(crate) async fn txn_with_room<B: Backend>(
-    front: &Front<B>,
+pub(crate) async fn txn_with_room(
+    front: &Front,
     request: TxnRequest,
 ) -> Result<Roomy<TxnResponse>, ServerError> {
     check::txn(&request, front.settings.max_txn_ops)?;
@@ -124,8 +124,8 @@ pub(crate) async fn txn_with_room<B: Backend>(
 ///
 /// # Errors
 /// Those of a proposal.
-pub async fn compact<B: Backend>(
-    front: &Front<B>,
+pub async fn compact(
+    front: &Front,
     request: CompactionRequest,
 ) -> Result<CompactionResponse, ServerError> {
     front.audit(format_args!("compact {}", request.revision));

@@ -24,7 +24,7 @@ use tokio_stream::Stream;
 
 use crate::{
     admission::long_work::{Listing, Paced, Roomy},
-    backend::{Backend, ServerError},
+    backend::{ServerError},
     front::{Front, proposed},
 };
 
@@ -38,8 +38,8 @@ const LEASES_UNCHECKED_MAX: usize = 256;
 ///
 /// # Errors
 /// Those of [`check::lease_grant`] and of a proposal; [`ServerError::TooManyLeases`].
-pub async fn grant<B: Backend>(
-    front: &Front<B>,
+pub async fn grant(
+    front: &Front,
     mut request: LeaseGrantRequest,
 ) -> Result<LeaseGrantResponse, ServerError> {
     check::lease_grant(&request)?;
@@ -56,7 +56,7 @@ pub async fn grant<B: Backend>(
 }
 
 /// Refuses one more lease where the cluster, or this connection, has all that it may. Grants that are on their way do not count yet.
-fn check_lease_count<B: Backend>(front: &Front<B>) -> Result<(), ServerError> {
+fn check_lease_count(front: &Front) -> Result<(), ServerError> {
     let limits = &front.settings.limits;
     let mut own = front.leases.lock();
     let looks = match own.len() {
@@ -84,8 +84,8 @@ fn check_lease_count<B: Backend>(front: &Front<B>) -> Result<(), ServerError> {
 ///
 /// # Errors
 /// Those of a proposal.
-pub async fn revoke<B: Backend>(
-    front: &Front<B>,
+pub async fn revoke(
+    front: &Front,
     request: LeaseRevokeRequest,
 ) -> Result<LeaseRevokeResponse, ServerError> {
     Ok(proposed!(front, LeaseRevoke, request))
@@ -96,9 +96,9 @@ pub async fn revoke<B: Backend>(
 /// The header is taken before the renewal, so that its revision is never one at which a lease was already revoked.
 ///
 /// # Errors
-/// Those of [`Backend::leases_renew`].
-pub async fn keep_alive<B: Backend>(
-    front: &Front<B>,
+/// Those of [`Backend::leases_renew`](crate::backend::Backend::leases_renew).
+pub async fn keep_alive(
+    front: &Front,
     ids: Vec<i64>,
 ) -> Result<Vec<LeaseKeepAliveResponse>, ServerError> {
     front.permit(|access| may_renew(access, &ids)).await?;
@@ -121,17 +121,17 @@ fn may_renew(access: Access<'_>, ids: &[i64]) -> Result<(), ReadError> {
 /// Tells how long a lease still has; -1 if there is none.
 ///
 /// # Errors
-/// Those of [`Backend::lease_time_to_live`].
-pub async fn time_to_live<B: Backend>(
-    front: &Front<B>,
+/// Those of [`Backend::lease_time_to_live`](crate::backend::Backend::lease_time_to_live).
+pub async fn time_to_live(
+    front: &Front,
     request: LeaseTimeToLiveRequest,
 ) -> Result<LeaseTimeToLiveResponse, ServerError> {
     Ok(time_to_live_with_room(front, request).await?.answer)
 }
 
 /// The same, with the room that many keys take. They are read from this member's state.
-pub(crate) async fn time_to_live_with_room<B: Backend>(
-    front: &Front<B>,
+pub(crate) async fn time_to_live_with_room(
+    front: &Front,
     request: LeaseTimeToLiveRequest,
 ) -> Result<Roomy<LeaseTimeToLiveResponse>, ServerError> {
     let id = request.id;
@@ -168,8 +168,8 @@ pub(crate) async fn time_to_live_with_room<B: Backend>(
 ///
 /// # Errors
 /// Those of a read barrier and of the read.
-pub(crate) async fn leases<B: Backend>(
-    front: &Front<B>,
+pub(crate) async fn leases(
+    front: &Front,
     _: LeaseLeasesRequest,
 ) -> Result<Roomy<LeaseLeasesResponse>, ServerError> {
     front.settle(false).await?;
@@ -198,8 +198,8 @@ type Renewals =
 
 /// Answers a client's renewals in their order. What waits is renewed together: a client with many leases asks for all of
 /// them at once, and each confirmation of leadership takes a round trip.
-pub struct KeepAlives<B, R, E> {
-    front: Arc<Front<B>>,
+pub struct KeepAlives<R, E> {
+    front: Arc<Front>,
     requests: R,
     renewals: Option<Renewals>,
     /// Requests that were read, from one on that may be refused: those before it are renewed first.
@@ -211,9 +211,9 @@ pub struct KeepAlives<B, R, E> {
     end: Option<Result<(), E>>,
 }
 
-impl<B: Backend, R, E> KeepAlives<B, R, E> {
+impl<R, E> KeepAlives<R, E> {
     /// A stream of answers to `requests`; it ends with them.
-    pub fn new(front: &Arc<Front<B>>, requests: R) -> Self {
+    pub fn new(front: &Arc<Front>, requests: R) -> Self {
         let answers = VecDeque::new();
         Self {
             front: Arc::clone(front),
@@ -227,7 +227,7 @@ impl<B: Backend, R, E> KeepAlives<B, R, E> {
     }
 }
 
-impl<B, R, E> std::fmt::Debug for KeepAlives<B, R, E> {
+impl<R, E> std::fmt::Debug for KeepAlives<R, E> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("KeepAlives")
             .field("renewing", &self.renewals.is_some())
@@ -236,7 +236,7 @@ impl<B, R, E> std::fmt::Debug for KeepAlives<B, R, E> {
     }
 }
 
-impl<B, R, E> KeepAlives<B, R, E>
+impl<R, E> KeepAlives<R, E>
 where
     R: Stream<Item = Result<LeaseKeepAliveRequest, E>> + Unpin,
 {
@@ -259,11 +259,10 @@ where
 }
 
 /// What it waits for is nobody else's.
-impl<B: Backend, R, E> Paced for KeepAlives<B, R, E> {}
+impl<R, E> Paced for KeepAlives<R, E> {}
 
-impl<B, R, E> Stream for KeepAlives<B, R, E>
+impl<R, E> Stream for KeepAlives<R, E>
 where
-    B: Backend,
     R: Stream<Item = Result<LeaseKeepAliveRequest, E>> + Unpin,
     E: From<ServerError> + Unpin,
 {

@@ -25,7 +25,7 @@ use tokio_stream::{Once, Stream};
 
 use super::{kv, lease, watch::WatchSession};
 use crate::{
-    backend::{Backend, ServerError},
+    backend::{ServerError},
     front::Front,
 };
 
@@ -66,9 +66,9 @@ impl Line {
 
     /// Takes the last place for a lease, or the one that it has: whoever stood there before has it no more, and takes nothing away when it
     /// gives up. If the call ends while the write is under way, a task removes the key afterwards.
-    pub(super) async fn join<B: Backend>(
+    pub(super) async fn join(
         &self,
-        front: &Arc<Front<B>>,
+        front: &Arc<Front>,
         lease: i64,
         value: Bytes,
     ) -> Result<Place, ServerError> {
@@ -81,9 +81,9 @@ impl Line {
         place
     }
 
-    async fn write_key<B: Backend>(
+    async fn write_key(
         &self,
-        front: &Front<B>,
+        front: &Front,
         lease: i64,
         value: Bytes,
     ) -> Result<Place, ServerError> {
@@ -107,9 +107,9 @@ impl Line {
     /// # Errors
     /// Its lease has ended meanwhile, or another call with the same lease has taken it over; this member has lost the others, who may go on
     /// with the line.
-    pub(super) async fn wait<B: Backend>(
+    pub(super) async fn wait(
         &self,
-        front: &Arc<Front<B>>,
+        front: &Arc<Front>,
         place: Place,
     ) -> Result<Held, ServerError> {
         let Place { key, revision, written } = place;
@@ -134,9 +134,9 @@ impl Line {
     }
 
     /// Who stands right before whoever came at `revision`, and as of when.
-    async fn last_before<B: Backend>(
+    async fn last_before(
         &self,
-        front: &Front<B>,
+        front: &Front,
         revision: i64,
     ) -> Result<Option<(Bytes, i64)>, ServerError> {
         let before =
@@ -147,15 +147,15 @@ impl Line {
     }
 
     /// Whose turn it is.
-    pub(super) async fn first<B: Backend>(
+    pub(super) async fn first(
         &self,
-        front: &Front<B>,
+        front: &Front,
     ) -> Result<RangeResponse, ServerError> {
         kv::range(front, self.one(SortOrder::Ascend)).await
     }
 
     /// What happens in it from a revision on.
-    pub(super) fn events<B: Backend>(&self, front: &Arc<Front<B>>, from: i64) -> Events<B> {
+    pub(super) fn events(&self, front: &Arc<Front>, from: i64) -> Events {
         Events::of(front, self.prefix.clone(), self.end(), from)
     }
 
@@ -179,8 +179,8 @@ impl Line {
 }
 
 /// The lease that was asked for; a new one for 0.
-pub(super) async fn lease_or_new<B: Backend>(
-    front: &Front<B>,
+pub(super) async fn lease_or_new(
+    front: &Front,
     lease: i64,
 ) -> Result<i64, ServerError> {
     if lease != 0 {
@@ -215,13 +215,13 @@ fn first_pair(answer: &TxnResponse) -> Option<KeyValue> {
 }
 
 /// Events of keys, one after the other.
-pub(super) struct Events<B: Backend> {
-    session: WatchSession<B, Once<Result<WatchRequest, ServerError>>>,
+pub(super) struct Events {
+    session: WatchSession<Once<Result<WatchRequest, ServerError>>>,
     waiting: std::vec::IntoIter<Event>,
 }
 
-impl<B: Backend> Events<B> {
-    fn of(front: &Arc<Front<B>>, key: Bytes, range_end: Bytes, start_revision: i64) -> Self {
+impl Events {
+    fn of(front: &Arc<Front>, key: Bytes, range_end: Bytes, start_revision: i64) -> Self {
         let create =
             WatchCreateRequest { key, range_end, start_revision, ..WatchCreateRequest::default() };
         let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
@@ -247,9 +247,9 @@ impl<B: Backend> Events<B> {
 }
 
 /// The next event, for as long as this member is not cut off from the others for long: they may know it already.
-async fn next_with_leader<B: Backend>(
-    front: &Front<B>,
-    events: &mut Events<B>,
+async fn next_with_leader(
+    front: &Front,
+    events: &mut Events,
 ) -> Result<Event, ServerError> {
     loop {
         if let Ok(next) = timeout(LEADER_LOOK_INTERVAL, events.next()).await {
@@ -266,14 +266,14 @@ type KeyWrite = Pin<Box<dyn Future<Output = Result<Place, ServerError>> + Send>>
 
 /// The write of a waiter's key. A proposal can't be withdrawn, so when the call is dropped, as at its
 /// deadline, a task awaits the write and gives the place up.
-struct Joining<'a, B: Backend> {
-    front: &'a Arc<Front<B>>,
+struct Joining<'a> {
+    front: &'a Arc<Front>,
     line: &'a Line,
     /// `None` once it has ended.
     write: Option<KeyWrite>,
 }
 
-impl<B: Backend> Drop for Joining<'_, B> {
+impl Drop for Joining<'_> {
     fn drop(&mut self) {
         let Some(write) = self.write.take() else { return };
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
@@ -292,15 +292,15 @@ impl<B: Backend> Drop for Joining<'_, B> {
 
 /// Gives a place up unless it is kept: whoever stood there may have left, and the others shall not wait for its lease. Whoever has taken the
 /// place over meanwhile has written it anew, and keeps it.
-struct Leaving<B: Backend> {
-    front: Arc<Front<B>>,
+struct Leaving {
+    front: Arc<Front>,
     key: Bytes,
     /// Zero: it is kept.
     written: i64,
 }
 
-impl<B: Backend> Leaving<B> {
-    fn new(front: &Arc<Front<B>>, key: &Bytes, written: i64) -> Self {
+impl Leaving {
+    fn new(front: &Arc<Front>, key: &Bytes, written: i64) -> Self {
         Self { front: Arc::clone(front), key: key.clone(), written }
     }
 
@@ -309,7 +309,7 @@ impl<B: Backend> Leaving<B> {
     }
 }
 
-impl<B: Backend> Drop for Leaving<B> {
+impl Drop for Leaving {
     fn drop(&mut self) {
         // Without a runtime the lease has to end it.
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
@@ -330,16 +330,16 @@ impl<B: Backend> Drop for Leaving<B> {
 }
 
 /// Gives up the place that was taken at `revision`, if it is still there.
-pub(super) async fn leave<B: Backend>(
-    front: &Front<B>,
+pub(super) async fn leave(
+    front: &Front,
     key: &Bytes,
     revision: i64,
 ) -> Result<Option<ResponseHeader>, ServerError> {
     delete_if(front, key.clone(), created_at(key, revision)).await
 }
 
-async fn delete_if<B: Backend>(
-    front: &Front<B>,
+async fn delete_if(
+    front: &Front,
     key: Bytes,
     condition: Compare,
 ) -> Result<Option<ResponseHeader>, ServerError> {

@@ -13,7 +13,7 @@ use super::{
     line::{self, Line},
 };
 use crate::{
-    backend::{Backend, ServerError},
+    backend::{ServerError},
     front::Front,
 };
 
@@ -21,8 +21,8 @@ use crate::{
 ///
 /// # Errors
 /// Those of a transaction and of a watch; [`ServerError::SessionExpired`] when the lease ended while it waited.
-pub async fn lock<B: Backend>(
-    front: &Arc<Front<B>>,
+pub async fn lock(
+    front: &Arc<Front>,
     request: LockRequest,
 ) -> Result<LockResponse, ServerError> {
     let lease = line::lease_or_new(front, request.lease).await?;
@@ -36,8 +36,8 @@ pub async fn lock<B: Backend>(
 ///
 /// # Errors
 /// Those of a deletion.
-pub async fn unlock<B: Backend>(
-    front: &Front<B>,
+pub async fn unlock(
+    front: &Front,
     request: UnlockRequest,
 ) -> Result<UnlockResponse, ServerError> {
     let delete = DeleteRangeRequest { key: request.key, ..DeleteRangeRequest::default() };

@@ -11,7 +11,7 @@ use quorate_etcd_proto::etcdserverpb::{
 use tonic::Status;
 
 use crate::{
-    backend::{Backend, ServerError},
+    backend::{ServerError},
     errors::EtcdError,
     front::{Front, proposed},
 };
@@ -24,8 +24,8 @@ const ALARMS_MAX: usize = 1_000;
 ///
 /// # Errors
 /// [`ServerError::Internal`] when the alarms can't be read.
-pub fn status<B: Backend>(
-    front: &Front<B>,
+pub fn status(
+    front: &Front,
     _: StatusRequest,
 ) -> Result<StatusResponse, ServerError> {
     let status = front.backend.status();
@@ -59,8 +59,8 @@ pub fn status<B: Backend>(
 ///
 /// # Errors
 /// Those of a proposal; [`ServerError::TooManyAlarms`].
-pub async fn alarm<B: Backend>(
-    front: &Front<B>,
+pub async fn alarm(
+    front: &Front,
     request: AlarmRequest,
 ) -> Result<AlarmResponse, ServerError> {
     if request.action() != AlarmAction::Get {
@@ -82,9 +82,9 @@ pub async fn alarm<B: Backend>(
 /// Gives the free space in this member's file back to the system. As in etcd the answer has no header.
 ///
 /// # Errors
-/// Those of [`Backend::defragment`].
-pub async fn defragment<B: Backend>(
-    front: &Front<B>,
+/// Those of [`Backend::defragment`](crate::backend::Backend::defragment).
+pub async fn defragment(
+    front: &Front,
     _: DefragmentRequest,
 ) -> Result<DefragmentResponse, ServerError> {
     front.backend.defragment_idle().await;
@@ -97,8 +97,8 @@ pub async fn defragment<B: Backend>(
 ///
 /// # Errors
 /// For all but cancelling.
-pub fn downgrade<B: Backend>(
-    front: &Front<B>,
+pub fn downgrade(
+    front: &Front,
     request: &DowngradeRequest,
 ) -> Result<DowngradeResponse, Status> {
     match DowngradeAction::try_from(request.action) {
@@ -127,9 +127,9 @@ fn refused_target(version: &str) -> EtcdError {
 /// Hands leadership to the member that is named. As in etcd only the leader does it, and the answer has no header.
 ///
 /// # Errors
-/// Those of [`Backend::move_leader_for`].
-pub async fn move_leader<B: Backend>(
-    front: &Front<B>,
+/// Those of [`Backend::move_leader_for`](crate::backend::Backend::move_leader_for).
+pub async fn move_leader(
+    front: &Front,
     request: MoveLeaderRequest,
 ) -> Result<MoveLeaderResponse, ServerError> {
     front.audit(format_args!("move-leader {:x}", request.target_id));
@@ -146,8 +146,8 @@ pub async fn move_leader<B: Backend>(
 ///
 /// # Errors
 /// [`ServerError::Internal`] when the state can't be read; [`ServerError::TooManyRequests`] when too many wait.
-pub async fn hash<B: Backend>(
-    front: &Front<B>,
+pub async fn hash(
+    front: &Front,
     _: HashRequest,
 ) -> Result<HashResponse, ServerError> {
     let _open = front.admission.hashes.acquire(front.client, 1)?.await;
@@ -166,8 +166,8 @@ pub async fn hash<B: Backend>(
 ///
 /// # Errors
 /// Those of [`Reader::hash_kv`](quorate_etcd_kv::Reader::hash_kv), and as [`hash`].
-pub async fn hash_kv<B: Backend>(
-    front: &Front<B>,
+pub async fn hash_kv(
+    front: &Front,
     request: HashKvRequest,
 ) -> Result<HashKvResponse, ServerError> {
     let _open = front.admission.hashes.acquire(front.client, 1)?.await;

@@ -20,7 +20,7 @@ use tokio_stream::Stream;
 use super::stall::StallGuard;
 use crate::{
     admission::long_work::{Paced, Turns},
-    backend::{Backend, ServerError},
+    backend::{ServerError},
     front::Front,
 };
 
@@ -31,10 +31,10 @@ const CHUNK_BYTES: usize = 256 * 1024;
 ///
 /// # Errors
 /// Those of [`check::range_stream`], of a read barrier and of the read; [`ServerError::TooManyRequests`] when too many wait.
-pub async fn range_stream<B: Backend>(
-    front: &Arc<Front<B>>,
+pub async fn range_stream(
+    front: &Arc<Front>,
     request: RangeRequest,
-) -> Result<StallGuard<RangeChunks<B>>, ServerError> {
+) -> Result<StallGuard<RangeChunks>, ServerError> {
     refuse_unsupported(&request)?;
     let open = front.admission.range_streams.acquire(front.client, 1)?.await;
     let wanted = |access: Access<'_>| access.keys(Right::Read, &request.key, &request.range_end);
@@ -69,8 +69,8 @@ fn refuse_unsupported(request: &RangeRequest) -> Result<(), ServerError> {
 
 /// The pieces of one range, read as the client takes them.
 #[derive(Debug)]
-pub struct RangeChunks<B> {
-    front: Arc<Front<B>>,
+pub struct RangeChunks {
+    front: Arc<Front>,
     pieces: RangeStream,
     /// The key and range end, which the caller must be permitted to read at each piece.
     keys: (Bytes, Bytes),
@@ -80,13 +80,13 @@ pub struct RangeChunks<B> {
     _open: Permit,
 }
 
-impl<B> Paced for RangeChunks<B> {
+impl Paced for RangeChunks {
     fn sending(&mut self) {
         self.turns.leave();
     }
 }
 
-impl<B: Backend> Stream for RangeChunks<B> {
+impl Stream for RangeChunks {
     type Item = Result<RangeStreamResponse, ServerError>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {

@@ -24,7 +24,7 @@ use super::stall::StallGuard;
 use crate::{
     HandlerBug,
     admission::long_work::{Paced, Turns},
-    backend::{Backend, ServerError, SnapshotStream},
+    backend::{ServerError, SnapshotStream},
     front::Front,
 };
 
@@ -37,12 +37,12 @@ type Item = Result<SnapshotResponse, ServerError>;
 /// The stream ends if its caller loses the role `root`.
 ///
 /// # Errors
-/// Those of a read barrier and of [`Backend::snapshot`]; the caller is refused;
+/// Those of a read barrier and of [`Backend::snapshot`](crate::backend::Backend::snapshot); the caller is refused;
 /// [`ServerError::TooManyRequests`] when too many wait.
-pub async fn snapshot<B: Backend>(
-    front: &Arc<Front<B>>,
+pub async fn snapshot(
+    front: &Arc<Front>,
     _: SnapshotRequest,
-) -> Result<StallGuard<SnapshotPieces<B>>, ServerError> {
+) -> Result<StallGuard<SnapshotPieces>, ServerError> {
     let open = front.admission.snapshots.acquire(front.client, 1)?.await;
     if !front.backend.makes(HandlerBug::BackupUnconfirmed) {
         front.backend.read_barrier().await?;
@@ -68,20 +68,20 @@ pub async fn snapshot<B: Backend>(
 
 /// The pieces of a snapshot, read as the client takes them.
 #[derive(Debug)]
-pub struct SnapshotPieces<B> {
-    front: Arc<Front<B>>,
+pub struct SnapshotPieces {
+    front: Arc<Front>,
     cutter: Cutter,
     turns: Turns,
     _open: Permit,
 }
 
-impl<B> Paced for SnapshotPieces<B> {
+impl Paced for SnapshotPieces {
     fn sending(&mut self) {
         self.turns.leave();
     }
 }
 
-impl<B: Backend> Stream for SnapshotPieces<B> {
+impl Stream for SnapshotPieces {
     type Item = Item;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Item>> {

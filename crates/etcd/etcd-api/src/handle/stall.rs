@@ -44,7 +44,7 @@ pub(crate) struct StallPolicy {
     taken_bytes: Arc<AtomicU64>,
 }
 
-impl<B> Front<B> {
+impl Front {
     pub(crate) fn stall_policy(&self) -> StallPolicy {
         StallPolicy {
             stall_max: self.settings.limits.stall_max,

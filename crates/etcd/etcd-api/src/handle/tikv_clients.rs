@@ -16,7 +16,7 @@ use quorate_rpc::{ClientInfo, metrics::MetricsPage};
 
 use super::kv;
 use crate::{
-    backend::{Backend, ServerError},
+    backend::{ServerError},
     front::Front,
 };
 
@@ -36,13 +36,13 @@ pub trait TikvSide: fmt::Debug + Send + Sync {
 }
 
 /// The front for one of the two calls, if this gRPC client may use TiKV's API.
-pub(crate) fn exempt<B: Backend>(front: &Front<B>) -> Option<Front<B>> {
+pub(crate) fn exempt(front: &Front) -> Option<Front> {
     let is_admitted = front.settings.tikv.as_ref()?.admits(&front.connection.info);
     is_admitted.then(|| front.for_caller(Some(Caller::certified(ROOT))))
 }
 
 /// Whether `request` asks for the present safe point and for nothing else.
-pub(crate) fn reads_safe_point<B>(front: &Front<B>, request: &RangeRequest) -> bool {
+pub(crate) fn reads_safe_point(front: &Front, request: &RangeRequest) -> bool {
     front.settings.tikv.is_some()
         && request.key == SAFE_POINT_KEY
         && request.range_end.is_empty()
@@ -51,8 +51,8 @@ pub(crate) fn reads_safe_point<B>(front: &Front<B>, request: &RangeRequest) -> b
 
 /// Answers such a request with the stored key, or with placement's safe point if that is later.
 /// The safe point is never written to the key space, so it makes no revisions.
-pub(crate) async fn read_safe_point<B: Backend>(
-    front: &Front<B>,
+pub(crate) async fn read_safe_point(
+    front: &Front,
     request: RangeRequest,
 ) -> Result<RangeResponse, ServerError> {
     let is_plain = !request.keys_only && !request.count_only;

@@ -3,7 +3,7 @@
 use quorate_etcd_proto::inspect::{UpgradeFinalizeRequest, UpgradeResponse, UpgradeStatusRequest};
 
 use crate::{
-    backend::{Backend, ServerError},
+    backend::{ServerError},
     front::Front,
 };
 
@@ -11,8 +11,8 @@ use crate::{
 ///
 /// # Errors
 /// The state can't be read.
-pub async fn status<B: Backend>(
-    front: &Front<B>,
+pub async fn status(
+    front: &Front,
     _: UpgradeStatusRequest,
 ) -> Result<UpgradeResponse, ServerError> {
     let members = front.backend.builds().await;
@@ -24,9 +24,9 @@ pub async fn status<B: Backend>(
 /// Raises the feature level.
 ///
 /// # Errors
-/// Those of [`Backend::raise_level`].
-pub async fn finalize<B: Backend>(
-    front: &Front<B>,
+/// Those of [`Backend::raise_level`](crate::backend::Backend::raise_level).
+pub async fn finalize(
+    front: &Front,
     request: UpgradeFinalizeRequest,
 ) -> Result<UpgradeResponse, ServerError> {
     front.audit(format_args!("feature level {}", request.feature_level));

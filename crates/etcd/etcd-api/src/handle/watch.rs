@@ -32,7 +32,7 @@ use tokio_stream::Stream;
 use crate::{
     HandlerBug,
     admission::long_work::{Paced, Turns},
-    backend::{Backend, ServerError},
+    backend::{ServerError},
     errors::status_of,
     front::Front,
     watches::WakeSlot,
@@ -60,8 +60,8 @@ struct WatchedBytes {
 }
 
 /// One client's watch stream.
-pub struct WatchSession<B: Backend, R> {
-    front: Arc<Front<B>>,
+pub struct WatchSession<R> {
+    front: Arc<Front>,
     requests: R,
     requests_open: bool,
     /// Taken only by `drop`.
@@ -91,9 +91,9 @@ pub struct WatchSession<B: Backend, R> {
     pair_charges: Vec<Charge>,
 }
 
-impl<B: Backend, R> WatchSession<B, R> {
+impl<R> WatchSession<R> {
     /// Opens a stream that takes `requests`.
-    pub fn new(front: &Arc<Front<B>>, requests: R) -> Self {
+    pub fn new(front: &Arc<Front>, requests: R) -> Self {
         let watches = front.backend.watches();
         let (stream, slot) = watches.open();
         let share = watches.shares().open(front.client);
@@ -120,16 +120,16 @@ impl<B: Backend, R> WatchSession<B, R> {
     }
 
     /// The same stream for a transport: the events of large revisions stay encoded.
-    pub(crate) fn into_messages(self) -> WatchMessages<B, R> {
+    pub(crate) fn into_messages(self) -> WatchMessages<R> {
         WatchMessages(self)
     }
 }
 
 /// See [`WatchSession::into_messages`].
-pub(crate) struct WatchMessages<B: Backend, R>(WatchSession<B, R>);
+pub(crate) struct WatchMessages<R>(WatchSession<R>);
 
 /// Why the caller may not watch this, in the words that Go has for a status: clients compare them.
-fn refusal<B: Backend>(front: &Front<B>, create: &WatchCreateRequest) -> Option<String> {
+fn refusal(front: &Front, create: &WatchCreateRequest) -> Option<String> {
     let key: &[u8] = if create.key.is_empty() { &[0] } else { &create.key };
     let error = front.permitted(|access| access.keys(Right::Read, key, &create.range_end)).err()?;
     let status = status_of(&error.into());
@@ -137,8 +137,8 @@ fn refusal<B: Backend>(front: &Front<B>, create: &WatchCreateRequest) -> Option<
 }
 
 /// A token that has only expired ends no watch.
-fn still_permitted<B>(
-    front: &Front<B>,
+fn still_permitted(
+    front: &Front,
     reader: &Reader,
     stream: &WatchStream,
 ) -> Result<(), ReadError> {
@@ -176,7 +176,7 @@ fn spread(interval: Duration, stream_number: u32) -> Duration {
     interval + interval * (stream_number % 16) / 160
 }
 
-impl<B: Backend, R> Drop for WatchSession<B, R> {
+impl<R> Drop for WatchSession<R> {
     fn drop(&mut self) {
         let watches = self.front.backend.watches();
         watches.shares().hold(&self.share, self.held_bytes, 0);
@@ -189,15 +189,14 @@ impl<B: Backend, R> Drop for WatchSession<B, R> {
     }
 }
 
-impl<B: Backend, R> std::fmt::Debug for WatchSession<B, R> {
+impl<R> std::fmt::Debug for WatchSession<R> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("WatchSession").field("ready", &self.ready.len()).finish_non_exhaustive()
     }
 }
 
-impl<B, R, E> WatchSession<B, R>
+impl<R, E> WatchSession<R>
 where
-    B: Backend,
     R: Stream<Item = Result<WatchRequest, E>> + Unpin,
     E: From<ServerError>,
 {
@@ -331,21 +330,20 @@ where
     }
 }
 
-impl<B: Backend, R> Paced for WatchMessages<B, R> {
+impl<R> Paced for WatchMessages<R> {
     fn sending(&mut self) {
         self.0.sending();
     }
 }
 
-impl<B: Backend, R> Paced for WatchSession<B, R> {
+impl<R> Paced for WatchSession<R> {
     fn sending(&mut self) {
         self.turns.leave();
     }
 }
 
-impl<B, R, E> Stream for WatchSession<B, R>
+impl<R, E> Stream for WatchSession<R>
 where
-    B: Backend,
     R: Stream<Item = Result<WatchRequest, E>> + Unpin,
     E: From<ServerError>,
 {
@@ -356,9 +354,8 @@ where
     }
 }
 
-impl<B, R, E> Stream for WatchMessages<B, R>
+impl<R, E> Stream for WatchMessages<R>
 where
-    B: Backend,
     R: Stream<Item = Result<WatchRequest, E>> + Unpin,
     E: From<ServerError>,
 {
@@ -369,9 +366,8 @@ where
     }
 }
 
-impl<B, R, E> WatchSession<B, R>
+impl<R, E> WatchSession<R>
 where
-    B: Backend,
     R: Stream<Item = Result<WatchRequest, E>> + Unpin,
     E: From<ServerError>,
 {

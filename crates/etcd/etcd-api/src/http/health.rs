@@ -6,14 +6,14 @@ use quorate_rpc::ReplyBody;
 
 use super::{NOSNIFF, TEXT, answer, query::Query};
 use crate::{
-    backend::{Backend, ServerError},
+    backend::{ServerError},
     errors::status_of,
     front::Front,
     handle::kv,
 };
 
 /// Catching up first, then alarms, the leader, then what the member says of itself, then a read. `exclude=NAME` ignores an alarm; `serializable=true` asks only this member.
-pub(super) async fn health<B: Backend>(front: &Front<B>, query: &Query<'_>) -> Response<ReplyBody> {
+pub(super) async fn health(front: &Front, query: &Query<'_>) -> Response<ReplyBody> {
     match fault(front, query).await {
         None => {
             front.metrics.health_successes.increment();
@@ -31,7 +31,7 @@ pub(super) async fn health<B: Backend>(front: &Front<B>, query: &Query<'_>) -> R
 }
 
 /// Why clients should go elsewhere.
-async fn fault<B: Backend>(front: &Front<B>, query: &Query<'_>) -> Option<String> {
+async fn fault(front: &Front, query: &Query<'_>) -> Option<String> {
     if let Some(reason) = front.backend.catching_up() {
         return Some(format!("CATCHING UP: {reason}"));
     }
@@ -56,15 +56,15 @@ async fn fault<B: Backend>(front: &Front<B>, query: &Query<'_>) -> Option<String
 }
 
 /// The kinds of the raised alarms.
-pub(super) fn alarms<B: Backend>(front: &Front<B>) -> Result<Vec<AlarmType>, ServerError> {
+pub(super) fn alarms(front: &Front) -> Result<Vec<AlarmType>, ServerError> {
     let alarms = front.backend.reader().alarms()?;
     let kind = |raw| AlarmType::try_from(raw).unwrap_or(AlarmType::None);
     Ok(alarms.into_iter().map(|alarm| kind(alarm.alarm)).collect())
 }
 
 /// Reads a key, to see that it can be done.
-pub(super) async fn read<B: Backend>(
-    front: &Front<B>,
+pub(super) async fn read(
+    front: &Front,
     serializable: bool,
 ) -> Result<(), ServerError> {
     let request = RangeRequest {

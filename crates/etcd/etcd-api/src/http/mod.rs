@@ -28,7 +28,7 @@ use tonic::Status;
 pub use self::access::HttpAccess;
 use self::query::Query;
 pub use self::site::{Site, SiteAnswer, SiteVisitor};
-use crate::{backend::Backend, front::Front, metrics};
+use crate::{front::Front, metrics};
 
 /// The content type of everything that is words.
 const TEXT: &str = "text/plain; charset=utf-8";
@@ -45,8 +45,8 @@ const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8; escaping=unders
 const COMMON_NAME_IGNORED: &str = "CommonName of client sending a request against gateway will be ignored and not used as expected\n";
 
 /// Answers a request that is not gRPC.
-pub(crate) async fn serve<B: Backend>(
-    front: Arc<Front<B>>,
+pub(crate) async fn serve(
+    front: Arc<Front>,
     request: Request<RequestBody>,
 ) -> Response<ReplyBody> {
     let (request, body) = request.into_parts();
@@ -81,13 +81,13 @@ pub(crate) async fn serve<B: Backend>(
 }
 
 /// Applies `--host-whitelist` and `--cors` to a request for another service on the port.
-pub(crate) fn refuse_foreign<B>(front: &Front<B>, request: &Parts) -> Option<Response<ReplyBody>> {
+pub(crate) fn refuse_foreign(front: &Front, request: &Parts) -> Option<Response<ReplyBody>> {
     foreign_host(front, request).or_else(|| foreign_origin(front, request))
 }
 
 /// The answer to a request that may not be made in this way.
-fn refusal<B: Backend>(
-    front: &Front<B>,
+fn refusal(
+    front: &Front,
     request: &Parts,
     is_for_gateway: bool,
 ) -> Option<Response<ReplyBody>> {
@@ -109,7 +109,7 @@ fn refusal<B: Backend>(
     foreign_origin(front, request)
 }
 
-fn foreign_host<B>(front: &Front<B>, request: &Parts) -> Option<Response<ReplyBody>> {
+fn foreign_host(front: &Front, request: &Parts) -> Option<Response<ReplyBody>> {
     // Under TLS a browser checks the name against the certificate.
     if !front.connection.info.is_secure
         && front.connection.info.role != ListenerRole::Metrics
@@ -122,7 +122,7 @@ fn foreign_host<B>(front: &Front<B>, request: &Parts) -> Option<Response<ReplyBo
     None
 }
 
-fn foreign_origin<B>(front: &Front<B>, request: &Parts) -> Option<Response<ReplyBody>> {
+fn foreign_origin(front: &Front, request: &Parts) -> Option<Response<ReplyBody>> {
     // Browsers post forms and open websockets without asking first: hiding the response would not undo the write.
     let origin = front.settings.http.foreign_origin(request)?;
     Some(gateway::refusal(&Status::permission_denied(format!(
@@ -130,7 +130,7 @@ fn foreign_origin<B>(front: &Front<B>, request: &Parts) -> Option<Response<Reply
     ))))
 }
 
-async fn route<B: Backend>(front: &Front<B>, request: &Parts) -> Response<ReplyBody> {
+async fn route(front: &Front, request: &Parts) -> Response<ReplyBody> {
     let path = request.uri.path();
     if path == "*" {
         return answer(StatusCode::BAD_REQUEST, TEXT, "");
@@ -179,14 +179,14 @@ fn redirect(path: &str, query: Option<&str>) -> Response<ReplyBody> {
 }
 
 /// The versions, digits and dots only: clients take them apart.
-fn version<B: Backend>(front: &Front<B>) -> String {
+fn version(front: &Front) -> String {
     let minor = front.settings.minor_version();
     let server = &front.settings.version;
     format!(r#"{{"etcdserver":"{server}","etcdcluster":"{minor}","storage":"{minor}"}}"#)
 }
 
 /// Where Raft stands, under etcd's names.
-fn variables<B: Backend>(front: &Front<B>) -> String {
+fn variables(front: &Front) -> String {
     let status = front.backend.status();
     let raft = serde_json::json!({
         "id": format!("{:x}", front.backend.identity().member_id),

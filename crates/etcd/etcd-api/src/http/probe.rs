@@ -8,7 +8,7 @@ use quorate_rpc::ReplyBody;
 
 use super::{TEXT, answer, health, query::Query};
 use crate::{
-    backend::{Backend, ServerError},
+    backend::{ServerError},
     errors::status_of,
     front::Front,
     metrics::Counter,
@@ -44,7 +44,7 @@ impl Check {
     }
 
     /// A member that is catching up is alive, and not ready: a restart would only begin that anew.
-    async fn look<B: Backend>(self, front: &Front<B>, is_liveness: bool) -> Result<(), String> {
+    async fn look(self, front: &Front, is_liveness: bool) -> Result<(), String> {
         let told = |error| status_of(&error).message().to_owned();
         if !is_liveness
             && self != Self::NonLearner
@@ -83,8 +83,8 @@ pub(super) fn find(path: &str) -> Option<&'static [Check]> {
 }
 
 /// Runs the checks that the query does not exclude. A failure tells all of them, success only if asked.
-pub(super) async fn run<B: Backend>(
-    front: &Front<B>,
+pub(super) async fn run(
+    front: &Front,
     path: &str,
     checks: &[Check],
     query: &Query<'_>,

@@ -22,7 +22,7 @@ use tonic::Status;
 use super::{JSON, NOSNIFF, answer, gateway, redirect};
 use crate::{
     auth::gate::Credentials,
-    backend::{Backend, ServerError},
+    backend::{ServerError},
     front::Front,
     grpc::method::Method,
 };
@@ -51,7 +51,7 @@ pub struct SiteVisitor {
     pub user: Option<String>,
     /// Whether the API would let them do what needs the role `root`.
     pub is_root: bool,
-    /// For [`Backend::confirm_root`], which precedes work that needs that role.
+    /// For [`Backend::confirm_root`](crate::backend::Backend::confirm_root), which precedes work that needs that role.
     pub caller: Option<Caller>,
 }
 
@@ -62,8 +62,8 @@ pub(super) fn owns(request: &Parts) -> bool {
     path == "/ui" || path.starts_with("/ui/") || (path == "/" && is_read)
 }
 
-pub(super) async fn serve<B: Backend>(
-    front: &Front<B>,
+pub(super) async fn serve(
+    front: &Front,
     site: &Arc<dyn Site>,
     head: &Parts,
     body: impl Body<Data = Bytes, Error: Display>,
@@ -82,8 +82,8 @@ pub(super) async fn serve<B: Backend>(
     response
 }
 
-async fn call<B: Backend>(
-    front: &Front<B>,
+async fn call(
+    front: &Front,
     site: &Arc<dyn Site>,
     head: &Parts,
     body: impl Body<Data = Bytes, Error: Display>,
@@ -109,7 +109,7 @@ async fn call<B: Backend>(
     Ok(answer)
 }
 
-async fn admit<B: Backend>(front: &Front<B>, head: &Parts) -> Result<SiteVisitor, ServerError> {
+async fn admit(front: &Front, head: &Parts) -> Result<SiteVisitor, ServerError> {
     // The page asks every second, and shows the reason.
     if let Some(reason) = front.backend.catching_up() {
         return Err(ServerError::CatchingUp(reason));

@@ -2,13 +2,13 @@
 
 use super::{Counter, Feature, Gauge, Metrics, MetricsPage, PeerMetrics, process};
 use crate::{
-    backend::{Backend, Status},
+    backend::{Status},
     front::Front,
     grpc::method::Method,
 };
 
 /// Writes all metrics of the member.
-pub(crate) fn render<B: Backend>(front: &Front<B>) -> String {
+pub(crate) fn render(front: &Front) -> String {
     let mut page = MetricsPage::default();
     front.metrics.scrapes_open.add(1);
     front.metrics.scrapes.feed(["200"], Counter::increment);
@@ -38,7 +38,7 @@ pub(crate) fn render<B: Backend>(front: &Front<B>) -> String {
     page.into_text()
 }
 
-fn server<B: Backend>(page: &mut MetricsPage, front: &Front<B>, status: &Status) {
+fn server(page: &mut MetricsPage, front: &Front, status: &Status) {
     let identity = front.backend.identity();
     let leads = status.leader == Some(identity.member_id);
     let flag = u8::from;
@@ -100,7 +100,7 @@ fn server<B: Backend>(page: &mut MetricsPage, front: &Front<B>, status: &Status)
     );
 }
 
-fn cluster<B: Backend>(page: &mut MetricsPage, front: &Front<B>, me: u64) {
+fn cluster(page: &mut MetricsPage, front: &Front, me: u64) {
     let name = "etcd_network_known_peers";
     page.family(name, "1 for each member that this one knows, itself included.", "gauge");
     for member in front.backend.members() {
@@ -122,7 +122,7 @@ fn features(page: &mut MetricsPage, features: &[Feature]) {
     }
 }
 
-fn key_space<B: Backend>(page: &mut MetricsPage, front: &Front<B>, status: &Status) {
+fn key_space(page: &mut MetricsPage, front: &Front, status: &Status) {
     let metrics = &front.metrics;
     let reader = front.backend.reader();
     let started = |method| metrics.method(method).map_or(0, |counts| counts.started());
@@ -172,7 +172,7 @@ fn key_space<B: Backend>(page: &mut MetricsPage, front: &Front<B>, status: &Stat
     );
 }
 
-fn watches<B: Backend>(page: &mut MetricsPage, front: &Front<B>) {
+fn watches(page: &mut MetricsPage, front: &Front) {
     let stats = front.backend.watches().stats();
     page.gauge(
         "etcd_debugging_mvcc_watch_stream_total",
@@ -264,7 +264,7 @@ fn network(page: &mut MetricsPage, metrics: &Metrics, me: u64) {
 }
 
 /// What clients take of each limit, and who waits for it.
-fn admission<B: Backend>(page: &mut MetricsPage, front: &Front<B>) {
+fn admission(page: &mut MetricsPage, front: &Front) {
     let loads = front.loads();
     let name = "quorate_admitted";
     page.family(name, "What clients take of each limit now.", "gauge");

@@ -30,7 +30,7 @@ const BUDGET_BYTES: usize = 256 << 10;
 const MOMENT: Duration = Duration::from_millis(1);
 
 struct Member {
-    front: Arc<Front<Memory>>,
+    front: Arc<Front>,
     metrics: Arc<Metrics>,
     server: Memory,
 }

@@ -21,7 +21,7 @@ const VALUE_BYTES: usize = 10_000;
 const STREAMS: usize = 50;
 
 type Requests = tokio_stream::Iter<std::vec::IntoIter<Result<WatchRequest, ServerError>>>;
-type Session = WatchSession<Memory, Requests>;
+type Session = WatchSession<Requests>;
 
 fn put(server: &Memory, number: u8) {
     let value = Bytes::from(vec![number; VALUE_BYTES]);
@@ -29,12 +29,12 @@ fn put(server: &Memory, number: u8) {
     server.apply(&Command::Put(put)).unwrap();
 }
 
-fn session(front: &Front<Memory>, request: &WatchRequest) -> Session {
+fn session(front: &Front, request: &WatchRequest) -> Session {
     WatchSession::new(&Arc::new(front.for_client()), iter(vec![Ok(request.clone())]))
 }
 
 /// Clients with a watch each, that has been created.
-fn sessions(front: &Arc<Front<Memory>>) -> Vec<Session> {
+fn sessions(front: &Arc<Front>) -> Vec<Session> {
     let create = WatchCreateRequest { key: "k".into(), prev_kv: true, ..Default::default() };
     let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
     let mut sessions: Vec<_> = (0..STREAMS).map(|_| session(front, &request)).collect();
@@ -54,7 +54,7 @@ fn take(session: &mut Session) -> Option<WatchResponse> {
     })
 }
 
-fn load(front: &Front<Memory>, limit: &str) -> Load {
+fn load(front: &Front, limit: &str) -> Load {
     front.loads().into_iter().find(|(name, _)| *name == limit).unwrap().1
 }
 

@@ -26,11 +26,11 @@ const KEYS: u8 = 100;
 
 type Asked<T> = Pin<Box<dyn Future<Output = Result<T, ServerError>>>>;
 
-fn front(limits: Limits) -> Arc<Front<Memory>> {
+fn front(limits: Limits) -> Arc<Front> {
     with_server(limits).0
 }
 
-fn with_server(limits: Limits) -> (Arc<Front<Memory>>, Memory) {
+fn with_server(limits: Limits) -> (Arc<Front>, Memory) {
     let server = Memory::new(WatchLimits::default());
     for number in 0..KEYS {
         let key = format!("k{number:03}").into();
@@ -54,7 +54,7 @@ fn count() -> RangeRequest {
     }
 }
 
-fn ask<T, F>(front: &Arc<Front<Memory>>, call: impl FnOnce(Arc<Front<Memory>>) -> F) -> Asked<T>
+fn ask<T, F>(front: &Arc<Front>, call: impl FnOnce(Arc<Front>) -> F) -> Asked<T>
 where
     F: Future<Output = Result<T, ServerError>> + 'static,
 {
@@ -76,11 +76,11 @@ fn done<T>(mut asked: Asked<T>) -> Result<T, ServerError> {
     }
 }
 
-fn load(front: &Front<Memory>, limit: &str) -> Load {
+fn load(front: &Front, limit: &str) -> Load {
     front.loads().into_iter().find(|(name, _)| *name == limit).unwrap().1
 }
 
-fn assert_idle(front: &Front<Memory>) {
+fn assert_idle(front: &Front) {
     for (limit, load) in front.loads() {
         assert_eq!(load, Load::default(), "{limit}");
     }
@@ -378,7 +378,7 @@ fn large_answers_wait_for_room() {
 }
 
 /// Makes ten writes at once that are not answered. Gives how many are proposed; a put of another client is, behind them.
-fn proposed_of_ten(front: &Arc<Front<Memory>>, server: &Memory, write: Request) -> u64 {
+fn proposed_of_ten(front: &Arc<Front>, server: &Memory, write: Request) -> u64 {
     let txn =
         TxnRequest { success: vec![RequestOp { request: Some(write) }], ..TxnRequest::default() };
     let call = |txn| ask(front, async |front| kv::txn(&front, txn).await);

@@ -114,7 +114,7 @@ impl Stream for Requests {
     }
 }
 
-fn slices(front: &Front<Memory>) -> Load {
+fn slices(front: &Front) -> Load {
     front.loads().into_iter().find(|(name, _)| *name == "slices").unwrap().1
 }
 

@@ -37,7 +37,7 @@ use crate::{
 };
 
 /// A server on which `owner` has the role `root` too, and the front of that user.
-fn administrator(limits: Limits) -> (Memory, Arc<Front<Memory>>) {
+fn administrator(limits: Limits) -> (Memory, Arc<Front>) {
     let server = home().server;
     let grant = pb::AuthUserGrantRoleRequest { user: "owner".into(), role: ROOT.into() };
     as_root(&server, AuthChange::UserGrantRole(grant));

@@ -93,7 +93,7 @@ impl std::fmt::Debug for Call {
 impl Call {
     /// Sends.
     pub(super) fn begin(
-        front: &Arc<Front<Handle>>,
+        front: &Arc<Front>,
         ask: Ask,
         (now, give_up_at): (u64, u64),
     ) -> Self {
@@ -132,7 +132,7 @@ impl Wake for Alarm {
     }
 }
 
-async fn serve(front: Arc<Front<Handle>>, ask: Ask) -> Outcome {
+async fn serve(front: Arc<Front>, ask: Ask) -> Outcome {
     front.ready().await?;
     match ask {
         Ask::Auth(change) => warden::change(&front, change).await,
@@ -171,7 +171,7 @@ async fn serve(front: Arc<Front<Handle>>, ask: Ask) -> Outcome {
     }
 }
 
-async fn keys(front: &Front<Handle>, request: Request, lease: i64) -> Result<Reply, ServerError> {
+async fn keys(front: &Front, request: Request, lease: i64) -> Result<Reply, ServerError> {
     match request {
         Request::Read { range, at, serializable } => {
             let response = kv::range(front, wire::range(&range, at, serializable)).await?;

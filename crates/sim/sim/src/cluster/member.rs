@@ -104,7 +104,7 @@ pub(super) struct Running {
     /// Groups that were removed from here and whose files are still to go.
     pub(super) leftovers: BTreeSet<GroupId>,
     pub(super) tasks: LeaderTasks,
-    pub(super) front: Arc<Front<Handle>>,
+    pub(super) front: Arc<Front>,
     pub(super) outbox: Arc<Outbox>,
     /// How many proposals of clients may be on their way.
     pub(super) proposals_max: u64,

@@ -78,7 +78,7 @@ impl Session {
     }
 
     /// Asks the next thing.
-    pub(super) fn begin(&mut self, front: &Arc<Front<Handle>>, now: u64) {
+    pub(super) fn begin(&mut self, front: &Arc<Front>, now: u64) {
         let ask = self.workload.ask(&mut self.who, now);
         let patience = self.who.rng.within(PATIENCE_NS.0, PATIENCE_NS.1);
         self.call = Some(Call::begin(front, ask, (now, now + patience)));

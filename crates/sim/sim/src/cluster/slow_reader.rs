@@ -112,7 +112,7 @@ impl SlowReader {
     }
 
     /// Requests a stream, or its next chunk.
-    pub(super) fn begin(&mut self, front: &Arc<Front<Handle>>, handle: &Handle) {
+    pub(super) fn begin(&mut self, front: &Arc<Front>, handle: &Handle) {
         if let Some(open) = &mut self.stream {
             open.asks = true;
             return;
@@ -193,7 +193,7 @@ impl SlowReader {
 }
 
 /// Asks for the whole state.
-fn opening(front: Arc<Front<Handle>>, is_snapshot: bool) -> Opening {
+fn opening(front: Arc<Front>, is_snapshot: bool) -> Opening {
     Box::pin(async move {
         front.ready().await?;
         let pieces: Pieces = if is_snapshot {

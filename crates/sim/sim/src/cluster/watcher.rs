@@ -59,7 +59,7 @@ pub(super) struct Watcher {
     rng: Rng,
     members: usize,
     pub(super) member: usize,
-    session: Option<(Requests, Box<WatchSession<Handle, Requests>>)>,
+    session: Option<(Requests, Box<WatchSession<Requests>>)>,
     pub(super) alarm: Arc<Alarm>,
     /// What this part of the watch asked for and was told.
     current: Watch,
@@ -111,7 +111,7 @@ impl Watcher {
     }
 
     /// Opens a stream at the member in front.
-    pub(super) fn open(&mut self, front: &Arc<Front<Handle>>, now: u64) {
+    pub(super) fn open(&mut self, front: &Arc<Front>, now: u64) {
         let requests = Requests::default();
         requests.say(RequestUnion::CreateRequest(self.create_request()));
         self.session = Some((requests.clone(), Box::new(WatchSession::new(front, requests))));

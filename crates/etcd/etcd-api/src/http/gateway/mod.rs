@@ -35,7 +35,7 @@ use self::{
 };
 use super::{JSON, answer};
 use crate::{
-    backend::{Backend, ServerError},
+    backend::{ServerError},
     front::Front,
     grpc::{call, method::Method},
 };
@@ -51,8 +51,8 @@ const METADATA: [(&str, &str); 6] = [
 ];
 
 /// Answers a request for `route`.
-pub(super) async fn serve<B: Backend>(
-    front: &Arc<Front<B>>,
+pub(super) async fn serve(
+    front: &Arc<Front>,
     route: &str,
     head: &Parts,
     body: RequestBody,
@@ -109,9 +109,9 @@ impl JsonCall {
     ///
     /// # Errors
     /// That request is malformed, too large or too slow. What the call itself has against it is among the answers.
-    async fn start<B: Backend>(
+    async fn start(
         mut self,
-        front: &Arc<Front<B>>,
+        front: &Arc<Front>,
         json: Pieces,
     ) -> Result<Answers, Status> {
         let (timeout, begun) = (self.take_timeout()?, Instant::now());

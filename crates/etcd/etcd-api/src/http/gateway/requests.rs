@@ -17,7 +17,6 @@ use tokio::time::timeout;
 use tonic::Status;
 
 use crate::{
-    backend::Backend,
     front::{Front, Settings},
     json,
 };
@@ -60,8 +59,8 @@ pub(super) struct Requests {
 }
 
 impl Requests {
-    pub(super) fn new<B: Backend>(
-        front: &Front<B>,
+    pub(super) fn new(
+        front: &Front,
         message: &'static MessageType,
         body: Pieces,
     ) -> Self {

@@ -44,7 +44,7 @@ use super::{
     refusal,
     requests::{Pieces, document_bytes_max},
 };
-use crate::{backend::Backend, front::Front};
+use crate::{front::Front};
 
 /// What a client's key is hashed with. Source: RFC 6455, 1.3.
 const KEY_SUFFIX: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
@@ -88,8 +88,8 @@ pub(super) fn is_asked_for(headers: &HeaderMap) -> bool {
 }
 
 /// Answers the opening handshake. If it is good, the response has an [`UpgradeTask`] among its extensions.
-pub(super) fn accept<B: Backend>(
-    front: &Arc<Front<B>>,
+pub(super) fn accept(
+    front: &Arc<Front>,
     mut call: JsonCall,
     head: &Parts,
 ) -> Response<ReplyBody> {
@@ -141,7 +141,7 @@ struct WebSocket {
 
 impl WebSocket {
     /// Serves the call until it ends or the client leaves.
-    async fn serve<B: Backend>(self, front: &Arc<Front<B>>) -> Result<(), SocketError> {
+    async fn serve(self, front: &Arc<Front>) -> Result<(), SocketError> {
         let upgraded = self.upgrade.await.map_err(io::Error::other)?;
         let limits = Limits::default().max_payload_len(Some(document_bytes_max(&front.settings)));
         let (reader, writer) = split(TokioIo::new(upgraded));
@@ -161,9 +161,9 @@ impl WebSocket {
 }
 
 /// Makes the call and sends its answers to `lines`. Never returns: whoever takes them knows when they are out.
-async fn run<B: Backend>(
+async fn run(
     call: JsonCall,
-    front: &Arc<Front<B>>,
+    front: &Arc<Front>,
     json: Pieces,
     lines: mpsc::Sender<String>,
 ) {

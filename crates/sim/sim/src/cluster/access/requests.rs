@@ -130,7 +130,7 @@ impl<M: Unpin> Stream for HeldMessage<M> {
 
 /// One caller at one member.
 pub(super) struct Client {
-    pub(super) front: Arc<Front<Handle>>,
+    pub(super) front: Arc<Front>,
     pub(super) user: Option<&'static str>,
     pub(super) exchange: Arc<Exchange>,
 }

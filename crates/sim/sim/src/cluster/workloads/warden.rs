@@ -123,7 +123,7 @@ fn preparations() -> [AuthChange; 6] {
 
 /// Changes users or roles, unless an earlier try has.
 pub(in crate::cluster) async fn change(
-    front: &Front<Handle>,
+    front: &Front,
     change: AuthChange,
 ) -> Result<Answer, ServerError> {
     match auth::change(front, change).await {
@@ -137,7 +137,7 @@ pub(in crate::cluster) async fn change(
 
 /// Whether the guest may.
 pub(in crate::cluster) async fn as_guest(
-    front: &Front<Handle>,
+    front: &Front,
     txn: pb::TxnRequest,
 ) -> Result<Answer, ServerError> {
     match kv::txn(&front.for_caller(Some(Caller::certified(GUEST))), txn).await {
