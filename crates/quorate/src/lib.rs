@@ -87,6 +87,7 @@ mod process;
 mod replicated;
 // The listing of promised items sets `quorate_api`, since rustdoc leaves hidden items out.
 #[cfg_attr(not(quorate_api), doc(hidden))]
+#[deprecated = "use `Config::start`, or `quorate-testkit` for simulations"]
 pub mod sides;
 #[doc(hidden)]
 pub mod simulation;

@@ -1,7 +1,10 @@
-//! A member without threads and sockets, for a program that drives it by itself, such as the simulator of `quorate-testkit`.
+//! A member without threads and sockets, for a program that drives it by itself.
 //!
-//! [`open`] recovers what the directory holds, and gives the member's sides. Each waits to be called whenever it has something to do;
-//! `quorate-host` says what they are and what they need of the world. [`Config::start`] gives them threads, sockets and a disk.
+//! [`open`] recovers the directory and returns the member's loops, which the caller runs whenever
+//! they have work. [`Config::start`] gives them threads, sockets and a disk.
+//!
+//! Deprecated, because it exposes internal crates. The items that releases exposed through it stay;
+//! later additions to those crates are not promised.
 
 use std::{fmt, sync::Arc};
 
@@ -17,13 +20,13 @@ pub struct Sides<M: StateMachine> {
     pub replica: Arc<Replica>,
     /// The state as this member has applied it.
     pub machine: Arc<RwLock<M>>,
-    /// Who waits for the answers of commands that were proposed here.
+    /// The callers that wait for answers to commands proposed here.
     pub pending: Arc<Pending<M::Answer>>,
-    /// Decides.
+    /// Runs the Raft node.
     pub raft: RaftLoop,
     /// Writes the log, and syncs it.
     pub log: LogLoop,
-    /// Carries out what is committed.
+    /// Applies committed entries.
     pub apply: ApplyLoop<Replicated<M>>,
 }
 
@@ -38,94 +41,7 @@ impl<M: StateMachine> fmt::Debug for Sides<M> {
 /// # Errors
 /// The directory is damaged, in use or another member's, or a setting makes no sense.
 pub fn open<M: StateMachine>(config: &Config, machine: M, env: Env) -> anyhow::Result<Sides<M>> {
-    Ok(startup::open(config, env, None)?.attach(machine)?.sides)
-}
-
-#[cfg(test)]
-mod tests {
-    use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
-
-    use quorate_host::{Clock, Job, Jobs, NeverYield, Peers, SYSTEM_GROUP};
-    use quorate_node::{PeerMessage, Scope};
-    use quorate_raft::{Index, NodeId};
-    use quorate_vfs::MemoryVfs;
-
-    use super::*;
-
-    /// Keeps the last command.
-    struct Last(Vec<u8>);
-
-    impl StateMachine for Last {
-        type Answer = ();
-
-        fn apply(&mut self, _index: u64, command: &[u8]) {
-            self.0 = command.to_vec();
-        }
-
-        fn snapshot(&self) -> Vec<u8> {
-            self.0.clone()
-        }
-
-        fn restore(&mut self, snapshot: &[u8]) {
-            self.0 = snapshot.to_vec();
-        }
-    }
-
-    #[derive(Debug)]
-    struct Nobody;
-
-    impl Peers for Nobody {
-        fn send(&self, _: NodeId, _: PeerMessage) -> bool {
-            false
-        }
-    }
-
-    #[derive(Default)]
-    struct Backlog(parking_lot::Mutex<Vec<Job>>);
-
-    impl fmt::Debug for Backlog {
-        fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-            f.write_str("Backlog")
-        }
-    }
-
-    impl Jobs for Backlog {
-        fn run(&self, _: &'static str, job: Job) -> std::io::Result<()> {
-            self.0.lock().push(job);
-            Ok(())
-        }
-    }
-
-    /// It was cut after thousands of commands, whatever they took.
-    #[test]
-    fn a_log_of_few_large_commands_is_cut() {
-        let now = Arc::new(AtomicU64::new(0));
-        let jobs = Arc::<Backlog>::default();
-        let env = Env {
-            vfs: Arc::new(MemoryVfs::new()),
-            clock: Clock::Simulated(Arc::clone(&now)),
-            peers: Arc::new(Nobody),
-            jobs: Arc::clone(&jobs) as _,
-            turns: Arc::new(NeverYield),
-            random: Box::new(|| 7),
-        };
-        let config = Config::new("data", 1, [(1, "alone:1")]);
-        let mut sides = open(&config, Last(Vec::new()), env).unwrap();
-        let command = vec![0; 1 << 20];
-        for _ in 0..100 {
-            now.fetch_add(1_000_000_000, SeqCst);
-            sides.replica.propose(&sides.pending, &command, Scope::Anywhere, None);
-            sides.raft.round().unwrap();
-            sides.log.round();
-            sides.raft.round().unwrap();
-            sides.apply.round().unwrap();
-            let due = std::mem::take(&mut *jobs.0.lock());
-            for job in due {
-                job();
-            }
-        }
-        let view = sides.raft.view(SYSTEM_GROUP).unwrap();
-        assert!(view.commit > Index(90), "{view:?}");
-        assert!(view.compacted.index > Index(0), "{view:?}");
-    }
+    let crate::simulation::Sides { replica, machine, pending, raft, log, apply } =
+        startup::open(config, env, None)?.attach(machine)?.sides;
+    Ok(Sides { replica, machine, pending, raft, log, apply })
 }

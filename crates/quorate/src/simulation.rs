@@ -1,16 +1,41 @@
-//! What `quorate-testkit` needs beyond [`sides`](crate::sides). It is not promised, and changes
+//! A member without threads and sockets, for `quorate-testkit`. It is not promised, and changes
 //! with the test kit.
 
-use quorate_host::Env;
+use std::{fmt, sync::Arc};
+
+use parking_lot::RwLock;
+use quorate_host::{ApplyLoop, Env, LogLoop, Pending, RaftLoop, Replica};
 use quorate_node::PeerMessage;
 use quorate_raft::NodeId;
 
 use crate::{
     Config, Member, StateMachine,
     process::Roster,
-    sides::Sides,
+    replicated::Replicated,
     startup::{self, Opened},
 };
+
+/// The sides of a member, and what they share.
+pub struct Sides<M: StateMachine> {
+    /// Takes proposals and reads.
+    pub replica: Arc<Replica>,
+    /// The state as this member has applied it.
+    pub machine: Arc<RwLock<M>>,
+    /// The callers that wait for answers to commands proposed here.
+    pub pending: Arc<Pending<M::Answer>>,
+    /// Runs the Raft node.
+    pub raft: RaftLoop,
+    /// Writes the log, and syncs it.
+    pub log: LogLoop,
+    /// Applies committed entries.
+    pub apply: ApplyLoop<Replicated<M>>,
+}
+
+impl<M: StateMachine> fmt::Debug for Sides<M> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Sides").field("replica", &self.replica).finish_non_exhaustive()
+    }
+}
 
 /// Recovers a member without threads. `None`: it has an empty directory, and must join, but none of
 /// the others' `rosters` admits it yet.
@@ -45,4 +70,94 @@ pub fn roster<M: StateMachine>(member: &Member<M>) -> Vec<u8> {
 /// Passes on a message of a peer that is admitted.
 pub fn deliver<M: StateMachine>(member: &Member<M>, from: NodeId, message: PeerMessage) {
     member.process().take_message(from, message);
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+
+    use quorate_host::{Clock, Job, Jobs, NeverYield, Peers, SYSTEM_GROUP};
+    use quorate_node::{PeerMessage, Scope};
+    use quorate_raft::{Index, NodeId};
+    use quorate_vfs::MemoryVfs;
+
+    use super::*;
+
+    /// Keeps the last command.
+    struct Last(Vec<u8>);
+
+    impl StateMachine for Last {
+        type Answer = ();
+
+        fn apply(&mut self, _index: u64, command: &[u8]) {
+            self.0 = command.to_vec();
+        }
+
+        fn snapshot(&self) -> Vec<u8> {
+            self.0.clone()
+        }
+
+        fn restore(&mut self, snapshot: &[u8]) {
+            self.0 = snapshot.to_vec();
+        }
+    }
+
+    #[derive(Debug)]
+    struct Nobody;
+
+    impl Peers for Nobody {
+        fn send(&self, _: NodeId, _: PeerMessage) -> bool {
+            false
+        }
+    }
+
+    #[derive(Default)]
+    struct Backlog(parking_lot::Mutex<Vec<Job>>);
+
+    impl fmt::Debug for Backlog {
+        fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            f.write_str("Backlog")
+        }
+    }
+
+    impl Jobs for Backlog {
+        fn run(&self, _: &'static str, job: Job) -> std::io::Result<()> {
+            self.0.lock().push(job);
+            Ok(())
+        }
+    }
+
+    /// It was cut after thousands of commands, whatever they took.
+    #[test]
+    #[expect(deprecated, reason = "the released entry point must keep working")]
+    fn a_log_of_few_large_commands_is_cut() {
+        let now = Arc::new(AtomicU64::new(0));
+        let jobs = Arc::<Backlog>::default();
+        let env = Env {
+            vfs: Arc::new(MemoryVfs::new()),
+            clock: Clock::Simulated(Arc::clone(&now)),
+            peers: Arc::new(Nobody),
+            jobs: Arc::clone(&jobs) as _,
+            turns: Arc::new(NeverYield),
+            random: Box::new(|| 7),
+        };
+        let config = Config::new("data", 1, [(1, "alone:1")]);
+        let mut sides = crate::sides::open(&config, Last(Vec::new()), env).unwrap();
+        let command = vec![0; 1 << 20];
+        for _ in 0..100 {
+            now.fetch_add(1_000_000_000, SeqCst);
+            sides.replica.propose(&sides.pending, &command, Scope::Anywhere, None);
+            sides.raft.round().unwrap();
+            sides.log.round();
+            sides.raft.round().unwrap();
+            sides.apply.round().unwrap();
+            let due = std::mem::take(&mut *jobs.0.lock());
+            for job in due {
+                job();
+            }
+        }
+        let view = sides.raft.view(SYSTEM_GROUP).unwrap();
+        assert!(view.commit > Index(90), "{view:?}");
+        assert!(view.compacted.index > Index(0), "{view:?}");
+    }
 }

@@ -28,7 +28,8 @@ use crate::{
     Config, FatalError, Member, StateMachine,
     error::REPLACE_ADVICE,
     process::Process,
-    sides::{Replicated, Sides},
+    replicated::Replicated,
+    simulation::Sides,
     startup::{self, Opened, Recovered},
     transport::{self, Link},
 };

@@ -57,7 +57,7 @@ pub(crate) fn write() -> Result<()> {
 /// Adds what today's code offers to what is promised: a step of each release.
 pub(crate) fn release() -> Result<()> {
     let mut lines = released()?;
-    lines.extend(promise::offered(&Descriptions::write()?, &LIBRARIES)?);
+    lines.extend(promise::to_release(&Descriptions::write()?, &LIBRARIES)?);
     write_lines(RELEASED, lines)
 }
 

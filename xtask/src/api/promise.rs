@@ -7,6 +7,8 @@
 //!
 //! A type may be renamed if its old name stays as an alias, `pub type Old<'a> = New<'a>`: lines are
 //! then compared with the new name in place of the old.
+//!
+//! A frozen module keeps its released lines, and a release adds none that only it leads to.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,11 +32,35 @@ const INTERNAL: [&str; 8] = [
 /// Modules that became crates. The old path re-exports the crate, which a test of the old crate checks.
 const MOVED: [(&str, &str); 1] = [("quorate_storage::vfs::", "quorate_vfs::")];
 
+/// The deprecated module that exposes internal crates.
+const FROZEN: &str = "quorate::sides";
+
 /// Automatic traits that follow from private fields and that programs do not ask for.
 const INCIDENTAL: [&str; 4] = ["Freeze for", "Unpin for", "UnwindSafe for", "StructuralPartialEq"];
 
 /// All that `libraries` offer.
 pub(super) fn offered(descriptions: &Descriptions, libraries: &[&str]) -> Result<BTreeSet<String>> {
+    let (promised, internal) = all_lines(descriptions, libraries)?;
+    Ok(with_exposed(&promised, &internal))
+}
+
+/// The lines that a release of `libraries` promises.
+pub(super) fn to_release(descriptions: &Descriptions, libraries: &[&str]) -> Result<BTreeSet<String>> {
+    let (promised, internal) = all_lines(descriptions, libraries)?;
+    Ok(without_frozen(promised, &internal))
+}
+
+/// The lines that programs can reach without the frozen module.
+fn without_frozen(mut promised: Vec<String>, internal: &[String]) -> BTreeSet<String> {
+    let is_frozen = |path: &str| {
+        path.strip_prefix(FROZEN).is_some_and(|rest| rest.is_empty() || rest.starts_with("::"))
+    };
+    promised.retain(|line| !line.split(|c| !is_in_path(c)).any(is_frozen));
+    with_exposed(&promised, internal)
+}
+
+/// The lines of `libraries`, and those of the internal crates.
+fn all_lines(descriptions: &Descriptions, libraries: &[&str]) -> Result<(Vec<String>, Vec<String>)> {
     let (mut promised, mut internal) = (Vec::new(), Vec::new());
     for (crates, lines) in [(libraries, &mut promised), (&INTERNAL[..], &mut internal)] {
         for library in crates {
@@ -46,7 +72,7 @@ pub(super) fn offered(descriptions: &Descriptions, libraries: &[&str]) -> Result
             !line.starts_with("impl !") && INCIDENTAL.iter().all(|name| !line.contains(name))
         });
     }
-    Ok(with_exposed(&promised, &internal))
+    Ok((promised, internal))
 }
 
 /// The `released` lines that are not `offered`, neither as they are nor under a type's new name.
@@ -205,6 +231,26 @@ mod tests {
             "pub quorate_host::Env::vfs: quorate_host::vfs::Real",
         ];
         assert_eq!(Vec::from_iter(with_exposed(&promised, &internal)), expected);
+    }
+
+    #[test]
+    fn frozen_module_is_checked_but_promises_nothing_new() {
+        let lines = |text: &str| text.lines().map(str::to_owned).collect::<Vec<_>>();
+        let promised = lines(
+            "pub mod quorate::sides\n\
+             pub fn quorate::sides::open(quorate_host::Env, quorate_host::Clock)\n\
+             pub fn quorate::sidestep(quorate_host::Clock)",
+        );
+        let (old, new) = ("pub fn quorate_host::Env::old()", "pub fn quorate_host::Env::new()");
+        let shared = "pub fn quorate_host::Clock::now()";
+        let internal = lines(&[old, new, shared].join("\n"));
+        assert_eq!(
+            Vec::from_iter(without_frozen(promised.clone(), &internal)),
+            ["pub fn quorate::sidestep(quorate_host::Clock)", shared]
+        );
+        let released = BTreeSet::from([old.to_owned()]);
+        assert!(broken(&released, &with_exposed(&promised, &internal)).is_empty());
+        assert_eq!(broken(&released, &with_exposed(&promised, &lines(new))), [old]);
     }
 
     #[test]

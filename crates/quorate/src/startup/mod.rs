@@ -25,7 +25,7 @@ use crate::{
     error::REPLACE_ADVICE,
     process::{Counters, Group, Process},
     replicated::{Replicated, SharedState},
-    sides::Sides,
+    simulation::Sides,
     snapshot,
 };
 
