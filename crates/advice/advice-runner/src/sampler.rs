@@ -13,6 +13,7 @@ use quorate_etcd_api::{
     backend::Backend,
     metrics::{Histogram, Metrics, process_cpu_seconds, process_resident_bytes},
 };
+use quorate_etcd_server::RaftMetrics;
 
 use crate::MemberAdviser;
 
@@ -71,7 +72,7 @@ impl Counters {
             }
         }
         fsyncs.add(&metrics.wal_fsync_seconds);
-        batches.add(&metrics.batch_entries);
+        batches.add(&metrics.registry.group::<RaftMetrics>().batch_entries);
         let sent: BTreeMap<_, _> =
             metrics.peers().iter().map(|(id, peer)| (*id, peer.sent_bytes.get())).collect();
         let totals = [
@@ -127,7 +128,7 @@ impl Counters {
             (Series::MemoryBytes, amount(process_resident_bytes())),
             (Series::DataBytes, status.db_size_bytes as f64),
             (Series::QuotaShare, status.db_size_bytes as f64 / quota_bytes as f64),
-            (Series::Connections, metrics.connections.get() as f64),
+            (Series::Connections, metrics.transport.connections.get() as f64),
             (Series::Watchers, handle.watches().stats().watchers as f64),
             (Series::RoundTrip, round_trips.iter().sum::<f64>() / round_trips.len() as f64),
             (Series::ApplyLag, status.commit_index.saturating_sub(status.applied_index) as f64),

@@ -191,7 +191,7 @@ impl Front {
             tracer: settings.tracer.clone(),
         };
         let transport =
-            ClientTransport::new(settings.limits.transport(), reporting, metrics.transport());
+            ClientTransport::new(settings.limits.transport(), reporting, metrics.transport.clone());
         let connection = Arc::new(transport).connect(ClientInfo::default());
         let age_max = settings.serializable_age_max;
         let admission = Arc::new(Admission::new(&settings.limits));
@@ -425,7 +425,8 @@ impl Front {
         let _span = if serializable { None } else { self.span("raft.read_index") };
         match &self.freshness {
             Some(freshness) => {
-                Box::pin(freshness.settle(serializable, self.backend.read_barrier())).await
+                let barrier = async { self.backend.read_barrier().await };
+Box::pin(freshness.settle(serializable, barrier)).await
             }
             None if serializable => Ok(()),
             None => self.backend.read_barrier().await,

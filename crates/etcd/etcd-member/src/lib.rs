@@ -6,16 +6,19 @@
 //! | `config` | [`ServerConfig`], the parsed settings |
 //! | `identity` | member and cluster ids, computed as etcd does |
 //! | `auto_compaction` | when old revisions are compacted |
+//! | `backup_metrics` | the metrics of scheduled backups |
 //! | `respondent` | the port for the console's questions |
 //!
 //! Left out: consensus, the key space, and the parsing of flags.
 
 mod auto_compaction;
+mod backup_metrics;
 mod config;
 mod identity;
 mod respondent;
 
 pub use auto_compaction::AutoCompactor;
+pub use backup_metrics::BackupMetrics;
 #[cfg(feature = "mutants")]
 pub use config::Breaks;
 pub use config::{

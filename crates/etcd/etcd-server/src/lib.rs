@@ -68,6 +68,7 @@ pub use maintenance::TroughWait;
 pub use members::{
     JoinError, Removed, ReplacementStatus, fate, fate_by, join, join_by,
 };
+pub use metrics::RaftMetrics;
 #[cfg(feature = "mutants")]
 pub use quorate_etcd_member::Breaks;
 pub use quorate_etcd_member::{AutoCompaction, BackupSchedule, Bug, CorruptionChecks, DiskSettings, InitialClusterError, LowerLimits, QUOTA_BYTES_DEFAULT, Respond, Respondent, ServerConfig, TikvSettings, identity, same_urls};

@@ -1,14 +1,30 @@
-//! Updates the metrics that belong to no other module.
+//! The Raft server's own metrics, and updates of those that belong to no other module.
 
 use std::{
     sync::Arc,
     time::{Duration, UNIX_EPOCH},
 };
 
-use quorate_etcd_api::metrics::{Counter, Metrics, success};
+use quorate_etcd_api::metrics::{Counter, Gauge, Histogram, Metrics, families, success};
 use quorate_etcd_kv::ApplyOutput;
 use quorate_host::{Activity, Observed, Observer};
 use quorate_raft::NodeId;
+
+families! {
+    /// The families of the Raft server that etcd does not have.
+    pub struct RaftMetrics {
+        /// Entries and proposals from peers that were refused because not all members can apply them.
+        "quorate_commands_refused_total" commands_refused: Counter;
+        /// Messages from peers with a term too far ahead.
+        "quorate_raft_term_jumps_total" term_jumps: Counter;
+        /// Entries that each sync of the log made durable.
+        "quorate_raft_batch_entries" batch_entries: Histogram = Histogram::doubling(1.0, 14);
+        /// Payload bytes that each sync of the log made durable.
+        "quorate_raft_batch_bytes" batch_bytes: Histogram = Histogram::doubling(256.0, 17);
+        /// Bytes of keys and values that the running defragmentation has copied, of about `etcd_mvcc_db_total_size_in_use_in_bytes`; 0 without one.
+        "quorate_defrag_copied_bytes" defragment_copied_bytes: Gauge;
+    }
+}
 
 /// Sets the gauge of leases.
 pub(crate) fn count_leases(metrics: &Metrics, count: usize) {
@@ -48,6 +64,7 @@ pub(crate) fn count_purged(metrics: &Metrics, compact_revision: i64, took: Durat
 #[derive(Debug)]
 pub(crate) struct MetricsObserver {
     pub(crate) metrics: Arc<Metrics>,
+    pub(crate) raft: Arc<RaftMetrics>,
     pub(crate) heartbeat_interval: Duration,
 }
 
@@ -59,8 +76,8 @@ impl Observer for MetricsObserver {
             Observed::LogAppended(took) => metrics.wal_write_seconds.observe(took),
             Observed::LogWritten(bytes) => metrics.wal_write_bytes.set(bytes.cast_signed()),
             Observed::LogBatch { entries, bytes } => {
-                metrics.batch_entries.observe_size(entries);
-                metrics.batch_bytes.observe_size(bytes);
+                self.raft.batch_entries.observe_size(entries);
+                self.raft.batch_bytes.observe_size(bytes);
             }
             Observed::LeaderLate(by) => {
                 metrics.heartbeats_late.add((by > self.heartbeat_interval).into());
@@ -68,8 +85,8 @@ impl Observer for MetricsObserver {
             Observed::ProposalFailed => metrics.proposals_failed.increment(),
             Observed::ReadFailed => metrics.read_indexes_failed.increment(),
             Observed::LeaderChanged => metrics.leader_changes_seen.increment(),
-            Observed::TermJumped => metrics.term_jumps.increment(),
-            Observed::CommandsRefused(count) => metrics.commands_refused.add(count),
+            Observed::TermJumped => self.raft.term_jumps.increment(),
+            Observed::CommandsRefused(count) => self.raft.commands_refused.add(count),
             Observed::Began(activity) => count_under_way(metrics, activity, 1),
             Observed::Ended(activity, took) => {
                 count_under_way(metrics, activity, -1);

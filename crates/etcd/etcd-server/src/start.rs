@@ -107,6 +107,7 @@ pub fn start_with<T, E: From<ServerStartError>>(
     wal.segment_bytes = config.wal_segment_bytes.unwrap_or(wal.segment_bytes);
     let observer = Arc::new(MetricsObserver {
         metrics: Arc::clone(&metrics),
+        raft: metrics.registry.group(),
         heartbeat_interval: config.heartbeat_interval,
     });
     let mut opening = HostBuilder::open(host_config(&config), identity, wal, env, observer)
@@ -275,6 +276,7 @@ fn share(
         joined_levels: Mutex::default(),
         account: crate::shared::account::AccountLink::default(),
         auth_index: AuthIndex::default(),
+        raft_metrics: metrics.registry.group(),
         metrics,
         hashes: CompactionHashes::default(),
         changes_members: AtomicBool::new(false),

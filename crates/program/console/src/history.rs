@@ -11,6 +11,7 @@ use quorate_etcd_api::{
     backend::Status,
     metrics::{Metrics, process_cpu_seconds, process_resident_bytes},
 };
+use quorate_etcd_server::RaftMetrics;
 use serde_json::{Value, json};
 
 use crate::{hex, workload::TikvCounts};
@@ -97,7 +98,7 @@ impl History {
             let levels = Levels {
                 memory_bytes: process_resident_bytes().map_or(f64::NAN, |bytes| bytes as f64),
                 data_bytes: status.db_size_bytes as f64,
-                connections: metrics.connections.get() as f64,
+                connections: metrics.transport.connections.get() as f64,
                 given: read(),
             };
             let counted = Counts { levels, ..Counts::read(now, metrics) };
@@ -182,7 +183,7 @@ impl Counts {
     fn read(now: Duration, metrics: &Metrics) -> Self {
         let mut counts = Self {
             seconds: now.as_secs_f64(),
-            entries: metrics.batch_entries.sum(),
+            entries: metrics.registry.group::<RaftMetrics>().batch_entries.sum(),
             errors: metrics.calls_failed() as f64,
             cpu_seconds: process_cpu_seconds().unwrap_or(f64::NAN),
             ..Self::default()
@@ -194,7 +195,7 @@ impl Counts {
             }
         }
         counts.fsyncs.add(metrics.wal_fsync_seconds.buckets());
-        counts.batches.add(metrics.batch_entries.buckets());
+        counts.batches.add(metrics.registry.group::<RaftMetrics>().batch_entries.buckets());
         for (_, peer) in metrics.peers() {
             counts.sent_bytes += peer.sent_bytes.get() as f64;
             counts.saved_bytes += peer.saved_bytes.get() as f64;

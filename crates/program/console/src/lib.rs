@@ -121,7 +121,7 @@ impl Console {
         });
         handle.set_respondent(Arc::<Self>::downgrade(&console));
         // The first drain switches the sampler on.
-        metrics.sampler.drain();
+        metrics.transport.sampler.drain();
         console
     }
 
@@ -139,7 +139,7 @@ impl Console {
     pub fn tick(&self) {
         let (now, status) = (self.opened.elapsed(), self.handle.status());
         self.history.lock().note(now, &status, &self.metrics, || {
-            let batch = self.metrics.sampler.drain();
+            let batch = self.metrics.transport.sampler.drain();
             let tikv = TikvCounts::of(&batch);
             self.workload.lock().push(now, batch);
             let watchers = self.handle.watches().stats().watchers;

@@ -10,6 +10,7 @@ use quorate_etcd_api::{
     backend::Backend,
     metrics::{Gauge, Labelled, Metrics, PeerMetrics},
 };
+use quorate_etcd_member::BackupMetrics;
 use quorate_etcd_server::{Respond, Respondent};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -168,7 +169,7 @@ pub(crate) fn report(
         "faults": faults,
         "health": health,
         "catching_up": catching_up,
-        "backup_seconds": metrics.backup_seconds.get(),
+        "backup_seconds": metrics.registry.group::<BackupMetrics>().backup_seconds.get(),
         "links": metrics.peers().iter().map(|(id, peer)| link(*id, peer)).collect::<Value>(),
         "sending_to": under_way(&metrics.snapshots_sending),
         "receiving_from": under_way(&metrics.snapshots_receiving),

@@ -64,7 +64,7 @@ pub(crate) fn start_entropy(plan: Option<EntropyPlan>) -> anyhow::Result<()> {
 /// Registers the metrics and health checks of the enabled features.
 pub(crate) fn watch(metrics: &Metrics, config: &ServerConfig) {
     if let Some(pool) = quorate_keys::entropy::installed() {
-        metrics.add_section(move |page| write_entropy(page, &pool.status()));
+        metrics.registry.add_collector(move |page| write_entropy(page, &pool.status()));
         metrics.subsystems.register(BackgroundTask::new("entropy", move |report| {
             let finding = |what| {
                 ENTROPY_FAILING
@@ -80,7 +80,7 @@ pub(crate) fn watch(metrics: &Metrics, config: &ServerConfig) {
             let finding = |what| QUANTUM_KEYS_LACKING.finding(Severity::Warning, what);
             report.check("quantum keys", what.map(finding));
         }));
-        metrics.add_section(move |page| {
+        metrics.registry.add_collector(move |page| {
             if let Some(figures) = qkd_figures(&tls) {
                 write_qkd(page, &figures);
             }

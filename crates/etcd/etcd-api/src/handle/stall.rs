@@ -348,7 +348,7 @@ mod tests {
                 pace.tick().await;
             }
             metrics
-                .limit_hits
+                .transport.limit_hits
                 .feed(["stall_timeout"], |hits| assert_eq!((errors, hits.get()), (lost, lost)));
         }
     }

@@ -1,4 +1,4 @@
-//! What is counted of calls and requests as a whole.
+//! Metrics of whole calls and requests.
 
 use std::time::{Duration, Instant};
 
@@ -20,7 +20,7 @@ impl Metrics {
         self.client_requests.feed([kind, version], Counter::increment);
     }
 
-    /// A streamed answer has ended.
+    /// Counts the end of a response stream.
     pub(crate) fn count_stream(&self, method: Method, code: Code, took: Duration) {
         let failed = |api| self.stream_failures.feed(["send", api], Counter::increment);
         match (method, code) {
@@ -38,7 +38,7 @@ impl Metrics {
     }
 }
 
-/// A request under way. One that is dropped without an outcome has failed, or was given up by its client.
+/// The timer of a request. A request that is dropped without an outcome counts as failed.
 #[derive(Debug)]
 pub(crate) struct RequestTimer<'a> {
     metrics: &'a Metrics,
@@ -48,7 +48,7 @@ pub(crate) struct RequestTimer<'a> {
 }
 
 impl RequestTimer<'_> {
-    /// The request ends so.
+    /// Records the request's outcome.
     pub(crate) fn end<T, E>(mut self, outcome: Result<T, E>) -> Result<T, E> {
         self.success = success(&outcome);
         outcome

@@ -1,4 +1,4 @@
-//! What the operating system knows of this process. Linux only; elsewhere there is nothing to tell.
+//! The `process_*` families, read from `/proc`. They are absent on systems other than Linux.
 
 use std::fs;
 
@@ -77,7 +77,8 @@ fn start_seconds() -> Option<f64> {
 /// A field of `/proc/self/stat` that counts ticks, by its number in proc(5).
 fn stat_seconds(field: usize) -> Option<f64> {
     let stat = fs::read_to_string("/proc/self/stat").ok()?;
-    // The second field is the program's name in parentheses and may hold anything; the rest is behind the last one.
+    // The second field is the program's name in parentheses and may hold any character, so the
+    // other fields begin after the last parenthesis.
     let (_, rest) = stat.rsplit_once(')')?;
     let ticks: f64 = rest.split_whitespace().nth(field - 3)?.parse().ok()?;
     Some(ticks / CLOCK_TICKS)

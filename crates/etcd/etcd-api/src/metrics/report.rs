@@ -1,5 +1,7 @@
 //! The page behind `/metrics`.
 
+use quorate_rpc::metrics::Families;
+
 use super::{Counter, Feature, Gauge, Metrics, MetricsPage, PeerMetrics, process};
 use crate::{
     backend::{Status},
@@ -21,14 +23,15 @@ pub(crate) fn render(front: &Front) -> String {
     watches(&mut page, front);
     front.backend.write_metrics(&mut page);
     front.metrics.write(&mut page);
+    front.metrics.transport.write(&mut page);
     network(&mut page, &front.metrics, me);
     admission(&mut page, front);
     super::tls::write(&mut page, &front.metrics);
-    front.metrics.sections.write(&mut page);
+    front.metrics.registry.write(&mut page);
     front.metrics.write_findings(&mut page);
-    front.metrics.grpc.write(&mut page);
+    front.metrics.transport.grpc.write(&mut page);
     if front.settings.reporting.is_extensive {
-        front.metrics.grpc.write_times(&mut page);
+        front.metrics.transport.grpc.write_times(&mut page);
     }
     if let Some(tikv) = &front.settings.tikv {
         tikv.write_metrics(&mut page);
@@ -116,7 +119,7 @@ fn cluster(page: &mut MetricsPage, front: &Front, me: u64) {
 
 fn features(page: &mut MetricsPage, features: &[Feature]) {
     let family = "etcd_server_feature_enabled";
-    page.family(family, "Whether the member does what a feature gate stands for: 1 or 0.", "gauge");
+    page.family(family, "Whether a feature gate is in effect: 1 or 0.", "gauge");
     for Feature { name, stage, is_enabled } in features {
         page.sample(family, &format!("name=\"{name}\",stage=\"{stage}\""), u8::from(*is_enabled));
     }
@@ -139,12 +142,12 @@ fn key_space(page: &mut MetricsPage, front: &Front, status: &Status) {
     );
     page.gauge(
         "quorate_state_file_bytes",
-        "Size of the file that holds the state; no quota counts what is free in it.",
+        "Size of the file that holds the state; its free space does not count against the quota.",
         status.file_bytes,
     );
     page.gauge(
         "quorate_state_views_open",
-        "Snapshots and streamed ranges of clients, each of which keeps an old state.",
+        "Client snapshots and streamed ranges, each of which pins an old state.",
         front.backend.views().len(),
     );
     if let Some(keys) = front.backend.key_count() {
@@ -196,7 +199,7 @@ fn network(page: &mut MetricsPage, metrics: &Metrics, me: u64) {
         ),
         (
             "quorate_peer_saved_bytes_total",
-            "Bytes that compression has saved on the way to peers.",
+            "Bytes that compression saved in messages to peers.",
             "To",
             |peer| &peer.saved_bytes,
         ),
@@ -233,19 +236,19 @@ fn network(page: &mut MetricsPage, metrics: &Metrics, me: u64) {
     let ratios: [(&str, &str, f64, PeerGauge); 3] = [
         (
             "quorate_peer_jitter_seconds",
-            "By how much round trips to a peer differ from their mean.",
+            "Mean deviation of the round trips to a peer.",
             1e9,
             |peer| &peer.jitter_ns,
         ),
         (
             "quorate_peer_late_ratio",
-            "Which part of a peer's answers comes as late as if something had been lost.",
+            "Share of a peer's replies that are late enough to suggest packet loss.",
             1e6,
             |peer| &peer.late_ppm,
         ),
         (
             "quorate_peer_phi",
-            "How suspicious a peer's silence is: above 8 it has gone, but for once in a hundred million times.",
+            "The failure detector's phi for a peer: above 8 the peer is down, with a chance of error of 1e-8.",
             1e3,
             |peer| &peer.phi_milli,
         ),
@@ -263,11 +266,11 @@ fn network(page: &mut MetricsPage, metrics: &Metrics, me: u64) {
     }
 }
 
-/// What clients take of each limit, and who waits for it.
+/// Writes the use of each limit, and the requests that wait at it.
 fn admission(page: &mut MetricsPage, front: &Front) {
     let loads = front.loads();
     let name = "quorate_admitted";
-    page.family(name, "What clients take of each limit now.", "gauge");
+    page.family(name, "Current use of each limit by clients.", "gauge");
     for (limit, load) in &loads {
         page.sample(name, &format!("limit=\"{limit}\""), load.used);
     }
@@ -278,7 +281,7 @@ fn admission(page: &mut MetricsPage, front: &Front) {
     }
 }
 
-/// A gauge in another unit, which is so many of its own.
+/// A gauge's value divided by `unit`.
 fn value(gauge: &Gauge, unit: f64) -> f64 {
     f64::from(u32::try_from(gauge.get()).unwrap_or(u32::MAX)) / unit
 }
@@ -289,7 +292,7 @@ type PeerGauge = fn(&PeerMetrics) -> &Gauge;
 /// Picks one of a peer's counts.
 type PeerCount = fn(&PeerMetrics) -> &Counter;
 
-/// A gauge of 1 that says something in its label.
+/// Writes a gauge of 1 whose label carries the information.
 fn label(page: &mut MetricsPage, name: &str, help: &str, label: &str, value: &str) {
     page.family(name, help, "gauge").sample(name, &format!("{label}=\"{value}\""), 1);
 }

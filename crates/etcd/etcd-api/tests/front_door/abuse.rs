@@ -70,7 +70,7 @@ impl Member {
 
     fn hits(&self, limit: &str) -> u64 {
         let mut count = 0;
-        self.metrics.limit_hits.feed([limit], |hits| count = hits.get());
+        self.metrics.transport.limit_hits.feed([limit], |hits| count = hits.get());
         count
     }
 
@@ -193,9 +193,9 @@ async fn a_client_that_reads_no_refusals_is_not_read_until_it_does() {
     let said = calls(0, 9_000, "/no/such", &[]);
     let mut deaf = member.connect();
     assert!(!deaf.say(&said).await);
-    let heard = member.metrics.client_received_bytes.get();
+    let heard = member.metrics.transport.received_bytes.get();
     deaf.read_all().await;
-    assert!(member.metrics.client_received_bytes.get() > heard);
+    assert!(member.metrics.transport.received_bytes.get() > heard);
     assert_eq!(member.load("client_bytes"), Load::default());
 }
 

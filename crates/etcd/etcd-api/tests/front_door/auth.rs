@@ -342,5 +342,5 @@ async fn after_too_many_wrong_passwords_none_is_looked_at() {
         let refusal = authenticate(&front.for_client(), login).await.err();
         assert_eq!(refusal.map(|it| Status::from(it).code()), code, "{name}:{password}");
     }
-    metrics.limit_hits.feed(["failed_logins"], |hits| assert_eq!(hits.get(), 2));
+    metrics.transport.limit_hits.feed(["failed_logins"], |hits| assert_eq!(hits.get(), 2));
 }

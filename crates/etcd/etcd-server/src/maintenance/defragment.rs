@@ -122,7 +122,7 @@ impl Defragmenter {
         }
         match store.rewrite(step_bytes(shared))? {
             Rewritten::Partly { copied_bytes } => {
-                shared.metrics.defragment_copied_bytes.set(copied_bytes.cast_signed());
+                shared.raft_metrics.defragment_copied_bytes.set(copied_bytes.cast_signed());
             }
             Rewritten::Wholly(old) => {
                 self.succeed(shared, begun, before.total, store.size()?);
@@ -192,7 +192,7 @@ impl Defragmenter {
     fn end(&mut self, shared: &Shared, failure: Option<String>) {
         self.begun = None;
         shared.metrics.defragmenting.set(0);
-        shared.metrics.defragment_copied_bytes.set(0);
+        shared.raft_metrics.defragment_copied_bytes.set(0);
         *shared.defragments.answered.lock() = (self.taken, failure);
     }
 }

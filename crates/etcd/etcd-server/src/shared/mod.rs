@@ -58,6 +58,9 @@ use quorate_raft::{EntryId, Index, NodeId, Term};
 
 use self::proposal_trace::ProposalTrace;
 
+/// The interval of [`LeaderTasks::tick`](crate::LeaderTasks::tick).
+pub const TICK: Duration = Duration::from_millis(200);
+
 /// The state machine's reply to a command.
 pub(crate) type Answered = Result<Reply, RequestError>;
 
@@ -98,6 +101,7 @@ pub(crate) struct Shared {
     pub(crate) account: account::AccountLink,
     pub(crate) auth_index: AuthIndex,
     pub(crate) metrics: Arc<Metrics>,
+    pub(crate) raft_metrics: Arc<crate::metrics::RaftMetrics>,
     pub(crate) hashes: CompactionHashes,
     /// A membership change is in progress.
     pub(crate) changes_members: AtomicBool,

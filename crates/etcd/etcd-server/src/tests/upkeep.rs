@@ -90,7 +90,7 @@ fn metric_shows_defragmentation_progress() {
     let config = ServerConfig { defragment_step_bytes: Some(1), ..ServerConfig::default() };
     let mut cluster = filled(1, &config, 200, 100);
     let (handle, mut told) = (cluster.handle(0), Vec::new());
-    let copied_bytes = &handle.0.metrics.defragment_copied_bytes;
+    let copied_bytes = &handle.0.raft_metrics.defragment_copied_bytes;
     cluster.wait_while(handle.defragment(), |_| told.push(copied_bytes.get())).unwrap();
     told.retain(|bytes| *bytes > 0);
     assert!(told.len() > 1 && told.is_sorted(), "{told:?}");

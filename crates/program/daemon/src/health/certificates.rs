@@ -27,7 +27,7 @@ pub(super) fn watch(metrics: &Metrics, ports: TlsPorts) {
         return;
     }
     let written = ports.clone();
-    metrics.add_section(move |page| write_expiry(page, &written));
+    metrics.registry.add_collector(move |page| write_expiry(page, &written));
     metrics.subsystems.register(BackgroundTask::new("certificates", move |report| {
         let now = (wall_clock_ms() / 1000).cast_signed();
         let mut all = Vec::new();

@@ -26,6 +26,7 @@ pub(crate) mod bft;
 pub(crate) mod bootstrap;
 mod descriptors;
 mod directories;
+mod metrics;
 mod peers;
 mod rebuild;
 mod sd_notify;
@@ -227,10 +228,8 @@ impl Server {
         logging::names::learn_own(kept.as_ref().map_or(&identity, |it| &it.identity), &config.name);
         try_addresses(config)?;
         keys.map_or(Ok(()), |_| accountable::verify_journal(&config.data_dir))?;
-        let (metrics, peers) = (Arc::new(Metrics::default()), Arc::new(PeerSockets::default()));
-        warn_if_breakable(config, &metrics);
-        metrics.build.feed([&config.build], |gauge| gauge.set(1));
-        *metrics.evidence.lock() = config.reporting.evidence;
+        let (metrics, peers) = (metrics::of_member(config), Arc::new(PeerSockets::default()));
+        warn_if_breakable(config);
         let findings = health::watch(&metrics, config)?;
         let env = Env {
             vfs: disk(config),
@@ -407,8 +406,7 @@ fn try_addresses(config: &ServerConfig) -> anyhow::Result<()> {
 
 /// Warns that this build has injected bugs, so that it is not mistaken for a normal one.
 #[cfg(feature = "mutants")]
-fn warn_if_breakable(config: &ServerConfig, metrics: &Metrics) {
-    metrics.breakable.set(1);
+fn warn_if_breakable(config: &ServerConfig) {
     let quorate_etcd_server::Breaks {
         stale_reads, vote_not_persisted, power_cut, no_fsync, ..
     } = config.breaks;
@@ -423,7 +421,7 @@ fn warn_if_breakable(config: &ServerConfig, metrics: &Metrics) {
 
 /// A normal build has no injected bugs.
 #[cfg(not(feature = "mutants"))]
-fn warn_if_breakable(_: &ServerConfig, _: &Metrics) {}
+fn warn_if_breakable(_: &ServerConfig) {}
 
 /// Warns if other users can access `dir`. The server creates it private, but it may have existed.
 fn warn_if_open_to_others(dir: &Path) {

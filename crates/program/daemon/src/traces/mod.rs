@@ -5,6 +5,7 @@
 //! wait in the tracer's bounded queue.
 
 mod environment;
+mod metrics;
 mod otlp;
 #[cfg(test)]
 mod tests;
@@ -34,6 +35,7 @@ use tonic::{
 use tonic_prost::ProstCodec;
 
 pub(crate) use environment::{ExportOptions, OtelVariables};
+pub(crate) use metrics::TraceMetrics;
 
 /// The pause once the queue is empty, and before the first retry. It doubles with each retry.
 const EXPORT_INTERVAL: Duration = Duration::from_millis(200);
@@ -74,13 +76,14 @@ impl Traces {
         if !settings.is_enabled {
             return Ok(None);
         }
-        let dropped = Arc::clone(&metrics.spans_dropped);
+        let spans = metrics.registry.group::<TraceMetrics>();
+        let dropped = Arc::clone(&spans.spans_dropped);
         let tracer = Arc::new(Tracer::new(settings.sampling_rate, dropped));
         let instance =
             if settings.instance_id.is_empty() { &config.name } else { &settings.instance_id };
         let mut exporter = Exporter {
             tracer: Arc::clone(&tracer),
-            metrics: Arc::clone(metrics),
+            metrics: spans,
             resource: otlp::Resource::new(&settings.service_name, instance, &options.attributes),
             options: options.clone(),
             collector: Target::plain(format!("http://{}", settings.address).parse()?),
@@ -119,7 +122,7 @@ impl Traces {
 
 struct Exporter {
     tracer: Arc<Tracer>,
-    metrics: Arc<Metrics>,
+    metrics: Arc<TraceMetrics>,
     resource: otlp::Resource,
     collector: Target,
     options: ExportOptions,

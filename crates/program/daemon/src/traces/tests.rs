@@ -54,7 +54,7 @@ async fn answer(
 }
 
 fn exporter(collector: SocketAddr, options: ExportOptions) -> Exporter {
-    let metrics = Arc::<Metrics>::default();
+    let metrics = Arc::<TraceMetrics>::default();
     Exporter {
         tracer: Arc::new(Tracer::new(0, Arc::clone(&metrics.spans_dropped))),
         metrics,

@@ -1,7 +1,9 @@
-//! Counters, gauges and histograms, Prometheus' text format, and what the server itself counts.
+//! Counters, gauges and histograms, their registry, Prometheus' text format, and the server's own
+//! metrics.
 
 mod grpc;
 mod labelled;
+mod registry;
 mod text;
 mod value;
 
@@ -10,53 +12,44 @@ use std::sync::Arc;
 pub use self::{
     grpc::{GrpcMetrics, MethodMetrics},
     labelled::{Labelled, success},
+    registry::{Families, Registry},
     text::{Metric, MetricsPage},
     value::{Counter, Gauge, Histogram},
 };
-use crate::sampling::RequestSampler;
+use crate::{families, sampling::RequestSampler};
 
-/// What the server counts. The owner of `/metrics` keeps a clone of each part and names it.
-#[derive(Clone, Debug)]
-pub struct TransportMetrics {
-    /// Bytes received from clients.
-    pub received_bytes: Arc<Counter>,
-    /// Bytes sent to clients.
-    pub sent_bytes: Arc<Counter>,
-    /// Open connections.
-    pub connections: Arc<Gauge>,
-    /// Connections that were closed because their address had too many.
-    pub connections_refused: Arc<Counter>,
-    /// Connections that were closed or slowed down, by the name of the limit.
-    pub limit_hits: Arc<Labelled<Counter, 1>>,
-    /// TLS handshakes, by the group of their key exchange.
-    pub handshakes: Arc<Labelled<Counter, 1>>,
-    /// TLS handshakes, by the algorithm of the client's certificate.
-    pub certificates: Arc<Labelled<Counter, 1>>,
-    /// Calls of all services.
-    pub grpc: Arc<GrpcMetrics>,
-    /// Samples of the requests that services time.
-    pub sampler: Arc<RequestSampler>,
+families! {
+    /// The server's own metrics. Clones share the counters.
+    #[derive(Clone)]
+    pub struct TransportMetrics {
+        /// Bytes received from clients.
+        "etcd_network_client_grpc_received_bytes_total" received_bytes: Arc<Counter>;
+        /// Bytes sent to clients.
+        "etcd_network_client_grpc_sent_bytes_total" sent_bytes: Arc<Counter>;
+        /// Open connections of clients.
+        "quorate_client_connections" connections: Arc<Gauge>;
+        /// Connections that were closed because their address had too many.
+        "quorate_client_connections_refused_total" connections_refused: Arc<Counter>;
+        /// Connections that were closed or throttled, and calls that were refused, at a limit without a wait queue.
+        "quorate_limit_hits_total" limit_hits: Arc<Labelled<Counter, 1>> =
+            Arc::new(Labelled::new(["limit"], Counter::default));
+        /// TLS handshakes of clients, by the group of their key exchange.
+        "quorate_client_tls_handshakes_total" handshakes: Arc<Labelled<Counter, 1>> =
+            Arc::new(Labelled::new(["group"], Counter::default));
+        /// TLS handshakes of clients, by the algorithm of their certificate.
+        "quorate_client_tls_certificates_total" certificates: Arc<Labelled<Counter, 1>> =
+            Arc::new(Labelled::new(["algorithm"], Counter::default));
+        ..
+        /// Calls of all services.
+        pub grpc: Arc<GrpcMetrics>;
+        /// Samples of the requests that services time.
+        pub sampler: Arc<RequestSampler>;
+    }
 }
 
 impl TransportMetrics {
     /// Counts that a client has reached a limit.
     pub(crate) fn hit(&self, limit: &str) {
         self.limit_hits.feed([limit], Counter::increment);
-    }
-}
-
-impl Default for TransportMetrics {
-    fn default() -> Self {
-        Self {
-            received_bytes: Arc::default(),
-            sent_bytes: Arc::default(),
-            connections: Arc::default(),
-            connections_refused: Arc::default(),
-            limit_hits: Arc::new(Labelled::new(["limit"], Counter::default)),
-            certificates: Arc::new(Labelled::new(["algorithm"], Counter::default)),
-            handshakes: Arc::new(Labelled::new(["group"], Counter::default)),
-            grpc: Arc::default(),
-            sampler: Arc::default(),
-        }
     }
 }

@@ -6,6 +6,7 @@
 //! console and `quorate ctl audit`.
 
 mod calls;
+pub(super) mod metrics;
 mod cluster;
 mod duties;
 mod inbox;
@@ -73,7 +74,7 @@ pub(crate) fn check_settings(config: &ServerConfig, join_urls: &[String]) -> any
 #[derive(Debug)]
 pub(crate) struct Accounting {
     handle: Handle,
-    metrics: Arc<Metrics>,
+    metrics: Arc<metrics::AccountMetrics>,
     me: Signatory,
     pub(crate) inbox: Arc<AccountInbox>,
     /// Held until the journal is synced, so that no call reveals a statement before that.
@@ -156,7 +157,7 @@ impl Accounting {
         Ok(Arc::new(Self {
             last_status,
             handle: handle.clone(),
-            metrics: Arc::clone(metrics),
+            metrics: metrics.registry.group(),
             me,
             inbox: Arc::new(AccountInbox::new(identity.me)),
             state: Mutex::new(state),

@@ -26,6 +26,7 @@ use quorate_age::BackupRecipients;
 use quorate_duties::BackupPart;
 use quorate_etcd_api::{backend::Backend, metrics::Metrics};
 use quorate_etcd_disk::backup::{BackupDir, BackupSource};
+use quorate_etcd_member::BackupMetrics;
 use quorate_etcd_server::{Handle, ServerConfig, TroughWait};
 use quorate_host::RecoveredIdentity;
 use quorate_tikv_backup::RegionBackupSeries;
@@ -66,7 +67,7 @@ pub(super) fn begin(
     let (series, keep, interval) = (own.directory.0, config.backups.keep, config.backups.interval);
     let regions_keep = config.backups.regions_keep.map_or(Some(keep), NonZeroUsize::new);
     let freshness = Arc::new(Freshness {
-        metrics: Arc::clone(metrics),
+        metrics: metrics.registry.group(),
         handle: handle.clone(),
         health,
         saves_regions: regions_keep.is_some(),
@@ -81,7 +82,7 @@ pub(super) fn begin(
     }
     let dir = BackupDir { vfs, dir, series, keep };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
-    let (handle, metrics) = (handle.clone(), Arc::clone(metrics));
+    let (handle, metrics) = (handle.clone(), metrics.registry.group());
     let cipher = recipients.map(|recipients| AgeCipher::new(recipients, &config.data_dir));
     let backups = Backups { dir, cipher, runtime, handle, metrics, freshness };
     let work = move || backups.run(interval);
@@ -98,7 +99,7 @@ struct Newest {
 
 /// Publishes the time up to which all of the cluster's data is saved.
 struct Freshness {
-    metrics: Arc<Metrics>,
+    metrics: Arc<BackupMetrics>,
     handle: Handle,
     health: Arc<BackupHealth>,
     saves_regions: bool,
@@ -169,7 +170,7 @@ struct Backups {
     cipher: Option<AgeCipher>,
     runtime: tokio::runtime::Runtime,
     handle: Handle,
-    metrics: Arc<Metrics>,
+    metrics: Arc<BackupMetrics>,
     freshness: Arc<Freshness>,
 }
 

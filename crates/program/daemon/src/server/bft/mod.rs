@@ -21,7 +21,7 @@ use quorate_cli_common::{
     logging::names,
 };
 use quorate_console::BftConsole;
-use quorate_etcd_api::{backend::Backend, metrics::Metrics, serve::ServeConfig};
+use quorate_etcd_api::{backend::Backend, serve::ServeConfig};
 use quorate_etcd_bft_server::{BftDirectory, BftNode, BftOrigin, BftStop, serve_bft_clients};
 use quorate_etcd_server::{Removed, ServerConfig, TICK};
 use quorate_keys::signing::MemberKeys;
@@ -64,10 +64,8 @@ pub(crate) fn run(settings: &Settings, keys: &MemberKeys) -> Result<()> {
     }
     let Some((directory, origin)) = open_directory(config, keys, &events)? else { return Ok(()) };
 
-    let (metrics, sockets) = (Arc::new(Metrics::default()), Arc::new(BftSockets::new(config)));
-    super::warn_if_breakable(config, &metrics);
-    metrics.build.feed([&config.build], |gauge| gauge.set(1));
-    *metrics.evidence.lock() = config.reporting.evidence;
+    let (metrics, sockets) = (super::metrics::of_member(config), Arc::new(BftSockets::new(config)));
+    super::warn_if_breakable(config);
     let _findings = crate::health::watch(&metrics, config)?;
     let (peers, counted) = (Arc::clone(&sockets), Arc::clone(&metrics));
     #[cfg(feature = "mutants")]

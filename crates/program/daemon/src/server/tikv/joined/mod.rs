@@ -156,7 +156,7 @@ fn open_front(
     limits.connections_max = descriptors::connections_max(limits.connections_max);
     let reporting =
         CallReporting { slow_call: config.reporting.slow_request, ..CallReporting::default() };
-    let transport = Arc::new(ClientTransport::new(limits, reporting, metrics.transport()));
+    let transport = Arc::new(ClientTransport::new(limits, reporting, metrics.transport.clone()));
     let mut listeners = config.listen_client.iter().chain(&config.listen_client_http);
     let mut services = gate.services();
     services.push(Arc::new(StoreFront {
