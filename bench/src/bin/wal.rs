@@ -109,7 +109,7 @@ impl Log for PlainFile {
 }
 
 /// Microseconds of CPU for each entry, bytes on the disk for each of content, and milliseconds for each round.
-fn measure(log: &mut dyn Log, (groups, rounds, payload): (u64, u64, &Bytes)) -> [f64; 3] {
+fn measure(log: &mut dyn Log, groups: u64, rounds: u64, payload: &Bytes) -> [f64; 3] {
     log.round(1, groups, payload);
     let (cpu, written, began) = (cpu_us(), written_bytes(), Instant::now());
     for round in 2..=rounds + 1 {
@@ -161,7 +161,7 @@ fn measure_all([groups, rounds, bytes]: [u64; 3]) {
             let folder = std::env::current_dir().expect("a directory").join("target/wal-bench");
             let _ = fs::remove_dir_all(&folder);
             fs::create_dir_all(&folder).expect("a directory");
-            let [us, times, ms] = measure(&mut *open(name, &folder), (groups, rounds, &payload));
+            let [us, times, ms] = measure(&mut *open(name, &folder), groups, rounds, &payload);
             println!(
                 "{name:>16}: {us:>5.2} us of CPU for each entry, {times:>4.2} bytes written for each of \
                  content, {ms:>6.2} ms for each round"

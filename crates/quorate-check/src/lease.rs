@@ -113,7 +113,7 @@ fn judge(lease: i64, part: &[(usize, &Operation)], bounds: Bounds) -> Vec<Findin
         let (rule, cause, what) = match one.outcome.reply()? {
             Reply::Present(true) => late(part, one.invoke, bounds),
             Reply::Present(false) | Reply::Gone => early(part, returned, bounds),
-            Reply::Left(left) => short(part, (one.invoke, returned), *left, bounds),
+            Reply::Left(left) => short(part, one.invoke, returned, *left, bounds),
             Reply::Granted(_) | Reply::Revoked => None,
         }?;
         let from = part.iter().find(|(id, _)| *id == cause).map_or(0, |(_, one)| one.invoke);
@@ -138,7 +138,8 @@ fn early(part: &[(usize, &Operation)], seen: u64, bounds: Bounds) -> Option<Brea
 /// With `left` to go, asked for in this time: too short if a renewal that was answered before protects it for longer.
 fn short(
     part: &[(usize, &Operation)],
-    (invoke, returned): (u64, u64),
+    invoke: u64,
+    returned: u64,
     left: u64,
     bounds: Bounds,
 ) -> Option<Breach> {

@@ -122,13 +122,20 @@ fn holds(part: &[(usize, &Operation)]) -> Vec<Hold> {
 
 /// Of two acquisitions of which one was answered before the other was asked for, the later has the higher token; none is given twice.
 fn fencing(lock: &str, holds: &[Hold]) -> Vec<Finding> {
+    let mut findings = twice(lock, holds);
+    findings.extend(descending(lock, holds));
+    findings
+}
+
+/// The holds whose token is lower than one that was answered before they were requested.
+fn descending(lock: &str, holds: &[Hold]) -> Vec<Finding> {
     let mut answered: Vec<Hold> = holds.to_vec();
     answered.sort_by_key(|hold| hold.from);
     let mut asked = holds.to_vec();
     asked.sort_by_key(|hold| hold.invoke);
     let mut answered = answered.into_iter().peekable();
     let mut newest: Option<Hold> = None;
-    let mut findings = twice(lock, holds);
+    let mut findings = Vec::new();
     for hold in asked {
         while let Some(before) = answered.next_if(|before| before.from < hold.invoke) {
             newest = newest.filter(|newest| newest.token >= before.token).or(Some(before));
@@ -181,7 +188,6 @@ fn guarded(lock: &str, part: &[(usize, &Operation)]) -> Vec<Finding> {
         (Request::Acquire { .. } | Request::Release { .. } | Request::Guarded { .. }, _) => None,
     });
     let taken: Vec<Hold> = taken.collect();
-    let stale =
-        fencing(lock, &taken).into_iter().filter(|finding| !finding.detail.ends_with("twice"));
+    let stale = descending(lock, &taken).into_iter();
     stale.map(|finding| Finding { rule: Rule::LockStaleWrite, ..finding }).collect()
 }

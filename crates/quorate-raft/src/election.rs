@@ -97,7 +97,8 @@ impl Leadership {
     pub(crate) fn witness_end(
         &self,
         quorum: &Quorum,
-        (id, durable): (NodeId, Option<Index>),
+        id: NodeId,
+        durable: Option<Index>,
         commit: Index,
     ) -> Index {
         let is_there = |node| node == id || self.peer(node).is_some_and(Progress::keeps_up);

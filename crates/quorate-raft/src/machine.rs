@@ -181,7 +181,7 @@ impl Core {
             witness_end: if lead.has_witnesses() {
                 let id = self.config.id;
                 let durable = self.quorum.contains(id).then(|| self.durability.durable());
-                lead.witness_end(&self.quorum, (id, durable), self.commit)
+                lead.witness_end(&self.quorum, id, durable, self.commit)
             } else {
                 Index(0)
             },

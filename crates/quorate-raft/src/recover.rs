@@ -141,15 +141,24 @@ impl Core {
         check_hard_state(recovered.hard_state)?;
         let log = read_log(recovered.snapshot.last, &recovered.entries)?;
         check_positions(&log, &recovered)?;
-        let saved = (recovered.hard_state, recovered.applied);
         let configurations = read_memberships(recovered)?;
-        Ok(Self::start(config, saved, (log, configurations), now, Random::new(seed)))
+        Ok(Self::start(
+            config,
+            recovered.hard_state,
+            recovered.applied,
+            log,
+            configurations,
+            now,
+            Random::new(seed),
+        ))
     }
 
     fn start(
         config: Config,
-        (hard_state, applied): (HardState, EntryId),
-        (log, configurations): (Log, Configurations),
+        hard_state: HardState,
+        applied: EntryId,
+        log: Log,
+        configurations: Configurations,
         now: Mono,
         mut random: Random,
     ) -> Self {

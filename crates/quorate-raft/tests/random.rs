@@ -140,7 +140,7 @@ fn run_with(seed: u64, steps: u64, tweak: impl Fn(&mut Config)) -> Cluster {
     let spares = dice.below(3);
     let mut config = config(&mut dice);
     tweak(&mut config);
-    let cluster = Cluster::with_spares(&config, (voters, learners, spares), seed);
+    let cluster = Cluster::with_spares(&config, voters, learners, spares, seed);
     go_through(cluster, &mut dice, steps)
 }
 

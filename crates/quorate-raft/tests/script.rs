@@ -91,7 +91,7 @@ fn start(args: &mut ArgumentConsumer<'_>) -> Result<Cluster> {
         config.reads_max = usize::try_from(reads)?;
     }
     plant(&mut config, key(args, "mutant")?)?;
-    let mut cluster = Cluster::with_spares(&config, (voters, learners, spares), 1);
+    let mut cluster = Cluster::with_spares(&config, voters, learners, spares, 1);
     let judged = args.take_key("judged") != Some("no");
     if args.take_key("timeless").is_some() {
         cluster.stop_time(judged);
@@ -335,8 +335,8 @@ fn deliver(
 ) -> Result<()> {
     let count = usize::try_from(key(args, "count")?.unwrap_or(u64::MAX))?;
     let pair = pair(args)?;
-    if let (Some(pair), Some(says)) = (pair, args.next_pos().map(str::to_owned)) {
-        return deliver_one(cluster, pair, &says, args, text);
+    if let (Some((from, to)), Some(says)) = (pair, args.next_pos().map(str::to_owned)) {
+        return deliver_one(cluster, from, to, &says, args, text);
     }
     let (chosen, rest): (Vec<_>, Vec<_>) = std::mem::take(&mut cluster.flying)
         .into_iter()
@@ -358,13 +358,14 @@ fn deliver(
 /// Delivers the message that says just this.
 fn deliver_one(
     cluster: &mut Cluster,
-    (from, to): (NodeId, NodeId),
+    from: NodeId,
+    to: NodeId,
     says: &str,
     args: &mut ArgumentConsumer<'_>,
     text: &mut String,
 ) -> Result<()> {
     let number = key(args, "number")?;
-    let at = cluster.find((from, to), |packet| {
+    let at = cluster.find(from, to, |packet| {
         describe(&packet.body) == says && number.is_none_or(|number| number_of(packet) == number)
     });
     let at = at.ok_or_else(|| format!("nothing in flight from {from} to {to} says: {says}"))?;

@@ -156,7 +156,7 @@ impl<'a, T: Test> Judge<'a, T> {
                 };
                 let command = self.test.show(&command);
                 let place = format!("index {}, `{command}`", record.index);
-                compare(of, &place, &who, (&answer, &record.snapshot), entry)?;
+                compare(of, &place, &who, &answer, &record.snapshot, entry)?;
                 if is_new { self.rehearse() } else { Ok(()) }
             }
             What::Restored(given) => {
@@ -235,7 +235,7 @@ impl<'a, T: Test> Judge<'a, T> {
             let answer = self.restored.apply(*index, command);
             let snapshot = self.restored.snapshot();
             let who = "a machine that restored a snapshot";
-            compare(Promise::RoundTrip, &place, who, (&answer, &snapshot), entry)?;
+            compare(Promise::RoundTrip, &place, who, &answer, &snapshot, entry)?;
         }
         let right = self.model.apply(*index, command);
         if right != entry.answer {
@@ -353,7 +353,8 @@ fn compare<A: PartialEq + std::fmt::Debug>(
     promise: Promise,
     place: &str,
     who: &str,
-    (answer, snapshot): (&A, &[u8]),
+    answer: &A,
+    snapshot: &[u8],
     entry: &Entry<A>,
 ) -> Result<(), Breach> {
     let other = "a machine that only applied the log";

@@ -10,7 +10,10 @@ use std::{
     task::{Context, Waker},
 };
 
-use quorate::{Config, StateMachine, simulation::{self, Sides}};
+use quorate::{
+    Config, StateMachine,
+    simulation::{self, Sides},
+};
 use quorate_host::{Clock, Env, Host, NeverYield};
 use quorate_raft::NodeId;
 use quorate_vfs::MemoryVfs;

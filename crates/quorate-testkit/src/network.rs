@@ -24,16 +24,16 @@ impl<T: Test> World<'_, T> {
             }
             let boot = self.members.get(to).map_or(0, |member| member.boots);
             if self.random.percent(self.network.twice) {
-                let at = self.arrival((from, to), &message);
+                let at = self.arrival(from, to, &message);
                 self.put(at, Event::Member(to, boot, Happening::Message(sender, message.clone())));
             }
-            let at = self.arrival((from, to), &message);
+            let at = self.arrival(from, to, &message);
             self.put(at, Event::Member(to, boot, Happening::Message(sender, message)));
         }
     }
 
     /// When a message arrives that leaves now. A snapshot's pieces stay in order, as on their connection.
-    fn arrival(&mut self, (from, to): (usize, usize), message: &PeerMessage) -> u64 {
+    fn arrival(&mut self, from: usize, to: usize, message: &PeerMessage) -> u64 {
         let at = self.now + MS / 10 + self.random.below(self.network.delay);
         if self.network.overtakes && !matches!(message, PeerMessage::SnapshotChunk { .. }) {
             return at;

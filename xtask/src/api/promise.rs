@@ -45,7 +45,10 @@ pub(super) fn offered(descriptions: &Descriptions, libraries: &[&str]) -> Result
 }
 
 /// The lines that a release of `libraries` promises.
-pub(super) fn to_release(descriptions: &Descriptions, libraries: &[&str]) -> Result<BTreeSet<String>> {
+pub(super) fn to_release(
+    descriptions: &Descriptions,
+    libraries: &[&str],
+) -> Result<BTreeSet<String>> {
     let (promised, internal) = all_lines(descriptions, libraries)?;
     Ok(without_frozen(promised, &internal))
 }
@@ -60,7 +63,10 @@ fn without_frozen(mut promised: Vec<String>, internal: &[String]) -> BTreeSet<St
 }
 
 /// The lines of `libraries`, and those of the internal crates.
-fn all_lines(descriptions: &Descriptions, libraries: &[&str]) -> Result<(Vec<String>, Vec<String>)> {
+fn all_lines(
+    descriptions: &Descriptions,
+    libraries: &[&str],
+) -> Result<(Vec<String>, Vec<String>)> {
     let (mut promised, mut internal) = (Vec::new(), Vec::new());
     for (crates, lines) in [(libraries, &mut promised), (&INTERNAL[..], &mut internal)] {
         for library in crates {

@@ -104,8 +104,8 @@ impl Driver {
 
     async fn tick(&mut self) {
         let this = Arc::clone(&self.this);
-        let place = (self.data_dir.as_path(), self.quota_bytes);
-        let (mut own, write_latency) = self.counters.advance(&this, &self.metrics, place);
+        let (mut own, write_latency) =
+            self.counters.advance(&this, &self.metrics, self.data_dir.as_path(), self.quota_bytes);
         self.hear_peers(&own, |_| true).await;
         let (now_ms, mut adviser) = (this.now_ms(), this.adviser.lock());
         adviser.complete(now_ms, &mut own);

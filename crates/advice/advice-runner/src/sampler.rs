@@ -96,7 +96,8 @@ impl Counters {
         &mut self,
         adviser: &MemberAdviser,
         metrics: &Metrics,
-        (data_dir, quota_bytes): (&Path, u64),
+        data_dir: &Path,
+        quota_bytes: u64,
     ) -> (Vitals, LatencyBuckets) {
         let handle = &adviser.handle;
         let earlier = std::mem::replace(self, Self::read(adviser, metrics));

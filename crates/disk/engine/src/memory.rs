@@ -85,7 +85,8 @@ impl View for MemoryView {
 }
 
 /// Whether no key can lie in `range` (`BTreeMap::range` panics on inverted bounds).
-pub fn is_empty_range((low, high): KeyBounds<'_>) -> bool {
+pub fn is_empty_range(range: KeyBounds<'_>) -> bool {
+    let (low, high) = range;
     use std::ops::Bound::{Excluded, Included, Unbounded};
     match (low, high) {
         (Unbounded, _) | (_, Unbounded) => false,

@@ -111,7 +111,8 @@ impl SortedRun {
         self.slots.binary_search_by(|slot| self.key(slot).cmp(key))
     }
 
-    fn pack(&mut self, (key, value): Write<'_>) -> Slot {
+    fn pack(&mut self, write: Write<'_>) -> Slot {
+        let (key, value) = write;
         let narrow = |bytes| {
             let bytes = i32::try_from(bytes).expect("no key or value has 2 GiB");
             bytes.cast_unsigned()
@@ -143,7 +144,8 @@ impl SortedRun {
         (self.key(slot), (slot.value_bytes != Slot::REMOVAL).then(value))
     }
 
-    fn within(&self, (low, high): KeyBounds<'_>) -> &[Slot] {
+    fn within(&self, range: KeyBounds<'_>) -> &[Slot] {
+        let (low, high) = range;
         let is_before = |slot: &Slot| match low {
             Bound::Included(low) => self.key(slot) < low,
             Bound::Excluded(low) => self.key(slot) <= low,

@@ -56,7 +56,9 @@ impl Staged {
     /// Lays the writes in a range over what `scan_base` visits in it.
     fn merge(
         &self,
-        (table, range, direction): (Table, KeyBounds<'_>, Direction),
+        table: Table,
+        range: KeyBounds<'_>,
+        direction: Direction,
         visit: &mut WriteVisitor<'_>,
         scan_base: impl FnOnce(&mut WriteVisitor<'_>) -> Result<(), Error>,
     ) -> Result<(), Error> {
@@ -114,7 +116,7 @@ impl View for Staged {
         direction: Direction,
         visit: &mut WriteVisitor<'_>,
     ) -> Result<(), Error> {
-        self.merge((table, range, direction), visit, |visit| {
+        self.merge(table, range, direction, visit, |visit| {
             self.base.scan_with_removals(table, range, direction, visit)
         })
     }
@@ -125,7 +127,7 @@ impl View for Staged {
         range: KeyBounds<'_>,
         visit: &mut WriteVisitor<'_>,
     ) -> Result<(), Error> {
-        self.merge((table, range, Direction::Forward), visit, |visit| {
+        self.merge(table, range, Direction::Forward, visit, |visit| {
             self.base.scan_versions(table, range, visit)
         })
     }

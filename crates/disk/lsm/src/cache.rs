@@ -77,7 +77,8 @@ impl Hasher for IdHasher {
     }
 }
 
-fn hash((file, offset): BlockId) -> u64 {
+fn hash(id: BlockId) -> u64 {
+    let (file, offset) = id;
     mix(file << 32 ^ offset)
 }
 

@@ -83,7 +83,8 @@ impl Lsm {
     /// As [`Self::open`].
     pub fn open_locked(
         vfs: Arc<dyn Vfs>,
-        (dir, lock): (&Path, Box<dyn VfsLock>),
+        dir: &Path,
+        lock: Box<dyn VfsLock>,
         config: LsmConfig,
         versioned: &'static [Table],
     ) -> Result<Self, Error> {
@@ -298,8 +299,9 @@ impl Lsm {
 pub(crate) fn check_size(
     directory: &Directory,
     table: Table,
-    (key, value): Write<'_>,
+    write: Write<'_>,
 ) -> Result<(), Error> {
+    let (key, value) = write;
     let bytes = key.len() + value.map_or(0, <[u8]>::len);
     if bytes <= PAIR_BYTES_MAX {
         return Ok(());

@@ -225,7 +225,7 @@ impl Store {
             .and_then(|tree| Some((tree, Step::plan(tree, work, &self.directory.config)?)));
         let (tree, step) =
             planned.ok_or_else(|| self.directory.refuse("compaction has no plan"))?;
-        match step.run((name, tree), &self.directory) {
+        match step.run(name, tree, &self.directory) {
             Ok(output) => {
                 let editing = lock(&self.editing);
                 let cleared = editing.iter().flatten().flatten();

@@ -41,10 +41,12 @@ impl Content {
     fn scan(
         &self,
         table: Table,
-        (low, high): KeyBounds<'_>,
-        (direction, stem_hash): (Direction, Option<u64>),
+        range: KeyBounds<'_>,
+        direction: Direction,
+        stem_hash: Option<u64>,
         mut visit: impl FnMut(&[u8], Option<&[u8]>) -> ControlFlow<()>,
     ) -> Result<(), Error> {
+        let (low, high) = range;
         let (after_low, after_high);
         let start = match low {
             Bound::Unbounded => &[][..],
@@ -121,7 +123,7 @@ impl View for LsmView {
         direction: Direction,
         visit: &mut Visitor<'_>,
     ) -> Result<(), Error> {
-        self.content.scan(table, range, (direction, None), |key, value| {
+        self.content.scan(table, range, direction, None, |key, value| {
             value.map_or(ControlFlow::Continue(()), |value| visit(key, value))
         })
     }
@@ -134,7 +136,7 @@ impl View for LsmView {
         direction: Direction,
         visit: &mut WriteVisitor<'_>,
     ) -> Result<(), Error> {
-        self.content.scan(table, range, (direction, None), visit)
+        self.content.scan(table, range, direction, None, visit)
     }
 
     fn scan_versions(
@@ -147,7 +149,7 @@ impl View for LsmView {
             Bound::Included(key) | Bound::Excluded(key) => Some(hash(stem(key))),
             Bound::Unbounded => None,
         };
-        self.content.scan(table, range, (Direction::Forward, stem_hash), visit)
+        self.content.scan(table, range, Direction::Forward, stem_hash, visit)
     }
 
     fn version(&self) -> Option<Version> {

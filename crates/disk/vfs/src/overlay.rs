@@ -167,7 +167,7 @@ impl Content {
             None => {}
         }
         let buffer = buffer.get_mut(..length).unwrap_or_default();
-        read_below((self.below.as_deref(), self.below_bytes), buffer, offset)?;
+        read_below(self.below.as_deref(), self.below_bytes, buffer, offset)?;
         Ok(length)
     }
 
@@ -177,7 +177,7 @@ impl Content {
                 Entry::Occupied(page) => page.into_mut(),
                 Entry::Vacant(place) => {
                     let (mut page, start) = (vec![0; PAGE_BYTES], place.key() * PAGE);
-                    read_below((self.below.as_deref(), self.below_bytes), &mut page, start)?;
+                    read_below(self.below.as_deref(), self.below_bytes, &mut page, start)?;
                     place.insert(page)
                 }
             };
@@ -199,7 +199,8 @@ impl Content {
 
 /// Fills `buffer` with what shows of the file below, and then with zeroes.
 fn read_below(
-    (below, below_bytes): (Option<&dyn VfsFile>, u64),
+    below: Option<&dyn VfsFile>,
+    below_bytes: u64,
     buffer: &mut [u8],
     offset: u64,
 ) -> io::Result<()> {

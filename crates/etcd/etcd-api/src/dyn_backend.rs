@@ -84,8 +84,9 @@ dyn_backend! {
     async fn raft() -> Result<RaftResponse, ServerError>;
     async fn raft_of_witness(id: u64) -> Result<RaftResponse, ServerError>;
     async fn move_leader_for(caller: Option<&'a Caller>, to: u64) -> Result<(), ServerError>;
-    async fn change_members_for(caller: Option<&'a Caller>, change: MembersChange)
-        -> Result<u64, ServerError>;
+    async fn change_members_relying_on(
+        caller: Option<&'a Caller>, change: MembersChange, relies_on: Vec<u64>
+    ) -> Result<u64, ServerError>;
     async fn leases_renew(ids: Vec<i64>) -> Result<Vec<Option<i64>>, ServerError>;
     async fn lease_time_to_live(id: i64) -> Result<Option<LeaseTimeToLive>, ServerError>;
     async fn defragment_idle() -> ();

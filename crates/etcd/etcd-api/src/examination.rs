@@ -63,7 +63,8 @@ pub fn listed_members(members: &[Member]) -> Vec<ListedMember> {
 pub fn examine_key_space(
     backend: &impl DynBackend,
     metrics: &Metrics,
-    (quota_bytes, votes_needed): (u64, Option<usize>),
+    quota_bytes: u64,
+    votes_needed: Option<usize>,
     report: &mut HealthReport,
 ) {
     let (me, status, peers) = (backend.identity().member_id, backend.status(), metrics.peers());

@@ -75,14 +75,7 @@ pub fn serve(backend: impl Backend, config: &ServeConfig) -> Result<Running, Ser
 
 fn listen(front: Front, config: &ServeConfig) -> Result<Running, ServeError> {
     let ServeConfig {
-        listen,
-        listen_http,
-        listen_metrics,
-        threads,
-        drain,
-        tls,
-        mut services,
-        ..
+        listen, listen_http, listen_metrics, threads, drain, tls, mut services, ..
     } = config.clone();
     let transport = Arc::clone(&front.connection.transport);
     services.insert(0, Arc::new(front));

@@ -16,11 +16,7 @@ use quorate_sites::{
 use quorate_tls::Tls;
 use tonic::{Code, Status};
 
-use crate::{
-    backend::{ServerError},
-    front::Front,
-    grpc::method::Method,
-};
+use crate::{backend::ServerError, front::Front, grpc::method::Method};
 
 /// What a method of [`SiteLayer`] resolves to.
 pub type LayerFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, ServerError>> + Send + 'a>>;
@@ -192,10 +188,7 @@ impl Front {
 }
 
 /// Answers an operator, who has the role `root`.
-pub(crate) async fn admin(
-    front: &Front,
-    request: AdminRequest,
-) -> Result<AdminReply, ServerError> {
+pub(crate) async fn admin(front: &Front, request: AdminRequest) -> Result<AdminReply, ServerError> {
     match request.command.as_ref().and_then(|command| command.change.as_ref()) {
         Some(change) => front.audit(format_args!("site {change:?}")),
         None => front.confirm_root().await?,

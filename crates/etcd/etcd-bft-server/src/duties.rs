@@ -29,8 +29,13 @@ impl Subsystem for BftKeySpace {
     fn examine(&self, report: &mut HealthReport) {
         let Some(handle) = self.0.upgrade().map(BftHandle) else { return };
         let needed = handle.members().len().saturating_sub(handle.report().faults_tolerated);
-        let limits = (handle.0.config.quota_bytes(), Some(needed));
-        examine_key_space(&handle, &handle.0.metrics, limits, report);
+        examine_key_space(
+            &handle,
+            &handle.0.metrics,
+            handle.0.config.quota_bytes(),
+            Some(needed),
+            report,
+        );
     }
 
     /// A change of the members needs the approval of a quorum, each of which has a whole copy.

@@ -37,7 +37,7 @@ pub(crate) struct Senders {
 impl Senders {
     /// Whether a download that has brought `bytes` in the time `taken` is given up. The least rate
     /// halves when f+1 senders were too slow, for one of them is honest.
-    pub(crate) fn is_slow(&self, (bytes, taken): (u64, Duration), liars: usize) -> bool {
+    pub(crate) fn is_slow(&self, bytes: u64, taken: Duration, liars: usize) -> bool {
         let rate = RATE_FIRST >> (self.too_slow / (liars + 1)).min(16);
         taken > CHUNK_WAIT + Duration::from_secs(bytes / rate)
     }

@@ -256,7 +256,7 @@ impl Named {
         for compare in &request.compare {
             let by_value = compare.target == CompareTarget::Value as i32;
             let each = if by_value { READ_KEYS } else { 1 };
-            self.count((&compare.key, &compare.range_end), each);
+            self.count(&compare.key, &compare.range_end, each);
             if by_value {
                 self.read(all_in(&compare.key, &compare.range_end), Uses::COMPARED);
             }
@@ -285,7 +285,7 @@ impl Named {
     fn range(&mut self, range: &pb::RangeRequest) {
         let light = range.count_only || range.keys_only || range.limit > 0;
         let each = if light { 1 } else { READ_KEYS };
-        self.count((&range.key, &range.range_end), each);
+        self.count(&range.key, &range.range_end, each);
         if !range.count_only {
             self.read(range.clone(), Uses::TOLD);
         }
@@ -310,7 +310,7 @@ impl Named {
         }
     }
 
-    fn count(&mut self, (key, range_end): (&[u8], &[u8]), each: u64) {
+    fn count(&mut self, key: &[u8], range_end: &[u8], each: u64) {
         if let Some(index_range) = many(key, range_end) {
             let again = self.passes_again(Pass::Look, &index_range).into();
             self.look(Counted { index_range, again, each });

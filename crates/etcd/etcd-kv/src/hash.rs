@@ -137,7 +137,7 @@ impl HashWork {
                 budget.spend_bytes(value.len());
                 *passed_bytes += schema::change_bytes(key, value);
                 let is_new = rev.main > hashed.compact_revision;
-                if is_new || is_kept(read_view, keep_at, rev, (key, value), budget)? {
+                if is_new || is_kept(read_view, keep_at, rev, key, value, budget)? {
                     hashed.hash = crc32c::crc32c_append(hashed.hash, &etcd_key(rev, tombstone));
                     hashed.hash = crc32c::crc32c_append(hashed.hash, value);
                 }
@@ -231,7 +231,8 @@ fn is_kept(
     read_view: &ReadView<'_>,
     revision: i64,
     rev: Rev,
-    (key, value): (&[u8], &[u8]),
+    key: &[u8],
+    value: &[u8],
     budget: &mut Budget,
 ) -> Result<bool, Error> {
     let user_key = decode_pair(key, value)?.key;

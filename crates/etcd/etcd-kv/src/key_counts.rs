@@ -106,7 +106,7 @@ impl KeyCounts {
     }
 
     /// A walk from `low` to `high` has found so many keys at `revision`. A short one is only of use where it is a whole span.
-    fn walked(&self, (low, high): (&[u8], &[u8]), revision: i64, keys: i64, is_long: bool) {
+    fn walked(&self, low: &[u8], high: &[u8], revision: i64, keys: i64, is_long: bool) {
         let mut spans = self.spans();
         let is_span = spans.by_start.contains_key(low) && spans.by_start.contains_key(high);
         let is_cut =
@@ -261,7 +261,7 @@ impl Counting {
                 *count += walk.keys;
                 let Some(end) = cut.map(|rest| rest.low).or(walk.high) else { break };
                 if let Some(counts) = read_view.counts.filter(|_| self.rest.low < end) {
-                    counts.walked((&self.rest.low, &end), self.revision, walk.keys, !has_ended);
+                    counts.walked(&self.rest.low, &end, self.revision, walk.keys, !has_ended);
                 }
                 self.rest.low = end;
             } else {

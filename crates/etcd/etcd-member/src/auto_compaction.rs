@@ -37,7 +37,7 @@ impl AutoCompactor {
 
     /// The revision to compact now, if any, given the current and the compacted revision. Call it
     /// at each tick; it keeps its own interval.
-    pub fn due(&mut self, now: Mono, (revision, compacted): (i64, i64)) -> Option<i64> {
+    pub fn due(&mut self, now: Mono, revision: i64, compacted: i64) -> Option<i64> {
         if now < self.next_look {
             return None;
         }
@@ -83,7 +83,7 @@ mod tests {
         let mut compacted = -1;
         let mut due = |second: u64| {
             let revision = 1_000 + second.cast_signed();
-            let due = compactor.due(Mono(second * SECOND), (revision, compacted))?;
+            let due = compactor.due(Mono(second * SECOND), revision, compacted)?;
             // The second one is lost at first.
             if second != 200 {
                 compacted = due;
@@ -97,17 +97,17 @@ mod tests {
     #[test]
     fn by_number_it_keeps_that_many() {
         let mut compactor = AutoCompactor::new(AutoCompaction::Revision(100), Mono(0));
-        assert_eq!(compactor.due(Mono(0), (50, -1)), None);
-        assert_eq!(compactor.due(Mono(300 * SECOND), (150, -1)), Some(50));
-        assert_eq!(compactor.due(Mono(301 * SECOND), (160, 50)), None);
-        assert_eq!(compactor.due(Mono(600 * SECOND), (150, 50)), None);
-        assert_eq!(compactor.due(Mono(900 * SECOND), (151, 50)), Some(51));
-        assert_eq!(compactor.due(Mono(1_200 * SECOND), (151, 50)), Some(51), "it was lost");
+        assert_eq!(compactor.due(Mono(0), 50, -1), None);
+        assert_eq!(compactor.due(Mono(300 * SECOND), 150, -1), Some(50));
+        assert_eq!(compactor.due(Mono(301 * SECOND), 160, 50), None);
+        assert_eq!(compactor.due(Mono(600 * SECOND), 150, 50), None);
+        assert_eq!(compactor.due(Mono(900 * SECOND), 151, 50), Some(51));
+        assert_eq!(compactor.due(Mono(1_200 * SECOND), 151, 50), Some(51), "it was lost");
     }
 
     #[test]
     fn off_means_never() {
         let mut compactor = AutoCompactor::new(AutoCompaction::Off, Mono(0));
-        assert_eq!(compactor.due(Mono(900 * SECOND), (1_000_000, -1)), None);
+        assert_eq!(compactor.due(Mono(900 * SECOND), 1_000_000, -1), None);
     }
 }

@@ -104,11 +104,7 @@ fn of_kind(number: u64, is_witness: bool) -> NodeId {
 
 /// The id of a member added to a running cluster, which differs from every earlier id at the same
 /// URLs. etcd salts it with the time; this uses a random number.
-pub fn later_member_id(
-    peer_urls: &[String],
-    token: &str,
-    (salt, is_witness): (u64, bool),
-) -> u64 {
+pub fn later_member_id(peer_urls: &[String], token: &str, salt: u64, is_witness: bool) -> u64 {
     of_kind(member_id(peer_urls, &format!("{token}{salt}")).0, is_witness).0
 }
 

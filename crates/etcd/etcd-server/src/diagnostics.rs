@@ -8,7 +8,7 @@
 
 use std::{fmt, time::Duration};
 
-use quorate_etcd_member::{ServerConfig};
+use quorate_etcd_member::ServerConfig;
 use quorate_etcd_proto::etcdserverpb::Member;
 use quorate_host::{WarningThrottle, nanoseconds};
 use quorate_raft::{Mono, NodeId};
@@ -151,8 +151,8 @@ mod tests {
     use quorate_vfs::MemoryVfs;
 
     use super::*;
-    use quorate_etcd_member::ServerConfig;
     use crate::{SYSTEM_GROUP, testing};
+    use quorate_etcd_member::ServerConfig;
 
     const SECOND: u64 = 1_000_000_000;
 

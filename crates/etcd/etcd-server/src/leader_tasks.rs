@@ -9,8 +9,8 @@ use std::{
     time::Duration,
 };
 
-use quorate_etcd_member::{AutoCompactor, Bug};
 use quorate_etcd_kv::{Command, MemberDirectories, MemberDirectory};
+use quorate_etcd_member::{AutoCompactor, Bug};
 use quorate_etcd_proto::etcdserverpb::CompactionRequest;
 use quorate_host::{Error, Inspection, Waiter, nanoseconds};
 use quorate_node::Scope;
@@ -111,8 +111,8 @@ impl LeaderTasks {
             members::forget_removed(&self.shared);
         }
         let reader = self.shared.state.reader.load();
-        let revisions = (reader.revision(), reader.compact_revision());
-        let due = self.compactor.due(self.shared.host.clock.now(), revisions);
+        let now = self.shared.host.clock.now();
+        let due = self.compactor.due(now, reader.revision(), reader.compact_revision());
         // The compactor repeats a target that was not reached.
         if let (Some(term), Some(revision), false) = (leads, due, self.holds_compaction()) {
             tracing::info!(revision, "auto compaction");

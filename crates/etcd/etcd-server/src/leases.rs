@@ -5,11 +5,11 @@
 
 use std::sync::Arc;
 
-use quorate_etcd_member::{Bug};
 use quorate_etcd_kv::{
     Command, LeaseChange, Lessor,
     lessor::{REVOKE_BATCH_MAX, Renewal},
 };
+use quorate_etcd_member::Bug;
 use quorate_etcd_proto::etcdserverpb::{
     LeaseCheckpoint, LeaseCheckpointRequest, LeaseRevokeRequest,
 };
@@ -39,8 +39,10 @@ const RESETS_MAX: u32 = 4;
 /// may not know yet.
 pub(crate) fn renew(
     shared: &Arc<Shared>,
-    (term, resets): (Term, u32),
-    (ids, renewed): (Arc<[i64]>, Renewed),
+    term: Term,
+    resets: u32,
+    ids: Arc<[i64]>,
+    renewed: Renewed,
     done: impl FnOnce(Answer) + Send + 'static,
 ) {
     let Some((ttls, checkpointed)) = renewed else { return done(Answer::TryAgain) };
@@ -57,7 +59,7 @@ pub(crate) fn renew(
             let act = |lessor: &mut Lessor| renew_all(&server, lessor, &ids);
             let renewed = for_term(&server, term, &mut lessor, act).flatten();
             drop(lessor);
-            renew(&server, (term, resets + 1), (ids, renewed), done);
+            renew(&server, term, resets + 1, ids, renewed, done);
         }
         Ok(_) | Err(_) => done(Answer::TryAgain),
     };

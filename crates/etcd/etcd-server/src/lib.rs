@@ -65,13 +65,15 @@ pub use apply::{ApplyLoop, KvMachine};
 pub use handle::{Handle, Held, held_by_apply, held_by_raft, made_by_apply};
 pub use leader_tasks::LeaderTasks;
 pub use maintenance::TroughWait;
-pub use members::{
-    JoinError, Removed, ReplacementStatus, fate, fate_by, join, join_by,
-};
+pub use members::{JoinError, Removed, ReplacementStatus, fate, fate_by, join, join_by};
 pub use metrics::RaftMetrics;
 #[cfg(feature = "mutants")]
 pub use quorate_etcd_member::Breaks;
-pub use quorate_etcd_member::{AutoCompaction, BackupSchedule, Bug, CorruptionChecks, DiskSettings, InitialClusterError, LowerLimits, QUOTA_BYTES_DEFAULT, Respond, Respondent, ServerConfig, TikvSettings, identity, same_urls};
+pub use quorate_etcd_member::{
+    AutoCompaction, BackupSchedule, Bug, CorruptionChecks, DiskSettings, InitialClusterError,
+    LowerLimits, QUOTA_BYTES_DEFAULT, Respond, Respondent, ServerConfig, TikvSettings, identity,
+    same_urls,
+};
 pub use quorate_host::{LogLoop, RaftLoop, SYSTEM_GROUP};
 pub use screen::ACCOUNTABLE_REQUEST_BYTES_MAX;
 pub use serve::serve_clients;

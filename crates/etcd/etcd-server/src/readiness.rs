@@ -20,9 +20,9 @@ use std::{
     time::Duration,
 };
 
-use quorate_etcd_member::{Bug};
 use quorate_etcd_api::backend::ServerError;
 use quorate_etcd_kv::Command;
+use quorate_etcd_member::Bug;
 use quorate_host::{Waiter, oneshot::Wait};
 use quorate_node::Scope;
 

@@ -5,11 +5,11 @@ use std::sync::{Arc, atomic::AtomicBool};
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
-use quorate_etcd_member::{Bug, ServerConfig};
 use quorate_etcd_api::{metrics::Metrics, watches::Watches};
 use quorate_etcd_kv::{
     COMMAND_VERSION, COMMAND_VERSION_FIRST, Command, Lessor, Store, watch::WatchLimits,
 };
+use quorate_etcd_member::{Bug, ServerConfig};
 use quorate_host::{
     AlreadyBootstrapped, DataDirError, Env, HostBuilder, HostConfig, Identity, LogLoop, OpenState,
     Parts, Pending, RaftLoop, Replica, SYSTEM_GROUP, StartError, StateMachine, nanoseconds,
@@ -149,7 +149,7 @@ pub fn start_with<T, E: From<ServerStartError>>(
     let mut chain = Chain::load(&store.reader()).map_err(ServerStartError::ReadChain)?;
     chain.publish(&shared);
     let machine = KvMachine::new(Arc::clone(&shared), store, dir, chain);
-    opening.add(&replica, (machine.applied(), installed), group);
+    opening.add(&replica, machine.applied(), installed, group);
     let further = open(&mut opening)?;
     let (raft, log) = opening.start(node, seed).map_err(ServerStartError::Host)?;
     crate::new_cluster::begin(&shared);

@@ -15,9 +15,9 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use quorate_etcd_member::{identity, ServerConfig};
 use quorate_etcd_api::backend::{Backend, ServerError};
 use quorate_etcd_kv::{Command, Reply};
+use quorate_etcd_member::{ServerConfig, identity};
 use quorate_etcd_proto::etcdserverpb::Member;
 use quorate_host::{
     Clock, Env, Identity, Job, Jobs, NeverYield, Peers, RecoveredIdentity, Waiter,
@@ -106,8 +106,15 @@ pub(crate) fn started_with_jobs(
 ) -> Started {
     let config = ServerConfig { wal_segment_bytes: Some(1 << 20), ..ServerConfig::default() };
     let identity = identity(&config).unwrap();
-    let around = (Arc::new(Alone) as _, Arc::clone(jobs) as _);
-    start_among(Arc::clone(vfs) as _, now, (config, identity), around).unwrap()
+    start_among(
+        Arc::clone(vfs) as _,
+        now,
+        config,
+        identity,
+        Arc::new(Alone) as _,
+        Arc::clone(jobs) as _,
+    )
+    .unwrap()
 }
 
 /// Starts a member with these settings, and returns the error of a bad disk.
@@ -117,15 +124,17 @@ pub(crate) fn try_start(
     config: ServerConfig,
 ) -> anyhow::Result<Started> {
     let identity = identity(&config)?;
-    start_among(vfs, now, (config, identity), (Arc::new(Alone), Arc::new(Alone)))
+    start_among(vfs, now, config, identity, Arc::new(Alone), Arc::new(Alone))
 }
 
 /// The same, with peers.
 fn start_among(
     vfs: Arc<dyn Vfs>,
     now: &Arc<AtomicU64>,
-    (config, identity): (ServerConfig, Identity),
-    (peers, jobs): (Arc<dyn Peers>, Arc<dyn Jobs>),
+    config: ServerConfig,
+    identity: Identity,
+    peers: Arc<dyn Peers>,
+    jobs: Arc<dyn Jobs>,
 ) -> anyhow::Result<Started> {
     let mut drawn = identity.me.0;
     let env = Env {
@@ -349,7 +358,7 @@ impl Cluster {
         let end = WireEnd { me: identity.me, wire, met };
         let disk = Arc::clone(&self.disks[number]);
         let jobs = Arc::clone(&self.jobs[number]) as _;
-        start_among(disk, &self.now, (config, identity), (Arc::new(end), jobs)).unwrap()
+        start_among(disk, &self.now, config, identity, Arc::new(end), jobs).unwrap()
     }
 
     /// Runs all sides of all members and advances time by a millisecond. A Raft side must not use

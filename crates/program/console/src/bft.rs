@@ -165,10 +165,14 @@ impl Respondent for BftConsole {
     fn respond(self: Arc<Self>, question: &[u8], respond: Respond) {
         let (now, history) = (self.opened.elapsed(), &self.history);
         let answer = match serde_json::from_slice(question) {
-            Ok(Question::Report) => {
-                let about = (&*self.build, self.quota_bytes);
-                Ok(member::report(&self.handle, &self.metrics, about, history, now))
-            }
+            Ok(Question::Report) => Ok(member::report(
+                &self.handle,
+                &self.metrics,
+                &self.build,
+                self.quota_bytes,
+                history,
+                now,
+            )),
             Ok(Question::History { seconds }) => {
                 Ok(history.lock().samples(now, Duration::from_secs(seconds)))
             }

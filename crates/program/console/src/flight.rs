@@ -87,7 +87,7 @@ impl Taken {
                 && wanted.contains(&step.number)
             {
                 let text = narration::describe(scene, Telling::default(), zero);
-                steps.push(row(step, &text, (first, zero)));
+                steps.push(row(step, &text, first, zero));
             }
         });
         Ok(steps.into())
@@ -103,7 +103,7 @@ fn seconds(now: Mono, zero: Mono) -> f64 {
     Duration::from_nanos(now.since(zero)).as_secs_f64()
 }
 
-fn row(step: &ReplayStep<'_>, text: &str, (first, zero): (u64, Mono)) -> Value {
+fn row(step: &ReplayStep<'_>, text: &str, first: u64, zero: Mono) -> Value {
     let received = if let RecordedEvent::Message { from, message, .. } = step.event {
         Some(arrow(*from, message))
     } else {

@@ -90,8 +90,15 @@ impl Console {
     fn tell(&self, question: Question) -> Result<Value, String> {
         match question {
             Question::Report => {
-                let (about, now) = ((&*self.build, self.quota_bytes), self.opened.elapsed());
-                Ok(report(&self.handle, &self.metrics, about, &self.history, now))
+                let now = self.opened.elapsed();
+                Ok(report(
+                    &self.handle,
+                    &self.metrics,
+                    &self.build,
+                    self.quota_bytes,
+                    &self.history,
+                    now,
+                ))
             }
             Question::History { seconds } => {
                 let span = Duration::from_secs(seconds);
@@ -146,7 +153,8 @@ impl Console {
 pub(crate) fn report(
     handle: &impl Backend,
     metrics: &Metrics,
-    (build, quota_bytes): (&str, u64),
+    build: &str,
+    quota_bytes: u64,
     history: &Mutex<History>,
     now: Duration,
 ) -> Value {

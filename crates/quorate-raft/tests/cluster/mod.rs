@@ -97,13 +97,15 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Members `1..=voters`, then the learners; all fresh and started.
     pub(crate) fn new(config: &Config, voters: u64, learners: u64, seed: u64) -> Self {
-        Self::with_spares(config, (voters, learners, 0), seed)
+        Self::with_spares(config, voters, learners, 0, seed)
     }
 
     /// The same, and behind them some who are no members yet.
     pub(crate) fn with_spares(
         config: &Config,
-        (voters, learners, spares): (u64, u64, u64),
+        voters: u64,
+        learners: u64,
+        spares: u64,
         seed: u64,
     ) -> Self {
         let learners = voters + 1..=voters + learners;
@@ -247,7 +249,8 @@ impl Cluster {
         self.cut(&[id], &others);
     }
 
-    fn pick(&mut self, (least, most): (u64, u64)) -> u64 {
+    fn pick(&mut self, range: (u64, u64)) -> u64 {
+        let (least, most) = range;
         least + self.dice.below(most - least + 1)
     }
 

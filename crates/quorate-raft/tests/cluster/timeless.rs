@@ -37,7 +37,8 @@ impl Cluster {
     /// A message between these two, chosen by what it says.
     pub(crate) fn find(
         &self,
-        (from, to): (NodeId, NodeId),
+        from: NodeId,
+        to: NodeId,
         says: impl Fn(&Packet) -> bool,
     ) -> Option<usize> {
         self.flying.iter().position(|packet| (packet.from, packet.to) == (from, to) && says(packet))

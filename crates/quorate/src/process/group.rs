@@ -52,7 +52,8 @@ impl Group {
     /// random.
     pub(crate) fn new(
         host: &Arc<Host>,
-        (id, membership): (GroupId, Membership),
+        id: GroupId,
+        membership: Membership,
         state: OpenState,
         news: &Arc<News>,
         number: u64,

@@ -55,7 +55,8 @@ impl Process {
     pub(crate) fn new(
         config: Config,
         groups: BTreeMap<GroupId, Arc<Group>>,
-        (local, counters): (LocalFile, Arc<Counters>),
+        local: LocalFile,
+        counters: Arc<Counters>,
         number: u64,
     ) -> anyhow::Result<Self> {
         let first = Arc::clone(groups.get(&SYSTEM_GROUP).context("there is no first group")?);

@@ -142,13 +142,19 @@ pub(crate) fn open(
     let (mut groups, news) = (BTreeMap::new(), Arc::default());
     for id in ids {
         let logged = opening.membership(id).filter(|_| id != SYSTEM_GROUP).cloned();
-        let first = (id, logged.unwrap_or_else(|| host.identity.membership()));
         let (state, number) = (opening.open_state(id)?, opening.draw());
-        let (group, installed) = Group::new(&host, first, state, &news, number)?;
-        opening.add(&group.replica, (group.store.applied(), installed), config.group());
+        let (group, installed) = Group::new(
+            &host,
+            id,
+            logged.unwrap_or_else(|| host.identity.membership()),
+            state,
+            &news,
+            number,
+        )?;
+        opening.add(&group.replica, group.store.applied(), installed, config.group());
         groups.insert(id, group);
     }
-    let process = Process::new(config.clone(), groups, (local, counters), opening.draw())?;
+    let process = Process::new(config.clone(), groups, local, counters, opening.draw())?;
     let (node, seed) = (config.node(host.identity.me, opening.draw()), opening.draw());
     let (raft, log) = opening.start(node, seed)?;
     Ok(Recovered { process: Arc::new(process), raft, log, is_new })

@@ -186,13 +186,7 @@ impl Packets {
     }
 
     /// Only a member learns this one's directory, which would serve to pose as it.
-    fn post(
-        &self,
-        process: &Process,
-        kind: Kind,
-        (to, address): (NodeId, &str),
-        body: &[u8],
-    ) -> bool {
+    fn post(&self, process: &Process, kind: Kind, to: NodeId, address: &str, body: &[u8]) -> bool {
         let (identity, mut card) = (&process.host.identity, process.host.card());
         if !matches!(kind, Kind::Greeting | Kind::Message) {
             card.directory = DirectoryId(0);
@@ -223,7 +217,7 @@ impl Packets {
                 heard_at.contains_key(&from),
             )
         };
-        let reply = |kind, body: &[u8]| self.post(&process, kind, (from, address), body);
+        let reply = |kind, body: &[u8]| self.post(&process, kind, from, address, body);
         if kind == Kind::Question {
             let damaged = Damaged { cluster_id, member: from, directory: card.directory };
             reply(Kind::Roster, &process.roster((is_ours && !is_connected).then_some(damaged)));
@@ -270,7 +264,7 @@ impl Peers for Packets {
             && outgoing.write_to(&mut frame).is_ok()
             && frame
                 .get(HEADER_BYTES..)
-                .is_some_and(|body| self.post(&process, Kind::Message, (to, &address), body))
+                .is_some_and(|body| self.post(&process, Kind::Message, to, &address, body))
     }
 
     fn meet(&self, members: &BTreeMap<NodeId, String>, removed: &BTreeSet<NodeId>) -> bool {
@@ -319,7 +313,7 @@ impl Link for Packets {
         for (node, address) in
             addresses.iter().filter(|(node, _)| **node != process.host.identity.me)
         {
-            self.post(&process, Kind::Greeting, (*node, address), &[]);
+            self.post(&process, Kind::Greeting, *node, address, &[]);
         }
     }
 

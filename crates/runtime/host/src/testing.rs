@@ -259,7 +259,7 @@ impl SteppedProcess {
         let mut groups = Vec::new();
         for group in known {
             let held = TestGroup::new(&host, group, builder.open_state(group).unwrap());
-            builder.add(&held.replica, (EntryId::default(), None), GroupConfig::default());
+            builder.add(&held.replica, EntryId::default(), None, GroupConfig::default());
             groups.push(held);
         }
         let config = Config { id: ME, ..Config::default() };

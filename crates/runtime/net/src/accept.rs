@@ -219,7 +219,7 @@ fn introduce(
         // Whoever has been away still looks for the one that was here.
         let is_late = shared.removed.read().contains(&hello.to);
         if let Some(more) = shared.may_log_unauthenticated().filter(|_| !is_late) {
-            refused(&hello, (me, cluster_id), verdict, address, more);
+            refused(&hello, me, cluster_id, verdict, address, more);
         }
         return Ok(None);
     };
@@ -249,7 +249,8 @@ fn card_for(verdict: HandshakeResult, card: PeerInfo) -> PeerInfo {
 
 fn refused(
     hello: &Hello,
-    (me, cluster_id): (NodeId, u64),
+    me: NodeId,
+    cluster_id: u64,
     verdict: HandshakeResult,
     address: Option<SocketAddr>,
     more: u64,

@@ -115,7 +115,7 @@ fn prefix(chain: Chain, slots: u32) -> Chain {
     chain & !Chain::MAX.unbounded_shl(2 * slots)
 }
 
-fn absorb((a, b): (u64, u64), word: u64) -> (u64, u64) {
+fn absorb(a: u64, b: u64, word: u64) -> (u64, u64) {
     (mix(a ^ word).wrapping_add(1), mix(b.wrapping_add(word).rotate_left(17) ^ a))
 }
 

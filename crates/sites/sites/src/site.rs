@@ -190,7 +190,7 @@ pub(crate) fn absorb(space: &mut dyn SiteSpace, absorption: &Absorption) -> Resu
         // must have the site's writes by then.
         let is_early = held.is_owned && link.acked.seq < link.unfollowed_at;
         let page = offer.page.as_ref().filter(|_| !is_early);
-        take_offer(space, &mut link, held, (offer, page), *sent_ms);
+        take_offer(space, &mut link, held, offer, page, *sent_ms);
         held.is_asked_back = offer.is_releasing;
         // A lease is this cluster's own, so its keys would never expire at the next owner.
         if offer.is_releasing && held.released_at.is_none() && !space.has_leased_keys(&held.prefix)
@@ -223,7 +223,8 @@ fn take_offer(
     space: &mut dyn SiteSpace,
     link: &mut LinkState,
     held: &mut PrefixHolding,
-    (offer, page): (&PrefixOffer, Option<&LoadPage>),
+    offer: &PrefixOffer,
+    page: Option<&LoadPage>,
     sent_ms: u64,
 ) {
     (held.is_writable, held.term_ms, held.position) =

@@ -46,7 +46,8 @@ impl CommittedLedger {
     pub(crate) fn execute(
         &mut self,
         signer: &BftSigner<impl BftCrypto>,
-        (block, hash): (&BftBlock, BftHash),
+        block: &BftBlock,
+        hash: BftHash,
         own: (BftId, u64),
         mutant: Option<BftMutant>,
     ) -> BftCommit {

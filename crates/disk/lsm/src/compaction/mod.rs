@@ -23,7 +23,8 @@ impl Step {
     /// Writes the output. `tree` is the one that the step was planned on.
     pub(crate) fn run(
         &self,
-        (table, tree): (&str, &Tree),
+        table: &str,
+        tree: &Tree,
         directory: &Arc<Directory>,
     ) -> Result<Run, Error> {
         if self.is_move {

@@ -172,7 +172,7 @@ impl TableFile {
         if part == root.restarts() {
             return Ok(Lookup::Absent);
         }
-        let passes = self.passes_filter((&root, part), is_oldest, |it| {
+        let passes = self.passes_filter(&root, part, is_oldest, |it| {
             filter::may_contain(
                 it,
                 if filter::has_stems(it) { keys::hash(stem(key)) } else { hash },
@@ -207,7 +207,7 @@ impl TableFile {
         if tile(&root, part, &[]).end.is_none_or(|end| span.ends_after(end)) {
             return Ok(true);
         }
-        self.passes_filter((&root, part), is_oldest, |it| {
+        self.passes_filter(&root, part, is_oldest, |it| {
             !filter::has_stems(it) || filter::may_contain(it, hash)
         })
     }
@@ -216,7 +216,8 @@ impl TableFile {
     #[inline]
     fn passes_filter(
         &self,
-        (root, part): (&Block, usize),
+        root: &Block,
+        part: usize,
         is_oldest: bool,
         probe: impl Fn(&Bytes) -> bool + Copy,
     ) -> Result<bool, Error> {

@@ -18,7 +18,7 @@ fn key(stem: u32, version: u64) -> Vec<u8> {
 fn open(vfs: &MemoryVfs, config: LsmConfig) -> Lsm {
     vfs.create_dir_all(dir()).unwrap();
     let lock = vfs.lock(&dir().join("held")).unwrap();
-    Lsm::open_locked(Arc::new(vfs.clone()), (dir(), lock), config, &[DATA]).unwrap()
+    Lsm::open_locked(Arc::new(vfs.clone()), dir(), lock, config, &[DATA]).unwrap()
 }
 
 fn versions(view: &dyn View, stem: u32, first: u64) -> Vec<Vec<u8>> {

@@ -49,7 +49,7 @@ pub(super) fn read_pairs(
                 let Some(base) = base else {
                     return Err(reader.reject("it leaves out what is not here".into()));
                 };
-                copy(base, &table, (&first, &last), put)?;
+                copy(base, &table, &first, &last, put)?;
             }
             Record::End { .. } => {}
         }
@@ -61,7 +61,8 @@ pub(super) fn read_pairs(
 fn copy(
     base: &Base,
     name: &str,
-    (first, last): (&[u8], &[u8]),
+    first: &[u8],
+    last: &[u8],
     put: &mut PutPair<'_>,
 ) -> Result<(), Error> {
     let Some(table) = base.tables.iter().copied().find(|table| table.0 == name) else {

@@ -149,7 +149,8 @@ fn fill_gap(table: &mut OpenTable<'_>, writes: &[Write<'_>]) -> Result<(), redb:
     Ok(cursor.close()?)
 }
 
-fn pair_bytes((key, value): &Write<'_>) -> usize {
+fn pair_bytes(write: &Write<'_>) -> usize {
+    let (key, value) = write;
     value.map_or(0, |value| key.len() + value.len())
 }
 

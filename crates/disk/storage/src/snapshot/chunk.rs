@@ -74,7 +74,8 @@ pub struct Chunk {
 impl Chunk {
     pub(super) fn encode(
         salt: u64,
-        (sequence, previous): (u64, u32),
+        sequence: u64,
+        previous: u32,
         last: bool,
         payload: &[u8],
     ) -> Self {
@@ -199,7 +200,7 @@ impl Chain {
 
     /// The chunk that comes next, with this payload.
     pub(super) fn append(&mut self, last: bool, payload: &[u8]) -> Chunk {
-        let chunk = Chunk::encode(self.salt, (self.next, self.sum), last, payload);
+        let chunk = Chunk::encode(self.salt, self.next, self.sum, last, payload);
         let sum = u32_at(&chunk.bytes, 4).unwrap_or_default();
         *self = Self { next: self.next + 1, sum, complete: last, ..*self };
         chunk

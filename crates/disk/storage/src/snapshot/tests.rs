@@ -62,7 +62,7 @@ fn sender() -> Arc<dyn View> {
 }
 
 fn writer(view: &Arc<dyn View>, chunk_bytes: usize) -> SnapshotWriter {
-    SnapshotWriter::new(view.clone(), vec![T, U], head(), (chunk_bytes, SALT))
+    SnapshotWriter::new(view.clone(), vec![T, U], head(), chunk_bytes, SALT)
 }
 
 fn chunks(view: &Arc<dyn View>, chunk_bytes: usize) -> Vec<Chunk> {
@@ -323,12 +323,12 @@ fn whole_chunks_that_make_no_snapshot_are_told_apart() {
     huge.extend([0xff; 8]);
     for payload in [&[9, 9][..], &pair, &huge, &[]] {
         let mut incoming = dir.receive().unwrap();
-        let chunk = Chunk::encode(SALT, (0, 0), true, payload);
+        let chunk = Chunk::encode(SALT, 0, 0, true, payload);
         let error = incoming.accept(&chunk.bytes).unwrap_err();
         assert!(matches!(error, SnapshotError::Corrupt { .. }), "{error}");
         assert!(incoming.accept(&chunk.bytes).is_err() && !incoming.is_complete());
     }
-    let long = Chunk::encode(SALT, (0, 0), false, &vec![0; CHUNK_BYTES_MAX + 1]);
+    let long = Chunk::encode(SALT, 0, 0, false, &vec![0; CHUNK_BYTES_MAX + 1]);
     let error = dir.receive().unwrap().accept(&long.bytes).unwrap_err();
     assert!(matches!(error, SnapshotError::Refused { .. }), "{error}");
 }
@@ -384,7 +384,7 @@ proptest! {
         let mut incoming =
             IncomingSnapshot::create(Arc::new(vfs), Path::new("/d/x")).unwrap();
         prop_assert!(incoming.accept(&bytes).is_err());
-        let wrapped = Chunk::encode(SALT, (0, 0), true, &bytes);
+        let wrapped = Chunk::encode(SALT, 0, 0, true, &bytes);
         prop_assert!(incoming.accept(&wrapped.bytes).is_err());
     }
 }

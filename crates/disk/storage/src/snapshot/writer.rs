@@ -67,7 +67,8 @@ impl SnapshotWriter {
         view: Arc<dyn View>,
         tables: Vec<Table>,
         head: SnapshotHead,
-        (chunk_bytes, salt): (usize, u64),
+        chunk_bytes: usize,
+        salt: u64,
     ) -> Self {
         Self {
             view,

@@ -102,7 +102,7 @@ impl Encoder<'_> {
 /// Appends a record; answers its place in the batch.
 fn encode(writer: &mut BatchWriter, group: GroupId, plain: &Plain<'_>) -> Place {
     let (kind, flags, count) = plain.head();
-    let written = writer.record((kind, flags, count, group.0), |buffer| plain.encode(buffer));
+    let written = writer.record(kind, flags, count, group.0, |buffer| plain.encode(buffer));
     let bytes = u32::try_from(written.bytes).unwrap_or(u32::MAX);
     Place { segment: 0, offset: written.offset as u64, bytes, seed: written.seed }
 }

@@ -324,7 +324,10 @@ impl BatchWriter {
     /// Appends a record whose body `body` writes.
     pub(super) fn record(
         &mut self,
-        (kind, flags, count, group): (u8, u8, u32, u64),
+        kind: u8,
+        flags: u8,
+        count: u32,
+        group: u64,
         body: impl FnOnce(&mut Vec<u8>),
     ) -> Written {
         let start = self.buffer.len();
@@ -421,8 +424,8 @@ mod tests {
             chain: 99,
         };
         writer.start(&header);
-        writer.record((1, 0, 2, 5), |buffer| buffer.extend_from_slice(body));
-        writer.record((2, 1, 0, 6), |_| {});
+        writer.record(1, 0, 2, 5, |buffer| buffer.extend_from_slice(body));
+        writer.record(2, 1, 0, 6, |_| {});
         (
             writer.finish().0.to_vec(),
             Expected { salt: 0x5a17, segment: 7, batch: 3, opening: 1, chain: 99 },

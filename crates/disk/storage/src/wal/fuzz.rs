@@ -61,7 +61,7 @@ pub fn decode_records(mut bytes: &[u8]) -> u64 {
 
 /// Headers of batches that claim to stand in the segments from `segment` on, with a salt of 0, and that say of every batch that it is
 /// durable: `bytes` of them, each segment's turn again and again. The first starts at byte `lead`.
-pub fn forged_headers(segment: u64, (lead, bytes): (usize, usize)) -> Vec<u8> {
+pub fn forged_headers(segment: u64, lead: usize, bytes: usize) -> Vec<u8> {
     let mut forged = vec![0; lead];
     for number in (segment..segment.saturating_add(FORGED_SEGMENTS)).cycle() {
         if forged.len() >= bytes {

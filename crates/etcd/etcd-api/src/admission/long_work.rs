@@ -25,10 +25,7 @@ use quorate_etcd_proto::{
 };
 use quorate_rpc::admission::{Acquire, Permit, QueueFull, yield_to_io};
 
-use crate::{
-    backend::{ServerError},
-    front::Front,
-};
+use crate::{backend::ServerError, front::Front};
 
 /// An answer of this size waits for room, and is made when no other of its kind is.
 pub(crate) const LARGE_BYTES: usize = 256 * 1024;
@@ -325,11 +322,7 @@ pub(crate) struct Turns {
 
 impl Turns {
     /// Waits for a turn. It is to be passed on after the slice.
-    pub(crate) fn poll(
-        &mut self,
-        front: &Front,
-        cx: &mut Context<'_>,
-    ) -> Poll<Turn> {
+    pub(crate) fn poll(&mut self, front: &Front, cx: &mut Context<'_>) -> Poll<Turn> {
         if std::mem::take(&mut self.rests) {
             yield_to_io(cx);
             return Poll::Pending;

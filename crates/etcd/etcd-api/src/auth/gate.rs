@@ -9,11 +9,7 @@ use quorate_etcd_kv::{
 };
 
 use super::{policy::MethodPolicy, tokens};
-use crate::{
-    backend::{ServerError},
-    front::Front,
-    grpc::method::Method,
-};
+use crate::{backend::ServerError, front::Front, grpc::method::Method};
 
 /// What a request shows of its sender.
 pub(crate) enum Credentials {

@@ -17,10 +17,7 @@ use super::{
     random,
     recent::{Digest, Recent},
 };
-use crate::{
-    backend::{ServerError},
-    front::Front,
-};
+use crate::{backend::ServerError, front::Front};
 
 /// The longest password: bcrypt looks at no more.
 pub const PASSWORD_BYTES_MAX: usize = 72;

@@ -27,7 +27,7 @@ use crate::{
     HandlerBug,
     admission::long_work::Roomy,
     auth::{audit::Audited, gate::Credentials},
-    backend::{ServerError},
+    backend::ServerError,
     errors::EtcdError,
     front::Front,
     handle::{
@@ -403,10 +403,7 @@ fn done<M: Message + 'static>(answer: &M) -> CallReply {
 }
 
 /// The same, of one that may be large.
-fn done_roomy<M: Message + 'static>(
-    front: &Front,
-    Roomy { answer, room }: Roomy<M>,
-) -> CallReply {
+fn done_roomy<M: Message + 'static>(front: &Front, Roomy { answer, room }: Roomy<M>) -> CallReply {
     roomy(front, framed(&answer), room)
 }
 

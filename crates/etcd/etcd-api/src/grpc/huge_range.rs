@@ -23,7 +23,7 @@ use tonic::Status;
 use super::segments::PushEtcd;
 use crate::{
     admission::long_work::{Rest, Turns},
-    backend::{ServerError},
+    backend::ServerError,
     front::Front,
     handle::stall::StallGuard,
 };
@@ -54,8 +54,12 @@ pub(super) fn reply(
         turns: Turns::default(),
         _room: room,
     };
-    let view = (front.backend.views(), front.backend.status().file_bytes);
-    Ok(CallReply::pieces(StallGuard::with_view(pieces, front.stall_policy(), view)))
+    Ok(CallReply::pieces(StallGuard::with_view(
+        pieces,
+        front.stall_policy(),
+        front.backend.views(),
+        front.backend.status().file_bytes,
+    )))
 }
 
 struct Pieces {

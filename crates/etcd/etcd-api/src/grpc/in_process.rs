@@ -15,7 +15,7 @@ use tokio_stream::{Stream, StreamExt};
 pub use tonic::{Code, Status};
 
 use super::call::serve;
-use crate::{front::Front};
+use crate::front::Front;
 
 /// Calls the method at `path` as a new client, whose verified certificate has `common_name`.
 ///

@@ -19,7 +19,7 @@ use tonic::{Code, Status};
 use super::{leader::LeaderGuard, method::Method, segments::PushEtcd};
 use crate::{
     admission::long_work::Paced,
-    backend::{ServerError},
+    backend::ServerError,
     front::Front,
     handle::stall::{StallGuard, StallPolicy},
 };

@@ -10,7 +10,7 @@ use tonic::Status;
 use crate::{
     SiteAnswer,
     auth::gate::Credentials,
-    backend::{ServerError},
+    backend::ServerError,
     examination::{REPORT_QUESTION, member_health},
     front::Front,
     grpc::method::Method,
@@ -82,10 +82,7 @@ async fn relay(front: &Front, member: u64) -> Result<AdviceResponse, Status> {
 ///
 /// # Errors
 /// The caller lacks the role `root`, there is no adviser, or it refuses.
-pub async fn change(
-    front: &Front,
-    request: AdviceRequest,
-) -> Result<AdviceResponse, Status> {
+pub async fn change(front: &Front, request: AdviceRequest) -> Result<AdviceResponse, Status> {
     front.audit(format_args!("advice {:.300}", request.call));
     front.backend.confirm_root(front.caller.as_ref()).await?;
     ask(front, request, true).await

@@ -6,7 +6,7 @@ use quorate_etcd_proto::{authpb::User, etcdserverpb as pb};
 
 use crate::{
     auth::{passwords, random, tokens},
-    backend::{ServerError},
+    backend::ServerError,
     front::Front,
 };
 
@@ -17,10 +17,7 @@ pub type Changed = pb::AuthEnableResponse;
 ///
 /// # Errors
 /// Those of a proposal.
-pub async fn change(
-    front: &Front,
-    change: AuthChange,
-) -> Result<Changed, ServerError> {
+pub async fn change(front: &Front, change: AuthChange) -> Result<Changed, ServerError> {
     front.audit(format_args!("{change:?}"));
     front.propose(change.into()).await?;
     Ok(Changed { header: Some(front.header()) })
@@ -92,10 +89,7 @@ pub async fn authenticate(
 const UNKNOWN_NAME_CHARS_MAX: usize = 64;
 
 /// The hash of a user's password if there is such a user, and as of which revision.
-fn stored_hash(
-    front: &Front,
-    name: &str,
-) -> Result<(Option<Bytes>, u64), AuthError> {
+fn stored_hash(front: &Front, name: &str) -> Result<(Option<Bytes>, u64), AuthError> {
     let reader = front.backend.reader();
     let user = reader.auth().user(name);
     if !reader.auth().is_enabled() {

@@ -181,10 +181,7 @@ pub async fn member_promote(
 }
 
 /// Changes the members: the id of the one that it is about, and all of them afterwards.
-async fn change(
-    front: &Front,
-    change: MembersChange,
-) -> Result<(u64, Vec<Member>), ServerError> {
+async fn change(front: &Front, change: MembersChange) -> Result<(u64, Vec<Member>), ServerError> {
     front.ready().await?;
     // Before the audit line, which would show a password.
     if let MembersChange::Add { peer_urls, .. } | MembersChange::Update { peer_urls, .. } = &change

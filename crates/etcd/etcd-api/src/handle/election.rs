@@ -21,11 +21,7 @@ use super::{
     kv,
     line::{self, Line, created_at, operation},
 };
-use crate::{
-    admission::long_work::Paced,
-    backend::{ServerError},
-    front::Front,
-};
+use crate::{admission::long_work::Paced, backend::ServerError, front::Front};
 
 /// Waits to lead, and leads until it resigns or its lease ends. Whoever stops waiting gives its place up.
 ///
@@ -76,10 +72,7 @@ async fn say(
 ///
 /// # Errors
 /// Those of a range; [`ServerError::NobodyElected`].
-pub async fn leader(
-    front: &Front,
-    request: LeaderRequest,
-) -> Result<LeaderResponse, ServerError> {
+pub async fn leader(front: &Front, request: LeaderRequest) -> Result<LeaderResponse, ServerError> {
     let found = Line::new(&request.name).first(front).await?;
     let kv = found.kvs.into_iter().next().ok_or(ServerError::NobodyElected)?;
     Ok(LeaderResponse { header: found.header, kv: Some(kv) })
@@ -89,10 +82,7 @@ pub async fn leader(
 ///
 /// # Errors
 /// Those of a transaction.
-pub async fn resign(
-    front: &Front,
-    request: ResignRequest,
-) -> Result<ResignResponse, ServerError> {
+pub async fn resign(front: &Front, request: ResignRequest) -> Result<ResignResponse, ServerError> {
     let LeaderKey { key, rev, .. } = request.leader.ok_or(ServerError::NoLeaderKey)?;
     Ok(ResignResponse { header: line::leave(front, &key, rev).await? })
 }
@@ -124,11 +114,7 @@ struct Seen {
 }
 
 /// Waits until the leader, or what it says, is another one than what was seen.
-async fn next(
-    front: Arc<Front>,
-    line: Line,
-    seen: Option<KeyValue>,
-) -> Result<Seen, ServerError> {
+async fn next(front: Arc<Front>, line: Line, seen: Option<KeyValue>) -> Result<Seen, ServerError> {
     loop {
         let found = line.first(&front).await?;
         let header = found.header;

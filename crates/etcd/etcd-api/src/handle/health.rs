@@ -20,20 +20,14 @@ use tokio::time::{Instant, Sleep, sleep};
 use tokio_stream::Stream;
 
 use crate::{
-    dyn_backend::DynBackend,
-    admission::long_work::Paced,
-    backend::{ServerError},
-    front::Front,
+    admission::long_work::Paced, backend::ServerError, dyn_backend::DynBackend, front::Front,
 };
 
 /// How often a health watch looks whether the member has caught up.
 const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Whether a service serves; `None` for one that is not known.
-pub fn check(
-    front: &Front,
-    request: &HealthCheckRequest,
-) -> Option<HealthCheckResponse> {
+pub fn check(front: &Front, request: &HealthCheckRequest) -> Option<HealthCheckResponse> {
     request.service.is_empty().then(|| of_server(&*front.backend))
 }
 

@@ -7,7 +7,7 @@ use quorate_etcd_proto::inspect::{
 };
 
 use crate::{
-    backend::{ServerError},
+    backend::ServerError,
     front::Front,
     metrics::{Gauge, PeerMetrics},
 };
@@ -16,10 +16,7 @@ use crate::{
 ///
 /// # Errors
 /// Those of [`Backend::raft`](crate::backend::Backend::raft) and [`Backend::raft_of_witness`](crate::backend::Backend::raft_of_witness).
-pub async fn raft(
-    front: &Front,
-    request: RaftRequest,
-) -> Result<RaftResponse, ServerError> {
+pub async fn raft(front: &Front, request: RaftRequest) -> Result<RaftResponse, ServerError> {
     let picture = match request.witness {
         0 => front.backend.raft().await?,
         witness => front.backend.raft_of_witness(witness).await?,

@@ -14,7 +14,7 @@ use quorate_sites::SiteSpan;
 
 use crate::{
     admission::long_work::{Pairs, RangeInto, RangeParts, Roomy},
-    backend::{ServerError},
+    backend::ServerError,
     front::{Front, proposed, proposed_with_room},
     metrics::success,
 };
@@ -24,10 +24,7 @@ use crate::{
 /// # Errors
 /// Those of [`check::range`], of a read barrier and of the read; [`ServerError::TooManyRequests`] when too many long reads
 /// wait.
-pub async fn range(
-    front: &Front,
-    request: RangeRequest,
-) -> Result<RangeResponse, ServerError> {
+pub async fn range(front: &Front, request: RangeRequest) -> Result<RangeResponse, ServerError> {
     let RangeParts { end, pairs: kvs, .. } = range_into(front, request, usize::MAX).await?.answer;
     Ok(RangeResponse { kvs, ..end })
 }
@@ -61,10 +58,7 @@ pub(crate) async fn range_into<P: Pairs>(
 ///
 /// # Errors
 /// Those of [`check::put`] and of a proposal.
-pub async fn put(
-    front: &Front,
-    request: PutRequest,
-) -> Result<PutResponse, ServerError> {
+pub async fn put(front: &Front, request: PutRequest) -> Result<PutResponse, ServerError> {
     check::put(&request)?;
     Ok(proposed!(front, Put, request))
 }
@@ -93,10 +87,7 @@ pub(crate) async fn delete_range_with_room(
 ///
 /// # Errors
 /// Those of [`check::txn`], of a read barrier and read, or of a proposal.
-pub async fn txn(
-    front: &Front,
-    request: TxnRequest,
-) -> Result<TxnResponse, ServerError> {
+pub async fn txn(front: &Front, request: TxnRequest) -> Result<TxnResponse, ServerError> {
     Ok(txn_with_room(front, request).await?.answer)
 }
 

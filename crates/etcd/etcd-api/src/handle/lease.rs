@@ -24,7 +24,7 @@ use tokio_stream::Stream;
 
 use crate::{
     admission::long_work::{Listing, Paced, Roomy},
-    backend::{ServerError},
+    backend::ServerError,
     front::{Front, proposed},
 };
 

@@ -24,10 +24,7 @@ use tokio::time::timeout;
 use tokio_stream::{Once, Stream};
 
 use super::{kv, lease, watch::WatchSession};
-use crate::{
-    backend::{ServerError},
-    front::Front,
-};
+use crate::{backend::ServerError, front::Front};
 
 /// How long a lease lasts that is made for whoever has none (etcd: a session's), in seconds.
 const LEASE_SECONDS: i64 = 60;
@@ -107,11 +104,7 @@ impl Line {
     /// # Errors
     /// Its lease has ended meanwhile, or another call with the same lease has taken it over; this member has lost the others, who may go on
     /// with the line.
-    pub(super) async fn wait(
-        &self,
-        front: &Arc<Front>,
-        place: Place,
-    ) -> Result<Held, ServerError> {
+    pub(super) async fn wait(&self, front: &Arc<Front>, place: Place) -> Result<Held, ServerError> {
         let Place { key, revision, written } = place;
         // A place that was there before and has its turn may be held: nobody gives that up.
         let mut leaving = (revision == written).then(|| Leaving::new(front, &key, written));
@@ -147,10 +140,7 @@ impl Line {
     }
 
     /// Whose turn it is.
-    pub(super) async fn first(
-        &self,
-        front: &Front,
-    ) -> Result<RangeResponse, ServerError> {
+    pub(super) async fn first(&self, front: &Front) -> Result<RangeResponse, ServerError> {
         kv::range(front, self.one(SortOrder::Ascend)).await
     }
 
@@ -179,10 +169,7 @@ impl Line {
 }
 
 /// The lease that was asked for; a new one for 0.
-pub(super) async fn lease_or_new(
-    front: &Front,
-    lease: i64,
-) -> Result<i64, ServerError> {
+pub(super) async fn lease_or_new(front: &Front, lease: i64) -> Result<i64, ServerError> {
     if lease != 0 {
         return Ok(lease);
     }
@@ -247,10 +234,7 @@ impl Events {
 }
 
 /// The next event, for as long as this member is not cut off from the others for long: they may know it already.
-async fn next_with_leader(
-    front: &Front,
-    events: &mut Events,
-) -> Result<Event, ServerError> {
+async fn next_with_leader(front: &Front, events: &mut Events) -> Result<Event, ServerError> {
     loop {
         if let Ok(next) = timeout(LEADER_LOOK_INTERVAL, events.next()).await {
             return next;

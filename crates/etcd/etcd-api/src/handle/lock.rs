@@ -12,19 +12,13 @@ use super::{
     kv,
     line::{self, Line},
 };
-use crate::{
-    backend::{ServerError},
-    front::Front,
-};
+use crate::{backend::ServerError, front::Front};
 
 /// Waits for a lock, and holds it until its key is deleted or its lease ends. Whoever stops waiting gives its place up.
 ///
 /// # Errors
 /// Those of a transaction and of a watch; [`ServerError::SessionExpired`] when the lease ended while it waited.
-pub async fn lock(
-    front: &Arc<Front>,
-    request: LockRequest,
-) -> Result<LockResponse, ServerError> {
+pub async fn lock(front: &Arc<Front>, request: LockRequest) -> Result<LockResponse, ServerError> {
     let lease = line::lease_or_new(front, request.lease).await?;
     let line = Line::new(&request.name);
     let place = line.join(front, lease, Bytes::new()).await?;
@@ -36,10 +30,7 @@ pub async fn lock(
 ///
 /// # Errors
 /// Those of a deletion.
-pub async fn unlock(
-    front: &Front,
-    request: UnlockRequest,
-) -> Result<UnlockResponse, ServerError> {
+pub async fn unlock(front: &Front, request: UnlockRequest) -> Result<UnlockResponse, ServerError> {
     let delete = DeleteRangeRequest { key: request.key, ..DeleteRangeRequest::default() };
     Ok(UnlockResponse { header: kv::delete_range(front, delete).await?.header })
 }

@@ -11,7 +11,7 @@ use quorate_etcd_proto::etcdserverpb::{
 use tonic::Status;
 
 use crate::{
-    backend::{ServerError},
+    backend::ServerError,
     errors::EtcdError,
     front::{Front, proposed},
 };
@@ -24,10 +24,7 @@ const ALARMS_MAX: usize = 1_000;
 ///
 /// # Errors
 /// [`ServerError::Internal`] when the alarms can't be read.
-pub fn status(
-    front: &Front,
-    _: StatusRequest,
-) -> Result<StatusResponse, ServerError> {
+pub fn status(front: &Front, _: StatusRequest) -> Result<StatusResponse, ServerError> {
     let status = front.backend.status();
     let reader = front.backend.reader();
     let mut errors = Vec::new();
@@ -59,10 +56,7 @@ pub fn status(
 ///
 /// # Errors
 /// Those of a proposal; [`ServerError::TooManyAlarms`].
-pub async fn alarm(
-    front: &Front,
-    request: AlarmRequest,
-) -> Result<AlarmResponse, ServerError> {
+pub async fn alarm(front: &Front, request: AlarmRequest) -> Result<AlarmResponse, ServerError> {
     if request.action() != AlarmAction::Get {
         front.permit(|access| access.root()).await?;
         front.audit(format_args!(
@@ -97,10 +91,7 @@ pub async fn defragment(
 ///
 /// # Errors
 /// For all but cancelling.
-pub fn downgrade(
-    front: &Front,
-    request: &DowngradeRequest,
-) -> Result<DowngradeResponse, Status> {
+pub fn downgrade(front: &Front, request: &DowngradeRequest) -> Result<DowngradeResponse, Status> {
     match DowngradeAction::try_from(request.action) {
         Ok(DowngradeAction::Cancel) => Ok(DowngradeResponse {
             header: Some(front.header()),
@@ -146,10 +137,7 @@ pub async fn move_leader(
 ///
 /// # Errors
 /// [`ServerError::Internal`] when the state can't be read; [`ServerError::TooManyRequests`] when too many wait.
-pub async fn hash(
-    front: &Front,
-    _: HashRequest,
-) -> Result<HashResponse, ServerError> {
+pub async fn hash(front: &Front, _: HashRequest) -> Result<HashResponse, ServerError> {
     let _open = front.admission.hashes.acquire(front.client, 1)?.await;
     front.confirm_root().await?;
     let reader = front.backend.reader();
@@ -166,10 +154,7 @@ pub async fn hash(
 ///
 /// # Errors
 /// Those of [`Reader::hash_kv`](quorate_etcd_kv::Reader::hash_kv), and as [`hash`].
-pub async fn hash_kv(
-    front: &Front,
-    request: HashKvRequest,
-) -> Result<HashKvResponse, ServerError> {
+pub async fn hash_kv(front: &Front, request: HashKvRequest) -> Result<HashKvResponse, ServerError> {
     let _open = front.admission.hashes.acquire(front.client, 1)?.await;
     front.confirm_root().await?;
     let reader = front.backend.reader();

@@ -20,7 +20,7 @@ use tokio_stream::Stream;
 use super::stall::StallGuard;
 use crate::{
     admission::long_work::{Paced, Turns},
-    backend::{ServerError},
+    backend::ServerError,
     front::Front,
 };
 
@@ -53,7 +53,7 @@ pub async fn range_stream(
         charge: front.connection.account.charge(0),
         _open: open,
     };
-    Ok(StallGuard::with_view(chunks, front.stall_policy(), (front.backend.views(), file_bytes)))
+    Ok(StallGuard::with_view(chunks, front.stall_policy(), front.backend.views(), file_bytes))
 }
 
 /// etcd tells sorting and filtering apart in its refusal.

@@ -63,7 +63,7 @@ pub async fn snapshot(
     };
     let pieces =
         SnapshotPieces { front: Arc::clone(front), cutter, turns: Turns::default(), _open: open };
-    Ok(StallGuard::with_view(pieces, front.stall_policy(), (front.backend.views(), file_bytes)))
+    Ok(StallGuard::with_view(pieces, front.stall_policy(), front.backend.views(), file_bytes))
 }
 
 /// The pieces of a snapshot, read as the client takes them.

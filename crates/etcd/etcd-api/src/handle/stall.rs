@@ -122,7 +122,8 @@ impl<S: Send + 'static> StallGuard<S> {
     pub(crate) fn with_view(
         source: S,
         patience: StallPolicy,
-        (views, file_bytes): (&Arc<OpenViews>, u64),
+        views: &Arc<OpenViews>,
+        file_bytes: u64,
     ) -> Self {
         let mut guard = Self::new(source, patience);
         let holder: Weak<dyn HoldsView> = Arc::downgrade(&guard.state) as _;
@@ -249,7 +250,7 @@ mod tests {
     fn whose_state_is_taken_back_hears_of_it_at_once() {
         let (held, views) = (Arc::new(()), Arc::default());
         let source = Numbers { _held: Arc::clone(&held), gives: false };
-        let mut stream = StallGuard::with_view(source, StallPolicy::default(), (&views, 100));
+        let mut stream = StallGuard::with_view(source, StallPolicy::default(), &views, 100);
         let woken = Arc::new(Woken::default());
         let waker = Waker::from(Arc::clone(&woken));
         assert!(Pin::new(&mut stream).poll_next(&mut Context::from_waker(&waker)).is_pending());
@@ -348,7 +349,8 @@ mod tests {
                 pace.tick().await;
             }
             metrics
-                .transport.limit_hits
+                .transport
+                .limit_hits
                 .feed(["stall_timeout"], |hits| assert_eq!((errors, hits.get()), (lost, lost)));
         }
     }

@@ -15,10 +15,7 @@ use quorate_etcd_proto::{
 use quorate_rpc::{ClientInfo, metrics::MetricsPage};
 
 use super::kv;
-use crate::{
-    backend::{ServerError},
-    front::Front,
-};
+use crate::{backend::ServerError, front::Front};
 
 /// The key that holds the safe point, in decimal.
 pub const SAFE_POINT_KEY: &[u8] = b"/tidb/store/gcworker/saved_safe_point";

@@ -2,10 +2,7 @@
 
 use quorate_etcd_proto::inspect::{UpgradeFinalizeRequest, UpgradeResponse, UpgradeStatusRequest};
 
-use crate::{
-    backend::{ServerError},
-    front::Front,
-};
+use crate::{backend::ServerError, front::Front};
 
 /// Tells the feature level, and what every member runs.
 ///

@@ -32,7 +32,7 @@ use tokio_stream::Stream;
 use crate::{
     HandlerBug,
     admission::long_work::{Paced, Turns},
-    backend::{ServerError},
+    backend::ServerError,
     errors::status_of,
     front::Front,
     watches::WakeSlot,
@@ -137,11 +137,7 @@ fn refusal(front: &Front, create: &WatchCreateRequest) -> Option<String> {
 }
 
 /// A token that has only expired ends no watch.
-fn still_permitted(
-    front: &Front,
-    reader: &Reader,
-    stream: &WatchStream,
-) -> Result<(), ReadError> {
+fn still_permitted(front: &Front, reader: &Reader, stream: &WatchStream) -> Result<(), ReadError> {
     let caller = front.caller.as_ref();
     stream.watched().try_for_each(|(key, end)| reader.access(caller)?.keys(Right::Read, &key, &end))
 }

@@ -5,12 +5,7 @@ use quorate_etcd_proto::etcdserverpb::{AlarmType, RangeRequest};
 use quorate_rpc::ReplyBody;
 
 use super::{NOSNIFF, TEXT, answer, query::Query};
-use crate::{
-    backend::{ServerError},
-    errors::status_of,
-    front::Front,
-    handle::kv,
-};
+use crate::{backend::ServerError, errors::status_of, front::Front, handle::kv};
 
 /// Catching up first, then alarms, the leader, then what the member says of itself, then a read. `exclude=NAME` ignores an alarm; `serializable=true` asks only this member.
 pub(super) async fn health(front: &Front, query: &Query<'_>) -> Response<ReplyBody> {
@@ -63,10 +58,7 @@ pub(super) fn alarms(front: &Front) -> Result<Vec<AlarmType>, ServerError> {
 }
 
 /// Reads a key, to see that it can be done.
-pub(super) async fn read(
-    front: &Front,
-    serializable: bool,
-) -> Result<(), ServerError> {
+pub(super) async fn read(front: &Front, serializable: bool) -> Result<(), ServerError> {
     let request = RangeRequest {
         key: "health".into(),
         limit: 1,

@@ -45,10 +45,7 @@ const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8; escaping=unders
 const COMMON_NAME_IGNORED: &str = "CommonName of client sending a request against gateway will be ignored and not used as expected\n";
 
 /// Answers a request that is not gRPC.
-pub(crate) async fn serve(
-    front: Arc<Front>,
-    request: Request<RequestBody>,
-) -> Response<ReplyBody> {
+pub(crate) async fn serve(front: Arc<Front>, request: Request<RequestBody>) -> Response<ReplyBody> {
     let (request, body) = request.into_parts();
     let access = &front.settings.http;
     let path = request.uri.path();
@@ -86,11 +83,7 @@ pub(crate) fn refuse_foreign(front: &Front, request: &Parts) -> Option<Response<
 }
 
 /// The answer to a request that may not be made in this way.
-fn refusal(
-    front: &Front,
-    request: &Parts,
-    is_for_gateway: bool,
-) -> Option<Response<ReplyBody>> {
+fn refusal(front: &Front, request: &Parts, is_for_gateway: bool) -> Option<Response<ReplyBody>> {
     if front.connection.info.role == ListenerRole::Grpc {
         let text = "this address serves gRPC only; HTTP is at --listen-client-http-urls\n";
         return Some(answer(StatusCode::UNSUPPORTED_MEDIA_TYPE, TEXT, text));

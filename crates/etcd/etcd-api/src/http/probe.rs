@@ -7,12 +7,7 @@ use quorate_etcd_proto::etcdserverpb::AlarmType;
 use quorate_rpc::ReplyBody;
 
 use super::{TEXT, answer, health, query::Query};
-use crate::{
-    backend::{ServerError},
-    errors::status_of,
-    front::Front,
-    metrics::Counter,
-};
+use crate::{backend::ServerError, errors::status_of, front::Front, metrics::Counter};
 
 /// One thing to look at.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -20,12 +20,7 @@ use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 
 use super::{JSON, NOSNIFF, answer, gateway, redirect};
-use crate::{
-    auth::gate::Credentials,
-    backend::{ServerError},
-    front::Front,
-    grpc::method::Method,
-};
+use crate::{auth::gate::Credentials, backend::ServerError, front::Front, grpc::method::Method};
 
 /// The header that every call has.
 const CALL_HEADER: &str = "x-quorate-console";

@@ -8,35 +8,35 @@ use quorate_etcd_proto::mvccpb::event::EventType;
 use super::Metrics;
 
 impl Metrics {
-/// Counts the changes of one applied batch. Returns the change in the number of keys.
-pub fn count_applied(&self, output: &ApplyOutput) -> i64 {
-    let is_txn = |reply: &&Result<Reply, _>| matches!(reply, Ok(Reply::Txn(_)));
-    self.txns.add(output.replies.iter().filter(is_txn).count() as u64);
-    let events = output.revisions.iter().flat_map(|revision| &revision.events);
-    let (mut puts, mut put_bytes, mut created) = (0, 0, 0);
-    let mut deletes: u64 = output.revisions.iter().map(|one| one.unlisted.count() as u64).sum();
-    for event in events {
-        if event.r#type == i32::from(EventType::Delete) {
-            deletes += 1;
-        } else if let Some(pair) = &event.kv {
-            puts += 1;
-            put_bytes += pair.key.len() + pair.value.len();
-            created += i64::from(pair.version == 1);
-        }
-    }
-    self.puts.add(puts);
-    self.put_bytes.shift(0, put_bytes);
-    self.deletes.add(deletes);
-    for change in &output.leases {
-        match change {
-            LeaseChange::Granted { ttl, .. } => {
-                self.leases_granted.increment();
-                self.lease_ttl_seconds.observe(Duration::from_secs(ttl.unsigned_abs()));
+    /// Counts the changes of one applied batch. Returns the change in the number of keys.
+    pub fn count_applied(&self, output: &ApplyOutput) -> i64 {
+        let is_txn = |reply: &&Result<Reply, _>| matches!(reply, Ok(Reply::Txn(_)));
+        self.txns.add(output.replies.iter().filter(is_txn).count() as u64);
+        let events = output.revisions.iter().flat_map(|revision| &revision.events);
+        let (mut puts, mut put_bytes, mut created) = (0, 0, 0);
+        let mut deletes: u64 = output.revisions.iter().map(|one| one.unlisted.count() as u64).sum();
+        for event in events {
+            if event.r#type == i32::from(EventType::Delete) {
+                deletes += 1;
+            } else if let Some(pair) = &event.kv {
+                puts += 1;
+                put_bytes += pair.key.len() + pair.value.len();
+                created += i64::from(pair.version == 1);
             }
-            LeaseChange::Revoked { .. } => self.leases_revoked.increment(),
-            LeaseChange::Checkpointed { .. } => {}
         }
+        self.puts.add(puts);
+        self.put_bytes.shift(0, put_bytes);
+        self.deletes.add(deletes);
+        for change in &output.leases {
+            match change {
+                LeaseChange::Granted { ttl, .. } => {
+                    self.leases_granted.increment();
+                    self.lease_ttl_seconds.observe(Duration::from_secs(ttl.unsigned_abs()));
+                }
+                LeaseChange::Revoked { .. } => self.leases_revoked.increment(),
+                LeaseChange::Checkpointed { .. } => {}
+            }
+        }
+        created - deletes.cast_signed()
     }
-    created - deletes.cast_signed()
-}
 }

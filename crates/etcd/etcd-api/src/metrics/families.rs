@@ -1,6 +1,9 @@
 //! The families of etcd's API and of etcd's dashboards, which every kind of server reports.
 
-use std::{collections::BTreeMap, sync::{Arc, OnceLock}};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, OnceLock},
+};
 
 use parking_lot::Mutex;
 use quorate_rpc::metrics::{MethodMetrics, Registry, TransportMetrics};

@@ -24,8 +24,11 @@ mod tls;
 use std::{sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
-pub use quorate_rpc::{families, metrics::{Counter, Gauge, Histogram, Labelled, success}};
 use quorate_rpc::metrics::{MethodMetrics, MetricsPage};
+pub use quorate_rpc::{
+    families,
+    metrics::{Counter, Gauge, Histogram, Labelled, success},
+};
 
 pub(crate) use self::report::render;
 pub use self::{
@@ -127,7 +130,7 @@ impl Metrics {
     /// The counts of one of etcd's methods.
     pub(crate) fn method(&self, method: Method) -> Option<&Arc<MethodMetrics>> {
         let methods = self.methods.get_or_init(|| self.transport.grpc.register(&Method::specs()));
-methods.get(method as usize)
+        methods.get(method as usize)
     }
 
     /// Counts a client that reached a limit.

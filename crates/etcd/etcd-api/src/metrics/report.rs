@@ -3,11 +3,7 @@
 use quorate_rpc::metrics::Families;
 
 use super::{Counter, Feature, Gauge, Metrics, MetricsPage, PeerMetrics, process};
-use crate::{
-    backend::{Status},
-    front::Front,
-    grpc::method::Method,
-};
+use crate::{backend::Status, front::Front, grpc::method::Method};
 
 /// Writes all metrics of the member.
 pub(crate) fn render(front: &Front) -> String {

@@ -32,8 +32,10 @@ impl CatchUp {
     /// In a cluster that tolerates so many `liars`.
     pub(super) fn tick(&mut self, liars: usize) {
         self.uploads.expire();
-        let is_slow =
-            |it: &mut Download| it.is_stalled() || self.senders.is_slow(it.progress(), liars);
+        let is_slow = |it: &mut Download| {
+            let (bytes, taken) = it.progress();
+            it.is_stalled() || self.senders.is_slow(bytes, taken, liars)
+        };
         if self.download.take_if(is_slow).is_some() {
             let peer = format!("{:x}", self.source.take().unwrap_or_default());
             tracing::warn!(peer, "a snapshot comes too slowly; another member will be asked");
@@ -91,7 +93,7 @@ impl BftNode {
         // The old engine's votes must be in the log that the new one starts from.
         self.settle()?;
         self.log.sync()?;
-        self.certified = self.files.install((height, &anchor), &digest, files)?;
+        self.certified = self.files.install(height, &anchor, &digest, files)?;
         self.machine = machine_at(&self.certified, &shared.metrics)?;
         self.publish_state(height)?;
         shared.watches.restored(shared.reader.load().revision());

@@ -30,8 +30,8 @@ use quorate_etcd_kv::{
     auth::{Caller, ROOT},
     watch::WatchLimits,
 };
-use quorate_etcd_proto::etcdserverpb::CompactionRequest;
 use quorate_etcd_member::{AutoCompactor, ServerConfig};
+use quorate_etcd_proto::etcdserverpb::CompactionRequest;
 use quorate_keys::signing::MemberKeys;
 use quorate_raft::Mono;
 use quorate_storage::{WalConfig, wal::SyncObserver};
@@ -126,7 +126,8 @@ impl BftNode {
     /// Its files are damaged or cannot be read.
     pub fn start(
         config: &ServerConfig,
-        (keys, origin): (MemberKeys, BftOrigin),
+        keys: MemberKeys,
+        origin: BftOrigin,
         directory: BftDirectory,
         peers: Arc<dyn BftPeers>,
         metrics: Arc<Metrics>,
@@ -305,7 +306,7 @@ impl BftNode {
             self.waiters.announcement = Some(self.waiters.admit_own(request));
         }
         let mono = Mono(shared.started.elapsed().as_nanos().try_into().unwrap_or(u64::MAX));
-        let due = self.compactor.due(mono, (reader.revision(), reader.compact_revision()));
+        let due = self.compactor.due(mono, reader.revision(), reader.compact_revision());
         if let Some(revision) = due.filter(|_| status.leader == shared.origin.member_id()) {
             tracing::info!(revision, "auto compaction");
             let compaction = Command::Compaction(CompactionRequest { revision, physical: false });

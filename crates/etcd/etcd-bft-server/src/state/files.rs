@@ -95,7 +95,7 @@ impl BftDirectory {
         let lock = vfs.lock(&dir.join("LOCK"));
         let lock = lock.with_context(|| format!("lock {}: is it in use?", dir.display()))?;
         let config = LsmConfig { open_files_max: 128, ..*config };
-        let lsm = Lsm::open_locked(Arc::clone(&vfs), (&dir, lock), config, &VERSIONED_TABLES);
+        let lsm = Lsm::open_locked(Arc::clone(&vfs), &dir, lock, config, &VERSIONED_TABLES);
         Ok(Self { vfs, path, lsm: lsm.context("open the state")? })
     }
 
@@ -162,7 +162,8 @@ impl StateFiles {
     /// Replaces the content, atomically and durably, with a later checkpoint.
     pub(crate) fn install(
         &self,
-        (height, anchor): (u64, &[u8]),
+        height: u64,
+        anchor: &[u8],
         digest: &StateDigest,
         files: IngestFiles,
     ) -> Result<Certified> {
@@ -191,11 +192,8 @@ fn notes(height: u64, anchor: &[u8], digest: &StateDigest) -> Batch {
     batch
 }
 
-fn write(
-    lsm: &Mutex<Lsm>,
-    (height, batch): Job,
-    done: &mpsc::Sender<Result<Certified>>,
-) -> Result<()> {
+fn write(lsm: &Mutex<Lsm>, job: Job, done: &mpsc::Sender<Result<Certified>>) -> Result<()> {
+    let (height, batch) = job;
     let mut locked = lsm.lock();
     // A snapshot may have overtaken it.
     if Certified::read(&locked)?.height < height {

@@ -63,7 +63,7 @@ pub(super) struct Leases {
 }
 
 impl Leases {
-    pub(super) fn load(view: &dyn View, (clock_ms, agreed_ms): (u64, u64)) -> Result<Self> {
+    pub(super) fn load(view: &dyn View, clock_ms: u64, agreed_ms: u64) -> Result<Self> {
         let mut rows = Vec::new();
         view.scan(DEADLINES, ALL_KEYS, Direction::Forward, &mut |key, value| {
             rows.push(key.try_into().ok().map(i64::from_be_bytes).zip(Timing::decode(value)));

@@ -17,10 +17,10 @@ use quorate_etcd_kv::{
     Command, Committed, LeaseChange, Reader, Reply, RevisionEvents, Store, WorkKind,
     auth::{Caller, ROOT},
 };
+use quorate_etcd_member::QUOTA_BYTES_DEFAULT;
 use quorate_etcd_proto::etcdserverpb::{
     AlarmRequest, AlarmType, LeaseRevokeRequest, alarm_request::AlarmAction,
 };
-use quorate_etcd_member::QUOTA_BYTES_DEFAULT;
 
 use super::{
     ANNOUNCED, Layers, TOTALS,
@@ -106,10 +106,10 @@ impl Machine {
     pub(crate) fn open(layers: Layers, metrics: Arc<Metrics>) -> Result<Self> {
         let view = layers.view()?;
         let mut totals = view.get(TOTALS, TOTALS_KEY)?.unwrap_or_else(|| vec![0; 24].into());
-        let times = (totals.try_get_u64()?, totals.try_get_u64()?);
+        let (clock_ms, agreed_ms) = (totals.try_get_u64()?, totals.try_get_u64()?);
         Ok(Self {
             store: Store::open(Box::new(layers.clone()))?,
-            leases: Leases::load(&*view, times)?,
+            leases: Leases::load(&*view, clock_ms, agreed_ms)?,
             announced: announcements(&*view)?,
             keys: totals.try_get_i64()?,
             allowances: Allowances::load(&totals)?,
@@ -211,7 +211,7 @@ impl Machine {
                     && let Some(traits) = Traits::of(&decoded) =>
             {
                 let queued = Queued { command, waiter };
-                return self.command(queued, (&decoded, traits), origin, members);
+                return self.command(queued, &decoded, traits, origin, members);
             }
             Some(Request::Command(_)) | None => {
                 let error = ServerError::Internal("the request is malformed".into());
@@ -233,7 +233,8 @@ impl Machine {
     /// Takes a command's work from its origin's allowance. Returns the answer if it is not applied.
     fn charge(
         &mut self,
-        (command, kind): (&Command, WorkKind),
+        command: &Command,
+        kind: WorkKind,
         origin: u64,
         members: usize,
     ) -> Result<Option<Answer>> {
@@ -262,13 +263,14 @@ impl Machine {
     fn command(
         &mut self,
         queued: Queued,
-        (command, traits): (&Command, Traits),
+        command: &Command,
+        traits: Traits,
         origin: u64,
         members: usize,
     ) -> Result<Option<Answer>> {
         let kind = self.store.reader().work_kind(command);
         if kind != WorkKind::Fixed
-            && let Some(answer) = self.charge((command, kind), origin, members)?
+            && let Some(answer) = self.charge(command, kind, origin, members)?
         {
             return Ok(Some(answer));
         }

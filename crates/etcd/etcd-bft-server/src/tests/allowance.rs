@@ -187,7 +187,7 @@ fn members_with_different_files_skip_the_same_hostile_requests() {
             };
             view.scan(table, ALL_KEYS, Direction::Forward, &mut copy).unwrap();
         }
-        let stored = files.install((height, &Bytes::new()), &digest, writer.finish().unwrap());
+        let stored = files.install(height, &Bytes::new(), &digest, writer.finish().unwrap());
         other = Machine::open(Layers::new(stored.unwrap().view, digest), Arc::default()).unwrap();
     }
     assert!(["request", "deferred", "cost"].iter().all(|it| reasons.contains(it)), "{reasons:?}");

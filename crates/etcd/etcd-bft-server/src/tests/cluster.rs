@@ -12,8 +12,8 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use quorate_etcd_api::backend::{Backend, MembersChange, ServerError};
 use quorate_etcd_kv::{Command, auth::Caller};
-use quorate_etcd_proto::etcdserverpb as pb;
 use quorate_etcd_member::ServerConfig;
+use quorate_etcd_proto::etcdserverpb as pb;
 use quorate_keys::signing::{MemberKeys, SignatureSuite};
 use quorate_storage::WalConfig;
 use quorate_vfs::MemoryVfs;
@@ -85,7 +85,7 @@ fn node(name: &str, disk: &Arc<MemoryVfs>, network: &Network) -> BftNode {
     let directory = BftDirectory::open(Arc::clone(disk) as _, "/member".as_ref()).unwrap();
     let origin = origin(name);
     let link = Arc::new(Link(origin.member_id(), Arc::clone(network)));
-    BftNode::start(&config(name), (keys(name), origin), directory, link, Arc::default()).unwrap()
+    BftNode::start(&config(name), keys(name), origin, directory, link, Arc::default()).unwrap()
 }
 
 struct Running(BftHandle, JoinHandle<Result<BftStop>>);

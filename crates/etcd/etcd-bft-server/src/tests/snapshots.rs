@@ -37,7 +37,7 @@ fn download(lie: impl Fn(&mut Chunk)) -> Result<Certified> {
         if chunk.is_last {
             let (digest, ingested) = download.finish()?;
             assert_eq!(digest, sender.digest);
-            return files.install((2, &anchor), &digest, ingested);
+            return files.install(2, &anchor, &digest, ingested);
         }
     }
 }
@@ -71,7 +71,7 @@ fn a_sender_keeps_a_rate_that_only_f_plus_one_slow_ones_lower() {
     let mut senders = Senders::default();
     let is_slow = [0, 1, 2].map(|too_slow| {
         senders.too_slow = too_slow;
-        senders.is_slow((80 << 20, Duration::from_secs(25)), 1)
+        senders.is_slow(80 << 20, Duration::from_secs(25), 1)
     });
     assert_eq!(is_slow, [true, true, false]);
 }

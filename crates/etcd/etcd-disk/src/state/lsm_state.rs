@@ -92,7 +92,7 @@ impl LsmState {
         };
         let held: Box<dyn VfsLock> = Box::new(HeldStateDir { _dir: dir.clone() });
         let vfs = Arc::clone(dir.vfs());
-        let lsm = Lsm::open_locked(vfs, (dir.path(), held), config, &VERSIONED_TABLES)?;
+        let lsm = Lsm::open_locked(vfs, dir.path(), held, config, &VERSIONED_TABLES)?;
         Ok(Self { lsm, live_bytes: 0, dir: dir.clone(), draft })
     }
 

@@ -150,7 +150,7 @@ fn a_power_cut_at_any_call_of_a_migration_leaves_one_whole_state() {
 fn install(dir: &StateDir, store: &mut Store, index: u64) -> Outcome<u64> {
     let head = SnapshotHead { index, term: 1, header: "header".into() };
     let (view, mut incoming) = (Arc::clone(model(index).reader().view()), dir.receive()?);
-    let mut writer = SnapshotWriter::new(view, TABLES.to_vec(), head.clone(), (4_000, 3));
+    let mut writer = SnapshotWriter::new(view, TABLES.to_vec(), head.clone(), 4_000, 3);
     while let Some(chunk) = writer.next_chunk()? {
         incoming.accept(&chunk.bytes)?;
     }

@@ -8,11 +8,11 @@
 use std::{fmt, sync::Arc};
 
 use anyhow::Context;
-use quorate_etcd_member::{Bug};
 use quorate_duties::DiskLevel;
 use quorate_engine::{Durability, Engine};
 use quorate_etcd_api::backend::Admitted;
 use quorate_etcd_kv::{Committed, Reader, Store};
+use quorate_etcd_member::Bug;
 use quorate_host::{Install, Job, Run, StateMachine, Waiter, oneshot::WakeBatch};
 use quorate_node::{DirectoryId, Entry, Envelope, RoleChange};
 use quorate_raft::{EntryId, EntryKind, Index, Mono, NodeId, Role, Term};

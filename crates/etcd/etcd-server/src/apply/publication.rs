@@ -15,9 +15,9 @@ use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
 };
 
-use quorate_etcd_member::{Bug};
 use quorate_engine::SizeBytes;
 use quorate_etcd_kv::{ApplyOutput, LeaseChange, LeaseRecord, Reader, RevisionEvents};
+use quorate_etcd_member::Bug;
 use quorate_host::{nanoseconds, oneshot::WakeBatch};
 use quorate_raft::Term;
 

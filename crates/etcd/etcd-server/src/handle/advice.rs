@@ -6,8 +6,8 @@ use std::{
     time::Duration,
 };
 
-use quorate_etcd_member::{Respondent};
 use quorate_etcd_api::backend::Backend;
+use quorate_etcd_member::Respondent;
 use quorate_etcd_proto::etcdserverpb::AlarmType;
 use quorate_raft::NodeId;
 

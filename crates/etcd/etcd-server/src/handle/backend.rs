@@ -8,7 +8,6 @@ use std::{
     time::Duration,
 };
 
-use quorate_etcd_member::{later_member_id, Bug};
 use quorate_etcd_api::{
     backend::{
         Admitted, Backend, Identity, LeaseTimeToLive, MembersChange, MembersError, ServerError,
@@ -23,6 +22,7 @@ use quorate_etcd_kv::{
     Command, HashKv, Reader, Reply, RequestError,
     auth::{Caller, ROOT},
 };
+use quorate_etcd_member::{Bug, later_member_id};
 use quorate_etcd_proto::{
     etcdserverpb::{Member, TxnRequest, request_op::Request},
     inspect::{MemberBuild, RaftResponse},
@@ -257,7 +257,8 @@ impl Backend for Handle {
             Ok::<_, ServerError>(later_member_id(
                 peer_urls,
                 &self.0.config.initial_cluster_token,
-                (salt, is_witness),
+                salt,
+                is_witness,
             ))
         };
         let id = match &change {

@@ -4,7 +4,7 @@
 use std::{sync::Weak, time::Duration};
 
 use bytes::Bytes;
-use quorate_etcd_member::{Respondent};
+use quorate_etcd_member::Respondent;
 use quorate_host::{SYSTEM_GROUP, Waiter};
 use quorate_raft::NodeId;
 

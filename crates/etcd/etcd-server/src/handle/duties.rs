@@ -2,7 +2,6 @@
 
 use std::sync::{Arc, Weak, atomic::Ordering::Relaxed};
 
-use quorate_etcd_member::{Respond, Respondent, AutoCompaction};
 use quorate_duties::{
     BackupPart, ClusterSetting, CopyState, GroupCopies, HealthFinding, HealthReport, OwnedFile,
     ReplicaCopy, ReplicaStep,
@@ -16,6 +15,7 @@ use quorate_duties::{
 };
 use quorate_etcd_api::{backend::Backend, examination};
 use quorate_etcd_kv::COMMAND_VERSION;
+use quorate_etcd_member::{AutoCompaction, Respond, Respondent};
 use quorate_raft::NodeId;
 
 use super::Handle;
@@ -79,7 +79,7 @@ impl Subsystem for KeySpace {
     fn examine(&self, report: &mut HealthReport) {
         let Some(handle) = self.0.upgrade().map(Handle) else { return };
         let Shared { config, metrics, replica, .. } = &*handle.0;
-        examination::examine_key_space(&handle, metrics, (config.quota_bytes(), None), report);
+        examination::examine_key_space(&handle, metrics, config.quota_bytes(), None, report);
         let hangs = diagnostics::disk_error(&handle.0).map(|it| DISK_HANGS.finding(Critical, it));
         report.check("the log's disk", hangs);
         let refusal = replica.snapshot_without_room().map(|why| {

@@ -107,7 +107,7 @@ impl Handle {
         let (slot, mut asked) = (Slot::here(), CallGuard::new(shared));
         let mut answer = Wait(Arc::clone(&slot));
         while shared.replica.status.leader() == Some(leader) && shared.host.clock.now() < deadline {
-            let ask = || shared.calls.ask(shared, (leader, call), &slot, &mut asked);
+            let ask = || shared.calls.ask(shared, leader, call, &slot, &mut asked);
             shared.host.quietly(ask).attend_last().await;
             let timeout_ns = nanoseconds(shared.config.election_timeout);
             let until = shared.host.clock.now().after(timeout_ns).min(deadline);

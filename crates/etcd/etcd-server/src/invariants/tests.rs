@@ -5,12 +5,13 @@ use super::*;
 
 type Change = fn(&mut Survey);
 
-fn entry((index, term): (u64, u64)) -> Entry {
+fn entry(index: u64, term: u64) -> Entry {
     Entry { index, term }
 }
 
 /// A log behind `base` with these first entries of terms, up to `last`.
 fn log(base: (u64, u64), runs: &[(u64, u64)], last: (u64, u64)) -> Log {
+    let entry = |(index, term)| entry(index, term);
     Log { base: entry(base), runs: runs.iter().copied().map(entry).collect(), last: entry(last) }
 }
 
@@ -89,7 +90,7 @@ fn honest_clusters_are_let_go() {
                 (report.voters, report.voters_since) = ([1, 3].into(), 10);
             });
             both(cluster, 3, |report| {
-                report.log.last = entry((8, 5));
+                report.log.last = entry(8, 5);
                 (report.commit, report.durable, report.applied) = (7, 8, 7);
             });
         }),
@@ -103,14 +104,14 @@ fn honest_clusters_are_let_go() {
         ("writes go on", |cluster| {
             for id in 1..=3 {
                 let report = second(cluster, id);
-                report.log.last = entry((30, 5));
+                report.log.last = entry(30, 5);
                 (report.commit, report.durable, report.applied) = (28, 29, 25 + id as u64);
             }
         }),
         ("the first answers are of different moments", |cluster| {
             // The leader was asked before it had what the next one already knows to be committed.
             let leader = first(cluster, 1);
-            leader.log.last = entry((8, 5));
+            leader.log.last = entry(8, 5);
             (leader.commit, leader.durable, leader.applied) = (7, 8, 7);
         }),
         ("an election is under way", |cluster| {
@@ -126,8 +127,8 @@ fn honest_clusters_are_let_go() {
                 let report = second(cluster, id);
                 (report.term, report.vote, report.leader) = (6, Some(2), Some(2));
                 report.leads = id == 2;
-                report.log.runs.push(entry((11, 6)));
-                report.log.last = entry((11, 6));
+                report.log.runs.push(entry(11, 6));
+                report.log.last = entry(11, 6);
                 report.durable = 11;
             }
         }),
@@ -157,7 +158,7 @@ fn honest_clusters_are_let_go() {
             });
         }),
         ("a log has more terms than are told", |cluster| {
-            both(cluster, 2, |report| report.log.runs = vec![entry((7, 5))]);
+            both(cluster, 2, |report| report.log.runs = vec![entry(7, 5)]);
         }),
         ("one started again", |cluster| {
             let report = second(cluster, 3);
@@ -203,7 +204,7 @@ fn leader_without_a_quorum_of_votes_is_detected() {
 
 #[test]
 fn leader_that_truncates_its_log_is_detected() {
-    let shorter: Change = |cluster| second(cluster, 1).log.last = entry((9, 5));
+    let shorter: Change = |cluster| second(cluster, 1).log.last = entry(9, 5);
     assert_detected(shorter, &["leader append-only"], "from 10 back to 9");
     let other: Change = |cluster| {
         let report = second(cluster, 1);
@@ -290,7 +291,7 @@ fn committed_entry_on_too_few_disks_is_detected() {
     let change: Change = |cluster| {
         for id in [2, 3] {
             both(cluster, id, |report| {
-                report.log.last = entry((8, 5));
+                report.log.last = entry(8, 5);
                 (report.commit, report.durable, report.applied) = (7, 8, 7);
             });
         }

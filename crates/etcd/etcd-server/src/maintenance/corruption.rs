@@ -186,7 +186,7 @@ async fn gather(
         if member == shared.host.identity.me {
             hash(shared, revision, move |answer| slot.fill(answer, &mut WakeBatch::default()));
         } else {
-            shared.calls.ask(shared, (member, &Call::Hash { revision }), &slot, &mut asked);
+            shared.calls.ask(shared, member, &Call::Hash { revision }, &slot, &mut asked);
         }
     }
     let (begun, mut hashes) = (shared.host.clock.now(), BTreeMap::new());

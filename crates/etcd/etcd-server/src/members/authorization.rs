@@ -12,9 +12,9 @@
 
 use std::sync::Arc;
 
-use quorate_etcd_member::{Bug};
 use quorate_etcd_api::backend::ServerError;
 use quorate_etcd_kv::{ReadError, Reader, RequestError, auth::Caller};
+use quorate_etcd_member::Bug;
 use quorate_host::{Error, Inspection, Waiter};
 
 use super::changes;

@@ -17,9 +17,9 @@ use std::{
     sync::{Arc, atomic::Ordering::SeqCst},
 };
 
-use quorate_etcd_member::{Bug};
 use quorate_etcd_api::backend::{MembersChange, MembersError};
 use quorate_etcd_kv::{Command, MemberInfo};
+use quorate_etcd_member::Bug;
 use quorate_etcd_proto::etcdserverpb::Member;
 use quorate_host::{Error, Inspection, Waiter};
 use quorate_node::{ChangeError, MembershipChange, Scope};
@@ -80,7 +80,7 @@ pub(crate) fn make(
             let planned = plan(&list, &membership, &learners, id, change);
             match planned.and_then(|plan| check_screened(&plans, plan)) {
                 Ok(_) if !is_supported => finish(&plans, ChangeOutcome::TryAgain, done),
-                Ok(plan) => check_health(&plans, &seen, (membership, plan), requester, done),
+                Ok(plan) => check_health(&plans, &seen, membership, plan, requester, done),
                 Err(error) => finish(&plans, ChangeOutcome::Refused(error), done),
             }
         }));
@@ -115,7 +115,8 @@ fn finish(shared: &Shared, changed: ChangeOutcome, done: impl FnOnce(ChangeOutco
 fn check_health(
     shared: &Arc<Shared>,
     seen: &Inspection,
-    (from, plan): (Membership, Plan),
+    from: Membership,
+    plan: Plan,
     requester: Requester,
     done: impl FnOnce(ChangeOutcome) + Send + 'static,
 ) {
@@ -126,7 +127,7 @@ fn check_health(
     let removes_other = plan.removed.is_some_and(|old| old != shared.host.identity.me);
     let is_unchecked = removes_other && shared.makes(Bug::RemovalUnchecked);
     if plan.requirement == Requirement::default() || is_unchecked {
-        return execute(shared, term, (from, plan), done);
+        return execute(shared, term, from, plan, done);
     }
     let begun = shared.changes_begun.load(SeqCst);
     shared.changes_members.store(false, SeqCst);
@@ -154,7 +155,7 @@ fn check_health(
             }
             return finish(shared, ChangeOutcome::TryAgain, done);
         }
-        execute(shared, term, (from, plan), done);
+        execute(shared, term, from, plan, done);
     });
 }
 
@@ -167,12 +168,13 @@ fn furthest(healthy: &Healthy, voters: &BTreeSet<NodeId>) -> Option<NodeId> {
 fn execute(
     shared: &Arc<Shared>,
     term: Term,
-    (from, plan): (Membership, Plan),
+    from: Membership,
+    plan: Plan,
     done: impl FnOnce(ChangeOutcome) + Send + 'static,
 ) {
     shared.changes_begun.fetch_add(1, SeqCst);
     let (server, removed) = (Arc::clone(shared), plan.removed);
-    note(shared, term, (from, plan), move |changed| {
+    note(shared, term, from, plan, move |changed| {
         if let Some(old) = removed.filter(|_| changed == ChangeOutcome::Done) {
             members::note_removed(&server, old.0);
         }
@@ -391,7 +393,8 @@ fn quorum_of(target: &Membership) -> Result<Requirement, MembersError> {
 fn note(
     shared: &Arc<Shared>,
     term: Term,
-    (from, mut plan): (Membership, Plan),
+    from: Membership,
+    mut plan: Plan,
     done: impl FnOnce(ChangeOutcome) + Send + 'static,
 ) {
     let Some(info) = plan.infos.pop() else {
@@ -402,7 +405,7 @@ fn note(
     };
     let server = Arc::clone(shared);
     let then = move |noted: Result<_, Error>| match noted {
-        Ok(_) => note(&server, term, (from, plan), done),
+        Ok(_) => note(&server, term, from, plan, done),
         Err(error) if error.has_no_effect() => done(ChangeOutcome::TryAgain),
         Err(_) => done(ChangeOutcome::Unknown),
     };

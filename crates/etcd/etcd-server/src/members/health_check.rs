@@ -26,8 +26,8 @@ use quorate_host::{
 use quorate_node::PeerMessage;
 use quorate_raft::{Index, NodeId};
 
-use crate::shared::TICK;
 use crate::messages::{Answer, Call};
+use crate::shared::TICK;
 use crate::shared::{Check, Failure, Healthy, Requirement, Shared, server_error};
 
 /// How many checks may run at a time. Further requests are tried again.

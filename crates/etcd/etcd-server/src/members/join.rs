@@ -1,8 +1,8 @@
 //! Joining a running cluster: the member list that peers send, and the checks of the new member.
 
 use prost::Message as _;
-use quorate_etcd_member::{ServerConfig};
 use quorate_etcd_kv::COMMAND_VERSION;
+use quorate_etcd_member::ServerConfig;
 use quorate_etcd_member::same_urls;
 use quorate_etcd_proto::etcdserverpb::Member;
 use quorate_host::{Identity, MemberConfig};

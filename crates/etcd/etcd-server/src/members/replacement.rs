@@ -19,8 +19,8 @@ use std::{
 use quorate_etcd_api::backend::{MembersChange, ServerError};
 use quorate_etcd_api::handle::cluster::{check_member_loss, other_store_members};
 use quorate_etcd_kv::{Command, StoreChange, StoreCommand};
-use quorate_etcd_proto::etcdserverpb::Member;
 use quorate_etcd_member::{replacement_id, same_urls};
+use quorate_etcd_proto::etcdserverpb::Member;
 use quorate_host::{Identity, RecoveredIdentity};
 use quorate_node::{DirectoryId, Scope};
 use quorate_raft::NodeId;

@@ -91,7 +91,7 @@ impl Call {
         let server = Arc::clone(shared);
         let then = move |confirmed: Result<(), _>| match (confirmed, server.replica.status.leads())
         {
-            (Ok(()), Some(term)) => self.perform(&server, (term, waits), done),
+            (Ok(()), Some(term)) => self.perform(&server, term, waits, done),
             (Ok(()), None) => match self {
                 Self::Hash { revision } => corruption::hash(&server, revision, done),
                 Self::Renew { .. }
@@ -111,12 +111,13 @@ impl Call {
     fn perform(
         self,
         shared: &Arc<Shared>,
-        (term, waits): (Term, u32),
+        term: Term,
+        waits: u32,
         done: impl FnOnce(Answer) + Send + 'static,
     ) {
         match self {
             Self::Renew { ids } => match with_free_lessor(shared, term, &ids) {
-                Some(renewed) => renew(shared, (term, 0), (ids, renewed), done),
+                Some(renewed) => renew(shared, term, 0, ids, renewed, done),
                 None if waits < WAITS_MAX => {
                     run_blocking(shared, done, move |server, done| {
                         drop(server.lessor.lock());
@@ -206,7 +207,7 @@ pub(crate) async fn call_once(
         let slot = Arc::clone(&slot);
         call.serve(shared, move |answer| slot.fill(answer, &mut WakeBatch::default()));
     } else {
-        shared.calls.ask(shared, (member, &call), &slot, &mut asked);
+        shared.calls.ask(shared, member, &call, &slot, &mut asked);
     }
     let clock = &shared.host.clock;
     clock.before(clock.now().after(nanoseconds(timeout)), Wait(slot)).await
@@ -215,8 +216,8 @@ pub(crate) async fn call_once(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_etcd_member::ServerConfig;
     use crate::testing;
+    use quorate_etcd_member::ServerConfig;
 
     #[test]
     fn calls_that_wait_to_be_served_take_bounded_room() {

@@ -69,7 +69,8 @@ impl PeerScreen for Screen {
     fn admit(
         &self,
         now: Mono,
-        (core, applied): (&Core, Index),
+        core: &Core,
+        applied: Index,
         from: NodeId,
         message: PeerMessage,
     ) -> Option<PeerMessage> {

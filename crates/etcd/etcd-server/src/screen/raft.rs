@@ -18,7 +18,7 @@ use crate::shared::account::Anomalies;
 
 /// How far one peer may raise this member's term: at once, and then in each second. An honest
 /// member follows at the same rate, so a liar cannot leave it behind.
-pub(super) const TERM_RISE_MAX: (u64, u64) = (1 << 16, 1 << 14);
+pub(super) const TERM_RISE_MAX: Rate = Rate { burst: 1 << 16, per_second: 1 << 14 };
 /// The most entries behind the commit index, and the most committed ones that are not applied. An
 /// honest leader appends 262,144.
 pub(super) const TAIL_ENTRIES_MAX: u64 = 300_000;
@@ -26,7 +26,7 @@ pub(super) const TAIL_ENTRIES_MAX: u64 = 300_000;
 pub(super) const TAIL_BYTES_MAX: u64 = 80 << 20;
 /// The empty entries that one peer may add to a full tail: at once, and then in each second. A
 /// leader that inherits a full tail commits it with its own first entry.
-pub(super) const TAIL_NOOPS_MAX: (u64, u64) = (64, 1);
+pub(super) const TAIL_NOOPS_MAX: Rate = Rate { burst: 64, per_second: 1 };
 /// The most processes of one peer that forward proposals in one term.
 pub(super) const INCARNATIONS_MAX: usize = 1024;
 /// A leader may grow the state beyond the quota by two more quotas and this much. An honest one
@@ -52,13 +52,21 @@ impl Situation<'_> {
     }
 }
 
+/// The size and the refill rate of a token bucket.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Rate {
+    pub(super) burst: u64,
+    pub(super) per_second: u64,
+}
+
 /// A token bucket, as the moment at which it is full again.
 #[derive(Clone, Copy, Debug, Default)]
 struct Allowance(Mono);
 
 impl Allowance {
     /// Takes up to `wanted` tokens, and returns how many.
-    fn take(&mut self, now: Mono, (burst, per_second): (u64, u64), wanted: u64) -> u64 {
+    fn take(&mut self, now: Mono, rate: Rate, wanted: u64) -> u64 {
+        let Rate { burst, per_second } = rate;
         let (token_ns, owed_ns) = (SECOND_NS / per_second, self.0.since(now));
         let taken = wanted.min(burst.saturating_sub(owed_ns.div_ceil(token_ns)));
         self.0 = now.after(owed_ns + taken * token_ns);
@@ -106,7 +114,7 @@ impl RaftScreen {
         let checked = if let PeerMessage::Raft { message, .. } = &mut message {
             self.check_raft(at, from, message)
         } else if let PeerMessage::Forward { term, incarnation, proposals, .. } = &mut message {
-            self.check_forward(at, from, (*term, *incarnation), proposals)
+            self.check_forward(at, from, *term, *incarnation, proposals)
         } else {
             Ok(())
         };
@@ -175,8 +183,7 @@ impl RaftScreen {
         if at.is_backlogged() {
             return Err(PeerAnomaly::Flooded);
         }
-        let Some((count, anomaly)) = first_refused(at, usage, (prev.index, *commit), entries)
-        else {
+        let Some((count, anomaly)) = first_refused(at, usage, prev.index, *commit, entries) else {
             return Ok(());
         };
         // An answer to no entries would make the leader resend at once.
@@ -193,7 +200,8 @@ impl RaftScreen {
         &mut self,
         at: &Situation<'_>,
         from: NodeId,
-        (term, incarnation): (Term, u64),
+        term: Term,
+        incarnation: u64,
         proposals: &mut [Bytes],
     ) -> Result<(), PeerAnomaly> {
         if term != at.core.view().term {
@@ -228,7 +236,8 @@ impl RaftScreen {
 fn first_refused(
     at: &Situation<'_>,
     usage: &mut Usage,
-    (prev, told_commit): (Index, Index),
+    prev: Index,
+    told_commit: Index,
     entries: &[Entry],
 ) -> Option<(usize, PeerAnomaly)> {
     let (core, view) = (at.core, at.core.view());

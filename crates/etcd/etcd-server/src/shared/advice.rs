@@ -10,9 +10,8 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use quorate_etcd_member::{Respondent};
+use quorate_etcd_member::Respondent;
 use quorate_raft::NodeId;
-
 
 #[derive(Debug, Default)]
 pub(crate) struct AdviceHooks {

@@ -9,7 +9,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use quorate_etcd_member::{Bug};
+use quorate_etcd_member::Bug;
 use quorate_host::oneshot::{Slot, WakeBatch};
 use quorate_node::PeerMessage;
 use quorate_raft::NodeId;
@@ -34,7 +34,8 @@ impl Calls {
     pub(crate) fn ask(
         &self,
         shared: &Shared,
-        (to, call): (NodeId, &Call),
+        to: NodeId,
+        call: &Call,
         slot: &Arc<Slot<Answer>>,
         asked: &mut CallGuard<'_>,
     ) {
@@ -110,8 +111,8 @@ pub(crate) fn send(shared: &Shared, to: NodeId, message: PeerMessage, is_frequen
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_etcd_member::ServerConfig;
     use crate::testing;
+    use quorate_etcd_member::ServerConfig;
 
     /// The slot for an answer must not leak when the client stops waiting.
     #[test]

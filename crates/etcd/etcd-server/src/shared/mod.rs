@@ -41,7 +41,6 @@ use std::{
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
-use quorate_etcd_member::{Respondent, Bug, ServerConfig};
 use quorate_engine::Table;
 use quorate_etcd_api::{
     backend::Admitted, metrics::Metrics, open_views::OpenViews, watches::Watches,
@@ -50,6 +49,7 @@ use quorate_etcd_kv::{
     Command, FEATURE_LEVEL_FIRST, Lessor, Reader, Reply, RequestError, WITNESS_TABLES,
     auth::{Caller, ROOT},
 };
+use quorate_etcd_member::{Bug, Respondent, ServerConfig};
 use quorate_host::{
     Host, NewestState, Pending, Replica, StateSource, Waiter, WarningThrottle, oneshot::WakeBatch,
 };

@@ -1,11 +1,11 @@
 //! Authentication where members crash and act by themselves.
 
-use quorate_etcd_member::{ServerConfig};
 use quorate_etcd_api::backend::Backend;
 use quorate_etcd_kv::{
     Command,
     auth::{AuthChange, ROOT},
 };
+use quorate_etcd_member::ServerConfig;
 use quorate_etcd_proto::{
     authpb::User,
     etcdserverpb::{AuthUserGrantRoleRequest, LeaseGrantRequest},

@@ -2,7 +2,6 @@
 
 use std::{path::Path, sync::Arc};
 
-use quorate_etcd_member::{ServerConfig};
 use quorate_engine::MemoryEngine;
 use quorate_etcd_api::backend::{Backend, MembersChange};
 use quorate_etcd_disk::backup::{Database, NewMember, Restored, Stage, StoppedMember, restore};
@@ -10,6 +9,7 @@ use quorate_etcd_kv::{
     Command, HashKv,
     auth::{Caller, ROOT},
 };
+use quorate_etcd_member::ServerConfig;
 use quorate_etcd_proto::etcdserverpb::{
     AlarmRequest, AlarmType, PutRequest, RangeRequest, alarm_request::AlarmAction,
 };

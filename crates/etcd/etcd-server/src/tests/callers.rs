@@ -4,7 +4,6 @@ use std::sync::{Arc, mpsc};
 
 use bytes::Bytes;
 use prost::Message as _;
-use quorate_etcd_member::{ServerConfig};
 use quorate_etcd_api::{
     Front, Settings,
     backend::{Backend, MembersChange, ServerError},
@@ -14,6 +13,7 @@ use quorate_etcd_kv::{
     Command, RequestError,
     auth::{AuthChange, AuthError, Caller, ROOT},
 };
+use quorate_etcd_member::ServerConfig;
 use quorate_etcd_proto::{
     authpb::User,
     etcdserverpb::{AuthUserGrantRoleRequest, MemberRemoveRequest, PutRequest, SnapshotRequest},
@@ -93,7 +93,8 @@ fn leader_refuses_changes_that_a_stale_follower_lets_through() {
 /// Makes a call that waits for the member `lagging`, which catches up once `ann` is deleted.
 fn delete_ann_during<T>(
     cluster: &mut Cluster,
-    (leader, lagging): (usize, usize),
+    leader: usize,
+    lagging: usize,
     call: impl Future<Output = T>,
 ) -> T {
     cluster.hung.insert(lagging);
@@ -117,7 +118,7 @@ fn change_of_members_checks_its_caller_after_the_health_check() {
     let learner = cluster.join(leader);
     cluster.pass_ms(1_500);
     let promote = handle.change_members_for(Some(&ann), MembersChange::Promote(added));
-    let outcome = delete_ann_during(&mut cluster, (leader, learner), promote);
+    let outcome = delete_ann_during(&mut cluster, leader, learner, promote);
     assert_eq!(denial(outcome), AuthError::UserNotFound);
     assert!(handle.members().iter().any(|member| member.id == added && member.is_learner));
     cluster.wait(handle.change_members(MembersChange::Promote(added))).unwrap();
@@ -128,7 +129,7 @@ fn move_leader_checks_its_caller_after_the_health_check() {
     let (mut cluster, leader, follower) = with_administrators();
     let (handle, ann) = (cluster.handle(leader), Caller::certified("ann"));
     let transfer = handle.move_leader_for(Some(&ann), id(&cluster, follower));
-    let outcome = delete_ann_during(&mut cluster, (leader, follower), transfer);
+    let outcome = delete_ann_during(&mut cluster, leader, follower, transfer);
     assert_eq!(denial(outcome), AuthError::UserNotFound);
     cluster.pass_ms(500);
     assert_eq!(cluster.leader(), leader);

@@ -5,9 +5,9 @@
 
 use std::{fs, path::Path, path::PathBuf};
 
-use quorate_etcd_member::{ServerConfig};
 use quorate_etcd_api::backend::Backend;
 use quorate_etcd_kv::Command;
+use quorate_etcd_member::ServerConfig;
 use quorate_etcd_proto::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, LeaseGrantRequest, PutRequest, RangeRequest,
 };
@@ -61,7 +61,7 @@ fn written(level: u8) -> MemoryVfs {
     cluster.copy_disk(0)
 }
 
-fn write((version, level): (&str, u8)) {
+fn write(version: &str, level: u8) {
     let (vfs, data_dir) = (written(level), config().data_dir);
     for (path, _) in vfs.files() {
         let kept = fixture(version).join(path.strip_prefix(&data_dir).unwrap());
@@ -86,7 +86,8 @@ fn copy(from: &Path, vfs: &MemoryVfs, to: &Path) {
 #[test]
 fn a_directory_of_every_version_is_served_again() {
     if std::env::var_os("UPDATE_FIXTURES").is_some() {
-        write(VERSIONS[VERSIONS.len() - 1]);
+        let [.., (version, level)] = VERSIONS;
+        write(version, level);
     }
     for (version, level) in VERSIONS {
         let disk = MemoryVfs::new();

@@ -5,7 +5,7 @@ use std::{
     sync::{Arc, atomic::AtomicU64, atomic::Ordering::SeqCst},
 };
 
-use quorate_etcd_member::{ServerConfig};
+use quorate_etcd_member::ServerConfig;
 use quorate_flight::{Recording, replay};
 use quorate_vfs::{Faults, MemoryVfs, Vfs};
 

@@ -2,8 +2,8 @@
 
 use std::sync::{Arc, atomic::AtomicU64};
 
-use quorate_etcd_member::{ServerConfig};
 use quorate_etcd_kv::Command;
+use quorate_etcd_member::ServerConfig;
 use quorate_etcd_proto::etcdserverpb::PutRequest;
 use quorate_host::{SYSTEM_GROUP, Waiter, oneshot::Slot};
 use quorate_node::Scope;

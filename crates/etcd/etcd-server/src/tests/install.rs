@@ -1,8 +1,8 @@
 //! What clients see of a follower that installs a snapshot.
 
-use quorate_etcd_member::{ServerConfig};
 use quorate_etcd_api::backend::Backend;
 use quorate_etcd_kv::{Command, Reader};
+use quorate_etcd_member::ServerConfig;
 use quorate_etcd_proto::etcdserverpb::{PutRequest, RangeRequest};
 use quorate_vfs::Faults;
 

@@ -7,10 +7,10 @@ use std::{
 };
 
 use bytes::{Bytes, BytesMut};
-use quorate_etcd_member::{ServerConfig};
 use quorate_engine::{Durability, MemoryEngine};
 use quorate_etcd_api::backend::Backend;
 use quorate_etcd_kv::{Command, Committed, Store, TABLES};
+use quorate_etcd_member::ServerConfig;
 use quorate_etcd_proto::etcdserverpb::PutRequest;
 use quorate_host::snapshot_head;
 use quorate_node::{Entry, Envelope, PeerMessage};
@@ -81,7 +81,7 @@ fn snapshot_messages() -> Vec<PeerMessage> {
     let snapshot = SnapshotMeta { last: SNAPSHOT, membership };
     let head = snapshot_head(&snapshot, 0);
     let view = Arc::clone(store.reader().view());
-    let mut writer = SnapshotWriter::new(view, TABLES.to_vec(), head, (CHUNK_BYTES, 3));
+    let mut writer = SnapshotWriter::new(view, TABLES.to_vec(), head, CHUNK_BYTES, 3);
     let mut messages = Vec::new();
     while let Some(chunk) = writer.next_chunk().unwrap() {
         messages.push(PeerMessage::SnapshotChunk {

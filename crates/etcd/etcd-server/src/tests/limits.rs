@@ -6,12 +6,12 @@ use std::{
     task::{Context, Waker},
 };
 
-use quorate_etcd_member::{ServerConfig};
 use quorate_etcd_api::{
     Limits,
     backend::{Backend, ServerError},
 };
 use quorate_etcd_kv::Command;
+use quorate_etcd_member::ServerConfig;
 use quorate_etcd_proto::etcdserverpb::PutRequest;
 use quorate_host::Waiter;
 use quorate_node::Scope;

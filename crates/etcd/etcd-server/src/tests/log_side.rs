@@ -6,8 +6,8 @@ use std::sync::{
 };
 
 use parking_lot::Mutex;
-use quorate_etcd_member::{ServerConfig};
 use quorate_etcd_kv::Command;
+use quorate_etcd_member::ServerConfig;
 use quorate_etcd_proto::etcdserverpb::PutRequest;
 use quorate_host::{Error, SYSTEM_GROUP, Waiter};
 use quorate_node::{ProposeError, Scope};

@@ -1,9 +1,9 @@
 //! Members come and go, and the others know it.
 
 use bytes::Bytes;
-use quorate_etcd_member::{ServerConfig};
 use quorate_etcd_api::backend::{Backend, MembersChange, MembersError, ServerError};
 use quorate_etcd_kv::Command;
+use quorate_etcd_member::ServerConfig;
 use quorate_etcd_proto::etcdserverpb::{PutRequest, RangeRequest};
 use quorate_host::RecoveredIdentity;
 use quorate_node::{Admission, DirectoryId};

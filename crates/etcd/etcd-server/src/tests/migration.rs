@@ -2,7 +2,6 @@
 
 use std::{sync::Arc, time::Duration};
 
-use quorate_etcd_member::{ServerConfig};
 use quorate_engine::MemoryEngine;
 use quorate_etcd_api::{
     Front, Settings,
@@ -11,6 +10,7 @@ use quorate_etcd_api::{
 };
 use quorate_etcd_disk::backup::StoppedMember;
 use quorate_etcd_kv::{Command, RequestError};
+use quorate_etcd_member::ServerConfig;
 use quorate_etcd_proto::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest};
 use quorate_vfs::{Faults, MemoryVfs, Vfs};
 

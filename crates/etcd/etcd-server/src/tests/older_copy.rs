@@ -1,8 +1,8 @@
 //! An operator puts an older copy of a member's own data directory back.
 
-use quorate_etcd_member::{ServerConfig};
 use quorate_etcd_api::backend::Backend;
 use quorate_etcd_kv::Command;
+use quorate_etcd_member::ServerConfig;
 use quorate_etcd_proto::etcdserverpb::PutRequest;
 
 use crate::testing::Cluster;

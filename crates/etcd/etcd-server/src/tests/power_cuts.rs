@@ -9,9 +9,9 @@ use std::{
     },
 };
 
-use quorate_etcd_member::{ServerConfig};
 use quorate_etcd_api::backend::Backend;
 use quorate_etcd_kv::Command;
+use quorate_etcd_member::ServerConfig;
 use quorate_etcd_proto::etcdserverpb::{PutRequest, RangeRequest};
 use quorate_node::Scope;
 use quorate_raft::Role;

@@ -1,8 +1,8 @@
 //! What compaction left goes, also where the apply side is never idle.
 
-use quorate_etcd_member::{ServerConfig};
 use quorate_etcd_api::backend::Backend;
 use quorate_etcd_kv::{Command, RequestError};
+use quorate_etcd_member::ServerConfig;
 use quorate_etcd_proto::etcdserverpb::{CompactionRequest, PutRequest};
 
 use crate::testing::Cluster;

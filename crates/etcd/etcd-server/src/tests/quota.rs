@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use quorate_etcd_member::{ServerConfig};
 use quorate_etcd_api::{
     Front, Settings,
     backend::{Admitted, Backend, ServerError},
     handle::kv,
 };
 use quorate_etcd_kv::{Command, RequestError};
+use quorate_etcd_member::ServerConfig;
 use quorate_etcd_proto::etcdserverpb::PutRequest;
 
 use crate::testing::Cluster;

@@ -9,9 +9,9 @@ use std::sync::{
 };
 
 use parking_lot::Mutex;
-use quorate_etcd_member::{LowerLimits, ServerConfig};
 use quorate_etcd_api::backend::Backend;
 use quorate_etcd_kv::Command;
+use quorate_etcd_member::{LowerLimits, ServerConfig};
 use quorate_etcd_proto::etcdserverpb::{LeaseGrantRequest, PutRequest};
 use quorate_node::Scope;
 use quorate_vfs::MemoryVfs;

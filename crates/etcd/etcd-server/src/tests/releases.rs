@@ -2,11 +2,11 @@
 
 use std::{fs, io::Read, path::Path, path::PathBuf, sync::Arc};
 
-use quorate_etcd_member::{ServerConfig};
 use quorate_engine::MemoryEngine;
 use quorate_etcd_api::backend::{Backend, MembersChange};
 use quorate_etcd_disk::backup::{Database, NewMember, StoppedMember, restore};
 use quorate_etcd_kv::{Command, Reader};
+use quorate_etcd_member::ServerConfig;
 use quorate_etcd_proto::etcdserverpb::{PutRequest, RangeRequest};
 use quorate_host::is_damage;
 use quorate_storage::{EngineConfig, RedbEngine};

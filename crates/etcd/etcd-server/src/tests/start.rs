@@ -1,8 +1,8 @@
 //! What clients see of a member that has just started.
 
-use quorate_etcd_member::{ServerConfig};
 use quorate_etcd_api::backend::{Backend, MembersChange, ServerError};
 use quorate_etcd_kv::Command;
+use quorate_etcd_member::ServerConfig;
 use quorate_etcd_proto::etcdserverpb::PutRequest;
 use quorate_node::Admission;
 

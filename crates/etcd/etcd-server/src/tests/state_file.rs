@@ -6,13 +6,13 @@ use std::{
     task::{Context, Poll, Waker},
 };
 
-use quorate_etcd_member::{ServerConfig};
 use quorate_etcd_api::{
     Front, Settings,
     backend::{Backend, ServerError},
     handle::{range_stream::range_stream, snapshot::snapshot},
 };
 use quorate_etcd_kv::Command;
+use quorate_etcd_member::ServerConfig;
 use quorate_etcd_proto::etcdserverpb::{
     CompactionRequest, PutRequest, RangeRequest, SnapshotRequest,
 };

@@ -2,8 +2,8 @@
 
 use std::{sync::Arc, time::Duration};
 
-use quorate_etcd_member::{AutoCompaction, ServerConfig};
 use quorate_etcd_api::{Front, Settings, backend::Backend, handle::kv};
+use quorate_etcd_member::{AutoCompaction, ServerConfig};
 use quorate_etcd_proto::etcdserverpb::PutRequest;
 
 use crate::testing::Cluster;

@@ -1,11 +1,11 @@
 //! The feature level rises when an operator asks and every member agrees, or in a new cluster.
 
 use prost::Message as _;
-use quorate_etcd_member::{ServerConfig};
 use quorate_etcd_api::backend::Backend;
 use quorate_etcd_kv::{
     COMMAND_VERSION, Command, JoinedStore, StoreChange, StoreCommand, StoreFounding,
 };
+use quorate_etcd_member::ServerConfig;
 use quorate_node::PeerInfo;
 
 use crate::members;

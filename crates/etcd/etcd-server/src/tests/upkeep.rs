@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use quorate_etcd_member::{CorruptionChecks, ServerConfig};
 use quorate_etcd_api::backend::{Admitted, Backend, MembersChange, MembersError, ServerError};
 use quorate_etcd_kv::Command;
+use quorate_etcd_member::{CorruptionChecks, ServerConfig};
 use quorate_etcd_proto::etcdserverpb::{
     AlarmMember, AlarmRequest, AlarmType, CompactionRequest, DeleteRangeRequest, PutRequest,
     alarm_request::AlarmAction,

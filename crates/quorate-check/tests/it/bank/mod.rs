@@ -31,7 +31,8 @@ fn convict<H: Clone + PartialEq + Debug>(
     rows.len()
 }
 
-fn op<Q, R>(client: u64, (invoke, returned): (u64, u64), request: Q, reply: R) -> Operation<Q, R> {
+fn op<Q, R>(client: u64, span: (u64, u64), request: Q, reply: R) -> Operation<Q, R> {
+    let (invoke, returned) = span;
     Operation { client, invoke, returned: Some(returned), request, outcome: Outcome::Ok(reply) }
 }
 

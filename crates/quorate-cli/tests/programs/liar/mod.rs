@@ -54,7 +54,8 @@ fn append(term: Term, prev: EntryId, entries: Vec<Entry>) -> Message<Vec<Entry>>
 #[track_caller]
 fn as_leader(
     cluster: &mut Cluster,
-    (peer, kind): (usize, &str),
+    peer: usize,
+    kind: &str,
     lie: impl Fn(&Cluster, Term, EntryId),
 ) {
     let before = cluster.counted(0, peer, kind);
@@ -73,7 +74,7 @@ fn send_snapshot(cluster: &Cluster, term: Term, index: u64, held_bytes: u64) {
     let snapshot = SnapshotMeta { last, membership: Membership::of_voters(cluster.ids) };
     let head = quorate_host::snapshot_head(&snapshot, held_bytes);
     let view = MemoryEngine::new().view().unwrap();
-    let mut writer = SnapshotWriter::new(view, TABLES.to_vec(), head, (96, 0));
+    let mut writer = SnapshotWriter::new(view, TABLES.to_vec(), head, 96, 0);
     while let Some(chunk) = writer.next_chunk().unwrap() {
         let (group, snapshot, transfer) = (SYSTEM_GROUP, snapshot.clone(), 0);
         let (number, last, data) = (chunk.sequence, chunk.last, chunk.bytes);
@@ -106,24 +107,24 @@ fn lying_leader_neither_stops_nor_fills_honest_members() {
         ("contradictory", EntryKind::Membership, usurped, 1),
         ("oversized", EntryKind::Noop, Bytes::new(), 20_000),
     ] {
-        as_leader(cluster, (LIAR, kind), |cluster, term, last| {
+        as_leader(cluster, LIAR, kind, |cluster, term, last| {
             let entries = vec![entry(term, entry_kind, payload.clone()); count];
             cluster.send_raft(0, append(term, last, entries));
         });
     }
-    as_leader(cluster, (LIAR, "contradictory"), |cluster, term, _| {
+    as_leader(cluster, LIAR, "contradictory", |cluster, term, _| {
         let below_commit = vec![entry(term, EntryKind::Noop, Bytes::new())];
         cluster.send_raft(0, append(term, EntryId::default(), below_commit));
     });
     for (index, held_bytes) in [(1 << 20, 0), (1 << 20, 1 << 40), (INDEX_MAX, 0)] {
-        as_leader(cluster, (LIAR, "bad-snapshot"), |cluster, term, _| {
+        as_leader(cluster, LIAR, "bad-snapshot", |cluster, term, _| {
             send_snapshot(cluster, term, index, held_bytes);
         });
     }
     // The next honest leader commits this entry.
     let members = ids.map(|id| MemberDirectory { member: id.0, directory: 1 }).to_vec();
     let directories = sealed(ids[LIAR], &Command::MemberDirectories(MemberDirectories { members }));
-    as_leader(cluster, (0, "ignored-command"), |cluster, term, last| {
+    as_leader(cluster, 0, "ignored-command", |cluster, term, last| {
         let entries = vec![entry(term, EntryKind::Normal, directories.clone())];
         (0..2).for_each(|member| cluster.send_raft(member, append(term, last, entries.clone())));
         // It is repeated if the write fails.

@@ -33,7 +33,7 @@ pub(crate) fn open_state(
     path: &Path,
     config: EngineConfig,
 ) -> Result<OpenState, DataDirError> {
-    open_state_of(vfs, path, (config, open_redb), None)
+    open_state_of(vfs, path, config, open_redb, None)
 }
 
 /// Releases with a fixed membership left it out of a snapshot's head, which was empty or held only
@@ -41,7 +41,8 @@ pub(crate) fn open_state(
 pub(crate) fn open_state_of(
     vfs: &Arc<dyn Vfs>,
     path: &Path,
-    (config, open): (EngineConfig, OpenEngine),
+    config: EngineConfig,
+    open: OpenEngine,
     first: Option<Membership>,
 ) -> Result<OpenState, DataDirError> {
     let unopened = |source| DataDirError::State { action: "open the state".to_owned(), source };
@@ -80,7 +81,7 @@ mod tests {
             let mut state = open_state(&vfs, path, config).unwrap();
             state.engine.commit_snapshot(Batch::new(), origin.concat().into()).unwrap();
             drop(state);
-            let found = open_state_of(&vfs, path, (config, open_redb), Some(membership.clone()));
+            let found = open_state_of(&vfs, path, config, open_redb, Some(membership.clone()));
             let expected = is_known.then(|| SnapshotMeta { last, membership: membership.clone() });
             assert_eq!(found.ok().and_then(|state| state.installed), expected, "{header_bytes}");
         }

@@ -105,7 +105,7 @@ impl Host {
             }
             PeerMessage::SnapshotHas { group, transfer, part, last, names } => {
                 if let Some(replica) = self.replica(group) {
-                    Snapshots::take_names(&replica, (from, transfer), part, (&names, last));
+                    Snapshots::take_names(&replica, from, transfer, part, &names, last);
                 }
             }
             PeerMessage::SnapshotAck { group, transfer, progress } => {

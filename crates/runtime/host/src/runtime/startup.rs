@@ -183,7 +183,8 @@ impl HostBuilder {
         open_state_of(
             vfs,
             &group_files::state(&config.data_dir, group),
-            (config.engine, open),
+            config.engine,
+            open,
             Some(first),
         )
     }
@@ -193,7 +194,8 @@ impl HostBuilder {
     pub fn add(
         &mut self,
         replica: &Arc<Replica>,
-        (applied, installed): (EntryId, Option<SnapshotMeta>),
+        applied: EntryId,
+        installed: Option<SnapshotMeta>,
         config: GroupConfig,
     ) {
         let start = GroupStart {

@@ -155,7 +155,7 @@ impl Receiver {
         now.since(*heard_at) >= nanoseconds(GIVE_UP_AFTER)
     }
 
-    fn decide(&self, chunk: &ReceivedChunk, (term, leader): (Term, Option<NodeId>)) -> Decision {
+    fn decide(&self, chunk: &ReceivedChunk, term: Term, leader: Option<NodeId>) -> Decision {
         let refused = Decision::Answer(SnapshotProgress::Refused);
         if chunk.term < term {
             return refused;
@@ -188,7 +188,8 @@ impl Receiver {
         replica: &impl Owner,
         chunk: &ReceivedChunk,
     ) -> anyhow::Result<Option<SnapshotProgress>> {
-        match self.decide(chunk, replica.term_and_leader()) {
+        let (term, leader) = replica.term_and_leader();
+        match self.decide(chunk, term, leader) {
             Decision::Ignore => return Ok(None),
             Decision::Answer(progress) => return Ok(Some(progress)),
             Decision::Take => {}
@@ -393,7 +394,7 @@ mod tests {
 
     /// Node 1 leads term 5.
     fn decide(incoming: &Receiver, chunk: &ReceivedChunk) -> Decision {
-        incoming.decide(chunk, (Term(5), Some(NodeId(1))))
+        incoming.decide(chunk, Term(5), Some(NodeId(1)))
     }
 
     #[test]
@@ -414,10 +415,10 @@ mod tests {
     fn chunk_is_ignored_while_the_leader_is_unknown() {
         let incoming = receiving(&chunk(1, 5, 7, 0));
         for (term, number) in [(5, 0), (5, 3), (6, 3)] {
-            let decided = incoming.decide(&chunk(1, term, 7, number), (Term(5), None));
+            let decided = incoming.decide(&chunk(1, term, 7, number), Term(5), None);
             assert_eq!(decided, Decision::Ignore);
         }
-        let deposed = incoming.decide(&chunk(1, 4, 7, 3), (Term(5), None));
+        let deposed = incoming.decide(&chunk(1, 4, 7, 3), Term(5), None);
         assert_eq!(deposed, Decision::Answer(SnapshotProgress::Refused));
         assert_eq!(decide(&incoming, &chunk(1, 5, 7, 3)), Decision::Take, "known again");
     }
@@ -461,7 +462,7 @@ mod tests {
         }
         engine.commit(batch, Durability::Relaxed)?;
         let head = SnapshotHead { header: told, ..head(&SnapshotMeta::default(), 0) };
-        let mut writer = SnapshotWriter::new(engine.view()?, vec![KEYS], head, (10_000, 7));
+        let mut writer = SnapshotWriter::new(engine.view()?, vec![KEYS], head, 10_000, 7);
         let mut incoming = receiving(&chunk(1, 5, 7, 0));
         let mut progress = SnapshotProgress::Expect(0);
         while let Some(next) = writer.next_chunk()? {

@@ -101,7 +101,7 @@ impl Sender {
         let head = head(&snapshot, held_bytes);
         let salt = replica.env().vfs.random()?;
         let chunk_bytes = replica.env().chunk_bytes;
-        let source = SnapshotWriter::new(view, tables, head, (chunk_bytes, salt));
+        let source = SnapshotWriter::new(view, tables, head, chunk_bytes, salt);
         let now = replica.env().clock.now();
         Ok(Self {
             order,
@@ -185,7 +185,8 @@ impl Sender {
         &mut self,
         replica: &impl Owner,
         part: u64,
-        (names, is_last): (&[u8], bool),
+        names: &[u8],
+        is_last: bool,
     ) {
         if let BaseExchange::Awaiting(wanted, known) = &mut self.base_exchange
             && *wanted == part
@@ -333,7 +334,8 @@ mod tests {
             Arc::clone(view) as _,
             vec![testing::TABLE],
             SnapshotHead::default(),
-            (500, 3),
+            500,
+            3,
         )
     }
 
@@ -364,7 +366,7 @@ mod tests {
         process.env.jobs.begin();
         assert_eq!(arrived(&process).len(), 1);
         Snapshots::take_ack(replica, TWO, TRANSFER, SnapshotProgress::Expect(1));
-        Snapshots::take_names(replica, (TWO, TRANSFER), 0, (&[], true));
+        Snapshots::take_names(replica, TWO, TRANSFER, 0, &[], true);
         for goes_on in [false, true] {
             process.pass(Duration::from_millis(500));
             Snapshots::tick(replica);
@@ -417,7 +419,7 @@ mod tests {
                 let progress = SnapshotProgress::Expect(received.len() as u64);
                 Snapshots::take_ack(replica, to, TRANSFER, progress);
                 // The receiver is queried after the first chunk, and has no pieces.
-                Snapshots::take_names(replica, (to, TRANSFER), 0, (&[], true));
+                Snapshots::take_names(replica, to, TRANSFER, 0, &[], true);
             }
             process.env.jobs.begin();
         }

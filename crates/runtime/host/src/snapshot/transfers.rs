@@ -155,13 +155,15 @@ impl Snapshots {
     /// Processes a part of a receiver's list of pieces. Never blocks.
     pub(crate) fn take_names(
         replica: &Arc<impl Owner>,
-        (from, transfer): (NodeId, u64),
+        from: NodeId,
+        transfer: u64,
         part: u64,
-        names: (&[u8], bool),
+        names: &[u8],
+        is_last: bool,
     ) {
         Self::go_on(replica, transfer, |sender| {
             if sender.order.to == from {
-                sender.take_names(&**replica, part, names);
+                sender.take_names(&**replica, part, names, is_last);
             }
             Ok(TransferState::Active)
         });
@@ -472,7 +474,7 @@ mod tests {
         let snapshot = SnapshotMeta { last, membership };
         let head = head(&snapshot, 20_000);
         let mut writer =
-            SnapshotWriter::new(testing::state(), vec![testing::TABLE], head, (bytes, 7));
+            SnapshotWriter::new(testing::state(), vec![testing::TABLE], head, bytes, 7);
         let change = quorate_node::RoleChange {
             group: SYSTEM_GROUP,
             role: quorate_raft::Role::Follower,

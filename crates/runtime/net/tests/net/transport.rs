@@ -41,14 +41,15 @@ pub(super) fn start(
     peer: (NodeId, SocketAddr),
     limits: Limits,
 ) -> Member {
-    start_in(CLUSTER, me, listener, peer, limits)
+    start_in(CLUSTER, me, listener, peer.0, peer.1, limits)
 }
 
 fn start_in(
     cluster_id: u64,
     me: NodeId,
     listener: TcpListener,
-    (peer, address): (NodeId, SocketAddr),
+    peer: NodeId,
+    address: SocketAddr,
     limits: Limits,
 ) -> Member {
     let peers = BTreeMap::from([(peer, address.to_string())]);
@@ -339,8 +340,8 @@ fn whoever_does_not_belong_is_told_why_and_closed() {
 #[test]
 fn members_of_different_clusters_never_connect() {
     let ((first, at_first), (second, at_second)) = (listener(), listener());
-    let one = start_in(1, ONE, first, (TWO, at_second), limits());
-    let two = start_in(2, TWO, second, (ONE, at_first), limits());
+    let one = start_in(1, ONE, first, TWO, at_second, limits());
+    let two = start_in(2, TWO, second, ONE, at_first, limits());
     let (_, welcome) = dial(at_first, &Hello { cluster_id: 2, ..hello() });
     assert_eq!(welcome.verdict, HandshakeResult::WrongCluster);
     assert_eq!(one.transport.send(TWO, urgent(1)), Err(SendError::Disconnected));

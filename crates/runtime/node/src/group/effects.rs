@@ -226,8 +226,7 @@ impl Group {
 
     fn post(&mut self, send: quorate_raft::Send, round: &mut Round<'_>) {
         if let Message::AppendEntries { term, entries, .. } = &send.message {
-            let append = (*term, *entries);
-            self.append(send, append, round);
+            self.append(send, *term, *entries, round);
         } else {
             self.post_with(send, Vec::new(), round);
         }
@@ -238,7 +237,8 @@ impl Group {
     fn append(
         &mut self,
         send: quorate_raft::Send,
-        (term, range): (Term, EntryRange),
+        term: Term,
+        range: EntryRange,
         round: &mut Round<'_>,
     ) {
         let is_wanted =

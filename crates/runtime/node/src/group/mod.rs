@@ -155,7 +155,7 @@ impl Group {
             checkpoint: hibernated.checkpoint,
             next_compaction: hibernated.next_compaction,
             done: hibernated.done,
-            proposals: Proposals::resume(hibernated.forwarded),
+            proposals: Proposals::resume(hibernated.forwarded.0, hibernated.forwarded.1),
             forwarded_queue: hibernated
                 .forwarded_queue
                 .take()
@@ -353,7 +353,7 @@ impl Group {
         match message {
             PeerMessage::Raft { message, .. } => self.receive_raft(from, message, round),
             PeerMessage::Forward { term, incarnation, number, proposals, .. } => {
-                self.receive_forward(from, term, (incarnation, number), proposals, round);
+                self.receive_forward(from, term, incarnation, number, proposals, round);
             }
             PeerMessage::ForwardAck { term, incarnation, next, gap, .. } => {
                 if incarnation == round.config.incarnation {

@@ -44,7 +44,8 @@ impl Group {
         &mut self,
         from: NodeId,
         term: Term,
-        (incarnation, number): (u64, u64),
+        incarnation: u64,
+        number: u64,
         proposals: Vec<Bytes>,
         round: &mut Round<'_>,
     ) {
@@ -55,7 +56,7 @@ impl Group {
             return;
         }
         self.forwarded_queue.enter(term);
-        let proposals = self.examine(from, term, (incarnation, number), proposals, round);
+        let proposals = self.examine(from, term, incarnation, number, proposals, round);
         let Amounts { forwarded, forwarded_bytes, .. } = round.allowance;
         let room = Capacity { proposals: forwarded, bytes: forwarded_bytes };
         let taken = self.forwarded_queue.take((from, incarnation), number, proposals, room);
@@ -69,7 +70,8 @@ impl Group {
         &self,
         from: NodeId,
         term: Term,
-        (incarnation, number): (u64, u64),
+        incarnation: u64,
+        number: u64,
         proposals: Vec<Bytes>,
         round: &mut Round<'_>,
     ) -> Vec<Option<Bytes>> {

@@ -71,7 +71,7 @@ pub(crate) type OnAnswer<'a> = &'a mut dyn FnMut(u64, ProposeError);
 
 impl Proposals {
     /// An empty set that continues the numbering of `sent_term` at `sent`, after hibernation.
-    pub(crate) fn resume((sent_term, sent): (Term, u64)) -> Self {
+    pub(crate) fn resume(sent_term: Term, sent: u64) -> Self {
         let (base, acked, transmitted, furthest) = (sent, sent, sent, sent);
         Self { sent_term, base, acked, transmitted, furthest, ..Self::default() }
     }
@@ -312,18 +312,17 @@ impl Proposals {
 
     /// Fails the proposals that arrived at or before `limit`; `leaderless` selects the error.
     pub(crate) fn expire(&mut self, limit: Mono, leaderless: bool, answer: OnAnswer<'_>) {
-        let errors = if leaderless {
+        let (queued, sent) = if leaderless {
             (ProposeError::NoLeader, ProposeError::LeaderLost)
         } else {
             (ProposeError::Timeout, ProposeError::Timeout)
         };
-        self.give_up(limit, errors, answer);
+        self.give_up(limit, queued, sent, answer);
     }
 
     /// Fails all proposals, because the group leaves this node.
     pub(crate) fn close(&mut self, answer: OnAnswer<'_>) {
-        let errors = (ProposeError::NoGroup, ProposeError::GroupRemoved);
-        self.give_up(Mono(u64::MAX), errors, answer);
+        self.give_up(Mono(u64::MAX), ProposeError::NoGroup, ProposeError::GroupRemoved, answer);
     }
 
     /// Fails the proposals that arrived at or before `limit`, with one error for queued ones and
@@ -331,7 +330,8 @@ impl Proposals {
     fn give_up(
         &mut self,
         limit: Mono,
-        (queued, sent): (ProposeError, ProposeError),
+        queued: ProposeError,
+        sent: ProposeError,
         answer: OnAnswer<'_>,
     ) {
         while let Some(waiting) = self.sent.get(self.answered).filter(|one| one.arrived <= limit) {

@@ -150,13 +150,13 @@ impl Pen<'_> {
             let ends = own.iter().skip(1).map(|(at, ..)| *at).chain([u64::MAX]).collect::<Vec<_>>();
             for ((at, role, term, text), end) in own.into_iter().zip(ends) {
                 if end >= self.window.from && at <= self.window.to {
-                    self.bar(number, (at, end), (role, term), text);
+                    self.bar(number, at, end, role, term, text);
                 }
             }
         }
     }
 
-    fn bar(&mut self, number: usize, (at, end): (u64, u64), (role, term): (Role, u64), text: &str) {
+    fn bar(&mut self, number: usize, at: u64, end: u64, role: Role, term: u64, text: &str) {
         let (name, class, half) = match role {
             Role::Down => ("down", "down", 3.0),
             Role::Follower => ("follower", "follower", 4.0),

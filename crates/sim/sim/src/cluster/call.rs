@@ -92,11 +92,7 @@ impl std::fmt::Debug for Call {
 
 impl Call {
     /// Sends.
-    pub(super) fn begin(
-        front: &Arc<Front>,
-        ask: Ask,
-        (now, give_up_at): (u64, u64),
-    ) -> Self {
+    pub(super) fn begin(front: &Arc<Front>, ask: Ask, now: u64, give_up_at: u64) -> Self {
         let front = Arc::clone(front);
         let answer = Box::pin(serve(front, ask.clone()));
         Self { ask, invoke: now, give_up_at, advanced_at: now, answer }

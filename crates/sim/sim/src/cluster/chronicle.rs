@@ -48,7 +48,8 @@ impl Chronicle {
     pub(super) fn message(
         &mut self,
         now: u64,
-        (from, to): (usize, usize),
+        from: usize,
+        to: usize,
         message: &PeerMessage,
         arrivals: &[u64],
     ) {

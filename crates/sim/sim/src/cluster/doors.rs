@@ -93,7 +93,8 @@ impl World {
     /// A message reaches its receiver, if the sender is one to be listened to.
     pub(super) fn arrive(
         &mut self,
-        (from, to): (usize, usize),
+        from: usize,
+        to: usize,
         card: PeerInfo,
         message: PeerMessage,
     ) -> Result<(), Violation> {

@@ -130,7 +130,7 @@ impl World {
             InjectedFault::Forge => {
                 let segment = self.newest_segment(member);
                 let lead = self.rng.position(8);
-                self.leave_proposals(member, 1, &forged_headers(segment, (lead, FORGED_BYTES)));
+                self.leave_proposals(member, 1, &forged_headers(segment, lead, FORGED_BYTES));
             }
             InjectedFault::InstallCut => self.install_cut = true,
             InjectedFault::LateAnswers => self.delay_answers(),

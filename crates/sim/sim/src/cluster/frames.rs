@@ -95,7 +95,8 @@ impl World {
     /// A whole frame is refused, or a damaged one is taken.
     pub(super) fn over_the_wire(
         &mut self,
-        (from, to): (usize, usize),
+        from: usize,
+        to: usize,
         message: PeerMessage,
     ) -> Result<Option<PeerMessage>, Violation> {
         let Some(damaged_ppm) = self.plan.network.damaged_ppm else { return Ok(Some(message)) };

@@ -102,7 +102,8 @@ impl Further {
         let machine = Tally::open(
             Arc::clone(&replica),
             Arc::clone(&pending),
-            (newest, engine),
+            newest,
+            engine,
             ledger.clone(),
         )?;
         let apply = ApplyLoop::new(Arc::clone(&replica), machine);
@@ -137,7 +138,7 @@ pub(super) fn open(
         let membership = opening.membership(group).cloned().unwrap_or_default();
         let further = Further::new(opening.host(), group, state, ledger, membership)?;
         let applied = quorate_host::StateMachine::applied(further.apply.machine());
-        opening.add(&further.replica, (applied, installed), config);
+        opening.add(&further.replica, applied, installed, config);
         groups.insert(group, further);
     }
     Ok(groups)

@@ -301,8 +301,9 @@ impl Member {
         &mut self,
         disk: &MemoryVfs,
         now: u64,
-        (config, ledger): &FurtherPlan,
+        plan: &FurtherPlan,
     ) -> anyhow::Result<Running> {
+        let (config, ledger) = plan;
         self.boots += 1;
         self.tell_time(now);
         let (outbox, backlog) = (Arc::new(Outbox::default()), Arc::new(Backlog::default()));

@@ -38,7 +38,8 @@ impl Network {
     pub(super) fn arrivals(
         &mut self,
         now: u64,
-        (from, to): (usize, usize),
+        from: usize,
+        to: usize,
         message: &PeerMessage,
     ) -> Vec<u64> {
         if self.is_cut(now, from, to) || self.rng.chance(self.plan.lost_ppm) {

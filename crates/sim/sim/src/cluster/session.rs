@@ -81,7 +81,7 @@ impl Session {
     pub(super) fn begin(&mut self, front: &Arc<Front>, now: u64) {
         let ask = self.workload.ask(&mut self.who, now);
         let patience = self.who.rng.within(PATIENCE_NS.0, PATIENCE_NS.1);
-        self.call = Some(Call::begin(front, ask, (now, now + patience)));
+        self.call = Some(Call::begin(front, ask, now, now + patience));
     }
 
     /// Sees whether the answer is there, or too late.

@@ -112,7 +112,8 @@ impl Tally {
     pub(super) fn open(
         replica: Arc<Replica>,
         pending: Arc<Pending<Index>>,
-        (newest_state, engine): (Arc<Newest>, Box<dyn Engine>),
+        newest_state: Arc<Newest>,
+        engine: Box<dyn Engine>,
         ledger: Ledger,
     ) -> anyhow::Result<Self> {
         let (state, sum) = newest(&*engine)?;

@@ -231,7 +231,7 @@ impl World {
         match event {
             Event::Round { member, boot, side } => self.round(member, boot, side),
             Event::Tick { member, boot } => self.tick(member, boot),
-            Event::Arrival { from, to, card, message } => self.arrive((from, to), card, *message),
+            Event::Arrival { from, to, card, message } => self.arrive(from, to, card, *message),
             Event::Refused { member, card, by } => self.refused(member, card, by),
             Event::Connection { at, peer, up } => self.connection(at, peer, up),
             Event::Session(session) => self.turn(session),
@@ -479,9 +479,9 @@ impl World {
             if matches!(message, PeerMessage::SnapshotHas { .. }) {
                 self.move_base(from);
             }
-            let Some(message) = self.over_the_wire((from, to), message)? else { continue };
-            let arrivals = self.network.arrivals(self.now, (from, to), &message);
-            self.chronicle.message(self.now, (from, to), &message, &arrivals);
+            let Some(message) = self.over_the_wire(from, to, message)? else { continue };
+            let arrivals = self.network.arrivals(self.now, from, to, &message);
+            self.chronicle.message(self.now, from, to, &message, &arrivals);
             for at in arrivals {
                 let message = Box::new(message.clone());
                 self.put(at, Event::Arrival { from, to, card, message });

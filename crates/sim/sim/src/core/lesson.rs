@@ -135,14 +135,14 @@ impl Scene {
 
     fn deliver(&mut self, parcel: Parcel, sent: u64) -> Result<(), Violation> {
         let (from, to) = (seat_of(parcel.from), seat_of(parcel.to));
-        let what = (kind_of(&parcel.body), words::message(&parcel.body));
+        let (kind, text) = (kind_of(&parcel.body), words::message(&parcel.body));
         let is_cut = (self.isolated >> from ^ self.isolated >> to) & 1 == 1;
         if is_cut || self.world.running(to).is_none() {
-            self.recorder.message((sent, sent), (from, to), Fate::Lost, (what.0, String::new()));
+            self.recorder.message((sent, sent), (from, to), Fate::Lost, what.0, String::new());
             return Ok(());
         }
         self.row += 1;
-        self.recorder.message((sent, self.row), (from, to), Fate::Delivered, what);
+        self.recorder.message((sent, self.row), (from, to), Fate::Delivered, kind, text);
         if let Body::Snapshot { snapshot, .. } = &parcel.body {
             self.call(from, &Act::SnapshotSent { to, last: Some(snapshot.last) }, "")?;
         }

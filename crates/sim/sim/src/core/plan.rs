@@ -122,7 +122,7 @@ impl Plan {
         let safety_ns = seconds.saturating_mul(SECOND);
         let has_snapshots = rng.chance(600_000);
         let log_max = if has_snapshots { draw_log_max(rng) } else { 2_000 };
-        let (learners, has_changes) = draw_churn(seed, (voters, learners), options);
+        let (learners, has_changes) = draw_churn(seed, voters, learners, options);
         let mut faults = draw_faults(rng, voters + learners, safety_ns);
         faults.extend(draw_later(&mut Rng::fork(seed, 4), voters + learners, safety_ns));
         if has_changes {
@@ -270,7 +270,7 @@ fn draw_sync(rng: &mut Rng) -> (u64, u64) {
 }
 
 /// Whether members come and go: in a quarter of the seeds with three voters and no learner, and where a bug of that is hunted.
-fn draw_churn(seed: u64, (voters, learners): (usize, usize), options: &Options) -> (usize, bool) {
+fn draw_churn(seed: u64, voters: usize, learners: usize, options: &Options) -> (usize, bool) {
     let is_hunted = BUGS_OF_CHANGES.contains(&options.mutant);
     let may = voters >= 3 && !options.atlas_off;
     let has_changes = may && (is_hunted || (learners == 0 && Rng::fork(seed, 7).chance(250_000)));

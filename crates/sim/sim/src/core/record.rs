@@ -142,7 +142,8 @@ impl Recorder {
         span: (u64, u64),
         ends: (usize, usize),
         fate: Fate,
-        (kind, text): (usize, String),
+        kind: usize,
+        text: String,
     ) {
         let minor = (4..=5).contains(&kind);
         let event = Event::at(span.0, Kind::Message(fate)).of(ends.0).to(ends.1).until(span.1);

@@ -268,7 +268,7 @@ impl<'a> Run<'a> {
         }
         self.free.push(slot);
         match delivery {
-            Delivery::Parcel(parcel, left, fate) => self.deliver(seat, parcel, (left, fate)),
+            Delivery::Parcel(parcel, left, fate) => self.deliver(seat, parcel, left, fate),
             Delivery::Report { life, to, last, .. } => {
                 if self.lives.get(seat) != Some(&life) {
                     return Ok(());
@@ -288,7 +288,8 @@ impl<'a> Run<'a> {
         &mut self,
         seat: usize,
         parcel: Parcel,
-        (left, fate): (u64, Fate),
+        left: u64,
+        fate: Fate,
     ) -> Result<(), Violation> {
         let from = seat_of(parcel.from);
         let cut = self.plan.cuts_in_flight && self.network.is_cut(from, seat);
@@ -376,8 +377,13 @@ impl<'a> Run<'a> {
     fn record_message(&mut self, parcel: &Parcel, left: u64, fate: Fate) {
         if let Some(recorder) = &mut self.watch.recorder {
             let ends = (seat_of(parcel.from), seat_of(parcel.to));
-            let what = (kind_of(&parcel.body), words::message(&parcel.body));
-            recorder.message((left, self.now), ends, fate, what);
+            recorder.message(
+                (left, self.now),
+                ends,
+                fate,
+                kind_of(&parcel.body),
+                words::message(&parcel.body),
+            );
         }
     }
 

@@ -220,8 +220,13 @@ impl<'a> Stage<'a> {
         best.delivered += 1;
         if let Some(recorder) = &mut self.recorder {
             let fate = if best.delivered > 1 { Fate::Again } else { Fate::Delivered };
-            let what = (best.mark.kind, words::message(&best.parcel.body));
-            recorder.message((best.sent, self.calls + 1), (from, to), fate, what);
+            recorder.message(
+                (best.sent, self.calls + 1),
+                (from, to),
+                fate,
+                best.mark.kind,
+                words::message(&best.parcel.body),
+            );
         }
         Some((best.parcel.clone(), best.mark))
     }

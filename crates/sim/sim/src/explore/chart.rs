@@ -161,8 +161,7 @@ impl Run {
         {
             *slot = member;
         }
-        let with = (universe.bound, universe.bug);
-        let golden = golden::script(&what, with, &self.script, &members);
+        let golden = golden::script(&what, universe.bound, universe.bug, &self.script, &members);
         Ok(Story { what, script: self.script, chart: self.chart, golden })
     }
 

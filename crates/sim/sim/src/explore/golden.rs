@@ -71,7 +71,8 @@ pub(super) fn action(command: &str, world: &World, universe: &Universe) -> Resul
 /// The whole script: what the run shows, its commands, and how the members end.
 pub(super) fn script(
     what: &str,
-    (bound, bug): (Bound, Bug),
+    bound: Bound,
+    bug: Bug,
     commands: &[String],
     members: &[&Member; MEMBERS],
 ) -> String {

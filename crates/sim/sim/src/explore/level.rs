@@ -90,7 +90,9 @@ struct Desk {
 impl<'a> Level<'a> {
     /// Prepares to look through these worlds, of which the first has this number.
     pub(super) fn new(
-        (universe, visited, tally): (&'a RwLock<Universe>, &'a Visited, &'a Tally),
+        universe: &'a RwLock<Universe>,
+        visited: &'a Visited,
+        tally: &'a Tally,
         unique_max: u64,
         mut first: usize,
         worlds: Vec<Batch>,

@@ -119,7 +119,8 @@ fn configuration(id: NodeId, bug: Bug) -> Config {
 fn recover(
     id: NodeId,
     disk: &Disk,
-    (founders, starts): (Seats, u64),
+    founders: Seats,
+    starts: u64,
     bug: Bug,
 ) -> Result<Core, String> {
     let (state, entries) = disk.log.split_at(disk.base);
@@ -183,7 +184,7 @@ impl Member {
     /// Says why the core refuses.
     pub(super) fn fresh(id: NodeId, founders: Seats, bug: Bug) -> Result<Self, String> {
         let disk = Disk::default();
-        let core = recover(id, &disk, (founders, 0), bug)?;
+        let core = recover(id, &disk, founders, 0, bug)?;
         Ok(Self {
             core,
             disk,
@@ -353,7 +354,7 @@ impl Member {
         self.sending.clear();
         self.starts += 1;
         self.log.clone_from(&self.disk.log);
-        self.core = recover(self.core.view().id, &self.disk, (self.founders, self.starts), bug)?;
+        self.core = recover(self.core.view().id, &self.disk, self.founders, self.starts, bug)?;
         self.spec = self.spec.restarted(&self);
         let (sent, grants, dropped) = (Vec::new(), Vec::new(), Vec::new());
         Ok(Stepped { member: self, sent, grants, dropped })

@@ -109,8 +109,14 @@ impl Search {
     ) -> Result<Report, String> {
         while !self.worlds.is_empty() {
             let worlds = std::mem::take(&mut self.worlds);
-            let shared = (&self.universe, &self.visited, &self.tally);
-            let level = Level::new(shared, limits.unique_max, self.children.len(), worlds);
+            let level = Level::new(
+                &self.universe,
+                &self.visited,
+                &self.tally,
+                limits.unique_max,
+                self.children.len(),
+                worlds,
+            );
             let report = &mut self.report;
             level.run(limits.threads, &mut |tally| {
                 take_stock(report, tally);

@@ -186,7 +186,8 @@ impl PairWorkload {
 
     fn answered(
         &mut self,
-        (id, call): (u64, &Call),
+        id: u64,
+        call: &Call,
         answer: &Result<Answer, RegionError>,
         cluster: &mut StoreCluster,
     ) -> Result<(), Breach> {
@@ -275,7 +276,7 @@ impl StoreWorkload for PairWorkload {
         let answers = std::mem::take(&mut *self.answers.lock());
         for (id, answer) in answers {
             let Some(call) = self.open.remove(&id) else { continue };
-            self.answered((id, &call), &answer, cluster)?;
+            self.answered(id, &call, &answer, cluster)?;
             if let Some(client) = call.client.and_then(|nth| self.clients.get_mut(nth)) {
                 let longest = if answer.is_ok() { 30 * MS } else { 15 * MS };
                 client.next_at = client.next_at.min(cluster.now + cluster.rng.between(0, longest));

@@ -85,10 +85,11 @@ impl View for JoinedRanges {
     fn scan(
         &self,
         table: Table,
-        (low, high): KeyBounds<'_>,
+        range: KeyBounds<'_>,
         direction: Direction,
         visit: &mut Visitor<'_>,
     ) -> Result<(), Error> {
+        let (low, high) = range;
         let position = |bound, otherwise| match bound {
             Included(key) | Excluded(key) => self.ending_after(key),
             Unbounded => otherwise,

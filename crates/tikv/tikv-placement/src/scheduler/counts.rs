@@ -50,7 +50,7 @@ impl Round<'_> {
         let moves = voters.iter().filter_map(|&from| {
             let mut fewer =
                 receivers.iter().copied().take_while(|to| is_uneven(count(from), count(*to)));
-            let to = fewer.find(|to| self.keeps_apart((entry, &voters), from, *to))?;
+            let to = fewer.find(|to| self.keeps_apart(entry, &voters, from, *to))?;
             let heir = self.heir(entry, &swapped(&voters, from, to)).unwrap_or(to);
             (Some(heir) == leader || self.has_room(heir, entry)).then_some((from, to))
         });
@@ -60,7 +60,7 @@ impl Round<'_> {
         let reason =
             format!("store {from} has {} replicas, and store {to} has {}", count(from), count(to));
         let steps = self.relocation(entry, swapped(&voters, from, to));
-        self.propose(entry, (PlanCause::Count, reason), steps, None)
+        self.propose(entry, PlanCause::Count, reason, steps, None)
     }
 
     fn balance_leaders(&mut self, entry: &RegionEntry) {
@@ -78,7 +78,7 @@ impl Round<'_> {
                 count(to)
             );
             let steps = vec![Operator::Lead(entry.descriptor.id, to)];
-            self.propose(entry, (PlanCause::Count, reason), steps, None);
+            self.propose(entry, PlanCause::Count, reason, steps, None);
         }
     }
 }

@@ -101,7 +101,7 @@ impl<'a> Round<'a> {
         let (region, voters) = (entry.descriptor.id, entry.descriptor.voter_stores());
         let place = replaced.map(|store| Operator::Place(region, swapped(&voters, store, to)));
         let steps = place.into_iter().chain([Operator::Lead(region, to)]).collect();
-        self.propose(entry, (PlanCause::Load, self.overload(from)), steps, None)
+        self.propose(entry, PlanCause::Load, self.overload(from), steps, None)
     }
 
     /// Every way to hand one of the regions to a store that would then have less than `from` has.
@@ -137,7 +137,7 @@ impl<'a> Round<'a> {
                     let able = voters
                         .iter()
                         .copied()
-                        .filter(|it| self.keeps_apart((entry, &voters), *it, to));
+                        .filter(|it| self.keeps_apart(entry, &voters, *it, to));
                     able.max_by_key(|store| (*store != from, self.share(*store).voters))
                 };
                 reliefs.extend(receivers.iter().find_map(|to| relief(*to, Some(replaced(*to)?))));
@@ -163,7 +163,7 @@ impl<'a> Round<'a> {
         let Some((load, entry, steps)) = found.filter(|_| self.may_split()) else { return false };
         let reason = format!("{}, {load} of it in this region", self.overload(store));
         let effect = "two regions that share its load and can be led apart".to_owned();
-        self.propose(entry, (PlanCause::Load, reason), steps, Some(effect))
+        self.propose(entry, PlanCause::Load, reason, steps, Some(effect))
     }
 
     fn overload(&self, store: StoreId) -> String {

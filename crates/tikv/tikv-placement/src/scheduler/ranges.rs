@@ -24,7 +24,7 @@ impl Round<'_> {
             let (bytes, keys) = entry.measured.size.unwrap_or_default();
             let reason = format!("it has {bytes} bytes in {keys} keys");
             let effect = format!("two regions of about {} bytes", bytes / 2);
-            self.propose(entry, (PlanCause::Size, reason), steps, Some(effect));
+            self.propose(entry, PlanCause::Size, reason, steps, Some(effect));
         }
     }
 
@@ -37,7 +37,7 @@ impl Round<'_> {
             let reason = format!("it and region {target} are small and idle");
             let steps = vec![Operator::merge(&left.descriptor, target)];
             let effect = format!("one region of {bytes} bytes");
-            self.propose(left, (PlanCause::Cold, reason), steps, Some(effect));
+            self.propose(left, PlanCause::Cold, reason, steps, Some(effect));
         }
     }
 

@@ -104,7 +104,7 @@ impl Round<'_> {
         let effect =
             (!region.has_range()).then(|| format!("placement on stores {}", store_list(&goal)));
         let steps = self.relocation(entry, goal);
-        self.propose(entry, (cause, reason), steps, effect);
+        self.propose(entry, cause, reason, steps, effect);
     }
 
     /// The sound voters, then new stores, and then voters that should leave but have no successor.
@@ -175,7 +175,7 @@ impl Round<'_> {
             let goal = swapped(&voters, from, to);
             let effect = format!("its replicas are further apart, on stores {}", store_list(&goal));
             let steps = self.relocation(entry, goal);
-            self.propose(entry, (PlanCause::Zones, reason), steps, Some(effect));
+            self.propose(entry, PlanCause::Zones, reason, steps, Some(effect));
         }
     }
 }

@@ -169,7 +169,8 @@ impl<'a> Round<'a> {
     /// the zones of the region's rule.
     pub(super) fn keeps_apart(
         &self,
-        (entry, voters): (&RegionEntry, &BTreeSet<StoreId>),
+        entry: &RegionEntry,
+        voters: &BTreeSet<StoreId>,
         from: StoreId,
         to: StoreId,
     ) -> bool {
@@ -247,7 +248,8 @@ impl<'a> Round<'a> {
     pub(super) fn propose(
         &mut self,
         entry: &RegionEntry,
-        (cause, reason): (PlanCause, String),
+        cause: PlanCause,
+        reason: String,
         steps: Vec<Operator>,
         effect: Option<String>,
     ) -> bool {

@@ -37,11 +37,17 @@ impl<'a> Round<'a> {
         if !self.is_free(entry, PlanCause::Rule) {
             return;
         }
-        let why = |what: String| (PlanCause::Rule, format!("a rule {what}"));
+        let why = |what: String| format!("a rule {what}");
         if let Some(steps) = split_at(entry, &rule.start).or_else(|| split_at(entry, &rule.end)) {
             if self.may_split() {
                 let effect = "the rule's range has regions of its own".to_owned();
-                self.propose(entry, why("covers a part of it".into()), steps, Some(effect));
+                self.propose(
+                    entry,
+                    PlanCause::Rule,
+                    why("covers a part of it".into()),
+                    steps,
+                    Some(effect),
+                );
             }
             return;
         }
@@ -52,14 +58,26 @@ impl<'a> Round<'a> {
             (entry.descriptor.voter_stores(), entry.leader().map(ReplicaId::store));
         if let Some((from, to)) = self.move_for(entry, rule) {
             let steps = self.relocation(entry, swapped(&voters, from, to));
-            self.propose(entry, why(format!("has it in {}", rule.zones.join(", "))), steps, None);
+            self.propose(
+                entry,
+                PlanCause::Rule,
+                why(format!("has it in {}", rule.zones.join(", "))),
+                steps,
+                None,
+            );
         } else if leader.is_some_and(|store| !self.may_lead(entry, store))
             && self.is_settled(entry)
             && let Some(to) =
                 voters.into_iter().find(|it| self.may_lead(entry, *it) && self.is_steady(*it))
         {
             let steps = vec![Operator::Lead(entry.descriptor.id, to)];
-            self.propose(entry, why(format!("has its leader in {}", rule.leader)), steps, None);
+            self.propose(
+                entry,
+                PlanCause::Rule,
+                why(format!("has its leader in {}", rule.leader)),
+                steps,
+                None,
+            );
         }
     }
 

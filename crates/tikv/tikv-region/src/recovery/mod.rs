@@ -344,7 +344,8 @@ impl<'a> Planner<'a> {
     }
 
     /// Gives away the parts of a range that are still free, and returns them.
-    fn take(&mut self, (start, end): &Span) -> Vec<Span> {
+    fn take(&mut self, span: &Span) -> Vec<Span> {
+        let (start, end) = span;
         let is_inside = |key: &Bytes| end.is_empty() || key < end;
         let before = self.taken.range::<Bytes, _>(..=start).next_back();
         let later = self.taken.range::<Bytes, _>((Bound::Excluded(start), Bound::Unbounded));

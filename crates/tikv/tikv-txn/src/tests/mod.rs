@@ -125,7 +125,8 @@ impl Region {
     }
 
     /// Applies all parts of a command.
-    fn finish(&mut self, (command, id): Proposed) -> TxnReply {
+    fn finish(&mut self, proposed: Proposed) -> TxnReply {
+        let (command, id) = proposed;
         let mut reply = self.apply(&command);
         if let Some(id) = id {
             self.manager.release(id);

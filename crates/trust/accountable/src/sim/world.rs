@@ -119,12 +119,12 @@ impl World {
             });
             let (from, outbox) = sent.unwrap_or_default();
             for (to, wire) in outbox {
-                self.route((process, from), to, &wire);
+                self.route(process, from, to, &wire);
             }
         }
     }
 
-    fn route(&mut self, (process, from): (usize, u64), to: Option<u64>, wire: &Wire) {
+    fn route(&mut self, process: usize, from: u64, to: Option<u64>, wire: &Wire) {
         let own = self.networks.get(process).copied().unwrap_or(0);
         for receiver in 0..self.members.len() {
             let id = self.members.get(receiver).map_or(0, |member| member.setup.id);

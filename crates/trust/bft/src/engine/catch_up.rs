@@ -184,7 +184,7 @@ impl<C: BftCrypto> BftEngine<C> {
         let Some(last) = chain.last().filter(|last| last.ledger.height > stable_height) else {
             return Ok(());
         };
-        verify_chain(&self.signer, (self.ledger.epoch, &self.ledger.members), &chain)?;
+        verify_chain(&self.signer, self.ledger.epoch, &self.ledger.members, &chain)?;
         let (height, (epoch, members)) = (last.ledger.height, last.ledger.successors());
         let members = (epoch, members.to_vec());
         for cert in chain {

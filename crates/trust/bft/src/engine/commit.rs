@@ -62,7 +62,7 @@ impl<C: BftCrypto> BftEngine<C> {
             let own = (self.config.id, self.outbox.incarnation());
             let bytes = held.block.bytes();
             let commit =
-                self.ledger.execute(&self.signer, (&held.block, hash), own, self.config.mutant);
+                self.ledger.execute(&self.signer, &held.block, hash, own, self.config.mutant);
             self.out.push(BftEffect::Commit(commit));
             self.count_for_checkpoint(bytes);
         }

@@ -79,7 +79,8 @@ pub(crate) fn digest(
 /// Checks certificates of consecutive epochs, the first of which has these members.
 pub(crate) fn verify_chain<'a>(
     signer: &BftSigner<impl BftCrypto>,
-    (mut epoch, mut members): (u64, &'a [BftMember]),
+    mut epoch: u64,
+    mut members: &'a [BftMember],
     chain: &'a [CheckpointCert],
 ) -> Checked {
     let ending = chain.split_last().ok_or(BftRefusal::NoQuorum)?.1;
@@ -106,7 +107,7 @@ pub(crate) fn open_anchor(
 ) -> Result<Vec<CheckpointCert>, BftError> {
     let members = sorted_members(genesis.members.clone())?;
     let chain: Vec<CheckpointCert> = unframe(genesis.cluster, anchor).map_err(BftError::Anchor)?;
-    verify_chain(signer, (0, &members), &chain).map_err(BftError::Anchor)?;
+    verify_chain(signer, 0, &members, &chain).map_err(BftError::Anchor)?;
     Ok(chain)
 }
 

@@ -10,7 +10,7 @@
 
 #![allow(clippy::indexing_slicing, reason = "all indices come from permutations of the key")]
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, ops::Range};
 
 use crate::bb84::chance::Chance;
 
@@ -80,12 +80,13 @@ impl Pass {
         Self { block_bits, order, places, alice }
     }
 
-    fn range(&self, block: usize) -> (usize, usize) {
-        (block * self.block_bits, self.order.len().min((block + 1) * self.block_bits))
+    fn range(&self, block: usize) -> Range<usize> {
+        block * self.block_bits..self.order.len().min((block + 1) * self.block_bits)
     }
 
     /// Asks Alice for one parity.
-    fn differs(&self, (start, end): (usize, usize), bob: &[bool], cost: &mut CascadeCost) -> bool {
+    fn differs(&self, bits: Range<usize>, bob: &[bool], cost: &mut CascadeCost) -> bool {
+        let Range { start, end } = bits;
         cost.parities += 1;
         let own = self.order[start..end].iter().fold(false, |sum, bit| sum ^ bob[*bit as usize]);
         own != (self.alice[start] ^ self.alice[end])
@@ -93,10 +94,10 @@ impl Pass {
 
     /// A wrong bit of a block that has an odd number of them.
     fn search(&self, block: usize, bob: &[bool], cost: &mut CascadeCost) -> usize {
-        let (mut start, mut end) = self.range(block);
+        let Range { mut start, mut end } = self.range(block);
         while end - start > 1 {
             let middle = start.midpoint(end);
-            if self.differs((start, middle), bob, cost) {
+            if self.differs(start..middle, bob, cost) {
                 end = middle;
             } else {
                 start = middle;

@@ -116,7 +116,8 @@ impl Bb84Link {
         let outcome = if sampled_error_rate > ABORT_ERROR_RATE {
             Err(Bb84Abort::ErrorRate)
         } else {
-            self.correct(kept.into_iter().unzip(), sampled_error_rate)
+            let (alice, bob) = kept.into_iter().unzip();
+            self.correct(alice, bob, sampled_error_rate)
         };
         Bb84Run { pulses, sampled_error_rate, outcome }
     }
@@ -131,7 +132,8 @@ impl Bb84Link {
 
     fn correct(
         &mut self,
-        (alice, mut bob): (Vec<bool>, Vec<bool>),
+        alice: Vec<bool>,
+        mut bob: Vec<bool>,
         estimate: f64,
     ) -> Result<ReconciledKeys, Bb84Abort> {
         let cost = cascade::correct(&alice, &mut bob, estimate, &mut self.chance);

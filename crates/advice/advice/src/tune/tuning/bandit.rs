@@ -76,7 +76,8 @@ impl Bandit {
     /// Opens the arms next to `parent`, in the knobs that `wanted` accepts.
     pub(super) fn open(
         &mut self,
-        (parent, gain): (KnobSetting, f64),
+        parent: KnobSetting,
+        gain: f64,
         facts: BaselineFacts,
         wanted: impl Fn(&str) -> bool,
     ) {
@@ -159,7 +160,7 @@ impl Bandit {
         let Some(arm) = self.arms.get_mut(nth) else { return };
         arm.pairs.push((context, gain));
         let (mean, deviation) = arm.estimate(0.0, facts.noise);
-        let (parent, knob, step) = ((arm.setting, mean), arm.knob, mean - arm.parent_gain);
+        let (parent, knob, step) = (arm.setting, arm.knob, mean - arm.parent_gain);
         let bar = -HARM.max(facts.noise);
         let is_twice =
             matches!(arm.pairs[..], [.., (_, before), _] if before.max(gain).max(mean) < bar);
@@ -168,8 +169,7 @@ impl Bandit {
         // So short an interval can't have done harm, and a longer one may reach the disk's limit.
         let delay_ms = arm.setting.value(knob).filter(|_| knob == LOG_SYNC_INTERVAL);
         if delay_ms.is_some_and(|delay_ms| delay_ms <= HARM * facts.latency_ms) {
-            let hoped = (arm.setting, mean.max(arm.parent_gain));
-            self.open(hoped, facts, |other| other == knob);
+            self.open(arm.setting, mean.max(arm.parent_gain), facts, |other| other == knob);
         }
         if is_twice || is_far {
             return self.retire(nth);
@@ -178,10 +178,10 @@ impl Bandit {
         // beyond the noise ends their ladders.
         let has_plateau = knob == LOG_SYNC_INTERVAL || knob == INFLIGHT_APPENDS;
         if step > if has_plateau { -HARM / 2.0 - deviation } else { GAIN_LEAST } {
-            self.open(parent, facts, |other| other == knob);
+            self.open(parent, mean, facts, |other| other == knob);
         }
         if mean - 2.0 * deviation > GAIN_LEAST && self.best(facts.noise) == Some(nth) {
-            self.open(parent, facts, |_| true);
+            self.open(parent, mean, facts, |_| true);
         }
     }
 }
@@ -193,7 +193,7 @@ mod tests {
     /// A bandit whose first arm, the first rung of `knob`, has had these gains.
     fn after(knob: &str, noise: f64, gains: &[f64]) -> Bandit {
         let (mut bandit, facts) = (Bandit::default(), BaselineFacts { noise, latency_ms: 50.0 });
-        bandit.open((KnobSetting::default(), 0.0), facts, |other| other == knob);
+        bandit.open(KnobSetting::default(), 0.0, facts, |other| other == knob);
         for gain in gains {
             bandit.reward(0, 0.0, *gain, facts);
         }

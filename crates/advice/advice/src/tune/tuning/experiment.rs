@@ -224,7 +224,7 @@ impl TuningExperiment {
 
     fn begin_pair(&mut self) {
         let facts = self.facts();
-        self.bandit.open((KnobSetting::default(), 0.0), facts, |_| true);
+        self.bandit.open(KnobSetting::default(), 0.0, facts, |_| true);
         let loads: Vec<f64> = self.baseline.iter().map(|block| block.log_load).collect();
         let context = loads.last().map_or(0.0, |load| (load - mean(&loads)).clamp(-2.0, 2.0));
         let left = self.plan.budget_seconds.saturating_sub(self.seconds);

@@ -41,7 +41,7 @@ fn tables_that_a_snapshot_does_not_name_are_empty() {
     let (dir, mut engine) = open(&vfs);
     engine.commit(fill(20), Durability::Durable).unwrap();
     let base = base(&engine);
-    let mut writer = SnapshotWriter::new(base.view.clone(), vec![U], head(), (1_000, SALT));
+    let mut writer = SnapshotWriter::new(base.view.clone(), vec![U], head(), 1_000, SALT);
     let mut chunks = Vec::new();
     while let Some(chunk) = writer.next_chunk().unwrap() {
         chunks.push(chunk);

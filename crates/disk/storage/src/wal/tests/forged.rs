@@ -101,7 +101,7 @@ fn pieces_of_the_members_own_segments_are_only_values() {
 fn forged_headers_are_only_values_unless_the_salt_is_known() {
     let forged = || {
         let shifts = (0..8_usize).cycle();
-        (0..60_u64).zip(shifts).map(|(turn, shift)| forged_headers(1 + turn / 4, (shift, 6000)))
+        (0..60_u64).zip(shifts).map(|(turn, shift)| forged_headers(1 + turn / 4, shift, 6000))
     };
     store(&MemoryVfs::with_seed(1), forged());
     let guessed = std::panic::catch_unwind(|| store(&MemoryVfs::predictable(), forged()));

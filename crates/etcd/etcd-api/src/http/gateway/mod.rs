@@ -35,7 +35,7 @@ use self::{
 };
 use super::{JSON, answer};
 use crate::{
-    backend::{ServerError},
+    backend::ServerError,
     front::Front,
     grpc::{call, method::Method},
 };
@@ -109,11 +109,7 @@ impl JsonCall {
     ///
     /// # Errors
     /// That request is malformed, too large or too slow. What the call itself has against it is among the answers.
-    async fn start(
-        mut self,
-        front: &Arc<Front>,
-        json: Pieces,
-    ) -> Result<Answers, Status> {
+    async fn start(mut self, front: &Arc<Front>, json: Pieces) -> Result<Answers, Status> {
         let (timeout, begun) = (self.take_timeout()?, Instant::now());
         let turn = front.admission.gateway_calls.acquire(front.client, 1);
         let place = turn.map_err(ServerError::from)?.await;

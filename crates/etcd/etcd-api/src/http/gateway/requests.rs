@@ -59,11 +59,7 @@ pub(super) struct Requests {
 }
 
 impl Requests {
-    pub(super) fn new(
-        front: &Front,
-        message: &'static MessageType,
-        body: Pieces,
-    ) -> Self {
+    pub(super) fn new(front: &Front, message: &'static MessageType, body: Pieces) -> Self {
         Self {
             message,
             body: body.fuse(),

@@ -44,7 +44,7 @@ use super::{
     refusal,
     requests::{Pieces, document_bytes_max},
 };
-use crate::{front::Front};
+use crate::front::Front;
 
 /// What a client's key is hashed with. Source: RFC 6455, 1.3.
 const KEY_SUFFIX: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
@@ -88,11 +88,7 @@ pub(super) fn is_asked_for(headers: &HeaderMap) -> bool {
 }
 
 /// Answers the opening handshake. If it is good, the response has an [`UpgradeTask`] among its extensions.
-pub(super) fn accept(
-    front: &Arc<Front>,
-    mut call: JsonCall,
-    head: &Parts,
-) -> Response<ReplyBody> {
+pub(super) fn accept(front: &Arc<Front>, mut call: JsonCall, head: &Parts) -> Response<ReplyBody> {
     if !call.method.is_response_stream() {
         return refusal(&Status::invalid_argument("websockets are for streams; use POST"));
     }
@@ -161,12 +157,7 @@ impl WebSocket {
 }
 
 /// Makes the call and sends its answers to `lines`. Never returns: whoever takes them knows when they are out.
-async fn run(
-    call: JsonCall,
-    front: &Arc<Front>,
-    json: Pieces,
-    lines: mpsc::Sender<String>,
-) {
+async fn run(call: JsonCall, front: &Arc<Front>, json: Pieces, lines: mpsc::Sender<String>) {
     let mut answers = match call.start(front, json).await {
         Ok(answers) => Box::pin(answers.into_text()).left_stream(),
         Err(status) => tokio_stream::once(error_line(&status)).right_stream(),

@@ -7,7 +7,7 @@ use quorate_vfs::{CrashStyle, Faults, Vfs};
 use super::*;
 use crate::backup::{BackupDir, BackupSource};
 
-fn take(vfs: &MemoryVfs, (series, keep): (u64, usize), seconds: u64) -> anyhow::Result<PathBuf> {
+fn take(vfs: &MemoryVfs, series: u64, keep: usize, seconds: u64) -> anyhow::Result<PathBuf> {
     let (vfs, keep) = (Arc::new(vfs.clone()), keep.try_into().unwrap());
     let dir = BackupDir { vfs, dir: "backups".into(), series, keep };
     Ok(dir.take(&BackupSource::new(sample().reader(), Provenance::default())?, seconds)?.0)
@@ -20,19 +20,19 @@ fn paths(vfs: &MemoryVfs) -> Vec<PathBuf> {
 #[test]
 fn the_newest_of_each_series_are_kept_even_if_the_clock_goes_back() {
     let vfs = MemoryVfs::new();
-    let other = take(&vfs, (2, 2), 1).unwrap();
-    let [_, _, later, last] = [8, 99, 9, 5].map(|seconds| take(&vfs, (1, 2), seconds).unwrap());
+    let other = take(&vfs, 2, 2, 1).unwrap();
+    let [_, _, later, last] = [8, 99, 9, 5].map(|seconds| take(&vfs, 1, 2, seconds).unwrap());
     assert_eq!(paths(&vfs), [later, last, other]);
 }
 
 #[test]
 fn a_power_cut_at_any_call_leaves_a_backup_and_none_that_is_not_whole() {
     let before = MemoryVfs::new();
-    take(&before, (1, 1), 1).unwrap();
+    take(&before, 1, 1, 1).unwrap();
     for (call, style) in (0..).zip(CrashStyle::ALL.into_iter().cycle()) {
         let vfs = before.crashed_copy(CrashStyle::KeepAll, 0);
         vfs.set_faults(Faults { power_off_at_call: Some(call), ..Faults::default() });
-        let taken = take(&vfs, (1, 1), 2);
+        let taken = take(&vfs, 1, 1, 2);
         vfs.crash(style, call);
         let dir = Path::new("backups");
         let names = vfs.list(dir).unwrap().into_iter().filter(|name| !name.starts_with('.'));
@@ -43,7 +43,7 @@ fn a_power_cut_at_any_call_leaves_a_backup_and_none_that_is_not_whole() {
             assert!(paths(&vfs).contains(&path));
             return;
         }
-        let next = take(&vfs, (1, 1), 3).unwrap();
+        let next = take(&vfs, 1, 1, 3).unwrap();
         assert_eq!(paths(&vfs), [next], "call {call}");
     }
 }

@@ -13,7 +13,7 @@ const CHUNK_HEADER_BYTES: usize = 40;
 /// One chunk whose stream is of version 1, and zeroes behind it.
 fn stream(store: &Store, tables: &[Table]) -> MemoryVfs {
     let (view, head) = (Arc::clone(store.reader().view()), SnapshotHead::default());
-    let mut writer = SnapshotWriter::new(view, tables.to_vec(), head, (1 << 20, 77));
+    let mut writer = SnapshotWriter::new(view, tables.to_vec(), head, 1 << 20, 77);
     let mut file = writer.next_chunk().unwrap().unwrap().bytes.to_vec();
     let length = file.len();
     file[CHUNK_HEADER_BYTES + 1] = 1;

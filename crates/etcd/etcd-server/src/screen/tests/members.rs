@@ -9,13 +9,13 @@ use std::{
 };
 
 use prost::Message as _;
-use quorate_etcd_member::{ServerConfig};
 use quorate_accountable::{PeerAnomaly, RegistryChange};
 use quorate_engine::{Batch, Durability, Engine, MemoryEngine, Table};
 use quorate_etcd_api::backend::{Backend, MembersChange, ServerError};
 use quorate_etcd_kv::{
     Command, MemberDirectories, MemberDirectory, MemberInfo, RequestError, Store,
 };
+use quorate_etcd_member::ServerConfig;
 use quorate_etcd_proto::etcdserverpb::{AlarmRequest, PutRequest, RequestOp, TxnRequest};
 use quorate_host::oneshot::Slot;
 use quorate_node::{Admission, DirectoryId, PeerInfo, PeerMessage, Scope};
@@ -140,7 +140,7 @@ fn only_the_called_member_answers_a_call() {
     let (handle, id) = (cluster.handle(0), |member| cluster.handle(member).membership().me);
     let (shared, slot) = (&handle.0, Slot::anywhere());
     let (mut asked, call) = (CallGuard::new(shared), shared.calls.next_id() + 1);
-    shared.calls.ask(shared, (id(1), &Call::Hash { revision: 1 }), &slot, &mut asked);
+    shared.calls.ask(shared, id(1), &Call::Hash { revision: 1 }, &slot, &mut asked);
     let reply = PeerMessage::ServiceReply { id: call, body: Answer::TryAgain.encode() };
     handle.take_peer_message(id(2), reply.clone());
     assert_eq!(shared.calls.callee(call), Some(id(1)));

@@ -84,7 +84,8 @@ impl Follower {
     /// Appends behind `prev`, or else at the log's end. Returns where the log ends then.
     fn append(
         &mut self,
-        (from, term): (NodeId, u64),
+        from: NodeId,
+        term: u64,
         prev: Option<EntryId>,
         entries: Vec<Entry>,
         commit: u64,
@@ -112,7 +113,8 @@ impl Follower {
 
 #[test]
 fn peer_raises_the_term_only_at_a_rate_that_others_can_follow() {
-    let (mut follower, (burst, per_second)) = (Follower::new(), TERM_RISE_MAX);
+    let (mut follower, crate::screen::raft::Rate { burst, per_second }) =
+        (Follower::new(), TERM_RISE_MAX);
     (0..3).for_each(|_| follower.give(LIAR, heartbeat(1 << 60)));
     assert_eq!((follower.core.view().term, follower.core.view().leader), (Term(burst), None));
     follower.now = follower.now.after(1_000_000_000);
@@ -138,14 +140,14 @@ fn second_leader_of_a_term_ends_the_term_and_not_the_member() {
 
 #[test]
 fn uncommitted_entries_are_bounded_and_the_next_leader_can_add_its_first() {
-    let (mut follower, full) = (Follower::new(), TAIL_ENTRIES_MAX + TAIL_NOOPS_MAX.0);
-    assert_eq!(follower.append((LIAR, 1), None, noops(1, full + 9), 0), full);
-    assert_eq!(follower.append((LIAR, 2), None, noops(2, 1), 0), full);
-    assert_eq!(follower.append((HONEST, 3), None, noops(3, 1), 0), full + 1);
+    let (mut follower, full) = (Follower::new(), TAIL_ENTRIES_MAX + TAIL_NOOPS_MAX.burst);
+    assert_eq!(follower.append(LIAR, 1, None, noops(1, full + 9), 0), full);
+    assert_eq!(follower.append(LIAR, 2, None, noops(2, 1), 0), full);
+    assert_eq!(follower.append(HONEST, 3, None, noops(3, 1), 0), full + 1);
     assert_eq!(follower.counted(), [(LIAR, Uncommitted)]);
     // Committed entries wait for the state machine under the same limit.
-    assert_eq!(follower.append((HONEST, 3), None, noops(3, 1), full + 1), full + 2);
-    assert_eq!(follower.append((HONEST, 3), None, noops(3, 1), full + 2), full + 2);
+    assert_eq!(follower.append(HONEST, 3, None, noops(3, 1), full + 1), full + 2);
+    assert_eq!(follower.append(HONEST, 3, None, noops(3, 1), full + 2), full + 2);
     assert_eq!(follower.forward(0, Vec::new()), None);
     assert_eq!(follower.counted(), [(LIAR, Flooded), (HONEST, Flooded)]);
 }
@@ -154,11 +156,11 @@ fn uncommitted_entries_are_bounded_and_the_next_leader_can_add_its_first() {
 fn uncommitted_bytes_are_bounded_by_what_the_log_holds() {
     let (mut follower, count) = (Follower::new(), TAIL_BYTES_MAX >> 20);
     let large = entry(1, EntryKind::Normal, vec![0; 1 << 20].into());
-    assert_eq!(follower.append((LIAR, 1), None, vec![large.clone(); 99], 0), count);
+    assert_eq!(follower.append(LIAR, 1, None, vec![large.clone(); 99], 0), count);
     let restated = [noops(1, count), vec![large]].concat();
-    assert_eq!(follower.append((LIAR, 1), Some(EntryId::default()), restated, 0), count);
+    assert_eq!(follower.append(LIAR, 1, Some(EntryId::default()), restated, 0), count);
     let padded = vec![entry(1, EntryKind::Noop, "content".into())];
-    assert_eq!(follower.append((LIAR, 1), None, padded, 0), count);
+    assert_eq!(follower.append(LIAR, 1, None, padded, 0), count);
     assert_eq!(follower.counted(), [(LIAR, Uncommitted), (LIAR, BadCommand)]);
 }
 
@@ -172,34 +174,34 @@ fn membership_entries_must_be_small_and_follow_each_other() {
     let mut follower = Follower::new();
     // Member 1 could be elected to finish the second, and would then lead without being a voter.
     for (next, commit) in [(voters(&[2]), 0), (joint(&[2, 3], &[3]), 0), (crowd, 1)] {
-        assert_eq!(follower.append((LIAR, 1), None, change(&next), commit), 0, "{next:?}");
+        assert_eq!(follower.append(LIAR, 1, None, change(&next), commit), 0, "{next:?}");
     }
     let legal = [change(&joint(&[1, 2, 3], &[1, 2])), change(&voters(&[1, 2]))].concat();
-    assert_eq!(follower.append((LIAR, 1), None, legal, 0), 2);
+    assert_eq!(follower.append(LIAR, 1, None, legal, 0), 2);
     assert_eq!(follower.counted(), [(LIAR, Contradictory)]);
 }
 
 #[test]
 fn leader_that_writes_far_beyond_the_quota_is_refused_and_the_next_is_not() {
     let mut follower = Follower::new();
-    assert_eq!(follower.append((LIAR, 1), None, noops(1, 1), 1), 1);
+    assert_eq!(follower.append(LIAR, 1, None, noops(1, 1), 1), 1);
     follower.live_bytes = 3 * QUOTA_BYTES + OVERSHOOT_SPARE_BYTES;
-    assert_eq!(follower.append((LIAR, 1), None, noops(1, 1), 2), 2);
+    assert_eq!(follower.append(LIAR, 1, None, noops(1, 1), 2), 2);
     follower.live_bytes += 1;
-    assert_eq!(follower.append((LIAR, 2), None, noops(2, 1), 3), 2);
-    assert_eq!(follower.append((HONEST, 3), None, noops(3, 1), 3), 3);
+    assert_eq!(follower.append(LIAR, 2, None, noops(2, 1), 3), 2);
+    assert_eq!(follower.append(HONEST, 3, None, noops(3, 1), 3), 3);
     assert_eq!(follower.counted(), [(LIAR, OverQuota)]);
     follower.live_bytes = QUOTA_BYTES;
-    assert_eq!(follower.append((LIAR, 4), None, noops(4, 1), 4), 4);
+    assert_eq!(follower.append(LIAR, 4, None, noops(4, 1), 4), 4);
 }
 
 #[test]
 fn leader_is_not_refused_for_what_a_liar_can_forward_to_it() {
     let mut follower = Follower::new();
-    assert_eq!(follower.append((HONEST, 1), None, noops(1, 1), 1), 1);
+    assert_eq!(follower.append(HONEST, 1, None, noops(1, 1), 1), 1);
     // The last write that it takes has a full tail and a full backlog before it.
     follower.live_bytes = 2 * QUOTA_BYTES + 2 * TAIL_BYTES_MAX;
-    assert_eq!(follower.append((HONEST, 1), None, noops(1, 1), 2), 2);
+    assert_eq!(follower.append(HONEST, 1, None, noops(1, 1), 2), 2);
     assert_eq!(follower.counted(), []);
 }
 

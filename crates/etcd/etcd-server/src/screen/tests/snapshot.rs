@@ -2,10 +2,10 @@
 
 use std::{ops::Bound, path::Path, sync::Arc};
 
-use quorate_etcd_member::{ServerConfig};
 use quorate_engine::{Batch, Direction, Durability, MemoryEngine, Table};
 use quorate_etcd_api::backend::Backend;
 use quorate_etcd_kv::{Command, Committed, Store, TABLES};
+use quorate_etcd_member::ServerConfig;
 use quorate_etcd_proto::etcdserverpb::{CompactionRequest, DeleteRangeRequest, LeaseGrantRequest};
 use quorate_raft::{EntryId, Index, Term};
 use quorate_storage::snapshot::{IncomingSnapshot, SnapshotHead, SnapshotWriter};
@@ -51,7 +51,7 @@ fn refusal(index: u64, tables: &[Table], change: impl FnOnce(&mut Batch, &[u8]))
     let (vfs, path) = (Arc::new(MemoryVfs::new()), Path::new("/snapshot"));
     let mut file = IncomingSnapshot::create(vfs.clone(), path).unwrap();
     let (view, head) = (engine.view().unwrap(), SnapshotHead::default());
-    let mut writer = SnapshotWriter::new(view, tables.to_vec(), head, (1 << 20, 0));
+    let mut writer = SnapshotWriter::new(view, tables.to_vec(), head, 1 << 20, 0);
     while let Some(chunk) = writer.next_chunk().unwrap() {
         file.accept(&chunk.bytes).unwrap();
     }

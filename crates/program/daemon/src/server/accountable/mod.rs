@@ -6,11 +6,11 @@
 //! console and `quorate ctl audit`.
 
 mod calls;
-pub(super) mod metrics;
 mod cluster;
 mod duties;
 mod inbox;
 mod journal;
+pub(super) mod metrics;
 
 use std::{
     sync::{

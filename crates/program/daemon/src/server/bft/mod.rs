@@ -71,7 +71,7 @@ pub(crate) fn run(settings: &Settings, keys: &MemberKeys) -> Result<()> {
     #[cfg(feature = "mutants")]
     let peers = Arc::new(quorate_etcd_bft_server::BftLiar::new(peers));
     let way = Arc::clone(&peers);
-    let node = BftNode::start(config, (keys.clone(), origin), directory, way, counted)?;
+    let node = BftNode::start(config, keys.clone(), origin, directory, way, counted)?;
     let handle = node.handle();
     #[cfg(feature = "mutants")]
     if config.breaks.lies {

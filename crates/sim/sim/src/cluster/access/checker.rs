@@ -108,10 +108,10 @@ impl Timeline {
         };
         let allows = |rules: &Rules| rules.allows(user, request.need());
         if reply == Reply::Refused {
-            let is_right = self.may_hold((first, end), |rules| !allows(rules));
+            let is_right = self.may_hold(first, end, |rules| !allows(rules));
             return if is_right { Ok(()) } else { fail("refuses a call that is allowed") };
         }
-        if !self.may_hold((first, end), allows) {
+        if !self.may_hold(first, end, allows) {
             return fail("serves a call that is not allowed");
         }
         // Watches hear of a state a moment after reads do.
@@ -122,7 +122,7 @@ impl Timeline {
                 fail("shows a state that is too old")
             }
             (Request::Change(change), _)
-                if !self.may_hold((first, end), |rules| rules.shows(change)) =>
+                if !self.may_hold(first, end, |rules| rules.shows(change)) =>
             {
                 fail("acknowledges a change that has no effect")
             }
@@ -131,7 +131,7 @@ impl Timeline {
     }
 
     /// Whether `wanted` may be true of the rules at some index of a window.
-    fn may_hold(&self, (first, last): (u64, u64), wanted: impl Fn(&Rules) -> bool) -> bool {
+    fn may_hold(&self, first: u64, last: u64, wanted: impl Fn(&Rules) -> bool) -> bool {
         let from = self.0.range(..=first).next_back().map_or(0, |(index, _)| *index);
         let mut previous: Option<&State> = None;
         for (index, state) in self.0.range(from..) {

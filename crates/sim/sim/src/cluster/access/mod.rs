@@ -212,7 +212,7 @@ impl World {
             let [first, second] = USERS.map(Some);
             let user = rng.pick(&[None, Some(ROOT), first, first, second, second]).copied();
             let id = self.members.get(any).map_or(0, |one| one.id.0);
-            (user.flatten(), draw_request(rng, change, (id, any)))
+            (user.flatten(), draw_request(rng, change, id, any))
         };
         let is_held = !is_administrator && rng.chance(HELD_PPM);
         let send_at = self.now + if is_held { rng.below(HELD_NS_MAX) } else { 0 };
@@ -257,7 +257,7 @@ impl Call {
 }
 
 /// What a caller other than the administrator asks.
-fn draw_request(rng: &mut Rng, change: rules::Change, (id, number): (u64, usize)) -> Request {
+fn draw_request(rng: &mut Rng, change: rules::Change, id: u64, number: usize) -> Request {
     let prefix = rng.pick(&PREFIXES).copied().unwrap_or_default();
     match rng.below(100) {
         0..30 => Request::Read { prefix, serializable: rng.chance(500_000) },
