@@ -141,16 +141,9 @@ impl Core {
         check_hard_state(recovered.hard_state)?;
         let log = read_log(recovered.snapshot.last, &recovered.entries)?;
         check_positions(&log, &recovered)?;
+        let (hard_state, applied) = (recovered.hard_state, recovered.applied);
         let configurations = read_memberships(recovered)?;
-        Ok(Self::start(
-            config,
-            recovered.hard_state,
-            recovered.applied,
-            log,
-            configurations,
-            now,
-            Random::new(seed),
-        ))
+        Ok(Self::start(config, hard_state, applied, log, configurations, now, Random::new(seed)))
     }
 
     fn start(

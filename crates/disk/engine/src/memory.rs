@@ -86,8 +86,8 @@ impl View for MemoryView {
 
 /// Whether no key can lie in `range` (`BTreeMap::range` panics on inverted bounds).
 pub fn is_empty_range(range: KeyBounds<'_>) -> bool {
-    let (low, high) = range;
     use std::ops::Bound::{Excluded, Included, Unbounded};
+    let (low, high) = range;
     match (low, high) {
         (Unbounded, _) | (_, Unbounded) => false,
         (Included(low), Included(high)) => low > high,

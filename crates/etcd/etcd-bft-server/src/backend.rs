@@ -1,8 +1,8 @@
-//! etcd's calls on a Byzantine-safe member, and the refusal by name of those that it lacks.
+//! etcd's calls on a Byzantine-safe member. Unsupported calls are refused by name.
 //!
-//! A linearizable read, a renewal and a write are all requests in a block: no member is believed
-//! on its word that it leads. A change of the members is only *approved* by the member that is
-//! asked, since one member could be lying about its client.
+//! A linearizable read, a renewal and a write are all requests in a block, since a member's claim
+//! to lead is not trusted. A membership change is only *approved* by the member that receives it,
+//! since one member could lie about its client.
 
 use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
@@ -33,7 +33,7 @@ use crate::{
     state::{BLOCK_OPERATIONS_MAX, Outcome, announcements, remaining_seconds},
 };
 
-/// How often a member that has approved a change looks whether it has taken effect.
+/// How often a member that has approved a change checks whether it has taken effect.
 const APPROVAL_POLL: Duration = Duration::from_millis(20);
 
 /// Serves etcd's API of the member behind `handle`. The function is not generic, so the backend is
@@ -244,7 +244,7 @@ impl Backend for BftHandle {
         None
     }
 
-    /// Each block purges a step, and a barrier makes one.
+    /// Each block purges one step, and a barrier forces a block.
     async fn purged(&self, _: i64) -> Result<(), ServerError> {
         while self.0.published.lock().is_purging {
             self.read_barrier().await?;
@@ -271,12 +271,16 @@ impl Backend for BftHandle {
 
     fn write_metrics(&self, page: &mut MetricsPage) {
         let report = self.report();
-        page.gauge("quorate_bft_epoch", "Changes of the members so far.", report.epoch);
-        page.gauge("quorate_bft_view", "It rises when the leader is replaced.", report.view);
+        page.gauge("quorate_bft_epoch", "Membership changes so far.", report.epoch);
+        page.gauge(
+            "quorate_bft_view",
+            "The view number, which rises when the leader is replaced.",
+            report.view,
+        );
         page.gauge("quorate_bft_height", "The last applied block.", report.height);
         let help = "The last certified checkpoint that is stored here.";
         page.gauge("quorate_bft_certified_height", help, report.certified_height);
-        let help = "How many members may lie.";
+        let help = "The number of faulty members that the cluster tolerates.";
         page.gauge("quorate_bft_faults_tolerated", help, report.faults_tolerated);
         let name = "quorate_bft_refusals_total";
         page.family(name, "Refused messages and requests, by kind and peer.", "counter");
@@ -287,7 +291,7 @@ impl Backend for BftHandle {
 }
 
 impl BftHandle {
-    /// Has the cluster order `request`, and resolves when this member has applied it.
+    /// Submits `request` for ordering, and resolves when this member has applied it.
     pub(crate) async fn order(
         &self,
         request: Request,
@@ -311,7 +315,7 @@ impl BftHandle {
         members
     }
 
-    /// The id that a change is about, and the members after it.
+    /// The id of the affected member, and the members after the change.
     async fn next_members(
         &self,
         change: MembersChange,
@@ -365,7 +369,7 @@ impl BftHandle {
         Ok((id, next))
     }
 
-    /// The member that waits at these URLs, by the key certificate that it shows there.
+    /// The joining member at these URLs, identified by the key certificate that it presents.
     async fn newcomer(&self, peer_urls: Vec<String>) -> Result<BftMember, ServerError> {
         let (url, shared) = (check_urls(&peer_urls)?.clone(), Arc::clone(&self.0));
         let ask = move || {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use quorate_bft::{BftCrypto, BftHash};
 use quorate_keys::signing::{SigningKey, VerifyingKey, sha256};
 
-/// Keeps the engine's signatures apart from all others of the same key.
+/// The context that separates the engine's signatures from all others of the same key.
 const CONTEXT: &str = "quorate/bft/engine/1";
 /// How many parsed keys are kept.
 const KEYS_KEPT: usize = 64;

@@ -38,7 +38,7 @@ impl Subsystem for BftKeySpace {
         );
     }
 
-    /// A change of the members needs the approval of a quorum, each of which has a whole copy.
+    /// A membership change needs the approval of a quorum, in which each member has a whole copy.
     fn check_member_loss(&self, _: u64) -> Result<(), UnsafeStep> {
         Ok(())
     }

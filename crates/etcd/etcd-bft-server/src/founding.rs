@@ -1,8 +1,8 @@
 //! How a member with an empty directory finds its genesis, the root of all later certificates.
 //!
-//! Every member hands a signed card to whoever asks at its peer port. Founders build the genesis
-//! from the certificates on all cards; the cluster's id is its hash, so founders that disagree
-//! never connect. A member that comes later takes the genesis on which f+1 cards agree.
+//! Every member answers an inquiry at its peer port with a signed hello. Founders build the genesis
+//! from the certificates in all hellos; the cluster's id is its hash, so founders that disagree
+//! never connect. A joining member takes the genesis on which f+1 hellos agree.
 
 use std::collections::BTreeMap;
 
@@ -18,10 +18,10 @@ use crate::{
     state::BftDirectory,
 };
 
-/// Begins a card and a stored origin, and names their version.
+/// The prefix of a hello and of a stored origin, with their version.
 const MAGIC: &[u8] = b"quorate-bft-1\n";
 const CARD_CONTEXT: &str = "quorate/bft/card/1";
-/// So many bytes of requests lead to a checkpoint.
+/// The bytes of requests that trigger a checkpoint.
 const CHECKPOINT_BYTES: u64 = 16 << 20;
 
 #[derive(Clone, PartialEq, Message)]
@@ -44,7 +44,7 @@ struct GenesisRecord {
     checkpoint_bytes: u64,
 }
 
-/// What a member says about itself.
+/// A member's certificate, id and genesis, as it announces them.
 #[derive(Clone, PartialEq, Message)]
 struct Card {
     #[prost(bytes = "bytes", tag = "1")]
@@ -88,7 +88,7 @@ impl Card {
     }
 }
 
-/// The claims of the certificate on a card, if this cluster's root has signed them.
+/// The claims of the certificate in a hello, if this cluster's root has signed them.
 pub(crate) fn claims_on(card: &[u8], keys: &MemberKeys) -> Result<KeyClaims> {
     Ok(Card::open(card, keys)?.1)
 }
@@ -130,10 +130,10 @@ impl BftOrigin {
         Self::new(record).map(Some)
     }
 
-    /// Makes `directory` this member's for good.
+    /// Binds `directory` to this member permanently.
     ///
     /// # Errors
-    /// Those of the disk.
+    /// The disk fails.
     pub fn store(&self, directory: &mut BftDirectory) -> Result<()> {
         directory.store_origin(&[MAGIC, &self.record.encode_to_vec()].concat())
     }
@@ -211,10 +211,10 @@ impl BftFounding {
         others.filter_map(|(name, (_, urls))| Some((name.clone(), urls.first()?.clone()))).collect()
     }
 
-    /// Takes the card that the member `name` has handed out.
+    /// Adds the hello that the member `name` sent.
     ///
     /// # Errors
-    /// Why the card does not count.
+    /// The hello is invalid, is another member's, or has other settings.
     pub fn take(&mut self, name: &str, card: &[u8]) -> Result<()> {
         let (card, claims) = Card::open(card, &self.keys)?;
         ensure!(claims.member == name, "its key certificate is for {:?}", claims.member);

@@ -14,11 +14,11 @@ use crate::{
     transfer::{Chunk, Download},
 };
 
-/// Takes `input` as a chunk of a snapshot, and as a block of requests, each behind its length in
-/// one byte. The block is applied at its origin and at another member.
+/// Reads `input` as a chunk of a snapshot, and as a block of requests, each prefixed with a
+/// one-byte length. The block is applied at its origin and at another member.
 ///
 /// # Errors
-/// It has stopped a member, made the two differ, or passed for a certified snapshot.
+/// The input stopped a member, made the two differ, or was accepted as a certified snapshot.
 pub fn bft_member(input: &[u8]) -> Result<()> {
     let (mut requests, mut rest) = (Vec::new(), input);
     while let Some((&len, tail)) = rest.split_first() {

@@ -1,7 +1,7 @@
 //! A member of a Byzantine-safe cluster: etcd's key space on the engine of `quorate-bft`.
 //!
-//! [`BftNode`] is one thread's loop. A round gives the engine all that has arrived, syncs the log
-//! once, sends the votes, applies the committed blocks and answers this member's clients.
+//! [`BftNode`] is one thread's loop. A round passes all received messages to the engine, syncs the
+//! log once, sends the votes, applies the committed blocks and answers this member's clients.
 //! [`BftHandle`] is the backend of `quorate-etcd-api`.
 //!
 //! Invariants:

@@ -1,6 +1,6 @@
 //! The engine's records, votes and blocks, as the entries of one group of the write-ahead log.
 //!
-//! An entry's term holds the height from which on a checkpoint makes the record obsolete.
+//! An entry's term holds the lowest height at which a checkpoint makes the record obsolete.
 
 use std::{collections::VecDeque, path::Path, sync::Arc};
 

@@ -1,11 +1,11 @@
-//! What the engine's member list says about a member, beside its id and key.
+//! A member's name and peer URLs in the engine's member list.
 
 use bytes::Bytes;
 use prost::Message;
 use quorate_bft::BftMember;
 use quorate_keys::signing::sha256;
 
-/// The fewest members, of which one may lie.
+/// The smallest cluster that tolerates one faulty member.
 pub(crate) const MEMBERS_MIN: usize = 4;
 
 /// The content of [`BftMember::info`].
@@ -29,7 +29,7 @@ impl Listing {
     }
 }
 
-/// How many of so many members may lie.
+/// The number of faulty members that a cluster of this size tolerates.
 pub(crate) fn faulty(members: usize) -> usize {
     members.saturating_sub(1) / 3
 }

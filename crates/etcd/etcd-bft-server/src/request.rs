@@ -1,7 +1,7 @@
-//! A request as it stands in a block: a kind, the number of its waiter, and a body.
+//! A request in a block: a kind, the number of its waiter, and a body.
 //!
-//! A lying member may have written it, so [`Request::decode`] accepts only what a client could
-//! have asked for, and depends on nothing but the bytes.
+//! A faulty member may have written it, so [`Request::decode`] accepts only what a client could
+//! have requested, and depends only on the bytes.
 
 use bytes::{Buf, BufMut, Bytes};
 use prost::Message;
@@ -30,7 +30,7 @@ pub(crate) const PASSWORD_HASH_BYTES_MAX: usize = 128;
 /// with keys of megabytes it would outgrow its limit, which stops a member, within the quota.
 pub(crate) const PUT_KEY_BYTES_MAX: usize = 32 << 10;
 
-/// What a member says about itself at each start.
+/// The client URLs and the quota that a member announces at each start.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Announcement {
     #[prost(string, repeated, tag = "1")]
@@ -39,14 +39,14 @@ pub(crate) struct Announcement {
     pub(crate) quota_bytes: u64,
 }
 
-/// What a member asks the cluster to order.
+/// An operation that a member submits for ordering.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Request {
     /// Changes nothing. Linearizable reads wait for it.
     Barrier,
     /// An encoded [`Command`].
     Command(Bytes),
-    /// Restarts the time of these leases.
+    /// Renews these leases.
     Renew(Vec<i64>),
     Announce(Announcement),
 }
@@ -66,7 +66,7 @@ impl Request {
         out.into()
     }
 
-    /// What it takes of its origin's operations in a block.
+    /// The operations that it counts against its origin's allowance in a block.
     pub(crate) fn operations(&self) -> usize {
         match self {
             Self::Barrier | Self::Announce(_) => 1,
@@ -75,7 +75,7 @@ impl Request {
         }
     }
 
-    /// The waiter's number, and the request if it is one. A command is not looked into.
+    /// The waiter's number, and the request if it is valid. A command is not decoded.
     pub(crate) fn decode(mut bytes: Bytes) -> (u64, Option<Self>) {
         let (Ok(kind), Ok(waiter)) = (bytes.try_get_u8(), bytes.try_get_u64()) else {
             return (0, None);
@@ -99,7 +99,7 @@ impl Request {
     }
 }
 
-/// What the state machine must know of a command before it applies it.
+/// The properties of a command that the state machine needs before it applies it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Traits {
     /// It can make the state larger.

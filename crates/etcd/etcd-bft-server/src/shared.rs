@@ -1,4 +1,5 @@
-//! What the loop shares with the threads of clients and peers: its inbox, and what it publishes.
+//! The state that the loop shares with the threads of clients and peers: its inbox and its
+//! published status.
 
 use std::{
     collections::BTreeMap,
@@ -32,27 +33,27 @@ use crate::{
     state::{Outcome, announcements},
 };
 
-/// How much of one peer's messages may wait for the loop, in bytes.
+/// The most bytes of one peer's messages that may wait for the loop.
 pub(crate) const PEER_INBOX_BYTES_MAX: usize = 32 << 20;
-/// Each message counts as at least so many bytes.
+/// The least that a message is charged, in bytes.
 const MESSAGE_BYTES_MIN: usize = 16 << 10;
 /// The longest question or answer of the console. Parsed JSON can take ninety times as much.
 pub(crate) const CONSOLE_MESSAGE_BYTES_MAX: usize = 1 << 20;
 /// How many of this member's requests may wait to be committed.
 pub(crate) const WAITERS_MAX: usize = 65_536;
 
-/// What a message between members is.
+/// The kind of a message between members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BftChannel {
-    /// The engine's.
+    /// A message of the engine.
     Engine = 1,
     /// A request for a chunk of a snapshot.
     Fetch,
-    /// Such a chunk.
+    /// A chunk of a snapshot.
     Chunk,
     /// A question of the console.
     Question,
-    /// The answer to one.
+    /// The answer to a question.
     Answer,
 }
 
@@ -64,13 +65,13 @@ impl BftChannel {
     }
 }
 
-/// How much of its peer's room in the inbox a message takes.
+/// The bytes that a message is charged against its peer's share of the inbox.
 fn charge(channel: BftChannel, bytes: usize) -> usize {
     let half = PEER_INBOX_BYTES_MAX / 2;
     match channel {
         // A request for a chunk costs as much as its answer.
         BftChannel::Fetch => bytes.max(half),
-        // One row, a role with all its permissions, can be larger than the whole room.
+        // One row, a role with all its permissions, can be larger than the whole share.
         BftChannel::Chunk => bytes.clamp(MESSAGE_BYTES_MIN, half),
         BftChannel::Engine | BftChannel::Question | BftChannel::Answer => {
             bytes.max(MESSAGE_BYTES_MIN)
@@ -78,15 +79,15 @@ fn charge(channel: BftChannel, bytes: usize) -> usize {
     }
 }
 
-/// The way to the other members.
+/// The transport to the other members.
 pub trait BftPeers: Debug + Send + Sync {
     /// Sends a message, or drops it. Never waits.
     fn send(&self, to: u64, channel: BftChannel, body: Bytes);
 
-    /// These are the peers from now on, each with its peer URL.
+    /// Replaces the set of peers, each with its peer URL.
     fn meet(&self, peers: &BTreeMap<u64, String>);
 
-    /// These are the members' certified names, to which their TLS certificates are held.
+    /// Sets the members' certified names, which their TLS certificates must match.
     fn learn_names(&self, _: &BTreeMap<u64, String>) {}
 
     /// Fetches the card of the member at a peer URL. It may wait for some seconds.
@@ -95,7 +96,7 @@ pub trait BftPeers: Debug + Send + Sync {
 
 pub(crate) type Answerer = oneshot::Sender<Result<Outcome, ServerError>>;
 
-/// A request of this member, and who waits for it.
+/// A request of this member, and the channel for its answer.
 #[derive(Debug)]
 pub(crate) struct Submission {
     pub(crate) request: Request,
@@ -106,11 +107,12 @@ pub(crate) struct Submission {
 /// The sender, the channel and the body.
 pub(crate) type PeerMessage = (u64, BftChannel, Bytes);
 
-/// What waits for the next round.
+/// The inputs of the next round.
 #[derive(Debug, Default)]
 pub(crate) struct Inbox {
     pub(crate) messages: Vec<PeerMessage>,
-    /// Of those, and of the ones that the loop has taken and not yet dealt with.
+    /// The bytes charged to each peer, including messages that the loop has taken and not yet
+    /// processed.
     bytes_of_peer: BTreeMap<u64, usize>,
     pub(crate) submissions: Vec<Submission>,
     pub(crate) approval: Option<(Vec<BftMember>, Answerer)>,
@@ -123,13 +125,14 @@ impl Inbox {
         self.messages.is_empty() && !has_own && !self.stops
     }
 
-    /// Takes all that waits. The messages keep their room until [`Self::put_back`].
+    /// Takes all inputs. The messages stay charged until [`Self::put_back`].
     pub(crate) fn take(&mut self) -> Self {
         let bytes_of_peer = std::mem::take(&mut self.bytes_of_peer);
         std::mem::replace(self, Self { bytes_of_peer, ..Self::default() })
     }
 
-    /// Puts the taken messages that are `left` before the newer ones, and frees the others' room.
+    /// Requeues the unprocessed messages before the newer ones, and releases the charge of the
+    /// others.
     pub(crate) fn put_back(&mut self, mut left: Vec<PeerMessage>) {
         left.append(&mut self.messages);
         self.bytes_of_peer.clear();
@@ -140,12 +143,12 @@ impl Inbox {
     }
 }
 
-/// How consensus stands at this member.
+/// The status of consensus at this member.
 #[derive(Clone, Debug, Default)]
 pub struct BftReport {
     /// The number of changes of the members so far.
     pub epoch: u64,
-    /// It rises when the leader is replaced.
+    /// The view number, which rises when the leader is replaced.
     pub view: u64,
     /// The leader of the view.
     pub leader: u64,
@@ -159,7 +162,7 @@ pub struct BftReport {
     pub refusals: BTreeMap<(u64, &'static str), u64>,
 }
 
-/// What the loop publishes after each round.
+/// The status that the loop publishes after each round.
 #[derive(Debug)]
 pub(crate) struct Published {
     /// With the engine's refusals only.
@@ -187,7 +190,7 @@ pub(crate) struct Shared {
     pub(crate) watches: Arc<Watches>,
     pub(crate) views: Arc<OpenViews>,
     pub(crate) published: Mutex<Published>,
-    /// What clients see as the term. It rises with each view and epoch.
+    /// The term reported to clients. It rises with each view and epoch.
     pub(crate) term: AtomicU64,
     /// Whether a request of this process has been committed.
     pub(crate) is_ready: watch::Sender<bool>,
@@ -249,7 +252,7 @@ impl BftHandle {
         *self.0.refusals.lock().entry((peer, kind)).or_default() += 1;
     }
 
-    /// How consensus stands.
+    /// The status of consensus.
     pub fn report(&self) -> BftReport {
         let mut report = self.0.published.lock().report.clone();
         for (key, count) in &*self.0.refusals.lock() {
@@ -267,7 +270,8 @@ impl BftHandle {
         self.0.origin.card(&self.0.keys, started)
     }
 
-    /// Asks to raise or clear an alarm. The answer, whether that was applied, needs no runtime.
+    /// Proposes to raise or clear an alarm. The future tells whether that was applied, and needs no
+    /// runtime.
     pub fn propose_alarm(
         &self,
         alarm: quorate_etcd_proto::etcdserverpb::AlarmRequest,

@@ -1,7 +1,7 @@
 //! Snapshots between members. The receiver pulls one chunk at a time.
 //!
-//! The first chunk brings the checkpoint's certificate, which fixes the size and the digest. So a
-//! lying sender can waste one download of that size, at a least rate: see [`Senders`].
+//! The first chunk carries the checkpoint's certificate, which fixes the size and the digest. So a
+//! faulty sender can waste one download of that size, at a minimum rate: see [`Senders`].
 
 use std::{
     collections::BTreeMap,
@@ -18,32 +18,33 @@ use quorate_lsm::{IngestFiles, IngestWriter};
 
 use crate::state::{Certified, StateDigest, tables};
 
-/// Every chunk but the last has at least so many bytes of keys and values.
+/// The least bytes of keys and values in every chunk but the last.
 pub(crate) const CHUNK_BYTES: usize = 1 << 20;
 /// How long either side waits for the other's next message.
 const CHUNK_WAIT: Duration = Duration::from_secs(10);
 
-/// The least rate of a download, in bytes a second, until several senders have missed it.
+/// The minimum rate of a download, in bytes a second, until several senders have missed it.
 const RATE_FIRST: u64 = 8 << 20;
 
-/// Keeps lying senders from holding a download, or from getting every turn.
+/// Keeps faulty senders from stalling a download, or from getting every turn.
 #[derive(Debug, Default)]
 pub(crate) struct Senders {
     pub(crate) too_slow: usize,
-    /// Those that have begun a download, and whether each was passed over since the last began.
+    /// The senders that have begun a download, and whether each was skipped since the last one
+    /// began.
     tried: BTreeMap<u64, bool>,
 }
 
 impl Senders {
-    /// Whether a download that has brought `bytes` in the time `taken` is given up. The least rate
-    /// halves when f+1 senders were too slow, for one of them is honest.
+    /// Whether to abandon a download that has received `bytes` in the time `taken`. The minimum
+    /// rate halves when f+1 senders were too slow, since one of them is honest.
     pub(crate) fn is_slow(&self, bytes: u64, taken: Duration, liars: usize) -> bool {
         let rate = RATE_FIRST >> (self.too_slow / (liars + 1)).min(16);
         taken > CHUNK_WAIT + Duration::from_secs(bytes / rate)
     }
 
-    /// The engine names the members in a circle, also during a download, so a liar could end its
-    /// own just before its turn. It gets another only after a whole circle without a download.
+    /// The engine picks senders round-robin, also during a download, so a faulty one could end its
+    /// own just before its turn. It gets another only after a whole cycle without a download.
     pub(crate) fn may_ask(&mut self, member: u64) -> bool {
         let Some(was_passed) = self.tried.get_mut(&member) else { return true };
         if std::mem::replace(was_passed, true) {
@@ -69,7 +70,7 @@ pub(crate) struct Row {
     pub(crate) value: Bytes,
 }
 
-/// Asks for the chunk behind the key of `after`; without one, for the newest checkpoint.
+/// Requests the chunk after the key of `after`; without one, the newest checkpoint.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Fetch {
     #[prost(message, optional, tag = "1")]
@@ -131,13 +132,13 @@ impl Uploads {
         Ok(Some(chunk))
     }
 
-    /// Lets go of the checkpoints that are no longer asked for.
+    /// Releases the checkpoints that are no longer requested.
     pub(crate) fn expire(&mut self) {
         self.0.retain(|_, (_, asked)| asked.elapsed() < CHUNK_WAIT);
     }
 }
 
-/// A snapshot on its way into table files, which are removed if it is dropped.
+/// A snapshot being written to table files, which are removed if it is dropped.
 #[derive(Debug)]
 pub(crate) struct Download {
     pub(crate) height: u64,
@@ -174,7 +175,7 @@ impl Download {
     /// Takes a chunk, and returns the request for the next.
     ///
     /// # Errors
-    /// The sender lies, or the files cannot be written. The download is of no use then.
+    /// The chunk is invalid, or the files cannot be written. The download must be abandoned.
     pub(crate) fn take(&mut self, chunk: &Chunk) -> Result<Fetch> {
         let (mut rows, before) = (chunk.rows.clone(), self.digest.bytes());
         while !rows.is_empty() {

@@ -1,6 +1,6 @@
-//! The error that ends the program, and the exit code that it stands for.
+//! The error that ends the program, and its exit code.
 
-/// Why the program ends without success.
+/// The cause of an unsuccessful exit.
 #[derive(Debug)]
 pub enum CliError {
     /// Wrong usage: exit code 2.

@@ -1,7 +1,8 @@
-//! The kinds of errors that operators meet: each has a code, a line on what to do, and a page.
+//! The kinds of errors that operators meet: each has a code, one line of advice, and a page.
 //!
-//! They are told apart by their words, as etcd's clients do it (`docs/decisions/0032-error-codes-are-found-by-their-words.md`). A code
-//! only adds advice: nothing is decided by it.
+//! They are recognized by their text, as etcd's clients do
+//! (`docs/decisions/0032-error-codes-are-found-by-their-words.md`). A code only adds advice, and
+//! never affects control flow.
 
 /// One kind of error.
 #[derive(Debug)]
@@ -17,7 +18,7 @@ pub struct ErrorCode {
 }
 
 impl ErrorCode {
-    /// The first that fits the whole `text` of an error.
+    /// The first code that matches the whole `text` of an error.
     pub fn of(text: &str) -> Option<&'static Self> {
         CODES.iter().find(|code| code.signs.iter().any(|sign| text.contains(sign)))
     }

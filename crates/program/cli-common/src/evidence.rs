@@ -6,7 +6,7 @@ use quorate_keys::signing::{KeyCertificate, KeyClaims, KeyRevocation, MemberKeys
 /// The name of a member's journal of statements, beside its log.
 pub const JOURNAL_FILE: &str = "statements";
 
-/// Keeps these signatures apart from all others of the same key.
+/// The context that separates these signatures from all others of the same key.
 const CONTEXT: &str = "quorate/accountable/statement/1";
 
 /// Signs with a member's key.

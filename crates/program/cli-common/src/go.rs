@@ -71,7 +71,7 @@ fn fraction(value: u128, divisor: u128) -> String {
     format!("{whole}.{}", rest.trim_end_matches('0'))
 }
 
-/// A size for people, in powers of a thousand: `25 kB`, `2.1 GB`.
+/// A human-readable size, in powers of 1,000: `25 kB`, `2.1 GB`.
 pub fn size(bytes: u64) -> String {
     const UNITS: [&str; 6] = ["kB", "MB", "GB", "TB", "PB", "EB"];
     if bytes < 1000 {

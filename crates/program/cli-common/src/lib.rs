@@ -1,4 +1,5 @@
-//! What the server process (`quorate-daemon`) and the command-line tools (`quorate-ctl`) share.
+//! The code that the server process (`quorate-daemon`) and the command-line tools (`quorate-ctl`)
+//! share.
 //!
 //! Those two crates do not depend on each other, so they compile in parallel. Code belongs here
 //! only if both need it, and gRPC clients and command grammars stay out: both wait for this crate.

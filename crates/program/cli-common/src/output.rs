@@ -1,4 +1,4 @@
-//! Printing for people and programs. A reader that has gone away is no reason to panic.
+//! Output for people and programs. A closed pipe never causes a panic.
 
 use std::{
     fmt,
@@ -13,25 +13,25 @@ use crate::{
 /// Writes one line to standard output.
 ///
 /// # Errors
-/// What the system says; when the reader is gone, [`io::ErrorKind::BrokenPipe`].
+/// The write fails; with [`io::ErrorKind::BrokenPipe`] if the reader has closed the pipe.
 pub fn line(text: impl fmt::Display) -> io::Result<()> {
     let mut out = io::stdout().lock();
     writeln!(out, "{text}")?;
     out.flush()
 }
 
-/// With commas between, as flags take lists.
+/// Joins items with commas, as flags take lists.
 pub fn listed(items: impl IntoIterator<Item = impl fmt::Display>) -> String {
     items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(",")
 }
 
-/// Says why the program fails, and what to do about it.
+/// Prints the error, and advice for it.
 pub fn error(text: &str) {
     complain(format_args!("{} {text}", paint(Screen::of(&io::stderr()), BAD, "Error:")));
     advise(text);
 }
 
-/// Says what to do about the error with this `text`, if that is known.
+/// Prints the advice for the error with this `text`, if it has a code.
 pub fn advise(text: &str) {
     if let Some(code) = ErrorCode::of(text).filter(|_| !terminal::stands_in_for_etcd()) {
         let label = paint(Screen::of(&io::stderr()), GOOD, format_args!("help[{}]:", code.name));
@@ -39,10 +39,10 @@ pub fn advise(text: &str) {
     }
 }
 
-/// Writes one line to standard error, if anybody listens there. Private keys are hidden: a message
-/// may quote one that was typed in place of a file's name.
+/// Writes one line to standard error, and ignores a failure. Private keys are hidden: a message may
+/// quote one that was typed in place of a file's name.
 pub fn complain(text: impl fmt::Display) {
     let text = text.to_string();
-    // There is nowhere left to say that nobody listens.
+    // A failure to write to standard error cannot be reported.
     let _ = writeln!(io::stderr().lock(), "{}", quorate_text::hide_private_keys(&text));
 }

@@ -1,21 +1,22 @@
-//! Whether a person is looking, and at how wide a window.
+//! Detects an interactive terminal and its width.
 //!
-//! Under the names of etcd's programs nobody is: scripts and etcd's own tests run those on terminals, and match what they print.
+//! Under the names of etcd's programs no terminal is detected: scripts and etcd's own tests run
+//! those on terminals, and match their output.
 
 use std::{env, fmt::Display, io::IsTerminal, os::fd::AsRawFd, path::PathBuf};
 
 use anstyle::{AnsiColor, Style};
 use unicode_width::UnicodeWidthStr;
 
-/// What went wrong.
+/// The style of errors.
 pub const BAD: Style = AnsiColor::Red.on_default().bold();
-/// What is as it should be.
+/// The style of success.
 pub const GOOD: Style = AnsiColor::Green.on_default();
 
 /// The width of a terminal that does not know its own, such as a serial line.
 const COLUMNS_DEFAULT: u16 = 80;
 
-/// A terminal that a person looks at.
+/// An interactive terminal.
 #[derive(Clone, Copy, Debug)]
 pub struct Screen {
     /// The width of its window.
@@ -25,7 +26,7 @@ pub struct Screen {
 }
 
 impl Screen {
-    /// The one behind `stream` as it is now, if there is one.
+    /// The terminal behind `stream` with its current width, if there is one.
     pub fn of(stream: &(impl IsTerminal + AsRawFd)) -> Option<Self> {
         let is_dumb = env::var_os("TERM").is_some_and(|kind| kind == "dumb");
         if !stream.is_terminal() || is_dumb || stands_in_for_etcd() {
@@ -46,7 +47,7 @@ pub fn paint(screen: Option<Screen>, style: Style, text: impl Display) -> String
     format!("{style}{text}{style:#}")
 }
 
-/// `text` in lines of at most so many `columns`, broken at spaces where it has them.
+/// Wraps `text` to `columns`, at spaces where possible.
 pub fn wrap(text: &str, columns: usize) -> Vec<String> {
     let (mut lines, mut line) = (Vec::new(), String::new());
     for character in text.chars() {

@@ -1,14 +1,14 @@
-//! Reading a topology file, which `demo` and `ctl place` share.
+//! Reads a topology file, for `demo` and `ctl place`.
 
 use std::{fs::File, io::Read, path::Path};
 
 use anyhow::Context;
 use quorate_advice::locality::{TOPOLOGY_BYTES_MAX, Topology};
 
-/// Reads and checks it.
+/// Reads and checks the file.
 ///
 /// # Errors
-/// They name the file, and the line if it could be read.
+/// The file is unreadable or invalid. The error names it, and the line if it could be read.
 pub fn read(path: &Path) -> anyhow::Result<Topology> {
     let (mut bytes, name) = (Vec::new(), || format!("topology {}", path.display()));
     let file = File::open(path).with_context(name)?;

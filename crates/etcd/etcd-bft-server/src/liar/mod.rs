@@ -1,8 +1,8 @@
 //! A member that lies to real ones, for tests. Shipped builds lack it.
 //!
-//! It is an honest member whose messages pass through [`BftLiar`]. Each is followed by a damaged or
-//! replayed one, a leader's block reaches some members as another block, and each vote brings a
-//! signed batch of the `requests` that cost the others most.
+//! It is an honest member whose messages pass through [`BftLiar`]. Each is followed by a corrupt or
+//! replayed one, some members receive a conflicting block from the leader, and each vote brings a
+//! signed batch of the most expensive `requests`.
 
 mod requests;
 
@@ -26,7 +26,7 @@ use crate::{
     shared::{BftChannel, BftHandle, BftPeers, Shared},
 };
 
-/// One of so many blocks is proposed in two forms.
+/// One in this many blocks is proposed in two forms.
 const EQUIVOCATION_ROUNDS: u64 = 16;
 
 #[derive(Debug)]
@@ -40,7 +40,7 @@ struct Progress {
     kept: Bytes,
 }
 
-/// Stands between a member and its peers.
+/// A proxy between a member and its peers.
 #[derive(Debug)]
 pub struct BftLiar {
     peers: Arc<dyn BftPeers>,
@@ -61,7 +61,7 @@ impl BftLiar {
         self.member.get_or_init(|| Arc::downgrade(&member.0));
     }
 
-    /// Returns what `to` gets in the place of `body`, if that differs.
+    /// Returns the message that `to` gets in place of `body`, if it differs.
     fn lie(&self, member: &Arc<Shared>, to: u64, body: &Bytes) -> Option<Bytes> {
         let (genesis, me) = (&member.origin.genesis, member.origin.member_id());
         let signer = BftSigner::new(genesis, MemberCrypto::new(&member.keys.key)).ok()?;
@@ -94,7 +94,7 @@ impl BftLiar {
         Some(BftMessage::Proposal { proposal }.encode(genesis.cluster))
     }
 
-    /// A message that is made from `body`, on any channel.
+    /// A message derived from `body`, on any channel.
     fn noise(&self, channel: BftChannel, body: &Bytes) -> (BftChannel, Bytes) {
         let mut progress = self.progress.lock();
         let [kind, value, ..] = progress.random.draw().to_le_bytes();

@@ -11,7 +11,7 @@ use quorate_etcd_proto::etcdserverpb::{
 
 use crate::request::Request;
 
-/// After so many batches they repeat.
+/// The number of batches after which they repeat.
 pub(crate) const HOSTILE_KINDS: u64 = 12;
 
 const LARGE_KEY: &str = "liar/large";

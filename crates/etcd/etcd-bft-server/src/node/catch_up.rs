@@ -29,7 +29,7 @@ impl CatchUp {
         self.download.is_some()
     }
 
-    /// In a cluster that tolerates so many `liars`.
+    /// Expires idle uploads and a slow download. The cluster tolerates `liars` faulty members.
     pub(super) fn tick(&mut self, liars: usize) {
         self.uploads.expire();
         let is_slow = |it: &mut Download| {
@@ -38,7 +38,7 @@ impl CatchUp {
         };
         if self.download.take_if(is_slow).is_some() {
             let peer = format!("{:x}", self.source.take().unwrap_or_default());
-            tracing::warn!(peer, "a snapshot comes too slowly; another member will be asked");
+            tracing::warn!(peer, "a snapshot download is too slow; trying another member");
             self.senders.too_slow += 1;
         }
     }
@@ -80,7 +80,7 @@ impl BftNode {
             Ok(Some((download.height, download.anchor.clone(), download.finish()?)))
         });
         let (height, anchor, (digest, files)) = match checked {
-            // Blocks may have come meanwhile.
+            // Blocks may have arrived meanwhile.
             Ok(Some(whole)) if whole.0 > self.engine.status().height => whole,
             Ok(_) => return Ok(()),
             Err(error) => {

@@ -1,8 +1,9 @@
 //! The loop that drives the engine.
 //!
-//! The order within a round: messages that need no sync leave, the log is synced once, the votes
-//! leave, blocks are applied, the new state becomes visible, watches are told, and then clients are
-//! answered. `catch_up` fetches and serves snapshots; `waiters` holds this member's requests.
+//! The order within a round: messages that need no sync are sent, the log is synced once, the votes
+//! are sent, blocks are applied, the new state becomes visible, watches are notified, and then
+//! clients are answered. `catch_up` fetches and serves snapshots; `waiters` holds this member's
+//! requests.
 
 mod catch_up;
 mod waiters;
@@ -49,16 +50,16 @@ use crate::{
 };
 
 const TICK: Duration = Duration::from_millis(50);
-/// When one peer's messages have taken so long in a round, its others wait for the next.
+/// The time that one peer's messages may take in a round; the rest wait for the next.
 const PEER_SLICE: Duration = Duration::from_millis(10);
-/// A removed member keeps serving blocks for so long, since others may lack the last ones.
+/// How long a removed member keeps serving blocks, since others may lack the last ones.
 const FAREWELL: Duration = Duration::from_secs(2);
-/// So many of the clients' streams keep their views across checkpoints.
+/// The most client streams that keep their views across checkpoints.
 const STREAMS_SPARED: usize = 8;
-/// The room in a request beside a client's command.
+/// The bytes that a request needs beside a client's command.
 const REQUEST_OVERHEAD_BYTES: usize = 64 << 10;
 
-/// Why the loop has ended.
+/// The reason that the loop ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BftStop {
     /// By [`BftHandle::stop`].
@@ -245,7 +246,8 @@ impl BftNode {
         self.settle()
     }
 
-    /// Takes them in order, but no peer holds up the others' by more than a slice and a message.
+    /// Processes messages in order. No peer delays the others by more than one time slice and one
+    /// message.
     fn take_messages(&mut self, messages: Vec<PeerMessage>) -> Result<()> {
         let (mut took, mut left) = (BTreeMap::<u64, Duration>::new(), Vec::new());
         for (from, channel, bytes) in messages {
@@ -290,7 +292,7 @@ impl BftNode {
                 shared.reader.store(Arc::new(self.machine.reader()?));
                 self.log.cut(written.height)?;
                 if written.height > self.certified.height {
-                    // A client's old view keeps the batches that were in memory at its time.
+                    // A client's old view pins the batches that were in memory when it was opened.
                     let streams = shared.views.take_back_older_half(STREAMS_SPARED);
                     shared.metrics.views_taken_back.add(streams as u64);
                 }
@@ -398,7 +400,7 @@ impl BftNode {
     fn change_members(&mut self, epoch: u64, members: Vec<BftMember>) {
         let shared = &self.handle.0;
         let is_member = members.iter().any(|member| member.id == shared.origin.member_id());
-        // The members before may still need this epoch's first certificate.
+        // The previous members may still need this epoch's first certificate.
         let listed = self.members.iter().chain(&members);
         let url = |it: &BftMember| Some((it.id, Listing::of(it).peer_urls.into_iter().next()?));
         let mut peers: BTreeMap<_, _> = listed.filter_map(url).collect();
@@ -407,7 +409,12 @@ impl BftNode {
         }
         shared.peers.learn_names(&members.iter().map(|it| (it.id, Listing::of(it).name)).collect());
         shared.peers.meet(&peers);
-        tracing::info!(epoch, members = members.len(), is_member, "the members are known");
+        tracing::info!(
+            epoch,
+            members = members.len(),
+            is_member,
+            "loaded the members of the epoch"
+        );
         self.was_member |= is_member;
         self.removed_at = (self.was_member && !is_member).then(Instant::now);
         shared.published.lock().members.clone_from(&members);
@@ -476,8 +483,8 @@ fn start_engine(
     let (crypto, anchor) = (MemberCrypto::new(&shared.keys.key), certified.anchor.clone());
     let engine = BftEngine::start(config, crypto, anchor, log.records()?, now(shared), effects)
         .context("start the engine")?;
-    // The record counts this start. If a crash lost it, the next start would number its batches
-    // alike, and answer its clients with the outcomes of this one's requests.
+    // The record counts this start. If a crash lost it, the next start would reuse its batch
+    // numbers, and answer its clients with the outcomes of this start's requests.
     for effect in effects.extract_if(.., |effect| matches!(effect, BftEffect::Persist { .. })) {
         if let BftEffect::Persist { height, record } = effect {
             log.push(height, record)?;

@@ -1,7 +1,7 @@
 //! This member's requests, from their submission until their block is applied.
 //!
-//! A request is held back while those under way would fill a block's allowance of operations. One
-//! that a block defers is sent again at a later tick, for as long as its client waits.
+//! A request is held back while those in flight would fill a block's allowance of operations. A
+//! request that a block defers is sent again at a later tick, for as long as its client waits.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -14,10 +14,10 @@ use crate::{
     state::{BLOCK_OPERATIONS_MAX, Outcome},
 };
 
-/// Who waits for one request.
+/// The clients that wait for one request.
 #[derive(Debug)]
 enum Clients {
-    /// It keeps its room at the front door until it is answered.
+    /// The request holds its admission permit until it is answered.
     One(Answerer, Option<Admitted>),
     /// The reads of one round share a barrier. A request of the member itself has none.
     Reads(Vec<Answerer>),
@@ -49,7 +49,7 @@ impl Waiting {
 #[derive(Debug, Default)]
 pub(super) struct Waiters {
     last_number: u64,
-    /// Not with the engine yet, in the order of their sending.
+    /// Requests that the engine does not have yet, in sending order.
     held: VecDeque<(u64, Waiting)>,
     deferred: BTreeMap<u64, Waiting>,
     /// Those in `held` and `sent` that were deferred before.
@@ -100,7 +100,7 @@ impl Waiters {
         self.last_number
     }
 
-    /// Whether [`Self::release`] has anything to do.
+    /// Whether [`Self::release`] would return a request.
     pub(super) fn can_release(&self) -> bool {
         !self.held.is_empty() && self.operations < BLOCK_OPERATIONS_MAX
     }
@@ -123,8 +123,8 @@ impl Waiters {
         requests
     }
 
-    /// Puts the oldest deferred requests before those that are held. One group of half an
-    /// allowance goes at a time, or they would keep all others waiting while this member owes work.
+    /// Puts the oldest deferred requests before the held ones. Only half an allowance goes at a
+    /// time, or they would block all others while this member owes work.
     pub(super) fn retry(&mut self) {
         for (_, waiting) in self.deferred.extract_if(.., |_, waiting| waiting.is_given_up()) {
             self.count -= waiting.clients();
@@ -145,7 +145,7 @@ impl Waiters {
         }
     }
 
-    /// How much may be read for the reply to this request.
+    /// The most bytes that may be read for the reply to this request.
     pub(super) fn reply_room(&self, number: u64) -> usize {
         match self.sent.get(&number).map(|waiting| &waiting.clients) {
             Some(Clients::One(_, Some(admitted))) => admitted.reply_bytes_max(),
@@ -174,7 +174,7 @@ impl Waiters {
         }
     }
 
-    /// Gives up all requests. Their outcome is unknown, which their clients hear as a timeout.
+    /// Abandons all requests. Their outcome is unknown, so their clients get a timeout.
     pub(super) fn abandon(&mut self) {
         *self = Self { last_number: self.last_number, ..Self::default() };
     }

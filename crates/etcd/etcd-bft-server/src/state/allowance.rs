@@ -1,28 +1,29 @@
-//! How much of all members' time and memory the requests of one member may take.
+//! Bounds the time and memory that one member's requests take on all members.
 //!
-//! A lying member skips the limits of its own front door. So each origin has an allowance in the
+//! A faulty member can skip its own admission limits. So each origin has an allowance in the
 //! replicated state: operations in a block, steps of work in agreed time, and bytes that it writes
-//! without sending them. Work is paid after it is done, so a large request is never starved by
-//! small ones.
+//! without sending them. Work is charged after it is done, so small requests never starve a large
+//! one.
 
 use std::collections::BTreeMap;
 
 use anyhow::Result;
 use bytes::{Buf, BufMut};
 
-/// The most operations in a request. After so many of one origin, a block defers its others.
+/// The most operations in a request. After this many of one origin, a block defers its other
+/// requests.
 pub(crate) const BLOCK_OPERATIONS_MAX: usize = 8_192;
 /// The most steps of one command beside its largest deletion; about a second.
 pub(crate) const COMMAND_STEPS_MAX: u64 = 1 << 21;
 /// The most bytes that one origin's puts with `ignore_value` write between two checkpoints. They
-/// stay in memory until the next, and do not bring it nearer.
+/// stay in memory until the next checkpoint, and do not count towards triggering it.
 pub(crate) const CHECKPOINT_KEPT_BYTES_MAX: u64 = 64 << 20;
 /// The steps that f origins together earn in a millisecond; about a fifth of a core.
 const STEPS_PER_MS: u64 = 400;
-/// An origin's work waits while it owes more steps than these.
+/// An origin's requests are deferred while it owes more than this many steps.
 const CREDIT_STEPS: u64 = 1 << 19;
 
-/// What each origin has used.
+/// Each origin's use of its allowance.
 #[derive(Debug, Default)]
 pub(super) struct Allowances {
     /// The lease clock, in steps.
@@ -45,7 +46,7 @@ impl Allowances {
         Ok(allowances)
     }
 
-    /// Appends what outlasts a checkpoint, and forgets the rest.
+    /// Appends the debts that outlast a checkpoint, and resets the rest.
     pub(super) fn checkpoint(&mut self, out: &mut Vec<u8>) {
         self.kept_bytes.clear();
         for (origin, paid_at) in &self.paid_at {
@@ -77,12 +78,12 @@ impl Allowances {
         self.paid_at.get(&origin).is_none_or(|paid_at| *paid_at <= self.now + CREDIT_STEPS)
     }
 
-    /// In a cluster where so many `liars` may work at once.
+    /// Charges the steps, in a cluster where `liars` faulty members may work at once.
     pub(super) fn use_steps(&mut self, origin: u64, steps: u64, liars: usize) {
         *self.paid_at.entry(origin).or_insert(self.now) += steps * liars.max(1) as u64;
     }
 
-    /// Takes the bytes, unless they are too many.
+    /// Charges the bytes, unless they exceed the allowance.
     pub(super) fn keep(&mut self, origin: u64, bytes: u64) -> bool {
         let kept = self.kept_bytes.entry(origin).or_default();
         let fits = *kept + bytes <= CHECKPOINT_KEPT_BYTES_MAX;

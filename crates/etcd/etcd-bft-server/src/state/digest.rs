@@ -43,7 +43,7 @@ impl StateDigest {
         self.bytes
     }
 
-    /// What members sign.
+    /// The hash and size that members sign.
     pub(crate) fn state(&self) -> BftState {
         BftState { hash: sha256(&[&self.encode()]), bytes: self.bytes }
     }

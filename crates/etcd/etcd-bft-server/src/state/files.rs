@@ -19,7 +19,7 @@ use quorate_vfs::Vfs;
 
 use super::{StateDigest, tables};
 
-/// What is this member's own, and in no snapshot.
+/// The table of this member's local data, which no snapshot contains.
 const LOCAL: Table = Table("bft_local");
 const ORIGIN_KEY: &[u8] = b"origin";
 const ANCHOR_KEY: &[u8] = b"anchor";
@@ -124,7 +124,7 @@ impl StateFiles {
     pub(crate) fn start(directory: BftDirectory) -> Result<(Self, Certified)> {
         let certified = Certified::read(&directory.lsm).context("read the state")?;
         let lsm = Arc::new(Mutex::new(directory.lsm));
-        // A disk that is two checkpoints behind holds up the member.
+        // A disk that is two checkpoints behind blocks the member.
         let ((jobs, waiting), (done, written)) = (mpsc::sync_channel(1), mpsc::channel());
         let own = Arc::clone(&lsm);
         let work = move || {
@@ -154,7 +154,7 @@ impl StateFiles {
         }
     }
 
-    /// Takes the pairs of a snapshot.
+    /// Begins to ingest the pairs of a snapshot.
     pub(crate) fn ingest_writer(&self) -> IngestWriter {
         self.lsm.lock().ingest_writer()
     }

@@ -13,7 +13,8 @@ use quorate_etcd_kv::INSERT_ONLY_TABLES;
 
 use super::StateDigest;
 
-/// The open batch is copied when values of so many bytes, and half of it, were written over.
+/// The open batch is copied when this many bytes of values, and half of the batch, were
+/// overwritten.
 const REPLACED_BYTES: usize = 16 << 20;
 
 /// The changes up to a checkpoint, from the one before.
@@ -31,10 +32,10 @@ struct Stack {
     /// The files and the frozen batches.
     below: Arc<dyn View>,
     open: Batch,
-    /// At least the bytes in `open` that were written over. A batch keeps large ones, and a short
+    /// An upper bound of the overwritten bytes in `open`. A batch keeps large values, and a short
     /// request can rewrite a role of megabytes.
     replaced_bytes: usize,
-    /// Everything.
+    /// The view of all layers.
     top: Arc<dyn View>,
     digest: StateDigest,
 }
@@ -44,7 +45,7 @@ struct Stack {
 pub(crate) struct Layers(Arc<Mutex<Stack>>);
 
 impl Layers {
-    /// Over files that have this digest.
+    /// Empty layers over files that have this digest.
     pub(crate) fn new(files: Arc<dyn View>, digest: StateDigest) -> Self {
         let (below, frozen, open) = (Arc::clone(&files), VecDeque::new(), Batch::new());
         let stack = Stack { frozen, below, open, replaced_bytes: 0, top: files, digest };
@@ -66,7 +67,7 @@ impl Layers {
         stack.digest.state()
     }
 
-    /// What the files need to reach the checkpoint at `height`, after what was handed out before.
+    /// The changes that bring the files to the checkpoint at `height`, after those returned before.
     pub(crate) fn changes_up_to(&self, height: u64) -> Option<(Batch, StateDigest)> {
         let (stack, mut changes) = (&mut *self.0.lock(), Batch::new());
         let last = stack.frozen.iter().find(|it| it.height == height && !it.is_handed_out)?;
@@ -79,7 +80,7 @@ impl Layers {
         Some((changes, digest))
     }
 
-    /// Goes on over `files`, which hold the checkpoint at `height`.
+    /// Rebases the layers on `files`, which hold the checkpoint at `height`.
     pub(crate) fn rebase(&self, height: u64, files: Arc<dyn View>) {
         let stack = &mut *self.0.lock();
         stack.frozen.retain(|frozen| frozen.height > height);

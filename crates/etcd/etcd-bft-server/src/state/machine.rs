@@ -1,9 +1,9 @@
 //! Applies committed blocks to the key space.
 //!
-//! Members sign a digest of every stored byte. So what a Raft member does on its own time is a
-//! function of the blocks here: purging compacted revisions, expiring leases, the quota, and the
-//! limits on a request's cost. No decision may depend on a flag, or on whether a client waits at
-//! this member.
+//! Members sign a digest of every stored byte. So the work that a Raft member schedules by itself
+//! is a function of the blocks here: purging compacted revisions, expiring leases, the quota, and
+//! the limits on a request's cost. No decision may depend on a flag, or on whether a client waits
+//! at this member.
 
 use std::{collections::BTreeMap, ops::ControlFlow, sync::Arc};
 
@@ -37,9 +37,9 @@ const TOTALS_KEY: &[u8] = b"totals";
 const PURGE_STEP: usize = 1_000;
 /// How many leases one block expires, beside one for each of its operations.
 const EXPIRY_STEP: usize = 1_000;
-/// A compared value may have grown by so many bytes in the queued commands without being counted.
+/// The bytes by which queued commands may grow a compared value without being counted.
 const UNSEEN_BYTES: usize = 4 << 10;
-/// With so many alarms raised, a request to raise one is refused.
+/// The most alarms; a request to raise another is refused.
 const ALARMS_KEPT: usize = 1_000;
 
 /// The answer to a request.
@@ -55,7 +55,7 @@ pub(crate) enum Outcome {
 
 type Answer = Result<Outcome, ServerError>;
 
-/// What a block has done.
+/// The effects of one block.
 #[derive(Debug, Default)]
 pub(crate) struct BlockOutput {
     /// For this member's waiters.
@@ -92,7 +92,7 @@ pub(crate) struct Machine {
     pub(crate) is_purging: bool,
 }
 
-/// What each member that has started says about itself.
+/// The announcement of each member that has started.
 pub(crate) fn announcements(view: &dyn View) -> Result<BTreeMap<u64, Announcement>> {
     let mut rows = Vec::new();
     view.scan(ANNOUNCED, ALL_KEYS, Direction::Forward, &mut |key, value| {
@@ -134,8 +134,8 @@ impl Machine {
         (self.leases.len(), self.leases.clock_ms)
     }
 
-    /// Applies a block of a cluster with so many `members`. `reply_room` says how much may be read
-    /// for the reply to one of this member's waiters.
+    /// Applies a block of a cluster of size `members`. `reply_room` gives the most bytes that may
+    /// be read for the reply to one of this member's waiters.
     ///
     /// # Errors
     /// The state's files cannot be read. No content of a block is an error.
@@ -230,7 +230,7 @@ impl Machine {
         self.skip(origin, "deferred", Ok(Outcome::Deferred))
     }
 
-    /// Takes a command's work from its origin's allowance. Returns the answer if it is not applied.
+    /// Charges a command's work to its origin's allowance. Returns the answer if it is not applied.
     fn charge(
         &mut self,
         command: &Command,
@@ -303,11 +303,11 @@ impl Machine {
         Ok(None)
     }
 
-    /// The largest quota that an honest member has announced for sure.
+    /// The largest quota that is no higher than some honest member's announcement.
     fn quota_bytes(&self, members: usize) -> u64 {
         let mut quotas: Vec<_> = self.announced.values().map(|it| it.quota_bytes).collect();
         quotas.sort_unstable();
-        // Among fewer, the deciding one could be a liar's.
+        // With fewer announcements, the deciding one could be a faulty member's.
         let is_enough = quotas.len() > 2 * faulty(members);
         let agreed = quotas.into_iter().nth_back(faulty(members)).filter(|_| is_enough);
         agreed.unwrap_or(QUOTA_BYTES_DEFAULT)

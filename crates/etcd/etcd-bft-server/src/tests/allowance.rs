@@ -1,4 +1,4 @@
-//! What one member's requests may cost the others.
+//! The cost of one member's requests to the others.
 
 use std::{ops::ControlFlow, sync::Arc};
 

@@ -1,10 +1,12 @@
-//! A data directory that holds a member of etcd, and how it becomes Quorate's.
+//! Imports, in place, a data directory that holds a member of etcd.
 //!
-//! etcd's files are never changed or removed. Before the restore beside them is finished, `member` is renamed to `member.etcd`, and a file
-//! takes its name: an etcd that is started there by mistake fails, where it would serve old data, or none. As long as the restore is not
-//! finished, `member.etcd` is still the member. Afterwards `member` is Quorate's ([`member_dir`]).
+//! etcd's files are never changed or removed. Before the restore beside them finishes, `member` is
+//! renamed to `member.etcd` and a file takes its name, so that an etcd started there by mistake
+//! fails instead of serving old data or none. Until the restore finishes, `member.etcd` is still
+//! the member. Afterwards `member` is Quorate's ([`member_dir`]).
 //!
-//! etcd's files in `member` supersede an earlier member of Quorate in the same directory, which is kept aside.
+//! etcd's files in `member` supersede an earlier member of Quorate in the same directory, which is
+//! moved aside.
 
 use std::{
     fs::{self, File, TryLockError},
@@ -31,7 +33,7 @@ const SET_ASIDE: &str = "member.etcd";
 const DATABASE: &str = "snap/db";
 const NOTE: &str = "This directory is Quorate's. etcd's files are in member.etcd, as they were before the import.\n";
 
-/// A stopped etcd, which can't start while this lives.
+/// The directory of a stopped etcd, locked so that etcd cannot start.
 #[derive(Debug)]
 pub struct EtcdDir {
     dir: PathBuf,
@@ -56,7 +58,7 @@ impl EtcdDir {
     /// Opens the member in `dir`, if there is one. `wal_dir` is etcd's `--wal-dir`.
     ///
     /// # Errors
-    /// It runs; those of [`EtcdMember::open`].
+    /// etcd is running, or [`EtcdMember::open`] fails.
     pub fn open(dir: &Path, wal_dir: Option<&Path>) -> Result<Option<Self>> {
         let home = home(dir)?;
         let (database, log) = (home.join(DATABASE), home.join("wal"));
@@ -79,7 +81,7 @@ impl EtcdDir {
         Ok(Some(Self { dir: dir.to_owned(), member, _held: held }))
     }
 
-    /// Puts its data into an empty engine, and tells how far that has come.
+    /// Loads the member's data into an empty engine, and reports progress.
     ///
     /// # Errors
     /// Those of [`EtcdMember::load`].
@@ -88,7 +90,7 @@ impl EtcdDir {
         Ok(files::measure("load etcd's data", size_bytes, || self.member.load(engine))?)
     }
 
-    /// Makes it the directory of the member that takes etcd's place, with the data that `load` gives.
+    /// Converts the directory to that of the member that replaces etcd, with the data from `load`.
     ///
     /// # Errors
     /// Those of [`restore`].
@@ -128,7 +130,7 @@ impl EtcdDir {
     }
 }
 
-/// Where etcd's member is, if `dir` has one.
+/// The path of etcd's member, if `dir` has one.
 fn home(dir: &Path) -> Result<PathBuf> {
     let is_aside = !dir.join(MEMBER).is_dir()
         && dir.join(SET_ASIDE).is_dir()
@@ -136,10 +138,10 @@ fn home(dir: &Path) -> Result<PathBuf> {
     Ok(dir.join(if is_aside { SET_ASIDE } else { MEMBER }))
 }
 
-/// What a server does first: if `dir` is etcd's, and no other member can have more, it becomes its own.
+/// Imports `dir` at a server's start, if it is etcd's and no other member can have newer data.
 ///
 /// # Errors
-/// Another member may have more: what to do. Those of the import.
+/// Another member may have newer data (the message gives the steps), or the import fails.
 pub fn take_over(dir: &Path, wal_dir: Option<&Path>) -> Result<()> {
     let Some(etcd) = EtcdDir::open(dir, wal_dir)? else { return Ok(()) };
     let shown = dir.display();

@@ -22,8 +22,9 @@ pub fn urls_in_dns(service: &str, suffix: &str, domain: &str) -> anyhow::Result<
 
 /// The URLs under the first of `endings` that has any.
 ///
-/// Both lookups must be answered there: a part of the records would make another cluster than all of them. A failure under an
-/// ending without records lets the search go on, as in the system's resolver.
+/// Both lookups must succeed there, since a subset of the records would form a different cluster.
+/// After a failure under an ending without records the search continues, as in the system's
+/// resolver.
 fn urls_of_both(
     endings: &[String],
     look_up: impl Fn(&str, &str) -> anyhow::Result<Vec<String>>,

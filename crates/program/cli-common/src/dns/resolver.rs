@@ -15,13 +15,13 @@ const ATTEMPTS_MAX: u32 = 5;
 const TIMEOUT_SECONDS_MAX: u32 = 30;
 const NDOTS_MAX: u32 = 15;
 
-/// Which name servers are asked, how, and for which names.
+/// The name servers, their timeouts and the search list.
 #[derive(Debug)]
 pub(super) struct Resolver {
     pub(super) servers: Vec<SocketAddr>,
-    /// How long one server has for one answer.
+    /// The timeout of one query to one server.
     pub(super) timeout: Duration,
-    /// How often the servers are gone through.
+    /// The number of passes over the servers.
     pub(super) attempts: u32,
     pub(super) is_tcp_only: bool,
     search: Vec<String>,
@@ -65,7 +65,7 @@ impl Resolver {
         }
     }
 
-    /// What is appended to `name`, in the order of the tries. A final dot forbids the search.
+    /// The suffixes to try for `name`, in order. A final dot disables the search.
     pub(super) fn endings(&self, name: &str) -> Vec<String> {
         let domains = self.search.iter().map(|domain| domain.trim_matches('.'));
         let domains = domains.filter(|domain| !domain.is_empty() && !name.ends_with('.'));

@@ -17,10 +17,10 @@ use super::resolver::Resolver;
 const HEADER_BYTES: usize = 12;
 
 /// `host:port` of each record of this name, lowest priority first, from the first server that
-/// answers; none if it says so.
+/// answers; empty if that server reports none.
 ///
 /// # Errors
-/// No server says whether there are any.
+/// No server gives a definite answer.
 pub(super) fn look_up(resolver: &Resolver, name: &str) -> anyhow::Result<Vec<String>> {
     let mut failure = anyhow!("/etc/resolv.conf names no usable name server");
     for server in (0..resolver.attempts).flat_map(|_| &resolver.servers) {
@@ -47,18 +47,18 @@ fn ask(resolver: &Resolver, server: SocketAddr, name: &str) -> anyhow::Result<Ve
     if !resolver.is_tcp_only {
         answer = over_udp(server, &bytes, resolver.timeout)?;
     }
-    // A part of the records would make another cluster than all of them.
+    // A subset of the records would form a different cluster.
     if resolver.is_tcp_only || header_buffer::has_flags(&answer, PacketFlag::TRUNCATION)? {
         answer = over_tcp(server, &bytes, resolver.timeout)?;
     }
-    ensure!(is_reply(&answer, &bytes), "the answer is to another question");
+    ensure!(is_reply(&answer, &bytes), "the reply does not match the query");
     targets(&Packet::parse(&answer)?)
 }
 
 fn targets(answer: &Packet<'_>) -> anyhow::Result<Vec<String>> {
     let code = answer.rcode();
     ensure!(matches!(code, RCODE::NoError | RCODE::NameError), "the answer is {code:?}");
-    ensure!(!answer.has_flags(PacketFlag::TRUNCATION), "the answer is cut short");
+    ensure!(!answer.has_flags(PacketFlag::TRUNCATION), "the reply is truncated");
     let is_final = code == RCODE::NameError
         || !answer.answers.is_empty()
         || answer.has_flags(PacketFlag::AUTHORITATIVE_ANSWER)
@@ -69,7 +69,7 @@ fn targets(answer: &Packet<'_>) -> anyhow::Result<Vec<String>> {
         let RData::SRV(srv) = &record.rdata else { continue };
         let host = srv.target.to_string();
         let is_host = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
-        ensure!(host.chars().all(is_host), "the target {host:?} is no host name");
+        ensure!(host.chars().all(is_host), "the target {host:?} is not a host name");
         // The target "." says that there is no such service.
         if !host.trim_matches('.').is_empty() {
             records.push((srv.priority, format!("{host}:{}", srv.port)));
@@ -133,7 +133,7 @@ mod tests {
 
     use super::*;
 
-    /// What comes of a server's reply.
+    /// The result of a lookup whose reply `fill` builds.
     fn answered(fill: impl FnOnce(&mut Packet<'_>)) -> anyhow::Result<Vec<String>> {
         let server = UdpSocket::bind("127.0.0.1:0").unwrap();
         let (address, mut query) = (server.local_addr().unwrap(), [0; 512]);

@@ -41,10 +41,11 @@ pub fn checked(
     Ok(initial_cluster.clone())
 }
 
-/// The members of a new cluster, by `--name`, `--initial-advertise-peer-urls` and `--initial-cluster`.
+/// The members of a new cluster, from `--name`, `--initial-advertise-peer-urls` and
+/// `--initial-cluster`.
 ///
 /// # Errors
-/// What a server would say of them.
+/// The flags are invalid; the message is the server's.
 pub fn first_members(name: &str, own: &str, all: Option<&str>) -> Result<MemberUrls, String> {
     let own = values::urls(own).map_err(|problem| {
         let own = secrets::quoted("", own);

@@ -11,10 +11,11 @@ pub mod values;
 pub use initial_cluster::first_members;
 pub use values::{duration, go_integer};
 
-/// How alike a wrong word and a known one must be for a suggestion, from 0 to 1.
+/// The least similarity, from 0 to 1, of a known word that is suggested for a wrong one.
 const LIKENESS_MIN: f64 = 0.6;
 
-/// The end of a sentence about the `wrong` word: which of the `known` ones may be meant, or nothing.
+/// The suffix "; did you mean ...?" with the `known` word closest to `wrong`; empty if none is
+/// close.
 pub fn suggestion(wrong: &str, known: impl Iterator<Item = String>) -> String {
     let rated = known.map(|word| (strsim::normalized_damerau_levenshtein(wrong, &word), word));
     let alike = rated.filter(|(likeness, _)| *likeness >= LIKENESS_MIN);

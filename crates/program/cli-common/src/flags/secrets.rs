@@ -1,10 +1,10 @@
-//! Which values of settings are secret. Warnings, errors and the console show a value only through
-//! this module.
+//! Hides secret values of settings. Warnings, errors and the console show a value only through this
+//! module.
 
-/// The value of a flag whose name ends so is secret. A URL of `--discovery` holds a token.
+/// The suffixes of flags whose values are secret. A URL of `--discovery` holds a token.
 const SECRET_ENDINGS: [&str; 6] = ["password", "token", "secret", "user", "headers", "discovery"];
 
-/// What a message shows in place of a secret.
+/// The placeholder for a secret in a message.
 pub const HIDDEN: &str = "(hidden)";
 
 /// Whether `value` must not be shown: by its flag, or because it may hold credentials of a URL or a

@@ -1,4 +1,4 @@
-//! How single values are written.
+//! Parsers of single flag values.
 
 use std::{
     collections::BTreeMap,
@@ -11,14 +11,14 @@ use std::{
 use quorate_etcd_api::serve::ListenAddress;
 use quorate_net::socket_path;
 
-/// Why a value is not one.
+/// The reason that a value is invalid.
 pub type ValueError = String;
 
 /// Reads a whole number.
 pub fn number<T: FromStr<Err = ParseIntError>>(text: &str) -> Result<T, ValueError> {
     text.parse().map_err(|error: ParseIntError| {
         let problem = match error.kind() {
-            IntErrorKind::Empty => "there is no number",
+            IntErrorKind::Empty => "a number is required",
             IntErrorKind::PosOverflow => "the number is too large",
             IntErrorKind::NegOverflow => "the number is too small",
             // `IntErrorKind` may grow.
@@ -58,7 +58,7 @@ pub fn printable(what: &str, text: &str) -> Result<(), ValueError> {
     }
 }
 
-/// Reads a truth value as Go does.
+/// Reads a boolean as Go does.
 pub fn boolean(text: &str) -> Result<bool, ValueError> {
     match text {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
@@ -104,14 +104,15 @@ fn unit_seconds(unit: &str) -> Option<f64> {
     })
 }
 
-/// Reads a list of `http://host:port`, `https://host:port`, `unix://path` or `unixs://path`, separated by commas.
+/// Reads a comma-separated list of `http://host:port`, `https://host:port`, `unix://path` or
+/// `unixs://path`.
 pub fn urls(text: &str) -> Result<Vec<String>, ValueError> {
     no_credentials(text)?;
     let urls = text.split(',').map(str::trim).map(url).collect::<Result<Vec<_>, _>>()?;
     if urls.is_empty() { Err("no URL".to_owned()) } else { Ok(urls) }
 }
 
-/// Looks at a whole list before an error quotes a part of it: a password may hold a comma.
+/// Checks a whole list before an error quotes a part of it: a password may contain a comma.
 fn no_credentials(list: &str) -> Result<(), ValueError> {
     let is_socket = |url: &str| url.trim_start().to_ascii_lowercase().starts_with("unix");
     for part in list.split(',') {
@@ -145,7 +146,7 @@ fn url(text: &str) -> Result<String, ValueError> {
         return Err(format!("URL must not contain a path: {text}"));
     }
     if rest.contains(char::is_whitespace) {
-        return Err(format!("URL must not contain a blank: {text:?}"));
+        return Err(format!("URL must not contain a space: {text:?}"));
     }
     let (host, port) = host_port(rest).ok_or_else(|| {
         format!("URL address does not have the form \"host:port\", with a port up to 65535: {text}")
@@ -160,7 +161,7 @@ fn url(text: &str) -> Result<String, ValueError> {
     ))
 }
 
-/// The host in a URL that [`urls`] gave; a name that stands for all addresses is none that anybody asks for.
+/// The host of a URL from [`urls`]; `localhost` if it is empty.
 pub fn host_of(url: &str) -> &str {
     match quorate_net::host_of(url) {
         "" => "localhost",
@@ -168,7 +169,7 @@ pub fn host_of(url: &str) -> &str {
     }
 }
 
-/// Splits `host:port`; an IPv6 host stands in brackets.
+/// Splits `host:port`; an IPv6 host is in brackets.
 fn host_port(place: &str) -> Option<(&str, u16)> {
     let (host, port) = place.rsplit_once(':')?;
     let host = match host.strip_prefix('[') {
@@ -179,7 +180,8 @@ fn host_port(place: &str) -> Option<(&str, u16)> {
     Some((host, port.parse().ok()?))
 }
 
-/// Where to listen for a URL that [`urls`] gave: an address of this machine, not a name, as etcd demands.
+/// The listen address of a URL from [`urls`]. As in etcd, the host must be an IP address or
+/// `localhost`.
 fn listen_address(url: &str) -> Result<SocketAddr, ValueError> {
     let place = url.split_once("://").map_or(url, |(_, place)| place);
     let (host, port) = host_port(place).ok_or_else(|| format!("no address: {url}"))?;
@@ -193,7 +195,7 @@ fn listen_address(url: &str) -> Result<SocketAddr, ValueError> {
     Ok(SocketAddr::new(ip, port))
 }
 
-/// Where to listen for peers, for a URL that [`urls`] gave.
+/// The peer listen address of a URL from [`urls`].
 pub fn peer_address(url: &str) -> Result<String, ValueError> {
     if socket_path(url).is_some() {
         Ok(url.to_owned())
@@ -204,7 +206,7 @@ pub fn peer_address(url: &str) -> Result<String, ValueError> {
     }
 }
 
-/// The same for clients.
+/// The client listen address of a URL from [`urls`].
 pub fn client_address(url: &str) -> Result<ListenAddress, ValueError> {
     match (socket_path(url), is_secure(url)) {
         (Some(path), false) => Ok(ListenAddress::Unix(path.into())),
@@ -214,12 +216,12 @@ pub fn client_address(url: &str) -> Result<ListenAddress, ValueError> {
     }
 }
 
-/// Whether TLS is spoken at a URL that [`urls`] gave.
+/// Whether a URL from [`urls`] uses TLS.
 pub fn is_secure(url: &str) -> bool {
     url.starts_with("https://") || url.starts_with("unixs://")
 }
 
-/// Reads `name=url,name=url`; a member with several URLs stands there several times.
+/// Reads `name=url,name=url`; a member with several URLs appears several times.
 pub fn cluster(text: &str) -> Result<BTreeMap<String, Vec<String>>, ValueError> {
     no_credentials(text)?;
     let mut members: BTreeMap<String, Vec<String>> = BTreeMap::new();
@@ -227,7 +229,7 @@ pub fn cluster(text: &str) -> Result<BTreeMap<String, Vec<String>>, ValueError> 
         let (name, address) =
             part.split_once('=').ok_or_else(|| format!("{part:?} is not name=URL"))?;
         printable("name", name)?;
-        // A blank belongs to a name, as in etcd.
+        // Spaces are part of a name, as in etcd.
         members.entry(name.to_owned()).or_default().push(url(address.trim())?);
     }
     if members.is_empty() { Err("no member".to_owned()) } else { Ok(members) }

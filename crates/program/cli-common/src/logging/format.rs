@@ -1,4 +1,4 @@
-//! One event as one line.
+//! Formats an event as one line.
 
 use std::fmt::{self, Write as _};
 
@@ -16,7 +16,7 @@ use tracing_subscriber::{
 
 use super::{LogFormat, rate_limit::RateLimit, timestamp::Timestamp};
 
-/// Lines in the order of zap, etcd's logger.
+/// Formats lines in the field order of zap, etcd's logger.
 #[derive(Debug)]
 pub(super) struct ZapFormat {
     pub(super) format: LogFormat,
@@ -53,7 +53,7 @@ where
         }
         let now = Timestamp::now();
         let line = match self.format {
-            // In etcd these are not its logger's, and stand plain among the others.
+            // In etcd these lines bypass the logger, and are plain text.
             _ if event.metadata().target() == HTTP2_DEBUG => format!("{now} {}", parts.message),
             LogFormat::Json => json(event.metadata(), &now.to_string(), parts),
             LogFormat::Console => console(event.metadata(), &now.to_string(), parts),
@@ -62,7 +62,7 @@ where
     }
 }
 
-/// What an event carries.
+/// An event's message and fields.
 #[derive(Debug, Default)]
 struct Parts {
     message: String,

@@ -1,8 +1,9 @@
 //! The server's log: structured lines as etcd writes them.
 //!
-//! JSON by default, one object a line, with `level`, `ts`, `caller` and `msg` first and then the event's own fields; or, for
-//! people, the same parts separated by tabs. Libraries below us speak only when something is wrong, whatever the level.
-//! Left out: journald's own protocol (its stderr is read), spans.
+//! The default is JSON, one object a line, with `level`, `ts`, `caller` and `msg` first and then
+//! the event's own fields. The console format has the same parts, separated by tabs. Third-party
+//! libraries log only warnings and errors, at any level. Left out: journald's own protocol (it
+//! reads stderr), spans.
 
 mod format;
 pub mod names;
@@ -29,14 +30,14 @@ use rate_limit::RateLimit;
 use rotation::RotatedFile;
 pub use rotation::Rotation;
 
-/// Where the log goes and how much of it.
+/// The log's outputs, level and format.
 #[derive(Clone, Debug)]
 pub struct LogConfig {
     /// The least important level that is written.
     pub level: Level,
     /// JSON or text.
     pub format: LogFormat,
-    /// Each gets every line.
+    /// The outputs; each gets every line.
     pub outputs: Vec<LogOutput>,
     /// Whether the file among them is rotated.
     pub rotates: bool,
@@ -46,7 +47,7 @@ pub struct LogConfig {
 
 impl LogConfig {
     /// # Errors
-    /// Rotation is asked for, and it is not clear of which file.
+    /// Rotation is enabled, and the outputs do not have exactly one file.
     pub fn check(&self) -> Result<(), String> {
         let files = self.outputs.iter().filter(|it| matches!(it, LogOutput::File(_))).count();
         if self.rotates && files != 1 {
@@ -58,7 +59,7 @@ impl LogConfig {
     }
 }
 
-/// How a line looks.
+/// The format of a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogFormat {
     /// For programs.
@@ -67,14 +68,14 @@ pub enum LogFormat {
     Console,
 }
 
-/// Where lines go.
+/// An output of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LogOutput {
     /// Standard error.
     Stderr,
     /// Standard output.
     Stdout,
-    /// Appended to.
+    /// A file, opened for appending.
     File(PathBuf),
     /// Discarded.
     Nowhere,
@@ -92,10 +93,10 @@ impl Default for LogConfig {
     }
 }
 
-/// Sends the log of this process where `config` says, from now on.
+/// Installs this process's logger.
 ///
 /// # Errors
-/// A file that can't be opened, or a second start.
+/// A file cannot be opened, or a logger is already installed.
 pub fn start(config: &LogConfig) -> anyhow::Result<()> {
     let outputs = config
         .outputs
@@ -109,7 +110,7 @@ pub fn start(config: &LogConfig) -> anyhow::Result<()> {
         .with_default(others)
         .with_target("quorate", ours)
         .with_target(HTTP2_DEBUG, debugs_http2.then_some(Level::TRACE))
-        // What it warns of is what strangers do, a line each time.
+        // It warns of each protocol error of a client, which would flood the log.
         .with_target("h2", LevelFilter::ERROR.min(ours));
     let lines = tracing_subscriber::fmt::layer()
         .with_ansi(false)
@@ -164,7 +165,8 @@ impl<'a> MakeWriter<'a> for Writers {
 impl Write for &Writers {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         for output in self.outputs.lock().iter_mut() {
-            // An output that fails must not silence the others, and there is no better place to complain.
+            // A failing output must not silence the others, and its error cannot be reported
+            // anywhere.
             let _ = match output {
                 Output::Stderr => io::stderr().lock().write_all(line),
                 Output::Stdout => io::stdout().lock().write_all(line),

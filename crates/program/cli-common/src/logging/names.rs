@@ -1,8 +1,8 @@
 //! The names of members, beside their ids in the log.
 //!
-//! The layers that write most lines know ids alone. So the names are added here: to a field that is an id as `peer-name` beside `peer`,
-//! and for the ids within the message and other texts as one field `names`. Texts stay as they are, since programs match etcd's, and people
-//! copy commands from them.
+//! The layers that write most lines know only ids, so the names are added here: `peer-name` beside
+//! an id field `peer`, and one field `names` for the ids within the message and other texts. Texts
+//! stay unchanged, since programs match etcd's and operators copy commands from them.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -11,30 +11,31 @@ use quorate_etcd_proto::etcdserverpb::Member;
 use quorate_host::Identity;
 use serde_json::{Map, Value};
 
-/// How many names are kept. Lines about a member go on after it was removed, so the oldest name goes only to make room.
+/// The most names that are kept. Lines mention a member after its removal, so the oldest name is
+/// evicted only to make room.
 const LOG_NAMES_MAX: usize = 256;
-/// A shorter word within a text is taken for a count or a port. One id in 2^32 is so short.
+/// A shorter word within a text is treated as a count or a port. One id in 2^32 is that short.
 const ID_DIGITS_MIN: usize = 9;
 
 static NAMES: RwLock<Names> = RwLock::new(Names(VecDeque::new()));
 
-/// Ids with their names, the one that was last heard of at the back.
+/// Ids with their names, the most recently seen last.
 #[derive(Debug, Default)]
 struct Names(VecDeque<(u64, String)>);
 
-/// Takes note of those that a member knew at its first start.
+/// Records the members that a member knew at its first start.
 pub fn learn_first(identity: &Identity) {
     let mut names = NAMES.write();
     identity.members.values().for_each(|one| names.learn(one.id.0, &one.name, &one.peer_urls));
 }
 
-/// The same for the member that runs here by this `name`: one that joined is not among them.
+/// Records those, and this member under `name`: a member that joined is not among them.
 pub fn learn_own(identity: &Identity, name: &str) {
     NAMES.write().learn(identity.me.0, name, &[]);
     learn_first(identity);
 }
 
-/// Takes note of the members as they are now.
+/// Records the current members.
 pub fn learn(members: &[Member]) {
     let mut names = NAMES.write();
     for one in members {
@@ -42,13 +43,13 @@ pub fn learn(members: &[Member]) {
     }
 }
 
-/// Adds the names of the members that a line speaks of.
+/// Adds the names of the members that a line mentions.
 pub(super) fn add(message: &str, fields: &mut Map<String, Value>) {
     NAMES.read().add(message, fields);
 }
 
 impl Names {
-    /// A member has no name before its first start: until then it goes by where it was first expected.
+    /// A member has no name before its first start; until then its first peer URLs stand in.
     fn learn(&mut self, id: u64, name: &str, peer_urls: &[String]) {
         let place = self.0.iter().position(|(known, _)| *known == id);
         let before = place.and_then(|place| self.0.remove(place)).map(|(_, name)| name);

@@ -1,4 +1,4 @@
-//! No place in the code fills the log with its warnings, whatever clients and peers do.
+//! Limits the warnings of each call site, so that clients and peers cannot flood the log.
 
 use std::{
     collections::HashMap,
@@ -8,10 +8,10 @@ use std::{
 use parking_lot::Mutex;
 use tracing::{Level, Metadata, callsite::Identifier};
 
-/// How many warnings one place writes in a second.
+/// The most warnings that one call site writes in a second.
 const WARNINGS_PER_SECOND_MAX: u32 = 100;
 
-/// What each place has written of late.
+/// The recent warnings of each call site.
 #[derive(Debug, Default)]
 pub(super) struct RateLimit(Mutex<HashMap<Identifier, Window>>);
 
@@ -23,7 +23,8 @@ struct Window {
 }
 
 impl RateLimit {
-    /// Whether a line is written, and then how many of its place were left out before it.
+    /// `None` if the line is dropped; otherwise the number of its call site's lines dropped before
+    /// it.
     pub(super) fn admit(&self, line: &Metadata<'_>) -> Option<u64> {
         if *line.level() != Level::WARN {
             return Some(0);

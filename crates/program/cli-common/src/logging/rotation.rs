@@ -1,5 +1,6 @@
-//! A log file that is put aside when it is full, with the settings and names of etcd's: `etcd.log` becomes
-//! `etcd-2006-01-02T15-04-05.000.log`, in UTC. A thread of its own compresses and removes old ones.
+//! Log rotation with etcd's settings and file names: a full `etcd.log` becomes
+//! `etcd-2006-01-02T15-04-05.000.log`, in UTC. A background thread compresses and removes old
+//! files.
 
 use std::{
     fs::{self, File},
@@ -14,7 +15,7 @@ use serde::Deserialize;
 
 use super::timestamp::Timestamp;
 
-/// When a file is full unless the settings say otherwise, in MiB.
+/// The default size limit of a file, in MiB.
 const MEBIBYTES_DEFAULT: u32 = 100;
 /// The time in a name, with a zero for each digit.
 const TIME_SHAPE: &str = "0000-00-00T00-00-00.000";
@@ -23,17 +24,17 @@ const TIME_SHAPE: &str = "0000-00-00T00-00-00.000";
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Rotation {
-    /// When a file is full, in MiB; 0: the default.
+    /// The size limit of a file, in MiB; 0: the default.
     maxsize: u32,
-    /// For how many days old ones are kept; 0: for ever.
+    /// The days that old files are kept; 0: no limit.
     maxage: u32,
-    /// How many are kept; 0: all.
+    /// The number of old files that are kept; 0: all.
     maxbackups: usize,
     /// Whether they are compressed with gzip.
     compress: bool,
 }
 
-/// The file that is written to.
+/// The current log file.
 #[derive(Debug)]
 pub(super) struct RotatedFile {
     file: File,
@@ -49,7 +50,7 @@ impl RotatedFile {
         Self { file, bytes, path: Path::new(".").join(path), rotation, tidying: None }
     }
 
-    /// Writes a line whole to one file: to the full one, if that can't be put aside.
+    /// Writes a whole line to one file: to the full one, if rotation fails.
     pub(super) fn write_line(&mut self, line: &[u8]) -> io::Result<()> {
         let mebibytes =
             if self.rotation.maxsize == 0 { MEBIBYTES_DEFAULT } else { self.rotation.maxsize };
@@ -68,7 +69,7 @@ impl RotatedFile {
         let permissions = self.file.metadata()?.permissions();
         (self.file, self.bytes) = (File::options().create(true).append(true).open(&self.path)?, 0);
         self.file.set_permissions(permissions)?;
-        // What one that still runs leaves is for the next.
+        // If a cleanup is still running, the next one handles the new file.
         if self.tidying.as_ref().is_none_or(JoinHandle::is_finished) {
             let (path, rotation) = (self.path.clone(), self.rotation);
             let thread = thread::Builder::new().name("old-logs".into());
@@ -78,7 +79,7 @@ impl RotatedFile {
     }
 }
 
-/// What stands before and behind the time in the name of an old file.
+/// The prefix and the suffix of the time in an old file's name.
 fn around_time(path: &Path) -> (String, String) {
     let behind = path.extension().map(|extension| format!(".{}", extension.display()));
     (format!("{}-", path.file_stem().unwrap_or_default().display()), behind.unwrap_or_default())

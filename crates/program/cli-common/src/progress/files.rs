@@ -1,4 +1,5 @@
-//! The progress of a work that goes through a file once, by the bytes that pass. The crates that do such work know nothing of it.
+//! Measures the progress of a task by the bytes that it reads or writes, so that the crates that do
+//! the work need no support for it.
 
 use std::{
     io,
@@ -11,10 +12,10 @@ use quorate_vfs::{Open, Vfs, VfsFile};
 
 use super::{Counts, ProgressReporter, ProgressUnit};
 
-/// The work that is measured now. A file outlives it: one backup is first checked, and then loaded.
+/// The task being measured. A file outlives it: one backup is first checked, and then loaded.
 static MEASURED: Mutex<(Traffic, Weak<Counts>)> = Mutex::new((Traffic::Reads, Weak::new()));
 
-/// What counts for a work.
+/// The traffic that counts as progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Traffic {
     /// Bytes read.
@@ -23,7 +24,8 @@ pub enum Traffic {
     Writes,
 }
 
-/// Does a `work` that reads about `total_bytes` through a [`Metered`] disk. One at a time.
+/// Runs a task that reads about `total_bytes` through a [`Metered`] disk. Only one may run at a
+/// time.
 pub fn measure<T, E>(
     work: &str,
     total_bytes: Option<u64>,
@@ -32,7 +34,7 @@ pub fn measure<T, E>(
     measure_by(Traffic::Reads, work, total_bytes, run)
 }
 
-/// The same, for a work whose total is that of this `traffic`.
+/// The same, for a task whose total is that of this `traffic`.
 pub fn measure_by<T, E>(
     traffic: Traffic,
     work: &str,
@@ -44,7 +46,7 @@ pub fn measure_by<T, E>(
     progress.end(run())
 }
 
-/// The size of a file. Whoever opens it says why it has none.
+/// The size of a file. Errors are left to the caller that opens it.
 pub fn size_bytes(path: &Path) -> Option<u64> {
     path.metadata().ok().map(|found| found.len())
 }
@@ -61,7 +63,7 @@ fn count(traffic: Traffic, bytes: usize) {
     }
 }
 
-/// A disk, or a file of it, whose reads and writes count for the work that is [measured](measure).
+/// A disk or a file whose reads and writes count for the [measured](measure) task.
 #[derive(Debug)]
 pub struct Metered<T>(pub T);
 

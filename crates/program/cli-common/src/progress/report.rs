@@ -1,4 +1,4 @@
-//! Rate and time left, and how they are written.
+//! Computes and formats the rate and the remaining time.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -11,7 +11,7 @@ use crate::{
     terminal::{BAD, GOOD, Screen, paint},
 };
 
-/// The rate of a running work is that of so long a past.
+/// The window over which a running task's rate is measured.
 const RATE_WINDOW: Duration = Duration::from_secs(5);
 /// The width of a bar where there is room.
 const BAR_COLUMNS: usize = 24;
@@ -24,7 +24,7 @@ pub(super) enum State {
     Failed,
 }
 
-/// A work at one moment.
+/// A task's progress at one moment.
 #[derive(Debug)]
 pub(super) struct Report {
     work: String,
@@ -33,7 +33,7 @@ pub(super) struct Report {
     elapsed: Duration,
     done: u64,
     total: Option<u64>,
-    /// When how much was done, within the window.
+    /// Samples of time and amount done, within the window.
     past: VecDeque<(Duration, u64)>,
 }
 
@@ -43,7 +43,7 @@ impl Report {
         Self { work, unit, state, elapsed: Duration::ZERO, done: 0, total: None, past }
     }
 
-    /// A `total` of 0 is not known. Totals are estimates: what is done corrects them.
+    /// A `total` of 0 means unknown. A total is an estimate, and is raised to the amount done.
     pub(super) fn update(&mut self, elapsed: Duration, done: u64, total: u64) {
         self.past.retain(|(then, _)| *then + RATE_WINDOW >= elapsed);
         self.past.push_back((self.elapsed, self.done));
@@ -107,7 +107,8 @@ impl Report {
         format!("{percent}{when}  {rate}/s  {done}{of}{name}")
     }
 
-    /// Without any, a rate of 0 would be a guess: a server may not tell how far it is.
+    /// Whether any progress is known. If not, a rate of 0 would be a guess: a server may not report
+    /// progress.
     fn has_counts(&self) -> bool {
         self.total.is_some() || self.done > 0
     }
@@ -128,7 +129,7 @@ impl Report {
 
     fn left_seconds(&self) -> Option<u64> {
         let (left, rate) = (self.total? - self.done, self.per_second());
-        // The first few bytes say nothing of the rest.
+        // The first few bytes are no basis for an estimate.
         (rate > 0 && left > 0 && self.share_of(100)? > 0).then(|| left.div_ceil(rate))
     }
 
@@ -141,7 +142,7 @@ impl Report {
 mod tests {
     use super::*;
 
-    /// Of 100 MB, with so many done at the end of each second.
+    /// The report of a task of 100 MB, given the amount done at the end of each second.
     fn after(megabytes: &[u64]) -> Report {
         let mut report = Report::new("load", ProgressUnit::Bytes);
         for (second, done) in (1..).zip(megabytes) {

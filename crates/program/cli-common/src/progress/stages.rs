@@ -1,10 +1,10 @@
-//! The progress of a work that says itself how far it is, one stage after the other.
+//! The progress of a task that reports its own stages.
 
 use quorate_etcd_disk::backup::{Meter, Reached, Stage};
 
 use super::{ProgressReporter, ProgressUnit};
 
-/// Does a work, and shows each of its stages from its first report to the first of the next, or to the end.
+/// Runs a task, and shows each stage from its first report until the next stage's, or the end.
 pub fn follow<T, E>(run: impl FnOnce(Meter<'_>) -> Result<T, E>) -> Result<T, E> {
     let mut current: Option<(Stage, ProgressReporter)> = None;
     let outcome = run(&mut |Reached { stage, done, total }| {

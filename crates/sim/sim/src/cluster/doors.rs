@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 
+use quorate_host::AlreadyBootstrapped;
 use quorate_net::handshake::CallerStanding;
 use quorate_node::{Admission, PeerInfo, PeerMessage};
 use quorate_vfs::CrashStyle;
@@ -16,9 +17,6 @@ use super::{
     world::{Event, World},
 };
 use crate::core::world::{Judge, Violation};
-
-/// What a process says that may not go on because its directory is another one than its member's.
-const REFUSED: &str = "has already been bootstrapped";
 
 /// Who met whom, and whose disk is lost.
 #[derive(Debug, Default)]
@@ -172,7 +170,7 @@ impl World {
         member: usize,
         error: &anyhow::Error,
     ) -> Result<bool, Violation> {
-        if !error.to_string().contains(REFUSED) {
+        if !error.is::<AlreadyBootstrapped>() {
             return Ok(false);
         }
         if !self.doors.is_wiped(member) {

@@ -169,7 +169,8 @@ impl Bandit {
         // So short an interval can't have done harm, and a longer one may reach the disk's limit.
         let delay_ms = arm.setting.value(knob).filter(|_| knob == LOG_SYNC_INTERVAL);
         if delay_ms.is_some_and(|delay_ms| delay_ms <= HARM * facts.latency_ms) {
-            self.open(arm.setting, mean.max(arm.parent_gain), facts, |other| other == knob);
+            let hoped = mean.max(arm.parent_gain);
+            self.open(parent, hoped, facts, |other| other == knob);
         }
         if is_twice || is_far {
             return self.retire(nth);

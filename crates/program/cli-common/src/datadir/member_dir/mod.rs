@@ -48,7 +48,7 @@ const LOCK: &str = "LOCK";
 pub const GUARDS: [&str; 2] = ["member/snap", "member/wal"];
 const GUARD_NOTE: &str = "This member is Quorate's: its files are in quorate/. etcd does not start while this file is here.\n";
 
-/// All that a member keeps. `identity` moves last, so it marks a move that is not finished.
+/// A member's entries. `identity` moves last, so it marks an unfinished move.
 const ENTRIES: [&str; 10] = [
     PENDING_REGIONS,
     "damaged",
@@ -73,8 +73,8 @@ pub fn holds_member(dir: &Path) -> bool {
     layout.is_real(IDENTITY) && !layout.has_links()
 }
 
-/// Where the member of `dir`, which may also be a copy of `member/`, has its entry `name`. Changes
-/// nothing, so a server may be running.
+/// The path of the entry `name` of the member in `dir`, which may also be a copy of `member/`.
+/// Changes nothing, so a server may be running.
 pub fn find(dir: &Path, name: &str) -> PathBuf {
     let layout = Layout::of(dir);
     let is_inside = !layout.has(name) || (layout.is_real(name) && layout.is_swapped());
@@ -86,13 +86,13 @@ pub fn find(dir: &Path, name: &str) -> PathBuf {
 /// Brings `dir` into the layout above, and returns the directory that a server opens.
 ///
 /// # Errors
-/// Another process uses it; `member/` holds files of etcd; those of the disk.
+/// Another process uses the directory, `member/` holds files of etcd, or the disk fails.
 pub fn arrange(dir: &Path) -> Result<PathBuf> {
     Layout::of(dir).arrange()
 }
 
-/// Where an offline command finds the member of `dir`, which may also be a copy of `member/`.
-/// Moves files only if they are spread over both layouts.
+/// The member's directory for an offline command; `dir` may also be a copy of `member/`. Moves
+/// files only if they are spread over both layouts.
 ///
 /// # Errors
 /// Those of [`arrange`].
@@ -117,7 +117,7 @@ pub fn is_flat_member(dir: &Path) -> bool {
 /// Moves Quorate's member and the entries named in `more` out of `dir`, for an import in place.
 ///
 /// # Errors
-/// Another process uses it; those of the disk.
+/// Another process uses the directory, or the disk fails.
 pub fn vacate(dir: &Path, more: &[&str]) -> Result<()> {
     Layout::of(dir).vacate(more)
 }
@@ -174,7 +174,7 @@ impl<'a> Layout<'a> {
         let made = RealVfs.create_dir_all(dir);
         made.with_context(|| format!("make the directory {}", dir.display()))?;
         if !home.is_dir() && self.has(RESTORING) {
-            // Whatever opens it reports the unfinished restore.
+            // Opening the directory reports the unfinished restore.
             return Ok(dir.to_owned());
         }
         let _locks = self.lock()?;
@@ -226,7 +226,7 @@ impl<'a> Layout<'a> {
         self.publish_superseded()
     }
 
-    /// Keeps out other arrangements, and servers of either layout.
+    /// Locks out other calls of [`arrange`], and servers of either layout.
     fn lock(&self) -> Result<Vec<Box<dyn VfsLock>>> {
         let logs = [self.dir.join("wal"), self.dir.join(HOME).join("wal")];
         let logs = logs.iter().filter_map(|log| log.canonicalize().ok()).filter(|log| log.is_dir());
@@ -254,7 +254,8 @@ impl<'a> Layout<'a> {
         linked().any(|name| self.is_link(name))
     }
 
-    /// Whether the home is another one than the top of the directory was last arranged for.
+    /// Whether the home (`member/quorate`) was swapped since the top of the directory was last
+    /// arranged.
     fn is_swapped(&self) -> bool {
         fs::read(self.dir.join(HOME).join(TOKEN))
             .is_ok_and(|token| fs::read(self.dir.join(LINKED_TOKEN)).ok() != Some(token))

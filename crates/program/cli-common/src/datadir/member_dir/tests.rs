@@ -47,7 +47,7 @@ fn check(prepare: impl Fn(&Path), served: &str, kept: Option<(&str, &str)>) {
         let root = tempfile::tempdir().unwrap();
         let dir = root.path().join("data");
         prepare(&dir);
-        // The flags are judged before the directory is arranged.
+        // The flags are checked before the directory is arranged.
         assert_eq!(holds_member(&dir), !served.ends_with('-'));
         let left = Cell::new(steps);
         let before_step = || left.get().checked_sub(1).map(|it| left.set(it));
