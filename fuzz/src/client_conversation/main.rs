@@ -15,7 +15,6 @@ use std::sync::Arc;
 use arbitrary::Unstructured;
 use libfuzzer_sys::fuzz_target;
 use quorate_etcd_api::{Front, Settings, backend::Backend, serve::converse};
-use quorate_etcd_server::Handle;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex, split},
     runtime::Builder,

@@ -36,6 +36,7 @@ macro_rules! dyn_backend {
         $(async fn $a_name:ident($($a_arg:ident: $a_kind:ty),*) -> $a_out:ty;)*
     ) => {
         /// The object-safe form of [`Backend`]. Every backend implements it.
+        #[allow(clippy::needless_lifetimes, clippy::elidable_lifetime_names, reason = "some methods' arguments need it")]
         pub trait DynBackend: Send + Sync {
             $(
                 #[doc = concat!("See [`Backend::", stringify!($name), "`].")]
@@ -47,6 +48,7 @@ macro_rules! dyn_backend {
             )*
         }
 
+        #[allow(clippy::needless_lifetimes, clippy::elidable_lifetime_names, reason = "some methods' arguments need it")]
         impl<B: Backend> DynBackend for B {
             $(fn $name(&self, $($arg: $kind),*) -> $out {
                 Backend::$name(self, $($arg),*)

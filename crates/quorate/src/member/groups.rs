@@ -84,15 +84,9 @@ fn open<G: StateMachine>(
 /// Every member begins the group with the voters in its record. Its leader adds later members.
 fn create(process: &Process, id: GroupId) -> anyhow::Result<Arc<Group>> {
     let voters = process.records().and_then(|records| records.groups.get(&id.0).cloned());
+    let first = Membership::of_voters(voters.context("the cluster has no record of it")?);
     let (host, number) = (&process.host, process.draw()?);
-    let (group, _) = Group::new(
-        host,
-        id,
-        Membership::of_voters(voters.context("the cluster has no record of it")?),
-        host.make_state(id)?,
-        &process.news,
-        number,
-    )?;
+    let (group, _) = Group::new(host, id, first, host.make_state(id)?, &process.news, number)?;
     let (added, outcome) = mpsc::channel();
     let waiter = Waiter::Call(Box::new(move |outcome| added.send(outcome).unwrap_or_default()));
     host.add_group(Arc::clone(&group.replica), process.config.group(), waiter);

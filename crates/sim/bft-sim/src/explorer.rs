@@ -115,7 +115,8 @@ fn prefix(chain: Chain, slots: u32) -> Chain {
     chain & !Chain::MAX.unbounded_shl(2 * slots)
 }
 
-fn absorb(a: u64, b: u64, word: u64) -> (u64, u64) {
+fn absorb(hash: (u64, u64), word: u64) -> (u64, u64) {
+    let (a, b) = hash;
     (mix(a ^ word).wrapping_add(1), mix(b.wrapping_add(word).rotate_left(17) ^ a))
 }
 

@@ -69,11 +69,11 @@ impl PeerScreen for Screen {
     fn admit(
         &self,
         now: Mono,
-        core: &Core,
-        applied: Index,
+        group: (&Core, Index),
         from: NodeId,
         message: PeerMessage,
     ) -> Option<PeerMessage> {
+        let (core, applied) = group;
         let (live_bytes, quota_bytes) = (self.state.sizes.live.load(Relaxed), self.quota_bytes);
         let situation = Situation { now, core, applied, live_bytes, quota_bytes };
         self.raft.lock().admit(&situation, from, message)

@@ -15,7 +15,7 @@ use quorate_etcd_proto::etcdserverpb::{
 };
 use quorate_vfs::{CrashStyle, Faults, MemoryVfs, Vfs};
 
-use crate::members::identity;
+use crate::identity;
 use crate::testing::{Cluster, try_start};
 
 fn small() -> ServerConfig {

@@ -20,7 +20,7 @@ use quorate_raft::{
 use quorate_storage::snapshot::{CHUNK_BYTES, SnapshotWriter};
 use quorate_vfs::{CrashStyle, Faults, MemoryVfs};
 
-use crate::members::identity;
+use crate::identity;
 use crate::start::Started;
 use crate::{SYSTEM_GROUP, testing};
 

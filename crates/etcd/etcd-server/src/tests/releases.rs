@@ -12,7 +12,7 @@ use quorate_host::is_damage;
 use quorate_storage::{EngineConfig, RedbEngine};
 use quorate_vfs::{CrashStyle, Faults, MemoryVfs, Vfs};
 
-use crate::members::identity;
+use crate::identity;
 use crate::start::Started;
 use crate::testing::{Cluster, try_start};
 

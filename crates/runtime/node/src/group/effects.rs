@@ -226,7 +226,8 @@ impl Group {
 
     fn post(&mut self, send: quorate_raft::Send, round: &mut Round<'_>) {
         if let Message::AppendEntries { term, entries, .. } = &send.message {
-            self.append(send, *term, *entries, round);
+            let (term, range) = (*term, *entries);
+            self.append(send, term, range, round);
         } else {
             self.post_with(send, Vec::new(), round);
         }

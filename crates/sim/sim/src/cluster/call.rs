@@ -18,7 +18,6 @@ use quorate_etcd_api::{
 };
 use quorate_etcd_kv::{FEATURE_LEVEL_STORES, auth::AuthChange};
 use quorate_etcd_proto::{etcdserverpb as pb, inspect::UpgradeFinalizeRequest};
-use quorate_etcd_server::Handle;
 
 use super::{wire, workloads::warden};
 

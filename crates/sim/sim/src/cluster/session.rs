@@ -8,7 +8,6 @@ use quorate_check::{
     revision::{self, Request},
 };
 use quorate_etcd_api::{Front, backend::ServerError};
-use quorate_etcd_server::Handle;
 
 use super::{
     call::{Alarm, Answer, Ask, Call, is_definite},

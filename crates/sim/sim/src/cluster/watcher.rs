@@ -16,7 +16,6 @@ use quorate_etcd_proto::etcdserverpb::{
     WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
     watch_create_request::FilterType, watch_request::RequestUnion,
 };
-use quorate_etcd_server::Handle;
 use tokio_stream::Stream;
 
 use super::{

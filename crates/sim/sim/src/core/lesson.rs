@@ -138,7 +138,7 @@ impl Scene {
         let (kind, text) = (kind_of(&parcel.body), words::message(&parcel.body));
         let is_cut = (self.isolated >> from ^ self.isolated >> to) & 1 == 1;
         if is_cut || self.world.running(to).is_none() {
-            self.recorder.message((sent, sent), (from, to), Fate::Lost, what.0, String::new());
+            self.recorder.message((sent, sent), (from, to), Fate::Lost, kind, String::new());
             return Ok(());
         }
         self.row += 1;

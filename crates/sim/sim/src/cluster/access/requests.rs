@@ -20,7 +20,6 @@ use quorate_etcd_proto::{
     authpb::{Permission, UserAddOptions},
     etcdserverpb::{self as pb, watch_request::RequestUnion},
 };
-use quorate_etcd_server::Handle;
 use quorate_vfs::{MemoryVfs, Open, Vfs};
 use tokio_stream::Stream;
 

@@ -14,7 +14,6 @@ use quorate_etcd_proto::{
     authpb::{Permission, User},
     etcdserverpb::{self as pb, request_op::Request},
 };
-use quorate_etcd_server::Handle;
 
 use super::{Heard, Who, Workload};
 use crate::cluster::{
