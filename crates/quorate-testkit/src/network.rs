@@ -50,11 +50,11 @@ impl<T: Test> World<'_, T> {
         }
     }
 
-    pub(crate) fn connect(&mut self, number: usize, peer: usize, id: NodeId, card: PeerInfo) {
+    pub(crate) fn connect(&mut self, number: usize, peer: usize, id: NodeId, peer_info: PeerInfo) {
         let member = self.members.get_mut(number);
         let Some(running) = member.and_then(|member| member.running.as_mut()) else { return };
         let host = &running.sides.replica.host;
-        if host.admits(id, card) == Admission::Admitted {
+        if host.admits(id, peer_info) == Admission::Admitted {
             host.peer_connected(id);
             running.connected.insert(peer, id);
         }
@@ -70,11 +70,12 @@ impl<T: Test> World<'_, T> {
 
     /// One member hears soon that another one can be talked to, if both run.
     pub(crate) fn introduce(&mut self, number: usize, peer: usize) {
-        let card = self.members.get(peer).and_then(|peer| Some((peer.id, peer.host()?.card())));
+        let peer_info =
+            self.members.get(peer).and_then(|peer| Some((peer.id, peer.host()?.peer_info())));
         let boot = self.members.get(number).map_or(0, |member| member.boots);
-        if let Some((id, card)) = card {
+        if let Some((id, peer_info)) = peer_info {
             let at = self.now + self.random.within(MS, 20 * MS);
-            self.put(at, Event::Member(number, boot, Happening::Connected(peer, id, card)));
+            self.put(at, Event::Member(number, boot, Happening::Connected(peer, id, peer_info)));
         }
     }
 }

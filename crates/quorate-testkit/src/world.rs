@@ -253,8 +253,8 @@ impl<'a, T: Test> World<'a, T> {
                 self.arrive(from, number, message);
                 Ok(())
             }
-            Happening::Connected(peer, id, card) => {
-                self.connect(number, peer, id, card);
+            Happening::Connected(peer, id, peer_info) => {
+                self.connect(number, peer, id, peer_info);
                 Ok(())
             }
             Happening::Disconnected(peer) => {

@@ -38,10 +38,10 @@ impl World {
         let stranger = identity(&third).expect("a cluster").me;
         let members = [Member::start(first, &clock, 7), Member::start(second, &clock, 8)];
         let mut world = Self { clock, members, stranger, heard: Vec::new() };
-        let cards = world.members.each_ref().map(|one| (one.id, one.handle().card()));
+        let peer_infos = world.members.each_ref().map(|one| (one.id, one.handle().peer_info()));
         for member in &world.members {
-            for (peer, card) in cards.into_iter().filter(|(peer, _)| *peer != member.id) {
-                let _ = member.handle().admits(peer, card);
+            for (peer, peer_info) in peer_infos.into_iter().filter(|(peer, _)| *peer != member.id) {
+                let _ = member.handle().admits(peer, peer_info);
                 member.handle().peer_connected(peer);
             }
         }

@@ -13,7 +13,7 @@ use std::{
 pub use crate::locality::LeaderPreference;
 use crate::locality::{
     Demand, Distances, Hop, LatencyModel, LeaderFacts, LeaderPlacer, LeaderPolicy, LeaderVerdict,
-    Seat,
+    Voter,
 };
 use serde::{Deserialize, Serialize};
 
@@ -137,7 +137,7 @@ impl PlacementFamily {
                     ..0 => LeaderPreference::Avoid,
                 };
                 let takes_over = cx.check(&ClusterAction::MoveLeader { to: member.id }).is_ok();
-                seats.push(Seat {
+                seats.push(Voter {
                     id: member.id,
                     place,
                     preference,

@@ -13,7 +13,7 @@ use crate::{
     directory::{Directory, io_error},
     segment::{self, Segment},
     table::{BlockPointer, Tally, file::TableFile},
-    tree::{self, Place, QUARANTINE, Tree, Trees},
+    tree::{self, QUARANTINE, RunPosition, Tree, Trees},
 };
 
 pub(crate) const NAME: &str = "manifest";
@@ -140,7 +140,7 @@ fn decode(directory: &Arc<Directory>, input: &mut Decoder<'_>) -> Option<Trees> 
             }
             let is_place = level == 0 || level == QUARANTINE || (level < QUARANTINE && number == 0);
             (is_place && !run.is_empty() && segment::is_sorted(&run)).then_some(())?;
-            tree.runs.insert(Place::new(level, number), run).is_none().then_some(())?;
+            tree.runs.insert(RunPosition::new(level, number), run).is_none().then_some(())?;
         }
         trees.insert(name.to_owned(), tree).is_none().then_some(())?;
     }

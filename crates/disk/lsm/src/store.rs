@@ -28,7 +28,7 @@ use crate::{
     merge::{Merge, Source},
     segment::{self, Run},
     table::{Tally, writer::RunWriter},
-    tree::{self, BOTTOM, Place, Tree, Trees},
+    tree::{self, BOTTOM, RunPosition, Tree, Trees},
 };
 
 /// Ascending, disjoint key ranges of some tables.
@@ -183,7 +183,7 @@ impl Store {
                     }
                 }
                 for (table, run) in ingested {
-                    tree_of(trees, table.0).add(Place::level(BOTTOM), run);
+                    tree_of(trees, table.0).add(RunPosition::level(BOTTOM), run);
                 }
                 self.add_to_level0(trees, runs);
             })?;
@@ -275,7 +275,7 @@ impl Store {
     }
 
     fn add_to_level0(&self, trees: &mut Trees, runs: Vec<(Table, Run)>) {
-        let place = Place::new(0, self.directory.next_number());
+        let place = RunPosition::new(0, self.directory.next_number());
         for (table, run) in runs {
             tree_of(trees, table.0).add(place, run);
         }

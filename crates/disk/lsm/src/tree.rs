@@ -22,13 +22,13 @@ pub(crate) const QUARANTINE: u8 = BOTTOM + 1;
 
 /// The position of a run. Of two entries for a key, the one in the lesser place is newer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Place {
+pub(crate) struct RunPosition {
     pub(crate) level: u8,
     /// Orders the runs of level 0 and of the quarantine. Other levels have one run, number 0.
     pub(crate) number: Reverse<u64>,
 }
 
-impl Place {
+impl RunPosition {
     pub(crate) fn new(level: u8, number: u64) -> Self {
         Self { level, number: Reverse(number) }
     }
@@ -42,24 +42,27 @@ impl Place {
 #[derive(Clone, Default)]
 pub(crate) struct Tree {
     /// None is empty.
-    pub(crate) runs: BTreeMap<Place, Run>,
+    pub(crate) runs: BTreeMap<RunPosition, Run>,
 }
 
 /// The files of all tables, by name: what a manifest holds.
 pub(crate) type Trees = BTreeMap<String, Tree>;
 
 impl Tree {
-    pub(crate) fn run(&self, place: Place) -> &[Arc<Segment>] {
+    pub(crate) fn run(&self, place: RunPosition) -> &[Arc<Segment>] {
         self.runs.get(&place).map_or(&[], Vec::as_slice)
     }
 
-    pub(crate) fn runs_in(&self, level: u8) -> impl DoubleEndedIterator<Item = (Place, &Run)> {
-        let runs = self.runs.range(Place::new(level, u64::MAX)..=Place::level(level));
+    pub(crate) fn runs_in(
+        &self,
+        level: u8,
+    ) -> impl DoubleEndedIterator<Item = (RunPosition, &Run)> {
+        let runs = self.runs.range(RunPosition::new(level, u64::MAX)..=RunPosition::level(level));
         runs.map(|(place, run)| (*place, run))
     }
 
     /// The runs that are older than the one at `place`.
-    pub(crate) fn below(&self, place: Place) -> impl Iterator<Item = &Run> {
+    pub(crate) fn below(&self, place: RunPosition) -> impl Iterator<Item = &Run> {
         self.runs.range(place..).filter(move |(other, _)| **other != place).map(|(_, run)| run)
     }
 
@@ -79,7 +82,7 @@ impl Tree {
     }
 
     /// Adds `segments`, which overlap nothing in the run at `place`.
-    pub(crate) fn add(&mut self, place: Place, segments: Run) {
+    pub(crate) fn add(&mut self, place: RunPosition, segments: Run) {
         if !segments.is_empty() {
             let run = self.runs.entry(place).or_default();
             run.extend(segments);
@@ -88,7 +91,7 @@ impl Tree {
     }
 
     /// Cuts `span` out of the segments that `applies` to.
-    pub(crate) fn cut(&mut self, span: Span<'_>, applies: impl Fn(Place, &Segment) -> bool) {
+    pub(crate) fn cut(&mut self, span: Span<'_>, applies: impl Fn(RunPosition, &Segment) -> bool) {
         self.runs.retain(|place, run| {
             segment::cut(run, span, |segment| applies(*place, segment));
             !run.is_empty()
@@ -106,7 +109,7 @@ impl Tree {
             self.cut(keys.span(), |place, _| place.level < QUARANTINE);
         }
         for run in oldest_first {
-            self.add(Place::new(QUARANTINE, next_number()), run);
+            self.add(RunPosition::new(QUARANTINE, next_number()), run);
         }
         !damaged.is_empty()
     }

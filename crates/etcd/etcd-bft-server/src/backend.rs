@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use quorate_bft::{BftMember, REQUEST_BYTES_MAX};
+use quorate_bft::{self as bft, REQUEST_BYTES_MAX};
 use quorate_etcd_api::{
     backend::{
         Admitted, Backend, Identity, LeaseTimeToLive, MembersChange, MembersError, ServerError,
@@ -154,7 +154,7 @@ impl Backend for BftHandle {
 
     fn members(&self) -> Vec<Member> {
         let mut announced = announcements(&**self.reader().view()).unwrap_or_default();
-        let member = |member: &BftMember| {
+        let member = |member: &bft::Member| {
             let Listing { name, peer_urls } = Listing::of(member);
             let client_ur_ls = announced.remove(&member.id).unwrap_or_default().client_urls;
             Member { id: member.id, name, peer_ur_ls: peer_urls, client_ur_ls, ..Member::default() }
@@ -309,7 +309,7 @@ impl BftHandle {
     }
 
     /// The members, by id.
-    fn listed(&self) -> Vec<BftMember> {
+    fn listed(&self) -> Vec<bft::Member> {
         let mut members = self.0.published.lock().members.clone();
         members.sort_unstable_by_key(|member| member.id);
         members
@@ -319,7 +319,7 @@ impl BftHandle {
     async fn next_members(
         &self,
         change: MembersChange,
-    ) -> Result<(u64, Vec<BftMember>), ServerError> {
+    ) -> Result<(u64, Vec<bft::Member>), ServerError> {
         let (id, listed) = match change {
             MembersChange::Add { is_learner: true, .. }
             | MembersChange::Demote(_)
@@ -370,10 +370,11 @@ impl BftHandle {
     }
 
     /// The joining member at these URLs, identified by the key certificate that it presents.
-    async fn newcomer(&self, peer_urls: Vec<String>) -> Result<BftMember, ServerError> {
+    async fn newcomer(&self, peer_urls: Vec<String>) -> Result<bft::Member, ServerError> {
         let (url, shared) = (check_urls(&peer_urls)?.clone(), Arc::clone(&self.0));
         let ask = move || {
-            let claims = shared.peers.card_at(&url).and_then(|card| claims_on(&card, &shared.keys));
+            let claims =
+                shared.peers.hello_at(&url).and_then(|hello| claims_on(&hello, &shared.keys));
             claims.map_err(|error| {
                 ServerError::Refused(format!(
                     "no new member with a certified key waits at {url}; start it first: {error:#}"

@@ -3,7 +3,7 @@
 use std::{cell::RefCell, collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
-use quorate_bft::{BftCrypto, BftHash};
+use quorate_bft as bft;
 use quorate_keys::signing::{SigningKey, VerifyingKey, sha256};
 
 /// The context that separates the engine's signatures from all others of the same key.
@@ -24,8 +24,8 @@ impl MemberCrypto {
     }
 }
 
-impl BftCrypto for MemberCrypto {
-    fn hash(&self, bytes: &[u8]) -> BftHash {
+impl bft::Crypto for MemberCrypto {
+    fn hash(&self, bytes: &[u8]) -> bft::Hash {
         sha256(&[bytes])
     }
 

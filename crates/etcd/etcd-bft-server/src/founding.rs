@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use prost::Message;
-use quorate_bft::{BftGenesis, BftMember};
+use quorate_bft as bft;
 use quorate_etcd_member::{ServerConfig, identity};
 use quorate_keys::signing::{KeyCertificate, KeyClaims, MemberKeys};
 
@@ -20,7 +20,7 @@ use crate::{
 
 /// The prefix of a hello and of a stored origin, with their version.
 const MAGIC: &[u8] = b"quorate-bft-1\n";
-const CARD_CONTEXT: &str = "quorate/bft/card/1";
+const HELLO_CONTEXT: &str = "quorate/bft/card/1";
 /// The bytes of requests that trigger a checkpoint.
 const CHECKPOINT_BYTES: u64 = 16 << 20;
 
@@ -46,7 +46,7 @@ struct GenesisRecord {
 
 /// A member's certificate, id and genesis, as it announces them.
 #[derive(Clone, PartialEq, Message)]
-struct Card {
+struct Hello {
     #[prost(bytes = "bytes", tag = "1")]
     certificate: Bytes,
     #[prost(uint64, tag = "2")]
@@ -62,35 +62,35 @@ struct Card {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct SignedCard {
+struct SignedHello {
     #[prost(bytes = "bytes", tag = "1")]
-    card: Bytes,
+    hello: Bytes,
     #[prost(bytes = "vec", tag = "2")]
     signature: Vec<u8>,
 }
 
-impl Card {
+impl Hello {
     fn seal(mut self, keys: &MemberKeys) -> Result<Vec<u8>> {
         self.certificate = Bytes::copy_from_slice(keys.certificate.as_bytes());
-        let card = Bytes::from(self.encode_to_vec());
-        let signature = keys.key.sign(CARD_CONTEXT, &card)?;
-        Ok([MAGIC, &SignedCard { card, signature }.encode_to_vec()].concat())
+        let hello = Bytes::from(self.encode_to_vec());
+        let signature = keys.key.sign(HELLO_CONTEXT, &hello)?;
+        Ok([MAGIC, &SignedHello { hello, signature }.encode_to_vec()].concat())
     }
 
     fn open(bytes: &[u8], keys: &MemberKeys) -> Result<(Self, KeyClaims)> {
         let signed = bytes.strip_prefix(MAGIC).context("it does not run with --consensus bft")?;
-        let SignedCard { card: encoded, signature } = Message::decode(signed)?;
-        let card = Self::decode(&*encoded)?;
-        let certificate = KeyCertificate::from_bytes(&card.certificate)?;
+        let SignedHello { hello: encoded, signature } = Message::decode(signed)?;
+        let hello = Self::decode(&*encoded)?;
+        let certificate = KeyCertificate::from_bytes(&hello.certificate)?;
         let claims = keys.admit(&certificate).context("its key certificate is refused")?;
-        claims.key.verify(CARD_CONTEXT, &encoded, &signature).context("its card is forged")?;
-        Ok((card, claims.clone()))
+        claims.key.verify(HELLO_CONTEXT, &encoded, &signature).context("its hello is forged")?;
+        Ok((hello, claims.clone()))
     }
 }
 
 /// The claims of the certificate in a hello, if this cluster's root has signed them.
-pub(crate) fn claims_on(card: &[u8], keys: &MemberKeys) -> Result<KeyClaims> {
-    Ok(Card::open(card, keys)?.1)
+pub(crate) fn claims_on(hello: &[u8], keys: &MemberKeys) -> Result<KeyClaims> {
+    Ok(Hello::open(hello, keys)?.1)
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -110,7 +110,7 @@ struct OriginRecord {
 #[derive(Clone, Debug)]
 pub struct BftOrigin {
     record: OriginRecord,
-    pub(crate) genesis: BftGenesis,
+    pub(crate) genesis: bft::Genesis,
 }
 
 impl BftOrigin {
@@ -152,25 +152,25 @@ impl BftOrigin {
         &self.record.contacts
     }
 
-    pub(crate) fn card(&self, keys: &MemberKeys, started: Vec<u64>) -> Result<Vec<u8>> {
+    pub(crate) fn hello(&self, keys: &MemberKeys, started: Vec<u64>) -> Result<Vec<u8>> {
         let (id, genesis) = (self.record.id, self.record.genesis.clone());
         let checkpoint_blocks = self.genesis.checkpoint_blocks;
-        Card { id, genesis, checkpoint_blocks, started, ..Card::default() }.seal(keys)
+        Hello { id, genesis, checkpoint_blocks, started, ..Hello::default() }.seal(keys)
     }
 
     fn new(record: OriginRecord) -> Result<Self> {
         let GenesisRecord { members, checkpoint_blocks, checkpoint_bytes } =
             Message::decode(&*record.genesis).context("the genesis is malformed")?;
-        let member = |MemberRecord { id, key, info }| BftMember { id, key, info };
+        let member = |MemberRecord { id, key, info }| bft::Member { id, key, info };
         let members = members.into_iter().map(member).collect();
-        let mut genesis = BftGenesis::new(id_from(&record.genesis), members);
+        let mut genesis = bft::Genesis::new(id_from(&record.genesis), members);
         (genesis.checkpoint_blocks, genesis.checkpoint_bytes) =
             (checkpoint_blocks, checkpoint_bytes);
         Ok(Self { record, genesis })
     }
 }
 
-/// Collects the cards of the members that `--initial-cluster` names.
+/// Collects the hellos of the members that `--initial-cluster` names.
 #[derive(Debug)]
 pub struct BftFounding {
     keys: MemberKeys,
@@ -178,7 +178,7 @@ pub struct BftFounding {
     checkpoint_blocks: u64,
     /// Each listed member's id as a founder, and its peer URLs, by name.
     listed: BTreeMap<String, (u64, Vec<String>)>,
-    cards: BTreeMap<String, (Card, KeyClaims)>,
+    hellos: BTreeMap<String, (Hello, KeyClaims)>,
 }
 
 impl BftFounding {
@@ -194,15 +194,15 @@ impl BftFounding {
             listed.len()
         );
         let (keys, checkpoint_blocks) = (keys.clone(), config.snapshot_count.clamp(16, 4_096));
-        Ok(Self { keys, joins: config.joins, checkpoint_blocks, listed, cards: BTreeMap::new() })
+        Ok(Self { keys, joins: config.joins, checkpoint_blocks, listed, hellos: BTreeMap::new() })
     }
 
-    /// This member's card while it has no genesis.
+    /// This member's hello while it has no genesis.
     ///
     /// # Errors
     /// It cannot be signed.
-    pub fn card(&self) -> Result<Vec<u8>> {
-        Card { checkpoint_blocks: self.checkpoint_blocks, ..Card::default() }.seal(&self.keys)
+    pub fn hello(&self) -> Result<Vec<u8>> {
+        Hello { checkpoint_blocks: self.checkpoint_blocks, ..Hello::default() }.seal(&self.keys)
     }
 
     /// The name and the peer URL of each member to ask.
@@ -215,28 +215,29 @@ impl BftFounding {
     ///
     /// # Errors
     /// The hello is invalid, is another member's, or has other settings.
-    pub fn take(&mut self, name: &str, card: &[u8]) -> Result<()> {
-        let (card, claims) = Card::open(card, &self.keys)?;
+    pub fn take(&mut self, name: &str, hello: &[u8]) -> Result<()> {
+        let (hello, claims) = Hello::open(hello, &self.keys)?;
         ensure!(claims.member == name, "its key certificate is for {:?}", claims.member);
-        let is_alike = card.checkpoint_blocks == self.checkpoint_blocks;
+        let is_alike = hello.checkpoint_blocks == self.checkpoint_blocks;
         ensure!(is_alike || self.joins, "it has another --snapshot-count");
-        self.cards.insert(name.to_owned(), (card, claims));
+        self.hellos.insert(name.to_owned(), (hello, claims));
         Ok(())
     }
 
-    /// The origin, once the cards suffice.
+    /// The origin, once the hellos suffice.
     ///
     /// # Errors
     /// This member has served before, and has lost its votes with its directory.
     pub fn origin(&self) -> Result<Option<BftOrigin>> {
         let liars = faulty(self.listed.len() - usize::from(self.joins));
-        let cards = || self.cards.values().map(|(card, _)| card);
+        let hellos = || self.hellos.values().map(|(hello, _)| hello);
         let is_agreed = |genesis: &&Bytes| {
-            !genesis.is_empty() && cards().filter(|card| card.genesis == *genesis).count() > liars
+            !genesis.is_empty()
+                && hellos().filter(|hello| hello.genesis == *genesis).count() > liars
         };
-        let genesis = match cards().map(|card| &card.genesis).find(is_agreed) {
+        let genesis = match hellos().map(|hello| &hello.genesis).find(is_agreed) {
             Some(genesis) => genesis.clone(),
-            None if !self.joins && self.cards.len() + 1 == self.listed.len() => self.build(),
+            None if !self.joins && self.hellos.len() + 1 == self.listed.len() => self.build(),
             None => return Ok(None),
         };
         let key = Bytes::copy_from_slice(self.keys.key.public_key().as_bytes());
@@ -245,7 +246,7 @@ impl BftFounding {
         match origin.genesis.members.iter().find(|member| member.key == origin.record.key) {
             Some(founder) => origin.record.id = founder.id,
             None if self.joins => {
-                let contact = |(name, url)| Some((self.cards.get(&name)?.0.id, url));
+                let contact = |(name, url)| Some((self.hellos.get(&name)?.0.id, url));
                 origin.record.contacts = self.others().into_iter().filter_map(contact).collect();
             }
             None => bail!(
@@ -254,7 +255,7 @@ impl BftFounding {
             ),
         }
         ensure!(
-            cards().filter(|card| card.started.contains(&origin.record.id)).count() <= liars,
+            hellos().filter(|hello| hello.started.contains(&origin.record.id)).count() <= liars,
             "this member has served before, and its directory is empty: it could contradict its \
              own votes. Add a member with a new name and key, then remove this one"
         );
@@ -263,9 +264,9 @@ impl BftFounding {
 
     fn build(&self) -> Bytes {
         let member = |(name, (id, peer_urls)): (&String, &(u64, Vec<String>))| {
-            let claims = self.cards.get(name).map_or(self.keys.claims(), |(_, claims)| claims);
+            let claims = self.hellos.get(name).map_or(self.keys.claims(), |(_, claims)| claims);
             let listing = Listing { name: name.clone(), peer_urls: peer_urls.clone() };
-            let BftMember { id, key, info } = listing.into_member(*id, claims.key.as_bytes());
+            let bft::Member { id, key, info } = listing.into_member(*id, claims.key.as_bytes());
             MemberRecord { id, key, info }
         };
         let members = self.listed.iter().map(member).collect();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use anyhow::{Result, ensure};
 use bytes::Bytes;
 use prost::Message;
-use quorate_bft::{BftBatch, BftCommit, BftState};
+use quorate_bft as bft;
 use quorate_engine::{Engine, MemoryEngine};
 use quorate_vfs::MemoryVfs;
 
@@ -30,8 +30,9 @@ pub fn bft_member(input: &[u8]) -> Result<()> {
         let layers = Layers::new(MemoryEngine::new().view()?, StateDigest::default());
         let mut machine = Machine::open(layers, Arc::default())?;
         for height in 1..=4 {
-            let batches = vec![BftBatch { origin: 1, own, requests: requests.clone() }];
-            let block = BftCommit { height, time_ms: height * 1_000, batches, next_members: None };
+            let batches = vec![bft::Batch { origin: 1, own, requests: requests.clone() }];
+            let block =
+                bft::Commit { height, time_ms: height * 1_000, batches, next_members: None };
             machine.apply(&block, 4, |_| 64)?;
         }
         let state = machine.checkpoint(4)?;
@@ -41,7 +42,7 @@ pub fn bft_member(input: &[u8]) -> Result<()> {
     if let Ok(chunk) = Chunk::decode(input) {
         let directory = BftDirectory::open(Arc::new(MemoryVfs::new()), "/member".as_ref())?;
         let (files, _) = StateFiles::start(directory)?;
-        let certified = BftState { hash: [0; 32], bytes: 1 << 20 };
+        let certified = bft::State { hash: [0; 32], bytes: 1 << 20 };
         let mut download = Download::new(1, Bytes::new(), certified, files.ingest_writer());
         ensure!(download.take(&chunk).is_err() || download.finish().is_err(), "it is accepted");
     }

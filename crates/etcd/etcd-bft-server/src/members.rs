@@ -2,13 +2,13 @@
 
 use bytes::Bytes;
 use prost::Message;
-use quorate_bft::BftMember;
+use quorate_bft as bft;
 use quorate_keys::signing::sha256;
 
 /// The smallest cluster that tolerates one faulty member.
 pub(crate) const MEMBERS_MIN: usize = 4;
 
-/// The content of [`BftMember::info`].
+/// The content of [`bft::Member::info`].
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Listing {
     #[prost(string, tag = "1")]
@@ -19,13 +19,13 @@ pub(crate) struct Listing {
 
 impl Listing {
     /// A quorum has approved these bytes, so an honest member wrote them.
-    pub(crate) fn of(member: &BftMember) -> Self {
+    pub(crate) fn of(member: &bft::Member) -> Self {
         Self::decode(&*member.info).unwrap_or_default()
     }
 
-    pub(crate) fn into_member(mut self, id: u64, key: &[u8]) -> BftMember {
+    pub(crate) fn into_member(mut self, id: u64, key: &[u8]) -> bft::Member {
         self.peer_urls.sort_unstable();
-        BftMember { id, key: Bytes::copy_from_slice(key), info: self.encode_to_vec().into() }
+        bft::Member { id, key: Bytes::copy_from_slice(key), info: self.encode_to_vec().into() }
     }
 }
 

@@ -14,7 +14,7 @@ use std::{
 use arc_swap::ArcSwap;
 use bytes::{Buf, Bytes};
 use parking_lot::{Condvar, Mutex};
-use quorate_bft::BftMember;
+use quorate_bft as bft;
 use quorate_etcd_api::{
     backend::{Admitted, ServerError},
     examination,
@@ -90,8 +90,8 @@ pub trait BftPeers: Debug + Send + Sync {
     /// Sets the members' certified names, which their TLS certificates must match.
     fn learn_names(&self, _: &BTreeMap<u64, String>) {}
 
-    /// Fetches the card of the member at a peer URL. It may wait for some seconds.
-    fn card_at(&self, url: &str) -> anyhow::Result<Vec<u8>>;
+    /// Fetches the hello of the member at a peer URL. It may wait for some seconds.
+    fn hello_at(&self, url: &str) -> anyhow::Result<Vec<u8>>;
 }
 
 pub(crate) type Answerer = oneshot::Sender<Result<Outcome, ServerError>>;
@@ -115,7 +115,7 @@ pub(crate) struct Inbox {
     /// processed.
     bytes_of_peer: BTreeMap<u64, usize>,
     pub(crate) submissions: Vec<Submission>,
-    pub(crate) approval: Option<(Vec<BftMember>, Answerer)>,
+    pub(crate) approval: Option<(Vec<bft::Member>, Answerer)>,
     pub(crate) stops: bool,
 }
 
@@ -167,7 +167,7 @@ pub struct BftReport {
 pub(crate) struct Published {
     /// With the engine's refusals only.
     pub(crate) report: BftReport,
-    pub(crate) members: Vec<BftMember>,
+    pub(crate) members: Vec<bft::Member>,
     /// When the last block was committed; `None` before the first.
     pub(crate) committed_at: Option<Instant>,
     pub(crate) lease_clock_ms: u64,
@@ -261,13 +261,13 @@ impl BftHandle {
         report
     }
 
-    /// This member's signed card, for members that found or join the cluster.
+    /// This member's signed hello, for members that found or join the cluster.
     ///
     /// # Errors
-    /// The state cannot be read, or the card cannot be signed.
-    pub fn card(&self) -> anyhow::Result<Vec<u8>> {
+    /// The state cannot be read, or the hello cannot be signed.
+    pub fn hello(&self) -> anyhow::Result<Vec<u8>> {
         let started = announcements(&**self.0.reader.load().view())?.into_keys().collect();
-        self.0.origin.card(&self.0.keys, started)
+        self.0.origin.hello(&self.0.keys, started)
     }
 
     /// Proposes to raise or clear an alarm. The future tells whether that was applied, and needs no

@@ -12,7 +12,7 @@ use std::{
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use prost::Message;
-use quorate_bft::BftState;
+use quorate_bft as bft;
 use quorate_engine::Direction;
 use quorate_lsm::{IngestFiles, IngestWriter};
 
@@ -143,7 +143,7 @@ impl Uploads {
 pub(crate) struct Download {
     pub(crate) height: u64,
     pub(crate) anchor: Bytes,
-    certified: BftState,
+    certified: bft::State,
     writer: IngestWriter,
     digest: StateDigest,
     last: Option<Row>,
@@ -156,7 +156,7 @@ impl Download {
     pub(crate) fn new(
         height: u64,
         anchor: Bytes,
-        certified: BftState,
+        certified: bft::State,
         writer: IngestWriter,
     ) -> Self {
         let (digest, begun) = (StateDigest::default(), Instant::now());

@@ -110,13 +110,13 @@ pub(crate) struct Scan {
     /// Where it goes on; `None` behind the end.
     next: Option<Bound<Vec<u8>>>,
     high: Option<Vec<u8>>,
-    place: Place,
+    place: ScanPosition,
 }
 
 impl Scan {
     pub(crate) fn new(index_range: &IndexRange, revision: i64) -> Self {
         let next = (!index_range.is_empty()).then(|| Bound::Included(index_range.low.clone()));
-        let place = Place { revision, current: Vec::new(), decided: false, passed: 0 };
+        let place = ScanPosition { revision, current: Vec::new(), decided: false, passed: 0 };
         Self { next, high: index_range.high.clone(), place }
     }
 
@@ -173,7 +173,7 @@ enum Next {
 
 /// A scan's place among the versions of one key.
 #[derive(Clone, Debug)]
-struct Place {
+struct ScanPosition {
     revision: i64,
     /// Prefix of the key whose versions are passing by.
     current: Vec<u8>,
@@ -183,7 +183,7 @@ struct Place {
     passed: usize,
 }
 
-impl Place {
+impl ScanPosition {
     fn step(
         &mut self,
         key: &[u8],

@@ -15,7 +15,7 @@ const USER_CALLS_MAX: usize = 64;
 /// A line in front of some room. A user holds or waits for half of the room at most; their other
 /// calls wait behind those.
 #[derive(Debug)]
-pub(crate) struct Line {
+pub(crate) struct FairQueue {
     room: Arc<Semaphore>,
     size: usize,
     /// The share of each user who has a call here. `None`: authentication is off, and callers
@@ -23,7 +23,7 @@ pub(crate) struct Line {
     shares: Mutex<BTreeMap<Option<String>, Weak<Semaphore>>>,
 }
 
-impl Line {
+impl FairQueue {
     /// With room for `size` calls, two at least.
     pub(crate) fn new(size: usize) -> Self {
         Self { room: Arc::new(Semaphore::new(size)), size, shares: Mutex::default() }
@@ -77,8 +77,8 @@ mod tests {
     const WORK: Duration = Duration::from_secs(1);
 
     /// Each user makes one call more than they may, which is refused.
-    async fn flooded(users: &[&'static str]) -> (Arc<Line>, JoinSet<Result<(), ServerError>>) {
-        let (line, mut calls) = (Arc::new(Line::new(2)), JoinSet::new());
+    async fn flooded(users: &[&'static str]) -> (Arc<FairQueue>, JoinSet<Result<(), ServerError>>) {
+        let (line, mut calls) = (Arc::new(FairQueue::new(2)), JoinSet::new());
         for &user in users {
             for _ in 0..=USER_CALLS_MAX {
                 let line = Arc::clone(&line);
@@ -106,7 +106,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn calls_keep_their_room_when_their_browsers_hang_up() {
-        let line = Line::new(4);
+        let line = FairQueue::new(4);
         for open in 1..=4 {
             timeout(WORK, line.turn(None, pending::<()>())).await.unwrap_err();
             assert_eq!(timeout(WORK, line.turn(None, ready(()))).await.is_ok(), open < 4);

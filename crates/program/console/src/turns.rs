@@ -6,7 +6,7 @@ use quorate_etcd_api::backend::ServerError;
 use serde_json::Value;
 use tokio::{sync::Mutex, time::Instant};
 
-use crate::lines::Line;
+use crate::lines::FairQueue;
 
 /// How long a picture is shown again. So members are asked no more often, however many pages are open.
 const PICTURE_AGE_MAX: Duration = Duration::from_millis(250);
@@ -19,25 +19,25 @@ const CHECKS_MAX: usize = 2;
 pub(crate) struct BrowserTurns {
     /// The last picture of the cluster, and when it was complete. Whoever holds the lock gathers for all who wait.
     picture: Arc<Mutex<Option<(Instant, Value)>>>,
-    pub(crate) questions: Line,
+    pub(crate) questions: FairQueue,
     /// Calls of the store. Those that change something may wait for minutes, in a line of their own.
-    pub(crate) store_reads: Line,
-    pub(crate) actions: Line,
-    pub(crate) yaml_checks: Line,
-    pub(crate) consensus_calls: Line,
-    pub(crate) invariant_checks: Line,
+    pub(crate) store_reads: FairQueue,
+    pub(crate) actions: FairQueue,
+    pub(crate) yaml_checks: FairQueue,
+    pub(crate) consensus_calls: FairQueue,
+    pub(crate) invariant_checks: FairQueue,
 }
 
 impl BrowserTurns {
     pub(crate) fn new() -> Self {
         Self {
             picture: Arc::default(),
-            questions: Line::new(QUESTIONS_MAX),
-            store_reads: Line::new(QUESTIONS_MAX),
-            actions: Line::new(QUESTIONS_MAX),
-            yaml_checks: Line::new(CHECKS_MAX),
-            consensus_calls: Line::new(crate::consensus::CONSENSUS_CALLS_MAX),
-            invariant_checks: Line::new(CHECKS_MAX),
+            questions: FairQueue::new(QUESTIONS_MAX),
+            store_reads: FairQueue::new(QUESTIONS_MAX),
+            actions: FairQueue::new(QUESTIONS_MAX),
+            yaml_checks: FairQueue::new(CHECKS_MAX),
+            consensus_calls: FairQueue::new(crate::consensus::CONSENSUS_CALLS_MAX),
+            invariant_checks: FairQueue::new(CHECKS_MAX),
         }
     }
 

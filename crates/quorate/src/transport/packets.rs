@@ -113,7 +113,7 @@ struct Header {
     cluster_id: u64,
     from: NodeId,
     to: NodeId,
-    card: PeerInfo,
+    peer_info: PeerInfo,
     address: String,
 }
 
@@ -121,7 +121,7 @@ impl Header {
     fn packet(&self, body: &[u8]) -> Vec<u8> {
         Encoder::collect(|to| {
             to.u8(VERSION).u8(self.kind as u8).u64(self.cluster_id).u64(self.from.0).u64(self.to.0);
-            to.u64(self.card.directory.0).u8(self.card.command_version);
+            to.u64(self.peer_info.directory.0).u8(self.peer_info.command_version);
             to.bytes(&self.address).raw(body).seal()
         })
     }
@@ -135,7 +135,10 @@ impl Header {
                 cluster_id: from.u64()?,
                 from: from.node()?,
                 to: from.node()?,
-                card: PeerInfo { directory: DirectoryId(from.u64()?), command_version: from.u8()? },
+                peer_info: PeerInfo {
+                    directory: DirectoryId(from.u64()?),
+                    command_version: from.u8()?,
+                },
                 address: from.text()?,
             };
             Some((header, from.rest()))
@@ -187,12 +190,13 @@ impl Packets {
 
     /// Only a member learns this one's directory, which would serve to pose as it.
     fn post(&self, process: &Process, kind: Kind, to: NodeId, address: &str, body: &[u8]) -> bool {
-        let (identity, mut card) = (&process.host.identity, process.host.card());
+        let (identity, mut peer_info) = (&process.host.identity, process.host.peer_info());
         if !matches!(kind, Kind::Greeting | Kind::Message) {
-            card.directory = DirectoryId(0);
+            peer_info.directory = DirectoryId(0);
         }
         let (cluster_id, from) = (identity.cluster_id, identity.me);
-        let header = Header { kind, cluster_id, from, to, card, address: self.address.clone() };
+        let header =
+            Header { kind, cluster_id, from, to, peer_info, address: self.address.clone() };
         self.transport.send(address, header.packet(body))
     }
 
@@ -200,7 +204,7 @@ impl Packets {
         let Some((header, body)) = Header::open(packet) else {
             return tracing::debug!(bytes = packet.len(), "a malformed packet is dropped");
         };
-        let Header { kind, cluster_id, from, to, card, ref address } = header;
+        let Header { kind, cluster_id, from, to, peer_info, ref address } = header;
         if kind == Kind::Roster {
             self.rosters.lock().entry(header.address).and_modify(|it| *it = Some(body.to_vec()));
             self.roster_arrived.notify_all();
@@ -219,7 +223,7 @@ impl Packets {
         };
         let reply = |kind, body: &[u8]| self.post(&process, kind, from, address, body);
         if kind == Kind::Question {
-            let damaged = Damaged { cluster_id, member: from, directory: card.directory };
+            let damaged = Damaged { cluster_id, member: from, directory: peer_info.directory };
             reply(Kind::Roster, &process.roster((is_ours && !is_connected).then_some(damaged)));
         } else if !is_ours || to != host.identity.me {
             tracing::debug!(address, "a packet for another cluster or member is dropped");
@@ -236,7 +240,7 @@ impl Packets {
                     return;
                 }
             }
-            match host.admits(from, card) {
+            match host.admits(from, peer_info) {
                 Admission::Admitted => self.take_admitted(&process, from, &packet.slice_ref(body)),
                 Admission::OtherDirectory => drop(reply(Kind::OtherDirectory, &[])),
                 Admission::Unavailable => {}
@@ -279,9 +283,15 @@ impl Link for Packets {
     fn inquire(&self, address: &str, damaged: Option<Damaged>) -> anyhow::Result<Vec<u8>> {
         let (cluster_id, from, directory) = damaged
             .map_or((0, NodeId(0), DirectoryId(0)), |it| (it.cluster_id, it.member, it.directory));
-        let (card, own) = (PeerInfo { directory, command_version: 0 }, self.address.clone());
-        let header =
-            Header { kind: Kind::Question, cluster_id, from, to: NodeId(0), card, address: own };
+        let (peer_info, own) = (PeerInfo { directory, command_version: 0 }, self.address.clone());
+        let header = Header {
+            kind: Kind::Question,
+            cluster_id,
+            from,
+            to: NodeId(0),
+            peer_info,
+            address: own,
+        };
         self.rosters.lock().insert(address.to_owned(), None);
         let is_sent = self.transport.send(address, header.packet(&[]));
         let mut rosters = self.rosters.lock();

@@ -85,7 +85,7 @@ impl Link for Sockets {
         let config = quorate_net::Config {
             me: host.identity.me,
             cluster_id: host.identity.cluster_id,
-            card: host.card(),
+            peer_info: host.peer_info(),
             address: String::new(),
             listen: Vec::new(),
             peers: live.map(|record| (record.node, self.url(&record.address))).collect(),
@@ -93,7 +93,7 @@ impl Link for Sockets {
             limits: limits(),
         };
         let [door, inbox, roster, rounds] = [(); 4].map(|()| Arc::clone(process));
-        let admits = move |peer, card| door.host.admits(peer, card);
+        let admits = move |peer, peer_info| door.host.admits(peer, peer_info);
         let take = move |from, event| take_in(&inbox, from, event);
         let listeners = std::mem::take(&mut *self.listeners.lock());
         // Messages that the first connections cause wait for the transport, and are not lost.

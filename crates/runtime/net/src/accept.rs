@@ -146,8 +146,8 @@ fn introduce(
     let caller = hello.as_ref().map_or(NodeId(0), |hello| hello.from);
     let welcome = |verdict| {
         let version = PROTOCOL_VERSION;
-        let card = card_for(verdict, shared.card_for(caller));
-        Welcome { version, cluster_id, from: me, card, verdict }
+        let peer_info = peer_info_for(verdict, shared.peer_info_for(caller));
+        Welcome { version, cluster_id, from: me, peer_info, verdict }
     };
     let is_http = receiver.is_http();
     let answer = |mut stream: &PeerStream, verdict| {
@@ -201,7 +201,7 @@ fn introduce(
         None if shared.removed.read().contains(&hello.from) => CallerStanding::Removed,
         None => CallerStanding::Unknown,
     };
-    let admits = |node, card| shared.admits(node, card);
+    let admits = |node, peer_info| shared.admits(node, peer_info);
     let verdict = judge(&hello, me, cluster_id, standing, admits);
     answer(stream, verdict)?;
     let is_possible =
@@ -232,9 +232,9 @@ fn introduce(
 
 /// What is told of this member: to whoever is refused, nothing, as it would serve to pose as this
 /// member elsewhere.
-fn card_for(verdict: HandshakeResult, card: PeerInfo) -> PeerInfo {
+fn peer_info_for(verdict: HandshakeResult, peer_info: PeerInfo) -> PeerInfo {
     match verdict {
-        HandshakeResult::Accepted => card,
+        HandshakeResult::Accepted => peer_info,
         HandshakeResult::WrongCluster
         | HandshakeResult::WrongTarget
         | HandshakeResult::UnknownSender
@@ -264,7 +264,7 @@ fn refused(
         remote_target = %format_args!("{:x}", hello.to.0),
         local_id = %format_args!("{:x}", me.0),
         more,
-        remote_directory = %format_args!("{:x}", hello.card.directory.0),
+        remote_directory = %format_args!("{:x}", hello.peer_info.directory.0),
         "peer connection refused"
     );
 }

@@ -15,7 +15,7 @@ pub struct Config {
     /// The cluster: peers of any other are refused.
     pub cluster_id: u64,
     /// What this member says of itself.
-    pub card: PeerInfo,
+    pub peer_info: PeerInfo,
     /// Where the others find this member at first, `host:port`, until
     /// [`Transport::meet`](crate::Transport::meet) tells; empty: they know.
     pub address: String,

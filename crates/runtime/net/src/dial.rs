@@ -171,7 +171,7 @@ fn dial_with(
         version: PROTOCOL_VERSION,
         cluster_id: shared.config.cluster_id,
         from: shared.config.me,
-        card: shared.card_for(node),
+        peer_info: shared.peer_info_for(node),
         to: node,
         lane,
         address: place(&shared.address.read()).to_owned(),
@@ -201,7 +201,7 @@ fn welcomed(
 
 /// Both sides must want the connection.
 fn check(shared: &Shared, node: NodeId, welcome: &Welcome) -> Result<(), DialError> {
-    let Welcome { verdict, version, cluster_id, from, card } = *welcome;
+    let Welcome { verdict, version, cluster_id, from, peer_info } = *welcome;
     let is_member = from == node && cluster_id == shared.config.cluster_id;
     let is_members_word = matches!(
         verdict,
@@ -213,9 +213,9 @@ fn check(shared: &Shared, node: NodeId, welcome: &Welcome) -> Result<(), DialErr
     } else if verdict != HandshakeResult::Accepted {
         Err(DialError::Refused { verdict, from: from.0, cluster_id, version })
     } else {
-        match shared.admits(node, card) {
+        match shared.admits(node, peer_info) {
             Admission::Admitted => Ok(()),
-            Admission::OtherDirectory => Err(DialError::OtherDirectory(card.directory.0)),
+            Admission::OtherDirectory => Err(DialError::OtherDirectory(peer_info.directory.0)),
             Admission::Unavailable => Err(DialError::Unavailable),
         }
     }

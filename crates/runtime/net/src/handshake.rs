@@ -4,13 +4,13 @@
 //! both logs name both sides when they do not fit. Numbers are little endian.
 //!
 //! ```text
-//! Hello    magic "QUORATEp" | version u16 | cluster u64 | from u64 | card | to u64 | lane u8 | address
-//! Welcome  magic "QUORATEp" | version u16 | cluster u64 | from u64 | card | verdict u8
-//! card     directory u64 | newest version of commands u8
+//! Hello    magic "QUORATEp" | version u16 | cluster u64 | from u64 | info | to u64 | lane u8 | address
+//! Welcome  magic "QUORATEp" | version u16 | cluster u64 | from u64 | info | verdict u8
+//! info     directory u64 | newest version of commands u8
 //! address  length u16 | `host:port`
 //! ```
 //!
-//! What stands before the card is the same in every version, so that sides of different versions can tell each other so.
+//! What stands before the info is the same in every version, so that sides of different versions can tell each other so.
 //!
 //! It proves nothing about who a peer is: that is the part of its certificate, under TLS.
 
@@ -61,7 +61,8 @@ pub struct Hello {
     /// The sender's id.
     pub from: NodeId,
     /// What it says of itself.
-    pub card: PeerInfo,
+    #[serde(rename = "card")]
+    pub peer_info: PeerInfo,
     /// Whom it means to reach.
     pub to: NodeId,
     /// What the connection is for.
@@ -80,7 +81,8 @@ pub struct Welcome {
     /// The sender's id.
     pub from: NodeId,
     /// What it says of itself.
-    pub card: PeerInfo,
+    #[serde(rename = "card")]
+    pub peer_info: PeerInfo,
     /// Whether it takes the connection.
     pub verdict: HandshakeResult,
 }
@@ -176,7 +178,7 @@ impl Hello {
             version: PROTOCOL_VERSION,
             cluster_id,
             from,
-            card: PeerInfo { directory, command_version: 0 },
+            peer_info: PeerInfo { directory, command_version: 0 },
             to: NodeId(0),
             lane: Lane::Urgent,
             address: String::new(),
@@ -195,13 +197,14 @@ impl Hello {
 
     /// Who asks, unless it is somebody who has never been a member.
     pub(crate) fn damaged(&self) -> Option<Damaged> {
-        let (cluster_id, member, directory) = (self.cluster_id, self.from, self.card.directory);
+        let (cluster_id, member, directory) =
+            (self.cluster_id, self.from, self.peer_info.directory);
         (member != NodeId(0)).then_some(Damaged { cluster_id, member, directory })
     }
 
     /// The body of a frame; `docs/formats/peers.md` has the layout.
     pub fn encode(&self) -> Vec<u8> {
-        let mut bytes = opening(self.version, self.cluster_id, self.from, self.card);
+        let mut bytes = opening(self.version, self.cluster_id, self.from, self.peer_info);
         bytes.extend_from_slice(&self.to.0.to_le_bytes());
         bytes.push(match self.lane {
             Lane::Urgent => 1,
@@ -225,7 +228,7 @@ impl Hello {
         }
         let mut fields = Fields::open(bytes)?;
         let (version, cluster_id, from) = fields.opening()?;
-        let card = fields.card()?;
+        let peer_info = fields.peer_info()?;
         let to = NodeId(u64::from_le_bytes(fields.take()?));
         let lane = match fields.take()? {
             [1] => Lane::Urgent,
@@ -234,14 +237,14 @@ impl Hello {
         };
         let address = fields.text()?;
         fields.close()?;
-        Ok(Self { version, cluster_id, from, card, to, lane, address })
+        Ok(Self { version, cluster_id, from, peer_info, to, lane, address })
     }
 }
 
 impl Welcome {
     /// The body of a frame; `docs/formats/peers.md` has the layout.
     pub fn encode(self) -> Vec<u8> {
-        let mut bytes = opening(self.version, self.cluster_id, self.from, self.card);
+        let mut bytes = opening(self.version, self.cluster_id, self.from, self.peer_info);
         bytes.push(match self.verdict {
             HandshakeResult::Accepted => 0,
             HandshakeResult::WrongCluster => 1,
@@ -267,7 +270,7 @@ impl Welcome {
         }
         let mut fields = Fields::open(bytes)?;
         let (version, cluster_id, from) = fields.opening()?;
-        let card = fields.card()?;
+        let peer_info = fields.peer_info()?;
         let verdict = match fields.take()? {
             [0] => HandshakeResult::Accepted,
             [1] => HandshakeResult::WrongCluster,
@@ -282,7 +285,7 @@ impl Welcome {
             [value] => return Err(HandshakeError::Value { field: "verdict", value }),
         };
         fields.close()?;
-        Ok(Self { version, cluster_id, from, card, verdict })
+        Ok(Self { version, cluster_id, from, peer_info, verdict })
     }
 }
 
@@ -314,7 +317,7 @@ pub fn judge(
         match standing {
             CallerStanding::Unknown => HandshakeResult::UnknownSender,
             CallerStanding::Removed => HandshakeResult::Removed,
-            CallerStanding::Member => match admits(hello.from, hello.card) {
+            CallerStanding::Member => match admits(hello.from, hello.peer_info) {
                 Admission::Admitted => HandshakeResult::Accepted,
                 Admission::OtherDirectory => HandshakeResult::OtherDirectory,
                 Admission::Unavailable => HandshakeResult::Unavailable,
@@ -339,13 +342,13 @@ fn of_json<T: DeserializeOwned>(json: &[u8]) -> Result<T, HandshakeError> {
     serde_json::from_slice(json).map_err(|_| HandshakeError::Json)
 }
 
-fn opening(version: u16, cluster_id: u64, from: NodeId, card: PeerInfo) -> Vec<u8> {
+fn opening(version: u16, cluster_id: u64, from: NodeId, peer_info: PeerInfo) -> Vec<u8> {
     let mut bytes = MAGIC.to_vec();
     bytes.extend_from_slice(&version.to_le_bytes());
     bytes.extend_from_slice(&cluster_id.to_le_bytes());
     bytes.extend_from_slice(&from.0.to_le_bytes());
-    bytes.extend_from_slice(&card.directory.0.to_le_bytes());
-    bytes.push(card.command_version);
+    bytes.extend_from_slice(&peer_info.directory.0.to_le_bytes());
+    bytes.push(peer_info.command_version);
     bytes
 }
 
@@ -373,7 +376,7 @@ impl<'a> Fields<'a> {
         }
     }
 
-    fn card(&mut self) -> Result<PeerInfo, HandshakeError> {
+    fn peer_info(&mut self) -> Result<PeerInfo, HandshakeError> {
         let directory = DirectoryId(u64::from_le_bytes(self.take()?));
         let [command_version] = self.take()?;
         Ok(PeerInfo { directory, command_version })
@@ -404,14 +407,14 @@ impl<'a> Fields<'a> {
 mod tests {
     use super::*;
 
-    const CARD: PeerInfo = PeerInfo { directory: DirectoryId(0xd1), command_version: 3 };
+    const PEER_INFO: PeerInfo = PeerInfo { directory: DirectoryId(0xd1), command_version: 3 };
 
     fn hello() -> Hello {
         Hello {
             version: PROTOCOL_VERSION,
             cluster_id: 0xfeed,
             from: NodeId(1),
-            card: CARD,
+            peer_info: PEER_INFO,
             to: NodeId(2),
             lane: Lane::Bulk,
             address: "two:2380".into(),
@@ -437,8 +440,8 @@ mod tests {
             HandshakeResult::Removed,
         ] {
             let version = PROTOCOL_VERSION;
-            let (cluster_id, from, card) = (1, NodeId(2), CARD);
-            let welcome = Welcome { version, cluster_id, from, card, verdict };
+            let (cluster_id, from, peer_info) = (1, NodeId(2), PEER_INFO);
+            let welcome = Welcome { version, cluster_id, from, peer_info, verdict };
             assert_eq!(Welcome::decode(&welcome.encode()), Ok(welcome));
         }
     }
@@ -466,7 +469,7 @@ mod tests {
 
     #[test]
     fn each_thing_that_does_not_fit_has_its_verdict() {
-        let admits = |_, card: PeerInfo| match card.directory {
+        let admits = |_, peer_info: PeerInfo| match peer_info.directory {
             DirectoryId(0xd1) => Admission::Admitted,
             DirectoryId(0) => Admission::Unavailable,
             DirectoryId(_) => Admission::OtherDirectory,
@@ -484,10 +487,10 @@ mod tests {
         assert_eq!(judge(Hello { to: NodeId(3), ..hello() }), HandshakeResult::WrongTarget);
         assert_eq!(judge(Hello { from: NodeId(7), ..hello() }), HandshakeResult::UnknownSender);
         assert_eq!(judge(Hello { from: NodeId(8), ..hello() }), HandshakeResult::Removed);
-        let card = PeerInfo { directory: DirectoryId(0xd2), ..CARD };
-        assert_eq!(judge(Hello { card, ..hello() }), HandshakeResult::OtherDirectory);
-        let card = PeerInfo { directory: DirectoryId(0), ..CARD };
-        assert_eq!(judge(Hello { card, ..hello() }), HandshakeResult::Unavailable);
+        let peer_info = PeerInfo { directory: DirectoryId(0xd2), ..PEER_INFO };
+        assert_eq!(judge(Hello { peer_info, ..hello() }), HandshakeResult::OtherDirectory);
+        let peer_info = PeerInfo { directory: DirectoryId(0), ..PEER_INFO };
+        assert_eq!(judge(Hello { peer_info, ..hello() }), HandshakeResult::Unavailable);
     }
 
     #[test]

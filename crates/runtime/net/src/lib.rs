@@ -138,7 +138,7 @@ pub struct Transport {
 impl Transport {
     /// Listens, and begins to dial every peer.
     ///
-    /// `door` says whether a member with this card may be talked to. It is asked in both directions
+    /// `door` says whether a member with this info may be talked to. It is asked in both directions
     /// before any message is exchanged, and may wait for the disk.
     ///
     /// `inbox` is called from the transport's threads, several at a time. It may wait: that holds

@@ -35,8 +35,8 @@ const REFUSED_PAUSE: Duration = Duration::from_millis(50);
 /// Takes what comes from a peer.
 pub(crate) type Inbox = Box<dyn Fn(NodeId, PeerEvent) + Send + Sync>;
 
-/// Says whether a member with this card may be talked to.
-pub(crate) type Door = Box<dyn Fn(NodeId, PeerInfo) -> Admission + Send + Sync>;
+/// Says whether a member with this info may be talked to.
+pub(crate) type AdmissionCheck = Box<dyn Fn(NodeId, PeerInfo) -> Admission + Send + Sync>;
 
 /// Says who the members are, to somebody who is none yet, or was one whose files are damaged.
 pub(crate) type Roster = Box<dyn Fn(Option<Damaged>) -> Vec<u8> + Send + Sync>;
@@ -64,7 +64,7 @@ pub(crate) struct Shared {
     pub(crate) refusals: RefusalTable,
     /// Makes dictionaries from what is sent to members with data.
     learner: Arc<Learner>,
-    door: Door,
+    door: AdmissionCheck,
     inbox: Inbox,
     /// Gives the member list to a caller that is not a member.
     pub(crate) roster: OnceLock<Roster>,
@@ -207,7 +207,12 @@ impl Peer {
 }
 
 impl Shared {
-    pub(crate) fn new(config: Config, security: Security, door: Door, inbox: Inbox) -> Self {
+    pub(crate) fn new(
+        config: Config,
+        security: Security,
+        door: AdmissionCheck,
+        inbox: Inbox,
+    ) -> Self {
         Self {
             address: RwLock::new(config.address.clone()),
             config,
@@ -278,16 +283,16 @@ impl Shared {
     }
 
     /// What this node says of itself to `peer`. A member's directory id is for members only.
-    pub(crate) fn card_for(&self, peer: NodeId) -> PeerInfo {
+    pub(crate) fn peer_info_for(&self, peer: NodeId) -> PeerInfo {
         if is_store_node(peer) && !is_store_node(self.config.me) {
-            return PeerInfo { directory: DirectoryId(0), ..self.config.card };
+            return PeerInfo { directory: DirectoryId(0), ..self.config.peer_info };
         }
-        self.config.card
+        self.config.peer_info
     }
 
-    /// Whether a member with this card may be talked to.
-    pub(crate) fn admits(&self, node: NodeId, card: PeerInfo) -> Admission {
-        (self.door)(node, card)
+    /// Whether a member with this info may be talked to.
+    pub(crate) fn admits(&self, node: NodeId, peer_info: PeerInfo) -> Admission {
+        (self.door)(node, peer_info)
     }
 
     /// Whether the other side of `stream` may be `node`; `None`: any member or store.

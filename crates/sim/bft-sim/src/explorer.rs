@@ -22,7 +22,7 @@
 use std::collections::BTreeSet;
 
 use quorate_bft::{
-    BftMutant,
+    self as bft,
     protocol::{VotingRules, first_round},
 };
 use quorate_random::mix;
@@ -91,7 +91,7 @@ struct Explorer {
 }
 
 /// Visits every state within the bound, which may have 1 to 16 rounds in all.
-pub fn explore(bound: ExplorerBound, mutant: Option<BftMutant>) -> Result<Exploration, String> {
+pub fn explore(bound: ExplorerBound, mutant: Option<bft::Mutant>) -> Result<Exploration, String> {
     if !(1..=SLOTS).contains(&bound.views.saturating_mul(bound.rounds)) {
         return Err(format!("views times rounds must be 1 to {SLOTS}"));
     }

@@ -1,10 +1,7 @@
 //! The body of the fuzz target `bft_message`, which a seeded test also calls.
 
 use bytes::Bytes;
-use quorate_bft::{
-    BftConfig, BftCrypto, BftEffect, BftEngine, BftEvent, BftHash, BftNow, BftState,
-    ORIGIN_BATCHES_MAX, protocol::BftMessage, verify_anchor,
-};
+use quorate_bft::{self as bft, ORIGIN_BATCHES_MAX, protocol::Message, verify_anchor};
 
 use crate::stand_in::{CLUSTER, StandInKey, genesis};
 
@@ -12,8 +9,8 @@ use crate::stand_in::{CLUSTER, StandInKey, genesis};
 #[derive(Debug)]
 pub struct CredulousKey;
 
-impl BftCrypto for CredulousKey {
-    fn hash(&self, bytes: &[u8]) -> BftHash {
+impl bft::Crypto for CredulousKey {
+    fn hash(&self, bytes: &[u8]) -> bft::Hash {
         StandInKey(0).hash(bytes)
     }
 
@@ -33,11 +30,11 @@ impl BftCrypto for CredulousKey {
 /// # Panics
 /// If a message does not encode to the same bytes again, or the engine exceeds a limit.
 pub fn feed(mut data: &[u8]) -> usize {
-    let config = BftConfig::new(2, genesis(4));
-    let (mut now, mut out) = (BftNow { mono_ms: 0, wall_ms: 0 }, Vec::new());
+    let config = bft::Config::new(2, genesis(4));
+    let (mut now, mut out) = (bft::Now { mono_ms: 0, wall_ms: 0 }, Vec::new());
     let start = |anchor, records| {
-        let now = BftNow { mono_ms: 0, wall_ms: 0 };
-        BftEngine::start(config.clone(), CredulousKey, anchor, records, now, &mut Vec::new())
+        let now = bft::Now { mono_ms: 0, wall_ms: 0 };
+        bft::Engine::start(config.clone(), CredulousKey, anchor, records, now, &mut Vec::new())
     };
     let Ok(mut engine) = start(None, Vec::new()) else { return 0 };
     let (mut messages, mut parts) = (0, Vec::new());
@@ -47,7 +44,7 @@ pub fn feed(mut data: &[u8]) -> usize {
         data = rest;
         // With the version and the cluster in front, every part reaches the decoders.
         let bytes = Bytes::from([&[1][..], &CLUSTER.to_be_bytes(), part].concat());
-        if let Ok(message) = BftMessage::decode(CLUSTER, &bytes) {
+        if let Ok(message) = Message::decode(CLUSTER, &bytes) {
             assert_eq!(message.encode(CLUSTER), bytes, "a message has one encoding");
             messages += 1;
         } else {
@@ -57,16 +54,16 @@ pub fn feed(mut data: &[u8]) -> usize {
             assert!(start(Some(bytes.clone()), Vec::new()).is_ok(), "a valid anchor starts");
         }
         now.mono_ms += 100;
-        let mut events = vec![BftEvent::Tick, BftEvent::Message { from: 1, bytes }];
+        let mut events = vec![bft::Event::Tick, bft::Event::Message { from: 1, bytes }];
         while let Some(event) = events.pop() {
             // With forged certificates, a divergence error is the correct result.
             let _ = engine.step(now, event, &mut out);
             for effect in out.drain(..) {
-                if let BftEffect::Checkpoint { height } = effect {
-                    let state = BftState { hash: BftHash::default(), bytes: 0 };
-                    events.push(BftEvent::Checkpointed { height, state });
-                } else if let BftEffect::Send { to: 2, bytes, .. } = effect {
-                    events.push(BftEvent::Message { from: 2, bytes });
+                if let bft::Effect::Checkpoint { height } = effect {
+                    let state = bft::State { hash: bft::Hash::default(), bytes: 0 };
+                    events.push(bft::Event::Checkpointed { height, state });
+                } else if let bft::Effect::Send { to: 2, bytes, .. } = effect {
+                    events.push(bft::Event::Message { from: 2, bytes });
                 }
             }
         }

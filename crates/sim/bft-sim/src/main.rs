@@ -4,7 +4,7 @@
 
 use std::{fs, process::ExitCode, thread};
 
-use quorate_bft::{BftMutant, protocol::BftMessage};
+use quorate_bft::{self as bft, protocol::Message};
 use quorate_bft_sim::{
     explorer::{ExplorerBound, explore},
     stand_in::CLUSTER,
@@ -99,7 +99,7 @@ fn shrink(plan: RunPlan) -> bool {
 
 fn trace(plan: RunPlan) -> bool {
     let verdict = world::run(plan, &mut |now_ms, to, bytes| {
-        println!("{now_ms} ms, to {to}: {:02x?}", BftMessage::decode(CLUSTER, bytes));
+        println!("{now_ms} ms, to {to}: {:02x?}", Message::decode(CLUSTER, bytes));
     });
     println!("{verdict:#?}");
     verdict.violation.is_none()
@@ -124,7 +124,7 @@ fn mutants(words: &[String]) -> Result<bool, String> {
         return Err("this build has no injected bugs; build with --features mutants".into());
     }
     let (seeds, mut all) = (seeds(&arguments, 5000)?, true);
-    for mutant in Part::parse(&arguments)?.of(BftMutant::ALL) {
+    for mutant in Part::parse(&arguments)?.of(bft::Mutant::ALL) {
         let mut explored = None;
         for bound in MUTANT_BOUNDS {
             if explored.is_none() {

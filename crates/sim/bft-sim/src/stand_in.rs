@@ -2,7 +2,7 @@
 //! signs with an honest member's key.
 
 use bytes::Bytes;
-use quorate_bft::{BftCrypto, BftGenesis, BftHash, BftId, BftMember};
+use quorate_bft as bft;
 use quorate_random::mix;
 
 /// The id of every simulated cluster.
@@ -10,10 +10,10 @@ pub const CLUSTER: u64 = 7;
 
 /// The key of the member with this id.
 #[derive(Debug, Clone, Copy)]
-pub struct StandInKey(pub BftId);
+pub struct StandInKey(pub bft::MemberId);
 
-impl BftCrypto for StandInKey {
-    fn hash(&self, bytes: &[u8]) -> BftHash {
+impl bft::Crypto for StandInKey {
+    fn hash(&self, bytes: &[u8]) -> bft::Hash {
         keyed(0, bytes)
     }
 
@@ -26,7 +26,7 @@ impl BftCrypto for StandInKey {
     }
 }
 
-pub(crate) fn keyed(key: u64, bytes: &[u8]) -> BftHash {
+pub(crate) fn keyed(key: u64, bytes: &[u8]) -> bft::Hash {
     let (words, rest) = bytes.as_chunks::<8>();
     let last = rest.iter().fold(0, |word, byte| word << 8 | u64::from(*byte));
     let (mut a, mut b) = (mix(key), mix(!(bytes.len() as u64)));
@@ -34,7 +34,7 @@ pub(crate) fn keyed(key: u64, bytes: &[u8]) -> BftHash {
         a = mix(a ^ word);
         b = (b.rotate_left(23) ^ a).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     }
-    let mut hash = BftHash::default();
+    let mut hash = bft::Hash::default();
     for (part, word) in hash.as_chunks_mut::<8>().0.iter_mut().zip([a, b, a ^ b, !a]) {
         *part = word.to_le_bytes();
     }
@@ -42,15 +42,15 @@ pub(crate) fn keyed(key: u64, bytes: &[u8]) -> BftHash {
 }
 
 /// The members with these ids.
-pub fn members(ids: impl IntoIterator<Item = BftId>) -> Vec<BftMember> {
-    let member = |id: BftId| {
+pub fn members(ids: impl IntoIterator<Item = bft::MemberId>) -> Vec<bft::Member> {
+    let member = |id: bft::MemberId| {
         let key = Bytes::copy_from_slice(&id.to_be_bytes());
-        BftMember { id, key, info: Bytes::new() }
+        bft::Member { id, key, info: Bytes::new() }
     };
     ids.into_iter().map(member).collect()
 }
 
 /// A genesis of members 1 to `count`.
-pub fn genesis(count: u64) -> BftGenesis {
-    BftGenesis::new(CLUSTER, members(1..=count))
+pub fn genesis(count: u64) -> bft::Genesis {
+    bft::Genesis::new(CLUSTER, members(1..=count))
 }

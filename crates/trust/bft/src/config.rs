@@ -4,25 +4,25 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use crate::{BftError, BftMutant, FIELD_BYTES_MAX, MEMBERS_MAX, MEMBERS_MIN};
+use crate::{Error, FIELD_BYTES_MAX, MEMBERS_MAX, MEMBERS_MIN, Mutant};
 
 /// A collision-resistant hash.
-pub type BftHash = [u8; 32];
+pub type Hash = [u8; 32];
 /// A member's id, never 0.
-pub type BftId = u64;
+pub type MemberId = u64;
 
 /// Hashes, and signs with this member's key.
-pub trait BftCrypto {
+pub trait Crypto {
     /// A collision-resistant hash of `bytes`.
-    fn hash(&self, bytes: &[u8]) -> BftHash;
+    fn hash(&self, bytes: &[u8]) -> Hash;
     /// This member's signature of a short statement, at most [`FIELD_BYTES_MAX`] long.
     fn sign(&self, statement: &[u8]) -> Bytes;
     /// Whether the owner of `key` signed `statement`. Key and signature may be malformed.
     fn verify(&self, key: &[u8], statement: &[u8], signature: &[u8]) -> bool;
 }
 
-impl<C: BftCrypto + ?Sized> BftCrypto for &C {
-    fn hash(&self, bytes: &[u8]) -> BftHash {
+impl<C: Crypto + ?Sized> Crypto for &C {
+    fn hash(&self, bytes: &[u8]) -> Hash {
         (**self).hash(bytes)
     }
 
@@ -37,10 +37,10 @@ impl<C: BftCrypto + ?Sized> BftCrypto for &C {
 
 /// A member of an epoch.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct BftMember {
+pub struct Member {
     /// Its id.
-    pub id: BftId,
-    /// Its public key, as [`BftCrypto::verify`] takes it.
+    pub id: MemberId,
+    /// Its public key, as [`Crypto::verify`] takes it.
     pub key: Bytes,
     /// What the host needs to reach it. The engine does not read this.
     pub info: Bytes,
@@ -48,20 +48,20 @@ pub struct BftMember {
 
 /// The root of trust: the same on every member for ever, also on one that joins later.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct BftGenesis {
+pub struct Genesis {
     /// The cluster's id, which heads every message.
     pub cluster: u64,
     /// The members of epoch 0, in any order.
-    pub members: Vec<BftMember>,
+    pub members: Vec<Member>,
     /// A checkpoint is taken this many blocks after the last one.
     pub checkpoint_blocks: u64,
     /// Or when the blocks since the last one hold this many bytes.
     pub checkpoint_bytes: u64,
 }
 
-impl BftGenesis {
+impl Genesis {
     /// A genesis with a checkpoint every 8,192 blocks or 32 MiB.
-    pub fn new(cluster: u64, members: Vec<BftMember>) -> Self {
+    pub fn new(cluster: u64, members: Vec<Member>) -> Self {
         Self { cluster, members, checkpoint_blocks: 8192, checkpoint_bytes: 32 << 20 }
     }
 }
@@ -69,11 +69,11 @@ impl BftGenesis {
 /// One member's settings.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
-pub struct BftConfig {
+pub struct Config {
     /// This member.
-    pub id: BftId,
+    pub id: MemberId,
     /// The cluster.
-    pub genesis: BftGenesis,
+    pub genesis: Genesis,
     /// How often an idle leader proposes, and lost messages are sent again.
     pub heartbeat_ms: u64,
     /// How long a member waits for a commit before it complains; doubled by each failed view.
@@ -81,16 +81,16 @@ pub struct BftConfig {
     /// How many batches a member sends before it has seen them in a block. Each costs a signature.
     pub batches_ahead: usize,
     /// An injected bug; ignored without the feature `mutants`.
-    pub mutant: Option<BftMutant>,
+    pub mutant: Option<Mutant>,
 }
 
-impl BftConfig {
+impl Config {
     /// Settings with a heartbeat of 500 ms and a timeout of 2 s.
-    pub fn new(id: BftId, genesis: BftGenesis) -> Self {
+    pub fn new(id: MemberId, genesis: Genesis) -> Self {
         Self { id, genesis, heartbeat_ms: 500, timeout_ms: 2000, batches_ahead: 2, mutant: None }
     }
 
-    pub(crate) fn check(&self) -> Result<(), BftError> {
+    pub(crate) fn check(&self) -> Result<(), Error> {
         let problem = if self.id == 0 {
             "the id is 0"
         } else if self.heartbeat_ms == 0 || self.timeout_ms / 2 < self.heartbeat_ms {
@@ -104,12 +104,12 @@ impl BftConfig {
         } else {
             return Ok(());
         };
-        Err(BftError::Config(problem))
+        Err(Error::Config(problem))
     }
 }
 
 /// Checks a list of members, and sorts it by id.
-pub(crate) fn sorted_members(mut members: Vec<BftMember>) -> Result<Vec<BftMember>, BftError> {
+pub(crate) fn sorted_members(mut members: Vec<Member>) -> Result<Vec<Member>, Error> {
     members.sort_by_key(|member| member.id);
     let ids: BTreeSet<_> = members.iter().map(|member| member.id).collect();
     let keys: BTreeSet<_> = members.iter().map(|member| member.key.as_ref()).collect();
@@ -125,5 +125,5 @@ pub(crate) fn sorted_members(mut members: Vec<BftMember>) -> Result<Vec<BftMembe
     } else {
         return Ok(members);
     };
-    Err(BftError::Members(problem))
+    Err(Error::Members(problem))
 }

@@ -3,7 +3,7 @@
 /// Why the engine did not start, or did not take an event.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
-pub enum BftError {
+pub enum Error {
     /// A setting is out of range.
     #[error("invalid settings: {0}")]
     Config(&'static str),
@@ -12,14 +12,14 @@ pub enum BftError {
     Members(&'static str),
     /// An anchor does not lead from the genesis to a certified checkpoint.
     #[error("the snapshot's certificate is refused: {}", .0.name())]
-    Anchor(BftRefusal),
+    Anchor(Refusal),
     /// A stored record cannot be used.
     #[error("record {index} of the log is refused: {}", .reason.name())]
     Record {
         /// Its place among the records given, from 0.
         index: usize,
         /// What is wrong with it.
-        reason: BftRefusal,
+        reason: Refusal,
     },
     /// A request is longer than [`crate::REQUEST_BYTES_MAX`].
     #[error("a request of {bytes} bytes is longer than 4 MiB")]
@@ -44,7 +44,7 @@ pub enum BftError {
 /// Why a message was refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
-pub enum BftRefusal {
+pub enum Refusal {
     /// It ends too early.
     Truncated,
     /// It, or a part of it, exceeds a limit.
@@ -71,7 +71,7 @@ pub enum BftRefusal {
     Flood,
 }
 
-impl BftRefusal {
+impl Refusal {
     /// The reason as a metric's label.
     pub fn name(self) -> &'static str {
         match self {

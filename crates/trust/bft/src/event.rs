@@ -2,11 +2,11 @@
 
 use bytes::Bytes;
 
-use crate::{BftHash, BftId, BftMember};
+use crate::{Hash, Member, MemberId};
 
 /// The host's clocks at a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct BftNow {
+pub struct Now {
     /// A clock that never goes back, for timers.
     pub mono_ms: u64,
     /// The wall clock, which this member's votes carry.
@@ -15,22 +15,22 @@ pub struct BftNow {
 
 /// Identifies the host's snapshot at a checkpoint. It is the same on all honest members.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct BftState {
+pub struct State {
     /// The snapshot's hash.
-    pub hash: BftHash,
+    pub hash: Hash,
     /// Its length, which bounds a download.
     pub bytes: u64,
 }
 
 /// An input.
 #[derive(Debug, Clone)]
-pub enum BftEvent {
+pub enum Event {
     /// Time has passed. Send it several times in a heartbeat.
     Tick,
     /// A message has arrived.
     Message {
         /// The sender, by the transport's word. Counters and replies use it; safety does not.
-        from: BftId,
+        from: MemberId,
         /// The message.
         bytes: Bytes,
     },
@@ -38,19 +38,19 @@ pub enum BftEvent {
     Submit(Vec<Bytes>),
     /// This member agrees to a whole list of members for the next epoch, in place of any list that
     /// it approved before. The epoch ends when a quorum has approved the same.
-    Approve(Vec<BftMember>),
-    /// The answer to [`BftEffect::Checkpoint`].
+    Approve(Vec<Member>),
+    /// The answer to [`Effect::Checkpoint`].
     Checkpointed {
         /// The checkpoint's height.
         height: u64,
         /// The state after exactly that height.
-        state: BftState,
+        state: State,
     },
 }
 
 /// An output. The host carries effects out in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum BftEffect {
+pub enum Effect {
     /// Append a record to the log. A crash may lose a suffix of the records that were not synced.
     Persist {
         /// The record may be dropped after a [`Self::Stable`] of at least this height.
@@ -61,15 +61,15 @@ pub enum BftEffect {
     /// Send a message, which may be lost.
     Send {
         /// The receiver. If it is this member, hand the message back as an event.
-        to: BftId,
+        to: MemberId,
         /// The message.
         bytes: Bytes,
         /// It may leave only when every earlier [`Self::Persist`] is durable.
         after_sync: bool,
     },
     /// Apply a block. This needs no sync.
-    Commit(BftCommit),
-    /// Keep the state as of the commit just before, and answer with [`BftEvent::Checkpointed`].
+    Commit(Commit),
+    /// Keep the state as of the commit just before, and answer with [`Event::Checkpointed`].
     Checkpoint {
         /// That commit's height.
         height: u64,
@@ -79,7 +79,7 @@ pub enum BftEffect {
     Stable {
         /// The checkpoint's height.
         height: u64,
-        /// For [`crate::verify_anchor`] and [`crate::BftEngine::start`].
+        /// For [`crate::verify_anchor`] and [`crate::Engine::start`].
         anchor: Bytes,
     },
     /// The members, at the start and at each change.
@@ -87,35 +87,35 @@ pub enum BftEffect {
         /// Their epoch.
         epoch: u64,
         /// Sorted by id.
-        members: Vec<BftMember>,
+        members: Vec<Member>,
     },
     /// This member is too far behind. Fetch a peer's snapshot and anchor, check the one against the
     /// other, store them, and start a new engine with the anchor and all records of the log.
     NeedSnapshot {
         /// The peer to ask. The effect is repeated with another while the member is behind.
-        from: BftMember,
+        from: Member,
     },
 }
 
 /// A committed block. Every height is delivered, also an empty one.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct BftCommit {
+pub struct Commit {
     /// Counts blocks from 1, through all epochs.
     pub height: u64,
     /// The agreed wall time, from the votes for the block before. It never falls, and is never
     /// ahead of every honest clock.
     pub time_ms: u64,
     /// The batches to execute, without those executed before.
-    pub batches: Vec<BftBatch>,
+    pub batches: Vec<Batch>,
     /// The next epoch's members, if this is the last block of its epoch.
-    pub next_members: Option<Vec<BftMember>>,
+    pub next_members: Option<Vec<Member>>,
 }
 
 /// Requests of one member. A lying member's requests can be any bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct BftBatch {
+pub struct Batch {
     /// The member that signed them.
-    pub origin: BftId,
+    pub origin: MemberId,
     /// They were submitted to this engine since its start.
     pub own: bool,
     /// The requests.
@@ -124,7 +124,7 @@ pub struct BftBatch {
 
 /// What an anchor proves.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct BftCheckpoint {
+pub struct Checkpoint {
     /// The epoch of the block after it.
     pub epoch: u64,
     /// The last block in the state.
@@ -132,14 +132,14 @@ pub struct BftCheckpoint {
     /// That block's agreed time.
     pub time_ms: u64,
     /// The snapshot.
-    pub state: BftState,
+    pub state: State,
     /// The members of that epoch.
-    pub members: Vec<BftMember>,
+    pub members: Vec<Member>,
 }
 
 /// Where a member stands.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct BftStatus {
+pub struct Status {
     /// Counts changes of members.
     pub epoch: u64,
     /// Counts changes of leader in this epoch.
@@ -147,7 +147,7 @@ pub struct BftStatus {
     /// The view in the upper 32 bits, and the round within it in the lower.
     pub round: u64,
     /// The view's leader.
-    pub leader: BftId,
+    pub leader: MemberId,
     /// The last committed block.
     pub height: u64,
     /// The last certified checkpoint.

@@ -3,16 +3,15 @@
 use std::collections::BTreeMap;
 
 use crate::{
-    BftBatch, BftCommit, BftCrypto, BftHash, BftId, BftMember, BftMutant, EPOCHS_MAX,
+    Batch, Commit, Crypto, EPOCHS_MAX, Hash, Member, MemberId, Mutant,
     config::sorted_members,
     protocol::{
-        BatchNumber, BftBlock, BftSigner, CommittedLedger, block::Body, liars_tolerated,
-        signing::Hashed,
+        BatchNumber, Block, CommittedLedger, Signer, block::Body, liars_tolerated, signing::Hashed,
     },
 };
 
 impl CommittedLedger {
-    pub(crate) fn genesis(hash: BftHash, members: Vec<BftMember>) -> Self {
+    pub(crate) fn genesis(hash: Hash, members: Vec<Member>) -> Self {
         Self {
             epoch: 0,
             height: 0,
@@ -25,11 +24,11 @@ impl CommittedLedger {
         }
     }
 
-    pub(crate) fn has_member(&self, id: BftId) -> bool {
+    pub(crate) fn has_member(&self, id: MemberId) -> bool {
         self.members.iter().any(|member| member.id == id)
     }
 
-    pub(crate) fn last_executed(&self, origin: BftId) -> BatchNumber {
+    pub(crate) fn last_executed(&self, origin: MemberId) -> BatchNumber {
         self.executed.get(&origin).copied().unwrap_or_default()
     }
 
@@ -45,15 +44,15 @@ impl CommittedLedger {
     /// Executes the next block. `own` is this member and its incarnation.
     pub(crate) fn execute(
         &mut self,
-        signer: &BftSigner<impl BftCrypto>,
-        block: &BftBlock,
-        hash: BftHash,
-        own: (BftId, u64),
-        mutant: Option<BftMutant>,
-    ) -> BftCommit {
+        signer: &Signer<impl Crypto>,
+        block: &Block,
+        hash: Hash,
+        own: (MemberId, u64),
+        mutant: Option<Mutant>,
+    ) -> Commit {
         self.height += 1;
         self.hash = hash;
-        self.time_ms = self.time_ms.max(if BftMutant::LatestClock.is(mutant) {
+        self.time_ms = self.time_ms.max(if Mutant::LatestClock.is(mutant) {
             block.qc.votes.iter().map(|vote| vote.time_ms).max().unwrap_or(0)
         } else {
             block.qc.median_ms()
@@ -63,13 +62,13 @@ impl CommittedLedger {
             let origin = batch.origin;
             if batch.number.follows(self.last_executed(origin)) {
                 self.executed.insert(origin, batch.number);
-            } else if !BftMutant::ExecuteTwice.is(mutant) {
+            } else if !Mutant::ExecuteTwice.is(mutant) {
                 continue;
             }
             match Body::decode(&batch.body) {
                 Ok(Body::Requests(requests)) => {
                     let own = own == (origin, batch.number.incarnation);
-                    batches.push(BftBatch { origin, own, requests });
+                    batches.push(Batch { origin, own, requests });
                 }
                 Ok(Body::Approval { epoch, members }) if epoch == self.epoch => {
                     self.approve(signer, origin, members);
@@ -78,7 +77,7 @@ impl CommittedLedger {
             }
         }
         let next_members = self.next_members.clone();
-        BftCommit { height: self.height, time_ms: self.time_ms, batches, next_members }
+        Commit { height: self.height, time_ms: self.time_ms, batches, next_members }
     }
 
     /// Whether there can be another epoch.
@@ -86,7 +85,7 @@ impl CommittedLedger {
         usize::try_from(self.epoch).is_ok_and(|epoch| epoch + 1 < EPOCHS_MAX)
     }
 
-    fn approve(&mut self, signer: &BftSigner<impl BftCrypto>, origin: BftId, list: Vec<BftMember>) {
+    fn approve(&mut self, signer: &Signer<impl Crypto>, origin: MemberId, list: Vec<Member>) {
         let Ok(list) = sorted_members(list) else { return };
         if list == self.members || self.next_members.is_some() || !self.may_turn() {
             return;

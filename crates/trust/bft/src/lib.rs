@@ -34,7 +34,7 @@
 //!
 //! # Duties of the host
 //!
-//! [`BftEffect`] gives the order of durability. The host stores opaque records and a snapshot with
+//! [`Effect`] gives the order of durability. The host stores opaque records and a snapshot with
 //! its anchor, and transfers snapshots. The engine fetches and serves blocks itself.
 
 mod config;
@@ -48,12 +48,10 @@ mod pool;
 pub mod protocol;
 mod tree;
 
-pub use config::{BftConfig, BftCrypto, BftGenesis, BftHash, BftId, BftMember};
-pub use engine::BftEngine;
-pub use error::{BftError, BftRefusal};
-pub use event::{
-    BftBatch, BftCheckpoint, BftCommit, BftEffect, BftEvent, BftNow, BftState, BftStatus,
-};
+pub use config::{Config, Crypto, Genesis, Hash, Member, MemberId};
+pub use engine::Engine;
+pub use error::{Error, Refusal};
+pub use event::{Batch, Checkpoint, Commit, Effect, Event, Now, State, Status};
 pub use limits::*;
-pub use mutant::BftMutant;
+pub use mutant::Mutant;
 pub use protocol::checkpoint::verify_anchor;

@@ -2,7 +2,7 @@
 
 /// A bug. It has an effect only in a build with the feature `mutants`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum BftMutant {
+pub enum Mutant {
     /// After a timeout, a member votes for a block that extends any QC.
     NoLock,
     /// A timeout does not report the member's highest QC.
@@ -27,7 +27,7 @@ pub enum BftMutant {
     LatestClock,
 }
 
-impl BftMutant {
+impl Mutant {
     /// Every bug.
     pub const ALL: [Self; 11] = [
         Self::NoLock,

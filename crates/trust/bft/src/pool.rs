@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::{
-    BLOCK_BATCHES_MAX, BLOCK_BYTES_MAX, BftId, ORIGIN_BATCHES_MAX,
+    BLOCK_BATCHES_MAX, BLOCK_BYTES_MAX, MemberId, ORIGIN_BATCHES_MAX,
     protocol::{BatchNumber, CommittedLedger, SignedBatch},
 };
 
@@ -30,7 +30,7 @@ impl Origin {
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Pool {
-    origins: BTreeMap<BftId, Origin>,
+    origins: BTreeMap<MemberId, Origin>,
 }
 
 impl Pool {
@@ -38,7 +38,7 @@ impl Pool {
         self.origins.values().map(|origin| origin.batches.len()).sum()
     }
 
-    pub(crate) fn get(&self, origin: BftId, number: BatchNumber) -> Option<&SignedBatch> {
+    pub(crate) fn get(&self, origin: MemberId, number: BatchNumber) -> Option<&SignedBatch> {
         self.origins.get(&origin)?.batches.get(&number)
     }
 
@@ -95,7 +95,7 @@ impl Pool {
     /// the first, so that large batches of one origin do not starve another.
     pub(crate) fn select(
         &self,
-        mut last: BTreeMap<BftId, BatchNumber>,
+        mut last: BTreeMap<MemberId, BatchNumber>,
         turn: u64,
     ) -> Vec<SignedBatch> {
         let mut turns: VecDeque<_> = self.origins.iter().collect();

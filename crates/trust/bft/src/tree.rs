@@ -6,14 +6,14 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::{
-    BftHash,
-    protocol::{BftBlock, BlockSubject, QuorumCert},
+    Hash,
+    protocol::{Block, BlockSubject, QuorumCert},
 };
 
 #[derive(Debug, Clone)]
 pub(crate) struct Held {
     pub(crate) subject: BlockSubject,
-    pub(crate) block: BftBlock,
+    pub(crate) block: Block,
     /// The QC for this block, once one was seen.
     pub(crate) cert: Option<QuorumCert>,
 }
@@ -21,14 +21,14 @@ pub(crate) struct Held {
 #[derive(Debug, Clone)]
 pub(crate) struct Tree {
     /// The last committed block.
-    root: BftHash,
-    open: BTreeMap<BftHash, Held>,
+    root: Hash,
+    open: BTreeMap<Hash, Held>,
     /// Consecutive committed blocks that end at the root, kept for members that lag.
     committed: VecDeque<Held>,
 }
 
 impl Tree {
-    pub(crate) fn new(root: BftHash) -> Self {
+    pub(crate) fn new(root: Hash) -> Self {
         Self { root, open: BTreeMap::new(), committed: VecDeque::new() }
     }
 
@@ -37,7 +37,7 @@ impl Tree {
     }
 
     /// Whether a block can be built on this one.
-    pub(crate) fn holds(&self, hash: &BftHash) -> bool {
+    pub(crate) fn holds(&self, hash: &Hash) -> bool {
         *hash == self.root || self.open.contains_key(hash)
     }
 
@@ -46,7 +46,7 @@ impl Tree {
     }
 
     /// Adds a block whose parent is held.
-    pub(crate) fn insert(&mut self, subject: BlockSubject, block: BftBlock) {
+    pub(crate) fn insert(&mut self, subject: BlockSubject, block: Block) {
         self.open.entry(subject.hash).or_insert(Held { subject, block, cert: None });
     }
 
@@ -57,7 +57,7 @@ impl Tree {
     }
 
     /// The uncommitted blocks up to this one, oldest first; none if it is not in the tree.
-    pub(crate) fn path(&self, hash: &BftHash) -> Vec<&Held> {
+    pub(crate) fn path(&self, hash: &Hash) -> Vec<&Held> {
         let parent = |held: &&Held| self.open.get(&held.subject.parent);
         let mut path: Vec<_> = std::iter::successors(self.open.get(hash), parent).collect();
         path.reverse();
@@ -65,7 +65,7 @@ impl Tree {
     }
 
     /// Commits a child of the root, and returns it. [`Self::prune`] must follow.
-    pub(crate) fn commit(&mut self, hash: &BftHash) -> Option<&Held> {
+    pub(crate) fn commit(&mut self, hash: &Hash) -> Option<&Held> {
         self.committed.push_back(self.open.remove(hash)?);
         self.root = *hash;
         self.committed.back()

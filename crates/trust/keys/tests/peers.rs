@@ -56,7 +56,7 @@ fn start(me: NodeId, scheme: &str, tls: Option<Arc<Tls>>) -> Transport {
     let config = Config {
         me,
         cluster_id: 9,
-        card: PeerInfo { directory: DirectoryId(me.0), command_version: 1 },
+        peer_info: PeerInfo { directory: DirectoryId(me.0), command_version: 1 },
         address: String::new(),
         listen: vec![format!("{scheme}127.0.0.1:0")],
         peers: BTreeMap::new(),

@@ -42,7 +42,7 @@ impl std::str::FromStr for LeaderPreference {
 
 /// A voter.
 #[derive(Clone, Copy, Debug)]
-pub struct Seat {
+pub struct Voter {
     /// Its id.
     pub id: u64,
     /// Its place in the model's distances.
@@ -59,7 +59,7 @@ pub struct LeaderFacts<'a> {
     /// The measured network.
     pub model: LatencyModel<'a>,
     /// All voters.
-    pub seats: &'a [Seat],
+    pub seats: &'a [Voter],
     /// The leader's id.
     pub leader: u64,
     /// The requests since the last look.
@@ -126,7 +126,7 @@ impl LeaderPlacer {
         let present = latencies.get(&facts.leader).copied().unwrap_or(0.0);
         let gains =
             |latency: f64| present - latency >= (GAIN_LEAST * present).max(GAIN_SECONDS_LEAST);
-        let mut better: Vec<(&Seat, f64, Duration)> = Vec::new();
+        let mut better: Vec<(&Voter, f64, Duration)> = Vec::new();
         let earlier = std::mem::take(&mut self.better_since);
         for seat in facts.seats.iter().filter(|seat| seat.is_ready) {
             let Some(&latency) = latencies.get(&seat.id) else { continue };

@@ -19,7 +19,7 @@ mod tests;
 mod topology;
 
 pub use distances::{Distances, Hop};
-pub use leader::{LeaderFacts, LeaderPlacer, LeaderPolicy, LeaderPreference, LeaderVerdict, Seat};
+pub use leader::{LeaderFacts, LeaderPlacer, LeaderPolicy, LeaderPreference, LeaderVerdict, Voter};
 pub use model::{Demand, GroupLayout, LatencyModel};
 pub use planner::{Assessment, Candidate, MonthlyCost, Planner};
 pub use topology::{

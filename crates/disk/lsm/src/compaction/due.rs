@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, ops::Range, sync::Arc};
 use crate::{
     LsmConfig,
     segment::{Segment, disk_bytes, overlapping},
-    tree::{BOTTOM, Place, QUARANTINE, Tree},
+    tree::{BOTTOM, QUARANTINE, RunPosition, Tree},
 };
 
 /// The score of work that has just become due, and the pressure at which commits wait.
@@ -35,7 +35,7 @@ pub(crate) enum Work {
 /// The target size of each level above the bottom that should hold data, from the bottom up.
 fn targets(tree: &Tree, config: &LsmConfig) -> BTreeMap<u8, u64> {
     let (base, mut targets) = (config.base_bytes(), BTreeMap::new());
-    let mut bytes = disk_bytes(tree.run(Place::level(BOTTOM)));
+    let mut bytes = disk_bytes(tree.run(RunPosition::level(BOTTOM)));
     for level in (1..BOTTOM).rev() {
         if bytes / 2 <= base {
             break;
@@ -49,8 +49,9 @@ fn targets(tree: &Tree, config: &LsmConfig) -> BTreeMap<u8, u64> {
 /// The level that level 0 is compacted into. All levels between are empty.
 pub(super) fn base_level(tree: &Tree, config: &LsmConfig) -> u8 {
     let targets = targets(tree, config);
-    let is_used =
-        |level: &u8| targets.contains_key(level) || tree.runs.contains_key(&Place::level(*level));
+    let is_used = |level: &u8| {
+        targets.contains_key(level) || tree.runs.contains_key(&RunPosition::level(*level))
+    };
     (1..BOTTOM).find(is_used).unwrap_or(BOTTOM)
 }
 
@@ -62,7 +63,7 @@ pub(crate) fn most_urgent(tree: &Tree, config: &LsmConfig) -> Option<(u64, Work)
     let mut scored = vec![(level0, Work::ShrinkLevel0)];
     let targets = targets(tree, config);
     for level in 1..=BOTTOM {
-        let run = tree.run(Place::level(level));
+        let run = tree.run(RunPosition::level(level));
         if level < BOTTOM && !run.is_empty() {
             let urgency = match targets.get(&level) {
                 Some(target) => score(disk_bytes(run), *target),
@@ -121,7 +122,7 @@ fn reclaim(tree: &Tree) -> Option<Work> {
 
 /// Compares the deletions with everything that pushing them down rewrites. Their share of the
 /// segment alone would make a few scattered deletions rewrite the whole table.
-fn has_dense_deletions(tree: &Tree, place: Place, segment: &Segment) -> bool {
+fn has_dense_deletions(tree: &Tree, place: RunPosition, segment: &Segment) -> bool {
     if segment.tally.deletions == 0 {
         return false;
     }

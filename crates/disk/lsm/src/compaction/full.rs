@@ -6,7 +6,7 @@
 use super::due::Work;
 use crate::{
     store::FileSet,
-    tree::{BOTTOM, Place, Tree},
+    tree::{BOTTOM, RunPosition, Tree},
 };
 
 #[derive(Clone, Copy)]
@@ -38,7 +38,7 @@ impl FullCompaction {
             let is_due = tree.runs_in(0).any(|(place, _)| place.number.0 < self.number);
             return is_due.then_some(Work::DrainLevel0);
         }
-        let nth = tree.run(Place::level(self.level)).iter().position(|segment| {
+        let nth = tree.run(RunPosition::level(self.level)).iter().position(|segment| {
             segment.file.number < self.number
                 && (self.level < BOTTOM || segment.is_cut() || segment.tally.deletions > 0)
         })?;

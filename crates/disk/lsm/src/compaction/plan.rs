@@ -10,33 +10,33 @@ use crate::{
     LsmConfig,
     keys::{Span, SpanBuf},
     segment::{Run, Segment, disk_bytes, overlapping},
-    tree::{Place, Tree},
+    tree::{RunPosition, Tree},
 };
 
 pub(crate) struct Step {
     /// Newest first.
     pub(super) inputs: Vec<Input>,
-    pub(super) output: Place,
+    pub(super) output: RunPosition,
     /// Whether the input only changes its level, and nothing is written.
     pub(super) is_move: bool,
 }
 
 /// The entries of `segments` within `keys`.
 pub(super) struct Input {
-    pub(super) place: Place,
+    pub(super) place: RunPosition,
     pub(super) segments: Run,
     pub(super) keys: SpanBuf,
 }
 
-type Runs<'a> = [(Place, &'a [Arc<Segment>])];
+type Runs<'a> = [(RunPosition, &'a [Arc<Segment>])];
 
 impl Input {
-    fn new(place: Place, segments: &[Arc<Segment>], keys: Span<'_>) -> Self {
+    fn new(place: RunPosition, segments: &[Arc<Segment>], keys: Span<'_>) -> Self {
         Self { place, segments: overlapping(segments, keys).to_vec(), keys: keys.to_buf() }
     }
 
     /// All of `segments`. The keys are bounded, as other parts of their files may lie beside them.
-    fn whole(place: Place, segments: &[Arc<Segment>]) -> Option<Self> {
+    fn whole(place: RunPosition, segments: &[Arc<Segment>]) -> Option<Self> {
         Some(Self::new(place, segments, extent(&[(place, segments)])?))
     }
 }
@@ -52,7 +52,7 @@ impl Step {
     /// The next step of `work`, which was found due in `tree`.
     pub(crate) fn plan(tree: &Tree, work: &Work, config: &LsmConfig) -> Option<Self> {
         let push_down = |level: u8, nth: usize| {
-            let (place, output) = (Place::level(level), Place::level(level + 1));
+            let (place, output) = (RunPosition::level(level), RunPosition::level(level + 1));
             let upper = [(place, tree.run(place).get(nth..=nth)?)];
             Self::moving(tree, &upper, output, config)
                 .or_else(|| Self::merging(tree, &upper, output, config))
@@ -63,7 +63,7 @@ impl Step {
             Work::Shrink(level) => push_down(*level, cheapest(tree, *level)?),
             Work::PushDown(level, nth) => push_down(*level, *nth),
             Work::Rewrite(level, which) => {
-                let output = Place::level(*level);
+                let output = RunPosition::level(*level);
                 let input = Input::whole(output, tree.run(output).get(which.clone())?)?;
                 Some(Self { inputs: vec![input], output, is_move: false })
             }
@@ -71,7 +71,7 @@ impl Step {
     }
 
     fn of_level0(tree: &Tree, may_stay: bool, config: &LsmConfig) -> Option<Self> {
-        let output = Place::level(base_level(tree, config));
+        let output = RunPosition::level(base_level(tree, config));
         let runs: Vec<_> = tree.runs_in(0).map(|(place, run)| (place, run.as_slice())).collect();
         if let Some(step) = Self::moving(tree, &runs, output, config) {
             return Some(step);
@@ -101,7 +101,12 @@ impl Step {
     }
 
     /// Moves a segment of the oldest of `upper`, if one overlaps nothing in `output`.
-    fn moving(tree: &Tree, upper: &Runs<'_>, output: Place, config: &LsmConfig) -> Option<Self> {
+    fn moving(
+        tree: &Tree,
+        upper: &Runs<'_>,
+        output: RunPosition,
+        config: &LsmConfig,
+    ) -> Option<Self> {
         let (place, run) = upper.last()?;
         let segment = run.iter().find(|segment| {
             segment.disk_bytes() >= config.small_bytes()
@@ -113,7 +118,12 @@ impl Step {
 
     /// Merges the first keys of `upper` into `output`. Stops where the step is full, and before a
     /// lower segment to which `upper` adds nothing.
-    fn merging(tree: &Tree, upper: &Runs<'_>, output: Place, config: &LsmConfig) -> Option<Self> {
+    fn merging(
+        tree: &Tree,
+        upper: &Runs<'_>,
+        output: RunPosition,
+        config: &LsmConfig,
+    ) -> Option<Self> {
         let (mut keys, mut bytes) = (extent(upper)?, 0);
         for lower in overlapping(tree.run(output), keys) {
             let adds = |segment: &Arc<Segment>| {
@@ -136,11 +146,11 @@ impl Step {
 
 /// The segment of `level` that rewrites the least of the next level for each of its own bytes.
 fn cheapest(tree: &Tree, level: u8) -> Option<usize> {
-    let lower = tree.run(Place::level(level + 1));
+    let lower = tree.run(RunPosition::level(level + 1));
     let cost = |segment: &Segment| {
         disk_bytes(overlapping(lower, segment.span())).saturating_mul(1024)
             / segment.disk_bytes().max(1)
     };
-    let segments = tree.run(Place::level(level)).iter().enumerate();
+    let segments = tree.run(RunPosition::level(level)).iter().enumerate();
     segments.min_by_key(|(_, segment)| cost(segment)).map(|(nth, _)| nth)
 }

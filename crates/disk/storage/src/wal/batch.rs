@@ -8,7 +8,7 @@ use quorate_raft::{GroupId, Index};
 use super::{
     Wal, error,
     format::{self, BATCH_HEADER_BYTES, BatchHeader, BatchWriter, Expected, FOOTER_BYTES},
-    index::{Change, LogIndex, Misfit, Place},
+    index::{Change, LogIndex, Misfit, RecordLocation},
     record::{self, Plain},
     rewrite::{self, Rewrite},
     write_at,
@@ -100,11 +100,11 @@ impl Encoder<'_> {
 }
 
 /// Appends a record; answers its place in the batch.
-fn encode(writer: &mut BatchWriter, group: GroupId, plain: &Plain<'_>) -> Place {
+fn encode(writer: &mut BatchWriter, group: GroupId, plain: &Plain<'_>) -> RecordLocation {
     let (kind, flags, count) = plain.head();
     let written = writer.record(kind, flags, count, group.0, |buffer| plain.encode(buffer));
     let bytes = u32::try_from(written.bytes).unwrap_or(u32::MAX);
-    Place { segment: 0, offset: written.offset as u64, bytes, seed: written.seed }
+    RecordLocation { segment: 0, offset: written.offset as u64, bytes, seed: written.seed }
 }
 
 fn change<'a>(plain: &Plain<'a>) -> Change<'a> {

@@ -12,7 +12,7 @@ use quorate_raft::{GroupId, HardState, Index, SnapshotMeta};
 
 /// Where a record stands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct RecordLocation {
     pub segment: u64,
     pub offset: u64,
     pub bytes: u32,
@@ -20,7 +20,7 @@ pub(super) struct Place {
     pub seed: u32,
 }
 
-impl Place {
+impl RecordLocation {
     pub(super) fn end(&self) -> u64 {
         self.offset + u64::from(self.bytes)
     }
@@ -32,7 +32,7 @@ pub(super) struct Span {
     pub last: u64,
     /// The first entry of the record, which may be dead.
     pub record_first: u64,
-    pub place: Place,
+    pub place: RecordLocation,
 }
 
 /// A ring for so many spans is never made smaller.
@@ -144,14 +144,14 @@ pub(super) struct Usage {
 }
 
 impl Usage {
-    fn hold(&mut self, place: &Place) {
+    fn hold(&mut self, place: &RecordLocation) {
         for live in [self.segments.entry(place.segment).or_default(), &mut self.total] {
             live.spans += 1;
             live.bytes += u64::from(place.bytes);
         }
     }
 
-    fn release(&mut self, place: &Place) {
+    fn release(&mut self, place: &RecordLocation) {
         let live = self.segments.entry(place.segment).or_default();
         for live in [live, &mut self.total] {
             live.spans = live.spans.saturating_sub(1);
@@ -229,7 +229,7 @@ impl LogIndex {
         &mut self,
         group: GroupId,
         change: &Change<'_>,
-        place: Place,
+        place: RecordLocation,
     ) -> Result<(), Misfit> {
         let known = !matches!(change, Change::State { .. }) || self.groups.contains_key(&group);
         let state = self.groups.entry(group).or_insert_with(GroupState::empty);
@@ -271,7 +271,7 @@ impl LogIndex {
 struct Edit<'a> {
     state: &'a mut GroupState,
     usage: &'a mut Usage,
-    place: Place,
+    place: RecordLocation,
 }
 
 impl Edit<'_> {
@@ -358,8 +358,8 @@ mod tests {
 
     const GROUP: GroupId = GroupId(3);
 
-    fn place(segment: u64) -> Place {
-        Place { segment, offset: 4096, bytes: 100, seed: 0 }
+    fn place(segment: u64) -> RecordLocation {
+        RecordLocation { segment, offset: 4096, bytes: 100, seed: 0 }
     }
 
     fn save(index: &mut LogIndex, first: u64, count: u32, segment: u64) -> Result<(), Misfit> {

@@ -7,7 +7,7 @@ use quorate_raft::GroupId;
 use super::{
     error,
     format::{self, Flaw},
-    index::{GroupState, Place, Span},
+    index::{GroupState, RecordLocation, Span},
     record::{self, Decoded, Entries},
     segments::Segments,
 };
@@ -30,7 +30,7 @@ impl Run {
     /// The records that hold `first..=last`, as far as one read goes. Content above `bytes_max` is not read on.
     pub(super) fn plan(state: &GroupState, first: u64, last: u64, bytes_max: u64) -> Option<Self> {
         let (key, span) = state.span_at(first)?;
-        let Place { segment, offset, .. } = span.place;
+        let RecordLocation { segment, offset, .. } = span.place;
         let mut run =
             Self { spans: vec![(key, span)], start: offset, end: span.place.end(), segment };
         let most = bytes_max.min(RUN_BYTES_MAX);

@@ -20,7 +20,7 @@ use super::{
         self, ALIGN, BATCH_MAGIC, Batch, BatchHeader, DATA_START, Expected, Flaw, Framing, Raw,
         SegmentHeader, UNKNOWN_VERSION,
     },
-    index::{Change, LogIndex, Misfit, Place},
+    index::{Change, LogIndex, Misfit, RecordLocation},
     marks::{FILE_NAME, Mark, Marked},
     record::{self, Decoded},
     segments::Segments,
@@ -344,7 +344,7 @@ impl Replay {
 pub(super) fn apply(index: &mut LogIndex, segment: u64, raw: &Raw<'_>) -> Result<(), String> {
     let decoded = record::decode(raw)?;
     let bytes = u32::try_from(raw.bytes).map_err(|_| "record is too long")?;
-    let place = Place { segment, offset: raw.offset as u64, bytes, seed: raw.seed };
+    let place = RecordLocation { segment, offset: raw.offset as u64, bytes, seed: raw.seed };
     let change = match &decoded {
         Decoded::Save { hard_state, entries } => {
             Change::Save { hard_state: *hard_state, first: entries.first, count: entries.count }

@@ -1,4 +1,4 @@
-//! Elections on the server: whoever's turn it is in a [`line`] leads, and says something that others can see.
+//! Elections on the server: whoever's turn it is in a [`queue`] leads, and says something that others can see.
 
 use std::{
     pin::Pin,
@@ -19,7 +19,7 @@ use tokio_stream::Stream;
 
 use super::{
     kv,
-    line::{self, Line, created_at, operation},
+    wait_queue::{self, WaitQueue, created_at, operation},
 };
 use crate::{admission::long_work::Paced, backend::ServerError, front::Front};
 
@@ -32,10 +32,10 @@ pub async fn campaign(
     request: CampaignRequest,
 ) -> Result<CampaignResponse, ServerError> {
     let CampaignRequest { name, lease, value } = request;
-    let lease = line::lease_or_new(front, lease).await?;
-    let line = Line::new(&name);
-    let place = line.join(front, lease, value).await?;
-    let held = line.wait(front, place).await?;
+    let lease = wait_queue::lease_or_new(front, lease).await?;
+    let queue = WaitQueue::new(&name);
+    let waiter = queue.join(front, lease, value).await?;
+    let held = queue.wait(front, waiter).await?;
     let leader = LeaderKey { name, key: held.key, rev: held.revision, lease };
     Ok(CampaignResponse { header: held.header, leader: Some(leader) })
 }
@@ -73,7 +73,7 @@ async fn say(
 /// # Errors
 /// Those of a range; [`ServerError::NobodyElected`].
 pub async fn leader(front: &Front, request: LeaderRequest) -> Result<LeaderResponse, ServerError> {
-    let found = Line::new(&request.name).first(front).await?;
+    let found = WaitQueue::new(&request.name).first(front).await?;
     let kv = found.kvs.into_iter().next().ok_or(ServerError::NobodyElected)?;
     Ok(LeaderResponse { header: found.header, kv: Some(kv) })
 }
@@ -84,14 +84,14 @@ pub async fn leader(front: &Front, request: LeaderRequest) -> Result<LeaderRespo
 /// Those of a transaction.
 pub async fn resign(front: &Front, request: ResignRequest) -> Result<ResignResponse, ServerError> {
     let LeaderKey { key, rev, .. } = request.leader.ok_or(ServerError::NoLeaderKey)?;
-    Ok(ResignResponse { header: line::leave(front, &key, rev).await? })
+    Ok(ResignResponse { header: wait_queue::leave(front, &key, rev).await? })
 }
 
 /// Who leads now, and whoever does from then on, with what they say. Not all of that: a client that is slow sees the latest.
 pub fn observe(front: &Arc<Front>, request: &LeaderRequest) -> ObservedLeaders {
-    let line = Line::new(&request.name);
+    let queue = WaitQueue::new(&request.name);
     let (front, seen) = (Arc::clone(front), None);
-    ObservedLeaders { next: Box::pin(next(front, line, seen)) }
+    ObservedLeaders { next: Box::pin(next(front, queue, seen)) }
 }
 
 /// Those who lead, one after the other.
@@ -108,15 +108,19 @@ impl std::fmt::Debug for ObservedLeaders {
 /// What was seen last, with what is needed to see more.
 struct Seen {
     front: Arc<Front>,
-    line: Line,
+    queue: WaitQueue,
     header: Option<ResponseHeader>,
     pair: KeyValue,
 }
 
 /// Waits until the leader, or what it says, is another one than what was seen.
-async fn next(front: Arc<Front>, line: Line, seen: Option<KeyValue>) -> Result<Seen, ServerError> {
+async fn next(
+    front: Arc<Front>,
+    queue: WaitQueue,
+    seen: Option<KeyValue>,
+) -> Result<Seen, ServerError> {
     loop {
-        let found = line.first(&front).await?;
+        let found = queue.first(&front).await?;
         let header = found.header;
         let now = found.kvs.into_iter().next();
         let is_vacant = now.is_none();
@@ -125,10 +129,10 @@ async fn next(front: Arc<Front>, line: Line, seen: Option<KeyValue>) -> Result<S
             seen.as_ref().is_none_or(|seen| marks(seen) != marks(pair))
         };
         if let Some(pair) = now.filter(is_new) {
-            return Ok(Seen { front, line, header, pair });
+            return Ok(Seen { front, queue, header, pair });
         }
         let since = header.map_or(0, |header| header.revision);
-        let mut events = line.events(&front, since + 1);
+        let mut events = queue.events(&front, since + 1);
         loop {
             let event = events.next().await?;
             // Those who only wait change nothing, unless nobody leads.
@@ -154,8 +158,8 @@ impl Stream for ObservedLeaders {
             Poll::Ready(Ok(seen)) => seen,
             Poll::Ready(Err(error)) => return Poll::Ready(Some(Err(error))),
         };
-        let Seen { front, line, header, pair } = seen;
-        self.next = Box::pin(next(front, line, Some(pair.clone())));
+        let Seen { front, queue, header, pair } = seen;
+        self.next = Box::pin(next(front, queue, Some(pair.clone())));
         Poll::Ready(Some(Ok(LeaderResponse { header, kv: Some(pair) })))
     }
 }

@@ -1,4 +1,4 @@
-//! Locks on the server, for clients without a library for them: a name, and whose turn it is ([`line`]).
+//! Locks on the server, for clients without a library for them: a name, and whose turn it is ([`queue`]).
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use quorate_etcd_proto::{
 
 use super::{
     kv,
-    line::{self, Line},
+    wait_queue::{self, WaitQueue},
 };
 use crate::{backend::ServerError, front::Front};
 
@@ -19,10 +19,10 @@ use crate::{backend::ServerError, front::Front};
 /// # Errors
 /// Those of a transaction and of a watch; [`ServerError::SessionExpired`] when the lease ended while it waited.
 pub async fn lock(front: &Arc<Front>, request: LockRequest) -> Result<LockResponse, ServerError> {
-    let lease = line::lease_or_new(front, request.lease).await?;
-    let line = Line::new(&request.name);
-    let place = line.join(front, lease, Bytes::new()).await?;
-    let held = line.wait(front, place).await?;
+    let lease = wait_queue::lease_or_new(front, request.lease).await?;
+    let queue = WaitQueue::new(&request.name);
+    let waiter = queue.join(front, lease, Bytes::new()).await?;
+    let held = queue.wait(front, waiter).await?;
     Ok(LockResponse { header: held.header, key: held.key, create_revision: held.revision })
 }
 

@@ -13,9 +13,7 @@ use std::{
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use quorate_bft::protocol::{
-    BatchNumber, BftMessage, BftProposal, BftSigner, BftStatement, SignedBatch,
-};
+use quorate_bft::protocol::{BatchNumber, Message, Proposal, SignedBatch, Signer, Statement};
 use quorate_random::SplitMix64;
 
 #[cfg(test)]
@@ -64,12 +62,12 @@ impl BftLiar {
     /// Returns the message that `to` gets in place of `body`, if it differs.
     fn lie(&self, member: &Arc<Shared>, to: u64, body: &Bytes) -> Option<Bytes> {
         let (genesis, me) = (&member.origin.genesis, member.origin.member_id());
-        let signer = BftSigner::new(genesis, MemberCrypto::new(&member.keys.key)).ok()?;
-        let message = BftMessage::decode(genesis.cluster, body).ok()?;
-        let (round, proposal) = if let BftMessage::Proposal { proposal } = message {
+        let signer = Signer::new(genesis, MemberCrypto::new(&member.keys.key)).ok()?;
+        let message = Message::decode(genesis.cluster, body).ok()?;
+        let (round, proposal) = if let Message::Proposal { proposal } = message {
             (proposal.block.round, Some(proposal))
         } else {
-            let BftMessage::Vote { subject, .. } = message else { return None };
+            let Message::Vote { subject, .. } = message else { return None };
             (subject.round, None)
         };
         let mut progress = self.progress.lock();
@@ -79,7 +77,7 @@ impl BftLiar {
             // The first batch of a later start may always execute next.
             let number = BatchNumber { incarnation: (1 << 32) + progress.batches, sequence: 1 };
             let batch = SignedBatch::of_requests(&signer, me, number, requests);
-            let message = BftMessage::Batch { batch }.encode(genesis.cluster);
+            let message = Message::Batch { batch }.encode(genesis.cluster);
             if proposal.is_some() {
                 BftHandle(Arc::clone(member)).deliver(me, BftChannel::Engine, message);
             } else {
@@ -87,11 +85,11 @@ impl BftLiar {
             }
         }
         let is_deceived = round % EQUIVOCATION_ROUNDS == 0 && progress.random.draw() & 1 == 0;
-        let BftProposal { mut block, tc, .. } = proposal.filter(|_| is_deceived)?;
+        let Proposal { mut block, tc, .. } = proposal.filter(|_| is_deceived)?;
         block.batches.pop()?;
-        let signature = signer.sign(BftStatement::Proposal { subject: block.subject(&signer) });
-        let proposal = BftProposal { block, tc, signature };
-        Some(BftMessage::Proposal { proposal }.encode(genesis.cluster))
+        let signature = signer.sign(Statement::Proposal { subject: block.subject(&signer) });
+        let proposal = Proposal { block, tc, signature };
+        Some(Message::Proposal { proposal }.encode(genesis.cluster))
     }
 
     /// A message derived from `body`, on any channel.
@@ -137,7 +135,7 @@ impl BftPeers for BftLiar {
         self.peers.learn_names(names);
     }
 
-    fn card_at(&self, url: &str) -> anyhow::Result<Vec<u8>> {
-        self.peers.card_at(url)
+    fn hello_at(&self, url: &str) -> anyhow::Result<Vec<u8>> {
+        self.peers.hello_at(url)
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use anyhow::{Context, Result};
 use bytes::Bytes;
 use prost::Message;
-use quorate_bft::{BftMember, verify_anchor};
+use quorate_bft::{self as bft, verify_anchor};
 use quorate_etcd_api::metrics::Counter;
 
 use super::{BftNode, machine_at, start_engine};
@@ -45,7 +45,7 @@ impl CatchUp {
 }
 
 impl BftNode {
-    pub(super) fn ask_for_snapshot(&mut self, from: &BftMember) {
+    pub(super) fn ask_for_snapshot(&mut self, from: &bft::Member) {
         if !self.catch_up.is_downloading() && self.catch_up.senders.may_ask(from.id) {
             self.catch_up.source = Some(from.id);
             self.handle.0.peers.send(from.id, BftChannel::Fetch, Bytes::new());

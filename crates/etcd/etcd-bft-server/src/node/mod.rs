@@ -22,9 +22,7 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
 use prost::Message;
-use quorate_bft::{
-    BftCommit, BftConfig, BftEffect, BftEngine, BftEvent, BftMember, BftNow, REQUEST_BYTES_MAX,
-};
+use quorate_bft::{self as bft, REQUEST_BYTES_MAX};
 use quorate_etcd_api::{backend::ServerError, metrics::Metrics, watches::Watches};
 use quorate_etcd_kv::{
     Command,
@@ -71,16 +69,16 @@ pub enum BftStop {
 /// A member's loop, with its engine, log and state.
 pub struct BftNode {
     handle: BftHandle,
-    engine: BftEngine<MemberCrypto>,
-    effects: Vec<BftEffect>,
+    engine: bft::Engine<MemberCrypto>,
+    effects: Vec<bft::Effect>,
     /// Events that the engine's effects have caused.
-    own_events: Vec<BftEvent>,
+    own_events: Vec<bft::Event>,
     log: RecordLog,
     files: StateFiles,
     certified: Certified,
     machine: Machine,
     /// The members as of the last applied block.
-    members: Vec<BftMember>,
+    members: Vec<bft::Member>,
     waiters: Waiters,
     catch_up: CatchUp,
     compactor: AutoCompactor,
@@ -236,7 +234,7 @@ impl BftNode {
         self.take_messages(inbox.messages)?;
         if let Some((next, answerer)) = inbox.approval {
             let refused = |error| ServerError::Refused(format!("{error:#}"));
-            let approved = self.step(BftEvent::Approve(next)).map(|()| Outcome::Done);
+            let approved = self.step(bft::Event::Approve(next)).map(|()| Outcome::Done);
             drop(answerer.send(approved.map_err(refused)));
         }
         if Instant::now() >= self.next_tick {
@@ -257,7 +255,7 @@ impl BftNode {
                 continue;
             }
             match channel {
-                BftChannel::Engine => self.step(BftEvent::Message { from, bytes })?,
+                BftChannel::Engine => self.step(bft::Event::Message { from, bytes })?,
                 BftChannel::Fetch => self.serve_chunk(from, bytes)?,
                 BftChannel::Chunk => self.take_chunk(from, bytes)?,
                 BftChannel::Question | BftChannel::Answer => {}
@@ -268,13 +266,13 @@ impl BftNode {
         Ok(())
     }
 
-    fn step(&mut self, event: BftEvent) -> Result<()> {
+    fn step(&mut self, event: bft::Event) -> Result<()> {
         Ok(self.engine.step(now(&self.handle.0), event, &mut self.effects)?)
     }
 
     fn submit(&mut self) {
         let (numbers, requests): (Vec<_>, Vec<_>) = self.waiters.release().into_iter().unzip();
-        if !requests.is_empty() && self.step(BftEvent::Submit(requests)).is_err() {
+        if !requests.is_empty() && self.step(bft::Event::Submit(requests)).is_err() {
             for number in numbers {
                 self.waiters.answer(number, Err(ServerError::TooManyRequests));
             }
@@ -282,7 +280,7 @@ impl BftNode {
     }
 
     fn tick(&mut self) -> Result<()> {
-        self.step(BftEvent::Tick)?;
+        self.step(bft::Event::Tick)?;
         self.catch_up.tick(faulty(self.members.len()));
         self.waiters.retry();
         let shared = Arc::clone(&self.handle.0);
@@ -324,15 +322,15 @@ impl BftNode {
         let (mut votes, mut later, mut must_sync) = (Vec::new(), Vec::new(), false);
         for effect in std::mem::take(&mut self.effects) {
             match effect {
-                BftEffect::Persist { height, record } => self.log.push(height, record)?,
-                BftEffect::Send { to, bytes, after_sync: true } => votes.push((to, bytes)),
-                BftEffect::Send { to, bytes, after_sync: false } => self.send(to, bytes),
-                BftEffect::NeedSnapshot { from } => self.ask_for_snapshot(&from),
-                BftEffect::Commit(_)
-                | BftEffect::Checkpoint { .. }
-                | BftEffect::Stable { .. }
-                | BftEffect::Members { .. } => {
-                    must_sync |= matches!(effect, BftEffect::Stable { .. });
+                bft::Effect::Persist { height, record } => self.log.push(height, record)?,
+                bft::Effect::Send { to, bytes, after_sync: true } => votes.push((to, bytes)),
+                bft::Effect::Send { to, bytes, after_sync: false } => self.send(to, bytes),
+                bft::Effect::NeedSnapshot { from } => self.ask_for_snapshot(&from),
+                bft::Effect::Commit(_)
+                | bft::Effect::Checkpoint { .. }
+                | bft::Effect::Stable { .. }
+                | bft::Effect::Members { .. } => {
+                    must_sync |= matches!(effect, bft::Effect::Stable { .. });
                     later.push(effect);
                 }
             }
@@ -348,32 +346,33 @@ impl BftNode {
 
     fn send(&mut self, to: u64, bytes: Bytes) {
         if to == self.handle.0.origin.member_id() {
-            self.own_events.push(BftEvent::Message { from: to, bytes });
+            self.own_events.push(bft::Event::Message { from: to, bytes });
         } else {
             self.handle.0.peers.send(to, BftChannel::Engine, bytes);
         }
     }
 
-    fn apply(&mut self, effect: BftEffect) -> Result<()> {
+    fn apply(&mut self, effect: bft::Effect) -> Result<()> {
         match effect {
-            BftEffect::Commit(block) => self.commit(&block)?,
-            BftEffect::Checkpoint { height } => {
+            bft::Effect::Commit(block) => self.commit(&block)?,
+            bft::Effect::Checkpoint { height } => {
                 let state = self.machine.checkpoint(height)?;
-                self.own_events.push(BftEvent::Checkpointed { height, state });
+                self.own_events.push(bft::Event::Checkpointed { height, state });
             }
-            BftEffect::Stable { height, anchor } => {
+            bft::Effect::Stable { height, anchor } => {
                 if let Some(changes) = self.machine.layers.changes_up_to(height) {
                     self.files.store(height, &anchor, changes);
                 }
             }
-            BftEffect::Members { epoch, members } => self.change_members(epoch, members),
-            BftEffect::Persist { .. } | BftEffect::Send { .. } | BftEffect::NeedSnapshot { .. } => {
-            }
+            bft::Effect::Members { epoch, members } => self.change_members(epoch, members),
+            bft::Effect::Persist { .. }
+            | bft::Effect::Send { .. }
+            | bft::Effect::NeedSnapshot { .. } => {}
         }
         Ok(())
     }
 
-    fn commit(&mut self, block: &BftCommit) -> Result<()> {
+    fn commit(&mut self, block: &bft::Commit) -> Result<()> {
         let (shared, begun) = (Arc::clone(&self.handle.0), Instant::now());
         let room = |number| self.waiters.reply_room(number);
         let BlockOutput { answers, revisions, skipped } =
@@ -397,12 +396,12 @@ impl BftNode {
         Ok(())
     }
 
-    fn change_members(&mut self, epoch: u64, members: Vec<BftMember>) {
+    fn change_members(&mut self, epoch: u64, members: Vec<bft::Member>) {
         let shared = &self.handle.0;
         let is_member = members.iter().any(|member| member.id == shared.origin.member_id());
         // The previous members may still need this epoch's first certificate.
         let listed = self.members.iter().chain(&members);
-        let url = |it: &BftMember| Some((it.id, Listing::of(it).peer_urls.into_iter().next()?));
+        let url = |it: &bft::Member| Some((it.id, Listing::of(it).peer_urls.into_iter().next()?));
         let mut peers: BTreeMap<_, _> = listed.filter_map(url).collect();
         if !is_member {
             peers.extend(shared.origin.contacts().clone());
@@ -474,19 +473,19 @@ fn start_engine(
     shared: &Shared,
     certified: &Certified,
     log: &mut RecordLog,
-    effects: &mut Vec<BftEffect>,
-) -> Result<BftEngine<MemberCrypto>> {
-    let mut config = BftConfig::new(shared.origin.member_id(), shared.origin.genesis.clone());
+    effects: &mut Vec<bft::Effect>,
+) -> Result<bft::Engine<MemberCrypto>> {
+    let mut config = bft::Config::new(shared.origin.member_id(), shared.origin.genesis.clone());
     config.timeout_ms = milliseconds(Shared::view_timeout(&shared.config));
     // Leases end only with a block.
     config.heartbeat_ms = (config.timeout_ms / 8).clamp(1, 500);
     let (crypto, anchor) = (MemberCrypto::new(&shared.keys.key), certified.anchor.clone());
-    let engine = BftEngine::start(config, crypto, anchor, log.records()?, now(shared), effects)
+    let engine = bft::Engine::start(config, crypto, anchor, log.records()?, now(shared), effects)
         .context("start the engine")?;
     // The record counts this start. If a crash lost it, the next start would reuse its batch
     // numbers, and answer its clients with the outcomes of this start's requests.
-    for effect in effects.extract_if(.., |effect| matches!(effect, BftEffect::Persist { .. })) {
-        if let BftEffect::Persist { height, record } = effect {
+    for effect in effects.extract_if(.., |effect| matches!(effect, bft::Effect::Persist { .. })) {
+        if let bft::Effect::Persist { height, record } = effect {
             log.push(height, record)?;
         }
     }
@@ -494,9 +493,9 @@ fn start_engine(
     Ok(engine)
 }
 
-fn now(shared: &Shared) -> BftNow {
+fn now(shared: &Shared) -> bft::Now {
     let wall_ms = milliseconds(UNIX_EPOCH.elapsed().unwrap_or_default());
-    BftNow { mono_ms: milliseconds(shared.started.elapsed()), wall_ms }
+    bft::Now { mono_ms: milliseconds(shared.started.elapsed()), wall_ms }
 }
 
 fn milliseconds(duration: Duration) -> u64 {

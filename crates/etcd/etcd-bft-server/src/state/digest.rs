@@ -6,7 +6,7 @@
 //! collisions between sets only: a caller must never add one pair twice.
 
 use aws_lc_rs::cipher::{AES_256, EncryptingKey, EncryptionContext, UnboundCipherKey};
-use quorate_bft::BftState;
+use quorate_bft as bft;
 use quorate_engine::{Error, Table};
 use quorate_keys::signing::sha256;
 
@@ -44,8 +44,8 @@ impl StateDigest {
     }
 
     /// The hash and size that members sign.
-    pub(crate) fn state(&self) -> BftState {
-        BftState { hash: sha256(&[&self.encode()]), bytes: self.bytes }
+    pub(crate) fn state(&self) -> bft::State {
+        bft::State { hash: sha256(&[&self.encode()]), bytes: self.bytes }
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {

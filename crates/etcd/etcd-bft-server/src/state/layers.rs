@@ -7,7 +7,7 @@
 use std::{collections::VecDeque, sync::Arc};
 
 use parking_lot::Mutex;
-use quorate_bft::BftState;
+use quorate_bft as bft;
 use quorate_engine::{Batch, Durability, Engine, Error, SizeBytes, Staged, View};
 use quorate_etcd_kv::INSERT_ONLY_TABLES;
 
@@ -58,7 +58,7 @@ impl Layers {
     }
 
     /// Ends the open batch at a checkpoint.
-    pub(crate) fn freeze(&self, height: u64) -> BftState {
+    pub(crate) fn freeze(&self, height: u64) -> bft::State {
         let stack = &mut *self.0.lock();
         let (batch, digest) = (std::mem::take(&mut stack.open), stack.digest.clone());
         stack.frozen.push_back(Frozen { height, batch, digest, is_handed_out: false });

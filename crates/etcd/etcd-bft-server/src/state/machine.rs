@@ -10,7 +10,7 @@ use std::{collections::BTreeMap, ops::ControlFlow, sync::Arc};
 use anyhow::{Context, Result};
 use bytes::{Buf, Bytes};
 use prost::Message;
-use quorate_bft::{BftCommit, BftState};
+use quorate_bft as bft;
 use quorate_engine::{ALL_KEYS, Batch, Direction, Durability, Engine, View};
 use quorate_etcd_api::{backend::ServerError, metrics::Metrics};
 use quorate_etcd_kv::{
@@ -141,7 +141,7 @@ impl Machine {
     /// The state's files cannot be read. No content of a block is an error.
     pub(crate) fn apply(
         &mut self,
-        block: &BftCommit,
+        block: &bft::Commit,
         members: usize,
         reply_room: impl Fn(u64) -> usize,
     ) -> Result<BlockOutput> {
@@ -171,7 +171,7 @@ impl Machine {
     }
 
     /// Freezes the state after the block at `height`, and returns what members sign.
-    pub(crate) fn checkpoint(&mut self, height: u64) -> Result<BftState> {
+    pub(crate) fn checkpoint(&mut self, height: u64) -> Result<bft::State> {
         let totals = [self.leases.clock_ms, self.leases.agreed_ms, self.keys.cast_unsigned()];
         let mut totals = totals.map(u64::to_be_bytes).concat();
         self.allowances.checkpoint(&mut totals);

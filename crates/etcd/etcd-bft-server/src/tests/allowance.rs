@@ -3,7 +3,7 @@
 use std::{ops::ControlFlow, sync::Arc};
 
 use bytes::Bytes;
-use quorate_bft::{BftBatch, BftCommit};
+use quorate_bft as bft;
 use quorate_engine::{ALL_KEYS, Direction, Engine};
 use quorate_etcd_api::backend::ServerError;
 use quorate_etcd_kv::{
@@ -54,13 +54,13 @@ fn outcomes(output: &BlockOutput) -> Vec<&'static str> {
 #[test]
 fn a_block_takes_a_limited_number_of_operations_from_each_member() {
     let (mut machine, full) = (empty_machine(), Request::Renew(vec![7; BLOCK_OPERATIONS_MAX]));
-    let batch = |origin, requests: &[Request]| BftBatch {
+    let batch = |origin, requests: &[Request]| bft::Batch {
         origin,
         own: true,
         requests: requests.iter().map(|it| it.encode(1)).collect(),
     };
     let batches = vec![batch(1, &[full, put("a", "", 0)]), batch(2, &[put("b", "", 0)])];
-    let block = BftCommit { height: 1, time_ms: 0, batches, next_members: None };
+    let block = bft::Commit { height: 1, time_ms: 0, batches, next_members: None };
     let output = machine.apply(&block, 4, |_| 0).unwrap();
     assert_eq!((outcomes(&output), machine.keys), (vec!["done", "deferred", "done"], 1));
 
@@ -171,8 +171,8 @@ fn members_with_different_files_skip_the_same_hostile_requests() {
     for (height, number) in (1..).zip((0..HOSTILE_KINDS).chain([5, 6])) {
         let mut requests = hostile(number, one.reader().unwrap().revision());
         requests.truncate(if number == 2 { 2 } else { 300 });
-        let batches = vec![BftBatch { origin: height % 3, own: false, requests }];
-        let block = BftCommit { height, time_ms: height * 1_000, batches, next_members: None };
+        let batches = vec![bft::Batch { origin: height % 3, own: false, requests }];
+        let block = bft::Commit { height, time_ms: height * 1_000, batches, next_members: None };
         let [first, second] = [&mut one, &mut other].map(|it| it.apply(&block, 4, |_| 0).unwrap());
         assert_eq!(first.skipped, second.skipped, "batch {number}");
         reasons.extend(first.skipped.into_keys().map(|(_, reason)| reason));

@@ -46,7 +46,7 @@ impl BftPeers for Link {
 
     fn meet(&self, _: &BTreeMap<u64, String>) {}
 
-    fn card_at(&self, url: &str) -> Result<Vec<u8>> {
+    fn hello_at(&self, url: &str) -> Result<Vec<u8>> {
         None.context(url.to_owned())
     }
 }
@@ -75,8 +75,8 @@ fn founding(name: &str) -> BftFounding {
 fn origin(name: &str) -> BftOrigin {
     let mut own = founding(name);
     for (other, _) in own.others() {
-        assert!(own.origin().unwrap().is_none(), "founding needs every card");
-        own.take(&other, &founding(&other).card().unwrap()).unwrap();
+        assert!(own.origin().unwrap().is_none(), "founding needs every hello");
+        own.take(&other, &founding(&other).hello().unwrap()).unwrap();
     }
     own.origin().unwrap().unwrap()
 }
@@ -212,20 +212,20 @@ async fn a_long_key_is_refused_by_name_and_skipped_in_a_block() {
 }
 
 #[test]
-fn foreign_cards_and_a_lost_directory_are_refused_by_name() {
-    let refusal = |card: &[u8]| founding("a").take("b", card).unwrap_err().to_string();
+fn foreign_hellos_and_a_lost_directory_are_refused_by_name() {
+    let refusal = |hello: &[u8]| founding("a").take("b", hello).unwrap_err().to_string();
     let foreign = MemberKeys::for_tests("other", "b", SignatureSuite::Ed25519).unwrap();
-    let foreign = BftFounding::new(&config("b"), &foreign).unwrap().card().unwrap();
-    let mut forged = founding("b").card().unwrap();
+    let foreign = BftFounding::new(&config("b"), &foreign).unwrap().hello().unwrap();
+    let mut forged = founding("b").hello().unwrap();
     *forged.last_mut().unwrap() ^= 1;
     assert_eq!(refusal(b"a roster of Raft"), "it does not run with --consensus bft");
     assert_eq!(refusal(&foreign), "its key certificate is refused");
-    assert_eq!(refusal(&forged), "its card is forged");
-    assert_eq!(refusal(&founding("c").card().unwrap()), "its key certificate is for \"c\"");
+    assert_eq!(refusal(&forged), "its hello is forged");
+    assert_eq!(refusal(&founding("c").hello().unwrap()), "its key certificate is for \"c\"");
 
     let (mut wiped, id) = (founding("a"), origin("a").member_id());
-    wiped.take("b", &origin("b").card(&keys("b"), vec![id]).unwrap()).unwrap();
+    wiped.take("b", &origin("b").hello(&keys("b"), vec![id]).unwrap()).unwrap();
     assert!(wiped.origin().unwrap().is_none(), "one member may lie");
-    wiped.take("c", &origin("c").card(&keys("c"), vec![id]).unwrap()).unwrap();
+    wiped.take("c", &origin("c").hello(&keys("c"), vec![id]).unwrap()).unwrap();
     assert!(wiped.origin().unwrap_err().to_string().starts_with("this member has served before"));
 }

@@ -8,7 +8,7 @@ mod snapshots;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_bft::{BftBatch, BftCommit};
+use quorate_bft as bft;
 use quorate_engine::{Engine, MemoryEngine};
 use quorate_etcd_kv::Command;
 use quorate_etcd_proto::etcdserverpb::PutRequest;
@@ -35,7 +35,7 @@ fn put(key: &str, value: impl Into<Bytes>, lease: i64) -> Request {
 /// Applies a block with one batch of `origin`, as that member.
 fn apply(machine: &mut Machine, origin: u64, time_ms: u64, requests: &[Request]) -> BlockOutput {
     let requests = requests.iter().map(|request| request.encode(1)).collect();
-    let batches = vec![BftBatch { origin, own: true, requests }];
-    let block = BftCommit { height: 1, time_ms, batches, next_members: None };
+    let batches = vec![bft::Batch { origin, own: true, requests }];
+    let block = bft::Commit { height: 1, time_ms, batches, next_members: None };
     machine.apply(&block, 4, |_| usize::MAX).unwrap()
 }

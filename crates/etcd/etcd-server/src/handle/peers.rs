@@ -55,19 +55,19 @@ impl Handle {
     }
 
     /// What this member states about itself in the handshake.
-    pub fn card(&self) -> PeerInfo {
-        self.0.host.card()
+    pub fn peer_info(&self) -> PeerInfo {
+        self.0.host.peer_info()
     }
 
     /// Whether a peer may exchange messages with this member. Call it before the first message in
     /// either direction. Blocks on the disk at the first contact.
-    pub fn admits(&self, peer: NodeId, card: PeerInfo) -> Admission {
-        if !hearsay::may_meet(&self.0, peer, card) {
+    pub fn admits(&self, peer: NodeId, peer_info: PeerInfo) -> Admission {
+        if !hearsay::may_meet(&self.0, peer, peer_info) {
             return Admission::Unavailable;
         }
-        let admission = self.0.host.admits(peer, card);
+        let admission = self.0.host.admits(peer, peer_info);
         if admission == Admission::Admitted {
-            crate::new_cluster::met(&self.0, peer, card);
+            crate::new_cluster::met(&self.0, peer, peer_info);
         }
         admission
     }

@@ -31,7 +31,7 @@ pub(crate) fn believes(shared: &Shared, by: NodeId) -> bool {
 
 /// Whether a peer's handshake may be recorded. One that claims an old build would keep every
 /// leader from changing the key registry.
-pub(crate) fn may_meet(shared: &Shared, peer: NodeId, card: PeerInfo) -> bool {
+pub(crate) fn may_meet(shared: &Shared, peer: NodeId, peer_info: PeerInfo) -> bool {
     if !shared.config.is_accountable {
         return true;
     }
@@ -42,7 +42,7 @@ pub(crate) fn may_meet(shared: &Shared, peer: NodeId, card: PeerInfo) -> bool {
         }
         strangers.insert(peer);
     }
-    let is_current = card.command_version >= FEATURE_LEVEL_STORES;
+    let is_current = peer_info.command_version >= FEATURE_LEVEL_STORES;
     if !is_current {
         shared.account.anomalies.count(peer, PeerAnomaly::OldBuild);
     }

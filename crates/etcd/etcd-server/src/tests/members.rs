@@ -92,9 +92,10 @@ fn a_damaged_member_is_replaced_and_its_process_goes_on() {
     let victim = (leader + 1) % 3;
     put(&mut cluster, leader, 1);
     cluster.pass_ms(1_000);
-    let (old, card) = (NodeId(id(&cluster, victim)), cluster.members[victim].handle.card());
-    let directory = card.directory;
-    assert_eq!(cluster.members[leader].handle.admits(old, card), Admission::Admitted);
+    let (old, peer_info) =
+        (NodeId(id(&cluster, victim)), cluster.members[victim].handle.peer_info());
+    let directory = peer_info.directory;
+    assert_eq!(cluster.members[leader].handle.admits(old, peer_info), Admission::Admitted);
     cluster.cut.insert(victim);
     let guessed = DirectoryId(directory.0 + 1);
     cluster.members[leader].handle.replace(old, guessed);

@@ -55,7 +55,7 @@ fn started(size: usize, config: &ServerConfig) -> Cluster {
     for (one, other) in (0..size).flat_map(|one| (0..size).map(move |other| (one, other))) {
         let peer = cluster.handle(other);
         if one != other {
-            cluster.handle(one).admits(peer.membership().me, peer.card());
+            cluster.handle(one).admits(peer.membership().me, peer.peer_info());
         }
     }
     put(&mut cluster, 0..20, 1_000);

@@ -19,7 +19,7 @@ fn levels(cluster: &Cluster) -> [u8; 3] {
 fn shake_hands(cluster: &Cluster) {
     for (one, other) in [(0, 1), (0, 2), (1, 0), (1, 2), (2, 0), (2, 1)] {
         let other = cluster.handle(other);
-        cluster.handle(one).admits(other.membership().me, other.card());
+        cluster.handle(one).admits(other.membership().me, other.peer_info());
     }
 }
 
@@ -81,7 +81,7 @@ fn cluster_founded_with_an_earlier_build_keeps_the_way_back() {
         cluster.leader();
         for (one, other) in [(0, 1), (1, 2), (2, 0)] {
             let other = cluster.handle(other);
-            let earlier = PeerInfo { command_version, ..other.card() };
+            let earlier = PeerInfo { command_version, ..other.peer_info() };
             cluster.handle(one).admits(other.membership().me, earlier);
         }
         shake_hands(&cluster);

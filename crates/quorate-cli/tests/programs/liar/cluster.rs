@@ -106,7 +106,7 @@ impl Cluster {
         let config = Config {
             me: self.ids[2],
             cluster_id: self.id,
-            card: PeerInfo { directory: DirectoryId(3), command_version },
+            peer_info: PeerInfo { directory: DirectoryId(3), command_version },
             address: address(2),
             listen: vec![address(2)],
             peers: peers.collect(),

@@ -120,8 +120,8 @@ fn replace(vfs: &dyn Vfs, dir: &Path, roster: &PeerRegistry) -> io::Result<()> {
 
 fn text(roster: &PeerRegistry) -> String {
     let mut text = format!("{VERSION}\nme {:016x} {:016x}\n", roster.me().0, roster.own().0);
-    text.extend(roster.met().map(|(member, card)| {
-        let (directory, version) = (card.directory.0, card.command_version);
+    text.extend(roster.met().map(|(member, peer_info)| {
+        let (directory, version) = (peer_info.directory.0, peer_info.command_version);
         format!("met {:016x} {directory:016x} {version:02x}\n", member.0)
     }));
     let sum = crc32c::crc32c(text.as_bytes());
@@ -185,12 +185,12 @@ mod tests {
         Ok(super::open(vfs, Path::new("data"), ME, is_fresh, || 77)?)
     }
 
-    fn card(directory: u64) -> PeerInfo {
+    fn peer_info(directory: u64) -> PeerInfo {
         PeerInfo { directory: DirectoryId(directory), command_version: 2 }
     }
 
-    fn meet(vfs: &MemoryVfs, roster: &mut PeerRegistry, card: PeerInfo) -> io::Result<()> {
-        roster.meet(TWO, card);
+    fn meet(vfs: &MemoryVfs, roster: &mut PeerRegistry, peer_info: PeerInfo) -> io::Result<()> {
+        roster.meet(TWO, peer_info);
         replace(vfs, Path::new("data"), roster)
     }
 
@@ -198,12 +198,12 @@ mod tests {
     fn first_contact_survives_a_crash() {
         let vfs = MemoryVfs::new();
         let mut roster = open(&vfs, true).unwrap();
-        meet(&vfs, &mut roster, card(5)).unwrap();
+        meet(&vfs, &mut roster, peer_info(5)).unwrap();
         vfs.crash(CrashStyle::LoseAll, 0);
         let again = super::open(&vfs, Path::new("data"), ME, false, || 78).unwrap();
         assert_eq!(again.own(), DirectoryId(77));
-        assert_eq!(again.judge(TWO, card(6)), DirectoryMatch::Other);
-        assert_eq!(again.judge(TWO, card(5)), DirectoryMatch::Known);
+        assert_eq!(again.judge(TWO, peer_info(6)), DirectoryMatch::Other);
+        assert_eq!(again.judge(TWO, peer_info(5)), DirectoryMatch::Known);
     }
 
     #[test]
@@ -213,11 +213,11 @@ mod tests {
                 let vfs = MemoryVfs::new();
                 let mut roster = open(&vfs, true).unwrap();
                 vfs.set_faults(Faults { power_off_at_call: Some(call), ..Faults::default() });
-                let met = meet(&vfs, &mut roster, card(5));
+                let met = meet(&vfs, &mut roster, peer_info(5));
                 vfs.crash(style, call);
                 let again = open(&vfs, false).unwrap();
                 assert!(vfs.files().iter().all(|(path, _)| path.ends_with(FILE)), "{style:?}");
-                let judged = again.judge(TWO, card(6));
+                let judged = again.judge(TWO, peer_info(6));
                 assert!(met.is_err() || judged == DirectoryMatch::Other, "{call} {style:?}");
             }
         }
@@ -228,7 +228,7 @@ mod tests {
         let vfs = MemoryVfs::new();
         assert!(open(&vfs, false).unwrap_err().to_string().contains("is lost"));
         let mut roster = open(&vfs, true).unwrap();
-        meet(&vfs, &mut roster, card(5)).unwrap();
+        meet(&vfs, &mut roster, peer_info(5)).unwrap();
         let path = Path::new("data").join(FILE);
         let length = read(&vfs, &path).unwrap().len() as u64;
         for bit in 0..8 * length {

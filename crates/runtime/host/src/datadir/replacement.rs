@@ -169,8 +169,8 @@ mod tests {
         let vfs = MemoryVfs::new();
         drop(SteppedProcess::start(&vfs));
         let process = SteppedProcess::start_with(&vfs, true);
-        let card = PeerInfo { directory: DirectoryId(5), command_version: 2 };
-        process.host.admits(TWO, card);
+        let peer_info = PeerInfo { directory: DirectoryId(5), command_version: 2 };
+        process.host.admits(TWO, peer_info);
         drop(process);
         let disk = Arc::new(vfs.clone());
         (vfs, disk)

@@ -139,18 +139,24 @@ impl Host {
     }
 
     /// What this member announces in the handshake.
+    pub fn peer_info(&self) -> PeerInfo {
+        self.admission.peer_info(self.config.command_versions.1)
+    }
+
+    /// The old name of [`Self::peer_info`].
+    #[deprecated = "renamed to `peer_info`"]
     pub fn card(&self) -> PeerInfo {
-        self.admission.card(self.config.command_versions.1)
+        self.peer_info()
     }
 
     /// Whether a peer with this handshake is admitted. Call it before exchanging anything, on
     /// incoming and outgoing connections. Blocks on the disk at the first contact.
-    pub fn admits(&self, peer: NodeId, card: PeerInfo) -> Admission {
+    pub fn admits(&self, peer: NodeId, peer_info: PeerInfo) -> Admission {
         // No real member announces this. Recording it would keep all others from proposing.
-        if card.command_version < self.config.command_versions.0 {
+        if peer_info.command_version < self.config.command_versions.0 {
             return Admission::Unavailable;
         }
-        match self.admission.admits(peer, card, || self.report_command_version()) {
+        match self.admission.admits(peer, peer_info, || self.report_command_version()) {
             Ok(true) => Admission::Admitted,
             Ok(false) => Admission::OtherDirectory,
             Err(error) => {

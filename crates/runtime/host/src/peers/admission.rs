@@ -87,7 +87,7 @@ impl PeerAdmission {
     }
 
     /// The handshake of this member, which can apply commands up to `command_version`.
-    pub(crate) fn card(&self, command_version: u8) -> PeerInfo {
+    pub(crate) fn peer_info(&self, command_version: u8) -> PeerInfo {
         PeerInfo { directory: self.directory, command_version }
     }
 
@@ -101,11 +101,11 @@ impl PeerAdmission {
     pub(crate) fn admits(
         &self,
         peer: NodeId,
-        card: PeerInfo,
+        peer_info: PeerInfo,
         on_first_contact: impl FnOnce(),
     ) -> Result<bool, DataDirError> {
-        let judged = self.roster.lock().judge(peer, card);
-        self.verdict(judged).map_or_else(|| self.remember(peer, card, on_first_contact), Ok)
+        let judged = self.roster.lock().judge(peer, peer_info);
+        self.verdict(judged).map_or_else(|| self.remember(peer, peer_info, on_first_contact), Ok)
     }
 
     /// Stores a first contact, one at a time; known peers are admitted meanwhile. Returns whether
@@ -113,29 +113,29 @@ impl PeerAdmission {
     fn remember(
         &self,
         peer: NodeId,
-        card: PeerInfo,
+        peer_info: PeerInfo,
         on_first_contact: impl FnOnce(),
     ) -> Result<bool, DataDirError> {
         let writing = self.writing.lock();
         let mut met = self.roster.lock().clone();
-        if let Some(verdict) = self.verdict(met.judge(peer, card)) {
+        if let Some(verdict) = self.verdict(met.judge(peer, peer_info)) {
             return Ok(verdict);
         }
-        met.meet(peer, card);
+        met.meet(peer, peer_info);
         met.forget(&self.removed_peers.lock());
         members_file::write(&*self.vfs, &self.dir, &met)?;
         let judged = {
             let mut roster = self.roster.lock();
             // `met` is not stored back: the group may have agreed on directories meanwhile.
-            roster.meet(peer, card);
-            roster.judge(peer, card)
+            roster.meet(peer, peer_info);
+            roster.judge(peer, peer_info)
         };
         drop(writing);
         on_first_contact();
         tracing::info!(
             peer = format!("{:x}", peer.0),
-            directory = format!("{:x}", card.directory.0),
-            command_version = card.command_version,
+            directory = format!("{:x}", peer_info.directory.0),
+            command_version = peer_info.command_version,
             "a member was met"
         );
         Ok(self.verdict(judged).unwrap_or_default())
@@ -218,7 +218,7 @@ mod tests {
         testing::{Process, TWO},
     };
 
-    fn card(directory: u64) -> PeerInfo {
+    fn peer_info(directory: u64) -> PeerInfo {
         PeerInfo { directory: DirectoryId(directory), command_version: 2 }
     }
 
@@ -227,9 +227,9 @@ mod tests {
     fn peer_below_the_oldest_command_version_is_refused() {
         let process = Process::new();
         let host = &process.replica.host;
-        let card = PeerInfo { command_version: 0, ..card(5) };
-        assert_eq!(host.admits(TWO, card), Admission::Unavailable);
-        assert_eq!(host.admission.roster.lock().judge(TWO, card), DirectoryMatch::New);
+        let peer_info = PeerInfo { command_version: 0, ..peer_info(5) };
+        assert_eq!(host.admits(TWO, peer_info), Admission::Unavailable);
+        assert_eq!(host.admission.roster.lock().judge(TWO, peer_info), DirectoryMatch::New);
     }
 
     /// A disk that records, at each call, whether the host's roster is unlocked.
@@ -290,10 +290,10 @@ mod tests {
         let process = Process::on(Arc::clone(&vfs) as _, Arc::new(vfs.disk.clone()));
         let host = &process.replica.host;
         vfs.asked.set(Arc::clone(host)).unwrap();
-        assert_eq!(host.admits(TWO, card(5)), Admission::Admitted);
+        assert_eq!(host.admits(TWO, peer_info(5)), Admission::Admitted);
         assert_eq!(*vfs.answers.lock(), [true; 3], "open, rename, sync");
-        assert_eq!(host.admits(TWO, card(5)), Admission::Admitted);
-        assert_eq!(host.admits(TWO, card(6)), Admission::OtherDirectory);
+        assert_eq!(host.admits(TWO, peer_info(5)), Admission::Admitted);
+        assert_eq!(host.admits(TWO, peer_info(6)), Admission::OtherDirectory);
         assert_eq!(vfs.answers.lock().len(), 3, "it is written once");
         let admission = &host.admission;
         assert!(admission.to_propose().is_some() && admission.to_propose().is_none());

@@ -14,7 +14,8 @@ use quorate_raft::NodeId;
 use quorate_tls::{Tls, TlsConfig};
 
 use crate::transport::{
-    CARD, CLUSTER, Member, ONE, PATIENCE, TWO, bulk, bulk_of, limits, listener, start, start_with,
+    CLUSTER, Member, ONE, PATIENCE, PEER_INFO, TWO, bulk, bulk_of, limits, listener, start,
+    start_with,
 };
 
 #[test]
@@ -27,8 +28,11 @@ fn members_speak_under_tls_and_whoever_does_not_is_turned_away() {
     let start = |me, listener, peer: (NodeId, SocketAddr), tls| {
         let peers = BTreeMap::from([(peer.0, peer.1.to_string())]);
         let (address, listen, limits) = (String::new(), Vec::new(), limits());
-        let (cluster_id, card) = (CLUSTER, CARD);
-        start_with(Config { me, cluster_id, card, address, listen, peers, tls, limits }, listener)
+        let (cluster_id, peer_info) = (CLUSTER, PEER_INFO);
+        start_with(
+            Config { me, cluster_id, peer_info, address, listen, peers, tls, limits },
+            listener,
+        )
     };
     let ((first, at_first), (second, at_second)) = (listener(), listener());
     let one = start(ONE, first, (TWO, at_second), tls.clone());
@@ -62,7 +66,7 @@ fn listening(me: NodeId, scheme: &str, tls: &Arc<Tls>) -> (Member, SocketAddr) {
     let config = Config {
         me,
         cluster_id: CLUSTER,
-        card: CARD,
+        peer_info: PEER_INFO,
         address: String::new(),
         listen: Vec::new(),
         peers: BTreeMap::new(),

@@ -8,7 +8,7 @@ use quorate_net::{
 };
 use quorate_node::{Admission, DirectoryId, PeerInfo, PeerMessage};
 
-use super::transport::{CARD, CLUSTER, ONE, PATIENCE, TWO, limits, listener, start};
+use super::transport::{CLUSTER, ONE, PATIENCE, PEER_INFO, TWO, limits, listener, start};
 
 fn packet(number: u32, bytes: usize) -> StorePacket {
     StorePacket { from: number, to: 7, body: vec![3; bytes].into() }
@@ -46,16 +46,24 @@ fn packet_over_the_frame_limit_is_refused() {
 #[test]
 fn joined_store_sees_no_directory_id_and_sends_only_packets() {
     let ((first, at_first), (second, at_second)) = (listener(), listener());
-    let (me, (cards, seen)) = (store_node(4), channel());
+    let (me, (peer_infos, seen)) = (store_node(4), channel());
     let member = start(ONE, first, (me, at_second), limits());
     // A change of the members leaves the stores alone.
     member.transport.meet(&BTreeMap::new()).unwrap();
     let peers = BTreeMap::from([(ONE, at_first.to_string())]);
     let (address, listen, tls, limits) = (String::new(), Vec::new(), None, limits());
-    let config =
-        Config { me, cluster_id: CLUSTER, card: CARD, address, listen, peers, tls, limits };
-    let door = move |_, card: PeerInfo| {
-        let _ = cards.send(card.directory);
+    let config = Config {
+        me,
+        cluster_id: CLUSTER,
+        peer_info: PEER_INFO,
+        address,
+        listen,
+        peers,
+        tls,
+        limits,
+    };
+    let door = move |_, peer_info: PeerInfo| {
+        let _ = peer_infos.send(peer_info.directory);
         Admission::Admitted
     };
     let (events, inbox) = channel();

@@ -19,7 +19,7 @@ use quorate_node::{Admission, DirectoryId, PeerInfo, PeerMessage};
 use quorate_raft::{GroupId, NodeId};
 
 pub(super) const CLUSTER: u64 = 0xc1a5;
-pub(super) const CARD: PeerInfo = PeerInfo { directory: DirectoryId(7), command_version: 1 };
+pub(super) const PEER_INFO: PeerInfo = PeerInfo { directory: DirectoryId(7), command_version: 1 };
 const OTHER: PeerInfo = PeerInfo { directory: DirectoryId(8), command_version: 1 };
 pub(super) const ONE: NodeId = NodeId(1);
 pub(super) const TWO: NodeId = NodeId(2);
@@ -54,14 +54,15 @@ fn start_in(
 ) -> Member {
     let peers = BTreeMap::from([(peer, address.to_string())]);
     let (address, listen, tls) = (String::new(), Vec::new(), None);
-    let config = Config { me, cluster_id, card: CARD, address, listen, peers, tls, limits };
+    let config =
+        Config { me, cluster_id, peer_info: PEER_INFO, address, listen, peers, tls, limits };
     start_with(config, listener)
 }
 
 pub(super) fn start_with(config: Config, listener: impl Into<quorate_net::PeerListener>) -> Member {
     let (sender, inbox) = channel();
-    let door = |_, card| {
-        if card == CARD { Admission::Admitted } else { Admission::OtherDirectory }
+    let door = |_, peer_info| {
+        if peer_info == PEER_INFO { Admission::Admitted } else { Admission::OtherDirectory }
     };
     let transport = Transport::start_on(vec![listener], config, door, move |from, event| {
         // After a test is over, nobody listens.
@@ -278,7 +279,7 @@ fn non_member_may_ask_for_the_member_list() {
     let ask =
         |damaged| String::from_utf8(inquire(&at_one, damaged, None, PATIENCE).unwrap()).unwrap();
     assert_eq!(ask(None), "None");
-    let damaged = Damaged { cluster_id: CLUSTER, member: TWO, directory: CARD.directory };
+    let damaged = Damaged { cluster_id: CLUSTER, member: TWO, directory: PEER_INFO.directory };
     while ask(Some(damaged)) != "None" {
         // It lives, and will have connected soon.
         std::thread::yield_now();
@@ -309,7 +310,7 @@ fn dial(address: SocketAddr, hello: &Hello) -> (TcpStream, Welcome) {
 fn hello() -> Hello {
     let version = PROTOCOL_VERSION;
     let (cluster_id, lane, address) = (CLUSTER, Lane::Urgent, String::new());
-    Hello { version, cluster_id, from: TWO, card: CARD, to: ONE, lane, address }
+    Hello { version, cluster_id, from: TWO, peer_info: PEER_INFO, to: ONE, lane, address }
 }
 
 /// The other side has closed: nothing more comes.
@@ -329,7 +330,7 @@ fn whoever_does_not_belong_is_told_why_and_closed() {
         (Hello { to: NodeId(5), ..hello() }, HandshakeResult::WrongTarget),
         (Hello { from: NodeId(5), ..hello() }, HandshakeResult::UnknownSender),
         (Hello { version: PROTOCOL_VERSION + 1, ..hello() }, HandshakeResult::WrongVersion),
-        (Hello { card: OTHER, ..hello() }, HandshakeResult::OtherDirectory),
+        (Hello { peer_info: OTHER, ..hello() }, HandshakeResult::OtherDirectory),
     ] {
         let (stream, welcome) = dial(at_first, &stranger);
         assert_eq!((welcome.verdict, welcome.cluster_id, welcome.from), (verdict, CLUSTER, ONE));
@@ -373,7 +374,7 @@ fn a_peer_that_reads_nothing_costs_a_bounded_amount() {
     let limits = Limits { queue_messages_max: 50, queue_bytes_max: 4 << 20, ..limits() };
     let one = start(ONE, first, (TWO, at_second), limits);
     // A peer that welcomes both lanes and then reads no more.
-    let lanes: Vec<TcpStream> = (0..2).map(|_| welcome(&second, CARD)).collect();
+    let lanes: Vec<TcpStream> = (0..2).map(|_| welcome(&second, PEER_INFO)).collect();
     one.connected();
     let refused = (0..10_000)
         .find(|number| one.transport.send(TWO, bulk(*number, 1 << 20)) == Err(SendError::Full));
@@ -384,11 +385,11 @@ fn a_peer_that_reads_nothing_costs_a_bounded_amount() {
 }
 
 /// Takes one connection and accepts whoever it is.
-fn welcome(listener: &TcpListener, card: PeerInfo) -> TcpStream {
+fn welcome(listener: &TcpListener, peer_info: PeerInfo) -> TcpStream {
     let (mut stream, _) = listener.accept().unwrap();
     stream.read_exact(&mut [0; HEADER_BYTES + 46]).unwrap();
     let (version, verdict) = (PROTOCOL_VERSION, HandshakeResult::Accepted);
-    let body = Welcome { version, cluster_id: CLUSTER, from: TWO, card, verdict }.encode();
+    let body = Welcome { version, cluster_id: CLUSTER, from: TWO, peer_info, verdict }.encode();
     let header = header([&body[..]].into_iter(), 1000).unwrap();
     stream.write_all(&[&header[..], &body].concat()).unwrap();
     stream
@@ -406,7 +407,7 @@ fn a_member_from_another_directory_is_met_in_neither_direction() {
     let config = Config {
         me: TWO,
         cluster_id: CLUSTER,
-        card: OTHER,
+        peer_info: OTHER,
         address: String::new(),
         listen: Vec::new(),
         peers: BTreeMap::from([(ONE, at_first.to_string())]),
@@ -433,7 +434,7 @@ fn whoever_is_no_member_is_told_so_and_heard_of() {
     let config = Config {
         me: ONE,
         cluster_id: CLUSTER,
-        card: CARD,
+        peer_info: PEER_INFO,
         address: String::new(),
         listen: Vec::new(),
         peers: BTreeMap::new(),

@@ -95,14 +95,14 @@ impl PeerRegistry {
     }
 
     /// Compares a peer's statement with the registry, without changing it.
-    pub fn judge(&self, member: NodeId, card: PeerInfo) -> DirectoryMatch {
+    pub fn judge(&self, member: NodeId, peer_info: PeerInfo) -> DirectoryMatch {
         let own = Some(self.me).filter(|(me, _)| *me == member).map(|(_, own)| own);
         let met = self.met.get(&member);
         let agreed = self.agreed.get(&member).copied();
         let known = met.map(|met| met.directory).into_iter().chain(agreed).chain(own);
-        if known.into_iter().any(|known| known != card.directory) {
+        if known.into_iter().any(|known| known != peer_info.directory) {
             DirectoryMatch::Other
-        } else if met == Some(&card) {
+        } else if met == Some(&peer_info) {
             DirectoryMatch::Known
         } else {
             DirectoryMatch::New
@@ -111,7 +111,7 @@ impl PeerRegistry {
 
     /// Whether a directory is recorded for `member`, and every record equals `directory`.
     pub fn knows(&self, member: NodeId, directory: DirectoryId) -> bool {
-        let met = self.met.get(&member).map(|card| card.directory);
+        let met = self.met.get(&member).map(|peer_info| peer_info.directory);
         let known = [met, self.agreed.get(&member).copied()];
         known != [None; 2] && known.into_iter().flatten().all(|known| known == directory)
     }
@@ -132,10 +132,10 @@ impl PeerRegistry {
     }
 
     /// Records a handshake. A recorded directory stays; the version may change.
-    pub fn meet(&mut self, member: NodeId, card: PeerInfo) {
+    pub fn meet(&mut self, member: NodeId, peer_info: PeerInfo) {
         if member != self.me.0 {
-            let known = self.met.entry(member).or_insert(card);
-            known.command_version = card.command_version;
+            let known = self.met.entry(member).or_insert(peer_info);
+            known.command_version = peer_info.command_version;
         }
     }
 
@@ -147,7 +147,7 @@ impl PeerRegistry {
         own: u8,
     ) -> Option<u8> {
         let version = |member: &NodeId| match self.met.get(member) {
-            Some(card) => Some(card.command_version),
+            Some(peer_info) => Some(peer_info.command_version),
             None => (*member == self.me.0).then_some(own),
         };
         members.into_iter().map(version).try_fold(own, |least, version| Some(least.min(version?)))
@@ -164,12 +164,12 @@ impl PeerRegistry {
 
     /// The handshake records, in order of ids. These must be kept durable.
     pub fn met(&self) -> impl Iterator<Item = (NodeId, PeerInfo)> {
-        self.met.iter().map(|(member, card)| (*member, *card))
+        self.met.iter().map(|(member, peer_info)| (*member, *peer_info))
     }
 
     /// The known directories, including the owner's, that the group has not committed yet.
     pub fn unagreed(&self) -> Vec<(NodeId, DirectoryId)> {
-        let met = self.met().map(|(member, card)| (member, card.directory));
+        let met = self.met().map(|(member, peer_info)| (member, peer_info.directory));
         let known = met.chain([self.me]);
         known.filter(|(member, _)| !self.agreed.contains_key(member)).collect()
     }
@@ -183,32 +183,32 @@ mod tests {
     const TWO: NodeId = NodeId(2);
     const THREE: NodeId = NodeId(3);
 
-    fn card(directory: u64) -> PeerInfo {
+    fn peer_info(directory: u64) -> PeerInfo {
         PeerInfo { directory: DirectoryId(directory), command_version: 2 }
     }
 
     #[test]
     fn the_first_directory_of_a_member_is_the_only_one() {
         let mut roster = PeerRegistry::new(ME, []);
-        assert_eq!(roster.judge(TWO, card(7)), DirectoryMatch::New);
-        roster.meet(TWO, card(7));
-        roster.meet(TWO, card(8));
-        assert_eq!(roster.judge(TWO, card(7)), DirectoryMatch::Known);
-        assert_eq!(roster.judge(TWO, card(8)), DirectoryMatch::Other);
+        assert_eq!(roster.judge(TWO, peer_info(7)), DirectoryMatch::New);
+        roster.meet(TWO, peer_info(7));
+        roster.meet(TWO, peer_info(8));
+        assert_eq!(roster.judge(TWO, peer_info(7)), DirectoryMatch::Known);
+        assert_eq!(roster.judge(TWO, peer_info(8)), DirectoryMatch::Other);
         assert!(roster.knows(TWO, DirectoryId(7)) && !roster.knows(TWO, DirectoryId(8)));
         assert!(!roster.knows(THREE, DirectoryId(7)));
         let again = PeerRegistry::new(ME, roster.met());
         assert_eq!(again, roster);
-        assert_eq!(again.judge(ME.0, card(101)), DirectoryMatch::Other);
+        assert_eq!(again.judge(ME.0, peer_info(101)), DirectoryMatch::Other);
     }
 
     #[test]
     fn what_the_group_agreed_on_is_known_without_a_meeting() {
         let mut roster = PeerRegistry::new(ME, []);
         assert!(!roster.learn([(THREE, DirectoryId(9)), ME]));
-        assert_eq!(roster.judge(THREE, card(8)), DirectoryMatch::Other);
+        assert_eq!(roster.judge(THREE, peer_info(8)), DirectoryMatch::Other);
         // A committed directory is recorded locally only after a handshake.
-        assert_eq!(roster.judge(THREE, card(9)), DirectoryMatch::New);
+        assert_eq!(roster.judge(THREE, peer_info(9)), DirectoryMatch::New);
         assert!(!roster.learn([ME]));
     }
 
@@ -221,16 +221,16 @@ mod tests {
 
     #[test]
     fn what_contradicts_the_group_or_a_meeting_counts_nowhere() {
-        let mut roster = PeerRegistry::new(ME, [(TWO, card(7))]);
+        let mut roster = PeerRegistry::new(ME, [(TWO, peer_info(7))]);
         roster.learn([(TWO, DirectoryId(8))]);
-        for directory in [7, 8, 9].map(card) {
+        for directory in [7, 8, 9].map(peer_info) {
             assert_eq!(roster.judge(TWO, directory), DirectoryMatch::Other);
         }
     }
 
     #[test]
     fn what_is_known_and_not_agreed_on_is_named() {
-        let mut roster = PeerRegistry::new(ME, [(TWO, card(7))]);
+        let mut roster = PeerRegistry::new(ME, [(TWO, peer_info(7))]);
         assert_eq!(roster.unagreed(), [(TWO, DirectoryId(7)), ME]);
         roster.learn([ME]);
         assert_eq!(roster.unagreed(), [(TWO, DirectoryId(7))]);
@@ -238,12 +238,12 @@ mod tests {
 
     #[test]
     fn common_version_is_the_minimum_of_all_handshakes() {
-        let mut roster = PeerRegistry::new(ME, [(TWO, card(7))]);
+        let mut roster = PeerRegistry::new(ME, [(TWO, peer_info(7))]);
         let all = [ME.0, TWO, THREE];
         assert_eq!(roster.command_version(&all, 5), None);
-        roster.meet(THREE, PeerInfo { command_version: 9, ..card(8) });
+        roster.meet(THREE, PeerInfo { command_version: 9, ..peer_info(8) });
         assert_eq!(roster.command_version(&all, 5), Some(2));
-        let newer = PeerInfo { command_version: 6, ..card(7) };
+        let newer = PeerInfo { command_version: 6, ..peer_info(7) };
         assert_eq!(roster.judge(TWO, newer), DirectoryMatch::New);
         roster.meet(TWO, newer);
         assert_eq!(roster.command_version(&all, 5), Some(5));

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use quorate_bft::{
-    BftCommit, BftHash, BftId, BftMember,
-    protocol::{BftMessage, BlockSubject, last_round, liars_tolerated},
+    self as bft,
+    protocol::{BlockSubject, Message, last_round, liars_tolerated},
 };
 
 use crate::stand_in::CLUSTER;
@@ -13,7 +13,7 @@ use crate::stand_in::CLUSTER;
 /// The votes and timeouts that a member has sent in an epoch, across restarts.
 #[derive(Debug, Default)]
 struct Promised {
-    votes: BTreeMap<u64, BftHash>,
+    votes: BTreeMap<u64, bft::Hash>,
     /// The highest parent round among its votes.
     lock: u64,
     /// The round that it reported for each view.
@@ -22,13 +22,13 @@ struct Promised {
 
 #[derive(Debug, Default)]
 pub(super) struct Checker {
-    pub(super) liars: BTreeSet<BftId>,
+    pub(super) liars: BTreeSet<bft::MemberId>,
     /// The first commit seen of each height, from 1.
-    log: Vec<BftCommit>,
+    log: Vec<bft::Commit>,
     /// Honest members' requests that have not been committed, by origin and serial number.
-    submitted: BTreeSet<(BftId, u64)>,
-    last_committed: BTreeMap<BftId, u64>,
-    promised: BTreeMap<(BftId, u64), Promised>,
+    submitted: BTreeSet<(bft::MemberId, u64)>,
+    last_committed: BTreeMap<bft::MemberId, u64>,
+    promised: BTreeMap<(bft::MemberId, u64), Promised>,
     /// For each epoch, the honest votes that make a quorum together with the liars'.
     needed: Vec<usize>,
     votes: BTreeMap<BlockSubject, usize>,
@@ -44,20 +44,20 @@ impl Checker {
     }
 
     /// Records the members of the next epoch.
-    pub(super) fn add_epoch(&mut self, members: &[BftMember]) {
+    pub(super) fn add_epoch(&mut self, members: &[bft::Member]) {
         let lying = members.iter().filter(|member| self.liars.contains(&member.id)).count();
         self.needed.push(members.len() - liars_tolerated(members.len()) - lying);
     }
 
     /// Creates a unique request.
-    pub(super) fn request(&mut self, origin: BftId) -> Bytes {
+    pub(super) fn request(&mut self, origin: bft::MemberId) -> Bytes {
         self.serial += 1;
         self.submitted.insert((origin, self.serial));
         Bytes::copy_from_slice(&self.serial.to_be_bytes())
     }
 
     /// Checks a commit. `latest_ms` is the highest time that an honest clock has shown.
-    pub(super) fn commit(&mut self, mut commit: BftCommit, latest_ms: u64) -> Result<(), String> {
+    pub(super) fn commit(&mut self, mut commit: bft::Commit, latest_ms: u64) -> Result<(), String> {
         for batch in &mut commit.batches {
             batch.own = false;
         }
@@ -89,11 +89,10 @@ impl Checker {
     }
 
     /// Checks a message as it leaves an honest member.
-    pub(super) fn sent(&mut self, id: BftId, bytes: &[u8]) -> Result<(), String> {
+    pub(super) fn sent(&mut self, id: bft::MemberId, bytes: &[u8]) -> Result<(), String> {
         // Only votes and timeouts are worth decoding.
-        let message =
-            matches!(bytes.get(9), Some(2 | 5)).then(|| BftMessage::decode(CLUSTER, bytes));
-        if let Some(Ok(BftMessage::Vote { subject, .. })) = message {
+        let message = matches!(bytes.get(9), Some(2 | 5)).then(|| Message::decode(CLUSTER, bytes));
+        if let Some(Ok(Message::Vote { subject, .. })) = message {
             let promised = self.promised.entry((id, subject.epoch)).or_default();
             let round = subject.round;
             if let Some(earlier) = promised.votes.insert(round, subject.hash) {
@@ -103,7 +102,7 @@ impl Checker {
             let given_up = promised.timeouts.last_key_value().map(|(view, _)| last_round(*view));
             ensure(given_up < Some(round), || format!("promise: {id} voted after its timeout"))?;
             self.count_vote(subject)
-        } else if let Some(Ok(BftMessage::Timeout { view, timeout, qc })) = message {
+        } else if let Some(Ok(Message::Timeout { view, timeout, qc })) = message {
             let promised = self.promised.entry((id, qc.subject.epoch)).or_default();
             let is_repeat = promised.timeouts.insert(view, timeout.high_round).is_some();
             ensure(is_repeat || timeout.high_round >= promised.lock, || {

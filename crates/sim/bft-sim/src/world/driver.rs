@@ -4,10 +4,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_bft::{
-    BftEffect, BftEngine, BftEvent, BftId, ORIGIN_BATCHES_MAX, protocol::liars_tolerated,
-    verify_anchor,
-};
+use quorate_bft::{self as bft, ORIGIN_BATCHES_MAX, protocol::liars_tolerated, verify_anchor};
 
 use super::{
     Event, Lie, SKEW_MS, TICK_MS, WALL_MS, World,
@@ -26,7 +23,7 @@ impl World {
         let (anchor, application) = host.snapshot.clone().unzip();
         let records = host.records.iter().map(|(_, record)| record.clone()).collect();
         let (key, mut out) = (StandInKey(host.config.id), Vec::new());
-        let engine = BftEngine::start(host.config.clone(), key, anchor, records, now, &mut out);
+        let engine = bft::Engine::start(host.config.clone(), key, anchor, records, now, &mut out);
         host.life += 1;
         host.process = Some(Process {
             engine: engine.map_err(|error| format!("start: {error}"))?,
@@ -52,7 +49,7 @@ impl World {
             return Ok(());
         };
         let (id, life, is_liar, status) = (config.id, *life, *is_liar, process.engine.status());
-        let mut events = vec![BftEvent::Tick];
+        let mut events = vec![bft::Event::Tick];
         let is_healed = self.now_ms >= self.plan.heal_ms;
         let submits = if is_healed { !process.has_probed } else { self.rng.one_in(self.idleness) };
         if status.is_member && submits && (is_healed || self.plan.submissions.take()) {
@@ -60,7 +57,7 @@ impl World {
                 (0..=self.rng.below(3)).map(|_| self.checker.request(id)).collect();
             process.waiting += requests.len();
             process.has_probed = is_healed;
-            events.insert(0, BftEvent::Submit(requests));
+            events.insert(0, bft::Event::Submit(requests));
         }
         if let Some((at_ms, list)) = &self.change
             && (self.now_ms >= *at_ms && status.epoch == 0 && status.is_member)
@@ -68,7 +65,7 @@ impl World {
         {
             // A liar approves a membership of its own choice.
             let list = if is_liar { members([id, 21, 22, 23]) } else { list.clone() };
-            events.insert(0, BftEvent::Approve(list));
+            events.insert(0, bft::Event::Approve(list));
         }
         let batches_most = process.engine.members().len() * ORIGIN_BATCHES_MAX;
         ensure(status.batches_held <= batches_most && status.blocks_held <= BLOCKS_HELD, || {
@@ -86,7 +83,7 @@ impl World {
     pub(super) fn deliver(
         &mut self,
         index: usize,
-        from: BftId,
+        from: bft::MemberId,
         bytes: Bytes,
     ) -> Result<(), String> {
         if let Some(Host { is_liar: true, process: Some(process), config, .. }) =
@@ -100,17 +97,17 @@ impl World {
                 return Ok(());
             }
         }
-        self.step(index, BftEvent::Message { from, bytes })
+        self.step(index, bft::Event::Message { from, bytes })
     }
 
-    pub(super) fn step(&mut self, index: usize, event: BftEvent) -> Result<(), String> {
+    pub(super) fn step(&mut self, index: usize, event: bft::Event) -> Result<(), String> {
         let (now, mut out) = (self.now(index), Vec::new());
         let Some(process) = self.process(index) else { return Ok(()) };
         process.engine.step(now, event, &mut out).map_err(|error| format!("step: {error}"))?;
         self.carry_out(index, out)
     }
 
-    fn carry_out(&mut self, index: usize, effects: Vec<BftEffect>) -> Result<(), String> {
+    fn carry_out(&mut self, index: usize, effects: Vec<bft::Effect>) -> Result<(), String> {
         for effect in effects {
             let Some(Host { process: Some(process), records, life, is_liar, .. }) =
                 self.hosts.get_mut(index)
@@ -119,10 +116,12 @@ impl World {
             };
             let (host, life, delay_ms) = (index, *life, 1 + self.rng.below(self.delay_ms));
             match effect {
-                BftEffect::Persist { height, record } => records.push((height, record)),
-                BftEffect::Send { to, bytes, after_sync: true } => process.held.push((to, bytes)),
-                BftEffect::Send { to, bytes, after_sync: false } => self.send(index, to, bytes)?,
-                BftEffect::Commit(commit) => {
+                bft::Effect::Persist { height, record } => records.push((height, record)),
+                bft::Effect::Send { to, bytes, after_sync: true } => process.held.push((to, bytes)),
+                bft::Effect::Send { to, bytes, after_sync: false } => {
+                    self.send(index, to, bytes)?
+                }
+                bft::Effect::Commit(commit) => {
                     process.application.apply(&commit);
                     ensure(process.application.height == commit.height, || "order: a gap".into())?;
                     if !*is_liar {
@@ -132,18 +131,18 @@ impl World {
                         self.checker.commit(commit, WALL_MS + SKEW_MS + self.now_ms)?;
                     }
                 }
-                BftEffect::Checkpoint { height } => {
+                bft::Effect::Checkpoint { height } => {
                     process.checkpoints.insert(height, process.application);
                     self.after(delay_ms, Event::Hash { host, life, height });
                 }
-                BftEffect::Stable { height, anchor } => {
+                bft::Effect::Stable { height, anchor } => {
                     let kept =
                         process.checkpoints.get(&height).ok_or("order: no such checkpoint")?;
                     process.stable = Some((anchor, *kept));
                     process.checkpoints.retain(|other, _| *other > height);
                 }
-                BftEffect::Members { .. } => {}
-                BftEffect::NeedSnapshot { from } => {
+                bft::Effect::Members { .. } => {}
+                bft::Effect::NeedSnapshot { from } => {
                     self.after(delay_ms, Event::Download { host, life, from: from.id });
                 }
             }
@@ -169,7 +168,7 @@ impl World {
     }
 
     /// Fetches a peer's snapshot, and restarts from it if its anchor proves it.
-    pub(super) fn download(&mut self, index: usize, from: BftId) -> Result<(), String> {
+    pub(super) fn download(&mut self, index: usize, from: bft::MemberId) -> Result<(), String> {
         let side = self.hosts.get(index).map(|host| host.side);
         let serves = |peer: &&Host| {
             peer.config.id == from && peer.process.is_some() && Some(peer.side) == side

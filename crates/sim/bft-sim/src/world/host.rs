@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_bft::{BftCommit, BftConfig, BftEngine, BftHash, BftState};
+use quorate_bft as bft;
 use quorate_random::SplitMix64;
 
 use crate::stand_in::{StandInKey, keyed};
@@ -12,11 +12,11 @@ use crate::stand_in::{StandInKey, keyed};
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Application {
     pub(super) height: u64,
-    pub(super) hash: BftHash,
+    pub(super) hash: bft::Hash,
 }
 
 impl Application {
-    pub(super) fn apply(&mut self, commit: &BftCommit) {
+    pub(super) fn apply(&mut self, commit: &bft::Commit) {
         self.height += 1;
         self.hash = keyed(commit.time_ms, &self.hash);
         for request in commit.batches.iter().flat_map(|batch| &batch.requests) {
@@ -24,15 +24,15 @@ impl Application {
         }
     }
 
-    pub(super) fn state(&self) -> BftState {
-        BftState { hash: keyed(self.height, &self.hash), bytes: 40 }
+    pub(super) fn state(&self) -> bft::State {
+        bft::State { hash: keyed(self.height, &self.hash), bytes: 40 }
     }
 }
 
 /// The volatile state, which a crash loses.
 #[derive(Debug)]
 pub(super) struct Process {
-    pub(super) engine: BftEngine<StandInKey>,
+    pub(super) engine: bft::Engine<StandInKey>,
     pub(super) application: Application,
     pub(super) checkpoints: BTreeMap<u64, Application>,
     /// Messages that wait for the next sync, with their receivers.
@@ -49,7 +49,7 @@ pub(super) struct Process {
 
 #[derive(Debug)]
 pub(super) struct Host {
-    pub(super) config: BftConfig,
+    pub(super) config: bft::Config,
     pub(super) is_liar: bool,
     /// Its wall clock at the start of the run.
     pub(super) wall_ms: u64,
@@ -64,7 +64,7 @@ pub(super) struct Host {
 }
 
 impl Host {
-    pub(super) fn new(config: BftConfig, is_liar: bool, wall_ms: u64) -> Self {
+    pub(super) fn new(config: bft::Config, is_liar: bool, wall_ms: u64) -> Self {
         let (process, records, snapshot) = (None, Vec::new(), None);
         Self { config, is_liar, wall_ms, side: 0, life: 0, process, records, synced: 0, snapshot }
     }

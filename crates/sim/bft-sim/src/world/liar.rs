@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use quorate_bft::{
-    BftId,
+    self as bft,
     protocol::{
-        BatchNumber, BftBlock, BftMessage, BftProposal, BftSigner, BftStatement, BlockSubject,
-        QuorumCert, SignedBatch, SignedVote, TimeoutCert,
+        BatchNumber, Block, BlockSubject, Message, Proposal, QuorumCert, SignedBatch, SignedVote,
+        Signer, Statement, TimeoutCert,
     },
 };
 use quorate_random::SplitMix64;
@@ -64,20 +64,20 @@ impl Lie {
 /// A block that the adversary has proposed beside the engine's.
 #[derive(Debug)]
 struct Shadow {
-    votes: BTreeMap<BftId, SignedVote>,
-    audience: Vec<BftId>,
+    votes: BTreeMap<bft::MemberId, SignedVote>,
+    audience: Vec<bft::MemberId>,
     /// The number of further blocks to build on it.
     depth: u64,
 }
 
 /// Messages, each with its receiver.
-pub(super) type Sends = Vec<(BftId, Bytes)>;
+pub(super) type Sends = Vec<(bft::MemberId, Bytes)>;
 
 #[derive(Debug)]
 pub(super) struct Adversary {
     lies: Vec<Lie>,
-    signers: BTreeMap<BftId, BftSigner<StandInKey>>,
-    everyone: Vec<BftId>,
+    signers: BTreeMap<bft::MemberId, Signer<StandInKey>>,
+    everyone: Vec<bft::MemberId>,
     /// A bit for each member that is sent nothing.
     shunned: u64,
     rng: SplitMix64,
@@ -86,14 +86,14 @@ pub(super) struct Adversary {
     batches: Vec<SignedBatch>,
     shadows: BTreeMap<BlockSubject, Shadow>,
     /// The epoch and round of the last proposal, and the members that get only its shadow.
-    split: ((u64, u64), Vec<BftId>),
+    split: ((u64, u64), Vec<bft::MemberId>),
 }
 
 impl Adversary {
     pub(super) fn new(
         lies: Vec<Lie>,
-        signers: BTreeMap<BftId, BftSigner<StandInKey>>,
-        everyone: Vec<BftId>,
+        signers: BTreeMap<bft::MemberId, Signer<StandInKey>>,
+        everyone: Vec<bft::MemberId>,
         mut rng: SplitMix64,
     ) -> Self {
         let shunned = if rng.one_in(3) { u64::MAX } else { rng.below(u64::MAX) };
@@ -118,33 +118,39 @@ impl Adversary {
     /// Records a message for liar `id`, and returns whether its engine gets it.
     pub(super) fn hear(
         &mut self,
-        id: BftId,
+        id: bft::MemberId,
         quorum: usize,
         bytes: &Bytes,
         out: &mut Sends,
     ) -> bool {
-        let Ok(message) = BftMessage::decode(CLUSTER, bytes) else { return false };
+        let Ok(message) = Message::decode(CLUSTER, bytes) else { return false };
         self.heard.push(bytes.clone());
-        if let BftMessage::Proposal { proposal } = message {
+        if let Message::Proposal { proposal } = message {
             self.qcs.push(proposal.block.qc.clone());
             if let Some(signer) = self.signers.get(&id).filter(|_| self.does(Lie::Equivocate)) {
                 let subject = proposal.block.subject(signer);
-                let vote = BftMessage::Vote { subject, vote: vote(signer, id, subject) };
+                let vote = Message::Vote { subject, vote: vote(signer, id, subject) };
                 tell(&self.everyone, &vote, out);
             }
             self.batches.extend(proposal.block.batches);
-        } else if let BftMessage::Vote { subject, vote } = message {
+        } else if let Message::Vote { subject, vote } = message {
             self.extend_shadow(id, quorum, subject, vote, out);
-        } else if let BftMessage::Batch { batch } = message {
+        } else if let Message::Batch { batch } = message {
             return !self.does(Lie::Censor) || self.signers.contains_key(&batch.origin);
         }
         true
     }
 
     /// Rewrites a message that the engine of liar `id` sends.
-    pub(super) fn say(&mut self, id: BftId, to: BftId, bytes: &Bytes, out: &mut Sends) {
-        let Ok(mut message) = BftMessage::decode(CLUSTER, bytes) else { return };
-        if let BftMessage::Proposal { proposal } = &message {
+    pub(super) fn say(
+        &mut self,
+        id: bft::MemberId,
+        to: bft::MemberId,
+        bytes: &Bytes,
+        out: &mut Sends,
+    ) {
+        let Ok(mut message) = Message::decode(CLUSTER, bytes) else { return };
+        if let Message::Proposal { proposal } = &message {
             self.split_proposal(id, proposal, out);
             if self.split.1.contains(&to) {
                 return;
@@ -166,7 +172,7 @@ impl Adversary {
     }
 
     /// Adds the unsolicited messages of liar `id` to `out`.
-    pub(super) fn tick(&mut self, id: BftId, out: &mut Sends) {
+    pub(super) fn tick(&mut self, id: bft::MemberId, out: &mut Sends) {
         let Some(to) = self.rng.choose(&self.everyone).copied() else { return };
         if self.does(Lie::Replay) {
             out.extend(self.rng.choose(&self.heard).map(|bytes| (to, bytes.clone())));
@@ -179,7 +185,7 @@ impl Adversary {
                 let (incarnation, sequence) = (self.rng.below(9), 2 + self.rng.below(1000));
                 let number = BatchNumber { incarnation, sequence };
                 let batch = SignedBatch::of_requests(signer, id, number, Vec::new());
-                tell(&[to], &BftMessage::Batch { batch }, out);
+                tell(&[to], &Message::Batch { batch }, out);
             }
         }
         // Two invented blocks, certified by the votes for another.
@@ -187,68 +193,68 @@ impl Adversary {
             let mut blocks = Vec::new();
             for _ in 0..2 {
                 let batches = vec![novel_batch(signer, id, &mut self.rng)];
-                let block = BftBlock { round: qc.subject.round + 1, qc: qc.clone(), batches };
+                let block = Block { round: qc.subject.round + 1, qc: qc.clone(), batches };
                 qc.subject = block.subject(signer);
                 blocks.push((block, qc.clone()));
             }
-            tell(&[to], &BftMessage::Blocks { blocks }, out);
+            tell(&[to], &Message::Blocks { blocks }, out);
         }
     }
 
-    fn falsify(&mut self, id: BftId, message: &mut BftMessage) {
+    fn falsify(&mut self, id: bft::MemberId, message: &mut Message) {
         let Some(signer) = self.signers.get(&id) else { return };
         let (false_log, false_snapshot) = (self.does(Lie::FalseLog), self.does(Lie::FalseSnapshot));
         match message {
-            BftMessage::Timeout { view, timeout, qc } if self.does(Lie::Fork) => {
+            Message::Timeout { view, timeout, qc } if self.does(Lie::Fork) => {
                 let (epoch, view) = (qc.subject.epoch, *view);
                 timeout.high_round = if self.rng.one_in(4) { qc.subject.round + 1 } else { 0 };
                 let high_round = timeout.high_round;
-                timeout.signature = signer.sign(BftStatement::Timeout { epoch, view, high_round });
+                timeout.signature = signer.sign(Statement::Timeout { epoch, view, high_round });
             }
             // The members that have not seen the newest QCs are those that would follow a fork.
-            BftMessage::Status { high, commit, .. } if self.does(Lie::Fork) => {
+            Message::Status { high, commit, .. } if self.does(Lie::Fork) => {
                 if let Some(old) = self.qcs.first() {
                     (*high, *commit) = (old.clone(), old.clone());
                 }
             }
-            BftMessage::Status { high, stable_height, .. } if false_log => {
+            Message::Status { high, stable_height, .. } if false_log => {
                 high.subject.round += self.rng.below(3);
                 *stable_height = self.rng.below(100);
             }
-            BftMessage::Blocks { blocks } if false_log => {
+            Message::Blocks { blocks } if false_log => {
                 let at = self.rng.index(blocks.len());
                 match blocks.get_mut(at).filter(|_| self.rng.one_in(2)) {
                     Some((block, _)) => block.batches.push(novel_batch(signer, id, &mut self.rng)),
                     None => blocks.truncate(at),
                 }
             }
-            BftMessage::Share { height, digest, share, .. } if false_snapshot => {
+            Message::Share { height, digest, share, .. } if false_snapshot => {
                 digest.reverse();
                 let (height, digest) = (*height, *digest);
-                share.signature = signer.sign(BftStatement::Checkpoint { height, digest });
+                share.signature = signer.sign(Statement::Checkpoint { height, digest });
             }
-            BftMessage::Anchor { chain } if false_snapshot => {
+            Message::Anchor { chain } if false_snapshot => {
                 if let Some(cert) = chain.last_mut() {
                     cert.ledger.height += self.rng.below(2);
                     cert.state.bytes += self.rng.below(2);
                 }
             }
-            BftMessage::Proposal { .. }
-            | BftMessage::Vote { .. }
-            | BftMessage::Certified { .. }
-            | BftMessage::Complaint { .. }
-            | BftMessage::Timeout { .. }
-            | BftMessage::Batch { .. }
-            | BftMessage::Status { .. }
-            | BftMessage::Fetch { .. }
-            | BftMessage::Blocks { .. }
-            | BftMessage::Share { .. }
-            | BftMessage::Anchor { .. } => {}
+            Message::Proposal { .. }
+            | Message::Vote { .. }
+            | Message::Certified { .. }
+            | Message::Complaint { .. }
+            | Message::Timeout { .. }
+            | Message::Batch { .. }
+            | Message::Status { .. }
+            | Message::Fetch { .. }
+            | Message::Blocks { .. }
+            | Message::Share { .. }
+            | Message::Anchor { .. } => {}
         }
     }
 
     /// May propose a conflicting block to some members, once for each of the engine's proposals.
-    fn split_proposal(&mut self, id: BftId, proposal: &BftProposal, out: &mut Sends) {
+    fn split_proposal(&mut self, id: bft::MemberId, proposal: &Proposal, out: &mut Sends) {
         let mut block = proposal.block.clone();
         let (epoch, round) = (block.qc.subject.epoch, block.round);
         if self.split.0 == (epoch, round) {
@@ -286,8 +292,8 @@ impl Adversary {
 
     fn propose_shadow(
         &mut self,
-        id: BftId,
-        mut block: BftBlock,
+        id: bft::MemberId,
+        mut block: Block,
         tc: Option<TimeoutCert>,
         mut shadow: Shadow,
         out: &mut Sends,
@@ -295,9 +301,9 @@ impl Adversary {
         let Some(signer) = self.signers.get(&id) else { return };
         block.batches.push(novel_batch(signer, id, &mut self.rng));
         let subject = block.subject(signer);
-        let signature = signer.sign(BftStatement::Proposal { subject });
-        let proposal = BftProposal { block, tc, signature };
-        tell(&shadow.audience, &BftMessage::Proposal { proposal }, out);
+        let signature = signer.sign(Statement::Proposal { subject });
+        let proposal = Proposal { block, tc, signature };
+        tell(&shadow.audience, &Message::Proposal { proposal }, out);
         let liars = self.signers.iter();
         shadow.votes = liars.map(|(id, signer)| (*id, vote(signer, *id, subject))).collect();
         self.shadows.insert(subject, shadow);
@@ -306,7 +312,7 @@ impl Adversary {
     /// Counts a vote for a shadow block, and builds on it with a QC or with one vote too few.
     fn extend_shadow(
         &mut self,
-        id: BftId,
+        id: bft::MemberId,
         quorum: usize,
         subject: BlockSubject,
         vote: SignedVote,
@@ -321,28 +327,32 @@ impl Adversary {
         let (audience, round) = (shadow.audience.clone(), subject.round + 1);
         if let Some(depth) = shadow.depth.checked_sub(1) {
             let next = Shadow { votes: BTreeMap::new(), audience, depth };
-            let block = BftBlock { round, qc, batches: Vec::new() };
+            let block = Block { round, qc, batches: Vec::new() };
             self.propose_shadow(id, block, None, next, out);
         } else {
             // Only one member learns the last QC, and commits more than the others.
             let favourite = self.rng.choose(&audience).copied();
-            tell(favourite.as_slice(), &BftMessage::Certified { qc }, out);
+            tell(favourite.as_slice(), &Message::Certified { qc }, out);
         }
     }
 }
 
-fn tell(receivers: &[BftId], message: &BftMessage, out: &mut Sends) {
+fn tell(receivers: &[bft::MemberId], message: &Message, out: &mut Sends) {
     let bytes = message.encode(CLUSTER);
     out.extend(receivers.iter().map(|to| (*to, bytes.clone())));
 }
 
-fn vote(signer: &BftSigner<StandInKey>, id: BftId, subject: BlockSubject) -> SignedVote {
-    let signature = signer.sign(BftStatement::Vote { subject, time_ms: 0 });
+fn vote(signer: &Signer<StandInKey>, id: bft::MemberId, subject: BlockSubject) -> SignedVote {
+    let signature = signer.sign(Statement::Vote { subject, time_ms: 0 });
     SignedVote { signer: id, time_ms: 0, signature }
 }
 
 /// A batch that makes a block unique. Its number sometimes lets it execute too.
-fn novel_batch(signer: &BftSigner<StandInKey>, id: BftId, rng: &mut SplitMix64) -> SignedBatch {
+fn novel_batch(
+    signer: &Signer<StandInKey>,
+    id: bft::MemberId,
+    rng: &mut SplitMix64,
+) -> SignedBatch {
     let number = BatchNumber { incarnation: rng.below(3), sequence: 1 };
     let request = Bytes::copy_from_slice(&rng.below(u64::MAX).to_be_bytes());
     SignedBatch::of_requests(signer, id, number, vec![request])

@@ -16,8 +16,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use quorate_bft::{
-    BftConfig, BftEvent, BftId, BftMember, BftNow,
-    protocol::{BftSigner, liars_tolerated},
+    self as bft,
+    protocol::{Signer, liars_tolerated},
 };
 use quorate_random::SplitMix64;
 use quorate_sim_kit::EventQueue;
@@ -54,13 +54,13 @@ pub struct RunVerdict {
 }
 
 /// A callback with the time, the receiver and the bytes of each delivered message.
-pub type Wiretap<'a> = &'a mut dyn FnMut(u64, BftId, &Bytes);
+pub type Wiretap<'a> = &'a mut dyn FnMut(u64, bft::MemberId, &Bytes);
 
 #[derive(Debug)]
 enum Event {
     Deliver {
         host: usize,
-        from: BftId,
+        from: bft::MemberId,
         bytes: Bytes,
     },
     Tick {
@@ -79,7 +79,7 @@ enum Event {
     Download {
         host: usize,
         life: u64,
-        from: BftId,
+        from: bft::MemberId,
     },
     Start {
         host: usize,
@@ -103,7 +103,7 @@ struct World {
     /// One in this many ticks submits requests.
     idleness: u64,
     /// The time at which the members approve a new membership, and that membership.
-    change: Option<(u64, Vec<BftMember>)>,
+    change: Option<(u64, Vec<bft::Member>)>,
     counts: RunCounts,
 }
 
@@ -141,14 +141,14 @@ impl World {
         if let Some((_, next)) = &change {
             checker.add_epoch(next);
         }
-        let everyone: Vec<BftId> = (1..=count + u64::from(change.is_some())).collect();
+        let everyone: Vec<bft::MemberId> = (1..=count + u64::from(change.is_some())).collect();
         let chosen = rng.choose(&Lie::ALL).copied();
         let lies = Lie::ALL.into_iter().filter(|lie| Some(*lie) == chosen || rng.one_in(6));
         let lies: Vec<Lie> = lies.filter(|_| plan.lies.take()).collect();
         let mut hosts = Vec::new();
         for id in everyone.iter().copied() {
             let is_liar = checker.liars.contains(&id);
-            let mut config = BftConfig::new(id, genesis.clone());
+            let mut config = bft::Config::new(id, genesis.clone());
             (config.heartbeat_ms, config.timeout_ms) = (HEARTBEAT_MS, TIMEOUT_MS);
             config.mutant = mutant;
             let ahead_ms = u64::from(is_liar && lies.contains(&Lie::Clock)) * 86_400_000;
@@ -157,7 +157,7 @@ impl World {
                 hosts.push(Host::new(config.clone(), is_liar, wall_ms));
             }
         }
-        let signer = |id: &BftId| Some((*id, BftSigner::new(&genesis, StandInKey(*id)).ok()?));
+        let signer = |id: &bft::MemberId| Some((*id, Signer::new(&genesis, StandInKey(*id)).ok()?));
         let signers = checker.liars.iter().filter_map(signer).collect();
         let counts = lies.iter().map(|lie| (format!("runs with {lie:?}"), 1)).collect();
         Self {
@@ -193,7 +193,7 @@ impl World {
                 Event::Hash { host, life, height } if self.lives(host, life) => {
                     let kept = self.process(host).and_then(|at| at.checkpoints.get(&height));
                     if let Some(state) = kept.map(host::Application::state) {
-                        self.step(host, BftEvent::Checkpointed { height, state })?;
+                        self.step(host, bft::Event::Checkpointed { height, state })?;
                     }
                 }
                 Event::Download { host, life, from } if self.lives(host, life) => {
@@ -246,7 +246,7 @@ impl World {
 
     /// The first liveness condition that is not met yet.
     fn unfinished(&self) -> Option<String> {
-        let stays = |id: BftId| {
+        let stays = |id: bft::MemberId| {
             self.change.as_ref().is_none_or(|(_, list)| list.iter().any(|member| member.id == id))
         };
         self.hosts.iter().filter(|host| !host.is_liar && stays(host.config.id)).find_map(|host| {
@@ -274,7 +274,7 @@ impl World {
         self.after(down_ms, Event::Start { host });
     }
 
-    fn send(&mut self, index: usize, to: BftId, bytes: Bytes) -> Result<(), String> {
+    fn send(&mut self, index: usize, to: bft::MemberId, bytes: Bytes) -> Result<(), String> {
         let (from, mut sends) = (self.id(index), Vec::new());
         let is_liar = self.checker.liars.contains(&from);
         if !is_liar {
@@ -309,13 +309,13 @@ impl World {
         self.events.push(self.now_ms + delay_ms, event);
     }
 
-    fn id(&self, index: usize) -> BftId {
+    fn id(&self, index: usize) -> bft::MemberId {
         self.hosts.get(index).map_or(0, |host| host.config.id)
     }
 
-    fn now(&self, index: usize) -> BftNow {
+    fn now(&self, index: usize) -> bft::Now {
         let wall_ms = self.hosts.get(index).map_or(0, |host| host.wall_ms);
-        BftNow { mono_ms: self.now_ms, wall_ms: wall_ms + self.now_ms }
+        bft::Now { mono_ms: self.now_ms, wall_ms: wall_ms + self.now_ms }
     }
 
     fn process(&mut self, index: usize) -> Option<&mut Process> {

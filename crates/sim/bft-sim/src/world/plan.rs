@@ -1,6 +1,6 @@
 //! The seed and the sizes of one run, as a case for the shrinker.
 
-use quorate_bft::BftMutant;
+use quorate_bft as bft;
 use quorate_sim_kit::{Arguments, Case, Dimension, Failure, Quota};
 
 use super::HEAL_MS;
@@ -11,7 +11,7 @@ pub struct RunPlan {
     /// The seed of all choices.
     pub seed: u64,
     /// The injected bug of all engines.
-    pub mutant: Option<BftMutant>,
+    pub mutant: Option<bft::Mutant>,
     pub(super) heal_ms: u64,
     pub(super) crashes: Quota,
     /// Phases with loss, delay or a partition.
@@ -26,7 +26,7 @@ pub struct RunPlan {
 
 impl RunPlan {
     /// The full-size plan of `seed`.
-    pub fn new(seed: u64, mutant: Option<BftMutant>) -> Self {
+    pub fn new(seed: u64, mutant: Option<bft::Mutant>) -> Self {
         Self {
             seed,
             mutant,
@@ -42,7 +42,7 @@ impl RunPlan {
     /// The plan that the options of `trace` or `shrink` describe.
     pub fn parse(words: &[impl AsRef<str>]) -> Result<Self, String> {
         let arguments = Arguments::parse(words, &Self::options(&["seed", "mutant"]))?;
-        let mutant = arguments.choice("mutant", &BftMutant::ALL)?;
+        let mutant = arguments.choice("mutant", &bft::Mutant::ALL)?;
         Self::new(arguments.number_or("seed", 0)?, mutant).resized(&arguments)
     }
 }

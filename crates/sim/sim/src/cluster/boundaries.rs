@@ -313,7 +313,9 @@ impl World {
                 }
                 self.put(self.now + PROBE_EVERY_NS, Event::FaultStep(step));
                 let one = self.members.get(member).filter(|one| one.paused_until <= self.now);
-                let Some(one) = one.filter(|_| !self.doors.is_wiped(member)) else { return Ok(()) };
+                let Some(one) = one.filter(|_| !self.handshakes.is_wiped(member)) else {
+                    return Ok(());
+                };
                 let Some(handle) = one.served().map(|running| running.handle.clone()) else {
                     return Ok(());
                 };
@@ -382,7 +384,8 @@ impl World {
 
     /// The newest state of a member that runs and has the data.
     pub(super) fn data_reader(&self, member: usize) -> Option<Reader> {
-        let running = self.members.get(member)?.served().filter(|_| !self.doors.is_wiped(member));
+        let running =
+            self.members.get(member)?.served().filter(|_| !self.handshakes.is_wiped(member));
         running.map(|running| running.handle.reader())
     }
 }

@@ -69,7 +69,7 @@ impl World {
         }
         let member = session.member;
         let Some(one) = self.members.get(member) else { return Ok(()) };
-        let running = one.served().filter(|_| !self.doors.is_wiped(member));
+        let running = one.served().filter(|_| !self.handshakes.is_wiped(member));
         let reachable = running.is_some() && one.paused_until <= now;
         session.look_patient(now, one, &self.plan)?;
         match (running, &session.call) {
@@ -111,7 +111,7 @@ impl World {
         let now = self.now;
         let Some(watcher) = self.watchers.get_mut(number) else { return Ok(()) };
         let Some(one) = self.members.get(member) else { return Ok(()) };
-        match one.served().filter(|_| !self.doors.is_wiped(member)) {
+        match one.served().filter(|_| !self.handshakes.is_wiped(member)) {
             Some(running) if !running.handle.serves() => {}
             Some(running) if !watcher.is_open() => watcher.open(&running.front, now),
             Some(_) => watcher.ask_for_progress(now),
@@ -130,7 +130,7 @@ impl World {
         let Some(one) = self.members.get(member) else { return Ok(()) };
         slow_reader.look(now, one);
         if slow_reader.next_at <= now && one.paused_until <= now {
-            match one.served().filter(|_| !self.doors.is_wiped(member)) {
+            match one.served().filter(|_| !self.handshakes.is_wiped(member)) {
                 Some(running) if !slow_reader.asks() => {
                     slow_reader.begin(&running.front, &running.handle);
                 }

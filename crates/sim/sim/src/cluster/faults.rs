@@ -115,7 +115,7 @@ impl World {
             InjectedFault::Wipe => self.wipe(member),
             InjectedFault::WildTerm => self.claim_a_wild_term(member),
             InjectedFault::BadProposal => self.forward_garbage(),
-            InjectedFault::Mislabel => self.doors.mislabels_until = until,
+            InjectedFault::Mislabel => self.handshakes.mislabels_until = until,
             InjectedFault::Reset => self.reset(member),
             InjectedFault::Strand => {
                 let mut count = self.rng.within(1, STRANDED_MAX);
@@ -262,7 +262,7 @@ impl World {
         };
         let Some((to, term)) = self.members.iter().find_map(leads) else { return };
         let from = (to + 1) % self.members.len();
-        let Some(card) = self.card(from).filter(|_| from != to) else { return };
+        let Some(peer_info) = self.peer_info(from).filter(|_| from != to) else { return };
         let mut later = BytesMut::new();
         Envelope::begin(NodeId(1), self.rng.draw(), &mut later);
         later.put_u8(200);
@@ -270,13 +270,13 @@ impl World {
         proposals.truncate(1 + self.rng.position(3));
         let (group, incarnation, number) = (GroupId(0), self.rng.draw(), 0);
         let message = PeerMessage::Forward { group, term, incarnation, number, proposals };
-        self.put(self.now, Event::Arrival { from, to, card, message: Box::new(message) });
+        self.put(self.now, Event::Arrival { from, to, peer_info, message: Box::new(message) });
     }
 
     /// A broken process speaks for another member, and claims one of the last terms that there are.
     fn claim_a_wild_term(&mut self, to: usize) {
         let from = self.rng.position(self.members.len());
-        let Some(card) = self.card(from).filter(|_| from != to) else { return };
+        let Some(peer_info) = self.peer_info(from).filter(|_| from != to) else { return };
         let term = Term(TERM_MAX - self.rng.below(3));
         let message = match self.rng.below(3) {
             0 => Message::HeartbeatReply { term, round: 0 },
@@ -287,7 +287,7 @@ impl World {
             }
         };
         let message = PeerMessage::Raft { group: GroupId(0), message };
-        self.put(self.now, Event::Arrival { from, to, card, message: Box::new(message) });
+        self.put(self.now, Event::Arrival { from, to, peer_info, message: Box::new(message) });
     }
 
     /// The connections of a member break, both ways, and come back.

@@ -20,7 +20,7 @@
 //! | `faults` | what goes wrong |
 //! | `clients`, `session`, `workloads`, `watcher`, `slow_reader`, `call` | clients |
 //! | `shrink`, `cuts` | cutting a failing run down, and what is left of it as a text |
-//! | `doors` | who admits whom; members whose disk is lost |
+//! | `handshakes` | who admits whom; members whose disk is lost |
 //! | `operator` | members that come and go |
 //! | `history`, `wire` | what they saw, for the judges |
 //! | `judge`, `patience`, `conservation` | what must hold after every step, and what must be gone in the end |
@@ -36,11 +36,11 @@ mod chronicle;
 mod clients;
 mod conservation;
 mod cuts;
-mod doors;
 mod faults;
 mod focus;
 mod frames;
 mod groups;
+mod handshakes;
 mod history;
 mod judge;
 mod member;

@@ -45,7 +45,7 @@ impl World {
 
     /// Whether this member counts for nothing: its disk is lost, it is not one yet, or not any more.
     pub(super) fn is_out(&self, member: usize) -> bool {
-        self.doors.is_wiped(member) || self.operator.is_out(member)
+        self.handshakes.is_wiped(member) || self.operator.is_out(member)
     }
 
     /// The other members hear of this one.
@@ -101,7 +101,7 @@ impl World {
         if self.operator.is_out(member) {
             return Ok(());
         }
-        if self.rotten.remove(&member) && !self.doors.is_wiped(member) {
+        if self.rotten.remove(&member) && !self.handshakes.is_wiped(member) {
             self.try_a_flipped_bit(member)?;
         }
         let further = (self.group_config(), self.groups.ledger.clone());

@@ -20,9 +20,9 @@ use super::{
     boundaries::{Boundaries, FaultStep},
     chronicle::Chronicle,
     clients::{sessions, watchers},
-    doors::Doors,
     focus::Focus,
     groups::{Further, Groups},
+    handshakes::Handshakes,
     history::History,
     judge::Witness,
     member::Member,
@@ -76,13 +76,13 @@ pub(super) enum Event {
         from: usize,
         to: usize,
         /// What the sender said of itself when the connection began.
-        card: PeerInfo,
+        peer_info: PeerInfo,
         message: Box<PeerMessage>,
     },
     /// A member hears that another one knows it from another directory.
     Refused {
         member: usize,
-        card: PeerInfo,
+        peer_info: PeerInfo,
         by: usize,
     },
     /// A member hears that a connection is up or down.
@@ -129,7 +129,7 @@ pub(super) struct World {
     pub(super) rotten: BTreeSet<usize>,
     /// The power is to go while a snapshot is installed.
     pub(super) install_cut: bool,
-    pub(super) doors: Doors,
+    pub(super) handshakes: Handshakes,
     /// The processes that ended: nothing is to be left of them.
     pub(super) lost: Vec<Weak<Host>>,
     pub(super) groups: Groups,
@@ -166,7 +166,7 @@ impl World {
             excused: BTreeSet::new(),
             rotten: BTreeSet::new(),
             install_cut: false,
-            doors: Doors::default(),
+            handshakes: Handshakes::default(),
             lost: Vec::new(),
             groups: Groups::default(),
             operator: Operator::new(plan.members..plan.everybody()),
@@ -231,8 +231,10 @@ impl World {
         match event {
             Event::Round { member, boot, side } => self.round(member, boot, side),
             Event::Tick { member, boot } => self.tick(member, boot),
-            Event::Arrival { from, to, card, message } => self.arrive(from, to, card, *message),
-            Event::Refused { member, card, by } => self.refused(member, card, by),
+            Event::Arrival { from, to, peer_info, message } => {
+                self.arrive(from, to, peer_info, *message)
+            }
+            Event::Refused { member, peer_info, by } => self.refused(member, peer_info, by),
             Event::Connection { at, peer, up } => self.connection(at, peer, up),
             Event::Session(session) => self.turn(session),
             Event::Watcher(watcher) => self.turn_of_watcher(watcher),
@@ -445,7 +447,7 @@ impl World {
         one.look_awake(self.now, &self.plan)?;
         self.sessions.iter_mut().try_for_each(|session| session.look_refused(&self.plan))?;
         // What a member without its disk believes counts for nothing; what others believe of it is seen at them.
-        if !self.doors.is_wiped(member) {
+        if !self.handshakes.is_wiped(member) {
             self.witness.look(one, self.excused.contains(&member))?;
         }
         if let Some(view) = one.running.as_ref().and_then(|running| running.raft.view(SYSTEM_GROUP))
@@ -458,7 +460,7 @@ impl World {
     }
 
     pub(super) fn carry(&mut self, from: usize) -> Result<(), Violation> {
-        let Some(card) = self.card(from) else { return Ok(()) };
+        let Some(peer_info) = self.peer_info(from) else { return Ok(()) };
         let sent = self.members.get(from).and_then(|one| one.running.as_ref());
         let sent = sent.map(|running| running.outbox.take()).unwrap_or_default();
         for (to, message) in sent {
@@ -466,7 +468,7 @@ impl World {
                 (self.mislabelled(&message), self.numbers.get(&to).copied())
             {
                 let message = Box::new(wrong);
-                self.put(self.now, Event::Arrival { from, to, card, message });
+                self.put(self.now, Event::Arrival { from, to, peer_info, message });
             }
             let Some(to) = self.numbers.get(&to).copied() else { continue };
             if !self.would_dial(from, to) {
@@ -484,7 +486,7 @@ impl World {
             self.chronicle.message(self.now, from, to, &message, &arrivals);
             for at in arrivals {
                 let message = Box::new(message.clone());
-                self.put(at, Event::Arrival { from, to, card, message });
+                self.put(at, Event::Arrival { from, to, peer_info, message });
             }
         }
         Ok(())

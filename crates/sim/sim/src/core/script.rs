@@ -24,7 +24,7 @@ use quorate_raft::{Config, EntryId, Index, Mono, Term};
 use super::plan::{MEMBERS_MAX, Plan};
 use super::tape::{Act, Mark, Taped};
 use super::words::{self, KIND_NAMES};
-use crate::core::world::{Part, Seats, World, id_of};
+use crate::core::world::{MemberBits, Part, World, id_of};
 
 /// The first line.
 pub(crate) const HEAD: &str = "quorate-sim script 1";
@@ -291,7 +291,9 @@ pub(super) fn decode(verb: &str, rest: &[&str]) -> Result<Act, String> {
         ("transfer", [to]) => Act::Transfer { to: seat(to)? },
         ("change", [voters, learners, lease @ ..]) if matches!(lease, [] | ["lease"]) => {
             let (voters, learners) = (number(voters)?, number(learners)?);
-            Act::Change { to: Seats { voters, outgoing: 0, learners, lease: !lease.is_empty() } }
+            Act::Change {
+                to: MemberBits { voters, outgoing: 0, learners, lease: !lease.is_empty() },
+            }
         }
         ("kill", []) => Act::Kill,
         ("lie", []) => Act::Lie,
@@ -346,8 +348,10 @@ mod tests {
             Act::SnapshotSent { to: 1, last: Some(last) },
             Act::SnapshotSent { to: 1, last: None },
             Act::Transfer { to: 2 },
-            Act::Change { to: Seats { voters: 0b11, outgoing: 0, learners: 0b100, lease: false } },
-            Act::Change { to: Seats { voters: 0b11, outgoing: 0, learners: 0, lease: true } },
+            Act::Change {
+                to: MemberBits { voters: 0b11, outgoing: 0, learners: 0b100, lease: false },
+            },
+            Act::Change { to: MemberBits { voters: 0b11, outgoing: 0, learners: 0, lease: true } },
             Act::Kill,
             Act::Lie,
             Act::OwnUp,

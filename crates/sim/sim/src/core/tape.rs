@@ -3,7 +3,7 @@
 use quorate_raft::{EntryId, Message, Mono};
 
 use super::network::kind_of;
-use crate::core::world::{Body, Part, Seats};
+use crate::core::world::{Body, MemberBits, Part};
 use crate::rng::mix;
 
 /// One call. Seats are counted from 0.
@@ -60,7 +60,7 @@ pub(crate) enum Act {
     },
     /// A leader is asked to change who is a member.
     Change {
-        to: Seats,
+        to: MemberBits,
     },
     /// The process dies; the system lives on.
     Kill,

@@ -12,7 +12,7 @@
 
 use std::fmt;
 
-use super::entry::{ALL, Seats, WITH_WITNESS};
+use super::entry::{ALL, MemberBits, WITH_WITNESS};
 
 /// What an exploration may spend. Each is a count of events in one run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,7 +58,7 @@ pub struct Bound {
     /// What has happened before the exploration begins, as commands of a golden script. It spends nothing.
     pub prelude: &'static [&'static str],
     /// Who began the group.
-    pub(super) founders: Seats,
+    pub(super) founders: MemberBits,
     budgets: [u8; SPENDS],
 }
 

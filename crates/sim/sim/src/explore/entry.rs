@@ -14,7 +14,7 @@ use super::hash::rename;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Entry {
     pub(super) term: Term,
-    pub(super) seats: Option<Seats>,
+    pub(super) seats: Option<MemberBits>,
 }
 
 impl Entry {
@@ -31,7 +31,7 @@ impl Entry {
 
 /// Who has a vote: a bit for each member, its number from 0 on. A witness has the last number, and a bit of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Seats {
+pub(super) struct MemberBits {
     /// The voters.
     voters: u8,
     /// During a change the voters of before; their majority is needed too (Raft paper 6).
@@ -39,18 +39,18 @@ pub(super) struct Seats {
 }
 
 /// Where most explorations begin: all are voters, and have data.
-pub(super) const ALL: Seats = Seats { voters: (1 << MEMBERS) - 1, outgoing: 0 };
+pub(super) const ALL: MemberBits = MemberBits { voters: (1 << MEMBERS) - 1, outgoing: 0 };
 /// The same, but the last one is a witness.
-pub(super) const WITH_WITNESS: Seats =
-    Seats { voters: 1 << MEMBERS | ((1 << (MEMBERS - 1)) - 1), outgoing: 0 };
+pub(super) const WITH_WITNESS: MemberBits =
+    MemberBits { voters: 1 << MEMBERS | ((1 << (MEMBERS - 1)) - 1), outgoing: 0 };
 
-impl Default for Seats {
+impl Default for MemberBits {
     fn default() -> Self {
         ALL
     }
 }
 
-impl Seats {
+impl MemberBits {
     /// As the core says it.
     pub(super) fn of(membership: &Membership) -> Self {
         let bits = |part: &BTreeSet<NodeId>| part.iter().fold(0, |bits, node| bits | bit(*node));
@@ -150,7 +150,7 @@ pub(super) fn place_of(node: NodeId) -> usize {
 }
 
 /// Who decides by a log, in a group that `founders` began.
-pub(super) fn newest_seats(log: &[Entry], founders: Seats) -> Seats {
+pub(super) fn newest_seats(log: &[Entry], founders: MemberBits) -> MemberBits {
     log.iter().rev().find_map(|entry| entry.seats).unwrap_or(founders)
 }
 
@@ -170,7 +170,7 @@ pub(super) fn metas(before: Term, entries: &[Entry]) -> Vec<EntryMeta> {
 
 /// The memberships that these entries hold.
 pub(super) fn memberships(entries: &[Entry]) -> Vec<Membership> {
-    entries.iter().filter_map(|entry| entry.seats).map(Seats::membership).collect()
+    entries.iter().filter_map(|entry| entry.seats).map(MemberBits::membership).collect()
 }
 
 #[cfg(test)]
@@ -178,9 +178,9 @@ mod tests {
     use super::super::hash::RENAMINGS;
     use super::*;
 
-    fn seats(voters: &[u64], outgoing: &[u64]) -> Seats {
+    fn seats(voters: &[u64], outgoing: &[u64]) -> MemberBits {
         let nodes = |part: &[u64]| part.iter().copied().map(NodeId).collect();
-        Seats::of(&Membership {
+        MemberBits::of(&Membership {
             voters: nodes(voters),
             voters_outgoing: nodes(outgoing),
             ..Membership::default()
@@ -194,7 +194,7 @@ mod tests {
         let decides = |nodes: &[u64]| joint.is_quorum(|node| nodes.contains(&node.0));
         assert_eq!([decides(&[1]), decides(&[2, 3]), decides(&[1, 3])], [false, false, true]);
         assert!(joint.is_quorum_to_come(|node| node == NodeId(1)));
-        assert_eq!(Seats::of(&joint.membership()), joint);
+        assert_eq!(MemberBits::of(&joint.membership()), joint);
         assert_eq!((ALL.targets().count(), joint.text()), (6, "1/1,2,3".to_owned()));
     }
 
@@ -202,7 +202,7 @@ mod tests {
     fn a_witness_is_one_under_every_name() {
         let witness = NodeId::witness(3);
         assert_eq!(WITH_WITNESS.nodes().collect::<Vec<_>>(), [NodeId(1), NodeId(2), witness]);
-        assert_eq!(Seats::of(&WITH_WITNESS.membership()), WITH_WITNESS);
+        assert_eq!(MemberBits::of(&WITH_WITNESS.membership()), WITH_WITNESS);
         assert!((0..RENAMINGS).all(|renaming| rename(renaming, witness).is_witness()));
         assert_ne!(WITH_WITNESS.word(0), ALL.word(0));
     }

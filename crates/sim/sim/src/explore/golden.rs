@@ -13,7 +13,7 @@ use quorate_raft::{AppendOutcome, Index, Message, Timer, View};
 
 use super::MEMBERS;
 use super::bound::{Bound, Bug};
-use super::entry::{Entry, Seats, number_of};
+use super::entry::{Entry, MemberBits, number_of};
 use super::member::{Member, Parcel};
 use super::universe::{Act, Universe};
 use super::world::{Action, World};
@@ -126,7 +126,7 @@ fn status(view: &View<'_>) -> String {
         view.id, view.role, view.term, view.commit, view.last, view.durable
     );
     if let Some(at) = view.membership_index {
-        let _ = write!(text, " members={}@{at}", Seats::of(view.membership).text());
+        let _ = write!(text, " members={}@{at}", MemberBits::of(view.membership).text());
     }
     if view.compacted.index > Index(0) {
         let _ = write!(text, " compacted={}", view.compacted);

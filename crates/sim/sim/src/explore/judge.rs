@@ -13,7 +13,7 @@
 use quorate_raft::NodeId;
 
 use super::MEMBERS;
-use super::entry::{Seats, place_of};
+use super::entry::{MemberBits, place_of};
 use super::past::Past;
 use super::universe::{Face, Terms};
 
@@ -93,7 +93,7 @@ fn leader_completeness(faces: &[&Face; MEMBERS], past: &Past) -> Result<(), Stri
 }
 
 /// Whether a member with that log is as up-to-date as enough others' disks.
-fn could_win(faces: &[&Face; MEMBERS], place: usize, log: Terms, seats: Seats) -> bool {
+fn could_win(faces: &[&Face; MEMBERS], place: usize, log: Terms, seats: MemberBits) -> bool {
     let own = NodeId(place as u64 + 1);
     if faces.get(place).is_some_and(|face| face.is_witness) {
         return false;

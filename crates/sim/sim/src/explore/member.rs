@@ -19,7 +19,7 @@ use quorate_raft::{
 };
 
 use super::bound::Bug;
-use super::entry::{Entry, Seats, memberships, metas, newest_seats, number_of};
+use super::entry::{Entry, MemberBits, memberships, metas, newest_seats, number_of};
 use super::hash::rename;
 use super::parcel;
 use super::spec::Server;
@@ -44,7 +44,7 @@ pub(super) enum Input<'a> {
     /// A client proposes an entry.
     Propose,
     /// Somebody changes who has a vote.
-    Change(Seats),
+    Change(MemberBits),
     /// A client reads.
     Read(ReadContext),
     /// The oldest write is durable.
@@ -89,7 +89,7 @@ pub(super) struct Member {
     /// Snapshots under way: to whom, and where each ends.
     sending: Vec<(NodeId, EntryId)>,
     /// Who began the group.
-    founders: Seats,
+    founders: MemberBits,
     /// How often it was started again.
     starts: u64,
     /// The same member by the rules of the paper.
@@ -119,7 +119,7 @@ fn configuration(id: NodeId, bug: Bug) -> Config {
 fn recover(
     id: NodeId,
     disk: &Disk,
-    founders: Seats,
+    founders: MemberBits,
     starts: u64,
     bug: Bug,
 ) -> Result<Core, String> {
@@ -139,7 +139,7 @@ fn recover(
 }
 
 /// What stands for a log that starts at the first entry.
-fn snapshot_of(log: &[Entry], founders: Seats) -> SnapshotMeta {
+fn snapshot_of(log: &[Entry], founders: MemberBits) -> SnapshotMeta {
     let term = log.last().map(|entry| entry.term).unwrap_or_default();
     let last = EntryId { term, index: Index(log.len() as u64) };
     SnapshotMeta { last, membership: newest_seats(log, founders).membership() }
@@ -182,7 +182,7 @@ impl Member {
     ///
     /// # Errors
     /// Says why the core refuses.
-    pub(super) fn fresh(id: NodeId, founders: Seats, bug: Bug) -> Result<Self, String> {
+    pub(super) fn fresh(id: NodeId, founders: MemberBits, bug: Bug) -> Result<Self, String> {
         let disk = Disk::default();
         let core = recover(id, &disk, founders, 0, bug)?;
         Ok(Self {
@@ -203,7 +203,7 @@ impl Member {
     }
 
     /// Who decides by a log of this group.
-    pub(super) fn seats_of(&self, log: &[Entry]) -> Seats {
+    pub(super) fn seats_of(&self, log: &[Entry]) -> MemberBits {
         newest_seats(log, self.founders)
     }
 
@@ -367,7 +367,7 @@ impl Member {
                 Io::Install { hard_state, .. } => self.begin_install(hard_state, input)?,
                 Io::Save { hard_state, append, .. } => {
                     let append = append.map(|append| {
-                        let seats = Seats::of(self.core.view().membership);
+                        let seats = MemberBits::of(self.core.view().membership);
                         let entries = appended(append.origin, append.range, input, seats);
                         self.log.truncate(place(append.range.first));
                         self.log.extend(&entries);
@@ -437,7 +437,7 @@ impl Member {
         {
             return Err(format!("member {id}: term and vote went back on its disk"));
         }
-        if Seats::of(self.core.view().membership) != self.seats_of(&self.log) {
+        if MemberBits::of(self.core.view().membership) != self.seats_of(&self.log) {
             return Err(format!("member {id} goes by another membership than its log's newest"));
         }
         let durable = place(self.core.view().durable.next());
@@ -518,7 +518,7 @@ impl Member {
 }
 
 /// The entries to append; `seats` are those that the core goes by then.
-fn appended(origin: Origin, range: EntryRange, input: Input<'_>, seats: Seats) -> Vec<Entry> {
+fn appended(origin: Origin, range: EntryRange, input: Input<'_>, seats: MemberBits) -> Vec<Entry> {
     match (origin, input) {
         (Origin::Noop { term }, _) => vec![Entry::plain(term)],
         (Origin::Membership { term }, _) => vec![Entry { term, seats: Some(seats) }],

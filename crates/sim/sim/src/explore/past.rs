@@ -4,7 +4,7 @@
 
 use quorate_raft::NodeId;
 
-use super::entry::{ALL, Seats};
+use super::entry::{ALL, MemberBits};
 use super::hash::rename;
 use super::universe::{Answer, Face, Terms};
 
@@ -19,7 +19,7 @@ pub(super) struct Past {
     /// For each of them, the term in which it was first known to be committed.
     pub(super) committed_in: Terms,
     /// Who decides by them.
-    pub(super) seats: Seats,
+    pub(super) seats: MemberBits,
     /// By term: who led it; 0 for nobody yet.
     leaders: [u8; SLOTS],
     /// By context: 0 for no read under way, else one more than what was committed when it was asked.

@@ -13,7 +13,7 @@
 use quorate_raft::{AppendOutcome, EntryId, Message, NodeId, Role, Term, Timer};
 
 use super::MEMBERS;
-use super::entry::{Entry, Seats, newest_seats, number_of, place_of};
+use super::entry::{Entry, MemberBits, newest_seats, number_of, place_of};
 use super::member::{Input, Member, Parcel};
 
 /// The parts of figure 4.
@@ -29,7 +29,7 @@ enum Part {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Server {
     id: u64,
-    founders: Seats,
+    founders: MemberBits,
     term: Term,
     vote: Option<NodeId>,
     part: Part,
@@ -43,12 +43,12 @@ pub(super) struct Server {
 
 impl Server {
     /// A server that has never run.
-    pub(super) fn fresh(id: NodeId, founders: Seats) -> Self {
+    pub(super) fn fresh(id: NodeId, founders: MemberBits) -> Self {
         Self { id: number_of(id), founders, ..Self::default() }
     }
 
     /// Who decides by its log.
-    fn seats(&self) -> Seats {
+    fn seats(&self) -> MemberBits {
         newest_seats(&self.log, self.founders)
     }
 
@@ -194,7 +194,7 @@ impl Server {
     }
 
     /// A leader's log gets what both the voters of now and `target` must agree to, unless another change is under way (6).
-    fn begin_change(&mut self, target: Seats) -> Result<(), String> {
+    fn begin_change(&mut self, target: MemberBits) -> Result<(), String> {
         let changed_at = self.log.iter().rposition(|entry| entry.seats.is_some());
         let is_open = changed_at.is_some_and(|place| place as u64 >= self.commit);
         let seats = self.seats();

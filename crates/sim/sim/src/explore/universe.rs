@@ -14,7 +14,7 @@ use std::ops::Range;
 use quorate_raft::{NodeId, ReadContext, ReadGrant, Role, Term, Timer};
 
 use super::bound::{Bound, Bug};
-use super::entry::{Entry, Seats, number_of};
+use super::entry::{Entry, MemberBits, number_of};
 use super::hash::{Prints, print_of, prints_of};
 use super::member::{Input, Member, Parcel};
 use super::parcel;
@@ -105,9 +105,9 @@ pub(super) struct Face {
     pub(super) log: Terms,
     pub(super) disk: Terms,
     /// Who decides, by its log, by that on its disk, and by what it knows to be committed.
-    pub(super) seats: Seats,
-    pub(super) disk_seats: Seats,
-    pub(super) committed_seats: Seats,
+    pub(super) seats: MemberBits,
+    pub(super) disk_seats: MemberBits,
+    pub(super) committed_seats: MemberBits,
     pub(super) unsynced: u8,
     /// A bit for each member that a snapshot is under way to.
     pub(super) sending: u8,
@@ -213,7 +213,7 @@ pub(super) enum Act {
     Deliver { parcel: Id, silent: bool },
     Fire(Timer),
     Propose,
-    Change(Seats),
+    Change(MemberBits),
     Read(u64),
     Synced,
     Crash(u8),

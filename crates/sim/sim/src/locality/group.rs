@@ -7,7 +7,7 @@ use std::{
 
 use quorate_advice::locality::{
     Demand, Distances, Hop, LatencyModel, LeaderFacts, LeaderPlacer, LeaderPolicy,
-    LeaderPreference, Seat,
+    LeaderPreference, Voter,
 };
 use quorate_raft::{Config, Core, Index, Mono, Role, Term, Verdict};
 use quorate_sim_kit::EventQueue;
@@ -269,13 +269,13 @@ impl Run<'_> {
                 measured.set(one, other, Hop { round_trip, bytes_per_second: None });
             }
         }
-        let seat = |(seat, place): (usize, &usize)| Seat {
+        let seat = |(seat, place): (usize, &usize)| Voter {
             id: id_of(seat).0,
             place: *place,
             preference: LeaderPreference::Allow,
             is_ready: true,
         };
-        let seats: Vec<Seat> = self.scene.voters.iter().enumerate().map(seat).collect();
+        let seats: Vec<Voter> = self.scene.voters.iter().enumerate().map(seat).collect();
         let model = LatencyModel { distances: &measured, sync: SYNC, has_read_leases: false };
         let (leader, placer) = self.leader.as_mut()?;
         let facts = LeaderFacts { model, seats: &seats, leader: id_of(*leader).0, demand };

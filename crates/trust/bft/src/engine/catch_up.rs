@@ -6,12 +6,12 @@
 
 use std::collections::BTreeMap;
 
-use super::BftEngine;
+use super::Engine;
 use crate::{
-    BftCrypto, BftEffect, BftHash, BftId, BftMember, BftRefusal, FETCHES_MAX,
+    Crypto, Effect, FETCHES_MAX, Hash, Member, MemberId, Refusal,
     limits::{CHUNK_BLOCKS, CHUNK_BYTES},
     protocol::{
-        BftBlock, BftMessage, CheckpointCert, QuorumCert, TimeoutCert, checkpoint::verify_chain,
+        Block, CheckpointCert, Message, QuorumCert, TimeoutCert, checkpoint::verify_chain,
         codec::Checked,
     },
 };
@@ -24,7 +24,7 @@ struct Peer {
     heard: bool,
     fetches: usize,
     /// The last answer, by the height asked for and its last block, and when it may be sent again.
-    answered: Option<((u64, BftHash), u64)>,
+    answered: Option<((u64, Hash), u64)>,
 }
 
 /// A certified checkpoint above this member's height.
@@ -34,31 +34,31 @@ struct Behind {
     /// When to stop hoping for blocks.
     due_ms: u64,
     /// The newest members known, and their epoch.
-    members: (u64, Vec<BftMember>),
+    members: (u64, Vec<Member>),
 }
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct CatchUp {
-    peers: BTreeMap<BftId, Peer>,
+    peers: BTreeMap<MemberId, Peer>,
     /// The peer last asked for blocks and when, while some are missing.
-    asked: Option<(BftId, u64)>,
+    asked: Option<(MemberId, u64)>,
     behind: Option<Behind>,
     /// The peer last named for a snapshot.
-    snapshot_source: BftId,
+    snapshot_source: MemberId,
 }
 
 /// The member after `last` that is not `own`, in a circle.
-fn next_peer(members: &[BftMember], own: BftId, last: BftId) -> Option<&BftMember> {
+fn next_peer(members: &[Member], own: MemberId, last: MemberId) -> Option<&Member> {
     let mut others = members.iter().filter(|member| member.id != own);
     others.clone().find(|member| member.id > last).or_else(|| others.next())
 }
 
-impl<C: BftCrypto> BftEngine<C> {
+impl<C: Crypto> Engine<C> {
     pub(super) fn send_status(&mut self) {
         let stable_height = self.checkpoints.stable_height();
         let (high, commit) = (self.epoch.high.clone(), self.epoch.commit.clone());
         let tc = self.epoch.tc.clone();
-        self.broadcast(&BftMessage::Status { stable_height, high, commit, tc });
+        self.broadcast(&Message::Status { stable_height, high, commit, tc });
         for member in &self.ledger.members {
             self.catch_up.peers.entry(member.id).or_default().heard = true;
         }
@@ -75,13 +75,13 @@ impl<C: BftCrypto> BftEngine<C> {
             }
         }
         for (to, chain) in anchors.into_iter().filter(|(_, chain)| !chain.is_empty()) {
-            self.send(to, &BftMessage::Anchor { chain });
+            self.send(to, &Message::Anchor { chain });
         }
     }
 
     pub(super) fn on_status(
         &mut self,
-        from: BftId,
+        from: MemberId,
         stable_height: u64,
         [commit, high]: [&QuorumCert; 2],
         tc: Option<&TimeoutCert>,
@@ -102,7 +102,7 @@ impl<C: BftCrypto> BftEngine<C> {
 
     /// Asks for blocks if the highest QC's is missing: first `hint`, which has just spoken of it,
     /// then another member at each heartbeat.
-    pub(super) fn fetch_missing(&mut self, hint: BftId) {
+    pub(super) fn fetch_missing(&mut self, hint: MemberId) {
         if !self.misses_blocks() {
             self.catch_up.asked = None;
             return;
@@ -117,15 +117,15 @@ impl<C: BftCrypto> BftEngine<C> {
         if let Some(peer) = peer {
             self.catch_up.asked = Some((peer, self.now.mono_ms));
             let (epoch, above) = (self.ledger.epoch, self.ledger.height);
-            self.send(peer, &BftMessage::Fetch { epoch, above });
+            self.send(peer, &Message::Fetch { epoch, above });
         }
     }
 
-    pub(super) fn on_fetch(&mut self, from: BftId, epoch: u64, above: u64) -> Checked {
+    pub(super) fn on_fetch(&mut self, from: MemberId, epoch: u64, above: u64) -> Checked {
         self.check_epoch(epoch)?;
-        BftRefusal::Stranger.unless(self.ledger.has_member(from))?;
+        Refusal::Stranger.unless(self.ledger.has_member(from))?;
         let peer = self.catch_up.peers.entry(from).or_default();
-        BftRefusal::Flood.unless(peer.fetches < FETCHES_MAX)?;
+        Refusal::Flood.unless(peer.fetches < FETCHES_MAX)?;
         peer.fetches += 1;
         let (mut blocks, mut bytes) = (Vec::new(), 0);
         for held in self.epoch.tree.chain_above(above).take(CHUNK_BLOCKS) {
@@ -142,15 +142,15 @@ impl<C: BftCrypto> BftEngine<C> {
         let answered = &mut self.catch_up.peers.entry(from).or_default().answered;
         if answered.is_none_or(|(last, at_ms)| last != which || self.now.mono_ms >= at_ms) {
             *answered = Some((which, at_ms));
-            self.send(from, &BftMessage::Blocks { blocks });
+            self.send(from, &Message::Blocks { blocks });
         }
         Ok(())
     }
 
     pub(super) fn on_blocks(
         &mut self,
-        from: BftId,
-        blocks: Vec<(BftBlock, QuorumCert)>,
+        from: MemberId,
+        blocks: Vec<(Block, QuorumCert)>,
     ) -> Checked {
         let (mut above, mut is_news) = (None, false);
         for (block, cert) in blocks {
@@ -161,7 +161,7 @@ impl<C: BftCrypto> BftEngine<C> {
                     break;
                 }
                 // Honest members voted for it, so its batches and its own QC need no check.
-                BftRefusal::BadSignature.unless(block.subject(&self.signer) == subject)?;
+                Refusal::BadSignature.unless(block.subject(&self.signer) == subject)?;
                 self.verify_qc(&cert)?;
                 self.store(subject, block, Some(&cert));
                 is_news = true;
@@ -173,7 +173,7 @@ impl<C: BftCrypto> BftEngine<C> {
         }
         let was_asked = self.catch_up.asked.is_some_and(|(peer, _)| peer == from);
         if let Some(above) = above.filter(|_| (is_news || was_asked) && self.misses_blocks()) {
-            self.send(from, &BftMessage::Fetch { epoch: self.ledger.epoch, above });
+            self.send(from, &Message::Fetch { epoch: self.ledger.epoch, above });
         }
         Ok(())
     }
@@ -213,7 +213,7 @@ impl<C: BftCrypto> BftEngine<C> {
         if let Some(from) = from.filter(|_| self.now.mono_ms >= behind.due_ms).cloned() {
             behind.due_ms = self.now.mono_ms.saturating_add(2 * self.config.timeout_ms);
             catch_up.snapshot_source = from.id;
-            self.out.push(BftEffect::NeedSnapshot { from });
+            self.out.push(Effect::NeedSnapshot { from });
         }
     }
 

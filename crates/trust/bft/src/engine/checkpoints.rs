@@ -5,11 +5,11 @@
 
 use std::collections::BTreeMap;
 
-use super::{BftEngine, Epoch};
+use super::{Engine, Epoch};
 use crate::{
-    BftCrypto, BftEffect, BftError, BftHash, BftId, BftRefusal, BftState, OPEN_CHECKPOINTS_MAX,
+    Crypto, Effect, Error, Hash, MemberId, OPEN_CHECKPOINTS_MAX, Refusal, State,
     protocol::{
-        BftMessage, BftStatement, CheckpointCert, CheckpointShare, CommittedLedger, QuorumCert,
+        CheckpointCert, CheckpointShare, CommittedLedger, Message, QuorumCert, Statement,
         checkpoint::digest,
         codec::{Checked, frame},
         liars_tolerated,
@@ -21,7 +21,7 @@ use crate::{
 struct Open {
     ledger: CommittedLedger,
     /// The host's answer, and the digest of it with the ledger.
-    own: Option<(BftState, BftHash)>,
+    own: Option<(State, Hash)>,
     cert: Option<CheckpointCert>,
 }
 
@@ -33,7 +33,7 @@ pub(super) struct Checkpoints {
     pub(super) stable: Option<CheckpointCert>,
     open: BTreeMap<u64, Open>,
     /// Each member's highest shares of this epoch, by height.
-    shares: BTreeMap<BftId, BTreeMap<u64, (BftHash, CheckpointShare)>>,
+    shares: BTreeMap<MemberId, BTreeMap<u64, (Hash, CheckpointShare)>>,
     /// Committed since the last checkpoint.
     blocks: u64,
     bytes: u64,
@@ -49,12 +49,12 @@ impl Checkpoints {
         self.open.len() >= OPEN_CHECKPOINTS_MAX
     }
 
-    pub(super) fn check_agreement(&self) -> Result<(), BftError> {
-        self.diverged.map_or(Ok(()), |height| Err(BftError::Diverged { height }))
+    pub(super) fn check_agreement(&self) -> Result<(), Error> {
+        self.diverged.map_or(Ok(()), |height| Err(Error::Diverged { height }))
     }
 }
 
-impl<C: BftCrypto> BftEngine<C> {
+impl<C: Crypto> Engine<C> {
     /// Counts a committed block, and begins a checkpoint if one is due.
     pub(super) fn count_for_checkpoint(&mut self, bytes: usize) {
         let (checkpoints, genesis) = (&mut self.checkpoints, &self.config.genesis);
@@ -67,19 +67,19 @@ impl<C: BftCrypto> BftEngine<C> {
             (checkpoints.blocks, checkpoints.bytes) = (0, 0);
             let (height, ledger) = (self.ledger.height, self.ledger.clone());
             checkpoints.open.insert(height, Open { ledger, own: None, cert: None });
-            self.out.push(BftEffect::Checkpoint { height });
+            self.out.push(Effect::Checkpoint { height });
         }
     }
 
-    pub(super) fn on_checkpointed(&mut self, height: u64, state: BftState) {
+    pub(super) fn on_checkpointed(&mut self, height: u64, state: State) {
         let Some(open) = self.checkpoints.open.get_mut(&height) else { return };
         let digest = digest(&self.signer, &open.ledger, state);
         open.own = Some((state, digest));
         let epoch = open.ledger.epoch;
         if epoch == self.ledger.epoch && self.is_member() {
-            let signature = self.signer.sign(BftStatement::Checkpoint { height, digest });
+            let signature = self.signer.sign(Statement::Checkpoint { height, digest });
             let share = CheckpointShare { signer: self.config.id, signature };
-            self.broadcast(&BftMessage::Share { epoch, height, digest, share: share.clone() });
+            self.broadcast(&Message::Share { epoch, height, digest, share: share.clone() });
             self.keep_share(height, digest, share);
         }
         self.gather(height);
@@ -90,7 +90,7 @@ impl<C: BftCrypto> BftEngine<C> {
         let own = self.checkpoints.shares.get(&self.config.id).cloned().unwrap_or_default();
         let epoch = self.ledger.epoch;
         for (height, (digest, share)) in own {
-            self.broadcast(&BftMessage::Share { epoch, height, digest, share });
+            self.broadcast(&Message::Share { epoch, height, digest, share });
         }
     }
 
@@ -98,7 +98,7 @@ impl<C: BftCrypto> BftEngine<C> {
         &mut self,
         epoch: u64,
         height: u64,
-        digest: BftHash,
+        digest: Hash,
         share: CheckpointShare,
     ) -> Checked {
         let stable_height = self.checkpoints.stable_height();
@@ -108,8 +108,8 @@ impl<C: BftCrypto> BftEngine<C> {
             return Ok(());
         }
         self.check_epoch(epoch)?;
-        BftRefusal::Replayed.unless(height > stable_height)?;
-        let statement = BftStatement::Checkpoint { height, digest };
+        Refusal::Replayed.unless(height > stable_height)?;
+        let statement = Statement::Checkpoint { height, digest };
         self.signer.verify(&self.ledger.members, share.signer, statement, &share.signature)?;
         self.keep_share(height, digest, share);
         self.gather(height);
@@ -148,11 +148,11 @@ impl<C: BftCrypto> BftEngine<C> {
         self.known.extend(members.iter().map(|member| member.id));
         self.progress_ms = self.now.mono_ms;
         self.next_heartbeat_ms = 0;
-        self.out.push(BftEffect::Members { epoch, members });
+        self.out.push(Effect::Members { epoch, members });
         self.resend_batches();
     }
 
-    fn keep_share(&mut self, height: u64, digest: BftHash, share: CheckpointShare) {
+    fn keep_share(&mut self, height: u64, digest: Hash, share: CheckpointShare) {
         let kept = self.checkpoints.shares.entry(share.signer).or_default();
         kept.insert(height, (digest, share));
         if kept.len() > 2 * OPEN_CHECKPOINTS_MAX {
@@ -199,6 +199,6 @@ impl<C: BftCrypto> BftEngine<C> {
         // The host is about to drop the older records of this member's promises.
         self.persist_promises();
         let anchor = frame(self.config.genesis.cluster, &chain);
-        self.out.push(BftEffect::Stable { height, anchor });
+        self.out.push(Effect::Stable { height, anchor });
     }
 }

@@ -1,20 +1,20 @@
 //! What a QC does: it raises the lock, ends a round, and may commit blocks.
 
-use super::BftEngine;
+use super::Engine;
 use crate::{
-    BftCrypto, BftEffect, BftHash, BftMutant, BftRefusal,
+    Crypto, Effect, Hash, Mutant, Refusal,
     protocol::{QuorumCert, certificate::check_signers, codec::Checked},
 };
 
-impl<C: BftCrypto> BftEngine<C> {
+impl<C: Crypto> Engine<C> {
     pub(super) fn verify_qc(&self, qc: &QuorumCert) -> Checked {
         self.check_epoch(qc.subject.epoch)?;
         if *qc == self.epoch.high || *qc == self.epoch.base {
             return Ok(());
         }
-        BftRefusal::Malformed.unless(qc.subject.round > 0)?;
+        Refusal::Malformed.unless(qc.subject.round > 0)?;
         check_signers(qc.votes.iter().map(|vote| vote.signer), self.quorum())?;
-        if self.has_bug(BftMutant::UncheckedCertificate) {
+        if self.has_bug(Mutant::UncheckedCertificate) {
             return Ok(());
         }
         qc.votes.iter().try_for_each(|vote| self.verify_vote(qc.subject, vote))
@@ -50,9 +50,9 @@ impl<C: BftCrypto> BftEngine<C> {
     }
 
     /// Commits a block and its ancestors if they are held, but nothing past the epoch's end.
-    pub(super) fn commit_through(&mut self, hash: BftHash) {
+    pub(super) fn commit_through(&mut self, hash: Hash) {
         let path = self.epoch.tree.path(&hash);
-        let path: Vec<BftHash> = path.iter().map(|held| held.subject.hash).collect();
+        let path: Vec<Hash> = path.iter().map(|held| held.subject.hash).collect();
         let height = self.ledger.height;
         for hash in path {
             if self.ledger.next_members.is_some() {
@@ -63,7 +63,7 @@ impl<C: BftCrypto> BftEngine<C> {
             let bytes = held.block.bytes();
             let commit =
                 self.ledger.execute(&self.signer, &held.block, hash, own, self.config.mutant);
-            self.out.push(BftEffect::Commit(commit));
+            self.out.push(Effect::Commit(commit));
             self.count_for_checkpoint(bytes);
         }
         if self.ledger.height > height {

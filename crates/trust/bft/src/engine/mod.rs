@@ -17,13 +17,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 
 use crate::{
-    BftConfig, BftCrypto, BftEffect, BftError, BftEvent, BftId, BftMember, BftMutant, BftNow,
-    BftRefusal, BftStatus,
+    Config, Crypto, Effect, Error, Event, Member, MemberId, Mutant, Now, Refusal, Status,
     limits::REPEATED_BYTES,
     pool::Pool,
     protocol::{
-        BatchNumber, BftMessage, BftProposal, BftSigner, BlockSubject, CommittedLedger, QuorumCert,
-        SignedTimeout, SignedVote, TimeoutCert, VotingRules, codec::Checked, first_round, view_of,
+        BatchNumber, BlockSubject, CommittedLedger, Message, Proposal, QuorumCert, SignedTimeout,
+        SignedVote, Signer, TimeoutCert, VotingRules, codec::Checked, first_round, view_of,
     },
     tree::Tree,
 };
@@ -44,27 +43,27 @@ struct Epoch {
     pool: Pool,
     /// This member's proposal that has no QC yet, as it was sent, and the votes for it.
     proposed: Option<(BlockSubject, Bytes)>,
-    votes: BTreeMap<BftId, SignedVote>,
+    votes: BTreeMap<MemberId, SignedVote>,
     /// When that proposal may be sent again.
     repeat_ms: u64,
     /// Each origin's batch that was last relayed, in which view, and when it may be again.
-    relayed: BTreeMap<BftId, ((BatchNumber, u64), u64)>,
+    relayed: BTreeMap<MemberId, ((BatchNumber, u64), u64)>,
     /// This member's last vote, to send again and to spare a verification.
     voted: Option<(BlockSubject, SignedVote)>,
     /// A verified proposal whose parent is being fetched.
-    orphan: Option<(BlockSubject, BftProposal)>,
+    orphan: Option<(BlockSubject, Proposal)>,
     /// The last view of which each member has complained.
-    complaints: BTreeMap<BftId, u64>,
+    complaints: BTreeMap<MemberId, u64>,
     /// Each member's last timeout, with its view.
-    timeouts: BTreeMap<BftId, (u64, SignedTimeout)>,
+    timeouts: BTreeMap<MemberId, (u64, SignedTimeout)>,
     /// This member's last timeout since its start, with its view.
-    timed_out: Option<(u64, BftMessage)>,
+    timed_out: Option<(u64, Message)>,
     /// Views that have ended since the last commit.
     failed_views: u32,
 }
 
 impl Epoch {
-    fn new(base: QuorumCert, ledger: &CommittedLedger, mutant: Option<BftMutant>) -> Self {
+    fn new(base: QuorumCert, ledger: &CommittedLedger, mutant: Option<Mutant>) -> Self {
         Self {
             rules: VotingRules { mutant, ..VotingRules::default() },
             high: base.clone(),
@@ -89,53 +88,48 @@ impl Epoch {
 
 /// One member of a Byzantine-safe cluster.
 #[derive(Debug, Clone)]
-pub struct BftEngine<C> {
-    config: BftConfig,
-    signer: BftSigner<C>,
+pub struct Engine<C> {
+    config: Config,
+    signer: Signer<C>,
     ledger: CommittedLedger,
     epoch: Epoch,
     outbox: requests::Outbox,
     checkpoints: checkpoints::Checkpoints,
     catch_up: catch_up::CatchUp,
     /// The members of all epochs so far. A removed one is still told that it was.
-    known: BTreeSet<BftId>,
-    refusals: BTreeMap<(BftId, BftRefusal), u64>,
-    now: BftNow,
+    known: BTreeSet<MemberId>,
+    refusals: BTreeMap<(MemberId, Refusal), u64>,
+    now: Now,
     /// The last commit or change of view.
     progress_ms: u64,
     /// This member's last proposal.
     proposed_ms: u64,
     next_heartbeat_ms: u64,
     /// The effects of the current step.
-    out: Vec<BftEffect>,
+    out: Vec<Effect>,
 }
 
-impl<C: BftCrypto> BftEngine<C> {
+impl<C: Crypto> Engine<C> {
     /// Takes an event, and appends its effects to `out`.
     ///
     /// # Errors
-    /// A refused [`BftEvent::Submit`] or [`BftEvent::Approve`] changes nothing.
-    /// [`BftError::Diverged`] is final. A peer's bad message is no error: see [`Self::refusals`].
-    pub fn step(
-        &mut self,
-        now: BftNow,
-        event: BftEvent,
-        out: &mut Vec<BftEffect>,
-    ) -> Result<(), BftError> {
+    /// A refused [`Event::Submit`] or [`Event::Approve`] changes nothing.
+    /// [`Error::Diverged`] is final. A peer's bad message is no error: see [`Self::refusals`].
+    pub fn step(&mut self, now: Now, event: Event, out: &mut Vec<Effect>) -> Result<(), Error> {
         self.checkpoints.check_agreement()?;
         self.now = now;
         match event {
-            BftEvent::Tick => self.on_tick(),
-            BftEvent::Message { from, bytes } => {
+            Event::Tick => self.on_tick(),
+            Event::Message { from, bytes } => {
                 if let Err(reason) = self.on_message(from, &bytes) {
                     let peer = if self.known.contains(&from) { from } else { 0 };
                     *self.refusals.entry((peer, reason)).or_default() += 1;
                 }
                 self.fetch_missing(from);
             }
-            BftEvent::Submit(requests) => self.on_submit(requests)?,
-            BftEvent::Approve(members) => self.on_approve(members)?,
-            BftEvent::Checkpointed { height, state } => self.on_checkpointed(height, state),
+            Event::Submit(requests) => self.on_submit(requests)?,
+            Event::Approve(members) => self.on_approve(members)?,
+            Event::Checkpointed { height, state } => self.on_checkpointed(height, state),
         }
         self.propose();
         self.forward_requests();
@@ -144,8 +138,8 @@ impl<C: BftCrypto> BftEngine<C> {
     }
 
     /// Where this member stands.
-    pub fn status(&self) -> BftStatus {
-        BftStatus {
+    pub fn status(&self) -> Status {
+        Status {
             epoch: self.ledger.epoch,
             view: self.view(),
             round: self.round(),
@@ -161,39 +155,39 @@ impl<C: BftCrypto> BftEngine<C> {
     }
 
     /// The members of the current epoch, sorted by id.
-    pub fn members(&self) -> &[BftMember] {
+    pub fn members(&self) -> &[Member] {
         &self.ledger.members
     }
 
     /// The messages refused since the start, by sender and reason. Sender 0 stands for all that
     /// have never been members.
-    pub fn refusals(&self) -> &BTreeMap<(BftId, BftRefusal), u64> {
+    pub fn refusals(&self) -> &BTreeMap<(MemberId, Refusal), u64> {
         &self.refusals
     }
 
-    fn on_message(&mut self, from: BftId, bytes: &[u8]) -> Checked {
-        let message = BftMessage::decode(self.config.genesis.cluster, bytes)?;
+    fn on_message(&mut self, from: MemberId, bytes: &[u8]) -> Checked {
+        let message = Message::decode(self.config.genesis.cluster, bytes)?;
         // A member that is epochs behind knows none of the current members.
-        let is_anchor = matches!(message, BftMessage::Anchor { .. });
-        BftRefusal::Stranger.unless(is_anchor || self.known.contains(&from))?;
+        let is_anchor = matches!(message, Message::Anchor { .. });
+        Refusal::Stranger.unless(is_anchor || self.known.contains(&from))?;
         match message {
-            BftMessage::Proposal { proposal } => self.on_proposal(proposal),
-            BftMessage::Vote { subject, vote } => self.on_vote(subject, vote),
-            BftMessage::Certified { qc } => self.learn_qc(&qc),
-            BftMessage::Complaint { epoch, view, signer, signature } => {
+            Message::Proposal { proposal } => self.on_proposal(proposal),
+            Message::Vote { subject, vote } => self.on_vote(subject, vote),
+            Message::Certified { qc } => self.learn_qc(&qc),
+            Message::Complaint { epoch, view, signer, signature } => {
                 self.on_complaint(epoch, view, signer, &signature)
             }
-            BftMessage::Timeout { view, timeout, qc } => self.on_timeout(view, timeout, &qc),
-            BftMessage::Batch { batch } => self.on_batch(batch),
-            BftMessage::Status { stable_height, high, commit, tc } => {
+            Message::Timeout { view, timeout, qc } => self.on_timeout(view, timeout, &qc),
+            Message::Batch { batch } => self.on_batch(batch),
+            Message::Status { stable_height, high, commit, tc } => {
                 self.on_status(from, stable_height, [&commit, &high], tc.as_ref())
             }
-            BftMessage::Fetch { epoch, above } => self.on_fetch(from, epoch, above),
-            BftMessage::Blocks { blocks } => self.on_blocks(from, blocks),
-            BftMessage::Share { epoch, height, digest, share } => {
+            Message::Fetch { epoch, above } => self.on_fetch(from, epoch, above),
+            Message::Blocks { blocks } => self.on_blocks(from, blocks),
+            Message::Share { epoch, height, digest, share } => {
                 self.on_share(epoch, height, digest, share)
             }
-            BftMessage::Anchor { chain } => self.on_anchor(chain),
+            Message::Anchor { chain } => self.on_anchor(chain),
         }
     }
 
@@ -221,11 +215,11 @@ impl<C: BftCrypto> BftEngine<C> {
         view_of(self.round())
     }
 
-    fn leader(&self) -> BftId {
+    fn leader(&self) -> MemberId {
         self.leader_of(self.round())
     }
 
-    fn leader_of(&self, round: u64) -> BftId {
+    fn leader_of(&self, round: u64) -> MemberId {
         let members = &self.ledger.members;
         let place = usize::try_from(view_of(round)).unwrap_or(0).checked_rem(members.len());
         place.and_then(|place| members.get(place)).map_or(0, |member| member.id)
@@ -244,12 +238,12 @@ impl<C: BftCrypto> BftEngine<C> {
         self.is_member() && self.ledger.next_members.is_none()
     }
 
-    fn has_bug(&self, bug: BftMutant) -> bool {
+    fn has_bug(&self, bug: Mutant) -> bool {
         bug.is(self.config.mutant)
     }
 
     fn check_epoch(&self, epoch: u64) -> Checked {
-        BftRefusal::WrongEpoch.unless(epoch == self.ledger.epoch)
+        Refusal::WrongEpoch.unless(epoch == self.ledger.epoch)
     }
 
     fn elapsed_ms(&self, since_ms: u64) -> u64 {
@@ -262,29 +256,29 @@ impl<C: BftCrypto> BftEngine<C> {
         self.now.mono_ms.saturating_add(pause_ms)
     }
 
-    fn encode(&self, message: &BftMessage) -> Bytes {
+    fn encode(&self, message: &Message) -> Bytes {
         message.encode(self.config.genesis.cluster)
     }
 
-    fn send(&mut self, to: BftId, message: &BftMessage) {
+    fn send(&mut self, to: MemberId, message: &Message) {
         if to != self.config.id {
-            self.out.push(BftEffect::Send { to, bytes: self.encode(message), after_sync: false });
+            self.out.push(Effect::Send { to, bytes: self.encode(message), after_sync: false });
         }
     }
 
     /// Sends a vote or timeout. This member's own counts only once it is durable, as any other.
-    fn send_promise(&mut self, to: BftId, message: &BftMessage) {
-        self.out.push(BftEffect::Send { to, bytes: self.encode(message), after_sync: true });
+    fn send_promise(&mut self, to: MemberId, message: &Message) {
+        self.out.push(Effect::Send { to, bytes: self.encode(message), after_sync: true });
     }
 
-    fn broadcast(&mut self, message: &BftMessage) {
+    fn broadcast(&mut self, message: &Message) {
         self.broadcast_bytes(&self.encode(message));
     }
 
     fn broadcast_bytes(&mut self, bytes: &Bytes) {
         for member in self.ledger.members.iter().filter(|member| member.id != self.config.id) {
             let bytes = bytes.clone();
-            self.out.push(BftEffect::Send { to: member.id, bytes, after_sync: false });
+            self.out.push(Effect::Send { to: member.id, bytes, after_sync: false });
         }
     }
 }

@@ -1,18 +1,18 @@
 //! The change of views: `f + 1` complaints make a member time out, and a quorum's timeouts a TC.
 
-use super::BftEngine;
+use super::Engine;
 use crate::{
-    BftCrypto, BftId, BftMutant, BftRefusal,
+    Crypto, MemberId, Mutant, Refusal,
     protocol::{
-        BftMessage, BftStatement, QuorumCert, SignedTimeout, TimeoutCert,
-        certificate::check_signers, codec::Checked, last_round, liars_tolerated,
+        Message, QuorumCert, SignedTimeout, Statement, TimeoutCert, certificate::check_signers,
+        codec::Checked, last_round, liars_tolerated,
     },
 };
 
 /// How often failed views double the timeout.
 const DOUBLINGS: u32 = 5;
 
-impl<C: BftCrypto> BftEngine<C> {
+impl<C: Crypto> Engine<C> {
     /// Complains if nothing commits, or a batch does not. Heartbeats repeat what may be lost.
     pub(super) fn watch_leader(&mut self, is_heartbeat: bool) {
         if !self.takes_part() {
@@ -27,12 +27,12 @@ impl<C: BftCrypto> BftEngine<C> {
         }
         let timeout_ms = self.config.timeout_ms << self.epoch.failed_views.min(DOUBLINGS);
         let is_stalled = self.elapsed_ms(self.progress_ms) >= timeout_ms;
-        let is_censored = !self.has_bug(BftMutant::TolerateCensorship)
+        let is_censored = !self.has_bug(Mutant::TolerateCensorship)
             && self.epoch.pool.overdue(self.now.mono_ms, 2 * timeout_ms).next().is_some();
         let is_new = self.epoch.complaints.get(&id).is_none_or(|last| *last < view);
         if (is_stalled || is_censored) && (is_new || is_heartbeat) {
-            let signature = self.signer.sign(BftStatement::Complaint { epoch, view });
-            self.broadcast(&BftMessage::Complaint { epoch, view, signer: id, signature });
+            let signature = self.signer.sign(Statement::Complaint { epoch, view });
+            self.broadcast(&Message::Complaint { epoch, view, signer: id, signature });
             self.note_complaint(id, view);
         }
     }
@@ -41,13 +41,13 @@ impl<C: BftCrypto> BftEngine<C> {
         &mut self,
         epoch: u64,
         view: u64,
-        signer: BftId,
+        signer: MemberId,
         signature: &[u8],
     ) -> Checked {
         self.check_epoch(epoch)?;
         self.check_view(view)?;
         if self.epoch.complaints.get(&signer).is_none_or(|last| *last < view) {
-            let statement = BftStatement::Complaint { epoch, view };
+            let statement = Statement::Complaint { epoch, view };
             self.signer.verify(&self.ledger.members, signer, statement, signature)?;
             self.note_complaint(signer, view);
         }
@@ -68,7 +68,7 @@ impl<C: BftCrypto> BftEngine<C> {
         }
         // A reported round without its QC would bind the next leader to a block that is not there.
         let is_proved = timeout.high_round <= self.epoch.high.subject.round.min(last_round(view));
-        BftRefusal::Malformed.unless(is_proved)?;
+        Refusal::Malformed.unless(is_proved)?;
         let statement = timeout.statement(self.ledger.epoch, view);
         self.signer.verify(&self.ledger.members, signer, statement, &timeout.signature)?;
         self.epoch.timeouts.insert(signer, (view, timeout));
@@ -86,7 +86,7 @@ impl<C: BftCrypto> BftEngine<C> {
             return Ok(());
         }
         check_signers(tc.timeouts.iter().map(|timeout| timeout.signer), self.quorum())?;
-        BftRefusal::Malformed.unless(tc.high_round() <= last_round(tc.view))?;
+        Refusal::Malformed.unless(tc.high_round() <= last_round(tc.view))?;
         tc.timeouts.iter().try_for_each(|timeout| {
             let statement = timeout.statement(self.ledger.epoch, tc.view);
             self.signer.verify(&self.ledger.members, timeout.signer, statement, &timeout.signature)
@@ -111,10 +111,10 @@ impl<C: BftCrypto> BftEngine<C> {
 
     /// The view just ended is let through in silence: a TC is made before the last timeout arrives.
     fn check_view(&self, view: u64) -> Checked {
-        BftRefusal::Replayed.unless(view.saturating_add(1) >= self.view())
+        Refusal::Replayed.unless(view.saturating_add(1) >= self.view())
     }
 
-    fn note_complaint(&mut self, signer: BftId, view: u64) {
+    fn note_complaint(&mut self, signer: MemberId, view: u64) {
         let last = self.epoch.complaints.entry(signer).or_default();
         *last = view.max(*last);
         let current = self.view();
@@ -140,9 +140,9 @@ impl<C: BftCrypto> BftEngine<C> {
         } else {
             let high_round = self.epoch.rules.time_out(view);
             self.persist_promises();
-            let signature = self.signer.sign(BftStatement::Timeout { epoch, view, high_round });
+            let signature = self.signer.sign(Statement::Timeout { epoch, view, high_round });
             let timeout = SignedTimeout { signer: self.config.id, high_round, signature };
-            BftMessage::Timeout { view, timeout, qc: self.epoch.high.clone() }
+            Message::Timeout { view, timeout, qc: self.epoch.high.clone() }
         };
         for to in self.ledger.members.iter().map(|member| member.id).collect::<Vec<_>>() {
             self.send_promise(to, &message);

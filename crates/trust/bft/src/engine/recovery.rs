@@ -4,13 +4,12 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::{BftEngine, Epoch, catch_up::CatchUp, checkpoints::Checkpoints, requests::Outbox};
+use super::{Engine, Epoch, catch_up::CatchUp, checkpoints::Checkpoints, requests::Outbox};
 use crate::{
-    BftConfig, BftCrypto, BftEffect, BftError, BftMutant, BftNow, BftRefusal,
+    Config, Crypto, Effect, Error, Mutant, Now, Refusal,
     config::sorted_members,
     protocol::{
-        BftBlock, BftSigner, BlockSubject, CheckpointCert, CommittedLedger, QuorumCert,
-        TimeoutCert,
+        Block, BlockSubject, CheckpointCert, CommittedLedger, QuorumCert, Signer, TimeoutCert,
         checkpoint::open_anchor,
         codec::{Checked, frame, unframe, wire_enum},
     },
@@ -26,7 +25,7 @@ enum Record {
         tc: Option<TimeoutCert>,
     },
     /// A block, after its parent. A fetched one has the QC for it.
-    Block { block: BftBlock, cert: Option<QuorumCert> },
+    Block { block: Block, cert: Option<QuorumCert> },
     /// The end of an epoch, before any record of the next.
     Ending { cert: CheckpointCert },
 }
@@ -37,21 +36,21 @@ wire_enum!(Record {
     67 => Ending { cert },
 });
 
-impl<C: BftCrypto> BftEngine<C> {
+impl<C: Crypto> Engine<C> {
     /// Starts a member from its snapshot's anchor, if it has one, and all records of its log.
     ///
     /// The effects name the members and commit again what the records hold above the anchor. The
     /// host must sync the record among them before the first step.
     pub fn start(
-        config: BftConfig,
+        config: Config,
         crypto: C,
         anchor: Option<Bytes>,
         records: Vec<Bytes>,
-        now: BftNow,
-        out: &mut Vec<BftEffect>,
-    ) -> Result<Self, BftError> {
+        now: Now,
+        out: &mut Vec<Effect>,
+    ) -> Result<Self, Error> {
         config.check()?;
-        let signer = BftSigner::new(&config.genesis, crypto)?;
+        let signer = Signer::new(&config.genesis, crypto)?;
         let members = sorted_members(config.genesis.members.clone())?;
         let mut ledger = CommittedLedger::genesis(signer.genesis, members);
         let mut checkpoints = Checkpoints::default();
@@ -68,7 +67,7 @@ impl<C: BftCrypto> BftEngine<C> {
         let mut decoded = Vec::new();
         for (index, record) in records.into_iter().enumerate() {
             let record = unframe(config.genesis.cluster, &record);
-            let record = record.map_err(|reason| BftError::Record { index, reason })?;
+            let record = record.map_err(|reason| Error::Record { index, reason })?;
             if let Record::Promises { incarnation: recorded, .. } = record {
                 incarnation = incarnation.max(recorded);
             }
@@ -93,10 +92,10 @@ impl<C: BftCrypto> BftEngine<C> {
         };
         engine.begin_epoch();
         for (index, record) in decoded.into_iter().enumerate() {
-            engine.replay(record).map_err(|reason| BftError::Record { index, reason })?;
+            engine.replay(record).map_err(|reason| Error::Record { index, reason })?;
         }
         engine.checkpoints.check_agreement()?;
-        engine.out.retain(|effect| !matches!(effect, BftEffect::Persist { .. }));
+        engine.out.retain(|effect| !matches!(effect, Effect::Persist { .. }));
         engine.epoch.failed_views = 0;
         engine.persist_promises();
         out.append(&mut engine.out);
@@ -113,10 +112,10 @@ impl<C: BftCrypto> BftEngine<C> {
             return Ok(());
         }
         // Going on without the promises of a later epoch could break them.
-        BftRefusal::WrongEpoch.unless(epoch == self.ledger.epoch)?;
+        Refusal::WrongEpoch.unless(epoch == self.ledger.epoch)?;
         match record {
             Record::Promises { voted_round, high, commit, tc, .. } => {
-                if !self.has_bug(BftMutant::ForgetVotes) {
+                if !self.has_bug(Mutant::ForgetVotes) {
                     self.epoch.rules.voted_round = voted_round;
                 }
                 self.on_qc(&commit);
@@ -136,12 +135,7 @@ impl<C: BftCrypto> BftEngine<C> {
     }
 
     /// Adds a block whose parent is held to the log and the tree.
-    pub(super) fn store(
-        &mut self,
-        subject: BlockSubject,
-        block: BftBlock,
-        cert: Option<&QuorumCert>,
-    ) {
+    pub(super) fn store(&mut self, subject: BlockSubject, block: Block, cert: Option<&QuorumCert>) {
         if !self.epoch.tree.holds(&subject.hash) {
             let record = Record::Block { block: block.clone(), cert: cert.cloned() };
             self.persist(subject.height, &record);
@@ -149,7 +143,7 @@ impl<C: BftCrypto> BftEngine<C> {
         }
     }
 
-    fn link(&mut self, subject: BlockSubject, block: BftBlock, cert: Option<&QuorumCert>) {
+    fn link(&mut self, subject: BlockSubject, block: Block, cert: Option<&QuorumCert>) {
         let parent = block.qc.clone();
         self.epoch.tree.insert(subject, block);
         self.on_qc(&parent);
@@ -178,6 +172,6 @@ impl<C: BftCrypto> BftEngine<C> {
 
     fn persist(&mut self, height: u64, record: &Record) {
         let record = frame(self.config.genesis.cluster, record);
-        self.out.push(BftEffect::Persist { height, record });
+        self.out.push(Effect::Persist { height, record });
     }
 }

@@ -4,13 +4,13 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-use super::BftEngine;
+use super::Engine;
 use crate::{
-    BATCH_REQUESTS_MAX, BftCrypto, BftError, BftId, BftMember, BftRefusal, ORIGIN_BATCHES_MAX,
-    QUEUE_BYTES_MAX, REQUEST_BYTES_MAX,
+    BATCH_REQUESTS_MAX, Crypto, Error, Member, MemberId, ORIGIN_BATCHES_MAX, QUEUE_BYTES_MAX,
+    REQUEST_BYTES_MAX, Refusal,
     config::sorted_members,
     limits::CHUNK_BYTES,
-    protocol::{BatchNumber, BftBlock, BftMessage, SignedBatch, block::Body, codec::Checked},
+    protocol::{BatchNumber, Block, Message, SignedBatch, block::Body, codec::Checked},
 };
 
 /// What a queued request is charged beside its length, so that empty ones are bounded too.
@@ -22,7 +22,7 @@ pub(super) struct Outbox {
     queue: VecDeque<Bytes>,
     pub(super) queued_bytes: usize,
     /// An approval that is in no batch yet, and its epoch.
-    approval: Option<(u64, Vec<BftMember>)>,
+    approval: Option<(u64, Vec<Member>)>,
     /// Sealed and not executed, in order.
     sealed: VecDeque<SignedBatch>,
     /// The last batch sealed.
@@ -47,7 +47,7 @@ impl Outbox {
         self.last.incarnation
     }
 
-    pub(super) fn note_proposed(&mut self, id: BftId, block: &BftBlock) {
+    pub(super) fn note_proposed(&mut self, id: MemberId, block: &Block) {
         let own = block.batches.iter().filter(|batch| batch.origin == id);
         self.proposed = own.map(|batch| batch.number).fold(self.proposed, Ord::max);
     }
@@ -79,30 +79,30 @@ fn charge(request: &Bytes) -> usize {
     request.len() + REQUEST_OVERHEAD_BYTES
 }
 
-impl<C: BftCrypto> BftEngine<C> {
-    pub(super) fn on_submit(&mut self, requests: Vec<Bytes>) -> Result<(), BftError> {
+impl<C: Crypto> Engine<C> {
+    pub(super) fn on_submit(&mut self, requests: Vec<Bytes>) -> Result<(), Error> {
         if !self.is_member() {
-            return Err(BftError::NotMember);
+            return Err(Error::NotMember);
         }
         if let Some(large) = requests.iter().find(|request| request.len() > REQUEST_BYTES_MAX) {
-            return Err(BftError::RequestTooLarge { bytes: large.len() });
+            return Err(Error::RequestTooLarge { bytes: large.len() });
         }
         let queued_bytes = self.outbox.queued_bytes + requests.iter().map(charge).sum::<usize>();
         if queued_bytes > QUEUE_BYTES_MAX {
-            return Err(BftError::QueueFull);
+            return Err(Error::QueueFull);
         }
         self.outbox.queued_bytes = queued_bytes;
         self.outbox.queue.extend(requests);
         Ok(())
     }
 
-    pub(super) fn on_approve(&mut self, members: Vec<BftMember>) -> Result<(), BftError> {
+    pub(super) fn on_approve(&mut self, members: Vec<Member>) -> Result<(), Error> {
         let members = sorted_members(members)?;
         if !self.is_member() {
-            return Err(BftError::NotMember);
+            return Err(Error::NotMember);
         }
         if !self.ledger.may_turn() {
-            return Err(BftError::Members("they have changed 1,023 times, which is the limit"));
+            return Err(Error::Members("they have changed 1,023 times, which is the limit"));
         }
         self.outbox.approval = Some((self.ledger.epoch, members));
         Ok(())
@@ -132,7 +132,7 @@ impl<C: BftCrypto> BftEngine<C> {
                 || self.outbox.queued_bytes >= CHUNK_BYTES)
         {
             let Some(batch) = self.seal_batch() else { break };
-            self.send(leader, &BftMessage::Batch { batch });
+            self.send(leader, &Message::Batch { batch });
         }
     }
 
@@ -156,21 +156,21 @@ impl<C: BftCrypto> BftEngine<C> {
             let at_ms = self.repeat_at_ms(batch.bytes().max(others.sum()));
             self.epoch.relayed.insert(batch.origin, (which, at_ms));
             if is_own {
-                self.broadcast(&BftMessage::Batch { batch });
+                self.broadcast(&Message::Batch { batch });
                 self.resend_unproposed();
             } else {
-                self.send(self.leader(), &BftMessage::Batch { batch });
+                self.send(self.leader(), &Message::Batch { batch });
             }
         }
     }
 
     pub(super) fn on_batch(&mut self, batch: SignedBatch) -> Checked {
-        BftRefusal::Replayed.unless(batch.number > self.ledger.last_executed(batch.origin))?;
+        Refusal::Replayed.unless(batch.number > self.ledger.last_executed(batch.origin))?;
         if self.epoch.pool.get(batch.origin, batch.number).is_some() {
             return Ok(());
         }
         batch.verify(&self.signer, &self.ledger.members)?;
-        BftRefusal::Flood.unless(self.pool(batch))
+        Refusal::Flood.unless(self.pool(batch))
     }
 
     fn resend_unproposed(&mut self) {
@@ -179,7 +179,7 @@ impl<C: BftCrypto> BftEngine<C> {
         }
         for batch in self.outbox.unproposed().cloned().collect::<Vec<_>>() {
             self.pool(batch.clone());
-            self.send(self.leader(), &BftMessage::Batch { batch });
+            self.send(self.leader(), &Message::Batch { batch });
         }
     }
 

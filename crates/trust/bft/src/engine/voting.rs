@@ -1,15 +1,14 @@
 //! The steady state: the leader proposes, the members vote, and the votes make a QC.
 
-use super::BftEngine;
+use super::Engine;
 use crate::{
-    BLOCK_BYTES_MAX, BftCrypto, BftEffect, BftMutant, BftRefusal,
+    BLOCK_BYTES_MAX, Crypto, Effect, Mutant, Refusal,
     protocol::{
-        BftBlock, BftMessage, BftProposal, BftStatement, BlockSubject, QuorumCert, SignedVote,
-        codec::Checked,
+        Block, BlockSubject, Message, Proposal, QuorumCert, SignedVote, Statement, codec::Checked,
     },
 };
 
-impl<C: BftCrypto> BftEngine<C> {
+impl<C: Crypto> Engine<C> {
     /// Proposes if this member leads the round and has a reason to.
     pub(super) fn propose(&mut self) {
         let (round, parent) = (self.round(), self.epoch.high.subject);
@@ -38,14 +37,14 @@ impl<C: BftCrypto> BftEngine<C> {
         if is_idle && self.elapsed_ms(self.proposed_ms) < self.config.heartbeat_ms {
             return;
         }
-        let block = BftBlock { round, qc: self.epoch.high.clone(), batches };
+        let block = Block { round, qc: self.epoch.high.clone(), batches };
         let subject = block.subject(&self.signer);
         let tc = if is_steady { None } else { self.epoch.tc.clone() };
-        let signature = self.signer.sign(BftStatement::Proposal { subject });
-        let proposal = BftProposal { block, tc, signature };
+        let signature = self.signer.sign(Statement::Proposal { subject });
+        let proposal = Proposal { block, tc, signature };
         // It leaves before it is durable. If a crash makes this member propose another block for
         // the round, that costs a view and no safety.
-        let bytes = self.encode(&BftMessage::Proposal { proposal: proposal.clone() });
+        let bytes = self.encode(&Message::Proposal { proposal: proposal.clone() });
         self.broadcast_bytes(&bytes);
         self.epoch.repeat_ms = self.repeat_at_ms(bytes.len());
         self.epoch.proposed = Some((subject, bytes));
@@ -67,18 +66,18 @@ impl<C: BftCrypto> BftEngine<C> {
         for to in self.ledger.members.iter().map(|member| member.id) {
             if !self.epoch.votes.contains_key(&to) {
                 let bytes = bytes.clone();
-                self.out.push(BftEffect::Send { to, bytes, after_sync: false });
+                self.out.push(Effect::Send { to, bytes, after_sync: false });
             }
         }
     }
 
-    pub(super) fn on_proposal(&mut self, proposal: BftProposal) -> Checked {
-        let BftProposal { block, tc, signature } = &proposal;
+    pub(super) fn on_proposal(&mut self, proposal: Proposal) -> Checked {
+        let Proposal { block, tc, signature } = &proposal;
         self.check_epoch(block.qc.subject.epoch)?;
-        BftRefusal::Replayed.unless(block.round >= self.round())?;
-        BftRefusal::Oversized.unless(block.bytes() <= BLOCK_BYTES_MAX)?;
+        Refusal::Replayed.unless(block.round >= self.round())?;
+        Refusal::Oversized.unless(block.bytes() <= BLOCK_BYTES_MAX)?;
         let (subject, leader) = (block.subject(&self.signer), self.leader_of(block.round));
-        let statement = BftStatement::Proposal { subject };
+        let statement = Statement::Proposal { subject };
         self.signer.verify(&self.ledger.members, leader, statement, signature)?;
         self.verify_qc(&block.qc)?;
         self.on_qc(&block.qc);
@@ -88,13 +87,13 @@ impl<C: BftCrypto> BftEngine<C> {
         }
         let timeout = tc.as_ref().map(|tc| (tc.view, tc.high_round()));
         let is_justified = self.epoch.rules.justifies(block.round, subject.parent_round, timeout);
-        BftRefusal::Unjustified.unless(is_justified && block.round == self.round())?;
+        Refusal::Unjustified.unless(is_justified && block.round == self.round())?;
         if let Some(held) = self.epoch.tree.of_round(block.round) {
             let is_same = held.subject == subject;
-            BftRefusal::Equivocation.unless(is_same || self.has_bug(BftMutant::VoteTwice))?;
+            Refusal::Equivocation.unless(is_same || self.has_bug(Mutant::VoteTwice))?;
         }
         if let Some((_, vote)) = self.epoch.voted.clone().filter(|(voted, _)| *voted == subject) {
-            self.send_promise(leader, &BftMessage::Vote { subject, vote });
+            self.send_promise(leader, &Message::Vote { subject, vote });
             return Ok(());
         }
         // The leader's signature of the block covers its own batches.
@@ -108,7 +107,7 @@ impl<C: BftCrypto> BftEngine<C> {
     }
 
     /// Stores a verified proposal, and votes for it if the rules allow.
-    pub(super) fn accept(&mut self, subject: BlockSubject, proposal: BftProposal) {
+    pub(super) fn accept(&mut self, subject: BlockSubject, proposal: Proposal) {
         if subject.round != self.round() || !self.may_vote() {
             return;
         }
@@ -122,10 +121,10 @@ impl<C: BftCrypto> BftEngine<C> {
         if self.epoch.rules.vote(subject.round, subject.parent_round, timeout) {
             self.persist_promises();
             let time_ms = self.now.wall_ms;
-            let signature = self.signer.sign(BftStatement::Vote { subject, time_ms });
+            let signature = self.signer.sign(Statement::Vote { subject, time_ms });
             let vote = SignedVote { signer: self.config.id, time_ms, signature };
             self.epoch.voted = Some((subject, vote.clone()));
-            self.send_promise(self.leader(), &BftMessage::Vote { subject, vote });
+            self.send_promise(self.leader(), &Message::Vote { subject, vote });
         }
     }
 
@@ -133,11 +132,11 @@ impl<C: BftCrypto> BftEngine<C> {
         self.check_epoch(subject.epoch)?;
         if subject.round < self.round() {
             // A QC is made before the slowest votes arrive.
-            return BftRefusal::Replayed.unless(self.round() - subject.round <= LATE_ROUNDS);
+            return Refusal::Replayed.unless(self.round() - subject.round <= LATE_ROUNDS);
         }
         let is_proposed = self.epoch.proposed.as_ref().is_some_and(|(own, _)| *own == subject);
-        BftRefusal::Malformed.unless(is_proposed)?;
-        BftRefusal::Replayed.unless(!self.epoch.votes.contains_key(&vote.signer))?;
+        Refusal::Malformed.unless(is_proposed)?;
+        Refusal::Replayed.unless(!self.epoch.votes.contains_key(&vote.signer))?;
         self.verify_vote(subject, &vote)?;
         self.epoch.votes.insert(vote.signer, vote);
         if self.epoch.votes.len() >= self.quorum() {
@@ -147,7 +146,7 @@ impl<C: BftCrypto> BftEngine<C> {
             self.on_qc(&qc);
             self.propose();
             if self.epoch.proposed.is_none() {
-                self.broadcast(&BftMessage::Certified { qc });
+                self.broadcast(&Message::Certified { qc });
             }
         }
         Ok(())
@@ -157,7 +156,7 @@ impl<C: BftCrypto> BftEngine<C> {
         if self.epoch.voted.as_ref().is_some_and(|own| own.0 == subject && own.1 == *vote) {
             return Ok(());
         }
-        let statement = BftStatement::Vote { subject, time_ms: vote.time_ms };
+        let statement = Statement::Vote { subject, time_ms: vote.time_ms };
         self.signer.verify(&self.ledger.members, vote.signer, statement, &vote.signature)
     }
 

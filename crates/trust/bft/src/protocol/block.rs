@@ -5,11 +5,11 @@ use bytes::Bytes;
 use super::{
     certificate::{BlockSubject, QuorumCert},
     codec::{Checked, Wire, get_count, get_slice, put_count, take, wire_struct},
-    signing::{BftSigner, BftStatement, Hashed},
+    signing::{Hashed, Signer, Statement},
 };
 use crate::{
-    BATCH_REQUESTS_MAX, BLOCK_BATCHES_MAX, BftCrypto, BftId, BftMember, BftRefusal, EPOCHS_MAX,
-    MEMBERS_MAX, REQUEST_BYTES_MAX,
+    BATCH_REQUESTS_MAX, BLOCK_BATCHES_MAX, Crypto, EPOCHS_MAX, MEMBERS_MAX, Member, MemberId,
+    REQUEST_BYTES_MAX, Refusal,
     limits::{CHUNK_BLOCKS, CHUNK_BYTES},
 };
 
@@ -38,20 +38,20 @@ impl BatchNumber {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SignedBatch {
     /// That member.
-    pub origin: BftId,
+    pub origin: MemberId,
     /// Its place.
     pub number: BatchNumber,
     /// The content. One that does not decode executes as nothing.
     pub body: Bytes,
-    /// Of [`BftStatement::Batch`].
+    /// Of [`Statement::Batch`].
     pub signature: Bytes,
 }
 
 impl SignedBatch {
     /// A batch of requests, signed by `signer`.
     pub fn of_requests(
-        signer: &BftSigner<impl BftCrypto>,
-        origin: BftId,
+        signer: &Signer<impl Crypto>,
+        origin: MemberId,
         number: BatchNumber,
         requests: Vec<Bytes>,
     ) -> Self {
@@ -59,8 +59,8 @@ impl SignedBatch {
     }
 
     pub(crate) fn new(
-        signer: &BftSigner<impl BftCrypto>,
-        origin: BftId,
+        signer: &Signer<impl Crypto>,
+        origin: MemberId,
         number: BatchNumber,
         body: &Body,
     ) -> Self {
@@ -69,12 +69,8 @@ impl SignedBatch {
         batch
     }
 
-    pub(crate) fn verify(
-        &self,
-        signer: &BftSigner<impl BftCrypto>,
-        members: &[BftMember],
-    ) -> Checked {
-        BftRefusal::Oversized.unless(self.body.len() <= REQUEST_BYTES_MAX + CHUNK_BYTES)?;
+    pub(crate) fn verify(&self, signer: &Signer<impl Crypto>, members: &[Member]) -> Checked {
+        Refusal::Oversized.unless(self.body.len() <= REQUEST_BYTES_MAX + CHUNK_BYTES)?;
         signer.verify(members, self.origin, self.statement(signer), &self.signature)
     }
 
@@ -82,15 +78,15 @@ impl SignedBatch {
         self.body.len() + self.signature.len()
     }
 
-    fn statement(&self, signer: &BftSigner<impl BftCrypto>) -> BftStatement {
-        BftStatement::Batch { number: self.number, body: signer.crypto.hash(&self.body) }
+    fn statement(&self, signer: &Signer<impl Crypto>) -> Statement {
+        Statement::Batch { number: self.number, body: signer.crypto.hash(&self.body) }
     }
 }
 
 /// What a batch holds.
 pub(crate) enum Body {
     Requests(Vec<Bytes>),
-    Approval { epoch: u64, members: Vec<BftMember> },
+    Approval { epoch: u64, members: Vec<Member> },
 }
 
 impl Body {
@@ -123,14 +119,14 @@ impl Body {
                 .collect::<Checked<_>>()
                 .map(Self::Requests),
             [2] => Ok(Self::Approval { epoch: Wire::get(input)?, members: Wire::get(input)? }),
-            _ => Err(BftRefusal::Malformed),
+            _ => Err(Refusal::Malformed),
         }
     }
 }
 
 /// A block. Its epoch, height and parent follow from its QC.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct BftBlock {
+pub struct Block {
     /// The round in which it was proposed.
     pub round: u64,
     /// Certifies its parent.
@@ -139,9 +135,9 @@ pub struct BftBlock {
     pub batches: Vec<SignedBatch>,
 }
 
-impl BftBlock {
+impl Block {
     /// Hashes the block.
-    pub fn subject(&self, signer: &BftSigner<impl BftCrypto>) -> BlockSubject {
+    pub fn subject(&self, signer: &Signer<impl Crypto>) -> BlockSubject {
         let parent = &self.qc.subject;
         BlockSubject {
             epoch: parent.epoch,
@@ -161,4 +157,4 @@ impl BftBlock {
 // A ledger keeps the last number of every member that there has ever been.
 wire_struct!(BatchNumber { incarnation, sequence }, MEMBERS_MAX * EPOCHS_MAX);
 wire_struct!(SignedBatch { origin, number, body, signature }, BLOCK_BATCHES_MAX);
-wire_struct!(BftBlock { round, qc, batches }, CHUNK_BLOCKS);
+wire_struct!(Block { round, qc, batches }, CHUNK_BLOCKS);

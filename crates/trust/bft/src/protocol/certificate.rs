@@ -4,9 +4,9 @@ use bytes::Bytes;
 
 use super::{
     codec::{Checked, wire_struct},
-    signing::BftStatement,
+    signing::Statement,
 };
-use crate::{BftHash, BftId, BftRefusal};
+use crate::{Hash, MemberId, Refusal};
 
 /// What a vote is for. It names the parent too, so a QC alone shows what it commits.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -18,21 +18,21 @@ pub struct BlockSubject {
     /// Its height.
     pub height: u64,
     /// Its hash.
-    pub hash: BftHash,
+    pub hash: Hash,
     /// Its parent's round.
     pub parent_round: u64,
     /// Its parent's hash.
-    pub parent: BftHash,
+    pub parent: Hash,
 }
 
 /// One member's vote.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SignedVote {
     /// The voter.
-    pub signer: BftId,
+    pub signer: MemberId,
     /// Its wall clock.
     pub time_ms: u64,
-    /// Of [`BftStatement::Vote`].
+    /// Of [`Statement::Vote`].
     pub signature: Bytes,
 }
 
@@ -47,7 +47,7 @@ pub struct QuorumCert {
 
 impl QuorumCert {
     /// The QC that an epoch's first block extends.
-    pub(crate) fn base(epoch: u64, height: u64, hash: BftHash) -> Self {
+    pub(crate) fn base(epoch: u64, height: u64, hash: Hash) -> Self {
         let subject = BlockSubject { epoch, height, hash, ..BlockSubject::default() };
         Self { subject, votes: Vec::new() }
     }
@@ -65,16 +65,16 @@ impl QuorumCert {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SignedTimeout {
     /// The member.
-    pub signer: BftId,
+    pub signer: MemberId,
     /// The round of its highest QC.
     pub high_round: u64,
-    /// Of [`BftStatement::Timeout`].
+    /// Of [`Statement::Timeout`].
     pub signature: Bytes,
 }
 
 impl SignedTimeout {
-    pub(crate) fn statement(&self, epoch: u64, view: u64) -> BftStatement {
-        BftStatement::Timeout { epoch, view, high_round: self.high_round }
+    pub(crate) fn statement(&self, epoch: u64, view: u64) -> Statement {
+        Statement::Timeout { epoch, view, high_round: self.high_round }
     }
 }
 
@@ -96,10 +96,10 @@ impl TimeoutCert {
 
 /// Checks that there are `quorum` signers, in ascending order and so distinct.
 pub(crate) fn check_signers(
-    signers: impl ExactSizeIterator<Item = BftId>,
+    signers: impl ExactSizeIterator<Item = MemberId>,
     quorum: usize,
 ) -> Checked {
-    BftRefusal::NoQuorum.unless(signers.len() >= quorum && signers.is_sorted_by(|a, b| a < b))
+    Refusal::NoQuorum.unless(signers.len() >= quorum && signers.is_sorted_by(|a, b| a < b))
 }
 
 wire_struct!(BlockSubject { epoch, round, height, hash, parent_round, parent });

@@ -9,11 +9,11 @@ use super::{
     certificate::check_signers,
     codec::{Checked, unframe, wire_struct},
     rules::liars_tolerated,
-    signing::{BftSigner, BftStatement, Hashed},
+    signing::{Hashed, Signer, Statement},
 };
 use crate::{
-    BftCheckpoint, BftCrypto, BftError, BftGenesis, BftHash, BftId, BftMember, BftRefusal,
-    BftState, EPOCHS_MAX, config::sorted_members,
+    Checkpoint, Crypto, EPOCHS_MAX, Error, Genesis, Hash, Member, MemberId, Refusal, State,
+    config::sorted_members,
 };
 
 /// The engine's own replicated state: a function of the committed blocks.
@@ -24,22 +24,22 @@ pub struct CommittedLedger {
     /// The last committed block's height.
     pub height: u64,
     /// Its hash.
-    pub hash: BftHash,
+    pub hash: Hash,
     /// The agreed time.
     pub time_ms: u64,
     /// The epoch's members, sorted by id.
-    pub members: Vec<BftMember>,
+    pub members: Vec<Member>,
     /// Each origin's last executed batch.
-    pub executed: BTreeMap<BftId, BatchNumber>,
+    pub executed: BTreeMap<MemberId, BatchNumber>,
     /// The hash of the list that each member has last approved in this epoch.
-    pub approvals: BTreeMap<BftId, BftHash>,
+    pub approvals: BTreeMap<MemberId, Hash>,
     /// The next epoch's members, once this epoch has ended.
-    pub next_members: Option<Vec<BftMember>>,
+    pub next_members: Option<Vec<Member>>,
 }
 
 impl CommittedLedger {
     /// The members that certify what comes after this, and their epoch.
-    pub(crate) fn successors(&self) -> (u64, &[BftMember]) {
+    pub(crate) fn successors(&self) -> (u64, &[Member]) {
         match &self.next_members {
             Some(next) => (self.epoch.saturating_add(1), next),
             None => (self.epoch, &self.members),
@@ -51,8 +51,8 @@ impl CommittedLedger {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CheckpointShare {
     /// The member.
-    pub signer: BftId,
-    /// Of [`BftStatement::Checkpoint`].
+    pub signer: MemberId,
+    /// Of [`Statement::Checkpoint`].
     pub signature: Bytes,
 }
 
@@ -62,36 +62,32 @@ pub struct CheckpointCert {
     /// The engine's state.
     pub ledger: CommittedLedger,
     /// The host's.
-    pub state: BftState,
+    pub state: State,
     /// Sorted by signer.
     pub shares: Vec<CheckpointShare>,
 }
 
 /// What the shares of a checkpoint sign.
-pub(crate) fn digest(
-    signer: &BftSigner<impl BftCrypto>,
-    ledger: &CommittedLedger,
-    state: BftState,
-) -> BftHash {
+pub(crate) fn digest(signer: &Signer<impl Crypto>, ledger: &CommittedLedger, state: State) -> Hash {
     signer.hash(Hashed::Checkpoint, &(ledger.clone(), state))
 }
 
 /// Checks certificates of consecutive epochs, the first of which has these members.
 pub(crate) fn verify_chain<'a>(
-    signer: &BftSigner<impl BftCrypto>,
+    signer: &Signer<impl Crypto>,
     mut epoch: u64,
-    mut members: &'a [BftMember],
+    mut members: &'a [Member],
     chain: &'a [CheckpointCert],
 ) -> Checked {
-    let ending = chain.split_last().ok_or(BftRefusal::NoQuorum)?.1;
-    BftRefusal::Malformed.unless(ending.iter().all(|cert| cert.ledger.next_members.is_some()))?;
+    let ending = chain.split_last().ok_or(Refusal::NoQuorum)?.1;
+    Refusal::Malformed.unless(ending.iter().all(|cert| cert.ledger.next_members.is_some()))?;
     for cert in chain {
-        BftRefusal::WrongEpoch.unless(cert.ledger.epoch == epoch)?;
+        Refusal::WrongEpoch.unless(cert.ledger.epoch == epoch)?;
         let quorum = members.len() - liars_tolerated(members.len());
         check_signers(cert.shares.iter().map(|share| share.signer), quorum)?;
         let digest = digest(signer, &cert.ledger, cert.state);
         for share in &cert.shares {
-            let statement = BftStatement::Checkpoint { height: cert.ledger.height, digest };
+            let statement = Statement::Checkpoint { height: cert.ledger.height, digest };
             signer.verify(members, share.signer, statement, &share.signature)?;
         }
         (epoch, members) = cert.ledger.successors();
@@ -101,29 +97,29 @@ pub(crate) fn verify_chain<'a>(
 
 /// Decodes and checks an anchor. The chain is not empty.
 pub(crate) fn open_anchor(
-    genesis: &BftGenesis,
-    signer: &BftSigner<impl BftCrypto>,
+    genesis: &Genesis,
+    signer: &Signer<impl Crypto>,
     anchor: &[u8],
-) -> Result<Vec<CheckpointCert>, BftError> {
+) -> Result<Vec<CheckpointCert>, Error> {
     let members = sorted_members(genesis.members.clone())?;
-    let chain: Vec<CheckpointCert> = unframe(genesis.cluster, anchor).map_err(BftError::Anchor)?;
-    verify_chain(signer, 0, &members, &chain).map_err(BftError::Anchor)?;
+    let chain: Vec<CheckpointCert> = unframe(genesis.cluster, anchor).map_err(Error::Anchor)?;
+    verify_chain(signer, 0, &members, &chain).map_err(Error::Anchor)?;
     Ok(chain)
 }
 
 /// Checks an anchor from the genesis through every change of members, and returns the checkpoint
 /// that it certifies. A snapshot is genuine if its length and hash are the checkpoint's.
 pub fn verify_anchor(
-    genesis: &BftGenesis,
-    crypto: &impl BftCrypto,
+    genesis: &Genesis,
+    crypto: &impl Crypto,
     anchor: &Bytes,
-) -> Result<BftCheckpoint, BftError> {
-    let mut chain = open_anchor(genesis, &BftSigner::new(genesis, crypto)?, anchor)?;
+) -> Result<Checkpoint, Error> {
+    let mut chain = open_anchor(genesis, &Signer::new(genesis, crypto)?, anchor)?;
     let CheckpointCert { ledger, state, .. } =
-        chain.pop().ok_or(BftError::Anchor(BftRefusal::NoQuorum))?;
+        chain.pop().ok_or(Error::Anchor(Refusal::NoQuorum))?;
     let (epoch, members) = ledger.successors();
     let members = members.to_vec();
-    Ok(BftCheckpoint { epoch, height: ledger.height, time_ms: ledger.time_ms, state, members })
+    Ok(Checkpoint { epoch, height: ledger.height, time_ms: ledger.time_ms, state, members })
 }
 
 wire_struct!(CommittedLedger {

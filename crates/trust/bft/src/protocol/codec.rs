@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use crate::{BftHash, BftMember, BftRefusal, BftState, MEMBERS_MAX};
+use crate::{Hash, MEMBERS_MAX, Member, Refusal, State};
 
-pub(crate) type Checked<T = ()> = Result<T, BftRefusal>;
+pub(crate) type Checked<T = ()> = Result<T, Refusal>;
 
 /// The format's version, which heads messages, records and anchors.
 const VERSION: u8 = 1;
@@ -56,7 +56,7 @@ macro_rules! wire_enum {
                     $([$tag] => Ok(Self::$variant {
                         $($field: $crate::protocol::codec::Wire::get(input)?),*
                     }),)*
-                    _ => Err($crate::BftRefusal::Malformed),
+                    _ => Err($crate::Refusal::Malformed),
                 }
             }
         }
@@ -75,15 +75,15 @@ pub(crate) fn frame(cluster: u64, value: &impl Wire) -> Bytes {
 
 /// The inverse of [`frame`].
 pub(crate) fn unframe<T: Wire>(cluster: u64, mut input: &[u8]) -> Checked<T> {
-    BftRefusal::Malformed.unless(take(&mut input)? == [VERSION])?;
-    BftRefusal::WrongCluster.unless(u64::get(&mut input)? == cluster)?;
+    Refusal::Malformed.unless(take(&mut input)? == [VERSION])?;
+    Refusal::WrongCluster.unless(u64::get(&mut input)? == cluster)?;
     let value = T::get(&mut input)?;
-    BftRefusal::Malformed.unless(input.is_empty())?;
+    Refusal::Malformed.unless(input.is_empty())?;
     Ok(value)
 }
 
 pub(crate) fn take<const N: usize>(input: &mut &[u8]) -> Checked<[u8; N]> {
-    let (head, rest) = input.split_first_chunk().ok_or(BftRefusal::Truncated)?;
+    let (head, rest) = input.split_first_chunk().ok_or(Refusal::Truncated)?;
     *input = rest;
     Ok(*head)
 }
@@ -94,12 +94,12 @@ pub(crate) fn put_count(count: usize, out: &mut Vec<u8>) {
 
 pub(crate) fn get_count(input: &mut &[u8], most: usize) -> Checked<usize> {
     let count = usize::try_from(u32::from_be_bytes(take(input)?)).ok();
-    count.filter(|count| *count <= most).ok_or(BftRefusal::Oversized)
+    count.filter(|count| *count <= most).ok_or(Refusal::Oversized)
 }
 
 pub(crate) fn get_slice<'a>(input: &mut &'a [u8]) -> Checked<&'a [u8]> {
     let length = get_count(input, crate::MESSAGE_BYTES_MAX)?;
-    input.split_off(..length).ok_or(BftRefusal::Truncated)
+    input.split_off(..length).ok_or(Refusal::Truncated)
 }
 
 impl Wire for u64 {
@@ -112,7 +112,7 @@ impl Wire for u64 {
     }
 }
 
-impl Wire for BftHash {
+impl Wire for Hash {
     fn put(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(self);
     }
@@ -145,7 +145,7 @@ impl<T: Wire> Wire for Option<T> {
         match take(input)? {
             [0] => Ok(None),
             [1] => T::get(input).map(Some),
-            _ => Err(BftRefusal::Malformed),
+            _ => Err(Refusal::Malformed),
         }
     }
 }
@@ -188,10 +188,10 @@ impl<T: Wire> Wire for BTreeMap<u64, T> {
     fn get(input: &mut &[u8]) -> Checked<Self> {
         let count = get_count(input, T::LIST_LENGTH)?;
         let pairs: Vec<(u64, T)> = (0..count).map(|_| Wire::get(input)).collect::<Checked<_>>()?;
-        BftRefusal::Malformed.unless(pairs.is_sorted_by(|a, b| a.0 < b.0))?;
+        Refusal::Malformed.unless(pairs.is_sorted_by(|a, b| a.0 < b.0))?;
         Ok(pairs.into_iter().collect())
     }
 }
 
-wire_struct!(BftMember { id, key, info });
-wire_struct!(BftState { hash, bytes });
+wire_struct!(Member { id, key, info });
+wire_struct!(State { hash, bytes });

@@ -3,36 +3,36 @@
 use bytes::Bytes;
 
 use super::{
-    block::{BftBlock, SignedBatch},
+    block::{Block, SignedBatch},
     certificate::{BlockSubject, QuorumCert, SignedTimeout, SignedVote, TimeoutCert},
     checkpoint::{CheckpointCert, CheckpointShare},
     codec::{frame, unframe, wire_enum, wire_struct},
 };
-use crate::{BftHash, BftId, BftRefusal, MESSAGE_BYTES_MAX};
+use crate::{Hash, MESSAGE_BYTES_MAX, MemberId, Refusal};
 
 /// A leader's block for a round.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct BftProposal {
+pub struct Proposal {
     /// The block.
-    pub block: BftBlock,
+    pub block: Block,
     /// Ends the view before, if the block's QC is not of the round before.
     pub tc: Option<TimeoutCert>,
-    /// Of [`super::BftStatement::Proposal`].
+    /// Of [`super::Statement::Proposal`].
     pub signature: Bytes,
 }
 
 /// A message. Whatever can change a member's state is signed or certified.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[expect(missing_docs, reason = "each variant's text describes its fields")]
-pub enum BftMessage {
+pub enum Message {
     /// From the leader to all.
-    Proposal { proposal: BftProposal },
+    Proposal { proposal: Proposal },
     /// To the leader.
     Vote { subject: BlockSubject, vote: SignedVote },
     /// From a leader with nothing to propose: its newest QC, so that the others commit at once.
     Certified { qc: QuorumCert },
     /// To all: the signer would like the view to end.
-    Complaint { epoch: u64, view: u64, signer: BftId, signature: Bytes },
+    Complaint { epoch: u64, view: u64, signer: MemberId, signature: Bytes },
     /// To all: the signer has given the view up. `qc` is as high as the timeout reports.
     Timeout { view: u64, timeout: SignedTimeout, qc: QuorumCert },
     /// To the leader, and to all if it waits.
@@ -42,28 +42,28 @@ pub enum BftMessage {
     /// Asks for the certified blocks above a height.
     Fetch { epoch: u64, above: u64 },
     /// The answer: consecutive blocks, each with the QC for it.
-    Blocks { blocks: Vec<(BftBlock, QuorumCert)> },
+    Blocks { blocks: Vec<(Block, QuorumCert)> },
     /// To all: the signer's word on a checkpoint.
-    Share { epoch: u64, height: u64, digest: BftHash, share: CheckpointShare },
+    Share { epoch: u64, height: u64, digest: Hash, share: CheckpointShare },
     /// To a member that is behind: the certificates from its epoch to the newest checkpoint.
     Anchor { chain: Vec<CheckpointCert> },
 }
 
-impl BftMessage {
+impl Message {
     /// The message's bytes.
     pub fn encode(&self, cluster: u64) -> Bytes {
         frame(cluster, self)
     }
 
     /// Parses a message. Signatures are not checked here.
-    pub fn decode(cluster: u64, bytes: &[u8]) -> Result<Self, BftRefusal> {
-        BftRefusal::Oversized.unless(bytes.len() <= MESSAGE_BYTES_MAX)?;
+    pub fn decode(cluster: u64, bytes: &[u8]) -> Result<Self, Refusal> {
+        Refusal::Oversized.unless(bytes.len() <= MESSAGE_BYTES_MAX)?;
         unframe(cluster, bytes)
     }
 }
 
-wire_struct!(BftProposal { block, tc, signature });
-wire_enum!(BftMessage {
+wire_struct!(Proposal { block, tc, signature });
+wire_enum!(Message {
     1 => Proposal { proposal },
     2 => Vote { subject, vote },
     3 => Certified { qc },

@@ -10,9 +10,9 @@ pub(crate) mod message;
 pub(crate) mod rules;
 pub(crate) mod signing;
 
-pub use block::{BatchNumber, BftBlock, SignedBatch};
+pub use block::{BatchNumber, Block, SignedBatch};
 pub use certificate::{BlockSubject, QuorumCert, SignedTimeout, SignedVote, TimeoutCert};
 pub use checkpoint::{CheckpointCert, CheckpointShare, CommittedLedger};
-pub use message::{BftMessage, BftProposal};
+pub use message::{Message, Proposal};
 pub use rules::{VotingRules, first_round, last_round, liars_tolerated, view_of};
-pub use signing::{BftSigner, BftStatement};
+pub use signing::{Signer, Statement};

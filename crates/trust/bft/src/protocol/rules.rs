@@ -6,7 +6,7 @@
 //! those voters, which timed out after it voted and so reported at least r. Either way the block's
 //! QC is of round r or later, and by induction it extends B.
 
-use crate::BftMutant;
+use crate::Mutant;
 
 /// The view that a round belongs to.
 pub fn view_of(round: u64) -> u64 {
@@ -36,14 +36,14 @@ pub struct VotingRules {
     /// The lock: the round of the highest QC that it has seen.
     pub high_round: u64,
     /// An injected bug.
-    pub mutant: Option<BftMutant>,
+    pub mutant: Option<Mutant>,
 }
 
 impl VotingRules {
     /// The signatures that a certificate needs. Two quorums share an honest member.
     pub fn quorum(&self, members: usize) -> usize {
         let quorum = members - liars_tolerated(members);
-        quorum.saturating_sub(usize::from(BftMutant::SmallQuorum.is(self.mutant)))
+        quorum.saturating_sub(usize::from(Mutant::SmallQuorum.is(self.mutant)))
     }
 
     /// Notes a QC.
@@ -56,8 +56,7 @@ impl VotingRules {
     pub fn justifies(&self, round: u64, qc_round: u64, timeout: Option<(u64, u64)>) -> bool {
         let Some(before) = round.checked_sub(1) else { return false };
         let after_timeout = timeout.is_some_and(|(view, high_round)| {
-            last_round(view) == before
-                && (qc_round >= high_round || BftMutant::NoLock.is(self.mutant))
+            last_round(view) == before && (qc_round >= high_round || Mutant::NoLock.is(self.mutant))
         });
         qc_round == before || (qc_round < before && after_timeout)
     }
@@ -65,7 +64,7 @@ impl VotingRules {
     /// Votes for such a block if the rules allow it.
     pub fn vote(&mut self, round: u64, qc_round: u64, timeout: Option<(u64, u64)>) -> bool {
         let fresh = round > self.voted_round
-            || (round == self.voted_round && BftMutant::VoteTwice.is(self.mutant));
+            || (round == self.voted_round && Mutant::VoteTwice.is(self.mutant));
         let allowed = fresh && self.justifies(round, qc_round, timeout);
         if allowed {
             self.voted_round = round;
@@ -76,14 +75,14 @@ impl VotingRules {
 
     /// Gives up a view, and returns the round that the timeout reports.
     pub fn time_out(&mut self, view: u64) -> u64 {
-        if !BftMutant::VoteAfterTimeout.is(self.mutant) {
+        if !Mutant::VoteAfterTimeout.is(self.mutant) {
             self.voted_round = self.voted_round.max(last_round(view));
         }
-        if BftMutant::TimeoutHidesLock.is(self.mutant) { 0 } else { self.high_round }
+        if Mutant::TimeoutHidesLock.is(self.mutant) { 0 } else { self.high_round }
     }
 
     /// The commit rule: whether a QC for a block of `round` commits its parent.
     pub fn commits(&self, round: u64, parent_round: u64) -> bool {
-        round.checked_sub(1) == Some(parent_round) || BftMutant::CommitAcrossGap.is(self.mutant)
+        round.checked_sub(1) == Some(parent_round) || Mutant::CommitAcrossGap.is(self.mutant)
     }
 }

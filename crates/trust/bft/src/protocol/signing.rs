@@ -8,7 +8,7 @@ use super::{
     codec::{Checked, Wire, wire_enum},
 };
 use crate::{
-    BftCrypto, BftError, BftGenesis, BftHash, BftId, BftMember, BftRefusal, FIELD_BYTES_MAX,
+    Crypto, Error, FIELD_BYTES_MAX, Genesis, Hash, Member, MemberId, Refusal,
     config::sorted_members,
 };
 
@@ -17,7 +17,7 @@ const CONTEXT: &[u8] = b"quorate-bft";
 /// Something that a member signs.
 #[derive(Debug, Clone, Copy)]
 #[expect(missing_docs, reason = "the fields are those of the messages, and described there")]
-pub enum BftStatement {
+pub enum Statement {
     /// The leader proposes this block.
     Proposal { subject: BlockSubject },
     /// The signer votes for this block, and its wall clock shows this time.
@@ -27,12 +27,12 @@ pub enum BftStatement {
     /// The signer votes no more in this view, and its highest QC is of this round.
     Timeout { epoch: u64, view: u64, high_round: u64 },
     /// The signer's batch of this number has this body.
-    Batch { number: BatchNumber, body: BftHash },
+    Batch { number: BatchNumber, body: Hash },
     /// The signer's ledger and state at this height have this hash.
-    Checkpoint { height: u64, digest: BftHash },
+    Checkpoint { height: u64, digest: Hash },
 }
 
-wire_enum!(BftStatement {
+wire_enum!(Statement {
     1 => Proposal { subject },
     2 => Vote { subject, time_ms },
     3 => Complaint { epoch, view },
@@ -52,15 +52,15 @@ pub(crate) enum Hashed {
 
 /// One member's cryptography, bound to one genesis.
 #[derive(Debug, Clone)]
-pub struct BftSigner<C> {
+pub struct Signer<C> {
     pub(crate) crypto: C,
-    pub(crate) genesis: BftHash,
+    pub(crate) genesis: Hash,
 }
 
-impl<C: BftCrypto> BftSigner<C> {
+impl<C: Crypto> Signer<C> {
     /// Fails if the genesis has no valid list of members.
-    pub fn new(genesis: &BftGenesis, crypto: C) -> Result<Self, BftError> {
-        let mut signer = Self { crypto, genesis: BftHash::default() };
+    pub fn new(genesis: &Genesis, crypto: C) -> Result<Self, Error> {
+        let mut signer = Self { crypto, genesis: Hash::default() };
         let members = sorted_members(genesis.members.clone())?;
         let distances = (genesis.checkpoint_blocks, genesis.checkpoint_bytes);
         signer.genesis = signer.hash(Hashed::Genesis, &(genesis.cluster, (members, distances)));
@@ -68,26 +68,26 @@ impl<C: BftCrypto> BftSigner<C> {
     }
 
     /// This member's signature.
-    pub fn sign(&self, statement: BftStatement) -> Bytes {
+    pub fn sign(&self, statement: Statement) -> Bytes {
         self.crypto.sign(&self.bound(0, &statement))
     }
 
     /// Checks that `signer` is among `members` and has signed.
     pub(crate) fn verify(
         &self,
-        members: &[BftMember],
-        signer: BftId,
-        statement: BftStatement,
+        members: &[Member],
+        signer: MemberId,
+        statement: Statement,
         signature: &[u8],
     ) -> Checked {
         let member = members.iter().find(|member| member.id == signer);
-        let key = &member.ok_or(BftRefusal::Stranger)?.key;
-        BftRefusal::Oversized.unless(signature.len() <= FIELD_BYTES_MAX)?;
+        let key = &member.ok_or(Refusal::Stranger)?.key;
+        Refusal::Oversized.unless(signature.len() <= FIELD_BYTES_MAX)?;
         let statement = self.bound(0, &statement);
-        BftRefusal::BadSignature.unless(self.crypto.verify(key, &statement, signature))
+        Refusal::BadSignature.unless(self.crypto.verify(key, &statement, signature))
     }
 
-    pub(crate) fn hash(&self, kind: Hashed, value: &impl Wire) -> BftHash {
+    pub(crate) fn hash(&self, kind: Hashed, value: &impl Wire) -> Hash {
         self.crypto.hash(&self.bound(kind as u8, value))
     }
 

@@ -6,32 +6,31 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use quorate_bft::{
-    BftCommit, BftConfig, BftEffect, BftEngine, BftError, BftEvent, BftGenesis, BftId, BftNow,
-    BftRefusal, BftState, BftStatus,
-    protocol::{BftBlock, BftMessage, BftProposal, BftSigner, BftStatement, TimeoutCert},
+    Commit, Config, Effect, Engine, Error, Event, Genesis, MemberId, Now, Refusal, State, Status,
+    protocol::{Block, Message, Proposal, Signer, Statement, TimeoutCert},
 };
 use quorate_bft_sim::stand_in::{CLUSTER, StandInKey, genesis};
 
 pub(crate) struct Member {
-    pub(crate) engine: BftEngine<StandInKey>,
+    pub(crate) engine: Engine<StandInKey>,
     pub(crate) records: Vec<Bytes>,
-    pub(crate) commits: Vec<BftCommit>,
+    pub(crate) commits: Vec<Commit>,
     pub(crate) anchor: Option<Bytes>,
 }
 
 pub(crate) struct Cluster {
-    pub(crate) genesis: BftGenesis,
-    pub(crate) members: BTreeMap<BftId, Member>,
+    pub(crate) genesis: Genesis,
+    pub(crate) members: BTreeMap<MemberId, Member>,
     /// Members that neither send nor receive.
-    pub(crate) cut: BTreeSet<BftId>,
+    pub(crate) cut: BTreeSet<MemberId>,
     /// Members whose host answers no checkpoint.
-    pub(crate) unhashed: BTreeSet<BftId>,
+    pub(crate) unhashed: BTreeSet<MemberId>,
     /// A member whose host's state is wrong.
-    pub(crate) diverging: BftId,
+    pub(crate) diverging: MemberId,
     /// Every message between members: sender, receiver, bytes.
-    pub(crate) sent: Vec<(BftId, BftId, Bytes)>,
-    pub(crate) errors: Vec<(BftId, BftError)>,
-    pending: VecDeque<(BftId, BftEvent)>,
+    pub(crate) sent: Vec<(MemberId, MemberId, Bytes)>,
+    pub(crate) errors: Vec<(MemberId, Error)>,
+    pending: VecDeque<(MemberId, Event)>,
     now_ms: u64,
 }
 
@@ -41,10 +40,10 @@ impl Cluster {
     }
 
     pub(crate) fn checkpointing(blocks: u64) -> Self {
-        Self::of(BftGenesis { checkpoint_blocks: blocks, ..genesis(4) })
+        Self::of(Genesis { checkpoint_blocks: blocks, ..genesis(4) })
     }
 
-    fn of(genesis: BftGenesis) -> Self {
+    fn of(genesis: Genesis) -> Self {
         let mut cluster = Self {
             genesis,
             members: BTreeMap::new(),
@@ -61,18 +60,18 @@ impl Cluster {
     }
 
     /// Starts a member, or restarts it with its records.
-    pub(crate) fn start(&mut self, id: BftId, anchor: Option<Bytes>) {
+    pub(crate) fn start(&mut self, id: MemberId, anchor: Option<Bytes>) {
         let records = self.members.remove(&id).map(|old| old.records).unwrap_or_default();
-        let (config, mut out) = (BftConfig::new(id, self.genesis.clone()), Vec::new());
+        let (config, mut out) = (Config::new(id, self.genesis.clone()), Vec::new());
         let (key, now) = (StandInKey(id), self.now());
-        let engine = BftEngine::start(config, key, anchor.clone(), records.clone(), now, &mut out);
+        let engine = Engine::start(config, key, anchor.clone(), records.clone(), now, &mut out);
         let member = Member { engine: engine.unwrap(), records, commits: Vec::new(), anchor };
         self.members.insert(id, member);
         self.carry_out(id, out);
     }
 
     /// Gives one member an event, and runs until all are quiet.
-    pub(crate) fn step(&mut self, id: BftId, event: BftEvent) {
+    pub(crate) fn step(&mut self, id: MemberId, event: Event) {
         self.pending.push_back((id, event));
         while let Some((id, event)) = self.pending.pop_front() {
             let (now, mut out) = (self.now(), Vec::new());
@@ -84,53 +83,58 @@ impl Cluster {
         }
     }
 
-    pub(crate) fn submit(&mut self, id: BftId, request: &'static str) {
-        self.step(id, BftEvent::Submit(vec![request.into()]));
+    pub(crate) fn submit(&mut self, id: MemberId, request: &'static str) {
+        self.step(id, Event::Submit(vec![request.into()]));
     }
 
     pub(crate) fn wait(&mut self, ms: u64) {
         for _ in 0..ms / 100 {
             self.now_ms += 100;
             for id in self.members.keys().copied().collect::<Vec<_>>() {
-                self.step(id, BftEvent::Tick);
+                self.step(id, Event::Tick);
             }
         }
     }
 
     /// Delivers bytes, and returns the refusal that was counted for them.
-    pub(crate) fn deliver(&mut self, from: BftId, to: BftId, bytes: Bytes) -> Option<BftRefusal> {
+    pub(crate) fn deliver(
+        &mut self,
+        from: MemberId,
+        to: MemberId,
+        bytes: Bytes,
+    ) -> Option<Refusal> {
         let before = self.members[&to].engine.refusals().clone();
-        self.step(to, BftEvent::Message { from, bytes });
+        self.step(to, Event::Message { from, bytes });
         let mut after = self.members[&to].engine.refusals().iter();
         after.find(|(key, count)| before.get(key) != Some(count)).map(|((_, reason), _)| *reason)
     }
 
-    pub(crate) fn tell(&mut self, from: BftId, to: BftId, what: &BftMessage) -> Option<BftRefusal> {
+    pub(crate) fn tell(&mut self, from: MemberId, to: MemberId, what: &Message) -> Option<Refusal> {
         self.deliver(from, to, what.encode(CLUSTER))
     }
 
-    pub(crate) fn status(&self, id: BftId) -> BftStatus {
+    pub(crate) fn status(&self, id: MemberId) -> Status {
         self.members[&id].engine.status()
     }
 
-    pub(crate) fn executed(&self, id: BftId) -> Vec<Bytes> {
+    pub(crate) fn executed(&self, id: MemberId) -> Vec<Bytes> {
         let batches = self.members[&id].commits.iter().flat_map(|commit| &commit.batches);
         batches.flat_map(|batch| batch.requests.clone()).collect()
     }
 
-    pub(crate) fn signer(&self, id: BftId) -> BftSigner<StandInKey> {
-        BftSigner::new(&self.genesis, StandInKey(id)).unwrap()
+    pub(crate) fn signer(&self, id: MemberId) -> Signer<StandInKey> {
+        Signer::new(&self.genesis, StandInKey(id)).unwrap()
     }
 
     /// Every message that a member has sent, in order.
-    pub(crate) fn messages(&self, of: BftId) -> impl Iterator<Item = BftMessage> {
+    pub(crate) fn messages(&self, of: MemberId) -> impl Iterator<Item = Message> {
         let sent = self.sent.iter().filter(move |(from, ..)| *from == of);
-        sent.map(|(.., bytes)| BftMessage::decode(CLUSTER, bytes).unwrap())
+        sent.map(|(.., bytes)| Message::decode(CLUSTER, bytes).unwrap())
     }
 
-    pub(crate) fn proposals(&self, of: BftId) -> Vec<BftProposal> {
+    pub(crate) fn proposals(&self, of: MemberId) -> Vec<Proposal> {
         let proposal = |message| {
-            let BftMessage::Proposal { proposal } = message else { return None };
+            let Message::Proposal { proposal } = message else { return None };
             Some(proposal)
         };
         let mut proposals: Vec<_> = self.messages(of).filter_map(proposal).collect();
@@ -139,42 +143,36 @@ impl Cluster {
     }
 
     /// A proposal of any block, signed by `id`.
-    pub(crate) fn proposal(
-        &self,
-        id: BftId,
-        block: BftBlock,
-        tc: Option<TimeoutCert>,
-    ) -> BftMessage {
+    pub(crate) fn proposal(&self, id: MemberId, block: Block, tc: Option<TimeoutCert>) -> Message {
         let signer = self.signer(id);
-        let signature = signer.sign(BftStatement::Proposal { subject: block.subject(&signer) });
-        BftMessage::Proposal { proposal: BftProposal { block, tc, signature } }
+        let signature = signer.sign(Statement::Proposal { subject: block.subject(&signer) });
+        Message::Proposal { proposal: Proposal { block, tc, signature } }
     }
 
-    fn now(&self) -> BftNow {
-        BftNow { mono_ms: self.now_ms, wall_ms: 1_000_000 + self.now_ms }
+    fn now(&self) -> Now {
+        Now { mono_ms: self.now_ms, wall_ms: 1_000_000 + self.now_ms }
     }
 
-    fn carry_out(&mut self, id: BftId, effects: Vec<BftEffect>) {
+    fn carry_out(&mut self, id: MemberId, effects: Vec<Effect>) {
         let member = self.members.get_mut(&id).unwrap();
         for effect in effects {
             match effect {
-                BftEffect::Persist { record, .. } => member.records.push(record),
-                BftEffect::Send { to, bytes, .. } => {
+                Effect::Persist { record, .. } => member.records.push(record),
+                Effect::Send { to, bytes, .. } => {
                     self.sent.push((id, to, bytes.clone()));
                     if to == id || !(self.cut.contains(&id) || self.cut.contains(&to)) {
-                        self.pending.push_back((to, BftEvent::Message { from: id, bytes }));
+                        self.pending.push_back((to, Event::Message { from: id, bytes }));
                     }
                 }
-                BftEffect::Commit(commit) => member.commits.push(commit),
-                BftEffect::Checkpoint { height } if !self.unhashed.contains(&id) => {
-                    let state =
-                        BftState { hash: [(id == self.diverging).into(); 32], bytes: height };
-                    self.pending.push_back((id, BftEvent::Checkpointed { height, state }));
+                Effect::Commit(commit) => member.commits.push(commit),
+                Effect::Checkpoint { height } if !self.unhashed.contains(&id) => {
+                    let state = State { hash: [(id == self.diverging).into(); 32], bytes: height };
+                    self.pending.push_back((id, Event::Checkpointed { height, state }));
                 }
-                BftEffect::Stable { anchor, .. } => member.anchor = Some(anchor),
-                BftEffect::Checkpoint { .. }
-                | BftEffect::Members { .. }
-                | BftEffect::NeedSnapshot { .. } => {}
+                Effect::Stable { anchor, .. } => member.anchor = Some(anchor),
+                Effect::Checkpoint { .. }
+                | Effect::Members { .. }
+                | Effect::NeedSnapshot { .. } => {}
             }
         }
     }

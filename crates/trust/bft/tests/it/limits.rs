@@ -2,11 +2,10 @@
 
 use bytes::Bytes;
 use quorate_bft::{
-    BATCH_REQUESTS_MAX, BLOCK_BATCHES_MAX, BLOCK_BYTES_MAX, BftConfig, BftEngine, BftError,
-    BftEvent, BftNow, BftRefusal, EPOCHS_MAX, FETCHES_MAX, FIELD_BYTES_MAX, MEMBERS_MAX,
-    MESSAGE_BYTES_MAX, OPEN_CHECKPOINTS_MAX, ORIGIN_BATCHES_MAX, QUEUE_BYTES_MAX,
-    REQUEST_BYTES_MAX,
-    protocol::{BatchNumber, BftBlock, BftMessage, SignedBatch},
+    BATCH_REQUESTS_MAX, BLOCK_BATCHES_MAX, BLOCK_BYTES_MAX, Config, EPOCHS_MAX, Engine, Error,
+    Event, FETCHES_MAX, FIELD_BYTES_MAX, MEMBERS_MAX, MESSAGE_BYTES_MAX, Now, OPEN_CHECKPOINTS_MAX,
+    ORIGIN_BATCHES_MAX, QUEUE_BYTES_MAX, REQUEST_BYTES_MAX, Refusal,
+    protocol::{BatchNumber, Block, Message, SignedBatch},
 };
 use quorate_bft_sim::{
     fuzz::CredulousKey,
@@ -25,18 +24,18 @@ fn bft_requests_beyond_their_limits_are_refused() {
     let mut cluster = Cluster::new();
     let large = Bytes::from(vec![0; REQUEST_BYTES_MAX + 1]);
     let longest = large.slice(1..);
-    cluster.step(2, BftEvent::Submit(vec![large]));
-    cluster.step(2, BftEvent::Submit(vec![longest.clone(); QUEUE_BYTES_MAX / REQUEST_BYTES_MAX]));
-    let too_large = BftError::RequestTooLarge { bytes: REQUEST_BYTES_MAX + 1 };
-    assert_eq!(cluster.errors, [(2, too_large), (2, BftError::QueueFull)]);
-    cluster.step(2, BftEvent::Submit(vec![longest; 2]));
+    cluster.step(2, Event::Submit(vec![large]));
+    cluster.step(2, Event::Submit(vec![longest.clone(); QUEUE_BYTES_MAX / REQUEST_BYTES_MAX]));
+    let too_large = Error::RequestTooLarge { bytes: REQUEST_BYTES_MAX + 1 };
+    assert_eq!(cluster.errors, [(2, too_large), (2, Error::QueueFull)]);
+    cluster.step(2, Event::Submit(vec![longest; 2]));
     assert_eq!(cluster.executed(3).len(), 2);
 }
 
 #[test]
 fn bft_requests_are_split_into_batches() {
     let mut cluster = Cluster::new();
-    cluster.step(2, BftEvent::Submit(vec![Bytes::new(); BATCH_REQUESTS_MAX + 1]));
+    cluster.step(2, Event::Submit(vec![Bytes::new(); BATCH_REQUESTS_MAX + 1]));
     let batches = cluster.members[&4].commits.iter().flat_map(|commit| &commit.batches);
     let sizes: Vec<_> = batches.map(|batch| batch.requests.len()).collect();
     assert_eq!(sizes, [BATCH_REQUESTS_MAX, 1]);
@@ -46,25 +45,25 @@ fn bft_requests_are_split_into_batches() {
 fn bft_oversized_messages_are_refused() {
     let mut cluster = Cluster::new();
     cluster.wait(100);
-    let block = BftBlock { round: 9, ..cluster.proposals(1).remove(0).block };
-    let with = |batches| cluster.proposal(1, BftBlock { batches, ..block.clone() }, None);
+    let block = Block { round: 9, ..cluster.proposals(1).remove(0).block };
+    let with = |batches| cluster.proposal(1, Block { batches, ..block.clone() }, None);
     let (small, bytes) = (batch(&cluster, 1), |length| Bytes::from(vec![0; length]));
     let signature = bytes(FIELD_BYTES_MAX + 1);
     for message in [
         with(vec![small.clone(); BLOCK_BATCHES_MAX + 1]),
         with(vec![SignedBatch { body: bytes(BLOCK_BYTES_MAX), ..small.clone() }]),
-        BftMessage::Batch { batch: SignedBatch { signature, ..small } },
+        Message::Batch { batch: SignedBatch { signature, ..small } },
     ] {
-        assert_eq!(cluster.tell(1, 2, &message), Some(BftRefusal::Oversized));
+        assert_eq!(cluster.tell(1, 2, &message), Some(Refusal::Oversized));
     }
-    assert_eq!(cluster.deliver(1, 2, bytes(MESSAGE_BYTES_MAX + 1)), Some(BftRefusal::Oversized));
+    assert_eq!(cluster.deliver(1, 2, bytes(MESSAGE_BYTES_MAX + 1)), Some(Refusal::Oversized));
 }
 
 #[test]
 fn bft_flood_of_batches_is_bounded_and_the_next_one_still_fits() {
     let mut cluster = Cluster::new();
     let mut send =
-        |sequence| cluster.tell(3, 1, &BftMessage::Batch { batch: batch(&cluster, sequence) });
+        |sequence| cluster.tell(3, 1, &Message::Batch { batch: batch(&cluster, sequence) });
     let refused = (10..100).filter_map(&mut send).count();
     assert_eq!(refused, 90 - ORIGIN_BATCHES_MAX);
     send(1);
@@ -75,9 +74,9 @@ fn bft_flood_of_batches_is_bounded_and_the_next_one_still_fits() {
 #[test]
 fn bft_fetches_are_limited_for_each_heartbeat() {
     let mut cluster = Cluster::new();
-    let fetch = BftMessage::Fetch { epoch: 0, above: 0 };
+    let fetch = Message::Fetch { epoch: 0, above: 0 };
     assert!((0..FETCHES_MAX).all(|_| cluster.tell(3, 2, &fetch).is_none()));
-    assert_eq!(cluster.tell(3, 2, &fetch), Some(BftRefusal::Flood));
+    assert_eq!(cluster.tell(3, 2, &fetch), Some(Refusal::Flood));
     cluster.wait(500);
     assert_eq!(cluster.tell(3, 2, &fetch), None);
 }
@@ -85,7 +84,7 @@ fn bft_fetches_are_limited_for_each_heartbeat() {
 /// A copy at each heartbeat would fill a slow link, and keep votes and timeouts from crossing it.
 #[test]
 fn bft_large_messages_are_repeated_at_a_limited_rate() {
-    let large = || BftEvent::Submit(vec![vec![0; 1 << 20].into()]);
+    let large = || Event::Submit(vec![vec![0; 1 << 20].into()]);
     let copies = |cluster: &Cluster, link: (u64, u64)| {
         let sent = cluster.sent.iter().filter(|(.., bytes)| bytes.len() > 1 << 20);
         sent.filter(|(from, to, _)| (*from, *to) == link).count()
@@ -102,7 +101,7 @@ fn bft_large_messages_are_repeated_at_a_limited_rate() {
     cluster.step(1, large());
     let answers = [0, 500, 2_000].map(|ms| {
         cluster.wait(ms);
-        cluster.tell(3, 2, &BftMessage::Fetch { epoch: 0, above: 0 });
+        cluster.tell(3, 2, &Message::Fetch { epoch: 0, above: 0 });
         copies(&cluster, (2, 3))
     });
     assert_eq!(answers, [1, 1, 2]);
@@ -127,18 +126,18 @@ fn bft_lists_of_members_are_checked() {
     let mut same_key = members(1..=4);
     same_key[1].key = same_key[0].key.clone();
     for list in [members(1..=3), members(0..=3), members(1..=MEMBERS_MAX as u64 + 1), same_key] {
-        cluster.step(1, BftEvent::Approve(list));
-        assert!(matches!(cluster.errors.pop(), Some((1, BftError::Members(_)))));
+        cluster.step(1, Event::Approve(list));
+        assert!(matches!(cluster.errors.pop(), Some((1, Error::Members(_)))));
     }
 }
 
 #[test]
 fn bft_epochs_are_limited() {
     let mut cluster = Cluster::new();
-    (1..=3).for_each(|id| cluster.step(id, BftEvent::Approve(members(1..=5))));
+    (1..=3).for_each(|id| cluster.step(id, Event::Approve(members(1..=5))));
     cluster.wait(500);
-    let Some(BftMessage::Anchor { mut chain }) =
-        cluster.messages(1).find(|message| matches!(message, BftMessage::Anchor { .. }))
+    let Some(Message::Anchor { mut chain }) =
+        cluster.messages(1).find(|message| matches!(message, Message::Anchor { .. }))
     else {
         panic!("the new member is sent the certificate");
     };
@@ -150,14 +149,14 @@ fn bft_epochs_are_limited() {
             ending.clone()
         });
         // An anchor is that message without its kind.
-        let mut anchor = BftMessage::Anchor { chain: chain.collect() }.encode(CLUSTER).to_vec();
+        let mut anchor = Message::Anchor { chain: chain.collect() }.encode(CLUSTER).to_vec();
         anchor.remove(9);
-        let (config, now) = (BftConfig::new(1, genesis(4)), BftNow { mono_ms: 0, wall_ms: 0 });
+        let (config, now) = (Config::new(1, genesis(4)), Now { mono_ms: 0, wall_ms: 0 });
         let (anchor, out) = (Some(anchor.into()), &mut Vec::new());
-        let mut engine = BftEngine::start(config, CredulousKey, anchor, Vec::new(), now, out)?;
-        engine.step(now, BftEvent::Approve(members(1..=5)), out)
+        let mut engine = Engine::start(config, CredulousKey, anchor, Vec::new(), now, out)?;
+        engine.step(now, Event::Approve(members(1..=5)), out)
     };
     assert_eq!(approve_after(EPOCHS_MAX - 2), Ok(()));
-    assert!(matches!(approve_after(EPOCHS_MAX - 1), Err(BftError::Members(_))));
-    assert_eq!(approve_after(EPOCHS_MAX + 1), Err(BftError::Anchor(BftRefusal::Oversized)));
+    assert!(matches!(approve_after(EPOCHS_MAX - 1), Err(Error::Members(_))));
+    assert_eq!(approve_after(EPOCHS_MAX + 1), Err(Error::Anchor(Refusal::Oversized)));
 }

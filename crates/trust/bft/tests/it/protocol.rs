@@ -1,9 +1,7 @@
 //! The engine's behaviour among honest members.
 
 use bytes::Bytes;
-use quorate_bft::{
-    BftConfig, BftEngine, BftError, BftEvent, BftGenesis, BftNow, BftRefusal, verify_anchor,
-};
+use quorate_bft::{Config, Engine, Error, Event, Genesis, Now, Refusal, verify_anchor};
 use quorate_bft_sim::stand_in::{StandInKey, members};
 
 use crate::cluster::Cluster;
@@ -72,15 +70,15 @@ fn restart_commits_the_log_again_and_takes_new_requests() {
 #[test]
 fn members_change_only_when_a_quorum_approves_one_list() {
     let mut cluster = Cluster::new();
-    cluster.step(1, BftEvent::Approve(members([1, 6, 7, 8])));
+    cluster.step(1, Event::Approve(members([1, 6, 7, 8])));
     for id in [2, 3] {
-        cluster.step(id, BftEvent::Approve(members(2..=5)));
+        cluster.step(id, Event::Approve(members(2..=5)));
     }
     assert_eq!(cluster.status(2).epoch, 0);
-    cluster.step(4, BftEvent::Approve(members(2..=5)));
+    cluster.step(4, Event::Approve(members(2..=5)));
     assert_eq!(cluster.members[&2].engine.members(), members(2..=5));
     cluster.submit(1, "refused");
-    assert_eq!(cluster.errors, [(1, BftError::NotMember)]);
+    assert_eq!(cluster.errors, [(1, Error::NotMember)]);
 
     // The new member knows only the genesis, and is needed for the quorum.
     let anchor = cluster.members[&2].anchor.clone().unwrap();
@@ -96,7 +94,7 @@ fn members_change_only_when_a_quorum_approves_one_list() {
 #[test]
 fn anchor_with_any_bit_changed_or_of_another_genesis_is_refused() {
     let mut cluster = Cluster::checkpointing(2);
-    (1..=3).for_each(|id| cluster.step(id, BftEvent::Approve(members(1..=5))));
+    (1..=3).for_each(|id| cluster.step(id, Event::Approve(members(1..=5))));
     cluster.wait(2000);
     let anchor = cluster.members[&1].anchor.clone().unwrap();
     let verify = |genesis, anchor: Vec<u8>| verify_anchor(genesis, &StandInKey(1), &anchor.into());
@@ -106,8 +104,8 @@ fn anchor_with_any_bit_changed_or_of_another_genesis_is_refused() {
         altered[bit / 8] ^= 1 << (bit % 8);
         assert!(verify(&cluster.genesis, altered).is_err(), "bit {bit}");
     }
-    let other = BftGenesis { checkpoint_blocks: 3, ..cluster.genesis.clone() };
-    assert_eq!(verify(&other, anchor.to_vec()), Err(BftError::Anchor(BftRefusal::BadSignature)));
+    let other = Genesis { checkpoint_blocks: 3, ..cluster.genesis.clone() };
+    assert_eq!(verify(&other, anchor.to_vec()), Err(Error::Anchor(Refusal::BadSignature)));
 }
 
 #[test]
@@ -115,7 +113,7 @@ fn member_whose_state_differs_from_the_certified_one_stops() {
     let mut cluster = Cluster::checkpointing(2);
     cluster.diverging = 3;
     cluster.wait(1500);
-    assert_eq!(cluster.errors.first(), Some(&(3, BftError::Diverged { height: 2 })));
+    assert_eq!(cluster.errors.first(), Some(&(3, Error::Diverged { height: 2 })));
     assert!(cluster.errors.iter().all(|(id, _)| *id == 3));
     assert_eq!(cluster.members[&3].anchor, None);
 }
@@ -123,14 +121,14 @@ fn member_whose_state_differs_from_the_certified_one_stops() {
 #[test]
 fn damaged_record_or_missing_epoch_stops_the_start() {
     let mut cluster = Cluster::new();
-    (1..=3).for_each(|id| cluster.step(id, BftEvent::Approve(members(1..=5))));
+    (1..=3).for_each(|id| cluster.step(id, Event::Approve(members(1..=5))));
     let last = cluster.members[&1].records.last().unwrap().clone();
     let start = |record: Bytes| {
         let (config, now) =
-            (BftConfig::new(1, cluster.genesis.clone()), BftNow { mono_ms: 0, wall_ms: 0 });
-        BftEngine::start(config, StandInKey(1), None, vec![record], now, &mut Vec::new()).err()
+            (Config::new(1, cluster.genesis.clone()), Now { mono_ms: 0, wall_ms: 0 });
+        Engine::start(config, StandInKey(1), None, vec![record], now, &mut Vec::new()).err()
     };
-    let refused = |reason| Some(BftError::Record { index: 0, reason });
-    assert_eq!(start(last.slice(..20)), refused(BftRefusal::Truncated));
-    assert_eq!(start(last), refused(BftRefusal::WrongEpoch));
+    let refused = |reason| Some(Error::Record { index: 0, reason });
+    assert_eq!(start(last.slice(..20)), refused(Refusal::Truncated));
+    assert_eq!(start(last), refused(Refusal::WrongEpoch));
 }

@@ -19,7 +19,7 @@ fn no_commits_conflict_in_three_views_of_two_rounds() {
 #[cfg(feature = "mutants")]
 #[test]
 fn explorer_finds_the_fork_that_a_missing_lock_rule_allows() {
-    let mutant = Some(quorate_bft::BftMutant::NoLock);
+    let mutant = Some(quorate_bft::Mutant::NoLock);
     let steps = explore(ExplorerBound { views: 2, rounds: 2 }, mutant).unwrap().violation.unwrap();
     assert!(steps.iter().any(|step| step.ends_with("times out view 0")), "{steps:?}");
 }
@@ -50,7 +50,7 @@ fn equivocating_leader_fails_however_it_splits_the_others() {
 #[cfg(feature = "mutants")]
 #[test]
 fn equivocating_leader_succeeds_against_a_smaller_quorum() {
-    let mutant = Some(quorate_bft::BftMutant::SmallQuorum);
+    let mutant = Some(quorate_bft::Mutant::SmallQuorum);
     assert!(!twins::equivocating_leader(["a", "b"], [false, true, true], mutant).unwrap().agree());
 }
 
@@ -67,7 +67,7 @@ fn lowest_size_of_each_dimension_passes() {
 #[cfg(feature = "mutants")]
 #[test]
 fn failing_seed_shrinks_to_a_command_that_replays_it() {
-    let mutant = Some(quorate_bft::BftMutant::LatestClock);
+    let mutant = Some(quorate_bft::Mutant::LatestClock);
     let shrunk = (0..40).find_map(|seed| quorate_sim_kit::shrink(RunPlan::new(seed, mutant)));
     let shrunk = shrunk.unwrap();
     assert_eq!(shrunk.failure.check, "time");

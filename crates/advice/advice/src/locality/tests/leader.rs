@@ -5,15 +5,15 @@ use std::time::Duration;
 use super::{DALLAS, FRANKFURT, WASHINGTON, example, writes};
 use crate::locality::{
     Demand, Distances, GroupLayout, Hop, LatencyModel, LeaderFacts, LeaderPlacer, LeaderPolicy,
-    LeaderPreference, Seat,
+    LeaderPreference, Voter,
 };
 
 fn model(distances: &Distances) -> LatencyModel<'_> {
     LatencyModel { distances, sync: Duration::from_millis(2), has_read_leases: false }
 }
 
-fn seats() -> [Seat; 3] {
-    [0, 1, 2].map(|place| Seat {
+fn seats() -> [Voter; 3] {
+    [0, 1, 2].map(|place| Voter {
         id: place as u64,
         place,
         preference: LeaderPreference::Allow,
@@ -24,7 +24,7 @@ fn seats() -> [Seat; 3] {
 /// Whom the leader hands over to within an hour, and after how many seconds.
 fn first_move(
     distances: &Distances,
-    seats: &[Seat],
+    seats: &[Voter],
     leader: usize,
     demand: impl Fn(u64) -> Vec<Demand>,
 ) -> Option<(u64, u64)> {

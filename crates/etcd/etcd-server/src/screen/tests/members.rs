@@ -63,7 +63,7 @@ fn false_directory_of_a_member_stops_it_neither_now_nor_at_a_restart() {
     let (mut cluster, leader) = accountable(3);
     let victim = (leader + 1) % 3;
     for peer in [victim, (leader + 2) % 3].map(|peer| cluster.handle(peer)) {
-        cluster.handle(leader).admits(peer.membership().me, peer.card());
+        cluster.handle(leader).admits(peer.membership().me, peer.peer_info());
     }
     let member = cluster.handle(victim).membership().me;
     let members = vec![MemberDirectory { member: member.0, directory: 1 }];
@@ -153,8 +153,8 @@ fn only_the_called_member_answers_a_call() {
 fn old_builds_and_ever_new_strangers_are_not_admitted() {
     let handle = accountable(1).0.handle(0);
     let admits = |peer, command_version| {
-        let card = PeerInfo { directory: DirectoryId(1), command_version };
-        handle.admits(NodeId(peer), card) == Admission::Admitted
+        let peer_info = PeerInfo { directory: DirectoryId(1), command_version };
+        handle.admits(NodeId(peer), peer_info) == Admission::Admitted
     };
     assert!(!admits(1, 3), "a build without the mode is admitted");
     assert_eq!((1..100).filter(|peer| admits(*peer, 4)).count(), STRANGERS_MAX);

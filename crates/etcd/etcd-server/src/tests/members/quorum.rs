@@ -121,7 +121,7 @@ fn founder_may_start_late_until_it_has_been_met() {
     let late = cluster.handle(2);
     let told = |cluster: &Cluster| [0, 1].map(|number| cluster.handle(number).roster());
     assert_eq!(join(&late.0.config, &told(&cluster)).unwrap(), *late.membership());
-    cluster.handle(1).admits(late.membership().me, late.card());
+    cluster.handle(1).admits(late.membership().me, late.peer_info());
     let wiped = join(&late.0.config, &told(&cluster)).unwrap_err();
     assert!(wiped.to_string().contains("has started before"), "{wiped}");
 }

@@ -16,7 +16,7 @@ fn five_with_stores(level: u8) -> (Cluster, [usize; 5]) {
     let leader = cluster.leader();
     let (handle, order) = (cluster.handle(leader), [0, 1, 2, 3, 4].map(|it| (leader + it) % 5));
     for other in order.map(|number| cluster.handle(number)).iter().skip(1) {
-        handle.admits(other.membership().me, other.card());
+        handle.admits(other.membership().me, other.peer_info());
     }
     cluster.wait(handle.raise_level(None, level.into())).unwrap();
     let members = order.map(|number| id(&cluster, number)).into();

@@ -131,7 +131,7 @@ impl Accounting {
             !identity.me.is_witness(),
             "a witness does not work with --consensus accountable: it has no entries to sign"
         );
-        let directory = handle.card().directory.0;
+        let directory = handle.peer_info().directory.0;
         let me = Signatory { cluster: identity.cluster_id, member: identity.me.0, directory };
         let dir = &handle.host().config.data_dir;
         let signer = Arc::new(MemberSigner(keys.keys.clone()));

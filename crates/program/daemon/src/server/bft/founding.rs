@@ -23,16 +23,18 @@ pub(super) fn find_origin(
     events: &mpsc::Receiver<ProcessEvent>,
 ) -> Result<Option<BftOrigin>> {
     let mut founding = BftFounding::new(config, keys)?;
-    let card = founding.card()?;
+    let hello = founding.hello()?;
     // There is no cluster and no peer yet, so this transport only answers inquiries.
     let waiting = transport_config(config, 1, 1);
     let transport = Transport::start(waiting, |_, _| Admission::Unavailable, |_, _| {});
     let transport = transport.context("listen for peers")?;
-    transport.serve_member_list(move |_| card.clone());
+    transport.serve_member_list(move |_| hello.clone());
     let (sockets, mut logged) = (BftSockets::new(config), BTreeMap::new());
     loop {
         for (name, url) in founding.others() {
-            if let Err(error) = sockets.card_at(&url).and_then(|card| founding.take(&name, &card)) {
+            if let Err(error) =
+                sockets.hello_at(&url).and_then(|hello| founding.take(&name, &hello))
+            {
                 let why = format!("{error:#}");
                 if logged.insert(name.clone(), why.clone()).as_ref() != Some(&why) {
                     tracing::warn!(name, why, "waiting for a member's key certificate");

@@ -53,7 +53,7 @@ impl BftSockets {
         let config = transport_config(config, identity.cluster_id, identity.member_id);
         let transport = Transport::start(config, |_, _| Admission::Admitted, take)?;
         let member = handle.clone();
-        transport.serve_member_list(move |_| member.card().unwrap_or_default());
+        transport.serve_member_list(move |_| member.hello().unwrap_or_default());
         self.transport.get_or_init(|| transport);
         Ok(())
     }
@@ -90,7 +90,7 @@ impl BftPeers for BftSockets {
         }
     }
 
-    fn card_at(&self, url: &str) -> Result<Vec<u8>> {
+    fn hello_at(&self, url: &str) -> Result<Vec<u8>> {
         Ok(inquire(dial_address(url), None, self.tls.as_deref(), REPLY_TIMEOUT)?)
     }
 }
@@ -99,7 +99,7 @@ pub(super) fn transport_config(config: &ServerConfig, cluster_id: u64, me: u64) 
     Config {
         me: NodeId(me),
         cluster_id,
-        card: PeerInfo { directory: DirectoryId::drawn(me), command_version: 1 },
+        peer_info: PeerInfo { directory: DirectoryId::drawn(me), command_version: 1 },
         address: String::new(),
         listen: config.listen_peer.clone(),
         peers: BTreeMap::new(),

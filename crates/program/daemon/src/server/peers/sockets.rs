@@ -82,7 +82,7 @@ impl PeerSockets {
         let config = Config {
             me: identity.me,
             cluster_id: identity.cluster_id,
-            card: handle.card(),
+            peer_info: handle.peer_info(),
             address: handle.own_address(),
             listen: config.listen_peer.clone(),
             peers: handle.first_peers()?,

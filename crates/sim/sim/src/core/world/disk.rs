@@ -25,7 +25,7 @@ use std::collections::VecDeque;
 use quorate_raft::{EntryId, HardState, Index, IoToken, NodeId, Term};
 
 use super::entry::{Entry, Shelf};
-use super::seats::Seats;
+use super::seats::MemberBits;
 
 /// A state machine at one position: its content is a hash over all that was applied.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -35,7 +35,7 @@ pub struct Snapshot {
     /// The hash over everything up to it.
     pub state: u64,
     /// Who is a member there.
-    pub seats: Seats,
+    pub seats: MemberBits,
 }
 
 /// One write: an atomic record.
@@ -64,7 +64,7 @@ pub struct Image {
 
 impl Image {
     /// Of a member that never ran, in a group of these.
-    fn fresh(first: Seats) -> Self {
+    fn fresh(first: MemberBits) -> Self {
         Self {
             hard_state: HardState::default(),
             log: Shelf::new(EntryId::default(), first),
@@ -133,12 +133,12 @@ pub struct Disk {
     /// What the image was before it was lost, each time. It was promised, and counts as promised.
     ghosts: Vec<Image>,
     /// Who the members are of a group that begins.
-    pub first: Seats,
+    pub first: MemberBits,
 }
 
 impl Disk {
     /// The disk of a member that never ran, in a group of these.
-    pub fn new(first: Seats) -> Self {
+    pub fn new(first: MemberBits) -> Self {
         Self { image: Image::fresh(first), first, ..Self::default() }
     }
 

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use quorate_raft::{EntryId, EntryMeta, EntryRange, Index, Term};
 
-use super::seats::Seats;
+use super::seats::MemberBits;
 
 /// An entry with its content, which is a number: the proposal's own, or 0 for a leader's first entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,30 +25,30 @@ pub fn size_of(payload: u64) -> u32 {
 pub struct Shelf {
     base: EntryId,
     /// Who is a member at the base.
-    first: Seats,
+    first: MemberBits,
     entries: VecDeque<Entry>,
     /// Which of the entries change that.
-    changes: VecDeque<(Index, Seats)>,
+    changes: VecDeque<(Index, MemberBits)>,
 }
 
 impl Shelf {
     /// Nothing behind `base`, where these are the members.
-    pub fn new(base: EntryId, first: Seats) -> Self {
+    pub fn new(base: EntryId, first: MemberBits) -> Self {
         Self { base, first, ..Self::default() }
     }
 
     /// Who is a member at the base.
-    pub fn first_seats(&self) -> Seats {
+    pub fn first_seats(&self) -> MemberBits {
         self.first
     }
 
     /// What the entries make of that, one after another.
-    pub fn all_seats(&self) -> impl Iterator<Item = Seats> {
+    pub fn all_seats(&self) -> impl Iterator<Item = MemberBits> {
         self.changes.iter().map(|(_, seats)| *seats)
     }
 
     /// Who is a member by the newest entry that changes it.
-    pub fn seats(&self) -> Seats {
+    pub fn seats(&self) -> MemberBits {
         self.all_seats().last().unwrap_or(self.first)
     }
 
@@ -105,7 +105,7 @@ impl Shelf {
             self.forget_changes_from(first);
             let indices = (first.0..).map(Index);
             let changes = indices.zip(entries).filter_map(|(index, entry)| {
-                Seats::from_payload(entry.payload).map(|seats| (index, seats))
+                MemberBits::from_payload(entry.payload).map(|seats| (index, seats))
             });
             self.changes.extend(changes);
         }

@@ -19,7 +19,7 @@ use super::disk::{Image, Snapshot, Write};
 use super::entry::Entry;
 use super::member::{Member, Wire, acknowledged_index};
 use super::seat_of;
-use super::seats::Seats;
+use super::seats::MemberBits;
 use super::violation::{Judge as Property, Violation, hold};
 use crate::rng::mix;
 
@@ -38,7 +38,7 @@ struct Committed {
     payload: u64,
     state: u64,
     /// Who is a member there.
-    seats: Seats,
+    seats: MemberBits,
     /// The term of the leader that committed it: no less than its own.
     by: Term,
 }
@@ -80,7 +80,7 @@ pub struct Checker {
     /// How much happened.
     pub counts: Counts,
     /// Who the members are of a group that begins.
-    beginners: Seats,
+    beginners: MemberBits,
     leaders: Vec<Option<NodeId>>,
     first: Vec<Option<Variant>>,
     others: BTreeMap<EntryId, Variant>,
@@ -102,7 +102,7 @@ pub(super) fn advance(state: u64, index: Index, payload: u64) -> u64 {
 
 impl Checker {
     /// A checker for a group that begins with these.
-    pub fn new(beginners: Seats) -> Self {
+    pub fn new(beginners: MemberBits) -> Self {
         Self { beginners, ..Self::default() }
     }
 
@@ -299,11 +299,11 @@ impl Checker {
         let (state, seats) =
             before.map_or((0, self.beginners), |before| (before.state, before.seats));
         let state = advance(state, index, entry.payload);
-        let seats = Seats::from_payload(entry.payload).unwrap_or(seats);
+        let seats = MemberBits::from_payload(entry.payload).unwrap_or(seats);
         let Entry { meta, payload } = entry;
         self.committed.push(Committed { term: meta.term, payload, state, seats, by });
         self.counts.commits += 1;
-        if entry.payload == 0 || Seats::from_payload(entry.payload).is_some() {
+        if entry.payload == 0 || MemberBits::from_payload(entry.payload).is_some() {
             return Ok(());
         }
         let Some(proposal) = self.proposals.get_mut(place(entry.payload - 1)) else {

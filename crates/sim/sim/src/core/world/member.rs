@@ -11,7 +11,7 @@ use quorate_raft::{
 use super::disk::{Disk, Snapshot, Write};
 use super::entry::{Entry, Shelf, size_of};
 use super::judge::{Checker, advance, check_promise};
-use super::seats::Seats;
+use super::seats::MemberBits;
 use super::violation::{Judge as Property, Violation, hold};
 use crate::mutants::driver as bugs;
 
@@ -88,7 +88,7 @@ pub enum Input {
     /// Hand leadership over.
     Transfer(NodeId),
     /// Change who is a member.
-    Change(Seats),
+    Change(MemberBits),
 }
 
 #[derive(Debug)]
@@ -130,7 +130,7 @@ pub struct Member {
     /// A bug of the driver that is switched on, by its number; see [`mutants`](crate::mutants).
     pub bug: u16,
     /// Who was a member by its log before its last step.
-    pub counted: Seats,
+    pub counted: MemberBits,
     held: VecDeque<Held>,
     metas: Vec<EntryMeta>,
     sizes: Vec<u32>,
@@ -138,7 +138,7 @@ pub struct Member {
 
 impl Member {
     /// A fresh member that does not run yet.
-    pub fn new(config: Config, first: Seats) -> Self {
+    pub fn new(config: Config, first: MemberBits) -> Self {
         Self {
             config,
             core: None,
@@ -179,7 +179,7 @@ impl Member {
             hard_state: image.hard_state,
             snapshot,
             entries: image.log.entries().map(|entry| entry.meta).collect(),
-            memberships: image.log.all_seats().map(Seats::membership).collect(),
+            memberships: image.log.all_seats().map(MemberBits::membership).collect(),
             applied: image.checkpoint.last,
         };
         let core = Core::recover(self.config.clone(), recovered, now, seed)?;
@@ -218,9 +218,10 @@ impl Member {
                     let mut memberships = Vec::new();
                     if let Message::AppendEntries { entries, .. } = &*wire {
                         metas.extend(entries.iter().map(|entry| entry.meta));
-                        let all_seats =
-                            entries.iter().filter_map(|entry| Seats::from_payload(entry.payload));
-                        memberships.extend(all_seats.map(Seats::membership));
+                        let all_seats = entries
+                            .iter()
+                            .filter_map(|entry| MemberBits::from_payload(entry.payload));
+                        memberships.extend(all_seats.map(MemberBits::membership));
                     }
                     let mut kept = Vec::new();
                     let taken = std::mem::replace(wire, Message::TimeoutNow { term: Term(0) });
@@ -441,7 +442,7 @@ impl Member {
             }
             let state = advance(self.state.state, index, entry.payload);
             checker.applied(self.id(), index, entry, state)?;
-            let seats = Seats::from_payload(entry.payload).unwrap_or(self.state.seats);
+            let seats = MemberBits::from_payload(entry.payload).unwrap_or(self.state.seats);
             self.state = Snapshot { last: id, state, seats };
         }
         Ok(())
@@ -471,7 +472,7 @@ fn content(append: Append, input: &Input, newest: &Membership) -> Option<Vec<Ent
     match (append.origin, input) {
         (Origin::Noop { term }, _) => Some(vec![entry(term, EntryKind::Noop, 0, 0)]),
         (Origin::Membership { term }, _) => {
-            let payload = Seats::of(newest).to_payload();
+            let payload = MemberBits::of(newest).to_payload();
             Some(vec![entry(term, EntryKind::Membership, payload, newest.content_bytes())])
         }
         (Origin::Proposed { term }, Input::Propose { first, count }) => {

@@ -22,7 +22,7 @@ pub use disk::{Disk, Image, Part, Snapshot, Write};
 pub use entry::{Entry, Shelf, size_of};
 pub use judge::{Checker, Counts};
 pub use member::{Body, Input, Member, Parcel, Wire};
-pub use seats::Seats;
+pub use seats::MemberBits;
 pub(crate) use violation::hold;
 pub use violation::{Judge, Violation};
 
@@ -55,7 +55,7 @@ pub fn seat_of(id: NodeId) -> usize {
 impl World {
     /// Fresh members, none of which runs: `voters`, and behind them `learners`.
     pub fn new(config: &Config, voters: usize, learners: usize) -> Self {
-        let first = Seats::of(&Membership {
+        let first = MemberBits::of(&Membership {
             learners: (voters..voters + learners).map(id_of).collect(),
             ..Membership::of_voters((0..voters).map(id_of))
         });

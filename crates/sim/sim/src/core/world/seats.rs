@@ -12,7 +12,7 @@ const LEASE_MS: u32 = 875;
 
 /// Members as bits, by seat.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Seats {
+pub struct MemberBits {
     /// Those that vote.
     pub voters: u8,
     /// In a joint configuration, those that voted before and count as well.
@@ -23,7 +23,7 @@ pub struct Seats {
     pub lease: bool,
 }
 
-impl Seats {
+impl MemberBits {
     /// Of a membership.
     pub fn of(membership: &Membership) -> Self {
         let bits = |part: &std::collections::BTreeSet<NodeId>| {
@@ -119,14 +119,14 @@ impl Seats {
 mod tests {
     use super::*;
 
-    const JOINT: Seats =
-        Seats { voters: 0b0111, outgoing: 0b1_1110, learners: 0b10_0000, lease: true };
+    const JOINT: MemberBits =
+        MemberBits { voters: 0b0111, outgoing: 0b1_1110, learners: 0b10_0000, lease: true };
 
     #[test]
     fn a_number_holds_a_whole_membership() {
-        assert_eq!(Seats::from_payload(JOINT.to_payload()), Some(JOINT));
-        assert_eq!(Seats::of(&JOINT.membership()), JOINT);
-        assert_eq!(Seats::from_payload(77), None);
+        assert_eq!(MemberBits::from_payload(JOINT.to_payload()), Some(JOINT));
+        assert_eq!(MemberBits::of(&JOINT.membership()), JOINT);
+        assert_eq!(MemberBits::from_payload(77), None);
     }
 
     #[test]
@@ -139,7 +139,7 @@ mod tests {
 
     #[test]
     fn a_change_leaves_two_voters_and_makes_no_voter_a_learner() {
-        let mut now = Seats { voters: 0b111, ..Seats::default() };
+        let mut now = MemberBits { voters: 0b111, ..MemberBits::default() };
         for draw in 0..2_000_u64 {
             let draw = draw.wrapping_mul(0x9e37_79b9_7f4a_7c15);
             let Some(next) = now.drawn(draw, 5, true) else { continue };
@@ -155,6 +155,6 @@ mod tests {
     fn a_seat_that_never_was_moves_the_others() {
         let left = JOINT.without(1).unwrap();
         assert_eq!((left.voters, left.outgoing, left.learners), (0b011, 0b1110, 0b1_0000));
-        assert_eq!(Seats { voters: 1, ..Seats::default() }.without(0), None);
+        assert_eq!(MemberBits { voters: 1, ..MemberBits::default() }.without(0), None);
     }
 }

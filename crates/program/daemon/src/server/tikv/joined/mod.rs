@@ -248,7 +248,7 @@ impl Joined {
         let config = quorate_net::Config {
             me,
             cluster_id: view.cluster_id,
-            card: PeerInfo { directory: self.directory, command_version: COMMAND_VERSION },
+            peer_info: PeerInfo { directory: self.directory, command_version: COMMAND_VERSION },
             address: dial_address(peer_url).to_owned(),
             listen: Vec::new(),
             peers: std::collections::BTreeMap::new(),

@@ -20,7 +20,7 @@ use crate::core::world::{Judge, Violation};
 
 /// Who met whom, and whose disk is lost.
 #[derive(Debug, Default)]
-pub(super) struct Doors {
+pub(super) struct Handshakes {
     /// Who has met whom, durably.
     met: BTreeSet<(usize, usize)>,
     /// Members whose disk was lost, with the promises on it.
@@ -29,7 +29,7 @@ pub(super) struct Doors {
     pub(super) mislabels_until: u64,
 }
 
-impl Doors {
+impl Handshakes {
     /// Whether this member's disk was lost.
     pub(super) fn is_wiped(&self, member: usize) -> bool {
         self.wiped.contains(&member)
@@ -42,15 +42,15 @@ impl World {
         let spare = (self.members.len() - 1) / 2;
         let others = (0..self.members.len()).filter(|other| *other != member);
         let known = others
-            .filter(|other| !self.doors.is_wiped(*other))
-            .all(|other| self.doors.met.contains(&(other, member)));
-        if self.doors.is_wiped(member) || self.doors.wiped.len() >= spare || !known {
+            .filter(|other| !self.handshakes.is_wiped(*other))
+            .all(|other| self.handshakes.met.contains(&(other, member)));
+        if self.handshakes.is_wiped(member) || self.handshakes.wiped.len() >= spare || !known {
             return;
         }
         if self.members.get(member).is_some_and(|one| one.running.is_some()) {
             self.crash(member);
         }
-        self.doors.wiped.insert(member);
+        self.handshakes.wiped.insert(member);
         let disk = bugs::disk(self.plan.mutant, self.rng.draw());
         self.excused.remove(&member);
         self.groups.disk_lost(member);
@@ -59,20 +59,20 @@ impl World {
         }
     }
 
-    /// The card of a member that runs.
-    pub(super) fn card(&self, member: usize) -> Option<PeerInfo> {
-        Some(self.members.get(member)?.running.as_ref()?.handle.card())
+    /// The info of a member that runs.
+    pub(super) fn peer_info(&self, member: usize) -> Option<PeerInfo> {
+        Some(self.members.get(member)?.running.as_ref()?.handle.peer_info())
     }
 
-    /// Whether `member` talks to `peer`, which says `card` of itself.
-    pub(super) fn admits(&mut self, member: usize, peer: usize, card: PeerInfo) -> Admission {
+    /// Whether `member` talks to `peer`, which says `peer_info` of itself.
+    pub(super) fn admits(&mut self, member: usize, peer: usize, peer_info: PeerInfo) -> Admission {
         let unavailable = Admission::Unavailable;
         let Some(id) = self.members.get(peer).map(|one| one.id) else { return unavailable };
         let Some(one) = self.members.get(member) else { return unavailable };
         let Some(running) = &one.running else { return unavailable };
-        let admitted = running.handle.admits(id, card);
-        if admitted == Admission::Admitted && !self.doors.is_wiped(peer) {
-            self.doors.met.insert((member, peer));
+        let admitted = running.handle.admits(id, peer_info);
+        if admitted == Admission::Admitted && !self.handshakes.is_wiped(peer) {
+            self.handshakes.met.insert((member, peer));
         }
         admitted
     }
@@ -84,8 +84,9 @@ impl World {
         if running.is_some_and(|running| running.outbox.standing(id) != CallerStanding::Member) {
             return false;
         }
-        let card = self.card(peer);
-        card.is_none_or(|card| self.admits(member, peer, card) == Admission::Admitted)
+        let peer_info = self.peer_info(peer);
+        peer_info
+            .is_none_or(|peer_info| self.admits(member, peer, peer_info) == Admission::Admitted)
     }
 
     /// A message reaches its receiver, if the sender is one to be listened to.
@@ -93,13 +94,13 @@ impl World {
         &mut self,
         from: usize,
         to: usize,
-        card: PeerInfo,
+        peer_info: PeerInfo,
         message: PeerMessage,
     ) -> Result<(), Violation> {
         let Some(one) = self.members.get(to) else { return Ok(()) };
         let until = one.paused_until;
         if until > self.now {
-            self.put(until, Event::Arrival { from, to, card, message: Box::new(message) });
+            self.put(until, Event::Arrival { from, to, peer_info, message: Box::new(message) });
             return Ok(());
         }
         let sender = self.members.get(from).map(|one| one.id).unwrap_or_default();
@@ -107,11 +108,11 @@ impl World {
         if standing.is_some_and(|standing| standing != CallerStanding::Member) {
             return self.settle(to);
         }
-        if self.card(to).is_some() {
-            match self.admits(to, from, card) {
+        if self.peer_info(to).is_some() {
+            match self.admits(to, from, peer_info) {
                 Admission::Admitted => {}
                 Admission::OtherDirectory => {
-                    self.put(self.now + MS, Event::Refused { member: from, card, by: to });
+                    self.put(self.now + MS, Event::Refused { member: from, peer_info, by: to });
                     return self.settle(to);
                 }
                 Admission::Unavailable => return self.settle(to),
@@ -139,23 +140,23 @@ impl World {
         // An earlier one, so that the true one begins anew behind it.
         *transfer = transfer.wrapping_sub(1);
         snapshot.last.index.0 += 1;
-        (self.doors.mislabels_until > self.now).then_some(wrong)
+        (self.handshakes.mislabels_until > self.now).then_some(wrong)
     }
 
     /// A member hears that `by` knows it from another directory, if it is still the process that was refused.
     pub(super) fn refused(
         &mut self,
         member: usize,
-        card: PeerInfo,
+        peer_info: PeerInfo,
         by: usize,
     ) -> Result<(), Violation> {
         let Some(id) = self.members.get(by).map(|one| one.id) else { return Ok(()) };
-        if self.card(member) != Some(card) {
+        if self.peer_info(member) != Some(peer_info) {
             return Ok(());
         }
         let until = self.members.get(member).map_or(0, |one| one.paused_until);
         if until > self.now {
-            self.put(until + MS, Event::Refused { member, card, by });
+            self.put(until + MS, Event::Refused { member, peer_info, by });
             return Ok(());
         }
         if let Some(running) = self.members.get(member).and_then(|one| one.running.as_ref()) {
@@ -173,7 +174,7 @@ impl World {
         if !error.is::<AlreadyBootstrapped>() {
             return Ok(false);
         }
-        if !self.doors.is_wiped(member) {
+        if !self.handshakes.is_wiped(member) {
             let detail = format!("member {member} has its own disk and is refused: {error:#}");
             return Err(Violation::new(Judge::Contract, detail));
         }
@@ -187,7 +188,8 @@ impl World {
 
     /// What is not yet as it must be: who lost its disk has ended, and everybody else knows everybody's directory by the log.
     pub(super) fn unknown_directory(&self) -> Option<String> {
-        let lost = |number: &usize| self.doors.is_wiped(*number) && self.card(*number).is_some();
+        let lost =
+            |number: &usize| self.handshakes.is_wiped(*number) && self.peer_info(*number).is_some();
         let numbers = 0..self.members.len();
         if let Some(number) = numbers.clone().find(lost) {
             return Some(format!("member {number} has lost its disk and still runs"));

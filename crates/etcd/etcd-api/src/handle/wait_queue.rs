@@ -33,13 +33,13 @@ const LEADER_LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A line.
 #[derive(Clone, Debug)]
-pub(super) struct Line {
+pub(super) struct WaitQueue {
     /// What all of its keys begin with.
     prefix: Bytes,
 }
 
 /// A place in a line.
-pub(super) struct Place {
+pub(super) struct Waiter {
     key: Bytes,
     /// Since which revision.
     revision: i64,
@@ -55,7 +55,7 @@ pub(super) struct Held {
     pub(super) header: Option<ResponseHeader>,
 }
 
-impl Line {
+impl WaitQueue {
     /// The line of that name.
     pub(super) fn new(name: &[u8]) -> Self {
         Self { prefix: [name, b"/"].concat().into() }
@@ -68,14 +68,14 @@ impl Line {
         front: &Arc<Front>,
         lease: i64,
         value: Bytes,
-    ) -> Result<Place, ServerError> {
-        let (line, writer) = (self.clone(), Arc::clone(front));
-        let write = Box::pin(async move { line.write_key(&writer, lease, value).await });
+    ) -> Result<Waiter, ServerError> {
+        let (queue, writer) = (self.clone(), Arc::clone(front));
+        let write = Box::pin(async move { queue.write_key(&writer, lease, value).await });
         let _charge = front.connection.account.charge(size_of_val(&*write));
-        let mut joining = Joining { front, line: self, write: None };
-        let place = joining.write.insert(write).await;
+        let mut joining = Joining { front, queue: self, write: None };
+        let waiter = joining.write.insert(write).await;
         joining.write = None;
-        place
+        waiter
     }
 
     async fn write_key(
@@ -83,7 +83,7 @@ impl Line {
         front: &Front,
         lease: i64,
         value: Bytes,
-    ) -> Result<Place, ServerError> {
+    ) -> Result<Waiter, ServerError> {
         let key = Bytes::from([&*self.prefix, format!("{lease:x}").as_bytes()].concat());
         let put = PutRequest { key: key.clone(), value, lease, ..PutRequest::default() };
         let put = operation(Request::RequestPut(put));
@@ -96,7 +96,7 @@ impl Line {
         let answer = kv::txn(front, txn).await?;
         let written = answer.header.map_or(0, |header| header.revision);
         let revision = first_pair(&answer).map_or(written, |own| own.create_revision);
-        Ok(Place { key, revision, written })
+        Ok(Waiter { key, revision, written })
     }
 
     /// Waits until nobody stands before that place, and keeps it.
@@ -104,8 +104,12 @@ impl Line {
     /// # Errors
     /// Its lease has ended meanwhile, or another call with the same lease has taken it over; this member has lost the others, who may go on
     /// with the line.
-    pub(super) async fn wait(&self, front: &Arc<Front>, place: Place) -> Result<Held, ServerError> {
-        let Place { key, revision, written } = place;
+    pub(super) async fn wait(
+        &self,
+        front: &Arc<Front>,
+        waiter: Waiter,
+    ) -> Result<Held, ServerError> {
+        let Waiter { key, revision, written } = waiter;
         // A place that was there before and has its turn may be held: nobody gives that up.
         let mut leaving = (revision == written).then(|| Leaving::new(front, &key, written));
         while let Some((last, since)) = self.last_before(front, revision).await? {
@@ -246,13 +250,13 @@ async fn next_with_leader(front: &Front, events: &mut Events) -> Result<Event, S
     }
 }
 
-type KeyWrite = Pin<Box<dyn Future<Output = Result<Place, ServerError>> + Send>>;
+type KeyWrite = Pin<Box<dyn Future<Output = Result<Waiter, ServerError>> + Send>>;
 
 /// The write of a waiter's key. A proposal can't be withdrawn, so when the call is dropped, as at its
 /// deadline, a task awaits the write and gives the place up.
 struct Joining<'a> {
     front: &'a Arc<Front>,
-    line: &'a Line,
+    queue: &'a WaitQueue,
     /// `None` once it has ended.
     write: Option<KeyWrite>,
 }
@@ -261,12 +265,12 @@ impl Drop for Joining<'_> {
     fn drop(&mut self) {
         let Some(write) = self.write.take() else { return };
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
-        let (front, line) = (Arc::clone(self.front), self.line.clone());
+        let (front, queue) = (Arc::clone(self.front), self.queue.clone());
         runtime.spawn(async move {
-            let Ok(Place { key, revision, written }) = write.await else { return };
+            let Ok(Waiter { key, revision, written }) = write.await else { return };
             // An older key at the head of the line may be held by an earlier call.
             if revision == written
-                || matches!(line.last_before(&front, revision).await, Ok(Some(_)))
+                || matches!(queue.last_before(&front, revision).await, Ok(Some(_)))
             {
                 drop(Leaving::new(&front, &key, written));
             }
