@@ -117,7 +117,7 @@ impl LeaderTasks {
         if let (Some(term), Some(revision), false) = (leads, due, self.holds_compaction()) {
             tracing::info!(revision, "auto compaction");
             let mut asked = self.shared.compaction_asked.lock();
-            *asked = (revision, if revisions.1 < asked.0 { asked.1 + 1 } else { 0 });
+            *asked = (revision, if reader.compact_revision() < asked.0 { asked.1 + 1 } else { 0 });
             drop(asked);
             let request = CompactionRequest { revision, physical: false };
             self.shared.propose(&Command::Compaction(request), Scope::LeaderOf(term), None);

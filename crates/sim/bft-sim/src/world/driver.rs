@@ -119,7 +119,7 @@ impl World {
                 bft::Effect::Persist { height, record } => records.push((height, record)),
                 bft::Effect::Send { to, bytes, after_sync: true } => process.held.push((to, bytes)),
                 bft::Effect::Send { to, bytes, after_sync: false } => {
-                    self.send(index, to, bytes)?
+                    self.send(index, to, bytes)?;
                 }
                 bft::Effect::Commit(commit) => {
                     process.application.apply(&commit);
