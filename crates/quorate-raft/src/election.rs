@@ -104,7 +104,8 @@ impl Leadership {
     pub(crate) fn witness_end(
         &self,
         quorum: &Quorum,
-        (id, durable): (NodeId, Option<Index>),
+        id: NodeId,
+        durable: Option<Index>,
         commit: Index,
     ) -> Index {
         let is_there = |node| node == id || self.peer(node).is_some_and(Progress::keeps_up);

@@ -24,16 +24,16 @@ impl<T: Test> World<'_, T> {
             }
             let boot = self.members.get(to).map_or(0, |member| member.boots);
             if self.random.percent(self.network.twice) {
-                let at = self.arrival((from, to), &message);
+                let at = self.arrival(from, to, &message);
                 self.put(at, Event::Member(to, boot, Happening::Message(sender, message.clone())));
             }
-            let at = self.arrival((from, to), &message);
+            let at = self.arrival(from, to, &message);
             self.put(at, Event::Member(to, boot, Happening::Message(sender, message)));
         }
     }
 
     /// The arrival time of a message sent now. Snapshot chunks stay in order, as on a connection.
-    fn arrival(&mut self, (from, to): (usize, usize), message: &PeerMessage) -> u64 {
+    fn arrival(&mut self, from: usize, to: usize, message: &PeerMessage) -> u64 {
         let at = self.now + MS / 10 + self.random.below(self.network.delay);
         if self.network.overtakes && !matches!(message, PeerMessage::SnapshotChunk { .. }) {
             return at;
@@ -50,11 +50,11 @@ impl<T: Test> World<'_, T> {
         }
     }
 
-    pub(crate) fn connect(&mut self, number: usize, peer: usize, id: NodeId, card: PeerInfo) {
+    pub(crate) fn connect(&mut self, number: usize, peer: usize, id: NodeId, peer_info: PeerInfo) {
         let member = self.members.get_mut(number);
         let Some(running) = member.and_then(|member| member.running.as_mut()) else { return };
         let host = &running.sides.replica.host;
-        if host.admits(id, card) == Admission::Admitted {
+        if host.admits(id, peer_info) == Admission::Admitted {
             host.peer_connected(id);
             running.connected.insert(peer, id);
         }
@@ -70,11 +70,12 @@ impl<T: Test> World<'_, T> {
 
     /// Schedules a member's connection to `peer`, if both run.
     pub(crate) fn introduce(&mut self, number: usize, peer: usize) {
-        let card = self.members.get(peer).and_then(|peer| Some((peer.id, peer.host()?.card())));
+        let peer_info =
+            self.members.get(peer).and_then(|peer| Some((peer.id, peer.host()?.peer_info())));
         let boot = self.members.get(number).map_or(0, |member| member.boots);
-        if let Some((id, card)) = card {
+        if let Some((id, peer_info)) = peer_info {
             let at = self.now + self.random.within(MS, 20 * MS);
-            self.put(at, Event::Member(number, boot, Happening::Connected(peer, id, card)));
+            self.put(at, Event::Member(number, boot, Happening::Connected(peer, id, peer_info)));
         }
     }
 }

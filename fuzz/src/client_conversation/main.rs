@@ -15,7 +15,6 @@ use std::sync::Arc;
 use arbitrary::Unstructured;
 use libfuzzer_sys::fuzz_target;
 use quorate_etcd_api::{Front, Settings, backend::Backend, serve::converse};
-use quorate_etcd_server::Handle;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex, split},
     runtime::Builder,
@@ -67,7 +66,7 @@ async fn hold(said: Vec<u8>, deaf: bool) {
 }
 
 /// A connection, and the task that serves it.
-fn connect(front: &Arc<Front<Handle>>) -> (DuplexStream, JoinHandle<()>) {
+fn connect(front: &Arc<Front>) -> (DuplexStream, JoinHandle<()>) {
     let (client, server) = duplex(PIPE_BYTES);
     (client, tokio::spawn(converse(Arc::clone(front), server)))
 }

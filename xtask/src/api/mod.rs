@@ -58,7 +58,7 @@ pub(crate) fn write() -> Result<()> {
 /// Adds the current API to the promised one. This is a step of each release.
 pub(crate) fn release() -> Result<()> {
     let mut lines = released()?;
-    lines.extend(promise::offered(&Descriptions::write()?, &LIBRARIES)?);
+    lines.extend(promise::to_release(&Descriptions::write()?, &LIBRARIES)?);
     write_lines(RELEASED, lines)
 }
 

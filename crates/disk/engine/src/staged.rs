@@ -57,7 +57,9 @@ impl Staged {
     /// Merges the staged writes in a range with the pairs that `scan_base` visits.
     fn merge(
         &self,
-        (table, range, direction): (Table, KeyBounds<'_>, Direction),
+        table: Table,
+        range: KeyBounds<'_>,
+        direction: Direction,
         visit: &mut WriteVisitor<'_>,
         scan_base: impl FnOnce(&mut WriteVisitor<'_>) -> Result<(), Error>,
     ) -> Result<(), Error> {
@@ -115,7 +117,7 @@ impl View for Staged {
         direction: Direction,
         visit: &mut WriteVisitor<'_>,
     ) -> Result<(), Error> {
-        self.merge((table, range, direction), visit, |visit| {
+        self.merge(table, range, direction, visit, |visit| {
             self.base.scan_with_removals(table, range, direction, visit)
         })
     }
@@ -126,7 +128,7 @@ impl View for Staged {
         range: KeyBounds<'_>,
         visit: &mut WriteVisitor<'_>,
     ) -> Result<(), Error> {
-        self.merge((table, range, Direction::Forward), visit, |visit| {
+        self.merge(table, range, Direction::Forward, visit, |visit| {
             self.base.scan_versions(table, range, visit)
         })
     }

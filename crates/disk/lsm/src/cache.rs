@@ -78,7 +78,8 @@ impl Hasher for IdHasher {
     }
 }
 
-fn hash((file, offset): BlockId) -> u64 {
+fn hash(id: BlockId) -> u64 {
+    let (file, offset) = id;
     mix(file << 32 ^ offset)
 }
 

@@ -18,6 +18,7 @@ mod admission;
 pub mod auth;
 pub mod backend;
 mod bugs;
+mod dyn_backend;
 pub mod errors;
 pub mod examination;
 mod front;
@@ -36,6 +37,7 @@ pub use admission::{
     open_views,
 };
 pub use bugs::HandlerBug;
+pub use dyn_backend::DynBackend;
 pub use front::{Front, MESSAGE_OVERHEAD_BYTES, Settings};
 pub use grpc::in_process;
 pub use handle::tikv_clients::{SAFE_POINT_KEY, TikvSide};

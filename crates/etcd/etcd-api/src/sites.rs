@@ -17,11 +17,7 @@ use quorate_sites::{
 use quorate_tls::Tls;
 use tonic::{Code, Status};
 
-use crate::{
-    backend::{Backend, ServerError},
-    front::Front,
-    grpc::method::Method,
-};
+use crate::{backend::ServerError, front::Front, grpc::method::Method};
 
 /// The future that a method of [`SiteLayer`] returns.
 pub type LayerFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, ServerError>> + Send + 'a>>;
@@ -155,7 +151,7 @@ impl From<ConsistencyError> for ServerError {
 
 const NO_LAYER: ServerError = ServerError::Unimplemented("this server has no sites");
 
-impl<B: Backend> Front<B> {
+impl Front {
     /// The layer, if it concerns this call.
     pub(crate) fn site_layer(&self) -> Result<Option<&Arc<dyn SiteLayer>>, ServerError> {
         match &self.settings.sites {
@@ -193,10 +189,7 @@ impl<B: Backend> Front<B> {
 }
 
 /// Serves the request of an operator with the `root` role.
-pub(crate) async fn admin<B: Backend>(
-    front: &Front<B>,
-    request: AdminRequest,
-) -> Result<AdminReply, ServerError> {
+pub(crate) async fn admin(front: &Front, request: AdminRequest) -> Result<AdminReply, ServerError> {
     match request.command.as_ref().and_then(|command| command.change.as_ref()) {
         Some(change) => front.audit(format_args!("site {change:?}")),
         None => front.confirm_root().await?,

@@ -1,15 +1,15 @@
-//! etcd's calls on a Byzantine-safe member, and the refusal by name of those that it lacks.
+//! etcd's calls on a Byzantine-safe member. Unsupported calls are refused by name.
 //!
-//! A linearizable read, a renewal and a write are all requests in a block: no member is believed
-//! on its word that it leads. A change of the members is only *approved* by the member that is
-//! asked, since one member could be lying about its client.
+//! A linearizable read, a renewal and a write are all requests in a block, since a member's claim
+//! to lead is not trusted. A membership change is only *approved* by the member that receives it,
+//! since one member could lie about its client.
 
 use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
 
-use quorate_bft::{BftMember, REQUEST_BYTES_MAX};
+use quorate_bft::{self as bft, REQUEST_BYTES_MAX};
 use quorate_etcd_api::{
     backend::{
         Admitted, Backend, Identity, LeaseTimeToLive, MembersChange, MembersError, ServerError,
@@ -33,11 +33,11 @@ use crate::{
     state::{BLOCK_OPERATIONS_MAX, Outcome, announcements, remaining_seconds},
 };
 
-/// How often a member that has approved a change looks whether it has taken effect.
+/// How often a member that has approved a change checks whether it has taken effect.
 const APPROVAL_POLL: Duration = Duration::from_millis(20);
 
-/// Serves etcd's API of the member behind `handle`. The function is not generic, so etcd's handlers
-/// are compiled here and not in callers.
+/// Serves etcd's API of the member behind `handle`. The function is not generic, so the backend is
+/// compiled here and not in callers.
 ///
 /// # Errors
 /// [`ServeError::Listen`] names the address that failed.
@@ -154,7 +154,7 @@ impl Backend for BftHandle {
 
     fn members(&self) -> Vec<Member> {
         let mut announced = announcements(&**self.reader().view()).unwrap_or_default();
-        let member = |member: &BftMember| {
+        let member = |member: &bft::Member| {
             let Listing { name, peer_urls } = Listing::of(member);
             let client_ur_ls = announced.remove(&member.id).unwrap_or_default().client_urls;
             Member { id: member.id, name, peer_ur_ls: peer_urls, client_ur_ls, ..Member::default() }
@@ -244,7 +244,7 @@ impl Backend for BftHandle {
         None
     }
 
-    /// Each block purges a step, and a barrier makes one.
+    /// Each block purges one step, and a barrier forces a block.
     async fn purged(&self, _: i64) -> Result<(), ServerError> {
         while self.0.published.lock().is_purging {
             self.read_barrier().await?;
@@ -271,12 +271,16 @@ impl Backend for BftHandle {
 
     fn write_metrics(&self, page: &mut MetricsPage) {
         let report = self.report();
-        page.gauge("quorate_bft_epoch", "Changes of the members so far.", report.epoch);
-        page.gauge("quorate_bft_view", "It rises when the leader is replaced.", report.view);
+        page.gauge("quorate_bft_epoch", "Membership changes so far.", report.epoch);
+        page.gauge(
+            "quorate_bft_view",
+            "The view number, which rises when the leader is replaced.",
+            report.view,
+        );
         page.gauge("quorate_bft_height", "The last applied block.", report.height);
         let help = "The last certified checkpoint that is stored here.";
         page.gauge("quorate_bft_certified_height", help, report.certified_height);
-        let help = "How many members may lie.";
+        let help = "The number of faulty members that the cluster tolerates.";
         page.gauge("quorate_bft_faults_tolerated", help, report.faults_tolerated);
         let name = "quorate_bft_refusals_total";
         page.family(name, "Refused messages and requests, by kind and peer.", "counter");
@@ -287,7 +291,7 @@ impl Backend for BftHandle {
 }
 
 impl BftHandle {
-    /// Has the cluster order `request`, and resolves when this member has applied it.
+    /// Submits `request` for ordering, and resolves when this member has applied it.
     pub(crate) async fn order(
         &self,
         request: Request,
@@ -305,17 +309,17 @@ impl BftHandle {
     }
 
     /// The members, by id.
-    fn listed(&self) -> Vec<BftMember> {
+    fn listed(&self) -> Vec<bft::Member> {
         let mut members = self.0.published.lock().members.clone();
         members.sort_unstable_by_key(|member| member.id);
         members
     }
 
-    /// The id that a change is about, and the members after it.
+    /// The id of the affected member, and the members after the change.
     async fn next_members(
         &self,
         change: MembersChange,
-    ) -> Result<(u64, Vec<BftMember>), ServerError> {
+    ) -> Result<(u64, Vec<bft::Member>), ServerError> {
         let (id, listed) = match change {
             MembersChange::Add { is_learner: true, .. }
             | MembersChange::Demote(_)
@@ -365,11 +369,12 @@ impl BftHandle {
         Ok((id, next))
     }
 
-    /// The member that waits at these URLs, by the key certificate that it shows there.
-    async fn newcomer(&self, peer_urls: Vec<String>) -> Result<BftMember, ServerError> {
+    /// The joining member at these URLs, identified by the key certificate that it presents.
+    async fn newcomer(&self, peer_urls: Vec<String>) -> Result<bft::Member, ServerError> {
         let (url, shared) = (check_urls(&peer_urls)?.clone(), Arc::clone(&self.0));
         let ask = move || {
-            let claims = shared.peers.card_at(&url).and_then(|card| claims_on(&card, &shared.keys));
+            let claims =
+                shared.peers.hello_at(&url).and_then(|hello| claims_on(&hello, &shared.keys));
             claims.map_err(|error| {
                 ServerError::Refused(format!(
                     "no new member with a certified key waits at {url}; start it first: {error:#}"

@@ -10,15 +10,15 @@ use std::{
 };
 
 use quorate_etcd_kv::{Command, MemberDirectories, MemberDirectory};
+use quorate_etcd_member::{AutoCompactor, Bug};
 use quorate_etcd_proto::etcdserverpb::CompactionRequest;
 use quorate_host::{Error, Inspection, Waiter, nanoseconds};
 use quorate_node::Scope;
 use quorate_raft::Mono;
 
-use crate::config::Bug;
 use crate::diagnostics::{DiskMonitor, LeaderMonitor};
 use crate::maintenance::{
-    AutoCompactor, CorruptionMonitor, SpaceMonitor, TroughWait, file_compaction, space_alarm,
+    CorruptionMonitor, SpaceMonitor, TroughWait, file_compaction, space_alarm,
 };
 use crate::members::{MembersMonitor, Removed, changes, health_check};
 use crate::shared::Shared;
@@ -111,13 +111,13 @@ impl LeaderTasks {
             members::forget_removed(&self.shared);
         }
         let reader = self.shared.state.reader.load();
-        let revisions = (reader.revision(), reader.compact_revision());
-        let due = self.compactor.due(self.shared.host.clock.now(), revisions);
+        let now = self.shared.host.clock.now();
+        let due = self.compactor.due(now, reader.revision(), reader.compact_revision());
         // The compactor repeats a target that was not reached.
         if let (Some(term), Some(revision), false) = (leads, due, self.holds_compaction()) {
             tracing::info!(revision, "auto compaction");
             let mut asked = self.shared.compaction_asked.lock();
-            *asked = (revision, if revisions.1 < asked.0 { asked.1 + 1 } else { 0 });
+            *asked = (revision, if reader.compact_revision() < asked.0 { asked.1 + 1 } else { 0 });
             drop(asked);
             let request = CompactionRequest { revision, physical: false };
             self.shared.propose(&Command::Compaction(request), Scope::LeaderOf(term), None);

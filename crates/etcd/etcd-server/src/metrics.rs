@@ -1,15 +1,30 @@
-//! Updates the metrics that belong to no other module.
+//! The Raft server's own metrics, and updates of those that belong to no other module.
 
 use std::{
     sync::Arc,
     time::{Duration, UNIX_EPOCH},
 };
 
-use quorate_etcd_api::metrics::{Counter, Metrics, success};
-use quorate_etcd_kv::{ApplyOutput, LeaseChange, Reply};
-use quorate_etcd_proto::mvccpb::event::EventType;
+use quorate_etcd_api::metrics::{Counter, Gauge, Histogram, Metrics, families, success};
+use quorate_etcd_kv::ApplyOutput;
 use quorate_host::{Activity, Observed, Observer};
 use quorate_raft::NodeId;
+
+families! {
+    /// The families of the Raft server that etcd does not have.
+    pub struct RaftMetrics {
+        /// Entries and proposals from peers that were refused because not all members can apply them.
+        "quorate_commands_refused_total" commands_refused: Counter;
+        /// Messages from peers with a term too far ahead.
+        "quorate_raft_term_jumps_total" term_jumps: Counter;
+        /// Entries that each sync of the log made durable.
+        "quorate_raft_batch_entries" batch_entries: Histogram = Histogram::doubling(1.0, 14);
+        /// Payload bytes that each sync of the log made durable.
+        "quorate_raft_batch_bytes" batch_bytes: Histogram = Histogram::doubling(256.0, 17);
+        /// Bytes of keys and values that the running defragmentation has copied, of about `etcd_mvcc_db_total_size_in_use_in_bytes`; 0 without one.
+        "quorate_defrag_copied_bytes" defragment_copied_bytes: Gauge;
+    }
+}
 
 /// Sets the gauge of leases.
 pub(crate) fn count_leases(metrics: &Metrics, count: usize) {
@@ -45,42 +60,11 @@ pub(crate) fn count_purged(metrics: &Metrics, compact_revision: i64, took: Durat
     tracing::info!(compact_revision, ?took, "finished scheduled compaction");
 }
 
-/// Counts the changes of one run of the state machine. Returns the change in the number of keys.
-pub fn count_applied(metrics: &Metrics, output: &ApplyOutput) -> i64 {
-    let is_txn = |reply: &&Result<Reply, _>| matches!(reply, Ok(Reply::Txn(_)));
-    metrics.txns.add(output.replies.iter().filter(is_txn).count() as u64);
-    let events = output.revisions.iter().flat_map(|revision| &revision.events);
-    let (mut puts, mut put_bytes, mut created) = (0, 0, 0);
-    let mut deletes: u64 = output.revisions.iter().map(|one| one.unlisted.count() as u64).sum();
-    for event in events {
-        if event.r#type == i32::from(EventType::Delete) {
-            deletes += 1;
-        } else if let Some(pair) = &event.kv {
-            puts += 1;
-            put_bytes += pair.key.len() + pair.value.len();
-            created += i64::from(pair.version == 1);
-        }
-    }
-    metrics.puts.add(puts);
-    metrics.put_bytes.shift(0, put_bytes);
-    metrics.deletes.add(deletes);
-    for change in &output.leases {
-        match change {
-            LeaseChange::Granted { ttl, .. } => {
-                metrics.leases_granted.increment();
-                metrics.lease_ttl_seconds.observe(Duration::from_secs(ttl.unsigned_abs()));
-            }
-            LeaseChange::Revoked { .. } => metrics.leases_revoked.increment(),
-            LeaseChange::Checkpointed { .. } => {}
-        }
-    }
-    created - deletes.cast_signed()
-}
-
 /// Turns the host's observations into metrics.
 #[derive(Debug)]
 pub(crate) struct MetricsObserver {
     pub(crate) metrics: Arc<Metrics>,
+    pub(crate) raft: Arc<RaftMetrics>,
     pub(crate) heartbeat_interval: Duration,
 }
 
@@ -92,8 +76,8 @@ impl Observer for MetricsObserver {
             Observed::LogAppended(took) => metrics.wal_write_seconds.observe(took),
             Observed::LogWritten(bytes) => metrics.wal_write_bytes.set(bytes.cast_signed()),
             Observed::LogBatch { entries, bytes } => {
-                metrics.batch_entries.observe_size(entries);
-                metrics.batch_bytes.observe_size(bytes);
+                self.raft.batch_entries.observe_size(entries);
+                self.raft.batch_bytes.observe_size(bytes);
             }
             Observed::LeaderLate(by) => {
                 metrics.heartbeats_late.add((by > self.heartbeat_interval).into());
@@ -101,8 +85,8 @@ impl Observer for MetricsObserver {
             Observed::ProposalFailed => metrics.proposals_failed.increment(),
             Observed::ReadFailed => metrics.read_indexes_failed.increment(),
             Observed::LeaderChanged => metrics.leader_changes_seen.increment(),
-            Observed::TermJumped => metrics.term_jumps.increment(),
-            Observed::CommandsRefused(count) => metrics.commands_refused.add(count),
+            Observed::TermJumped => self.raft.term_jumps.increment(),
+            Observed::CommandsRefused(count) => self.raft.commands_refused.add(count),
             Observed::Began(activity) => count_under_way(metrics, activity, 1),
             Observed::Ended(activity, took) => {
                 count_under_way(metrics, activity, -1);

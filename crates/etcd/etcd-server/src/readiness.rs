@@ -22,10 +22,10 @@ use std::{
 
 use quorate_etcd_api::backend::ServerError;
 use quorate_etcd_kv::Command;
+use quorate_etcd_member::Bug;
 use quorate_host::{Waiter, oneshot::Wait};
 use quorate_node::Scope;
 
-use crate::config::Bug;
 use crate::shared::Shared;
 use crate::{members, new_cluster};
 

@@ -9,6 +9,7 @@ use quorate_etcd_api::{metrics::Metrics, watches::Watches};
 use quorate_etcd_kv::{
     COMMAND_VERSION, COMMAND_VERSION_FIRST, Command, Lessor, Store, watch::WatchLimits,
 };
+use quorate_etcd_member::{Bug, ServerConfig};
 use quorate_host::{
     AlreadyBootstrapped, DataDirError, Env, HostBuilder, HostConfig, Identity, LogLoop, OpenState,
     Parts, Pending, RaftLoop, Replica, SYSTEM_GROUP, StartError, StateMachine, nanoseconds,
@@ -18,7 +19,6 @@ use quorate_raft::{Config, NodeId};
 use quorate_storage::{EngineConfig, WalConfig, snapshot::CHUNK_BYTES};
 
 use crate::apply::{ApplyLoop, Chain, KvMachine, directory};
-use crate::config::{Bug, ServerConfig};
 use crate::handle::Handle;
 use crate::leader_tasks::LeaderTasks;
 use crate::metrics::MetricsObserver;
@@ -107,6 +107,7 @@ pub fn start_with<T, E: From<ServerStartError>>(
     wal.segment_bytes = config.wal_segment_bytes.unwrap_or(wal.segment_bytes);
     let observer = Arc::new(MetricsObserver {
         metrics: Arc::clone(&metrics),
+        raft: metrics.registry.group(),
         heartbeat_interval: config.heartbeat_interval,
     });
     let mut opening = HostBuilder::open(host_config(&config), identity, wal, env, observer)
@@ -148,7 +149,7 @@ pub fn start_with<T, E: From<ServerStartError>>(
     let mut chain = Chain::load(&store.reader()).map_err(ServerStartError::ReadChain)?;
     chain.publish(&shared);
     let machine = KvMachine::new(Arc::clone(&shared), store, dir, chain);
-    opening.add(&replica, (machine.applied(), installed), group);
+    opening.add(&replica, machine.applied(), installed, group);
     let further = open(&mut opening)?;
     let (raft, log) = opening.start(node, seed).map_err(ServerStartError::Host)?;
     crate::new_cluster::begin(&shared);
@@ -275,6 +276,7 @@ fn share(
         joined_levels: Mutex::default(),
         account: crate::shared::account::AccountLink::default(),
         auth_index: AuthIndex::default(),
+        raft_metrics: metrics.registry.group(),
         metrics,
         hashes: CompactionHashes::default(),
         changes_members: AtomicBool::new(false),

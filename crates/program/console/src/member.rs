@@ -10,6 +10,7 @@ use quorate_etcd_api::{
     backend::Backend,
     metrics::{Gauge, Labelled, Metrics, PeerMetrics},
 };
+use quorate_etcd_member::BackupMetrics;
 use quorate_etcd_server::{Respond, Respondent};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -90,8 +91,15 @@ impl Console {
     fn tell(&self, question: Question) -> Result<Value, String> {
         match question {
             Question::Report => {
-                let (about, now) = ((&*self.build, self.quota_bytes), self.opened.elapsed());
-                Ok(report(&self.handle, &self.metrics, about, &self.history, now))
+                let now = self.opened.elapsed();
+                Ok(report(
+                    &self.handle,
+                    &self.metrics,
+                    &self.build,
+                    self.quota_bytes,
+                    &self.history,
+                    now,
+                ))
             }
             Question::History { seconds } => {
                 let span = Duration::from_secs(seconds);
@@ -146,7 +154,8 @@ impl Console {
 pub(crate) fn report(
     handle: &impl Backend,
     metrics: &Metrics,
-    (build, quota_bytes): (&str, u64),
+    build: &str,
+    quota_bytes: u64,
     history: &Mutex<History>,
     now: Duration,
 ) -> Value {
@@ -169,7 +178,7 @@ pub(crate) fn report(
         "faults": faults,
         "health": health,
         "catching_up": catching_up,
-        "backup_seconds": metrics.backup_seconds.get(),
+        "backup_seconds": metrics.registry.group::<BackupMetrics>().backup_seconds.get(),
         "links": metrics.peers().iter().map(|(id, peer)| link(*id, peer)).collect::<Value>(),
         "sending_to": under_way(&metrics.snapshots_sending),
         "receiving_from": under_way(&metrics.snapshots_receiving),

@@ -15,7 +15,7 @@ pub struct Config {
     /// The cluster id. Peers of another cluster are refused.
     pub cluster_id: u64,
     /// This member's peer info, sent in handshakes.
-    pub card: PeerInfo,
+    pub peer_info: PeerInfo,
     /// This member's advertised `host:port`, until [`Transport::meet`](crate::Transport::meet)
     /// supplies one. Empty if the peers already know it.
     pub address: String,

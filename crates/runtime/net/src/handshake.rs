@@ -5,9 +5,9 @@
 //! endian.
 //!
 //! ```text
-//! Hello    magic "QUORATEp" | version u16 | cluster u64 | from u64 | card | to u64 | lane u8 | address
-//! Welcome  magic "QUORATEp" | version u16 | cluster u64 | from u64 | card | verdict u8
-//! card     directory u64 | newest version of commands u8
+//! Hello    magic "QUORATEp" | version u16 | cluster u64 | from u64 | info | to u64 | lane u8 | address
+//! Welcome  magic "QUORATEp" | version u16 | cluster u64 | from u64 | info | verdict u8
+//! info     directory u64 | newest version of commands u8
 //! address  length u16 | `host:port`
 //! ```
 //!
@@ -64,7 +64,8 @@ pub struct Hello {
     /// The sender's id.
     pub from: NodeId,
     /// The sender's peer info.
-    pub card: PeerInfo,
+    #[serde(rename = "card")]
+    pub peer_info: PeerInfo,
     /// The intended receiver.
     pub to: NodeId,
     /// The connection's lane.
@@ -84,7 +85,8 @@ pub struct Welcome {
     /// The sender's id.
     pub from: NodeId,
     /// The sender's peer info.
-    pub card: PeerInfo,
+    #[serde(rename = "card")]
+    pub peer_info: PeerInfo,
     /// Whether the connection is accepted.
     pub verdict: HandshakeResult,
 }
@@ -181,7 +183,7 @@ impl Hello {
             version: PROTOCOL_VERSION,
             cluster_id,
             from,
-            card: PeerInfo { directory, command_version: 0 },
+            peer_info: PeerInfo { directory, command_version: 0 },
             to: NodeId(0),
             lane: Lane::Urgent,
             address: String::new(),
@@ -200,13 +202,14 @@ impl Hello {
 
     /// The identity of the inquirer; `None` if it has never been a member.
     pub(crate) fn damaged(&self) -> Option<Damaged> {
-        let (cluster_id, member, directory) = (self.cluster_id, self.from, self.card.directory);
+        let (cluster_id, member, directory) =
+            (self.cluster_id, self.from, self.peer_info.directory);
         (member != NodeId(0)).then_some(Damaged { cluster_id, member, directory })
     }
 
     /// The body of a frame; `docs/formats/peers.md` has the layout.
     pub fn encode(&self) -> Vec<u8> {
-        let mut bytes = opening(self.version, self.cluster_id, self.from, self.card);
+        let mut bytes = opening(self.version, self.cluster_id, self.from, self.peer_info);
         bytes.extend_from_slice(&self.to.0.to_le_bytes());
         bytes.push(match self.lane {
             Lane::Urgent => 1,
@@ -230,7 +233,7 @@ impl Hello {
         }
         let mut fields = Fields::open(bytes)?;
         let (version, cluster_id, from) = fields.opening()?;
-        let card = fields.card()?;
+        let peer_info = fields.peer_info()?;
         let to = NodeId(u64::from_le_bytes(fields.take()?));
         let lane = match fields.take()? {
             [1] => Lane::Urgent,
@@ -239,14 +242,14 @@ impl Hello {
         };
         let address = fields.text()?;
         fields.close()?;
-        Ok(Self { version, cluster_id, from, card, to, lane, address })
+        Ok(Self { version, cluster_id, from, peer_info, to, lane, address })
     }
 }
 
 impl Welcome {
     /// The body of a frame; `docs/formats/peers.md` has the layout.
     pub fn encode(self) -> Vec<u8> {
-        let mut bytes = opening(self.version, self.cluster_id, self.from, self.card);
+        let mut bytes = opening(self.version, self.cluster_id, self.from, self.peer_info);
         bytes.push(match self.verdict {
             HandshakeResult::Accepted => 0,
             HandshakeResult::WrongCluster => 1,
@@ -272,7 +275,7 @@ impl Welcome {
         }
         let mut fields = Fields::open(bytes)?;
         let (version, cluster_id, from) = fields.opening()?;
-        let card = fields.card()?;
+        let peer_info = fields.peer_info()?;
         let verdict = match fields.take()? {
             [0] => HandshakeResult::Accepted,
             [1] => HandshakeResult::WrongCluster,
@@ -287,7 +290,7 @@ impl Welcome {
             [value] => return Err(HandshakeError::Value { field: "verdict", value }),
         };
         fields.close()?;
-        Ok(Self { version, cluster_id, from, card, verdict })
+        Ok(Self { version, cluster_id, from, peer_info, verdict })
     }
 }
 
@@ -319,7 +322,7 @@ pub fn judge(
         match standing {
             CallerStanding::Unknown => HandshakeResult::UnknownSender,
             CallerStanding::Removed => HandshakeResult::Removed,
-            CallerStanding::Member => match admits(hello.from, hello.card) {
+            CallerStanding::Member => match admits(hello.from, hello.peer_info) {
                 Admission::Admitted => HandshakeResult::Accepted,
                 Admission::OtherDirectory => HandshakeResult::OtherDirectory,
                 Admission::Unavailable => HandshakeResult::Unavailable,
@@ -344,13 +347,13 @@ fn of_json<T: DeserializeOwned>(json: &[u8]) -> Result<T, HandshakeError> {
     serde_json::from_slice(json).map_err(|_| HandshakeError::Json)
 }
 
-fn opening(version: u16, cluster_id: u64, from: NodeId, card: PeerInfo) -> Vec<u8> {
+fn opening(version: u16, cluster_id: u64, from: NodeId, peer_info: PeerInfo) -> Vec<u8> {
     let mut bytes = MAGIC.to_vec();
     bytes.extend_from_slice(&version.to_le_bytes());
     bytes.extend_from_slice(&cluster_id.to_le_bytes());
     bytes.extend_from_slice(&from.0.to_le_bytes());
-    bytes.extend_from_slice(&card.directory.0.to_le_bytes());
-    bytes.push(card.command_version);
+    bytes.extend_from_slice(&peer_info.directory.0.to_le_bytes());
+    bytes.push(peer_info.command_version);
     bytes
 }
 
@@ -378,7 +381,7 @@ impl<'a> Fields<'a> {
         }
     }
 
-    fn card(&mut self) -> Result<PeerInfo, HandshakeError> {
+    fn peer_info(&mut self) -> Result<PeerInfo, HandshakeError> {
         let directory = DirectoryId(u64::from_le_bytes(self.take()?));
         let [command_version] = self.take()?;
         Ok(PeerInfo { directory, command_version })
@@ -409,14 +412,14 @@ impl<'a> Fields<'a> {
 mod tests {
     use super::*;
 
-    const CARD: PeerInfo = PeerInfo { directory: DirectoryId(0xd1), command_version: 3 };
+    const PEER_INFO: PeerInfo = PeerInfo { directory: DirectoryId(0xd1), command_version: 3 };
 
     fn hello() -> Hello {
         Hello {
             version: PROTOCOL_VERSION,
             cluster_id: 0xfeed,
             from: NodeId(1),
-            card: CARD,
+            peer_info: PEER_INFO,
             to: NodeId(2),
             lane: Lane::Bulk,
             address: "two:2380".into(),
@@ -442,8 +445,8 @@ mod tests {
             HandshakeResult::Removed,
         ] {
             let version = PROTOCOL_VERSION;
-            let (cluster_id, from, card) = (1, NodeId(2), CARD);
-            let welcome = Welcome { version, cluster_id, from, card, verdict };
+            let (cluster_id, from, peer_info) = (1, NodeId(2), PEER_INFO);
+            let welcome = Welcome { version, cluster_id, from, peer_info, verdict };
             assert_eq!(Welcome::decode(&welcome.encode()), Ok(welcome));
         }
     }
@@ -471,7 +474,7 @@ mod tests {
 
     #[test]
     fn each_thing_that_does_not_fit_has_its_verdict() {
-        let admits = |_, card: PeerInfo| match card.directory {
+        let admits = |_, peer_info: PeerInfo| match peer_info.directory {
             DirectoryId(0xd1) => Admission::Admitted,
             DirectoryId(0) => Admission::Unavailable,
             DirectoryId(_) => Admission::OtherDirectory,
@@ -489,10 +492,10 @@ mod tests {
         assert_eq!(judge(Hello { to: NodeId(3), ..hello() }), HandshakeResult::WrongTarget);
         assert_eq!(judge(Hello { from: NodeId(7), ..hello() }), HandshakeResult::UnknownSender);
         assert_eq!(judge(Hello { from: NodeId(8), ..hello() }), HandshakeResult::Removed);
-        let card = PeerInfo { directory: DirectoryId(0xd2), ..CARD };
-        assert_eq!(judge(Hello { card, ..hello() }), HandshakeResult::OtherDirectory);
-        let card = PeerInfo { directory: DirectoryId(0), ..CARD };
-        assert_eq!(judge(Hello { card, ..hello() }), HandshakeResult::Unavailable);
+        let peer_info = PeerInfo { directory: DirectoryId(0xd2), ..PEER_INFO };
+        assert_eq!(judge(Hello { peer_info, ..hello() }), HandshakeResult::OtherDirectory);
+        let peer_info = PeerInfo { directory: DirectoryId(0), ..PEER_INFO };
+        assert_eq!(judge(Hello { peer_info, ..hello() }), HandshakeResult::Unavailable);
     }
 
     #[test]

@@ -173,7 +173,7 @@ impl TableFile {
         if part == root.restarts() {
             return Ok(Lookup::Absent);
         }
-        let passes = self.passes_filter((&root, part), is_oldest, |it| {
+        let passes = self.passes_filter(&root, part, is_oldest, |it| {
             filter::may_contain(
                 it,
                 if filter::has_stems(it) { keys::hash(stem(key)) } else { hash },
@@ -208,7 +208,7 @@ impl TableFile {
         if tile(&root, part, &[]).end.is_none_or(|end| span.ends_after(end)) {
             return Ok(true);
         }
-        self.passes_filter((&root, part), is_oldest, |it| {
+        self.passes_filter(&root, part, is_oldest, |it| {
             !filter::has_stems(it) || filter::may_contain(it, hash)
         })
     }
@@ -217,7 +217,8 @@ impl TableFile {
     #[inline]
     fn passes_filter(
         &self,
-        (root, part): (&Block, usize),
+        root: &Block,
+        part: usize,
         is_oldest: bool,
         probe: impl Fn(&Bytes) -> bool + Copy,
     ) -> Result<bool, Error> {

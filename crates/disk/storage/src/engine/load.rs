@@ -51,7 +51,7 @@ pub(super) fn read_pairs(
                     return Err(reader
                         .reject("the snapshot omits data that this member does not have".into()));
                 };
-                copy(base, &table, (&first, &last), put)?;
+                copy(base, &table, &first, &last, put)?;
             }
             Record::End { .. } => {}
         }
@@ -63,7 +63,8 @@ pub(super) fn read_pairs(
 fn copy(
     base: &Base,
     name: &str,
-    (first, last): (&[u8], &[u8]),
+    first: &[u8],
+    last: &[u8],
     put: &mut PutPair<'_>,
 ) -> Result<(), Error> {
     let Some(table) = base.tables.iter().copied().find(|table| table.0 == name) else {

@@ -63,7 +63,7 @@ pub fn decode_records(mut bytes: &[u8]) -> u64 {
 
 /// About `bytes` of forged batch headers with salt 0, which cycle through the segments from
 /// `segment` on and claim that every batch is durable. The first starts at byte `lead`.
-pub fn forged_headers(segment: u64, (lead, bytes): (usize, usize)) -> Vec<u8> {
+pub fn forged_headers(segment: u64, lead: usize, bytes: usize) -> Vec<u8> {
     let mut forged = vec![0; lead];
     for number in (segment..segment.saturating_add(FORGED_SEGMENTS)).cycle() {
         if forged.len() >= bytes {

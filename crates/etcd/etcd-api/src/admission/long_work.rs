@@ -29,10 +29,7 @@ use quorate_etcd_proto::{
 };
 use quorate_rpc::admission::{Acquire, Permit, QueueFull, yield_to_io};
 
-use crate::{
-    backend::{Backend, ServerError},
-    front::Front,
-};
+use crate::{backend::ServerError, front::Front};
 
 /// A response of this size waits for memory, and only one such response is built at a time.
 pub(crate) const LARGE_BYTES: usize = 256 * 1024;
@@ -198,7 +195,7 @@ pub(crate) struct Roomy<T> {
     pub(crate) room: Option<Permit>,
 }
 
-impl<B: Backend> Front<B> {
+impl Front {
     /// The budget of one slice.
     pub(crate) fn slice(&self) -> Budget {
         Budget::new(self.settings.limits.slice_steps)
@@ -329,11 +326,7 @@ pub(crate) struct Turns {
 
 impl Turns {
     /// Waits for a turn. It is to be passed on after the slice.
-    pub(crate) fn poll<B: Backend>(
-        &mut self,
-        front: &Front<B>,
-        cx: &mut Context<'_>,
-    ) -> Poll<Turn> {
+    pub(crate) fn poll(&mut self, front: &Front, cx: &mut Context<'_>) -> Poll<Turn> {
         if std::mem::take(&mut self.rests) {
             yield_to_io(cx);
             return Poll::Pending;

@@ -25,8 +25,8 @@ pub(crate) type Subject = OnceLock<String>;
 
 /// A call that is logged when it ends, even if its client has gone: its proposal may still be
 /// applied.
-pub(crate) struct Audited<B> {
-    front: Arc<Front<B>>,
+pub(crate) struct Audited {
+    front: Arc<Front>,
     method: Method,
     error: Option<Status>,
 }
@@ -38,15 +38,15 @@ impl Method {
     }
 }
 
-impl<B> Front<B> {
+impl Front {
     /// Records what this call is about to do.
     pub(crate) fn audit(&self, subject: std::fmt::Arguments<'_>) {
         self.subject.get_or_init(|| cut(&subject.to_string()));
     }
 }
 
-impl<B> Audited<B> {
-    pub(crate) fn begin(front: &Arc<Front<B>>, method: Method) -> Self {
+impl Audited {
+    pub(crate) fn begin(front: &Arc<Front>, method: Method) -> Self {
         let error = Some(Status::cancelled("the client has gone; the outcome is unknown"));
         Self { front: Arc::clone(front), method, error }
     }
@@ -56,7 +56,7 @@ impl<B> Audited<B> {
     }
 }
 
-impl<B> Drop for Audited<B> {
+impl Drop for Audited {
     fn drop(&mut self) {
         let method = tracing::field::debug(self.method);
         let user = self.front.caller.as_ref().map(|caller| cut(&caller.user));

@@ -9,11 +9,7 @@ use quorate_etcd_kv::{
 };
 
 use super::{policy::MethodPolicy, tokens};
-use crate::{
-    backend::{Backend, ServerError},
-    front::Front,
-    grpc::method::Method,
-};
+use crate::{backend::ServerError, front::Front, grpc::method::Method};
 
 /// The credentials that a request presents.
 pub(crate) enum Credentials {
@@ -35,7 +31,7 @@ impl Credentials {
     }
 }
 
-impl<B: Backend> Front<B> {
+impl Front {
     /// A front for one call, with its caller.
     pub(crate) async fn for_call(&self, method: Method, credentials: Option<Credentials>) -> Self {
         let mut front = self.for_caller(None);
@@ -82,7 +78,7 @@ impl<B: Backend> Front<B> {
     }
 
     /// Requires the role `root` now, for work that this member does alone. See
-    /// [`Backend::confirm_root`].
+    /// [`Backend::confirm_root`](crate::backend::Backend::confirm_root).
     pub(crate) async fn confirm_root(&self) -> Result<(), ServerError> {
         self.backend.confirm_root(self.caller.as_ref()).await?;
         self.check_token()

@@ -18,10 +18,7 @@ use super::{
     random,
     recent::{Digest, Recent},
 };
-use crate::{
-    backend::{Backend, ServerError},
-    front::Front,
-};
+use crate::{backend::ServerError, front::Front};
 
 /// The maximum password length: bcrypt ignores the rest.
 pub const PASSWORD_BYTES_MAX: usize = 72;
@@ -58,8 +55,8 @@ impl Passwords {
 }
 
 /// The hash to store for a new password. A client may supply a hash instead, in Base64.
-pub(crate) async fn hash<B: Backend>(
-    front: &Front<B>,
+pub(crate) async fn hash(
+    front: &Front,
     password: String,
     brought: &str,
 ) -> Result<Bytes, ServerError> {
@@ -83,8 +80,8 @@ pub(crate) async fn hash<B: Backend>(
 
 /// Whether a password matches a hash. Without a hash it fails in the same time, so that timing does
 /// not reveal which users exist.
-pub(crate) async fn fits<B: Backend>(
-    front: &Front<B>,
+pub(crate) async fn fits(
+    front: &Front,
     user: &str,
     password: Zeroizing<Vec<u8>>,
     hash: Option<Bytes>,
@@ -120,8 +117,8 @@ pub(crate) fn significant(password: String) -> Zeroizing<Vec<u8>> {
 }
 
 /// The turn lasts as long as the work, also when its client has gone.
-async fn aside<B: Backend, T: Send + 'static>(
-    front: &Front<B>,
+async fn aside<T: Send + 'static>(
+    front: &Front,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, ServerError> {
     let turn = front.admission.passwords.acquire(front.client, 1)?.await;

@@ -24,7 +24,7 @@ use tonic::Status;
 use super::segments::PushEtcd;
 use crate::{
     admission::long_work::{Rest, Turns},
-    backend::{Backend, ServerError},
+    backend::ServerError,
     front::Front,
     handle::stall::StallGuard,
 };
@@ -33,8 +33,8 @@ use crate::{
 const MESSAGE_BYTES_MAX: usize = i32::MAX as usize;
 
 /// The answer that begins with the pairs in `made`.
-pub(super) fn reply<B: Backend>(
-    front: &Arc<Front<B>>,
+pub(super) fn reply(
+    front: &Arc<Front>,
     mut made: Segments,
     rest: Rest,
     end: &RangeResponse,
@@ -55,12 +55,16 @@ pub(super) fn reply<B: Backend>(
         turns: Turns::default(),
         _room: room,
     };
-    let view = (front.backend.views(), front.backend.status().file_bytes);
-    Ok(CallReply::pieces(StallGuard::with_view(pieces, front.stall_policy(), view)))
+    Ok(CallReply::pieces(StallGuard::with_view(
+        pieces,
+        front.stall_policy(),
+        front.backend.views(),
+        front.backend.status().file_bytes,
+    )))
 }
 
-struct Pieces<B> {
-    front: Arc<Front<B>>,
+struct Pieces {
+    front: Arc<Front>,
     made: Segments,
     /// `None` once everything is encoded.
     range: Option<LongRange>,
@@ -69,7 +73,7 @@ struct Pieces<B> {
     _room: Option<Permit>,
 }
 
-impl<B: Backend> Stream for Pieces<B> {
+impl Stream for Pieces {
     type Item = Result<Bytes, ServerError>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {

@@ -17,7 +17,7 @@ use http::HeaderMap;
 use tokio::time::{Instant, Sleep};
 use tonic::Status;
 
-use crate::{backend::Backend, errors::EtcdError, front::Front};
+use crate::{errors::EtcdError, front::Front};
 
 /// The number of election timeouts that a stream survives without a leader.
 const LEADERLESS_ELECTIONS_MAX: u32 = 3;
@@ -29,15 +29,15 @@ pub(crate) fn is_required(metadata: &HeaderMap) -> bool {
 
 /// Ends a stream that requires a leader when the leader is lost.
 #[derive(Debug)]
-pub(crate) struct LeaderGuard<B> {
-    front: Arc<Front<B>>,
+pub(crate) struct LeaderGuard {
+    front: Arc<Front>,
     interval: Duration,
     timer: Pin<Box<Sleep>>,
 }
 
-impl<B: Backend> LeaderGuard<B> {
+impl LeaderGuard {
     /// A guard that checks once per election timeout.
-    pub(crate) fn new(front: &Arc<Front<B>>) -> Self {
+    pub(crate) fn new(front: &Arc<Front>) -> Self {
         let interval = front.settings.election_timeout;
         let timer = Box::pin(tokio::time::sleep(interval));
         Self { front: Arc::clone(front), interval, timer }

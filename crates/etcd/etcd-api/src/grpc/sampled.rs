@@ -18,8 +18,8 @@ use crate::front::Front;
 
 /// Starts timing a call. Streams and calls that wait for other clients have no meaningful latency,
 /// and are left out.
-pub(super) fn begin<'a, B>(
-    front: &'a Front<B>,
+pub(super) fn begin<'a>(
+    front: &'a Front,
     method: Method,
     spec: &MethodSpec,
 ) -> Option<TimedRequest<'a>> {

@@ -20,13 +20,9 @@ use tokio_stream::Stream;
 
 use super::{
     kv,
-    line::{self, Line, created_at, operation},
+    wait_queue::{self, WaitQueue, created_at, operation},
 };
-use crate::{
-    admission::long_work::Paced,
-    backend::{Backend, ServerError},
-    front::Front,
-};
+use crate::{admission::long_work::Paced, backend::ServerError, front::Front};
 
 /// Waits to become the leader, which lasts until the client resigns or its lease ends. A client
 /// that stops waiting leaves the queue.
@@ -34,15 +30,15 @@ use crate::{
 /// # Errors
 /// Those of a transaction and of a watch; [`ServerError::SessionExpired`] when the lease ended
 /// while it waited.
-pub async fn campaign<B: Backend>(
-    front: &Arc<Front<B>>,
+pub async fn campaign(
+    front: &Arc<Front>,
     request: CampaignRequest,
 ) -> Result<CampaignResponse, ServerError> {
     let CampaignRequest { name, lease, value } = request;
-    let lease = line::lease_or_new(front, lease).await?;
-    let line = Line::new(&name);
-    let place = line.join(front, lease, value).await?;
-    let held = line.wait(front, place).await?;
+    let lease = wait_queue::lease_or_new(front, lease).await?;
+    let queue = WaitQueue::new(&name);
+    let waiter = queue.join(front, lease, value).await?;
+    let held = queue.wait(front, waiter).await?;
     let leader = LeaderKey { name, key: held.key, rev: held.revision, lease };
     Ok(CampaignResponse { header: held.header, leader: Some(leader) })
 }
@@ -51,16 +47,16 @@ pub async fn campaign<B: Backend>(
 ///
 /// # Errors
 /// Those of a transaction; [`ServerError::NotElected`].
-pub async fn proclaim<B: Backend>(
-    front: &Front<B>,
+pub async fn proclaim(
+    front: &Front,
     request: ProclaimRequest,
 ) -> Result<ProclaimResponse, ServerError> {
     let key = request.leader.ok_or(ServerError::NoLeaderKey)?;
     Ok(ProclaimResponse { header: say(front, &key, request.value).await? })
 }
 
-async fn say<B: Backend>(
-    front: &Front<B>,
+async fn say(
+    front: &Front,
     own: &LeaderKey,
     value: Bytes,
 ) -> Result<Option<ResponseHeader>, ServerError> {
@@ -79,11 +75,8 @@ async fn say<B: Backend>(
 ///
 /// # Errors
 /// Those of a range; [`ServerError::NobodyElected`].
-pub async fn leader<B: Backend>(
-    front: &Front<B>,
-    request: LeaderRequest,
-) -> Result<LeaderResponse, ServerError> {
-    let found = Line::new(&request.name).first(front).await?;
+pub async fn leader(front: &Front, request: LeaderRequest) -> Result<LeaderResponse, ServerError> {
+    let found = WaitQueue::new(&request.name).first(front).await?;
     let kv = found.kvs.into_iter().next().ok_or(ServerError::NobodyElected)?;
     Ok(LeaderResponse { header: found.header, kv: Some(kv) })
 }
@@ -92,48 +85,45 @@ pub async fn leader<B: Backend>(
 ///
 /// # Errors
 /// Those of a transaction.
-pub async fn resign<B: Backend>(
-    front: &Front<B>,
-    request: ResignRequest,
-) -> Result<ResignResponse, ServerError> {
+pub async fn resign(front: &Front, request: ResignRequest) -> Result<ResignResponse, ServerError> {
     let LeaderKey { key, rev, .. } = request.leader.ok_or(ServerError::NoLeaderKey)?;
-    Ok(ResignResponse { header: line::leave(front, &key, rev).await? })
+    Ok(ResignResponse { header: wait_queue::leave(front, &key, rev).await? })
 }
 
 /// Streams the current leader and later ones, with their values. A slow client skips to the latest.
-pub fn observe<B: Backend>(front: &Arc<Front<B>>, request: &LeaderRequest) -> ObservedLeaders<B> {
-    let line = Line::new(&request.name);
+pub fn observe(front: &Arc<Front>, request: &LeaderRequest) -> ObservedLeaders {
+    let queue = WaitQueue::new(&request.name);
     let (front, seen) = (Arc::clone(front), None);
-    ObservedLeaders { next: Box::pin(next(front, line, seen)) }
+    ObservedLeaders { next: Box::pin(next(front, queue, seen)) }
 }
 
 /// The stream of an election's successive leaders.
-pub struct ObservedLeaders<B: Backend> {
-    next: Pin<Box<dyn Future<Output = Result<Seen<B>, ServerError>> + Send>>,
+pub struct ObservedLeaders {
+    next: Pin<Box<dyn Future<Output = Result<Seen, ServerError>> + Send>>,
 }
 
-impl<B: Backend> std::fmt::Debug for ObservedLeaders<B> {
+impl std::fmt::Debug for ObservedLeaders {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("ObservedLeaders").finish_non_exhaustive()
     }
 }
 
 /// The last observed leader, with the state needed to observe the next.
-struct Seen<B: Backend> {
-    front: Arc<Front<B>>,
-    line: Line,
+struct Seen {
+    front: Arc<Front>,
+    queue: WaitQueue,
     header: Option<ResponseHeader>,
     pair: KeyValue,
 }
 
 /// Waits until the leader or its value differs from `seen`.
-async fn next<B: Backend>(
-    front: Arc<Front<B>>,
-    line: Line,
+async fn next(
+    front: Arc<Front>,
+    queue: WaitQueue,
     seen: Option<KeyValue>,
-) -> Result<Seen<B>, ServerError> {
+) -> Result<Seen, ServerError> {
     loop {
-        let found = line.first(&front).await?;
+        let found = queue.first(&front).await?;
         let header = found.header;
         let now = found.kvs.into_iter().next();
         let is_vacant = now.is_none();
@@ -142,10 +132,10 @@ async fn next<B: Backend>(
             seen.as_ref().is_none_or(|seen| marks(seen) != marks(pair))
         };
         if let Some(pair) = now.filter(is_new) {
-            return Ok(Seen { front, line, header, pair });
+            return Ok(Seen { front, queue, header, pair });
         }
         let since = header.map_or(0, |header| header.revision);
-        let mut events = line.events(&front, since + 1);
+        let mut events = queue.events(&front, since + 1);
         loop {
             let event = events.next().await?;
             // Keys of waiting candidates change nothing, unless there is no leader.
@@ -160,9 +150,9 @@ async fn next<B: Backend>(
     }
 }
 
-impl<B: Backend> Paced for ObservedLeaders<B> {}
+impl Paced for ObservedLeaders {}
 
-impl<B: Backend> Stream for ObservedLeaders<B> {
+impl Stream for ObservedLeaders {
     type Item = Result<LeaderResponse, ServerError>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
@@ -171,8 +161,8 @@ impl<B: Backend> Stream for ObservedLeaders<B> {
             Poll::Ready(Ok(seen)) => seen,
             Poll::Ready(Err(error)) => return Poll::Ready(Some(Err(error))),
         };
-        let Seen { front, line, header, pair } = seen;
-        self.next = Box::pin(next(front, line, Some(pair.clone())));
+        let Seen { front, queue, header, pair } = seen;
+        self.next = Box::pin(next(front, queue, Some(pair.clone())));
         Poll::Ready(Some(Ok(LeaderResponse { header, kv: Some(pair) })))
     }
 }

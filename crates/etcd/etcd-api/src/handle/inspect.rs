@@ -8,7 +8,7 @@ use quorate_etcd_proto::inspect::{
 };
 
 use crate::{
-    backend::{Backend, ServerError},
+    backend::ServerError,
     front::Front,
     metrics::{Gauge, PeerMetrics},
 };
@@ -16,11 +16,8 @@ use crate::{
 /// Returns a snapshot of the member's consensus state. Works without a leader, too.
 ///
 /// # Errors
-/// Those of [`Backend::raft`] and [`Backend::raft_of_witness`].
-pub async fn raft<B: Backend>(
-    front: &Front<B>,
-    request: RaftRequest,
-) -> Result<RaftResponse, ServerError> {
+/// Those of [`Backend::raft`](crate::backend::Backend::raft) and [`Backend::raft_of_witness`](crate::backend::Backend::raft_of_witness).
+pub async fn raft(front: &Front, request: RaftRequest) -> Result<RaftResponse, ServerError> {
     let picture = match request.witness {
         0 => front.backend.raft().await?,
         witness => front.backend.raft_of_witness(witness).await?,
@@ -30,7 +27,7 @@ pub async fn raft<B: Backend>(
 }
 
 /// Returns this member's latest measurements of its links to peers.
-pub fn network<B: Backend>(front: &Front<B>, _: NetworkRequest) -> NetworkResponse {
+pub fn network(front: &Front, _: NetworkRequest) -> NetworkResponse {
     let whole = |gauge: &Gauge| u64::try_from(gauge.get()).unwrap_or(0);
     let link = |(peer, seen): (u64, Arc<PeerMetrics>)| PeerLink {
         peer,

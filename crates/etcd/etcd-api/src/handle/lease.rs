@@ -24,7 +24,7 @@ use tokio_stream::Stream;
 
 use crate::{
     admission::long_work::{Listing, Paced, Roomy},
-    backend::{Backend, ServerError},
+    backend::ServerError,
     front::{Front, proposed},
 };
 
@@ -38,8 +38,8 @@ const LEASES_UNCHECKED_MAX: usize = 256;
 ///
 /// # Errors
 /// Those of [`check::lease_grant`] and of a proposal; [`ServerError::TooManyLeases`].
-pub async fn grant<B: Backend>(
-    front: &Front<B>,
+pub async fn grant(
+    front: &Front,
     mut request: LeaseGrantRequest,
 ) -> Result<LeaseGrantResponse, ServerError> {
     check::lease_grant(&request)?;
@@ -57,7 +57,7 @@ pub async fn grant<B: Backend>(
 
 /// Refuses a grant if the cluster, or this connection, has reached its limit of leases. Grants in
 /// flight do not count yet.
-fn check_lease_count<B: Backend>(front: &Front<B>) -> Result<(), ServerError> {
+fn check_lease_count(front: &Front) -> Result<(), ServerError> {
     let limits = &front.settings.limits;
     let mut own = front.leases.lock();
     let looks = match own.len() {
@@ -85,8 +85,8 @@ fn check_lease_count<B: Backend>(front: &Front<B>) -> Result<(), ServerError> {
 ///
 /// # Errors
 /// Those of a proposal.
-pub async fn revoke<B: Backend>(
-    front: &Front<B>,
+pub async fn revoke(
+    front: &Front,
     request: LeaseRevokeRequest,
 ) -> Result<LeaseRevokeResponse, ServerError> {
     Ok(proposed!(front, LeaseRevoke, request))
@@ -98,9 +98,9 @@ pub async fn revoke<B: Backend>(
 /// already revoked.
 ///
 /// # Errors
-/// Those of [`Backend::leases_renew`].
-pub async fn keep_alive<B: Backend>(
-    front: &Front<B>,
+/// Those of [`Backend::leases_renew`](crate::backend::Backend::leases_renew).
+pub async fn keep_alive(
+    front: &Front,
     ids: Vec<i64>,
 ) -> Result<Vec<LeaseKeepAliveResponse>, ServerError> {
     front.permit(|access| may_renew(access, &ids)).await?;
@@ -123,17 +123,17 @@ fn may_renew(access: Access<'_>, ids: &[i64]) -> Result<(), ReadError> {
 /// Returns a lease's remaining time; -1 if it does not exist.
 ///
 /// # Errors
-/// Those of [`Backend::lease_time_to_live`].
-pub async fn time_to_live<B: Backend>(
-    front: &Front<B>,
+/// Those of [`Backend::lease_time_to_live`](crate::backend::Backend::lease_time_to_live).
+pub async fn time_to_live(
+    front: &Front,
     request: LeaseTimeToLiveRequest,
 ) -> Result<LeaseTimeToLiveResponse, ServerError> {
     Ok(time_to_live_with_room(front, request).await?.answer)
 }
 
 /// The same, with the memory permit for many keys. They are read from this member's state.
-pub(crate) async fn time_to_live_with_room<B: Backend>(
-    front: &Front<B>,
+pub(crate) async fn time_to_live_with_room(
+    front: &Front,
     request: LeaseTimeToLiveRequest,
 ) -> Result<Roomy<LeaseTimeToLiveResponse>, ServerError> {
     let id = request.id;
@@ -170,8 +170,8 @@ pub(crate) async fn time_to_live_with_room<B: Backend>(
 ///
 /// # Errors
 /// Those of a read barrier and of the read.
-pub(crate) async fn leases<B: Backend>(
-    front: &Front<B>,
+pub(crate) async fn leases(
+    front: &Front,
     _: LeaseLeasesRequest,
 ) -> Result<Roomy<LeaseLeasesResponse>, ServerError> {
     front.settle(false).await?;
@@ -200,8 +200,8 @@ type Renewals =
 
 /// Answers a client's renewals in order. Pending requests are batched: a client with many leases
 /// renews all of them at once, and each confirmation of leadership takes a round trip.
-pub struct KeepAlives<B, R, E> {
-    front: Arc<Front<B>>,
+pub struct KeepAlives<R, E> {
+    front: Arc<Front>,
     requests: R,
     renewals: Option<Renewals>,
     /// Requests that were read but deferred, starting at one that may be refused: those before it
@@ -214,9 +214,9 @@ pub struct KeepAlives<B, R, E> {
     end: Option<Result<(), E>>,
 }
 
-impl<B: Backend, R, E> KeepAlives<B, R, E> {
+impl<R, E> KeepAlives<R, E> {
     /// A stream of answers to `requests`; it ends with them.
-    pub fn new(front: &Arc<Front<B>>, requests: R) -> Self {
+    pub fn new(front: &Arc<Front>, requests: R) -> Self {
         let answers = VecDeque::new();
         Self {
             front: Arc::clone(front),
@@ -230,7 +230,7 @@ impl<B: Backend, R, E> KeepAlives<B, R, E> {
     }
 }
 
-impl<B, R, E> std::fmt::Debug for KeepAlives<B, R, E> {
+impl<R, E> std::fmt::Debug for KeepAlives<R, E> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("KeepAlives")
             .field("renewing", &self.renewals.is_some())
@@ -239,7 +239,7 @@ impl<B, R, E> std::fmt::Debug for KeepAlives<B, R, E> {
     }
 }
 
-impl<B, R, E> KeepAlives<B, R, E>
+impl<R, E> KeepAlives<R, E>
 where
     R: Stream<Item = Result<LeaseKeepAliveRequest, E>> + Unpin,
 {
@@ -262,11 +262,10 @@ where
 }
 
 /// It holds nothing that other clients wait for.
-impl<B: Backend, R, E> Paced for KeepAlives<B, R, E> {}
+impl<R, E> Paced for KeepAlives<R, E> {}
 
-impl<B, R, E> Stream for KeepAlives<B, R, E>
+impl<R, E> Stream for KeepAlives<R, E>
 where
-    B: Backend,
     R: Stream<Item = Result<LeaseKeepAliveRequest, E>> + Unpin,
     E: From<ServerError> + Unpin,
 {

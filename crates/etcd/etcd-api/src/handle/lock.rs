@@ -10,12 +10,9 @@ use quorate_etcd_proto::{
 
 use super::{
     kv,
-    line::{self, Line},
+    wait_queue::{self, WaitQueue},
 };
-use crate::{
-    backend::{Backend, ServerError},
-    front::Front,
-};
+use crate::{backend::ServerError, front::Front};
 
 /// Waits for a lock, and holds it until its key is deleted or its lease ends. A client that stops
 /// waiting leaves the queue.
@@ -23,14 +20,11 @@ use crate::{
 /// # Errors
 /// Those of a transaction and of a watch; [`ServerError::SessionExpired`] when the lease ended
 /// while it waited.
-pub async fn lock<B: Backend>(
-    front: &Arc<Front<B>>,
-    request: LockRequest,
-) -> Result<LockResponse, ServerError> {
-    let lease = line::lease_or_new(front, request.lease).await?;
-    let line = Line::new(&request.name);
-    let place = line.join(front, lease, Bytes::new()).await?;
-    let held = line.wait(front, place).await?;
+pub async fn lock(front: &Arc<Front>, request: LockRequest) -> Result<LockResponse, ServerError> {
+    let lease = wait_queue::lease_or_new(front, request.lease).await?;
+    let queue = WaitQueue::new(&request.name);
+    let waiter = queue.join(front, lease, Bytes::new()).await?;
+    let held = queue.wait(front, waiter).await?;
     Ok(LockResponse { header: held.header, key: held.key, create_revision: held.revision })
 }
 
@@ -38,10 +32,7 @@ pub async fn lock<B: Backend>(
 ///
 /// # Errors
 /// Those of a deletion.
-pub async fn unlock<B: Backend>(
-    front: &Front<B>,
-    request: UnlockRequest,
-) -> Result<UnlockResponse, ServerError> {
+pub async fn unlock(front: &Front, request: UnlockRequest) -> Result<UnlockResponse, ServerError> {
     let delete = DeleteRangeRequest { key: request.key, ..DeleteRangeRequest::default() };
     Ok(UnlockResponse { header: kv::delete_range(front, delete).await?.header })
 }

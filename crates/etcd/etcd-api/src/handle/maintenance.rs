@@ -12,7 +12,7 @@ use quorate_etcd_proto::etcdserverpb::{
 use tonic::Status;
 
 use crate::{
-    backend::{Backend, ServerError},
+    backend::ServerError,
     errors::EtcdError,
     front::{Front, proposed},
 };
@@ -26,10 +26,7 @@ const ALARMS_MAX: usize = 1_000;
 ///
 /// # Errors
 /// [`ServerError::Internal`] when the alarms can't be read.
-pub fn status<B: Backend>(
-    front: &Front<B>,
-    _: StatusRequest,
-) -> Result<StatusResponse, ServerError> {
+pub fn status(front: &Front, _: StatusRequest) -> Result<StatusResponse, ServerError> {
     let status = front.backend.status();
     let reader = front.backend.reader();
     let mut errors = Vec::new();
@@ -61,10 +58,7 @@ pub fn status<B: Backend>(
 ///
 /// # Errors
 /// Those of a proposal; [`ServerError::TooManyAlarms`].
-pub async fn alarm<B: Backend>(
-    front: &Front<B>,
-    request: AlarmRequest,
-) -> Result<AlarmResponse, ServerError> {
+pub async fn alarm(front: &Front, request: AlarmRequest) -> Result<AlarmResponse, ServerError> {
     if request.action() != AlarmAction::Get {
         front.permit(|access| access.root()).await?;
         front.audit(format_args!(
@@ -85,9 +79,9 @@ pub async fn alarm<B: Backend>(
 /// header.
 ///
 /// # Errors
-/// Those of [`Backend::defragment`].
-pub async fn defragment<B: Backend>(
-    front: &Front<B>,
+/// Those of [`Backend::defragment`](crate::backend::Backend::defragment).
+pub async fn defragment(
+    front: &Front,
     _: DefragmentRequest,
 ) -> Result<DefragmentResponse, ServerError> {
     front.backend.defragment_idle().await;
@@ -101,10 +95,7 @@ pub async fn defragment<B: Backend>(
 ///
 /// # Errors
 /// For every action but cancel.
-pub fn downgrade<B: Backend>(
-    front: &Front<B>,
-    request: &DowngradeRequest,
-) -> Result<DowngradeResponse, Status> {
+pub fn downgrade(front: &Front, request: &DowngradeRequest) -> Result<DowngradeResponse, Status> {
     match DowngradeAction::try_from(request.action) {
         Ok(DowngradeAction::Cancel) => Ok(DowngradeResponse {
             header: Some(front.header()),
@@ -132,9 +123,9 @@ fn refused_target(version: &str) -> EtcdError {
 /// has no header.
 ///
 /// # Errors
-/// Those of [`Backend::move_leader_for`].
-pub async fn move_leader<B: Backend>(
-    front: &Front<B>,
+/// Those of [`Backend::move_leader_for`](crate::backend::Backend::move_leader_for).
+pub async fn move_leader(
+    front: &Front,
     request: MoveLeaderRequest,
 ) -> Result<MoveLeaderResponse, ServerError> {
     front.audit(format_args!("move-leader {:x}", request.target_id));
@@ -152,10 +143,7 @@ pub async fn move_leader<B: Backend>(
 /// # Errors
 /// [`ServerError::Internal`] when the state can't be read; [`ServerError::TooManyRequests`] when
 /// too many wait.
-pub async fn hash<B: Backend>(
-    front: &Front<B>,
-    _: HashRequest,
-) -> Result<HashResponse, ServerError> {
+pub async fn hash(front: &Front, _: HashRequest) -> Result<HashResponse, ServerError> {
     let _open = front.admission.hashes.acquire(front.client, 1)?.await;
     front.confirm_root().await?;
     let reader = front.backend.reader();
@@ -172,10 +160,7 @@ pub async fn hash<B: Backend>(
 ///
 /// # Errors
 /// Those of [`Reader::hash_kv`](quorate_etcd_kv::Reader::hash_kv), and as [`hash`].
-pub async fn hash_kv<B: Backend>(
-    front: &Front<B>,
-    request: HashKvRequest,
-) -> Result<HashKvResponse, ServerError> {
+pub async fn hash_kv(front: &Front, request: HashKvRequest) -> Result<HashKvResponse, ServerError> {
     let _open = front.admission.hashes.acquire(front.client, 1)?.await;
     front.confirm_root().await?;
     let reader = front.backend.reader();

@@ -2,17 +2,14 @@
 
 use quorate_etcd_proto::inspect::{UpgradeFinalizeRequest, UpgradeResponse, UpgradeStatusRequest};
 
-use crate::{
-    backend::{Backend, ServerError},
-    front::Front,
-};
+use crate::{backend::ServerError, front::Front};
 
 /// Returns the feature level, and the build that every member runs.
 ///
 /// # Errors
 /// The state can't be read.
-pub async fn status<B: Backend>(
-    front: &Front<B>,
+pub async fn status(
+    front: &Front,
     _: UpgradeStatusRequest,
 ) -> Result<UpgradeResponse, ServerError> {
     let members = front.backend.builds().await;
@@ -24,9 +21,9 @@ pub async fn status<B: Backend>(
 /// Raises the feature level.
 ///
 /// # Errors
-/// Those of [`Backend::raise_level`].
-pub async fn finalize<B: Backend>(
-    front: &Front<B>,
+/// Those of [`Backend::raise_level`](crate::backend::Backend::raise_level).
+pub async fn finalize(
+    front: &Front,
     request: UpgradeFinalizeRequest,
 ) -> Result<UpgradeResponse, ServerError> {
     front.audit(format_args!("feature level {}", request.feature_level));

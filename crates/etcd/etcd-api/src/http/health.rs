@@ -5,16 +5,11 @@ use quorate_etcd_proto::etcdserverpb::{AlarmType, RangeRequest};
 use quorate_rpc::ReplyBody;
 
 use super::{NOSNIFF, TEXT, answer, query::Query};
-use crate::{
-    backend::{Backend, ServerError},
-    errors::status_of,
-    front::Front,
-    handle::kv,
-};
+use crate::{backend::ServerError, errors::status_of, front::Front, handle::kv};
 
 /// Checks catch-up first, then alarms, the leader, the member's own errors, then a read.
 /// `exclude=NAME` ignores an alarm; `serializable=true` checks only this member.
-pub(super) async fn health<B: Backend>(front: &Front<B>, query: &Query<'_>) -> Response<ReplyBody> {
+pub(super) async fn health(front: &Front, query: &Query<'_>) -> Response<ReplyBody> {
     match fault(front, query).await {
         None => {
             front.metrics.health_successes.increment();
@@ -32,7 +27,7 @@ pub(super) async fn health<B: Backend>(front: &Front<B>, query: &Query<'_>) -> R
 }
 
 /// The reason why the member is unhealthy, if it is.
-async fn fault<B: Backend>(front: &Front<B>, query: &Query<'_>) -> Option<String> {
+async fn fault(front: &Front, query: &Query<'_>) -> Option<String> {
     if let Some(reason) = front.backend.catching_up() {
         return Some(format!("CATCHING UP: {reason}"));
     }
@@ -57,17 +52,14 @@ async fn fault<B: Backend>(front: &Front<B>, query: &Query<'_>) -> Option<String
 }
 
 /// The kinds of the raised alarms.
-pub(super) fn alarms<B: Backend>(front: &Front<B>) -> Result<Vec<AlarmType>, ServerError> {
+pub(super) fn alarms(front: &Front) -> Result<Vec<AlarmType>, ServerError> {
     let alarms = front.backend.reader().alarms()?;
     let kind = |raw| AlarmType::try_from(raw).unwrap_or(AlarmType::None);
     Ok(alarms.into_iter().map(|alarm| kind(alarm.alarm)).collect())
 }
 
 /// Reads a key, to check that reads work.
-pub(super) async fn read<B: Backend>(
-    front: &Front<B>,
-    serializable: bool,
-) -> Result<(), ServerError> {
+pub(super) async fn read(front: &Front, serializable: bool) -> Result<(), ServerError> {
     let request = RangeRequest {
         key: "health".into(),
         limit: 1,

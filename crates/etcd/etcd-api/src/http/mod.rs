@@ -30,7 +30,7 @@ use tonic::Status;
 pub use self::access::HttpAccess;
 use self::query::Query;
 pub use self::site::{Site, SiteAnswer, SiteVisitor};
-use crate::{backend::Backend, front::Front, metrics};
+use crate::{front::Front, metrics};
 
 /// The content type of plain text.
 const TEXT: &str = "text/plain; charset=utf-8";
@@ -48,10 +48,7 @@ const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8; escaping=unders
 const COMMON_NAME_IGNORED: &str = "CommonName of client sending a request against gateway will be ignored and not used as expected\n";
 
 /// Answers a request that is not gRPC.
-pub(crate) async fn serve<B: Backend>(
-    front: Arc<Front<B>>,
-    request: Request<RequestBody>,
-) -> Response<ReplyBody> {
+pub(crate) async fn serve(front: Arc<Front>, request: Request<RequestBody>) -> Response<ReplyBody> {
     let (request, body) = request.into_parts();
     let access = &front.settings.http;
     let path = request.uri.path();
@@ -84,16 +81,12 @@ pub(crate) async fn serve<B: Backend>(
 }
 
 /// Applies `--host-whitelist` and `--cors` to a request for another service on the port.
-pub(crate) fn refuse_foreign<B>(front: &Front<B>, request: &Parts) -> Option<Response<ReplyBody>> {
+pub(crate) fn refuse_foreign(front: &Front, request: &Parts) -> Option<Response<ReplyBody>> {
     foreign_host(front, request).or_else(|| foreign_origin(front, request))
 }
 
 /// The refusal of a request that is not allowed on this listener, or with this host or origin.
-fn refusal<B: Backend>(
-    front: &Front<B>,
-    request: &Parts,
-    is_for_gateway: bool,
-) -> Option<Response<ReplyBody>> {
+fn refusal(front: &Front, request: &Parts, is_for_gateway: bool) -> Option<Response<ReplyBody>> {
     if front.connection.info.role == ListenerRole::Grpc {
         let text = "this address serves gRPC only; HTTP is at --listen-client-http-urls\n";
         return Some(answer(StatusCode::UNSUPPORTED_MEDIA_TYPE, TEXT, text));
@@ -112,7 +105,7 @@ fn refusal<B: Backend>(
     foreign_origin(front, request)
 }
 
-fn foreign_host<B>(front: &Front<B>, request: &Parts) -> Option<Response<ReplyBody>> {
+fn foreign_host(front: &Front, request: &Parts) -> Option<Response<ReplyBody>> {
     // Under TLS a browser checks the name against the certificate.
     if !front.connection.info.is_secure
         && front.connection.info.role != ListenerRole::Metrics
@@ -125,7 +118,7 @@ fn foreign_host<B>(front: &Front<B>, request: &Parts) -> Option<Response<ReplyBo
     None
 }
 
-fn foreign_origin<B>(front: &Front<B>, request: &Parts) -> Option<Response<ReplyBody>> {
+fn foreign_origin(front: &Front, request: &Parts) -> Option<Response<ReplyBody>> {
     // Browsers post forms and open websockets without a preflight: hiding the response would not
     // undo the write.
     let origin = front.settings.http.foreign_origin(request)?;
@@ -134,7 +127,7 @@ fn foreign_origin<B>(front: &Front<B>, request: &Parts) -> Option<Response<Reply
     ))))
 }
 
-async fn route<B: Backend>(front: &Front<B>, request: &Parts) -> Response<ReplyBody> {
+async fn route(front: &Front, request: &Parts) -> Response<ReplyBody> {
     let path = request.uri.path();
     if path == "*" {
         return answer(StatusCode::BAD_REQUEST, TEXT, "");
@@ -183,14 +176,14 @@ fn redirect(path: &str, query: Option<&str>) -> Response<ReplyBody> {
 }
 
 /// The versions, digits and dots only: clients parse them.
-fn version<B: Backend>(front: &Front<B>) -> String {
+fn version(front: &Front) -> String {
     let minor = front.settings.minor_version();
     let server = &front.settings.version;
     format!(r#"{{"etcdserver":"{server}","etcdcluster":"{minor}","storage":"{minor}"}}"#)
 }
 
 /// The Raft status, under etcd's names.
-fn variables<B: Backend>(front: &Front<B>) -> String {
+fn variables(front: &Front) -> String {
     let status = front.backend.status();
     let raft = serde_json::json!({
         "id": format!("{:x}", front.backend.identity().member_id),

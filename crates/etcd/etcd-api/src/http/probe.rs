@@ -7,12 +7,7 @@ use quorate_etcd_proto::etcdserverpb::AlarmType;
 use quorate_rpc::ReplyBody;
 
 use super::{TEXT, answer, health, query::Query};
-use crate::{
-    backend::{Backend, ServerError},
-    errors::status_of,
-    front::Front,
-    metrics::Counter,
-};
+use crate::{backend::ServerError, errors::status_of, front::Front, metrics::Counter};
 
 /// One named check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,7 +40,7 @@ impl Check {
 
     /// A member that is catching up is alive but not ready: a restart would only restart the
     /// catch-up.
-    async fn look<B: Backend>(self, front: &Front<B>, is_liveness: bool) -> Result<(), String> {
+    async fn look(self, front: &Front, is_liveness: bool) -> Result<(), String> {
         let told = |error| status_of(&error).message().to_owned();
         if !is_liveness
             && self != Self::NonLearner
@@ -85,8 +80,8 @@ pub(super) fn find(path: &str) -> Option<&'static [Check]> {
 
 /// Runs the checks that the query does not exclude. A failure lists all results; success does so
 /// only on request.
-pub(super) async fn run<B: Backend>(
-    front: &Front<B>,
+pub(super) async fn run(
+    front: &Front,
     path: &str,
     checks: &[Check],
     query: &Query<'_>,

@@ -22,12 +22,7 @@ use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 
 use super::{JSON, NOSNIFF, answer, gateway, redirect};
-use crate::{
-    auth::gate::Credentials,
-    backend::{Backend, ServerError},
-    front::Front,
-    grpc::method::Method,
-};
+use crate::{auth::gate::Credentials, backend::ServerError, front::Front, grpc::method::Method};
 
 /// The header that every call has.
 const CALL_HEADER: &str = "x-quorate-console";
@@ -53,7 +48,7 @@ pub struct SiteVisitor {
     pub user: Option<String>,
     /// Whether the caller may do what needs the `root` role.
     pub is_root: bool,
-    /// For [`Backend::confirm_root`], which precedes work that needs that role.
+    /// For [`Backend::confirm_root`](crate::backend::Backend::confirm_root), which precedes work that needs that role.
     pub caller: Option<Caller>,
 }
 
@@ -64,8 +59,8 @@ pub(super) fn owns(request: &Parts) -> bool {
     path == "/ui" || path.starts_with("/ui/") || (path == "/" && is_read)
 }
 
-pub(super) async fn serve<B: Backend>(
-    front: &Front<B>,
+pub(super) async fn serve(
+    front: &Front,
     site: &Arc<dyn Site>,
     head: &Parts,
     body: impl Body<Data = Bytes, Error: Display>,
@@ -84,8 +79,8 @@ pub(super) async fn serve<B: Backend>(
     response
 }
 
-async fn call<B: Backend>(
-    front: &Front<B>,
+async fn call(
+    front: &Front,
     site: &Arc<dyn Site>,
     head: &Parts,
     body: impl Body<Data = Bytes, Error: Display>,
@@ -111,7 +106,7 @@ async fn call<B: Backend>(
     Ok(answer)
 }
 
-async fn admit<B: Backend>(front: &Front<B>, head: &Parts) -> Result<SiteVisitor, ServerError> {
+async fn admit(front: &Front, head: &Parts) -> Result<SiteVisitor, ServerError> {
     // The page asks every second, and shows the reason.
     if let Some(reason) = front.backend.catching_up() {
         return Err(ServerError::CatchingUp(reason));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use anyhow::{Context, Result};
 use bytes::Bytes;
 use prost::Message;
-use quorate_bft::{BftMember, verify_anchor};
+use quorate_bft::{self as bft, verify_anchor};
 use quorate_etcd_api::metrics::Counter;
 
 use super::{BftNode, machine_at, start_engine};
@@ -29,21 +29,23 @@ impl CatchUp {
         self.download.is_some()
     }
 
-    /// In a cluster that tolerates so many `liars`.
+    /// Expires idle uploads and a slow download. The cluster tolerates `liars` faulty members.
     pub(super) fn tick(&mut self, liars: usize) {
         self.uploads.expire();
-        let is_slow =
-            |it: &mut Download| it.is_stalled() || self.senders.is_slow(it.progress(), liars);
+        let is_slow = |it: &mut Download| {
+            let (bytes, taken) = it.progress();
+            it.is_stalled() || self.senders.is_slow(bytes, taken, liars)
+        };
         if self.download.take_if(is_slow).is_some() {
             let peer = format!("{:x}", self.source.take().unwrap_or_default());
-            tracing::warn!(peer, "a snapshot comes too slowly; another member will be asked");
+            tracing::warn!(peer, "a snapshot download is too slow; trying another member");
             self.senders.too_slow += 1;
         }
     }
 }
 
 impl BftNode {
-    pub(super) fn ask_for_snapshot(&mut self, from: &BftMember) {
+    pub(super) fn ask_for_snapshot(&mut self, from: &bft::Member) {
         if !self.catch_up.is_downloading() && self.catch_up.senders.may_ask(from.id) {
             self.catch_up.source = Some(from.id);
             self.handle.0.peers.send(from.id, BftChannel::Fetch, Bytes::new());
@@ -78,7 +80,7 @@ impl BftNode {
             Ok(Some((download.height, download.anchor.clone(), download.finish()?)))
         });
         let (height, anchor, (digest, files)) = match checked {
-            // Blocks may have come meanwhile.
+            // Blocks may have arrived meanwhile.
             Ok(Some(whole)) if whole.0 > self.engine.status().height => whole,
             Ok(_) => return Ok(()),
             Err(error) => {
@@ -91,7 +93,7 @@ impl BftNode {
         // The old engine's votes must be in the log that the new one starts from.
         self.settle()?;
         self.log.sync()?;
-        self.certified = self.files.install((height, &anchor), &digest, files)?;
+        self.certified = self.files.install(height, &anchor, &digest, files)?;
         self.machine = machine_at(&self.certified, &shared.metrics)?;
         self.publish_state(height)?;
         shared.watches.restored(shared.reader.load().revision());

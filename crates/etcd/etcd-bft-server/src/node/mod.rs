@@ -1,8 +1,9 @@
 //! The loop that drives the engine.
 //!
-//! The order within a round: messages that need no sync leave, the log is synced once, the votes
-//! leave, blocks are applied, the new state becomes visible, watches are told, and then clients are
-//! answered. `catch_up` fetches and serves snapshots; `waiters` holds this member's requests.
+//! The order within a round: messages that need no sync are sent, the log is synced once, the votes
+//! are sent, blocks are applied, the new state becomes visible, watches are notified, and then
+//! clients are answered. `catch_up` fetches and serves snapshots; `waiters` holds this member's
+//! requests.
 
 mod catch_up;
 mod waiters;
@@ -21,17 +22,15 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
 use prost::Message;
-use quorate_bft::{
-    BftCommit, BftConfig, BftEffect, BftEngine, BftEvent, BftMember, BftNow, REQUEST_BYTES_MAX,
-};
+use quorate_bft::{self as bft, REQUEST_BYTES_MAX};
 use quorate_etcd_api::{backend::ServerError, metrics::Metrics, watches::Watches};
 use quorate_etcd_kv::{
     Command,
     auth::{Caller, ROOT},
     watch::WatchLimits,
 };
+use quorate_etcd_member::{AutoCompactor, ServerConfig};
 use quorate_etcd_proto::etcdserverpb::CompactionRequest;
-use quorate_etcd_server::{AutoCompactor, ServerConfig};
 use quorate_keys::signing::MemberKeys;
 use quorate_raft::Mono;
 use quorate_storage::{WalConfig, wal::SyncObserver};
@@ -49,16 +48,16 @@ use crate::{
 };
 
 const TICK: Duration = Duration::from_millis(50);
-/// When one peer's messages have taken so long in a round, its others wait for the next.
+/// The time that one peer's messages may take in a round; the rest wait for the next.
 const PEER_SLICE: Duration = Duration::from_millis(10);
-/// A removed member keeps serving blocks for so long, since others may lack the last ones.
+/// How long a removed member keeps serving blocks, since others may lack the last ones.
 const FAREWELL: Duration = Duration::from_secs(2);
-/// So many of the clients' streams keep their views across checkpoints.
+/// The most client streams that keep their views across checkpoints.
 const STREAMS_SPARED: usize = 8;
-/// The room in a request beside a client's command.
+/// The bytes that a request needs beside a client's command.
 const REQUEST_OVERHEAD_BYTES: usize = 64 << 10;
 
-/// Why the loop has ended.
+/// The reason that the loop ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BftStop {
     /// By [`BftHandle::stop`].
@@ -70,16 +69,16 @@ pub enum BftStop {
 /// A member's loop, with its engine, log and state.
 pub struct BftNode {
     handle: BftHandle,
-    engine: BftEngine<MemberCrypto>,
-    effects: Vec<BftEffect>,
+    engine: bft::Engine<MemberCrypto>,
+    effects: Vec<bft::Effect>,
     /// Events that the engine's effects have caused.
-    own_events: Vec<BftEvent>,
+    own_events: Vec<bft::Event>,
     log: RecordLog,
     files: StateFiles,
     certified: Certified,
     machine: Machine,
     /// The members as of the last applied block.
-    members: Vec<BftMember>,
+    members: Vec<bft::Member>,
     waiters: Waiters,
     catch_up: CatchUp,
     compactor: AutoCompactor,
@@ -126,7 +125,8 @@ impl BftNode {
     /// Its files are damaged or cannot be read.
     pub fn start(
         config: &ServerConfig,
-        (keys, origin): (MemberKeys, BftOrigin),
+        keys: MemberKeys,
+        origin: BftOrigin,
         directory: BftDirectory,
         peers: Arc<dyn BftPeers>,
         metrics: Arc<Metrics>,
@@ -234,7 +234,7 @@ impl BftNode {
         self.take_messages(inbox.messages)?;
         if let Some((next, answerer)) = inbox.approval {
             let refused = |error| ServerError::Refused(format!("{error:#}"));
-            let approved = self.step(BftEvent::Approve(next)).map(|()| Outcome::Done);
+            let approved = self.step(bft::Event::Approve(next)).map(|()| Outcome::Done);
             drop(answerer.send(approved.map_err(refused)));
         }
         if Instant::now() >= self.next_tick {
@@ -244,7 +244,8 @@ impl BftNode {
         self.settle()
     }
 
-    /// Takes them in order, but no peer holds up the others' by more than a slice and a message.
+    /// Processes messages in order. No peer delays the others by more than one time slice and one
+    /// message.
     fn take_messages(&mut self, messages: Vec<PeerMessage>) -> Result<()> {
         let (mut took, mut left) = (BTreeMap::<u64, Duration>::new(), Vec::new());
         for (from, channel, bytes) in messages {
@@ -254,7 +255,7 @@ impl BftNode {
                 continue;
             }
             match channel {
-                BftChannel::Engine => self.step(BftEvent::Message { from, bytes })?,
+                BftChannel::Engine => self.step(bft::Event::Message { from, bytes })?,
                 BftChannel::Fetch => self.serve_chunk(from, bytes)?,
                 BftChannel::Chunk => self.take_chunk(from, bytes)?,
                 BftChannel::Question | BftChannel::Answer => {}
@@ -265,13 +266,13 @@ impl BftNode {
         Ok(())
     }
 
-    fn step(&mut self, event: BftEvent) -> Result<()> {
+    fn step(&mut self, event: bft::Event) -> Result<()> {
         Ok(self.engine.step(now(&self.handle.0), event, &mut self.effects)?)
     }
 
     fn submit(&mut self) {
         let (numbers, requests): (Vec<_>, Vec<_>) = self.waiters.release().into_iter().unzip();
-        if !requests.is_empty() && self.step(BftEvent::Submit(requests)).is_err() {
+        if !requests.is_empty() && self.step(bft::Event::Submit(requests)).is_err() {
             for number in numbers {
                 self.waiters.answer(number, Err(ServerError::TooManyRequests));
             }
@@ -279,7 +280,7 @@ impl BftNode {
     }
 
     fn tick(&mut self) -> Result<()> {
-        self.step(BftEvent::Tick)?;
+        self.step(bft::Event::Tick)?;
         self.catch_up.tick(faulty(self.members.len()));
         self.waiters.retry();
         let shared = Arc::clone(&self.handle.0);
@@ -289,7 +290,7 @@ impl BftNode {
                 shared.reader.store(Arc::new(self.machine.reader()?));
                 self.log.cut(written.height)?;
                 if written.height > self.certified.height {
-                    // A client's old view keeps the batches that were in memory at its time.
+                    // A client's old view pins the batches that were in memory when it was opened.
                     let streams = shared.views.take_back_older_half(STREAMS_SPARED);
                     shared.metrics.views_taken_back.add(streams as u64);
                 }
@@ -305,7 +306,7 @@ impl BftNode {
             self.waiters.announcement = Some(self.waiters.admit_own(request));
         }
         let mono = Mono(shared.started.elapsed().as_nanos().try_into().unwrap_or(u64::MAX));
-        let due = self.compactor.due(mono, (reader.revision(), reader.compact_revision()));
+        let due = self.compactor.due(mono, reader.revision(), reader.compact_revision());
         if let Some(revision) = due.filter(|_| status.leader == shared.origin.member_id()) {
             tracing::info!(revision, "auto compaction");
             let compaction = Command::Compaction(CompactionRequest { revision, physical: false });
@@ -321,15 +322,15 @@ impl BftNode {
         let (mut votes, mut later, mut must_sync) = (Vec::new(), Vec::new(), false);
         for effect in std::mem::take(&mut self.effects) {
             match effect {
-                BftEffect::Persist { height, record } => self.log.push(height, record)?,
-                BftEffect::Send { to, bytes, after_sync: true } => votes.push((to, bytes)),
-                BftEffect::Send { to, bytes, after_sync: false } => self.send(to, bytes),
-                BftEffect::NeedSnapshot { from } => self.ask_for_snapshot(&from),
-                BftEffect::Commit(_)
-                | BftEffect::Checkpoint { .. }
-                | BftEffect::Stable { .. }
-                | BftEffect::Members { .. } => {
-                    must_sync |= matches!(effect, BftEffect::Stable { .. });
+                bft::Effect::Persist { height, record } => self.log.push(height, record)?,
+                bft::Effect::Send { to, bytes, after_sync: true } => votes.push((to, bytes)),
+                bft::Effect::Send { to, bytes, after_sync: false } => self.send(to, bytes),
+                bft::Effect::NeedSnapshot { from } => self.ask_for_snapshot(&from),
+                bft::Effect::Commit(_)
+                | bft::Effect::Checkpoint { .. }
+                | bft::Effect::Stable { .. }
+                | bft::Effect::Members { .. } => {
+                    must_sync |= matches!(effect, bft::Effect::Stable { .. });
                     later.push(effect);
                 }
             }
@@ -345,32 +346,33 @@ impl BftNode {
 
     fn send(&mut self, to: u64, bytes: Bytes) {
         if to == self.handle.0.origin.member_id() {
-            self.own_events.push(BftEvent::Message { from: to, bytes });
+            self.own_events.push(bft::Event::Message { from: to, bytes });
         } else {
             self.handle.0.peers.send(to, BftChannel::Engine, bytes);
         }
     }
 
-    fn apply(&mut self, effect: BftEffect) -> Result<()> {
+    fn apply(&mut self, effect: bft::Effect) -> Result<()> {
         match effect {
-            BftEffect::Commit(block) => self.commit(&block)?,
-            BftEffect::Checkpoint { height } => {
+            bft::Effect::Commit(block) => self.commit(&block)?,
+            bft::Effect::Checkpoint { height } => {
                 let state = self.machine.checkpoint(height)?;
-                self.own_events.push(BftEvent::Checkpointed { height, state });
+                self.own_events.push(bft::Event::Checkpointed { height, state });
             }
-            BftEffect::Stable { height, anchor } => {
+            bft::Effect::Stable { height, anchor } => {
                 if let Some(changes) = self.machine.layers.changes_up_to(height) {
                     self.files.store(height, &anchor, changes);
                 }
             }
-            BftEffect::Members { epoch, members } => self.change_members(epoch, members),
-            BftEffect::Persist { .. } | BftEffect::Send { .. } | BftEffect::NeedSnapshot { .. } => {
-            }
+            bft::Effect::Members { epoch, members } => self.change_members(epoch, members),
+            bft::Effect::Persist { .. }
+            | bft::Effect::Send { .. }
+            | bft::Effect::NeedSnapshot { .. } => {}
         }
         Ok(())
     }
 
-    fn commit(&mut self, block: &BftCommit) -> Result<()> {
+    fn commit(&mut self, block: &bft::Commit) -> Result<()> {
         let (shared, begun) = (Arc::clone(&self.handle.0), Instant::now());
         let room = |number| self.waiters.reply_room(number);
         let BlockOutput { answers, revisions, skipped } =
@@ -394,19 +396,24 @@ impl BftNode {
         Ok(())
     }
 
-    fn change_members(&mut self, epoch: u64, members: Vec<BftMember>) {
+    fn change_members(&mut self, epoch: u64, members: Vec<bft::Member>) {
         let shared = &self.handle.0;
         let is_member = members.iter().any(|member| member.id == shared.origin.member_id());
-        // The members before may still need this epoch's first certificate.
+        // The previous members may still need this epoch's first certificate.
         let listed = self.members.iter().chain(&members);
-        let url = |it: &BftMember| Some((it.id, Listing::of(it).peer_urls.into_iter().next()?));
+        let url = |it: &bft::Member| Some((it.id, Listing::of(it).peer_urls.into_iter().next()?));
         let mut peers: BTreeMap<_, _> = listed.filter_map(url).collect();
         if !is_member {
             peers.extend(shared.origin.contacts().clone());
         }
         shared.peers.learn_names(&members.iter().map(|it| (it.id, Listing::of(it).name)).collect());
         shared.peers.meet(&peers);
-        tracing::info!(epoch, members = members.len(), is_member, "the members are known");
+        tracing::info!(
+            epoch,
+            members = members.len(),
+            is_member,
+            "loaded the members of the epoch"
+        );
         self.was_member |= is_member;
         self.removed_at = (self.was_member && !is_member).then(Instant::now);
         shared.published.lock().members.clone_from(&members);
@@ -466,19 +473,19 @@ fn start_engine(
     shared: &Shared,
     certified: &Certified,
     log: &mut RecordLog,
-    effects: &mut Vec<BftEffect>,
-) -> Result<BftEngine<MemberCrypto>> {
-    let mut config = BftConfig::new(shared.origin.member_id(), shared.origin.genesis.clone());
+    effects: &mut Vec<bft::Effect>,
+) -> Result<bft::Engine<MemberCrypto>> {
+    let mut config = bft::Config::new(shared.origin.member_id(), shared.origin.genesis.clone());
     config.timeout_ms = milliseconds(Shared::view_timeout(&shared.config));
     // Leases end only with a block.
     config.heartbeat_ms = (config.timeout_ms / 8).clamp(1, 500);
     let (crypto, anchor) = (MemberCrypto::new(&shared.keys.key), certified.anchor.clone());
-    let engine = BftEngine::start(config, crypto, anchor, log.records()?, now(shared), effects)
+    let engine = bft::Engine::start(config, crypto, anchor, log.records()?, now(shared), effects)
         .context("start the engine")?;
-    // The record counts this start. If a crash lost it, the next start would number its batches
-    // alike, and answer its clients with the outcomes of this one's requests.
-    for effect in effects.extract_if(.., |effect| matches!(effect, BftEffect::Persist { .. })) {
-        if let BftEffect::Persist { height, record } = effect {
+    // The record counts this start. If a crash lost it, the next start would reuse its batch
+    // numbers, and answer its clients with the outcomes of this start's requests.
+    for effect in effects.extract_if(.., |effect| matches!(effect, bft::Effect::Persist { .. })) {
+        if let bft::Effect::Persist { height, record } = effect {
             log.push(height, record)?;
         }
     }
@@ -486,9 +493,9 @@ fn start_engine(
     Ok(engine)
 }
 
-fn now(shared: &Shared) -> BftNow {
+fn now(shared: &Shared) -> bft::Now {
     let wall_ms = milliseconds(UNIX_EPOCH.elapsed().unwrap_or_default());
-    BftNow { mono_ms: milliseconds(shared.started.elapsed()), wall_ms }
+    bft::Now { mono_ms: milliseconds(shared.started.elapsed()), wall_ms }
 }
 
 fn milliseconds(duration: Duration) -> u64 {

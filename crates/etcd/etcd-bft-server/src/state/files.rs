@@ -19,7 +19,7 @@ use quorate_vfs::Vfs;
 
 use super::{StateDigest, tables};
 
-/// What is this member's own, and in no snapshot.
+/// The table of this member's local data, which no snapshot contains.
 const LOCAL: Table = Table("bft_local");
 const ORIGIN_KEY: &[u8] = b"origin";
 const ANCHOR_KEY: &[u8] = b"anchor";
@@ -95,7 +95,7 @@ impl BftDirectory {
         let lock = vfs.lock(&dir.join("LOCK"));
         let lock = lock.with_context(|| format!("lock {}: is it in use?", dir.display()))?;
         let config = LsmConfig { open_files_max: 128, ..*config };
-        let lsm = Lsm::open_locked(Arc::clone(&vfs), (&dir, lock), config, &VERSIONED_TABLES);
+        let lsm = Lsm::open_locked(Arc::clone(&vfs), &dir, lock, config, &VERSIONED_TABLES);
         Ok(Self { vfs, path, lsm: lsm.context("open the state")? })
     }
 
@@ -124,7 +124,7 @@ impl StateFiles {
     pub(crate) fn start(directory: BftDirectory) -> Result<(Self, Certified)> {
         let certified = Certified::read(&directory.lsm).context("read the state")?;
         let lsm = Arc::new(Mutex::new(directory.lsm));
-        // A disk that is two checkpoints behind holds up the member.
+        // A disk that is two checkpoints behind blocks the member.
         let ((jobs, waiting), (done, written)) = (mpsc::sync_channel(1), mpsc::channel());
         let own = Arc::clone(&lsm);
         let work = move || {
@@ -154,7 +154,7 @@ impl StateFiles {
         }
     }
 
-    /// Takes the pairs of a snapshot.
+    /// Begins to ingest the pairs of a snapshot.
     pub(crate) fn ingest_writer(&self) -> IngestWriter {
         self.lsm.lock().ingest_writer()
     }
@@ -162,7 +162,8 @@ impl StateFiles {
     /// Replaces the content, atomically and durably, with a later checkpoint.
     pub(crate) fn install(
         &self,
-        (height, anchor): (u64, &[u8]),
+        height: u64,
+        anchor: &[u8],
         digest: &StateDigest,
         files: IngestFiles,
     ) -> Result<Certified> {
@@ -191,11 +192,8 @@ fn notes(height: u64, anchor: &[u8], digest: &StateDigest) -> Batch {
     batch
 }
 
-fn write(
-    lsm: &Mutex<Lsm>,
-    (height, batch): Job,
-    done: &mpsc::Sender<Result<Certified>>,
-) -> Result<()> {
+fn write(lsm: &Mutex<Lsm>, job: Job, done: &mpsc::Sender<Result<Certified>>) -> Result<()> {
+    let (height, batch) = job;
     let mut locked = lsm.lock();
     // A snapshot may have overtaken it.
     if Certified::read(&locked)?.height < height {

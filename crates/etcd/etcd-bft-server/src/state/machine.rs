@@ -1,26 +1,26 @@
 //! Applies committed blocks to the key space.
 //!
-//! Members sign a digest of every stored byte. So what a Raft member does on its own time is a
-//! function of the blocks here: purging compacted revisions, expiring leases, the quota, and the
-//! limits on a request's cost. No decision may depend on a flag, or on whether a client waits at
-//! this member.
+//! Members sign a digest of every stored byte. So the work that a Raft member schedules by itself
+//! is a function of the blocks here: purging compacted revisions, expiring leases, the quota, and
+//! the limits on a request's cost. No decision may depend on a flag, or on whether a client waits
+//! at this member.
 
 use std::{collections::BTreeMap, ops::ControlFlow, sync::Arc};
 
 use anyhow::{Context, Result};
 use bytes::{Buf, Bytes};
 use prost::Message;
-use quorate_bft::{BftCommit, BftState};
+use quorate_bft as bft;
 use quorate_engine::{ALL_KEYS, Batch, Direction, Durability, Engine, View};
 use quorate_etcd_api::{backend::ServerError, metrics::Metrics};
 use quorate_etcd_kv::{
     Command, Committed, LeaseChange, Reader, Reply, RevisionEvents, Store, WorkKind,
     auth::{Caller, ROOT},
 };
+use quorate_etcd_member::QUOTA_BYTES_DEFAULT;
 use quorate_etcd_proto::etcdserverpb::{
     AlarmRequest, AlarmType, LeaseRevokeRequest, alarm_request::AlarmAction,
 };
-use quorate_etcd_server::{QUOTA_BYTES_DEFAULT, count_applied};
 
 use super::{
     ANNOUNCED, Layers, TOTALS,
@@ -37,9 +37,9 @@ const TOTALS_KEY: &[u8] = b"totals";
 const PURGE_STEP: usize = 1_000;
 /// How many leases one block expires, beside one for each of its operations.
 const EXPIRY_STEP: usize = 1_000;
-/// A compared value may have grown by so many bytes in the queued commands without being counted.
+/// The bytes by which queued commands may grow a compared value without being counted.
 const UNSEEN_BYTES: usize = 4 << 10;
-/// With so many alarms raised, a request to raise one is refused.
+/// The most alarms; a request to raise another is refused.
 const ALARMS_KEPT: usize = 1_000;
 
 /// The answer to a request.
@@ -55,7 +55,7 @@ pub(crate) enum Outcome {
 
 type Answer = Result<Outcome, ServerError>;
 
-/// What a block has done.
+/// The effects of one block.
 #[derive(Debug, Default)]
 pub(crate) struct BlockOutput {
     /// For this member's waiters.
@@ -92,7 +92,7 @@ pub(crate) struct Machine {
     pub(crate) is_purging: bool,
 }
 
-/// What each member that has started says about itself.
+/// The announcement of each member that has started.
 pub(crate) fn announcements(view: &dyn View) -> Result<BTreeMap<u64, Announcement>> {
     let mut rows = Vec::new();
     view.scan(ANNOUNCED, ALL_KEYS, Direction::Forward, &mut |key, value| {
@@ -106,10 +106,10 @@ impl Machine {
     pub(crate) fn open(layers: Layers, metrics: Arc<Metrics>) -> Result<Self> {
         let view = layers.view()?;
         let mut totals = view.get(TOTALS, TOTALS_KEY)?.unwrap_or_else(|| vec![0; 24].into());
-        let times = (totals.try_get_u64()?, totals.try_get_u64()?);
+        let (clock_ms, agreed_ms) = (totals.try_get_u64()?, totals.try_get_u64()?);
         Ok(Self {
             store: Store::open(Box::new(layers.clone()))?,
-            leases: Leases::load(&*view, times)?,
+            leases: Leases::load(&*view, clock_ms, agreed_ms)?,
             announced: announcements(&*view)?,
             keys: totals.try_get_i64()?,
             allowances: Allowances::load(&totals)?,
@@ -134,14 +134,14 @@ impl Machine {
         (self.leases.len(), self.leases.clock_ms)
     }
 
-    /// Applies a block of a cluster with so many `members`. `reply_room` says how much may be read
-    /// for the reply to one of this member's waiters.
+    /// Applies a block of a cluster of size `members`. `reply_room` gives the most bytes that may
+    /// be read for the reply to one of this member's waiters.
     ///
     /// # Errors
     /// The state's files cannot be read. No content of a block is an error.
     pub(crate) fn apply(
         &mut self,
-        block: &BftCommit,
+        block: &bft::Commit,
         members: usize,
         reply_room: impl Fn(u64) -> usize,
     ) -> Result<BlockOutput> {
@@ -171,7 +171,7 @@ impl Machine {
     }
 
     /// Freezes the state after the block at `height`, and returns what members sign.
-    pub(crate) fn checkpoint(&mut self, height: u64) -> Result<BftState> {
+    pub(crate) fn checkpoint(&mut self, height: u64) -> Result<bft::State> {
         let totals = [self.leases.clock_ms, self.leases.agreed_ms, self.keys.cast_unsigned()];
         let mut totals = totals.map(u64::to_be_bytes).concat();
         self.allowances.checkpoint(&mut totals);
@@ -211,7 +211,7 @@ impl Machine {
                     && let Some(traits) = Traits::of(&decoded) =>
             {
                 let queued = Queued { command, waiter };
-                return self.command(queued, (&decoded, traits), origin, members);
+                return self.command(queued, &decoded, traits, origin, members);
             }
             Some(Request::Command(_)) | None => {
                 let error = ServerError::Internal("the request is malformed".into());
@@ -230,10 +230,11 @@ impl Machine {
         self.skip(origin, "deferred", Ok(Outcome::Deferred))
     }
 
-    /// Takes a command's work from its origin's allowance. Returns the answer if it is not applied.
+    /// Charges a command's work to its origin's allowance. Returns the answer if it is not applied.
     fn charge(
         &mut self,
-        (command, kind): (&Command, WorkKind),
+        command: &Command,
+        kind: WorkKind,
         origin: u64,
         members: usize,
     ) -> Result<Option<Answer>> {
@@ -262,13 +263,14 @@ impl Machine {
     fn command(
         &mut self,
         queued: Queued,
-        (command, traits): (&Command, Traits),
+        command: &Command,
+        traits: Traits,
         origin: u64,
         members: usize,
     ) -> Result<Option<Answer>> {
         let kind = self.store.reader().work_kind(command);
         if kind != WorkKind::Fixed
-            && let Some(answer) = self.charge((command, kind), origin, members)?
+            && let Some(answer) = self.charge(command, kind, origin, members)?
         {
             return Ok(Some(answer));
         }
@@ -301,11 +303,11 @@ impl Machine {
         Ok(None)
     }
 
-    /// The largest quota that an honest member has announced for sure.
+    /// The largest quota that is no higher than some honest member's announcement.
     fn quota_bytes(&self, members: usize) -> u64 {
         let mut quotas: Vec<_> = self.announced.values().map(|it| it.quota_bytes).collect();
         quotas.sort_unstable();
-        // Among fewer, the deciding one could be a liar's.
+        // With fewer announcements, the deciding one could be a faulty member's.
         let is_enough = quotas.len() > 2 * faulty(members);
         let agreed = quotas.into_iter().nth_back(faulty(members)).filter(|_| is_enough);
         agreed.unwrap_or(QUOTA_BYTES_DEFAULT)
@@ -348,7 +350,7 @@ impl Machine {
         while !rest.is_empty() {
             let output = self.store.apply(rest, Durability::Relaxed)?;
             rest = rest.get(output.replies.len()..).unwrap_or_default();
-            self.keys += count_applied(&self.metrics, &output);
+            self.keys += self.metrics.count_applied(&output);
             for change in output.leases {
                 match change {
                     LeaseChange::Granted { id, ttl } => self.leases.grant(id, ttl),

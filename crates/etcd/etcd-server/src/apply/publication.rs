@@ -17,10 +17,10 @@ use std::{
 
 use quorate_engine::SizeBytes;
 use quorate_etcd_kv::{ApplyOutput, LeaseChange, LeaseRecord, Reader, RevisionEvents};
+use quorate_etcd_member::Bug;
 use quorate_host::{nanoseconds, oneshot::WakeBatch};
 use quorate_raft::Term;
 
-use crate::config::Bug;
 use crate::metrics::count_leases;
 use crate::shared::{Answered, Shared};
 

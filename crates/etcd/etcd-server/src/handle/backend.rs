@@ -22,6 +22,7 @@ use quorate_etcd_kv::{
     Command, HashKv, Reader, Reply, RequestError,
     auth::{Caller, ROOT},
 };
+use quorate_etcd_member::{Bug, later_member_id};
 use quorate_etcd_proto::{
     etcdserverpb::{Member, TxnRequest, request_op::Request},
     inspect::{MemberBuild, RaftResponse},
@@ -34,9 +35,8 @@ use quorate_raft::NodeId;
 
 use super::forwarding::ASK_AGAIN_AFTER;
 use super::{Handle, account::NO_WITNESS};
-use crate::config::Bug;
 use crate::maintenance::{defragment, file_compaction, space_alarm};
-use crate::members::{health_check, later_member_id, require_root, strict_reconfig};
+use crate::members::{health_check, require_root, strict_reconfig};
 use crate::messages::{Answer, Call, ChangeOutcome, ForwardedChange, Requester, TimeLeft};
 use crate::peer_calls::inspection;
 use crate::shared::{MachineInput, Shared, key_count, reply, server_error};
@@ -257,7 +257,8 @@ impl Backend for Handle {
             Ok::<_, ServerError>(later_member_id(
                 peer_urls,
                 &self.0.config.initial_cluster_token,
-                (salt, is_witness),
+                salt,
+                is_witness,
             ))
         };
         let id = match &change {

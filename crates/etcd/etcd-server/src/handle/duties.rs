@@ -15,12 +15,12 @@ use quorate_duties::{
 };
 use quorate_etcd_api::{backend::Backend, examination};
 use quorate_etcd_kv::COMMAND_VERSION;
+use quorate_etcd_member::{AutoCompaction, Respond, Respondent};
 use quorate_raft::NodeId;
 
 use super::Handle;
-use crate::config::AutoCompaction;
 use crate::diagnostics;
-use crate::shared::{Respond, Respondent, Shared};
+use crate::shared::Shared;
 
 /// The proposals of one compaction that may be lost before it counts as failing.
 const COMPACTIONS_LOST_TOLERATED: u64 = 1;
@@ -79,7 +79,7 @@ impl Subsystem for KeySpace {
     fn examine(&self, report: &mut HealthReport) {
         let Some(handle) = self.0.upgrade().map(Handle) else { return };
         let Shared { config, metrics, replica, .. } = &*handle.0;
-        examination::examine_key_space(&handle, metrics, (config.quota_bytes(), None), report);
+        examination::examine_key_space(&handle, metrics, config.quota_bytes(), None, report);
         let hangs = diagnostics::disk_error(&handle.0).map(|it| DISK_HANGS.finding(Critical, it));
         report.check("the log's disk", hangs);
         let refusal = replica.snapshot_without_room().map(|why| {

@@ -18,7 +18,6 @@ pub(crate) mod key_count;
 mod maintenance;
 mod proposal_trace;
 mod readiness_gate;
-mod respondent;
 
 pub(crate) use auth_index::AuthIndex;
 pub(crate) use calls::{CallGuard, Calls, send};
@@ -30,7 +29,6 @@ pub(crate) use health_checks::{Check, Failure, HealthChecks, Healthy, Requiremen
 pub(crate) use key_count::SharedKeyCount;
 pub(crate) use maintenance::{Defragments, SpaceAlarm};
 pub(crate) use readiness_gate::Readiness;
-pub use respondent::{Respond, Respondent};
 
 use std::{
     collections::BTreeMap,
@@ -51,6 +49,7 @@ use quorate_etcd_kv::{
     Command, FEATURE_LEVEL_FIRST, Lessor, Reader, Reply, RequestError, WITNESS_TABLES,
     auth::{Caller, ROOT},
 };
+use quorate_etcd_member::{Bug, Respondent, ServerConfig};
 use quorate_host::{
     Host, NewestState, Pending, Replica, StateSource, Waiter, WarningThrottle, oneshot::WakeBatch,
 };
@@ -58,7 +57,9 @@ use quorate_node::{ProposeError, Scope};
 use quorate_raft::{EntryId, Index, NodeId, Term};
 
 use self::proposal_trace::ProposalTrace;
-use crate::config::{Bug, ServerConfig};
+
+/// The interval of [`LeaderTasks::tick`](crate::LeaderTasks::tick).
+pub const TICK: Duration = Duration::from_millis(200);
 
 /// The state machine's reply to a command.
 pub(crate) type Answered = Result<Reply, RequestError>;
@@ -100,6 +101,7 @@ pub(crate) struct Shared {
     pub(crate) account: account::AccountLink,
     pub(crate) auth_index: AuthIndex,
     pub(crate) metrics: Arc<Metrics>,
+    pub(crate) raft_metrics: Arc<crate::metrics::RaftMetrics>,
     pub(crate) hashes: CompactionHashes,
     /// A membership change is in progress.
     pub(crate) changes_members: AtomicBool,

@@ -5,12 +5,12 @@ use quorate_etcd_kv::{
     Command,
     auth::{AuthChange, ROOT},
 };
+use quorate_etcd_member::ServerConfig;
 use quorate_etcd_proto::{
     authpb::User,
     etcdserverpb::{AuthUserGrantRoleRequest, LeaseGrantRequest},
 };
 
-use crate::config::ServerConfig;
 use crate::testing::Cluster;
 
 /// A cluster with one lease of two seconds, and its leader.

@@ -9,13 +9,13 @@ use quorate_etcd_kv::{
     Command, HashKv,
     auth::{Caller, ROOT},
 };
+use quorate_etcd_member::ServerConfig;
 use quorate_etcd_proto::etcdserverpb::{
     AlarmRequest, AlarmType, PutRequest, RangeRequest, alarm_request::AlarmAction,
 };
 use quorate_vfs::{CrashStyle, Faults, MemoryVfs, Vfs};
 
-use crate::config::ServerConfig;
-use crate::members::identity;
+use crate::identity;
 use crate::testing::{Cluster, try_start};
 
 fn small() -> ServerConfig {

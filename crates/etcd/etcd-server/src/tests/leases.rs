@@ -5,12 +5,12 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use quorate_etcd_api::{Front, Settings, backend::Backend, handle::lease};
 use quorate_etcd_kv::Command;
+use quorate_etcd_member::ServerConfig;
 use quorate_etcd_proto::etcdserverpb::{
     LeaseGrantRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest, PutRequest,
 };
 
 use crate::SYSTEM_GROUP;
-use crate::config::ServerConfig;
 use crate::testing::Cluster;
 
 const LEASE: i64 = 7;

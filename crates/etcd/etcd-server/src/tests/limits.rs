@@ -11,11 +11,11 @@ use quorate_etcd_api::{
     backend::{Backend, ServerError},
 };
 use quorate_etcd_kv::Command;
+use quorate_etcd_member::ServerConfig;
 use quorate_etcd_proto::etcdserverpb::PutRequest;
 use quorate_host::Waiter;
 use quorate_node::Scope;
 
-use crate::config::ServerConfig;
 use crate::handle::held_by_apply;
 use crate::maintenance::corruption;
 use crate::messages::Answer;

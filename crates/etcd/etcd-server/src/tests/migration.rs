@@ -10,10 +10,10 @@ use quorate_etcd_api::{
 };
 use quorate_etcd_disk::backup::StoppedMember;
 use quorate_etcd_kv::{Command, RequestError};
+use quorate_etcd_member::ServerConfig;
 use quorate_etcd_proto::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest};
 use quorate_vfs::{Faults, MemoryVfs, Vfs};
 
-use crate::config::ServerConfig;
 use crate::maintenance::file_compaction::write_delay;
 use crate::testing::Cluster;
 
@@ -55,7 +55,7 @@ fn started(size: usize, config: &ServerConfig) -> Cluster {
     for (one, other) in (0..size).flat_map(|one| (0..size).map(move |other| (one, other))) {
         let peer = cluster.handle(other);
         if one != other {
-            cluster.handle(one).admits(peer.membership().me, peer.card());
+            cluster.handle(one).admits(peer.membership().me, peer.peer_info());
         }
     }
     put(&mut cluster, 0..20, 1_000);

@@ -8,9 +8,9 @@ use quorate_etcd_api::{
     handle::kv,
 };
 use quorate_etcd_kv::{Command, RequestError};
+use quorate_etcd_member::ServerConfig;
 use quorate_etcd_proto::etcdserverpb::PutRequest;
 
-use crate::config::ServerConfig;
 use crate::testing::Cluster;
 
 /// Each refusal once proposed an alarm and wrote a line: without a quorum as many as clients could

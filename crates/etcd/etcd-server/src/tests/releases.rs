@@ -6,13 +6,13 @@ use quorate_engine::MemoryEngine;
 use quorate_etcd_api::backend::{Backend, MembersChange};
 use quorate_etcd_disk::backup::{Database, NewMember, StoppedMember, restore};
 use quorate_etcd_kv::{Command, Reader};
+use quorate_etcd_member::ServerConfig;
 use quorate_etcd_proto::etcdserverpb::{PutRequest, RangeRequest};
 use quorate_host::is_damage;
 use quorate_storage::{EngineConfig, RedbEngine};
 use quorate_vfs::{CrashStyle, Faults, MemoryVfs, Vfs};
 
-use crate::config::ServerConfig;
-use crate::members::identity;
+use crate::identity;
 use crate::start::Started;
 use crate::testing::{Cluster, try_start};
 

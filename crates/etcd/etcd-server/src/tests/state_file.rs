@@ -12,12 +12,12 @@ use quorate_etcd_api::{
     handle::{range_stream::range_stream, snapshot::snapshot},
 };
 use quorate_etcd_kv::Command;
+use quorate_etcd_member::ServerConfig;
 use quorate_etcd_proto::etcdserverpb::{
     CompactionRequest, PutRequest, RangeRequest, SnapshotRequest,
 };
 use tokio_stream::{Stream, StreamExt};
 
-use crate::config::ServerConfig;
 use crate::testing::Cluster;
 
 const QUOTA_BYTES: u64 = 1 << 20;

@@ -5,9 +5,9 @@ use quorate_etcd_api::backend::Backend;
 use quorate_etcd_kv::{
     COMMAND_VERSION, Command, JoinedStore, StoreChange, StoreCommand, StoreFounding,
 };
+use quorate_etcd_member::ServerConfig;
 use quorate_node::PeerInfo;
 
-use crate::config::ServerConfig;
 use crate::members;
 use crate::members::MemberListing;
 use crate::testing::Cluster;
@@ -19,7 +19,7 @@ fn levels(cluster: &Cluster) -> [u8; 3] {
 fn shake_hands(cluster: &Cluster) {
     for (one, other) in [(0, 1), (0, 2), (1, 0), (1, 2), (2, 0), (2, 1)] {
         let other = cluster.handle(other);
-        cluster.handle(one).admits(other.membership().me, other.card());
+        cluster.handle(one).admits(other.membership().me, other.peer_info());
     }
 }
 
@@ -81,7 +81,7 @@ fn cluster_founded_with_an_earlier_build_keeps_the_way_back() {
         cluster.leader();
         for (one, other) in [(0, 1), (1, 2), (2, 0)] {
             let other = cluster.handle(other);
-            let earlier = PeerInfo { command_version, ..other.card() };
+            let earlier = PeerInfo { command_version, ..other.peer_info() };
             cluster.handle(one).admits(other.membership().me, earlier);
         }
         shake_hands(&cluster);

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use quorate_etcd_api::backend::{Admitted, Backend, MembersChange, MembersError, ServerError};
 use quorate_etcd_kv::Command;
+use quorate_etcd_member::{CorruptionChecks, ServerConfig};
 use quorate_etcd_proto::etcdserverpb::{
     AlarmMember, AlarmRequest, AlarmType, CompactionRequest, DeleteRangeRequest, PutRequest,
     alarm_request::AlarmAction,
 };
 use quorate_vfs::Faults;
 
-use crate::config::{CorruptionChecks, ServerConfig};
 use crate::testing::Cluster;
 
 fn put(key: u8, bytes: usize) -> Command {
@@ -90,7 +90,7 @@ fn metric_shows_defragmentation_progress() {
     let config = ServerConfig { defragment_step_bytes: Some(1), ..ServerConfig::default() };
     let mut cluster = filled(1, &config, 200, 100);
     let (handle, mut told) = (cluster.handle(0), Vec::new());
-    let copied_bytes = &handle.0.metrics.defragment_copied_bytes;
+    let copied_bytes = &handle.0.raft_metrics.defragment_copied_bytes;
     cluster.wait_while(handle.defragment(), |_| told.push(copied_bytes.get())).unwrap();
     told.retain(|bytes| *bytes > 0);
     assert!(told.len() > 1 && told.is_sorted(), "{told:?}");

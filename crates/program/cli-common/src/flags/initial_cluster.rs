@@ -31,7 +31,7 @@ pub fn checked(
             ))
         };
     };
-    if !is_used && !quorate_etcd_server::same_urls(own, advertised, are_equivalent) {
+    if !is_used && !quorate_etcd_member::same_urls(own, advertised, are_equivalent) {
         return Err(format!(
             "--initial-cluster has {} for {name}, but --initial-advertise-peer-urls is {}: they must be the same, or resolve to the same addresses",
             listed(own),
@@ -41,10 +41,11 @@ pub fn checked(
     Ok(initial_cluster.clone())
 }
 
-/// The members of a new cluster, by `--name`, `--initial-advertise-peer-urls` and `--initial-cluster`.
+/// The members of a new cluster, from `--name`, `--initial-advertise-peer-urls` and
+/// `--initial-cluster`.
 ///
 /// # Errors
-/// What a server would say of them.
+/// The flags are invalid; the message is the server's.
 pub fn first_members(name: &str, own: &str, all: Option<&str>) -> Result<MemberUrls, String> {
     let own = values::urls(own).map_err(|problem| {
         let own = secrets::quoted("", own);

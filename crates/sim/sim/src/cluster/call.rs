@@ -18,7 +18,6 @@ use quorate_etcd_api::{
 };
 use quorate_etcd_kv::{FEATURE_LEVEL_STORES, auth::AuthChange};
 use quorate_etcd_proto::{etcdserverpb as pb, inspect::UpgradeFinalizeRequest};
-use quorate_etcd_server::Handle;
 
 use super::{wire, workloads::warden};
 
@@ -92,11 +91,7 @@ impl std::fmt::Debug for Call {
 
 impl Call {
     /// Sends the request.
-    pub(super) fn begin(
-        front: &Arc<Front<Handle>>,
-        ask: Ask,
-        (now, give_up_at): (u64, u64),
-    ) -> Self {
+    pub(super) fn begin(front: &Arc<Front>, ask: Ask, now: u64, give_up_at: u64) -> Self {
         let front = Arc::clone(front);
         let answer = Box::pin(serve(front, ask.clone()));
         Self { ask, invoke: now, give_up_at, advanced_at: now, answer }
@@ -132,7 +127,7 @@ impl Wake for Alarm {
     }
 }
 
-async fn serve(front: Arc<Front<Handle>>, ask: Ask) -> Outcome {
+async fn serve(front: Arc<Front>, ask: Ask) -> Outcome {
     front.ready().await?;
     match ask {
         Ask::Auth(change) => warden::change(&front, change).await,
@@ -171,7 +166,7 @@ async fn serve(front: Arc<Front<Handle>>, ask: Ask) -> Outcome {
     }
 }
 
-async fn keys(front: &Front<Handle>, request: Request, lease: i64) -> Result<Reply, ServerError> {
+async fn keys(front: &Front, request: Request, lease: i64) -> Result<Reply, ServerError> {
     match request {
         Request::Read { range, at, serializable } => {
             let response = kv::range(front, wire::range(&range, at, serializable)).await?;

@@ -116,7 +116,7 @@ impl World {
             InjectedFault::Wipe => self.wipe(member),
             InjectedFault::WildTerm => self.claim_a_wild_term(member),
             InjectedFault::BadProposal => self.forward_garbage(),
-            InjectedFault::Mislabel => self.doors.mislabels_until = until,
+            InjectedFault::Mislabel => self.handshakes.mislabels_until = until,
             InjectedFault::Reset => self.reset(member),
             InjectedFault::Strand => {
                 let mut count = self.rng.within(1, STRANDED_MAX);
@@ -131,7 +131,7 @@ impl World {
             InjectedFault::Forge => {
                 let segment = self.newest_segment(member);
                 let lead = self.rng.position(8);
-                self.leave_proposals(member, 1, &forged_headers(segment, (lead, FORGED_BYTES)));
+                self.leave_proposals(member, 1, &forged_headers(segment, lead, FORGED_BYTES));
             }
             InjectedFault::InstallCut => self.install_cut = true,
             InjectedFault::LateAnswers => self.delay_answers(),
@@ -265,7 +265,7 @@ impl World {
         };
         let Some((to, term)) = self.members.iter().find_map(leads) else { return };
         let from = (to + 1) % self.members.len();
-        let Some(card) = self.card(from).filter(|_| from != to) else { return };
+        let Some(peer_info) = self.peer_info(from).filter(|_| from != to) else { return };
         let mut later = BytesMut::new();
         Envelope::begin(NodeId(1), self.rng.draw(), &mut later);
         later.put_u8(200);
@@ -273,14 +273,14 @@ impl World {
         proposals.truncate(1 + self.rng.position(3));
         let (group, incarnation, number) = (GroupId(0), self.rng.draw(), 0);
         let message = PeerMessage::Forward { group, term, incarnation, number, proposals };
-        self.put(self.now, Event::Arrival { from, to, card, message: Box::new(message) });
+        self.put(self.now, Event::Arrival { from, to, peer_info, message: Box::new(message) });
     }
 
     /// Sends a message in another member's name with a term near the maximum, as a broken process
     /// might.
     fn claim_a_wild_term(&mut self, to: usize) {
         let from = self.rng.position(self.members.len());
-        let Some(card) = self.card(from).filter(|_| from != to) else { return };
+        let Some(peer_info) = self.peer_info(from).filter(|_| from != to) else { return };
         let term = Term(TERM_MAX - self.rng.below(3));
         let message = match self.rng.below(3) {
             0 => Message::HeartbeatReply { term, round: 0 },
@@ -291,7 +291,7 @@ impl World {
             }
         };
         let message = PeerMessage::Raft { group: GroupId(0), message };
-        self.put(self.now, Event::Arrival { from, to, card, message: Box::new(message) });
+        self.put(self.now, Event::Arrival { from, to, peer_info, message: Box::new(message) });
     }
 
     /// Resets a member's connections in both directions.

@@ -105,7 +105,7 @@ pub(super) struct Running {
     /// Removed groups whose files have yet to be deleted.
     pub(super) leftovers: BTreeSet<GroupId>,
     pub(super) tasks: LeaderTasks,
-    pub(super) front: Arc<Front<Handle>>,
+    pub(super) front: Arc<Front>,
     pub(super) outbox: Arc<Outbox>,
     /// The most client proposals that may be in flight.
     pub(super) proposals_max: u64,
@@ -302,8 +302,9 @@ impl Member {
         &mut self,
         disk: &MemoryVfs,
         now: u64,
-        (config, ledger): &FurtherPlan,
+        plan: &FurtherPlan,
     ) -> anyhow::Result<Running> {
+        let (config, ledger) = plan;
         self.boots += 1;
         self.tell_time(now);
         let (outbox, backlog) = (Arc::new(Outbox::default()), Arc::new(Backlog::default()));

@@ -46,7 +46,7 @@ impl World {
     /// Whether this member is out of the cluster: its disk is lost, it has not joined, or it has
     /// left.
     pub(super) fn is_out(&self, member: usize) -> bool {
-        self.doors.is_wiped(member) || self.operator.is_out(member)
+        self.handshakes.is_wiped(member) || self.operator.is_out(member)
     }
 
     /// Schedules the events by which the other members see this one connect or disconnect.
@@ -102,7 +102,7 @@ impl World {
         if self.operator.is_out(member) {
             return Ok(());
         }
-        if self.rotten.remove(&member) && !self.doors.is_wiped(member) {
+        if self.rotten.remove(&member) && !self.handshakes.is_wiped(member) {
             self.try_a_flipped_bit(member)?;
         }
         let further = (self.group_config(), self.groups.ledger.clone());

@@ -8,7 +8,6 @@ use quorate_check::{
     revision::{self, Request},
 };
 use quorate_etcd_api::{Front, backend::ServerError};
-use quorate_etcd_server::Handle;
 
 use super::{
     call::{Alarm, Answer, Ask, Call, is_definite},
@@ -78,10 +77,10 @@ impl Session {
     }
 
     /// Sends the next request.
-    pub(super) fn begin(&mut self, front: &Arc<Front<Handle>>, now: u64) {
+    pub(super) fn begin(&mut self, front: &Arc<Front>, now: u64) {
         let ask = self.workload.ask(&mut self.who, now);
         let patience = self.who.rng.within(PATIENCE_NS.0, PATIENCE_NS.1);
-        self.call = Some(Call::begin(front, ask, (now, now + patience)));
+        self.call = Some(Call::begin(front, ask, now, now + patience));
     }
 
     /// Polls for the answer, and gives up after the timeout.

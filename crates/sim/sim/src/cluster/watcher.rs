@@ -16,7 +16,6 @@ use quorate_etcd_proto::etcdserverpb::{
     WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
     watch_create_request::FilterType, watch_request::RequestUnion,
 };
-use quorate_etcd_server::Handle;
 use tokio_stream::Stream;
 
 use super::{
@@ -59,7 +58,7 @@ pub(super) struct Watcher {
     rng: Rng,
     members: usize,
     pub(super) member: usize,
-    session: Option<(Requests, Box<WatchSession<Handle, Requests>>)>,
+    session: Option<(Requests, Box<WatchSession<Requests>>)>,
     pub(super) alarm: Arc<Alarm>,
     /// The request and the responses of the current part of the watch.
     current: Watch,
@@ -111,7 +110,7 @@ impl Watcher {
     }
 
     /// Opens a stream at the member behind `front`.
-    pub(super) fn open(&mut self, front: &Arc<Front<Handle>>, now: u64) {
+    pub(super) fn open(&mut self, front: &Arc<Front>, now: u64) {
         let requests = Requests::default();
         requests.say(RequestUnion::CreateRequest(self.create_request()));
         self.session = Some((requests.clone(), Box::new(WatchSession::new(front, requests))));

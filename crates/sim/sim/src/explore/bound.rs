@@ -15,7 +15,7 @@
 
 use std::fmt;
 
-use super::entry::{ALL, Seats, WITH_WITNESS};
+use super::entry::{ALL, MemberBits, WITH_WITNESS};
 
 /// A kind of optional event, which has a budget per run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,7 +61,7 @@ pub struct Bound {
     /// The golden-script commands that run before the exploration begins. They use no budget.
     pub prelude: &'static [&'static str],
     /// The group's initial membership.
-    pub(super) founders: Seats,
+    pub(super) founders: MemberBits,
     budgets: [u8; SPENDS],
 }
 

@@ -21,7 +21,7 @@ use quorate_raft::{
 };
 
 use super::bound::Bug;
-use super::entry::{Entry, Seats, memberships, metas, newest_seats, number_of};
+use super::entry::{Entry, MemberBits, memberships, metas, newest_seats, number_of};
 use super::hash::rename;
 use super::parcel;
 use super::spec::Server;
@@ -47,7 +47,7 @@ pub(super) enum Input<'a> {
     /// A client proposes an entry.
     Propose,
     /// An operator changes the voters.
-    Change(Seats),
+    Change(MemberBits),
     /// A client reads.
     Read(ReadContext),
     /// The oldest write is durable.
@@ -92,7 +92,7 @@ pub(super) struct Member {
     /// The snapshots in flight: each one's receiver and last entry.
     sending: Vec<(NodeId, EntryId)>,
     /// The group's initial membership.
-    founders: Seats,
+    founders: MemberBits,
     /// The number of restarts.
     starts: u64,
     /// The same member in the executable specification of the paper.
@@ -122,7 +122,8 @@ fn configuration(id: NodeId, bug: Bug) -> Config {
 fn recover(
     id: NodeId,
     disk: &Disk,
-    (founders, starts): (Seats, u64),
+    founders: MemberBits,
+    starts: u64,
     bug: Bug,
 ) -> Result<Core, String> {
     let (state, entries) = disk.log.split_at(disk.base);
@@ -141,7 +142,7 @@ fn recover(
 }
 
 /// The snapshot metadata for a log that starts at the first entry.
-fn snapshot_of(log: &[Entry], founders: Seats) -> SnapshotMeta {
+fn snapshot_of(log: &[Entry], founders: MemberBits) -> SnapshotMeta {
     let term = log.last().map(|entry| entry.term).unwrap_or_default();
     let last = EntryId { term, index: Index(log.len() as u64) };
     SnapshotMeta { last, membership: newest_seats(log, founders).membership() }
@@ -184,9 +185,9 @@ impl Member {
     ///
     /// # Errors
     /// The core refuses to start.
-    pub(super) fn fresh(id: NodeId, founders: Seats, bug: Bug) -> Result<Self, String> {
+    pub(super) fn fresh(id: NodeId, founders: MemberBits, bug: Bug) -> Result<Self, String> {
         let disk = Disk::default();
-        let core = recover(id, &disk, (founders, 0), bug)?;
+        let core = recover(id, &disk, founders, 0, bug)?;
         Ok(Self {
             core,
             disk,
@@ -205,7 +206,7 @@ impl Member {
     }
 
     /// The newest membership in a log of this group.
-    pub(super) fn seats_of(&self, log: &[Entry]) -> Seats {
+    pub(super) fn seats_of(&self, log: &[Entry]) -> MemberBits {
         newest_seats(log, self.founders)
     }
 
@@ -356,7 +357,7 @@ impl Member {
         self.sending.clear();
         self.starts += 1;
         self.log.clone_from(&self.disk.log);
-        self.core = recover(self.core.view().id, &self.disk, (self.founders, self.starts), bug)?;
+        self.core = recover(self.core.view().id, &self.disk, self.founders, self.starts, bug)?;
         self.spec = self.spec.restarted(&self);
         let (sent, grants, dropped) = (Vec::new(), Vec::new(), Vec::new());
         Ok(Stepped { member: self, sent, grants, dropped })
@@ -370,7 +371,7 @@ impl Member {
                 Io::Install { hard_state, .. } => self.begin_install(hard_state, input)?,
                 Io::Save { hard_state, append, .. } => {
                     let append = append.map(|append| {
-                        let seats = Seats::of(self.core.view().membership);
+                        let seats = MemberBits::of(self.core.view().membership);
                         let entries = appended(append.origin, append.range, input, seats);
                         self.log.truncate(place(append.range.first));
                         self.log.extend(&entries);
@@ -440,7 +441,7 @@ impl Member {
         {
             return Err(format!("member {id}: term and vote went back on its disk"));
         }
-        if Seats::of(self.core.view().membership) != self.seats_of(&self.log) {
+        if MemberBits::of(self.core.view().membership) != self.seats_of(&self.log) {
             return Err(format!("member {id} goes by another membership than its log's newest"));
         }
         let durable = place(self.core.view().durable.next());
@@ -521,7 +522,7 @@ impl Member {
 }
 
 /// The entries to append; `seats` is the core's membership after the append.
-fn appended(origin: Origin, range: EntryRange, input: Input<'_>, seats: Seats) -> Vec<Entry> {
+fn appended(origin: Origin, range: EntryRange, input: Input<'_>, seats: MemberBits) -> Vec<Entry> {
     match (origin, input) {
         (Origin::Noop { term }, _) => vec![Entry::plain(term)],
         (Origin::Membership { term }, _) => vec![Entry { term, seats: Some(seats) }],

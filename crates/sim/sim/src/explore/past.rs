@@ -5,7 +5,7 @@
 
 use quorate_raft::NodeId;
 
-use super::entry::{ALL, Seats};
+use super::entry::{ALL, MemberBits};
 use super::hash::rename;
 use super::universe::{Answer, Face, Terms};
 
@@ -20,7 +20,7 @@ pub(super) struct Past {
     /// For each of them, the term in which it was first known to be committed.
     pub(super) committed_in: Terms,
     /// The membership according to those entries.
-    pub(super) seats: Seats,
+    pub(super) seats: MemberBits,
     /// The leader of each term; 0 for none yet.
     leaders: [u8; SLOTS],
     /// For each read context, one more than the commit index when the read began; 0 if none is

@@ -37,7 +37,7 @@ use self::{
 };
 use super::{JSON, answer};
 use crate::{
-    backend::{Backend, ServerError},
+    backend::ServerError,
     front::Front,
     grpc::{call, method::Method},
 };
@@ -53,8 +53,8 @@ const METADATA: [(&str, &str); 6] = [
 ];
 
 /// Answers a request for `route`.
-pub(super) async fn serve<B: Backend>(
-    front: &Arc<Front<B>>,
+pub(super) async fn serve(
+    front: &Arc<Front>,
     route: &str,
     head: &Parts,
     body: RequestBody,
@@ -112,11 +112,7 @@ impl JsonCall {
     /// # Errors
     /// That request is malformed, too large or too slow. Errors of the call itself are among the
     /// answers.
-    async fn start<B: Backend>(
-        mut self,
-        front: &Arc<Front<B>>,
-        json: Pieces,
-    ) -> Result<Answers, Status> {
+    async fn start(mut self, front: &Arc<Front>, json: Pieces) -> Result<Answers, Status> {
         let (timeout, begun) = (self.take_timeout()?, Instant::now());
         let turn = front.admission.gateway_calls.acquire(front.client, 1);
         let place = turn.map_err(ServerError::from)?.await;

@@ -17,7 +17,6 @@ use tokio::time::timeout;
 use tonic::Status;
 
 use crate::{
-    backend::Backend,
     front::{Front, Settings},
     json,
 };
@@ -60,11 +59,7 @@ pub(super) struct Requests {
 }
 
 impl Requests {
-    pub(super) fn new<B: Backend>(
-        front: &Front<B>,
-        message: &'static MessageType,
-        body: Pieces,
-    ) -> Self {
+    pub(super) fn new(front: &Front, message: &'static MessageType, body: Pieces) -> Self {
         Self {
             message,
             body: body.fuse(),

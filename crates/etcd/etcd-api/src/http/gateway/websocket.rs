@@ -45,7 +45,7 @@ use super::{
     refusal,
     requests::{Pieces, document_bytes_max},
 };
-use crate::{backend::Backend, front::Front};
+use crate::front::Front;
 
 /// The suffix that is hashed with a client's key. Source: RFC 6455, 1.3.
 const KEY_SUFFIX: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
@@ -91,11 +91,7 @@ pub(super) fn is_asked_for(headers: &HeaderMap) -> bool {
 
 /// Answers the opening handshake. If it is good, the response has an [`UpgradeTask`] among its
 /// extensions.
-pub(super) fn accept<B: Backend>(
-    front: &Arc<Front<B>>,
-    mut call: JsonCall,
-    head: &Parts,
-) -> Response<ReplyBody> {
+pub(super) fn accept(front: &Arc<Front>, mut call: JsonCall, head: &Parts) -> Response<ReplyBody> {
     if !call.method.is_response_stream() {
         return refusal(&Status::invalid_argument("websockets are for streams; use POST"));
     }
@@ -144,7 +140,7 @@ struct WebSocket {
 
 impl WebSocket {
     /// Serves the call until it ends or the client leaves.
-    async fn serve<B: Backend>(self, front: &Arc<Front<B>>) -> Result<(), SocketError> {
+    async fn serve(self, front: &Arc<Front>) -> Result<(), SocketError> {
         let upgraded = self.upgrade.await.map_err(io::Error::other)?;
         let limits = Limits::default().max_payload_len(Some(document_bytes_max(&front.settings)));
         let (reader, writer) = split(TokioIo::new(upgraded));
@@ -165,12 +161,7 @@ impl WebSocket {
 
 /// Makes the call and sends its answers to `lines`. Never returns: the receiver knows when they are
 /// all sent.
-async fn run<B: Backend>(
-    call: JsonCall,
-    front: &Arc<Front<B>>,
-    json: Pieces,
-    lines: mpsc::Sender<String>,
-) {
+async fn run(call: JsonCall, front: &Arc<Front>, json: Pieces, lines: mpsc::Sender<String>) {
     let mut answers = match call.start(front, json).await {
         Ok(answers) => Box::pin(answers.into_text()).left_stream(),
         Err(status) => tokio_stream::once(error_line(&status)).right_stream(),

@@ -10,6 +10,7 @@ mod cluster;
 mod duties;
 mod inbox;
 mod journal;
+pub(super) mod metrics;
 
 use std::{
     sync::{
@@ -73,7 +74,7 @@ pub(crate) fn check_settings(config: &ServerConfig, join_urls: &[String]) -> any
 #[derive(Debug)]
 pub(crate) struct Accounting {
     handle: Handle,
-    metrics: Arc<Metrics>,
+    metrics: Arc<metrics::AccountMetrics>,
     me: Signatory,
     pub(crate) inbox: Arc<AccountInbox>,
     /// Held until the journal is synced, so that no call reveals a statement before that.
@@ -130,7 +131,7 @@ impl Accounting {
             !identity.me.is_witness(),
             "a witness does not work with --consensus accountable: it has no entries to sign"
         );
-        let directory = handle.card().directory.0;
+        let directory = handle.peer_info().directory.0;
         let me = Signatory { cluster: identity.cluster_id, member: identity.me.0, directory };
         let dir = &handle.host().config.data_dir;
         let signer = Arc::new(MemberSigner(keys.keys.clone()));
@@ -156,7 +157,7 @@ impl Accounting {
         Ok(Arc::new(Self {
             last_status,
             handle: handle.clone(),
-            metrics: Arc::clone(metrics),
+            metrics: metrics.registry.group(),
             me,
             inbox: Arc::new(AccountInbox::new(identity.me)),
             state: Mutex::new(state),

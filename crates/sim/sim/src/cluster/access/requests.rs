@@ -21,7 +21,6 @@ use quorate_etcd_proto::{
     authpb::{Permission, UserAddOptions},
     etcdserverpb::{self as pb, watch_request::RequestUnion},
 };
-use quorate_etcd_server::Handle;
 use quorate_vfs::{MemoryVfs, Open, Vfs};
 use tokio_stream::Stream;
 
@@ -133,7 +132,7 @@ impl<M: Unpin> Stream for HeldMessage<M> {
 
 /// One caller at one member.
 pub(super) struct Client {
-    pub(super) front: Arc<Front<Handle>>,
+    pub(super) front: Arc<Front>,
     pub(super) user: Option<&'static str>,
     pub(super) exchange: Arc<Exchange>,
 }

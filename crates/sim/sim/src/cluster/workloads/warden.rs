@@ -15,7 +15,6 @@ use quorate_etcd_proto::{
     authpb::{Permission, User},
     etcdserverpb::{self as pb, request_op::Request},
 };
-use quorate_etcd_server::Handle;
 
 use super::{Heard, Who, Workload};
 use crate::cluster::{
@@ -125,7 +124,7 @@ fn preparations() -> [AuthChange; 6] {
 
 /// Changes users or roles, and succeeds if an earlier attempt already has.
 pub(in crate::cluster) async fn change(
-    front: &Front<Handle>,
+    front: &Front,
     change: AuthChange,
 ) -> Result<Answer, ServerError> {
     match auth::change(front, change).await {
@@ -139,7 +138,7 @@ pub(in crate::cluster) async fn change(
 
 /// Runs a transaction as the guest, and returns whether it was allowed.
 pub(in crate::cluster) async fn as_guest(
-    front: &Front<Handle>,
+    front: &Front,
     txn: pb::TxnRequest,
 ) -> Result<Answer, ServerError> {
     match kv::txn(&front.for_caller(Some(Caller::certified(GUEST))), txn).await {

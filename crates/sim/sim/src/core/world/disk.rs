@@ -27,7 +27,7 @@ use std::collections::VecDeque;
 use quorate_raft::{EntryId, HardState, Index, IoToken, NodeId, Term};
 
 use super::entry::{Entry, Shelf};
-use super::seats::Seats;
+use super::seats::MemberBits;
 
 /// A state machine at one position: its content is a hash over all that was applied.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -37,7 +37,7 @@ pub struct Snapshot {
     /// The hash over everything up to it.
     pub state: u64,
     /// The membership at that entry.
-    pub seats: Seats,
+    pub seats: MemberBits,
 }
 
 /// One write: an atomic record.
@@ -66,7 +66,7 @@ pub struct Image {
 
 impl Image {
     /// The image of a member that never ran, in a group with the members `first`.
-    fn fresh(first: Seats) -> Self {
+    fn fresh(first: MemberBits) -> Self {
         Self {
             hard_state: HardState::default(),
             log: Shelf::new(EntryId::default(), first),
@@ -135,12 +135,12 @@ pub struct Disk {
     /// The images that were lost. Their contents were acknowledged, and still count as such.
     ghosts: Vec<Image>,
     /// The group's initial membership.
-    pub first: Seats,
+    pub first: MemberBits,
 }
 
 impl Disk {
     /// The disk of a member that never ran, in a group with the members `first`.
-    pub fn new(first: Seats) -> Self {
+    pub fn new(first: MemberBits) -> Self {
         Self { image: Image::fresh(first), first, ..Self::default() }
     }
 

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use quorate_raft::{EntryId, EntryMeta, EntryRange, Index, Term};
 
-use super::seats::Seats;
+use super::seats::MemberBits;
 
 /// An entry with its content, which is a number: the proposal's own, or 0 for a leader's first
 /// entry.
@@ -26,30 +26,30 @@ pub fn size_of(payload: u64) -> u32 {
 pub struct Shelf {
     base: EntryId,
     /// The membership at the base.
-    first: Seats,
+    first: MemberBits,
     entries: VecDeque<Entry>,
     /// The membership changes among the entries.
-    changes: VecDeque<(Index, Seats)>,
+    changes: VecDeque<(Index, MemberBits)>,
 }
 
 impl Shelf {
     /// An empty log after `base`, with the membership `first`.
-    pub fn new(base: EntryId, first: Seats) -> Self {
+    pub fn new(base: EntryId, first: MemberBits) -> Self {
         Self { base, first, ..Self::default() }
     }
 
     /// The membership at the base.
-    pub fn first_seats(&self) -> Seats {
+    pub fn first_seats(&self) -> MemberBits {
         self.first
     }
 
     /// The memberships that the entries introduce, in order.
-    pub fn all_seats(&self) -> impl Iterator<Item = Seats> {
+    pub fn all_seats(&self) -> impl Iterator<Item = MemberBits> {
         self.changes.iter().map(|(_, seats)| *seats)
     }
 
     /// The newest membership.
-    pub fn seats(&self) -> Seats {
+    pub fn seats(&self) -> MemberBits {
         self.all_seats().last().unwrap_or(self.first)
     }
 
@@ -106,7 +106,7 @@ impl Shelf {
             self.forget_changes_from(first);
             let indices = (first.0..).map(Index);
             let changes = indices.zip(entries).filter_map(|(index, entry)| {
-                Seats::from_payload(entry.payload).map(|seats| (index, seats))
+                MemberBits::from_payload(entry.payload).map(|seats| (index, seats))
             });
             self.changes.extend(changes);
         }

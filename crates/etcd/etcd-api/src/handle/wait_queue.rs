@@ -26,10 +26,7 @@ use tokio::time::timeout;
 use tokio_stream::{Once, Stream};
 
 use super::{kv, lease, watch::WatchSession};
-use crate::{
-    backend::{Backend, ServerError},
-    front::Front,
-};
+use crate::{backend::ServerError, front::Front};
 
 /// The TTL of the lease granted to a waiter that has none (etcd: a session's), in seconds.
 const LEASE_SECONDS: i64 = 60;
@@ -38,13 +35,13 @@ const LEADER_LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The wait queue of one lock or election: the keys under its prefix, ordered by create revision.
 #[derive(Clone, Debug)]
-pub(super) struct Line {
+pub(super) struct WaitQueue {
     /// The prefix of all its keys.
     prefix: Bytes,
 }
 
 /// A waiter's key in a queue.
-pub(super) struct Place {
+pub(super) struct Waiter {
     key: Bytes,
     /// The key's create revision.
     revision: i64,
@@ -60,7 +57,7 @@ pub(super) struct Held {
     pub(super) header: Option<ResponseHeader>,
 }
 
-impl Line {
+impl WaitQueue {
     /// The queue of that name.
     pub(super) fn new(name: &[u8]) -> Self {
         Self { prefix: [name, b"/"].concat().into() }
@@ -69,27 +66,27 @@ impl Line {
     /// Enqueues a key for a lease, or takes over the lease's existing key. The earlier call then
     /// loses the key, and does not delete it when it gives up. If the call ends while the write is
     /// under way, a task removes the key afterwards.
-    pub(super) async fn join<B: Backend>(
+    pub(super) async fn join(
         &self,
-        front: &Arc<Front<B>>,
+        front: &Arc<Front>,
         lease: i64,
         value: Bytes,
-    ) -> Result<Place, ServerError> {
-        let (line, writer) = (self.clone(), Arc::clone(front));
-        let write = Box::pin(async move { line.write_key(&writer, lease, value).await });
+    ) -> Result<Waiter, ServerError> {
+        let (queue, writer) = (self.clone(), Arc::clone(front));
+        let write = Box::pin(async move { queue.write_key(&writer, lease, value).await });
         let _charge = front.connection.account.charge(size_of_val(&*write));
-        let mut joining = Joining { front, line: self, write: None };
-        let place = joining.write.insert(write).await;
+        let mut joining = Joining { front, queue: self, write: None };
+        let waiter = joining.write.insert(write).await;
         joining.write = None;
-        place
+        waiter
     }
 
-    async fn write_key<B: Backend>(
+    async fn write_key(
         &self,
-        front: &Front<B>,
+        front: &Front,
         lease: i64,
         value: Bytes,
-    ) -> Result<Place, ServerError> {
+    ) -> Result<Waiter, ServerError> {
         let key = Bytes::from([&*self.prefix, format!("{lease:x}").as_bytes()].concat());
         let put = PutRequest { key: key.clone(), value, lease, ..PutRequest::default() };
         let put = operation(Request::RequestPut(put));
@@ -102,7 +99,7 @@ impl Line {
         let answer = kv::txn(front, txn).await?;
         let written = answer.header.map_or(0, |header| header.revision);
         let revision = first_pair(&answer).map_or(written, |own| own.create_revision);
-        Ok(Place { key, revision, written })
+        Ok(Waiter { key, revision, written })
     }
 
     /// Waits until this waiter is at the head of the queue, and keeps its key.
@@ -110,12 +107,12 @@ impl Line {
     /// # Errors
     /// Its lease has ended meanwhile, or another call with the same lease has taken it over; this
     /// member is cut off from the others, which may advance the queue.
-    pub(super) async fn wait<B: Backend>(
+    pub(super) async fn wait(
         &self,
-        front: &Arc<Front<B>>,
-        place: Place,
+        front: &Arc<Front>,
+        waiter: Waiter,
     ) -> Result<Held, ServerError> {
-        let Place { key, revision, written } = place;
+        let Waiter { key, revision, written } = waiter;
         // A key that existed before and is at the head may be held by an earlier call: never delete
         // it.
         let mut leaving = (revision == written).then(|| Leaving::new(front, &key, written));
@@ -138,9 +135,9 @@ impl Line {
     }
 
     /// The key directly ahead of the waiter created at `revision`, and the revision of this read.
-    async fn last_before<B: Backend>(
+    async fn last_before(
         &self,
-        front: &Front<B>,
+        front: &Front,
         revision: i64,
     ) -> Result<Option<(Bytes, i64)>, ServerError> {
         let before =
@@ -151,15 +148,12 @@ impl Line {
     }
 
     /// Reads the head of the queue.
-    pub(super) async fn first<B: Backend>(
-        &self,
-        front: &Front<B>,
-    ) -> Result<RangeResponse, ServerError> {
+    pub(super) async fn first(&self, front: &Front) -> Result<RangeResponse, ServerError> {
         kv::range(front, self.one(SortOrder::Ascend)).await
     }
 
     /// The queue's events from a revision on.
-    pub(super) fn events<B: Backend>(&self, front: &Arc<Front<B>>, from: i64) -> Events<B> {
+    pub(super) fn events(&self, front: &Arc<Front>, from: i64) -> Events {
         Events::of(front, self.prefix.clone(), self.end(), from)
     }
 
@@ -183,10 +177,7 @@ impl Line {
 }
 
 /// The lease that was asked for; a new one for 0.
-pub(super) async fn lease_or_new<B: Backend>(
-    front: &Front<B>,
-    lease: i64,
-) -> Result<i64, ServerError> {
+pub(super) async fn lease_or_new(front: &Front, lease: i64) -> Result<i64, ServerError> {
     if lease != 0 {
         return Ok(lease);
     }
@@ -219,13 +210,13 @@ fn first_pair(answer: &TxnResponse) -> Option<KeyValue> {
 }
 
 /// Events of keys, one after the other.
-pub(super) struct Events<B: Backend> {
-    session: WatchSession<B, Once<Result<WatchRequest, ServerError>>>,
+pub(super) struct Events {
+    session: WatchSession<Once<Result<WatchRequest, ServerError>>>,
     waiting: std::vec::IntoIter<Event>,
 }
 
-impl<B: Backend> Events<B> {
-    fn of(front: &Arc<Front<B>>, key: Bytes, range_end: Bytes, start_revision: i64) -> Self {
+impl Events {
+    fn of(front: &Arc<Front>, key: Bytes, range_end: Bytes, start_revision: i64) -> Self {
         let create =
             WatchCreateRequest { key, range_end, start_revision, ..WatchCreateRequest::default() };
         let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
@@ -252,10 +243,7 @@ impl<B: Backend> Events<B> {
 
 /// The next event. Fails if this member has had no leader for long, since the others may have
 /// applied the event already.
-async fn next_with_leader<B: Backend>(
-    front: &Front<B>,
-    events: &mut Events<B>,
-) -> Result<Event, ServerError> {
+async fn next_with_leader(front: &Front, events: &mut Events) -> Result<Event, ServerError> {
     loop {
         if let Ok(next) = timeout(LEADER_LOOK_INTERVAL, events.next()).await {
             return next;
@@ -267,27 +255,27 @@ async fn next_with_leader<B: Backend>(
     }
 }
 
-type KeyWrite = Pin<Box<dyn Future<Output = Result<Place, ServerError>> + Send>>;
+type KeyWrite = Pin<Box<dyn Future<Output = Result<Waiter, ServerError>> + Send>>;
 
 /// The write of a waiter's key. A proposal can't be withdrawn, so when the call is dropped, as at
 /// its deadline, a task awaits the write and deletes the key.
-struct Joining<'a, B: Backend> {
-    front: &'a Arc<Front<B>>,
-    line: &'a Line,
+struct Joining<'a> {
+    front: &'a Arc<Front>,
+    queue: &'a WaitQueue,
     /// `None` once it has ended.
     write: Option<KeyWrite>,
 }
 
-impl<B: Backend> Drop for Joining<'_, B> {
+impl Drop for Joining<'_> {
     fn drop(&mut self) {
         let Some(write) = self.write.take() else { return };
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
-        let (front, line) = (Arc::clone(self.front), self.line.clone());
+        let (front, queue) = (Arc::clone(self.front), self.queue.clone());
         runtime.spawn(async move {
-            let Ok(Place { key, revision, written }) = write.await else { return };
+            let Ok(Waiter { key, revision, written }) = write.await else { return };
             // An older key at the head of the queue may be held by an earlier call.
             if revision == written
-                || matches!(line.last_before(&front, revision).await, Ok(Some(_)))
+                || matches!(queue.last_before(&front, revision).await, Ok(Some(_)))
             {
                 drop(Leaving::new(&front, &key, written));
             }
@@ -298,15 +286,15 @@ impl<B: Backend> Drop for Joining<'_, B> {
 /// Deletes a waiter's key on drop unless it is kept: the client may have left, and the others
 /// should not wait for its lease to expire. A call that has taken the key over meanwhile has
 /// rewritten it, and keeps it.
-struct Leaving<B: Backend> {
-    front: Arc<Front<B>>,
+struct Leaving {
+    front: Arc<Front>,
     key: Bytes,
     /// Zero: the key is kept.
     written: i64,
 }
 
-impl<B: Backend> Leaving<B> {
-    fn new(front: &Arc<Front<B>>, key: &Bytes, written: i64) -> Self {
+impl Leaving {
+    fn new(front: &Arc<Front>, key: &Bytes, written: i64) -> Self {
         Self { front: Arc::clone(front), key: key.clone(), written }
     }
 
@@ -315,7 +303,7 @@ impl<B: Backend> Leaving<B> {
     }
 }
 
-impl<B: Backend> Drop for Leaving<B> {
+impl Drop for Leaving {
     fn drop(&mut self) {
         // Without a runtime, the key stays until its lease expires.
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
@@ -336,16 +324,16 @@ impl<B: Backend> Drop for Leaving<B> {
 }
 
 /// Deletes the key that was created at `revision`, if it still exists.
-pub(super) async fn leave<B: Backend>(
-    front: &Front<B>,
+pub(super) async fn leave(
+    front: &Front,
     key: &Bytes,
     revision: i64,
 ) -> Result<Option<ResponseHeader>, ServerError> {
     delete_if(front, key.clone(), created_at(key, revision)).await
 }
 
-async fn delete_if<B: Backend>(
-    front: &Front<B>,
+async fn delete_if(
+    front: &Front,
     key: Bytes,
     condition: Compare,
 ) -> Result<Option<ResponseHeader>, ServerError> {
