@@ -11,7 +11,7 @@
 //! address  length u16 | `host:port`
 //! ```
 //!
-//! The fields before `card` are the same in every version, so that a version mismatch can be
+//! The fields before `peer_info` are the same in every version, so that a version mismatch can be
 //! reported.
 //!
 //! The handshake does not authenticate a peer. Its TLS certificate does.

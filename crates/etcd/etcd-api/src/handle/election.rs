@@ -1,4 +1,4 @@
-//! Server-side elections: the client at the head of a [`line`] is the leader, and publishes a value
+//! Server-side elections: the client at the head of a [`queue`] is the leader, and publishes a value
 //! that others can read.
 
 use std::{

@@ -24,7 +24,7 @@
 //! | `faults` | fault injection |
 //! | `clients`, `session`, `workloads`, `watcher`, `slow_reader`, `call` | clients |
 //! | `shrink`, `cuts` | shrinking a failing run, and the result as text |
-//! | `doors` | peer admission; members whose disk is lost |
+//! | `handshakes` | peer admission; members whose disk is lost |
 //! | `operator` | membership changes |
 //! | `history`, `wire` | the clients' histories, for the checkers |
 //! | `judge`, `patience`, `conservation` | invariants, responsiveness and leak checks |

@@ -43,7 +43,7 @@ pub struct SignedBatch {
     pub number: BatchNumber,
     /// The content. One that does not decode executes as nothing.
     pub body: Bytes,
-    /// The signature of [`BftStatement::Batch`].
+    /// The signature of [`Statement::Batch`].
     pub signature: Bytes,
 }
 

@@ -32,7 +32,7 @@ pub struct SignedVote {
     pub signer: MemberId,
     /// Its wall clock.
     pub time_ms: u64,
-    /// The signature of [`BftStatement::Vote`].
+    /// The signature of [`Statement::Vote`].
     pub signature: Bytes,
 }
 
@@ -68,7 +68,7 @@ pub struct SignedTimeout {
     pub signer: MemberId,
     /// The round of its highest QC.
     pub high_round: u64,
-    /// The signature of [`BftStatement::Timeout`].
+    /// The signature of [`Statement::Timeout`].
     pub signature: Bytes,
 }
 

@@ -17,7 +17,7 @@ pub struct Proposal {
     pub block: Block,
     /// Ends the view before, if the block's QC is not of the round before.
     pub tc: Option<TimeoutCert>,
-    /// The signature of [`super::BftStatement::Proposal`].
+    /// The signature of [`super::Statement::Proposal`].
     pub signature: Bytes,
 }
 
