@@ -113,8 +113,7 @@ impl Follower {
 
 #[test]
 fn peer_raises_the_term_only_at_a_rate_that_others_can_follow() {
-    let (mut follower, crate::screen::raft::Rate { burst, per_second }) =
-        (Follower::new(), TERM_RISE_MAX);
+    let (mut follower, Rate { burst, per_second }) = (Follower::new(), TERM_RISE_MAX);
     (0..3).for_each(|_| follower.give(LIAR, heartbeat(1 << 60)));
     assert_eq!((follower.core.view().term, follower.core.view().leader), (Term(burst), None));
     follower.now = follower.now.after(1_000_000_000);
