@@ -150,7 +150,7 @@ impl Respondent for MemberAdviser {
     fn respond(self: Arc<Self>, question: &[u8], respond: Respond) {
         match serde_json::from_slice(question.get(1..).unwrap_or_default()) {
             Err(error) => {
-                respond(reply(Err(format!("it does not understand the request: {error}"))))
+                respond(reply(Err(format!("it does not understand the request: {error}"))));
             }
             Ok(PeerQuestion::Vitals) => {
                 let fresh = self.vitals.lock().clone().filter(|(at, _)| at.elapsed() < VITALS_AGE);

@@ -90,7 +90,7 @@ impl Server {
                 }
             }
             Ok(Err(error)) => {
-                tracing::debug!(%error, "a connection failed before its protocol was detected")
+                tracing::debug!(%error, "a connection failed before its protocol was detected");
             }
             Err(_) => metrics.hit("header_timeout"),
         }
