@@ -269,7 +269,7 @@ fn check_status(headers: &HeaderMap) -> Result<(), CallError> {
     Err(CallError::Status { code, message })
 }
 
-/// Maps the reply of a proxy or a plain HTTP server, as gRPC's `http-grpc-status-mapping.md` does.
+/// Maps the reply of a proxy or a plain HTTP server, by gRPC's "HTTP to gRPC Status Code Mapping".
 fn check_http_status(status: StatusCode) -> Result<(), CallError> {
     let code = match status.as_u16() {
         200 => return Ok(()),
