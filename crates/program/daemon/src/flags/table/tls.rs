@@ -69,14 +69,14 @@ pub(super) const CLIENT_FLAGS: &[Flag] = &[
         "FILE",
         "''",
         |draft, value| set_text(&mut draft.client_tls.client_cert_file, value),
-        "Not needed: the server never connects to its own client port.",
+        "The certificate for region backups and restores, if it differs from --cert-file.",
     ),
     text(
         "client-key-file",
         "FILE",
         "''",
         |draft, value| set_text(&mut draft.client_tls.client_key_file, value),
-        "The private key of --client-cert-file; not needed either.",
+        "The private key of --client-cert-file.",
     ),
 ];
 
