@@ -35,12 +35,19 @@ def build(commit, home, shared):
     unpack(commit, tree)
     # The release's own profile would win over this tree's, and its dependencies would be built again.
     settings = [f"--config={ROOT / '.cargo' / 'config.toml'}"]
-    settings += [f"--config=profile.ci.package.{crate.name}.opt-level=0" for crate in (tree / "crates").iterdir()]
+    settings += [f"--config=profile.ci.package.{name}.opt-level=0" for name in packages(tree)]
     environment = {**os.environ, "CARGO_BUILD_BUILD_DIR": str(shared), "CARGO_TARGET_DIR": str(tree / "target")}
     # With an example, dependencies have the features that they have in run.py's build.
     targets = ["--workspace", "--bin", "quorate", "--example", "judge"]
     subprocess.run(["cargo", "build", "--profile", "ci", "--locked", *targets, *settings], cwd=tree, env=environment, check=True)
     return binary
+
+
+def packages(tree):
+    """The names of a tree's packages, whether they stand directly in `crates/` or in a subject's folder."""
+    direct = [manifest.parent.name for manifest in tree.glob("crates/*/Cargo.toml")]
+    grouped = [f"quorate-{manifest.parent.name}" for manifest in tree.glob("crates/*/*/Cargo.toml")]
+    return sorted(direct + grouped)
 
 
 def unpack(commit, tree):
