@@ -1,7 +1,7 @@
 //! Whatever a client says on a connection: the server behind goes on, another client is answered in time, and when the
 //! connection ends nothing is left of it.
 //!
-//! A whole member on a disk in memory, and its front door as it ships; only sockets and threads are missing. Time is
+//! A whole member on a disk in memory, and its client port as it ships; only sockets and threads are missing. Time is
 //! moved by hand. Memory is bounded from outside, by libFuzzer's `-rss_limit_mb`.
 #![no_main]
 

@@ -1,9 +1,9 @@
 //! The family `placement`: leadership follows the round trips, the bandwidth and the requests.
 //!
-//! `quorate-advice` has the model and the rule. Here each member measures its own links, and shares
-//! them with the operator's preference for it. A link's round trip is the minimum of its recent
-//! ones. Its bandwidth is known only once it has been saturated: round trips then grow, and the
-//! send rate during that time is its capacity.
+//! The module `locality` has the model and the rule. Here each member measures its own links, and
+//! shares them with the operator's preference for it. A link's round trip is the minimum of its
+//! recent ones. Its bandwidth is known only once it has been saturated: round trips then grow, and
+//! the send rate during that time is its capacity.
 
 use std::{
     collections::{BTreeMap, VecDeque},

@@ -1,4 +1,4 @@
-//! The knobs of this crate's families, and their bounds.
+//! The knobs of this module's families, and their bounds.
 
 use std::time::Duration;
 

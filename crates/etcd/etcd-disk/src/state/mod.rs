@@ -5,7 +5,7 @@
 //! by a snapshot that is installed into [`engine_for_snapshot`]. Both end with one rename, before
 //! which the old state is intact and after which the new one is. There is no way back.
 //!
-//! This crate runs no jobs and reads no clock: the server decides when each step happens.
+//! This module runs no jobs and reads no clock: the server decides when each step happens.
 //! `docs/formats/state.md` describes the files.
 
 mod lsm_state;

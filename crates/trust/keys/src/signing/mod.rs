@@ -5,7 +5,7 @@
 //! identify the signer of a statement. Every signature is made under a context, and is valid under
 //! no other.
 //!
-//! This crate implements no primitive, and has no files or clock. The bytes are specified in
+//! This module implements no primitive, and has no files or clock. The bytes are specified in
 //! `docs/formats/signing.md`.
 
 mod algorithm;

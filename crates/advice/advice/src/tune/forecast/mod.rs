@@ -7,7 +7,7 @@
 //! | `outlook` | troughs, saturation, the quota |
 //! | `family` | the family `forecast` of a member |
 //!
-//! The LSTM is in `quorate-advice`, which no member runs.
+//! The LSTM is in the module `lstm`, which no member runs.
 
 mod backtest;
 mod family;
