@@ -1,5 +1,5 @@
-//! Server-side elections: the client at the head of a [`queue`] is the leader, and publishes a value
-//! that others can read.
+//! Server-side elections: the client at the head of a [`wait_queue`] is the leader, and publishes a
+//! value that others can read.
 
 use std::{
     pin::Pin,

@@ -1,4 +1,4 @@
-//! Server-side locks, for clients without a lock library: a named wait queue ([`queue`]).
+//! Server-side locks, for clients without a lock library: a named wait queue ([`wait_queue`]).
 
 use std::sync::Arc;
 
