@@ -1,4 +1,4 @@
-//! Server-side elections: the client at the head of a [`wait_queue`] is the leader, and publishes a
+//! Server-side elections: the client at the head of a wait queue is the leader, and publishes a
 //! value that others can read.
 
 use std::{

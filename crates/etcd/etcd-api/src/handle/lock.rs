@@ -1,4 +1,4 @@
-//! Server-side locks, for clients without a lock library: a named wait queue ([`wait_queue`]).
+//! Server-side locks, for clients without a lock library: a named wait queue.
 
 use std::sync::Arc;
 
