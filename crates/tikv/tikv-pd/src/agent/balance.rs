@@ -13,7 +13,7 @@ use quorate_tikv_placement::{
 };
 use quorate_tikv_region::{RegionDescriptor, RegionId, ReplicaId, StoreId};
 
-use super::{Core, PdAgent, State, unexpected_reply};
+use super::{Core, PdAgent, State, StoreView, unexpected_reply};
 use crate::PdError;
 
 /// A region that is not idle, with the store that leads it.
@@ -154,6 +154,13 @@ impl Core {
         store: StoreId,
     ) -> Result<DrainStatus, PdError> {
         self.take_catalog(self.read(PlacementQuery::Catalog).await?)?;
+        // A store is listed from its first heartbeat, but the leader records it a little later.
+        let is_recorded = self.state.lock().catalog.stores.contains_key(&store);
+        let is_new = |it: &StoreView| !is_recorded && it.info.id == store && !it.is_removed;
+        if let Some(new) = self.stores().into_iter().find(is_new) {
+            self.write(PlacementCommand::PutStore(new.info)).await?;
+            self.take_catalog(self.read(PlacementQuery::Catalog).await?)?;
+        }
         self.known_drain_status(store)
     }
 

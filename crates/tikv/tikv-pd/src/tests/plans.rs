@@ -247,6 +247,17 @@ fn drain_can_be_taken_back_until_the_store_is_empty_and_retired() {
 }
 
 #[test]
+fn store_can_be_drained_as_soon_as_it_is_listed() {
+    for seed in 0..4 {
+        let cluster = &mut scheduled(seed);
+        cluster.lead(PLACEMENT_REGION, 2);
+        cluster.start(4);
+        cluster.until("the new store is listed", |it| it.core(1).stores().len() == 4);
+        assert_ne!(post(cluster, "stores/4/drain", &Value::Null)["state"], "serving");
+    }
+}
+
+#[test]
 fn request_that_would_lose_a_quorum_is_refused() {
     let (cluster, none) = (&mut four_stores(3, false), &Value::Null);
     (5..=7).for_each(|id| cluster.start(id));
