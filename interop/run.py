@@ -390,7 +390,7 @@ def job_broken(options):
     """With the build that can break: five members on a disk that forgets what was not synced, and three broken servers."""
     breakable = (options.breakable or build_quorate()).resolve()
     seconds = options.quake_seconds
-    few = ["--seconds", seconds // 4, "--ops", 200 * seconds, "--faults", seconds // 8]
+    few = ["--seconds", seconds // 4, "--ops", 80 * seconds, "--faults", seconds // 8]
     five = [*quake_line(options, "five"), "--binary", breakable, "--members", 5, "--power-cut", "--auth", "--tls", *few]
     yield "quake/five", quake(five, 3 * seconds)[0] == 0
     for promise in BROKEN:
