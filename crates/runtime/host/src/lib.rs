@@ -53,7 +53,8 @@ pub use bugs::Breaks;
 pub use bugs::Bug;
 pub use datadir::{
     Bootstrap, DataDirError, Identity, MemberConfig, OpenEngine, OpenState, RecoveredIdentity,
-    SYSTEM_GROUP, address, awaits_successor, dial_address, is_damage, log_unopened, owner,
+    SYSTEM_GROUP, address, awaits_successor, dial_address, is_damage, log_unopened, open_wal,
+    owner,
 };
 pub use env::{
     Activity, Clock, Env, Job, Jobs, NeverYield, NoObserver, Observed, Observer, PeerFault,
@@ -63,7 +64,7 @@ pub use error::Error;
 pub use host::{
     Host, HostConfig, HostTuning, Inspection, Leadership, Parts, RaftStatus, RaftWaker, Replica,
 };
-pub use log::LogLoop;
+pub use log::{EXTERNAL_LOG_MARKER, HostLog, LogLoop, OpenLog};
 pub use peers::{AlreadyBootstrapped, KnownMembers, ServiceMessage};
 pub use raft::RaftLoop;
 pub use requests::{Milestone, Open, Pending, Stopwatch, Unanswered, Waiter};

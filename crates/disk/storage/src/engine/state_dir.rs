@@ -70,6 +70,24 @@ impl StateDir {
     /// # Errors
     /// As [`StateDir::open`].
     pub fn lock(vfs: Arc<dyn Vfs>, dir: &Path, config: EngineConfig) -> Result<Self, Error> {
+        let state_dir = Self::lock_bare(vfs, dir, config)?;
+        let names = state_dir.vfs.list(dir).map_err(io_error(dir, "list"))?;
+        if !names.iter().any(|name| name == STATE_NAME) {
+            if names.iter().any(|name| table_files::is_table_file(name)) {
+                let what = "open the state, whose table files are there";
+                return Err(io_error(&dir.join(STATE_NAME), what)(io::ErrorKind::NotFound.into()));
+            }
+            drop(state_dir.build(NEW_NAME)?);
+            state_dir.switch(NEW_NAME)?;
+        }
+        Ok(state_dir)
+    }
+
+    /// As [`StateDir::lock`], but creates no engine: the directory only receives snapshots.
+    ///
+    /// # Errors
+    /// As [`StateDir::open`].
+    pub fn lock_bare(vfs: Arc<dyn Vfs>, dir: &Path, config: EngineConfig) -> Result<Self, Error> {
         vfs.create_dir_all(dir).map_err(io_error(dir, "make the directory"))?;
         let lock_path = dir.join(LOCK_NAME);
         let lock = vfs.lock(&lock_path).map_err(io_error(&lock_path, "lock"))?;
@@ -82,14 +100,6 @@ impl StateDir {
             if names.iter().any(|name| name == leftover) {
                 state_dir.remove(leftover)?;
             }
-        }
-        if !names.iter().any(|name| name == STATE_NAME) {
-            if names.iter().any(|name| table_files::is_table_file(name)) {
-                let what = "open the state, whose table files are there";
-                return Err(io_error(&dir.join(STATE_NAME), what)(io::ErrorKind::NotFound.into()));
-            }
-            drop(state_dir.build(NEW_NAME)?);
-            state_dir.switch(NEW_NAME)?;
         }
         Ok(state_dir)
     }

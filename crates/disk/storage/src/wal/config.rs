@@ -40,7 +40,8 @@ impl SyncObserver {
         Self(Arc::new(observe))
     }
 
-    pub(super) fn observe(&self, took: Duration) {
+    /// Reports a sync that took this long.
+    pub fn observe(&self, took: Duration) {
         (self.0)(took);
     }
 }

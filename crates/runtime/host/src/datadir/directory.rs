@@ -23,6 +23,7 @@ use quorate_vfs::{Open, Vfs};
 use quorate_vfs::{UNREADABLE_SECTOR, unreadable_at};
 
 use super::{Bootstrap, DataDirError, Identity, MemberConfig, format_version, replacement};
+use crate::log::EXTERNAL_LOG_MARKER;
 
 pub(crate) const IDENTITY_FILE: &str = "identity";
 const DRAFT_FILE: &str = "identity.new";
@@ -304,7 +305,9 @@ impl DataDir {
             list(&*self.vfs, &self.dir.join(part))
                 .map(|names| names.iter().any(|name| wanted(name)))
         };
-        let has_log = has("wal", &|name| name.strip_suffix(".wal").is_some())?;
+        let has_log = has("wal", &|name| {
+            name.strip_suffix(".wal").is_some() || name.starts_with(EXTERNAL_LOG_MARKER)
+        })?;
         let has_state = has("state", &|name| name == "state")?;
         let missing = match (has_log, has_state) {
             (true, true) => return Ok(()),

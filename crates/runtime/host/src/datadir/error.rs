@@ -31,6 +31,9 @@ pub enum DataDirError {
     /// This directory belongs to etcd.
     #[error("{} holds a member of etcd; give an empty directory", .0.display())]
     EtcdDirectory(PathBuf),
+    /// This directory's log is in a program's own storage.
+    #[error("the log of {} is in a program's own storage: start it with `Config::log_storage`", .0.display())]
+    ExternalLog(PathBuf),
     /// A bootstrap needs a directory without a member, and this one has one.
     #[error("data-dir \"{}\" not empty: it holds a member", .0.display())]
     NotEmpty(PathBuf),

@@ -12,7 +12,6 @@
 
 use quorate_node::{Entry, GroupStart, LogRecord, LogStore};
 use quorate_raft::{EntryKind, EntryMeta, HardState, Membership, NodeId};
-use quorate_storage::Wal;
 
 use super::DataDirError;
 
@@ -23,7 +22,7 @@ use super::DataDirError;
 pub(crate) fn make_sole_voter(
     me: NodeId,
     start: &mut GroupStart,
-    log: &mut Wal,
+    log: &mut dyn LogStore,
 ) -> Result<(), DataDirError> {
     let alone = Membership::of_voters([me]);
     let HardState { term, commit, .. } = start.log.hard_state;

@@ -24,6 +24,7 @@ mod identity;
 pub(crate) mod members_file;
 mod replacement;
 mod state;
+mod wal;
 
 pub use self::{
     bootstrap::Bootstrap,
@@ -32,8 +33,9 @@ pub use self::{
     identity::{Identity, MemberConfig, address, dial_address},
     replacement::{RecoveredIdentity, awaits_successor, is_damage, log_unopened, owner},
     state::{OpenEngine, OpenState},
+    wal::open_wal,
 };
 pub(crate) use self::{
     directory::{DataDir, PriorUse},
-    state::{open_redb, open_state, open_state_of},
+    state::{open_bare_state, open_redb, open_state, open_state_of},
 };

@@ -2,7 +2,7 @@
 
 use std::{path::Path, sync::Arc};
 
-use quorate_engine::{Engine, Error};
+use quorate_engine::{Engine, Error, MemoryEngine};
 use quorate_raft::{EntryId, Index, Membership, SnapshotMeta, Term};
 use quorate_storage::{EngineConfig, StateDir, snapshot::SnapshotHead};
 use quorate_vfs::Vfs;
@@ -34,6 +34,17 @@ pub(crate) fn open_state(
     config: EngineConfig,
 ) -> Result<OpenState, DataDirError> {
     open_state_of(vfs, path, config, open_redb, None)
+}
+
+/// Locks a state directory that only receives snapshots. Its engine is empty and has no file.
+pub(crate) fn open_bare_state(
+    vfs: &Arc<dyn Vfs>,
+    path: &Path,
+    config: EngineConfig,
+) -> Result<OpenState, DataDirError> {
+    let dir = StateDir::lock_bare(Arc::clone(vfs), path, config)
+        .map_err(|source| DataDirError::State { action: "open the state".to_owned(), source })?;
+    Ok(OpenState { dir, engine: Box::new(MemoryEngine::new()), installed: None })
 }
 
 /// Releases with a fixed membership left it out of a snapshot's head, which was empty or held only

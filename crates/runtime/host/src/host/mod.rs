@@ -17,6 +17,7 @@ mod tuning;
 mod waker;
 
 use std::{
+    path::Path,
     sync::{Arc, OnceLock, Weak},
     time::Duration,
 };
@@ -43,7 +44,7 @@ pub(crate) use self::{
 use crate::{
     Error,
     bugs::Bug,
-    datadir::{DataDirError, Identity, OpenState, group_files, open_state},
+    datadir::{DataDirError, Identity, OpenState, group_files, open_bare_state, open_state},
     env::{Clock, Jobs, Observed, Observer, Peers, Turns},
     log::LogQueue,
     oneshot::WakeBatch,
@@ -105,14 +106,31 @@ impl Host {
         self.create_state(group).map_err(DataDirError::into_anyhow)
     }
 
+    /// As [`Host::make_state`], for a program that keeps the state itself: no engine is created.
+    ///
+    /// # Errors
+    /// As [`Host::make_state`].
+    pub fn make_bare_state(&self, group: GroupId) -> anyhow::Result<OpenState> {
+        let open = |path: &Path| open_bare_state(&self.vfs, path, self.config.engine);
+        self.create_with(group, open).map_err(DataDirError::into_anyhow)
+    }
+
     pub(crate) fn create_state(&self, group: GroupId) -> Result<OpenState, DataDirError> {
+        self.create_with(group, |path| open_state(&self.vfs, path, self.config.engine))
+    }
+
+    fn create_with(
+        &self,
+        group: GroupId,
+        open: impl FnOnce(&Path) -> Result<OpenState, DataDirError>,
+    ) -> Result<OpenState, DataDirError> {
         let _alone = self.making.lock();
         self.replicas.check_free(group).map_err(|source| DataDirError::Group {
             action: format!("make group {group}"),
             source,
         })?;
         group_files::make(&*self.vfs, &self.config.data_dir, group)?;
-        open_state(&self.vfs, &group_files::state(&self.config.data_dir, group), self.config.engine)
+        open(&group_files::state(&self.config.data_dir, group))
     }
 
     /// Adds the group of `replica`, whose id must be unused here and whose state must be empty.

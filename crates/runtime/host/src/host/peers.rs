@@ -226,9 +226,14 @@ impl Host {
 
     /// Tells the node the newest command version that all members can apply.
     pub(crate) fn report_command_version(&self) {
-        let first = self.identity.members.keys().copied().collect();
-        let version = self.admission.command_version(&first, self.config.command_versions);
+        let version = self.command_version();
         self.raft.put(RaftInput::Event(NodeEvent::CommandVersion { version }));
+    }
+
+    /// The newest command version that all members can apply.
+    pub fn command_version(&self) -> u8 {
+        let first = self.identity.members.keys().copied().collect();
+        self.admission.command_version(&first, self.config.command_versions)
     }
 
     fn end_as_known_from_elsewhere(&self, by: String) {

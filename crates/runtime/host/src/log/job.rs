@@ -7,10 +7,10 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use quorate_node::{Entry, LogError, LogRecord, LogStore, NodeIo};
+use quorate_node::{Entry, LogError, LogRecord, NodeIo};
 use quorate_raft::{EntryRange, GroupId, Index};
-use quorate_storage::Wal;
 
+use super::HostLog;
 use crate::env::Observed;
 
 /// The value of `LogQueue::since` while no job runs.
@@ -18,7 +18,7 @@ const IDLE: u64 = u64::MAX;
 
 /// Work for the log loop, with the log that it is lent for that.
 pub(crate) struct LogJob {
-    pub(crate) log: Box<Wal>,
+    pub(crate) log: Box<dyn HostLog>,
     pub(crate) work: Work,
     /// The term of the log's last entry and the commit index, for the injected bug that forgets
     /// votes.
@@ -81,7 +81,7 @@ impl LogJob {
     pub(crate) fn perform(&mut self, appended: impl FnOnce()) -> Result<Vec<Fetched>, LogError> {
         match &self.work {
             Work::Write(_) => self.write(appended).map(|()| Vec::new()),
-            Work::Read(wanted) => wanted.iter().map(|one| one.read(&mut self.log)).collect(),
+            Work::Read(wanted) => wanted.iter().map(|one| one.read(&mut *self.log)).collect(),
         }
     }
 
@@ -105,7 +105,7 @@ impl LogJob {
 
 impl ReadRange {
     /// Reads up to the limit; a single read of the log may return less.
-    fn read(&self, log: &mut Wal) -> Result<Fetched, LogError> {
+    fn read(&self, log: &mut dyn HostLog) -> Result<Fetched, LogError> {
         let Self { group, range, bytes_max } = *self;
         let mut entries = log.read(group, range, bytes_max)?;
         let mut rest = behind(range, &entries);

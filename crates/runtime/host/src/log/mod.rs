@@ -10,12 +10,14 @@
 //! `docs/decisions/0002-disk-and-raft-share-a-thread.md`.
 
 mod job;
+mod port;
 mod writer;
 
 use std::{fmt, sync::Arc, time::Duration};
 
 #[cfg(feature = "mutants")]
 pub(crate) use self::job::LogJob;
+pub use self::port::{EXTERNAL_LOG_MARKER, HostLog, OpenLog};
 pub(crate) use self::{
     job::{CompletedJob, LogQueue},
     writer::LogWriter,
@@ -66,7 +68,7 @@ impl LogLoop {
         let outcome = job.perform(appended);
         if outcome.is_ok() {
             timed.reach(Milestone::Synced);
-            observer.observe(Observed::LogWritten(job.log.stats().written_bytes));
+            observer.observe(Observed::LogWritten(job.log.written_bytes()));
             if let Some(batch) = job.work.batch() {
                 observer.observe(batch);
             }

@@ -17,9 +17,11 @@ use std::collections::{BTreeMap, VecDeque};
 use anyhow::Context;
 use quorate_node::{Entry, LogError, LogRecord, LogStore, NodeIo};
 use quorate_raft::{EntryRange, GroupId, IoToken};
-use quorate_storage::Wal;
 
-use super::job::{CompletedJob, Fetched, LogJob, ReadRange, Work};
+use super::{
+    HostLog,
+    job::{CompletedJob, Fetched, LogJob, ReadRange, Work},
+};
 
 /// The most payload in one batch, in bytes; a larger record goes alone. The backlog behind a
 /// stalled disk must not become one batch: beyond
@@ -33,7 +35,7 @@ const WANTED_MAX: usize = 64;
 #[derive(Debug)]
 pub(crate) struct LogWriter {
     /// `None` while the log loop has it.
-    log: Option<Box<Wal>>,
+    log: Option<Box<dyn HostLog>>,
     /// The records that may be written, in order.
     staged: Vec<NodeIo>,
     /// For each group that installs a snapshot: the record of the install and the records after it.
@@ -66,9 +68,9 @@ enum LastJob {
 }
 
 impl LogWriter {
-    pub(crate) fn new(log: Wal, reads_at_once: bool) -> Self {
+    pub(crate) fn new(log: Box<dyn HostLog>, reads_at_once: bool) -> Self {
         Self {
-            log: Some(Box::new(log)),
+            log: Some(log),
             staged: Vec::new(),
             installing: BTreeMap::new(),
             wanted: BTreeMap::new(),
@@ -276,7 +278,7 @@ mod tests {
 
     use bytes::Bytes;
     use quorate_raft::{EntryKind, EntryMeta, Index, Term};
-    use quorate_storage::WalConfig;
+    use quorate_storage::{Wal, WalConfig};
     use quorate_vfs::MemoryVfs;
 
     use super::*;
@@ -292,7 +294,7 @@ mod tests {
     fn writer() -> LogWriter {
         let (vfs, config) = (Arc::new(MemoryVfs::new()), WalConfig::default());
         let (log, _) = Wal::open(vfs, Path::new("wal"), config).unwrap();
-        LogWriter::new(log, false)
+        LogWriter::new(Box::new(log), false)
     }
 
     /// Groups with low ids must not fill every read job.

@@ -31,7 +31,6 @@ use std::{
 use anyhow::Context;
 use quorate_node::{Node, NodeEffects, NodeEvent, NodeIo, REMOVED, ReadAnswer};
 use quorate_raft::{GroupId, Index, Mono, NodeId, Notice, SnapshotMeta, Term, View};
-use quorate_storage::Wal;
 
 use self::{active_groups::ActiveGroups, inspect::Inspections, notices::Notices};
 #[cfg(feature = "mutants")]
@@ -42,7 +41,7 @@ use crate::{
     datadir::{SYSTEM_GROUP, flight_files::Reason},
     env::{Observed, nanoseconds},
     host::{ApplyInput, Host, RaftInput, Replica},
-    log::LogWriter,
+    log::{HostLog, LogWriter},
     oneshot::WakeBatch,
     requests::{Milestone, Waiter},
     snapshot::Snapshots,
@@ -108,7 +107,7 @@ impl RaftLoop {
     pub(crate) fn new(
         host: Arc<Host>,
         node: Node,
-        log: Wal,
+        log: Box<dyn HostLog>,
         replicas: BTreeMap<GroupId, Arc<Replica>>,
         seed: u64,
     ) -> Self {

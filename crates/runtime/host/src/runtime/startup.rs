@@ -16,18 +16,20 @@ use quorate_node::{GroupConfig, GroupLog, GroupStart, LogRecord, LogStore, Node,
 use quorate_raft::{
     EntryId, EntryKind, EntryMeta, EntryRange, GroupId, Index, Membership, SnapshotMeta, Term,
 };
-use quorate_storage::{Wal, WalConfig, wal::SyncObserver};
+use quorate_storage::{WalConfig, wal::SyncObserver};
+use quorate_vfs::Vfs;
 
 use super::StartError;
 use crate::{
     bugs::Bug,
     datadir::{
         DataDir, DataDirError, Identity, OpenEngine, OpenState, PriorUse, SYSTEM_GROUP,
-        force_new_cluster, group_files, log_unopened, members_file, open_redb, open_state_of,
+        force_new_cluster, group_files, members_file, open_bare_state, open_redb, open_state_of,
+        open_wal,
     },
     env::{Env, Observed, Observer},
     host::{Host, HostConfig, RaftInput, Replica, Replicas},
-    log::LogLoop,
+    log::{HostLog, LogLoop, OpenLog},
     peers::PeerAdmission,
     queue::{BlockingQueue, Queue},
     raft::RaftLoop,
@@ -41,7 +43,7 @@ pub struct HostBuilder {
     directory: DataDir,
     /// This start forces a new cluster.
     forces: bool,
-    log: Wal,
+    log: Box<dyn HostLog>,
     logs: BTreeMap<GroupId, GroupLog<EntryMeta>>,
     groups: Vec<(Arc<Replica>, GroupStart)>,
     random: Box<dyn FnMut() -> u64 + Send>,
@@ -62,16 +64,35 @@ impl HostBuilder {
     pub fn open(
         config: HostConfig,
         identity: Identity,
-        mut wal: WalConfig,
+        wal: WalConfig,
         env: Env,
         observer: Arc<dyn Observer>,
     ) -> Result<Self, StartError> {
+        let data_dir = config.data_dir.clone();
+        let open_log = |vfs: &_, wal| Ok(open_wal(vfs, &data_dir, wal)?);
+        Self::open_with_log(config, identity, wal, env, observer, open_log)
+    }
+
+    /// As [`HostBuilder::open`], with the log that `open_log` returns. That log must keep other
+    /// processes out of the directory, by the lock file of the write-ahead log.
+    ///
+    /// # Errors
+    /// Those of `open`, and of `open_log`.
+    pub fn open_with_log<E: From<StartError>>(
+        config: HostConfig,
+        identity: Identity,
+        mut wal: WalConfig,
+        env: Env,
+        observer: Arc<dyn Observer>,
+        open_log: impl FnOnce(&Arc<dyn Vfs>, WalConfig) -> Result<OpenLog, E>,
+    ) -> Result<Self, E> {
         let Env { vfs, clock, peers, jobs, turns, mut random } = env;
-        let mut directory = DataDir::open(&vfs, &config.data_dir, config.forces_new_cluster)?;
-        directory.complete_from(&identity)?;
+        let mut directory = DataDir::open(&vfs, &config.data_dir, config.forces_new_cluster)
+            .map_err(StartError::DataDir)?;
+        directory.complete_from(&identity).map_err(StartError::DataDir)?;
         let mut identity = directory.identity(identity);
         if config.forces_new_cluster && identity.me.is_witness() {
-            return Err(StartError::ForcedWitness);
+            return Err(StartError::ForcedWitness.into());
         }
         let forced = directory.forced_now(&mut random);
         if let Some(cluster_id) = forced {
@@ -86,13 +107,14 @@ impl HostBuilder {
         let counted = Arc::clone(&observer);
         let on_sync = SyncObserver::new(move |took| counted.observe(Observed::LogSynced(took)));
         wal.on_sync = Some(on_sync);
-        let (log, logs) = Wal::open(Arc::clone(&vfs), &config.data_dir.join("wal"), wal)
-            .map_err(|error| log_unopened(error, &config.data_dir))?;
+        let (log, logs) = open_log(&vfs, wal)?;
         let is_known = |group| logs.contains_key(&group);
-        let removed = group_files::tidy(&*vfs, &config.data_dir, is_known)?;
+        let removed =
+            group_files::tidy(&*vfs, &config.data_dir, is_known).map_err(StartError::DataDir)?;
         let is_fresh = logs.is_empty() || directory.is_version_1();
         let roster =
-            members_file::open(&*vfs, &config.data_dir, identity.me, is_fresh, &mut random)?;
+            members_file::open(&*vfs, &config.data_dir, identity.me, is_fresh, &mut random)
+                .map_err(StartError::DataDir)?;
         let admits_any = config.makes(Bug::WipedReadmitted);
         let admission =
             PeerAdmission::new(Arc::clone(&vfs), config.data_dir.clone(), roster, admits_any);
@@ -168,6 +190,20 @@ impl HostBuilder {
         self.open_existing(group, open_redb)
     }
 
+    /// Opens the state directory of a group that the log knows, or of the first group, for a
+    /// program that keeps its states itself. Only the first group has an engine: earlier releases
+    /// refuse a data directory without it.
+    ///
+    /// # Errors
+    /// As [`HostBuilder::open_state`].
+    pub fn open_bare_state(&self, group: GroupId) -> Result<OpenState, DataDirError> {
+        if group == SYSTEM_GROUP {
+            return self.open_state(group);
+        }
+        let Host { vfs, config, .. } = &*self.host;
+        open_bare_state(vfs, &group_files::state(&config.data_dir, group), config.engine)
+    }
+
     /// Opens the state of the first group with `open`, for a program that may keep it in another
     /// engine than redb. A missing state is created in redb.
     ///
@@ -228,9 +264,9 @@ impl HostBuilder {
         let (mut starts, mut replicas) = (Vec::new(), BTreeMap::new());
         for (replica, mut start) in groups {
             start.log = logs.remove(&replica.group).unwrap_or_default();
-            let mut start = catch_up(&host, start, &mut log)?;
+            let mut start = catch_up(&host, start, &mut *log)?;
             if forces {
-                force_new_cluster::make_sole_voter(host.identity.me, &mut start, &mut log)?;
+                force_new_cluster::make_sole_voter(host.identity.me, &mut start, &mut *log)?;
             }
             remember_members(&replica, &start);
             starts.push(start);
@@ -279,7 +315,11 @@ fn log_loop(host: Arc<Host>) -> LogLoop {
     }
 }
 
-fn catch_up(host: &Host, mut start: GroupStart, log: &mut Wal) -> Result<GroupStart, StartError> {
+fn catch_up(
+    host: &Host,
+    mut start: GroupStart,
+    log: &mut dyn LogStore,
+) -> Result<GroupStart, StartError> {
     if host.makes(Bug::InstallByIndex)
         && let Some(term) = start.log.term_at(start.applied.index)
     {
@@ -317,7 +357,10 @@ fn remember_members(replica: &Replica, start: &GroupStart) {
 }
 
 /// Reads the membership entries of a group's log.
-fn read_memberships(start: &GroupStart, log: &mut Wal) -> Result<Vec<Membership>, StartError> {
+fn read_memberships(
+    start: &GroupStart,
+    log: &mut dyn LogStore,
+) -> Result<Vec<Membership>, StartError> {
     let indices = (start.log.base().index.0 + 1..).map(Index);
     let entries = indices.zip(&start.log.entries);
     let changes = entries.filter(|(_, entry)| entry.kind == EntryKind::Membership);

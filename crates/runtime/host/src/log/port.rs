@@ -1,0 +1,25 @@
+//! The log as a host needs it: the write-ahead log, or one that the program keeps elsewhere.
+
+use std::{collections::BTreeMap, fmt};
+
+use quorate_node::{GroupLog, LogStore};
+use quorate_raft::{EntryMeta, GroupId};
+use quorate_storage::Wal;
+
+/// The start of the name of a file in `wal/` that stands for a log outside the data directory.
+pub const EXTERNAL_LOG_MARKER: &str = "external-";
+
+/// An open log, and the groups that it has recovered.
+pub type OpenLog = (Box<dyn HostLog>, BTreeMap<GroupId, GroupLog<EntryMeta>>);
+
+/// The log of all groups of a process.
+pub trait HostLog: LogStore + fmt::Debug {
+    /// The bytes written since it was opened.
+    fn written_bytes(&self) -> u64;
+}
+
+impl HostLog for Wal {
+    fn written_bytes(&self) -> u64 {
+        self.stats().written_bytes
+    }
+}
