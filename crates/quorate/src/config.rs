@@ -39,6 +39,7 @@ pub struct Config {
     request_timeout: Option<Duration>,
     pub(crate) snapshot_count: u64,
     wal_segment_bytes: u64,
+    pub(crate) log_storage: Option<crate::log::Opener>,
 }
 
 impl Config {
@@ -72,6 +73,7 @@ impl Config {
             request_timeout: None,
             snapshot_count: 10_000,
             wal_segment_bytes: 16 << 20,
+            log_storage: None,
         }
     }
 
@@ -194,6 +196,16 @@ impl Config {
     /// setting is invalid. A failed first start does not claim the directory.
     pub fn start<M: StateMachine>(self, machine: M) -> Result<Member<M>, FatalError> {
         threads::start(&self, machine).map_err(FatalError::new)
+    }
+
+    /// As [`start`](Self::start), without blocking the executor.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the start is completed and the member is stopped again. The
+    /// directory is in use until then.
+    pub async fn start_async<M: StateMachine>(self, machine: M) -> Result<Member<M>, FatalError> {
+        let start = move || threads::start(&self, machine);
+        threads::unblock(&quorate_host::JobThreads, "start", start).await.map_err(FatalError::new)
     }
 
     /// This member's identity. The cluster's id derives from its name and its members' numbers.

@@ -6,6 +6,8 @@ use anyhow::anyhow;
 use quorate_host::{AlreadyBootstrapped, DataDirError, StartError};
 use quorate_node::ProposeError;
 
+use crate::fatal::{FatalKind, MachineCall, Panic};
+
 /// The advice in errors about a member whose files are lost.
 pub(crate) const REPLACE_ADVICE: &str = "call `Member::replace_member` on another member, and \
     start this one again with an empty directory";
@@ -13,12 +15,36 @@ pub(crate) const REPLACE_ADVICE: &str = "call `Member::replace_member` on anothe
 /// The reason why a member did not start, or ended by itself. Its text names the operation, the
 /// place and the value concerned, followed by the causes.
 #[derive(Clone, Debug, thiserror::Error)]
-#[error("{0:#}")]
-pub struct FatalError(Arc<anyhow::Error>);
+#[error("{cause:#}")]
+pub struct FatalError {
+    kind: FatalKind,
+    cause: Arc<anyhow::Error>,
+}
 
 impl FatalError {
     pub(crate) fn new(error: anyhow::Error) -> Self {
-        Self(Arc::new(advice(&error).unwrap_or(error)))
+        Self { kind: FatalKind::of(&error), cause: Arc::new(advice(&error).unwrap_or(error)) }
+    }
+
+    /// The kind of the error, to match on.
+    pub fn kind(&self) -> FatalKind {
+        self.kind
+    }
+
+    /// The group whose state machine failed or panicked.
+    pub fn group(&self) -> Option<u64> {
+        self.cause.downcast_ref::<MachineCall>().map(|call| call.group.0)
+    }
+
+    /// The index at which a state machine failed or panicked: that of the command, of a batch's
+    /// first command, or of the snapshot.
+    pub fn index(&self) -> Option<u64> {
+        self.cause.downcast_ref::<MachineCall>().map(|call| call.index)
+    }
+
+    /// The message of a [panic](FatalKind::Panic).
+    pub fn panic_message(&self) -> Option<&str> {
+        self.cause.downcast_ref::<Panic>().map(|panic| panic.0.as_str())
     }
 }
 

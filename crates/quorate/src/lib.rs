@@ -73,6 +73,8 @@
 //! |---|---|
 //! | commands and answers as Rust types | `TypedStateMachine` (feature `serde`) |
 //! | a large state, or one on disk | [`StreamingStateMachine`], [`OnDiskStateMachine`] |
+//! | typed commands in batches, one transaction each | [`BatchStateMachine`], [`AsyncStateMachine`] |
+//! | the log in another database | [`LogStorage`] |
 //! | exactly once | [`Member::open_session`] |
 //! | other members | [`Member::add_voter`], [`Member::replace_member`], [`Config::join`] |
 //! | disasters | [`Member::backup`], [`Config::restore_backup`], [`Config::force_new_cluster`] |
@@ -86,6 +88,8 @@ mod codec;
 mod command;
 mod config;
 mod error;
+mod fatal;
+mod log;
 mod machine;
 mod member;
 mod process;
@@ -103,12 +107,15 @@ mod transport;
 
 pub use config::Config;
 pub use error::{Error, FatalError};
+pub use fatal::FatalKind;
+pub use log::{LogChange, LogStorage, MemoryLog};
 pub use machine::{
-    AnswerCodec, BoxError, FrozenState, OnDisk, OnDiskStateMachine, StateMachine, Streamed,
+    AnswerCodec, Async, AsyncStateMachine, BatchStateMachine, Batched, BoxError, Codec,
+    FrozenState, LogPosition, OnDisk, OnDiskStateMachine, RawBytes, StateMachine, Streamed,
     StreamingStateMachine, TryStateMachine,
 };
 #[cfg(feature = "serde")]
-pub use machine::{Typed, TypedStateMachine};
+pub use machine::{MessagePack, Typed, TypedStateMachine};
 pub use member::{
     COMMAND_BYTES_MAX, ClusterView, Member, MemberDetails, MemberRole, MemberStatus, MetricKind,
     MetricSample, PeerLag, RequestId, StateComparison, Subscription,

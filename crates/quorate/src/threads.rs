@@ -11,22 +11,23 @@ use std::{
     cell::{Cell, RefCell},
     collections::hash_map::RandomState,
     hash::{BuildHasher, Hasher},
-    panic::{AssertUnwindSafe, catch_unwind},
     sync::Arc,
     thread::{self, JoinHandle},
     time::Duration,
 };
 
-use anyhow::{Context as _, anyhow, ensure};
+use anyhow::{Context as _, ensure};
 use parking_lot::{ReentrantMutex, ReentrantMutexGuard};
 use quorate_host::{
-    ApplyLoop, Clock, Env, JobThreads, NeverYield, RaftThreads, Unanswered, is_damage,
+    ApplyLoop, Clock, Env, JobThreads, Jobs, NeverYield, RaftThreads, Unanswered, is_damage,
+    oneshot::{Slot, Wait, WakeBatch},
 };
 use quorate_vfs::RealVfs;
 
 use crate::{
     Config, FatalError, Member, StateMachine,
     error::REPLACE_ADVICE,
+    fatal::catch,
     process::Process,
     replicated::Replicated,
     simulation::Sides,
@@ -47,6 +48,19 @@ pub(crate) fn as_own(work: impl FnOnce()) {
     let before = IS_OWN.replace(true);
     work();
     IS_OWN.set(before);
+}
+
+/// Runs `work`, which may block, in a job. It runs to its end even if the future is dropped.
+pub(crate) async fn unblock<T: Send + 'static>(
+    jobs: &dyn Jobs,
+    name: &'static str,
+    work: impl FnOnce() -> anyhow::Result<T> + Send + 'static,
+) -> anyhow::Result<T> {
+    let slot = Slot::anywhere();
+    let filled = Arc::clone(&slot);
+    let job = move || filled.fill(catch(work), &mut WakeBatch::default());
+    jobs.run(name, Box::new(job)).context("start a thread")?;
+    Wait(slot).await
 }
 
 /// The threads that drive a member.
@@ -113,7 +127,8 @@ fn recover(config: &Config, link: &Arc<dyn Link>) -> anyhow::Result<Recovered> {
         outcome => return outcome,
     };
     let advice = format!("the files of this member are damaged: {REPLACE_ADVICE}");
-    if !config.replaces_damaged {
+    // Only the program can empty a storage of its own.
+    if !config.replaces_damaged || config.log_storage.is_some() {
         return Err(damage.context(advice));
     }
     tracing::warn!(damage = format!("{damage:#}"), "asking peers to replace this member");
@@ -148,11 +163,9 @@ impl Threads {
         let process = Arc::clone(&self.process);
         let guarded = move || {
             IS_OWN.set(true);
-            let outcome = catch_unwind(AssertUnwindSafe(work));
-            let outcome = outcome.unwrap_or_else(|_| Err(anyhow!("thread {name} panicked")));
-            if let Err(error) = outcome {
+            if let Err(error) = catch(work) {
                 let error = FatalError::new(error);
-                tracing::error!(%error, "the member ends");
+                tracing::error!(%error, thread = name, "the member ends");
                 process.ended.error.get_or_init(|| error);
                 process.announce_end();
                 process.host.stop_raft();

@@ -3,6 +3,10 @@
 //! A member drives a [`StateMachine`]. The other traits are easier to implement, and each has a
 //! blanket implementation or a wrapper that makes it one.
 
+mod asynchronous;
+mod batch;
+#[cfg(feature = "serde")]
+mod message_pack;
 mod streaming;
 #[cfg(feature = "serde")]
 mod typed;
@@ -12,8 +16,25 @@ use std::{fmt, io::Read};
 pub use self::streaming::{
     FrozenState, OnDisk, OnDiskStateMachine, Streamed, StreamingStateMachine,
 };
+pub use self::{
+    asynchronous::{Async, AsyncStateMachine},
+    batch::{BatchStateMachine, Batched, Codec, LogPosition, RawBytes},
+};
 #[cfg(feature = "serde")]
-pub use self::typed::{Typed, TypedStateMachine};
+pub use self::{
+    message_pack::MessagePack,
+    typed::{Typed, TypedStateMachine},
+};
+use crate::Error;
+
+const UNENCODABLE: Error = Error::Invalid("the command cannot be serialized");
+
+/// Decodes a committed command.
+fn decode_command<C: Codec<T>, T>(index: u64, command: &[u8]) -> Result<T, BoxError> {
+    let advice = "and may need a later version of this program";
+    C::decode(command)
+        .map_err(|error| format!("command {index} cannot be decoded, {advice}: {error}").into())
+}
 
 /// A state machine's error in writing or reading a snapshot. Any error or string converts to it
 /// with `?` or `into`.
@@ -174,12 +195,39 @@ pub trait StateMachine: Send + Sync + 'static {
         Ok(())
     }
 
-    /// Called by a member to apply a command. Defaults to [`apply`](Self::apply).
+    /// The fallible form of [`apply`](Self::apply).
     ///
     /// # Errors
     /// As [`StreamingStateMachine::apply`].
     fn try_apply(&mut self, index: u64, command: &[u8]) -> Result<Self::Answer, BoxError> {
         Ok(self.apply(index, command))
+    }
+
+    /// The most commands for one [`try_apply_batch`](Self::try_apply_batch); 1 by default.
+    fn batch_commands_max(&self) -> usize {
+        1
+    }
+
+    /// Called by a member to apply commands, each given with its index. Appends one answer for each
+    /// to `answers`. Defaults to [`try_apply`](Self::try_apply).
+    ///
+    /// # Errors
+    /// As [`StreamingStateMachine::apply`].
+    fn try_apply_batch(
+        &mut self,
+        batch: &[(u64, &[u8])],
+        answers: &mut Vec<Self::Answer>,
+    ) -> Result<(), BoxError> {
+        for (index, command) in batch {
+            answers.push(self.try_apply(*index, command)?);
+        }
+        Ok(())
+    }
+
+    /// Whether its functions wait for an async runtime. A member then never calls them on the
+    /// program's threads, and dropping its last handle does not wait for them.
+    fn needs_executor(&self) -> bool {
+        false
     }
 
     /// Checks a command before it is proposed; by default every command passes.
@@ -215,6 +263,11 @@ pub trait StateMachine: Send + Sync + 'static {
     /// [`OnDiskStateMachine::applied`]; `None` for a state in memory.
     fn applied_on_disk(&self) -> Option<u64> {
         None
+    }
+
+    /// [`OnDiskStateMachine::claim_for`]; 0 for a state in memory.
+    fn claim_on_disk(&mut self, _owner: u64) -> u64 {
+        0
     }
 
     /// [`OnDiskStateMachine::sync`]; nothing for a state in memory.

@@ -85,6 +85,13 @@ pub trait OnDiskStateMachine: StreamingStateMachine {
     /// The index that the last `apply` or `restore` stored; 0 for an empty state.
     fn applied(&self) -> u64;
 
+    /// Called at the start with the [owner](crate::LogPosition::owner) that later calls of `apply`
+    /// and `restore` should store beside their index. Returns the one that is stored now, or 0.
+    /// With the default, which stores none, the state of another cluster can go unnoticed.
+    fn claim_for(&mut self, _owner: u64) -> u64 {
+        0
+    }
+
     /// Makes everything applied or restored so far durable. The log is compacted only up to there.
     ///
     /// # Errors
@@ -158,7 +165,6 @@ macro_rules! unstreamed {
         }
     };
 }
-#[cfg(feature = "serde")]
 pub(super) use unstreamed;
 
 /// The functions of [`StateMachine`] that a wrapped [`StreamingStateMachine`] supplies.
@@ -197,6 +203,10 @@ impl<M: OnDiskStateMachine> StateMachine for OnDisk<M> {
 
     fn applied_on_disk(&self) -> Option<u64> {
         Some(self.0.applied())
+    }
+
+    fn claim_on_disk(&mut self, owner: u64) -> u64 {
+        self.0.claim_for(owner)
     }
 
     fn sync_to_disk(&self) -> Result<(), BoxError> {

@@ -4,8 +4,14 @@ use std::{io::Read, ops::Deref};
 
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::{AnswerCodec, BoxError, FrozenState, StateMachine, streaming::unstreamed};
+use super::{
+    AnswerCodec, BoxError, Codec, FrozenState, MessagePack, StateMachine, UNENCODABLE,
+    message_pack, streaming::unstreamed,
+};
 use crate::{Error, Member, RequestId};
+
+/// The command version of the first release that decodes a nil inside of `Some`.
+const EXTENSION_VERSION: u8 = 3;
 
 /// A state machine with typed commands and answers. Start it as [`Typed`]. The rules of
 /// [`TryStateMachine`](crate::TryStateMachine) hold for it too, and sessions need nothing more.
@@ -16,7 +22,9 @@ use crate::{Error, Member, RequestId};
 /// Structs are encoded by the order of their fields, and variants by name. So a later version may
 /// add variants, and add fields at the end with `#[serde(default)]`. A member that cannot decode a
 /// command ends with an error, and never skips it: upgrade all members before you propose one.
-/// Do not use `skip_serializing_if`: later fields would be read in the place of a skipped one.
+///
+/// Values come back as serde described them, `Some(None)` and `skip_serializing_if` included. Serde
+/// does not describe fields with `#[serde(skip)]`, nor the variant of an untagged enum.
 ///
 /// ```
 /// use quorate::{Config, Typed, TypedStateMachine};
@@ -76,20 +84,20 @@ impl<M: TypedStateMachine> Typed<M> {
     /// # Errors
     /// [`Error::Invalid`]: serde cannot encode it.
     pub fn encode(command: &M::Command) -> Result<Vec<u8>, Error> {
-        rmp_serde::to_vec(command).map_err(|_| Error::Invalid("the command cannot be serialized"))
+        MessagePack::encode(command).map_err(|_| UNENCODABLE)
     }
 }
 
 impl<M: TypedStateMachine> Member<Typed<M>> {
-    /// [`propose`](Self::propose) with a typed command.
+    /// [`propose`](Self::propose) with a typed command, and as safe to cancel.
     ///
     /// # Errors
     /// Those of `propose`; [`Error::Invalid`] if the encoded command cannot be decoded again.
     pub async fn propose_typed(&self, command: &M::Command) -> Result<M::Answer, Error> {
-        self.propose(Typed::<M>::encode(command)?).await
+        self.propose(self.encode_typed(command)?).await
     }
 
-    /// [`propose_once`](Self::propose_once) with a typed command.
+    /// [`propose_once`](Self::propose_once) with a typed command, and as safe to cancel.
     ///
     /// # Errors
     /// Those of `propose_once`; [`Error::Invalid`] if the encoded command cannot be decoded again.
@@ -98,17 +106,17 @@ impl<M: TypedStateMachine> Member<Typed<M>> {
         request: RequestId,
         command: &M::Command,
     ) -> Result<M::Answer, Error> {
-        self.propose_once(request, Typed::<M>::encode(command)?).await
+        self.propose_once(request, self.encode_typed(command)?).await
     }
-}
 
-/// Decodes a value that must be all of `from`.
-fn decode<T: DeserializeOwned>(mut from: impl Read) -> Result<T, BoxError> {
-    let value = rmp_serde::from_read(&mut from)?;
-    if from.read(&mut [0])? > 0 {
-        return Err("more bytes follow the value".into());
+    /// Refuses a command that would end the members of an earlier release.
+    fn encode_typed(&self, command: &M::Command) -> Result<Vec<u8>, Error> {
+        let encoded = message_pack::to_vec(command).map_err(|_| UNENCODABLE)?;
+        if encoded.has_extension && self.process().host.command_version() < EXTENSION_VERSION {
+            return Err(Error::OlderRelease);
+        }
+        Ok(encoded.bytes)
     }
-    Ok(value)
 }
 
 #[allow(clippy::panic, reason = "the infallible signatures have no other way to refuse")]
@@ -118,28 +126,26 @@ impl<M: TypedStateMachine> StateMachine for Typed<M> {
     unstreamed!();
 
     fn try_apply(&mut self, index: u64, command: &[u8]) -> Result<M::Answer, BoxError> {
-        let command = decode(command).map_err(|error| {
-            format!("it cannot be decoded, and may need a later version of this program: {error}")
-        })?;
+        let command = super::decode_command::<MessagePack, _>(index, command)?;
         Ok(self.0.apply(index, command))
     }
 
     fn check_command(command: &[u8]) -> Result<(), BoxError> {
-        decode::<M::Command>(command).map(drop)
+        <MessagePack as Codec<M::Command>>::decode(command).map(drop)
     }
 
     fn freeze_state(&self) -> Result<FrozenState, BoxError> {
         let state = self.0.clone();
-        Ok(FrozenState::new(move |to| Ok(rmp_serde::encode::write(to, &state)?)))
+        Ok(FrozenState::new(move |to| message_pack::write(to, &state)))
     }
 
     fn restore_from(&mut self, _index: u64, from: &mut dyn Read) -> Result<(), BoxError> {
-        self.0 = decode(from)?;
+        self.0 = message_pack::from_read(from)?;
         Ok(())
     }
 
     fn answer_codec(&self) -> Option<AnswerCodec<M::Answer>> {
-        Some(AnswerCodec::new(|answer| Ok(rmp_serde::to_vec(answer)?), |bytes| decode(bytes)))
+        Some(AnswerCodec::new(MessagePack::encode, MessagePack::decode))
     }
 }
 

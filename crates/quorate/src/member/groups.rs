@@ -86,7 +86,7 @@ fn create(process: &Process, id: GroupId) -> anyhow::Result<Arc<Group>> {
     let voters = process.records().and_then(|records| records.groups.get(&id.0).cloned());
     let first = Membership::of_voters(voters.context("the cluster has no record of it")?);
     let (host, number) = (&process.host, process.draw()?);
-    let (group, _) = Group::new(host, id, first, host.make_state(id)?, &process.news, number)?;
+    let (group, _) = Group::new(host, id, first, host.make_bare_state(id)?, &process.news, number)?;
     let (added, outcome) = mpsc::channel();
     let waiter = Waiter::Call(Box::new(move |outcome| added.send(outcome).unwrap_or_default()));
     host.add_group(Arc::clone(&group.replica), process.config.group(), waiter);

@@ -19,6 +19,7 @@ use quorate_host::{
     oneshot::{Slot, Wait},
 };
 use quorate_node::Scope;
+use quorate_raft::Mono;
 
 pub use self::{
     membership::{MemberDetails, MemberRole},
@@ -28,8 +29,10 @@ pub use self::{
     status::{ClusterView, MemberStatus, PeerLag, Subscription},
 };
 use crate::{
-    Error, FatalError, StateMachine, command, process::Process, replicated::SharedState,
-    threads::Threads,
+    Error, FatalError, StateMachine, command,
+    process::Process,
+    replicated::SharedState,
+    threads::{Threads, as_own},
 };
 
 /// The size of the largest command, in bytes: half of the largest message between members.
@@ -85,7 +88,10 @@ impl<M: StateMachine> Member<M> {
     ///
     /// Any member accepts commands; a follower forwards them to the leader. While there is no
     /// leader they wait, for [`Config::request_timeout`](crate::Config::request_timeout) at most.
-    /// Dropping the future does not cancel the command.
+    ///
+    /// # Cancel safety
+    /// The first poll proposes the command. Dropping the future after that loses only the answer:
+    /// the command may still be applied, as after a timeout.
     ///
     /// # Errors
     /// [`Error`]; its [`has_no_effect`](Error::has_no_effect) tells whether the command may be
@@ -111,23 +117,52 @@ impl<M: StateMachine> Member<M> {
     }
 
     /// A linearizable read: calls `look` once the state includes every command acknowledged before
-    /// this call. It costs a round trip to the other members and writes nothing.
+    /// this call. It costs a round trip to the other members and writes nothing. `look` runs in
+    /// the calling task, and commands wait meanwhile.
     ///
     /// # Errors
     /// No majority of the members was reached within
-    /// [`Config::request_timeout`](crate::Config::request_timeout).
+    /// [`Config::request_timeout`](crate::Config::request_timeout), or the state machine was busy
+    /// for that long.
+    ///
+    /// # Cancel safety
+    /// Dropping the future has no effect.
     pub async fn read<T>(&self, look: impl FnOnce(&M) -> T) -> Result<T, Error> {
+        let began = self.process().host.clock.now();
         self.0.state.group.barrier().await?;
-        // The apply thread may have failed between the barrier and this read.
-        let is_incomplete = &self.0.state.is_incomplete;
-        self.read_stale(|state| (!is_incomplete.load(Relaxed)).then(|| look(state)))
-            .ok_or(Error::Stopped)
+        self.look_when_free(began, look).await
+    }
+
+    /// Calls `look` once no command is being applied, for a request that `began` then.
+    async fn look_when_free<T>(&self, began: Mono, look: impl FnOnce(&M) -> T) -> Result<T, Error> {
+        let SharedState { machine, readers, is_incomplete, .. } = &*self.0.state;
+        let (process, mut look) = (self.process(), Some(look));
+        let mut attempt = move || {
+            let looking = Looking::begin();
+            let state =
+                if looking.is_nested { machine.try_read_recursive() } else { machine.try_read() }?;
+            // The apply thread may have failed since the barrier.
+            let look = look.take().filter(|_| !is_incomplete.load(Relaxed));
+            Some(look.map(|look| look(&state)).ok_or(Error::Stopped))
+        };
+        if let Some(outcome) = attempt() {
+            return outcome;
+        }
+        let mut ticket = None;
+        let attempt_in_turn = move || {
+            let _last = ticket.replace(readers.ticket(ticket.as_ref()));
+            attempt()
+        };
+        let left = process.config.call_timeout().saturating_sub(process.host.clock.elapsed(began));
+        process.until(left, attempt_in_turn).await?
     }
 
     /// Reads this member's state as it is now. It may lack acknowledged commands, by as much as
     /// this member lags. No command is applied here while `look` runs. Once the member has
     /// [ended](Self::ended) by itself, the state is whatever its state machine left behind, perhaps
     /// a half-restored snapshot.
+    ///
+    /// It blocks while a command is applied or a snapshot is restored.
     ///
     /// # Panics
     /// If the state machine calls it while applying a command or restoring a snapshot, which would
@@ -167,7 +202,8 @@ impl<M: StateMachine> Member<M> {
 
     /// Waits until the member has ended: because it was [stopped](Self::stop), its disk failed, its
     /// state machine panicked or failed, or it was removed from its cluster. `stop` then returns
-    /// the reason. A server should await this alongside its own work, and exit.
+    /// the reason. A server should await this alongside its own work, and exit. It is safe to
+    /// cancel.
     pub async fn ended(&self) {
         self.process().ended.wait().await;
     }
@@ -184,6 +220,16 @@ impl<M: StateMachine> Member<M> {
     /// The reason, if the member had already ended by itself. Every caller gets it.
     pub fn stop(&self) -> Result<(), FatalError> {
         self.0.owner.stop()
+    }
+
+    /// As [`stop`](Self::stop), without blocking the executor. The member's own state machine must
+    /// not await it.
+    ///
+    /// # Cancel safety
+    /// After the first poll the member stops, even if the future is dropped.
+    pub async fn stop_async(&self) -> Result<(), FatalError> {
+        let owner = Arc::clone(&self.0.owner);
+        self.process().beside("stop", move || Ok(owner.stop())).await.map_err(FatalError::new)?
     }
 }
 
@@ -242,6 +288,7 @@ impl Owner {
 impl Drop for Owner {
     fn drop(&mut self) {
         // An earlier failure has already been logged.
-        let _ = self.stop();
+        let stop = || drop(self.stop());
+        if self.process.needs_executor.load(Relaxed) { as_own(stop) } else { stop() }
     }
 }

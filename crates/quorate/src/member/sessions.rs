@@ -70,6 +70,9 @@ impl<M: StateMachine> Member<M> {
     /// # Errors
     /// Those of [`propose`](Self::propose), after which it is safe to open another;
     /// [`Error::Invalid`] if the state machine has no [`AnswerCodec`](crate::AnswerCodec).
+    ///
+    /// # Cancel safety
+    /// Dropping the future may leave an unused session, which expires.
     pub async fn open_session(&self) -> Result<RequestId, Error> {
         if self.0.state.codec.is_none() {
             return Err(Error::Invalid("sessions need the state machine's `answer_codec`"));
@@ -88,6 +91,9 @@ impl<M: StateMachine> Member<M> {
     /// # Errors
     /// Those of `propose`; [`Error::SessionExpired`]; [`Error::AnswerLost`]; [`Error::Invalid`] if
     /// `request` was used for another command.
+    ///
+    /// # Cancel safety
+    /// Dropping the future is like a timeout: call it again with the same request and command.
     pub async fn propose_once(
         &self,
         request: RequestId,
@@ -107,6 +113,9 @@ impl<M: StateMachine> Member<M> {
     ///
     /// # Errors
     /// Those of [`propose`](Self::propose).
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the session may still be closed. The call can be repeated.
     pub async fn close_session(&self, request: RequestId) -> Result<(), Error> {
         self.0.state.group.control(&Command::CloseSession(request.session)).await.map(drop)
     }

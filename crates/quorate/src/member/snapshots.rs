@@ -46,6 +46,9 @@ impl<M: StateMachine> Member<M> {
     ///
     /// # Errors
     /// [`Error::Stopped`]: the member has ended, perhaps because the snapshot failed.
+    ///
+    /// # Cancel safety
+    /// After the first poll the snapshot is written, even if the future is dropped.
     pub async fn take_snapshot(&self) -> Result<u64, Error> {
         let (group, wanted) = (&self.0.state.group, self.applied());
         group.snapshot_wanted.fetch_max(wanted, SeqCst);
@@ -61,6 +64,10 @@ impl<M: StateMachine> Member<M> {
     /// # Errors
     /// No majority answers, the state machine fails, or the file cannot be written. An earlier file
     /// at `path` is replaced only by a complete and durable one.
+    ///
+    /// # Cancel safety
+    /// Not safe to repeat with the same `path`: a backup whose future was dropped may still be
+    /// completed, and then replaces a later one.
     pub async fn backup(&self, path: impl AsRef<Path>) -> Result<u64, BoxError> {
         let (state, path) = (Arc::clone(&self.0.state), path.as_ref().to_owned());
         state.group.barrier().await?;
@@ -78,6 +85,10 @@ impl<M: StateMachine> Member<M> {
     ///
     /// # Errors
     /// Those of [`propose`](Self::propose).
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the members finish their hashes, and are `missing` from another
+    /// comparison until then.
     pub async fn compare_states(&self) -> Result<StateComparison, Error> {
         let index = self.0.state.group.control(&Command::Hash).await?;
         let mut found = StateComparison { index, hashes: BTreeMap::new(), missing: Vec::new() };

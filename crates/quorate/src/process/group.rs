@@ -14,7 +14,7 @@ use quorate_host::{
 use quorate_node::Scope;
 use quorate_raft::{GroupId, Membership, Mono, NodeId, SnapshotMeta};
 
-use super::signal::News;
+use super::{signal::News, stall::Watchdog};
 use crate::{
     Error,
     command::Command,
@@ -33,6 +33,11 @@ pub(crate) struct Group {
     /// The number of open sessions.
     pub(crate) sessions: AtomicUsize,
     pub(crate) hashes: Hashes,
+    pub(crate) watchdog: Watchdog,
+    /// The last index of its log when the member started.
+    pub(crate) log_end: AtomicU64,
+    /// Whether this member was its only voter then.
+    pub(crate) began_alone: AtomicBool,
     /// The program waits for a snapshot that holds this index.
     pub(crate) snapshot_wanted: AtomicU64,
     pub(crate) news: Arc<News>,
@@ -75,6 +80,9 @@ impl Group {
             records: ArcSwap::default(),
             sessions: AtomicUsize::new(0),
             hashes: Hashes::default(),
+            watchdog: Watchdog::default(),
+            log_end: AtomicU64::new(0),
+            began_alone: AtomicBool::new(false),
             snapshot_wanted: AtomicU64::new(0),
             news: Arc::clone(news),
             is_claimed: AtomicBool::new(id == SYSTEM_GROUP),

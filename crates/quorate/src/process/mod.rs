@@ -6,23 +6,20 @@ mod leader;
 mod peers;
 mod roster;
 mod signal;
+mod stall;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    panic::{AssertUnwindSafe, catch_unwind},
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
 };
 
-use anyhow::{Context, anyhow};
+use anyhow::Context;
 use parking_lot::{Mutex, RwLock};
-use quorate_host::{
-    Activity, Host, Observed, Observer, SYSTEM_GROUP, nanoseconds,
-    oneshot::{Slot, Wait, WakeBatch},
-};
+use quorate_host::{Activity, Host, Observed, Observer, SYSTEM_GROUP, nanoseconds};
 use quorate_raft::{GroupId, NodeId};
 
 use self::{calls::Calls, peers::PeerBook, signal::Ended};
@@ -47,6 +44,8 @@ pub(crate) struct Process {
     calls: Calls,
     pub(crate) news: Arc<News>,
     pub(crate) ended: Ended,
+    /// Whether one of its state machines waits for an async runtime.
+    pub(crate) needs_executor: AtomicBool,
     pub(crate) counters: Arc<Counters>,
 }
 
@@ -70,6 +69,7 @@ impl Process {
             peers: Mutex::default(),
             calls: Calls::new(number),
             ended: Ended::default(),
+            needs_executor: AtomicBool::new(false),
             counters,
         })
     }
@@ -93,6 +93,7 @@ impl Process {
     /// This member was removed, or the disk failed.
     pub(crate) fn tick(&self) -> anyhow::Result<()> {
         self.host.tick();
+        self.groups().iter().for_each(stall::tend);
         self.meet()?;
         let records = self.records();
         let mut members = records.as_ref().map(|it| it.members.clone()).unwrap_or_default();
@@ -155,15 +156,7 @@ impl Process {
         name: &'static str,
         work: impl FnOnce() -> anyhow::Result<T> + Send + 'static,
     ) -> anyhow::Result<T> {
-        let slot = Slot::anywhere();
-        let filled = Arc::clone(&slot);
-        let job = move || {
-            let outcome = catch_unwind(AssertUnwindSafe(work));
-            let outcome = outcome.unwrap_or_else(|_| Err(anyhow!("thread {name} panicked")));
-            filled.fill(outcome, &mut WakeBatch::default());
-        };
-        self.host.jobs.run(name, Box::new(job)).context("start a thread")?;
-        Wait(slot).await
+        crate::threads::unblock(&*self.host.jobs, name, work).await
     }
 
     /// A random number from the system, or from a simulator.

@@ -3,7 +3,10 @@
 //! A checkpoint freezes the state between two runs, and a job writes it while later runs are
 //! applied. For an on-disk state machine it syncs that instead, and writes only the library's part.
 
+mod applying;
 mod hashes;
+mod on_disk;
+mod readers;
 mod records;
 mod sessions;
 mod shared;
@@ -17,24 +20,29 @@ use std::{
         atomic::Ordering::{Relaxed, SeqCst},
         mpsc::{self, Receiver, TryRecvError},
     },
+    thread,
+    time::Duration,
 };
 
-use anyhow::{Context, anyhow, bail};
+use anyhow::{Context, bail};
 use quorate_host::{Install, Job, Run, StateMachine as HostMachine, oneshot::WakeBatch};
 use quorate_node::{Envelope, RoleChange};
 use quorate_raft::{EntryId, EntryKind, Index};
 
+use self::{
+    applying::{Applying, Batch},
+    on_disk::Provenance,
+};
 pub(crate) use self::{
     hashes::{Hashes, StateHash},
     records::{Change, Goal, Record, Records, later_node},
     shared::SharedState,
 };
-use self::{sessions::Admitted, shared::Position};
 use crate::{
     Error, FrozenState, StateMachine,
     command::Command,
     member::Changing,
-    process::Group,
+    process::{Group, Process},
     snapshot::{Head, Pace, SnapshotFile},
 };
 
@@ -42,11 +50,15 @@ use crate::{
 const LOG_BYTES_LEAST: u64 = 64 << 20;
 /// The fixed cost of replaying an entry, expressed in snapshot bytes.
 const ENTRY_COST_BYTES: u64 = 1 << 10;
+/// A run ends with the command or batch that takes it past this time, so that its answers are
+/// delivered and reads get a turn.
+const RUN_TIME_MAX: Duration = Duration::from_millis(5);
 
 /// The apply loop's state: a program's state machine, and its newest snapshot on disk.
 pub struct Replicated<M: StateMachine> {
     state: Arc<SharedState<M>>,
     is_on_disk: bool,
+    provenance: Provenance,
     applied: EntryId,
     /// The answers that are applied but not yet delivered.
     answers: Answers<M::Answer>,
@@ -79,8 +91,27 @@ impl<M: StateMachine> fmt::Debug for Replicated<M> {
 
 impl<M: StateMachine> Replicated<M> {
     /// Gives a group its state machine, and restores the newest snapshot into it.
-    pub(crate) fn open(group: Arc<Group>, machine: M, snapshot_count: u64) -> anyhow::Result<Self> {
-        let on_disk = machine.applied_on_disk();
+    pub(crate) fn open(process: &Process, group: Arc<Group>, machine: M) -> anyhow::Result<Self> {
+        if !machine.needs_executor() {
+            return Self::recover(process, group, machine);
+        }
+        // The caller may be on a thread of the runtime, where `block_on` is not allowed.
+        process.needs_executor.store(true, SeqCst);
+        thread::scope(|scope| {
+            let recover = || Self::recover(process, group, machine);
+            let thread = thread::Builder::new().name("restore".into()).spawn_scoped(scope, recover);
+            let outcome = thread.context("start a thread")?.join();
+            outcome.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        })
+    }
+
+    fn recover(process: &Process, group: Arc<Group>, mut machine: M) -> anyhow::Result<Self> {
+        let (provenance, on_disk) = (Provenance::of(process, &group), machine.applied_on_disk());
+        let owner = machine.claim_on_disk(provenance.owner);
+        // A snapshot that holds a state replaces whatever is on disk.
+        if !group.store.newest_file().is_some_and(|file| file.has_state) {
+            provenance.check_start(on_disk.unwrap_or(0), owner)?;
+        }
         let state = Arc::new(SharedState::new(group, machine));
         state.position.lock().on_disk = on_disk.unwrap_or(0);
         let store = Arc::clone(&state.group.store);
@@ -89,7 +120,8 @@ impl<M: StateMachine> Replicated<M> {
             is_on_disk: on_disk.is_some(),
             applied: EntryId::default(),
             answers: Answers { plain: vec![], once: vec![], control: vec![], is_news: false },
-            snapshot_count,
+            provenance,
+            snapshot_count: process.config.snapshot_count / 2,
             bytes_since: 0,
             writing: None,
             noticed: 0,
@@ -112,6 +144,7 @@ impl<M: StateMachine> Replicated<M> {
     /// Restores `file`. The file keeps the state until an on-disk state machine has it durably, so
     /// that an interrupted restore is repeated.
     fn become_file(&mut self, file: &SnapshotFile) -> anyhow::Result<()> {
+        let _watched = self.state.group.watchdog.watch();
         self.state.restore(file)?;
         (self.applied, self.bytes_since) = (file.head.applied, 0);
         self.answers.is_news = true;
@@ -139,6 +172,7 @@ impl<M: StateMachine> Replicated<M> {
     }
 
     fn capture(&mut self) -> anyhow::Result<(Head, Option<FrozenState>)> {
+        let _watched = self.state.group.watchdog.watch();
         self.bytes_since = 0;
         if self.is_on_disk {
             return Ok((self.state.sync()?, None));
@@ -147,133 +181,53 @@ impl<M: StateMachine> Replicated<M> {
     }
 }
 
-/// The context in which one entry is applied.
-struct Applying<'a, M: StateMachine> {
-    state: &'a SharedState<M>,
-    machine: &'a mut M,
-    position: &'a mut Position,
-    answers: &'a mut Answers<M::Answer>,
-    index: u64,
-    /// The proposal's sequence number, if this member made it.
-    own: Option<u64>,
-}
-
-impl<M: StateMachine> Applying<'_, M> {
-    fn apply(mut self, command: Command<'_>) -> anyhow::Result<()> {
-        let (sessions, index) = (&mut self.position.sessions, self.index);
-        let outcome = match command {
-            Command::Plain(command) => {
-                let answer = self.give(command)?;
-                self.answers.plain.extend(self.own.zip(answer));
-                return Ok(());
-            }
-            Command::Once(request, command) => {
-                let codec = self.state.codec.as_ref();
-                let answer = match sessions.admit(index, request, command) {
-                    Ok(Admitted::New) => self.give_once(command)?,
-                    Ok(Admitted::Repeated(_)) if self.own.is_none() => return Ok(()),
-                    Ok(Admitted::Repeated(answer)) => {
-                        codec.and_then(|it| it.decode(answer).ok()).ok_or(Error::AnswerLost)
-                    }
-                    Err(error) => Err(error),
-                };
-                self.answers.once.extend(self.own.map(|own| (own, answer)));
-                return Ok(());
-            }
-            Command::OpenSession { id, ticks } => Ok(sessions.open(index, id, ticks)),
-            Command::CloseSession(id) => {
-                sessions.close(id);
-                Ok(index)
-            }
-            Command::Tick => {
-                sessions.tick();
-                Ok(index)
-            }
-            Command::Hash => {
-                self.hash();
-                Ok(index)
-            }
-            Command::Change(seed, change) => {
-                let mut records = Records::clone(&self.state.group.records.load());
-                let outcome = records.apply(seed, change);
-                self.state.group.records.store(Arc::new(records));
-                self.answers.is_news = true;
-                outcome.map(|()| index)
-            }
-        };
-        self.answers.control.extend(self.own.map(|own| (own, outcome)));
-        Ok(())
-    }
-
-    /// Applies a command to the state machine; `None` if the state on disk already has it.
-    fn give(&mut self, command: &[u8]) -> anyhow::Result<Option<M::Answer>> {
-        let index = self.index;
-        self.position.given = index;
-        if index <= self.position.on_disk {
-            return Ok(None);
-        }
-        let answer = self.machine.try_apply(index, command).map_err(|error| anyhow!(error));
-        answer
-            .map(Some)
-            .with_context(|| format!("the state machine cannot apply the command at index {index}"))
-    }
-
-    fn give_once(&mut self, command: &[u8]) -> anyhow::Result<Result<M::Answer, Error>> {
-        let Some(answer) = self.give(command)? else { return Ok(Err(Error::AnswerLost)) };
-        if let Some(encoded) = self.state.codec.as_ref().and_then(|it| it.encode(&answer).ok()) {
-            self.position.sessions.keep(self.index, encoded);
-        }
-        Ok(Ok(answer))
-    }
-
-    fn hash(&self) {
-        let (group, index) = (&self.state.group, self.index);
-        if index <= self.position.on_disk || !group.hashes.begin(index) {
-            return;
-        }
-        let (state, behind) = (self.machine.freeze_state().ok(), Arc::clone(group));
-        let job = move || behind.hashes.end(index, state);
-        if group.replica.host.jobs.run("hash", Box::new(job)).is_err() {
-            group.hashes.end(index, None);
-        }
-    }
-}
-
 impl<M: StateMachine> HostMachine for Replicated<M> {
     fn applied(&self) -> EntryId {
         self.applied
     }
 
-    fn apply(&mut self, run: Run) -> anyhow::Result<Run> {
+    fn apply(&mut self, mut run: Run) -> anyhow::Result<Run> {
         let state = &*self.state;
-        let me = state.group.replica.host.identity.me;
+        let (host, _watched) = (&state.group.replica.host, state.group.watchdog.watch());
         let _changing = Changing::begin(&state.machine);
-        let (mut machine, mut position) = (state.machine.write(), state.position.lock());
+        let (machine, position) = (&mut *state.machine.write(), &mut *state.position.lock());
         state.is_incomplete.store(true, Relaxed);
-        for (index, entry) in run {
+        let (answers, batch) = (&mut self.answers, Batch::new());
+        let mut applying = Applying { state, machine, position, answers, batch };
+        let (began, mut count) = (host.clock.now(), 0);
+        for &(index, ref entry) in &run {
             self.applied = EntryId { term: entry.meta.term, index };
             self.bytes_since += entry.payload.len() as u64;
-            if entry.meta.kind != EntryKind::Normal {
-                self.answers.is_news = true;
-                continue;
+            count += 1;
+            if entry.meta.kind == EntryKind::Normal {
+                let unreadable = || format!("entry {index} can't be read");
+                let envelope = Envelope::open(&entry.payload).with_context(unreadable)?;
+                let command = Command::decode(envelope.command).with_context(unreadable)?;
+                let own = (envelope.origin == host.identity.me).then_some(envelope.sequence);
+                applying.apply(index.0, own, command)?;
+            } else {
+                applying.answers.is_news = true;
             }
-            let unreadable = || format!("entry {index} can't be read");
-            let envelope = Envelope::open(&entry.payload).with_context(unreadable)?;
-            let command = Command::decode(envelope.command).with_context(unreadable)?;
-            let own = (envelope.origin == me).then_some(envelope.sequence);
-            let (machine, position, answers) = (&mut *machine, &mut *position, &mut self.answers);
-            Applying { state, machine, position, answers, index: index.0, own }.apply(command)?;
+            if index.0 == applying.position.on_disk {
+                self.provenance.check_replay(index.0, applying.position.given)?;
+            }
+            if applying.batch.is_empty() && host.clock.elapsed(began) >= RUN_TIME_MAX {
+                break;
+            }
         }
+        applying.flush()?;
+        drop(applying);
         position.applied = self.applied;
         state.group.sessions.store(position.sessions.len(), Relaxed);
         state.is_incomplete.store(false, Relaxed);
-        Ok(Run::new())
+        Ok(run.split_off(count))
     }
 
     fn publish(&mut self) -> bool {
-        let SharedState { group, pending, pending_once, .. } = &*self.state;
+        let SharedState { group, pending, pending_once, readers, .. } = &*self.state;
         let Answers { plain, once, control, is_news } = &mut self.answers;
-        let batch = &mut WakeBatch::default();
+        let mut woken = WakeBatch::default();
+        let batch = &mut woken;
         pending.answer(plain.drain(..), batch);
         if !once.is_empty() {
             pending_once.answer(once.drain(..), batch);
@@ -285,6 +239,8 @@ impl<M: StateMachine> HostMachine for Replicated<M> {
         if std::mem::take(is_news) {
             group.news.announce();
         }
+        drop(woken);
+        readers.give_turn(|| group.news.signal.fire());
         true
     }
 

@@ -5,15 +5,16 @@ use std::sync::{
     atomic::{AtomicBool, Ordering::Relaxed},
 };
 
-use anyhow::{Context, anyhow, ensure};
+use anyhow::{Context, ensure};
 use parking_lot::{Mutex, RwLock};
 use quorate_host::Pending;
 use quorate_raft::EntryId;
 
-use super::{Records, sessions::Sessions};
+use super::{Records, readers::Readers, sessions::Sessions};
 use crate::{
-    AnswerCodec, Error, FrozenState, StateMachine,
+    AnswerCodec, Error, FatalKind, FrozenState, StateMachine,
     codec::{Decoder, Encoder},
+    fatal::MachineCall,
     member::Changing,
     process::Group,
     snapshot::{Head, SnapshotFile},
@@ -27,6 +28,7 @@ pub(crate) struct SharedState<M: StateMachine> {
     pub(crate) group: Arc<Group>,
     /// `position` and the group's records change only under this write lock, which is taken first.
     pub(crate) machine: Arc<RwLock<M>>,
+    pub(crate) readers: Readers,
     pub(super) position: Mutex<Position>,
     /// A change of `machine` has begun and not ended. Written under its write lock, so a reader
     /// that finds it set has a state that an error or a panic left half changed.
@@ -54,6 +56,7 @@ impl<M: StateMachine> SharedState<M> {
         Self {
             codec: machine.answer_codec(),
             machine: Arc::new(RwLock::new(machine)),
+            readers: Readers::default(),
             position: Mutex::default(),
             is_incomplete: AtomicBool::new(false),
             group,
@@ -69,19 +72,16 @@ impl<M: StateMachine> SharedState<M> {
         let (head, on_disk) = (self.head(), self.position.lock().on_disk);
         let index = head.applied.index;
         ensure!(on_disk <= index.0, "the log is not replayed up to the state on disk yet");
-        let state = machine.freeze_state().map_err(|error| anyhow!(error));
-        let state = state.with_context(|| {
-            format!("the state machine cannot make a snapshot of index {index}")
-        })?;
-        Ok((head, state))
+        let call = MachineCall::snapshot(self.group.replica.group, index.0);
+        Ok((head, call.run(|| machine.freeze_state())?))
     }
 
     /// Syncs an on-disk state machine, and returns the library's state to be stored with it.
     pub(super) fn sync(&self) -> anyhow::Result<Head> {
         let machine = self.machine.read();
-        let synced = machine.sync_to_disk().map_err(|error| anyhow!(error));
-        synced.context("the state machine cannot sync its state")?;
-        Ok(self.head())
+        let (head, group) = (self.head(), self.group.replica.group);
+        let call = MachineCall { action: "sync its state at", group, index: head.applied.index.0 };
+        call.run(|| machine.sync_to_disk()).map(|()| head)
     }
 
     /// The caller holds a lock of `machine`.
@@ -102,22 +102,21 @@ impl<M: StateMachine> SharedState<M> {
         let mut machine = self.machine.write();
         self.is_incomplete.store(true, Relaxed);
         let (given, on_disk) = if file.has_state {
-            let (index, bytes) = (applied.index, file.state_bytes);
-            file.read_state(|from| machine.restore_from(index.0, from)).with_context(|| {
-                format!(
-                    "the state machine cannot restore the snapshot of index {index} ({bytes} bytes)"
-                )
-            })?;
-            (index.0, 0)
+            let (group, index) = (self.group.replica.group, applied.index.0);
+            let call = MachineCall { action: "restore the snapshot of", group, index };
+            file.read_state(|from| call.run(|| machine.restore_from(index, from)))?;
+            (index, 0)
         } else {
-            let on_disk = machine.applied_on_disk();
-            let on_disk = on_disk.context("this directory belongs to an on-disk state machine")?;
-            ensure!(
-                on_disk >= *given,
-                "the state machine has applied index {on_disk}, but had synced index {given}, and \
-                 the log is cut there. Put its files back, or delete them and {}",
-                crate::error::REPLACE_ADVICE
-            );
+            let on_disk = machine.applied_on_disk().ok_or_else(|| {
+                FatalKind::Mismatch.error("this directory belongs to an on-disk state machine")
+            })?;
+            if on_disk < *given {
+                return Err(FatalKind::Mismatch.error(format!(
+                    "the state machine has applied index {on_disk}, but had synced index {given}, \
+                     and the log is cut there. Put its files back, or delete them and {}",
+                    crate::error::REPLACE_ADVICE
+                )));
+            }
             (*given, on_disk)
         };
         self.group.sessions.store(sessions.len(), Relaxed);

@@ -2,7 +2,6 @@
 
 use std::{
     io::{self, Write},
-    panic::{AssertUnwindSafe, catch_unwind},
     path::{Path, PathBuf},
     sync::{
         Arc,
@@ -13,10 +12,14 @@ use std::{
 };
 
 use anyhow::{Context, anyhow};
+use quorate_raft::GroupId;
 use quorate_vfs::{Open, Vfs, VfsFile};
 
 use super::file::{HEADER_BYTES, Head, PIECE_BYTES, SnapshotFile, piece_sum};
-use crate::FrozenState;
+use crate::{
+    FrozenState,
+    fatal::{MachineCall, catch},
+};
 
 /// The pace at which a file is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,8 +51,7 @@ impl Pace {
 
 /// Runs a state machine's writer, whose panic becomes an error.
 pub(crate) fn write_frozen(state: FrozenState, to: &mut dyn Write) -> anyhow::Result<()> {
-    let outcome = catch_unwind(AssertUnwindSafe(|| state.write_to(to)));
-    outcome.unwrap_or_else(|_| Err("it panicked".into())).map_err(|error| anyhow!(error))
+    catch(|| state.write_to(to).map_err(|error| anyhow!(error)))
 }
 
 /// A temporary name, which is removed when this is dropped.
@@ -118,15 +120,14 @@ impl Draft {
     /// Writes `state`, if there is one, and completes the file.
     pub(crate) fn fill(
         mut self,
+        group: GroupId,
         head: Head,
         state: Option<FrozenState>,
     ) -> anyhow::Result<(SnapshotFile, Temporary)> {
         let (has_state, index) = (state.is_some(), head.applied.index);
         let written = state.map_or(Ok(()), |state| write_frozen(state, &mut self));
         if self.failure.is_none() {
-            written.with_context(|| {
-                format!("the state machine cannot make a snapshot of index {index}")
-            })?;
+            written.context(MachineCall::snapshot(group, index.0))?;
         }
         self.finish(head, has_state)
     }

@@ -10,16 +10,13 @@ use std::{
     sync::atomic::{AtomicBool, Ordering::Relaxed},
 };
 
-use anyhow::{anyhow, ensure};
+use anyhow::ensure;
 use bytes::Bytes;
 use quorate_engine::{Direction, Error, KeyBounds, Table, View, Visitor};
 use quorate_raft::{EntryId, Index, Membership, Term};
 use quorate_vfs::VfsFile;
 
-use crate::{
-    BoxError,
-    codec::{Decoder, Encoder, unseal},
-};
+use crate::codec::{Decoder, Encoder, unseal};
 
 /// The table of the snapshot's position and the library's state.
 pub(super) const HEAD: Table = Table("head");
@@ -170,11 +167,11 @@ impl SnapshotFile {
     /// Lets `read` read the state. A failure of the file counts even if `read` ignores it.
     pub(crate) fn read_state(
         &self,
-        read: impl FnOnce(&mut dyn Read) -> Result<(), BoxError>,
+        read: impl FnOnce(&mut dyn Read) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
         let mut reader =
             StateReader { file: self, room: room(), unread: 0..0, next: 0, failure: None };
-        let outcome = read(&mut reader).map_err(|error| anyhow!(error));
+        let outcome = read(&mut reader);
         reader.failure.map_or(outcome, |failure| Err(failure.into()))
     }
 }

@@ -1,6 +1,6 @@
 //! A group's newest snapshot: one file, which a rename replaces.
 //!
-//! The host keeps an engine for each group too. It stays empty, except in a directory of an earlier
+//! The first group has an engine too. It stays empty, except in a directory of an earlier
 //! release, whose snapshot moves into the file at the first start.
 
 mod draft;
@@ -78,6 +78,7 @@ pub(crate) fn tidy(host: &Host, groups: &[GroupId]) -> anyhow::Result<()> {
 /// The snapshots of one group.
 pub(crate) struct SnapshotStore {
     vfs: Arc<dyn Vfs>,
+    group: GroupId,
     path: PathBuf,
     /// A simulated disk needs no pauses.
     is_paced: bool,
@@ -114,6 +115,7 @@ impl SnapshotStore {
         };
         Ok(Self {
             vfs: Arc::clone(&host.vfs),
+            group,
             path,
             is_paced: matches!(host.clock, Clock::System { .. }),
             newest: ArcSwapOption::from_pointee(newest),
@@ -165,7 +167,7 @@ impl SnapshotStore {
         pace: Pace,
     ) -> anyhow::Result<()> {
         let _writer = self.writers.read_recursive();
-        let (file, name) = self.draft(&self.path, pace)?.fill(head, state)?;
+        let (file, name) = self.draft(&self.path, pace)?.fill(self.group, head, state)?;
         self.replace(file, name, pace)
     }
 
@@ -176,7 +178,8 @@ impl SnapshotStore {
         head: Head,
         state: FrozenState,
     ) -> anyhow::Result<()> {
-        let (mut file, name) = self.draft(path, Pace::Background)?.fill(head, Some(state))?;
+        let (mut file, name) =
+            self.draft(path, Pace::Background)?.fill(self.group, head, Some(state))?;
         name.rename(&mut file, path)
     }
 
@@ -225,7 +228,7 @@ impl SnapshotStore {
     fn export(&self) -> anyhow::Result<SnapshotFile> {
         let (head, state) = self.export.get().context("the group is not open here")?()?;
         let _writer = self.writers.read_recursive();
-        Ok(self.draft(&self.path, Pace::Background)?.fill(head, Some(state))?.0)
+        Ok(self.draft(&self.path, Pace::Background)?.fill(self.group, head, Some(state))?.0)
     }
 }
 

@@ -70,8 +70,7 @@ pub(crate) fn attach<M: StateMachine>(
     group: &Arc<Group>,
     machine: M,
 ) -> anyhow::Result<ApplyLoop<Replicated<M>>> {
-    let replicated =
-        Replicated::open(Arc::clone(group), machine, process.config.snapshot_count / 2)?;
+    let replicated = Replicated::open(process, Arc::clone(group), machine)?;
     group.is_open.store(true, SeqCst);
     Ok(ApplyLoop::new(Arc::clone(&group.replica), replicated))
 }
@@ -120,7 +119,9 @@ pub(crate) fn open(
     };
     let counters = Arc::<Counters>::default();
     let (host, observer) = (config.host(local.oldest_version), Arc::clone(&counters));
-    let mut opening = HostBuilder::open(host, identity, config.wal(), env, observer)?;
+    let open_log = |vfs: &_, wal| crate::log::open(config, vfs, wal);
+    let mut opening =
+        HostBuilder::open_with_log(host, identity, config.wal(), env, observer, open_log)?;
     // The host refuses it too, but by then the files of the real owner would be replaced.
     ensure!(
         is_used || opening.groups().next().is_none(),
@@ -142,7 +143,7 @@ pub(crate) fn open(
     let (mut groups, news) = (BTreeMap::new(), Arc::default());
     for id in ids {
         let logged = opening.membership(id).filter(|_| id != SYSTEM_GROUP).cloned();
-        let (state, number) = (opening.open_state(id)?, opening.draw());
+        let (state, number) = (opening.open_bare_state(id)?, opening.draw());
         let (group, installed) = Group::new(
             &host,
             id,
@@ -157,6 +158,11 @@ pub(crate) fn open(
     let process = Process::new(config.clone(), groups, local, counters, opening.draw())?;
     let (node, seed) = (config.node(host.identity.me, opening.draw()), opening.draw());
     let (raft, log) = opening.start(node, seed)?;
+    for group in process.groups() {
+        let Some(view) = raft.view(group.replica.group) else { continue };
+        group.log_end.store(view.last.index.0, SeqCst);
+        group.began_alone.store(view.membership.voters == [host.identity.me].into(), SeqCst);
+    }
     Ok(Recovered { process: Arc::new(process), raft, log, is_new })
 }
 

@@ -1,0 +1,279 @@
+//! The deserializer's adapter: looks ahead for the extension that counts `Some`s around a nil.
+
+use std::{
+    cell::RefCell,
+    fmt,
+    io::{self, Read},
+    marker::PhantomData,
+};
+
+use serde::de::{self, DeserializeOwned, DeserializeSeed, Deserializer, Visitor};
+
+use super::SOME_NIL;
+use crate::BoxError;
+
+const NIL: u8 = 0xc0;
+/// The marker of an extension with one byte of content.
+const FIXEXT_1: u8 = 0xd4;
+
+/// Decodes a value that must be all of `from`.
+pub(crate) fn from_read<T: DeserializeOwned>(from: &mut dyn Read) -> Result<T, BoxError> {
+    let input = Input(RefCell::new(Lookahead { from, peeked: Vec::new() }));
+    let value = T::deserialize(input.wrap(&mut rmp_serde::Deserializer::new(&input)))?;
+    if (&input).read(&mut [0])? > 0 {
+        return Err("more bytes follow the value".into());
+    }
+    Ok(value)
+}
+
+/// The stream, which the adapter shares with the deserializer.
+struct Input<'r>(RefCell<Lookahead<'r>>);
+
+struct Lookahead<'r> {
+    from: &'r mut dyn Read,
+    peeked: Vec<u8>,
+}
+
+impl<'r> Input<'r> {
+    fn wrap<T>(&self, inner: T) -> Adapter<'_, 'r, T> {
+        Adapter { inner, input: self }
+    }
+
+    fn peek<E: de::Error>(&self, offset: usize) -> Result<u8, E> {
+        let Lookahead { from, peeked } = &mut *self.0.borrow_mut();
+        loop {
+            if let Some(byte) = peeked.get(offset) {
+                return Ok(*byte);
+            }
+            let mut byte = [0];
+            from.read_exact(&mut byte).map_err(E::custom)?;
+            peeked.extend(byte);
+        }
+    }
+
+    /// Consumes the next value if it is a nil, with or without `Some`s around it.
+    fn take_nil<E: de::Error>(&self) -> Result<Option<Nil<E>>, E> {
+        let somes = match self.peek::<E>(0)? {
+            NIL => 0,
+            FIXEXT_1 if self.peek::<E>(1)? == SOME_NIL => self.peek::<E>(2)?,
+            _ => return Ok(None),
+        };
+        self.0.borrow_mut().peeked.clear();
+        Ok(Some(Nil { somes, error: PhantomData }))
+    }
+}
+
+impl Read for &Input<'_> {
+    fn read(&mut self, to: &mut [u8]) -> io::Result<usize> {
+        let Lookahead { from, peeked } = &mut *self.0.borrow_mut();
+        if peeked.is_empty() {
+            return from.read(to);
+        }
+        let count = peeked.as_slice().read(to)?;
+        peeked.drain(..count);
+        Ok(count)
+    }
+}
+
+type Name = &'static str;
+type Names = &'static [Name];
+
+/// The deserializer of a nil inside of `Some`s.
+struct Nil<E> {
+    somes: u8,
+    error: PhantomData<E>,
+}
+
+impl<'de, E: de::Error> Deserializer<'de> for Nil<E> {
+    type Error = E;
+
+    serde::forward_to_deserialize_any! {
+        bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str string bytes byte_buf unit
+        unit_struct seq tuple tuple_struct map struct enum identifier ignored_any
+    }
+
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, E> {
+        if self.somes == 0 { visitor.visit_unit() } else { self.deserialize_option(visitor) }
+    }
+
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, E> {
+        match self.somes.checked_sub(1) {
+            Some(somes) => visitor.visit_some(Self { somes, ..self }),
+            None => visitor.visit_none(),
+        }
+    }
+
+    fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: Name, to: V) -> Result<V::Value, E> {
+        to.visit_newtype_struct(self)
+    }
+
+    fn is_human_readable(&self) -> bool {
+        false
+    }
+}
+
+/// Wraps a deserializer, and everything through which serde reaches a nested one.
+struct Adapter<'a, 'r, T> {
+    inner: T,
+    input: &'a Input<'r>,
+}
+
+macro_rules! forward_leaves {
+    ($($method:ident)*) => {$(
+        fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, T::Error> {
+            self.inner.$method(visitor)
+        }
+    )*};
+}
+
+macro_rules! forward_compounds {
+    ($($method:ident($($name:ident: $type:ty),*))*) => {$(
+        fn $method<V: Visitor<'de>>(self, $($name: $type,)* to: V) -> Result<V::Value, T::Error> {
+            self.inner.$method($($name,)* self.input.wrap(to))
+        }
+    )*};
+}
+
+impl<'de, T: Deserializer<'de>> Deserializer<'de> for Adapter<'_, '_, T> {
+    type Error = T::Error;
+
+    forward_leaves! {
+        deserialize_i8 deserialize_i16 deserialize_i32 deserialize_i64 deserialize_i128
+        deserialize_u8 deserialize_u16 deserialize_u32 deserialize_u64 deserialize_u128
+        deserialize_f32 deserialize_f64 deserialize_bool deserialize_char deserialize_str
+        deserialize_string deserialize_bytes deserialize_byte_buf deserialize_unit
+        deserialize_identifier deserialize_ignored_any
+    }
+
+    forward_compounds! {
+        deserialize_seq() deserialize_map() deserialize_tuple(len: usize)
+        deserialize_unit_struct(name: Name) deserialize_tuple_struct(name: Name, len: usize)
+        deserialize_struct(name: Name, fields: Names) deserialize_enum(name: Name, variants: Names)
+    }
+
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, T::Error> {
+        match self.input.take_nil::<T::Error>()? {
+            Some(nil) => nil.deserialize_any(visitor),
+            None => self.inner.deserialize_any(self.input.wrap(visitor)),
+        }
+    }
+
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, T::Error> {
+        match self.input.take_nil::<T::Error>()? {
+            Some(nil) => nil.deserialize_option(visitor),
+            None => visitor.visit_some(self),
+        }
+    }
+
+    fn deserialize_newtype_struct<V: Visitor<'de>>(
+        self,
+        name: Name,
+        visitor: V,
+    ) -> Result<V::Value, T::Error> {
+        if name == rmp_serde::MSGPACK_EXT_STRUCT_NAME {
+            return self.inner.deserialize_newtype_struct(name, visitor);
+        }
+        visitor.visit_newtype_struct(self)
+    }
+
+    fn is_human_readable(&self) -> bool {
+        self.inner.is_human_readable()
+    }
+}
+
+macro_rules! forward_visits {
+    ($($method:ident($($value:ident: $type:ty)?))*) => {$(
+        fn $method<E: de::Error>(self, $($value: $type)?) -> Result<T::Value, E> {
+            self.inner.$method($($value)?)
+        }
+    )*};
+}
+
+impl<'de, T: Visitor<'de>> Visitor<'de> for Adapter<'_, '_, T> {
+    type Value = T::Value;
+
+    forward_visits! {
+        visit_i8(v: i8) visit_i16(v: i16) visit_i32(v: i32) visit_i64(v: i64) visit_f32(v: f32)
+        visit_u8(v: u8) visit_u16(v: u16) visit_u32(v: u32) visit_u64(v: u64) visit_f64(v: f64)
+        visit_bool(v: bool) visit_str(v: &str) visit_bytes(v: &[u8]) visit_unit()
+    }
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.inner.expecting(f)
+    }
+
+    /// A program's own extension, whose content is not `MessagePack`.
+    fn visit_newtype_struct<D: Deserializer<'de>>(self, from: D) -> Result<T::Value, D::Error> {
+        self.inner.visit_newtype_struct(from)
+    }
+
+    fn visit_seq<A: de::SeqAccess<'de>>(self, access: A) -> Result<T::Value, A::Error> {
+        self.inner.visit_seq(self.input.wrap(access))
+    }
+
+    fn visit_map<A: de::MapAccess<'de>>(self, access: A) -> Result<T::Value, A::Error> {
+        self.inner.visit_map(self.input.wrap(access))
+    }
+
+    fn visit_enum<A: de::EnumAccess<'de>>(self, access: A) -> Result<T::Value, A::Error> {
+        self.inner.visit_enum(self.input.wrap(access))
+    }
+}
+
+impl<'de, T: DeserializeSeed<'de>> DeserializeSeed<'de> for Adapter<'_, '_, T> {
+    type Value = T::Value;
+
+    fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<T::Value, D::Error> {
+        self.inner.deserialize(self.input.wrap(from))
+    }
+}
+
+macro_rules! forward_items {
+    ($($method:ident -> $item:ty),*) => {
+        type Error = T::Error;
+
+        $(fn $method<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<$item, T::Error> {
+            self.inner.$method(self.input.wrap(seed))
+        })*
+
+        fn size_hint(&self) -> Option<usize> {
+            self.inner.size_hint()
+        }
+    };
+}
+
+impl<'de, T: de::SeqAccess<'de>> de::SeqAccess<'de> for Adapter<'_, '_, T> {
+    forward_items!(next_element_seed -> Option<S::Value>);
+}
+
+impl<'de, T: de::MapAccess<'de>> de::MapAccess<'de> for Adapter<'_, '_, T> {
+    forward_items!(next_key_seed -> Option<S::Value>, next_value_seed -> S::Value);
+}
+
+impl<'a, 'r, 'de, T: de::EnumAccess<'de>> de::EnumAccess<'de> for Adapter<'a, 'r, T> {
+    type Error = T::Error;
+    type Variant = Adapter<'a, 'r, T::Variant>;
+
+    /// The seed is not wrapped: the deserializer may have consumed the name's marker already.
+    fn variant_seed<S: DeserializeSeed<'de>>(
+        self,
+        seed: S,
+    ) -> Result<(S::Value, Self::Variant), T::Error> {
+        let (name, content) = self.inner.variant_seed(seed)?;
+        Ok((name, self.input.wrap(content)))
+    }
+}
+
+impl<'de, T: de::VariantAccess<'de>> de::VariantAccess<'de> for Adapter<'_, '_, T> {
+    type Error = T::Error;
+
+    forward_compounds! { tuple_variant(len: usize) struct_variant(fields: Names) }
+
+    fn unit_variant(self) -> Result<(), T::Error> {
+        self.inner.unit_variant()
+    }
+
+    fn newtype_variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value, T::Error> {
+        self.inner.newtype_variant_seed(self.input.wrap(seed))
+    }
+}

@@ -1,0 +1,118 @@
+//! `MessagePack` that decodes to the value that was encoded.
+//!
+//! `rmp-serde` loses information in two cases, which the adapters here repair. Every other value
+//! has the bytes that `rmp-serde` gives it, as in earlier releases.
+//!
+//! - `Some(x)` is written as `x`, so `Some(())` and `Some(None)` would become `None`. A nil inside
+//!   of `Some`s is written as an extension that counts them.
+//! - Fields are written by position, so a field after a skipped one would take its place. A value
+//!   that skips a field is written with the names of its fields.
+
+mod decode;
+mod encode;
+
+use serde::{Serialize, de::DeserializeOwned};
+
+pub(super) use self::{
+    decode::from_read,
+    encode::{to_vec, write},
+};
+use super::{BoxError, Codec};
+
+/// The extension type of a nil inside of `Some`s. Its one byte is their number.
+const SOME_NIL: u8 = 0x51;
+
+/// The [`Codec`] of serde's types. [`TypedStateMachine`](crate::TypedStateMachine) has the rules
+/// for changing them.
+#[derive(Clone, Copy, Debug)]
+pub struct MessagePack;
+
+impl<T: Serialize + DeserializeOwned> Codec<T> for MessagePack {
+    fn encode(value: &T) -> Result<Vec<u8>, BoxError> {
+        Ok(to_vec(value)?.bytes)
+    }
+
+    fn decode(mut bytes: &[u8]) -> Result<T, BoxError> {
+        from_read(&mut bytes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{collections::BTreeMap, fmt::Debug, net::IpAddr};
+
+    use serde::Deserialize;
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    struct Newtype(Option<()>);
+
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    enum Variants {
+        Unit,
+        Newtype(Option<Newtype>),
+        Tuple(u8, Option<()>),
+        Struct {
+            #[serde(default, skip_serializing_if = "Option::is_none")]
+            skipped: Option<u8>,
+            #[serde(default)]
+            later: Option<u8>,
+        },
+    }
+
+    /// Serde buffers these before it knows their types.
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    #[serde(tag = "kind")]
+    enum Buffered {
+        Tagged {
+            value: Option<Value>,
+            #[serde(flatten)]
+            rest: BTreeMap<String, Option<()>>,
+        },
+    }
+
+    fn round_trip<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: &T) -> Vec<u8> {
+        let (bytes, mut streamed) = (MessagePack::encode(value).unwrap(), Vec::new());
+        write(&mut streamed, value).unwrap();
+        assert_eq!(streamed, bytes);
+        assert_eq!(from_read::<T>(&mut &*bytes).unwrap(), *value);
+        for length in 0..bytes.len() {
+            assert!(from_read::<T>(&mut &bytes[..length]).is_err(), "{value:?} cut at {length}");
+        }
+        assert!(from_read::<T>(&mut &*[&*bytes, &[0]].concat()).is_err());
+        bytes
+    }
+
+    #[test]
+    fn nested_nils_and_skipped_fields_round_trip() {
+        round_trip(&[None, Some(None), Some(Some(None)), Some(Some(Some(())))]);
+        round_trip(&BTreeMap::from([(None, Some(Value::Null)), (Some(()), None)]));
+        round_trip(&vec![
+            Variants::Newtype(Some(Newtype(None))),
+            Variants::Newtype(Some(Newtype(Some(())))),
+            Variants::Tuple(1, Some(())),
+            Variants::Struct { skipped: None, later: Some(2) },
+        ]);
+        let rest = [("a".into(), Some(())), ("b".into(), None)].into();
+        round_trip(&Buffered::Tagged { value: Some(Value::Null), rest });
+    }
+
+    #[test]
+    fn other_values_keep_their_released_bytes() {
+        let value = (
+            [Some(Variants::Unit), None, Some(Variants::Struct { skipped: Some(1), later: None })],
+            json!({"a": [null, 1.5, -3, 0xd451, "text", true]}),
+            (IpAddr::from([0xd4, SOME_NIL, 1, 1]), u128::MAX, i128::MIN, 'x', Some(vec![()])),
+        );
+        assert_eq!(round_trip(&value), rmp_serde::to_vec(&value).unwrap());
+    }
+
+    #[test]
+    fn earlier_releases_refuse_the_extension() {
+        let encoded = to_vec(&Some(Value::Null)).unwrap();
+        assert!(encoded.has_extension);
+        assert!(rmp_serde::from_slice::<Option<Value>>(&encoded.bytes).is_err());
+    }
+}

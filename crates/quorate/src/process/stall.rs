@@ -1,0 +1,71 @@
+//! Hands leadership over when the leader's state machine hangs.
+//!
+//! Such a leader still sends heartbeats, so no follower replaces it. But it learns of no change of
+//! the members, and soon refuses all proposals.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering::Relaxed},
+};
+
+use parking_lot::Mutex;
+use quorate_host::{Inspection, Waiter};
+use quorate_raft::Mono;
+
+use super::Group;
+
+/// A leader hands over when one call of its state machine has taken this many election timeouts.
+const STALL_ELECTION_TIMEOUTS: u32 = 3;
+
+/// Watches the calls that the apply thread makes to a state machine.
+#[derive(Debug, Default)]
+pub(crate) struct Watchdog {
+    /// Counts the beginnings and ends of calls, so it is odd during one.
+    edges: Arc<AtomicU64>,
+    /// The call that this leader's ticks have seen, and since when.
+    seen: Mutex<Option<(u64, Mono)>>,
+}
+
+/// A guard that lasts as long as a call.
+pub(crate) struct Watched(Arc<AtomicU64>);
+
+impl Watchdog {
+    pub(crate) fn watch(&self) -> Watched {
+        self.edges.fetch_add(1, Relaxed);
+        Watched(Arc::clone(&self.edges))
+    }
+}
+
+impl Drop for Watched {
+    fn drop(&mut self) {
+        self.0.fetch_add(1, Relaxed);
+    }
+}
+
+/// One tick's look at a group.
+pub(super) fn tend(group: &Arc<Group>) {
+    let (host, mut seen) = (&group.replica.host, group.watchdog.seen.lock());
+    let call = group.watchdog.edges.load(Relaxed);
+    let earlier = seen.take().filter(|(earlier, _)| *earlier == call);
+    if call.is_multiple_of(2) || group.replica.status.leads().is_none() {
+        return;
+    }
+    let since = earlier.map_or_else(|| host.clock.now(), |(_, since)| since);
+    let limit = host.config.election_timeout.saturating_mul(STALL_ELECTION_TIMEOUTS);
+    if host.clock.elapsed(since) < limit {
+        *seen = Some((call, since));
+        return;
+    }
+    let (replica, me) = (Arc::clone(&group.replica), host.identity.me);
+    let hand_over = move |seen: Result<Inspection, _>| {
+        let Ok(Inspection { peers, voters, .. }) = seen else { return };
+        let active = peers.iter().filter(|peer| peer.recent_active).map(|peer| peer.node);
+        let able = active.filter(|node| *node != me && voters.contains(node) && !node.is_witness());
+        // The next voter in a ring, so that two hung members do not take turns.
+        if let Some(to) = able.min_by_key(|node| node.0.wrapping_sub(me.0)) {
+            tracing::warn!(group = replica.group.0, "the state machine hangs: handing over");
+            replica.transfer_leader(to);
+        }
+    };
+    group.replica.inspect(Waiter::Call(Box::new(hand_over)));
+}

@@ -1,0 +1,161 @@
+//! Applies entries: the library's own commands at once, and a program's in batches.
+
+use std::sync::Arc;
+
+use super::{Answers, Records, SharedState, sessions::Admitted, shared::Position};
+use crate::{Error, StateMachine, command::Command, fatal::MachineCall};
+
+/// The context in which the entries of one run are applied.
+pub(super) struct Applying<'a, M: StateMachine> {
+    pub(super) state: &'a SharedState<M>,
+    pub(super) machine: &'a mut M,
+    pub(super) position: &'a mut Position,
+    pub(super) answers: &'a mut Answers<M::Answer>,
+    pub(super) batch: Batch<'a, M::Answer>,
+}
+
+/// The commands that wait for the next call of the state machine.
+pub(super) struct Batch<'a, A> {
+    commands: Vec<(u64, &'a [u8])>,
+    origins: Vec<Origin>,
+    answers: Vec<A>,
+}
+
+/// The recipients of a command's answer.
+#[derive(Clone, Copy)]
+struct Origin {
+    /// The proposal's sequence number, if this member made it.
+    own: Option<u64>,
+    session: Option<u64>,
+}
+
+impl<A> Batch<'_, A> {
+    pub(super) fn new() -> Self {
+        Self { commands: Vec::new(), origins: Vec::new(), answers: Vec::new() }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.commands.is_empty()
+    }
+
+    /// Whether `command` can be decided before this batch is applied. A retry needs the answer of
+    /// its first attempt.
+    fn admits(&self, command: &Command<'_>) -> bool {
+        if let Command::Once(request, _) = command {
+            return self.origins.iter().all(|origin| origin.session != Some(request.session));
+        }
+        matches!(command, Command::Plain(_))
+    }
+}
+
+impl<'a, M: StateMachine> Applying<'a, M> {
+    /// `own` is the proposal's sequence number, if this member made it.
+    pub(super) fn apply(
+        &mut self,
+        index: u64,
+        own: Option<u64>,
+        command: Command<'a>,
+    ) -> anyhow::Result<()> {
+        if !self.batch.admits(&command) {
+            self.flush()?;
+        }
+        let sessions = &mut self.position.sessions;
+        let outcome = match command {
+            Command::Plain(command) => {
+                return self.give(index, command, Origin { own, session: None });
+            }
+            Command::Once(request, command) => {
+                let (codec, session) = (self.state.codec.as_ref(), Some(request.session));
+                let answer = match sessions.admit(index, request, command) {
+                    Ok(Admitted::New) => return self.give(index, command, Origin { own, session }),
+                    Ok(Admitted::Repeated(_)) if own.is_none() => return Ok(()),
+                    Ok(Admitted::Repeated(answer)) => {
+                        codec.and_then(|it| it.decode(answer).ok()).ok_or(Error::AnswerLost)
+                    }
+                    Err(error) => Err(error),
+                };
+                self.answers.once.extend(own.map(|own| (own, answer)));
+                return Ok(());
+            }
+            Command::OpenSession { id, ticks } => Ok(sessions.open(index, id, ticks)),
+            Command::CloseSession(id) => {
+                sessions.close(id);
+                Ok(index)
+            }
+            Command::Tick => {
+                sessions.tick();
+                Ok(index)
+            }
+            Command::Hash => {
+                self.hash(index);
+                Ok(index)
+            }
+            Command::Change(seed, change) => {
+                let mut records = Records::clone(&self.state.group.records.load());
+                let outcome = records.apply(seed, change);
+                self.state.group.records.store(Arc::new(records));
+                self.answers.is_news = true;
+                outcome.map(|()| index)
+            }
+        };
+        self.answers.control.extend(own.map(|own| (own, outcome)));
+        Ok(())
+    }
+
+    /// Adds a command to the batch, unless the state on disk has had it since before this start.
+    fn give(&mut self, index: u64, command: &'a [u8], origin: Origin) -> anyhow::Result<()> {
+        self.position.given = index;
+        if index <= self.position.on_disk {
+            return Ok(());
+        }
+        self.batch.commands.push((index, command));
+        self.batch.origins.push(origin);
+        if self.batch.commands.len() >= self.machine.batch_commands_max() {
+            self.flush()?;
+        }
+        Ok(())
+    }
+
+    /// Applies the batch.
+    pub(super) fn flush(&mut self) -> anyhow::Result<()> {
+        let Batch { commands, origins, answers } = &mut self.batch;
+        let (action, index) = match commands.as_slice() {
+            [] => return Ok(()),
+            [(index, _)] => ("apply the command at", *index),
+            [(index, _), ..] => ("apply the batch from", *index),
+        };
+        MachineCall { action, group: self.state.group.replica.group, index }.run(|| {
+            self.machine.try_apply_batch(commands, answers)?;
+            let (found, wanted) = (answers.len(), commands.len());
+            if found != wanted {
+                return Err(format!("it gave {found} answers to {wanted} commands").into());
+            }
+            let answered = origins.drain(..).zip(answers.drain(..));
+            for ((index, _), (Origin { own, session }, answer)) in commands.drain(..).zip(answered)
+            {
+                if session.is_none() {
+                    self.answers.plain.extend(own.map(|own| (own, answer)));
+                    continue;
+                }
+                if let Some(Ok(encoded)) = self.state.codec.as_ref().map(|it| it.encode(&answer)) {
+                    self.position.sessions.keep(index, encoded);
+                }
+                self.answers.once.extend(own.map(|own| (own, Ok(answer))));
+            }
+            Ok(())
+        })
+    }
+
+    fn hash(&self, index: u64) {
+        let group = &self.state.group;
+        if index <= self.position.on_disk || !group.hashes.begin(index) {
+            return;
+        }
+        let call = MachineCall::snapshot(group.replica.group, index);
+        let (state, behind) = (call.run(|| self.machine.freeze_state()).ok(), Arc::clone(group));
+        let job = move || behind.hashes.end(index, state);
+        if group.replica.host.jobs.run("hash", Box::new(job)).is_err() {
+            group.hashes.end(index, None);
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! Checks that a state on disk was made by this member's log, before commands are skipped for it.
+//!
+//! A member applies only entries that its own log holds durably. So the state's index is in the
+//! log, and is that of a command or of the last snapshot. The successor of a damaged member is the
+//! exception: it keeps the state, and gets its log from the leader.
+
+use std::sync::atomic::Ordering::SeqCst;
+
+use quorate_raft::{GroupId, NodeId};
+
+use crate::{
+    FatalKind,
+    error::REPLACE_ADVICE,
+    process::{Group, Process, successor},
+};
+
+/// The facts about a group's log that its state on disk must agree with.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Provenance {
+    group: GroupId,
+    /// The number that the state stores beside its index.
+    pub(super) owner: u64,
+    /// The number that the damaged predecessor gave the state, if this member has one.
+    inherited: Option<u64>,
+    /// The last index of the log at the start; `None` if a leader may still have to fill it.
+    log_end: Option<u64>,
+}
+
+impl Provenance {
+    pub(super) fn of(process: &Process, group: &Group) -> Self {
+        let (me, id) = (process.host.identity.me, group.replica.group);
+        // A directory is named by the node id of its successor, which that successor knows too.
+        let owner = |name: NodeId| (name.0 ^ id.0.wrapping_mul(0x9e37_79b9_7f4a_7c15)) >> 1;
+        let is_successor = process.local.lock().is_successor;
+        let is_filling = is_successor && !group.began_alone.load(SeqCst);
+        Self {
+            group: id,
+            owner: owner(successor(me, process.host.peer_info().directory)),
+            inherited: is_successor.then(|| owner(me)),
+            log_end: (!is_filling).then(|| group.log_end.load(SeqCst)),
+        }
+    }
+
+    /// Checks the index and the owner that the state has stored.
+    pub(super) fn check_start(&self, index: u64, owner: u64) -> anyhow::Result<()> {
+        if ![0, self.owner].contains(&owner) && self.inherited != Some(owner) {
+            return Err(self.mismatch(index, "it belongs to another data directory or group"));
+        }
+        match self.log_end {
+            Some(end) if end < index => {
+                Err(self.mismatch(index, &format!("the log ends at {end}")))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks that the replay's last command, at `given`, is the state's last one, at `index`.
+    pub(super) fn check_replay(&self, index: u64, given: u64) -> anyhow::Result<()> {
+        if given != index && self.inherited.is_none() {
+            return Err(self.mismatch(index, "the log has no command there"));
+        }
+        Ok(())
+    }
+
+    fn mismatch(&self, index: u64, why: &str) -> anyhow::Error {
+        FatalKind::Mismatch.error(format!(
+            "the state machine of group {} has applied index {index}, but {why}. Put back the data \
+             directory and the state that last ran together, or delete the state and \
+             {REPLACE_ADVICE}",
+            self.group.0
+        ))
+    }
+}
