@@ -82,6 +82,10 @@
 //! has an [`AnswerCodec`](quorate::AnswerCodec), some clients retry their commands in sessions. An
 //! on-disk state machine goes through [`Test::after_crash`] at each crash.
 //!
+//! After each run its log is replayed in batches of other sizes. An on-disk state machine then also
+//! crashes inside `apply` and `restore`, at each [`crash_point`]. [`check_log_storage`] does the
+//! same to a log storage of your own.
+//!
 //! The first run that breaks a promise is shrunk to fewer members, faults and commands, and printed
 //! as a trace. The same seed gives the same run on every machine, provided that the state machine
 //! depends only on its commands. If it does not, that is reported as the failure.
@@ -91,15 +95,18 @@
 //! It misses a wrong answer or read that all members agree on, unless a [`Model`] contradicts it.
 //! It misses a dependency on something that is constant during a test, such as the host name, and
 //! usually on a clock that is read in whole seconds. Disks fail only by losing their unsynced
-//! writes, or all data. A cluster has one group.
+//! writes, or all data. A call without a [`crash_point`] is never interrupted. A cluster has one
+//! group.
 
 mod clients;
+mod crash_point;
 mod cut;
 mod draft;
 mod evidence;
 mod failure;
 mod faults;
 mod judge;
+mod log_storage;
 mod member;
 mod network;
 mod operator;
@@ -113,7 +120,9 @@ mod world;
 
 use std::ops::{Range, RangeInclusive};
 
+pub use crash_point::crash_point;
 pub use failure::{Failure, Promise};
+pub use log_storage::{LogStorageFailure, LogStorageTest, check_log_storage, judge_log_storage};
 pub use random::Random;
 pub use test::{AnswerOf, Model, Test};
 

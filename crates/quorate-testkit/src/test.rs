@@ -39,7 +39,7 @@ pub trait Test {
 
     /// An [on-disk](quorate::OnDiskStateMachine) state machine as the next start finds it after a
     /// power cut: open it again, or drop some of what it has not synced. By default it loses
-    /// nothing.
+    /// nothing. The crash may have come inside a call, at a [`crash_point`](crate::crash_point).
     fn after_crash(&self, crashed: Self::Machine, _random: &mut Random) -> Self::Machine {
         crashed
     }

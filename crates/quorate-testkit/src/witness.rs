@@ -19,8 +19,8 @@ pub(crate) struct Record<A> {
     /// The last index of the snapshot that this state was restored from, if any.
     pub(crate) restored: Option<u64>,
     pub(crate) what: What<A>,
-    /// The state after the change.
-    pub(crate) snapshot: Vec<u8>,
+    /// The state after the change; `None` inside a batch.
+    pub(crate) snapshot: Option<Vec<u8>>,
 }
 
 /// The kind of change.
@@ -60,10 +60,9 @@ impl<M: StateMachine> Witness<M> {
         Self { machine, index, member, restored: None, records }
     }
 
-    fn note(&mut self, index: u64, what: What<M::Answer>) {
+    fn note(&mut self, index: u64, what: What<M::Answer>, snapshot: Option<Vec<u8>>) {
         let before = std::mem::replace(&mut self.index, index);
         let Self { member, restored, .. } = *self;
-        let snapshot = self.machine.snapshot();
         self.records.lock().push(Record { member, before, index, restored, what, snapshot });
     }
 }
@@ -81,12 +80,32 @@ fn open(sealed: &[u8]) -> (u64, &[u8]) {
 impl<M: StateMachine<Answer: Clone>> StateMachine for Witness<M> {
     type Answer = Told<M::Answer>;
 
+    /// A member calls `try_apply_batch` instead.
     fn apply(&mut self, index: u64, sealed: &[u8]) -> Told<M::Answer> {
-        let (proposal, command) = open(sealed);
-        let answer = self.machine.apply(index, command);
-        self.note(index, What::Applied(proposal, command.to_vec(), answer.clone()));
-        let encoded = self.machine.answer_codec().and_then(|codec| codec.encode(&answer).ok());
-        Told { index, answer: Some(answer), encoded }
+        Told { index, answer: Some(self.machine.apply(index, open(sealed).1)), encoded: None }
+    }
+
+    fn batch_commands_max(&self) -> usize {
+        self.machine.batch_commands_max()
+    }
+
+    fn try_apply_batch(
+        &mut self,
+        batch: &[(u64, &[u8])],
+        told: &mut Vec<Self::Answer>,
+    ) -> Result<(), BoxError> {
+        let opened: Vec<_> = batch.iter().map(|(index, sealed)| (*index, open(sealed).1)).collect();
+        let mut answers = Vec::new();
+        self.machine.try_apply_batch(&opened, &mut answers)?;
+        for (&(index, sealed), answer) in batch.iter().zip(answers) {
+            let (proposal, command) = open(sealed);
+            let is_last = batch.last().is_some_and(|last| last.0 == index);
+            let what = What::Applied(proposal, command.to_vec(), answer.clone());
+            self.note(index, what, is_last.then(|| self.machine.snapshot()));
+            let encoded = self.machine.answer_codec().and_then(|codec| codec.encode(&answer).ok());
+            told.push(Told { index, answer: Some(answer), encoded });
+        }
+        Ok(())
     }
 
     fn snapshot(&self) -> Vec<u8> {
@@ -112,12 +131,16 @@ impl<M: StateMachine<Answer: Clone>> StateMachine for Witness<M> {
         let (index, snapshot) = open(&sealed);
         self.machine.restore_from(last, &mut ShortReads { rest: snapshot, reads: 0 })?;
         self.restored = Some(index);
-        self.note(index, What::Restored(snapshot.to_vec()));
+        self.note(index, What::Restored(snapshot.to_vec()), Some(self.machine.snapshot()));
         Ok(())
     }
 
     fn applied_on_disk(&self) -> Option<u64> {
         self.machine.applied_on_disk()
+    }
+
+    fn claim_on_disk(&mut self, owner: u64) -> u64 {
+        self.machine.claim_on_disk(owner)
     }
 
     fn sync_to_disk(&self) -> Result<(), BoxError> {

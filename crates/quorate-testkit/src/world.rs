@@ -326,7 +326,7 @@ impl<'a, T: Test> World<'a, T> {
             return Ok(());
         };
         let machine = member.survivor.take().unwrap_or_else(|| self.test.machine());
-        let index = self.judge.reopened(number, &machine)?;
+        let index = self.judge.reopened(&format!("member {} starts", number + 1), &machine)?;
         let machine = Witness::new(machine, index, number, self.judge.records.clone());
         let outcome = member.start(now, machine);
         let boot = member.boots;

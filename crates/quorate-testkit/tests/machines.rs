@@ -2,6 +2,10 @@
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
+#[path = "machines/batches.rs"]
+mod batches;
+#[path = "machines/log_storage.rs"]
+mod log_storage;
 #[path = "machines/streaming.rs"]
 mod streaming;
 

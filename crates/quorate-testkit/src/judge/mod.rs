@@ -4,6 +4,8 @@
 //! answers match a single state machine that applies the log, and the log's order agrees with real
 //! time: an operation that begins after another was acknowledged comes after it.
 
+mod replay;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -105,13 +107,13 @@ impl<'a, T: Test> Judge<'a, T> {
 
     /// Returns the index of the last command in the state machine with which a member starts. An
     /// on-disk one must hold exactly the commands up to the index that it reports.
-    pub(crate) fn reopened(&self, member: usize, machine: &T::Machine) -> Result<u64, Breach> {
+    pub(crate) fn reopened(&self, who: &str, machine: &T::Machine) -> Result<u64, Breach> {
         let Some(applied) = machine.applied_on_disk() else { return Ok(0) };
         let entry = self.log.iter().rfind(|entry| entry.index <= applied);
         let right = entry.map_or_else(|| self.test.machine().snapshot(), |it| it.snapshot.clone());
         let found = machine.snapshot();
         if found != right {
-            let place = format!("member {} starts, and reports index {applied}", member + 1);
+            let place = format!("{who}, and reports index {applied}");
             let evidence = state_difference(&place, ("its state", &found), ("the log's", &right));
             return Err(Breach::new(
                 Promise::Durable,
@@ -157,14 +159,14 @@ impl<'a, T: Test> Judge<'a, T> {
                 };
                 let command = self.test.show(&command);
                 let place = format!("index {}, `{command}`", record.index);
-                compare(of, &place, &who, &answer, &record.snapshot, entry)?;
+                compare(of, &place, &who, &answer, record.snapshot.as_deref(), entry)?;
                 if is_new { self.rehearse() } else { Ok(()) }
             }
             What::Restored(given) => {
                 self.restores.push((record.member, record.index));
                 let place =
                     format!("member {member} restored a snapshot of index {}", record.index);
-                same_snapshot(&place, &given, &record.snapshot)
+                same_snapshot(&place, &given, &record.snapshot.unwrap_or_default())
             }
         }
     }
@@ -237,7 +239,7 @@ impl<'a, T: Test> Judge<'a, T> {
             let answer = self.restored.apply(*index, command);
             let snapshot = self.restored.snapshot();
             let who = "a machine that restored a snapshot";
-            compare(Promise::RoundTrip, &place, who, &answer, &snapshot, entry)?;
+            compare(Promise::RoundTrip, &place, who, &answer, Some(&snapshot), entry)?;
         }
         let right = self.model.apply(*index, command);
         if right != entry.answer {
@@ -339,7 +341,7 @@ impl<'a, T: Test> Judge<'a, T> {
                 judge_read(read, "the model returns", &right)?;
             }
         }
-        Ok(())
+        self.replay()
     }
 }
 
@@ -357,7 +359,7 @@ fn compare<A: PartialEq + std::fmt::Debug>(
     place: &str,
     who: &str,
     answer: &A,
-    snapshot: &[u8],
+    snapshot: Option<&[u8]>,
     entry: &Entry<A>,
 ) -> Result<(), Breach> {
     let other = "a machine that only applied the log";
@@ -365,7 +367,7 @@ fn compare<A: PartialEq + std::fmt::Debug>(
         let evidence = difference(place, (who, answer), (other, &entry.answer));
         return Err(Breach::new(promise, format!("The answers differ at {evidence}")));
     }
-    if *snapshot != entry.snapshot {
+    if let Some(snapshot) = snapshot.filter(|snapshot| **snapshot != entry.snapshot) {
         let evidence = state_difference(place, (who, snapshot), (other, &entry.snapshot));
         return Err(Breach::new(promise, format!("The snapshots differ after {evidence}")));
     }
