@@ -37,7 +37,7 @@ func (c *dragonboatCount) RecoverFromSnapshot(from io.Reader, _ []sm.SnapshotFil
 func (c *dragonboatCount) Close() error { return nil }
 
 // startDragonboat starts three members of one shard, with their logs in Pebble (the default) or in Tan.
-func startDragonboat(directory string, withTan bool) (propose, error) {
+func startDragonboat(directory string, withTan, onDisk bool) (propose, error) {
 	for _, part := range []string{"config", "dragonboat", "logdb", "raft", "rsm", "tan", "transport"} {
 		logger.GetLogger(part).SetLevel(logger.ERROR)
 	}
@@ -63,8 +63,14 @@ func startDragonboat(directory string, withTan bool) (propose, error) {
 			ReplicaID: id, ShardID: shard, ElectionRTT: 10, HeartbeatRTT: 1, CheckQuorum: true,
 			SnapshotEntries: 100_000, CompactionOverhead: 5_000,
 		}
-		create := func(uint64, uint64) sm.IStateMachine { return &dragonboatCount{} }
-		if err := hosts[id].StartReplica(cluster, false, create, replica); err != nil {
+		if onDisk {
+			create := func(uint64, uint64) sm.IOnDiskStateMachine { return &dragonboatDisk{path: own + ".state"} }
+			err = hosts[id].StartOnDiskReplica(cluster, false, create, replica)
+		} else {
+			create := func(uint64, uint64) sm.IStateMachine { return &dragonboatCount{} }
+			err = hosts[id].StartReplica(cluster, false, create, replica)
+		}
+		if err != nil {
 			return nil, err
 		}
 	}

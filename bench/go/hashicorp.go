@@ -33,7 +33,7 @@ func (c *hashicorpCount) Persist(to raft.SnapshotSink) error {
 func (c *hashicorpCount) Release() {}
 
 // startHashicorp starts three members on the bolt store, with the log cache and the largest batches.
-func startHashicorp(directory string) (propose, error) {
+func startHashicorp(directory string, onDisk bool) (propose, error) {
 	addresses, err := freeAddresses()
 	if err != nil {
 		return nil, err
@@ -45,7 +45,7 @@ func startHashicorp(directory string) (propose, error) {
 	}
 	var nodes []*raft.Raft
 	for _, server := range cluster.Servers {
-		node, err := startHashicorpMember(filepath.Join(directory, string(server.ID)), server)
+		node, err := startHashicorpMember(filepath.Join(directory, string(server.ID)), server, onDisk)
 		if err != nil {
 			return nil, err
 		}
@@ -64,7 +64,7 @@ func startHashicorp(directory string) (propose, error) {
 	})
 }
 
-func startHashicorpMember(directory string, server raft.Server) (*raft.Raft, error) {
+func startHashicorpMember(directory string, server raft.Server, onDisk bool) (*raft.Raft, error) {
 	if err := os.MkdirAll(directory, 0o700); err != nil {
 		return nil, err
 	}
@@ -81,5 +81,13 @@ func startHashicorpMember(directory string, server raft.Server) (*raft.Raft, err
 	if err := errors.Join(logErr, snapshotsErr, transportErr); err != nil {
 		return nil, err
 	}
-	return raft.NewRaft(config, &hashicorpCount{}, log, store, snapshots, transport)
+	var machine raft.FSM = &hashicorpCount{}
+	if onDisk {
+		file, err := os.Create(directory + ".state")
+		if err != nil {
+			return nil, err
+		}
+		machine = &hashicorpDisk{file: file}
+	}
+	return raft.NewRaft(config, machine, log, store, snapshots, transport)
 }

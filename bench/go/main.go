@@ -1,6 +1,6 @@
 // Command go measures one Go library for bench's program "libraries", which describes the method.
 //
-// usage: go run . hashicorp|dragonboat|dragonboat-tan DIRECTORY WRITERS SECONDS
+// usage: go run . hashicorp|dragonboat|dragonboat-tan DIRECTORY WRITERS SECONDS memory|disk
 package main
 
 import (
@@ -33,21 +33,22 @@ func main() {
 }
 
 func run(arguments []string) error {
-	if len(arguments) != 4 {
-		return errors.New("usage: hashicorp|dragonboat|dragonboat-tan DIRECTORY WRITERS SECONDS")
+	if len(arguments) != 5 || !slices.Contains([]string{"memory", "disk"}, arguments[4]) {
+		return errors.New("usage: hashicorp|dragonboat|dragonboat-tan DIRECTORY WRITERS SECONDS memory|disk")
 	}
 	writers, writersErr := strconv.Atoi(arguments[2])
 	seconds, secondsErr := strconv.Atoi(arguments[3])
 	if err := errors.Join(writersErr, secondsErr); err != nil {
 		return err
 	}
+	onDisk := arguments[4] == "disk"
 	var leader propose
 	var err error
 	switch library, directory := arguments[0], arguments[1]; library {
 	case "hashicorp":
-		leader, err = startHashicorp(directory)
+		leader, err = startHashicorp(directory, onDisk)
 	case "dragonboat", "dragonboat-tan":
-		leader, err = startDragonboat(directory, library == "dragonboat-tan")
+		leader, err = startDragonboat(directory, library == "dragonboat-tan", onDisk)
 	default:
 		err = fmt.Errorf("unknown library %q", library)
 	}

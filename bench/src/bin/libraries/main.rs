@@ -2,9 +2,12 @@
 //!
 //! Each run is a new process with three members, TCP on loopback and synced logs. Each writer
 //! proposes 256 bytes at the leader and waits until they are applied there. The state machine
-//! counts. Runs alternate, and the one with the median rate is printed. Needs Go.
+//! counts, in memory or with one synced write for each batch. Runs alternate, and the one with the
+//! median rate is printed. Needs Go.
 //!
 //! usage: cargo run --release --bin libraries [-- DIRECTORY [SECONDS]]
+
+mod on_disk;
 
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
@@ -12,11 +15,14 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorate::{BoxError, Config, Member, TryStateMachine};
+use quorate::{Batched, BoxError, Config, Member, StateMachine, TryStateMachine};
 use rustix::time::{ClockId, clock_gettime};
 use tokio::task::JoinSet;
 
+use crate::on_disk::DiskCount;
+
 const LIBRARIES: [&str; 4] = ["quorate", "hashicorp", "dragonboat", "dragonboat-tan"];
+const STATES: [&str; 2] = ["memory", "disk"];
 const WRITERS: [usize; 3] = [1, 64, 1024];
 const ROUNDS: usize = 3;
 const COMMAND_BYTES: usize = 256;
@@ -49,8 +55,8 @@ fn cpu_seconds() -> f64 {
 }
 
 /// Lets each writer propose one command after another, and returns all latencies.
-async fn write(
-    leader: &Arc<Member<Count>>,
+async fn write<M: StateMachine>(
+    leader: &Arc<Member<M>>,
     writers: usize,
     time: Duration,
 ) -> Result<Vec<Duration>, BoxError> {
@@ -72,13 +78,16 @@ async fn write(
 
 /// One run of `quorate`. Prints the rate, µs of CPU per command, and p50 and p99 in ms.
 #[tokio::main]
-async fn run_quorate(directory: &Path, writers: usize, time: Duration) -> Result<(), BoxError> {
+async fn run_quorate<M: StateMachine>(directory: &Path, writers: usize, time: Duration, machine: fn(&Path) -> Result<M, BoxError>) -> Result<(), BoxError> {
     let mut addresses = Vec::new();
     for (id, listener) in (1..).zip([1, 2, 3].map(|_| TcpListener::bind("127.0.0.1:0"))) {
         addresses.push((id, listener?.local_addr()?.to_string()));
     }
+    std::fs::create_dir_all(directory)?;
     let start = |id: u64| {
-        Config::new(directory.join(id.to_string()), id, addresses.clone()).start(Count::default())
+        let config = Config::founder(directory.join(id.to_string()), id, addresses.clone());
+        config.bootstrap()?;
+        Ok::<_, BoxError>(config.start(machine(&directory.join(format!("{id}.state")))?)?)
     };
     let members = [Arc::new(start(1)?), Arc::new(start(2)?), Arc::new(start(3)?)];
     members[0].propose([0]).await?;
@@ -116,23 +125,23 @@ fn compare(parent: &Path, seconds: u64) -> Result<(), BoxError> {
         return Err("bench/go does not build".into());
     }
     let own_program = std::env::current_exe()?;
-    println!("| Writers | Library | Commands/s | CPU µs/command | p50 ms | p99 ms |");
-    println!("|---|---|---|---|---|---|");
-    for writers in WRITERS {
+    println!("| State | Writers | Library | Commands/s | CPU µs/command | p50 ms | p99 ms |");
+    println!("|---|---|---|---|---|---|---|");
+    for (state, writers) in STATES.iter().flat_map(|state| WRITERS.map(|count| (state, count))) {
         let mut runs = LIBRARIES.map(|_| Vec::new());
         for _ in 0..ROUNDS {
             for (library, runs) in LIBRARIES.iter().zip(&mut runs) {
                 let program = if *library == "quorate" { &own_program } else { &go_program };
                 let mut command = Command::new(program);
                 command.arg(library).arg(&data).args([writers.to_string(), seconds.to_string()]);
-                runs.push(figures(&mut command)?);
+                runs.push(figures(command.arg(state))?);
                 std::fs::remove_dir_all(&data)?;
             }
         }
         for (library, mut runs) in LIBRARIES.iter().zip(runs) {
             runs.sort_by(|one, other| one[0].total_cmp(&other[0]));
             let [rate, cpu, p50, p99] = runs[ROUNDS / 2];
-            println!("| {writers} | {library} | {rate:.0} | {cpu:.1} | {p50:.2} | {p99:.2} |");
+            println!("| {state} | {writers} | {library} | {rate:.0} | {cpu:.1} | {p50:.2} | {p99:.2} |");
         }
     }
     Ok(std::fs::remove_dir_all(&directory)?)
@@ -144,9 +153,13 @@ fn main() -> Result<(), BoxError> {
         [] => compare(&std::env::temp_dir(), 3),
         [directory] => compare(Path::new(directory), 3),
         [directory, seconds] => compare(Path::new(directory), seconds.parse()?),
-        ["quorate", directory, writers, seconds] => {
+        ["quorate", directory, writers, seconds, state @ ("memory" | "disk")] => {
             let time = Duration::from_secs(seconds.parse()?);
-            run_quorate(Path::new(directory), writers.parse()?, time)
+            let (directory, writers) = (Path::new(directory), writers.parse()?);
+            if state == "memory" {
+                return run_quorate(directory, writers, time, |_| Ok(Count::default()));
+            }
+            run_quorate(directory, writers, time, |path| DiskCount::create(path).map(Batched::new))
         }
         _ => Err("usage: libraries [DIRECTORY [SECONDS]]".into()),
     }
