@@ -8,6 +8,8 @@ mod cluster;
 mod examples;
 #[path = "members/groups.rs"]
 mod groups;
+#[path = "members/machines.rs"]
+mod machines;
 #[path = "members/membership.rs"]
 mod membership;
 #[path = "members/recovery.rs"]
@@ -18,6 +20,8 @@ mod releases;
 mod sessions;
 #[path = "members/snapshots.rs"]
 mod snapshots;
+#[path = "members/sqlite.rs"]
+mod sqlite;
 #[path = "members/transports.rs"]
 mod transports;
 #[path = "members/watching.rs"]
@@ -273,7 +277,7 @@ fn a_program_hears_that_its_member_has_ended_and_why() {
     block_on(member.ended());
     for asks in [&member, &member.clone()] {
         let why = asks.stop().unwrap_err().to_string();
-        assert!(why.contains("thread apply panicked"), "{why}");
+        assert!(why.contains("panicked") && why.contains("as it was told to"), "{why}");
     }
 }
 

@@ -109,7 +109,8 @@ fn the_store_keeps_what_it_acknowledged_when_any_process_is_killed() {
     assert_eq!(ask(1, "scan k"), r#"[("k3", "v"), ("n1", "w"), ("n2", "w"), ("n3", "w")]"#);
 }
 
-/// Clients keep appending while each member in turn is killed, and while one loses its disk.
+/// Clients keep appending while each member in turn is killed, one loses its disk, one joins and
+/// one leaves. The members with even numbers keep their logs in `SQLite`.
 #[test]
 fn the_service_applies_each_acknowledged_command_once_under_kill_9() {
     let directory = tempfile::tempdir().unwrap();
@@ -121,15 +122,18 @@ fn the_service_applies_each_acknowledged_command_once_under_kill_9() {
     let [_, _, high, low] = process::id().to_be_bytes();
     let host = format!("127.{}.{low}.1", 100 + high % 100);
     assert!(service(&["init", &host, "28700"]).status().unwrap().success());
-    let serve = |id: usize| Process::serving(&mut service(&["serve", &id.to_string()]));
-    let mut members = [1, 2, 3].map(serve);
+    let serve = |id: usize| {
+        let log = id.is_multiple_of(2).then_some("sqlite-log");
+        Process::serving(service(&["serve", &id.to_string()]).args(log))
+    };
+    let mut members = Vec::from([1, 2, 3].map(serve));
     let mut clients = ["ann", "ben", "cem"].map(|name| {
         let mut command = service(&["append"]);
         let mut client = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         (name, BufReader::new(client.stdout.take().unwrap()).lines(), Process(client))
     });
     let mut acknowledged = Vec::new();
-    for (round, id) in [1, 2, 3, 1, 2, 3, 1].into_iter().enumerate() {
+    for (round, id) in [1, 2, 3, 1, 2, 4, 2].into_iter().enumerate() {
         for (name, _, client) in &mut clients {
             let lines: Vec<_> =
                 (0..60).map(|number| format!("{name}-{round}-{number}\n")).collect();
@@ -148,10 +152,20 @@ fn the_service_applies_each_acknowledged_command_once_under_kill_9() {
             assert!(service(&["replace", "2"]).status().unwrap().success());
         }
         members[id - 1] = serve(id);
+        if round == 2 {
+            assert!(service(&["add", "4"]).status().unwrap().success());
+            members.push(serve(4));
+        } else if round == 5 {
+            assert!(service(&["remove", "1"]).status().unwrap().success());
+        }
         assert!(service(&["await-voters"]).status().unwrap().success());
     }
     assert_eq!(acknowledged.len(), 7 * 3 * 60);
     acknowledged.sort_by_key(|line| line.split_once(' ').unwrap().0.parse::<u64>().unwrap());
     let listed = String::from_utf8(service(&["list"]).output().unwrap().stdout).unwrap();
     assert_eq!(listed.lines().collect::<Vec<_>>(), acknowledged);
+    assert_eq!(service(&["delete", "ann-0-0"]).output().unwrap().stdout, b"1\n");
+    let hashes: std::collections::BTreeMap<u64, u64> =
+        serde_json::from_slice(&service(&["compare"]).output().unwrap().stdout).unwrap();
+    assert!(hashes.len() > 1 && hashes.values().min() == hashes.values().max(), "{hashes:?}");
 }

@@ -4,7 +4,7 @@ use std::fs;
 
 use super::{cluster::*, *};
 
-fn damage_snapshot(dir: &Path) {
+pub(crate) fn damage_snapshot(dir: &Path) {
     let path = fs::read_dir(dir.join("snapshots")).unwrap().next().unwrap().unwrap().path();
     let mut bytes = fs::read(&path).unwrap();
     bytes[56] ^= 1;

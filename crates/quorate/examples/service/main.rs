@@ -1,14 +1,17 @@
-//! A replicated journal in three processes: typed commands, exactly-once sessions, TLS between
-//! members, and the replacement of a member whose disk is lost.
+//! A replicated journal in `SQLite`: typed commands in batches, exactly-once sessions, TLS between
+//! members, and members that are added, removed and replaced.
 //!
 //! ```sh
 //! alias service='cargo run -q -p quorate --features serde,tls --example service -- /tmp/journal'
-//! service init 127.0.0.1 7300   # certificates; the members use the ports 7301-7303 and 7311-7313
+//! service init 127.0.0.1 7300   # certificates; the members use the ports 7301-7305 and 7311-7315
 //! service serve 1               # and 2 and 3, each in a terminal of its own
 //! seq 1000 | service append     # kill -9 any member meanwhile
 //! rm -r /tmp/journal/2          # member 2 is killed, and loses its disk
 //! service replace 2             # then `service serve 2`, and `service await-voters`
+//! service add 4                 # then `service serve 4 sqlite-log`: its log is in SQLite too
+//! service remove 1
 //! service list
+//! service compare               # a hash of each member's state
 //! ```
 //!
 //! Clients speak lines of JSON, unencrypted and unauthenticated, so keep their ports private.
@@ -16,39 +19,31 @@
 #![allow(clippy::print_stdout, reason = "it is here to show something")]
 #![allow(clippy::unsafe_derive_deserialize, reason = "it sees the inside of `tokio::select!`")]
 
-use std::{env, fs, io, path::PathBuf, time::Duration};
+mod journal;
+mod sqlite_log;
 
-use quorate::{
-    BoxError, Config, Error, Member, MemberRole, RequestId, TlsFiles, Typed, TypedStateMachine,
-};
+use std::{env, fs, io, ops::RangeInclusive, path::PathBuf, time::Duration};
+
+use quorate::{Batched, BoxError, Config, Error, Member, MemberRole, RequestId, TlsFiles};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 use tokio::{
-    io::{AsyncBufReadExt, AsyncWriteExt, BufReader},
+    io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader},
     net::{TcpListener, TcpStream},
     time::{sleep, timeout},
 };
 
-/// The replicated state.
-#[derive(Clone, Default, Serialize, Deserialize)]
-struct Journal(Vec<String>);
+use crate::{
+    journal::{Command, Journal},
+    sqlite_log::SqliteLog,
+};
 
-#[derive(Serialize, Deserialize)]
-enum Command {
-    Append(String),
-}
-
-impl TypedStateMachine for Journal {
-    type Command = Command;
-    /// The position of the new line.
-    type Answer = usize;
-
-    fn apply(&mut self, _index: u64, Command::Append(line): Command) -> usize {
-        self.0.push(line);
-        self.0.len()
-    }
-}
+const FOUNDERS: RangeInclusive<u64> = 1..=3;
+/// The members that have a certificate and ports.
+const MEMBERS: RangeInclusive<u64> = 1..=5;
+/// The longest request, in bytes.
+const REQUEST_BYTES: u64 = 1 << 20;
 
 /// A client's request to a member.
 #[derive(Serialize, Deserialize)]
@@ -56,7 +51,10 @@ enum Request {
     OpenSession,
     Propose(RequestId, Command),
     List,
+    Add(u64),
+    Remove(u64),
     Replace(u64),
+    Compare,
     AwaitVoters,
 }
 
@@ -94,7 +92,7 @@ impl Cluster {
         authority.distinguished_name.push(DnType::CommonName, "journal");
         let authority = CertifiedIssuer::self_signed(authority, KeyPair::generate()?)?;
         write("ca.pem".into(), authority.pem())?;
-        for id in 1..=3 {
+        for id in MEMBERS {
             let (key, member) =
                 (KeyPair::generate()?, CertificateParams::new([self.host.clone()])?);
             write(format!("{id}.pem"), member.signed_by(&key, &authority)?.pem())?;
@@ -104,22 +102,37 @@ impl Cluster {
     }
 
     /// The configuration is the same at every start, also after a replacement.
-    async fn serve(&self, id: u64) -> Result<(), BoxError> {
+    fn config(&self, id: u64) -> Config {
+        let data = self.directory.join(id.to_string()).join("raft");
+        if FOUNDERS.contains(&id) {
+            Config::new(data, id, FOUNDERS.map(|id| (id, self.peer_address(id))))
+        } else {
+            Config::join(data, id, self.peer_address(id), MEMBERS.map(|id| self.peer_address(id)))
+        }
+    }
+
+    async fn serve(&self, id: u64, has_sqlite_log: bool) -> Result<(), BoxError> {
         let file = |name: String| self.directory.join(name);
         let tls = TlsFiles::new(
             file(format!("{id}.pem")),
             file(format!("{id}.key")),
             file("ca.pem".into()),
         );
-        let members = (1..=3).map(|id| (id, self.peer_address(id)));
-        let config = Config::new(file(id.to_string()), id, members).tls(tls).snapshot_count(200);
-        let member = config.start(Typed(Journal::default()))?;
+        let home = file(id.to_string());
+        fs::create_dir_all(&home)?;
+        let mut config = self.config(id).tls(tls).snapshot_count(200);
+        if has_sqlite_log {
+            let path = home.join("log.db");
+            config = config.log_storage(move || SqliteLog::open(&path));
+        }
+        let journal = Journal::open(home.join("journal.db"))?;
+        let member = config.start_async(Batched::new(journal)).await?;
         let clients = TcpListener::bind(self.client_address(id)).await?;
         println!("member {id} serves {}", clients.local_addr()?);
         loop {
             let (client, _) = tokio::select! {
                 client = clients.accept() => client?,
-                () = member.ended() => return Ok(member.stop()?),
+                () = member.ended() => return Ok(member.stop_async().await?),
             };
             tokio::spawn(self.clone().reply(member.clone(), client));
         }
@@ -127,29 +140,46 @@ impl Cluster {
 
     async fn reply(
         self,
-        member: Member<Typed<Journal>>,
+        member: Member<Batched<Journal>>,
         client: TcpStream,
     ) -> Result<(), BoxError> {
         let (mut client, mut line) = (BufReader::new(client), String::new());
-        client.read_line(&mut line).await?;
+        (&mut client).take(REQUEST_BYTES).read_line(&mut line).await?;
         let reply = match self.answer(&member, serde_json::from_str(&line)?).await {
             Ok(value) => Reply::Done(value),
-            Err(Error::Timeout | Error::Unknown(_) | Error::Stopped) => Reply::Retry,
-            Err(Error::NoLeader | Error::Overloaded | Error::Faulted) => Reply::Retry,
-            Err(error) => Reply::Refused(error.to_string()),
+            Err(error) => match error.downcast_ref() {
+                Some(Error::Timeout | Error::Unknown(_) | Error::Stopped) => Reply::Retry,
+                Some(Error::NoLeader | Error::Overloaded | Error::Faulted) => Reply::Retry,
+                _ => Reply::Refused(error.to_string()),
+            },
         };
         Ok(client.write_all(format!("{}\n", json!(reply)).as_bytes()).await?)
     }
 
     async fn answer(
         &self,
-        member: &Member<Typed<Journal>>,
+        member: &Member<Batched<Journal>>,
         request: Request,
-    ) -> Result<Value, Error> {
+    ) -> Result<Value, BoxError> {
         Ok(match request {
             Request::OpenSession => json!(member.open_session().await?),
-            Request::Propose(id, command) => json!(member.propose_typed_once(id, &command).await?),
-            Request::List => member.read(|journal| json!(**journal)).await?,
+            Request::Propose(id, command) => {
+                match (member.propose_command_once(id, &command).await, command) {
+                    // The database had the command before a restart, so it has the answer too.
+                    (Err(Error::AnswerLost), Command::Append { tag, .. }) => {
+                        let found = member.read(|journal| journal.find(&tag)).await??;
+                        json!(found.ok_or(Error::AnswerLost)?)
+                    }
+                    (answer, _) => json!(answer?),
+                }
+            }
+            Request::List => json!(member.read(|journal| journal.lines()).await??),
+            Request::Add(id) | Request::Replace(id) if !MEMBERS.contains(&id) => {
+                return Err(format!("only the members {MEMBERS:?} have certificates").into());
+            }
+            Request::Add(id) => json!(member.add_voter(id, self.peer_address(id)).await?),
+            Request::Remove(id) => json!(member.remove_member(id).await?),
+            Request::Compare => json!(member.compare_states().await?.hashes),
             Request::Replace(id) => json!(member.replace_member(id, self.peer_address(id)).await?),
             Request::AwaitVoters => {
                 member.read(|_| ()).await?;
@@ -166,7 +196,7 @@ impl Cluster {
 
     /// Asks one member after another until one answers.
     async fn ask<T: DeserializeOwned>(&self, request: &Request) -> Result<T, BoxError> {
-        for id in (1..=3).cycle().take(600) {
+        for id in MEMBERS.cycle().take(1_000) {
             let attempt = async {
                 let mut server = BufReader::new(TcpStream::connect(self.client_address(id)).await?);
                 server.write_all(format!("{}\n", json!(request)).as_bytes()).await?;
@@ -188,9 +218,9 @@ impl Cluster {
         let mut id: RequestId = self.ask(&Request::OpenSession).await?;
         for line in io::stdin().lines() {
             let line = line?;
-            let position: usize =
-                self.ask(&Request::Propose(id, Command::Append(line.clone()))).await?;
-            println!("{position} {line}");
+            let command = Command::Append { tag: id.to_string(), line: line.clone() };
+            let number: i64 = self.ask(&Request::Propose(id, command)).await?;
+            println!("{number} {line}");
             id = id.next();
         }
         Ok(())
@@ -199,8 +229,8 @@ impl Cluster {
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), BoxError> {
-    const USAGE: &str =
-        "service DIR init HOST PORT | serve ID | append | list | replace ID | await-voters";
+    const USAGE: &str = "service DIR init HOST PORT | serve ID [sqlite-log] | append | delete LINE \
+        | list | add ID | remove ID | replace ID | await-voters | compare";
     let arguments: Vec<String> = env::args().skip(1).collect();
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     let (directory, command) = arguments.split_first().ok_or(USAGE)?;
@@ -210,15 +240,25 @@ async fn main() -> Result<(), BoxError> {
     }
     let cluster: Cluster = serde_json::from_slice(&fs::read(format!("{directory}/cluster.json"))?)?;
     match command {
-        ["serve", id] => cluster.serve(id.parse()?).await,
+        ["serve", id] => cluster.serve(id.parse()?, false).await,
+        ["serve", id, "sqlite-log"] => cluster.serve(id.parse()?, true).await,
         ["append"] => cluster.append().await,
+        ["add", id] => cluster.ask(&Request::Add(id.parse()?)).await,
+        ["remove", id] => cluster.ask(&Request::Remove(id.parse()?)).await,
         ["replace", id] => cluster.ask(&Request::Replace(id.parse()?)).await,
         ["await-voters"] => cluster.ask(&Request::AwaitVoters).await,
         ["list"] => {
-            let lines: Vec<String> = cluster.ask(&Request::List).await?;
-            (1..).zip(lines).for_each(|(position, line)| println!("{position} {line}"));
+            for (number, line) in cluster.ask::<Vec<(i64, String)>>(&Request::List).await? {
+                println!("{number} {line}");
+            }
             Ok(())
         }
+        ["delete", line] => {
+            let id = cluster.ask(&Request::OpenSession).await?;
+            let request = Request::Propose(id, Command::Delete((*line).to_owned()));
+            cluster.ask(&request).await.map(|count: i64| println!("{count}"))
+        }
+        ["compare"] => cluster.ask(&Request::Compare).await.map(|all: Value| println!("{all}")),
         _ => Err(USAGE.into()),
     }
 }

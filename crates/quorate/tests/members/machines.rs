@@ -1,0 +1,365 @@
+//! Batches, async state machines, and state machines that hang, panic or belong to another log.
+
+use std::{
+    io::{Read, Write},
+    sync::atomic::{AtomicBool, Ordering::SeqCst},
+};
+
+use parking_lot::{Condvar, Mutex};
+use quorate::{
+    Async, AsyncStateMachine, BatchStateMachine, Batched, BoxError, Error, FatalKind, FrozenState,
+    LogPosition, MemoryLog, MessagePack, Typed, TypedStateMachine,
+};
+use serde::{Deserialize, Serialize};
+
+use super::{cluster::*, *};
+
+/// The state of a [`Counter`], which outlives its member, and the faults that it is to show.
+#[derive(Default)]
+struct Disk {
+    stored: Mutex<(LogPosition, u64)>,
+    /// The size of each batch that has begun.
+    batches: Mutex<Vec<usize>>,
+    /// The number of the first batch that hangs, from 1; 0 for none.
+    hangs_from: Mutex<usize>,
+    released: Condvar,
+    snapshot_panics: AtomicBool,
+}
+
+impl Disk {
+    fn hang_from(&self, batch: usize) {
+        *self.hangs_from.lock() = batch;
+        self.released.notify_all();
+    }
+}
+
+/// Releases a hung state machine, so that its member can stop after a failed assertion.
+struct Release<'a>(&'a Disk);
+
+impl Drop for Release<'_> {
+    fn drop(&mut self) {
+        self.0.hang_from(0);
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+enum Command {
+    Count,
+    /// Takes longer than a run may.
+    Slow,
+    Panic,
+}
+
+struct Counter(Arc<Disk>);
+
+fn counter(disk: &Arc<Disk>) -> Batched<Counter> {
+    Batched::new(Counter(Arc::clone(disk)))
+}
+
+impl BatchStateMachine for Counter {
+    type Answer = u64;
+    type Codec = MessagePack;
+    type Command = Command;
+
+    const BATCH_COMMANDS_MAX: usize = 3;
+
+    fn apply(&mut self, batch: Vec<(u64, Command)>, at: LogPosition) -> Result<Vec<u64>, BoxError> {
+        let Disk { stored, batches, hangs_from, released, .. } = &*self.0;
+        batches.lock().push(batch.len());
+        let (number, began) = (batches.lock().len(), Instant::now());
+        released.wait_while(&mut hangs_from.lock(), |from| (1..=number).contains(from));
+        for (_, command) in &batch {
+            assert!(!matches!(command, Command::Panic), "as it was told to");
+            while matches!(command, Command::Slow) && began.elapsed().as_millis() < 10 {}
+        }
+        let before = stored.lock().1;
+        *stored.lock() = (at, before + batch.len() as u64);
+        Ok((before + 1..).take(batch.len()).collect())
+    }
+
+    fn snapshot(&self) -> Result<FrozenState, BoxError> {
+        assert!(!self.0.snapshot_panics.swap(false, SeqCst), "as it was told to");
+        let count = self.0.stored.lock().1;
+        Ok(FrozenState::new(move |to| Ok(write!(to, "{count}")?)))
+    }
+
+    fn restore(&mut self, from: &mut dyn Read, position: LogPosition) -> Result<(), BoxError> {
+        *self.0.stored.lock() = (position, std::io::read_to_string(from)?.parse()?);
+        Ok(())
+    }
+
+    fn position(&self) -> Option<LogPosition> {
+        Some(self.0.stored.lock().0)
+    }
+
+    fn sync(&self) -> Result<(), BoxError> {
+        Ok(())
+    }
+}
+
+fn poll<F: Future>(future: &mut Pin<Box<F>>) -> Poll<F::Output> {
+    future.as_mut().poll(&mut Context::from_waker(Waker::noop()))
+}
+
+/// Begins a call that a hung state machine keeps from ending.
+fn begin<F: Future>(future: F) -> Pin<Box<F>> {
+    let mut future = Box::pin(future);
+    assert!(poll(&mut future).is_pending());
+    future
+}
+
+fn eventually(mut holds: impl FnMut() -> bool) {
+    let began = Instant::now();
+    while !holds() {
+        assert!(began.elapsed() < Duration::from_mins(1));
+        std::thread::yield_now();
+    }
+}
+
+fn commit(member: &Member<Batched<Counter>>) -> u64 {
+    block_on(member.status()).unwrap().commit
+}
+
+#[test]
+fn batch_is_answered_while_a_later_one_hangs() {
+    let (cluster, disk) = (Cluster::new(28061, 1), Arc::<Disk>::default());
+    let member = cluster.config(1).start(counter(&disk)).unwrap();
+    let _release = Release(&disk);
+    disk.hang_from(1);
+    begin(member.propose_command(&Command::Count));
+    eventually(|| !disk.batches.lock().is_empty());
+    let before = commit(&member);
+    let [.., third, _, fifth] = [(); 5].map(|()| begin(member.propose_command(&Command::Slow)));
+    eventually(|| commit(&member) == before + 5);
+    // A later round of Raft, so the committed entries are in the apply queue.
+    commit(&member);
+    disk.hang_from(3);
+    assert_eq!(block_on(third), Ok(4));
+    disk.hang_from(0);
+    assert_eq!(block_on(fifth), Ok(6));
+    assert_eq!(*disk.batches.lock(), [1, 3, 2]);
+}
+
+#[test]
+fn retry_in_the_same_run_gets_the_first_answer() {
+    let (cluster, disk) = (Cluster::new(28062, 1), Arc::<Disk>::default());
+    let member = cluster.config(1).start(counter(&disk)).unwrap();
+    let (_release, request) = (Release(&disk), block_on(member.open_session()).unwrap());
+    disk.hang_from(1);
+    begin(member.propose_command(&Command::Count));
+    eventually(|| !disk.batches.lock().is_empty());
+    let before = commit(&member);
+    let calls = [request, request, request.next()]
+        .map(|request| begin(member.propose_command_once(request, &Command::Count)));
+    eventually(|| commit(&member) >= before + 3);
+    disk.hang_from(0);
+    assert_eq!(calls.map(block_on), [Ok(2), Ok(2), Ok(3)]);
+}
+
+#[test]
+fn confirmed_read_does_not_block_on_a_hung_apply() {
+    let (cluster, disk) = (Cluster::new(28063, 1), Arc::<Disk>::default());
+    let member = cluster.config(1).start(counter(&disk)).unwrap();
+    let _release = Release(&disk);
+    let read = || Box::pin(member.read(|counter| counter.0.stored.lock().1));
+    let mut confirmed = read();
+    while poll(&mut confirmed).is_ready() {
+        confirmed = read();
+    }
+    assert_eq!(block_on(read()), Ok(0));
+    disk.hang_from(1);
+    begin(member.propose_command(&Command::Count));
+    eventually(|| !disk.batches.lock().is_empty());
+    assert!(poll(&mut confirmed).is_pending());
+    disk.hang_from(0);
+    assert_eq!(block_on(confirmed), Ok(1));
+}
+
+#[tokio::test]
+async fn hung_leader_hands_over_and_is_removed() {
+    let (cluster, disks) = (Cluster::new(28064, 3), [(); 3].map(|()| Arc::<Disk>::default()));
+    let start = |(id, disk)| cluster.config(id).start(counter(disk)).unwrap();
+    let members: Vec<_> = (1..).zip(&disks).map(start).collect();
+    for member in &members {
+        member.read(|_| ()).await.unwrap();
+    }
+    let leader = members.iter().position(|it| it.leader() == Some(it.id())).unwrap();
+    let (_release, other) = (Release(&disks[leader]), &members[(leader + 1) % 3]);
+    disks[leader].hang_from(1);
+    assert_eq!(other.propose_command(&Command::Count).await, Ok(1));
+    other.remove_member(members[leader].id()).await.unwrap();
+    assert_eq!(other.propose_command(&Command::Count).await, Ok(2));
+}
+
+#[tokio::test]
+async fn snapshot_for_a_peer_is_repeated_after_a_panic() {
+    let (cluster, disk) = (Cluster::new(28065, 1), Arc::<Disk>::default());
+    let member = cluster.config(1).start(counter(&disk)).unwrap();
+    for _ in 0..10 {
+        member.propose_command(&Command::Count).await.unwrap();
+        cut(std::slice::from_ref(&member)).await;
+    }
+    disk.snapshot_panics.store(true, SeqCst);
+    member.add_learner(2, cluster.address(2)).await.unwrap();
+    let second = cluster.config(2).start(counter(&Arc::default())).unwrap();
+    assert_eq!(second.read(|counter| counter.0.stored.lock().1).await, Ok(10));
+    assert!(!disk.snapshot_panics.load(SeqCst));
+}
+
+#[tokio::test]
+async fn panic_is_reported_with_its_group_index_and_message() {
+    let (cluster, disk) = (Cluster::new(28066, 1), Arc::<Disk>::default());
+    let group = cluster.start(1).open_group(7, counter(&disk)).await.unwrap();
+    group.propose_command(&Command::Count).await.unwrap();
+    assert!(!cluster.dir(1).join("groups/7/state").exists(), "a further group has no engine");
+    assert_eq!(group.propose_command(&Command::Panic).await, Err(Error::Stopped));
+    let (error, index) = (group.stop().unwrap_err(), disk.stored.lock().0.index + 1);
+    assert_eq!(
+        (error.kind(), error.group(), error.index(), error.panic_message()),
+        (FatalKind::Panic, Some(7), Some(index), Some("as it was told to"))
+    );
+}
+
+#[tokio::test]
+async fn state_on_disk_of_another_log_is_refused() {
+    let clusters = [Cluster::new(28067, 1), Cluster::new(28068, 1)];
+    let start = |cluster: usize, position| {
+        let disk = Arc::new(Disk { stored: Mutex::new((position, 1)), ..Disk::default() });
+        clusters[cluster].config(1).snapshot_count(1_000).start(counter(&disk))
+    };
+    let mut positions = Vec::new();
+    for cluster in 0..2 {
+        let member = start(cluster, LogPosition::default()).unwrap();
+        member.propose_command(&Command::Count).await.unwrap();
+        member.open_session().await.unwrap();
+        positions.push(member.read_stale(|counter| counter.position().unwrap()));
+    }
+    let ahead = |by| LogPosition { index: positions[0].index + by, owner: 0 };
+    for (position, why) in [(positions[1], "another data directory"), (ahead(900), "the log ends")]
+    {
+        let error = start(0, position).unwrap_err();
+        assert!(error.kind() == FatalKind::Mismatch && error.to_string().contains(why), "{error}");
+    }
+    // The entry at this index opens the session.
+    let member = start(0, ahead(1)).unwrap();
+    assert_eq!(member.read(|_| ()).await, Err(Error::Stopped));
+    assert_eq!(member.stop().unwrap_err().kind(), FatalKind::Mismatch);
+    assert_eq!(start(0, positions[0]).unwrap().propose_command(&Command::Count).await, Ok(2));
+}
+
+#[tokio::test]
+async fn successor_of_a_damaged_member_keeps_its_state_on_disk() {
+    let (cluster, disks) = (Cluster::new(28069, 3), [(); 3].map(|()| Arc::<Disk>::default()));
+    let start = |(id, disk)| cluster.config(id).snapshot_count(1_000).start(counter(disk)).unwrap();
+    let mut members: Vec<_> = (1..).zip(&disks).map(start).collect();
+    assert_eq!(members[2].propose_command(&Command::Count).await, Ok(1));
+    cut(&members).await;
+    drop(members.pop());
+    recovery::damage_snapshot(&cluster.dir(3));
+    for count in [2, 3] {
+        let third = start((3, &disks[2]));
+        third.read(|_| ()).await.unwrap();
+        assert_eq!(third.propose_command(&Command::Count).await, Ok(count));
+    }
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Flag(Option<()>);
+
+impl TypedStateMachine for Flag {
+    type Answer = Option<()>;
+    type Command = Option<()>;
+
+    fn apply(&mut self, _: u64, value: Option<()>) -> Option<()> {
+        self.0 = value;
+        value
+    }
+}
+
+#[tokio::test]
+async fn nil_inside_some_survives_the_log_a_snapshot_and_a_retry() {
+    let cluster = Cluster::new(28070, 1);
+    let start = || cluster.config(1).start(Typed(Flag::default())).unwrap();
+    let request = start().open_session().await.unwrap();
+    for _ in 0..2 {
+        let member = start();
+        assert_eq!(member.propose_typed_once(request, &Some(())).await, Ok(Some(())));
+        assert_eq!(member.read(|flag| flag.0.0).await, Ok(Some(())));
+        member.take_snapshot().await.unwrap();
+    }
+}
+
+/// A sum whose every function needs a task of the runtime.
+struct Remote(u64);
+
+async fn by_task(value: u64) -> Result<u64, BoxError> {
+    Ok(tokio::spawn(async move { value }).await?)
+}
+
+impl AsyncStateMachine for Remote {
+    type Answer = u64;
+    type Codec = MessagePack;
+    type Command = u64;
+    type Snapshot = u64;
+
+    async fn apply(
+        &mut self,
+        batch: Vec<(u64, u64)>,
+        _: LogPosition,
+    ) -> Result<Vec<u64>, BoxError> {
+        let mut answers = Vec::new();
+        for (_, added) in batch {
+            self.0 += by_task(added).await?;
+            answers.push(self.0);
+        }
+        Ok(answers)
+    }
+
+    async fn snapshot(&self) -> Result<u64, BoxError> {
+        by_task(self.0).await
+    }
+
+    async fn write_snapshot(sum: u64, to: &mut dyn Write) -> Result<(), BoxError> {
+        Ok(write!(to, "{}", by_task(sum).await?)?)
+    }
+
+    async fn restore(&mut self, from: &mut dyn Read, _: LogPosition) -> Result<(), BoxError> {
+        self.0 = by_task(std::io::read_to_string(from)?.parse()?).await?;
+        Ok(())
+    }
+}
+
+/// The runtime has one thread, so a start, stop or drop that blocked it would never end.
+#[tokio::test]
+async fn async_machine_shares_the_only_thread_of_a_runtime() {
+    let cluster = Cluster::new(28071, 1);
+    for sum in [2, 4] {
+        let runtime = tokio::runtime::Handle::current();
+        let machine = Batched::new(Async::new(Remote(0), move |future| runtime.block_on(future)));
+        let member = cluster.config(1).snapshot_count(2).start_async(machine).await.unwrap();
+        assert_eq!(member.propose_command(&2).await, Ok(sum));
+        if sum == 2 {
+            member.stop_async().await.unwrap();
+        }
+    }
+}
+
+#[tokio::test]
+async fn own_log_storage_takes_over_a_log_and_serves_a_new_member() {
+    let (cluster, logs) = (Cluster::new(28072, 1), [(); 2].map(|()| MemoryLog::default()));
+    let start = |id, log: &MemoryLog| {
+        let log = log.clone();
+        started(cluster.config(id).log_storage(move || Ok(log.clone())))
+    };
+    add(&started(cluster.config(1).snapshot_count(1_000)), 0..10).await;
+    let first = start(1, &logs[0]);
+    cut(std::slice::from_ref(&first)).await;
+    first.add_learner(2, cluster.address(2)).await.unwrap();
+    for count in [10, 11] {
+        has(&start(2, &logs[1]), count).await;
+        add(&first, count..count + 1).await;
+    }
+    drop(first);
+    assert!(refusal(cluster.config(1)).contains("`Config::log_storage`"));
+    has(&start(1, &logs[0]), 12).await;
+}
