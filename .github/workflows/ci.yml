@@ -41,3 +41,26 @@ jobs:
         with:
           init-shell: none
       - run: .ci/run
+
+  # The server is for Linux alone; the four libraries are for these systems too.
+  libraries:
+    strategy:
+      fail-fast: false
+      matrix:
+        os: [windows-2025, macos-15]
+    runs-on: ${{ matrix.os }}
+    timeout-minutes: 45
+    defaults:
+      run:
+        shell: bash
+    env:
+      AWS_LC_SYS_PREBUILT_NASM: "1"
+    steps:
+      # Tests compare files byte by byte.
+      - run: git config --global core.autocrlf false
+      - uses: actions/checkout@v4
+      - run: rustup toolchain install 1.95 --profile minimal --no-self-update
+      - if: runner.os == 'macOS'
+        name: Add the loopback addresses of the tests' members
+        run: for n in $(seq 254); do sudo ifconfig lo0 alias "127.100.0.$n" up; done
+      - run: cargo +1.95 test --locked --no-fail-fast -p quorate -p quorate-raft -p quorate-check -p quorate-testkit

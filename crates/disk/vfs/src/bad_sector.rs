@@ -6,9 +6,8 @@ use std::{
     sync::Arc,
 };
 
-use rustix::io::Errno;
-
 use super::{Open, Vfs, VfsFile, unreadable::unreadable};
+use crate::platform::MEDIUM_ERRORS;
 
 /// Fails every read of one byte of one file, as [`RealVfs`](super::RealVfs) reports a bad sector.
 #[derive(Debug)]
@@ -41,7 +40,7 @@ impl VfsFile for BadSectorFile {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         let bytes = self.0.read_at(buffer, offset)?;
         if (offset..offset + bytes as u64).contains(&self.1) {
-            return Err(unreadable(offset, Errno::IO.into()));
+            return Err(unreadable(offset, io::Error::from_raw_os_error(MEDIUM_ERRORS[0])));
         }
         Ok(bytes)
     }

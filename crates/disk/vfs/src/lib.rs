@@ -21,6 +21,7 @@ mod faults;
 mod forward;
 mod memory;
 mod overlay;
+mod platform;
 mod real;
 mod recording;
 mod unreadable;

@@ -1,17 +1,12 @@
-//! The operating system's files, with positional reads and writes. New directories have mode 0700
-//! and new files 0600, before the umask.
+//! The operating system's files, with positional reads and writes.
 
 use std::{
-    fs::{self, DirBuilder, File, OpenOptions, TryLockError},
-    io::{self, Read},
-    os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt},
+    fs::{self, File, TryLockError},
+    io,
     path::Path,
 };
 
-use super::{Open, Vfs, VfsFile, VfsLock, unreadable::read_patiently};
-
-const DIR_MODE: u32 = 0o700;
-const FILE_MODE: u32 = 0o600;
+use super::{Open, Vfs, VfsFile, VfsLock, platform, unreadable::read_patiently};
 
 /// The operating system's file system.
 #[derive(Clone, Copy, Debug, Default)]
@@ -30,8 +25,8 @@ impl VfsLock for RealLock {}
 
 impl Vfs for RealVfs {
     fn open(&self, path: &Path, open: Open) -> io::Result<Box<dyn VfsFile>> {
-        let mut options = OpenOptions::new();
-        options.read(true).write(open != Open::Read).mode(FILE_MODE);
+        let mut options = platform::file_options();
+        options.read(true).write(open != Open::Read);
         options.create(open == Open::Create).create_new(open == Open::CreateNew);
         Ok(Box::new(RealFile(options.open(path)?)))
     }
@@ -65,18 +60,16 @@ impl Vfs for RealVfs {
     }
 
     fn free_bytes(&self, dir: &Path) -> Option<u64> {
-        rustix::fs::statvfs(dir).ok().map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize))
+        platform::free_bytes(dir)
     }
 
     fn random(&self) -> io::Result<u64> {
-        let mut bytes = [0; 8];
-        File::open("/dev/urandom")?.read_exact(&mut bytes)?;
-        Ok(u64::from_le_bytes(bytes))
+        platform::random()
     }
 
     fn lock(&self, path: &Path) -> io::Result<Box<dyn VfsLock>> {
-        let mut options = OpenOptions::new();
-        options.write(true).create(true).truncate(false).mode(FILE_MODE);
+        let mut options = platform::file_options();
+        options.write(true).create(true).truncate(false);
         let file = options.open(path)?;
         match file.try_lock() {
             Ok(()) => Ok(Box::new(RealLock { _file: file })),
@@ -90,11 +83,11 @@ impl Vfs for RealVfs {
 
 impl VfsFile for RealFile {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        read_patiently(offset, || self.0.read_at(buffer, offset), std::thread::sleep)
+        read_patiently(offset, || platform::read_at(&self.0, buffer, offset), std::thread::sleep)
     }
 
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        self.0.write_all_at(bytes, offset)
+        platform::write_all_at(&self.0, bytes, offset)
     }
 
     fn size_bytes(&self) -> io::Result<u64> {
@@ -124,11 +117,11 @@ pub(super) trait DirCalls {
 
 impl DirCalls for RealVfs {
     fn make(&self, dir: &Path) -> io::Result<()> {
-        DirBuilder::new().mode(DIR_MODE).create(dir)
+        platform::create_dir(dir)
     }
 
     fn sync(&self, dir: &Path) -> io::Result<()> {
-        File::open(dir)?.sync_all()
+        platform::sync_dir(dir)
     }
 }
 

@@ -5,9 +5,7 @@
 
 use std::{io, path::Path, time::Duration};
 
-use rustix::io::Errno;
-
-use super::{Open, Vfs};
+use super::{Open, Vfs, platform::MEDIUM_ERRORS};
 
 /// The reason that a `Corrupt` error gives for an unreadable sector.
 pub const UNREADABLE_SECTOR: &str = "the disk cannot read it (I/O error)";
@@ -15,10 +13,6 @@ pub const UNREADABLE_SECTOR: &str = "the disk cannot read it (I/O error)";
 /// The pauses before the retries of a failed read.
 const REREAD_PAUSES: [Duration; 3] =
     [Duration::from_millis(5), Duration::from_millis(45), Duration::from_millis(200)];
-
-/// The errors by which a disk or a file system reports a bad medium, or a failure of its own
-/// checksum.
-const MEDIUM_ERRORS: [Errno; 4] = [Errno::IO, Errno::NODATA, Errno::BADMSG, Errno::ILSEQ];
 
 #[derive(Debug, thiserror::Error)]
 #[error("the disk cannot read it at offset {offset}, so it is damaged: {cause}")]
@@ -68,7 +62,7 @@ pub(super) fn read_patiently(
 }
 
 fn is_medium_error(error: &io::Error) -> bool {
-    Errno::from_io_error(error).is_some_and(|errno| MEDIUM_ERRORS.contains(&errno))
+    error.raw_os_error().is_some_and(|errno| MEDIUM_ERRORS.contains(&errno))
 }
 
 /// Whether `damage`, the text of an earlier error, names an unreadable sector of a file that can be
@@ -92,6 +86,8 @@ fn read_through(vfs: &dyn Vfs, path: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use rustix::io::Errno;
+
     use super::*;
     use crate::MemoryVfs;
 

@@ -2,9 +2,8 @@
 //! `unixs://PATH`.
 
 use std::{
-    fs, io,
+    io,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, ToSocketAddrs},
-    os::unix::{fs::FileTypeExt, net::UnixListener},
     time::Duration,
 };
 
@@ -77,11 +76,12 @@ impl From<TcpListener> for PeerListener {
     }
 }
 
+#[cfg(unix)]
 impl Drop for PeerListener {
     fn drop(&mut self) {
         if let Some(path) = self.0.local_addr().ok().as_ref().and_then(SockAddr::as_pathname) {
             // A leftover file is replaced at the next start.
-            let _ = fs::remove_file(path);
+            let _ = std::fs::remove_file(path);
         }
     }
 }
@@ -133,7 +133,21 @@ fn connect_unix(address: &SockAddr, patience: Duration) -> io::Result<Socket> {
     Ok(socket)
 }
 
+#[cfg(not(unix))]
+fn bind_unix(_: &str) -> io::Result<Socket> {
+    Err(io::Error::new(
+        io::ErrorKind::Unsupported,
+        "this system has no Unix sockets: use host:port",
+    ))
+}
+
+#[cfg(unix)]
 fn bind_unix(path: &str) -> io::Result<Socket> {
+    use std::{
+        fs,
+        os::unix::{fs::FileTypeExt, net::UnixListener},
+    };
+
     let is_socket = fs::symlink_metadata(path).is_ok_and(|file| file.file_type().is_socket());
     let is_refusal = |error: io::Error| error.kind() == io::ErrorKind::ConnectionRefused;
     if is_socket && connect_unix(&SockAddr::unix(path)?, LOCAL_WAIT).is_err_and(is_refusal) {

@@ -302,6 +302,7 @@ impl Outgoing {
 }
 
 /// Sends without blocking, and returns the number of bytes that the socket accepted.
+#[cfg(target_os = "linux")]
 fn send_now(stream: &PeerStream, slices: &[IoSlice<'_>]) -> io::Result<usize> {
     let flags = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
     match stream.socket().send_vectored_with_flags(slices, flags) {
@@ -310,7 +311,16 @@ fn send_now(stream: &PeerStream, slices: &[IoSlice<'_>]) -> io::Result<usize> {
     }
 }
 
+/// Leaves all bytes to the writer thread. Windows has no flag that keeps one send from blocking,
+/// and macOS honours `MSG_DONTWAIT` only for receiving.
+#[cfg(not(target_os = "linux"))]
+#[allow(clippy::unnecessary_wraps, reason = "the signature on Linux")]
+fn send_now(_: &PeerStream, _: &[IoSlice<'_>]) -> io::Result<usize> {
+    Ok(0)
+}
+
 /// Whether the error is transient.
+#[cfg(target_os = "linux")]
 fn is_for_later(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted)
 }

@@ -1,9 +1,10 @@
 //! Self-signed certificates (etcd: `--auto-tls`).
 
+#[cfg(unix)]
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::{
     fs,
     io::{self, Write},
-    os::unix::fs::{DirBuilderExt, OpenOptionsExt},
     path::{Path, PathBuf},
     time::{Duration, SystemTime},
 };
@@ -30,7 +31,9 @@ pub fn self_signed(
         let (certificate, key) = make(hosts, validity)
             .map_err(|error| TlsError::Config(format!("make a certificate: {error}")))?;
         let mut made = fs::DirBuilder::new();
-        made.recursive(true).mode(0o700).create(directory).map_err(failed(directory))?;
+        #[cfg(unix)]
+        made.mode(0o700);
+        made.recursive(true).create(directory).map_err(failed(directory))?;
         write(&key_file, &key).map_err(failed(&key_file))?;
         write(&cert_file, &certificate).map_err(failed(&cert_file))?;
     }
@@ -52,7 +55,9 @@ fn make(hosts: &[String], validity: Duration) -> Result<(String, String), rcgen:
 /// Writes a file that only its owner can read.
 fn write(path: &Path, text: &str) -> io::Result<()> {
     let mut options = fs::OpenOptions::new();
-    let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(path)?;
+    #[cfg(unix)]
+    options.mode(0o600);
+    let mut file = options.write(true).create(true).truncate(true).open(path)?;
     file.write_all(text.as_bytes())?;
     file.sync_all()
 }
