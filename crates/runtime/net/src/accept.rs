@@ -10,6 +10,7 @@ use std::{
     net::{Shutdown, SocketAddr},
     sync::{Arc, atomic::Ordering::SeqCst},
     thread,
+    time::Instant,
 };
 
 use bytes::Bytes;
@@ -217,6 +218,9 @@ fn introduce(
     }
     let Some(peer) = peer.filter(|_| verdict == HandshakeResult::Accepted) else {
         shared.count_refusal(refusals::kind(verdict), Some(hello.from));
+        if let Some(watcher) = shared.refusal_watcher.get() {
+            watcher(&hello);
+        }
         // A peer that was offline may still be dialling the removed member that had this address.
         let is_late = shared.removed.read().contains(&hello.to);
         if let Some(more) = shared.may_log_unauthenticated().filter(|_| !is_late) {
@@ -316,8 +320,13 @@ fn read(
         }
         io::Result::Ok(())
     };
+    let mut checked_at = Instant::now();
     loop {
         let count = wire::read_some(&mut stream, &mut receiver)?;
+        if checked_at.elapsed() >= shared.config.limits.ping_interval {
+            shared.check_not_revoked(stream, hello.from)?;
+            checked_at = Instant::now();
+        }
         Counters::add(&peer.counters.received_bytes, count);
         let mut taken = Ok(());
         let mut deliver = || taken = take_frames(&mut receiver, &mut answers);

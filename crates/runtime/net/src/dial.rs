@@ -321,6 +321,10 @@ fn write_queued(
     loop {
         let since = pinged.map_or(limits.ping_interval, |at| at.elapsed());
         connection.queue.wait(limits.ping_interval.saturating_sub(since));
+        let is_ping_due = pinged.is_none_or(|at| at.elapsed() >= limits.ping_interval);
+        if is_ping_due {
+            shared.check_not_revoked(stream, node)?;
+        }
         let mut writer = connection.writer();
         if connection.queue.take(&mut batch) == Taken::Closed {
             return Ok(());
@@ -334,7 +338,7 @@ fn write_queued(
         outgoing.skips_compression = !connection.is_slow.load(Relaxed);
         let count = batch.len();
         encode_all(node, peer, &mut batch, outgoing);
-        if pinged.is_none_or(|at| at.elapsed() >= limits.ping_interval) {
+        if is_ping_due {
             wire::encode(&Body::Ping(shared.now_ns()), outgoing).map_err(wire::too_large)?;
             pinged = Some(Instant::now());
         }

@@ -31,7 +31,7 @@
 //! humans can read.
 //!
 //! With [`Config::tls`], connections to `https://` or `unixs://` addresses use TLS, and every
-//! caller must first present a certificate.
+//! caller must first present a certificate. A connection ends when its certificate is revoked.
 //!
 //! Left out: more than one protocol version at a time, and copying payloads out of the receive
 //! buffer, so an entry in memory pins the 64 KiB buffer that it arrived in.
@@ -206,6 +206,12 @@ impl Transport {
     /// receiver thus learns where a batch ends. Only the first call has an effect.
     pub fn deliver_within(&self, delivery: impl Fn(&mut dyn FnMut()) + Send + Sync + 'static) {
         self.shared.delivery.get_or_init(|| Box::new(delivery));
+    }
+
+    /// Shows `watcher` the handshake of each caller that passes the checks of TLS and is then
+    /// refused, as one of another cluster is. Only the first call has an effect.
+    pub fn watch_refusals(&self, watcher: impl Fn(&handshake::Hello) + Send + Sync + 'static) {
+        self.shared.refusal_watcher.get_or_init(|| Box::new(watcher));
     }
 
     /// Sends `message` to `to`, or queues it. Never blocks.

@@ -49,6 +49,10 @@ impl PeerStream {
         Ok(())
     }
 
+    pub(crate) fn is_revoked(&self, _: Option<&Tls>) -> bool {
+        false
+    }
+
     pub(crate) fn socket(&self) -> &Socket {
         &self.0
     }

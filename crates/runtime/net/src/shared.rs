@@ -21,6 +21,7 @@ use crate::{
     Config, Damaged, Lane, Limits, PeerEvent,
     address::Security,
     dictionary::Learner,
+    handshake::Hello,
     is_store_node,
     peer_connection::PeerConnection,
     refusals::{RefusalTable, Unauthentic},
@@ -47,6 +48,9 @@ pub(crate) type StoreAnswers = Box<dyn Fn(&[u8]) -> Vec<u8> + Send + Sync>;
 /// The callback that wraps the delivery of one read's messages. It must call its argument.
 pub(crate) type Delivery = Box<dyn Fn(&mut dyn FnMut()) + Send + Sync>;
 
+/// The callback that sees the handshake of a refused caller.
+pub(crate) type RefusalWatcher = Box<dyn Fn(&Hello) + Send + Sync>;
+
 /// One transport's state.
 pub(crate) struct Shared {
     pub(crate) config: Config,
@@ -70,6 +74,7 @@ pub(crate) struct Shared {
     pub(crate) roster: OnceLock<Roster>,
     pub(crate) store_answers: OnceLock<StoreAnswers>,
     pub(crate) delivery: OnceLock<Delivery>,
+    pub(crate) refusal_watcher: OnceLock<RefusalWatcher>,
     began: Instant,
     sockets: Mutex<BTreeMap<u64, Socket>>,
     sockets_made: AtomicU64,
@@ -227,6 +232,7 @@ impl Shared {
             roster: OnceLock::new(),
             store_answers: OnceLock::new(),
             delivery: OnceLock::new(),
+            refusal_watcher: OnceLock::new(),
             began: Instant::now(),
             sockets: Mutex::default(),
             sockets_made: AtomicU64::new(0),
@@ -301,6 +307,15 @@ impl Shared {
         node: Option<NodeId>,
     ) -> Result<(), Unauthentic> {
         stream.authenticate(self.config.tls.as_deref(), node, &self.removed.read())
+    }
+
+    /// Fails if the certificate with which `node` opened `stream` has been revoked since.
+    pub(crate) fn check_not_revoked(&self, stream: &PeerStream, node: NodeId) -> io::Result<()> {
+        if stream.is_revoked(self.config.tls.as_deref()) {
+            self.count_refusal("tls", Some(node));
+            return Err(io::Error::other("the peer's certificate was revoked"));
+        }
+        Ok(())
     }
 
     /// Counts a refusal, under `node` if that is a peer.

@@ -124,6 +124,14 @@ impl PeerStream {
         .map_err(|error| Unauthentic { kind: error.kind(), cause: error.to_string() })
     }
 
+    /// Whether the revocation lists of `tls` now name the other side's certificate.
+    pub(crate) fn is_revoked(&self, tls: Option<&Tls>) -> bool {
+        let Some((tls, secure)) = tls.zip(self.secure.as_ref()) else { return false };
+        // A copy, so that the stream is not locked while the lists are read.
+        let chain = secure.lock().tls.peer_certificates().map(<[_]>::to_vec);
+        chain.is_some_and(|chain| tls.is_revoked(&chain))
+    }
+
     /// The underlying socket, for timeouts and shutdown.
     pub(crate) fn socket(&self) -> &Socket {
         &self.socket

@@ -171,6 +171,8 @@ pub struct Tls {
 struct State {
     files: Files,
     sides: Sides,
+    /// The newest verifier whose revocation lists could be used.
+    last_usable: Arc<verifier::Verifier>,
     dated: Vec<DatedItem>,
     looked_at: Instant,
     /// The first name that each member was known by.
@@ -192,7 +194,9 @@ impl Tls {
         let (builder, files) = (SidesBuilder::new(&config)?, Files::open(&config)?);
         let sides = builder.build(&config, &files);
         let (dated, looked_at) = (files.dated(&config), Instant::now());
-        let state = State { files, sides, dated, looked_at, member_names: BTreeMap::new() };
+        let last_usable = Arc::clone(&sides.verifier);
+        let state =
+            State { files, sides, last_usable, dated, looked_at, member_names: BTreeMap::new() };
         state.log_problems();
         Ok(Self { config, builder, link_layer: None, state: Mutex::new(state) })
     }
@@ -235,6 +239,14 @@ impl Tls {
         }
         // The handshake has not checked a caller without a certificate.
         callers::check(&self.config, own)
+    }
+
+    /// Whether the revocation lists name a certificate of an open connection's `chain`, or its
+    /// trusted issuer. While the file is unusable, its last usable content counts: new connections
+    /// are refused then, and closing the open ones too would stop the cluster.
+    pub fn is_revoked(&self, chain: &[CertificateDer<'_>]) -> bool {
+        let verifier = || self.with_state(|state| Arc::clone(&state.last_usable));
+        self.config.crl_file.is_some() && verifier().trust.is_revoked(chain)
     }
 
     /// Records members' ids and names. The first name stays, since members publish their own.
@@ -289,6 +301,9 @@ impl Tls {
             state.looked_at = Instant::now();
             if state.files.refresh() {
                 state.sides = self.builder.build(&self.config, &state.files);
+                if state.sides.verifier.trust.unusable_revocations().is_none() {
+                    state.last_usable = Arc::clone(&state.sides.verifier);
+                }
                 state.dated = state.files.dated(&self.config);
                 tracing::info!("certificates were read again");
                 state.log_problems();

@@ -111,6 +111,14 @@ impl Trust {
         Ok(())
     }
 
+    /// Whether a chain that was verified earlier is revoked, whatever its dates are now.
+    pub(crate) fn is_revoked(&self, chain: &[CertificateDer<'_>]) -> bool {
+        let Ok(Some(lists)) = &self.revocations else { return false };
+        let trusted = if self.revoked.is_empty() { Vec::new() } else { self.trusted.parsed() };
+        let mut chain = chain.iter().filter_map(|der| parse(der).ok());
+        chain.any(|it| lists.contains(&it) || is_orphaned(&it, &trusted, &self.revoked))
+    }
+
     /// Checks everything but the leaf's names.
     pub(crate) fn verify(
         &self,
@@ -199,17 +207,25 @@ fn revoked_among(trusted: &[X509Certificate<'_>], lists: &Revocations) -> Vec<us
     let mut revoked = Vec::new();
     loop {
         let newly = trusted.iter().enumerate().position(|(position, certificate)| {
-            let is_issuer = |(_, other): &(usize, &X509Certificate<'_>)| {
-                other.subject().as_raw() == certificate.issuer().as_raw()
-            };
-            let mut issuers = trusted.iter().enumerate().filter(is_issuer).peekable();
-            let is_orphaned =
-                issuers.peek().is_some() && issuers.all(|(issuer, _)| revoked.contains(&issuer));
-            !revoked.contains(&position) && (is_orphaned || lists.contains(certificate))
+            !revoked.contains(&position)
+                && (is_orphaned(certificate, trusted, &revoked) || lists.contains(certificate))
         });
         let Some(position) = newly else { return revoked };
         revoked.push(position);
     }
+}
+
+/// Whether `certificate` has issuers among `trusted`, and all are at `revoked` positions.
+fn is_orphaned(
+    certificate: &X509Certificate<'_>,
+    trusted: &[X509Certificate<'_>],
+    revoked: &[usize],
+) -> bool {
+    let is_issuer = |(_, other): &(usize, &X509Certificate<'_>)| {
+        other.subject().as_raw() == certificate.issuer().as_raw()
+    };
+    let mut issuers = trusted.iter().enumerate().filter(is_issuer).peekable();
+    issuers.peek().is_some() && issuers.all(|(issuer, _)| revoked.contains(&issuer))
 }
 
 /// Leaves the extended key usage to [`certificate::check`], which knows `anyExtendedKeyUsage`.

@@ -117,3 +117,19 @@ fn unusable_list_refuses_everybody_until_it_is_mended() {
     let at_start = Tls::open(site.server.config.clone()).unwrap_err().to_string();
     assert!(at_start.contains("no certificate revocation list"), "{at_start}");
 }
+
+#[test]
+fn open_connections_are_judged_by_the_last_usable_list() {
+    let root = Party::root("root");
+    let middle = root.issue("middle", authority);
+    let (ann, bob) = (root.issue("ann", plain), middle.issue("bob", plain));
+    let site = Site::new(&[&root, &middle], Some(&root.revoke(&[])));
+    let revoked = || [&ann, &bob].map(|it| site.server.is_revoked(&[it.der.clone().into()]));
+    assert_eq!(revoked(), [false, false]);
+    site.replace("crl", root.revoke(&[&ann]));
+    assert_eq!(revoked(), [true, false]);
+    site.replace("crl", "no list");
+    assert_eq!(revoked(), [true, false]);
+    site.replace("crl", root.revoke(&[&middle]));
+    assert_eq!(revoked(), [false, true]);
+}
