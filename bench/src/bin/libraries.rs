@@ -78,7 +78,9 @@ async fn run_quorate(directory: &Path, writers: usize, time: Duration) -> Result
         addresses.push((id, listener?.local_addr()?.to_string()));
     }
     let start = |id: u64| {
-        Config::new(directory.join(id.to_string()), id, addresses.clone()).start(Count::default())
+        let config = Config::founder(directory.join(id.to_string()), id, addresses.clone());
+        config.bootstrap()?;
+        config.start(Count::default())
     };
     let members = [Arc::new(start(1)?), Arc::new(start(2)?), Arc::new(start(3)?)];
     members[0].propose([0]).await?;

@@ -115,7 +115,7 @@ impl<M: StateMachine<Answer: Clone>> Member<M> {
         let config = if self.joins {
             Config::join("data", self.label, address(self.label), [address(0)])
         } else {
-            Config::new("data", self.label, (1..=self.founders).map(|id| (id, address(id))))
+            Config::founder("data", self.label, (1..=self.founders).map(|id| (id, address(id))))
         };
         config.snapshot_count(self.snapshot_count).wal_segment_bytes(SEGMENT_BYTES)
     }

@@ -36,10 +36,13 @@ impl TryStateMachine for Counter {
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let directory = tempfile::tempdir()?;
     let members = [1, 2, 3].map(|id| (id, format!("127.0.0.1:{}", 7100 + id)));
-    let start = |id: u64| {
-        let config = Config::new(directory.path().join(id.to_string()), id, members.clone());
-        config.start(Counter::default())
-    };
+    let config =
+        |id: u64| Config::founder(directory.path().join(id.to_string()), id, members.clone());
+    // Once in the cluster's life. A real program does this on an operator's command.
+    for id in 1..=3 {
+        config(id).bootstrap()?;
+    }
+    let start = |id| config(id).start(Counter::default());
     let [first, second, third] = [start(1)?, start(2)?, start(3)?];
 
     // Any member accepts commands. The answer is the counter's value after that command.

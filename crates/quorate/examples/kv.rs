@@ -1,6 +1,7 @@
 //! A key-value store over TCP, in three processes. Run each in its own terminal, then a client:
 //!
 //! ```sh
+//! cargo run -p quorate --example kv -- init /tmp/kv  # once
 //! cargo run -p quorate --example kv -- 1 /tmp/kv     # and the same with 2 and 3
 //! cargo run -p quorate --example kv -- ask 127.0.0.1:7201 set greeting hello
 //! cargo run -p quorate --example kv -- ask 127.0.0.1:7203 get greeting
@@ -84,10 +85,14 @@ async fn main() -> Result<(), Box<dyn Error>> {
         println!("{}", BufReader::new(server).lines().next_line().await?.unwrap_or_default());
         return Ok(());
     }
-    let [id, directory] = &arguments[..] else { return Err("kv ID DIRECTORY".into()) };
-    let id: u64 = id.parse()?;
+    let [id, directory] = &arguments[..] else { return Err("kv init|ID DIRECTORY".into()) };
     let members = [1, 2, 3].map(|id| (id, format!("127.0.0.1:{}", 7110 + id)));
-    let member = Config::new(format!("{directory}/{id}"), id, members).start(Store::default())?;
+    let config = |id| Config::founder(format!("{directory}/{id}"), id, members.clone());
+    if id == "init" {
+        return Ok((1..=3).try_for_each(|id| config(id).bootstrap())?);
+    }
+    let id: u64 = id.parse()?;
+    let member = config(id).start(Store::default())?;
     let clients = TcpListener::bind(format!("127.0.0.1:{}", 7200 + id)).await?;
     println!("member {id} serves {}", clients.local_addr()?);
     loop {

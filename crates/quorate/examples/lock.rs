@@ -68,7 +68,9 @@ impl Printer {
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let directory = tempfile::tempdir()?;
-    let locks = Config::new(directory.path(), 1, [(1, "127.0.0.1:7121")]).start(Locks::default())?;
+    let config = Config::founder(directory.path(), 1, [(1, "127.0.0.1:7121")]);
+    config.bootstrap()?;
+    let locks = config.start(Locks::default())?;
     let mut printer = Printer::default();
 
     let ann = locks.propose("acquire printer ann").await?.ok_or("the lock was not granted")?;

@@ -105,7 +105,8 @@ async fn main() -> Result<(), BoxError> {
     let address = |id: u64| format!("127.0.0.1:{}", port + id);
     let path = |id: u64| directory.path().join(id.to_string());
     // No automatic snapshot becomes due, so the baseline is measured without one.
-    let config = |id| Config::new(path(id), id, (1..=count).map(|id| (id, address(id))));
+    let config = |id| Config::founder(path(id), id, (1..=count).map(|id| (id, address(id))));
+    (1..=count).try_for_each(|id| config(id).bootstrap())?;
     let start = |config: Config| config.start(Streamed(Blocks::default()));
     let members = (1..=count).map(|id| start(config(id).snapshot_count(1 << 40)));
     let members = members.collect::<Result<Vec<_>, _>>()?;

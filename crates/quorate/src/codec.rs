@@ -54,6 +54,10 @@ impl Encoder {
         self.list(nodes, |to, node| to.u64(node.0))
     }
 
+    pub(crate) fn numbers(&mut self, numbers: &BTreeSet<u64>) -> &mut Self {
+        self.list(numbers, |to, number| to.u64(*number))
+    }
+
     /// Appends the checksum of everything so far.
     pub(crate) fn seal(&mut self) -> &mut Self {
         let sum = crc32c::crc32c(&self.0);

@@ -15,6 +15,9 @@ use crate::{
 /// The version of the library's commands. Members of version 1 know none, so a leader appends none
 /// until all members announce this version.
 pub(crate) const VERSION: u8 = 2;
+/// The version of the changes for demotion, witnesses, and the members and removal of groups. Only
+/// a program's call proposes one, so a cluster can return to version 2 until then.
+pub(crate) const NEWEST_VERSION: u8 = 3;
 
 /// The prefix of library commands. It is random, so that no command logged by a release without
 /// them begins with it.
@@ -50,16 +53,23 @@ pub(crate) fn plain(command: &[u8]) -> Cow<'_, [u8]> {
 pub(crate) fn port() -> CommandPort {
     let version_of = |entry: &Bytes| match entry.strip_prefix(MARK) {
         None => Some(0),
-        Some([version, ..]) if *version > VERSION => Some(*version),
-        Some(_) => Command::decode(entry).map(|_| VERSION),
+        Some([version, ..]) if *version > NEWEST_VERSION => Some(*version),
+        Some(_) => Command::decode(entry).map(|command| command.version()),
     };
-    CommandPort { newest: VERSION, version_of, ..CommandPort::default() }
+    let is_for_witnesses =
+        |entry: &Bytes| matches!(Command::decode(entry), Some(Command::Change(..)));
+    CommandPort { newest: NEWEST_VERSION, version_of, is_for_witnesses }
 }
 
 impl<'a> Command<'a> {
+    fn version(&self) -> u8 {
+        let is_new = matches!(self, Self::Change(_, change) if change.needs_newest_version());
+        if is_new { NEWEST_VERSION } else { VERSION }
+    }
+
     pub(crate) fn encode(&self) -> Vec<u8> {
         Encoder::collect(|to| {
-            to.raw(MARK).u8(VERSION);
+            to.raw(MARK).u8(self.version());
             match self {
                 Self::Plain(command) => to.u8(0).raw(command),
                 Self::Once(request, command) => {
@@ -76,7 +86,8 @@ impl<'a> Command<'a> {
 
     pub(crate) fn decode(entry: &'a [u8]) -> Option<Self> {
         let Some(own) = entry.strip_prefix(MARK) else { return Some(Self::Plain(entry)) };
-        Decoder::whole(own.strip_prefix(&[VERSION])?, |from| {
+        let (version, fields) = own.split_first()?;
+        Decoder::whole(fields, |from| {
             Some(match from.u8()? {
                 0 => Self::Plain(from.rest()),
                 1 => {
@@ -91,6 +102,7 @@ impl<'a> Command<'a> {
                 _ => return None,
             })
         })
+        .filter(|command| command.version() == *version)
     }
 }
 
@@ -113,6 +125,8 @@ mod tests {
         for length in MARK.len()..entry.len() {
             assert_eq!(version_of(&entry[..length]), None, "{length}");
         }
+        let demotion = Command::Change(Records::default(), Change::Demote(3)).encode();
+        assert_eq!(version_of(&demotion), Some(NEWEST_VERSION));
         assert_eq!(version_of(&[&MARK[..], &[9, 9]].concat()), Some(9));
     }
 }

@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeMap,
+    panic::AssertUnwindSafe,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
@@ -9,10 +10,12 @@ use std::{
 
 use quorate_host::{HostConfig, Identity, MemberConfig, nanoseconds};
 use quorate_node::{GroupConfig, NodeConfig};
-use quorate_raft::{Core, Mono, NodeId, Recovered, SnapshotMeta};
+use quorate_raft::{Core, LEASE_MS_MAX, Mono, NodeId, Recovered, SnapshotMeta};
 use quorate_storage::{WalConfig, snapshot::CHUNK_BYTES};
 
-use crate::{FatalError, Member, PeerTransport, StateMachine, command, startup, threads};
+use crate::{
+    FatalError, Member, PeerTransport, RestoreOptions, StateMachine, command, startup, threads,
+};
 
 /// The longest address, in bytes.
 const ADDRESS_BYTES_MAX: usize = 300;
@@ -25,6 +28,11 @@ pub struct Config {
     pub(crate) me: u64,
     /// The founders; for a joining member, only itself.
     pub(crate) members: BTreeMap<u64, String>,
+    /// A number that the list of founders has twice.
+    repeated_id: Option<u64>,
+    /// Whether an empty directory founds the cluster without a bootstrap.
+    pub(crate) founds_implicitly: bool,
+    read_leases: bool,
     /// The addresses through which this member joins; `None` for a founder.
     pub(crate) seeds: Option<Vec<String>>,
     listen_on: Option<String>,
@@ -33,7 +41,8 @@ pub struct Config {
     pub(crate) session_timeout: Duration,
     pub(crate) replaces_damaged: bool,
     forces_new_cluster: bool,
-    pub(crate) transport: Option<Arc<dyn PeerTransport>>,
+    /// A configuration only hands the transport on, so a panic cannot leave it half changed.
+    pub(crate) transport: Option<Arc<AssertUnwindSafe<Arc<dyn PeerTransport>>>>,
     #[cfg(feature = "tls")]
     pub(crate) tls: Option<crate::TlsFiles>,
     request_timeout: Option<Duration>,
@@ -42,23 +51,33 @@ pub struct Config {
 }
 
 impl Config {
-    /// Configures the member `me` of a new cluster. `members` lists the founders: their numbers,
+    /// Configures the founder `me`. `founders` lists the cluster's first members: their numbers,
     /// and the addresses (`host:port`) at which they listen for peers. The list must be the same on
     /// every founder and at every start, except that addresses may change. Later members are
     /// [added](Member::add_voter), and then [join](Self::join).
     ///
-    /// `data_dir` holds all durable state. It is created if it is missing.
-    pub fn new<A: Into<String>>(
+    /// `data_dir` holds all durable state. An empty one founds the cluster only after
+    /// [`bootstrap`](Self::bootstrap). Otherwise the start fails, unless the other founders say
+    /// that this member was [replaced](Member::replace_member).
+    pub fn founder<A: Into<String>>(
         data_dir: impl Into<PathBuf>,
         me: u64,
-        members: impl IntoIterator<Item = (u64, A)>,
+        founders: impl IntoIterator<Item = (u64, A)>,
     ) -> Self {
-        let members = members.into_iter().map(|(id, address)| (id, address.into()));
+        let (mut members, mut repeated_id) = (BTreeMap::new(), None);
+        for (id, address) in founders {
+            if members.insert(id, address.into()).is_some() {
+                repeated_id = Some(id);
+            }
+        }
         Self {
             data_dir: data_dir.into(),
             cluster_name: String::new(),
             me,
-            members: members.collect(),
+            members,
+            repeated_id,
+            founds_implicitly: false,
+            read_leases: false,
             seeds: None,
             listen_on: None,
             session_timeout: Duration::from_mins(10),
@@ -75,6 +94,29 @@ impl Config {
         }
     }
 
+    /// As [`founder`](Self::founder), but every empty directory counts as
+    /// [bootstrapped](Self::bootstrap). Founders that have lost their disks, and reach no other
+    /// founder, therefore begin a second cluster. They end when a member of the old one calls, and
+    /// the commands that they acknowledged until then are not in the old cluster.
+    #[deprecated = "takes a lost disk for a first start: use `Config::founder`, and `bootstrap` once"]
+    pub fn new<A: Into<String>>(
+        data_dir: impl Into<PathBuf>,
+        me: u64,
+        members: impl IntoIterator<Item = (u64, A)>,
+    ) -> Self {
+        Self { founds_implicitly: true, ..Self::founder(data_dir, me, members) }
+    }
+
+    /// Creates the directory of a [founder](Self::founder), so that its next [start](Self::start)
+    /// founds the cluster. Call it once in the cluster's life on each founder, on an operator's
+    /// command. Never call it because the directory is empty: so is that of a lost disk.
+    ///
+    /// # Errors
+    /// A member has run in the directory, a setting is invalid, or the disk failed.
+    pub fn bootstrap(&self) -> Result<(), FatalError> {
+        startup::bootstrap(self).map_err(FatalError::new)
+    }
+
     /// Configures the member `me` at `address`, which was [added](Member::add_voter) to a running
     /// cluster. `seeds` are addresses of other members; one that answers is enough. They are
     /// contacted only while `data_dir` is empty or damaged, so the same configuration works at
@@ -86,7 +128,7 @@ impl Config {
         seeds: impl IntoIterator<Item = A>,
     ) -> Self {
         let seeds = Some(seeds.into_iter().map(Into::into).collect());
-        Self { seeds, ..Self::new(data_dir, me, [(me, address)]) }
+        Self { seeds, ..Self::founder(data_dir, me, [(me, address)]) }
     }
 
     /// Listens on `address`, such as `0.0.0.0:7100`, instead of the one that the others dial.
@@ -107,7 +149,7 @@ impl Config {
     /// that the transport understands, without spaces, commas or control characters.
     #[must_use]
     pub fn transport(self, transport: impl PeerTransport) -> Self {
-        Self { transport: Some(Arc::new(transport)), ..self }
+        Self { transport: Some(Arc::new(AssertUnwindSafe(Arc::new(transport)))), ..self }
     }
 
     /// The minimum idle time before a session opened at this member expires; ten minutes by
@@ -115,6 +157,17 @@ impl Config {
     #[must_use]
     pub fn session_timeout(self, session_timeout: Duration) -> Self {
         Self { session_timeout, ..self }
+    }
+
+    /// Lets a leader confirm [reads](Member::read) without a round trip to the others while it
+    /// holds a lease; off by default. Only the leader's setting counts, so set it on all members,
+    /// with the same election timeout.
+    ///
+    /// It assumes clock drift below 12.5 %: a leader whose machine was suspended can return stale
+    /// values. After a leader fails, commands wait for up to an election timeout.
+    #[must_use]
+    pub fn read_leases(self, read_leases: bool) -> Self {
+        Self { read_leases, ..self }
     }
 
     /// Whether a member that finds its log or snapshot corrupt at startup asks its peers to replace
@@ -134,15 +187,32 @@ impl Config {
         Self { forces_new_cluster: true, ..self }
     }
 
-    /// Fills the empty directory from a [backup](Member::backup), for a founder of a new cluster.
-    /// Do this on every founder, with the same backup and list of members, and then
-    /// [start](Self::start) them.
+    /// Fills the empty directory of a founder of a new cluster from a backup: the file of
+    /// [`Member::backup`], or the directory of [`Member::backup_all`]. Do this on every founder in
+    /// place of [`bootstrap`](Self::bootstrap), with the same backup and list of founders, and then
+    /// [start](Self::start) them. Every founder gets every group.
+    ///
+    /// Indexes go on in the next [generation](RestoreOptions::generation), above all that the
+    /// backup's cluster gave out. To restore from that cluster a second time, name a later one.
     ///
     /// # Errors
-    /// The backup is damaged, the directory holds a member, or the disk failed. An interrupted
-    /// restore can be run again.
+    /// The backup is damaged or lacks a group, the directory holds a member, or the disk failed. An
+    /// interrupted restore can be run again.
     pub fn restore_backup(&self, backup: impl AsRef<Path>) -> Result<(), FatalError> {
-        startup::restore(self, backup.as_ref()).map_err(FatalError::new)
+        self.restore_backup_with(backup, RestoreOptions::default())
+    }
+
+    /// As [`restore_backup`](Self::restore_backup), with options that must be the same on every
+    /// founder.
+    ///
+    /// # Errors
+    /// Those of `restore_backup`, or a generation that is not after the backup's.
+    pub fn restore_backup_with(
+        &self,
+        backup: impl AsRef<Path>,
+        options: RestoreOptions,
+    ) -> Result<(), FatalError> {
+        startup::restore(self, backup.as_ref(), options).map_err(FatalError::new)
     }
 
     /// The cluster's name, which must be the same on every member and at every start; empty by
@@ -208,6 +278,16 @@ impl Config {
         if let Some((id, address)) = self.members.iter().find(|(_, it)| !self.is_address(it)) {
             anyhow::bail!("the address of member {id}, {address:?}, is not host:port");
         }
+        if let Some(id) = self.repeated_id {
+            anyhow::bail!("member {id} is listed twice: give each founder its own number");
+        }
+        let mut owners = BTreeMap::new();
+        // Port 0 stands for a different port each time.
+        for (id, address) in self.members.iter().filter(|(_, it)| !it.ends_with(":0")) {
+            if let Some(other) = owners.insert(address, id) {
+                anyhow::bail!("members {other} and {id} both have the address {address}");
+            }
+        }
         let member = |(&id, address): (&u64, &String)| {
             let (id, name, peer_urls) = (NodeId(id), id.to_string(), vec![address.clone()]);
             (id, MemberConfig { id, name, peer_urls })
@@ -265,6 +345,13 @@ impl Config {
         self.call_timeout().min(Duration::from_mins(1))
     }
 
+    /// The read lease of a group with several voters; 0 for none. It is shorter than an election
+    /// timeout, so that it has passed when a silent leader is replaced.
+    pub(crate) fn lease_ms(&self) -> u32 {
+        let lease_ms = u32::try_from(self.election_timeout.as_millis() * 7 / 8);
+        if self.read_leases { lease_ms.unwrap_or(u32::MAX).min(LEASE_MS_MAX) } else { 0 }
+    }
+
     /// The time a call waits for its answer.
     pub(crate) fn call_timeout(&self) -> Duration {
         let elections = self.election_timeout.saturating_mul(2);
@@ -281,7 +368,7 @@ impl Config {
             request_timeout: self.call_timeout(),
             snapshot_chunk_bytes: CHUNK_BYTES,
             snapshot_bytes_per_second: quorate_host::SNAPSHOT_BYTES_PER_SECOND,
-            command_versions: (oldest_version, command::VERSION),
+            command_versions: (oldest_version, command::NEWEST_VERSION),
             forces_new_cluster: self.forces_new_cluster,
             #[cfg(feature = "mutants")]
             breaks: quorate_host::Breaks::default(),
@@ -327,6 +414,16 @@ fn fnv1a(bytes: impl Iterator<Item = u8>) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn repeated_number_or_address_is_refused() {
+        for (second, why) in [((1, "b:1"), "listed twice"), ((2, "a:1"), "both have the address")] {
+            let config = Config::founder("", 1, [(1, "a:1"), second]);
+            // This compiles only while a configuration is unwind safe.
+            let refused = std::panic::catch_unwind(|| config.identity()).unwrap().unwrap_err();
+            assert!(refused.to_string().contains(why), "{refused}");
+        }
+    }
 
     #[test]
     fn start_does_not_wait_for_ever() {

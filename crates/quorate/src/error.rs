@@ -89,6 +89,10 @@ pub enum Error {
     /// The command was applied, once, and its answer is no longer kept.
     #[error("the command was applied before, and its answer is no longer kept")]
     AnswerLost,
+    /// The group was removed, or this member's replica of it was discarded. A command's outcome is
+    /// unknown.
+    #[error("the group was removed")]
+    GroupRemoved,
 }
 
 impl Error {
@@ -99,7 +103,7 @@ impl Error {
             Self::Invalid(_) | Self::NotAMember(_) | Self::AlreadyAMember(_) => true,
             Self::OlderRelease => true,
             Self::Timeout | Self::Unknown(_) | Self::Stopped => false,
-            Self::SessionExpired | Self::AnswerLost => false,
+            Self::SessionExpired | Self::AnswerLost | Self::GroupRemoved => false,
         }
     }
 }
@@ -114,6 +118,7 @@ impl From<quorate_host::Error> for Error {
                 ProposeError::Superseded => Self::Unknown("a snapshot superseded its log entry"),
                 ProposeError::Faulted => Self::Faulted,
                 ProposeError::Refused => Self::OlderRelease,
+                ProposeError::NoGroup | ProposeError::GroupRemoved => Self::GroupRemoved,
                 // `ProposeError` may gain variants.
                 ProposeError::Timeout | _ => Self::Timeout,
             },

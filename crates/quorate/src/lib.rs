@@ -39,7 +39,9 @@
 //! # let directory = tempfile::tempdir()?;
 //! # let data_dir = directory.path();
 //! // A cluster of one. Each further member adds a pair of number and address.
-//! let member = Config::new(data_dir, 1, [(1, "127.0.0.1:0")]).start(Visits::default())?;
+//! let config = Config::founder(data_dir, 1, [(1, "127.0.0.1:0")]);
+//! config.bootstrap()?; // Once in the cluster's life, not at each start.
+//! let member = config.start(Visits::default())?;
 //! assert_eq!(member.propose("somebody came").await?, 1);
 //! assert_eq!(member.read(|visits| visits.0).await?, 1);
 //! member.stop()?;
@@ -75,11 +77,13 @@
 //! | a large state, or one on disk | [`StreamingStateMachine`], [`OnDiskStateMachine`] |
 //! | exactly once | [`Member::open_session`] |
 //! | other members | [`Member::add_voter`], [`Member::replace_member`], [`Config::join`] |
-//! | disasters | [`Member::backup`], [`Config::restore_backup`], [`Config::force_new_cluster`] |
+//! | disasters | [`Member::backup_all`], [`Config::restore_backup`], [`Config::force_new_cluster`] |
 //! | monitoring | [`Member::subscribe`], [`Member::status`], [`Member::metrics`], [`Member::compare_states`] |
-//! | many state machines | [`Member::open_group`] |
+//! | many state machines | [`Member::open_group`], [`Member::create_group`] |
+//! | cheaper reads, or a cheaper third member | [`Config::read_leases`], [`Member::add_witness`] |
 //! | encryption, or another network | `Config::tls` (feature `tls`), [`PeerTransport`] |
 
+#![cfg_attr(docsrs, feature(doc_cfg))]
 #![allow(unexpected_cfgs, reason = "only the listing of promised items sets `quorate_api`")]
 
 mod codec;
@@ -105,7 +109,7 @@ pub use config::Config;
 pub use error::{Error, FatalError};
 pub use machine::{
     AnswerCodec, BoxError, FrozenState, OnDisk, OnDiskStateMachine, StateMachine, Streamed,
-    StreamingStateMachine, TryStateMachine,
+    StreamingStateMachine, TryStateMachine, Witness,
 };
 #[cfg(feature = "serde")]
 pub use machine::{Typed, TypedStateMachine};
@@ -113,6 +117,7 @@ pub use member::{
     COMMAND_BYTES_MAX, ClusterView, Member, MemberDetails, MemberRole, MemberStatus, MetricKind,
     MetricSample, PeerLag, RequestId, StateComparison, Subscription,
 };
+pub use startup::RestoreOptions;
 #[cfg(feature = "tls")]
 pub use transport::TlsFiles;
 pub use transport::{PeerInbox, PeerTransport};

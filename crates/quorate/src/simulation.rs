@@ -141,7 +141,7 @@ mod tests {
             turns: Arc::new(NeverYield),
             random: Box::new(|| 7),
         };
-        let config = Config::new("data", 1, [(1, "alone:1")]);
+        let config = Config::founder("data", 1, [(1, "alone:1")]);
         let mut sides = crate::sides::open(&config, Last(Vec::new()), env).unwrap();
         let command = vec![0; 1 << 20];
         for _ in 0..100 {

@@ -62,6 +62,7 @@ type Handles = RefCell<Option<Vec<JoinHandle<()>>>>;
 
 /// Starts a member.
 pub(crate) fn start<M: StateMachine>(config: &Config, machine: M) -> anyhow::Result<Member<M>> {
+    startup::check_founded_once(config)?;
     let link = transport::open(config)?;
     let opened = recover(config, &link).and_then(|recovered| recovered.attach(machine));
     let Opened { sides, process, state } = opened.inspect_err(|_| link.close())?;
@@ -79,11 +80,13 @@ pub(crate) fn start<M: StateMachine>(config: &Config, machine: M) -> anyhow::Res
     threads.spawn("raft", move || raft.drive())?;
     threads.spawn("raft-standby", move || standby.stand_by())?;
     threads.spawn_apply(apply)?;
+    startup::end_bootstrap(config)?;
     link.connect(&process)?;
     let tick = move || {
         process.news.ticker.get_or_init(thread::current);
         while !process.ended.is_over() {
             process.tick()?;
+            process.look_for_old_cluster(&link)?;
             link.tick();
             thread::park_timeout(TICK);
         }
@@ -165,7 +168,11 @@ impl Threads {
         };
         let running = self.hold()?;
         let thread = thread::Builder::new().name(name.into()).spawn(guarded);
-        running.borrow_mut().get_or_insert_default().push(thread.context("start a thread")?);
+        let mut running = running.borrow_mut();
+        let threads = running.get_or_insert_default();
+        // The apply threads of removed groups have ended.
+        threads.retain(|thread| !thread.is_finished());
+        threads.push(thread.context("start a thread")?);
         Ok(())
     }
 

@@ -1,11 +1,14 @@
 //! Three members in one process, over real sockets and disks.
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
+#![allow(deprecated, reason = "`Config::new` must keep working; `founding` tests its successor")]
 
 #[path = "members/cluster.rs"]
 mod cluster;
 #[path = "members/examples.rs"]
 mod examples;
+#[path = "members/founding.rs"]
+mod founding;
 #[path = "members/groups.rs"]
 mod groups;
 #[path = "members/membership.rs"]
@@ -14,6 +17,8 @@ mod membership;
 mod recovery;
 #[path = "members/releases.rs"]
 mod releases;
+#[path = "members/roles.rs"]
+mod roles;
 #[path = "members/sessions.rs"]
 mod sessions;
 #[path = "members/snapshots.rs"]
@@ -69,7 +74,9 @@ impl StateMachine for Journal {
 
 /// Addresses that no other process of these tests uses: all of 127.0.0.0/8 is this machine.
 fn address(id: u64) -> String {
-    let [_, _, high, low] = process::id().to_be_bytes();
+    // macOS has only the addresses that were added as aliases of `lo0`.
+    let process = if cfg!(target_os = "macos") { 0 } else { process::id() };
+    let [_, _, high, low] = process.to_be_bytes();
     format!("127.{}.{low}.{id}:2380", 100 + high % 100)
 }
 

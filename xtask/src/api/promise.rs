@@ -37,8 +37,9 @@ const MOVED: [(&str, &str); 1] = [("quorate_storage::vfs::", "quorate_vfs::")];
 /// The deprecated module that exposes internal crates.
 const FROZEN: &str = "quorate::sides";
 
-/// Automatic traits that follow from private fields and that programs do not ask for.
-const INCIDENTAL: [&str; 4] = ["Freeze for", "Unpin for", "UnwindSafe for", "StructuralPartialEq"];
+/// The compiler's own traits, which a program on stable Rust cannot name. All other automatic
+/// traits are promised.
+const UNSTABLE: [&str; 3] = ["::Freeze for", "::UnsafeUnpin for", "StructuralPartialEq"];
 
 /// All that `libraries` offer.
 pub(super) fn offered(descriptions: &Descriptions, libraries: &[&str]) -> Result<BTreeSet<String>> {
@@ -77,7 +78,7 @@ fn all_lines(
             lines.extend(closed_types(&descriptions.json(library)?));
         }
         lines.retain(|line| {
-            !line.starts_with("impl !") && INCIDENTAL.iter().all(|name| !line.contains(name))
+            !line.starts_with("impl !") && UNSTABLE.iter().all(|name| !line.contains(name))
         });
     }
     Ok((promised, internal))

@@ -6,6 +6,7 @@
 mod streaming;
 #[cfg(feature = "serde")]
 mod typed;
+mod witness;
 
 use std::{fmt, io::Read};
 
@@ -14,6 +15,7 @@ pub use self::streaming::{
 };
 #[cfg(feature = "serde")]
 pub use self::typed::{Typed, TypedStateMachine};
+pub use self::witness::Witness;
 
 /// A state machine's error in writing or reading a snapshot. Any error or string converts to it
 /// with `?` or `into`.

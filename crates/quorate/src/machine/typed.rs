@@ -49,7 +49,8 @@ use crate::{Error, Member, RequestId};
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// # let directory = tempfile::tempdir()?;
-/// # let config = Config::new(directory.path(), 1, [(1, "127.0.0.1:0")]);
+/// # let config = Config::founder(directory.path(), 1, [(1, "127.0.0.1:0")]);
+/// # config.bootstrap()?;
 /// let member = config.start(Typed(Jobs::default()))?;
 /// member.propose_typed(&Command::Push("backup".into())).await?;
 /// assert_eq!(member.propose_typed(&Command::Pop).await?.as_deref(), Some("backup"));

@@ -1,6 +1,8 @@
 //! Adds, promotes, removes and replaces members.
 
-use quorate_raft::NodeId;
+use std::collections::BTreeSet;
+
+use quorate_raft::{Membership, NodeId};
 
 use super::Member;
 use crate::{
@@ -31,13 +33,20 @@ pub enum MemberRole {
     Learner,
     /// It becomes a voter once it runs and has caught up.
     Joining,
-    /// It was removed or replaced, and leaves once a majority of the other voters runs.
+    /// It was removed or replaced, or the group moves away from it. It leaves once a majority of
+    /// the other voters runs.
     Leaving,
+    /// It counts for the majority, but has no data and never leads.
+    Witness,
 }
 
 /// Every member accepts these calls, and each is safe to repeat. A change applies to all groups. It
 /// is recorded first, and then the leaders carry it out in steps that keep a running majority, so
 /// it may still complete after a timeout.
+///
+/// # Cancel safety
+/// Dropping the future of any of these calls is like a timeout: the change is made whole, or not at
+/// all.
 impl<M: StateMachine> Member<M> {
     /// The members as this one knows them now, by number. During a replacement, the old and the
     /// new member are both listed.
@@ -50,10 +59,14 @@ impl<M: StateMachine> Member<M> {
         // In a joint configuration, the outgoing voters still count too.
         let settled = [&membership.voters, &membership.voters_outgoing];
         let votes = |node| settled.iter().all(|voters| voters.is_empty() || voters.contains(&node));
+        let records = self.process().records().unwrap_or_default();
         let details = |Record { node, id, address, goal, .. }| {
+            let goal = if records.places(self.group(), id) { goal } else { Goal::Removed };
             let role = match goal {
                 Goal::Removed if membership.contains(node) => MemberRole::Leaving,
                 Goal::Removed => return None,
+                _ if votes(node) && node.is_witness() => MemberRole::Witness,
+                Goal::Learner if membership.voters_outgoing.contains(&node) => MemberRole::Voter,
                 _ if votes(node) => MemberRole::Voter,
                 Goal::Voter => MemberRole::Joining,
                 Goal::Learner => MemberRole::Learner,
@@ -72,7 +85,7 @@ impl<M: StateMachine> Member<M> {
     /// # Errors
     /// [`Error::AlreadyAMember`]; [`Error::Invalid`] for a bad or used address, or a 32nd member.
     pub async fn add_voter(&self, id: u64, address: impl Into<String>) -> Result<(), Error> {
-        self.add(id, address.into(), Goal::Voter).await
+        self.add(id, address.into(), MemberRole::Voter).await
     }
 
     /// As [`add_voter`](Self::add_voter), for a member that votes only when it is
@@ -81,14 +94,27 @@ impl<M: StateMachine> Member<M> {
     /// # Errors
     /// Those of `add_voter`.
     pub async fn add_learner(&self, id: u64, address: impl Into<String>) -> Result<(), Error> {
-        self.add(id, address.into(), Goal::Learner).await
+        self.add(id, address.into(), MemberRole::Learner).await
     }
 
-    async fn add(&self, id: u64, address: String, goal: Goal) -> Result<(), Error> {
+    /// As [`add_voter`](Self::add_voter), for a member that votes but gets no commands, answers or
+    /// states. Start it with the state machine [`Witness`](crate::Witness). Two voters and a
+    /// witness go on without any one of the three, but what one voter commits with the witness
+    /// alone is on one disk only.
+    ///
+    /// # Errors
+    /// Those of `add_voter`; [`Error::Invalid`] if witnesses would be more than half of the voters.
+    pub async fn add_witness(&self, id: u64, address: impl Into<String>) -> Result<(), Error> {
+        self.add(id, address.into(), MemberRole::Witness).await
+    }
+
+    async fn add(&self, id: u64, address: String, role: MemberRole) -> Result<(), Error> {
         if id == 0 {
             return Err(Error::Invalid("0 is not a valid member number"));
         }
-        let (address, node) = (self.checked(address)?, later_node(self.process().draw()?));
+        let goal = if role == MemberRole::Learner { Goal::Learner } else { Goal::Voter };
+        let node = later_node(self.process().draw()?, role == MemberRole::Witness);
+        let address = self.checked(address)?;
         self.change(|| Ok(Change::Add(Record { node, id, address, goal, follows_config: false })))
             .await
     }
@@ -99,8 +125,17 @@ impl<M: StateMachine> Member<M> {
     /// [`Error::NotAMember`]; [`Error::Timeout`] if it has not caught up yet.
     pub async fn promote(&self, id: u64) -> Result<(), Error> {
         self.change(|| Ok(Change::Promote(id))).await?;
-        let is_voter = |it: &MemberDetails| it.id == id && it.role == MemberRole::Voter;
-        self.until_members(|members| members.iter().any(is_voter)).await
+        self.until_role(id, |membership| &membership.voters).await
+    }
+
+    /// Makes a voter a learner, and waits until it is one. A leader hands over first.
+    ///
+    /// # Errors
+    /// [`Error::NotAMember`]; [`Error::Invalid`] for a witness, or the last voter of a group;
+    /// [`Error::Timeout`] while no majority of the other voters runs.
+    pub async fn demote(&self, id: u64) -> Result<(), Error> {
+        self.change(|| Ok(Change::Demote(id))).await?;
+        self.until_role(id, |membership| &membership.learners).await
     }
 
     /// Removes a member, and waits until it has left. It then [ends](Self::ended) by itself. A
@@ -123,17 +158,21 @@ impl<M: StateMachine> Member<M> {
     }
 
     /// Replaces a member whose directory is lost by a new one with the same number and role. Start
-    /// it next with an empty directory: with its old configuration if `address` is the same, or
-    /// else with [`Config::join`](crate::Config::join). The old member ends if it still runs.
+    /// it next with an empty directory: with [`Config::join`](crate::Config::join), or with its
+    /// old configuration if `address` is the same and that names a member that runs. Do not
+    /// bootstrap it. The old member ends if it still runs.
     ///
     /// Each call makes a new member, so repeat it only until you start that one.
     ///
     /// # Errors
     /// [`Error::NotAMember`]; [`Error::Invalid`] for the last voter, or a bad or used address.
     pub async fn replace_member(&self, id: u64, address: impl Into<String>) -> Result<(), Error> {
-        let (address, new) = (self.checked(address.into())?, later_node(self.process().draw()?));
-        let old = || self.process().node_of(id).ok_or(Error::NotAMember(id));
-        self.change(|| Ok(Change::Replace { old: old()?, new, address })).await
+        let (address, number) = (self.checked(address.into())?, self.process().draw()?);
+        self.change(|| {
+            let old = self.process().node_of(id).ok_or(Error::NotAMember(id))?;
+            Ok(Change::Replace { old, new: later_node(number, old.is_witness()), address })
+        })
+        .await
     }
 
     /// Records a member's new address. Restart it there next, with its directory. From then on, the
@@ -163,10 +202,20 @@ impl<M: StateMachine> Member<M> {
         process.first.control(&command).await.map(drop)
     }
 
-    async fn until_members(&self, is_done: impl Fn(&[MemberDetails]) -> bool) -> Result<(), Error> {
-        let process = self.process();
-        process
-            .until(process.config.call_timeout(), || is_done(&self.members()).then_some(()))
-            .await
+    /// Waits until the member `id` has a role: in this group, or in the first if this one is not on
+    /// both members.
+    async fn until_role(
+        &self,
+        id: u64,
+        role: fn(&Membership) -> &BTreeSet<NodeId>,
+    ) -> Result<(), Error> {
+        let (process, records) = (self.process(), self.process().records().unwrap_or_default());
+        let is_shared = [id, self.id()].iter().all(|id| records.places(self.group(), *id));
+        let group = if is_shared { &self.0.state.group } else { &process.first };
+        let has_role = || {
+            let (node, now) = (process.node_of(id)?, group.replica.members());
+            (now.voters_outgoing.is_empty() && role(&now).contains(&node)).then_some(())
+        };
+        process.until(process.config.call_timeout(), has_role).await
     }
 }

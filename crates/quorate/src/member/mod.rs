@@ -1,5 +1,6 @@
 //! A program's handle on a running member.
 
+mod backup;
 mod groups;
 mod membership;
 mod metrics;

@@ -16,7 +16,7 @@ use super::Member;
 use crate::{
     BoxError, Error, FatalError, StateMachine,
     command::Command,
-    process::{Question, decode_hash},
+    process::{AnyState, Question, decode_hash},
     replicated::StateHash,
 };
 
@@ -51,12 +51,16 @@ impl<M: StateMachine> Member<M> {
         group.snapshot_wanted.fetch_max(wanted, SeqCst);
         group.replica.wake_machine();
         let kept = || Some(group.store.applied().index.0).filter(|index| *index >= wanted);
-        self.process().until(Duration::MAX, kept).await
+        let process = self.process();
+        let removed =
+            || process.group(group.replica.group).is_none().then_some(Err(Error::GroupRemoved));
+        process.until(Duration::MAX, || removed().or_else(|| kept().map(Ok))).await?
     }
 
     /// Writes this group's state and sessions to the file `path`, for
     /// [`Config::restore_backup`](crate::Config::restore_backup), while commands go on. The backup
-    /// holds everything that was acknowledged before this call. Returns its index.
+    /// holds everything that was acknowledged before this call. Returns its index. A cluster with
+    /// further groups needs [`backup_all`](Self::backup_all).
     ///
     /// # Errors
     /// No majority answers, the state machine fails, or the file cannot be written. An earlier file
@@ -64,11 +68,7 @@ impl<M: StateMachine> Member<M> {
     pub async fn backup(&self, path: impl AsRef<Path>) -> Result<u64, BoxError> {
         let (state, path) = (Arc::clone(&self.0.state), path.as_ref().to_owned());
         state.group.barrier().await?;
-        let written = self.process().beside("backup", move || {
-            let (head, frozen) = state.freeze()?;
-            let index = head.applied.index.0;
-            state.group.store.back_up(&path, head, frozen).map(|()| index)
-        });
+        let written = self.process().beside("backup", move || state.back_up(&path));
         Ok(written.await.map_err(FatalError::new)?)
     }
 
@@ -79,9 +79,12 @@ impl<M: StateMachine> Member<M> {
     /// # Errors
     /// Those of [`propose`](Self::propose).
     pub async fn compare_states(&self) -> Result<StateComparison, Error> {
+        if self.process().host.identity.me.is_witness() {
+            return Err(Error::Invalid("a witness has no state: ask another member"));
+        }
         let index = self.0.state.group.control(&Command::Hash).await?;
         let mut found = StateComparison { index, hashes: BTreeMap::new(), missing: Vec::new() };
-        for (node, member) in self.nodes() {
+        for (node, member) in self.nodes().into_iter().filter(|(node, _)| !node.is_witness()) {
             match self.hash_of(node, index).await? {
                 Some(hash) => drop(found.hashes.insert(member.id, hash)),
                 None => found.missing.push(member.id),

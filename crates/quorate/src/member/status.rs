@@ -81,6 +81,8 @@ impl<M: StateMachine> Subscription<M> {
     }
 }
 
+/// # Cancel safety
+/// These calls are safe to cancel. A transfer that has begun goes on.
 impl<M: StateMachine> Member<M> {
     /// Subscribes to changes of the leader and the members. A view that names this member as leader
     /// is not a lock: another may lead already, so fence with a command's index.

@@ -14,7 +14,7 @@ use quorate_host::{Inspection, ServiceMessage, Waiter};
 use quorate_node::PeerMessage;
 use quorate_raft::{GroupId, NodeId};
 
-use super::Process;
+use super::{Process, reports};
 use crate::{
     codec::{Decoder, Encoder},
     replicated::StateHash,
@@ -105,10 +105,13 @@ impl Process {
         true
     }
 
-    /// Handles a peer's message without blocking.
+    /// Handles a peer's message. It blocks only to store the directory of a new node.
     pub(crate) fn take_message(self: &Arc<Self>, from: NodeId, message: PeerMessage) {
         match self.host.take_peer_message(from, message) {
             None => {}
+            Some(ServiceMessage::Request { body, .. }) if body.first() == Some(&reports::KIND) => {
+                self.take_report(from, &body);
+            }
             Some(ServiceMessage::Request { id, body }) => {
                 let this = Arc::downgrade(self);
                 self.serve(&body, move |body| {

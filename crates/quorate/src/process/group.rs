@@ -1,12 +1,17 @@
 //! One group on this member, without its state machine: it votes and keeps its log before the
 //! program has opened it.
 
-use std::sync::{
-    Arc, OnceLock,
-    atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::SeqCst},
+use std::{
+    any::Any,
+    path::Path,
+    sync::{
+        Arc, OnceLock, Weak,
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::SeqCst},
+    },
 };
 
 use arc_swap::ArcSwap;
+use parking_lot::Mutex;
 use quorate_host::{
     Host, Inspection, OpenState, Parts, Pending, Replica, SYSTEM_GROUP, Unanswered, Waiter,
     oneshot::{Slot, Wait, WakeBatch},
@@ -14,13 +19,29 @@ use quorate_host::{
 use quorate_node::Scope;
 use quorate_raft::{GroupId, Membership, Mono, NodeId, SnapshotMeta};
 
-use super::signal::News;
+use super::{removals::Deletion, signal::News};
 use crate::{
-    Error,
+    Error, StateMachine,
     command::Command,
-    replicated::{Hashes, Records},
+    replicated::{Hashes, Records, SharedState},
     snapshot::SnapshotStore,
 };
+
+/// The [`SharedState`] of a group, whatever its state machine.
+pub(crate) trait AnyState: Any + Send + Sync {
+    /// Writes a backup of the applied state durably, and returns its index.
+    fn back_up(&self, path: &Path) -> anyhow::Result<u64>;
+}
+
+impl<M: StateMachine> AnyState for SharedState<M> {
+    fn back_up(&self, path: &Path) -> anyhow::Result<u64> {
+        let is_witness = self.group.replica.host.identity.me.is_witness();
+        anyhow::ensure!(!is_witness, "a witness has no data: take the backup at another member");
+        let (head, frozen) = self.freeze()?;
+        let index = head.applied.index.0;
+        self.group.store.back_up(path, head, frozen).map(|()| index)
+    }
+}
 
 /// A group's replica, and the state that its apply loop publishes.
 #[derive(Debug)]
@@ -38,6 +59,11 @@ pub(crate) struct Group {
     pub(crate) news: Arc<News>,
     /// Whether the program has given it a state machine, which it can do only once.
     pub(crate) is_claimed: AtomicBool,
+    /// Whether the program got its handle. A cancelled call leaves the group open without one.
+    pub(crate) has_handle: AtomicBool,
+    /// The state that its apply loop owns.
+    pub(crate) state: OnceLock<Weak<dyn AnyState>>,
+    pub(super) deletion: Mutex<Deletion>,
     /// Whether its apply loop runs.
     pub(crate) is_open: AtomicBool,
     /// Whether this leader has a membership step in flight.
@@ -78,6 +104,9 @@ impl Group {
             snapshot_wanted: AtomicU64::new(0),
             news: Arc::clone(news),
             is_claimed: AtomicBool::new(id == SYSTEM_GROUP),
+            has_handle: AtomicBool::new(id == SYSTEM_GROUP),
+            state: OnceLock::new(),
+            deletion: Mutex::default(),
             is_open: AtomicBool::new(false),
             is_changing: AtomicBool::new(false),
             ticked_at: AtomicU64::new(0),

@@ -3,7 +3,10 @@
 mod calls;
 mod group;
 mod leader;
+mod other_clusters;
 mod peers;
+mod removals;
+mod reports;
 mod roster;
 mod signal;
 
@@ -23,16 +26,18 @@ use quorate_host::{
     Activity, Host, Observed, Observer, SYSTEM_GROUP, nanoseconds,
     oneshot::{Slot, Wait, WakeBatch},
 };
-use quorate_raft::{GroupId, NodeId};
+use quorate_raft::{GroupId, Mono, NodeId};
 
-use self::{calls::Calls, peers::PeerBook, signal::Ended};
+use self::{
+    calls::Calls, other_clusters::OtherClusters, peers::PeerBook, reports::Reports, signal::Ended,
+};
 pub(crate) use self::{
     calls::{Question, decode_hash, decode_progress},
-    group::Group,
+    group::{AnyState, Group},
     roster::{Roster, successor},
     signal::News,
 };
-use crate::{Config, Error, replicated::Records, startup::LocalFile};
+use crate::{Config, Error, startup::LocalFile};
 
 /// One member.
 #[derive(Debug)]
@@ -45,6 +50,10 @@ pub(crate) struct Process {
     pub(crate) local: Mutex<LocalFile>,
     peers: Mutex<PeerBook>,
     calls: Calls,
+    reports: Mutex<Reports>,
+    other_clusters: Mutex<OtherClusters>,
+    /// The removed nodes that are still in the first group, and since when these are the ones.
+    leaving: Mutex<(Mono, BTreeSet<NodeId>)>,
     pub(crate) news: Arc<News>,
     pub(crate) ended: Ended,
     pub(crate) counters: Arc<Counters>,
@@ -69,6 +78,9 @@ impl Process {
             local: Mutex::new(local),
             peers: Mutex::default(),
             calls: Calls::new(number),
+            reports: Mutex::default(),
+            other_clusters: Mutex::default(),
+            leaving: Mutex::default(),
             ended: Ended::default(),
             counters,
         })
@@ -91,36 +103,21 @@ impl Process {
     ///
     /// # Errors
     /// This member was removed, or the disk failed.
-    pub(crate) fn tick(&self) -> anyhow::Result<()> {
+    pub(crate) fn tick(self: &Arc<Self>) -> anyhow::Result<()> {
         self.host.tick();
         self.meet()?;
-        let records = self.records();
-        let mut members = records.as_ref().map(|it| it.members.clone()).unwrap_or_default();
+        self.exchange_reports();
+        let records = self.records().unwrap_or_default();
         for group in self.groups().iter().skip(1) {
-            leader::tend(group, &members);
+            if records.retires(group.replica.group.0, self.host.identity.me) {
+                self.delete_replica(group);
+            } else {
+                leader::tend(self, group, &records, false);
+            }
         }
-        // A node that has left the first group is cut off, so it stays while another group needs
-        // it. This leader still hands over, since it may hear no more of the groups that it left.
-        if records.is_some_and(|records| self.needs_removed_nodes(&records)) {
-            members.retain(|record| record.is_live() || record.node == self.host.identity.me);
-        }
-        leader::tend(&self.first, &members);
+        leader::tend(self, &self.first, &records, self.needs_removed_nodes(&records));
         self.news.signal.fire();
         Ok(())
-    }
-
-    /// Whether a further group, as far as it is known here, has no majority without removed nodes.
-    fn needs_removed_nodes(&self, records: &Records) -> bool {
-        let lacks_majority = |voters: &BTreeSet<NodeId>| {
-            let live =
-                records.members.iter().filter(|it| it.is_live() && voters.contains(&it.node));
-            !voters.is_empty() && 2 * live.count() <= voters.len()
-        };
-        records.groups.iter().any(|(id, first_voters)| {
-            let Some(group) = self.group(GroupId(*id)) else { return lacks_majority(first_voters) };
-            let known = group.replica.members();
-            lacks_majority(&known.voters) || lacks_majority(&known.voters_outgoing)
-        })
     }
 
     /// Wakes all waiting tasks because the member has ended, or is ending.

@@ -97,10 +97,10 @@ impl Process {
         let voters = self.first.replica.members().voters;
         let mut members = self.known();
         members.retain(|record| voters.contains(&record.node));
-        // Only a forced cluster has groups and no records.
+        // Only a forced or restored cluster has groups and no records.
         let groups = self.groups().into_iter().skip(1);
         let groups = groups.map(|group| (group.replica.group.0, voters.clone())).collect();
-        Records { cluster_id, members, groups }
+        Records { cluster_id, members, groups, ..Records::default() }
     }
 
     /// Notes that a node of this cluster connected from an unknown address.

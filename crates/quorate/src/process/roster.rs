@@ -59,17 +59,18 @@ impl Roster {
 /// The node that replaces a damaged one. Every request derives the same id, so the replacement
 /// happens once.
 pub(crate) fn successor(damaged: NodeId, directory: DirectoryId) -> NodeId {
-    later_node(SipHasher13::new_with_keys(damaged.0, directory.0).finish())
+    later_node(SipHasher13::new_with_keys(damaged.0, directory.0).finish(), damaged.is_witness())
 }
 
 impl Process {
     /// The encoded roster. A `damaged` member, which the transport has no connection with, is
-    /// replaced if its directory id proves its identity.
+    /// replaced if its directory id proves its identity, and no group needs its files.
     pub(crate) fn roster(&self, damaged: Option<Damaged>) -> Vec<u8> {
         let known = self.known();
         if let Some(Damaged { member, directory, .. }) = damaged
             && self.host.knows(member, directory)
             && let Some(old) = known.iter().find(|it| it.node == member && it.is_live())
+            && self.records().is_none_or(|records| records.groups_can_spare(old.id))
         {
             let (new, address) = (successor(member, directory), old.address.clone());
             tracing::warn!(member = old.id, "a member with damaged files asks to be replaced");

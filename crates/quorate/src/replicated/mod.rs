@@ -4,6 +4,8 @@
 //! applied. For an on-disk state machine it syncs that instead, and writes only the library's part.
 
 mod hashes;
+pub(crate) mod library_state;
+mod placement;
 mod records;
 mod sessions;
 mod shared;

@@ -1,14 +1,15 @@
 //! The intended members and the list of groups, replicated in the first group.
 //!
 //! A program names a member by a number that survives its replacement. Raft names it by a node id
-//! that is never reused: a founder's is its number, and every later one is drawn. A record's goal
-//! only moves forward, from learner to voter to removed, and each group's leader moves its Raft
-//! membership towards the goals. So a leader with stale records undoes nothing that matters.
+//! that is never reused: a founder's is its number, and every later one is drawn. Each group's
+//! leader moves its Raft membership towards the records' goals. A node's removal is final, so a
+//! leader may act on it with stale records; before it takes any other vote away, it reads anew.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_raft::{NodeId, VOTERS_MAX};
 
+use super::placement::Placement;
 use crate::{
     Error,
     codec::{Decoder, Encoder},
@@ -16,10 +17,8 @@ use crate::{
 
 /// The number of removed members that are remembered, so that they learn of it if they return.
 const REMOVED_RECORDS_MAX: usize = 256;
-/// The most groups beside the first. Each has a thread.
-const OPENED_GROUPS_MAX: usize = 1024;
 
-/// A node's intended role in every group.
+/// A node's intended role in each of its groups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Goal {
     Learner = 0,
@@ -48,6 +47,10 @@ pub(crate) struct Records {
     pub(crate) members: Vec<Record>,
     /// The first voters of each further group.
     pub(crate) groups: BTreeMap<u64, BTreeSet<NodeId>>,
+    /// The groups that have members of their own. The others are on all members.
+    pub(crate) placements: BTreeMap<u64, Placement>,
+    /// The ids of removed groups, which are never used again.
+    pub(crate) removed_groups: BTreeSet<u64>,
 }
 
 /// A change of the records.
@@ -64,15 +67,33 @@ pub(crate) enum Change {
         address: String,
     },
     Move(u64, String),
+    /// Adds a group on all members, with these first voters.
     AddGroup(u64, BTreeSet<NodeId>),
+    Demote(u64),
+    /// Adds a group on the members with these numbers.
+    CreateGroup(u64, BTreeSet<u64>),
+    /// Moves a group to the members with these numbers.
+    PlaceGroup(u64, BTreeSet<u64>),
+    RemoveGroup(u64),
+    /// A node that has left a group deletes its replica.
+    DiscardReplica(u64, NodeId),
 }
 
-/// Derives a non-founder's node id from a random number. No witness or store has this top byte.
-pub(crate) fn later_node(number: u64) -> NodeId {
-    NodeId(0x51 << 56 | number >> 8)
+/// Derives a non-founder's node id from a random number. No store has such an id.
+pub(crate) fn later_node(number: u64, is_witness: bool) -> NodeId {
+    if is_witness {
+        NodeId::witness((number >> 32) as u32)
+    } else {
+        NodeId(0x51 << 56 | number >> 8)
+    }
 }
 
 impl Record {
+    /// Whether it is to vote and hold the data.
+    pub(crate) fn may_lead(&self) -> bool {
+        self.goal == Goal::Voter && !self.node.is_witness()
+    }
+
     pub(crate) fn is_live(&self) -> bool {
         self.goal != Goal::Removed
     }
@@ -101,6 +122,19 @@ impl Records {
         if !self.are_of(seed.cluster_id) {
             *self = seed;
         }
+        let mut changed = self.clone();
+        changed.change(change)?;
+        changed.settle_placements()?;
+        *self = changed;
+        Ok(())
+    }
+
+    /// Whether every removed node is still listed.
+    pub(crate) fn lists_all_nodes(&self) -> bool {
+        self.members.iter().filter(|record| !record.is_live()).count() < REMOVED_RECORDS_MAX
+    }
+
+    fn change(&mut self, change: Change) -> Result<(), Error> {
         match change {
             Change::Add(record) => self.add(record),
             Change::Promote(id) => self.live(id).map(|record| record.goal = Goal::Voter),
@@ -124,24 +158,32 @@ impl Records {
                 (record.address, record.follows_config) = (address, false);
                 Ok(())
             }
-            Change::AddGroup(group, voters) => {
-                if !self.groups.contains_key(&group) && self.groups.len() >= OPENED_GROUPS_MAX {
-                    return Err(Error::Invalid("the cluster has too many groups"));
+            Change::AddGroup(group, voters) => self.add_group(group, voters),
+            Change::Demote(id) => {
+                let node = self.live(id)?.node;
+                if node.is_witness() {
+                    return Err(Error::Invalid("a witness cannot be a learner: remove it"));
                 }
-                self.groups.entry(group).or_insert(voters);
-                Ok(())
+                self.check_spare(node, "the last voter cannot be demoted")?;
+                self.live(id).map(|record| record.goal = Goal::Learner)
             }
+            Change::CreateGroup(group, members) => self.create_group(group, members),
+            Change::PlaceGroup(group, members) => self.place_group(group, members),
+            Change::RemoveGroup(group) => self.remove_group(group),
+            Change::DiscardReplica(group, node) => self.discard_replica(group, node),
         }
     }
 
-    fn live(&mut self, id: u64) -> Result<&mut Record, Error> {
+    pub(super) fn live(&mut self, id: u64) -> Result<&mut Record, Error> {
         let found = self.members.iter_mut().find(|record| record.id == id && record.is_live());
         found.ok_or(Error::NotAMember(id))
     }
 
     fn add(&mut self, new: Record) -> Result<(), Error> {
         if let Ok(known) = self.live(new.id) {
-            let is_same = known.address == new.address && known.goal == new.goal;
+            let is_same = known.address == new.address
+                && known.goal == new.goal
+                && known.node.is_witness() == new.node.is_witness();
             return if is_same { Ok(()) } else { Err(Error::AlreadyAMember(new.id)) };
         }
         self.check_free(&new.address, new.node)?;
@@ -156,9 +198,7 @@ impl Records {
     fn remove(&mut self, node: NodeId) -> Result<Record, Error> {
         let place = self.members.iter().position(|it| it.node == node && it.is_live());
         let place = place.ok_or(Error::Invalid("the member was removed or replaced meanwhile"))?;
-        if !self.members.iter().any(|other| other.node != node && other.goal == Goal::Voter) {
-            return Err(Error::Invalid("the last voter cannot be removed or replaced"));
-        }
+        self.check_spare(node, "the last voter cannot be removed or replaced")?;
         let old = self.members.remove(place);
         self.members.push(Record { goal: Goal::Removed, ..old.clone() });
         if self.members.iter().filter(|record| !record.is_live()).count() > REMOVED_RECORDS_MAX
@@ -167,6 +207,21 @@ impl Records {
             self.members.remove(oldest);
         }
         Ok(old)
+    }
+
+    /// Checks that the cluster and each group have a voter with data besides `node`.
+    fn check_spare(&self, node: NodeId, if_last: &'static str) -> Result<(), Error> {
+        let others = || self.members.iter().filter(|it| it.node != node && it.may_lead());
+        if others().next().is_none() {
+            return Err(Error::Invalid(if_last));
+        }
+        if !self.placements.values().all(|group| others().any(|it| group.members.contains(&it.id)))
+        {
+            return Err(Error::Invalid(
+                "the member is the last voter of a group: move or remove that group first",
+            ));
+        }
+        Ok(())
     }
 
     fn check_free(&self, address: &str, of: NodeId) -> Result<(), Error> {
@@ -184,11 +239,28 @@ impl Records {
     pub(crate) fn decode(from: &mut Decoder<'_>) -> Option<Self> {
         let (cluster_id, members) = (from.u64()?, from.list(Record::decode)?);
         let groups = from.list(|from| Some((from.u64()?, from.list(Decoder::node)?)))?;
-        Some(Self { cluster_id, members, groups })
+        Some(Self { cluster_id, members, groups, ..Self::default() })
     }
 }
 
 impl Change {
+    /// Whether members of command version 2 lack this change.
+    pub(crate) fn needs_newest_version(&self) -> bool {
+        match self {
+            Self::Add(record) => record.node.is_witness(),
+            Self::Promote(_)
+            | Self::Remove(_)
+            | Self::Replace { .. }
+            | Self::Move(..)
+            | Self::AddGroup(..) => false,
+            Self::Demote(_)
+            | Self::CreateGroup(..)
+            | Self::PlaceGroup(..)
+            | Self::RemoveGroup(_)
+            | Self::DiscardReplica(..) => true,
+        }
+    }
+
     pub(crate) fn encode<'e>(&self, to: &'e mut Encoder) -> &'e mut Encoder {
         match self {
             Self::Add(record) => record.encode(to.u8(0)),
@@ -197,6 +269,11 @@ impl Change {
             Self::Replace { old, new, address } => to.u8(3).u64(old.0).u64(new.0).bytes(address),
             Self::Move(id, address) => to.u8(4).u64(*id).bytes(address),
             Self::AddGroup(group, voters) => to.u8(5).u64(*group).nodes(voters),
+            Self::Demote(id) => to.u8(6).u64(*id),
+            Self::CreateGroup(group, members) => to.u8(7).u64(*group).numbers(members),
+            Self::PlaceGroup(group, members) => to.u8(8).u64(*group).numbers(members),
+            Self::RemoveGroup(group) => to.u8(9).u64(*group),
+            Self::DiscardReplica(group, node) => to.u8(10).u64(*group).u64(node.0),
         }
     }
 
@@ -208,6 +285,11 @@ impl Change {
             3 => Self::Replace { old: from.node()?, new: from.node()?, address: from.text()? },
             4 => Self::Move(from.u64()?, from.text()?),
             5 => Self::AddGroup(from.u64()?, from.list(Decoder::node)?),
+            6 => Self::Demote(from.u64()?),
+            7 => Self::CreateGroup(from.u64()?, from.list(Decoder::u64)?),
+            8 => Self::PlaceGroup(from.u64()?, from.list(Decoder::u64)?),
+            9 => Self::RemoveGroup(from.u64()?),
+            10 => Self::DiscardReplica(from.u64()?, from.node()?),
             _ => return None,
         })
     }
@@ -216,10 +298,46 @@ impl Change {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::replicated::placement::{GROUP_IDS_MAX, OPENED_GROUPS_MAX};
 
     fn voter(id: u64) -> Record {
         let address = format!("host-{id}:1");
         Record { node: NodeId(id), id, address, goal: Goal::Voter, follows_config: false }
+    }
+
+    #[test]
+    fn ids_of_removed_groups_are_bounded_and_never_reused() {
+        let removed_groups = (2..=GROUP_IDS_MAX as u64).collect();
+        let mut records = Records { members: vec![voter(1)], removed_groups, ..Records::default() };
+        let mut apply = |change| records.apply(Records::default(), change);
+        apply(Change::CreateGroup(1, [1].into())).unwrap();
+        apply(Change::RemoveGroup(1)).unwrap();
+        assert_eq!(apply(Change::CreateGroup(1, [1].into())), Err(Error::GroupRemoved));
+        assert!(matches!(apply(Change::CreateGroup(1 << 40, [1].into())), Err(Error::Invalid(_))));
+    }
+
+    #[test]
+    fn every_group_keeps_a_voter_with_data() {
+        let witness = |id| Record { node: later_node(id << 32, true), ..voter(id) };
+        let members = vec![voter(1), voter(2), witness(3), witness(4)];
+        let mut records = Records { members, ..Records::default() };
+        records.apply(Records::default(), Change::CreateGroup(7, [2, 3].into())).unwrap();
+        let before = records.clone();
+        for change in [
+            Change::Add(witness(5)),
+            Change::Demote(1),
+            Change::Demote(3),
+            Change::Replace { old: NodeId(2), new: NodeId(9), address: "new:1".into() },
+            Change::PlaceGroup(7, [].into()),
+            Change::PlaceGroup(7, [2, 3, 4].into()),
+            Change::PlaceGroup(7, [2, 8].into()),
+            Change::CreateGroup(7, [1].into()),
+            Change::CreateGroup(0, [1].into()),
+            Change::DiscardReplica(7, NodeId(2)),
+        ] {
+            assert!(records.apply(Records::default(), change.clone()).is_err(), "{change:?}");
+            assert_eq!(records, before);
+        }
     }
 
     #[test]

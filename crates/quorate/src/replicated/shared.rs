@@ -10,17 +10,13 @@ use parking_lot::{Mutex, RwLock};
 use quorate_host::Pending;
 use quorate_raft::EntryId;
 
-use super::{Records, sessions::Sessions};
+use super::{library_state, sessions::Sessions};
 use crate::{
     AnswerCodec, Error, FrozenState, StateMachine,
-    codec::{Decoder, Encoder},
     member::Changing,
     process::Group,
     snapshot::{Head, SnapshotFile},
 };
-
-/// The version of the library's part of a snapshot.
-const LIBRARY_STATE_VERSION: u8 = 1;
 
 /// The state of one open group.
 pub(crate) struct SharedState<M: StateMachine> {
@@ -87,9 +83,7 @@ impl<M: StateMachine> SharedState<M> {
     /// The caller holds a lock of `machine`.
     fn head(&self) -> Head {
         let (position, records) = (self.position.lock(), self.group.records.load());
-        let library = Encoder::collect(|to| {
-            position.sessions.encode(records.encode(to.u8(LIBRARY_STATE_VERSION)))
-        });
+        let library = library_state::encode(&records, &position.sessions);
         let (applied, given) = (position.applied, position.given);
         Head { applied, given, library: library.into(), installed: None }
     }
@@ -97,7 +91,7 @@ impl<M: StateMachine> SharedState<M> {
     /// Restores `file`. If it holds no state, the state machine must have its own on disk.
     pub(super) fn restore(&self, file: &SnapshotFile) -> anyhow::Result<()> {
         let Head { applied, given, library, .. } = &file.head;
-        let (records, sessions) = decode_library(library)?;
+        let (records, sessions) = library_state::decode(library)?;
         let _changing = Changing::begin(&self.machine);
         let mut machine = self.machine.write();
         self.is_incomplete.store(true, Relaxed);
@@ -126,15 +120,4 @@ impl<M: StateMachine> SharedState<M> {
         self.is_incomplete.store(false, Relaxed);
         Ok(())
     }
-}
-
-/// A snapshot of a release without sessions has no such part.
-fn decode_library(bytes: &[u8]) -> anyhow::Result<(Records, Sessions)> {
-    let Some((&version, rest)) = bytes.split_first() else { return Ok(Default::default()) };
-    ensure!(
-        version == LIBRARY_STATE_VERSION,
-        "the snapshot's sessions and members have version {version}, and need a later release"
-    );
-    Decoder::whole(rest, |from| Some((Records::decode(from)?, Sessions::decode(from)?)))
-        .context("the snapshot's sessions and members are malformed")
 }

@@ -19,10 +19,13 @@ use quorate_vfs::VfsFile;
 use crate::{
     BoxError,
     codec::{Decoder, Encoder, unseal},
+    replicated::library_state,
 };
 
 /// The table of the snapshot's position and the library's state.
 pub(super) const HEAD: Table = Table("head");
+/// Stands for [`HEAD`] in a snapshot for a witness, and lacks the sessions.
+pub(super) const WITNESS_HEAD: Table = Table("witness");
 /// The state machine's bytes, by the number of their piece.
 pub(super) const PIECES: Table = Table("pieces");
 /// A key of [`HEAD`]: term and index of the last entry.
@@ -224,10 +227,15 @@ impl View for SnapshotFile {
         visit: &mut Visitor<'_>,
     ) -> Result<(), Error> {
         let has = |key: &[u8]| RangeBounds::<[u8]>::contains(&range, key);
-        if table == HEAD {
+        if table == HEAD || table == WITNESS_HEAD {
+            let mut library = self.head.library.clone();
+            if table == WITNESS_HEAD {
+                let stripped = library_state::for_witness(&library);
+                library = stripped.map_err(|why| corrupt(&self.path, 0, &why.to_string()))?.into();
+            }
             let EntryId { term, index } = self.head.applied;
             let applied = Encoder::collect(|to| to.u64(term.0).u64(index.0));
-            let pairs = [(APPLIED, &*applied), (LIBRARY, &*self.head.library)];
+            let pairs = [(APPLIED, &*applied), (LIBRARY, &*library)];
             let mut pairs = pairs.into_iter().filter(|(key, _)| has(key));
             while let Some((key, value)) = direction.next(&mut pairs)
                 && visit(key, value).is_continue()

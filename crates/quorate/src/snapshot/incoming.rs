@@ -13,7 +13,7 @@ use quorate_raft::{EntryId, Index, Membership, Term};
 
 use super::{
     Draft, Head, Pace, SnapshotFile, SnapshotStore,
-    file::{APPLIED, HEAD, LIBRARY, PIECES},
+    file::{APPLIED, HEAD, LIBRARY, PIECES, WITNESS_HEAD},
 };
 use crate::codec::Decoder;
 
@@ -26,6 +26,7 @@ struct Incoming {
 
 impl Incoming {
     fn put(&mut self, table: &str, key: &[u8], value: &[u8]) -> anyhow::Result<()> {
+        let table = if table == WITNESS_HEAD.0 { HEAD.0 } else { table };
         if table == PIECES.0 {
             self.draft.write_all(value)?;
         } else if (table, key) == (HEAD.0, APPLIED) {

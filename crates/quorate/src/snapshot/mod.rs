@@ -31,7 +31,7 @@ use quorate_vfs::{Open, Vfs};
 
 use self::{
     draft::Temporary,
-    file::{HEAD, PIECES},
+    file::{HEAD, PIECES, WITNESS_HEAD},
 };
 pub(crate) use self::{
     draft::{Draft, Pace, write_frozen},
@@ -186,6 +186,17 @@ impl SnapshotStore {
         drop(self.writers.write());
     }
 
+    /// Whether it was closed, as it is when the group's apply loop ends.
+    pub(crate) fn is_closed(&self) -> bool {
+        self.is_closed.load(SeqCst)
+    }
+
+    /// Deletes the snapshot of a group that the log has forgotten.
+    pub(crate) fn delete(&self) -> io::Result<()> {
+        self.close();
+        self.newest.swap(None).map_or(Ok(()), |_| self.vfs.remove(&self.path))
+    }
+
     fn draft(&self, path: &Path, pace: Pace) -> anyhow::Result<Draft> {
         anyhow::ensure!(!self.is_closed.load(SeqCst), "the member has ended");
         let pace = if self.is_paced { pace } else { Pace::Full };
@@ -252,9 +263,8 @@ impl StateSource for SnapshotStore {
         }
     }
 
-    /// The library's groups have no witnesses.
     fn witness_tables(&self) -> Vec<Table> {
-        vec![HEAD, PIECES]
+        vec![WITNESS_HEAD]
     }
 }
 

@@ -13,7 +13,7 @@ use quorate_host::{Identity, RecoveredIdentity};
 use quorate_net::Damaged;
 use quorate_vfs::{RealVfs, Vfs};
 
-use super::LocalFile;
+use super::{LocalFile, founding};
 use crate::{
     Config,
     error::REPLACE_ADVICE,
@@ -76,24 +76,32 @@ fn configured_others(config: &Config) -> BTreeSet<String> {
     all.filter(|address| **address != config.address()).cloned().collect()
 }
 
-/// Finds the identity of a process with an empty directory; `None` for a founder. A founder asks
-/// once, in case it was replaced or has lost its directory. A joining member retries until its
-/// request timeout, since the others may learn of it a little later.
+/// Finds the identity of a process with an empty directory; `None` for a founder. A bootstrapped
+/// founder asks once, in case it was replaced or has lost its directory. Any other retries until
+/// its request timeout, since the others may learn of it a little later.
 pub(crate) fn admission(config: &Config, link: &dyn Link) -> anyhow::Result<Option<Admitted>> {
     let (mut addresses, began) = (configured_others(config), Instant::now());
     if let Some(seed) = addresses.iter().find(|address| !config.is_address(address)) {
         bail!("the seed {seed:?} is not host:port");
     }
+    let may_found = founding::may_found(config)?;
     loop {
         let (rosters, silent) = ask(link, &addresses, None);
         let outcome = admit(config, &rosters);
-        let is_founder = config.seeds.is_none() && matches!(outcome, Ok(None));
+        let is_founder = may_found && matches!(outcome, Ok(None));
         if is_founder || matches!(outcome, Ok(Some(_))) {
             return outcome;
         }
         if began.elapsed() >= config.start_timeout() || addresses.is_empty() {
             outcome?;
             let (me, address) = (config.me, config.address());
+            ensure!(
+                config.seeds.is_some(),
+                "{} holds no member, and no running cluster awaits a new member {me}{silent}. If \
+                 it has never run, call `Config::bootstrap` once. If its disk is lost, \
+                 {REPLACE_ADVICE}; use `Config::join` if no other founder runs",
+                config.data_dir.display()
+            );
             ensure!(
                 !rosters.is_empty(),
                 "member {me} cannot join: no other member answers{silent}"

@@ -1,10 +1,12 @@
 //! Opens a member's directory, and recovers its groups.
 
+mod founding;
 mod join;
 mod local_file;
 mod restore;
 
 use std::{
+    any::TypeId,
     collections::{BTreeMap, BTreeSet},
     sync::{Arc, atomic::Ordering::SeqCst},
 };
@@ -15,13 +17,15 @@ use quorate_host::{
 };
 use quorate_vfs::Vfs;
 
+pub use self::restore::RestoreOptions;
 pub(crate) use self::{
+    founding::{bootstrap, check_founded_once, end_bootstrap, mark_founded_twice},
     join::{Admitted, admission, admit, replace_damaged},
     local_file::LocalFile,
-    restore::restore,
+    restore::{backup_file, restore},
 };
 use crate::{
-    Config, StateMachine, command,
+    Config, StateMachine, Witness, command,
     error::REPLACE_ADVICE,
     process::{Counters, Group, Process},
     replicated::{Replicated, SharedState},
@@ -53,6 +57,7 @@ impl Recovered {
     /// Gives the first group its state machine.
     pub(crate) fn attach<M: StateMachine>(self, machine: M) -> anyhow::Result<Opened<M>> {
         let Self { process, raft, log, is_new } = self;
+        check_role::<M>(&process)?;
         if is_new {
             check_empty(&process, &machine)?;
         }
@@ -72,6 +77,7 @@ pub(crate) fn attach<M: StateMachine>(
 ) -> anyhow::Result<ApplyLoop<Replicated<M>>> {
     let replicated =
         Replicated::open(Arc::clone(group), machine, process.config.snapshot_count / 2)?;
+    group.state.get_or_init(|| Arc::downgrade(replicated.state()) as _);
     group.is_open.store(true, SeqCst);
     Ok(ApplyLoop::new(Arc::clone(&group.replica), replicated))
 }
@@ -85,6 +91,21 @@ pub(crate) fn check_empty(process: &Process, machine: &impl StateMachine) -> any
          directory back, or delete the state machine's files",
         process.config.data_dir.display()
     );
+    Ok(())
+}
+
+/// A witness would answer reads from an empty state, and another member with a [`Witness`] would
+/// send empty snapshots.
+pub(crate) fn check_role<M: StateMachine>(process: &Process) -> anyhow::Result<()> {
+    let (me, holds_nothing) = (process.config.me, TypeId::of::<M>() == TypeId::of::<Witness>());
+    if process.host.identity.me.is_witness() {
+        ensure!(holds_nothing, "member {me} is a witness: its state machine must be `Witness`");
+    } else {
+        ensure!(
+            !holds_nothing,
+            "member {me} is not a witness: give it the program's state machine"
+        );
+    }
     Ok(())
 }
 

@@ -49,5 +49,5 @@ pub(crate) fn open(config: &Config) -> anyhow::Result<Arc<dyn Link>> {
         config.tls.is_none(),
         "`Config::tls` applies only to TCP: a custom transport must do its own encryption"
     );
-    Ok(packets::Packets::start(config, Arc::clone(transport))?)
+    Ok(packets::Packets::start(config, Arc::clone(&transport.0))?)
 }

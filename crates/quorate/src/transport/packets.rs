@@ -229,8 +229,9 @@ impl Packets {
             reply(Kind::Roster, &process.roster((is_ours && !is_connected).then_some(damaged)));
         } else if !is_ours || to != host.identity.me {
             tracing::debug!(address, "a packet for another cluster or member is dropped");
+            process.note_refused(from, address);
         } else if kind == Kind::OtherDirectory {
-            host.is_known_from_elsewhere(from);
+            process.refused_by(from);
         } else if kind == Kind::Removed {
             host.is_removed(from);
         } else if is_removed {
@@ -239,7 +240,7 @@ impl Packets {
             if !is_known {
                 process.found_at(from, address.clone());
                 if !self.peers.lock().addresses.contains_key(&from) {
-                    return;
+                    return process.note_refused(from, address);
                 }
             }
             match host.admits(from, peer_info) {
@@ -252,7 +253,7 @@ impl Packets {
 
     fn take_admitted(&self, process: &Arc<Process>, from: NodeId, body: &Bytes) {
         if self.peers.lock().heard_at.insert(from, Instant::now()).is_none() {
-            process.host.peer_connected(from);
+            process.peer_connected(from);
         }
         if let Ok(Body::Message(message)) = wire::decode(body) {
             process.take_message(from, message);

@@ -92,7 +92,7 @@ impl Link for Sockets {
             tls: self.tls.clone(),
             limits: limits(),
         };
-        let [door, inbox, roster, rounds] = [(); 4].map(|()| Arc::clone(process));
+        let [door, inbox, roster, rounds, watcher] = [(); 5].map(|()| Arc::clone(process));
         let admits = move |peer, peer_info| door.host.admits(peer, peer_info);
         let take = move |from, event| take_in(&inbox, from, event);
         let listeners = std::mem::take(&mut *self.listeners.lock());
@@ -100,6 +100,7 @@ impl Link for Sockets {
         let mut slot = self.transport.write();
         let transport = slot.insert(Transport::start_on(listeners, config, admits, take)?);
         transport.serve_member_list(move |damaged| roster.roster(damaged));
+        transport.watch_refusals(move |hello| watcher.note_refused(hello.from, &hello.address));
         transport.deliver_within(move |deliver| as_own(|| rounds.host.quietly(deliver).attend()));
         Ok(())
     }
@@ -130,10 +131,10 @@ fn take_in(process: &Arc<Process>, from: NodeId, event: PeerEvent) {
     let host = &process.host;
     match event {
         PeerEvent::Message(message) => as_own(|| process.take_message(from, message)),
-        PeerEvent::Connected(_) => host.peer_connected(from),
+        PeerEvent::Connected(_) => process.peer_connected(from),
         PeerEvent::Disconnected(_) => host.peer_disconnected(from),
         PeerEvent::Gone => host.peer_gone(from),
-        PeerEvent::KnowsOtherDirectory => host.is_known_from_elsewhere(from),
+        PeerEvent::KnowsOtherDirectory => process.refused_by(from),
         PeerEvent::Removed => host.is_removed(from),
         PeerEvent::FoundAt(url) => {
             process.found_at(from, url.trim_start_matches(TLS_SCHEME).into());

@@ -37,8 +37,8 @@ impl TlsFiles {
         Self(TlsConfig { allowed_cns: names.into_iter().map(Into::into).collect(), ..self.0 })
     }
 
-    /// Refuses the certificates in this revocation list, and all certificates while it is
-    /// unreadable.
+    /// Refuses the certificates in this revocation list, and ends their open connections within
+    /// seconds. While the list is unreadable, every new connection is refused.
     #[must_use]
     pub fn revocation_list(self, path: impl Into<PathBuf>) -> Self {
         Self(TlsConfig { crl_file: Some(path.into()), ..self.0 })

@@ -111,3 +111,28 @@ pub(crate) fn metric<M: StateMachine>(member: &Member<M>, name: &str) -> u64 {
     let sample = member.metrics().into_iter().find(|it| it.name == name).unwrap();
     sample.value.to_string().parse().unwrap()
 }
+
+pub(crate) async fn open(member: &Node, group: u64) -> Node {
+    member.open_group(group, Typed(Numbers::default())).await.unwrap()
+}
+
+/// Waits until the member ends by itself, and returns why.
+pub(crate) async fn end_of<M: StateMachine>(member: &Member<M>) -> String {
+    tokio::time::timeout(Duration::from_mins(1), member.ended()).await.unwrap();
+    member.stop().unwrap_err().to_string()
+}
+
+/// Waits for a condition that no subscription announces.
+pub(crate) async fn until(mut holds: impl AsyncFnMut() -> bool) {
+    let (began, mut polls) = (Instant::now(), tokio::time::interval(Duration::from_millis(20)));
+    while !holds().await {
+        assert!(began.elapsed() < Duration::from_mins(1), "the condition never held");
+        polls.tick().await;
+    }
+}
+
+/// Waits until the member `at` has stored the directory of the founder `of`.
+pub(crate) async fn knows_directory(cluster: &Cluster, at: u64, of: u64) {
+    let stored = || std::fs::read_to_string(cluster.dir(at).join("members")).unwrap();
+    until(async || stored().contains(&format!("met {of:016x}"))).await;
+}

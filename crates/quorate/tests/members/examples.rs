@@ -4,7 +4,7 @@ use std::{
     env, fs, io,
     io::{BufRead, BufReader, Write},
     path::{Path, PathBuf},
-    process::{self, Child, Command, Stdio},
+    process::{Child, Command, Stdio},
     sync::OnceLock,
 };
 
@@ -92,6 +92,7 @@ fn ask(id: u64, command: &str) -> String {
 #[test]
 fn the_store_keeps_what_it_acknowledged_when_any_process_is_killed() {
     let directory = tempfile::tempdir().unwrap();
+    assert!(example("kv").arg("init").arg(directory.path()).status().unwrap().success());
     let mut processes: Vec<_> = (1..=3).map(|id| Process::start(id, directory.path())).collect();
     for killed in 1..=3 {
         let other = killed % 3 + 1;
@@ -118,8 +119,7 @@ fn the_service_applies_each_acknowledged_command_once_under_kill_9() {
         command.arg(directory.path()).args(arguments);
         command
     };
-    let [_, _, high, low] = process::id().to_be_bytes();
-    let host = format!("127.{}.{low}.1", 100 + high % 100);
+    let host = super::address(1).replace(":2380", "");
     assert!(service(&["init", &host, "28700"]).status().unwrap().success());
     let serve = |id: usize| Process::serving(&mut service(&["serve", &id.to_string()]));
     let mut members = [1, 2, 3].map(serve);

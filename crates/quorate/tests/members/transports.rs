@@ -53,9 +53,58 @@ async fn only_a_trusted_certificate_gets_into_a_cluster_under_tls() {
     has(&started(cluster.config(2).tls(tls)), 3).await;
 }
 
+#[tokio::test]
+async fn revoked_certificate_ends_its_open_connections() {
+    let cluster = Cluster::new(28231, 2);
+    let write = |name: &str, text: String| {
+        let (draft, path) = (cluster.root.path().join("draft"), cluster.root.path().join(name));
+        fs::write(&draft, text).and_then(|()| fs::rename(&draft, &path)).unwrap();
+        path
+    };
+    let mut authority = CertificateParams::default();
+    authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    authority.distinguished_name.push(DnType::CommonName, "authority");
+    let authority = CertifiedIssuer::self_signed(authority, KeyPair::generate().unwrap()).unwrap();
+    let revoke = |serial: u64| {
+        let date = |year| rcgen::date_time_ymd(year, 1, 1);
+        let list = rcgen::CertificateRevocationListParams {
+            this_update: date(2020),
+            next_update: date(2099),
+            crl_number: serial.into(),
+            issuing_distribution_point: None,
+            revoked_certs: vec![rcgen::RevokedCertParams {
+                serial_number: serial.into(),
+                revocation_time: date(2020),
+                reason_code: None,
+                invalidity_date: None,
+            }],
+            key_identifier_method: rcgen::KeyIdMethod::Sha256,
+        };
+        write("crl", list.signed_by(&authority).unwrap().pem().unwrap())
+    };
+    let members = [1, 2].map(|id| {
+        let host = cluster.address(id).split(':').next().unwrap().to_owned();
+        let (key, mut own) =
+            (KeyPair::generate().unwrap(), CertificateParams::new([host]).unwrap());
+        own.serial_number = Some(id.into());
+        let own = write(&format!("{id}.pem"), own.signed_by(&key, &authority).unwrap().pem());
+        let key = write(&format!("{id}.key"), key.serialize_pem());
+        let files = TlsFiles::new(own, key, write("ca", authority.pem()));
+        started(cluster.config(id).tls(files.revocation_list(revoke(9))))
+    });
+    add(&members[1], 0..1).await;
+    revoke(2);
+    until(async || members.iter().all(|member| member.leader().is_none())).await;
+    revoke(9);
+    has(&members[1], 1).await;
+}
+
 /// Channels that repeat every seventh packet, and put a damaged copy before every fifth.
 #[derive(Clone, Debug, Default)]
-struct Channels(Arc<Mutex<BTreeMap<String, Sender<Vec<u8>>>>>, Arc<AtomicUsize>);
+pub(crate) struct Channels(
+    pub(crate) Arc<Mutex<BTreeMap<String, Sender<Vec<u8>>>>>,
+    Arc<AtomicUsize>,
+);
 
 impl PeerTransport for Channels {
     fn start(&self, address: &str, inbox: PeerInbox) -> Result<(), BoxError> {

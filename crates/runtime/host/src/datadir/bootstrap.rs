@@ -15,7 +15,7 @@ use std::{
 
 use quorate_engine::Engine;
 use quorate_node::{LogRecord, LogStore};
-use quorate_raft::{EntryId, HardState, SnapshotMeta};
+use quorate_raft::{EntryId, GroupId, HardState, SnapshotMeta};
 use quorate_storage::{Wal, WalConfig};
 use quorate_vfs::{Open, Vfs, VfsLock};
 
@@ -26,7 +26,8 @@ use super::{
 };
 
 const MARK_FILE: &str = "restoring";
-/// The first segment holds one record. The member creates later segments with its configured size.
+/// The first segment holds a record for each group. The member creates later segments with its
+/// configured size.
 const FIRST_SEGMENT_BYTES: u64 = 64 << 10;
 
 /// A data directory that is being created from a state.
@@ -73,17 +74,35 @@ impl Bootstrap {
     /// # Errors
     /// The disk failed.
     pub fn finish(self, identity: &Identity, last: EntryId) -> Result<(), DataDirError> {
+        self.finish_groups(identity, &[(SYSTEM_GROUP, last)])
+    }
+
+    /// As [`finish`](Self::finish), for the first group and further ones, each with the last entry
+    /// of its state. The program stores the further groups' states by itself.
+    ///
+    /// # Errors
+    /// The disk failed.
+    pub fn finish_groups(
+        self,
+        identity: &Identity,
+        groups: &[(GroupId, EntryId)],
+    ) -> Result<(), DataDirError> {
         let Self { vfs, dir, .. } = &self;
         let number = vfs.random().map_err(DataDirError::Random)?;
         members_file::open(&**vfs, dir, identity.me, true, || number)?;
         let config = WalConfig { segment_bytes: FIRST_SEGMENT_BYTES, ..WalConfig::default() };
         let (mut log, _) =
             Wal::open(Arc::clone(vfs), &dir.join("wal"), config).map_err(DataDirError::NewLog)?;
-        let hard_state = HardState { term: last.term, vote: None, commit: last.index };
-        let snapshot = &SnapshotMeta { last, membership: identity.membership() };
-        log.append(&[LogRecord::Install { group: SYSTEM_GROUP, hard_state, snapshot }])
-            .and_then(|()| log.sync())
-            .map_err(DataDirError::NewLog)?;
+        for &(group, last) in groups {
+            if group != SYSTEM_GROUP {
+                group_files::make(&**vfs, dir, group)?;
+            }
+            let hard_state = HardState { term: last.term, vote: None, commit: last.index };
+            let snapshot = &SnapshotMeta { last, membership: identity.membership() };
+            log.append(&[LogRecord::Install { group, hard_state, snapshot }])
+                .map_err(DataDirError::NewLog)?;
+        }
+        log.sync().map_err(DataDirError::NewLog)?;
         DataDir::look(vfs, dir)?.claim(identity, None)?;
         let mark = dir.join(MARK_FILE);
         let removed = vfs.remove(&mark).and_then(|()| vfs.sync_dir(dir));

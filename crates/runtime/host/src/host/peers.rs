@@ -166,6 +166,11 @@ impl Host {
         }
     }
 
+    /// The peers that were [admitted](Self::admits) in any run, with their last handshakes.
+    pub fn admitted_peers(&self) -> Vec<(NodeId, PeerInfo)> {
+        self.admission.met()
+    }
+
     /// Whether `directory` is the known data directory of `member`.
     pub fn knows(&self, member: NodeId, directory: DirectoryId) -> bool {
         self.admission.knows(member, directory)

@@ -97,6 +97,11 @@ impl PeerAdmission {
         self.roster.lock().met().next().is_some()
     }
 
+    /// The peers whose directories are stored here.
+    pub(crate) fn met(&self) -> Vec<(NodeId, PeerInfo)> {
+        self.roster.lock().met().collect()
+    }
+
     /// Whether `peer` is admitted. A first contact is durable when this returns, and
     /// `on_first_contact` has been called.
     pub(crate) fn admits(

@@ -1,0 +1,119 @@
+//! Encounters with another cluster that has this one's founders: the old one of a member that
+//! founded again, or an earlier restore of the same backup.
+
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, mpsc},
+};
+
+use quorate_host::Waiter;
+use quorate_raft::{Mono, NodeId};
+
+use super::{Process, Roster};
+use crate::{startup, transport::Link};
+
+/// The pause between two inquiries at refused callers.
+const INQUIRY_PAUSE_NS: u64 = 1_000_000_000;
+
+/// The evidence of other clusters.
+#[derive(Debug, Default)]
+pub(super) struct OtherClusters {
+    /// The last refused caller and its address. Callers redial, so one is enough.
+    caller: Option<(NodeId, String)>,
+    /// The earliest time of the next inquiry.
+    next_inquiry: Mono,
+    /// The address of a member of this one's old cluster.
+    old_member: Option<String>,
+    /// The peers that know this member with another directory.
+    refusers: BTreeSet<NodeId>,
+}
+
+impl Process {
+    fn is_founder(&self) -> bool {
+        self.host.identity.me.0 == self.config.me
+    }
+
+    /// Whether the cluster's id is that of its founders, and not of a restore or a forced cluster.
+    fn has_founders_id(&self) -> bool {
+        let identity = &self.host.identity;
+        identity.cluster_id == self.config.cluster_id(identity.members.keys().map(|node| node.0))
+    }
+
+    /// Ends this member, because `peer` knows it with another directory. After a restore the peer
+    /// may be left from an earlier one, so a founder goes on while a majority remains possible.
+    pub(crate) fn refused_by(&self, peer: NodeId) {
+        let founders = &self.host.identity.members;
+        if self.is_founder() && !self.has_founders_id() && founders.contains_key(&peer) {
+            let refusers = &mut self.other_clusters.lock().refusers;
+            if refusers.insert(peer) {
+                tracing::error!(
+                    member = peer.0,
+                    "a peer belongs to another restore of this backup: replace the member that is out of date"
+                );
+            }
+            if 2 * refusers.len() < founders.len() {
+                return;
+            }
+        }
+        self.host.is_known_from_elsewhere(peer);
+    }
+
+    /// Notes a caller that the transport refused.
+    pub(crate) fn note_refused(&self, node: NodeId, address: &str) {
+        if self.is_founder() && self.has_founders_id() && self.config.is_address(address) {
+            self.other_clusters.lock().caller = Some((node, address.to_owned()));
+        }
+    }
+
+    /// Asks the last refused caller for its roster, in a job.
+    ///
+    /// # Errors
+    /// An earlier answer has shown that this member founded a second cluster.
+    pub(crate) fn look_for_old_cluster(
+        self: &Arc<Self>,
+        link: &Arc<dyn Link>,
+    ) -> anyhow::Result<()> {
+        let mut seen = self.other_clusters.lock();
+        if let Some(address) = seen.old_member.take() {
+            drop(seen);
+            tracing::error!(address, "a member of this one's old cluster runs");
+            startup::mark_founded_twice(&self.config)?;
+            return startup::check_founded_once(&self.config);
+        }
+        let is_due = seen.next_inquiry <= self.host.clock.now();
+        let Some((node, address)) = seen.caller.take_if(|_| is_due) else { return Ok(()) };
+        let (this, link) = (Arc::clone(self), Arc::clone(link));
+        let inquire = move || {
+            let roster = link.inquire(&address, None).ok().and_then(|it| Roster::decode(&it));
+            let is_old = roster.is_some_and(|roster| this.is_old_cluster(node, &roster));
+            let mut seen = this.other_clusters.lock();
+            seen.next_inquiry = this.host.clock.now().after(INQUIRY_PAUSE_NS);
+            seen.old_member = is_old.then_some(address);
+        };
+        if self.host.jobs.run("inquire", Box::new(inquire)).is_ok() {
+            seen.next_inquiry = Mono(u64::MAX);
+        }
+        Ok(())
+    }
+
+    /// Whether `caller` belongs to another cluster in which this member has run. Blocks.
+    fn is_old_cluster(&self, caller: NodeId, roster: &Roster) -> bool {
+        let own = || roster.known.iter().filter(|record| record.id == self.config.me);
+        let is_listed = own().any(|it| it.is_live() && it.address == self.config.address());
+        let has_run = own().any(|it| !it.is_live() || roster.started.contains(&it.node));
+        if roster.name_hash != self.config.name_hash() || !is_listed || !has_run {
+            return false;
+        }
+        if roster.cluster_id != self.host.identity.cluster_id {
+            return self.config.founds_implicitly;
+        }
+        // A node runs only after its record is committed, so current records list every true peer.
+        let (done, outcome) = mpsc::channel();
+        self.first
+            .replica
+            .read(Waiter::Call(Box::new(move |it| done.send(it).unwrap_or_default())));
+        outcome.recv() == Ok(Ok(()))
+            && self.records().is_none_or(|records| records.lists_all_nodes())
+            && self.number_of(caller).is_none()
+    }
+}

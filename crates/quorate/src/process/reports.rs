@@ -1,0 +1,118 @@
+//! The reports in which members tell one another of their peers' directories and their open groups.
+//!
+//! A directory is stored like one from a handshake, so a wiped member is also refused by members
+//! that never met it. Unlike a log entry, that holds before any replay, and an older release can
+//! ignore it. The groups are advice for leaders: they never decide a vote or a commit.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use quorate_node::{DirectoryId, PeerInfo, PeerMessage};
+use quorate_raft::{GroupId, Membership, Mono, NodeId};
+
+use super::{Group, Process};
+use crate::codec::{Decoder, Encoder};
+
+/// The kind of the service request that carries a report. It has no reply.
+pub(super) const KIND: u8 = 16;
+/// An unchanged report is sent again after this time, and counts for three times as long.
+const INTERVAL_NS: u64 = 2_000_000_000;
+
+/// An open group, as one member has applied it.
+#[derive(Clone, Debug)]
+pub(super) struct GroupView {
+    pub(super) leads: bool,
+    pub(super) membership: Membership,
+}
+
+impl GroupView {
+    fn of(group: &Group) -> Self {
+        Self { leads: group.replica.status.leads().is_some(), membership: group.replica.members() }
+    }
+}
+
+/// The last report that was sent, and the last of each peer.
+#[derive(Debug, Default)]
+pub(super) struct Reports {
+    sent: (Mono, Bytes),
+    received: BTreeMap<NodeId, (Mono, BTreeMap<GroupId, GroupView>)>,
+}
+
+impl Process {
+    fn report(&self) -> Bytes {
+        let open: Vec<_> = self.groups().into_iter().skip(1).filter(|it| it.is_open()).collect();
+        let report = Encoder::collect(|to| {
+            to.u8(KIND).list(self.host.admitted_peers(), |to, (node, info)| {
+                to.u64(node.0).u64(info.directory.0).u8(info.command_version)
+            });
+            to.list(open, |to, group| {
+                let GroupView { leads, membership } = GroupView::of(&group);
+                to.u64(group.replica.group.0).flag(leads).bytes(membership.to_bytes())
+            })
+        });
+        report.into()
+    }
+
+    /// Greets a peer with a report, and has the others told of that peer.
+    pub(crate) fn peer_connected(&self, peer: NodeId) {
+        self.host.send(peer, PeerMessage::ServiceRequest { id: 0, body: self.report() });
+        self.host.peer_connected(peer);
+        self.news.ticker.get().into_iter().for_each(std::thread::Thread::unpark);
+    }
+
+    /// Sends a report to all peers if it has changed or is due, and forgets stale ones.
+    pub(super) fn exchange_reports(&self) {
+        let (now, body) = (self.host.clock.now(), self.report());
+        let mut reports = self.reports.lock();
+        reports.received.retain(|_, (at, _)| now.since(*at) < 3 * INTERVAL_NS);
+        if reports.sent.1 == body && now.since(reports.sent.0) < INTERVAL_NS {
+            return;
+        }
+        reports.sent = (now, body.clone());
+        drop(reports);
+        for (peer, _) in self.host.admitted_peers() {
+            self.host.send(peer, PeerMessage::ServiceRequest { id: 0, body: body.clone() });
+        }
+    }
+
+    /// Takes a peer's report. Like a handshake, it waits for the disk once for each new node.
+    pub(super) fn take_report(&self, sender: NodeId, body: &[u8]) {
+        let report = Decoder::whole(body, |from| {
+            from.u8()?;
+            let peers: Vec<_> = from.list(|from| {
+                let (node, directory) = (from.node()?, DirectoryId(from.u64()?));
+                Some((node, PeerInfo { directory, command_version: from.u8()? }))
+            })?;
+            let groups = from.list(|from| {
+                let (id, leads) = (GroupId(from.u64()?), from.flag()?);
+                Some((id, GroupView { leads, membership: Membership::from_bytes(from.bytes()?)? }))
+            })?;
+            Some((peers, groups))
+        });
+        let Some((peers, groups)) = report else { return };
+        for (node, info) in peers {
+            let is_live = || self.known().iter().any(|it| it.node == node && it.is_live());
+            if !self.host.knows_any_directory(node) && is_live() {
+                self.host.admits(node, info);
+            }
+        }
+        self.reports.lock().received.insert(sender, (self.host.clock.now(), groups));
+    }
+
+    /// Whether `node` has `group` open. A node of an older release does not report, and may have.
+    pub(super) fn may_have_open(&self, node: NodeId, group: GroupId) -> bool {
+        self.reports.lock().received.get(&node).is_none_or(|(_, open)| open.contains_key(&group))
+    }
+
+    /// The views of the running members that have `group` open, including this one.
+    pub(super) fn views(&self, group: GroupId) -> Vec<(NodeId, GroupView)> {
+        let own = self.group(group).filter(|it| it.is_open());
+        let own = own.map(|it| (self.host.identity.me, GroupView::of(&it)));
+        let reports = self.reports.lock();
+        let others = reports.received.iter();
+        others
+            .filter_map(|(node, (_, open))| Some((*node, open.get(&group)?.clone())))
+            .chain(own)
+            .collect()
+    }
+}

@@ -1,0 +1,57 @@
+//! The library's part of a snapshot: the records and the sessions.
+
+use anyhow::{Context, ensure};
+
+use super::{Records, placement::Placement, sessions::Sessions};
+use crate::codec::{Decoder, Encoder};
+
+const FIRST_VERSION: u8 = 1;
+/// Written only for records that version 1 cannot hold, so that the way back stays open.
+const PLACED_VERSION: u8 = 2;
+
+pub(super) fn encode(records: &Records, sessions: &Sessions) -> Vec<u8> {
+    let Records { members, placements, removed_groups, .. } = records;
+    let has_witness = members.iter().any(|record| record.node.is_witness());
+    Encoder::collect(|to| {
+        if placements.is_empty() && removed_groups.is_empty() && !has_witness {
+            records.encode(to.u8(FIRST_VERSION));
+        } else {
+            records.encode(to.u8(PLACED_VERSION)).numbers(removed_groups);
+            to.list(placements, |to, (id, it)| {
+                to.u64(*id).numbers(&it.members).nodes(&it.discarded)
+            });
+        }
+        sessions.encode(to)
+    })
+}
+
+/// A snapshot of a release without sessions has no such part.
+pub(super) fn decode(bytes: &[u8]) -> anyhow::Result<(Records, Sessions)> {
+    let Some((&version, rest)) = bytes.split_first() else { return Ok(Default::default()) };
+    ensure!(
+        matches!(version, FIRST_VERSION | PLACED_VERSION),
+        "the snapshot's sessions and members have version {version}, and need a later release"
+    );
+    Decoder::whole(rest, |from| {
+        let mut records = Records::decode(from)?;
+        if version == PLACED_VERSION {
+            records.removed_groups = from.list(Decoder::u64)?;
+            records.placements = from.list(|from| {
+                let (id, members) = (from.u64()?, from.list(Decoder::u64)?);
+                Some((id, Placement { members, discarded: from.list(Decoder::node)? }))
+            })?;
+        }
+        Some((records, Sessions::decode(from)?))
+    })
+    .context("the snapshot's sessions and members are malformed")
+}
+
+/// The records in an encoded state.
+pub(crate) fn records(bytes: &[u8]) -> anyhow::Result<Records> {
+    Ok(decode(bytes)?.0)
+}
+
+/// An encoded state without its sessions, whose answers are the program's data.
+pub(crate) fn for_witness(bytes: &[u8]) -> anyhow::Result<Vec<u8>> {
+    Ok(encode(&records(bytes)?, &Sessions::default()))
+}

@@ -1,0 +1,121 @@
+//! Bootstraps, lost disks, and clusters that begin from a backup.
+
+use std::fs;
+
+use quorate::RestoreOptions;
+
+use super::{cluster::*, *};
+
+#[tokio::test]
+async fn only_a_bootstrapped_directory_founds_a_cluster() {
+    let cluster = Cluster::new(28201, 1);
+    let config = || Config::founder(cluster.dir(1), 1, [(1, cluster.address(1))]);
+    assert!(refusal(config()).contains("`Config::bootstrap` once"));
+    config().bootstrap().unwrap();
+    add(&started(config()), 0..2).await;
+    assert!(config().bootstrap().unwrap_err().to_string().contains("holds a member already"));
+    assert!(!cluster.dir(1).join("bootstrap").exists());
+    has(&started(config()), 2).await;
+    fs::remove_dir_all(cluster.dir(1)).unwrap();
+    assert!(refusal(config()).contains("holds no member"));
+    assert!(cluster.config(2).bootstrap().is_err());
+}
+
+#[tokio::test]
+async fn implicit_founder_stops_when_its_old_cluster_calls() {
+    let cluster = Cluster::new(28202, 1);
+    let (first, mut others) = (cluster.start(1), Vec::new());
+    add(&first, 0..2).await;
+    for id in [2, 3] {
+        first.add_voter(id, cluster.address(id)).await.unwrap();
+        others.push(cluster.start(id));
+    }
+    for member in &others {
+        voters(member, &[1, 2, 3]).await;
+    }
+    others[0].try_transfer_leader(2).await.unwrap();
+    drop(first);
+    for is_replaced in [false, true] {
+        fs::remove_dir_all(cluster.dir(1)).unwrap();
+        if is_replaced {
+            others[0].replace_member(1, cluster.address(1)).await.unwrap();
+        }
+        let why = end_of(&cluster.start(1)).await;
+        assert!(why.contains("founded a second cluster"), "{why}");
+        assert_eq!(refusal(cluster.config(1)), why);
+    }
+    fs::remove_dir_all(cluster.dir(1)).unwrap();
+    let config = Config::join(cluster.dir(1), 1, cluster.address(1), [cluster.address(2)]);
+    has(&started(config.request_timeout(Duration::from_mins(1))), 2).await;
+}
+
+#[tokio::test]
+async fn wiped_member_is_refused_by_one_that_never_met_it() {
+    let cluster = Cluster::new(28203, 3);
+    let first = cluster.start(1);
+    add(&cluster.start(3), 0..1).await;
+    let second = cluster.start(2);
+    knows_directory(&cluster, 2, 3).await;
+    drop((first, second));
+    fs::remove_dir_all(cluster.dir(3)).unwrap();
+    let (third, _second) = (cluster.start(3), cluster.start(2));
+    assert!(end_of(&third).await.contains("another data directory"));
+}
+
+#[tokio::test]
+async fn restore_has_all_groups_and_repeats_no_index() {
+    let old = Cluster::new(28204, 1);
+    let (member, path) = (old.start(1), |name| old.root.path().join(name));
+    add(&member, 0..2).await;
+    add(&open(&member, 7).await, 0..3).await;
+    member.create_group(8, &[1]).await.unwrap();
+    assert!(member.backup_all(path("all")).await.unwrap_err().to_string().contains("group 8"));
+    member.remove_group(8).await.unwrap();
+    assert!(member.backup_all(path("all")).await.unwrap().into_keys().eq([0, 7]));
+    assert!(member.backup_all(path("all")).await.is_err());
+
+    let (new, usual) = (Cluster::new(28205, 1), RestoreOptions::default());
+    let restore = |name, options| new.config(1).restore_backup_with(path(name), options);
+    assert!(
+        restore("all/group-0", usual).unwrap_err().to_string().contains("lacks the groups [7]")
+    );
+    restore("all/group-0", usual.allow_missing_groups()).unwrap();
+    new.start(1).backup_all(path("partial")).await.unwrap();
+    fs::remove_dir_all(new.dir(1)).unwrap();
+    let early = restore("partial", usual.generation(1)).unwrap_err().to_string();
+    assert!(early.contains("needs 2 or more"), "{early}");
+
+    restore("all", usual.generation(2)).unwrap();
+    let first = new.start(1);
+    first.add_voter(2, new.address(2)).await.unwrap();
+    let second = new.start(2);
+    for (group, count) in [(open(&first, 7).await, 3), (open(&second, 7).await, 3), (second, 2)] {
+        has(&group, count).await;
+        assert_eq!(group.applied() >> 40, 2);
+    }
+}
+
+#[tokio::test]
+async fn member_of_an_earlier_restore_does_not_end_the_new_cluster() {
+    let (source, cluster) = (Cluster::new(28206, 1), Cluster::new(28207, 3));
+    let backup = source.root.path().join("backup");
+    source.start(1).backup(&backup).await.unwrap();
+    let restore = |id| {
+        cluster.config(id).restore_backup(&backup).unwrap();
+        cluster.start(id)
+    };
+    let earlier = [1, 2, 3].map(restore);
+    add(&earlier[2], 5..6).await;
+    for id in [1, 2] {
+        knows_directory(&cluster, 3, id).await;
+    }
+    drop(earlier);
+    for id in [1, 2] {
+        fs::remove_dir_all(cluster.dir(id)).unwrap();
+    }
+    let (old, members) = (cluster.start(3), [1, 2].map(restore));
+    add(&members[0], 0..2).await;
+    members[0].replace_member(3, cluster.address(3)).await.unwrap();
+    assert!(end_of(&old).await.contains("was removed"));
+    has(&members[1], 2).await;
+}
