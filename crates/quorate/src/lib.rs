@@ -39,7 +39,9 @@
 //! # let directory = tempfile::tempdir()?;
 //! # let data_dir = directory.path();
 //! // A cluster of one. Each further member adds a pair of number and address.
-//! let member = Config::new(data_dir, 1, [(1, "127.0.0.1:0")]).start(Visits::default())?;
+//! let config = Config::founder(data_dir, 1, [(1, "127.0.0.1:0")]);
+//! config.bootstrap()?; // Once in the cluster's life, not at each start.
+//! let member = config.start(Visits::default())?;
 //! assert_eq!(member.propose("somebody came").await?, 1);
 //! assert_eq!(member.read(|visits| visits.0).await?, 1);
 //! member.stop()?;
@@ -77,11 +79,13 @@
 //! | the log in another database | [`LogStorage`] |
 //! | exactly once | [`Member::open_session`] |
 //! | other members | [`Member::add_voter`], [`Member::replace_member`], [`Config::join`] |
-//! | disasters | [`Member::backup`], [`Config::restore_backup`], [`Config::force_new_cluster`] |
+//! | disasters | [`Member::backup_all`], [`Config::restore_backup`], [`Config::force_new_cluster`] |
 //! | monitoring | [`Member::subscribe`], [`Member::status`], [`Member::metrics`], [`Member::compare_states`] |
-//! | many state machines | [`Member::open_group`] |
+//! | many state machines | [`Member::open_group`], [`Member::create_group`] |
+//! | cheaper reads, or a cheaper third member | [`Config::read_leases`], [`Member::add_witness`] |
 //! | encryption, or another network | `Config::tls` (feature `tls`), [`PeerTransport`] |
 
+#![cfg_attr(docsrs, feature(doc_cfg))]
 #![allow(unexpected_cfgs, reason = "only the listing of promised items sets `quorate_api`")]
 
 mod codec;
@@ -112,7 +116,7 @@ pub use log::{LogChange, LogStorage, MemoryLog};
 pub use machine::{
     AnswerCodec, Async, AsyncStateMachine, BatchStateMachine, Batched, BoxError, Codec,
     FrozenState, LogPosition, OnDisk, OnDiskStateMachine, RawBytes, StateMachine, Streamed,
-    StreamingStateMachine, TryStateMachine,
+    StreamingStateMachine, TryStateMachine, Witness,
 };
 #[cfg(feature = "serde")]
 pub use machine::{MessagePack, Typed, TypedStateMachine};
@@ -120,6 +124,7 @@ pub use member::{
     COMMAND_BYTES_MAX, ClusterView, Member, MemberDetails, MemberRole, MemberStatus, MetricKind,
     MetricSample, PeerLag, RequestId, StateComparison, Subscription,
 };
+pub use startup::RestoreOptions;
 #[cfg(feature = "tls")]
 pub use transport::TlsFiles;
 pub use transport::{PeerInbox, PeerTransport};

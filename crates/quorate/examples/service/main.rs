@@ -84,6 +84,7 @@ impl Cluster {
     }
 
     /// Creates a certificate authority for this cluster alone, and a certificate for each member.
+    /// Founds the cluster, once: a member that later loses its disk must not found another.
     fn init(&self) -> Result<(), BoxError> {
         fs::create_dir_all(&self.directory)?;
         let write = |name: String, text: String| fs::write(self.directory.join(name), text);
@@ -98,6 +99,9 @@ impl Cluster {
             write(format!("{id}.pem"), member.signed_by(&key, &authority)?.pem())?;
             write(format!("{id}.key"), key.serialize_pem())?;
         }
+        for id in FOUNDERS {
+            self.config(id).bootstrap()?;
+        }
         Ok(write("cluster.json".into(), serde_json::to_string(self)?)?)
     }
 
@@ -105,7 +109,7 @@ impl Cluster {
     fn config(&self, id: u64) -> Config {
         let data = self.directory.join(id.to_string()).join("raft");
         if FOUNDERS.contains(&id) {
-            Config::new(data, id, FOUNDERS.map(|id| (id, self.peer_address(id))))
+            Config::founder(data, id, FOUNDERS.map(|id| (id, self.peer_address(id))))
         } else {
             Config::join(data, id, self.peer_address(id), MEMBERS.map(|id| self.peer_address(id)))
         }

@@ -10,6 +10,7 @@ mod message_pack;
 mod streaming;
 #[cfg(feature = "serde")]
 mod typed;
+mod witness;
 
 use std::{fmt, io::Read};
 
@@ -19,6 +20,7 @@ pub use self::streaming::{
 pub use self::{
     asynchronous::{Async, AsyncStateMachine},
     batch::{BatchStateMachine, Batched, Codec, LogPosition, RawBytes},
+    witness::Witness,
 };
 #[cfg(feature = "serde")]
 pub use self::{

@@ -5,7 +5,9 @@
 
 mod applying;
 mod hashes;
+pub(crate) mod library_state;
 mod on_disk;
+mod placement;
 mod readers;
 mod records;
 mod sessions;
