@@ -25,7 +25,7 @@ use quorate_host::{
 use quorate_vfs::RealVfs;
 
 use crate::{
-    Config, FatalError, Member, StateMachine,
+    Config, FatalError, FatalKind, Member, StateMachine,
     error::REPLACE_ADVICE,
     fatal::catch,
     process::Process,
@@ -77,7 +77,7 @@ type Handles = RefCell<Option<Vec<JoinHandle<()>>>>;
 /// Starts a member.
 pub(crate) fn start<M: StateMachine>(config: &Config, machine: M) -> anyhow::Result<Member<M>> {
     startup::check_founded_once(config)?;
-    let link = transport::open(config)?;
+    let link = transport::open(config).map_err(|error| FatalKind::Config.or(error))?;
     let opened = recover(config, &link).and_then(|recovered| recovered.attach(machine));
     let Opened { sides, process, state } = opened.inspect_err(|_| link.close())?;
     // Past delays do not predict a rare long pause of the leader, and each would cost an election.
@@ -123,8 +123,9 @@ fn recover(config: &Config, link: &Arc<dyn Link>) -> anyhow::Result<Recovered> {
     };
     // Asked before listening: founders that start together would wait for one another.
     let asks = !startup::is_used(&RealVfs, config) && config.identity().is_ok();
-    let admitted = if asks { startup::admission(config, &**link)? } else { None };
-    link.listen(config)?;
+    let admitted = if asks { startup::admission(config, &**link) } else { Ok(None) };
+    let admitted = admitted.map_err(|error| FatalKind::NotAdmitted.or(error))?;
+    link.listen(config).map_err(|error| FatalKind::Listen.or(error))?;
     let damage = match startup::open(config, env(), admitted) {
         Err(error) if is_damage(&error) => error,
         outcome => return outcome,

@@ -13,6 +13,7 @@ use quorate_host::{KnownMembers, nanoseconds};
 use quorate_raft::{Mono, NodeId};
 
 use super::Process;
+use crate::FatalKind;
 use crate::{
     replicated::{Goal, Record, Records},
     startup::LocalFile,
@@ -123,9 +124,11 @@ impl Process {
         let has_left = removed.iter().any(|it| it.node == me) && !needed.contains(&me);
         anyhow::ensure!(
             !has_left && !self.host.was_removed(),
-            "member {} was removed from its cluster, or replaced. To bring it back, add it again \
-             and start it with an empty directory",
-            self.config.me
+            FatalKind::Removed.error(format!(
+                "member {} was removed from its cluster, or replaced. To bring it back, add it \
+                 again and start it with an empty directory",
+                self.config.me
+            ))
         );
         let mut book = self.peers.lock();
         let mut peers = KnownMembers::default();

@@ -3,7 +3,7 @@
 use anyhow::{Context, ensure};
 use quorate_vfs::{Open, RealVfs, Vfs};
 
-use crate::{Config, error::REPLACE_ADVICE};
+use crate::{Config, FatalKind, error::REPLACE_ADVICE};
 
 /// The next start may found the cluster. It is removed once the directory is claimed.
 const BOOTSTRAP_FILE: &str = "bootstrap";
@@ -26,11 +26,13 @@ fn mark(config: &Config, name: &str) -> anyhow::Result<()> {
 /// Allows the next start to found the cluster.
 pub(crate) fn bootstrap(config: &Config) -> anyhow::Result<()> {
     ensure!(config.seeds.is_none(), "only a founder is bootstrapped: use `Config::founder`");
-    config.check(&config.identity()?)?;
+    super::checked_identity(config)?;
     ensure!(
         !super::is_used(&RealVfs, config),
-        "{} holds a member already: start it without `Config::bootstrap`",
-        config.data_dir.display()
+        FatalKind::Config.error(format!(
+            "{} holds a member already: start it without `Config::bootstrap`",
+            config.data_dir.display()
+        ))
     );
     mark(config, BOOTSTRAP_FILE)
 }

@@ -25,7 +25,7 @@ pub(crate) use self::{
     restore::{backup_file, restore},
 };
 use crate::{
-    Config, StateMachine, Witness, command,
+    Config, FatalKind, StateMachine, Witness, command,
     error::REPLACE_ADVICE,
     process::{Counters, Group, Process},
     replicated::{Replicated, SharedState},
@@ -57,7 +57,7 @@ impl Recovered {
     /// Gives the first group its state machine.
     pub(crate) fn attach<M: StateMachine>(self, machine: M) -> anyhow::Result<Opened<M>> {
         let Self { process, raft, log, is_new } = self;
-        check_role::<M>(&process)?;
+        check_role::<M>(&process).map_err(|error| FatalKind::Config.or(error))?;
         if is_new {
             check_empty(&process, &machine)?;
         }
@@ -86,9 +86,11 @@ pub(crate) fn check_empty(process: &Process, machine: &impl StateMachine) -> any
     let applied = machine.applied_on_disk().unwrap_or(0);
     ensure!(
         applied == 0 || process.local.lock().is_successor,
-        "the state machine has applied index {applied}, but {} has no log of it: put that \
-         directory back, or delete the state machine's files",
-        process.config.data_dir.display()
+        FatalKind::Mismatch.error(format!(
+            "the state machine has applied index {applied}, but {} has no log of it: put that \
+             directory back, or delete the state machine's files",
+            process.config.data_dir.display()
+        ))
     );
     Ok(())
 }
@@ -108,6 +110,12 @@ pub(crate) fn check_role<M: StateMachine>(process: &Process) -> anyhow::Result<(
     Ok(())
 }
 
+/// The configured identity, if all settings are valid.
+fn checked_identity(config: &Config) -> anyhow::Result<Identity> {
+    let identity = config.identity().and_then(|it| config.check(&it).map(|()| it));
+    identity.map_err(|error| FatalKind::Config.or(error))
+}
+
 /// Whether a member has claimed the directory.
 pub(crate) fn is_used(vfs: &dyn Vfs, config: &Config) -> bool {
     vfs.list(&config.data_dir).is_ok_and(|names| names.iter().any(|name| name == "identity"))
@@ -119,13 +127,12 @@ pub(crate) fn open(
     env: Env,
     admitted: Option<Admitted>,
 ) -> anyhow::Result<Recovered> {
-    let configured = config.identity()?;
-    config.check(&configured)?;
+    let configured = checked_identity(config)?;
     let is_used = is_used(&*env.vfs, config);
     ensure!(is_used || admitted.is_some() || config.seeds.is_none(), "no member has admitted it");
     let stored = RecoveredIdentity::find(&env.vfs, &config.data_dir).map(|it| it.identity);
     let found = if is_used { LocalFile::read(&*env.vfs, &config.data_dir)? } else { None };
-    check_owner(config, stored.as_ref(), found.as_ref())?;
+    check_owner(config, stored.as_ref(), found.as_ref()).map_err(|it| FatalKind::Config.or(it))?;
     let mut local = found.clone().unwrap_or_else(|| LocalFile {
         id: config.me,
         name_hash: config.name_hash(),
@@ -146,8 +153,10 @@ pub(crate) fn open(
     // The host refuses it too, but by then the files of the real owner would be replaced.
     ensure!(
         is_used || opening.groups().next().is_none(),
-        "{} has a log, and its file `identity` is lost. Put it back, or {REPLACE_ADVICE}",
-        config.data_dir.display()
+        FatalKind::Mismatch.error(format!(
+            "{} has a log, and its file `identity` is lost. Put it back, or {REPLACE_ADVICE}",
+            config.data_dir.display()
+        ))
     );
     let host = Arc::clone(opening.host());
     if local.cluster_id != host.identity.cluster_id {

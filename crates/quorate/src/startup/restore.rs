@@ -112,8 +112,7 @@ pub(crate) fn restore(
     options: RestoreOptions,
 ) -> anyhow::Result<()> {
     ensure!(config.seeds.is_none(), "only a founder is restored: use `Config::founder`");
-    let mut identity = config.identity()?;
-    config.check(&identity)?;
+    let mut identity = super::checked_identity(config)?;
     let (vfs, dir): (Arc<dyn Vfs>, _) = (Arc::new(RealVfs), &config.data_dir);
     let files = find_files(backup, options)?;
     let (mut origin, mut highest) = (vec![identity.cluster_id], 0);

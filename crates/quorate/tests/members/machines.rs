@@ -363,3 +363,23 @@ async fn own_log_storage_takes_over_a_log_and_serves_a_new_member() {
     assert!(refusal(cluster.config(1)).contains("`Config::log_storage`"));
     has(&start(1, &logs[0]), 12).await;
 }
+
+#[tokio::test]
+async fn fatal_errors_have_kinds() {
+    let cluster = Cluster::new(28073, 1);
+    let kind = |config: Config| config.start(Journal::default()).unwrap_err().kind();
+    let first = cluster.start(1);
+    let beside = || cluster.config(1).listen_on("127.0.0.1:0");
+    assert_eq!(kind(cluster.config(1)), FatalKind::Listen);
+    assert_eq!(kind(beside()), FatalKind::InUse);
+    assert_eq!(kind(beside().election_timeout(Duration::ZERO)), FatalKind::Config);
+    assert_eq!(kind(cluster.config(2).request_timeout(Duration::ZERO)), FatalKind::NotAdmitted);
+    first.add_learner(2, cluster.address(2)).await.unwrap();
+    let full = || Err::<MemoryLog, _>("the database is full".into());
+    assert_eq!(kind(cluster.config(2).log_storage(full)), FatalKind::Storage);
+    let second = cluster.start(2);
+    has(&second, 0).await;
+    first.remove_member(2).await.unwrap();
+    second.ended().await;
+    assert_eq!(second.stop().unwrap_err().kind(), FatalKind::Removed);
+}
