@@ -78,7 +78,12 @@ async fn write<M: StateMachine>(
 
 /// One run of `quorate`. Prints the rate, µs of CPU per command, and p50 and p99 in ms.
 #[tokio::main]
-async fn run_quorate<M: StateMachine>(directory: &Path, writers: usize, time: Duration, machine: fn(&Path) -> Result<M, BoxError>) -> Result<(), BoxError> {
+async fn run_quorate<M: StateMachine>(
+    directory: &Path,
+    writers: usize,
+    time: Duration,
+    machine: fn(&Path) -> Result<M, BoxError>,
+) -> Result<(), BoxError> {
     let mut addresses = Vec::new();
     for (id, listener) in (1..).zip([1, 2, 3].map(|_| TcpListener::bind("127.0.0.1:0"))) {
         addresses.push((id, listener?.local_addr()?.to_string()));
@@ -141,7 +146,9 @@ fn compare(parent: &Path, seconds: u64) -> Result<(), BoxError> {
         for (library, mut runs) in LIBRARIES.iter().zip(runs) {
             runs.sort_by(|one, other| one[0].total_cmp(&other[0]));
             let [rate, cpu, p50, p99] = runs[ROUNDS / 2];
-            println!("| {state} | {writers} | {library} | {rate:.0} | {cpu:.1} | {p50:.2} | {p99:.2} |");
+            println!(
+                "| {state} | {writers} | {library} | {rate:.0} | {cpu:.1} | {p50:.2} | {p99:.2} |"
+            );
         }
     }
     Ok(std::fs::remove_dir_all(&directory)?)

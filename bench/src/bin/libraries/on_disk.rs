@@ -39,7 +39,11 @@ impl BatchStateMachine for DiskCount {
     /// As hashicorp/raft is configured.
     const BATCH_COMMANDS_MAX: usize = 1024;
 
-    fn apply(&mut self, batch: Vec<(u64, Vec<u8>)>, at: LogPosition) -> Result<Vec<Vec<u8>>, BoxError> {
+    fn apply(
+        &mut self,
+        batch: Vec<(u64, Vec<u8>)>,
+        at: LogPosition,
+    ) -> Result<Vec<Vec<u8>>, BoxError> {
         self.commit(&batch, at)?;
         Ok(vec![Vec::new(); batch.len()])
     }

@@ -13,8 +13,8 @@ use quorate_host::{KnownMembers, nanoseconds};
 use quorate_raft::{Mono, NodeId};
 
 use super::Process;
-use crate::FatalKind;
 use crate::{
+    FatalKind,
     replicated::{Goal, Record, Records},
     startup::LocalFile,
 };

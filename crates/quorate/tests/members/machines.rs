@@ -122,7 +122,7 @@ fn commit(member: &Member<Batched<Counter>>) -> u64 {
 
 #[test]
 fn batch_is_answered_while_a_later_one_hangs() {
-    let (cluster, disk) = (Cluster::new(28061, 1), Arc::<Disk>::default());
+    let (cluster, disk) = (Cluster::new(28361, 1), Arc::<Disk>::default());
     let member = cluster.config(1).start(counter(&disk)).unwrap();
     let _release = Release(&disk);
     disk.hang_from(1);
@@ -142,7 +142,7 @@ fn batch_is_answered_while_a_later_one_hangs() {
 
 #[test]
 fn retry_in_the_same_run_gets_the_first_answer() {
-    let (cluster, disk) = (Cluster::new(28062, 1), Arc::<Disk>::default());
+    let (cluster, disk) = (Cluster::new(28362, 1), Arc::<Disk>::default());
     let member = cluster.config(1).start(counter(&disk)).unwrap();
     let (_release, request) = (Release(&disk), block_on(member.open_session()).unwrap());
     disk.hang_from(1);
@@ -158,7 +158,7 @@ fn retry_in_the_same_run_gets_the_first_answer() {
 
 #[test]
 fn confirmed_read_does_not_block_on_a_hung_apply() {
-    let (cluster, disk) = (Cluster::new(28063, 1), Arc::<Disk>::default());
+    let (cluster, disk) = (Cluster::new(28363, 1), Arc::<Disk>::default());
     let member = cluster.config(1).start(counter(&disk)).unwrap();
     let _release = Release(&disk);
     let read = || Box::pin(member.read(|counter| counter.0.stored.lock().1));
@@ -177,7 +177,7 @@ fn confirmed_read_does_not_block_on_a_hung_apply() {
 
 #[tokio::test]
 async fn hung_leader_hands_over_and_is_removed() {
-    let (cluster, disks) = (Cluster::new(28064, 3), [(); 3].map(|()| Arc::<Disk>::default()));
+    let (cluster, disks) = (Cluster::new(28364, 3), [(); 3].map(|()| Arc::<Disk>::default()));
     let start = |(id, disk)| cluster.config(id).start(counter(disk)).unwrap();
     let members: Vec<_> = (1..).zip(&disks).map(start).collect();
     for member in &members {
@@ -193,7 +193,7 @@ async fn hung_leader_hands_over_and_is_removed() {
 
 #[tokio::test]
 async fn snapshot_for_a_peer_is_repeated_after_a_panic() {
-    let (cluster, disk) = (Cluster::new(28065, 1), Arc::<Disk>::default());
+    let (cluster, disk) = (Cluster::new(28365, 1), Arc::<Disk>::default());
     let member = cluster.config(1).start(counter(&disk)).unwrap();
     for _ in 0..10 {
         member.propose_command(&Command::Count).await.unwrap();
@@ -208,7 +208,7 @@ async fn snapshot_for_a_peer_is_repeated_after_a_panic() {
 
 #[tokio::test]
 async fn panic_is_reported_with_its_group_index_and_message() {
-    let (cluster, disk) = (Cluster::new(28066, 1), Arc::<Disk>::default());
+    let (cluster, disk) = (Cluster::new(28366, 1), Arc::<Disk>::default());
     let group = cluster.start(1).open_group(7, counter(&disk)).await.unwrap();
     group.propose_command(&Command::Count).await.unwrap();
     assert!(!cluster.dir(1).join("groups/7/state").exists(), "a further group has no engine");
@@ -222,7 +222,7 @@ async fn panic_is_reported_with_its_group_index_and_message() {
 
 #[tokio::test]
 async fn state_on_disk_of_another_log_is_refused() {
-    let clusters = [Cluster::new(28067, 1), Cluster::new(28068, 1)];
+    let clusters = [Cluster::new(28367, 1), Cluster::new(28368, 1)];
     let start = |cluster: usize, position| {
         let disk = Arc::new(Disk { stored: Mutex::new((position, 1)), ..Disk::default() });
         clusters[cluster].config(1).snapshot_count(1_000).start(counter(&disk))
@@ -249,7 +249,7 @@ async fn state_on_disk_of_another_log_is_refused() {
 
 #[tokio::test]
 async fn successor_of_a_damaged_member_keeps_its_state_on_disk() {
-    let (cluster, disks) = (Cluster::new(28069, 3), [(); 3].map(|()| Arc::<Disk>::default()));
+    let (cluster, disks) = (Cluster::new(28369, 3), [(); 3].map(|()| Arc::<Disk>::default()));
     let start = |(id, disk)| cluster.config(id).snapshot_count(1_000).start(counter(disk)).unwrap();
     let mut members: Vec<_> = (1..).zip(&disks).map(start).collect();
     assert_eq!(members[2].propose_command(&Command::Count).await, Ok(1));
@@ -278,7 +278,7 @@ impl TypedStateMachine for Flag {
 
 #[tokio::test]
 async fn nil_inside_some_survives_the_log_a_snapshot_and_a_retry() {
-    let cluster = Cluster::new(28070, 1);
+    let cluster = Cluster::new(28370, 1);
     let start = || cluster.config(1).start(Typed(Flag::default())).unwrap();
     let request = start().open_session().await.unwrap();
     for _ in 0..2 {
@@ -332,7 +332,7 @@ impl AsyncStateMachine for Remote {
 /// The runtime has one thread, so a start, stop or drop that blocked it would never end.
 #[tokio::test]
 async fn async_machine_shares_the_only_thread_of_a_runtime() {
-    let cluster = Cluster::new(28071, 1);
+    let cluster = Cluster::new(28371, 1);
     for sum in [2, 4] {
         let runtime = tokio::runtime::Handle::current();
         let machine = Batched::new(Async::new(Remote(0), move |future| runtime.block_on(future)));
@@ -346,7 +346,7 @@ async fn async_machine_shares_the_only_thread_of_a_runtime() {
 
 #[tokio::test]
 async fn own_log_storage_takes_over_a_log_and_serves_a_new_member() {
-    let (cluster, logs) = (Cluster::new(28072, 1), [(); 2].map(|()| MemoryLog::default()));
+    let (cluster, logs) = (Cluster::new(28372, 1), [(); 2].map(|()| MemoryLog::default()));
     let start = |id, log: &MemoryLog| {
         let log = log.clone();
         started(cluster.config(id).log_storage(move || Ok(log.clone())))
@@ -366,7 +366,7 @@ async fn own_log_storage_takes_over_a_log_and_serves_a_new_member() {
 
 #[tokio::test]
 async fn fatal_errors_have_kinds() {
-    let cluster = Cluster::new(28073, 1);
+    let cluster = Cluster::new(28373, 1);
     let kind = |config: Config| config.start(Journal::default()).unwrap_err().kind();
     let first = cluster.start(1);
     let beside = || cluster.config(1).listen_on("127.0.0.1:0");
