@@ -39,7 +39,8 @@ fn prose(page: &Source) -> impl Iterator<Item = &str> {
 /// The target of each link: a path from the repository's root, and an anchor, which may be empty.
 fn links(page: &Source) -> impl Iterator<Item = (String, &str)> {
     let behind = prose(page).flat_map(|line| line.split("](").skip(1));
-    behind.filter_map(|rest| rest.split(')').next()).map(|target| {
+    let defined = prose(page).filter_map(|line| Some(line.strip_prefix('[')?.split_once("]: ")?.1));
+    behind.filter_map(|rest| rest.split(')').next()).chain(defined).map(|target| {
         let (file, anchor) = target.split_once('#').unwrap_or((target, ""));
         (if file.is_empty() { page.path.clone() } else { beside(&page.path, file) }, anchor)
     })

@@ -1,6 +1,8 @@
 //! Replicate your own state machine with Raft: every member of a cluster applies the same commands
 //! in the same order, and acknowledged commands survive the loss of any minority of the members.
 //!
+//! The [guide](guide/index.html) has the whole manual.
+//!
 //! ## What you write
 //!
 //! A [`TryStateMachine`], which can `apply` a command, take a `snapshot` and `restore` one. It
@@ -93,6 +95,9 @@ mod command;
 mod config;
 mod error;
 mod fatal;
+// Its code is excerpts of the examples, which cannot be compiled alone.
+#[cfg(all(doc, not(doctest), not(quorate_api)))]
+pub mod guide;
 mod log;
 mod machine;
 mod member;
