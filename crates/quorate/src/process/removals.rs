@@ -68,6 +68,14 @@ impl Process {
         !leaving.is_empty() && records.groups.iter().any(needs_them)
     }
 
+    /// Whether no group with its own members needs the files of the member `id`. A group that is
+    /// moving may have its only copy on a member that the records no longer name.
+    pub(super) fn groups_can_spare(&self, id: u64) -> bool {
+        let records = self.records().unwrap_or_default();
+        records.groups_can_spare(id)
+            && records.placements.keys().all(|group| self.is_settled(GroupId(*group)))
+    }
+
     /// Takes the next step in deleting this member's replica of a group.
     pub(super) fn delete_replica(&self, group: &Arc<Group>) {
         let (id, progress) = (group.replica.group, *group.deletion.lock());

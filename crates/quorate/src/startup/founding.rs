@@ -61,12 +61,12 @@ pub(crate) fn mark_founded_twice(config: &Config) -> anyhow::Result<()> {
 pub(crate) fn check_founded_once(config: &Config) -> anyhow::Result<()> {
     ensure!(
         !is_marked(config, FOUNDED_TWICE_FILE)?,
-        "member {} founded a second cluster, and its old one still runs without the commands that \
+        FatalKind::Mismatch.error(format!("member {} founded a second cluster, and its old one still runs without the commands that \
          were acknowledged here. To return to the old cluster, set this directory aside, \
          {REPLACE_ADVICE} and `Config::join`. To keep the new one, stop the old members and \
          remove {}",
         config.me,
-        config.data_dir.join(FOUNDED_TWICE_FILE).display()
+        config.data_dir.join(FOUNDED_TWICE_FILE).display()))
     );
     Ok(())
 }

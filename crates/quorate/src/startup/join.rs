@@ -198,7 +198,7 @@ pub(crate) fn replace_damaged(config: &Config, link: &dyn Link) -> anyhow::Resul
         }
         ensure!(
             began.elapsed() < config.start_timeout(),
-            "no majority of the members confirmed the replacement{silent}"
+            "no majority of the members confirmed the replacement, or a group needs its files{silent}"
         );
         thread::sleep(PAUSE);
     };

@@ -116,3 +116,24 @@ async fn a_start_removes_only_the_librarys_own_leftovers() {
     assert!(!leftovers.iter().any(|name| dir.join(name).exists()));
     assert!(dir.join("backup-1").exists());
 }
+
+#[tokio::test]
+async fn damaged_member_keeps_the_only_copy_of_a_moving_group() {
+    let cluster = Cluster::new(28208, 3);
+    let mut members = cluster.start_all();
+    for member in &members {
+        has(member, 0).await;
+    }
+    members[2].create_group(7, &[3]).await.unwrap();
+    let group = open(&members[2], 7).await;
+    add(&group, 0..9).await;
+    group.set_group_members(7, &[1, 2]).await.unwrap();
+    members[0].try_transfer_leader(1).await.unwrap();
+    cut(&members).await;
+    drop((members.pop(), group));
+    damage_snapshot(&cluster.dir(3));
+    assert!(refusal(cluster.config(3)).contains("a group needs its files"));
+    // The same flip mends the file.
+    damage_snapshot(&cluster.dir(3));
+    has(&open(&cluster.start(3), 7).await, 9).await;
+}
