@@ -5,7 +5,7 @@ use std::sync::{
     atomic::{AtomicBool, Ordering::Relaxed},
 };
 
-use anyhow::{Context, ensure};
+use anyhow::ensure;
 use parking_lot::{Mutex, RwLock};
 use quorate_host::Pending;
 use quorate_raft::EntryId;

@@ -126,7 +126,7 @@ fn batch_is_answered_while_a_later_one_hangs() {
     let member = cluster.config(1).start(counter(&disk)).unwrap();
     let _release = Release(&disk);
     disk.hang_from(1);
-    begin(member.propose_command(&Command::Count));
+    drop(begin(member.propose_command(&Command::Count)));
     eventually(|| !disk.batches.lock().is_empty());
     let before = commit(&member);
     let [.., third, _, fifth] = [(); 5].map(|()| begin(member.propose_command(&Command::Slow)));
@@ -146,7 +146,7 @@ fn retry_in_the_same_run_gets_the_first_answer() {
     let member = cluster.config(1).start(counter(&disk)).unwrap();
     let (_release, request) = (Release(&disk), block_on(member.open_session()).unwrap());
     disk.hang_from(1);
-    begin(member.propose_command(&Command::Count));
+    drop(begin(member.propose_command(&Command::Count)));
     eventually(|| !disk.batches.lock().is_empty());
     let before = commit(&member);
     let calls = [request, request, request.next()]
@@ -168,7 +168,7 @@ fn confirmed_read_does_not_block_on_a_hung_apply() {
     }
     assert_eq!(block_on(read()), Ok(0));
     disk.hang_from(1);
-    begin(member.propose_command(&Command::Count));
+    drop(begin(member.propose_command(&Command::Count)));
     eventually(|| !disk.batches.lock().is_empty());
     assert!(poll(&mut confirmed).is_pending());
     disk.hang_from(0);
