@@ -136,10 +136,11 @@ impl Cluster {
         loop {
             let (client, _) = tokio::select! {
                 client = clients.accept() => client?,
-                () = member.ended() => return Ok(member.stop_async().await?),
+                () = member.ended() => break,
             };
             tokio::spawn(self.clone().reply(member.clone(), client));
         }
+        Ok(member.stop_async().await.map_err(|why| why.to_string())?)
     }
 
     async fn reply(

@@ -175,6 +175,16 @@ fn confirmed_read_does_not_block_on_a_hung_apply() {
     assert_eq!(block_on(confirmed), Ok(1));
 }
 
+/// The future was `Send` in releases, whatever the closure returns.
+#[test]
+fn read_is_send_with_a_result_that_is_not() {
+    fn sent<F: Future + Send>(future: F) -> F::Output {
+        block_on(future)
+    }
+    let (member, _root) = alone();
+    assert_eq!(sent(member.read(|_| std::rc::Rc::new(1))), Ok(1.into()));
+}
+
 #[tokio::test]
 async fn hung_leader_hands_over_and_is_removed() {
     let (cluster, disks) = (Cluster::new(28364, 3), [(); 3].map(|()| Arc::<Disk>::default()));
