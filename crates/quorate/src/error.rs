@@ -15,36 +15,40 @@ pub(crate) const REPLACE_ADVICE: &str = "call `Member::replace_member` on anothe
 /// The reason why a member did not start, or ended by itself. Its text names the operation, the
 /// place and the value concerned, followed by the causes.
 #[derive(Clone, Debug, thiserror::Error)]
-#[error("{cause:#}")]
-pub struct FatalError {
+#[error("{:#}", .0.cause)]
+pub struct FatalError(Arc<Failure>);
+
+#[derive(Debug)]
+struct Failure {
     kind: FatalKind,
-    cause: Arc<anyhow::Error>,
+    cause: anyhow::Error,
 }
 
 impl FatalError {
     pub(crate) fn new(error: anyhow::Error) -> Self {
-        Self { kind: FatalKind::of(&error), cause: Arc::new(advice(&error).unwrap_or(error)) }
+        let kind = FatalKind::of(&error);
+        Self(Arc::new(Failure { kind, cause: advice(&error).unwrap_or(error) }))
     }
 
     /// The kind of the error, to match on.
     pub fn kind(&self) -> FatalKind {
-        self.kind
+        self.0.kind
     }
 
     /// The group whose state machine failed or panicked.
     pub fn group(&self) -> Option<u64> {
-        self.cause.downcast_ref::<MachineCall>().map(|call| call.group.0)
+        self.0.cause.downcast_ref::<MachineCall>().map(|call| call.group.0)
     }
 
     /// The index at which a state machine failed or panicked: that of the command, of a batch's
     /// first command, or of the snapshot.
     pub fn index(&self) -> Option<u64> {
-        self.cause.downcast_ref::<MachineCall>().map(|call| call.index)
+        self.0.cause.downcast_ref::<MachineCall>().map(|call| call.index)
     }
 
     /// The message of a [panic](FatalKind::Panic).
     pub fn panic_message(&self) -> Option<&str> {
-        self.cause.downcast_ref::<Panic>().map(|panic| panic.0.as_str())
+        self.0.cause.downcast_ref::<Panic>().map(|panic| panic.0.as_str())
     }
 }
 
