@@ -91,6 +91,7 @@ impl Core {
     }
 
     /// A view of this member's current state.
+    #[inline]
     pub fn view(&self) -> View<'_> {
         let lead = match &self.state {
             State::Leader(lead) => Some(lead),

@@ -65,3 +65,5 @@ pub use throttle::Throttle;
 /// The former name of [`PeerInfo`].
 #[deprecated = "renamed to `PeerInfo`"]
 pub type MemberCard = PeerInfo;
+#[doc(hidden)]
+pub use sharing::GroupTable;

@@ -3,7 +3,7 @@
 mod tuning;
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use quorate_raft::{Broken, Core, EntryId, GroupId, Mono, NodeId, RecoverError, Role, View};
 
@@ -15,7 +15,7 @@ use crate::config::NodeConfig;
 use crate::group::{Group, GroupSlot, GroupStart, HibernatedGroup, RecorderPool, Round};
 use crate::log::LogStore;
 use crate::peers::{Liveness, Pacer, PeerMessage, PeerNews};
-use crate::sharing::{Amounts, Budget, Scheduler};
+use crate::sharing::{Amounts, Budget, GroupTable, Scheduler};
 
 /// Drives the groups of one node. Time, log and messages are arguments; it has no clock, disk or
 /// network.
@@ -24,7 +24,7 @@ use crate::sharing::{Amounts, Budget, Scheduler};
 /// executes the effects. So everything that was queued while the disk was busy becomes one batch.
 #[derive(Debug)]
 pub struct Node {
-    groups: BTreeMap<GroupId, GroupSlot>,
+    groups: GroupTable<GroupSlot>,
     /// Groups whose removal is not durable yet.
     leaving: BTreeSet<GroupId>,
     scheduler: Scheduler,
@@ -124,7 +124,7 @@ impl Node {
             effects: quorate_raft::Effects::default(),
         };
         let mut node = Self {
-            groups: BTreeMap::new(),
+            groups: GroupTable::default(),
             leaving: BTreeSet::new(),
             scheduler: Scheduler::default(),
             liveness: Liveness::default(),
@@ -164,7 +164,7 @@ impl Node {
         seed: u64,
     ) -> Result<(), AddGroupError> {
         let id = start.group;
-        if self.groups.contains_key(&id) {
+        if self.groups.get(id).is_some() {
             return Err(AddGroupError::Exists(id));
         }
         if self.leaving.contains(&id) {
@@ -177,7 +177,7 @@ impl Node {
         let deadline = group.next_deadline(config);
         self.scheduler.visited(id, &mut group.schedule, deadline, false);
         self.groups.insert(id, GroupSlot::Active(Box::new(group)));
-        budget.share_among(self.groups.len());
+        budget.share_among(self.groups.ids().len());
         Ok(())
     }
 
@@ -189,8 +189,8 @@ impl Node {
     /// Other members are not told; they see this one as silent. An id should never be reused, since
     /// messages to the old group may still be in flight.
     pub fn remove_group(&mut self, group: GroupId, out: &mut NodeEffects) -> bool {
-        let Some(removed) = self.groups.remove(&group) else { return false };
-        self.shared.budget.share_among(self.groups.len());
+        let Some(removed) = self.groups.remove(group) else { return false };
+        self.shared.budget.share_among(self.groups.ids().len());
         match removed {
             GroupSlot::Hibernated(_) => self.liveness.woke(),
             GroupSlot::Active(removed) => {
@@ -211,7 +211,7 @@ impl Node {
 
     /// The groups on this node, in order.
     pub fn groups(&self) -> impl ExactSizeIterator<Item = GroupId> {
-        self.groups.keys().copied()
+        self.groups.ids()
     }
 
     /// Takes one event. `log` is read when a peer or the state machine needs entries that are no
@@ -253,11 +253,11 @@ impl Node {
     /// proportional to the groups that had events.
     pub fn finish(&mut self, now: Mono, log: &mut dyn LogStore, out: &mut NodeEffects) {
         for id in self.unpacked.take() {
-            self.groups.get_mut(&id).into_iter().for_each(GroupSlot::drop_unpacked_core);
+            self.groups.get_mut(id).into_iter().for_each(GroupSlot::drop_unpacked_core);
         }
         let mut call = Call { now, log, out };
         for id in self.scheduler.take_ready() {
-            let Some(GroupSlot::Active(group)) = self.groups.get_mut(&id) else { continue };
+            let Some(GroupSlot::Active(group)) = self.groups.get_mut(id) else { continue };
             self.shared.visit(group, &mut call, Group::finish);
             let deadline = group.next_deadline(&self.shared.config);
             let waits_for_log = group.waits_for_log();
@@ -274,7 +274,7 @@ impl Node {
 
     /// Tracks whether the group is quiet, and hibernates it if it is also idle.
     fn update_hibernation(&mut self, id: GroupId, now: Mono) {
-        let Some(slot) = self.groups.get_mut(&id) else { return };
+        let Some(slot) = self.groups.get_mut(id) else { return };
         let GroupSlot::Active(group) = slot else { return };
         let view = group.core.view();
         match (std::mem::replace(&mut group.is_quiet, view.is_quiet), view.is_quiet) {
@@ -329,7 +329,7 @@ impl Node {
         let NodeConfig { node_of, wakes_per_heartbeat, .. } = self.shared.config;
         self.pacer.note(node, news);
         let mut at_once = Vec::new();
-        for (id, slot) in &self.groups {
+        for (id, slot) in self.groups.range(..) {
             let is_on_node = |member| node_of(member) == node;
             let Some(member) = slot.concerned_member(is_on_node, news.is_back()) else { continue };
             if wakes_per_heartbeat.is_none() || matches!(slot, GroupSlot::Active(_)) {
@@ -356,7 +356,7 @@ impl Node {
     }
 
     fn step_group(&mut self, id: GroupId, event: NodeEvent, call: &mut Call<'_>) {
-        if !self.groups.contains_key(&id) {
+        if self.groups.get(id).is_none() {
             if let NodeEvent::IoDone { token: REMOVED, .. } = event {
                 self.leaving.remove(&id);
             }
@@ -374,7 +374,7 @@ impl Node {
     ) {
         let lend = || self.recorders.lend(id, call.now, &mut self.groups, &self.shared.config);
         let recorder = call.out.broken.is_none().then(lend).flatten();
-        let Some(slot) = self.groups.get_mut(&id) else { return };
+        let Some(slot) = self.groups.get_mut(id) else { return };
         let Some(group) = slot.activate(id, &self.shared.config.raft) else {
             call.out.broken.get_or_insert((id, Broken("a quiet core can be read again")));
             return;
@@ -399,7 +399,7 @@ impl Node {
 
     /// This node's role in `group`. Cheaper than [`Node::view`] for a hibernated group.
     pub fn role(&self, group: GroupId) -> Option<Role> {
-        self.groups.get(&group).map(GroupSlot::role)
+        self.groups.get(group).map(GroupSlot::role)
     }
 
     /// The number that identifies this run of the process.
@@ -414,7 +414,7 @@ impl Node {
 
     /// The core of `group`.
     pub fn core(&self, group: GroupId) -> Option<&Core> {
-        let slot = self.groups.get(&group)?;
+        let slot = self.groups.get(group)?;
         if let GroupSlot::Hibernated(_) = slot {
             self.unpacked.borrow_mut().push(group);
         }
@@ -427,7 +427,7 @@ impl Node {
     /// # Errors
     /// The violated invariant, which is a defect of the core. The node must stop.
     pub fn check(&mut self, group: GroupId) -> Result<(), Broken> {
-        if let Some(GroupSlot::Active(group)) = self.groups.get_mut(&group)
+        if let Some(GroupSlot::Active(group)) = self.groups.get_mut(group)
             && let Some(recorder) = &mut group.recorder
         {
             return recorder.check(&group.core);
@@ -439,13 +439,13 @@ impl Node {
     /// replay`. `None` if there is no such group, or no recorder. May be called at any time, also
     /// from a panic in the middle of a step.
     pub fn recording(&self, group: GroupId) -> Option<Vec<u8>> {
-        let GroupSlot::Active(found) = self.groups.get(&group)? else { return None };
+        let GroupSlot::Active(found) = self.groups.get(group)? else { return None };
         Some(found.recorder.as_ref()?.recording(group))
     }
 
     /// The commit and apply positions of `group`, and its pending requests.
     pub fn progress(&self, group: GroupId) -> Option<Progress> {
-        self.groups.get(&group).map(GroupSlot::progress)
+        self.groups.get(group).map(GroupSlot::progress)
     }
 }
 

@@ -81,6 +81,10 @@ impl Spans {
 
     /// Removes all spans that overlap `first..=last`.
     fn take(&mut self, first: u64, last: u64) -> impl Iterator<Item = (u64, Span)> {
+        // An append overlaps nothing. With many groups a search would miss the cache at each step.
+        if self.0.back().is_none_or(|(_, span)| span.last < first) {
+            return self.0.drain(..0);
+        }
         let begin = self.0.partition_point(|(_, span)| span.last < first);
         let end = self.0.partition_point(|(key, _)| *key <= last);
         self.0.drain(begin..end.max(begin))

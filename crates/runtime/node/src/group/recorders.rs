@@ -3,13 +3,14 @@
 //! An active group takes a free recorder, and gives it back when it hibernates or leaves. While more
 //! groups are active than there are recorders, they take turns.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use quorate_flight::Recorder;
 use quorate_raft::{GroupId, Mono};
 
 use super::GroupSlot;
 use crate::config::NodeConfig;
+use crate::sharing::GroupTable;
 
 /// How many groups are recorded at a time.
 const RECORDERS: usize = 4;
@@ -30,18 +31,18 @@ impl RecorderPool {
         &mut self,
         id: GroupId,
         now: Mono,
-        groups: &mut BTreeMap<GroupId, GroupSlot>,
+        groups: &mut GroupTable<GroupSlot>,
         config: &NodeConfig,
     ) -> Option<Recorder> {
         let is_full = self.holders.len() >= RECORDERS;
         if config.shared_flight_bytes_max == 0
             || (is_full && self.holders.front().is_some_and(|(_, end)| now < *end))
-            || matches!(groups.get(&id)?, GroupSlot::Active(group) if group.recorder.is_some())
+            || matches!(groups.get(id)?, GroupSlot::Active(group) if group.recorder.is_some())
         {
             return None;
         }
         if let Some((oldest, _)) = self.holders.pop_front_if(|_| is_full)
-            && let Some(GroupSlot::Active(group)) = groups.get_mut(&oldest)
+            && let Some(GroupSlot::Active(group)) = groups.get_mut(oldest)
         {
             group.recorder = None;
         }

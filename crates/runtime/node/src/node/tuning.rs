@@ -58,7 +58,7 @@ impl Node {
         let wanted = tuning.batch_entries_max.map(|count| count.max(BATCH_ENTRIES_MIN));
         let wanted = wanted.and_then(|count| usize::try_from(count).ok());
         config.batch_entries_max = wanted.map_or(configured, |count| count.min(configured));
-        let active = self.groups.iter().filter(|(_, slot)| matches!(slot, GroupSlot::Active(_)));
+        let active = self.groups.range(..).filter(|(_, slot)| matches!(slot, GroupSlot::Active(_)));
         let mut call = Call { now, log, out };
         for id in active.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.visit(id, &mut call, |_, _| {});

@@ -4,6 +4,8 @@
 
 mod budget;
 mod scheduler;
+mod table;
 
 pub(crate) use budget::{Amounts, Budget};
 pub(crate) use scheduler::{ScheduleEntry, Scheduler};
+pub use table::GroupTable;
