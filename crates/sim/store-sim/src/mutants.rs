@@ -7,7 +7,7 @@ use quorate_tikv_store::StoreBug;
 use crate::{Breach, Scenario, StorePlan};
 
 /// Every bug that the feature `mutants` can switch on.
-pub const STORE_BUGS: [(StoreBug, Scenario); 9] = [
+pub const STORE_BUGS: [(StoreBug, Scenario); 10] = [
     (StoreBug::FrozenSourceReads, Scenario::Merges),
     (StoreBug::EpochCheckedOnAdmission, Scenario::Splits),
     (StoreBug::ReadAfterRemoval, Scenario::Evictions),
@@ -17,6 +17,7 @@ pub const STORE_BUGS: [(StoreBug, Scenario); 9] = [
     (StoreBug::ChildStartsEarly, Scenario::Merges),
     (StoreBug::FreezeConfirmedEarly, Scenario::Merges),
     (StoreBug::WriteIgnoresEpoch, Scenario::Splits),
+    (StoreBug::InstallLoggedEarly, Scenario::Snapshots),
 ];
 
 /// The first of `seeds` that fails with `bug` and passes without it.

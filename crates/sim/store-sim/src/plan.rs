@@ -199,6 +199,7 @@ fn config(rng: &mut SplitMix64) -> StoreConfig {
         idle_flush_delay: ms(200),
         apply_workers: 1 + rng.index(3),
         parallel_apply_entries_min: 2,
+        apply_step_bytes: 64,
         split_bytes: 512,
         split_keys: 16,
         transfers_max: 1 + rng.index(3),

@@ -30,6 +30,7 @@
 //!   message.
 //! - A replica takes part in Raft only once its record is durable in the engine, and leaves the log
 //!   only once its tombstone is. So a crash can't leave a vote without its replica.
+//! - No round waits for a flush or a compaction, except in an operator's recovery.
 //! - A replica is removed only on proof that a committed change removed it or merged its region,
 //!   or by a recovery. A leader proposes such a change only while a verified copy outlasts it.
 //!
@@ -48,10 +49,10 @@ mod upkeep;
 mod wire;
 
 pub use api::{
-    COMMAND_BYTES_MAX, Executor, JobKind, LinkEvent, MachineReply, PacketLane, RegionError,
-    RegionMachine, RegionOrder, RegionRoute, RegionStatus, RegionView, StoreBug, StoreConfig,
-    StoreEnv, StoreError, StoreEvent, StoreHandle, StoreIdentity, StoreJob, StoreNetwork,
-    StoreObserver, StoreStats, StoreWaker,
+    CLEAR_FEATURE_LEVEL, COMMAND_BYTES_MAX, Executor, JobKind, LinkEvent, MachineReply, PacketLane,
+    RegionError, RegionMachine, RegionOrder, RegionRoute, RegionStatus, RegionView, StoreBug,
+    StoreConfig, StoreEnv, StoreError, StoreEvent, StoreHandle, StoreIdentity, StoreJob,
+    StoreNetwork, StoreObserver, StoreStats, StoreWaker,
 };
 pub use coordinator::{RegionStore, ReplicaSummary};
 pub use stopped::{ReplayedStore, StoppedStore};

@@ -4,10 +4,15 @@
 //! log's budget bounds that memory. A store that was killed does not know how much of its log was
 //! committed; the caller, which sees all stores, decides which log of each region counts.
 
-use std::{collections::BTreeMap, path::Path, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    ops::{Bound, ControlFlow},
+    path::Path,
+    sync::Arc,
+};
 
-use quorate_engine::{Engine, Staged, View};
-use quorate_lsm::{Lsm, LsmConfig};
+use quorate_engine::{Batch, Direction, Engine, Staged, View};
+use quorate_lsm::{Lsm, LsmConfig, TableRange};
 use quorate_node::{Entry, GroupLog, LogStore};
 use quorate_raft::{EntryId, EntryKind, EntryMeta, EntryRange, GroupId, Index, Membership};
 use quorate_storage::Wal;
@@ -202,6 +207,14 @@ impl StoppedStore {
                 }
                 Ok(())
             }
+            Content::Clear(clear) => {
+                if clear.version == state.descriptor.epoch.version && !state.is_frozen() {
+                    for range in clear.ranges(machine, &state.descriptor) {
+                        delete_rows(staged, &range)?;
+                    }
+                }
+                Ok(())
+            }
             Content::Admin(command) => match state.apply(applied.index, &command) {
                 Ok(transition) => self.change(region, transition),
                 Err(_) => Ok(()),
@@ -224,6 +237,18 @@ impl StoppedStore {
         self.replicas.entry(region).and_modify(|replica| replica.0 = state);
         Ok(())
     }
+}
+
+/// A stopped store's files stay as they are, so a range is hidden row by row.
+fn delete_rows(staged: &mut Staged, range: &TableRange) -> Result<(), StoreError> {
+    let end = range.end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+    let (bounds, mut deletions) = ((Bound::Included(&*range.start), end), Batch::new());
+    staged.scan(range.table, bounds, Direction::Forward, &mut |key, _| {
+        deletions.delete(range.table, key);
+        ControlFlow::Continue(())
+    })?;
+    staged.append(deletions);
+    Ok(())
 }
 
 /// The last entry of `log` that is committed, or that the `winner` has too.

@@ -29,6 +29,9 @@ const JOB_THREADS: [(JobKind, &str); 5] = [
     (JobKind::Checksum, "store-checksum"),
 ];
 
+/// The apply workers of a large machine. Their batches are merged on one thread.
+const APPLY_WORKERS: usize = 8;
+
 /// The brief rounds that a thread runs in a row: one for its input, and one for the resulting work.
 const BRIEF_ROUNDS: usize = 2;
 
@@ -42,6 +45,11 @@ pub struct ThreadExecutor {
 }
 
 impl ThreadExecutor {
+    /// The number of apply workers that suits this machine.
+    pub fn workers_for_cores() -> usize {
+        thread::available_parallelism().map_or(1, usize::from).min(APPLY_WORKERS)
+    }
+
     /// Starts the threads. The coordinator counts as one of the `apply_workers`.
     pub fn start(apply_workers: usize) -> Result<Self, StoreError> {
         let has_panicked = Arc::new(AtomicBool::new(false));

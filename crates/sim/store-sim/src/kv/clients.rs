@@ -35,6 +35,8 @@ pub struct PairWorkload {
     keys: Vec<String>,
     clients: Vec<Client>,
     calls: u64,
+    /// The deletions that were sent as ranges, which the machine's ledger does not see.
+    cleared: BTreeSet<u64>,
     open: BTreeMap<u64, Call>,
     answers: Arc<Mutex<Vec<Answered>>>,
     /// Each operation with the id of its call.
@@ -99,6 +101,7 @@ impl PairWorkload {
             history: Vec::new(),
             seen: BTreeMap::new(),
             finished: BTreeSet::new(),
+            cleared: BTreeSet::new(),
         }
     }
 
@@ -161,6 +164,19 @@ impl PairWorkload {
             (None, _) => answer(Err(RegionError::NotFound)),
             (Some(handle), None) => {
                 handle.read(call.route, move |view| answer(view.map(Answer::Read)));
+            }
+            (Some(handle), Some(Request::Delete { .. })) if id.is_multiple_of(2) => {
+                let tables = self.machine.tables(call.route.region).get(call.table..=call.table);
+                let start = call.keys.concat();
+                let (end, done) = (format!("{start}\0"), |()| Answer::Written(true));
+                handle.clear(
+                    call.route,
+                    tables.unwrap_or_default(),
+                    start.into(),
+                    end.into(),
+                    move |it| answer(it.map(done)),
+                );
+                self.cleared.insert(id);
             }
             (Some(handle), Some(write)) => {
                 let (value, expected) = match write {
@@ -323,7 +339,7 @@ impl StoreWorkload for PairWorkload {
                     format!("call {id} was refused and applied: {operation:?}")
                 })?;
             // Writes with an unknown outcome make the search exponential.
-            if operation.outcome == Outcome::Unknown && !is_applied {
+            if operation.outcome == Outcome::Unknown && !is_applied && !self.cleared.contains(&id) {
                 operation.outcome = Outcome::Failed;
             }
             history.push(operation);

@@ -49,6 +49,9 @@ pub struct StoreConfig {
     pub apply_workers: usize,
     /// The fewest entries for which a round is spread over the workers.
     pub parallel_apply_entries_min: usize,
+    /// The bytes that one worker reads and writes for committed entries before the round goes on.
+    /// The command that exceeds them is finished.
+    pub apply_step_bytes: usize,
     /// A larger region reports a split key.
     pub split_bytes: u64,
     /// So does a region with more keys in its tables.
@@ -89,6 +92,7 @@ impl Default for StoreConfig {
             idle_flush_delay: Duration::from_secs(5),
             apply_workers: 2,
             parallel_apply_entries_min: 512,
+            apply_step_bytes: 8 << 20,
             split_bytes: 96 << 20,
             split_keys: 2_000_000,
             transfers_max: 2,
@@ -131,4 +135,6 @@ pub enum StoreBug {
     FreezeConfirmedEarly,
     /// A write is applied although the region's range has changed since its proposal.
     WriteIgnoresEpoch,
+    /// The log records a snapshot that is not durable in the engine yet.
+    InstallLoggedEarly,
 }

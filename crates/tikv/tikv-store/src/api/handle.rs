@@ -3,19 +3,34 @@
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 
 use bytes::Bytes;
-use quorate_engine::{Batch, View};
+use quorate_engine::{Batch, Table, View};
+use quorate_raft::Index;
 use quorate_tikv_region::{
-    RecoveryStep, RegionDescriptor, RegionEpoch, RegionId, StoreId, SurvivingReplica,
+    PLACEMENT_REGION, RecoveryStep, RegionDescriptor, RegionEpoch, RegionId, StoreId,
+    SurvivingReplica,
 };
 
 use super::{
     Inbox, Input, MachineReply, RegionError, RegionOrder, RegionRoute, RegionView, Request,
     Responder, StoreWaker,
 };
-use crate::{RegionStore, StoreError, wire::entry};
+use crate::{
+    RegionStore, StoreError,
+    wire::{
+        Packet,
+        entry::{self, RangeClear},
+    },
+};
 
 /// The largest command: an entry of TiKV's 8 MiB, and room for the leader's additions.
 pub const COMMAND_BYTES_MAX: usize = 9 << 20;
+
+/// The feature level from which all stores apply [`StoreHandle::clear`].
+pub const CLEAR_FEATURE_LEVEL: u8 = 5;
+
+/// Placement's writes up to this size, such as the bound of timestamps, are admitted even when
+/// clients' writes have taken all the room.
+const RESERVED_COMMAND_BYTES: usize = 256;
 
 /// A transport event about another store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,7 +56,7 @@ pub struct StoreStats {
     pub engine_bytes: u64,
     /// Bytes of the entries in the log.
     pub log_bytes: u64,
-    /// The compaction backlog, from 0 to 1,000.
+    /// The backlog of flushes and compactions, from 0 to 1,000.
     pub write_pressure: u16,
     /// Commands applied.
     pub commands_applied: u64,
@@ -125,10 +140,42 @@ impl StoreHandle {
         if command.len() > COMMAND_BYTES_MAX {
             return done(Err(RegionError::TooLarge(command.len())));
         }
-        self.request(command.len(), done, |responder| {
+        let is_reserved =
+            route.region == PLACEMENT_REGION && command.len() <= RESERVED_COMMAND_BYTES;
+        self.request(if is_reserved { 0 } else { command.len() }, done, |responder| {
             let sequence = self.inbox.next_sequence();
             let entry = entry::seal_write(self.store(), sequence, route.version, command);
             Request::Write { route, sequence, entry, responder }
+        });
+    }
+
+    /// Deletes the region's keys from `start` up to `end`, which is empty for no bound, in `tables`.
+    /// It is replicated like a [write](Self::write). It reads no row and costs each replica a flush,
+    /// so it suits large ranges.
+    pub fn clear(
+        &self,
+        route: RegionRoute,
+        tables: &[Table],
+        start: Bytes,
+        end: Bytes,
+        done: impl FnOnce(Result<(), RegionError>) + Send + 'static,
+    ) {
+        if self.feature_level() < CLEAR_FEATURE_LEVEL {
+            return done(Err(RegionError::Invalid("clearing a range needs feature level 5")));
+        }
+        let (tables, sequence) =
+            (tables.iter().map(|it| it.0.into()).collect(), self.inbox.next_sequence());
+        let clear = RangeClear { version: route.version, tables, start, end };
+        let entry = entry::seal_clear(self.store(), sequence, &clear);
+        if entry.len() > COMMAND_BYTES_MAX {
+            return done(Err(RegionError::TooLarge(entry.len())));
+        }
+        let done = move |result: Result<MachineReply, _>| done(result.map(drop));
+        self.request(entry.len(), done, |responder| Request::Write {
+            route,
+            sequence,
+            entry,
+            responder,
         });
     }
 
@@ -138,7 +185,36 @@ impl StoreHandle {
         route: RegionRoute,
         done: impl FnOnce(Result<RegionView, RegionError>) + Send + 'static,
     ) {
-        self.request(0, done, |responder| Request::Read { route, responder });
+        self.request(0, done, |responder| Request::Read {
+            route,
+            is_for_follower: false,
+            responder,
+        });
+    }
+
+    /// As [`Self::read`], for a follower that will wait for the view's index. For a while the
+    /// leader announces commits to its followers at once.
+    pub fn read_for_follower(
+        &self,
+        route: RegionRoute,
+        done: impl FnOnce(Result<RegionView, RegionError>) + Send + 'static,
+    ) {
+        self.request(0, done, |responder| Request::Read {
+            route,
+            is_for_follower: true,
+            responder,
+        });
+    }
+
+    /// Gets a view of this store's replica, in any role, once it has applied `index`. No other
+    /// store is asked. A replica that lags for the hold time answers `NotLeader`.
+    pub fn read_applied(
+        &self,
+        route: RegionRoute,
+        index: Index,
+        done: impl FnOnce(Result<RegionView, RegionError>) + Send + 'static,
+    ) {
+        self.request(0, done, |responder| Request::ReadApplied { route, index, responder });
     }
 
     /// Changes a region that this store leads, if it has exactly this epoch.
@@ -182,8 +258,10 @@ impl StoreHandle {
     }
 
     /// Receives a packet from another store's [`StoreNetwork`](crate::StoreNetwork).
+    /// It is decoded on the caller's thread, outside the store's rounds.
+    #[expect(clippy::needless_pass_by_value, reason = "the transport is done with it")]
     pub fn receive(&self, from: StoreId, packet: Bytes) {
-        self.inbox.push(Input::Packet(from, packet));
+        self.inbox.push(Input::Packet(from, Packet::decode(&packet)));
     }
 
     /// Processes an event of the connection to another store. Stores count as up until reported

@@ -20,6 +20,7 @@ use crate::{
     RegionStore, StoreError,
     disk::LogBatch,
     threads::{Attendance, Driver},
+    wire::Packet,
 };
 
 /// The work that remains for the coordinator when a job has ended.
@@ -28,7 +29,7 @@ pub(crate) type Completion = Box<dyn FnOnce(&mut RegionStore) -> Result<(), Stor
 /// One input for the coordinator.
 pub(crate) enum Input {
     Request(Request),
-    Packet(StoreId, Bytes),
+    Packet(StoreId, Packet),
     Link(StoreId, LinkEvent),
     Send(StoreId, Bytes),
     Learn(RegionDescriptor),
@@ -159,12 +160,14 @@ impl Inbox {
         let requests = self.load.requests.fetch_add(1, Relaxed);
         let held = self.load.bytes.fetch_add(bytes, Relaxed);
         let permit = Permit { load: Arc::clone(&self.load), bytes };
-        (requests < self.requests_max && held < self.request_bytes_max).then_some(permit)
+        (requests < self.requests_max && (bytes == 0 || held < self.request_bytes_max))
+            .then_some(permit)
     }
 
     pub(crate) fn push(&self, input: Input) {
         let bytes = match &input {
-            Input::Packet(_, body) | Input::Send(_, body) => body.len() + PACKET_OVERHEAD_BYTES,
+            Input::Packet(_, packet) => packet.bytes + PACKET_OVERHEAD_BYTES,
+            Input::Send(_, body) => body.len() + PACKET_OVERHEAD_BYTES,
             Input::Learn(_) | Input::Hurry(_) => PACKET_OVERHEAD_BYTES,
             Input::Request(_) | Input::Link(..) | Input::Completed(_) | Input::Logged(_) => 0,
         };

@@ -11,7 +11,7 @@ mod request;
 pub use self::{
     config::{StoreBug, StoreConfig, StoreIdentity},
     error::{RegionError, StoreError},
-    handle::{COMMAND_BYTES_MAX, LinkEvent, StoreHandle, StoreStats},
+    handle::{CLEAR_FEATURE_LEVEL, COMMAND_BYTES_MAX, LinkEvent, StoreHandle, StoreStats},
     inbox::StoreWaker,
     ports::{
         Executor, JobKind, MachineReply, PacketLane, RegionMachine, RegionStatus, StoreEnv,

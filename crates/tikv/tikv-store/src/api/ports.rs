@@ -32,6 +32,11 @@ pub trait RegionMachine: fmt::Debug + Send + Sync {
         state: &mut Staged,
     ) -> Result<MachineReply, quorate_engine::Error>;
 
+    /// Whether `command` may remove old versions, which a read of the past could need.
+    fn prunes_history(&self, _region: RegionId, _command: &[u8]) -> bool {
+        false
+    }
+
     /// A key near `key` of `table` at which a region may end.
     fn boundary(&self, table: Table, key: &[u8]) -> Vec<u8>;
 }

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, fmt, sync::Arc};
 
 use bytes::Bytes;
 use quorate_engine::View;
-use quorate_raft::Term;
+use quorate_raft::{Index, Term};
 use quorate_tikv_region::{RegionDescriptor, RegionEpoch, RegionId, StoreId};
 
 use super::{MachineReply, RegionError, inbox::Permit};
@@ -25,8 +25,12 @@ pub struct RegionRoute {
 pub struct RegionView {
     /// The region at that moment. Only keys in its range may be read.
     pub region: Arc<RegionDescriptor>,
-    /// The term in which this store led.
+    /// The replica's term. After a leader's read, this store led in it.
     pub term: Term,
+    /// The region's last entry that the view has.
+    pub applied: Index,
+    /// No entry after this one has [pruned history](crate::RegionMachine::prunes_history).
+    pub pruned: Index,
     /// The store's engine at that moment.
     pub view: Arc<dyn View>,
 }
@@ -90,14 +94,17 @@ impl<T> fmt::Debug for Responder<T> {
 #[derive(Debug)]
 pub(crate) enum Request {
     Write { route: RegionRoute, sequence: u64, entry: Bytes, responder: Responder<MachineReply> },
-    Read { route: RegionRoute, responder: Responder<RegionView> },
+    Read { route: RegionRoute, is_for_follower: bool, responder: Responder<RegionView> },
+    ReadApplied { route: RegionRoute, index: Index, responder: Responder<RegionView> },
     Order { region: RegionId, epoch: RegionEpoch, order: RegionOrder, responder: OrderResponder },
 }
 
 impl Request {
     pub(crate) fn region(&self) -> RegionId {
         match self {
-            Self::Write { route, .. } | Self::Read { route, .. } => route.region,
+            Self::Write { route, .. }
+            | Self::Read { route, .. }
+            | Self::ReadApplied { route, .. } => route.region,
             Self::Order { region, .. } => *region,
         }
     }
@@ -110,7 +117,9 @@ impl Request {
     pub(crate) fn refuse(self, error: RegionError) {
         match self {
             Self::Write { responder, .. } => responder.respond(Err(error)),
-            Self::Read { responder, .. } => responder.respond(Err(error)),
+            Self::Read { responder, .. } | Self::ReadApplied { responder, .. } => {
+                responder.respond(Err(error));
+            }
             Self::Order { responder, .. } => responder.respond(Err(error)),
         }
     }

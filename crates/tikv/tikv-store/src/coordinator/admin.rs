@@ -20,7 +20,7 @@ use crate::{
         ranges_of,
         records::{self, ReplicaRecord, Tombstone},
     },
-    wire::entry::{self, Content},
+    wire::entry::{self, Content, RangeClear},
 };
 
 impl RegionStore {
@@ -45,8 +45,12 @@ impl RegionStore {
             self.advance_move(region);
             return if is_removed { self.remove(region, Removal::Excluded) } else { Ok(()) };
         }
-        let Some((Content::Admin(command), sequence)) = entry::open(&entry.payload, self.id) else {
-            return Err(unreadable());
+        let (command, sequence) = match entry::open(&entry.payload, self.id) {
+            Some((Content::Admin(command), sequence)) => (command, sequence),
+            Some((Content::Clear(clear), sequence)) => {
+                return self.apply_clear(region, &clear, applied, sequence);
+            }
+            Some((Content::Write { .. }, _)) | None => return Err(unreadable()),
         };
         let state = replica.state();
         let outcome = state.apply(applied.index, &command);
@@ -84,6 +88,39 @@ impl RegionStore {
         };
         if let Some(responder) = responder {
             responder.respond(result);
+        }
+        Ok(())
+    }
+
+    /// Cuts a range out of the region's tables, without reading it.
+    fn apply_clear(
+        &mut self,
+        region: RegionId,
+        clear: &RangeClear,
+        applied: EntryId,
+        sequence: Option<u64>,
+    ) -> Result<(), StoreError> {
+        let Some(replica) = self.replicas.get(region) else { return Ok(()) };
+        let mut batch = Batch::new();
+        records::put_applied(&mut batch, region, applied);
+        let refusal = if replica.is_frozen() {
+            Some(RegionError::Changing)
+        } else {
+            let is_outdated = clear.version != replica.descriptor.epoch.version;
+            is_outdated.then(|| self.epoch_changed(&replica.descriptor))
+        };
+        if refusal.is_none() {
+            let ranges = clear.ranges(&*self.env.machine, &replica.descriptor);
+            self.engine.replace(&ranges, IngestFiles::default(), batch)?;
+            self.upkeep.measure_soon(region);
+        } else {
+            self.engine.commit(batch)?;
+        }
+        self.note_applied(region, applied);
+        if let Some(Proposed::Write(responder)) =
+            sequence.and_then(|sequence| self.requests.proposed.remove(&(region, sequence)))
+        {
+            responder.respond(refusal.map_or(Ok(Box::new(())), Err));
         }
         Ok(())
     }
@@ -143,7 +180,9 @@ impl RegionStore {
         self.note_applied(region, applied);
         self.changed(region);
         self.engine.is_flush_wanted |= source.is_some() || !children.is_empty();
-        self.lifecycle.absorbed.extend(source.map(|source| (commit, source)));
+        if let Some(source) = source {
+            self.end_group(source);
+        }
         for child in children {
             let id = child.region();
             self.stats.splits += 1;
@@ -156,7 +195,7 @@ impl RegionStore {
                 self.start(id, true)?;
             }
         }
-        if orphaned.is_empty() { Ok(()) } else { self.became_durable() }
+        Ok(())
     }
 
     /// The replicas that a split makes here, and the ranges of the new regions that get none.

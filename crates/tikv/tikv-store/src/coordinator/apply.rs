@@ -2,9 +2,12 @@
 //!
 //! Regions share no key, so workers evaluate them side by side against one view. An admin or
 //! membership entry ends its region's run, and is applied alone after the batch.
+//!
+//! A step is bounded in bytes. The entries that it leaves, and those that a full engine has no room
+//! for, wait in the [`Backlog`].
 
 use std::{
-    collections::{BTreeMap, VecDeque, btree_map::Entry as Slot},
+    collections::{BTreeMap, VecDeque},
     sync::Arc,
 };
 
@@ -12,14 +15,34 @@ use parking_lot::Mutex;
 use quorate_engine::{Batch, Staged, View};
 use quorate_node::{Entry, NodeEvent};
 use quorate_raft::{EntryId, EntryKind, Index};
-use quorate_tikv_region::{RegionDescriptor, RegionId, StoreId};
+use quorate_tikv_region::{PLACEMENT_REGION, RegionDescriptor, RegionId, StoreId};
 
-use super::{Health, RegionStore, requests::Proposed};
+use super::{Health, RegionStore, metered::MeteredView, requests::Proposed};
 use crate::{
     MachineReply, RegionError, RegionMachine, StoreBug, StoreError, StoreJob,
     disk::records,
     wire::entry::{self, Content},
 };
+
+/// Committed entries that a step has left. The node's `apply_bytes_max` bounds them.
+#[derive(Debug, Default)]
+pub(crate) struct Backlog {
+    /// The entries right after each replica's applied one.
+    entries: BTreeMap<RegionId, VecDeque<Entry>>,
+    /// The region that used up the last step. It comes last in the next, which is due at once.
+    resumes_after: Option<RegionId>,
+}
+
+impl Backlog {
+    pub(super) fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    /// Drops the entries of a replica that is gone, or whose state is replaced by a later one.
+    pub(crate) fn discard(&mut self, region: RegionId) {
+        self.entries.remove(&region);
+    }
+}
 
 /// One region's writes up to its next admin or membership entry.
 struct Run {
@@ -38,6 +61,11 @@ struct RunOutcome {
     entries: usize,
     commands: u64,
     bytes: u64,
+    /// The bytes that its worker had read and written by the run's end.
+    work_bytes: usize,
+    has_pruned: bool,
+    /// It ended at an entry that is no readable write.
+    is_next_alone: bool,
     /// For this store's proposals, by sequence number. `None`: the write was refused.
     replies: Vec<(u64, Option<MachineReply>)>,
     failure: Option<quorate_engine::Error>,
@@ -58,6 +86,8 @@ struct Evaluator {
     store: StoreId,
     machine: Arc<dyn RegionMachine>,
     view: Arc<dyn View>,
+    room_bytes: usize,
+    holds_writes: bool,
     ignores_epoch: bool,
 }
 
@@ -75,76 +105,128 @@ impl Evaluator {
 
     /// `None`: a run has failed, and its writes can't be separated from the others'.
     fn evaluate_together(&self, runs: &mut [Run]) -> Option<Batch> {
-        let mut staged = Staged::new(Arc::clone(&self.view));
+        let reads = Arc::new(MeteredView::new(Arc::clone(&self.view)));
+        let mut staged = Staged::new(Arc::clone(&reads) as _);
         for run in &mut *runs {
             run.outcome = RunOutcome::default();
-            if let Err(error) = self.advance(run, &mut staged) {
+            if let Err(error) = self.advance(run, &mut staged, &reads) {
                 run.outcome.failure = Some(error);
                 return None;
             }
         }
         let mut batch = staged.into_batch();
-        for run in &*runs {
+        for run in runs.iter().filter(|run| run.outcome.entries > 0) {
             records::put_applied(&mut batch, run.region.id, run.last_applied());
         }
         Some(batch)
     }
 
-    fn advance(&self, run: &mut Run, staged: &mut Staged) -> Result<(), quorate_engine::Error> {
+    fn advance(
+        &self,
+        run: &mut Run,
+        staged: &mut Staged,
+        reads: &MeteredView,
+    ) -> Result<(), quorate_engine::Error> {
+        let is_held = self.holds_writes && run.region.id != PLACEMENT_REGION;
         for entry in &run.entries {
             if entry.meta.kind != EntryKind::Noop {
+                let lacks_room = is_held || staged.bytes() + reads.bytes() > self.room_bytes;
+                if lacks_room && entry::changes_data(entry) {
+                    break;
+                }
                 let content = (entry.meta.kind == EntryKind::Normal)
                     .then(|| entry::open(&entry.payload, self.store));
                 let Some(Some((Content::Write { version, command }, sequence))) = content else {
+                    run.outcome.is_next_alone = true;
                     break;
                 };
                 let is_current = run.version == Some(version) || self.ignores_epoch;
                 let reply = is_current.then(|| self.machine.apply(&run.region, &command, staged));
                 let reply = reply.transpose()?;
                 run.outcome.replies.extend(sequence.map(|sequence| (sequence, reply)));
+                run.outcome.has_pruned |= self.machine.prunes_history(run.region.id, &command);
                 run.outcome.commands += 1;
                 run.outcome.bytes += command.len() as u64;
             }
             run.outcome.entries += 1;
         }
+        run.outcome.work_bytes = staged.bytes() + reads.bytes();
         Ok(())
     }
 }
 
 impl RegionStore {
-    pub(super) fn apply_committed(&mut self) -> Result<(), StoreError> {
-        let mut pending: BTreeMap<RegionId, VecDeque<Entry>> = BTreeMap::new();
-        for apply in std::mem::take(&mut self.committed) {
+    pub(super) fn is_apply_due(&self) -> bool {
+        !self.committed.is_empty()
+            || self.backlog.resumes_after.is_some()
+            || (!self.backlog.is_empty() && !self.holds_writes())
+    }
+
+    /// Applies committed entries until a worker has read and written `room_bytes`.
+    pub(super) fn apply_committed(&mut self, mut room_bytes: usize) -> Result<(), StoreError> {
+        let mut pending = self.take_pending();
+        while !pending.is_empty() {
+            let runs =
+                pending.into_iter().filter_map(|(region, entries)| self.run_of(region, entries));
+            let (runs, batch) = self.evaluate(runs.collect(), room_bytes);
+            if !batch.is_empty() {
+                self.engine.commit(batch)?;
+            }
+            let last = runs.iter().find(|run| run.outcome.work_bytes >= room_bytes);
+            self.backlog.resumes_after = last.map(|run| run.region.id);
+            let work_bytes = runs.iter().map(|run| run.outcome.work_bytes).max();
+            room_bytes = room_bytes.saturating_sub(work_bytes.unwrap_or(0));
+            // All regions' applied indexes move before an admin entry can write a record.
+            let mut rest = Vec::new();
+            for run in runs {
+                let is_next_alone = run.outcome.is_next_alone;
+                let (region, entries) = self.end_run(run)?;
+                if !entries.is_empty() {
+                    rest.push((region, entries, is_next_alone));
+                }
+            }
+            pending = Vec::new();
+            for (region, mut entries, is_next_alone) in rest {
+                let is_held = region != PLACEMENT_REGION && self.holds_writes();
+                let alone = entries
+                    .pop_front_if(|next| is_next_alone && !(is_held && entry::changes_data(next)));
+                if let Some(entry) = &alone {
+                    self.apply_admin_entry(region, entry)?;
+                }
+                if alone.is_some() && room_bytes > 0 {
+                    pending.push((region, entries));
+                } else if !entries.is_empty() && self.replicas.get(region).is_some() {
+                    self.backlog.entries.insert(region, entries);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Each region's unapplied entries, in the order in which the regions get their turns.
+    fn take_pending(&mut self) -> Vec<(RegionId, VecDeque<Entry>)> {
+        let mut pending: Vec<_> = std::mem::take(&mut self.backlog.entries).into_iter().collect();
+        pending.reserve(self.committed.len());
+        for apply in self.committed.drain(..) {
             let region = RegionId::from(apply.group);
             let Some(replica) = self.replicas.get(region) else { continue };
             // A snapshot may have overtaken some of them.
             let mut new = VecDeque::from(apply.entries);
             let overtaken = replica.applied.index.next().0.saturating_sub(apply.first.0);
             new.drain(..new.len().min(overtaken.try_into().unwrap_or(usize::MAX)));
-            match pending.entry(region) {
-                Slot::Vacant(slot) => _ = slot.insert(new),
-                Slot::Occupied(mut slot) => slot.get_mut().append(&mut new),
-            }
+            pending.push((region, new));
         }
-        while !pending.is_empty() {
-            let runs =
-                pending.into_iter().filter_map(|(region, entries)| self.run_of(region, entries));
-            let (runs, batch) = self.evaluate(runs.collect());
-            if !batch.is_empty() {
-                self.engine.commit(batch)?;
+        let last = self.backlog.resumes_after.take();
+        // The sort is stable, so a region's entries stay in order.
+        pending.sort_by_key(|(region, _)| (Some(*region) <= last, *region));
+        pending.dedup_by(|later, earlier| {
+            let is_same = later.0 == earlier.0;
+            if is_same {
+                earlier.1.append(&mut later.1);
             }
-            // All regions' applied indexes move before an admin entry can write a record.
-            let rest: Vec<_> =
-                runs.into_iter().map(|run| self.end_run(run)).collect::<Result<_, _>>()?;
-            pending = BTreeMap::new();
-            for (region, mut entries) in rest {
-                if let Some(entry) = entries.pop_front() {
-                    self.apply_admin_entry(region, &entry)?;
-                    pending.insert(region, entries);
-                }
-            }
-        }
-        Ok(())
+            is_same
+        });
+        pending
     }
 
     fn run_of(&self, region: RegionId, entries: VecDeque<Entry>) -> Option<Run> {
@@ -158,16 +240,20 @@ impl RegionStore {
         })
     }
 
-    fn evaluate(&self, mut runs: Vec<Run>) -> (Vec<Run>, Batch) {
+    fn evaluate(&self, mut runs: Vec<Run>, room_bytes: usize) -> (Vec<Run>, Batch) {
         let evaluator = Evaluator {
             store: self.id,
             machine: Arc::clone(&self.env.machine),
             view: Arc::clone(&self.engine.view),
+            room_bytes,
+            holds_writes: self.holds_writes(),
             ignores_epoch: self.config.has(StoreBug::WriteIgnoresEpoch),
         };
         let entries: usize = runs.iter().map(|run| run.entries.len()).sum();
-        let workers = self.config.apply_workers.min(runs.len());
-        if workers < 2 || entries < self.config.parallel_apply_entries_min {
+        // A worker with a smaller share would cost more to wake than it saves.
+        let shares = 2 * entries / self.config.parallel_apply_entries_min.max(1);
+        let workers = self.config.apply_workers.min(runs.len()).min(shares);
+        if workers < 2 || evaluator.holds_writes {
             let batch = evaluator.evaluate(&mut runs);
             return (runs, batch);
         }
@@ -201,14 +287,18 @@ impl RegionStore {
     /// left.
     fn end_run(&mut self, mut run: Run) -> Result<(RegionId, VecDeque<Entry>), StoreError> {
         let (region, applied) = (run.region.id, run.last_applied());
-        let RunOutcome { entries, commands, bytes, replies, failure } = run.outcome;
+        let RunOutcome { entries, commands, bytes, has_pruned, replies, failure, .. } = run.outcome;
         match failure {
             Some(damage @ quorate_engine::Error::Corrupt { .. }) => {
                 self.note_damage(region, Health::Stalled, &damage);
                 return Ok((region, VecDeque::new()));
             }
             Some(error) => return Err(StoreError::of_region(region, error)),
+            None if entries == 0 => return Ok((region, run.entries)),
             None => {}
+        }
+        if has_pruned && let Some(replica) = self.replicas.get_mut(region) {
+            replica.pruned = applied.index;
         }
         self.stats.commands_applied += commands;
         self.note_applied(region, applied);
@@ -230,10 +320,9 @@ impl RegionStore {
     /// The engine's last commit has the region up to `applied`.
     pub(crate) fn note_applied(&mut self, region: RegionId, applied: EntryId) {
         let Some(replica) = self.replicas.get_mut(region) else { return };
-        if std::mem::replace(&mut replica.applied, applied).term != applied.term {
-            // A new leader is settled now.
-            self.requests.retry(region);
-        }
+        replica.applied = applied;
+        // A new leader may be settled now, or a follower's read may have its index.
+        self.requests.retry(region);
         self.engine.note_applied(region, applied.index);
         self.step(NodeEvent::Applied { group: region.group(), index: applied.index });
     }

@@ -14,13 +14,11 @@ use super::RegionStore;
 use crate::{
     StoreError,
     api::Input,
-    wire::{StoreMessage, decode_packet, entry},
+    wire::{Packet, StoreMessage, entry},
 };
 
 /// The largest packet or write that a brief round takes, and the most that it applies.
 const BRIEF_BYTES_MAX: usize = 256 << 10;
-/// Near the full pressure of 1,000 a commit to the engine may have to flush.
-const CALM_PRESSURE: u16 = 500;
 
 impl RegionStore {
     /// As [`Self::round`], but leaves whatever may take long. If it has,
@@ -47,16 +45,17 @@ impl RegionStore {
         }
         self.finish()?;
         if !self.committed.is_empty() && self.applies_briefly() {
-            self.apply_committed()?;
+            self.apply_committed(self.config.apply_step_bytes.min(BRIEF_BYTES_MAX))?;
             self.finish()?;
         }
+        self.track_pressure();
         self.publish();
         Ok(())
     }
 
     pub(super) fn needs_full_round(&self) -> bool {
         !self.postponed.is_empty()
-            || !self.committed.is_empty()
+            || self.is_apply_due()
             || self.log.is_wanted
             || self.engine.is_flush_due()
     }
@@ -64,12 +63,10 @@ impl RegionStore {
     /// Returns the input if it is left to a full round.
     fn take_briefly(&mut self, input: Input) -> Result<Option<Input>, StoreError> {
         match &input {
-            Input::Packet(from, packet) if packet.len() <= BRIEF_BYTES_MAX => {
-                let is_everyday = |all: &Vec<_>| all.iter().all(|it| self.is_everyday(it));
-                match decode_packet(packet).ok().filter(is_everyday) {
-                    Some(messages) => self.receive_all(*from, messages)?,
-                    None => return Ok(Some(input)),
-                }
+            Input::Packet(_, Packet { messages: Ok(messages), bytes })
+                if *bytes <= BRIEF_BYTES_MAX && messages.iter().all(|it| self.is_everyday(it)) =>
+            {
+                self.take_in(input)?;
             }
             Input::Request(request) if request.bytes() <= BRIEF_BYTES_MAX => self.take_in(input)?,
             Input::Send(..) | Input::Hurry(_) | Input::Logged(_) => self.take_in(input)?,
@@ -99,6 +96,6 @@ impl RegionStore {
             let is_write = it.meta.kind == EntryKind::Normal && entry::is_write(&it.payload);
             is_write && count < self.config.parallel_apply_entries_min && bytes <= BRIEF_BYTES_MAX
         });
-        are_few_writes && self.engine.lsm.pressure() < CALM_PRESSURE
+        are_few_writes && self.backlog.is_empty()
     }
 }

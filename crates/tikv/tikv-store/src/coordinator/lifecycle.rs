@@ -44,9 +44,7 @@ pub(crate) struct Lifecycle {
     /// Regions whose removal from the log is not durable yet. They can't come back before.
     pub(crate) leaving: BTreeSet<RegionId>,
     /// New regions, each with the engine commit that it waits for.
-    pub(super) unborn: VecDeque<(u64, RegionId)>,
-    /// Absorbed regions whose groups stay until the engine commit of their merge is durable.
-    pub(super) absorbed: VecDeque<(u64, RegionId)>,
+    pub(crate) unborn: VecDeque<(u64, RegionId)>,
     /// The first campaign of a new region often arrives before its split is durable here.
     early_votes: VecDeque<(RegionId, ReplicaId, NodeEvent)>,
 }
@@ -57,7 +55,6 @@ impl Lifecycle {
             dormant,
             leaving: BTreeSet::new(),
             unborn: VecDeque::new(),
-            absorbed: VecDeque::new(),
             early_votes: VecDeque::new(),
         }
     }
@@ -143,7 +140,7 @@ impl RegionStore {
         Ok(())
     }
 
-    /// Starts the new regions and ends the absorbed ones whose engine commits are durable.
+    /// Completes the births, snapshots and removals whose engine commits are durable.
     pub(super) fn settle_lifecycle(&mut self) -> Result<(), StoreError> {
         let durable = self.engine.durable;
         while let Some((_, region)) = self.lifecycle.unborn.pop_front_if(|(at, _)| *at <= durable) {
@@ -152,10 +149,8 @@ impl RegionStore {
                 self.start(region, *campaigns)?;
             }
         }
-        while let Some((_, region)) = self.lifecycle.absorbed.pop_front_if(|(at, _)| *at <= durable)
-        {
-            self.end_group(region);
-        }
+        self.log.lift_fences(durable);
+        self.confirm_installs();
         Ok(())
     }
 
@@ -197,12 +192,13 @@ impl RegionStore {
         self.stats.replicas_removed += 1;
         self.forget(region);
         self.end_group(region);
-        self.became_durable()
+        Ok(())
     }
 
     /// Drops a replica whose tombstone is committed, and fails the requests that wait for it.
     pub(crate) fn forget(&mut self, region: RegionId) {
         self.replicas.remove(region);
+        self.backlog.discard(region);
         self.committed.retain(|apply| apply.group != region.group());
         self.effects.apply.retain(|apply| apply.group != region.group());
         self.drop_transfers_of(region);
@@ -210,11 +206,14 @@ impl RegionStore {
         self.changed(region);
     }
 
-    /// Takes a group from the node and the log. Its tombstone is durable.
+    /// Takes a group from the node, and from the log once its committed tombstone is durable.
     pub(crate) fn end_group(&mut self, region: RegionId) {
         self.is_unfinished = true;
         if self.node.remove_group(region.group(), &mut self.effects) {
             self.lifecycle.leaving.insert(region);
+            if self.engine.durable < self.engine.commits {
+                self.log.fence(region.group(), self.engine.commits);
+            }
         }
     }
 }

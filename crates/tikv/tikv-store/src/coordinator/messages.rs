@@ -9,7 +9,7 @@ use super::{Health, RegionStore, Removal, nanos};
 use crate::{
     LinkEvent, StoreError, StoreEvent,
     disk::records::{self, Tombstone},
-    wire::{StoreMessage, WireEntry, decode_packet},
+    wire::{Packet, StoreMessage, WireEntry},
 };
 
 /// For this many heartbeat intervals after a write, its region counts as busy. Fewer than the eight
@@ -17,27 +17,20 @@ use crate::{
 const BUSY_HEARTBEATS: u64 = 4;
 
 impl RegionStore {
-    pub(super) fn receive(&mut self, from: StoreId, packet: &[u8]) -> Result<(), StoreError> {
-        match decode_packet(packet) {
-            Ok(messages) => self.receive_all(from, messages),
+    pub(super) fn receive(&mut self, from: StoreId, packet: Packet) -> Result<(), StoreError> {
+        let messages = match packet.messages {
+            Ok(messages) => messages,
             Err(error) => {
                 self.refuse_message(from, &error);
-                Ok(())
+                return Ok(());
             }
-        }
-    }
-
-    pub(super) fn receive_all(
-        &mut self,
-        from: StoreId,
-        messages: Vec<StoreMessage>,
-    ) -> Result<(), StoreError> {
+        };
         self.known.extend((from != self.id).then_some(from));
         messages.into_iter().try_for_each(|message| self.dispatch(from, message))
     }
 
     /// Notifies a region that a copy of its entries is durable, and omits the heartbeats with which
-    /// its leader would announce a commit at once. Followers serve no clients, so they can learn of
+    /// its leader would announce a commit at once. Followers that serve no reads can learn of
     /// a committed write with the next append or periodic heartbeat. That halves the messages of a
     /// lone write.
     pub(super) fn step_acknowledgement(&mut self, region: RegionId, event: NodeEvent) {
@@ -61,6 +54,7 @@ impl RegionStore {
         self.replicas.get(region).is_some_and(|replica| {
             self.now.since(replica.wrote_at) < BUSY_HEARTBEATS * interval_ns
                 && self.now.since(replica.changed_at) >= interval_ns
+                && self.now >= replica.followers_read_until
                 && replica.applied.term == replica.term
                 && replica.pending_admin.is_none()
                 && replica.merge == MergeState::Idle
@@ -96,7 +90,6 @@ impl RegionStore {
     pub(super) fn post(&mut self, to: NodeId, message: PeerMessage) {
         let to = ReplicaId::from(to);
         if let PeerMessage::Raft { group, message } = message {
-            // An absorbed region's group lingers without a replica, and stays silent.
             if let Some(replica) = self.replicas.get(group.into()) {
                 if matches!(message, Message::TimeoutNow { .. }) {
                     self.requests.successors.insert(replica.region(), to);
@@ -198,6 +191,7 @@ impl RegionStore {
             }
             StoreMessage::PatchWanted(span) => self.serve_patch(from, &span),
             StoreMessage::Patch(patch) => self.receive_patch(from, &patch)?,
+            StoreMessage::Pressure(pressure) => self.note_pressure(from, pressure),
             StoreMessage::Program(message) => self.events.push(StoreEvent::Message(from, message)),
         }
         Ok(())
@@ -210,6 +204,11 @@ impl RegionStore {
         to: ReplicaId,
         message: Message<Vec<Entry>>,
     ) -> Result<(), StoreError> {
+        if let Message::AppendEntries { entries, .. } = &message
+            && self.sheds(region, entries)
+        {
+            return Ok(());
+        }
         let is_vote = matches!(message, Message::RequestVote { .. });
         let is_acknowledgement = matches!(message, Message::AppendEntriesReply { .. });
         let own = self.replicas.get_mut(region).map(|replica| {

@@ -9,7 +9,9 @@ mod brief;
 mod control;
 mod lifecycle;
 mod messages;
+mod metered;
 mod open;
+mod pressure;
 mod recovery;
 mod replica;
 mod requests;
@@ -28,7 +30,10 @@ use quorate_raft::Mono;
 use quorate_tikv_region::{RegionId, ReplicaId, StoreId};
 
 pub use self::replica::ReplicaSummary;
-use self::{lifecycle::Lifecycle, requests::Requests, spare_heartbeats::SpareHeartbeats};
+use self::{
+    apply::Backlog, lifecycle::Lifecycle, pressure::Throttle, requests::Requests,
+    spare_heartbeats::SpareHeartbeats,
+};
 pub(crate) use self::{
     lifecycle::{BIRTH, Removal, tombstone_of},
     replica::{Health, Phase, RegionReplica, Replicas},
@@ -48,6 +53,8 @@ const ORIGIN: Mono = Mono(1 << 44);
 
 /// The room for inputs that is kept between rounds.
 const SPARE_INPUTS: usize = 256;
+/// The same for messages and log records.
+const SPARE_EFFECTS: usize = 2_048;
 
 /// A store's coordinator. Dropping it is a crash as far as the files are concerned.
 #[derive(Debug)]
@@ -77,8 +84,10 @@ pub struct RegionStore {
     pub(crate) requests: Requests,
     pub(crate) lifecycle: Lifecycle,
     spares: SpareHeartbeats,
-    /// Committed entries that wait to be applied.
+    /// The entries committed since the last step of applying.
     committed: Vec<Apply>,
+    pub(crate) backlog: Backlog,
+    throttle: Throttle,
     /// Inputs that a brief round has left. No brief round runs until a full one has taken them.
     postponed: Vec<Input>,
     /// An empty list, to swap with the inbox's.
@@ -116,11 +125,12 @@ impl RegionStore {
         }
         self.keep_up()?;
         self.finish()?;
-        if !self.committed.is_empty() {
-            self.apply_committed()?;
+        if self.is_apply_due() {
+            self.apply_committed(self.config.apply_step_bytes)?;
             self.finish()?;
         }
         self.begin_flush()?;
+        self.track_pressure();
         self.publish();
         Ok(())
     }
@@ -150,8 +160,7 @@ impl RegionStore {
             || self.needs_full_round()
             || !self.outbox.is_empty()
             || self.requests.has_retries();
-        let timers =
-            [self.node.next_deadline(), self.requests.gate_opens_at(), self.spares.check_at];
+        let timers = [self.node.next_deadline(), self.gate_opens_at(), self.spares.check_at];
         let due = timers.into_iter().flatten().fold(self.upkeep_deadline(), Mono::min);
         if is_due { self.now } else { due }
     }
@@ -192,7 +201,7 @@ impl RegionStore {
     fn take_in(&mut self, input: Input) -> Result<(), StoreError> {
         match input {
             Input::Request(request) => self.submit(request),
-            Input::Packet(from, packet) => self.receive(from, &packet),
+            Input::Packet(from, packet) => self.receive(from, packet),
             Input::Link(store, event) => {
                 self.link(store, event);
                 Ok(())
@@ -235,6 +244,7 @@ impl RegionStore {
 
     /// Ends the node's round and carries out its effects, except for applying.
     fn finish(&mut self) -> Result<(), StoreError> {
+        self.release_throttled()?;
         self.retry_requests()?;
         let sent_before = self.effects.send.len();
         self.node.finish(self.now, &mut self.log, &mut self.effects);
@@ -249,13 +259,17 @@ impl RegionStore {
         if let Some(error) = effects.fault.take() {
             return Err(error.into());
         }
-        for (to, message) in effects.send {
+        for (to, message) in effects.send.drain(..) {
             self.post(to, message);
         }
         let unsent = self.outbox.flush(&*self.env.network, &self.inbox);
-        for io in effects.io {
+        for io in effects.io.drain(..) {
             self.log.stage(LogWrite::Node(io));
         }
+        // The node has had no step since its effects were taken, so these replace empty lists.
+        effects.send.shrink_to(SPARE_EFFECTS);
+        effects.io.shrink_to(SPARE_EFFECTS);
+        (self.effects.send, self.effects.io) = (effects.send, effects.io);
         self.write_log();
         let unsent = unsent.into_iter().map(|(region, to)| (region.group(), to.member()));
         for (group, to) in unsent.chain(effects.unsent) {
@@ -323,7 +337,6 @@ impl RegionStore {
         if let Some(step) = self.engine.next_compaction()? {
             self.spawn(JobKind::Compaction, step, |store, ()| store.compact_engine());
         }
-        self.stats.write_pressure = self.engine.lsm.pressure();
         Ok(())
     }
 

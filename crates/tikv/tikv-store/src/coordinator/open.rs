@@ -18,8 +18,10 @@ use quorate_tikv_region::{RegionDescriptor, RegionId, RegionState, ReplicaId};
 
 use super::{
     ORIGIN, Phase, RegionReplica, RegionStore, Replicas,
+    apply::Backlog,
     lifecycle::{BIRTH, Lifecycle, group_start},
     nanos,
+    pressure::Throttle,
     requests::Requests,
     spare_heartbeats::SpareHeartbeats,
 };
@@ -114,6 +116,8 @@ impl RegionStore {
             requests: Requests::default(),
             spares: SpareHeartbeats::default(),
             committed: Vec::new(),
+            backlog: Backlog::default(),
+            throttle: Throttle::default(),
             postponed: Vec::new(),
             spare_inputs: Vec::new(),
             is_unfinished: true,
@@ -140,7 +144,7 @@ fn node_config(config: &StoreConfig, identity: StoreIdentity, seed: u64) -> Node
     NodeConfig {
         // A leader answers a proposal only with its outcome: see `StoreHandle::write`.
         request_timeout_ns: 1 << 60,
-        // The inbox bounds requests, and a round applies all that it is handed.
+        // The inbox bounds requests, and the throttle holds them back while the engine lags.
         apply_lag_max: u64::MAX,
         apply_bytes_max: 8 << 20,
         cache_bytes_max: 16 << 20,

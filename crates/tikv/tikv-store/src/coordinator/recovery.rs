@@ -6,7 +6,7 @@
 //! start understands.
 
 use quorate_engine::{Batch, Error, View};
-use quorate_lsm::{IngestFiles, TableRange};
+use quorate_lsm::TableRange;
 use quorate_node::{NodeEvent, PeerMessage};
 use quorate_raft::{EntryId, Index, Message, Term};
 use quorate_tikv_region::{
@@ -207,13 +207,14 @@ impl RegionStore {
         for record in &all {
             records::put_replica(&mut batch, record, base);
         }
-        self.engine.replace(clear, IngestFiles::default(), batch)?;
+        self.engine.replace_durably(clear, batch)?;
         for record in all {
             let region = record.state.descriptor.id;
             let mut new = RegionReplica::new(record, base, Phase::Unborn { campaigns: true });
             if let Some(old) = self.replicas.remove(region) {
                 (new.phase, new.term, new.leader) = (old.phase, old.term, old.leader);
             }
+            self.backlog.discard(region);
             self.replicas.insert(new);
             self.start(region, true)?;
             self.note_applied(region, base);

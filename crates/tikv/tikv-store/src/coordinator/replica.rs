@@ -1,13 +1,10 @@
 //! The coordinator's state for each replica, other than its Raft group.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::{collections::BTreeSet, sync::Arc};
 
 use bytes::Bytes;
 use quorate_lsm::RangeSize;
-use quorate_node::GroupStart;
+use quorate_node::{GroupStart, GroupTable};
 use quorate_raft::{EntryId, Index, Mono, SnapshotMeta, Term};
 use quorate_tikv_region::{
     MergeState, RangeIndex, RegionDescriptor, RegionId, RegionState, ReplicaId,
@@ -19,7 +16,7 @@ use crate::{RegionStatus, disk::records::ReplicaRecord};
 /// Whether a replica takes part in Raft.
 #[derive(Debug)]
 pub(crate) enum Phase {
-    /// A split made it, and is not durable yet.
+    /// A split or a snapshot made it, and is not durable yet.
     Unborn {
         /// Its parent leads here, so it campaigns at once.
         campaigns: bool,
@@ -46,8 +43,14 @@ pub(crate) struct RegionReplica {
     pub(crate) merge: MergeState,
     pub(crate) applied: EntryId,
     pub(crate) installed: Index,
-    /// The engine commit that last changed its record.
+    /// The engine commit that last changed its record, or patched its data.
     pub(crate) recorded_at: u64,
+    /// The engine commit of its last snapshot.
+    pub(crate) installed_at: u64,
+    /// See [`RegionView::pruned`](crate::RegionView::pruned).
+    pub(crate) pruned: Index,
+    /// At a leader: until when its followers count as serving reads.
+    pub(crate) followers_read_until: Mono,
     pub(crate) phase: Phase,
     pub(crate) health: Health,
     pub(crate) term: Term,
@@ -95,6 +98,9 @@ impl RegionReplica {
             applied,
             installed: record.installed,
             recorded_at: 0,
+            installed_at: 0,
+            pruned: applied.index,
+            followers_read_until: Mono(0),
             phase,
             health: Health::Sound,
             term: applied.term,
@@ -163,8 +169,8 @@ impl RegionReplica {
 /// All replicas of a store, by id and by range.
 #[derive(Debug, Default)]
 pub(crate) struct Replicas {
-    /// Boxed: a map's nodes are often half empty.
-    by_id: BTreeMap<RegionId, Box<RegionReplica>>,
+    /// Boxed: the table is often half empty.
+    by_id: GroupTable<Box<RegionReplica>>,
     pub(crate) ranges: RangeIndex,
     /// The regions that take part in a merge.
     pub(crate) merging: BTreeSet<RegionId>,
@@ -174,21 +180,21 @@ pub(crate) struct Replicas {
 
 impl Replicas {
     pub(crate) fn get(&self, region: RegionId) -> Option<&RegionReplica> {
-        self.by_id.get(&region).map(Box::as_ref)
+        self.by_id.get(region.group()).map(Box::as_ref)
     }
 
     /// To change the descriptor or the merge state, remove the replica and insert it again.
     pub(crate) fn get_mut(&mut self, region: RegionId) -> Option<&mut RegionReplica> {
-        self.by_id.get_mut(&region).map(Box::as_mut)
+        self.by_id.get_mut(region.group()).map(Box::as_mut)
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &RegionReplica> {
-        self.by_id.values().map(Box::as_ref)
+        self.by_id.range(..).map(|(_, replica)| &**replica)
     }
 
     /// The regions after `region` in the order of their ids, and then those up to it.
     pub(crate) fn cycle_after(&self, region: RegionId) -> impl Iterator<Item = &RegionReplica> {
-        let next = RegionId(region.0.saturating_add(1));
+        let next = RegionId(region.0.saturating_add(1)).group();
         self.by_id.range(next..).chain(self.by_id.range(..next)).map(|(_, replica)| &**replica)
     }
 
@@ -199,11 +205,11 @@ impl Replicas {
             self.merging.insert(region);
         }
         self.unreported.insert(region);
-        self.by_id.insert(region, Box::new(replica));
+        self.by_id.insert(region.group(), Box::new(replica));
     }
 
     pub(crate) fn remove(&mut self, region: RegionId) -> Option<RegionReplica> {
-        let replica = self.by_id.remove(&region)?;
+        let replica = self.by_id.remove(region.group())?;
         self.ranges.remove(&replica.descriptor);
         self.merging.remove(&region);
         self.unreported.insert(region);

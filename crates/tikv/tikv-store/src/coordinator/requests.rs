@@ -1,13 +1,13 @@
 //! Admitting reads, writes and orders, holding those that come at a bad moment, and answering them.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
+    collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
 
 use bytes::Bytes;
 use quorate_node::{Answer, NodeEvent, Proposal, ProposeError, ReadAnswer, Scope};
-use quorate_raft::{Mono, Term};
+use quorate_raft::{Index, Mono, Term};
 use quorate_tikv_region::{RegionDescriptor, RegionId, ReplicaId};
 
 use super::{Health, RegionReplica, RegionStore, nanos};
@@ -16,11 +16,8 @@ use crate::{
     api::{OrderResponder, Request, Responder},
 };
 
-/// At a pressure of `p`, writes are admitted at one byte in `p * p / PRESSURE_DIVISOR` ns: 10 MB/s
-/// where the engine would stop them, and 110 MB/s at three tenths of that.
-const PRESSURE_DIVISOR: u64 = 10_000;
-/// The most that admission may run ahead of that rate.
-const GATE_SLACK_NS: u64 = 2_000_000;
+/// For this many election timeouts after a follower's read, its leader expects more.
+const FOLLOWER_READ_TIMEOUTS: u64 = 10;
 
 /// A proposal of this store that has no outcome yet.
 #[derive(Debug)]
@@ -65,10 +62,6 @@ pub(crate) struct Requests {
     /// The replicas that this store's leaders have asked to take over, while a round's effects are
     /// carried out.
     pub(super) successors: BTreeMap<RegionId, ReplicaId>,
-    /// Writes that wait because compaction lags.
-    throttled: VecDeque<(usize, Request)>,
-    /// When the writes admitted so far are paid for.
-    gate: Mono,
 }
 
 impl Requests {
@@ -80,10 +73,6 @@ impl Requests {
 
     pub(super) fn has_retries(&self) -> bool {
         !self.to_retry.is_empty()
-    }
-
-    pub(super) fn gate_opens_at(&self) -> Option<Mono> {
-        (!self.throttled.is_empty()).then_some(self.gate)
     }
 
     /// Whether a request has a deadline that a tick must look at.
@@ -110,16 +99,6 @@ impl Requests {
             read.responder.respond(Err(error.clone()));
         }
     }
-
-    /// Whether a write of this many bytes may proceed now. If so, it is charged.
-    fn passes_gate(&mut self, bytes: usize, pressure: u16, now: Mono) -> bool {
-        let is_open = self.gate <= now.after(GATE_SLACK_NS);
-        if is_open {
-            let cost_ns = bytes as u64 * u64::from(pressure).pow(2) / PRESSURE_DIVISOR;
-            self.gate = self.gate.max(now).after(cost_ns);
-        }
-        is_open
-    }
 }
 
 /// The reason why a request is not admitted.
@@ -135,25 +114,7 @@ fn keys_of(region: RegionId) -> std::ops::RangeInclusive<(RegionId, u64)> {
 }
 
 impl RegionStore {
-    pub(super) fn submit(&mut self, request: Request) -> Result<(), StoreError> {
-        if let Request::Write { entry, .. } = &request {
-            let (bytes, pressure) = (entry.len(), self.stats.write_pressure);
-            let requests = &mut self.requests;
-            if !requests.throttled.is_empty() || !requests.passes_gate(bytes, pressure, self.now) {
-                requests.throttled.push_back((bytes, request));
-                return Ok(());
-            }
-        }
-        self.admit(request, self.hold_deadline())
-    }
-
     pub(super) fn retry_requests(&mut self) -> Result<(), StoreError> {
-        while let Some((bytes, _)) = self.requests.throttled.front()
-            && self.requests.passes_gate(*bytes, self.stats.write_pressure, self.now)
-            && let Some((_, request)) = self.requests.throttled.pop_front()
-        {
-            self.admit(request, self.hold_deadline())?;
-        }
         for region in std::mem::take(&mut self.requests.to_retry) {
             for (deadline, request) in self.requests.held.remove(&region).unwrap_or_default() {
                 self.admit(request, deadline)?;
@@ -162,19 +123,28 @@ impl RegionStore {
         Ok(())
     }
 
-    fn hold_deadline(&self) -> Mono {
+    pub(super) fn hold_deadline(&self) -> Mono {
         self.now.after(nanos(self.config.hold_time))
     }
 
-    fn admit(&mut self, request: Request, deadline: Mono) -> Result<(), StoreError> {
+    pub(super) fn admit(&mut self, request: Request, deadline: Mono) -> Result<(), StoreError> {
         let region = request.region();
-        if self.replicas.get(region).is_some_and(|replica| !replica.leads()) {
+        let needs_leader = !matches!(request, Request::ReadApplied { .. });
+        if needs_leader && self.replicas.get(region).is_some_and(|replica| !replica.leads()) {
             self.hurry(region)?;
         }
-        let checked = self.leading(region).and_then(|replica| {
+        let replica = if needs_leader {
+            self.leading(region)
+        } else {
+            self.replicas.get(region).ok_or(Obstacle::Final(RegionError::NotFound))
+        };
+        let checked = replica.and_then(|replica| {
             match &request {
                 Request::Write { route, .. } => self.check_route(replica, *route, false)?,
                 Request::Read { route, .. } => self.check_route(replica, *route, true)?,
+                Request::ReadApplied { route, index, .. } => {
+                    self.check_applied(replica, *route, *index)?
+                }
                 Request::Order { epoch, order, .. } => self.check_order(replica, *epoch, order)?,
             }
             Ok((Arc::clone(&replica.descriptor), replica.term))
@@ -196,16 +166,22 @@ impl RegionStore {
                 if self.config.has(StoreBug::FrozenSourceReads)
                     && self.replicas.get(region).is_some_and(RegionReplica::is_frozen) =>
             {
-                let view = Arc::clone(&self.engine.view);
-                responder.respond(Ok(RegionView { region: descriptor, term, view }));
+                responder.respond(Ok(self.view_of(descriptor, term)));
             }
-            (Ok(admitted), Request::Read { responder, .. }) => {
+            (Ok(admitted), Request::Read { responder, is_for_follower, .. }) => {
+                if is_for_follower && let Some(replica) = self.replicas.get_mut(region) {
+                    let period_ns = FOLLOWER_READ_TIMEOUTS * nanos(self.config.election_timeout);
+                    replica.followers_read_until = self.now.after(period_ns);
+                }
                 let id = self.requests.read_batch;
                 let batch = self.requests.reads.entry((region, id)).or_default();
                 batch.push(PendingRead { admitted, responder });
                 if batch.len() == 1 {
                     self.step(NodeEvent::Read { group: region.group(), id });
                 }
+            }
+            (Ok((descriptor, term)), Request::ReadApplied { responder, .. }) => {
+                responder.respond(Ok(self.view_of(descriptor, term)));
             }
             (Ok(_), Request::Order { order, responder, .. }) => {
                 self.carry_out(region, order, responder);
@@ -226,6 +202,27 @@ impl RegionStore {
                 Err(Obstacle::Final(RegionError::NotLeader(Some(leader))))
             }
             Some(_) | None => Err(Obstacle::Passing(RegionError::NotLeader(None))),
+        }
+    }
+
+    fn view_of(&self, region: Arc<RegionDescriptor>, term: Term) -> RegionView {
+        let replica = self.replicas.get(region.id);
+        let (applied, pruned) = replica.map(|it| (it.applied.index, it.pruned)).unwrap_or_default();
+        RegionView { region, term, applied, pruned, view: Arc::clone(&self.engine.view) }
+    }
+
+    fn check_applied(
+        &self,
+        replica: &RegionReplica,
+        route: RegionRoute,
+        index: Index,
+    ) -> Result<(), Obstacle> {
+        if replica.health != Health::Sound {
+            Err(Obstacle::Final(RegionError::Damaged))
+        } else if replica.applied.index < index {
+            Err(Obstacle::Passing(RegionError::NotLeader(replica.leader)))
+        } else {
+            self.check_route(replica, route, true)
         }
     }
 
@@ -329,14 +326,17 @@ impl RegionStore {
             }
             Ok(()) | Err(_) => false,
         };
-        let view = RegionView { region: descriptor, term, view: Arc::clone(&self.engine.view) };
+        let view = self.view_of(descriptor, term);
         match (checked, confirmed) {
             _ if is_excused => responder.respond(Ok(view)),
             (Ok(()), Ok(())) => responder.respond(Ok(view)),
             (Ok(()), Err(_)) => responder.respond(Err(RegionError::Overloaded)),
             (Err(Obstacle::Final(error)), _) => responder.respond(Err(error)),
             (Err(Obstacle::Passing(_)), _) => {
-                let held = (self.hold_deadline(), Request::Read { route, responder });
+                let held = (
+                    self.hold_deadline(),
+                    Request::Read { route, is_for_follower: false, responder },
+                );
                 self.requests.held.entry(region).or_default().push(held);
             }
         }

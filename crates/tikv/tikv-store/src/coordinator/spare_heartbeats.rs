@@ -46,11 +46,16 @@ impl RegionStore {
                 return false;
             };
             // The leader gives its followers their turns by their logs and response times.
-            replicas.get((*group).into()).map(|it| &it.descriptor).is_some_and(|region| {
-                usize::from(*turn) >= region.members.voters.len() / 2
-                    && region.members.voters_outgoing.is_empty()
-                    && (down.is_empty() || region.replicas().all(|it| !down.contains(&it.store())))
-            })
+            let replica = replicas.get((*group).into());
+            replica
+                .filter(|it| it.followers_read_until <= self.now)
+                .map(|it| &it.descriptor)
+                .is_some_and(|region| {
+                    usize::from(*turn) >= region.members.voters.len() / 2
+                        && region.members.voters_outgoing.is_empty()
+                        && (down.is_empty()
+                            || region.replicas().all(|it| !down.contains(&it.store())))
+                })
         };
         let held = self.effects.send.extract_if(first.., is_spare).filter_map(|(to, message)| {
             Some(Spare { region: message.group()?.into(), batch, to, message })

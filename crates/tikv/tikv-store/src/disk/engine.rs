@@ -2,12 +2,15 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use quorate_engine::{Batch, Durability, Engine, Error, Flush, View};
+use quorate_engine::{Batch, Engine, Error, Flush, View};
 use quorate_lsm::{IngestFiles, Lsm, TableRange};
 use quorate_raft::Index;
 use quorate_tikv_region::{RegionDescriptor, RegionId};
 
 use crate::RegionMachine;
+
+/// The engine's pressure when it has no room left.
+pub(crate) const FULL_PRESSURE: u16 = 1_000;
 
 /// The key ranges that a region owns in the engine.
 pub(crate) fn ranges_of(machine: &dyn RegionMachine, region: &RegionDescriptor) -> Vec<TableRange> {
@@ -31,6 +34,8 @@ pub(crate) struct SharedEngine {
     pub(crate) durable: u64,
     /// Something waits for a commit to be durable.
     pub(crate) is_flush_wanted: bool,
+    /// The bytes committed since the pressure became full.
+    overdraft_bytes: usize,
     /// The commits that the running flush covers, and their applied indexes.
     flushing: Option<(u64, AppliedIndexes)>,
     unflushed: AppliedIndexes,
@@ -46,17 +51,52 @@ impl SharedEngine {
             commits: 0,
             durable: 0,
             is_flush_wanted: false,
+            overdraft_bytes: 0,
             flushing: None,
             unflushed: AppliedIndexes::new(),
             checkpoints: AppliedIndexes::new(),
         })
     }
 
+    /// Commits without waiting for the disk, whatever the pressure.
     pub(crate) fn commit(&mut self, batch: Batch) -> Result<(), Error> {
-        self.lsm.commit(batch, Durability::Relaxed)?;
+        self.draw(batch.held_bytes());
+        self.lsm.commit_nowait(batch)?;
+        self.committed()
+    }
+
+    /// Clears ranges, adds files and applies a batch as one commit, and asks for a flush.
+    pub(crate) fn replace(
+        &mut self,
+        clear: &[TableRange],
+        files: IngestFiles,
+        batch: Batch,
+    ) -> Result<(), Error> {
+        // Every read pays for a pending replacement, however small it is.
+        self.draw(usize::MAX);
+        self.lsm.replace_nowait(clear, files, batch)?;
+        self.is_flush_wanted = true;
+        self.committed()
+    }
+
+    fn committed(&mut self) -> Result<(), Error> {
         self.commits += 1;
         self.view = self.lsm.view()?;
         Ok(())
+    }
+
+    fn draw(&mut self, bytes: usize) {
+        self.overdraft_bytes =
+            if self.is_full() { self.overdraft_bytes.saturating_add(bytes) } else { 0 };
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        self.lsm.pressure() >= FULL_PRESSURE
+    }
+
+    /// Whether the engine is full, and has taken more than `bytes` nevertheless.
+    pub(crate) fn is_overdrawn_by(&self, bytes: usize) -> bool {
+        self.overdraft_bytes > bytes && self.is_full()
     }
 
     /// Notes a region's applied index, which is committed.
@@ -64,16 +104,15 @@ impl SharedEngine {
         self.unflushed.insert(region, index);
     }
 
-    /// Clears ranges, adds files and commits a batch in one durable step. It waits for the disk.
-    pub(crate) fn replace(
+    /// Clears ranges and commits a batch in one durable step. It waits for the disk, so it is only
+    /// for an operator's recovery.
+    pub(crate) fn replace_durably(
         &mut self,
         clear: &[TableRange],
-        files: IngestFiles,
         batch: Batch,
     ) -> Result<(), Error> {
-        self.lsm.replace(clear, files, batch)?;
-        self.commits += 1;
-        self.view = self.lsm.view()?;
+        self.lsm.replace(clear, IngestFiles::default(), batch)?;
+        self.committed()?;
         self.durable = self.commits;
         if let Some((_, applied)) = &mut self.flushing {
             self.checkpoints.append(applied);

@@ -1,7 +1,7 @@
 //! The log that all regions share. It is lent to one job at a time, so the coordinator never waits
 //! for a sync; its writes in the meantime form the next batch.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use quorate_node::{Entry, LogError, LogRecord, LogStore, NodeIo};
 use quorate_raft::{EntryRange, GroupId, HardState, IoToken, SnapshotMeta};
@@ -46,6 +46,8 @@ pub(crate) struct SharedLog {
     /// `None` while a job has it.
     wal: Option<Box<Wal>>,
     staged: VecDeque<LogWrite>,
+    /// The groups whose records wait for an engine commit to be durable, with its number.
+    fenced: BTreeMap<GroupId, (u64, Vec<LogWrite>)>,
     /// The bytes of all regions' entries, as of the last batch.
     pub(crate) live_bytes: u64,
     /// The payload size of the records that are staged or being written.
@@ -78,6 +80,7 @@ impl SharedLog {
             live_bytes: wal.stats().live_bytes,
             wal: Some(wal.into()),
             staged: VecDeque::new(),
+            fenced: BTreeMap::new(),
             unwritten_bytes: 0,
             is_withheld: false,
             is_wanted: false,
@@ -86,7 +89,22 @@ impl SharedLog {
 
     pub(crate) fn stage(&mut self, write: LogWrite) {
         self.unwritten_bytes += write.bytes();
-        self.staged.push_back(write);
+        match self.fenced.get_mut(&write.record().group()) {
+            Some((_, waiting)) => waiting.push(write),
+            None => self.staged.push_back(write),
+        }
+    }
+
+    /// Keeps the group's next records from the disk until the engine's `commit` is durable. To Raft
+    /// they are slow writes, so nothing that depends on them is acknowledged.
+    pub(crate) fn fence(&mut self, group: GroupId, commit: u64) {
+        self.fenced.entry(group).or_default().0 = commit;
+    }
+
+    /// Stages the records that waited for the engine's commits up to `durable`.
+    pub(crate) fn lift_fences(&mut self, durable: u64) {
+        let lifted = self.fenced.extract_if(.., |_, (commit, _)| *commit <= durable);
+        self.staged.extend(lifted.flat_map(|(_, (_, waiting))| waiting));
     }
 
     /// The next batch, unless one is being written or nothing waits.

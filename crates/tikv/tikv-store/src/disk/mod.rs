@@ -9,6 +9,6 @@ mod log;
 pub(crate) mod records;
 
 pub(crate) use self::{
-    engine::{SharedEngine, ranges_of},
+    engine::{FULL_PRESSURE, SharedEngine, ranges_of},
     log::{LogBatch, LogWrite, SharedLog},
 };

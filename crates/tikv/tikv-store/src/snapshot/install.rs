@@ -1,4 +1,4 @@
-//! Whether a snapshot may become a replica's state, and the one durable step in which it does.
+//! Whether a snapshot may become a replica's state, and the one engine commit in which it does.
 
 use quorate_engine::Batch;
 use quorate_lsm::IngestFiles;
@@ -40,6 +40,8 @@ impl RegionStore {
                 self.remove(region, Removal::Excluded)?;
                 return Ok(Admission::Later);
             }
+            // The sender must not count on an earlier snapshot that a crash would still undo.
+            Some(own) if own.installed_at > self.engine.durable => return Ok(Admission::Later),
             Some(own) => {
                 // An unborn replica has no group yet, and will get the log from its start.
                 let commit = self.node.view(region.group()).map(|view| view.commit);
@@ -103,9 +105,8 @@ impl RegionStore {
         let record = ReplicaRecord { replica, state, installed: applied.index };
         records::put_replica(&mut batch, &record, applied);
         if self.config.has(StoreBug::InstallInTwoSteps) {
-            self.engine.replace(&ranges, IngestFiles::default(), Batch::new())?;
+            self.engine.replace_durably(&ranges, Batch::new())?;
         }
-        // Durable before the log records it: the node's record is only staged at the round's end.
         self.engine.replace(&ranges, files, batch)?;
         for old in absorbed {
             self.stats.replicas_removed += 1;
@@ -117,13 +118,19 @@ impl RegionStore {
             (new.phase, new.term, new.leader, new.removal) =
                 (old.phase, old.term, old.leader, old.removal);
         }
-        self.replicas.insert(new);
-        self.start(region, false)?;
+        let commit = self.engine.commits;
+        self.replicas.insert(RegionReplica { recorded_at: commit, installed_at: commit, ..new });
+        self.backlog.discard(region);
+        if !exists {
+            self.lifecycle.unborn.push_back((commit, region));
+        } else if !self.config.has(StoreBug::InstallLoggedEarly) {
+            // The node's record of the snapshot is only staged at the round's end.
+            self.log.fence(region.group(), commit);
+        }
         self.note_applied(region, applied);
         self.changed(region);
         self.stats.snapshots_installed += 1;
         tracing::debug!(%region, %applied, "installed a snapshot");
-        self.became_durable()?;
         Ok(SnapshotReply::Done)
     }
 

@@ -19,6 +19,8 @@ pub(super) struct Incoming {
     writer: Option<IngestWriter>,
     /// The number of the chunk that is expected.
     next: u64,
+    /// The engine commit that installed it. The sender is answered once that is durable.
+    installed_at: Option<u64>,
     pub(super) deadline: Mono,
 }
 
@@ -53,15 +55,16 @@ impl RegionStore {
             other.id == region.id || other.overlaps(region)
         });
         let has_room = !is_reserved && self.transfers.incoming.len() < self.config.transfers_max;
-        let has_room = has_room && self.has_room_for_snapshot(region.id);
+        let has_room = has_room && self.has_room_for_snapshot(region.id) && !self.engine.is_full();
         let reply = match self.admit_snapshot(&offer)? {
             Admission::Unneeded => SnapshotReply::Done,
             Admission::Replacing(_) if has_room => {
                 let writer = Some(self.engine.lsm.ingest_writer());
                 let deadline = self.now.after(nanos(self.config.transfer_timeout));
-                self.transfers
-                    .incoming
-                    .insert((from, transfer), Incoming { offer, writer, next: 1, deadline });
+                self.transfers.incoming.insert(
+                    (from, transfer),
+                    Incoming { offer, writer, next: 1, installed_at: None, deadline },
+                );
                 SnapshotReply::Next(1)
             }
             Admission::Replacing(_) | Admission::Later => SnapshotReply::Later,
@@ -120,7 +123,18 @@ impl RegionStore {
                 self.transfers.incoming.insert((from, transfer), incoming);
                 SnapshotReply::Next(next)
             }
-            Ok(Written::Wholly(files)) => self.install(incoming.offer, files)?,
+            Ok(Written::Wholly(files)) => {
+                let reply = self.install(incoming.offer.clone(), files)?;
+                let replica = self.replicas.get(incoming.offer.state.descriptor.id);
+                incoming.installed_at = replica.map(|replica| replica.installed_at);
+                if reply == SnapshotReply::Done && incoming.installed_at > Some(self.engine.durable)
+                {
+                    incoming.writer = None;
+                    self.transfers.incoming.insert((from, transfer), incoming);
+                    return Ok(());
+                }
+                reply
+            }
             Err(why) => {
                 self.refuse_message(from, &format!("a snapshot's chunk can't be stored: {why}"));
                 SnapshotReply::Later
@@ -128,6 +142,16 @@ impl RegionStore {
         };
         self.reply(from, transfer, reply);
         Ok(())
+    }
+
+    /// Answers the senders of the snapshots that have become durable.
+    pub(crate) fn confirm_installs(&mut self) {
+        let is_durable =
+            |it: &Incoming| it.installed_at.is_some_and(|at| at <= self.engine.durable);
+        for ((to, transfer), _) in self.transfers.incoming.extract_if(.., |_, it| is_durable(it)) {
+            let reply = SnapshotReply::Done;
+            self.outbox.push(to, StoreMessage::SnapshotReply { transfer, reply });
+        }
     }
 
     fn reply(&mut self, to: StoreId, transfer: u64, reply: SnapshotReply) {

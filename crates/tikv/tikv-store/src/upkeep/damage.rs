@@ -78,11 +78,11 @@ impl RegionStore {
         // A damaged block can span a gap between replicas, which no replacement clears.
         if !unowned.is_empty() {
             self.engine.replace(&unowned, IngestFiles::default(), Batch::new())?;
-            self.became_durable()?;
         }
         for region in self.upkeep.damaged.difference(&unreadable) {
             if let Some(it) =
                 self.replicas.get_mut(*region).filter(|it| it.health == Health::Damaged)
+                && it.recorded_at <= self.engine.durable
             {
                 (it.health, it.paused_until) = (Health::Sound, it.paused_until.min(self.now));
                 tracing::info!(%region, "a replica's data is intact again");

@@ -139,6 +139,7 @@ impl RegionStore {
     fn sweep(&mut self) -> Result<(), StoreError> {
         self.reclaim_if_full();
         self.compact_engine()?;
+        self.sweep_throttle()?;
         self.find_damage()?;
         self.flush_if_idle();
         self.cut_logs();

@@ -53,7 +53,7 @@ impl RegionStore {
         if replica.salvage_until.is_some_and(|until| until <= self.now) {
             let spans = self.unreadable_spans(replica);
             let ranges: Vec<_> = spans.iter().filter_map(|span| self.range_of(span)).collect();
-            self.engine.replace(&ranges, IngestFiles::default(), Batch::new())?;
+            self.engine.replace_durably(&ranges, Batch::new())?;
             tracing::warn!(%region, ranges = ranges.len(), "cleared the keys that no replica can read");
             self.replicas.get_mut(region).into_iter().for_each(|it| it.salvage_until = None);
             return self.became_durable();
@@ -158,13 +158,14 @@ impl RegionStore {
         self.engine.replace(&[range], IngestFiles::default(), batch)?;
         self.stats.ranges_patched += 1;
         tracing::info!(%region, store = %from, "repaired a damaged range from another replica");
-        if let Some(replica) = self.replicas.get_mut(region)
-            && replica.salvage_until.take().is_some()
-        {
-            self.begin_salvage(region);
+        if let Some(replica) = self.replicas.get_mut(region) {
+            replica.recorded_at = self.engine.commits;
+            if replica.salvage_until.take().is_some() {
+                self.begin_salvage(region);
+            }
         }
         self.ask_for_patches(region);
-        self.became_durable()
+        Ok(())
     }
 
     fn range_of(&self, span: &RegionSpan) -> Option<TableRange> {

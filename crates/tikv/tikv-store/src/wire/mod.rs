@@ -100,6 +100,8 @@ pub(crate) enum StoreMessage {
     PatchWanted(RegionSpan),
     /// The answer, for the first of those keys that the sender can read.
     Patch(RangePatch),
+    /// The pressure of the sender's engine, from 0 to 1,000. From feature level 5.
+    Pressure(u16),
 }
 
 /// A range of keys in one table of a region.
@@ -198,7 +200,21 @@ impl StoreMessage {
     }
 }
 
-pub(crate) fn decode_packet(packet: &[u8]) -> Result<Vec<StoreMessage>, CodecError> {
+/// A received packet.
+pub(crate) struct Packet {
+    pub(crate) messages: Result<Vec<StoreMessage>, CodecError>,
+    /// About the memory that it holds.
+    pub(crate) bytes: usize,
+}
+
+impl Packet {
+    pub(crate) fn decode(encoded: &[u8]) -> Self {
+        let messages = decode_packet(encoded);
+        Self { bytes: encoded.len() + messages.as_deref().map_or(0, size_of_val), messages }
+    }
+}
+
+fn decode_packet(packet: &[u8]) -> Result<Vec<StoreMessage>, CodecError> {
     codec::decode(packet)
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use quorate_raft::Message;
 use quorate_tikv_region::{RegionId, ReplicaId, StoreId, codec};
 
-use super::StoreMessage;
+use super::{Packet, StoreMessage};
 use crate::{
     PacketLane, StoreNetwork,
     api::{Inbox, Input},
@@ -47,10 +47,10 @@ impl Outbox {
                 });
                 let (part, later) = rest.split_at(count.count());
                 rest = later;
-                let packet = codec::encode_sized(&part, bytes).into();
+                let packet = codec::encode_sized(&part, bytes);
                 if to == inbox.store {
-                    inbox.push(Input::Packet(to, packet));
-                } else if !network.send(to, lane, packet) {
+                    inbox.push(Input::Packet(to, Packet::decode(&packet)));
+                } else if !network.send(to, lane, packet.into()) {
                     unsent.extend(part.iter().filter_map(receiver_of_append));
                 }
             }

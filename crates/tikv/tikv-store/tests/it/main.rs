@@ -8,6 +8,7 @@ mod damage;
 mod directories;
 mod limits;
 mod packets;
+mod pressure;
 mod recordings;
 mod recovery;
 mod rig;

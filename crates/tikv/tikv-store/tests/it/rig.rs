@@ -4,7 +4,11 @@ use std::{
     collections::BTreeMap,
     fmt,
     path::Path,
-    sync::{Arc, mpsc},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+        mpsc,
+    },
     time::Duration,
 };
 
@@ -26,12 +30,15 @@ pub(crate) const STEP: Duration = Duration::from_millis(5);
 pub(crate) struct Ports {
     pub(crate) packets: Mutex<Vec<(StoreId, Bytes)>>,
     pub(crate) events: Mutex<Vec<StoreEvent>>,
-    jobs: Mutex<Vec<StoreJob>>,
+    /// No flush runs, while the log keeps its speed.
+    pub(crate) holds_flushes: AtomicBool,
+    jobs: Mutex<Vec<(JobKind, StoreJob)>>,
 }
 
 impl Ports {
     pub(crate) fn run_jobs(&self) {
-        self.jobs.lock().drain(..).for_each(|job| job());
+        let may_run = |kind| kind != JobKind::Flush || !self.holds_flushes.load(Relaxed);
+        self.jobs.lock().extract_if(.., |job| may_run(job.0)).for_each(|(_, job)| job());
     }
 }
 
@@ -49,8 +56,8 @@ impl StoreNetwork for Ports {
 }
 
 impl Executor for Ports {
-    fn spawn(&self, _: JobKind, job: StoreJob) {
-        self.jobs.lock().push(job);
+    fn spawn(&self, kind: JobKind, job: StoreJob) {
+        self.jobs.lock().push((kind, job));
     }
 }
 

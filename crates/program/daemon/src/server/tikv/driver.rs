@@ -112,6 +112,7 @@ impl Driver {
             heartbeat_interval: self.config.heartbeat_interval,
             election_timeout: self.config.election_timeout,
             waits_full_timeout: true,
+            apply_workers: ThreadExecutor::workers_for_cores(),
             split_bytes: self.config.tikv.split_bytes,
             ..space::fit_store(&self.config, self.directory.path())
         };
