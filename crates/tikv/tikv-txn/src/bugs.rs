@@ -24,6 +24,12 @@ pub enum TxnBug {
     NoMemoryLock,
     /// A read does not raise `max_ts`.
     ReadLeavesMaxTs,
+    /// A follower's read does not tell the leader its timestamp and keys.
+    FollowerReadLeavesMaxTs,
+    /// A follower reads before it has applied its leader's index.
+    FollowerReadsEarly,
+    /// A leader resolves a timestamp for stale reads without raising `max_ts`.
+    ResolvedTsLeavesMaxTs,
     /// A new leader uses its `max_ts` before it has a fresh timestamp.
     StaleMaxTs,
     /// A prewrite ignores `max_commit_ts`.
@@ -61,7 +67,8 @@ impl Injection {
         Self { bug: Some(bug) }
     }
 
-    pub(crate) fn makes(self, bug: TxnBug) -> bool {
+    /// Whether this mistake is to be made.
+    pub fn makes(self, bug: TxnBug) -> bool {
         cfg!(any(test, feature = "mutants")) && self.bug == Some(bug)
     }
 }

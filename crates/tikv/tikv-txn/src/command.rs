@@ -20,6 +20,9 @@ const FORMAT_VERSION: u8 = 1;
 /// tombstones differ between replicas.
 pub(crate) const PART_ROWS_MAX: usize = 1024;
 
+/// A part ends with the value or lock that takes its reads over this size.
+const SMALL_PART_BYTES: usize = 4 << 20;
+
 /// The values and locks in the response to a write.
 pub(crate) const REPLY_BYTES_MAX: usize = 64 << 20;
 
@@ -66,6 +69,16 @@ pub(crate) struct CommandHeader {
     /// The leader has set memory aside for a large response. It changes nothing that is stored.
     #[prost(bool, tag = "7")]
     pub(crate) is_reply_reserved: bool,
+    /// A part also ends by its bytes. From feature level 5: an earlier release would go further.
+    #[prost(bool, tag = "15")]
+    pub(crate) has_small_parts: bool,
+}
+
+impl CommandHeader {
+    /// Whether a part that has read `bytes` ends here.
+    pub(crate) fn is_part_full(&self, bytes: usize) -> bool {
+        self.has_small_parts && bytes > SMALL_PART_BYTES
+    }
 }
 
 /// An error in decoding a [`TxnCommand`].
@@ -148,6 +161,21 @@ impl TxnCommand {
     /// Lets the command have a response of any size.
     pub fn reserve_reply(&mut self) {
         self.header.is_reply_reserved = true;
+    }
+
+    /// Bounds the parts of a command over a range in bytes as well as in rows.
+    pub fn use_small_parts(&mut self) {
+        use KvMethod::{Gc, PessimisticRollback, ResolveLock};
+        self.header.has_small_parts =
+            matches!(self.request.method(), Gc | PessimisticRollback | ResolveLock);
+    }
+
+    /// Whether [`Self::encode`]'s bytes are those of a `KvGC`, without decoding them.
+    pub fn is_encoded_gc(bytes: &[u8]) -> bool {
+        let mut rest = bytes.get(1..).unwrap_or_default();
+        // The header's length, and the key and the value of its first field.
+        let [_, _, method] = [(); 3].map(|()| prost::encoding::decode_varint(&mut rest).ok());
+        method == Some(KvMethod::Gc.number().into())
     }
 
     /// Whether it writes without reading stored rows, so that its own size bounds its work.
@@ -309,9 +337,9 @@ impl Evaluation<'_> {
             KvRequest::ResolveLock(it) => finish::resolve(self, it)?,
             KvRequest::Gc(_) if self.header.expires_raw_keys => garbage::expire(self)?,
             KvRequest::Gc(it) => garbage::collect(self, it.safe_point)?,
-            KvRequest::DeleteRange(it) => delete_range::transactional(self, it)?,
-            KvRequest::UnsafeDestroyRange(it) => delete_range::destroy(self, it)?,
-            KvRequest::RawDeleteRange(it) => delete_range::raw(self, it)?,
+            KvRequest::DeleteRange(_)
+            | KvRequest::UnsafeDestroyRange(_)
+            | KvRequest::RawDeleteRange(_) => delete_range::delete(self, request)?,
             KvRequest::RawPut(it) => raw::put(self, &it.cf, &it.key, &it.value, it.ttl)?,
             KvRequest::RawBatchPut(it) => raw::batch_put(self, it)?,
             KvRequest::RawDelete(it) => raw::delete(self, &it.cf, std::slice::from_ref(&it.key))?,

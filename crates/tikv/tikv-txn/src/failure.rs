@@ -111,7 +111,12 @@ impl ResponseBudget {
 
     /// Accounts for one more item of the response.
     pub(crate) fn charge(&mut self, bytes: usize) -> Fallible<()> {
-        self.used_bytes = self.used_bytes.saturating_add(bytes + ITEM_OVERHEAD_BYTES);
+        self.grow(bytes + ITEM_OVERHEAD_BYTES)
+    }
+
+    /// Accounts for more bytes of an item.
+    pub(crate) fn grow(&mut self, bytes: usize) -> Fallible<()> {
+        self.used_bytes = self.used_bytes.saturating_add(bytes);
         if self.used_bytes > self.limit_bytes {
             return Err(Failure::OverBudget(self.limit_bytes));
         }

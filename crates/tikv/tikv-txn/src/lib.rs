@@ -71,6 +71,7 @@ mod methods;
 mod mvcc;
 mod query;
 mod raw;
+mod replica;
 mod tables;
 #[cfg(test)]
 mod tests;

@@ -32,12 +32,13 @@ pub fn decode(encoded: &[u8]) -> Option<Vec<u8>> {
     let ([full @ .., [last @ .., marker]], []) = encoded.as_chunks::<UNIT_BYTES>() else {
         return None;
     };
-    let mut key = Vec::with_capacity(encoded.len());
+    let (rest, padding) = last.split_at(GROUP_BYTES.checked_sub(usize::from(FULL - marker))?);
+    // With spare capacity, turning it into `Bytes` would take a second allocation.
+    let mut key = Vec::with_capacity(full.len() * GROUP_BYTES + rest.len());
     for unit in full {
         let [group @ .., FULL] = unit else { return None };
         key.extend_from_slice(group);
     }
-    let (rest, padding) = last.split_at(GROUP_BYTES.checked_sub(usize::from(FULL - marker))?);
     key.extend_from_slice(rest);
     (!padding.is_empty() && padding.iter().all(|byte| *byte == 0)).then_some(key)
 }

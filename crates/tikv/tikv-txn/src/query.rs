@@ -7,7 +7,7 @@ use crate::{
     Injection, KeySpan, KvRequest, KvResponse,
     cleanup::garbage,
     failure::{Failure, Fallible, ResponseBudget, WorkBudget, abort},
-    mvcc::{inspect, snapshot},
+    mvcc::{inspect, scan, snapshot},
     raw,
 };
 
@@ -112,7 +112,7 @@ impl Reading<'_> {
         Ok(match request {
             KvRequest::Get(it) => snapshot::get(self, it)?.into(),
             KvRequest::BatchGet(it) => snapshot::batch_get(self, it)?.into(),
-            KvRequest::Scan(it) => snapshot::scan(self, it)?.into(),
+            KvRequest::Scan(it) => scan::scan(self, it)?.into(),
             KvRequest::ScanLock(it) => inspect::scan_locks(self, it)?.into(),
             KvRequest::MvccGetByKey(it) => inspect::by_key(self, &it.key)?.into(),
             KvRequest::MvccGetByStartTs(it) => inspect::by_start_ts(self, it.start_ts)?.into(),

@@ -3,12 +3,9 @@
 
 use bytes::Bytes;
 use quorate_engine::{Direction, Error, Table};
-use quorate_tikv_proto::kvrpcpb::{
-    DeleteRangeRequest, RawDeleteRangeRequest, UnsafeDestroyRangeRequest,
-};
 
 use crate::{
-    KeySpan,
+    KeySpan, KvRequest, TxnCommand,
     command::{Evaluation, PART_ROWS_MAX},
     failure::Fallible,
     mvcc::versions::Versions,
@@ -23,30 +20,41 @@ const PART_BYTES_MAX: usize = 32 << 20;
 
 const TXN_TABLES: [Table; 4] = [WRITE, DEFAULT, LOCK, GARBAGE];
 
-pub(crate) fn raw(step: &mut Evaluation<'_>, request: &RawDeleteRangeRequest) -> Fallible<()> {
-    let table = RawTable::named(step.header.is_v2, &request.cf)?;
-    let tables: Vec<_> = table.expiry.into_iter().chain([table.rows]).collect();
-    Ok(delete_part(step, &tables, &table.span(&request.start_key, &request.end_key))?)
+/// The tables and the region keys that `request` deletes, if it deletes a range.
+#[expect(clippy::wildcard_enum_match_arm, reason = "no other request deletes a range")]
+fn target(request: &KvRequest, is_v2: bool) -> Fallible<Option<(Vec<Table>, KeySpan)>> {
+    Ok(match request {
+        KvRequest::RawDeleteRange(it) => {
+            let table = RawTable::named(is_v2, &it.cf)?;
+            let tables = table.expiry.into_iter().chain([table.rows]).collect();
+            Some((tables, table.span(&it.start_key, &it.end_key)))
+        }
+        KvRequest::DeleteRange(it) if !it.notify_only => {
+            Some((TXN_TABLES.into(), KeySpan::encoded(&it.start_key, &it.end_key)))
+        }
+        KvRequest::UnsafeDestroyRange(it) => {
+            // With API V2 the range may also be one of raw keys.
+            let raw: &[Table] = if is_v2 { &[RAW_V2, RAW_V2_EXPIRY] } else { &[] };
+            Some(([&TXN_TABLES, raw].concat(), KeySpan::encoded(&it.start_key, &it.end_key)))
+        }
+        _ => None,
+    })
 }
 
-pub(crate) fn transactional(
-    step: &mut Evaluation<'_>,
-    request: &DeleteRangeRequest,
-) -> Fallible<()> {
-    if !request.notify_only {
-        delete_part(step, &TXN_TABLES, &KeySpan::encoded(&request.start_key, &request.end_key))?;
+impl TxnCommand {
+    /// For a range's deletion: the tables and the region keys that this and later parts delete. A
+    /// leader may have the engine cut them out instead.
+    pub fn remaining_deletion(&self) -> Option<(Vec<Table>, KeySpan)> {
+        let (tables, span) = target(&self.request, self.header.is_v2).ok()??;
+        Some((tables, span.starting_at(&self.header.resume_key)))
+    }
+}
+
+pub(crate) fn delete(step: &mut Evaluation<'_>, request: &KvRequest) -> Fallible<()> {
+    if let Some((tables, span)) = target(request, step.header.is_v2)? {
+        delete_part(step, &tables, &span)?;
     }
     Ok(())
-}
-
-/// With API V2 the range may also be one of raw keys.
-pub(crate) fn destroy(
-    step: &mut Evaluation<'_>,
-    request: &UnsafeDestroyRangeRequest,
-) -> Fallible<()> {
-    let raw: &[Table] = if step.header.is_v2 { &[RAW_V2, RAW_V2_EXPIRY] } else { &[] };
-    let span = KeySpan::encoded(&request.start_key, &request.end_key);
-    Ok(delete_part(step, &[&TXN_TABLES, raw].concat(), &span)?)
 }
 
 fn delete_part(step: &mut Evaluation<'_>, tables: &[Table], span: &KeySpan) -> Result<(), Error> {

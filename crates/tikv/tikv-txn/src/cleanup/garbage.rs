@@ -114,9 +114,14 @@ fn due_keys(step: &mut Evaluation<'_>, table: Table, now: u64) -> Result<Vec<Byt
 pub(crate) fn expire(step: &mut Evaluation<'_>) -> Fallible<()> {
     let (table, now_ms) = (RawTable::named(step.header.is_v2, "")?, step.header.now_ms);
     let Some(expiry) = table.expiry else { return Ok(()) };
+    let mut bytes = 0;
     for key in due_keys(step, expiry, now_ms)? {
+        if step.header.is_part_full(bytes) {
+            step.changes.resume_key = Some(key);
+            break;
+        }
         // A put without a TTL does not read, so it leaves the key listed.
-        if let Some(row) = step.view.get(table.rows, &key)?
+        if let Some(row) = step.view.get(table.rows, &key)?.inspect(|row| bytes += row.len())
             && !is_live(table.parse(&row)?.0, now_ms)
         {
             step.changes.delete(table.rows, key.clone());

@@ -102,6 +102,16 @@ impl ConcurrencyManager {
         error.map_or(Ok(()), |error| Err(Box::new(method.key_error(error))))
     }
 
+    /// Raises `max_ts` to `fresh_ts`, which placement has given out. Returns a timestamp for which
+    /// any later view has each commit at or below it, or that commit's lock.
+    pub fn resolve(&mut self, fresh_ts: u64) -> u64 {
+        if !self.bugs.makes(TxnBug::ResolvedTsLeavesMaxTs) {
+            self.max_ts = self.max_ts.max(fresh_ts);
+        }
+        let in_flight = self.prewrites.values().map(|(lock, _)| lock.min_commit_ts);
+        in_flight.fold(fresh_ts, |resolved, commit_ts| resolved.min(commit_ts.saturating_sub(1)))
+    }
+
     /// Checks the timestamps of `command` against `ts_limit`, as [`Self::admit_read`] does. If it
     /// [needs `max_ts`](TxnCommand::needs_max_ts), locks its keys and stamps it, in one step.
     pub fn admit_write(

@@ -12,6 +12,7 @@ pub(crate) mod inspect;
 pub(crate) mod pessimistic;
 pub(crate) mod prewrite;
 pub(crate) mod records;
+pub(crate) mod scan;
 pub(crate) mod snapshot;
 pub(crate) mod status;
 pub(crate) mod versions;
@@ -83,13 +84,13 @@ fn locks_of_part(
     wanted: impl Fn(&LockRecord) -> bool,
 ) -> Fallible<Vec<(TxnKey, LockRecord)>> {
     let span = step.range.starting_at(&step.header.resume_key);
-    let (mut locks, mut rows) = (Vec::new(), 0);
+    let (mut locks, mut rows, mut bytes) = (Vec::new(), 0, 0);
     scan_while(step.view, LOCK, span.bounds(), Direction::Forward, |key, row| {
-        if rows == PART_ROWS_MAX {
+        if rows == PART_ROWS_MAX || step.header.is_part_full(bytes) {
             step.changes.resume_key = Some(Bytes::copy_from_slice(key));
             return Ok::<_, Failure>(false);
         }
-        rows += 1;
+        (rows, bytes) = (rows + 1, bytes + row.len());
         let lock = LockRecord::parse(row)?;
         if wanted(&lock) {
             let lock = LockRecord { secondaries: Vec::new(), ..lock };

@@ -132,6 +132,36 @@ pub(crate) struct WriteRecord {
     pub(crate) is_listed: bool,
 }
 
+/// The fields of a `Put` record that a read needs, borrowed from its row.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct PutRow<'a> {
+    pub(crate) start_ts: u64,
+    pub(crate) commit_ts: u64,
+    pub(crate) short_value: Option<&'a [u8]>,
+}
+
+impl<'a> PutRow<'a> {
+    /// Reads a row as [`WriteRecord`] encodes a plain `Put`. Any other needs the full decoder.
+    pub(crate) fn peek(row: &'a [u8]) -> Option<Self> {
+        // Protobuf's keys of these fields. `Put` is the default kind, which is not written.
+        const START_TS: u8 = 2 << 3 | 1;
+        const COMMIT_TS: u8 = 3 << 3 | 1;
+        const SHORT_VALUE: u8 = 4 << 3 | 2;
+        const IS_LISTED: u8 = 8 << 3;
+        let (start_ts, rest) = row.strip_prefix(&[START_TS])?.split_first_chunk()?;
+        let (commit_ts, mut rest) = rest.strip_prefix(&[COMMIT_TS])?.split_first_chunk()?;
+        let mut short_value = None;
+        if let [SHORT_VALUE, length @ 0..=0x7F, value @ ..]
+        | [SHORT_VALUE, length @ 0x80..=0xFF, 1, value @ ..] = rest
+        {
+            let (value, after) = value.split_at_checked(usize::from(*length))?;
+            (short_value, rest) = (Some(value), after);
+        }
+        let (start_ts, commit_ts) = (u64::from_le_bytes(*start_ts), u64::from_le_bytes(*commit_ts));
+        matches!(rest, [] | [IS_LISTED, 1]).then_some(Self { start_ts, commit_ts, short_value })
+    }
+}
+
 impl WriteRecord {
     pub(crate) fn parse(row: impl Buf) -> Result<Self, Error> {
         let is_valid = |record: &Self| {

@@ -6,8 +6,10 @@ mod encoding;
 mod latest;
 mod leader;
 mod model;
+mod parts;
 mod raw;
 mod reads;
+mod scans;
 mod traps;
 
 use std::ops::ControlFlow;
