@@ -11,7 +11,7 @@ from pathlib import Path
 
 from shipping.programs import passes, run
 
-from . import balance, bench, faults, upgrade, ycsb
+from . import balance, bench, faults, followers, upgrade, ycsb
 from .cluster import RAW, TXN, Cluster, stores
 
 HERE = Path(__file__).resolve().parent
@@ -113,6 +113,7 @@ def job_go(options: argparse.Namespace) -> Results:
     program, port = go_program(), options.port + PORT_OFFSET
     yield "tikv-go/book", passes(check_hello, options.binary, port, "Go", go_program("hello-tikv"))
     yield "tikv-go/script", passes(check_script, options.binary, port, program, "script")
+    yield "tikv-go/followers", passes(followers.check, options.binary, port, True, program, "followers")
     yield "tikv-go/bank", passes(faults.check, options.binary, [program, "bank"], port, True)
 
 
@@ -137,6 +138,7 @@ def job_java(options: argparse.Namespace) -> Results:
         build(HERE / "java", "mvn", "--batch-mode", "--quiet", "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies", f"-DoutputDirectory={home}")
     script = ["java", "-XX:TieredStopAtLevel=1", "-cp", home / "*", HERE / "java" / "Raw.java"]
     yield "tikv-java", passes(check_script, options.binary, options.port + PORT_OFFSET, *script)
+    yield "tikv-java/followers", passes(followers.check, options.binary, options.port + PORT_OFFSET, False, *script[:-1], HERE / "java" / "Followers.java")
 
 
 def job_ycsb(options: argparse.Namespace, etcd: Callable[[], Path]) -> Results:

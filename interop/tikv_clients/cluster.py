@@ -43,7 +43,10 @@ def until(is_so: Callable[[], object], what: str) -> None:
 
 
 class Cluster:
-    """Members of Quorate or etcd, each on two ports. Stores that join are numbered after them."""
+    """Members of Quorate or etcd, each on two ports. Stores that join are numbered after them.
+
+    `{member}` in the command stands for that number.
+    """
 
     def __init__(self, command: Sequence[str | Path], home: Path, port: int, size: int) -> None:
         self.command, self.home, self.port = command, home, port
@@ -59,7 +62,8 @@ class Cluster:
         client, peer = f"http://{self.endpoints[member]}", self.peer(member)
         founders = ",".join(f"n{number}={url}" for number, url in enumerate(self.peers))
         role = ["--initial-cluster", founders] if peer in self.peers else ["--tikv-join", ",".join(self.peers)]
-        line = [*self.command, "--name", f"n{member}", "--data-dir", self.home / f"n{member}",
+        command = [str(word).replace("{member}", str(member)) for word in self.command]
+        line: list[str | Path] = [*command, "--name", f"n{member}", "--data-dir", self.home / f"n{member}",
                 "--listen-client-urls", client, "--advertise-client-urls", client,
                 "--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer, *role]
         with open(self.home / f"n{member}.log", "ab") as log:

@@ -1,7 +1,8 @@
-// Tikv drives a cluster with TiKV's Go client. All commands but the first run until their standard
-// input closes.
+// Tikv drives a cluster with TiKV's Go client. All commands but the first two run until their
+// standard input closes.
 //
 //	tikv script HOST:PORT,...             raw and transactional calls
+//	tikv followers HOST:PORT,...          replica and stale reads in each store's zone
 //	tikv bank HOST:PORT,...               transfers, which may not fail
 //	tikv history [-seed N] HOST:PORT,...  transactions for quake to check
 //	tikv load [-keys N] [-value N] [-zipf S] [-rate N] HOST:PORT,...  raw reads and writes
@@ -41,8 +42,9 @@ func main() {
 		"history": func(endpoints []string) { runHistory(endpoints, *seed) },
 		"load":    func(endpoints []string) { runLoad(endpoints, *seed, shape) },
 	}
+	commands["followers"] = runFollowers
 	if len(os.Args) < 3 || commands[os.Args[1]] == nil || flags.Parse(os.Args[2:]) != nil || flags.NArg() != 1 {
-		fmt.Fprintln(os.Stderr, "usage: tikv script|bank|history|load [FLAGS] HOST:PORT,...")
+		fmt.Fprintln(os.Stderr, "usage: tikv script|followers|bank|history|load [FLAGS] HOST:PORT,...")
 		os.Exit(2)
 	}
 	if !isVerbose {

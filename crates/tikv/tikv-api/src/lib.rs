@@ -3,6 +3,7 @@
 //! ```text
 //! service (gRPC) --> TikvStore::execute --> StoreHandle --> Raft --> TikvMachine on every replica
 //!                      leader: max_ts, locks in memory, lock waits
+//!                      follower: reads by a read index or a resolved timestamp
 //!                      cleanup: old locks, old versions, expired keys
 //! ```
 //!
@@ -13,6 +14,7 @@
 mod budget;
 mod cleanup;
 mod errors;
+mod follower;
 mod inspect;
 mod leader;
 mod load;
@@ -23,6 +25,7 @@ mod service;
 mod space;
 mod stopped;
 mod store;
+mod tasks;
 #[cfg(test)]
 mod tests;
 

@@ -51,6 +51,10 @@ impl RegionMachine for TikvMachine {
         Self::apply_with(Injection::default(), region, command, state)
     }
 
+    fn prunes_history(&self, region: RegionId, command: &[u8]) -> bool {
+        region != PLACEMENT_REGION && TxnCommand::is_encoded_gc(command)
+    }
+
     fn boundary(&self, table: Table, key: &[u8]) -> Vec<u8> {
         quorate_tikv_txn::boundary(table, key)
     }

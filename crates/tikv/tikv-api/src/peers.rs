@@ -20,13 +20,13 @@ use quorate_tikv_proto::{
     kvrpcpb::{self, Deadlock},
     metapb,
 };
-use quorate_tikv_region::{RegionDescriptor, StoreId, codec};
-use quorate_tikv_store::StoreEvent;
+use quorate_tikv_region::{RegionDescriptor, RegionId, StoreId, codec};
+use quorate_tikv_store::{RegionRoute, StoreEvent};
 use quorate_tikv_txn::{DeadlockDetector, KvMethod};
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
-use crate::TikvStore;
+use crate::{TikvStore, leader::ReadScope};
 
 /// A lock wait times out after this long, so a later answer is of no use.
 const DETECT_TIMEOUT_MS: u64 = 1_000;
@@ -61,6 +61,13 @@ pub(crate) enum PeerCall {
     },
     /// The sender's disk is full, or is so no longer. From feature level 5 on.
     Disk(DiskLevel),
+    /// A follower asks its leader for a `ReadGrant`. From feature level 5 on.
+    ReadGrant {
+        id: u64,
+        region: RegionId,
+        version: u64,
+        scope: ReadScope,
+    },
 }
 
 /// Each call's deadline and caller, by the store that was asked and the call's id.
@@ -161,6 +168,9 @@ impl TikvStore {
                 }
             }
             Ok(PeerCall::Disk(level)) => self.note_disk(from, level),
+            Ok(PeerCall::ReadGrant { id, region, version, scope }) => {
+                self.serve_grant(from, id, RegionRoute { region, version, term: None }, scope);
+            }
             Err(error) => tracing::debug!(store = %from, %error, "a store's call can't be read"),
         }
     }
@@ -188,7 +198,7 @@ impl TikvStore {
         Some(encoded.into())
     }
 
-    async fn ask(
+    pub(crate) async fn ask(
         &self,
         to: StoreId,
         timeout_ms: u64,
@@ -219,6 +229,8 @@ impl PdListener for TikvStore {
         for event in events {
             if let StoreEvent::Message(from, message) = event {
                 self.receive(*from, message);
+            } else if let StoreEvent::Removed(region) = event {
+                self.followers.forget(*region);
             }
         }
     }

@@ -19,6 +19,7 @@ use crate::{
     budget::ClientBudget,
     cleanup::Cleanup,
     errors::{Refusal, described, region_error},
+    follower::FollowerReads,
     leader::{Leaderships, TimestampLimit},
     peers::Peers,
     scans::ScanThreads,
@@ -51,7 +52,7 @@ enum Admitted {
     Write(Box<TxnCommand>),
 }
 
-/// Serves TiKV's requests for the regions that a store leads.
+/// Serves TiKV's requests for a store's regions.
 #[derive(Debug)]
 pub struct TikvStore {
     pub(crate) this: Weak<Self>,
@@ -59,6 +60,7 @@ pub struct TikvStore {
     pub(crate) agent: Arc<PdAgent>,
     pub(crate) config: TikvConfig,
     pub(crate) leaderships: Leaderships,
+    pub(crate) followers: FollowerReads,
     pub(crate) timestamps: TimestampLimit,
     pub(crate) peers: Peers,
     pub(crate) cleanup: Cleanup,
@@ -74,6 +76,7 @@ impl TikvStore {
             agent,
             config,
             leaderships: Leaderships::default(),
+            followers: FollowerReads::default(),
             timestamps: TimestampLimit::default(),
             peers: Peers::default(),
             cleanup: Cleanup::default(),
@@ -95,6 +98,7 @@ impl TikvStore {
     /// Drops the background work, which keeps this store and its engine's views alive. Call it
     /// after the last tick, once the store behind the handle has stopped.
     pub fn stop(&self) {
+        self.followers.granting.stop();
         self.peers.stop();
         self.cleanup.stop();
     }
@@ -209,7 +213,9 @@ impl TikvStore {
             return Err(region_error(&RegionError::NotFound, region).into());
         };
         let (cluster, actual_store_id) = (self.agent.cluster_id(), self.handle.store().0.into());
-        let request_store_id = context.peer.as_ref().map_or(actual_store_id, |peer| peer.store_id);
+        // After `NotLeader`, the Java client takes a replica read to the leader with the old peer.
+        let peer = context.peer.as_ref().filter(|_| !context.replica_read);
+        let request_store_id = peer.map_or(actual_store_id, |peer| peer.store_id);
         let mismatch = if context.cluster_id != 0 && context.cluster_id != cluster {
             format!(
                 "the request is for cluster {}, and this is cluster {cluster}",

@@ -4,6 +4,7 @@
 //! is bound to that term and range in the store. So an election, a split or a merge starts a new
 //! one, whose `max_ts` is fetched afresh, without relying on any notification.
 
+mod grants;
 mod read;
 mod timestamps;
 mod write;
@@ -17,7 +18,10 @@ use quorate_tikv_store::{RegionError, RegionRoute, RegionView};
 use quorate_tikv_txn::{ConcurrencyManager, LockWaitQueue};
 use tokio::sync::oneshot;
 
-pub(crate) use self::timestamps::TimestampLimit;
+pub(crate) use self::{
+    grants::{ReadGrant, ReadScope},
+    timestamps::TimestampLimit,
+};
 use crate::{TikvStore, errors::Refusal};
 
 /// The most restarts of a request because of a new election in the region.

@@ -7,11 +7,14 @@ use quorate_tikv_store::{RegionError, RegionRoute, RegionView};
 use quorate_tikv_txn::{KvMethod, KvResponse, Query};
 use tokio::sync::oneshot;
 
-use super::{ELECTIONS_PER_REQUEST_MAX, is_outdated};
-use crate::{TikvStore, errors::Refusal, machine::span_of, scans::offload};
+use super::{ELECTIONS_PER_REQUEST_MAX, Leadership, is_outdated};
+use crate::{
+    TikvStore, errors::Refusal, follower::FOLLOWER_READ_FEATURE_LEVEL, machine::span_of,
+    scans::offload,
+};
 
 /// The largest response that a serving thread makes. A larger one is made again elsewhere.
-const INLINE_RESPONSE_BYTES_MAX: usize = 256 << 10;
+const INLINE_RESPONSE_BYTES_MAX: usize = 1 << 20;
 /// The largest response. A scan that needs more fails, since a client would take a shortened one
 /// for the end of the region.
 const RESPONSE_BYTES_MAX: usize = 128 << 20;
@@ -25,12 +28,32 @@ impl TikvStore {
         query: Box<Query>,
         account: Option<&Arc<MemoryAccount>>,
     ) -> Result<KvResponse, Refusal> {
-        let method = query.request().method();
-        let view = if method.is_raw() {
-            self.view(route).await?
+        if query.allows_follower() && self.handle.feature_level() >= FOLLOWER_READ_FEATURE_LEVEL {
+            return Box::pin(self.read_at_any_replica(route, query, account)).await;
+        }
+        let view = self.leader_view(route, &query).await?;
+        self.evaluate(view, query, account).await
+    }
+
+    pub(crate) async fn leader_view(
+        &self,
+        route: RegionRoute,
+        query: &Query,
+    ) -> Result<RegionView, Refusal> {
+        if query.request().method().is_raw() {
+            Ok(self.view(route).await?)
         } else {
-            Box::pin(self.snapshot_view(route, &query)).await?
-        };
+            Box::pin(self.snapshot_view(route, query)).await
+        }
+    }
+
+    pub(crate) async fn evaluate(
+        &self,
+        view: RegionView,
+        query: Box<Query>,
+        account: Option<&Arc<MemoryAccount>>,
+    ) -> Result<KvResponse, Refusal> {
+        let method = query.request().method();
         let (now_ms, bugs) = (self.agent.ttl_read_ms(), self.config.bugs);
         let evaluate = move |budget_bytes| {
             let span = span_of(&view.region);
@@ -84,14 +107,25 @@ impl TikvStore {
         is_renewed: bool,
     ) -> Result<RegionView, Refusal> {
         let leadership = self.leadership(route, is_renewed).await?;
+        self.admit_read(&leadership, query, PREWRITE_WAITS_MAX).await?;
+        Ok(self.view(leadership.route).await?)
+    }
+
+    /// Raises `max_ts`, and waits for the prewrites in flight that could commit below it.
+    pub(super) async fn admit_read(
+        &self,
+        leadership: &Leadership,
+        query: &Query,
+        waits_max: usize,
+    ) -> Result<(), Refusal> {
         let limit = self.limit_for(query.timestamp()).await?;
-        let mut waits_left = if query.timestamp() <= limit { PREWRITE_WAITS_MAX } else { 0 };
+        let mut waits_left = if query.timestamp() <= limit { waits_max } else { 0 };
         loop {
             let (sender, released) = oneshot::channel();
             {
                 let mut state = leadership.state.lock();
                 match state.manager.admit_read(query, limit) {
-                    Ok(()) => break,
+                    Ok(()) => return Ok(()),
                     Err(response) if waits_left == 0 => return Err(response.into()),
                     Err(_) => {
                         state.blocked_reads.retain(|other| !other.is_closed());
@@ -102,6 +136,5 @@ impl TikvStore {
             waits_left -= 1;
             let _ = released.await;
         }
-        Ok(self.view(leadership.route).await?)
     }
 }

@@ -4,7 +4,7 @@ use std::{pin::pin, sync::Arc};
 
 use futures_util::future::{Either, select};
 use quorate_rpc::admission::Charge;
-use quorate_tikv_store::{MachineReply, RegionError, RegionRoute};
+use quorate_tikv_store::{CLEAR_FEATURE_LEVEL, MachineReply, RegionError, RegionRoute};
 use quorate_tikv_txn::{KvMethod, KvResponse, LockWait, TxnCommand, TxnReply};
 use tokio::sync::oneshot;
 
@@ -14,6 +14,9 @@ use crate::{
     budget::{ClientBudget, CommandPermit},
     errors::Refusal,
 };
+
+/// The feature level from which all replicas end a command's part by its bytes.
+const SMALL_PARTS_FEATURE_LEVEL: u8 = 5;
 
 /// A command's reply, the wake-up if it has joined the queue of a lock, and the reply's memory.
 type Applied = (Box<TxnReply>, Option<oneshot::Receiver<()>>, Option<Charge>);
@@ -48,6 +51,7 @@ impl TikvStore {
         budget: Option<&ClientBudget>,
     ) -> Result<KvResponse, Refusal> {
         let mut withheld_bytes = None;
+        self.bound_parts(&mut command);
         loop {
             let permit = CommandPermit::acquire(budget, &mut command, withheld_bytes).await?;
             let (sender, applied) = oneshot::channel();
@@ -59,6 +63,7 @@ impl TikvStore {
             let (_charge, reply) = applied.await.unwrap_or(Err(RegionError::Undetermined))?;
             withheld_bytes = reply.withheld_bytes;
             match reply.next {
+                Some(next) if self.clear_rest(route, &next).await? => return Ok(reply.response),
                 Some(next) => *command = next,
                 None if withheld_bytes.is_none() => return Ok(reply.response),
                 None => {}
@@ -73,6 +78,7 @@ impl TikvStore {
         budget: Option<&ClientBudget>,
     ) -> Result<KvResponse, Refusal> {
         let began_ms = self.now_ms();
+        self.bound_parts(&mut command);
         let mut leadership = self.leadership(route, false).await?;
         let (mut elections, mut withheld_bytes) = (0, None);
         loop {
@@ -94,6 +100,7 @@ impl TikvStore {
             }
             let TxnReply { response, blocked, next, .. } = *reply;
             match (next, blocked.zip(wake_up)) {
+                (Some(next), _) if self.clear_rest(route, &next).await? => return Ok(response),
                 (Some(next), _) => *command = next,
                 (None, None) => return Ok(response),
                 (None, Some((wait, wake_up))) => {
@@ -104,6 +111,24 @@ impl TikvStore {
                 }
             }
         }
+    }
+
+    fn bound_parts(&self, command: &mut TxnCommand) {
+        if self.handle.feature_level() >= SMALL_PARTS_FEATURE_LEVEL {
+            command.use_small_parts();
+        }
+    }
+
+    /// Has the engine cut out the rest of a deleted range that was too large for one part. Returns
+    /// whether `rest` is done with that. Waits for the locks in it end by their timeouts.
+    async fn clear_rest(&self, route: RegionRoute, rest: &TxnCommand) -> Result<bool, RegionError> {
+        let may_clear = self.handle.feature_level() >= CLEAR_FEATURE_LEVEL;
+        let Some((tables, span)) = rest.remaining_deletion().filter(|_| may_clear) else {
+            return Ok(false);
+        };
+        let (sender, cleared) = oneshot::channel();
+        self.handle.clear(route, &tables, span.start, span.end, move |it| drop(sender.send(it)));
+        cleared.await.unwrap_or(Err(RegionError::Undetermined)).map(|()| true)
     }
 
     /// Everything after the proposal happens in the store's callback: in log order, and also when
@@ -132,10 +157,10 @@ impl TikvStore {
         self.handle.write(route, &command.encode(), move |result| {
             drop(change);
             let mut state = leadership.state.lock();
-            if let Some(id) = memory_lock {
+            let blocked_reads = memory_lock.map(|id| {
                 state.manager.release(id);
-                state.blocked_reads.clear();
-            }
+                std::mem::take(&mut state.blocked_reads)
+            });
             let result = txn_reply(result).map(|reply| {
                 for (_, waiter) in state.lock_waits.wake(&reply.released) {
                     let _ = waiter.send(());
@@ -149,6 +174,8 @@ impl TikvStore {
                 (reply, wake_up, charge)
             });
             drop(state);
+            // Not under the lock: a follower's request goes on at once, on this thread.
+            drop(blocked_reads);
             if let (Ok((_, Some(_), _)), Some(store)) = (&result, store.upgrade()) {
                 store.leaderships.watch_waits(&leadership);
             }

@@ -108,8 +108,14 @@ impl Service for TikvService {
             Handler::BatchCommands => {
                 Ok(CallReply::source(batch::BatchStream::new(self, &mut call)))
             }
-            // Followers serve no stale reads.
-            Handler::SafeTs => Ok(CallReply::message(&StoreSafeTsResponse { safe_ts: 0 })),
+            Handler::SafeTs => {
+                return Box::pin(async move {
+                    let safe_ts = self.store.agent.stale_read_timestamp().await;
+                    let safe_ts =
+                        safe_ts.map_err(|error| Status::unavailable(error.to_string()))?;
+                    Ok(CallReply::message(&StoreSafeTsResponse { safe_ts }))
+                });
+            }
             Handler::LockWaitInfo => {
                 let entries = self.store.lock_waits();
                 Ok(CallReply::message(&GetLockWaitInfoResponse { entries, ..Default::default() }))

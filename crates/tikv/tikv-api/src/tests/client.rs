@@ -32,6 +32,8 @@ pub(super) struct Client {
     pub(super) cluster: Rc<Cluster>,
     /// A lookup that names this store is repeated.
     pub(super) avoided: Cell<Option<StoreId>>,
+    /// Whether it sends most reads to any replica, as replica reads or stale reads.
+    pub(super) reads_anywhere: Cell<bool>,
     routes: RefCell<BTreeMap<Bytes, Location>>,
 }
 
@@ -48,7 +50,12 @@ pub(super) fn unwrapped<Response: Message + Default>(response: &KvResponse) -> R
 
 impl Client {
     pub(super) fn new(cluster: &Rc<Cluster>) -> Self {
-        Self { cluster: Rc::clone(cluster), avoided: Cell::new(None), routes: RefCell::default() }
+        Self {
+            cluster: Rc::clone(cluster),
+            avoided: Cell::new(None),
+            reads_anywhere: Cell::new(false),
+            routes: RefCell::default(),
+        }
     }
 
     pub(super) async fn back_off(&self, attempt: u64) {
@@ -103,8 +110,18 @@ impl Client {
         request: impl Fn(Option<Context>) -> Request,
     ) -> Option<Response> {
         for attempt in 0..ATTEMPTS {
-            let (region, store) = self.locate(key).await;
-            match self.execute(store, request(Some(context_of(&region))).into()).await {
+            let (region, mut store) = self.locate(key).await;
+            let mut sent: KvRequest = request(Some(context_of(&region))).into();
+            if self.reads_anywhere.get()
+                && let KvRequest::Get(GetRequest { context: Some(context), .. })
+                | KvRequest::Scan(ScanRequest { context: Some(context), .. }) = &mut sent
+                && !self.cluster.one_in(4)
+            {
+                context.stale_read = self.cluster.one_in(2);
+                context.replica_read = !context.stale_read;
+                store = self.cluster.pick(&region.replicas().collect::<Vec<_>>()).store();
+            }
+            match self.execute(store, sent).await {
                 None => is_in_doubt.set(true),
                 Some(response) => match response.region_error() {
                     None => return Some(unwrapped(&response)),

@@ -164,6 +164,10 @@ impl RegionMachine for MutantMachine {
         TikvMachine::apply_with(self.0, region, command, state)
     }
 
+    fn prunes_history(&self, region: RegionId, command: &[u8]) -> bool {
+        TikvMachine.prunes_history(region, command)
+    }
+
     fn boundary(&self, table: Table, key: &[u8]) -> Vec<u8> {
         TikvMachine.boundary(table, key)
     }

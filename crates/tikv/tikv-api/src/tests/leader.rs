@@ -177,19 +177,6 @@ fn injected_bugs_of_the_leader_are_detected() {
 }
 
 #[test]
-fn follower_refuses_a_replica_read() {
-    on_two_regions(Settings::default(), async |_, client| {
-        let (region, _) = client.look_up(&key("a")).await;
-        let context = Some(Context { replica_read: true, ..context_of(&region) });
-        let version = client.timestamp().await;
-        let get = GetRequest { context, key: key("a"), version, ..Default::default() };
-        let response = client.execute(STORES[2], get.into()).await.unwrap();
-        let leader = response.region_error().unwrap().not_leader.as_ref().unwrap().leader.as_ref();
-        assert_eq!(leader.unwrap().store_id, 1);
-    });
-}
-
-#[test]
 fn one_phase_commit_of_a_deposed_leader_has_an_unknown_outcome() {
     on_two_regions(Settings::default(), async |cluster, client| {
         let writer = client.writing(Protocol::OnePhase, &["a"], "new").await;
@@ -299,7 +286,7 @@ fn long_scan_is_whole_or_refused() {
     on_two_regions(Settings::default(), async |cluster, client| {
         let a = key("a");
         for name in ["a", "b", "c"] {
-            let (key, value) = (key(name), Bytes::from(vec![7; 100 << 10]));
+            let (key, value) = (key(name), Bytes::from(vec![7; 400 << 10]));
             let put = |context| RawPutRequest {
                 context,
                 key: key.clone(),

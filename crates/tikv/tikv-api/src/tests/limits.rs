@@ -262,7 +262,7 @@ fn batch_stream_is_not_read_while_4096_requests_are_open() {
             send(&empty, 1, 4);
             // Later calls of the same connection and thread overtake it.
             for _ in 0..3 {
-                let (response, mut body) = open(&client, "GetStoreSafeTS").await;
+                let (response, mut body) = open(&client, "GetLockWaitInfo").await;
                 body.send_data(prefix(0).into(), true).unwrap();
                 response.await.unwrap();
             }

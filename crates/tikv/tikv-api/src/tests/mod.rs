@@ -7,14 +7,16 @@
 //! | `transaction` | a client's locks, prewrites and commit |
 //! | `simulation` | seeded runs of bank and list-append transactions under faults |
 //! | `history` | the checks of such a run |
-//! | `leader`, `cleanup`, `limits`, `space` | directed tests |
+//! | `leader`, `follower`, `cleanup`, `ranges`, `limits`, `space` | directed tests |
 
 mod cleanup;
 mod client;
 mod cluster;
+mod follower;
 mod history;
 mod leader;
 mod limits;
+mod ranges;
 mod simulation;
 mod space;
 mod transaction;

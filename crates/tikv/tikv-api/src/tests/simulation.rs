@@ -199,6 +199,7 @@ impl Simulation {
     async fn run_client(&self) {
         let client = Client::new(&self.cluster);
         while self.is_running() {
+            client.reads_anywhere.set(self.cluster.one_in(2));
             // The client dies at any point of some transactions.
             let life_ms = if self.cluster.one_in(15) { self.cluster.below(40) } else { 10_000 };
             self.cluster.within(life_ms, self.transact(&client)).await;
@@ -396,6 +397,16 @@ mod detects {
     #[test]
     fn read_that_leaves_max_ts() {
         detect(TxnBug::ReadLeavesMaxTs);
+    }
+
+    #[test]
+    fn follower_that_reads_before_its_index() {
+        detect(TxnBug::FollowerReadsEarly);
+    }
+
+    #[test]
+    fn follower_read_that_leaves_max_ts() {
+        detect(TxnBug::FollowerReadLeavesMaxTs);
     }
 
     #[test]

@@ -116,7 +116,9 @@ async fn route(core: &Arc<Core>, head: &Parts, body: RequestBody) -> Result<Stri
         }
         ("GET", ["v1", "version"]) => json!({ "version": format!("v{TIKV_VERSION}") }),
         ("GET", ["v1", "health"]) => present_stores(core).iter().map(health).collect(),
-        ("GET", ["v1", "min-resolved-ts"]) => min_resolved_ts(core, parameter(head, "scope"))?,
+        ("GET", ["v1", "min-resolved-ts"]) => {
+            min_resolved_ts(core, parameter(head, "scope")).await?
+        }
         ("GET", ["v1", "gc", "safepoint"]) => admin::safe_points(core, &core.safe_points().await?),
         ("DELETE", ["v1", "gc", "safepoint", service]) => {
             admin::release(core, &shapes::from_escaped(service)?).await?;
@@ -249,9 +251,8 @@ fn health(store: &StoreView) -> Value {
     })
 }
 
-/// The only timestamp that is known to have no lock below it is the collectable safe point.
-fn min_resolved_ts(core: &Core, scope: Option<&str>) -> Result<Value, Failure> {
-    let point = core.gc_safe_point();
+async fn min_resolved_ts(core: &Arc<Core>, scope: Option<&str>) -> Result<Value, Failure> {
+    let point = core.stale_read_timestamp().await?;
     let stores: Option<Vec<u32>> = match scope {
         None | Some("") => None,
         Some("cluster") => Some(present_stores(core).iter().map(|it| it.info.id.0).collect()),
