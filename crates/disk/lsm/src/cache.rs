@@ -3,19 +3,22 @@
 //! Index and filter blocks are evicted after data blocks, since every read of a file needs them,
 //! but they cannot take the last eighth of the cache. A full cache admits a data block only at its
 //! second miss within a while, so reads spread over much more data cause little eviction.
+//!
+//! Indexes of long keys can be too large for a shard. They have one of their own, which borrows up
+//! to half of the cache from the others.
 
 use std::{
     collections::{BTreeSet, HashMap, VecDeque},
     hash::{BuildHasherDefault, Hasher},
     sync::{
-        Mutex, MutexGuard, PoisonError,
+        Mutex, MutexGuard,
         atomic::{AtomicUsize, Ordering::Relaxed},
     },
 };
 
 use bytes::Bytes;
 
-use crate::{keys::mix, table::filter::place};
+use crate::{directory::lock, keys::mix, table::filter::place};
 
 /// An entry's memory overhead beyond its block: the map's slot, the queue's and the allocator's
 /// headers.
@@ -38,7 +41,11 @@ pub(crate) enum BlockKind {
 pub(crate) struct BlockCache {
     /// Their number is a power of two.
     shards: Vec<Mutex<Shard>>,
-    shard_bytes: AtomicUsize,
+    bytes: AtomicUsize,
+    /// The shard for indexes of more than `large_from` bytes, and the bytes that it holds.
+    large: Mutex<Shard>,
+    large_from: usize,
+    large_bytes: AtomicUsize,
 }
 
 #[derive(Default)]
@@ -48,6 +55,8 @@ struct Shard {
     meta: Queue,
     /// Hashes of data blocks that were turned away, each in the place that its value chooses.
     missed: Vec<u64>,
+    hits: u64,
+    misses: u64,
 }
 
 #[derive(Default)]
@@ -62,7 +71,7 @@ struct Entry {
 }
 
 #[derive(Default)]
-struct IdHasher(u64);
+pub(crate) struct IdHasher(u64);
 
 impl Hasher for IdHasher {
     fn finish(&self) -> u64 {
@@ -90,83 +99,89 @@ fn cost(block: &Bytes) -> usize {
 impl BlockCache {
     pub(crate) fn new(bytes: usize) -> Self {
         let count = 1 << (bytes / SHARD_BYTES).clamp(1, 16).ilog2();
-        let shard_bytes = bytes / count;
-        let missed = || vec![0; (shard_bytes / BYTES_PER_MISS).clamp(1, 1 << 20)];
-        let shard = |_| Mutex::new(Shard { missed: missed(), ..Shard::default() });
-        Self { shards: (0..count).map(shard).collect(), shard_bytes: shard_bytes.into() }
+        Self {
+            shards: (0..count).map(|_| Mutex::default()).collect(),
+            bytes: bytes.into(),
+            large: Mutex::default(),
+            large_from: bytes / count / 10,
+            large_bytes: AtomicUsize::new(0),
+        }
     }
 
     /// Sets the bound. A cache that is above it shrinks as blocks come in.
     pub(crate) fn resize(&self, bytes: usize) {
-        self.shard_bytes.store(bytes / self.shards.len(), Relaxed);
+        self.bytes.store(bytes, Relaxed);
+    }
+
+    fn shard_bytes(&self) -> usize {
+        self.bytes.load(Relaxed).saturating_sub(self.large_bytes.load(Relaxed)) / self.shards.len()
     }
 
     fn shard(&self, id: BlockId) -> MutexGuard<'_, Shard> {
         let nth = usize::from(hash(id).to_le_bytes()[3]) & (self.shards.len() - 1);
-        let shard = self.shards.get(nth).expect("the mask is below the number of shards");
-        shard.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(self.shards.get(nth).expect("the mask is below the number of shards"))
+    }
+
+    fn all_shards(&self) -> impl Iterator<Item = MutexGuard<'_, Shard>> {
+        self.shards.iter().chain([&self.large]).map(lock)
     }
 
     pub(crate) fn get(&self, id: BlockId) -> Option<Bytes> {
         self.peek(id, Bytes::clone)
     }
 
+    /// As [`Self::get`], for an index or filter of `bytes`.
+    pub(crate) fn get_meta(&self, id: BlockId, bytes: usize) -> Option<Bytes> {
+        if bytes > self.large_from { lock(&self.large).get(id).cloned() } else { self.get(id) }
+    }
+
     /// Runs the short `read` under the shard's lock, which spares the reference count.
     pub(crate) fn peek<T>(&self, id: BlockId, read: impl FnOnce(&Bytes) -> T) -> Option<T> {
-        let mut shard = self.shard(id);
-        let entry = shard.entries.get_mut(&id)?;
-        entry.was_used = true;
-        Some(read(&entry.block))
+        self.shard(id).get(id).map(read)
     }
 
     /// Whether the block is here, in a shard that is about to evict indexes and filters.
     pub(crate) fn has_among_many(&self, id: BlockId) -> bool {
         let shard = self.shard(id);
-        shard.meta.bytes > self.shard_bytes.load(Relaxed) / 4 * 3 && shard.entries.contains_key(&id)
+        shard.meta.bytes > self.shard_bytes() / 4 * 3 && shard.entries.contains_key(&id)
     }
 
-    /// Offers `block`. One that would displace a quarter of its shard is never kept.
+    /// Offers `block`. Data that would displace a quarter of its shard is never kept.
     pub(crate) fn insert(&self, id: BlockId, kind: BlockKind, block: &Bytes) {
-        let shard_bytes = self.shard_bytes.load(Relaxed);
+        if kind == BlockKind::Meta && block.len() > self.large_from {
+            return self.insert_large(id, block);
+        }
+        let shard_bytes = self.shard_bytes();
         if cost(block) > shard_bytes / 4 {
             return;
         }
-        let shard = &mut *self.shard(id);
-        let is_full = shard.data.bytes + shard.meta.bytes + cost(block) > shard_bytes;
-        if is_full && kind == BlockKind::Data {
+        let mut shard = self.shard(id);
+        if kind == BlockKind::Data && shard.held_bytes() + cost(block) > shard_bytes {
+            shard.missed.resize((shard_bytes / BYTES_PER_MISS).clamp(1, 1 << 20), 0);
             let nth = place(hash(id), shard.missed.len());
             let earlier = shard.missed.get_mut(nth).map(|it| std::mem::replace(it, hash(id)));
             if earlier != Some(hash(id)) {
                 return;
             }
         }
-        if shard.entries.contains_key(&id) {
-            return;
+        shard.insert(id, kind, block, shard_bytes);
+    }
+
+    #[cold]
+    fn insert_large(&self, id: BlockId, block: &Bytes) {
+        let mut large = lock(&self.large);
+        large.insert(id, BlockKind::Meta, block, self.bytes.load(Relaxed) / 2);
+        self.large_bytes.store(large.held_bytes(), Relaxed);
+        drop(large);
+        for shard in &self.shards {
+            lock(shard).shrink_to(self.shard_bytes());
         }
-        while shard.data.bytes + shard.meta.bytes + cost(block) > shard_bytes {
-            let evicts_meta =
-                shard.data.ids.is_empty() || shard.meta.bytes > shard_bytes - shard_bytes / 8;
-            let queue = if evicts_meta { &mut shard.meta } else { &mut shard.data };
-            let Some(oldest) = queue.ids.pop_front() else { break };
-            match shard.entries.remove(&oldest) {
-                Some(Entry { block, was_used: true }) => {
-                    shard.entries.insert(oldest, Entry { block, was_used: false });
-                    queue.ids.push_back(oldest);
-                }
-                evicted => queue.bytes -= evicted.map_or(0, |entry| cost(&entry.block)),
-            }
-        }
-        let queue = if kind == BlockKind::Meta { &mut shard.meta } else { &mut shard.data };
-        queue.ids.push_back(id);
-        queue.bytes += cost(block);
-        shard.entries.insert(id, Entry { block: block.clone(), was_used: false });
     }
 
     /// Drops the blocks of removed files, whose indexes would otherwise outstay live data.
     pub(crate) fn forget(&self, files: &BTreeSet<u64>) {
-        for shard in &self.shards {
-            let Shard { entries, data, meta, .. } =
-                &mut *shard.lock().unwrap_or_else(PoisonError::into_inner);
+        for mut shard in self.all_shards() {
+            let Shard { entries, data, meta, .. } = &mut *shard;
             for Queue { ids, bytes } in [data, meta] {
                 ids.retain(|id| {
                     let is_gone = files.contains(&id.0);
@@ -177,20 +192,73 @@ impl BlockCache {
                 });
             }
         }
+        self.large_bytes.store(lock(&self.large).held_bytes(), Relaxed);
     }
 
     pub(crate) fn held_bytes(&self) -> usize {
-        let held = |shard: &Mutex<Shard>| {
-            let shard = shard.lock().unwrap_or_else(PoisonError::into_inner);
-            shard.data.bytes + shard.meta.bytes
+        self.all_shards().map(|shard| shard.held_bytes()).sum()
+    }
+
+    pub(crate) fn hits_and_misses(&self) -> (u64, u64) {
+        self.all_shards().fold((0, 0), |sum, shard| (sum.0 + shard.hits, sum.1 + shard.misses))
+    }
+}
+
+impl Shard {
+    fn held_bytes(&self) -> usize {
+        self.data.bytes + self.meta.bytes
+    }
+
+    #[inline]
+    fn get(&mut self, id: BlockId) -> Option<&Bytes> {
+        let Some(entry) = self.entries.get_mut(&id) else {
+            self.misses += 1;
+            return None;
         };
-        self.shards.iter().map(held).sum()
+        self.hits += 1;
+        entry.was_used = true;
+        Some(&entry.block)
+    }
+
+    fn insert(&mut self, id: BlockId, kind: BlockKind, block: &Bytes, limit: usize) {
+        if cost(block) > limit || self.entries.contains_key(&id) {
+            return;
+        }
+        self.shrink_to(limit - cost(block));
+        let queue = if kind == BlockKind::Meta { &mut self.meta } else { &mut self.data };
+        queue.ids.push_back(id);
+        queue.bytes += cost(block);
+        self.entries.insert(id, Entry { block: block.clone(), was_used: false });
+    }
+
+    fn shrink_to(&mut self, limit: usize) {
+        while self.held_bytes() > limit {
+            let evicts_meta = self.data.ids.is_empty() || self.meta.bytes > limit - limit / 8;
+            let queue = if evicts_meta { &mut self.meta } else { &mut self.data };
+            let Some(oldest) = queue.ids.pop_front() else { break };
+            if self.entries.get_mut(&oldest).is_some_and(|it| std::mem::take(&mut it.was_used)) {
+                queue.ids.push_back(oldest);
+            } else {
+                queue.bytes -= self.entries.remove(&oldest).map_or(0, |entry| cost(&entry.block));
+            }
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_large_index_borrows_from_all_shards() {
+        let (cache, block) = (BlockCache::new(8 << 20), Bytes::from(vec![0; 3 << 20]));
+        (0..200).for_each(|nth| cache.insert((1, nth), BlockKind::Data, &block.slice(..1 << 16)));
+        for file in 2..5 {
+            cache.insert((file, 0), BlockKind::Meta, &block);
+            assert!(cache.get_meta((file, 0), block.len()).is_some());
+            assert!((7 << 20..=8 << 20).contains(&cache.held_bytes()));
+        }
+    }
 
     #[test]
     fn data_blocks_do_not_evict_indexes() {

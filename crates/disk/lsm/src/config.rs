@@ -1,5 +1,17 @@
 //! The sizes that shape the tree and bound its memory.
 
+use quorate_engine::Table;
+
+use crate::LsmMonitor;
+
+/// Files grow once a table would have more than this many, by [`FILE_GROWTH`] at most.
+const FILES_PER_TABLE: u64 = 512;
+const FILE_GROWTH: u64 = 8;
+/// Data blocks grow once a table would have more than this many, by [`BLOCK_GROWTH`] at most. Their
+/// index then has about 64 MiB.
+const BLOCKS_PER_TABLE: u64 = 2 << 20;
+const BLOCK_GROWTH: usize = 4;
+
 /// The resource limits of an [`Lsm`](crate::Lsm). Any value may change between two openings of a
 /// directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -11,15 +23,22 @@ pub struct LsmConfig {
     pub cache_bytes: usize,
     /// Table files that are kept open for reading.
     pub open_files_max: usize,
-    /// A block ends once it has this many bytes.
+    /// A block ends once it has this many bytes; in a large table, up to four times as many.
     pub block_bytes: usize,
-    /// Compaction ends a file at this size, and a flush at twice this size.
+    /// Compaction ends a file at this size before compression, and a flush at twice this size. The
+    /// files of a large table are up to eight times as large.
     pub file_bytes: u64,
     /// Runs in a table's level 0 at which compaction is due. [Pressure](crate::Lsm::pressure)
     /// starts to rise at twice as many, and is full at five times as many.
     pub level0_runs: usize,
     /// The size ratio of a level to the one above it.
     pub level_ratio: u64,
+    /// Compaction jobs that are handed out at a time.
+    pub compactions_max: usize,
+    /// The tables whose filters serve [`View::scan_versions`](quorate_engine::View::scan_versions).
+    pub versioned: &'static [Table],
+    /// The handle through which other threads observe the engine.
+    pub monitor: LsmMonitor,
 }
 
 impl Default for LsmConfig {
@@ -32,6 +51,9 @@ impl Default for LsmConfig {
             file_bytes: 16 << 20,
             level0_runs: 4,
             level_ratio: 8,
+            compactions_max: 1,
+            versioned: &[],
+            monitor: LsmMonitor::default(),
         }
     }
 }
@@ -47,6 +69,8 @@ impl LsmConfig {
             file_bytes: 2 << 10,
             level0_runs: 2,
             level_ratio: 3,
+            compactions_max: 2,
+            ..Self::default()
         }
     }
 
@@ -59,6 +83,7 @@ impl LsmConfig {
             ((256..=1 << 30).contains(&self.file_bytes), "file_bytes must be from 256 to 1 GiB"),
             ((2..=64).contains(&self.level0_runs), "level0_runs must be from 2 to 64"),
             (self.level_ratio >= 2, "level_ratio must be at least 2"),
+            (self.compactions_max > 0, "compactions_max must be above 0"),
         ];
         rules.into_iter().try_for_each(|(holds, rule)| if holds { Ok(()) } else { Err(rule) })
     }
@@ -68,13 +93,35 @@ impl LsmConfig {
         (self.memtable_bytes as u64).saturating_mul(self.level0_runs as u64)
     }
 
-    /// A segment below this size is merged with its neighbours rather than moved.
-    pub(crate) fn small_bytes(&self) -> u64 {
-        self.file_bytes / 4
+    pub(crate) fn is_versioned(&self, table: &str) -> bool {
+        self.versioned.iter().any(|versioned| versioned.0 == table)
     }
 
-    /// One step of compaction takes no further segment of the lower level beyond this size.
-    pub(crate) fn step_bytes(&self) -> u64 {
-        self.file_bytes * 8
+    /// A key above this length is *long*: metadata holds it only where no shorter bound will do.
+    pub(crate) fn bound_bytes(&self) -> usize {
+        self.block_bytes / 4
     }
+
+    /// The sizes for a table of this [weight](crate::segment::Segment::weight).
+    pub(crate) fn sizes(&self, weight: u64) -> Sizes {
+        let file = (weight / FILES_PER_TABLE).clamp(self.file_bytes, FILE_GROWTH * self.file_bytes);
+        let block = usize::try_from(weight / BLOCKS_PER_TABLE).unwrap_or(usize::MAX);
+        Sizes {
+            block: block.clamp(self.block_bytes, BLOCK_GROWTH * self.block_bytes),
+            file,
+            small: (self.file_bytes / 4).max(file / 8),
+            step: (self.file_bytes * 8).max(file * 2),
+        }
+    }
+}
+
+/// The sizes that grow with a table, in bytes before compression.
+#[derive(Clone, Copy)]
+pub(crate) struct Sizes {
+    pub(crate) block: usize,
+    pub(crate) file: u64,
+    /// A segment below this size is merged with its neighbours.
+    pub(crate) small: u64,
+    /// One step of compaction takes no further segment of a run beyond this size.
+    pub(crate) step: u64,
 }

@@ -10,42 +10,38 @@ use std::{
     },
 };
 
-use quorate_engine::{Error, Table};
+use quorate_engine::Error;
 use quorate_vfs::{Open, Vfs, VfsFile};
 
-use crate::{LsmConfig, cache::BlockCache};
+use crate::{
+    LsmConfig, cache::BlockCache, monitor::Counters, open_files::OpenFiles, table::Format,
+};
 
-const TABLE_SUFFIX: &str = ".table";
+pub(crate) const TABLE_SUFFIX: &str = ".table";
 
 /// The state shared by the engine, its jobs, its views and its ingest writers.
 pub(crate) struct Directory {
     pub(crate) vfs: Arc<dyn Vfs>,
     pub(crate) path: PathBuf,
     pub(crate) config: LsmConfig,
-    /// The tables whose new files get filters of stems.
-    pub(crate) versioned: &'static [Table],
     pub(crate) cache: BlockCache,
     /// Whether any read has found damage. Spares healthy stores the search for it.
     pub(crate) has_damage: AtomicBool,
-    /// Bytes written to table files and manifests.
-    pub(crate) written_bytes: AtomicU64,
+    /// Whether compaction is so far behind that its rate is not limited.
+    pub(crate) is_behind: AtomicBool,
+    pub(crate) counters: Counters,
+    /// The format of new files.
+    format: Mutex<Format>,
     next_number: AtomicU64,
-    open_files: Mutex<OpenFiles>,
+    open_files: OpenFiles,
     /// Files that nothing refers to. Jobs remove them, so that readers never wait for an unlink.
     unused: Mutex<BTreeSet<u64>>,
-    /// The sizes of the files that have left the manifest and are not removed yet.
+    /// The sizes of the files that have left the manifest and that views still hold.
     retained: Mutex<BTreeMap<u64, u64>>,
     /// Their sum.
     pub(crate) retained_bytes: AtomicU64,
     /// Set when the engine is dropped: another one may own the names from then on.
     is_closed: RwLock<bool>,
-}
-
-#[derive(Default)]
-struct OpenFiles {
-    /// Each with the value of `uses` at its last use.
-    files: BTreeMap<u64, (Arc<dyn VfsFile>, u64)>,
-    uses: u64,
 }
 
 /// Locks a mutex whose content is valid after every statement.
@@ -57,10 +53,11 @@ pub(crate) fn io_error(path: &Path, what: &str, source: io::Error) -> Error {
     quorate_vfs::file_error(path, what, source)
 }
 
-/// The number of the table file called `name`, if it is one.
-pub(crate) fn table_number(name: &str) -> Option<u64> {
-    let number = name.strip_suffix(TABLE_SUFFIX)?.parse().ok()?;
-    (number < 1 << 55 && table_name(number) == name).then_some(number)
+/// The number of the file called `name`, if it is a numbered one with this suffix.
+pub(crate) fn file_number(name: &str, suffix: &str) -> Option<u64> {
+    let digits = name.strip_suffix(suffix)?;
+    let number: u64 = digits.parse().ok()?;
+    (number < 1 << 55 && format!("{number:08}") == digits).then_some(number)
 }
 
 fn table_name(number: u64) -> String {
@@ -73,27 +70,19 @@ impl Directory {
         path: &Path,
         config: LsmConfig,
     ) -> Result<Arc<Self>, Error> {
-        Self::with_versioned(vfs, path, config, &[])
-    }
-
-    pub(crate) fn with_versioned(
-        vfs: Arc<dyn Vfs>,
-        path: &Path,
-        config: LsmConfig,
-        versioned: &'static [Table],
-    ) -> Result<Arc<Self>, Error> {
         let directory = Self {
             vfs,
             path: path.to_owned(),
             cache: BlockCache::new(config.cache_bytes),
+            open_files: OpenFiles::new(config.open_files_max),
             config,
-            versioned,
             retained: Mutex::default(),
             retained_bytes: AtomicU64::new(0),
             has_damage: AtomicBool::new(false),
-            written_bytes: AtomicU64::new(0),
+            is_behind: AtomicBool::new(false),
+            counters: Counters::default(),
+            format: Mutex::new(Format::V1),
             next_number: AtomicU64::new(1),
-            open_files: Mutex::default(),
             unused: Mutex::default(),
             is_closed: RwLock::new(false),
         };
@@ -103,6 +92,15 @@ impl Directory {
 
     pub(crate) fn refuse(&self, what: impl Into<String>) -> Error {
         Error::Backend { location: self.path.display().to_string(), what: what.into() }
+    }
+
+    pub(crate) fn format(&self) -> Format {
+        *lock(&self.format)
+    }
+
+    pub(crate) fn raise_format(&self, least: Format) {
+        let mut format = lock(&self.format);
+        *format = least.max(*format);
     }
 
     pub(crate) fn table_path(&self, number: u64) -> PathBuf {
@@ -148,36 +146,24 @@ impl Directory {
         })
     }
 
-    /// The open file `number`. Closes the least recently used one to stay within the limit.
     pub(crate) fn open_table(&self, number: u64) -> io::Result<Arc<dyn VfsFile>> {
-        {
-            let open = &mut *lock(&self.open_files);
-            open.uses += 1;
-            if let Some((file, last_use)) = open.files.get_mut(&number) {
-                *last_use = open.uses;
-                return Ok(Arc::clone(file));
-            }
-        }
-        let file: Arc<dyn VfsFile> = self.vfs.open(&self.table_path(number), Open::Read)?.into();
-        let open = &mut *lock(&self.open_files);
-        if open.files.len() >= self.config.open_files_max
-            && let Some((&oldest, _)) = open.files.iter().min_by_key(|(_, (_, used))| *used)
-        {
-            open.files.remove(&oldest);
-        }
-        open.files.insert(number, (Arc::clone(&file), open.uses));
-        Ok(file)
+        self.open_files.get(number, || {
+            self.counters.file_opens.fetch_add(1, Relaxed);
+            self.vfs.open(&self.table_path(number), Open::Read)
+        })
     }
 
     pub(crate) fn open_files(&self) -> usize {
-        lock(&self.open_files).files.len()
+        self.open_files.len()
     }
 
     pub(crate) fn mark_unused(&self, number: u64) {
         lock(&self.unused).insert(number);
+        let size_bytes = lock(&self.retained).remove(&number).unwrap_or(0);
+        self.retained_bytes.fetch_sub(size_bytes, Relaxed);
     }
 
-    /// Counts a file that has left the manifest, until it is removed.
+    /// Counts a file that has left the manifest, until it is unused.
     pub(crate) fn retain(&self, number: u64, size_bytes: u64) {
         if lock(&self.retained).insert(number, size_bytes).is_none() {
             self.retained_bytes.fetch_add(size_bytes, Relaxed);
@@ -193,13 +179,9 @@ impl Directory {
         let unused = std::mem::take(&mut *lock(&self.unused));
         if !unused.is_empty() {
             self.cache.forget(&unused);
+            self.open_files.close(&unused);
         }
-        unused.into_iter().try_for_each(|number| {
-            lock(&self.open_files).files.remove(&number);
-            let size_bytes = lock(&self.retained).remove(&number).unwrap_or(0);
-            self.retained_bytes.fetch_sub(size_bytes, Relaxed);
-            self.remove(&self.table_path(number))
-        })
+        unused.into_iter().try_for_each(|number| self.remove(&self.table_path(number)))
     }
 
     /// Removes the file at `path` if it is there.

@@ -1,12 +1,12 @@
 //! The single writer: commits, the jobs that it hands out, and replacement of key ranges.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     fmt,
     path::Path,
     sync::{
         Arc, Weak,
-        atomic::Ordering::{Acquire, Relaxed, Release},
+        atomic::Ordering::{Acquire, Relaxed},
     },
 };
 
@@ -20,19 +20,24 @@ use crate::{
     compaction::{
         due::{FULL, share},
         full::FullCompaction,
+        jobs::Job,
     },
-    directory::{Directory, io_error, lock, table_number},
+    directory::{Directory, TABLE_SUFFIX, file_number, io_error, lock},
     estimate,
+    flush::{Layer, Ranges},
     keys::{Span, union},
-    manifest,
+    manifest::{self, BASE_SUFFIX, Manifest},
     memtable::{self, Memtable},
-    store::{FileSet, Ranges, Store},
-    table::{PAIR_BYTES_MAX, file::Fault},
+    store::{FileSet, Store},
+    table::{Format, PAIR_BYTES_MAX, file::Fault},
     tree::{self, Trees},
     view::{Content, LsmView},
 };
 
 const LOCK_NAME: &str = "lock";
+/// Unflushed replacements from which the pressure rises, since reads look at each. It is full at four
+/// times as many.
+const REPLACEMENTS: usize = 32;
 
 /// A log-structured [`Engine`].
 ///
@@ -41,6 +46,8 @@ const LOCK_NAME: &str = "lock";
 pub struct Lsm {
     content: Content,
     store: Arc<Store>,
+    /// The number of the oldest layers that the store has for its flush.
+    frozen: usize,
     /// Flushed memtables that views may still hold.
     retired: Vec<Weak<memtable::Shared>>,
     /// Shared with every view.
@@ -50,15 +57,6 @@ pub struct Lsm {
     /// [`LsmConfig::memtable_bytes`], unless the memory was resized.
     memtable_bytes: usize,
     _lock: Box<dyn VfsLock>,
-}
-
-/// Lets the engine hand out the next compaction job once this one has run or was dropped.
-struct CompactionJob(Arc<Store>);
-
-impl Drop for CompactionJob {
-    fn drop(&mut self) {
-        self.0.has_job.store(false, Release);
-    }
 }
 
 impl Lsm {
@@ -76,8 +74,8 @@ impl Lsm {
         Self::start(&directory, lock)
     }
 
-    /// As [`Self::open`], in a directory that the caller has made and holds by `lock`. New files of
-    /// the `versioned` tables get filters that serve [`View::scan_versions`].
+    /// As [`Self::open`], in a directory that the caller has made and holds by `lock`. `versioned`
+    /// takes the place of [`LsmConfig::versioned`].
     ///
     /// # Errors
     /// As [`Self::open`].
@@ -88,15 +86,18 @@ impl Lsm {
         config: LsmConfig,
         versioned: &'static [Table],
     ) -> Result<Self, Error> {
-        Self::start(&Directory::with_versioned(vfs, dir, config, versioned)?, lock)
+        Self::start(&Directory::new(vfs, dir, LsmConfig { versioned, ..config })?, lock)
     }
 
     fn start(directory: &Arc<Directory>, lock: Box<dyn VfsLock>) -> Result<Self, Error> {
-        let files = FileSet::new(directory, recover(directory)?);
-        let memtable = Memtable::new(directory.config.memtable_bytes);
+        let (manifest, trees) = recover(directory)?;
+        let files = FileSet::new(directory, trees);
+        let store = Arc::new(Store::new(Arc::clone(&files), manifest));
+        directory.config.monitor.attach(&store);
         Ok(Self {
-            store: Arc::new(Store::new(Arc::clone(&files))),
-            content: Content { memtable, frozen: None, files },
+            store,
+            content: Content::new(Memtable::new(directory.config.memtable_bytes), files),
+            frozen: 0,
             retired: Vec::new(),
             views: Arc::new(()),
             changes: 0,
@@ -114,26 +115,23 @@ impl Lsm {
     }
 
     /// Collects finished background work, and returns the next bounded step of compaction, to be
-    /// run on any thread; `None` while one is under way or none is due. Call it again whenever a
-    /// job has returned, after [`Self::replace`], and now and then: these jobs also remove the
-    /// files that the last view has released.
+    /// run on any thread; `None` if none is due, or [`LsmConfig::compactions_max`] are under way.
+    /// Call it again whenever a job has returned, after [`Self::replace`], and now and then: these
+    /// jobs also remove the files that the last view has released.
     ///
     /// # Errors
     /// A job has failed, which is final. Damage that a job meets is not an error here.
     pub fn next_compaction(&mut self) -> Result<Option<Flush>, Error> {
-        let has_job = self.store.has_job.load(Acquire);
+        let jobs = self.store.jobs.load(Acquire);
         self.refresh()?;
-        let is_due = self.content.files.due.is_some() || lock(&self.store.full).is_some();
-        if has_job || !(is_due || self.store.directory.has_unused()) {
-            return Ok(None);
-        }
-        self.store.has_job.store(true, Relaxed);
-        let job = CompactionJob(Arc::clone(&self.store));
-        Ok(Some(Box::new(move || {
-            // The store keeps an error for the engine's next call.
-            let _ = job.0.compact(|_| true);
-            drop(job);
-        })))
+        let job = Job::next(&self.store, &self.content.files, jobs);
+        Ok(job.map(|job| Box::new(|| job.run()) as Flush))
+    }
+
+    /// Writes format 2 from now on, with compressed blocks. After the next flush the directory keeps
+    /// that format, and releases that know only format 1 refuse it.
+    pub fn upgrade_format(&self) {
+        self.store.directory.raise_format(Format::V2);
     }
 
     /// Resizes the memtable and the cache. The shape of the levels stays.
@@ -154,8 +152,39 @@ impl Lsm {
     /// # Errors
     /// Files with keys outside the ranges, or of another engine, are refused and change nothing.
     /// Other errors are final, as for [`Engine::commit`].
-    #[expect(clippy::needless_pass_by_value, reason = "a batch is consumed, as by a commit")]
     pub fn replace(
+        &mut self,
+        clear: &[TableRange],
+        files: IngestFiles,
+        batch: Batch,
+    ) -> Result<(), Error> {
+        self.finish_flush()?;
+        self.wait_for_compaction()?;
+        self.replace_nowait(clear, files, batch)?;
+        self.freeze()?;
+        self.finish_flush()
+    }
+
+    /// A relaxed commit that never waits for a flush or a compaction. The caller bounds memory, by
+    /// holding back its writes as the [pressure](Self::pressure) rises.
+    ///
+    /// # Errors
+    /// As [`Engine::commit`].
+    #[expect(clippy::needless_pass_by_value, reason = "a commit consumes its batch")]
+    pub fn commit_nowait(&mut self, batch: Batch) -> Result<(), Error> {
+        self.refresh()?;
+        self.check_batch(&batch)?;
+        self.apply(&batch);
+        Ok(())
+    }
+
+    /// As [`Self::replace`], but like [`Self::commit_nowait`]: visible at once, and durable with the
+    /// next flush, which the engine then wants.
+    ///
+    /// # Errors
+    /// As [`Self::replace`].
+    #[expect(clippy::needless_pass_by_value, reason = "a commit consumes its batch")]
+    pub fn replace_nowait(
         &mut self,
         clear: &[TableRange],
         files: IngestFiles,
@@ -166,17 +195,12 @@ impl Lsm {
         let spans = |table| (table, union(of_table(table).map(TableRange::span)));
         let clear: Ranges = tables.into_iter().map(spans).collect();
         let ingested = files.within(&self.store.directory, &clear)?;
-        self.check_batch(&batch)?;
-        self.finish_flush()?;
-        self.wait_for_compaction()?;
-        let mut writes = Memtable::new(0);
-        writes.apply(&batch);
-        self.store.replace(&self.content.memtable, clear, ingested, &writes)?;
-        files.release();
-        // Views must never see the old files without the memtable.
         self.refresh()?;
-        let flushed = self.take_memtable();
-        self.retire(&flushed);
+        self.check_batch(&batch)?;
+        files.release();
+        let memtable = self.content.memtable.take_writes();
+        self.push(Layer { memtable, clear, ingested });
+        self.apply(&batch);
         self.changes += 1;
         Ok(())
     }
@@ -209,13 +233,15 @@ impl Lsm {
     /// The key ranges in which a read or a compaction has found damage. Reads that need a damaged
     /// block fail, everything else continues, and [`Self::replace`] over a range repairs it.
     pub fn damaged(&self) -> Vec<TableRange> {
-        self.content.files.damaged()
+        self.content.damaged()
     }
 
     /// The tables that have any entry, by name.
     pub fn tables(&self) -> Vec<Table> {
         let in_memory = self.content.memtables().flat_map(Memtable::tables);
-        in_memory.chain(self.content.files.tables()).collect::<BTreeSet<_>>().into_iter().collect()
+        let ingested = self.content.layers.iter().flat_map(|layer| layer.ingested.keys().copied());
+        let all = in_memory.chain(ingested).chain(self.content.files.tables());
+        all.collect::<BTreeSet<_>>().into_iter().collect()
     }
 
     /// The levels that have files.
@@ -225,7 +251,7 @@ impl Lsm {
 
     /// Bytes written to files since the opening.
     pub fn written_bytes(&self) -> u64 {
-        self.store.directory.written_bytes.load(Relaxed)
+        self.store.directory.counters.written_bytes.load(Relaxed)
     }
 
     /// Memory that the block cache holds.
@@ -241,26 +267,36 @@ impl Lsm {
     fn memory_pressure(&self) -> u16 {
         let limit = self.memtable_bytes;
         share(self.content.memtable.held_bytes().saturating_sub(limit), limit)
+            .max(share(self.replacements().saturating_sub(REPLACEMENTS), 3 * REPLACEMENTS))
+    }
+
+    /// The replacements since the last flush began.
+    fn replacements(&self) -> usize {
+        self.content.layers.len() - self.frozen
+    }
+
+    fn apply(&mut self, batch: &Batch) {
+        self.changes += u64::from(!batch.is_empty());
+        self.content.memtable.apply(batch, self.store.directory.config.versioned);
+    }
+
+    fn push(&mut self, layer: Layer) {
+        let older = self.content.layers.iter().cloned();
+        self.content.layers = [Arc::new(layer)].into_iter().chain(older).collect();
     }
 
     /// Picks up the results that jobs have published.
     fn refresh(&mut self) -> Result<(), Error> {
         let (files, is_flushing) = self.store.newest()?;
         self.content.files = files;
-        if let Some(flushed) = self.content.frozen.take_if(|_| !is_flushing) {
-            self.retire(&flushed);
+        if let (newer, [flushed, ..]) = self.content.layers.split_at(self.replacements())
+            && !is_flushing
+        {
+            self.retired.retain(|earlier| earlier.strong_count() > 0);
+            self.retired.push(flushed.memtable.watch());
+            (self.content.layers, self.frozen) = (newer.into(), 0);
         }
         Ok(())
-    }
-
-    fn retire(&mut self, memtable: &Memtable) {
-        self.retired.retain(|earlier| earlier.strong_count() > 0);
-        self.retired.push(memtable.watch());
-    }
-
-    fn take_memtable(&mut self) -> Memtable {
-        let empty = Memtable::new(self.memtable_bytes);
-        std::mem::replace(&mut self.content.memtable, empty)
     }
 
     fn finish_flush(&mut self) -> Result<(), Error> {
@@ -271,17 +307,19 @@ impl Lsm {
     /// Hands the memtable to the store, after the one before is flushed.
     fn freeze(&mut self) -> Result<(), Error> {
         self.finish_flush()?;
-        if !self.content.memtable.is_empty() {
-            let frozen = Arc::new(self.take_memtable());
-            self.store.freeze(Arc::clone(&frozen));
-            self.content.frozen = Some(frozen);
+        if !self.content.memtable.is_empty() || self.replacements() > 0 {
+            let empty = Memtable::new(self.memtable_bytes);
+            let memtable = std::mem::replace(&mut self.content.memtable, empty);
+            self.push(Layer { memtable, clear: Ranges::new(), ingested: BTreeMap::new() });
+            self.frozen = self.content.layers.len();
+            self.store.freeze(Arc::clone(&self.content.layers));
         }
         Ok(())
     }
 
     fn wait_for_compaction(&mut self) -> Result<(), Error> {
         while self.content.files.pressure == FULL {
-            self.store.compact(|files| files.pressure == FULL)?;
+            self.store.relieve()?;
             self.refresh()?;
         }
         Ok(())
@@ -312,10 +350,11 @@ pub(crate) fn check_size(
 }
 
 /// Reads the manifest, or writes the first one, and removes the files that it does not name.
-fn recover(directory: &Arc<Directory>) -> Result<Trees, Error> {
+fn recover(directory: &Arc<Directory>) -> Result<(Manifest, Trees), Error> {
     let names = directory.list()?;
     let has = |wanted: &str| names.iter().any(|name| name == wanted);
-    let present: BTreeSet<_> = names.iter().filter_map(|name| table_number(name)).collect();
+    let numbers = |suffix| names.iter().filter_map(|name| file_number(name, suffix)).collect();
+    let [present, bases]: [BTreeSet<_>; 2] = [TABLE_SUFFIX, BASE_SUFFIX].map(numbers);
     if !has(manifest::NAME) && !present.is_empty() {
         return Err(Error::Corrupt {
             location: directory.path.join(manifest::NAME).display().to_string(),
@@ -323,16 +362,17 @@ fn recover(directory: &Arc<Directory>) -> Result<Trees, Error> {
             what: "the directory has table files, and the manifest is missing".into(),
         });
     }
-    let trees = if has(manifest::NAME) { manifest::read(directory)? } else { Trees::new() };
+    let stored = has(manifest::NAME).then(|| Manifest::read(directory)).transpose()?;
+    let (mut manifest, trees) = stored.unwrap_or_default();
     if has(manifest::NEW_NAME) {
         directory.remove(&directory.path.join(manifest::NEW_NAME))?;
     }
     if !has(manifest::NAME) {
-        manifest::write(directory, &trees)?;
+        manifest.write(directory, &trees)?;
     }
     // The last process may have died between its rename and the sync.
     directory.sync()?;
-    directory.note_number(present.last().copied().unwrap_or(0));
+    directory.note_number(present.last().max(bases.last()).copied().unwrap_or(0));
     let listed = tree::files(&trees);
     let mut is_complete = true;
     for file in listed.values().filter(|file| !present.contains(&file.number)) {
@@ -345,24 +385,29 @@ fn recover(directory: &Arc<Directory>) -> Result<Trees, Error> {
             directory.mark_unused(*orphan);
         }
         directory.remove_unused()?;
+        for orphan in bases.into_iter().filter(|number| Some(*number) != manifest.base_number) {
+            directory.remove(&manifest::base_path(directory, orphan))?;
+        }
     }
-    Ok(trees)
+    Ok((manifest, trees))
 }
 
 impl Engine for Lsm {
     fn commit(&mut self, batch: Batch, durability: Durability) -> Result<(), Error> {
         self.refresh()?;
         self.check_batch(&batch)?;
+        if self.pressure() == FULL {
+            self.store.directory.counters.stalls.fetch_add(1, Relaxed);
+        }
         if self.memory_pressure() == FULL {
             // The end of a flush is room enough if the caller then begins the next one.
-            if self.content.frozen.is_none() {
+            if self.frozen == 0 {
                 self.freeze()?;
             }
             self.finish_flush()?;
         }
         self.wait_for_compaction()?;
-        self.changes += u64::from(!batch.is_empty());
-        self.content.memtable.apply(&batch);
+        self.apply(&batch);
         if durability == Durability::Durable {
             self.freeze()?;
             self.finish_flush()?;
@@ -371,7 +416,7 @@ impl Engine for Lsm {
     }
 
     fn wants_flush(&self) -> bool {
-        self.content.memtable.held_bytes() >= self.memtable_bytes
+        self.content.memtable.held_bytes() >= self.memtable_bytes || self.replacements() > 0
     }
 
     fn begin_flush(&mut self) -> Result<Flush, Error> {
@@ -384,7 +429,7 @@ impl Engine for Lsm {
 
     fn end_flush(&mut self) -> Result<bool, Error> {
         self.refresh()?;
-        Ok(self.content.frozen.is_none())
+        Ok(self.frozen == 0)
     }
 
     fn view(&self) -> Result<Arc<dyn View>, Error> {

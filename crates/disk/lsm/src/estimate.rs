@@ -6,6 +6,7 @@ use quorate_engine::{Direction, Error};
 
 use crate::{
     TableRange,
+    keys::Span,
     memtable::MemoryRun,
     segment::{Segment, overlapping},
     table::Tally,
@@ -25,26 +26,32 @@ pub struct RangeSize {
     pub keys: u64,
 }
 
+/// The runs in memory, each with the keys of `range` for which it counts.
 fn memory_runs<'a>(
     content: &'a Content,
-    range: &TableRange,
-) -> impl Iterator<Item = &'a MemoryRun> {
-    let table = range.table;
-    content.memtables().flat_map(move |memtable| memtable.runs(table))
+    range: &'a TableRange,
+) -> impl Iterator<Item = (&'a MemoryRun, Span<'a>)> {
+    content.pieces(range.table, range.span()).into_iter().flat_map(|piece| {
+        let runs = content.memtables_of(piece).flat_map(|memtable| memtable.runs(range.table));
+        runs.map(move |run| (run, piece.keys))
+    })
 }
 
+/// The same for segments.
 fn segments<'a>(
     content: &'a Content,
-    range: &TableRange,
-) -> impl Iterator<Item = &'a Arc<Segment>> {
-    let runs = content.tree(range.table).into_iter().flat_map(|tree| tree.runs.values());
-    runs.flat_map(|run| overlapping(run, range.span()))
+    range: &'a TableRange,
+) -> impl Iterator<Item = (&'a Arc<Segment>, Span<'a>)> {
+    content.pieces(range.table, range.span()).into_iter().flat_map(|piece| {
+        let runs = content.runs_of(range.table, piece);
+        runs.flat_map(move |run| overlapping(run, piece.keys)).map(move |it| (it, piece.keys))
+    })
 }
 
 pub(crate) fn size(content: &Content, range: &TableRange) -> Result<RangeSize, Error> {
-    let mut tally: Tally = memory_runs(content, range).map(|run| run.tally(range.span())).sum();
-    for segment in segments(content, range) {
-        tally = tally.plus(segment.measure(range.span())?.1);
+    let mut tally: Tally = memory_runs(content, range).map(|(run, span)| run.tally(span)).sum();
+    for (segment, span) in segments(content, range) {
+        tally = tally.plus(segment.measure(span)?.1);
     }
     Ok(RangeSize { bytes: tally.bytes, keys: tally.entries.saturating_sub(tally.deletions) })
 }
@@ -54,7 +61,7 @@ pub(crate) fn split_key(content: &Content, range: &TableRange) -> Result<Option<
     let stride = (total / SAMPLES).max(1);
     // Stored keys, each with the bytes from it up to the next sample of the same run.
     let mut samples: Vec<(Vec<u8>, u64)> = Vec::new();
-    for run in memory_runs(content, range) {
+    for (run, span) in memory_runs(content, range) {
         let (mut cursor, first) = (run.cursor(span, Direction::Forward), samples.len());
         while cursor.advance() {
             let (key, value) = cursor.write;
@@ -65,7 +72,7 @@ pub(crate) fn split_key(content: &Content, range: &TableRange) -> Result<Option<
             }
         }
     }
-    for segment in segments(content, range) {
+    for (segment, span) in segments(content, range) {
         let (before, tally) = segment.measure(span)?;
         let count = tally.bytes.div_ceil(stride);
         for nth in 0..count {

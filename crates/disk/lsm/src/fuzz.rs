@@ -9,11 +9,11 @@ use quorate_engine::{ALL_KEYS, Batch, Direction, Durability, Engine, Error, Tabl
 use quorate_vfs::MemoryVfs;
 
 use crate::{
-    IngestFiles, Lsm, LsmConfig, TableRange,
+    IngestFiles, Lsm, LsmConfig, Scrub, TableRange,
     codec::Decoder,
     directory::Directory,
-    manifest,
-    table::{BlockPointer, Tally, block::Block},
+    manifest::{self, Manifest},
+    table::{BlockPointer, Format, Tally, block::Block},
     tree,
 };
 
@@ -22,24 +22,27 @@ const TABLE: Table = Table("t");
 
 /// Changes a small valid directory according to `input`. The first byte chooses among: the rest is
 /// the manifest; it is the manifest behind a valid header and checksum; it lists changes to the
-/// manifest; it lists changes to a table file; the same with all checksums made valid again.
+/// manifest; it lists changes to a table file; the same with all checksums made valid again. Its
+/// highest bit chooses format 2.
 ///
 /// # Panics
 /// If the engine does.
 pub fn lsm_file(input: &[u8]) {
     let Some((way, input)) = input.split_first() else { return };
     let vfs = MemoryVfs::new();
-    fill(&vfs).expect("a good disk");
+    let (format, way) = (if *way < 0x80 { Format::V1 } else { Format::V2 }, way & 0x7f);
+    fill(&vfs, format).expect("a good disk");
     let manifest_path = Path::new(DIR).join(manifest::NAME);
     let mut manifest = vfs.content(&manifest_path).expect("a manifest");
     match way % 5 {
         0 => manifest = input.to_vec(),
-        1 => manifest = [manifest::HEADER, input, &[0; 4]].concat(),
+        1 => manifest = [&manifest::header(format), input, &[0; 4]].concat(),
         2 => change(&mut manifest, input),
         way => {
             let directory =
                 Directory::new(Arc::new(vfs.clone()), Path::new(DIR), LsmConfig::tiny());
-            let trees = directory.and_then(|it| manifest::read(&it)).expect("a valid manifest");
+            let directory = directory.expect("valid settings");
+            let (stored, trees) = Manifest::read(&directory).expect("a valid manifest");
             let file = tree::files(&trees).into_values().next().expect("a table file");
             let original = vfs.content(&file.path()).expect("a table file");
             let mut changed = original.clone();
@@ -47,6 +50,14 @@ pub fn lsm_file(input: &[u8]) {
             if way == 4 {
                 let checksum = reseal(&original, &mut changed, file.root, 2);
                 replace_checksum(&mut manifest, file.root.checksum, checksum);
+                if let Some(number) = stored.base_number {
+                    let path = manifest::base_path(&directory, number);
+                    let mut base = vfs.content(&path).expect("a base");
+                    let old = crc32c::crc32c(&base);
+                    replace_checksum(&mut base, file.root.checksum, checksum);
+                    replace_checksum(&mut manifest, old, crc32c::crc32c(&base));
+                    vfs.put(&path, &base);
+                }
             }
             vfs.put(&file.path(), &changed);
         }
@@ -58,23 +69,27 @@ pub fn lsm_file(input: &[u8]) {
     let _ = exercise(&vfs);
 }
 
-fn open(vfs: &MemoryVfs) -> Result<Lsm, Error> {
-    Lsm::open(Arc::new(vfs.clone()), Path::new(DIR), LsmConfig::tiny())
+fn open(vfs: &MemoryVfs, config: LsmConfig) -> Result<Lsm, Error> {
+    Lsm::open(Arc::new(vfs.clone()), Path::new(DIR), config)
 }
 
 fn write(engine: &mut Lsm, stride: usize) -> Result<(), Error> {
     let mut batch = Batch::new();
     for number in (0..200_u8).step_by(stride) {
-        batch.put(TABLE, [b'k', number], [number; 5]);
+        batch.put(TABLE, [b'k', number], vec![number; if number < 30 { 40 } else { 5 }]);
     }
+    batch.put(TABLE, [b'k'; 200], "a long key");
     batch.delete(TABLE, b"k0");
     engine.commit(batch, Durability::Durable)
 }
 
-fn fill(vfs: &MemoryVfs) -> Result<(), Error> {
-    let mut engine = open(vfs)?;
-    write(&mut engine, 1)?;
-    write(&mut engine, 20)
+fn fill(vfs: &MemoryVfs, format: Format) -> Result<(), Error> {
+    let mut engine = open(vfs, LsmConfig::tiny())?;
+    if format == Format::V2 {
+        engine.upgrade_format();
+    }
+    // Enough files for the manifest to have a base, and a difference.
+    [1, 20, 50, 60, 70].into_iter().try_for_each(|stride| write(&mut engine, stride))
 }
 
 /// Every three bytes of `changes` are an offset and the byte to put there.
@@ -119,7 +134,8 @@ fn replace_checksum(bytes: &mut [u8], old: u32, new: u32) {
 }
 
 fn exercise(vfs: &MemoryVfs) -> Result<(), Error> {
-    let mut engine = open(vfs)?;
+    let config = LsmConfig::tiny();
+    let mut engine = open(vfs, config.clone())?;
     let middle = TableRange { table: TABLE, start: b"k2".to_vec(), end: Some(b"kZ".to_vec()) };
     for round in 0..2 {
         let view = engine.view()?;
@@ -133,6 +149,7 @@ fn exercise(vfs: &MemoryVfs) -> Result<(), Error> {
             let _ = (engine.estimate(range), engine.split_key(range));
         }
         let _ = (view.damage(), engine.size_bytes());
+        let _ = (config.monitor.scrub(&mut Scrub::default(), 1 << 16), config.monitor.stats());
         if round == 0 {
             engine.replace(std::slice::from_ref(&middle), IngestFiles::default(), Batch::new())?;
             write(&mut engine, 3)?;
@@ -153,7 +170,7 @@ mod tests {
     fn random_changes_behind_valid_checksums_cause_no_panic() {
         let mut rng = fastrand::Rng::with_seed(1);
         for round in 0..400 {
-            let mut input = vec![[0, 1, 2, 2, 2, 3, 4, 4, 4, 4][round % 10]];
+            let mut input = vec![[0, 1, 2, 2, 2, 3, 4, 4, 4, 4][round % 10] | rng.u8(..2) << 7];
             input.extend((0..3 * rng.usize(1..12)).map(|_| rng.u8(..)));
             super::lsm_file(&input);
         }

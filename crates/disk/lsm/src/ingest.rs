@@ -1,15 +1,16 @@
 //! Files that are written beside the engine, and then take the place of key ranges.
 
-use std::{fmt, sync::Arc};
+use std::{collections::BTreeMap, fmt, sync::Arc};
 
 use quorate_engine::{Error, Table};
 
 use crate::{
     directory::Directory,
     engine::check_size,
+    flush::Ranges,
+    keys::Span,
     segment::{self, Run},
-    store::Ranges,
-    table::writer::RunWriter,
+    table::writer::{Purpose, RunWriter},
 };
 
 /// Writes sorted pairs to new files, on any thread. Dropping it removes them.
@@ -69,14 +70,13 @@ impl IngestWriter {
                 return Err(self.directory.refuse(what));
             }
         }
-        let begin =
-            || (table, RunWriter::new(&self.directory, table.0, self.directory.config.file_bytes));
+        let begin = || (table, RunWriter::new(&self.directory, table.0, 0, Purpose::Ingest));
         self.current.get_or_insert_with(begin).1.add(key, Some(value))
     }
 
     fn end_table(&mut self) -> Result<(), Error> {
         if let Some((table, writer)) = self.current.take() {
-            self.files.runs.push((table, writer.finish()?));
+            self.files.runs.push((table, writer.finish(Span::ALL)?));
         }
         Ok(())
     }
@@ -97,7 +97,7 @@ impl IngestFiles {
         &self,
         directory: &Arc<Directory>,
         clear: &Ranges,
-    ) -> Result<Vec<(Table, Run)>, Error> {
+    ) -> Result<BTreeMap<Table, Run>, Error> {
         if self.directory.as_ref().is_some_and(|own| !Arc::ptr_eq(own, directory)) {
             return Err(directory.refuse("the ingested files were written for another engine"));
         }

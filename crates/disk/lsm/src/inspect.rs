@@ -8,7 +8,7 @@ use quorate_vfs::Vfs;
 use crate::{
     LsmConfig, TableRange,
     directory::Directory,
-    manifest,
+    manifest::Manifest,
     memtable::Memtable,
     segment::disk_bytes,
     store::FileSet,
@@ -80,8 +80,8 @@ impl LsmReader {
     pub(crate) fn open(vfs: Arc<dyn Vfs>, dir: &Path, config: LsmConfig) -> Result<Self, Error> {
         let directory = Directory::new(vfs, dir, config)?;
         directory.close();
-        let files = FileSet::new(&directory, manifest::read(&directory)?);
-        let content = Content { memtable: Memtable::new(0), frozen: None, files };
+        let files = FileSet::new(&directory, Manifest::read(&directory)?.1);
+        let content = Content::new(Memtable::new(0), files);
         Ok(Self { view: Arc::new(LsmView { content, engine: Arc::new(()), changes: 0 }) })
     }
 

@@ -101,6 +101,39 @@ pub(crate) fn successor(key: &[u8]) -> Vec<u8> {
     [key, &[0]].concat()
 }
 
+/// Whether one of the ascending, disjoint `spans` contains `key`.
+#[inline]
+pub(crate) fn covers(spans: &[SpanBuf], key: &[u8]) -> bool {
+    let next = spans.get(spans.partition_point(|it| !it.span().ends_after(key)));
+    next.is_some_and(|it| compare(&it.start, key).is_le())
+}
+
+/// As `partition_point`, in few steps if the answer is small, as it is for a short range's end.
+#[inline]
+pub(crate) fn count_leading<T>(items: &[T], holds: impl Fn(&T) -> bool) -> usize {
+    let first = items.iter().take(2).position(|item| !holds(item));
+    first.unwrap_or_else(|| items.partition_point(holds))
+}
+
+/// The greatest key of at most `bytes` that is not above `key`.
+pub(crate) fn lower_bound(key: &[u8], bytes: usize) -> &[u8] {
+    key.get(..bytes).unwrap_or(key)
+}
+
+/// A key closely above `key`: its successor, or a short one if `key` has more than `bytes`. Only a
+/// key that begins with that many bytes 0xff has no short bound.
+pub(crate) fn upper_bound(key: &[u8], bytes: usize) -> Vec<u8> {
+    if key.len() <= bytes {
+        return successor(key);
+    }
+    let can_rise = |byte: &u8| *byte < u8::MAX;
+    let last = key.iter().take(bytes).rposition(can_rise).or_else(|| key.iter().position(can_rise));
+    match last.and_then(|last| key.get(..=last)?.split_last()) {
+        Some((last, front)) => [front, &[last + 1]].concat(),
+        None => successor(key),
+    }
+}
+
 /// The part that all versions of `key` have in common.
 #[inline]
 pub(crate) fn stem(key: &[u8]) -> &[u8] {

@@ -20,14 +20,19 @@ mod config;
 mod directory;
 mod engine;
 mod estimate;
+mod flush;
 #[doc(hidden)]
 pub mod fuzz;
+mod garbage;
 mod ingest;
 mod inspect;
 mod keys;
 mod manifest;
 mod memtable;
 mod merge;
+mod monitor;
+mod open_files;
+mod scrub;
 mod segment;
 mod store;
 mod table;
@@ -41,4 +46,6 @@ pub use self::{
     ingest::{IngestFiles, IngestWriter},
     inspect::{LevelStats, LsmReader},
     keys::TableRange,
+    monitor::{LsmMonitor, LsmStats, RateLimiter},
+    scrub::Scrub,
 };

@@ -14,17 +14,18 @@ use std::{
     },
 };
 
-use bytes::Bytes;
 use quorate_engine::{Batch, Direction, Table, Write};
 
 use crate::{
     codec::narrow,
-    keys::{Span, compare, hash, shared_prefix},
-    table::{Tally, file::Lookup, filter::place},
+    keys::{Span, compare, count_leading, hash, shared_prefix, stem},
+    table::{Tally, filter::place},
 };
 
 /// A merge copies the data too while it is smaller than this, so that chunks are not tiny.
 const REPACK_BYTES: usize = 16 << 10;
+/// Chunks of this average size are not copied again, unless that drops overwritten data.
+const PACKED_CHUNK_BYTES: usize = 2 << 10;
 /// A large batch is split into chunks of about this size.
 const CHUNK_BYTES: usize = 1 << 20;
 /// The filter has one word of 64 bits per this many bytes of the memtable.
@@ -80,6 +81,12 @@ fn head(bytes: &[u8]) -> u64 {
     )
 }
 
+/// The hash under which a memtable's filter has `key`.
+#[inline]
+pub(crate) fn filter_hash(key: &[u8], is_versioned: bool) -> u64 {
+    hash(if is_versioned { stem(key) } else { key })
+}
+
 impl Shared {
     /// The word of the filter for a key, and its bits in that word.
     #[inline]
@@ -96,6 +103,12 @@ impl Memtable {
         let filter = iter::repeat_with(AtomicU64::default).take(words).collect();
         let shared = Arc::new(Shared { filter, held_bytes: AtomicUsize::new(0) });
         Self { tables: Vec::new(), shared, held_bytes: 0 }
+    }
+
+    /// Moves the writes out. The filter and the count of memory continue until the next flush.
+    pub(crate) fn take_writes(&mut self) -> Self {
+        let (tables, shared) = (std::mem::take(&mut self.tables), Arc::clone(&self.shared));
+        Self { tables, shared, held_bytes: self.held_bytes }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -126,14 +139,15 @@ impl Memtable {
         self.tables().flat_map(|table| self.runs(table)).map(|run| run.chunk_bytes).sum()
     }
 
-    pub(crate) fn apply(&mut self, batch: &Batch) {
+    pub(crate) fn apply(&mut self, batch: &Batch, versioned: &[Table]) {
         for table in batch.tables() {
             let writes: Vec<_> = batch.writes(table).collect();
             if writes.is_empty() {
                 continue;
             }
+            let is_versioned = versioned.contains(&table);
             for (key, _) in &writes {
-                let (word, bits) = self.shared.probe(hash(key));
+                let (word, bits) = self.shared.probe(filter_hash(key, is_versioned));
                 word.store(word.load(Relaxed) | bits, Relaxed);
             }
             let position = self.tables.binary_search_by_key(&table, |(table, _)| *table);
@@ -154,20 +168,18 @@ impl Memtable {
         self.shared.held_bytes.store(self.held_bytes, Relaxed);
     }
 
-    pub(crate) fn get(&self, table: Table, key: &[u8], hash: u64) -> Lookup {
+    /// False only if no key has this [`filter_hash`].
+    #[inline]
+    pub(crate) fn may_have(&self, hash: u64) -> bool {
         let (word, bits) = self.shared.probe(hash);
-        if word.load(Relaxed) & bits != bits {
-            return Lookup::Absent;
-        }
-        let found = self.runs(table).find_map(|run| {
-            let (found, value) = run.write(run.slots.get(run.count_below(key))?);
-            (found == key).then_some(value)
-        });
-        match found {
-            None => Lookup::Absent,
-            Some(None) => Lookup::Deleted,
-            Some(Some(value)) => Lookup::Found(Bytes::copy_from_slice(value)),
-        }
+        word.load(Relaxed) & bits == bits
+    }
+
+    /// The newest write to `key`.
+    pub(crate) fn find(&self, table: Table, key: &[u8]) -> Option<Write<'_>> {
+        let next =
+            self.runs(table).filter_map(|run| Some((run, run.slots.get(run.count_below(key))?)));
+        next.map(|(run, slot)| run.write(slot)).find(|(found, _)| *found == key)
     }
 }
 
@@ -230,11 +242,13 @@ impl MemoryRun {
         }
         slots.extend(self.slots.split_at(at_new).1.iter().map(rebase_new));
         slots.extend(older.slots.split_at(at_old).1.iter().map(rebase_old));
+        let has_overwrites = slots.len() < self.slots.len() + older.slots.len();
         self.slots = slots;
         self.prefix.truncate(prefix);
         self.chunks.extend_from_slice(&older.chunks);
         self.chunk_bytes += older.chunk_bytes;
-        if self.chunk_bytes <= REPACK_BYTES {
+        let is_scattered = self.chunk_bytes < self.chunks.len() * PACKED_CHUNK_BYTES;
+        if self.chunk_bytes <= REPACK_BYTES && (is_scattered || has_overwrites) {
             return Self::pack(&self.slots.iter().map(|slot| self.write(slot)).collect::<Vec<_>>());
         }
         if self.chunks.len() > 2 * self.slots.len() {
@@ -286,19 +300,27 @@ impl MemoryRun {
     }
 
     fn count_below(&self, key: &[u8]) -> usize {
+        self.count_among(key, &self.slots, false)
+    }
+
+    /// The number of `slots` below `key`, which is likely to be small if `is_near`.
+    #[inline]
+    fn count_among(&self, key: &[u8], slots: &[Slot], is_near: bool) -> usize {
         let Some(rest) = key.strip_prefix(self.prefix.as_slice()) else {
-            return if key < self.prefix.as_slice() { 0 } else { self.slots.len() };
+            return if key < self.prefix.as_slice() { 0 } else { slots.len() };
         };
         let head = head(rest);
-        self.slots.partition_point(|slot| match slot.head.cmp(&head) {
+        let is_below = |slot: &Slot| match slot.head.cmp(&head) {
             Ordering::Equal => compare(self.key(slot), key).is_lt(),
             order @ (Ordering::Less | Ordering::Greater) => order.is_lt(),
-        })
+        };
+        if is_near { count_leading(slots, is_below) } else { slots.partition_point(is_below) }
     }
 
     fn within(&self, span: Span<'_>) -> &[Slot] {
-        let end = span.end.map_or(self.slots.len(), |end| self.count_below(end));
-        self.slots.get(self.count_below(span.start)..end).unwrap_or_default()
+        let rest = self.slots.split_at(self.count_below(span.start)).1;
+        let Some(end) = span.end else { return rest };
+        rest.split_at(self.count_among(end, rest, true)).0
     }
 
     /// Before the first write in `span`.
@@ -326,6 +348,10 @@ pub(crate) struct MemoryCursor<'a> {
 }
 
 impl MemoryCursor<'_> {
+    pub(crate) fn is_at_end(&self) -> bool {
+        self.rest.len() == 0
+    }
+
     /// Moves to the next write; false at the end.
     #[inline]
     pub(crate) fn advance(&mut self) -> bool {
@@ -345,7 +371,7 @@ mod tests {
         let mut put = |key: &str, value: &[u8]| {
             let mut batch = Batch::new();
             batch.put(T, key, value);
-            memtable.apply(&batch);
+            memtable.apply(&batch, &[]);
         };
         put("large", &vec![1; 50_000]);
         for number in 0..5_000_u32 {
@@ -353,10 +379,7 @@ mod tests {
             put("warm", &number.to_be_bytes());
         }
         assert!(memtable.held_bytes() < 51_000, "{}", memtable.held_bytes());
-        let found = |key: &[u8]| match memtable.get(T, key, hash(key)) {
-            Lookup::Found(value) => value,
-            Lookup::Absent | Lookup::Deleted => Bytes::new(),
-        };
+        let found = |key: &[u8]| memtable.find(T, key).unwrap().1.unwrap().to_vec();
         assert_eq!(found(b"large"), vec![1; 50_000]);
         assert_eq!(found(b"hot"), 4_999_u32.to_be_bytes()[..]);
     }

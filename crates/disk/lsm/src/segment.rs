@@ -1,18 +1,25 @@
 //! Segments: the key ranges of files that are part of the tree, and how they are cut.
 
-use std::{slice, sync::Arc};
+use std::{
+    slice,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+};
 
 use quorate_engine::{Direction, Error};
 
 use crate::{
-    keys::{Span, compare, successor},
+    keys::{Span, compare, count_leading, lower_bound, upper_bound},
     table::{Tally, cursor::RunCursor, file::TableFile},
 };
 
 /// The entries of `file` from `start` up to, but without, `end`.
 ///
-/// The bounds are tight, the first key and the successor of the last one, unless a block could not
-/// be read when the segment was cut. Correctness never depends on that, nor on the tallies.
+/// The bounds are tight, the first key and the successor of the last one, unless those are long or
+/// a block could not be read when the segment was cut. Correctness never depends on that, nor on
+/// the tallies.
 pub(crate) struct Segment {
     pub(crate) file: Arc<TableFile>,
     pub(crate) start: Box<[u8]>,
@@ -20,6 +27,8 @@ pub(crate) struct Segment {
     /// The file's entries below `start`.
     pub(crate) before: Tally,
     pub(crate) tally: Tally,
+    /// Whether its [garbage](crate::garbage) is known.
+    pub(crate) is_surveyed: AtomicBool,
 }
 
 /// Segments that ascend and do not overlap.
@@ -38,6 +47,11 @@ impl Segment {
         }
         let share = u128::from(file.size_bytes) * u128::from(self.tally.bytes);
         u64::try_from(share / u128::from(file.tally.bytes)).unwrap_or(file.size_bytes)
+    }
+
+    /// Its size before compression, which is the measure of compaction's work.
+    pub(crate) fn weight(&self) -> u64 {
+        self.disk_bytes().max(self.tally.bytes)
     }
 
     pub(crate) fn is_cut(&self) -> bool {
@@ -68,18 +82,23 @@ impl Segment {
             return Some(Arc::clone(self));
         }
         let (mut start, mut end) = (span.start.to_vec(), span.end?.to_vec());
+        let bytes = self.file.directory.config.bound_bytes();
         for direction in [Direction::Forward, Direction::Reverse] {
             let mut cursor = RunCursor::new(slice::from_ref(self), span, direction);
             match (cursor.advance(), direction) {
                 (Ok(false), _) => return None,
-                (Ok(true), Direction::Forward) => start = cursor.key().to_vec(),
-                (Ok(true), Direction::Reverse) => end = successor(cursor.key()),
+                (Ok(true), Direction::Forward) => {
+                    start = start.max(lower_bound(cursor.key(), bytes).to_vec())
+                }
+                (Ok(true), Direction::Reverse) => end = end.min(upper_bound(cursor.key(), bytes)),
                 (Err(_), _) => {}
             }
         }
         let (before, tally) = self.measure(span).unwrap_or((self.before, self.tally));
         let file = Arc::clone(&self.file);
-        Some(Arc::new(Self { file, start: start.into(), end: end.into(), before, tally }))
+        let (start, end, is_surveyed) =
+            (start.into(), end.into(), self.is_surveyed.load(Relaxed).into());
+        Some(Arc::new(Self { file, start, end, before, tally, is_surveyed }))
     }
 }
 
@@ -89,7 +108,7 @@ fn overlap(run: &[Arc<Segment>], span: Span<'_>) -> std::ops::Range<usize> {
     if span.is_empty() {
         return first..first;
     }
-    first..first + run.split_at(first).1.partition_point(|segment| span.ends_after(&segment.start))
+    first..first + count_leading(run.split_at(first).1, |segment| span.ends_after(&segment.start))
 }
 
 pub(crate) fn overlapping<'a>(run: &'a [Arc<Segment>], span: Span<'_>) -> &'a [Arc<Segment>] {
@@ -104,6 +123,10 @@ pub(crate) fn containing<'a>(run: &'a [Arc<Segment>], key: &[u8]) -> Option<&'a 
 
 pub(crate) fn disk_bytes(run: &[Arc<Segment>]) -> u64 {
     run.iter().fold(0, |sum, segment| sum.saturating_add(segment.disk_bytes()))
+}
+
+pub(crate) fn weight(run: &[Arc<Segment>]) -> u64 {
+    run.iter().fold(0, |sum, segment| sum.saturating_add(segment.weight()))
 }
 
 /// The parts of `run` in `span`.

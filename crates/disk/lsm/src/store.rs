@@ -1,109 +1,129 @@
 //! The durable state, which flushes, compactions and replacements change from any thread.
 //!
 //! Each writes its files without a lock on the manifest, then edits the newest manifest and
-//! publishes the result. Locks are taken in the order `frozen` or `compacting`, `editing`,
+//! publishes the result. Locks are taken in the order `frozen` or `compacting`, `editor`,
 //! `published`.
 
 use std::{
-    collections::BTreeSet,
+    cmp::Reverse,
     io,
     sync::{
-        Arc, Mutex, MutexGuard,
-        atomic::{AtomicBool, Ordering::Relaxed},
+        Arc, Mutex, RwLock,
+        atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
     },
 };
 
-use quorate_engine::{Direction, Error, Table};
+use quorate_engine::Error;
 
 use crate::{
     compaction::{
-        Step,
         due::{self, Work},
         full::FullCompaction,
+        jobs::Claim,
     },
     directory::{Directory, lock},
-    keys::{Span, SpanBuf},
-    manifest,
-    memtable::Memtable,
-    merge::{Merge, Source},
-    segment::{self, Run},
-    table::{Tally, writer::RunWriter},
+    flush::{self, Layers},
+    manifest::Manifest,
+    segment::{self, Segment},
+    table::Tally,
     tree::{self, BOTTOM, RunPosition, Tree, Trees},
 };
-
-/// Ascending, disjoint key ranges of some tables.
-pub(crate) type Ranges = std::collections::BTreeMap<Table, Vec<SpanBuf>>;
 
 /// The content of one manifest, and the values derived from it.
 pub(crate) struct FileSet {
     pub(crate) directory: Arc<Directory>,
     pub(crate) trees: Trees,
+    /// The number of files.
+    pub(crate) count: usize,
     pub(crate) disk_bytes: u64,
     pub(crate) tally: Tally,
     pub(crate) pressure: u16,
-    /// The most urgent compaction, and its table.
-    pub(crate) due: Option<(String, Work)>,
+    /// The compactions that are due, each with its table, the most urgent first.
+    pub(crate) due: Vec<(String, Work)>,
+    /// Whether a job found that all of them overlap running steps.
+    pub(crate) is_claimed: AtomicBool,
+    pub(crate) needs_survey: bool,
 }
 
 impl FileSet {
     pub(crate) fn new(directory: &Arc<Directory>, trees: Trees) -> Arc<Self> {
-        let config = &directory.config;
-        let due =
-            trees.iter().filter_map(|(name, tree)| Some((name, due::most_urgent(tree, config)?)));
-        let due = due.max_by_key(|(_, (score, _))| *score);
+        let (config, mut due) = (&directory.config, Vec::new());
+        for (name, tree) in &trees {
+            due.extend(due::scored(tree, config).into_iter().map(|it| (it.0, name.clone(), it.1)));
+        }
+        due.sort_by_key(|(score, ..)| Reverse(*score));
+        directory.is_behind.store(due.first().is_some_and(|it| it.0 >= due::BEHIND), Relaxed);
         let sizes = tree::files(&trees).into_values().map(|file| file.size_bytes);
         if trees.values().any(Tree::has_quarantine) {
             directory.has_damage.store(true, Relaxed);
         }
-        Arc::new(Self {
+        let files = Self {
             directory: Arc::clone(directory),
+            count: sizes.len(),
             disk_bytes: sizes.fold(0, u64::saturating_add),
             tally: trees.values().flat_map(Tree::segments).map(|segment| segment.tally).sum(),
             pressure: trees.values().map(|tree| due::pressure(tree, config)).max().unwrap_or(0),
-            due: due.map(|(name, (_, work))| (name.clone(), work)),
+            due: due.into_iter().map(|(_, name, work)| (name, work)).collect(),
+            is_claimed: AtomicBool::new(false),
+            needs_survey: false,
             trees,
+        };
+        let needs_survey = files.unsurveyed().next().is_some();
+        Arc::new(Self { needs_survey, ..files })
+    }
+
+    /// The segments whose garbage is unknown, each with its table.
+    pub(crate) fn unsurveyed(&self) -> impl Iterator<Item = (&str, &Arc<Segment>)> {
+        self.trees.iter().flat_map(|(name, tree)| {
+            let due = tree.placed_segments().filter(|(place, it)| it.needs_survey(tree, *place));
+            due.map(|(_, segment)| (name.as_str(), segment))
         })
     }
 }
 
 pub(crate) struct Store {
     pub(crate) directory: Arc<Directory>,
-    /// The memtable that waits for its flush. Locked for as long as a flush takes.
-    frozen: Mutex<Option<Arc<Memtable>>>,
-    /// Locked for as long as a step of compaction takes.
-    compacting: Mutex<()>,
-    /// Locked while the manifest is replaced. During a step of compaction it collects the ranges
-    /// that are cleared, which the step's output must not bring back.
-    editing: Mutex<Option<Vec<Ranges>>>,
+    /// The layers that wait for their flush. Locked for as long as a flush takes.
+    frozen: Mutex<Option<Layers>>,
+    /// Shared by the running compaction jobs.
+    pub(crate) compacting: RwLock<()>,
+    /// Locked while the manifest is replaced, or a step is planned.
+    pub(crate) editor: Mutex<Editor>,
     published: Mutex<Published>,
     /// Never locked during I/O.
     pub(crate) full: Mutex<Option<FullCompaction>>,
-    /// Whether a compaction job is handed out and has not returned.
-    pub(crate) has_job: AtomicBool,
+    /// The compaction jobs that are handed out and have not returned.
+    pub(crate) jobs: AtomicUsize,
+}
+
+pub(crate) struct Editor {
+    pub(crate) manifest: Manifest,
+    /// One for each running step.
+    pub(crate) claims: Vec<Claim>,
 }
 
 struct Published {
     files: Arc<FileSet>,
-    /// Whether the frozen memtable is missing from `files`.
+    /// Whether the frozen layers are missing from `files`.
     is_flushing: bool,
     /// The first error of any change. It is final.
     failure: Option<Error>,
 }
 
 impl Store {
-    pub(crate) fn new(files: Arc<FileSet>) -> Self {
+    pub(crate) fn new(files: Arc<FileSet>, manifest: Manifest) -> Self {
         Self {
             directory: Arc::clone(&files.directory),
             frozen: Mutex::default(),
-            compacting: Mutex::default(),
-            editing: Mutex::default(),
+            compacting: RwLock::default(),
+            editor: Mutex::new(Editor { manifest, claims: Vec::new() }),
             published: Mutex::new(Published { files, is_flushing: false, failure: None }),
             full: Mutex::default(),
-            has_job: AtomicBool::new(false),
+            jobs: AtomicUsize::new(0),
         }
     }
 
-    /// The newest files, and whether they still lack the frozen memtable. Never waits for the disk.
+    /// The newest files, and whether they still lack the frozen layers. Never waits for the disk.
     pub(crate) fn newest(&self) -> Result<(Arc<FileSet>, bool), Error> {
         if self.frozen.is_poisoned() || self.compacting.is_poisoned() {
             return Err(self.directory.refuse("a flush or compaction panicked"));
@@ -143,148 +163,66 @@ impl Store {
     pub(crate) fn close(&self) {
         self.directory.close();
         *lock(&self.frozen) = None;
-        drop(lock(&self.compacting));
+        drop(self.compacting.write());
     }
 
-    /// Hands over a memtable for [`Self::flush`]. The one before must be flushed.
-    pub(crate) fn freeze(&self, memtable: Arc<Memtable>) {
+    /// Hands over layers for [`Self::flush`]. Those before must be flushed.
+    pub(crate) fn freeze(&self, layers: Layers) {
         let mut frozen = lock(&self.frozen);
         lock(&self.published).is_flushing = true;
-        *frozen = Some(memtable);
+        *frozen = Some(layers);
     }
 
-    /// Writes the frozen memtable, or waits for the thread that does.
+    /// Writes the frozen layers, or waits for the thread that does.
     pub(crate) fn flush(&self) -> Result<(), Error> {
         let mut frozen = lock(&self.frozen);
-        let Some(memtable) = frozen.take() else { return Ok(()) };
-        self.or_fail(self.write(&Memtable::new(0), &memtable, &Ranges::new()).and_then(|runs| {
-            self.edit(&lock(&self.editing), |trees| self.add_to_level0(trees, runs))?;
-            lock(&self.published).is_flushing = false;
-            Ok(())
-        }))?;
+        let Some(layers) = frozen.take() else { return Ok(()) };
+        self.or_fail(self.write_layers(&layers))?;
+        self.directory.counters.flushes.fetch_add(1, Relaxed);
+        drop(layers);
+        lock(&self.published).is_flushing = false;
         drop(frozen);
         self.or_fail(self.directory.remove_unused())
     }
 
-    /// One edit that flushes `memtable`, clears `clear`, adds `ingested` and applies `batch`.
-    pub(crate) fn replace(
-        &self,
-        memtable: &Memtable,
-        clear: Ranges,
-        ingested: Vec<(Table, Run)>,
-        batch: &Memtable,
-    ) -> Result<(), Error> {
-        self.or_fail(self.write(batch, memtable, &clear).and_then(|runs| {
-            let mut editing = lock(&self.editing);
-            self.edit(&editing, |trees| {
-                for (table, spans) in &clear {
-                    for keys in spans {
-                        tree_of(trees, table.0).cut(keys.span(), |_, _| true);
-                    }
-                }
-                for (table, run) in ingested {
-                    tree_of(trees, table.0).add(RunPosition::level(BOTTOM), run);
-                }
-                self.add_to_level0(trees, runs);
-            })?;
-            if let Some(cleared) = &mut *editing {
-                cleared.push(clear);
+    fn write_layers(&self, layers: &Layers) -> Result<(), Error> {
+        let runs = flush::write(layers, &self.newest()?.0)?;
+        let Editor { manifest, claims } = &mut *lock(&self.editor);
+        for (table, spans) in layers.iter().flat_map(|layer| &layer.clear) {
+            for claim in claims.iter_mut().filter(|claim| claim.table == table.0) {
+                claim.cleared.extend_from_slice(spans);
             }
-            Ok(())
-        }))
-    }
-
-    /// Removes unused files, and takes a step of compaction if one is due and `is_wanted`.
-    pub(crate) fn compact(&self, is_wanted: impl FnOnce(&FileSet) -> bool) -> Result<(), Error> {
-        let _compacting = lock(&self.compacting);
-        let files = {
-            let mut editing = lock(&self.editing);
-            *editing = Some(Vec::new());
-            self.newest()?.0
-        };
-        let outcome = if is_wanted(&files) { self.step(&files) } else { Ok(()) };
-        *lock(&self.editing) = None;
-        drop(files);
-        self.or_fail(outcome.and_then(|()| self.directory.remove_unused()))
-    }
-
-    /// The next work of a full compaction, which ends if there is none.
-    fn full_work(&self, files: &FileSet) -> Option<(String, Work)> {
-        let mut full = lock(&self.full);
-        let due = full.as_mut()?.next(files);
-        full.take_if(|_| due.is_none());
-        due
-    }
-
-    fn step(&self, files: &FileSet) -> Result<(), Error> {
-        let due = files.due.clone().or_else(|| self.full_work(files));
-        let Some((name, work)) = &due else { return Ok(()) };
-        let planned = files
-            .trees
-            .get(name)
-            .and_then(|tree| Some((tree, Step::plan(tree, work, &self.directory.config)?)));
-        let (tree, step) =
-            planned.ok_or_else(|| self.directory.refuse("compaction has no plan"))?;
-        match step.run(name, tree, &self.directory) {
-            Ok(output) => {
-                let editing = lock(&self.editing);
-                let cleared = editing.iter().flatten().flatten();
-                let cleared = cleared.filter(|(table, _)| table.0 == name).flat_map(|it| it.1);
-                self.edit(&editing, |trees| step.install(tree_of(trees, name), output, cleared))
-            }
-            Err(damage @ Error::Corrupt { .. }) => {
-                let editing = lock(&self.editing);
-                let mut is_out_of_the_way = editing.iter().flatten().next().is_some();
-                self.edit(&editing, |trees| {
-                    let tree = tree_of(trees, name);
-                    is_out_of_the_way |= tree.quarantine(|| self.directory.next_number());
-                })?;
-                // Otherwise the same step would be tried for ever.
-                if is_out_of_the_way { Ok(()) } else { Err(damage) }
-            }
-            Err(error) => Err(error),
         }
-    }
-
-    /// Writes a run for each table: `newer` merged over the data of `older` outside `clear`.
-    fn write(
-        &self,
-        newer: &Memtable,
-        older: &Memtable,
-        clear: &Ranges,
-    ) -> Result<Vec<(Table, Run)>, Error> {
-        let tables: BTreeSet<_> = newer.tables().chain(older.tables()).collect();
-        let write = |table: Table| {
-            let newer_runs = newer.runs(table).count();
-            let runs = newer.runs(table).chain(older.runs(table));
-            let sources = runs.map(|run| Source::Memory(run.cursor(Span::ALL, Direction::Forward)));
-            let mut merge = Merge::new(sources.collect(), Direction::Forward)?;
-            let mut clear = clear.get(&table).into_iter().flatten().map(SpanBuf::span).peekable();
-            let mut writer =
-                RunWriter::new(&self.directory, table.0, 2 * self.directory.config.file_bytes);
-            while let Some(entry) = merge.next_entry()? {
-                while clear.next_if(|keys| !keys.ends_after(entry.key)).is_some() {}
-                let is_cleared = clear.peek().is_some_and(|keys| keys.contains(entry.key));
-                if entry.source < newer_runs || !is_cleared {
-                    writer.add(entry.key, entry.value)?;
-                }
+        self.edit(manifest, |trees| {
+            let place = RunPosition::new(0, self.directory.next_number());
+            for (table, run) in runs {
+                let tree = tree_of(trees, table.0);
+                let small = self.directory.config.sizes(tree.weight()).small;
+                flush::install(layers, table, tree, place, run, |it| {
+                    let overlaps =
+                        |claim: &Claim| claim.overlaps(table.0, &(0..=BOTTOM), it.span());
+                    it.weight() >= small && !claims.iter().any(overlaps)
+                });
             }
-            Ok((table, writer.finish()?))
-        };
-        tables.into_iter().map(write).collect()
+        })
     }
 
-    fn add_to_level0(&self, trees: &mut Trees, runs: Vec<(Table, Run)>) {
-        let place = RunPosition::new(0, self.directory.next_number());
-        for (table, run) in runs {
-            tree_of(trees, table.0).add(place, run);
+    /// Reads the manifest back, and writes it anew from memory if it is damaged.
+    pub(crate) fn verify_manifest(&self) -> Result<(), Error> {
+        let manifest = &mut lock(&self.editor).manifest;
+        match Manifest::read(&self.directory) {
+            Err(Error::Corrupt { .. } | Error::Backend { .. }) => {
+                manifest.abandon_base();
+                self.edit(manifest, |_| {})
+            }
+            outcome => outcome.map(drop),
         }
     }
 
     /// Replaces the manifest by the newest one with `change`, and publishes that.
-    fn edit(
+    pub(crate) fn edit(
         &self,
-        _editing: &MutexGuard<'_, Option<Vec<Ranges>>>,
+        manifest: &mut Manifest,
         change: impl FnOnce(&mut Trees),
     ) -> Result<(), Error> {
         let (old, _) = self.newest()?;
@@ -299,19 +237,25 @@ impl Store {
         for file in listed.values() {
             file.is_listed.store(true, Relaxed);
         }
-        self.or_fail(manifest::write(&self.directory, &trees))?;
+        self.or_fail(manifest.write(&self.directory, &trees))?;
         for (number, file) in tree::files(&old.trees) {
             if !listed.contains_key(&number) {
                 self.directory.retain(number, file.size_bytes);
                 file.is_listed.store(false, Relaxed);
             }
         }
-        let files = FileSet::new(&self.directory, trees);
-        lock(&self.published).files = files;
+        self.publish(trees);
         Ok(())
+    }
+
+    /// Publishes the durable `trees`. The caller holds the editor.
+    pub(crate) fn publish(&self, trees: Trees) {
+        let mut files = FileSet::new(&self.directory, trees);
+        // The old set is dropped outside the lock.
+        std::mem::swap(&mut lock(&self.published).files, &mut files);
     }
 }
 
-fn tree_of<'a>(trees: &'a mut Trees, name: &str) -> &'a mut Tree {
+pub(crate) fn tree_of<'a>(trees: &'a mut Trees, name: &str) -> &'a mut Tree {
     trees.entry(name.to_owned()).or_default()
 }

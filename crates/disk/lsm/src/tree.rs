@@ -71,6 +71,29 @@ impl Tree {
         self.runs.values().flatten()
     }
 
+    pub(crate) fn placed_segments(&self) -> impl Iterator<Item = (RunPosition, &Arc<Segment>)> {
+        self.runs.iter().flat_map(|(place, run)| run.iter().map(|segment| (*place, segment)))
+    }
+
+    /// The runs that are newer than the one at `place`.
+    pub(crate) fn above(&self, place: RunPosition) -> impl Iterator<Item = (RunPosition, &Run)> {
+        self.runs.range(..place).map(|(place, run)| (*place, run))
+    }
+
+    /// Whether no run that is older than the one at `place` overlaps `keys`.
+    pub(crate) fn is_empty_below(&self, place: RunPosition, keys: Span<'_>) -> bool {
+        self.below(place).all(|run| segment::overlapping(run, keys).is_empty())
+    }
+
+    pub(crate) fn weight(&self) -> u64 {
+        self.runs.values().fold(0, |sum, run| sum.saturating_add(segment::weight(run)))
+    }
+
+    /// A key above all others.
+    pub(crate) fn end(&self) -> Option<&[u8]> {
+        self.runs.values().filter_map(|run| run.last()).map(|last| &*last.end).max()
+    }
+
     pub(crate) fn get(&self, key: &[u8], hash: u64) -> Result<Lookup, Error> {
         for (nth, run) in self.runs.values().enumerate() {
             let Some(segment) = segment::containing(run, key) else { continue };
@@ -100,9 +123,8 @@ impl Tree {
     }
 
     /// Moves all data in the damaged key ranges of the levels to the quarantine, in its order.
-    /// Compaction can then continue, and readable data stays readable. Returns whether there was
-    /// any.
-    pub(crate) fn quarantine(&mut self, mut next_number: impl FnMut() -> u64) -> bool {
+    /// Compaction can then continue, and readable data stays readable. Returns those ranges.
+    pub(crate) fn quarantine(&mut self, mut next_number: impl FnMut() -> u64) -> Vec<SpanBuf> {
         let levels = || self.runs.iter().filter(|(place, _)| place.level < QUARANTINE);
         let damaged = damage_in(levels().flat_map(|(_, run)| run));
         let parts = |run| damaged.iter().flat_map(|keys| segment::clip(run, keys.span())).collect();
@@ -113,7 +135,7 @@ impl Tree {
         for run in oldest_first {
             self.add(RunPosition::new(QUARANTINE, next_number()), run);
         }
-        !damaged.is_empty()
+        damaged
     }
 
     /// The key ranges with known damage, and those in quarantine.

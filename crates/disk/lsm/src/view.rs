@@ -3,17 +3,19 @@
 use std::{
     fmt,
     ops::{Bound, ControlFlow},
-    sync::{Arc, atomic::Ordering::Relaxed},
+    sync::Arc,
 };
 
 use bytes::Bytes;
 use quorate_engine::{Direction, Error, KeyBounds, Table, Version, View, Visitor, WriteVisitor};
 
 use crate::{
-    keys::{Span, hash, stem, successor},
+    TableRange,
+    flush::Layers,
+    keys::{Span, covers, hash, stem, successor},
     memtable::Memtable,
     merge::{Merge, Source},
-    segment::overlapping,
+    segment::{Run, containing, overlapping},
     store::FileSet,
     table::{cursor::RunCursor, file::Lookup},
     tree::Tree,
@@ -23,14 +25,80 @@ use crate::{
 #[derive(Clone)]
 pub(crate) struct Content {
     pub(crate) memtable: Memtable,
-    /// The memtable that a flush is writing. `files` may have the same writes already.
-    pub(crate) frozen: Option<Arc<Memtable>>,
+    /// The changes that wait for a flush, or are being flushed. `files` may have the oldest already.
+    pub(crate) layers: Layers,
     pub(crate) files: Arc<FileSet>,
 }
 
+/// A key range that no unflushed replacement divides.
+#[derive(Clone, Copy)]
+pub(crate) struct Piece<'a> {
+    pub(crate) keys: Span<'a>,
+    /// The number of layers above the newest one that clears it; that of all layers if none does.
+    depth: usize,
+}
+
 impl Content {
+    pub(crate) fn new(memtable: Memtable, files: Arc<FileSet>) -> Self {
+        Self { memtable, layers: Layers::default(), files }
+    }
+
     pub(crate) fn memtables(&self) -> impl Iterator<Item = &Memtable> {
-        [&self.memtable].into_iter().chain(self.frozen.as_deref())
+        [&self.memtable].into_iter().chain(self.layers.iter().map(|layer| &layer.memtable))
+    }
+
+    fn depth_of(&self, table: Table, key: &[u8]) -> usize {
+        self.layers.iter().take_while(|layer| !covers(layer.cleared(table), key)).count()
+    }
+
+    /// Divides `keys` into ascending pieces.
+    pub(crate) fn pieces<'a>(&'a self, table: Table, keys: Span<'a>) -> Vec<Piece<'a>> {
+        let cleared = self.layers.iter().flat_map(|layer| layer.cleared(table));
+        let bounds = cleared.flat_map(|it| [Some(&*it.start), it.end.as_deref()]).flatten();
+        let mut starts: Vec<_> =
+            bounds.chain([keys.start]).filter(|it| keys.contains(it)).collect();
+        starts.sort_unstable();
+        starts.dedup();
+        let ends = starts.iter().skip(1).copied().map(Some).chain([keys.end]);
+        let piece =
+            |(&start, end)| Piece { keys: Span { start, end }, depth: self.depth_of(table, start) };
+        starts.iter().zip(ends).map(piece).collect()
+    }
+
+    /// The memtables that count in `piece`, newest first.
+    pub(crate) fn memtables_of(
+        &self,
+        piece: Piece<'_>,
+    ) -> impl Iterator<Item = &Memtable> + use<'_> {
+        self.memtables().take(piece.depth + 1)
+    }
+
+    /// The runs of files that count in `piece`, newest first.
+    pub(crate) fn runs_of(
+        &self,
+        table: Table,
+        piece: Piece<'_>,
+    ) -> impl Iterator<Item = &Run> + use<'_> {
+        let layer = self.layers.get(piece.depth);
+        let stored = self.tree(table).filter(|_| layer.is_none());
+        let stored = stored.map(|tree| tree.runs.values()).unwrap_or_default();
+        stored.chain(layer.and_then(|layer| layer.ingested.get(&table)))
+    }
+
+    /// The ranges with known damage that no replacement has cleared.
+    pub(crate) fn damaged(&self) -> Vec<TableRange> {
+        let mut left = Vec::new();
+        for range in self.files.damaged() {
+            let pieces = self.pieces(range.table, range.span()).into_iter();
+            let stored =
+                pieces.filter(|it| it.depth == self.layers.len()).map(|it| it.keys.to_buf());
+            left.extend(stored.map(|it| TableRange { start: it.start, end: it.end, ..range }));
+        }
+        left
+    }
+
+    fn is_versioned(&self, table: Table) -> bool {
+        self.files.directory.config.versioned.contains(&table)
     }
 
     pub(crate) fn tree(&self, table: Table) -> Option<&Tree> {
@@ -65,28 +133,57 @@ impl Content {
                 Some(after_high.as_slice())
             }
         };
-        let span = Span { start, end };
-        let in_memory = self.memtables().flat_map(|memtable| memtable.runs(table));
-        let mut in_files =
-            self.tree(table).into_iter().flat_map(|tree| tree.runs.values()).peekable();
-        let mut sources = Vec::with_capacity(16);
-        sources.extend(in_memory.map(|run| Source::Memory(run.cursor(span, direction))));
-        while let Some(run) = in_files.next() {
-            if let (Some(hash), [segment]) = (stem_hash, overlapping(run, span)) {
-                let keys = span.intersect(segment.span());
-                if !segment.file.may_have_stem(keys, hash, in_files.peek().is_none())? {
-                    continue;
+        let keys = Span { start, end };
+        let whole = [Piece { keys, depth: self.layers.len() }];
+        let divided;
+        let mut pieces = if self.layers.iter().all(|layer| layer.cleared(table).is_empty()) {
+            whole.iter()
+        } else {
+            divided = self.pieces(table, keys);
+            divided.iter()
+        };
+        while let Some(&piece) = direction.next(&mut pieces) {
+            let mut merge =
+                Merge::new(self.sources(table, piece, direction, stem_hash)?, direction)?;
+            while let Some(entry) = merge.next_entry()? {
+                if visit(entry.key, entry.value).is_break() {
+                    return Ok(());
                 }
-            }
-            sources.push(Source::Files(RunCursor::new(run, span, direction)));
-        }
-        let mut merge = Merge::new(sources, direction)?;
-        while let Some(entry) = merge.next_entry()? {
-            if visit(entry.key, entry.value).is_break() {
-                break;
             }
         }
         Ok(())
+    }
+
+    /// The runs that may have keys in `piece`, newest first.
+    fn sources<'a>(
+        &'a self,
+        table: Table,
+        piece: Piece<'a>,
+        direction: Direction,
+        stem_hash: Option<u64>,
+    ) -> Result<Vec<Source<'a>>, Error> {
+        let mut sources = Vec::with_capacity(if stem_hash.is_some() { 0 } else { 16 });
+        let in_filter = stem_hash.filter(|_| self.is_versioned(table));
+        for memtable in self.memtables_of(piece) {
+            if in_filter.is_none_or(|hash| memtable.may_have(hash)) {
+                let cursors = memtable.runs(table).map(|run| run.cursor(piece.keys, direction));
+                sources.extend(cursors.filter(|cursor| !cursor.is_at_end()).map(Source::Memory));
+            }
+        }
+        let mut runs = self.runs_of(table, piece).peekable();
+        while let Some(run) = runs.next() {
+            let segments = overlapping(run, piece.keys);
+            let may_have = if let (Some(hash), [segment]) = (stem_hash, segments) {
+                let keys = piece.keys.intersect(segment.span());
+                segment.file.may_have_stem(keys, hash, runs.peek().is_none())?
+            } else {
+                !segments.is_empty()
+            };
+            if may_have {
+                sources.push(Source::Files(RunCursor::new(segments, piece.keys, direction)));
+            }
+        }
+        Ok(sources)
     }
 }
 
@@ -105,11 +202,18 @@ impl fmt::Debug for LsmView {
 
 impl View for LsmView {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, Error> {
-        let hash = hash(key);
-        let mut in_memory = self.content.memtables().map(|memtable| memtable.get(table, key, hash));
-        let found = match in_memory.find(|found| !matches!(found, Lookup::Absent)) {
-            Some(found) => found,
-            None => self.content.tree(table).map_or(Ok(Lookup::Absent), |it| it.get(key, hash))?,
+        let (content, key_hash) = (&self.content, hash(key));
+        let in_filter = if content.is_versioned(table) { hash(stem(key)) } else { key_hash };
+        let depth = content.depth_of(table, key);
+        let mut memtables = content.memtables().take(depth + 1).filter(|it| it.may_have(in_filter));
+        if let Some((_, value)) = memtables.find_map(|memtable| memtable.find(table, key)) {
+            return Ok(value.map(Bytes::copy_from_slice));
+        }
+        let found = if let Some(layer) = content.layers.get(depth) {
+            let segment = layer.ingested.get(&table).and_then(|run| containing(run, key));
+            segment.map_or(Ok(Lookup::Absent), |it| it.file.get(key, key_hash, true))?
+        } else {
+            content.tree(table).map_or(Ok(Lookup::Absent), |tree| tree.get(key, key_hash))?
         };
         Ok(match found {
             Lookup::Found(value) => Some(value),
@@ -158,8 +262,6 @@ impl View for LsmView {
     }
 
     fn damage(&self) -> Option<Error> {
-        let files = &self.content.files;
-        let may_have = files.directory.has_damage.load(Relaxed);
-        may_have.then(|| files.trees.values().find_map(Tree::first_damage))?
+        self.content.tree(self.content.damaged().first()?.table)?.first_damage()
     }
 }

@@ -65,8 +65,11 @@ impl StoppedStore {
     pub fn open(vfs: &Arc<dyn Vfs>, dir: &Path) -> Result<Self, StoreError> {
         let vfs: Arc<dyn Vfs> = Arc::new(OverlayVfs::new(Arc::clone(vfs)));
         let config = StoreConfig::default();
-        let small =
-            LsmConfig { cache_bytes: CACHE_BYTES, open_files_max: OPEN_FILES, ..config.engine };
+        let small = LsmConfig {
+            cache_bytes: CACHE_BYTES,
+            open_files_max: OPEN_FILES,
+            ..config.engine.clone()
+        };
         let engine = Lsm::open(Arc::clone(&vfs), &dir.join("engine"), small)?;
         let view = engine.view()?;
         let identity = records::identity(&*view)?.ok_or_else(|| StoreError::Directory {

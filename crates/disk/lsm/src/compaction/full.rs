@@ -40,7 +40,10 @@ impl FullCompaction {
         }
         let nth = tree.run(RunPosition::level(self.level)).iter().position(|segment| {
             segment.file.number < self.number
-                && (self.level < BOTTOM || segment.is_cut() || segment.tally.deletions > 0)
+                && (self.level < BOTTOM
+                    || segment.file.format < segment.file.directory.format()
+                    || segment.is_cut()
+                    || segment.tally.deletions > 0)
         })?;
         Some(if self.level < BOTTOM {
             Work::PushDown(self.level, nth)

@@ -1,8 +1,10 @@
 //! Compaction: `due` finds the most urgent work from the manifest alone, `plan` bounds it to one
-//! step, and this file carries the step out. `full` finds the work of a full compaction.
+//! step, and this file carries the step out. `full` finds the work of a full compaction, and `jobs`
+//! keeps concurrent steps apart.
 
 pub(crate) mod due;
 pub(crate) mod full;
+pub(crate) mod jobs;
 mod plan;
 
 use std::{collections::BTreeSet, sync::Arc};
@@ -12,46 +14,44 @@ use quorate_engine::{Direction, Error};
 pub(crate) use self::plan::Step;
 use crate::{
     directory::Directory,
-    keys::SpanBuf,
+    keys::{SpanBuf, covers},
     merge::{Merge, Source},
     segment::{self, Run},
-    table::{cursor::RunCursor, writer::RunWriter},
+    table::{
+        cursor::RunCursor,
+        writer::{Purpose, RunWriter},
+    },
     tree::Tree,
 };
 
 impl Step {
-    /// Writes the output. `tree` is the one that the step was planned on.
+    /// Writes the output.
     pub(crate) fn run(
         &self,
         table: &str,
-        tree: &Tree,
         directory: &Arc<Directory>,
+        purpose: Purpose,
     ) -> Result<Run, Error> {
         if self.is_move {
-            return Ok(self.inputs.iter().flat_map(|input| input.segments.clone()).collect());
+            let mut moved: Run = self.inputs.iter().flat_map(|it| it.segments.clone()).collect();
+            moved.sort_by(|one, other| one.start.cmp(&other.start));
+            return Ok(moved);
         }
         let cursors =
             self.inputs.iter().map(|it| RunCursor::streaming(&it.segments, it.keys.span()));
         let mut merge = Merge::new(cursors.map(Source::Files).collect(), Direction::Forward)?;
-        let older: Vec<_> = tree.below(self.output).collect();
-        let mut writer = RunWriter::new(directory, table, directory.config.file_bytes);
+        let mut writer = RunWriter::new(directory, table, self.table_weight, purpose);
         while let Some(entry) = merge.next_entry()? {
-            let may_hide = || older.iter().any(|run| segment::containing(run, entry.key).is_some());
-            if entry.value.is_some() || may_hide() {
+            if entry.value.is_some() || covers(&self.older, entry.key) {
                 writer.add(entry.key, entry.value)?;
             }
         }
-        writer.finish()
+        writer.finish(self.keys())
     }
 
     /// Puts `output` in the place of the inputs. Since the step was planned, flushes may have added
     /// runs to `tree`, and the ranges `cleared` may have been replaced by other files.
-    pub(crate) fn install<'a>(
-        &self,
-        tree: &mut Tree,
-        mut output: Run,
-        cleared: impl Iterator<Item = &'a SpanBuf>,
-    ) {
+    pub(crate) fn install(&self, tree: &mut Tree, mut output: Run, cleared: &[SpanBuf]) {
         for input in &self.inputs {
             let files: BTreeSet<_> = input.segments.iter().map(|it| it.file.number).collect();
             tree.cut(input.keys.span(), |place, segment| {

@@ -7,13 +7,16 @@
 
 use bytes::Bytes;
 
+use super::file::Lookup;
 use crate::{
     codec::{Decoder, narrow, put_varint},
-    keys::compare,
+    keys::{compare, shared_prefix},
 };
 
 /// Entries from one restart to the next in a data block.
 pub(crate) const RESTART_INTERVAL: usize = 16;
+/// Room for a stored key to be longer than the one that was sought, without a second allocation.
+const KEY_SLACK_BYTES: usize = 32;
 
 #[derive(Default)]
 pub(crate) struct BlockBuilder {
@@ -49,13 +52,14 @@ impl BlockBuilder {
         self.bytes.len() + 4 * self.restarts.len()
     }
 
-    /// Appends the block to `out`, and begins the next one.
-    pub(crate) fn finish(&mut self, out: &mut Vec<u8>) {
-        out.append(&mut self.bytes);
+    /// Passes the block to `store`, and begins the next one.
+    pub(crate) fn finish(&mut self, store: impl FnOnce(&[u8])) {
         let count = narrow(self.restarts.len());
         for word in self.restarts.drain(..).chain([count]) {
-            out.extend_from_slice(&word.to_le_bytes());
+            self.bytes.extend_from_slice(&word.to_le_bytes());
         }
+        store(&self.bytes);
+        self.bytes.clear();
         self.until_restart = 0;
     }
 }
@@ -126,6 +130,47 @@ impl Block {
     pub(crate) fn first_above(&self, key: &[u8]) -> Option<usize> {
         self.search(|nth| Some(compare(self.restart(nth)?.0, key).is_le()))
     }
+
+    /// The offset of the first entry at or above `key`, or of the entries' end. The bytes that this
+    /// entry shares with the one before are a prefix of `key`, so no key has to be assembled.
+    #[inline]
+    fn offset_of(&self, key: &[u8]) -> Option<usize> {
+        let restart = self.restart_offset(self.first_above(key)?.saturating_sub(1))?;
+        let mut entries = self.bytes.get(restart..self.entries_end)?;
+        // The bytes that the last entry, which is below `key`, has in common with it.
+        let mut matched = 0;
+        while !entries.is_empty() {
+            let ([shared, suffix_bytes, value_tag], rest) = entry_head(entries)?;
+            let (suffix, rest) = rest.split_at_checked(suffix_bytes)?;
+            if shared <= matched {
+                let wanted = key.get(shared..)?;
+                let more = shared_prefix(suffix, wanted);
+                if suffix.get(more) >= wanted.get(more) {
+                    break;
+                }
+                matched = shared + more;
+            }
+            entries = rest.get(value_tag.saturating_sub(1)..)?;
+        }
+        Some(self.entries_end - entries.len())
+    }
+
+    /// The entry for `key`. Its value is copied if it would pin a much larger block.
+    pub(crate) fn get(&self, key: &[u8]) -> Option<Lookup> {
+        let entry = self.bytes.get(self.offset_of(key)?..self.entries_end)?;
+        if entry.is_empty() {
+            return Some(Lookup::Absent);
+        }
+        let ([shared, suffix_bytes, value_tag], rest) = entry_head(entry)?;
+        let (suffix, rest) = rest.split_at_checked(suffix_bytes)?;
+        let value = rest.get(..value_tag.saturating_sub(1))?;
+        Some(match value_tag {
+            _ if key.get(shared..)? != suffix => Lookup::Absent,
+            0 => Lookup::Deleted,
+            _ if value.len() > self.bytes.len() / 3 => Lookup::Found(self.bytes.slice_ref(value)),
+            _ => Lookup::Found(Bytes::copy_from_slice(value)),
+        })
+    }
 }
 
 /// A position in a data block. The moves answer whether there is an entry.
@@ -156,17 +201,6 @@ impl BlockCursor {
     #[inline]
     pub(crate) fn value(&self) -> Option<&[u8]> {
         self.block.bytes.get(self.value_offset..self.next_offset).filter(|_| self.is_put)
-    }
-
-    /// The value, copied unless it is most of the block: a small one must not pin the block.
-    pub(crate) fn owned_value(&self) -> Option<Bytes> {
-        let value = self.value()?;
-        let is_most = value.len() > self.block.bytes.len() / 2;
-        Some(if is_most {
-            self.block.bytes.slice_ref(value)
-        } else {
-            Bytes::copy_from_slice(value)
-        })
     }
 
     #[inline]
@@ -201,13 +235,11 @@ impl BlockCursor {
 
     /// Goes to the first entry at or above `key`, or behind the last one.
     pub(crate) fn seek(&mut self, key: &[u8]) -> Option<bool> {
-        self.go_to_restart(self.block.first_above(key)?.saturating_sub(1))?;
-        while self.step()? {
-            if compare(&self.key, key).is_ge() {
-                return Some(true);
-            }
-        }
-        Some(false)
+        self.next_offset = self.block.offset_of(key)?;
+        self.key.clear();
+        self.key.reserve(key.len() + KEY_SLACK_BYTES);
+        self.key.extend_from_slice(key);
+        self.step()
     }
 
     pub(crate) fn seek_last(&mut self) -> Option<bool> {

@@ -2,16 +2,16 @@
 
 use std::{slice, sync::Arc};
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use quorate_engine::{Direction, Error};
 
 use super::{
     BlockPointer,
     block::{Block, BlockCursor},
+    compression::Stored,
     file::{Fault, IndexCursor, TableFile, verify},
 };
 use crate::{
-    cache::BlockKind,
     keys::{Span, compare},
     segment::{Segment, overlapping},
 };
@@ -19,7 +19,7 @@ use crate::{
 /// A scan puts this many blocks of a run into the cache. Beyond that it is taken for a long one,
 /// which reads ahead and leaves the cache alone.
 const CACHED_BLOCKS: usize = 32;
-const READ_AHEAD_BYTES: u64 = 64 << 10;
+const READ_AHEAD_BYTES: usize = 64 << 10;
 
 pub(crate) struct RunCursor<'a> {
     segments: slice::Iter<'a, Arc<Segment>>,
@@ -36,8 +36,16 @@ pub(crate) struct RunCursor<'a> {
 struct BlockReader {
     /// The number of further blocks that are read through the cache.
     cached_blocks: usize,
-    /// The read-ahead buffer: the file's number, the offset and the bytes.
-    window: (u64, u64, Bytes),
+    /// The buffers of a long scan: the stored bytes, and the last block that was decompressed.
+    buffers: Option<Box<(ReadAhead, Bytes)>>,
+}
+
+/// A window of a file's bytes.
+#[derive(Default)]
+pub(super) struct ReadAhead {
+    file: u64,
+    offset: u64,
+    bytes: Bytes,
 }
 
 impl<'a> RunCursor<'a> {
@@ -50,7 +58,7 @@ impl<'a> RunCursor<'a> {
             position: None,
             entries: BlockCursor::default(),
             is_last_block: false,
-            reader: BlockReader { cached_blocks: CACHED_BLOCKS, window: (0, 0, Bytes::new()) },
+            reader: BlockReader { cached_blocks: CACHED_BLOCKS, buffers: None },
         }
     }
 
@@ -112,6 +120,8 @@ impl<'a> RunCursor<'a> {
     /// Loads the block at the position and moves to its first wanted entry.
     fn enter_block(&mut self, is_first: bool) -> Result<Option<bool>, Error> {
         let Some((index, wanted)) = &self.position else { return Ok(Some(false)) };
+        // Releases the buffer for reuse.
+        self.entries.reset(Block::default());
         let block = self.reader.block(index.file, index.data, self.direction);
         self.entries.reset(block.map_err(|fault| index.report(fault))?);
         let tile = index.keys();
@@ -138,30 +148,66 @@ impl BlockReader {
         pointer: BlockPointer,
         direction: Direction,
     ) -> Result<Block, Fault> {
-        if self.cached_blocks > 0 || direction == Direction::Reverse {
-            self.cached_blocks = self.cached_blocks.saturating_sub(1);
-            return file.block(pointer, BlockKind::Data);
+        if self.cached_blocks > 0 {
+            self.cached_blocks -= 1;
+            return file.data_block(pointer);
         }
-        let bytes = if let Some(bytes) = self.in_window(file, pointer) {
-            bytes
+        let (window, expanded) = &mut **self.buffers.get_or_insert_default();
+        let mut stored = window.read(file, pointer, direction)?;
+        match Stored::parse(&stored, file.format).ok_or(Fault::malformed(pointer))? {
+            Stored::Plain(bytes) => stored.truncate(bytes),
+            Stored::Compressed(compressed) => {
+                let mut buffer = reuse(expanded, compressed.bytes);
+                compressed.expand(&mut buffer).ok_or(Fault::malformed(pointer))?;
+                *expanded = buffer.freeze();
+                stored = expanded.clone();
+            }
+        }
+        Block::parse(stored).ok_or(Fault::malformed(pointer))
+    }
+}
+
+/// A buffer of `bytes` with any content, in the memory of `old` unless that is shared.
+fn reuse(old: &mut Bytes, bytes: usize) -> BytesMut {
+    let mut buffer = std::mem::take(old).try_into_mut().unwrap_or_default();
+    buffer.resize(bytes, 0);
+    buffer
+}
+
+impl ReadAhead {
+    /// The checked, stored bytes of a block. Reads those that follow in `direction` with it.
+    pub(super) fn read(
+        &mut self,
+        file: &TableFile,
+        pointer: BlockPointer,
+        direction: Direction,
+    ) -> Result<Bytes, Fault> {
+        let stored = if let Some(stored) = self.get(file, pointer) {
+            stored
         } else {
-            let ahead = file.size_bytes.saturating_sub(pointer.offset).min(READ_AHEAD_BYTES);
-            let bytes = usize::try_from(ahead).unwrap_or(0).max(pointer.bytes);
-            // A failure further on, as in a truncated file, is not this block's.
-            let window = file.read(pointer.offset, bytes).or_else(|fault| match fault {
-                Fault::Damaged(..) => file.read(pointer.offset, pointer.bytes),
-                Fault::Io(_) => Err(fault),
-            })?;
-            self.window = (file.number, pointer.offset, window);
-            self.window.2.slice(..pointer.bytes)
+            file.check_bounds(pointer)?;
+            // A whole number of blocks of this size, so that large ones are not read twice.
+            let more = (READ_AHEAD_BYTES / pointer.bytes.max(1)).saturating_sub(1) * pointer.bytes;
+            let (start, end) = (pointer.offset, pointer.offset + pointer.bytes as u64);
+            let (start, end) = match direction {
+                Direction::Forward => (start, file.size_bytes.min(end + more as u64)),
+                Direction::Reverse => (start.saturating_sub(more as u64), end),
+            };
+            let mut buffer = reuse(&mut self.bytes, usize::try_from(end - start).unwrap_or(0));
+            match file.read(start, &mut buffer) {
+                // A failure further on, as in a truncated file, is not this block's.
+                Err(Fault::Damaged(..)) => return file.read_checked(pointer),
+                outcome => outcome?,
+            }
+            *self = Self { file: file.number, offset: start, bytes: buffer.freeze() };
+            self.get(file, pointer).ok_or(Fault::malformed(pointer))?
         };
-        Block::parse(verify(bytes, pointer)?).ok_or(Fault::malformed(pointer))
+        verify(&stored, pointer).map(|()| stored)
     }
 
-    fn in_window(&self, file: &TableFile, pointer: BlockPointer) -> Option<Bytes> {
-        let (number, offset, window) = &self.window;
-        let start = usize::try_from(pointer.offset.checked_sub(*offset)?).ok()?;
+    fn get(&self, file: &TableFile, pointer: BlockPointer) -> Option<Bytes> {
+        let start = usize::try_from(pointer.offset.checked_sub(self.offset)?).ok()?;
         let end = start.checked_add(pointer.bytes)?;
-        (*number == file.number && end <= window.len()).then(|| window.slice(start..end))
+        (self.file == file.number && end <= self.bytes.len()).then(|| self.bytes.slice(start..end))
     }
 }

@@ -1,10 +1,12 @@
 //! Reads one table file: checked blocks, the two-level index, lookups by key and by size.
 
 use std::{
+    borrow::Cow,
+    cell::RefCell,
     io,
     path::PathBuf,
     sync::{
-        Arc, Mutex,
+        Arc, Mutex, OnceLock,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
 };
@@ -14,19 +16,27 @@ use quorate_engine::{Direction, Error};
 use quorate_vfs::{UNREADABLE_SECTOR, unreadable_at};
 
 use super::{
-    BlockPointer, HEADER, Tally,
+    BlockPointer, Format, MAGIC, Tally,
     block::{Block, BlockCursor},
+    compression::{Stored, at_least},
     filter,
 };
 use crate::{
     cache::BlockKind,
     codec::Decoder,
     directory::{Directory, io_error, lock},
+    garbage::Samples,
     keys::{self, Span, SpanBuf, compare, stem},
 };
 
 /// A file with more damaged blocks than this counts as damaged as a whole.
 const DAMAGED_BLOCKS_MAX: usize = 8;
+/// A root block stays in memory, beside the cache, if it is below this fraction of its file's data.
+const PINNED_ROOT_SHARE: u64 = 1024;
+/// Larger ones never do.
+const PINNED_ROOT_BYTES: u64 = 32 << 10;
+/// The size up to which a thread reads data blocks into its reused buffer.
+const READ_BUFFER_BYTES: usize = 64 << 10;
 
 /// A table file. It is opened on demand: the manifest has all that is known here.
 pub(crate) struct TableFile {
@@ -35,6 +45,9 @@ pub(crate) struct TableFile {
     pub(crate) size_bytes: u64,
     pub(crate) root: BlockPointer,
     pub(crate) tally: Tally,
+    pub(crate) format: Format,
+    pub(crate) samples: Samples,
+    pinned_root: OnceLock<Block>,
     /// Whether a manifest that a crash may leave names the file. If not, the file is deleted when
     /// this value is dropped.
     pub(crate) is_listed: AtomicBool,
@@ -85,6 +98,9 @@ impl TableFile {
             size_bytes: 0,
             root: BlockPointer { offset: 0, bytes: 0, checksum: 0 },
             tally: Tally::default(),
+            format: directory.format(),
+            samples: Samples::default(),
+            pinned_root: OnceLock::new(),
             is_listed: AtomicBool::new(false),
             damage: Mutex::default(),
         }
@@ -118,15 +134,20 @@ impl TableFile {
         self.corrupt(offset, what)
     }
 
-    /// Unchecked bytes from the disk.
-    pub(crate) fn read(&self, offset: u64, bytes: usize) -> Result<Bytes, Fault> {
-        if offset + bytes as u64 > self.size_bytes {
-            return Err(Fault::Damaged(offset, "a block lies outside the file"));
+    /// Refuses a pointer before memory is allocated for it.
+    pub(super) fn check_bounds(&self, pointer: BlockPointer) -> Result<(), Fault> {
+        if pointer.offset + pointer.bytes as u64 > self.size_bytes {
+            return Err(Fault::Damaged(pointer.offset, "a block lies outside the file"));
         }
-        let mut buffer = vec![0; bytes];
+        Ok(())
+    }
+
+    /// Reads unchecked bytes from the disk.
+    pub(super) fn read(&self, offset: u64, buffer: &mut [u8]) -> Result<(), Fault> {
+        self.directory.counters.read_bytes.fetch_add(buffer.len() as u64, Relaxed);
         let file = self.directory.open_table(self.number);
-        match file.and_then(|file| file.read_exact_at(&mut buffer, offset)) {
-            Ok(()) => Ok(buffer.into()),
+        match file.and_then(|file| file.read_exact_at(buffer, offset)) {
+            Ok(()) => Ok(()),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 Err(Fault::Damaged(0, "the file is missing"))
             }
@@ -140,29 +161,106 @@ impl TableFile {
         }
     }
 
-    /// Checked bytes, through the cache.
-    pub(crate) fn load(&self, pointer: BlockPointer, kind: BlockKind) -> Result<Bytes, Fault> {
-        if let Some(bytes) = self.directory.cache.get((self.number, pointer.offset)) {
+    pub(super) fn read_checked(&self, pointer: BlockPointer) -> Result<Bytes, Fault> {
+        self.check_bounds(pointer)?;
+        let mut buffer = vec![0; pointer.bytes];
+        self.read(pointer.offset, &mut buffer)?;
+        verify(&buffer, pointer)?;
+        Ok(buffer.into())
+    }
+
+    pub(super) fn check_header(&self) -> Result<(), Fault> {
+        let mut header = [0; 12];
+        self.read(0, &mut header)?;
+        if self.format.header(MAGIC) != header {
+            return Err(Fault::Damaged(
+                0,
+                "not a table file of the format that the manifest names",
+            ));
+        }
+        Ok(())
+    }
+
+    /// An index or filter, through the cache.
+    fn load_meta(&self, pointer: BlockPointer) -> Result<Bytes, Fault> {
+        let (cache, id) = (&self.directory.cache, (self.number, pointer.offset));
+        if let Some(bytes) = cache.get_meta(id, pointer.bytes) {
             return Ok(bytes);
         }
-        if pointer.offset == self.root.offset && self.read(0, HEADER.len())? != HEADER.as_slice() {
-            return Err(Fault::Damaged(0, "not a table file of format 1"));
+        if pointer.offset == self.root.offset {
+            self.check_header()?;
         }
-        let bytes = verify(self.read(pointer.offset, pointer.bytes)?, pointer)?;
-        self.directory.cache.insert((self.number, pointer.offset), kind, &bytes);
-        Ok(bytes)
+        self.read_checked(pointer).inspect(|bytes| cache.insert(id, BlockKind::Meta, bytes))
     }
 
-    pub(crate) fn block(&self, pointer: BlockPointer, kind: BlockKind) -> Result<Block, Fault> {
-        Block::parse(self.load(pointer, kind)?).ok_or(Fault::malformed(pointer))
+    fn index_block(&self, pointer: BlockPointer) -> Result<Block, Fault> {
+        Block::parse(self.load_meta(pointer)?).ok_or(Fault::malformed(pointer))
     }
 
-    fn root(&self) -> Result<Block, Error> {
-        self.block(self.root, BlockKind::Meta).map_err(|fault| self.report(fault, Span::ALL))
+    /// A data block, through the cache, which holds it uncompressed.
+    pub(super) fn data_block(&self, pointer: BlockPointer) -> Result<Block, Fault> {
+        let (cache, id) = (&self.directory.cache, (self.number, pointer.offset));
+        let read = || self.read_data(pointer).inspect(|it| cache.insert(id, BlockKind::Data, it));
+        Block::parse(cache.get(id).map_or_else(read, Ok)?).ok_or(Fault::malformed(pointer))
+    }
+
+    fn read_data(&self, pointer: BlockPointer) -> Result<Bytes, Fault> {
+        thread_local!(static BUFFER: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) });
+        let decode = |stored: &[u8], plain: &dyn Fn(usize) -> Bytes| match Stored::parse(
+            stored,
+            self.format,
+        )? {
+            Stored::Plain(bytes) => Some(plain(bytes)),
+            Stored::Compressed(compressed) => {
+                let mut block = vec![0; compressed.bytes];
+                compressed.expand(&mut block).map(|()| block.into())
+            }
+        };
+        let block = if pointer.bytes > READ_BUFFER_BYTES {
+            let stored = self.read_checked(pointer)?;
+            decode(&stored, &|bytes| stored.slice(..bytes))
+        } else {
+            BUFFER.with_borrow_mut(|buffer| {
+                let stored = at_least(buffer, pointer.bytes);
+                self.read(pointer.offset, stored)?;
+                verify(stored, pointer)?;
+                Ok(decode(stored, &|bytes| Bytes::copy_from_slice(stored.split_at(bytes).0)))
+            })?
+        };
+        block.ok_or(Fault::malformed(pointer))
+    }
+
+    #[inline]
+    fn root(&self) -> Result<Cow<'_, Block>, Error> {
+        if let Some(root) = self.pinned_root.get() {
+            return Ok(Cow::Borrowed(root));
+        }
+        let root = self.index_block(self.root).map_err(|fault| self.report(fault, Span::ALL))?;
+        Ok(
+            if self.root.bytes as u64
+                <= (self.tally.bytes / PINNED_ROOT_SHARE).min(PINNED_ROOT_BYTES)
+            {
+                Cow::Borrowed(self.pinned_root.get_or_init(|| root))
+            } else {
+                Cow::Owned(root)
+            },
+        )
+    }
+
+    /// The pointers in an entry of the root.
+    #[inline]
+    pub(super) fn index_and_filter(
+        &self,
+        root: &Block,
+        part: usize,
+    ) -> Result<(BlockPointer, BlockPointer), Error> {
+        child(root, part)
+            .and_then(|(index, _, mut rest)| Some((index, BlockPointer::decode(&mut rest)?)))
+            .ok_or_else(|| self.malformed())
     }
 
     /// Reports an index that passed its checksum and cannot be decoded.
-    fn malformed(&self) -> Error {
+    pub(super) fn malformed(&self) -> Error {
         self.report(Fault::Damaged(self.root.offset, "the index is malformed"), Span::ALL)
     }
 
@@ -183,13 +281,7 @@ impl TableFile {
             return Ok(Lookup::Absent);
         }
         let position = IndexCursor::enter(self, root, part, |index| index.first_above(key))?;
-        position.with_block(|entries| {
-            Some(if entries.seek(key)? && entries.key() == key {
-                entries.owned_value().map_or(Lookup::Deleted, Lookup::Found)
-            } else {
-                Lookup::Absent
-            })
-        })
+        position.block()?.get(key).ok_or_else(|| position.report(Fault::malformed(position.data)))
     }
 
     /// False only if the file has no key in `span` whose stem has this hash.
@@ -222,9 +314,7 @@ impl TableFile {
         is_oldest: bool,
         probe: impl Fn(&Bytes) -> bool + Copy,
     ) -> Result<bool, Error> {
-        let pointers = child(root, part)
-            .and_then(|(index, _, mut rest)| Some((index, BlockPointer::decode(&mut rest)?)));
-        let (index, filter) = pointers.ok_or_else(|| self.malformed())?;
+        let (index, filter) = self.index_and_filter(root, part)?;
         let cache = &self.directory.cache;
         Ok(match cache.peek((self.number, filter.offset), probe) {
             Some(passes) => passes,
@@ -232,7 +322,7 @@ impl TableFile {
             // costs as much as reading the data block, and evicts another.
             None if is_oldest && cache.has_among_many((self.number, index.offset)) => true,
             None => {
-                let filter = self.load(filter, BlockKind::Meta);
+                let filter = self.load_meta(filter);
                 probe(&filter.map_err(|fault| self.report(fault, tile(root, part, &[])))?)
             }
         })
@@ -272,9 +362,9 @@ impl TableFile {
     }
 }
 
-pub(crate) fn verify(bytes: Bytes, pointer: BlockPointer) -> Result<Bytes, Fault> {
-    if crc32c::crc32c(&bytes) == pointer.checksum {
-        Ok(bytes)
+pub(super) fn verify(bytes: &[u8], pointer: BlockPointer) -> Result<(), Fault> {
+    if crc32c::crc32c(bytes) == pointer.checksum {
+        Ok(())
     } else {
         Err(Fault::Damaged(pointer.offset, "the block fails its checksum"))
     }
@@ -282,13 +372,13 @@ pub(crate) fn verify(bytes: Bytes, pointer: BlockPointer) -> Result<Bytes, Fault
 
 /// An index entry: the block below it, the entries before that block, and the rest of the value.
 #[inline]
-fn child(index: &Block, nth: usize) -> Option<(BlockPointer, Tally, Decoder<'_>)> {
+pub(super) fn child(index: &Block, nth: usize) -> Option<(BlockPointer, Tally, Decoder<'_>)> {
     let mut value = Decoder(index.restart(nth)?.1);
     Some((BlockPointer::decode(&mut value)?, Tally::decode(&mut value)?, value))
 }
 
 /// The keys under an entry of `index`, which itself begins at `start`.
-fn tile<'a>(index: &'a Block, nth: usize, start: &'a [u8]) -> Span<'a> {
+pub(super) fn tile<'a>(index: &'a Block, nth: usize, start: &'a [u8]) -> Span<'a> {
     let bound = |nth| index.restart(nth).map(|(key, _)| key);
     Span { start: nth.checked_sub(1).and_then(bound).unwrap_or(start), end: bound(nth) }
 }
@@ -296,7 +386,7 @@ fn tile<'a>(index: &'a Block, nth: usize, start: &'a [u8]) -> Span<'a> {
 /// The position of one data block in a file's index.
 pub(crate) struct IndexCursor<'a> {
     pub(crate) file: &'a TableFile,
-    root: Block,
+    root: Cow<'a, Block>,
     /// The entry of `root` that leads to `index`.
     part: usize,
     index: Block,
@@ -330,12 +420,12 @@ impl<'a> IndexCursor<'a> {
 
     fn enter(
         file: &'a TableFile,
-        root: Block,
+        root: Cow<'a, Block>,
         part: usize,
         choose: impl Fn(&Block) -> Option<usize>,
     ) -> Result<Self, Error> {
         let (pointer, ..) = child(&root, part).ok_or_else(|| file.malformed())?;
-        let index = file.block(pointer, BlockKind::Meta);
+        let index = file.index_block(pointer);
         let index = index.map_err(|fault| file.report(fault, tile(&root, part, &[])))?;
         let slot = choose(&index).filter(|slot| *slot < index.restarts());
         let slot = slot.ok_or_else(|| file.malformed())?;
@@ -374,11 +464,14 @@ impl<'a> IndexCursor<'a> {
         Ok(true)
     }
 
+    fn block(&self) -> Result<Block, Error> {
+        self.file.data_block(self.data).map_err(|fault| self.report(fault))
+    }
+
     /// Runs `read` on a cursor before the first entry of the data block.
     fn with_block<T>(&self, read: impl FnOnce(&mut BlockCursor) -> Option<T>) -> Result<T, Error> {
         let mut entries = BlockCursor::default();
-        let block = self.file.block(self.data, BlockKind::Data);
-        entries.reset(block.map_err(|fault| self.report(fault))?);
+        entries.reset(self.block()?);
         read(&mut entries).ok_or_else(|| self.report(Fault::malformed(self.data)))
     }
 }

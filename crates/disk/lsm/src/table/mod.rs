@@ -7,17 +7,37 @@
 //! block costs exactly its tile, and a read outside that tile never loads it.
 
 pub(crate) mod block;
+mod compression;
 pub(crate) mod cursor;
 pub(crate) mod file;
 pub(crate) mod filter;
+mod verify;
 pub(crate) mod writer;
 
 use std::iter::Sum;
 
 use crate::codec::{Decoder, put_varint};
 
-/// The first bytes of a table file: a name and the format's version.
-pub(crate) const HEADER: &[u8; 12] = b"QUORATET\x01\0\0\0";
+const MAGIC: [u8; 8] = *b"QUORATET";
+
+/// A version of the files' format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Format {
+    V1 = 1,
+    /// Adds compressed data blocks, and the manifest's base.
+    V2 = 2,
+}
+
+impl Format {
+    pub(crate) fn of(version: u64) -> Option<Self> {
+        [Self::V1, Self::V2].into_iter().find(|format| *format as u64 == version)
+    }
+
+    /// The first bytes of a file.
+    pub(crate) fn header(self, magic: [u8; 8]) -> Vec<u8> {
+        magic.into_iter().chain((self as u32).to_le_bytes()).collect()
+    }
+}
 
 /// The largest key and value together: twice a peer's frame, since escaping may double a key.
 pub(crate) const PAIR_BYTES_MAX: usize = 128 << 20;

@@ -1,14 +1,23 @@
 //! Writes ascending entries to table files.
+//!
+//! The bound between two blocks or files is as long as the prefix that their keys share. Where it is
+//! long, they end only at a multiple of its length, so metadata stays a small part of the data.
 
-use std::sync::{Arc, atomic::Ordering::Relaxed};
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering::Relaxed},
+};
 
 use quorate_engine::Error;
 use quorate_vfs::VfsFile;
 
-use super::{BlockPointer, HEADER, Tally, block::BlockBuilder, file::TableFile, filter};
+use super::{
+    BlockPointer, Format, MAGIC, Tally, block::BlockBuilder, compression::Compressor,
+    file::TableFile, filter,
+};
 use crate::{
     directory::{Directory, io_error},
-    keys::{hash, shared_prefix, stem, successor},
+    keys::{Span, hash, lower_bound, shared_prefix, stem, upper_bound},
     segment::Segment,
 };
 
@@ -17,29 +26,63 @@ const WRITE_BYTES: usize = 256 << 10;
 /// The most files that one run may end early after a stretch of deletions.
 const EARLY_ENDS: usize = 4;
 
+/// A file is synced whenever it has grown by this much, so that the log's syncs never queue behind
+/// a whole file.
+const SYNC_BYTES: u64 = 4 << 20;
+/// The least sizes of a data block, an index block and a file, in lengths of a long bound.
+const BOUNDS_PER_BLOCK: usize = 4;
+const BOUNDS_PER_INDEX: usize = 8;
+const BOUNDS_PER_FILE: u64 = 1024;
+/// A block of this size ends at any bound, and a root block ends its file.
+const LARGE_BLOCK_BYTES: usize = 32 << 20;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    Flush,
+    Ingest,
+    Compaction { is_paced: bool },
+}
+
 /// Writes one sorted run, as files of bounded size. Dropped, it leaves its files unused.
 pub(crate) struct RunWriter {
     directory: Arc<Directory>,
+    purpose: Purpose,
+    /// The weight of the table, with the finished files.
+    weight: u64,
+    /// The weight at which the current file ends.
     file_bytes: u64,
     filters_stems: bool,
     current: Option<FileWriter>,
-    finished: Vec<Arc<Segment>>,
+    finished: Vec<Segment>,
     /// Deletions since the last put.
     deletions: usize,
     early_ends: usize,
 }
 
 impl RunWriter {
-    pub(crate) fn new(directory: &Arc<Directory>, table: &str, file_bytes: u64) -> Self {
+    /// A writer for `table`, which has `weight` so far.
+    pub(crate) fn new(
+        directory: &Arc<Directory>,
+        table: &str,
+        weight: u64,
+        purpose: Purpose,
+    ) -> Self {
         Self {
-            filters_stems: directory.versioned.iter().any(|versioned| versioned.0 == table),
+            filters_stems: directory.config.is_versioned(table),
             directory: Arc::clone(directory),
-            file_bytes,
+            purpose,
+            weight,
+            file_bytes: 0,
             current: None,
             finished: Vec::new(),
             deletions: 0,
             early_ends: 0,
         }
+    }
+
+    /// Ends the current file as soon as possible.
+    pub(crate) fn split(&mut self) {
+        self.file_bytes = 0;
     }
 
     /// Adds a put or a deletion. Keys must ascend strictly.
@@ -52,44 +95,70 @@ impl RunWriter {
             && self.early_ends < EARLY_ENDS;
         self.early_ends += usize::from(ends_early);
         self.deletions = if value.is_some() { 0 } else { self.deletions + 1 };
-        match &mut self.current {
-            Some(file) if !ends_early && file.size_bytes() < self.file_bytes => {
-                file.add(key, value)
-            }
-            Some(_) | None => self.begin_file(key)?.add(key, value),
+        let Some(file) = &mut self.current else { return self.begin_file(key, &[], value) };
+        let shared = shared_prefix(&file.last_key, key);
+        if key.get(shared) <= file.last_key.get(shared) {
+            return Err(self.directory.refuse("keys of a table must ascend strictly"));
         }
-    }
-
-    /// Syncs the files, but not their names.
-    pub(crate) fn finish(mut self) -> Result<Vec<Arc<Segment>>, Error> {
-        self.end_file()?;
-        Ok(self.finished)
-    }
-
-    fn begin_file(&mut self, first_key: &[u8]) -> Result<&mut FileWriter, Error> {
-        self.end_file()?;
-        if self.finished.last().is_some_and(|last| first_key < &*last.end) {
-            return Err(out_of_order(&self.directory));
+        let long_bytes = if shared < self.directory.config.bound_bytes() { 0 } else { shared + 1 };
+        let least = if ends_early { 0 } else { self.file_bytes };
+        let bound = key.split_at(shared + 1).0;
+        if file.weight() >= least.max(BOUNDS_PER_FILE * long_bytes as u64)
+            || file.root.len() >= LARGE_BLOCK_BYTES
+        {
+            self.end_file(Some(bound))?;
+            return self.begin_file(key, bound, value);
         }
-        Ok(self.current.insert(FileWriter::create(&self.directory, first_key, self.filters_stems)?))
+        // A large entry gets its own block, so that reads of its neighbours stay cheap.
+        let entry_bytes = key.len() - shared + value.map_or(0, <[u8]>::len);
+        if file.data.len().max(entry_bytes) >= file.block_bytes
+            && file.data.len() >= (BOUNDS_PER_BLOCK * long_bytes).min(LARGE_BLOCK_BYTES)
+        {
+            let index_bytes = (BOUNDS_PER_INDEX * long_bytes).min(LARGE_BLOCK_BYTES);
+            file.end_block(bound, index_bytes.max(self.directory.config.block_bytes))?;
+        }
+        file.add(key, shared, value);
+        Ok(())
     }
 
-    fn end_file(&mut self) -> Result<(), Error> {
+    /// Syncs the files, but not their names. The segments stay within `keys`, which hold all entries.
+    pub(crate) fn finish(mut self, keys: Span<'_>) -> Result<Vec<Arc<Segment>>, Error> {
+        self.end_file(keys.end)?;
+        if let Some(first) = self.finished.first_mut().filter(|first| *first.start < *keys.start) {
+            first.start = keys.start.into();
+        }
+        Ok(self.finished.into_iter().map(Arc::new).collect())
+    }
+
+    /// Begins a file with one entry. Its segment starts at `bound` or above.
+    fn begin_file(&mut self, key: &[u8], bound: &[u8], value: Option<&[u8]>) -> Result<(), Error> {
+        let config = &self.directory.config;
+        let sizes = config.sizes(self.weight);
+        self.file_bytes = if self.purpose == Purpose::Flush { 2 * sizes.file } else { sizes.file };
+        let start = lower_bound(key, config.bound_bytes()).max(bound);
+        let file = FileWriter::create(self, start, sizes.block)?;
+        self.current.insert(file).add(key, 0, value);
+        Ok(())
+    }
+
+    fn end_file(&mut self, bound: Option<&[u8]>) -> Result<(), Error> {
         if let Some(file) = self.current.take() {
-            self.finished.push(Arc::new(file.finish()?));
+            self.weight = self.weight.saturating_add(file.weight());
+            self.finished.push(file.finish(bound)?);
         }
         Ok(())
     }
-}
-
-fn out_of_order(directory: &Directory) -> Error {
-    directory.refuse("keys of a table must ascend strictly")
 }
 
 struct FileWriter {
     /// Complete except for the size and the root. Removes the file if the writer is dropped.
     table: TableFile,
     file: Box<dyn VfsFile>,
+    purpose: Purpose,
+    block_bytes: usize,
+    synced_bytes: u64,
+    /// `None` in format 1.
+    compressor: Option<Compressor>,
     /// Finished blocks that follow the `table.size_bytes` written ones.
     pending: Vec<u8>,
     data: BlockBuilder,
@@ -101,30 +170,31 @@ struct FileWriter {
     /// The entries before the current data block, and before the current index block.
     before_data: Tally,
     before_index: Tally,
-    first_key: Vec<u8>,
+    start: Box<[u8]>,
     last_key: Vec<u8>,
     scratch: Vec<u8>,
 }
 
 impl FileWriter {
-    fn create(
-        directory: &Arc<Directory>,
-        first_key: &[u8],
-        filters_stems: bool,
-    ) -> Result<Self, Error> {
-        let (number, file) = directory.create_table()?;
+    fn create(run: &RunWriter, start: &[u8], block_bytes: usize) -> Result<Self, Error> {
+        let (number, file) = run.directory.create_table()?;
+        let table = TableFile::new(&run.directory, number);
         Ok(Self {
-            table: TableFile::new(directory, number),
+            pending: table.format.header(MAGIC),
+            compressor: (table.format > Format::V1).then(Compressor::default),
+            table,
             file,
-            pending: HEADER.to_vec(),
+            purpose: run.purpose,
+            block_bytes,
+            synced_bytes: 0,
             data: BlockBuilder::default(),
             index: BlockBuilder::default(),
             root: BlockBuilder::default(),
             hashes: Vec::new(),
-            filters_stems,
+            filters_stems: run.filters_stems,
             before_data: Tally::default(),
             before_index: Tally::default(),
-            first_key: first_key.to_vec(),
+            start: start.into(),
             last_key: Vec::new(),
             scratch: Vec::new(),
         })
@@ -134,19 +204,12 @@ impl FileWriter {
         self.table.size_bytes + self.pending.len() as u64
     }
 
+    fn weight(&self) -> u64 {
+        self.size_bytes().max(self.table.tally.bytes)
+    }
+
     #[inline]
-    fn add(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), Error> {
-        let shared = shared_prefix(&self.last_key, key);
-        if self.table.tally.entries > 0 {
-            if key.get(shared) <= self.last_key.get(shared) {
-                return Err(out_of_order(&self.table.directory));
-            }
-            // A large value gets its own block, so that reads of its neighbours stay cheap.
-            let block_bytes = self.table.directory.config.block_bytes;
-            if self.data.len().max(value.map_or(0, <[u8]>::len)) >= block_bytes {
-                self.end_block(key.split_at(shared + 1).0, false)?;
-            }
-        }
+    fn add(&mut self, key: &[u8], shared: usize, value: Option<&[u8]>) {
         self.data.add(key, shared, value);
         let hash = hash(if self.filters_stems { stem(key) } else { key });
         if self.hashes.last() != Some(&hash) {
@@ -155,12 +218,17 @@ impl FileWriter {
         self.table.tally.count(key, value);
         self.last_key.clear();
         self.last_key.extend_from_slice(key);
-        Ok(())
     }
 
-    /// Ends the data block, whose keys are below `bound`, and the index block if that is full.
-    fn end_block(&mut self, bound: &[u8], is_last: bool) -> Result<(), Error> {
-        let data = self.append(|writer| writer.data.finish(&mut writer.pending));
+    /// Ends the data block, whose keys are below `bound`, and the index block if that or its filter
+    /// has `index_bytes`.
+    fn end_block(&mut self, bound: &[u8], index_bytes: usize) -> Result<(), Error> {
+        let data = self.append(|Self { data, compressor, pending, .. }| {
+            data.finish(|block| match compressor {
+                Some(compressor) => compressor.append(block, pending),
+                None => pending.extend_from_slice(block),
+            });
+        });
         self.scratch.clear();
         data.encode(&mut self.scratch);
         self.before_data.encode(&mut self.scratch);
@@ -168,8 +236,8 @@ impl FileWriter {
         self.before_data = self.table.tally;
 
         let meta_bytes = self.index.len().max(filter::size_bytes(self.hashes.len()));
-        if is_last || meta_bytes >= self.table.directory.config.block_bytes {
-            let index = self.append(|writer| writer.index.finish(&mut writer.pending));
+        if meta_bytes >= index_bytes {
+            let index = self.append(|it| it.index.finish(|block| it.pending.extend(block)));
             let filter = self.append(|writer| {
                 filter::build(&writer.hashes, &mut writer.pending);
                 if writer.filters_stems {
@@ -184,7 +252,13 @@ impl FileWriter {
             self.root.add_restart(bound, &self.scratch);
             self.before_index = self.table.tally;
         }
-        if self.pending.len() >= WRITE_BYTES { self.write() } else { Ok(()) }
+        if self.pending.len() < WRITE_BYTES {
+            return Ok(());
+        }
+        if self.table.size_bytes - self.synced_bytes >= SYNC_BYTES {
+            self.sync()?;
+        }
+        self.write()
     }
 
     /// The pointer to the block that `build` appends to the pending bytes.
@@ -201,23 +275,41 @@ impl FileWriter {
         let written = self.file.write_all_at(&self.pending, table.size_bytes);
         written.map_err(|source| io_error(&table.path(), "write", source))?;
         table.size_bytes += self.pending.len() as u64;
-        table.directory.written_bytes.fetch_add(self.pending.len() as u64, Relaxed);
+        let Directory { counters, config, is_behind, .. } = &*table.directory;
+        counters.written_bytes.fetch_add(self.pending.len() as u64, Relaxed);
+        if let Purpose::Compaction { is_paced } = self.purpose {
+            counters.compacted_bytes.fetch_add(self.pending.len() as u64, Relaxed);
+            if let Some(limiter) = &config.monitor.limiter
+                && is_paced
+                && !is_behind.load(Relaxed)
+            {
+                limiter.wait(self.pending.len());
+            }
+        }
         self.pending.clear();
         Ok(())
     }
 
-    fn finish(mut self) -> Result<Segment, Error> {
-        let end = successor(&self.last_key);
-        self.end_block(&end, true)?;
-        self.table.root = self.append(|writer| writer.root.finish(&mut writer.pending));
+    fn sync(&mut self) -> Result<(), Error> {
+        self.synced_bytes = self.table.size_bytes;
+        self.file.sync_data().map_err(|source| io_error(&self.table.path(), "sync", source))
+    }
+
+    /// Ends the file. Its segment ends at `bound` or below.
+    fn finish(mut self, bound: Option<&[u8]>) -> Result<Segment, Error> {
+        let end = upper_bound(&self.last_key, self.table.directory.config.bound_bytes());
+        let end = bound.map_or(&*end, |bound| bound.min(&end));
+        self.end_block(end, 0)?;
+        self.table.root = self.append(|it| it.root.finish(|block| it.pending.extend(block)));
         self.write()?;
-        self.file.sync_data().map_err(|source| io_error(&self.table.path(), "sync", source))?;
+        self.sync()?;
         Ok(Segment {
-            start: self.first_key.into(),
+            start: self.start,
             end: end.into(),
             before: Tally::default(),
             tally: self.table.tally,
             file: Arc::new(self.table),
+            is_surveyed: AtomicBool::new(false),
         })
     }
 }

@@ -1,9 +1,12 @@
 //! The cost of compaction, the space that it reclaims, and the behaviour without it.
 
-use std::sync::Arc;
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering::Relaxed},
+};
 
 use quorate_engine::{Batch, Durability, Engine};
-use quorate_lsm::{IngestFiles, Lsm, LsmConfig};
+use quorate_lsm::{IngestFiles, Lsm, LsmConfig, LsmMonitor, RateLimiter};
 use quorate_vfs::MemoryVfs;
 
 use crate::workload::{
@@ -12,7 +15,7 @@ use crate::workload::{
 };
 
 /// Large enough for manifests and indexes not to count.
-fn medium(vfs: &MemoryVfs) -> Lsm {
+pub(crate) fn medium(vfs: &MemoryVfs) -> Lsm {
     let sizes =
         LsmConfig { memtable_bytes: 32 << 10, file_bytes: 32 << 10, ..LsmConfig::default() };
     Lsm::open(Arc::new(vfs.clone()), dir(), LsmConfig { block_bytes: 1 << 10, ..sizes }).unwrap()
@@ -95,7 +98,7 @@ fn memory_and_files_are_bounded_if_no_job_runs() {
         assert!(load.engine.levels().iter().all(|level| level.runs <= 10));
         assert!(table_files(&vfs).len() < 200, "{:?}", load.engine.levels());
     }
-    assert_eq!(load.jobs.len(), 1);
+    assert_eq!(load.jobs.len(), LsmConfig::tiny().compactions_max);
     assert!(pressures.into_iter().eq(0..=10));
     assert!(content(&*load.engine.view().unwrap()).unwrap() == load.model);
     load.jobs.clear();
@@ -117,7 +120,7 @@ fn a_step_is_a_small_part_of_a_large_table() {
         job();
         assert!(engine.written_bytes() - before < size / 5);
     }
-    assert_eq!(engine.estimate(&numbers(0, 3_000)).unwrap().keys, 2_000);
+    assert!((2_000..2_020).contains(&engine.estimate(&numbers(0, 3_000)).unwrap().keys));
 }
 
 #[test]
@@ -163,4 +166,32 @@ fn a_full_compaction_drops_scattered_deletions_and_ends_under_writes() {
     drop(old);
     settle(&mut engine);
     assert!(retained_bytes > 0 && engine.compaction().unwrap().retained_bytes == 0);
+}
+
+#[derive(Default)]
+struct CountingLimiter(AtomicU64);
+
+impl RateLimiter for CountingLimiter {
+    fn wait(&self, bytes: usize) {
+        self.0.fetch_add(bytes as u64, Relaxed);
+    }
+}
+
+#[test]
+fn compaction_is_paced_unless_it_is_behind() {
+    for (flushes, is_paced) in [(3, true), (8, false)] {
+        let limiter = Arc::new(CountingLimiter::default());
+        let monitor = LsmMonitor::with_limiter(Arc::clone(&limiter) as _);
+        let config = LsmConfig { monitor: monitor.clone(), ..LsmConfig::tiny() };
+        let mut engine = Lsm::open(Arc::new(MemoryVfs::new()), dir(), config).unwrap();
+        for _ in 0..flushes {
+            let mut batch = Batch::new();
+            batch.put(DATA, "key", "value");
+            engine.commit(batch, Durability::Durable).unwrap();
+        }
+        settle(&mut engine);
+        let written = monitor.stats().unwrap().compacted_bytes;
+        assert!(written > 0);
+        assert_eq!(limiter.0.load(Relaxed), if is_paced { written } else { 0 });
+    }
 }

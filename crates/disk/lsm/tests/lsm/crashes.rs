@@ -16,6 +16,7 @@ fn run(vfs: &MemoryVfs, faults: Faults) -> (Vec<Model>, u64, Result<(), Error>) 
     load.history = Some(vec![Model::new()]);
     let outcome = (1..=75).try_for_each(|step| match step % 30 {
         0 => load.replace(),
+        8 => load.replace_as(Durability::Relaxed),
         15 => load.commit(Durability::Durable),
         _ => load.step(),
     });
@@ -37,6 +38,8 @@ fn assert_a_prefix_survives(vfs: &MemoryVfs, history: &[Model], durable: u64, ca
     assert!(commits >= durable, "{case}: {commits} of {durable} durable commits");
     assert!(found == history[usize::try_from(commits).unwrap()], "{case}");
     assert_eq!(table_bytes(vfs), engine.size_bytes().unwrap().total, "{case}: orphans");
+    let bases = vfs.files().into_iter().filter(|it| it.0.extension() == Some("manifest".as_ref()));
+    assert!(bases.count() <= 1, "{case}: orphans");
     if commits.is_multiple_of(8) {
         settle(&mut engine);
     }
@@ -48,6 +51,7 @@ fn a_power_cut_at_any_call_keeps_a_prefix_of_the_commits() {
     run(&vfs, Faults::default()).2.unwrap();
     let counts = vfs.counts();
     assert!(counts.dir_syncs > 25, "{counts:?}");
+    assert!(vfs.files().iter().any(|it| it.0.extension() == Some("manifest".as_ref())));
     let mut last_writes = None;
     for call in 0..counts.total {
         let vfs = MemoryVfs::new();

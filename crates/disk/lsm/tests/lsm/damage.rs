@@ -186,7 +186,10 @@ fn missing_truncated_and_swapped_files_are_damage() {
 fn a_misdirected_read_in_compaction_loses_nothing() {
     let (original, model) = filled();
     let mut quarantines = 0;
-    for read in 0..40 {
+    let intact = original.crashed_copy(CrashStyle::KeepAll, 0);
+    settle(&mut open(&intact).unwrap());
+    // Short reads double their number.
+    for read in (0..80).map(|nth| nth * intact.counts().reads / 40) {
         let vfs = original.crashed_copy(CrashStyle::KeepAll, 0);
         let mut engine = open(&vfs).unwrap();
         vfs.set_faults(Faults { misdirect_read: Some(read), short_reads: true, ..<_>::default() });

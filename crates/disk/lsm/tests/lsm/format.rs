@@ -1,4 +1,4 @@
-//! The files of format 1, and the reader for offline tools.
+//! The files of formats 1 and 2, and the reader for offline tools.
 
 use std::{path::Path, sync::Arc};
 
@@ -6,13 +6,18 @@ use quorate_engine::{Durability, Engine};
 use quorate_lsm::{Lsm, LsmConfig};
 use quorate_vfs::{Faults, MemoryVfs, RealVfs};
 
-use crate::workload::{DATA, Model, TABLES, Workload, content, dir, number, open, settle};
+use crate::workload::{
+    DATA, Model, TABLES, Workload, content, dir, number, open, settle, table_files, write,
+};
 
 /// `testdata/v1` was written with `LsmConfig::tiny()`: keys 0 to 399 put and compacted; 100 to 149
 /// replaced by a file with 120 to 129, and `meta` written; every tenth key from 300 deleted.
-fn fixture() -> (MemoryVfs, Model) {
+/// `testdata/v2` is that directory, upgraded, after keys 0 to 99 and 250 were put again.
+fn fixture(version: &str) -> (MemoryVfs, Model) {
     let vfs = MemoryVfs::new();
-    for entry in Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/v1").read_dir().unwrap() {
+    for entry in
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata").join(version).read_dir().unwrap()
+    {
         let entry = entry.unwrap();
         vfs.put(&dir().join(entry.file_name()), &std::fs::read(entry.path()).unwrap());
     }
@@ -29,7 +34,28 @@ fn fixture() -> (MemoryVfs, Model) {
 
 #[test]
 fn format_1_opens_and_goes_on() {
-    let (vfs, model) = fixture();
+    assert_opens_and_goes_on("v1");
+}
+
+#[test]
+fn format_2_opens_and_goes_on() {
+    assert_opens_and_goes_on("v2");
+}
+
+#[test]
+fn a_directory_keeps_its_format() {
+    for (version, byte) in [("v1", 1), ("v2", 2)] {
+        let (vfs, _) = fixture(version);
+        write(&mut open(&vfs).unwrap(), 0..400, Some(b"new"));
+        let newest = table_files(&vfs).pop().unwrap().0;
+        assert!(
+            [newest, dir().join("manifest")].iter().all(|it| vfs.content(it).unwrap()[8] == byte)
+        );
+    }
+}
+
+fn assert_opens_and_goes_on(version: &str) {
+    let (vfs, model) = fixture(version);
     let mut load = Workload::new(open(&vfs).unwrap(), 1);
     let view = load.engine.view().unwrap();
     assert!(content(&*view).unwrap() == model);
@@ -44,15 +70,15 @@ fn format_1_opens_and_goes_on() {
 
 #[test]
 fn a_later_format_is_not_taken_for_damage() {
-    let (vfs, _) = fixture();
-    vfs.flip(&dir().join("manifest"), 8, 3);
+    let (vfs, _) = fixture("v1");
+    vfs.flip(&dir().join("manifest"), 8, 2);
     let error = open(&vfs).unwrap_err().to_string();
     assert!(error.contains("written by a later version") && !error.contains("corrupt"), "{error}");
 }
 
 #[test]
 fn the_offline_reader_writes_nothing() {
-    let (vfs, model) = fixture();
+    let (vfs, model) = fixture("v1");
     vfs.put(&dir().join("00009999.table"), b"an orphan");
     vfs.set_faults(Faults::default());
     let files = vfs.files();

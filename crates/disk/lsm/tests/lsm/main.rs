@@ -7,6 +7,8 @@ mod damage;
 mod format;
 mod model;
 mod ranges;
+mod scrub;
+mod space;
 mod threads;
 mod versions;
 mod workload;

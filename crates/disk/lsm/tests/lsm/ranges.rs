@@ -91,6 +91,7 @@ fn large_pairs_are_stored_up_to_a_limit() {
     let dir = tempfile::tempdir().unwrap();
     let open = || Lsm::open(Arc::new(RealVfs), dir.path(), LsmConfig::default()).unwrap();
     let (mut engine, mut batch, large) = (open(), Batch::new(), vec![7; 16 << 20]);
+    engine.upgrade_format();
     batch.put(DATA, "", "");
     batch.put(DATA, "large", &large);
     batch.put(DATA, &large[..100_000], "a long key");
@@ -112,4 +113,30 @@ fn an_invalid_setting_is_named() {
     let config = LsmConfig { open_files_max: 0, ..LsmConfig::default() };
     let error = Lsm::open(Arc::new(MemoryVfs::new()), dir(), config).unwrap_err();
     assert_eq!(error.to_string(), "/lsm: open_files_max must be above 0");
+}
+
+#[test]
+fn changes_that_do_not_wait_leave_the_disk_alone_and_raise_the_pressure() {
+    let vfs = MemoryVfs::new();
+    let mut engine = open(&vfs).unwrap();
+    write(&mut engine, 0..300, Some(b"old"));
+    let ingested: Vec<_> = (0..128).map(|nth| (2 * nth, files(&engine, [2 * nth]))).collect();
+    vfs.set_faults(Faults::default());
+    for (key, files) in ingested {
+        assert!(engine.pressure() < 1000);
+        engine.replace_nowait(&[numbers(key, key + 2)], files, Batch::new()).unwrap();
+    }
+    assert!(engine.wants_flush() && engine.pressure() == 1000);
+    let flush = engine.begin_flush().unwrap();
+    for key in 1_000..1_010 {
+        let mut batch = Batch::new();
+        batch.put(DATA, number(key), [7; 1_000]);
+        engine.commit_nowait(batch).unwrap();
+    }
+    assert_eq!((engine.pressure(), vfs.counts().total), (1000, 0));
+    assert_eq!(content(&*engine.view().unwrap()).unwrap().len(), 300 - 128 + 10);
+    assert_eq!(engine.estimate(&numbers(0, 256)).unwrap().keys, 128);
+    flush();
+    drop(engine);
+    assert_eq!(content(&*open(&vfs).unwrap().view().unwrap()).unwrap().len(), 300 - 128);
 }

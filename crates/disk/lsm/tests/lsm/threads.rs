@@ -68,8 +68,8 @@ impl Vfs for PausingVfs {
 }
 
 #[test]
-fn flushes_and_replacements_overtake_a_running_compaction() {
-    let mut overtaken = 0;
+fn flushes_replacements_and_other_steps_overtake_a_running_compaction() {
+    let (mut overtaken, mut beside) = (0, 0);
     for seed in 0..6 {
         let (inner, (paused, is_paused), (go_on, resume)) =
             (MemoryVfs::new(), channel(), channel());
@@ -79,7 +79,9 @@ fn flushes_and_replacements_overtake_a_running_compaction() {
             paused: paused.clone(),
             resume: Mutex::new(resume),
         });
-        let mut load = Workload::new(Lsm::open(vfs, dir(), LsmConfig::tiny()).unwrap(), seed);
+        let config = LsmConfig::tiny();
+        let steps = || config.monitor.stats().unwrap().compactions;
+        let mut load = Workload::new(Lsm::open(vfs, dir(), config.clone()).unwrap(), seed);
         // Dropped before the engine, so that a failing test does not wait for the stopped job.
         let go_on = go_on;
         for _ in 0..120 {
@@ -95,12 +97,19 @@ fn flushes_and_replacements_overtake_a_running_compaction() {
                 outcome.unwrap();
             });
             while is_paused.recv().unwrap() {
-                assert!(load.engine.next_compaction().unwrap().is_none());
                 // At full pressure the engine would wait for the stopped job.
                 if load.engine.pressure() == 0 && load.rng.u8(..4) == 0 {
                     load.replace().unwrap();
                     overtaken += 1;
                 }
+                if load.engine.pressure() == 0 && load.rng.u8(..4) == 0 {
+                    load.commit(Durability::Durable).unwrap();
+                }
+                let before = steps();
+                if load.rng.bool() {
+                    settle(&mut load.engine);
+                }
+                beside += steps() - before;
                 go_on.send(()).unwrap();
             }
             worker.join().unwrap();
@@ -112,7 +121,7 @@ fn flushes_and_replacements_overtake_a_running_compaction() {
         settle(&mut load.engine);
         assert_eq!(table_bytes(&inner), load.engine.size_bytes().unwrap().total);
     }
-    assert!(overtaken > 50, "{overtaken}");
+    assert!(overtaken > 50 && beside > 50, "{overtaken} {beside}");
 }
 
 #[test]

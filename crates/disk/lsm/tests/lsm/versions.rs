@@ -50,7 +50,8 @@ fn scans_of_versions_and_gets_match_the_model() {
                 model.insert(written);
             }
         }
-        engine.commit(batch, Durability::Durable).unwrap();
+        let durability = if round % 2 == 0 { Durability::Durable } else { Durability::Relaxed };
+        engine.commit(batch, durability).unwrap();
         if round % 5 == 0 {
             settle(&mut engine);
         }

@@ -9,7 +9,7 @@ use std::{
 
 use fastrand::Rng;
 use quorate_engine::{ALL_KEYS, Batch, Direction, Durability, Engine, Error, Flush, Table, View};
-use quorate_lsm::{IngestFiles, Lsm, LsmConfig, TableRange};
+use quorate_lsm::{IngestFiles, Lsm, LsmConfig, LsmMonitor, TableRange};
 use quorate_vfs::{MemoryVfs, Vfs};
 
 pub(crate) const TABLES: [Table; 3] = [Table("data"), Table("history"), Table("meta")];
@@ -23,6 +23,11 @@ pub(crate) fn dir() -> &'static Path {
 
 pub(crate) fn open(vfs: &MemoryVfs) -> Result<Lsm, Error> {
     Lsm::open(Arc::new(vfs.clone()), dir(), LsmConfig::tiny())
+}
+
+pub(crate) fn monitored(vfs: &MemoryVfs) -> (Lsm, LsmMonitor) {
+    let config = LsmConfig::tiny();
+    (Lsm::open(Arc::new(vfs.clone()), dir(), config.clone()).unwrap(), config.monitor)
 }
 
 /// Runs compaction until none is due.
@@ -51,14 +56,26 @@ pub(crate) fn contains(range: &TableRange, table: Table, key: &[u8]) -> bool {
 
 /// Short keys that are prefixes of each other, and long ones that differ late.
 pub(crate) fn key(rng: &mut Rng) -> Vec<u8> {
-    let prefix: &[u8] = [&b""[..], b"\x01", b"/registry/pods/default/"][rng.usize(..3)];
+    let prefix: &[u8] = if rng.u8(..10) == 0 {
+        // Around and above the length at which bounds are shortened.
+        [&[1; 30][..], &[b'a'; 150], &[0xff; 31]][rng.usize(..3)]
+    } else {
+        [&b""[..], b"\x01", b"/registry/pods/default/"][rng.usize(..3)]
+    };
     let tail = (0..rng.usize(..6)).map(|_| [0, 1, b'a', 0xff][rng.usize(..4)]);
     prefix.iter().copied().chain(tail).collect()
 }
 
 fn value(rng: &mut Rng) -> Vec<u8> {
     let bytes = if rng.u8(..40) == 0 { rng.usize(..700) } else { rng.usize(..30) };
-    (0..bytes).map(|_| rng.u8(..)).collect()
+    if rng.bool() { vec![rng.u8(..); bytes] } else { noise(rng, bytes) }
+}
+
+/// Bytes that do not compress.
+pub(crate) fn noise(rng: &mut Rng, bytes: usize) -> Vec<u8> {
+    let mut noise = vec![0; bytes];
+    rng.fill(&mut noise);
+    noise
 }
 
 /// Compares some gets and scans with `model`.
@@ -111,6 +128,8 @@ pub(crate) struct Workload {
     flushing: u64,
     /// The model after each of them, if that is wanted.
     pub(crate) history: Option<Vec<Model>>,
+    /// The commit with which format 2 begins.
+    pub(crate) upgrade_at: u64,
     /// The live keys of the table `history`, which is a queue.
     queue: std::ops::Range<u32>,
 }
@@ -126,20 +145,26 @@ impl Workload {
             durable: 0,
             flushing: 0,
             history: None,
+            upgrade_at: if seed % 2 == 1 { 4 * seed } else { 100 * seed },
             queue: 0..0,
         }
     }
 
     pub(crate) fn step(&mut self) -> Result<(), Error> {
         match self.rng.u8(..100) {
-            0..45 => self.commit(Durability::Relaxed)?,
+            0..4 => self.replace_as(Durability::Relaxed)?,
+            4..15 => {
+                let batch = self.batch();
+                self.engine.commit_nowait(batch)?;
+            }
+            15..45 => self.commit(Durability::Relaxed)?,
             45..48 => self.commit(Durability::Durable)?,
-            48..51 => self.replace()?,
-            51..60 if self.engine.wants_flush() || self.rng.u8(..4) == 0 => {
+            48 => self.replace()?,
+            49..60 if self.engine.wants_flush() || self.rng.u8(..4) == 0 => {
                 self.jobs.push(self.engine.begin_flush()?);
                 self.flushing = self.commits;
             }
-            51..78 => self.jobs.extend(self.engine.next_compaction()?),
+            49..78 => self.jobs.extend(self.engine.next_compaction()?),
             _ if self.jobs.is_empty() => {}
             _ => self.jobs.swap_remove(self.rng.usize(..self.jobs.len()))(),
         }
@@ -159,6 +184,10 @@ impl Workload {
     }
 
     pub(crate) fn replace(&mut self) -> Result<(), Error> {
+        self.replace_as(Durability::Durable)
+    }
+
+    pub(crate) fn replace_as(&mut self, durability: Durability) -> Result<(), Error> {
         let clear: Vec<_> = (0..self.rng.usize(..4)).map(|_| self.range()).collect();
         let is_cleared = |table, key: &[u8]| clear.iter().any(|range| contains(range, table, key));
         let mut pairs = Model::new();
@@ -176,6 +205,9 @@ impl Workload {
         self.model.retain(|(table, key), _| !is_cleared(*table, key));
         self.model.append(&mut pairs);
         let batch = self.batch();
+        if durability == Durability::Relaxed {
+            return self.engine.replace_nowait(&clear, files, batch);
+        }
         self.engine.replace(&clear, files, batch)?;
         self.durable = self.commits;
         Ok(())
@@ -207,6 +239,9 @@ impl Workload {
         if rng.u8(..30) == 0 {
             let gone = self.queue.by_ref().take(rng.usize(..100));
             writes.extend(gone.map(|number| (TABLES[1], number.to_be_bytes().to_vec(), None)));
+        }
+        if self.commits == self.upgrade_at {
+            self.engine.upgrade_format();
         }
         self.commits += 1;
         writes.push((TABLES[2], b"commits".to_vec(), Some(self.commits.to_be_bytes().to_vec())));

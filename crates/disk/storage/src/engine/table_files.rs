@@ -22,7 +22,8 @@ const BLOCKS: usize = 4;
 const BLOCK_BYTES: usize = 4096;
 
 pub(super) fn is_table_file(name: &str) -> bool {
-    ["manifest", "manifest.new"].contains(&name) || name.strip_suffix(".table").is_some()
+    ["manifest", "manifest.new"].contains(&name)
+        || [".table", ".manifest"].iter().any(|suffix| name.ends_with(suffix))
 }
 
 impl StateDir {

@@ -94,7 +94,7 @@ impl BftDirectory {
         vfs.create_dir_all(&dir).with_context(|| format!("create {}", dir.display()))?;
         let lock = vfs.lock(&dir.join("LOCK"));
         let lock = lock.with_context(|| format!("lock {}: is it in use?", dir.display()))?;
-        let config = LsmConfig { open_files_max: 128, ..*config };
+        let config = LsmConfig { open_files_max: 128, ..config.clone() };
         let lsm = Lsm::open_locked(Arc::clone(&vfs), &dir, lock, config, &VERSIONED_TABLES);
         Ok(Self { vfs, path, lsm: lsm.context("open the state")? })
     }
