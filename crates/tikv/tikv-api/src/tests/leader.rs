@@ -5,7 +5,7 @@ use std::{rc::Rc, sync::Arc};
 use bytes::Bytes;
 use futures_util::future::{join, join3};
 use quorate_tikv_proto::kvrpcpb::{
-    Context, GetRequest, PessimisticRollbackRequest, PessimisticRollbackResponse, PrewriteResponse,
+    Context, PessimisticRollbackRequest, PessimisticRollbackResponse, PrewriteResponse,
     RawGetRequest, RawPutRequest, RawPutResponse, RawScanRequest, RawScanResponse, ScanRequest,
     ScanResponse,
 };
