@@ -184,13 +184,14 @@ impl StorePlan {
 /// Limits so small that a few hundred writes reach them.
 fn config(rng: &mut SplitMix64) -> StoreConfig {
     let ms = Duration::from_millis;
+    let wakes_per_heartbeat = rng.one_of([1, 4, 64]);
     StoreConfig {
         engine: LsmConfig::tiny(),
         wal: WalConfig { segment_bytes: 32 << 10, spare_segments_max: 1, on_sync: None },
         heartbeat_interval: ms(40),
         election_timeout: ms(200),
-        wakes_per_heartbeat: rng.one_of([1, 4, 64]),
-        waits_full_timeout: false,
+        wakes_per_heartbeat,
+        waits_full_timeout: wakes_per_heartbeat == 4,
         hold_time: ms(rng.one_of([20, 200])),
         requests_max: rng.one_of([4, 64, 64]),
         request_bytes_max: 4 << 10,

@@ -149,3 +149,16 @@ fn encodings_of_format_1_are_stable() {
     let lines = [records(), entries(), packets()].concat();
     assert_eq!(lines, include_str!("../testdata/v1/encodings.txt").lines().collect::<Vec<_>>());
 }
+
+#[test]
+fn encodings_of_feature_level_5_are_stable() {
+    let clear = entry::RangeClear {
+        version: 3,
+        tables: vec!["t".into()],
+        start: "a".into(),
+        end: "b".into(),
+    };
+    let sealed = entry::seal_clear(StoreId(1), 2, &clear);
+    assert_eq!(sealed[quorate_node::ENVELOPE_BYTES..], *b"\x02\x01\x03\x01\x01t\x01a\x01b");
+    assert_eq!(codec::encode(&vec![StoreMessage::Pressure(100)]), [1, 1, 18, 100]);
+}

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use quorate_tikv_proto::kvrpcpb::{Context, IsolationLevel, ScanRequest};
 
-use crate::{KvRequest, KvResponse, Query, mvcc::snapshot::scan_bounds};
+use crate::{KEY_BYTES_MAX, KvRequest, KvResponse, Query, mvcc::snapshot::scan_bounds};
 
 impl Query {
     /// Whether the client allows any replica to serve it, and any can.
@@ -29,7 +29,7 @@ impl Query {
     #[expect(clippy::wildcard_enum_match_arm, reason = "no other request reads a snapshot")]
     pub fn footprint(&self) -> Option<(u64, Bytes, Bytes)> {
         let after = |key: &Bytes| Bytes::from([key, &[0][..]].concat());
-        match &self.request {
+        let (ts, mut low, high) = match &self.request {
             KvRequest::Get(get) => Some((get.version, get.key.clone(), after(&get.key))),
             KvRequest::BatchGet(get) => {
                 Some((get.version, get.keys.iter().min()?.clone(), after(get.keys.iter().max()?)))
@@ -39,7 +39,10 @@ impl Query {
                 Some((scan.version, low.clone(), high.clone()))
             }
             _ => None,
-        }
+        }?;
+        // A wider range is as safe, and keeps the message small.
+        low.truncate(KEY_BYTES_MAX);
+        Some((ts, low, if high.len() > KEY_BYTES_MAX { Bytes::new() } else { high }))
     }
 
     /// A query that a leader admits in place of any with this [footprint](Self::footprint).

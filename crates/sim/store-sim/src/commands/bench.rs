@@ -1,4 +1,4 @@
-//! Measures the cost of regions: three stores with the default settings, on real threads and files,
+//! Measures the cost of regions: three stores with a server's settings, on real threads and files,
 //! in this process. CPU time and memory come from Linux's `/proc` and cover all stores together.
 
 use std::{
@@ -45,7 +45,8 @@ pub(crate) fn bench(arguments: &[String]) -> Outcome {
     let writes = options.number_or("writes", 200_000_u64)?.max(1);
     fs::create_dir(dir).map_err(|error| format!("create {}: {error}", dir.display()))?;
     let boundaries: Vec<_> = (1..regions).map(|nth| Bytes::from(format!("{nth:012}"))).collect();
-    let stores = ThreadedStores::new(Arc::new(RealVfs), dir, StoreConfig::default(), &boundaries);
+    let config = StoreConfig { waits_full_timeout: true, ..StoreConfig::default() };
+    let stores = ThreadedStores::new(Arc::new(RealVfs), dir, config, &boundaries);
     let outcome = Bench { stores, regions, rng: SplitMix64::mixed(1), value: vec![7; 64] }
         .run(writes, |part| only.is_none_or(|only| only == part));
     fs::remove_dir_all(dir)?;

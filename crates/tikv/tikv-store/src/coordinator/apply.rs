@@ -38,6 +38,10 @@ impl Backlog {
         self.entries.is_empty()
     }
 
+    pub(super) fn regions(&self) -> impl Iterator<Item = RegionId> {
+        self.entries.keys().copied()
+    }
+
     /// Drops the entries of a replica that is gone, or whose state is replaced by a later one.
     pub(crate) fn discard(&mut self, region: RegionId) {
         self.entries.remove(&region);

@@ -7,7 +7,6 @@
 
 use std::time::Duration;
 
-use quorate_node::NodeEvent;
 use quorate_raft::{EntryKind, Message};
 
 use super::RegionStore;
@@ -40,9 +39,7 @@ impl RegionStore {
             self.postponed.extend(left);
         }
         self.keep_spare(inputs);
-        if self.node.next_deadline().is_some_and(|due| due <= self.now) {
-            self.step(NodeEvent::Wake);
-        }
+        self.step_timers();
         self.finish()?;
         if !self.committed.is_empty() && self.applies_briefly() {
             self.apply_committed(self.config.apply_step_bytes.min(BRIEF_BYTES_MAX))?;

@@ -15,6 +15,8 @@ use crate::{
 /// For this many heartbeat intervals after a write, its region counts as busy. Fewer than the eight
 /// after which a leader hibernates, so the heartbeat that announces hibernation is never omitted.
 const BUSY_HEARTBEATS: u64 = 4;
+/// A busy region's heartbeats are this many tenths of an election timeout apart.
+const BUSY_BEAT_TENTHS: u64 = 3;
 
 impl RegionStore {
     pub(super) fn receive(&mut self, from: StoreId, packet: Packet) -> Result<(), StoreError> {
@@ -45,6 +47,40 @@ impl RegionStore {
             };
             self.effects.send.extract_if(before.., is_notice).for_each(drop);
         }
+    }
+
+    /// Runs the node's timers that are due, and omits most heartbeats of regions that are busy with
+    /// writes, whose appends show that the leader is alive. A heartbeat that meets an append in
+    /// flight costs four messages, with the probe that follows it: twice as many as a write.
+    pub(super) fn step_timers(&mut self) {
+        if self.node.next_deadline().is_none_or(|due| self.now < due) {
+            return;
+        }
+        let before = self.effects.send.len();
+        self.step(NodeEvent::Wake);
+        // An adaptive timeout relies on every heartbeat.
+        if self.config.waits_full_timeout {
+            let mut sent = std::mem::take(&mut self.effects.send);
+            sent.extract_if(before.., |(_, message)| self.omits_heartbeat(message)).for_each(drop);
+            self.effects.send = sent;
+        }
+    }
+
+    fn omits_heartbeat(&mut self, message: &PeerMessage) -> bool {
+        let PeerMessage::Raft { group, message: Message::Heartbeat { quiesce: false, .. } } =
+            message
+        else {
+            return false;
+        };
+        let region = RegionId::from(*group);
+        let is_busy =
+            self.commits_only_writes(region) && !self.requests.has_reads_up_to(region, u64::MAX);
+        let Some(replica) = self.replicas.get_mut(region) else { return false };
+        let gap_ns = nanos(self.config.election_timeout) / 10 * BUSY_BEAT_TENTHS;
+        if !is_busy || self.now.since(replica.beat_at) >= gap_ns {
+            replica.beat_at = self.now;
+        }
+        replica.beat_at != self.now
     }
 
     /// Whether the region is busy with writes, and no election, split, merge or move is under way

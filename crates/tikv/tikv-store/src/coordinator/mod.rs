@@ -120,9 +120,7 @@ impl RegionStore {
             self.take_in(input)?;
         }
         self.keep_spare(inputs);
-        if self.node.next_deadline().is_some_and(|due| due <= self.now) {
-            self.step(NodeEvent::Wake);
-        }
+        self.step_timers();
         self.keep_up()?;
         self.finish()?;
         if self.is_apply_due() {

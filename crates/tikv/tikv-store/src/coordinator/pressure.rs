@@ -2,7 +2,8 @@
 //! bound a store's memory and its log:
 //!
 //! 1. A leader paces a write by the highest pressure among its region's stores.
-//! 2. While its own engine is full, it proposes no write. A follower only ever slows it down.
+//! 2. While its own engine is full, it proposes no write, and soon hands the region to a store
+//!    without pressure. A follower only ever slows it down.
 //! 3. A full engine still takes half a memtable of committed writes, so that reads do not wait
 //!    behind those that were in flight. Later ones stay in the log.
 //! 4. If the log is then over its budget, the store drops appends of writes, and falls behind.
@@ -10,13 +11,13 @@
 //! Elections, reads, changes of regions and the placement region are not held back.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     sync::atomic::Ordering::Relaxed,
 };
 
-use quorate_node::Entry;
+use quorate_node::{Entry, NodeEvent};
 use quorate_raft::Mono;
-use quorate_tikv_region::{PLACEMENT_REGION, RegionId, StoreId};
+use quorate_tikv_region::{PLACEMENT_REGION, RegionId, ReplicaId, StoreId};
 
 use super::{RegionReplica, RegionStore, nanos};
 use crate::{
@@ -35,6 +36,8 @@ const GATE_SLACK_NS: u64 = 2_000_000;
 const REPORT_STEP: u16 = 100;
 /// A report comes with every sweep, and counts for this many.
 const REPORT_SWEEPS: u64 = 3;
+/// An engine that has been full for this many sweeps gives up the regions that wait for it.
+const HAND_OVER_SWEEPS: u32 = 3;
 /// The feature level from which all stores read a report.
 const REPORT_FEATURE_LEVEL: u8 = 5;
 
@@ -44,6 +47,8 @@ pub(super) struct Throttle {
     gates: BTreeMap<StoreId, Gate>,
     /// The pressure that the other stores were last told.
     reported: u16,
+    /// The sweeps since this store's engine last had room.
+    full_sweeps: u32,
 }
 
 #[derive(Debug, Default)]
@@ -124,6 +129,9 @@ impl RegionStore {
         let pressure = self.engine.lsm.pressure();
         self.stats.write_pressure = pressure;
         self.note_pressure(self.id, pressure);
+        if pressure < FULL_PRESSURE {
+            self.throttle.full_sweeps = 0;
+        }
         let rounded = pressure - pressure % REPORT_STEP;
         if std::mem::replace(&mut self.throttle.reported, rounded) != rounded {
             self.report_pressure();
@@ -143,6 +151,10 @@ impl RegionStore {
         if self.throttle.reported > 0 {
             self.report_pressure();
         }
+        self.throttle.full_sweeps = self.throttle.full_sweeps.saturating_add(1);
+        if self.throttle.full_sweeps >= HAND_OVER_SWEEPS {
+            self.hand_over_waiting_regions();
+        }
         let is_led =
             |it: &Request| self.replicas.get(it.region()).is_some_and(RegionReplica::leads);
         let mut misdirected = Vec::new();
@@ -156,6 +168,20 @@ impl RegionStore {
             gate.pressure > 0 || !gate.waiting.is_empty()
         });
         misdirected.into_iter().try_for_each(|write| self.admit(write, self.now))
+    }
+
+    fn hand_over_waiting_regions(&mut self) {
+        let writes = self.throttle.gates.values().flat_map(|gate| &gate.waiting);
+        let regions: BTreeSet<_> =
+            writes.map(Request::region).chain(self.backlog.regions()).collect();
+        for region in regions {
+            let Some(own) = self.replicas.get(region).filter(|it| it.leads()) else { continue };
+            let mut voters = own.descriptor.members.voters.iter().map(|it| ReplicaId::from(*it));
+            let has_room = |to: &ReplicaId| !self.throttle.gates.contains_key(&to.store());
+            if let Some(to) = voters.find(|to| has_room(to) && self.is_current(own, *to)) {
+                self.step(NodeEvent::TransferLeader { group: region.group(), to: to.member() });
+            }
+        }
     }
 
     /// Whether committed writes stay in the log for now.

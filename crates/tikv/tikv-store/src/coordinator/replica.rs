@@ -66,6 +66,8 @@ pub(crate) struct RegionReplica {
     /// When it last proposed a write, and when it was last reported as changed.
     pub(crate) wrote_at: Mono,
     pub(crate) changed_at: Mono,
+    /// When it last sent its periodic heartbeats.
+    pub(crate) beat_at: Mono,
     /// Bytes of the entries that it has received since it stalled.
     pub(crate) unapplied_bytes: u64,
     /// At a leader: a member whose log is full, and until when that report counts.
@@ -112,6 +114,7 @@ impl RegionReplica {
             unmeasured_bytes: 0,
             wrote_at: Mono(0),
             changed_at: Mono(0),
+            beat_at: Mono(0),
             unapplied_bytes: 0,
             full_member: None,
             paused_until: Mono(0),

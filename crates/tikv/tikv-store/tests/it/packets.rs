@@ -1,11 +1,11 @@
-//! Malformed packets are counted and change nothing.
+//! The packets between stores. Malformed ones are counted and change nothing.
 
 use bytes::Bytes;
 use quorate_random::SplitMix64;
 use quorate_tikv_region::{RegionId, ReplicaId, StoreId, codec};
-use quorate_tikv_store::{RegionOrder, is_packet};
+use quorate_tikv_store::{RegionOrder, describe_packet, is_packet};
 
-use crate::rig::Rig;
+use crate::rig::{Rig, STEP, put_command, route};
 
 #[test]
 fn malformed_packets_are_refused() {
@@ -32,4 +32,31 @@ fn malformed_packets_are_refused() {
     rig.order(2, RegionOrder::TransferLeader(StoreId(1))).unwrap();
     rig.run(100);
     assert_eq!(rig.get(2, "a"), Some("1".into()));
+}
+
+#[test]
+fn busy_region_sends_a_third_of_its_heartbeats() {
+    let [all, fewer] = [false, true].map(|waits_full_timeout| {
+        let mut rig = Rig::new(3, &[]);
+        rig.config.election_timeout = 10 * rig.config.heartbeat_interval;
+        rig.config.waits_full_timeout = waits_full_timeout;
+        let mut rig = rig.started(3);
+        rig.until(|rig| rig.is_quiet().then_some(()));
+        let ((handle, status), mut heartbeats) = (rig.leader(2), 0);
+        for step in 0..480 {
+            if step % 8 == 0 {
+                handle.write(route(&status), &put_command("a", "1"), |it| drop(it.unwrap()));
+            }
+            rig.step(STEP);
+            heartbeats += rig
+                .delivered
+                .iter()
+                .map(|it| describe_packet(it).matches("Heartbeat {").count())
+                .sum::<usize>();
+        }
+        rig.until(|rig| rig.is_quiet().then_some(()));
+        assert_eq!(rig.leader(2).1.term, status.term);
+        heartbeats
+    });
+    assert!(fewer > 0 && fewer * 5 < all * 2, "{fewer} of {all}");
 }

@@ -1,12 +1,12 @@
 //! Stores whose flushes do not end, and the bounds of applying.
 
-use std::sync::{atomic::Ordering::Relaxed, mpsc};
+use std::sync::{Arc, atomic::Ordering::Relaxed, mpsc};
 
 use bytes::Bytes;
 use quorate_engine::Table;
-use quorate_store_sim::PairCommand;
+use quorate_store_sim::{PairCommand, PairMachine};
 use quorate_tikv_region::{RegionId, StoreId};
-use quorate_tikv_store::{RegionError, RegionOrder};
+use quorate_tikv_store::{RegionError, RegionOrder, StoppedStore};
 
 use crate::rig::{Rig, STEP, place, put_command, route};
 
@@ -80,6 +80,19 @@ fn full_follower_slows_its_leader_and_bounds_its_log() {
 }
 
 #[test]
+fn leader_that_stays_full_hands_its_region_over() {
+    let mut rig = led_by_first(Rig::new(3, &[]).started(3));
+    hold_flushes(&rig, 1, true);
+    for key in ["a", "b"] {
+        rig.put(2, key, &"v".repeat(5_000));
+    }
+    let held = propose(&mut rig, &[put_command("c", "1")]);
+    assert!(!rig.until(|_| held.try_recv().ok()));
+    assert_ne!(rig.leader(2).0.store(), StoreId(1));
+    rig.put(2, "c", "2");
+}
+
+#[test]
 fn snapshot_counts_only_once_it_is_flushed() {
     let mut rig = Rig::new(1, &[]).started(2);
     rig.put(2, "a", "1");
@@ -148,6 +161,13 @@ fn cleared_range_ends_with_its_region_and_is_replayed() {
         let values = [rig.get(2, "a"), rig.get(2, "c"), rig.get(2, "d"), rig.get(3, "x")];
         assert_eq!(values.map(Option::unwrap_or_default), ["1", "", "2", "1"]);
         rig.stop(1);
+        let disk = Arc::new(rig.disks[&1].clone()) as _;
+        let stopped = vec![StoppedStore::open(&disk, "/s".as_ref()).unwrap()];
+        let replayed =
+            StoppedStore::replay_all(stopped, &PairMachine::default()).unwrap().remove(0);
+        let is_stored = |key: &[u8; 1]| replayed.view.get(Table("left"), key).unwrap().is_some();
+        assert_eq!([b"a", b"c", b"d", b"x"].map(is_stored), [true, false, true, true]);
+        drop(replayed);
         rig.start(1).unwrap();
     }
 }
