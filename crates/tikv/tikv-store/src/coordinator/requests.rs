@@ -143,7 +143,7 @@ impl RegionStore {
                 Request::Write { route, .. } => self.check_route(replica, *route, false)?,
                 Request::Read { route, .. } => self.check_route(replica, *route, true)?,
                 Request::ReadApplied { route, index, .. } => {
-                    self.check_applied(replica, *route, *index)?
+                    self.check_applied(replica, *route, *index)?;
                 }
                 Request::Order { epoch, order, .. } => self.check_order(replica, *epoch, order)?,
             }

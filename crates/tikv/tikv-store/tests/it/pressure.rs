@@ -151,7 +151,7 @@ fn cleared_range_ends_with_its_region_and_is_replayed() {
         let done = done.clone();
         handle.set_feature_level(level);
         handle.clear(route(&status), &[Table("left")], "b".into(), Bytes::new(), move |it| {
-            drop(done.send(it))
+            drop(done.send(it));
         });
     }
     assert!(matches!(cleared.try_recv(), Ok(Err(RegionError::Invalid(_)))));
