@@ -97,6 +97,7 @@ mod error;
 mod fatal;
 // Its code is excerpts of the examples, which cannot be compiled alone.
 #[cfg(all(doc, not(doctest), not(quorate_api)))]
+#[cfg_attr(docsrs, doc(auto_cfg = false))]
 pub mod guide;
 mod log;
 mod machine;
