@@ -4,6 +4,8 @@ use quorate_engine::Table;
 
 use crate::LsmMonitor;
 
+/// The compactions that a server's engine runs at a time: a long one, and level 0 beside it.
+pub const CONCURRENT_COMPACTIONS: usize = 2;
 /// Files grow once a table would have more than this many, by [`FILE_GROWTH`] at most.
 const FILES_PER_TABLE: u64 = 512;
 const FILE_GROWTH: u64 = 8;
@@ -11,6 +13,10 @@ const FILE_GROWTH: u64 = 8;
 /// index then has about 64 MiB.
 const BLOCKS_PER_TABLE: u64 = 2 << 20;
 const BLOCK_GROWTH: usize = 4;
+/// A growing cache takes this fraction of the data.
+const CACHE_SHARE: u64 = 16;
+/// The size up to which a server's cache grows. The indexes and filters of 100 GB take about half.
+const GROWN_CACHE_BYTES_MAX: usize = 384 << 20;
 
 /// The resource limits of an [`Lsm`](crate::Lsm). Any value may change between two openings of a
 /// directory.
@@ -21,6 +27,8 @@ pub struct LsmConfig {
     pub memtable_bytes: usize,
     /// Memory for cached data, index and filter blocks together.
     pub cache_bytes: usize,
+    /// The cache grows with the data, as a sixteenth of it, up to this size.
+    pub grown_cache_bytes: usize,
     /// Table files that are kept open for reading.
     pub open_files_max: usize,
     /// A block ends once it has this many bytes; in a large table, up to four times as many.
@@ -46,6 +54,7 @@ impl Default for LsmConfig {
         Self {
             memtable_bytes: 16 << 20,
             cache_bytes: 64 << 20,
+            grown_cache_bytes: 0,
             open_files_max: 512,
             block_bytes: 4 << 10,
             file_bytes: 16 << 20,
@@ -58,7 +67,37 @@ impl Default for LsmConfig {
     }
 }
 
+/// The share of a server process that one engine gets, whatever it stores.
+#[derive(Clone, Debug)]
+pub struct LsmResources {
+    /// A fixed size of the cache. `None`: it grows with the data.
+    pub cache_bytes: Option<usize>,
+    /// [`LsmConfig::open_files_max`].
+    pub open_files_max: usize,
+    /// [`LsmConfig::monitor`].
+    pub monitor: LsmMonitor,
+}
+
+impl Default for LsmResources {
+    fn default() -> Self {
+        Self { cache_bytes: None, open_files_max: 128, monitor: LsmMonitor::default() }
+    }
+}
+
 impl LsmConfig {
+    /// These settings, with `resources`.
+    #[must_use]
+    pub fn with(self, resources: &LsmResources) -> Self {
+        Self {
+            cache_bytes: resources.cache_bytes.unwrap_or(self.cache_bytes),
+            grown_cache_bytes: resources.cache_bytes.unwrap_or(GROWN_CACHE_BYTES_MAX),
+            open_files_max: resources.open_files_max,
+            compactions_max: CONCURRENT_COMPACTIONS,
+            monitor: resources.monitor.clone(),
+            ..self
+        }
+    }
+
     /// Very small blocks, files and memtables, so that a few hundred writes reach every code path.
     pub fn tiny() -> Self {
         Self {
@@ -69,7 +108,7 @@ impl LsmConfig {
             file_bytes: 2 << 10,
             level0_runs: 2,
             level_ratio: 3,
-            compactions_max: 2,
+            compactions_max: CONCURRENT_COMPACTIONS,
             ..Self::default()
         }
     }
@@ -91,6 +130,12 @@ impl LsmConfig {
     /// The smallest target size of a level: about the output of one compaction of level 0.
     pub(crate) fn base_bytes(&self) -> u64 {
         (self.memtable_bytes as u64).saturating_mul(self.level0_runs as u64)
+    }
+
+    /// The size of the cache for `data_bytes` of keys and values.
+    pub(crate) fn cache_bytes_for(&self, data_bytes: u64) -> usize {
+        let share = usize::try_from(data_bytes / CACHE_SHARE).unwrap_or(usize::MAX);
+        share.min(self.grown_cache_bytes).max(self.cache_bytes)
     }
 
     pub(crate) fn is_versioned(&self, table: &str) -> bool {
@@ -124,4 +169,18 @@ pub(crate) struct Sizes {
     pub(crate) small: u64,
     /// One step of compaction takes no further segment of a run beyond this size.
     pub(crate) step: u64,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_cache_grows_with_the_data_unless_it_is_fixed() {
+        let sizes = |cache_bytes| {
+            let config = LsmConfig::default().with(&LsmResources { cache_bytes, ..<_>::default() });
+            [0, 2 << 30, 100 << 30].map(|bytes| config.cache_bytes_for(bytes) >> 20)
+        };
+        assert_eq!([sizes(None), sizes(Some(8 << 20))], [[64, 128, 384], [8; 3]]);
+    }
 }

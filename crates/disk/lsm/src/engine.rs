@@ -134,10 +134,14 @@ impl Lsm {
         self.store.directory.raise_format(Format::V2);
     }
 
-    /// Resizes the memtable and the cache. The shape of the levels stays.
-    pub fn resize_memory(&mut self, memtable_bytes: usize, cache_bytes: usize) {
+    /// Whether it writes format 2.
+    pub fn is_format_upgraded(&self) -> bool {
+        self.store.directory.format() == Format::V2
+    }
+
+    /// Resizes the memtable. The shape of the levels stays.
+    pub fn resize_memtable(&mut self, memtable_bytes: usize) {
         self.memtable_bytes = memtable_bytes.max(1);
-        self.store.directory.cache.resize(cache_bytes);
     }
 
     /// A writer of files for [`Self::replace`], independent of the engine's borrow.

@@ -40,7 +40,7 @@ mod tree;
 mod view;
 
 pub use self::{
-    config::LsmConfig,
+    config::{CONCURRENT_COMPACTIONS, LsmConfig, LsmResources},
     engine::Lsm,
     estimate::RangeSize,
     ingest::{IngestFiles, IngestWriter},

@@ -113,7 +113,7 @@ pub fn start_with<T, E: From<ServerStartError>>(
     let mut opening = HostBuilder::open(host_config(&config), identity, wal, env, observer)
         .map_err(ServerStartError::Host)?;
     let OpenState { dir, engine, installed } = opening
-        .open_system_state(quorate_etcd_disk::state::open)
+        .open_system_state_with(|dir| quorate_etcd_disk::state::open(dir, &config.engine.keys))
         .map_err(ServerStartError::DataDir)?;
     let mut limits = config.store_limits;
     if config.makes(Bug::RunsUnbounded) {

@@ -16,6 +16,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
+use quorate_lsm::CONCURRENT_COMPACTIONS;
 
 use crate::{
     Executor, JobKind, RegionStore, StoreError, StoreHandle, StoreJob, api::Inbox, disk::flight,
@@ -46,19 +47,25 @@ impl ThreadExecutor {
     pub fn start(apply_workers: usize) -> Result<Self, StoreError> {
         let has_panicked = Arc::new(AtomicBool::new(false));
         let mut threads = Vec::new();
-        let mut start = |name: &str| {
+        let mut start = |name: &str, count: usize| {
             let (sender, jobs) = mpsc::channel::<StoreJob>();
-            let has_panicked = Arc::clone(&has_panicked);
-            threads.push(spawn(name, move || {
-                for job in jobs {
-                    has_panicked.fetch_or(catch_unwind(AssertUnwindSafe(job)).is_err(), Relaxed);
-                }
-            })?);
+            let jobs = Arc::new(Mutex::new(jobs));
+            for _ in 0..count {
+                let (jobs, has_panicked) = (Arc::clone(&jobs), Arc::clone(&has_panicked));
+                threads.push(spawn(name, move || {
+                    for job in std::iter::from_fn(|| jobs.lock().recv().ok()) {
+                        let outcome = catch_unwind(AssertUnwindSafe(job));
+                        has_panicked.fetch_or(outcome.is_err(), Relaxed);
+                    }
+                })?);
+            }
             Ok::<_, StoreError>(sender)
         };
-        let queues = JOB_THREADS.iter().map(|(kind, name)| Ok((*kind, start(name)?)));
+        let count = |kind| if kind == JobKind::Compaction { CONCURRENT_COMPACTIONS } else { 1 };
+        let queues = JOB_THREADS.iter().map(|&(kind, name)| Ok((kind, start(name, count(kind))?)));
         let queues = queues.collect::<Result<_, StoreError>>()?;
-        let workers = (1..apply_workers).map(|_| start("store-apply")).collect::<Result<_, _>>()?;
+        let workers =
+            (1..apply_workers).map(|_| start("store-apply", 1)).collect::<Result<_, _>>()?;
         Ok(Self { queues, workers, has_panicked, threads: Mutex::new(threads) })
     }
 }

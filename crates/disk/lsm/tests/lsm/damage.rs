@@ -187,9 +187,9 @@ fn a_misdirected_read_in_compaction_loses_nothing() {
     let (original, model) = filled();
     let mut quarantines = 0;
     let intact = original.crashed_copy(CrashStyle::KeepAll, 0);
+    intact.set_faults(Faults { short_reads: true, ..Faults::default() });
     settle(&mut open(&intact).unwrap());
-    // Short reads double their number.
-    for read in (0..80).map(|nth| nth * intact.counts().reads / 40) {
+    for read in (0..80).map(|nth| nth * intact.counts().reads / 80) {
         let vfs = original.crashed_copy(CrashStyle::KeepAll, 0);
         let mut engine = open(&vfs).unwrap();
         vfs.set_faults(Faults { misdirect_read: Some(read), short_reads: true, ..<_>::default() });

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use quorate_engine::{Batch, Durability, Engine, Table, View};
 use quorate_etcd_kv::VERSIONED_TABLES;
-use quorate_lsm::{IngestFiles, IngestWriter, Lsm, LsmConfig, TableRange};
+use quorate_lsm::{IngestFiles, IngestWriter, Lsm, LsmConfig, LsmResources, TableRange};
 use quorate_vfs::Vfs;
 
 use super::{StateDigest, tables};
@@ -72,29 +72,29 @@ impl BftDirectory {
     /// # Errors
     /// Another process uses it, or its files are damaged.
     pub fn open(vfs: Arc<dyn Vfs>, data_dir: &Path) -> Result<Self> {
-        Self::open_with(vfs, data_dir, &LsmConfig::default())
+        Self::open_shrunk(vfs, data_dir, 1, &LsmResources::default())
     }
 
     /// As [`Self::open`], with table files that are smaller by `factor`, for a small disk.
     ///
     /// # Errors
     /// As [`Self::open`].
-    pub fn open_shrunk(vfs: Arc<dyn Vfs>, data_dir: &Path, factor: u64) -> Result<Self> {
-        let mut config = LsmConfig::default();
+    pub fn open_shrunk(
+        vfs: Arc<dyn Vfs>,
+        data_dir: &Path,
+        factor: u64,
+        resources: &LsmResources,
+    ) -> Result<Self> {
+        let mut config = LsmConfig::default().with(resources);
         if factor > 1 {
             // Each run is a whole checkpoint, however small the disk.
             (config.file_bytes, config.level0_runs) = (config.file_bytes / factor, 2);
         }
-        Self::open_with(vfs, data_dir, &config)
-    }
-
-    fn open_with(vfs: Arc<dyn Vfs>, data_dir: &Path, config: &LsmConfig) -> Result<Self> {
         let path = data_dir.join(Self::FOLDER);
         let dir = path.join("state");
         vfs.create_dir_all(&dir).with_context(|| format!("create {}", dir.display()))?;
         let lock = vfs.lock(&dir.join("LOCK"));
         let lock = lock.with_context(|| format!("lock {}: is it in use?", dir.display()))?;
-        let config = LsmConfig { open_files_max: 128, ..config.clone() };
         let lsm = Lsm::open_locked(Arc::clone(&vfs), &dir, lock, config, &VERSIONED_TABLES);
         Ok(Self { vfs, path, lsm: lsm.context("open the state")? })
     }

@@ -69,7 +69,7 @@ impl StoppedMember {
                 .map_err(|error| log_unopened(error, data_dir))?;
         let dir =
             StateDir::lock(Arc::clone(vfs), &data_dir.join("state"), EngineConfig::default())?;
-        let store = Store::open(crate::state::open(&dir)?)?;
+        let store = Store::open(crate::state::open(&dir, &quorate_lsm::LsmResources::default())?)?;
         let installed = dir.installed_snapshot(&**store.reader().view())?;
         let (entries, applied) = (logs.remove(&SYSTEM_GROUP).unwrap_or_default(), store.applied());
         let index = Index(applied.index);

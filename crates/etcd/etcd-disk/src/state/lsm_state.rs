@@ -9,22 +9,18 @@ use bytes::Bytes;
 use quorate_engine::{
     Batch, BulkLoad, CompactionStatus, Durability, Engine, Error, Flush, SizeBytes, Table, View,
 };
-use quorate_etcd_kv::{INSERT_ONLY_TABLES, TABLES, VERSIONED_TABLES};
-use quorate_lsm::{IngestWriter, Lsm, LsmConfig, TableRange};
+use quorate_etcd_kv::{INSERT_ONLY_TABLES, TABLES, VERSIONED_TABLES, stored_feature_level};
+use quorate_lsm::{IngestWriter, Lsm, LsmConfig, LsmResources, TableRange};
 use quorate_storage::{EngineConfig, INSTALLED_KEY, LIVE_BYTES_KEY, OWN_TABLE, StateDir};
 use quorate_vfs::VfsLock;
 
-/// The memtable takes this fraction of the live data, so that a large state has large files and few
-/// edits of its long manifest.
-const MEMTABLE_SHARE: u64 = 128;
+/// The memtable takes this fraction of the live data, so that a large state has large files and
+/// rewrites its index less often.
+const MEMTABLE_SHARE: u64 = 64;
 /// The maximum factor by which the memtable may exceed its configured size.
 const MEMTABLE_GROWTH_MAX: usize = 8;
-/// The cache takes this fraction of the live data, which holds the indexes and filters.
-const CACHE_SHARE: u64 = 32;
-/// The maximum factor by which the cache may exceed its configured size.
-const CACHE_GROWTH_MAX: usize = 12;
-/// Table files that are kept open.
-const OPEN_FILES: usize = 128;
+/// The feature level from which table files are compressed, which earlier releases cannot read.
+const FORMAT_2_FEATURE_LEVEL: u8 = 5;
 
 /// Keeps the directory locked for as long as the engine lives.
 #[derive(Debug)]
@@ -59,8 +55,8 @@ impl Drop for Draft {
 
 impl LsmState {
     /// Opens the table files that are the state of `dir`.
-    pub(crate) fn open(dir: &StateDir) -> Result<Self, Error> {
-        let mut state = Self::start(dir, Draft(None))?;
+    pub(crate) fn open(dir: &StateDir, resources: &LsmResources) -> Result<Self, Error> {
+        let mut state = Self::start(dir, resources, Draft(None))?;
         let stored = state.lsm.view()?.get(OWN_TABLE, LIVE_BYTES_KEY)?;
         let stored = stored.and_then(|bytes| <[u8; 8]>::try_from(&*bytes).ok());
         let stored = stored.ok_or_else(|| Error::Corrupt {
@@ -74,17 +70,16 @@ impl LsmState {
 
     /// An empty engine beside the redb file of `dir`, which stays the state until
     /// [`Self::switch`].
-    pub(crate) fn create(dir: &StateDir) -> Result<Self, Error> {
+    pub(crate) fn create(dir: &StateDir, resources: &LsmResources) -> Result<Self, Error> {
         dir.remove_tables()?;
-        Self::start(dir, Draft(Some(dir.clone())))
+        Self::start(dir, resources, Draft(Some(dir.clone())))
     }
 
-    fn start(dir: &StateDir, draft: Draft) -> Result<Self, Error> {
+    fn start(dir: &StateDir, resources: &LsmResources, draft: Draft) -> Result<Self, Error> {
         let EngineConfig { cache_bytes, memtable_bytes } = dir.config();
         let config = LsmConfig {
             memtable_bytes: memtable_bytes.max(1),
             cache_bytes,
-            open_files_max: OPEN_FILES,
             block_bytes: (memtable_bytes / 16).clamp(128, 4 << 10),
             // The history of one flush is then large enough to move down without being rewritten.
             file_bytes: (memtable_bytes as u64).saturating_mul(2).clamp(2 << 10, 64 << 20),
@@ -92,7 +87,8 @@ impl LsmState {
         };
         let held: Box<dyn VfsLock> = Box::new(HeldStateDir { _dir: dir.clone() });
         let vfs = Arc::clone(dir.vfs());
-        let lsm = Lsm::open_locked(vfs, dir.path(), held, config, &VERSIONED_TABLES)?;
+        let lsm =
+            Lsm::open_locked(vfs, dir.path(), held, config.with(resources), &VERSIONED_TABLES)?;
         Ok(Self { lsm, live_bytes: 0, dir: dir.clone(), draft })
     }
 
@@ -114,6 +110,9 @@ impl LsmState {
             batch.put(OWN_TABLE, LIVE_BYTES_KEY, live_bytes.to_le_bytes());
             self.set_live_bytes(live_bytes);
         }
+        if durability == Durability::Durable {
+            self.prepare_flush()?;
+        }
         self.lsm.commit(batch, durability)
     }
 
@@ -133,21 +132,31 @@ impl LsmState {
 
     fn set_live_bytes(&mut self, live_bytes: u64) {
         self.live_bytes = live_bytes;
-        let (memtable_bytes, cache_bytes) = memory_for(self.dir.config(), live_bytes);
-        self.lsm.resize_memory(memtable_bytes, cache_bytes);
+        self.lsm.resize_memtable(memtable_for(self.dir.config(), live_bytes));
+    }
+
+    /// Upgrades the format of new files if the state that `get` reads rules out a downgrade.
+    fn follow_feature_level(
+        &self,
+        get: impl FnOnce(Table, &[u8]) -> Result<Option<Bytes>, Error>,
+    ) -> Result<(), Error> {
+        if !self.lsm.is_format_upgraded()
+            && stored_feature_level(get)? >= Some(FORMAT_2_FEATURE_LEVEL)
+        {
+            self.lsm.upgrade_format();
+        }
+        Ok(())
+    }
+
+    fn prepare_flush(&self) -> Result<(), Error> {
+        self.follow_feature_level(|table, key| self.lsm.view()?.get(table, key))
     }
 }
 
-/// The sizes of the memtable and the cache for a state of `live_bytes`.
-pub(crate) fn memory_for(config: EngineConfig, live_bytes: u64) -> (usize, usize) {
-    let grown = |least: usize, share: u64, growth_max: usize| {
-        let bytes = usize::try_from(live_bytes / share).unwrap_or(usize::MAX);
-        bytes.clamp(least, least.saturating_mul(growth_max))
-    };
-    (
-        grown(config.memtable_bytes, MEMTABLE_SHARE, MEMTABLE_GROWTH_MAX),
-        grown(config.cache_bytes, CACHE_SHARE, CACHE_GROWTH_MAX),
-    )
+/// The size of the memtable for a state of `live_bytes`.
+pub(crate) fn memtable_for(config: EngineConfig, live_bytes: u64) -> usize {
+    let bytes = usize::try_from(live_bytes / MEMTABLE_SHARE).unwrap_or(usize::MAX);
+    bytes.clamp(config.memtable_bytes, config.memtable_bytes.saturating_mul(MEMTABLE_GROWTH_MAX))
 }
 
 impl Engine for LsmState {
@@ -166,6 +175,7 @@ impl Engine for LsmState {
     }
 
     fn begin_flush(&mut self) -> Result<Flush, Error> {
+        self.prepare_flush()?;
         self.lsm.begin_flush()
     }
 
@@ -221,6 +231,10 @@ impl BulkLoad for SnapshotLoad<'_> {
             what: format!("the snapshot has a table {name:?}, which the key space does not have"),
         })?;
         self.bytes += (key.len() + value.len()) as u64;
+        // The level is in the first table, so the large ones get the new format.
+        self.state.follow_feature_level(|in_table, wanted| {
+            Ok(((in_table, wanted) == (table, key)).then(|| Bytes::copy_from_slice(value)))
+        })?;
         self.writer.put(table, key, value)
     }
 

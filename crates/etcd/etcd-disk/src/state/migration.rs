@@ -12,6 +12,7 @@ use quorate_engine::{
     ALL_KEYS, Batch, Direction, Durability, Engine, Error, Flush, Rewrite, Table, View,
 };
 use quorate_etcd_kv::TABLES;
+use quorate_lsm::LsmResources;
 use quorate_storage::{INSTALLED_KEY, LIVE_BYTES_KEY, OWN_TABLE, StateDir};
 
 use crate::state::lsm_state::LsmState;
@@ -35,7 +36,11 @@ struct Uncopied {
 }
 
 impl Migration {
-    pub(crate) fn begin(dir: &StateDir, old: &dyn View) -> Result<Self, Error> {
+    pub(crate) fn begin(
+        dir: &StateDir,
+        resources: &LsmResources,
+        old: &dyn View,
+    ) -> Result<Self, Error> {
         let mut uncopied = Vec::new();
         for table in TABLES {
             old.scan(table, ALL_KEYS, Direction::Reverse, &mut |last, _| {
@@ -43,7 +48,7 @@ impl Migration {
                 ControlFlow::Break(())
             })?;
         }
-        let (mut engine, mut notes) = (LsmState::create(dir)?, Batch::new());
+        let (mut engine, mut notes) = (LsmState::create(dir, resources)?, Batch::new());
         notes.put(OWN_TABLE, LIVE_BYTES_KEY, 0_u64.to_le_bytes());
         if let Some(origin) = old.get(OWN_TABLE, INSTALLED_KEY)? {
             notes.put(OWN_TABLE, INSTALLED_KEY, origin);

@@ -15,6 +15,7 @@ mod tests;
 
 use quorate_engine::{Engine, Error, Rewrite};
 use quorate_etcd_kv::{FEATURE_LEVEL_STORES, Store, stored_feature_level};
+use quorate_lsm::LsmResources;
 use quorate_storage::{StateDir, snapshot::SnapshotError};
 
 use self::{lsm_state::LsmState, migration::Migration};
@@ -23,9 +24,9 @@ use self::{lsm_state::LsmState, migration::Migration};
 ///
 /// # Errors
 /// The state is damaged or of a later version, or the disk failed.
-pub fn open(dir: &StateDir) -> Result<Box<dyn Engine>, Error> {
+pub fn open(dir: &StateDir, resources: &LsmResources) -> Result<Box<dyn Engine>, Error> {
     if dir.is_in_tables()? {
-        return Ok(Box::new(LsmState::open(dir)?));
+        return Ok(Box::new(LsmState::open(dir, resources)?));
     }
     Ok(Box::new(dir.open_redb()?))
 }
@@ -39,8 +40,12 @@ pub fn must_migrate(store: &Store) -> bool {
 ///
 /// # Errors
 /// The disk failed. `old` stays usable.
-pub fn migrate(dir: &StateDir, old: &dyn Engine) -> Result<Box<dyn Rewrite>, Error> {
-    Ok(Box::new(Migration::begin(dir, &*old.view()?)?))
+pub fn migrate(
+    dir: &StateDir,
+    resources: &LsmResources,
+    old: &dyn Engine,
+) -> Result<Box<dyn Rewrite>, Error> {
+    Ok(Box::new(Migration::begin(dir, resources, &*old.view()?)?))
 }
 
 /// The engine to install the snapshot that waits in `dir` into, instead of `old`: an empty
@@ -50,6 +55,7 @@ pub fn migrate(dir: &StateDir, old: &dyn Engine) -> Result<Box<dyn Rewrite>, Err
 /// The snapshot is damaged, or the disk failed.
 pub fn engine_for_snapshot(
     dir: &StateDir,
+    resources: &LsmResources,
     old: &dyn Engine,
 ) -> Result<Option<Box<dyn Engine>>, SnapshotError> {
     if old.compaction().is_some() {
@@ -59,5 +65,5 @@ pub fn engine_for_snapshot(
     if level < Some(FEATURE_LEVEL_STORES) {
         return Ok(None);
     }
-    Ok(Some(Box::new(LsmState::create(dir)?)))
+    Ok(Some(Box::new(LsmState::create(dir, resources)?)))
 }

@@ -26,7 +26,7 @@ fn path() -> &'static Path {
 
 fn start(vfs: &MemoryVfs) -> Outcome<(StateDir, Store)> {
     let dir = StateDir::lock(Arc::new(vfs.clone()), path(), SMALL)?;
-    let store = Store::open(open(&dir)?)?;
+    let store = Store::open(open(&dir, &LsmResources::default())?)?;
     Ok((dir, store))
 }
 
@@ -98,7 +98,7 @@ fn in_redb(index: u64) -> MemoryVfs {
 /// Migrates, with an entry between any two steps. Returns why the copy failed, if it did.
 fn migrate_under_writes(dir: &StateDir, store: &mut Store) -> Outcome<Option<Error>> {
     loop {
-        match store.rewrite_into(|old| migrate(dir, old), 300)? {
+        match store.rewrite_into(|old| migrate(dir, &LsmResources::default(), old), 300)? {
             Rewritten::Partly { .. } => advance(store)?,
             Rewritten::Wholly(_) => return Ok(None),
             Rewritten::Failed(error) => return Ok(Some(error)),
@@ -155,7 +155,7 @@ fn install(dir: &StateDir, store: &mut Store, index: u64) -> Outcome<u64> {
         incoming.accept(&chunk.bytes)?;
     }
     store.restore(|old| -> Outcome<_> {
-        let mut engine = engine_for_snapshot(dir, &*old)?.unwrap_or(old);
+        let mut engine = engine_for_snapshot(dir, &LsmResources::default(), &*old)?.unwrap_or(old);
         if dir.install_into(&incoming, None, &mut *engine)? {
             return Ok(engine);
         }
@@ -198,7 +198,7 @@ fn a_migration_that_fills_the_disk_leaves_nothing_and_can_be_repeated() {
     let used: u64 = vfs.files().iter().map(|(_, size_bytes)| size_bytes).sum();
     vfs.set_faults(Faults { capacity_bytes: Some(used + 2_000), ..Faults::default() });
     let failure = loop {
-        match store.rewrite_into(|old| migrate(&dir, old), 300).unwrap() {
+        match store.rewrite_into(|old| migrate(&dir, &LsmResources::default(), old), 300).unwrap() {
             Rewritten::Partly { .. } => {}
             Rewritten::Wholly(_) => panic!("there was no room"),
             Rewritten::Failed(error) => break error,
@@ -245,8 +245,31 @@ fn table_files_survive_an_older_program_and_a_damaged_marker() {
 
 #[test]
 fn memory_grows_with_the_state_up_to_its_limit() {
-    let memory = |live_bytes| lsm_state::memory_for(EngineConfig::default(), live_bytes);
-    assert_eq!(memory(100 << 20), (4 << 20, 16 << 20));
-    assert_eq!(memory(2 << 30), (16 << 20, 64 << 20));
-    assert_eq!(memory(u64::MAX), (32 << 20, 192 << 20));
+    let memory = |live_bytes| lsm_state::memtable_for(EngineConfig::default(), live_bytes);
+    assert_eq!(memory(100 << 20), 4 << 20);
+    assert_eq!(memory(1 << 30), 16 << 20);
+    assert_eq!(memory(u64::MAX), 32 << 20);
+}
+
+#[test]
+fn table_files_take_format_2_from_feature_level_5() {
+    let vfs = MemoryVfs::new();
+    let (dir, mut store) = start(&vfs).unwrap();
+    (0..RAISED).for_each(|_| advance(&mut store).unwrap());
+    while must_migrate(&store) {
+        store.rewrite_into(|old| migrate(&dir, &LsmResources::default(), old), 300).unwrap();
+    }
+    let format_after_checkpoint = |store: &mut Store| {
+        advance(store).unwrap();
+        store.checkpoint().unwrap();
+        vfs.content(&path().join("manifest")).unwrap()[8]
+    };
+    assert_eq!(format_after_checkpoint(&mut store), 1);
+    let (index, raise) = (store.applied().index + 1, Command::RaiseLevel(5).encode());
+    let entry = Committed { index, term: 1, command: Some(&raise), reply_bytes_max: 0 };
+    store.apply(&[entry], Durability::Relaxed).unwrap();
+    assert_eq!(format_after_checkpoint(&mut store), 2);
+    let before = pairs(&store);
+    drop((dir, store));
+    assert_eq!(pairs(&start(&vfs).unwrap().1), before);
 }

@@ -7,6 +7,7 @@
 mod breaks;
 mod bugs;
 mod disk;
+mod engine;
 mod lower_limits;
 mod settings;
 
@@ -14,6 +15,7 @@ mod settings;
 pub use breaks::Breaks;
 pub use bugs::Bug;
 pub use disk::DiskSettings;
+pub use engine::EngineSettings;
 pub use lower_limits::LowerLimits;
 pub use settings::{
     AutoCompaction, BackupSchedule, CorruptionChecks, QUOTA_BYTES_DEFAULT, ServerConfig,

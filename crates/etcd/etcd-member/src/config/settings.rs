@@ -155,6 +155,8 @@ pub struct ServerConfig {
     /// The bytes of applied writes in memory that trigger a checkpoint. A start replays at most
     /// four times as many, plus a few runs of entries.
     pub memtable_bytes: usize,
+    /// The log-structured engines' cache, compaction and scrub.
+    pub engine: super::EngineSettings,
     /// Lower values for limits without a flag; `None`: the defaults.
     pub lower_limits: Option<super::LowerLimits>,
     /// How much memory the flight recorder takes, in bytes; 0: there is none.
@@ -334,6 +336,7 @@ impl Default for ServerConfig {
             apply_bytes_max: None,
             store_limits: quorate_etcd_kv::StoreLimits::default(),
             memtable_bytes: quorate_storage::EngineConfig::default().memtable_bytes,
+            engine: super::EngineSettings::default(),
             lower_limits: None,
             flight_recorder_bytes: quorate_flight::RING_BYTES_DEFAULT,
             unsafe_no_fsync: false,

@@ -71,8 +71,8 @@ pub struct KvMachine {
     purged_durably: u64,
     defragmenter: Defragmenter,
     migrator: Migrator,
-    /// A job compacts the engine's files.
-    compacting: bool,
+    /// The jobs that are compacting the engine's files.
+    compactions: usize,
     /// A run was applied, or a job has compacted files, since the last step of a rewrite.
     owes_rewrite_step: bool,
     /// The engines that a rewrite or a migration has just replaced.
@@ -203,7 +203,7 @@ impl StateMachine for KvMachine {
 
     /// Readers of the old state keep their views.
     fn restore(&mut self, install: Install<'_>) -> anyhow::Result<()> {
-        self.replaced.extend(self.migrator.restore(&mut self.store, install)?);
+        self.replaced.extend(self.migrator.restore(&self.shared, &mut self.store, install)?);
         (self.checkpointing, self.purged_durably) = (None, 0);
         self.shared.keys.forget();
         let reader = self.store.reader();
@@ -253,7 +253,8 @@ impl StateMachine for KvMachine {
                     self.purge_waiters.push((revision, waiter));
                 }
                 MachineInput::FilesCompacted => {
-                    (self.compacting, self.owes_rewrite_step) = (false, true);
+                    self.compactions -= 1;
+                    self.owes_rewrite_step = true;
                     self.store.end_file_compaction().context(NOT_COMPACTED)?;
                     self.publish_state()?;
                 }
@@ -277,12 +278,15 @@ impl StateMachine for KvMachine {
         if has_turn && self.publications.is_empty() && self.rewrite()? {
             return Ok(true);
         }
-        // Until the newest state is visible, the one before it keeps replaced files in use.
-        if !self.compacting && self.publications.is_empty() {
-            self.compacting =
-                file_compaction::start(&self.shared, &mut self.store).context(NOT_COMPACTED)?;
-        }
+        // Reported first: a file whose last reader leaves later is then looked for at the next tick.
         file_compaction::report(&self.shared, &self.store);
+        // A defragmentation needs a moment without jobs.
+        let may_add = self.compactions == 0 || !self.defragmenter.is_wanted(&self.shared);
+        // Until the newest state is visible, the one before it keeps replaced files in use.
+        if may_add && self.publications.is_empty() {
+            let started = file_compaction::start(&self.shared, &mut self.store);
+            self.compactions += usize::from(started.context(NOT_COMPACTED)?);
+        }
         if is_idle {
             return if self.publications.is_empty() && self.purges_at_rest() {
                 self.purge(PURGE_KEYS_MAX)
@@ -340,7 +344,7 @@ impl KvMachine {
             defragmenter: Defragmenter::default(),
             owes_rewrite_step: false,
             migrator: Migrator::new(dir),
-            compacting: false,
+            compactions: 0,
             replaced: Vec::new(),
         }
     }
@@ -435,7 +439,7 @@ impl KvMachine {
     /// file. A full compaction ends only between two jobs, when replaced files are gone.
     fn must_defragment(&self) -> bool {
         let may_begin = self.is_purged() && !self.hashing;
-        !self.compacting && self.defragmenter.is_due(&self.shared, &self.store, may_begin)
+        self.compactions == 0 && self.defragmenter.is_due(&self.shared, &self.store, may_begin)
     }
 
     /// The store makes one copy at a time.

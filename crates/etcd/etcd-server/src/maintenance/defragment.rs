@@ -91,6 +91,11 @@ impl Defragmenter {
         may_begin && shared.defragments.asked.load(SeqCst) > self.taken
     }
 
+    /// Whether one is under way, or was asked for.
+    pub(crate) fn is_wanted(&self, shared: &Shared) -> bool {
+        self.is_under_way() || shared.defragments.asked.load(SeqCst) > self.taken
+    }
+
     pub(crate) fn is_under_way(&self) -> bool {
         self.begun.is_some()
     }

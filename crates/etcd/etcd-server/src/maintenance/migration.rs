@@ -49,7 +49,9 @@ impl Migrator {
             self.begin(shared, store.size()?.in_use);
             return Ok(None);
         };
-        let migrate = |old: &dyn Engine| quorate_etcd_disk::state::migrate(&self.dir, old);
+        let resources = &shared.config.engine.keys;
+        let migrate =
+            |old: &dyn Engine| quorate_etcd_disk::state::migrate(&self.dir, resources, old);
         match store.rewrite_into(migrate, step_bytes(shared))? {
             Rewritten::Partly { .. } => {}
             Rewritten::Wholly(old) => {
@@ -76,13 +78,15 @@ impl Migrator {
     /// Those of `install` and of the disk, which are fatal.
     pub(crate) fn restore(
         &mut self,
+        shared: &Shared,
         store: &mut Store,
         install: Install<'_>,
     ) -> anyhow::Result<Option<Box<dyn Engine>>> {
         self.begun = None;
+        let resources = &shared.config.engine.keys;
         let mut replaced = None;
         store.restore(|old| {
-            match quorate_etcd_disk::state::engine_for_snapshot(&self.dir, &*old)? {
+            match quorate_etcd_disk::state::engine_for_snapshot(&self.dir, resources, &*old)? {
                 Some(new) => {
                     replaced = Some(old);
                     install(new)

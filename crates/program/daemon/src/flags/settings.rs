@@ -89,6 +89,7 @@ pub(super) struct Draft {
     pub(super) reported_version: String,
     pub(super) flight_recorder_bytes: usize,
     pub(super) memtable_bytes: usize,
+    pub(super) engine: quorate_etcd_member::EngineSettings,
     pub(super) unsafe_no_fsync: bool,
     #[cfg(feature = "mutants")]
     pub(super) breaks: quorate_etcd_server::Breaks,
@@ -164,6 +165,7 @@ impl Default for Draft {
             reported_version: server.reported_version,
             flight_recorder_bytes: server.flight_recorder_bytes,
             memtable_bytes: server.memtable_bytes,
+            engine: server.engine.clone(),
             unsafe_no_fsync: false,
             #[cfg(feature = "mutants")]
             breaks: quorate_etcd_server::Breaks::default(),
@@ -303,6 +305,7 @@ impl Draft {
             defragment_step_bytes: None,
             store_limits: quorate_etcd_kv::StoreLimits::default(),
             memtable_bytes: self.memtable_bytes,
+            engine: self.engine.clone(),
             lower_limits: None,
             flight_recorder_bytes: self.flight_recorder_bytes,
             unsafe_no_fsync: self.unsafe_no_fsync,

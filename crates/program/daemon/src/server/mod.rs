@@ -15,6 +15,7 @@
 //! | `advice`, `advice-files` | the adviser; its files | time, peers; the disk |
 //! | `health`, `clocks` | the log of findings; the comparison of clocks | time; peers |
 //! | `disk` | the measurements of free space, and their alarm | time, the disk |
+//! | `scrub` | its position in the table files | time, the disk |
 //! | `backups` | backups on a schedule | time, the disk |
 //! | `sites` | a site's connection to its parent; a parent's terms | time, the parent |
 //! | `traces` | the connection to a collector | time, the collector |
@@ -26,6 +27,7 @@ pub(crate) mod bft;
 pub(crate) mod bootstrap;
 mod descriptors;
 mod directories;
+mod engines;
 mod metrics;
 mod peers;
 mod rebuild;
@@ -129,7 +131,8 @@ pub(crate) fn run(
     let open = |plan: &Option<TlsPlan>| plan.as_ref().map_or(Ok(None), TlsPlan::open);
     let client_tls = open(&tls.client).context("set up TLS for clients")?;
     let peer_tls = open(&tls.peer).context("set up TLS between members")?;
-    let config = &ServerConfig { client_tls, peer_tls, ..config.clone() };
+    let engine = engines::provide(&config.engine);
+    let config = &ServerConfig { engine, client_tls, peer_tls, ..config.clone() };
     if !join_urls.is_empty() {
         warn_if_open_to_others(data_dir);
         return tikv::joined::run(config, join_urls, &sender, &events);
@@ -211,6 +214,7 @@ struct Server {
     tikv: Option<(Tikv, JoinHandle<()>)>,
     traces: Option<Traces>,
     _disk: space::DiskWatch,
+    _scrub: engines::ScrubThread,
 }
 
 impl Server {
@@ -289,6 +293,7 @@ impl Server {
             .open(config, &handle, tikv.as_ref().map(Tikv::inbox), answers)
             .context("listen for peers")?;
         backups::begin(config, &handle, &metrics).context("use --backup-dir")?;
+        let scrub = engines::watch(config, &metrics)?;
         let disk = space::DiskWatch::of_member(config, &metrics, &handle)?;
         let traces =
             Traces::begin(config, export, &metrics).context("set up distributed tracing")?;
@@ -323,6 +328,7 @@ impl Server {
             tikv,
             traces,
             _disk: disk,
+            _scrub: scrub,
         })
     }
 

@@ -42,7 +42,7 @@ pub(crate) fn open_state_of(
     vfs: &Arc<dyn Vfs>,
     path: &Path,
     config: EngineConfig,
-    open: OpenEngine,
+    open: impl FnOnce(&StateDir) -> Result<Box<dyn Engine>, Error>,
     first: Option<Membership>,
 ) -> Result<OpenState, DataDirError> {
     let unopened = |source| DataDirError::State { action: "open the state".to_owned(), source };

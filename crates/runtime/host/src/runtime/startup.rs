@@ -12,11 +12,12 @@ use std::{
 };
 
 use parking_lot::Mutex;
+use quorate_engine::Engine;
 use quorate_node::{GroupConfig, GroupLog, GroupStart, LogRecord, LogStore, Node, NodeConfig};
 use quorate_raft::{
     EntryId, EntryKind, EntryMeta, EntryRange, GroupId, Index, Membership, SnapshotMeta, Term,
 };
-use quorate_storage::{Wal, WalConfig, wal::SyncObserver};
+use quorate_storage::{StateDir, Wal, WalConfig, wal::SyncObserver};
 
 use super::StartError;
 use crate::{
@@ -177,7 +178,22 @@ impl HostBuilder {
         self.open_existing(SYSTEM_GROUP, open)
     }
 
-    fn open_existing(&self, group: GroupId, open: OpenEngine) -> Result<OpenState, DataDirError> {
+    /// As [`HostBuilder::open_system_state`], for an engine that has settings of its own.
+    ///
+    /// # Errors
+    /// As [`HostBuilder::open_state`].
+    pub fn open_system_state_with(
+        &self,
+        open: impl FnOnce(&StateDir) -> Result<Box<dyn Engine>, quorate_engine::Error>,
+    ) -> Result<OpenState, DataDirError> {
+        self.open_existing(SYSTEM_GROUP, open)
+    }
+
+    fn open_existing(
+        &self,
+        group: GroupId,
+        open: impl FnOnce(&StateDir) -> Result<Box<dyn Engine>, quorate_engine::Error>,
+    ) -> Result<OpenState, DataDirError> {
         let Host { vfs, config, identity, .. } = &*self.host;
         let first = self.membership(group).cloned().unwrap_or_else(|| identity.membership());
         open_state_of(

@@ -304,6 +304,7 @@ impl RegionStore {
 
     fn begin_flush(&mut self) -> Result<(), StoreError> {
         if let Some(flush) = self.engine.begin_flush()? {
+            self.engine.follow_feature_level(self.handle().feature_level());
             self.spawn(JobKind::Flush, flush, |store, ()| {
                 store.engine.end_flush()?;
                 store.became_durable()

@@ -9,6 +9,9 @@ use quorate_tikv_region::{RegionDescriptor, RegionId};
 
 use crate::RegionMachine;
 
+/// The feature level from which table files are compressed, which earlier releases cannot read.
+const FORMAT_2_FEATURE_LEVEL: u8 = 5;
+
 /// The key ranges that a region owns in the engine.
 pub(crate) fn ranges_of(machine: &dyn RegionMachine, region: &RegionDescriptor) -> Vec<TableRange> {
     let end = (!region.end.is_empty()).then(|| region.end.to_vec());
@@ -113,6 +116,13 @@ impl SharedEngine {
         }
         self.flushing = Some((self.commits, std::mem::take(&mut self.unflushed)));
         self.lsm.begin_flush().map(Some)
+    }
+
+    /// Upgrades the format of new files if the cluster's `level` rules out a downgrade.
+    pub(crate) fn follow_feature_level(&self, level: u8) {
+        if level >= FORMAT_2_FEATURE_LEVEL {
+            self.lsm.upgrade_format();
+        }
     }
 
     /// The next step of compaction. Also releases files that the last step replaced.

@@ -69,6 +69,33 @@ pub(super) const FLAGS: &[Flag] = &[
     )
     .own(),
     text(
+        "block-cache-bytes",
+        "BYTES",
+        "'0'",
+        block_cache,
+        "Memory for blocks of table files, for etcd's keys and for regions each; 0 lets it grow \
+         with the data, up to 384 MiB.",
+    )
+    .own(),
+    text(
+        "file-compaction-bytes-per-second",
+        "BYTES",
+        "'134217728'",
+        file_compaction_rate,
+        "Write rate of the compaction of table files, unless it falls behind; 0 disables the \
+         limit.",
+    )
+    .own(),
+    text(
+        "scrub-interval",
+        "DURATION",
+        "'24h0m0s'",
+        scrub_interval,
+        "Time in which the checksums of all table files are verified once; 0 disables the \
+         scrub.",
+    )
+    .own(),
+    text(
         "wal-dir",
         "DIR",
         "''",
@@ -112,6 +139,27 @@ fn auto_defragment(draft: &mut Draft, value: &str) -> Result<(), ValueError> {
 
 fn start_defragment(draft: &mut Draft, value: &str) -> Result<(), ValueError> {
     draft.upkeep.start_defragment_bytes = values::number::<u64>(value)?.saturating_mul(1 << 20);
+    Ok(())
+}
+
+fn block_cache(draft: &mut Draft, value: &str) -> Result<(), ValueError> {
+    draft.engine.cache_bytes = Some(zero_or_a_mebibyte(value)?).filter(|bytes| *bytes > 0);
+    Ok(())
+}
+
+fn file_compaction_rate(draft: &mut Draft, value: &str) -> Result<(), ValueError> {
+    draft.engine.compaction_bytes_per_second = zero_or_a_mebibyte(value)? as u64;
+    Ok(())
+}
+
+/// Refuses a number that was probably meant in MiB.
+fn zero_or_a_mebibyte(value: &str) -> Result<usize, ValueError> {
+    let bytes = Some(values::number(value)?).filter(|bytes| *bytes == 0 || *bytes >= 1 << 20);
+    bytes.ok_or_else(|| "the unit is bytes: give 0, or at least 1048576".to_owned())
+}
+
+fn scrub_interval(draft: &mut Draft, value: &str) -> Result<(), ValueError> {
+    draft.engine.scrub_interval = values::duration(value)?;
     Ok(())
 }
 

@@ -54,7 +54,9 @@ pub(crate) fn run(settings: &Settings, keys: &MemberKeys) -> Result<()> {
     let open = |plan: &Option<TlsPlan>| plan.as_ref().map_or(Ok(None), TlsPlan::open);
     let client_tls = open(&settings.tls.client).context("set up TLS for clients")?;
     let peer_tls = open(&settings.tls.peer).context("set up TLS between members")?;
-    let config = &ServerConfig { client_tls, peer_tls, ..super::space::fit_keys(&settings.server) };
+    let engine = super::engines::provide(&settings.server.engine);
+    let config =
+        &ServerConfig { engine, client_tls, peer_tls, ..super::space::fit_keys(&settings.server) };
     super::warn_if_open_to_others(&config.data_dir);
     if !config.peer_tls.as_ref().is_some_and(|tls| tls.requires_binding()) {
         tracing::warn!(
@@ -80,6 +82,7 @@ pub(crate) fn run(settings: &Settings, keys: &MemberKeys) -> Result<()> {
     let identity = handle.identity();
     let _clocks = crate::health::compare_clocks(handle.clone(), &metrics)?;
     sockets.open(config, &handle).context("listen for peers")?;
+    let _scrub = super::engines::watch(config, &metrics)?;
     let _disk = super::space::DiskWatch::of_bft_member(config, &metrics, &handle)?;
     let traces = Traces::begin(config, &settings.traces, &metrics).context("set up tracing")?;
     let open = |shown| BftConsole::open(&handle, &metrics, config, shown);
@@ -164,7 +167,14 @@ fn open_directory(
     events: &mpsc::Receiver<ProcessEvent>,
 ) -> Result<Option<(BftDirectory, BftOrigin)>> {
     let factor = super::space::shrink_factor(config, &config.data_dir);
-    let open = || BftDirectory::open_shrunk(super::disk(config), &config.data_dir, factor);
+    let open = || {
+        BftDirectory::open_shrunk(
+            super::disk(config),
+            &config.data_dir,
+            factor,
+            &config.engine.keys,
+        )
+    };
     if config.data_dir.join(BftDirectory::FOLDER).exists() {
         let directory = open()?;
         if let Some(origin) = BftOrigin::stored(&directory, keys)? {

@@ -60,6 +60,7 @@ pub(super) fn fit_store(config: &ServerConfig, dir: &Path) -> StoreConfig {
     let (factor, mut store) = (shrink_factor(config, dir), StoreConfig::default());
     store.wal.segment_bytes /= factor;
     store.log_bytes_max /= factor;
+    store.engine = store.engine.with(&config.engine.regions);
     store.engine.file_bytes /= factor;
     store.engine.memtable_bytes = shrunk(store.engine.memtable_bytes, factor);
     store

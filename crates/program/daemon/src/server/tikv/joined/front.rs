@@ -41,6 +41,7 @@ pub(super) struct StoreFront {
     pub(super) gate: Arc<Gate>,
     pub(super) follower: Arc<Follower>,
     pub(super) metrics: Arc<Metrics>,
+    pub(super) _scrub: crate::server::engines::ScrubThread,
     pub(super) _findings: crate::health::HealthThread,
     pub(super) access: HttpAccess,
     /// Whether every listener uses TLS, in which case a browser verifies the host name itself.

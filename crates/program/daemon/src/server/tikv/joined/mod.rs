@@ -151,6 +151,7 @@ fn open_front(
     super::duties::register(&metrics.subsystems, driver);
     let findings = crate::health::watch(&metrics, config)?;
     crate::server::space::register(config, &metrics);
+    let scrub = crate::server::engines::watch(config, &metrics)?;
     Directories::register(&config.data_dir.join(JOINED_STORE_DIR), &metrics.subsystems);
     let mut limits = config.limits.transport();
     limits.connections_max = descriptors::connections_max(limits.connections_max);
@@ -164,6 +165,7 @@ fn open_front(
         follower: Arc::clone(follower),
         metrics,
         _findings: findings,
+        _scrub: scrub,
         access: config.http.clone(),
         is_secure: listeners
             .all(|it| matches!(it, ListenAddress::Tls(_) | ListenAddress::UnixTls(_))),
