@@ -88,7 +88,7 @@ impl Segment {
             match (cursor.advance(), direction) {
                 (Ok(false), _) => return None,
                 (Ok(true), Direction::Forward) => {
-                    start = start.max(lower_bound(cursor.key(), bytes).to_vec())
+                    start = start.max(lower_bound(cursor.key(), bytes).to_vec());
                 }
                 (Ok(true), Direction::Reverse) => end = end.min(upper_bound(cursor.key(), bytes)),
                 (Err(_), _) => {}
