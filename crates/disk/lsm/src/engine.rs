@@ -35,8 +35,8 @@ use crate::{
 };
 
 const LOCK_NAME: &str = "lock";
-/// Unflushed replacements from which the pressure rises, since reads look at each. It is full at four
-/// times as many.
+/// Unflushed replacements from which the pressure rises, since reads look at each. It is full at
+/// four times as many.
 const REPLACEMENTS: usize = 32;
 
 /// A log-structured [`Engine`].
@@ -128,8 +128,8 @@ impl Lsm {
         Ok(job.map(|job| Box::new(|| job.run()) as Flush))
     }
 
-    /// Writes format 2 from now on, with compressed blocks. After the next flush the directory keeps
-    /// that format, and releases that know only format 1 refuse it.
+    /// Writes format 2 from now on, with compressed blocks. After the next flush the directory
+    /// keeps that format, and releases that know only format 1 refuse it.
     pub fn upgrade_format(&self) {
         self.store.directory.raise_format(Format::V2);
     }
@@ -182,8 +182,8 @@ impl Lsm {
         Ok(())
     }
 
-    /// As [`Self::replace`], but like [`Self::commit_nowait`]: visible at once, and durable with the
-    /// next flush, which the engine then wants.
+    /// As [`Self::replace`], but like [`Self::commit_nowait`]: visible at once, and durable with
+    /// the next flush, which the engine then wants.
     ///
     /// # Errors
     /// As [`Self::replace`].

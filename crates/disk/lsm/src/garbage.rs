@@ -24,7 +24,7 @@ use crate::{
 
 /// The samples of a file. They give its share of garbage to within about a tenth.
 const SAMPLES: u64 = 32;
-/// A small file has one sample for this many blocks.
+/// A small file has one sample for this many blocks, and no file has more than entries.
 const BLOCKS_PER_SAMPLE: u64 = 4;
 
 /// The samples of one file.
@@ -46,7 +46,7 @@ impl TableFile {
     /// The number of samples, and the bytes that each stands for.
     fn sampling(&self) -> (u64, u64) {
         let least = BLOCKS_PER_SAMPLE * self.directory.config.block_bytes as u64;
-        let count = (self.tally.bytes / least).min(SAMPLES);
+        let count = (self.tally.bytes / least).min(self.tally.entries).min(SAMPLES);
         (count, (self.tally.bytes / count.max(1)).max(1))
     }
 

@@ -150,6 +150,21 @@ pub(crate) fn compare(one: &[u8], other: &[u8]) -> Ordering {
 /// The length of the common prefix.
 #[inline]
 pub(crate) fn shared_prefix(one: &[u8], other: &[u8]) -> usize {
+    if one.len() < STRIDE_BYTES { shared_words(one, other) } else { shared_strides(one, other) }
+}
+
+/// Long keys are compared by `memcmp`, this many bytes at a time.
+const STRIDE_BYTES: usize = 1024;
+
+#[cold]
+fn shared_strides(one: &[u8], other: &[u8]) -> usize {
+    let strides = one.chunks_exact(STRIDE_BYTES).zip(other.chunks_exact(STRIDE_BYTES));
+    let shared = STRIDE_BYTES * strides.take_while(|(one, other)| one == other).count();
+    shared + shared_words(one.split_at(shared).1, other.split_at(shared).1)
+}
+
+#[inline]
+fn shared_words(one: &[u8], other: &[u8]) -> usize {
     let mut shared = 0;
     for (one, other) in one.as_chunks::<8>().0.iter().zip(other.as_chunks::<8>().0) {
         let difference = u64::from_le_bytes(*one) ^ u64::from_le_bytes(*other);

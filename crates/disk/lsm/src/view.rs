@@ -25,7 +25,8 @@ use crate::{
 #[derive(Clone)]
 pub(crate) struct Content {
     pub(crate) memtable: Memtable,
-    /// The changes that wait for a flush, or are being flushed. `files` may have the oldest already.
+    /// The changes that wait for a flush, or are being flushed. `files` may have the oldest
+    /// already.
     pub(crate) layers: Layers,
     pub(crate) files: Arc<FileSet>,
 }

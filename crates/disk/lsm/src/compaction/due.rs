@@ -166,8 +166,8 @@ fn reclaim(tree: &Tree) -> Option<Work> {
 }
 
 /// Compares the deletions with everything that pushing them down rewrites. Their share of the
-/// segment alone would make a few scattered deletions rewrite the whole table. This keeps scans fast; the
-/// space of large values is left to [`collect`].
+/// segment alone would make a few scattered deletions rewrite the whole table. This keeps scans
+/// fast; the space of large values is left to [`collect`].
 fn has_dense_deletions(tree: &Tree, place: RunPosition, segment: &Segment) -> bool {
     if segment.tally.deletions == 0 {
         return false;

@@ -126,7 +126,9 @@ impl Store {
             Err(Error::Corrupt { .. }) => Ok(()),
             other => other,
         };
-        let due: Vec<_> = files.unsurveyed().take(SURVEYED_SEGMENTS).collect();
+        // While writers are slowed, the step is more urgent.
+        let count = if files.pressure > 0 { 1 } else { SURVEYED_SEGMENTS };
+        let due: Vec<_> = files.unsurveyed().take(count).collect();
         for (table, segment) in &due {
             segment.is_surveyed.store(true, Relaxed);
             past_damage(segment.read_samples(table))?;

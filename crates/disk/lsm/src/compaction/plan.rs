@@ -116,8 +116,8 @@ impl Step {
         Self::merging(tree, runs.split_at(newer).1, output, sizes)
     }
 
-    /// Moves the segments of level 0 that overlap nothing older to the bottom; small ones only to its
-    /// end. The levels between then hold none of a history's values, only its deletions.
+    /// Moves the segments of level 0 that overlap nothing older to the bottom; small ones only to
+    /// its end. The levels between then hold none of a history's values, only its deletions.
     fn sinking(tree: &Tree, sizes: Sizes) -> Option<Self> {
         let bottom = RunPosition::level(BOTTOM);
         let last = tree.run(bottom).last()?;
@@ -132,8 +132,8 @@ impl Step {
     }
 
     /// Merges a segment with all newer entries in its key range, which drops its garbage and
-    /// rewrites nothing else. Neighbours that are small or nearly as wasteful join it, so that files
-    /// do not shrink from one rewrite to the next.
+    /// rewrites nothing else. Neighbours that are small or nearly as wasteful join it, so that
+    /// files do not shrink from one rewrite to the next.
     fn collecting(tree: &Tree, level: u8, nth: usize, sizes: Sizes) -> Option<Self> {
         let output = RunPosition::level(level);
         let run = tree.run(output);

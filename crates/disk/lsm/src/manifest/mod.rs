@@ -1,7 +1,8 @@
 //! The manifest: the file that names every segment, and is replaced by a rename at each edit.
 //!
-//! In format 2 a long list goes to a *base* file, and the manifest holds only the difference. Unlike
-//! a log of edits, this has no torn tail that could be mistaken for damage, or damage for it.
+//! In format 2 a long list goes to a *base* file, and the manifest holds only the difference.
+//! Unlike a log of edits, this has no torn tail that could be mistaken for damage, or damage for
+//! it.
 
 mod listing;
 

@@ -1,7 +1,7 @@
 //! Writes ascending entries to table files.
 //!
-//! The bound between two blocks or files is as long as the prefix that their keys share. Where it is
-//! long, they end only at a multiple of its length, so metadata stays a small part of the data.
+//! The bound between two blocks or files is as long as the prefix that their keys share. Where it
+//! is long, they end only at a multiple of its length, so metadata stays a small part of the data.
 
 use std::sync::{
     Arc,
@@ -121,7 +121,8 @@ impl RunWriter {
         Ok(())
     }
 
-    /// Syncs the files, but not their names. The segments stay within `keys`, which hold all entries.
+    /// Syncs the files, but not their names. The segments stay within `keys`, which hold all
+    /// entries.
     pub(crate) fn finish(mut self, keys: Span<'_>) -> Result<Vec<Arc<Segment>>, Error> {
         self.end_file(keys.end)?;
         if let Some(first) = self.finished.first_mut().filter(|first| *first.start < *keys.start) {

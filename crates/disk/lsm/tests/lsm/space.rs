@@ -87,6 +87,11 @@ fn the_largest_keys_stay_out_of_the_manifest() {
             engine.commit(batch, Durability::Durable).unwrap();
             settle(&mut engine);
         }
+        let read_bytes = config.monitor.stats().unwrap().read_bytes;
+        assert!(
+            read_bytes < 90_000_000,
+            "surveys read a large entry again and again: {read_bytes}"
+        );
         let all: u64 = vfs.files().iter().map(|(_, bytes)| bytes).sum();
         assert!(all - table_bytes(&vfs) < 30_000 && all < 9_100_000, "{:?}", vfs.files());
         drop(engine);

@@ -278,7 +278,7 @@ impl StateMachine for KvMachine {
         if has_turn && self.publications.is_empty() && self.rewrite()? {
             return Ok(true);
         }
-        // Reported first: a file whose last reader leaves later is then looked for at the next tick.
+        // Reported first: a file whose last reader leaves later is looked for at the next tick.
         file_compaction::report(&self.shared, &self.store);
         // A defragmentation needs a moment without jobs.
         let may_add = self.compactions == 0 || !self.defragmenter.is_wanted(&self.shared);
