@@ -29,9 +29,10 @@ const FILES: [&str; 8] = [
 const KVPROTO_FILES: [&str; 2] = ["tikvpb.proto", "keyspacepb.proto"];
 
 /// The messages of `kvrpcpb` whose field `error` is a `KeyError`, which is large and rare.
-const WITH_KEY_ERROR: [&str; 13] = [
+const WITH_KEY_ERROR: [&str; 14] = [
     "BatchGetResponse",
     "BatchRollbackResponse",
+    "BufferBatchGetResponse",
     "CheckSecondaryLocksResponse",
     "CheckTxnStatusResponse",
     "CleanupResponse",

@@ -1,7 +1,7 @@
 //! TiKV's and PD's protocols: the messages that a server needs, as plain values.
 //!
 //! Names and numbers are those of [kvproto](https://github.com/pingcap/kvproto) (Apache-2.0).
-//! `proto/` keeps the messages and fields that Quorate uses; a decoder skips the others. In
+//! `proto/` keeps the messages and fields that Quorate uses; [`fields`] checks the others. In
 //! `BatchCommands`, a request that is not served is opaque bytes under its own number.
 //!
 //! Keys and values are `Bytes`. A `region_error`, and a single `KeyError` named `error`, are boxed,
@@ -9,7 +9,12 @@
 //!
 //! `xtask/codegen` writes everything under `generated`; a normal build needs no protobuf compiler.
 
+pub mod fields;
 pub mod methods;
+
+/// The `sender_id` by which Quorate's own tools ask PD for regions' bounds as they are. They serve
+/// raw and transactional keys over one connection, and round plain bounds themselves.
+pub const EXACT_BOUNDS_SENDER: u64 = u64::from_be_bytes(*b"\0quorate");
 
 /// Modules of generated code, which is exempt from lints.
 macro_rules! generated {

@@ -9,6 +9,8 @@ pub struct WaitForEntry {
     pub key_hash: u64,
     #[prost(bytes = "bytes", tag = "4")]
     pub key: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "5")]
+    pub resource_group_tag: ::prost::bytes::Bytes,
     #[prost(uint64, tag = "6")]
     pub wait_time: u64,
 }

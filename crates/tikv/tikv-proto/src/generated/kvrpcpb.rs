@@ -781,6 +781,8 @@ pub struct Context {
     pub max_execution_duration_ms: u64,
     #[prost(bool, tag = "17")]
     pub stale_read: bool,
+    #[prost(bytes = "bytes", tag = "18")]
+    pub resource_group_tag: ::prost::bytes::Bytes,
     #[prost(bool, tag = "20")]
     pub is_retry_request: bool,
     #[prost(enumeration = "ApiVersion", tag = "21")]
@@ -1115,6 +1117,8 @@ pub struct RawCasRequest {
     pub cf: ::prost::alloc::string::String,
     #[prost(uint64, tag = "7")]
     pub ttl: u64,
+    #[prost(bool, tag = "8")]
+    pub delete: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RawCasResponse {
@@ -1198,6 +1202,54 @@ pub struct HealthFeedback {
 pub struct TxnLockNotFound {
     #[prost(bytes = "bytes", tag = "1")]
     pub key: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FlushRequest {
+    #[prost(message, optional, tag = "1")]
+    pub context: ::core::option::Option<Context>,
+    #[prost(message, repeated, tag = "2")]
+    pub mutations: ::prost::alloc::vec::Vec<Mutation>,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub primary_key: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "4")]
+    pub start_ts: u64,
+    #[prost(uint64, tag = "5")]
+    pub min_commit_ts: u64,
+    #[prost(uint64, tag = "6")]
+    pub generation: u64,
+    #[prost(uint64, tag = "7")]
+    pub lock_ttl: u64,
+    #[prost(enumeration = "AssertionLevel", tag = "8")]
+    pub assertion_level: i32,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FlushResponse {
+    #[prost(message, optional, boxed, tag = "1")]
+    pub region_error: ::core::option::Option<
+        ::prost::alloc::boxed::Box<super::errorpb::Error>,
+    >,
+    #[prost(message, repeated, tag = "2")]
+    pub errors: ::prost::alloc::vec::Vec<KeyError>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BufferBatchGetRequest {
+    #[prost(message, optional, tag = "1")]
+    pub context: ::core::option::Option<Context>,
+    #[prost(bytes = "bytes", repeated, tag = "2")]
+    pub keys: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    #[prost(uint64, tag = "3")]
+    pub version: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct BufferBatchGetResponse {
+    #[prost(message, optional, boxed, tag = "1")]
+    pub region_error: ::core::option::Option<
+        ::prost::alloc::boxed::Box<super::errorpb::Error>,
+    >,
+    #[prost(message, optional, boxed, tag = "2")]
+    pub error: ::core::option::Option<::prost::alloc::boxed::Box<KeyError>>,
+    #[prost(message, repeated, tag = "3")]
+    pub pairs: ::prost::alloc::vec::Vec<KvPair>,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]

@@ -84,10 +84,10 @@ pub mod batch_commands_request {
             FlashbackToVersion(::prost::bytes::Bytes),
             #[prost(bytes, tag = "36")]
             PrepareFlashbackToVersion(::prost::bytes::Bytes),
-            #[prost(bytes, tag = "37")]
-            Flush(::prost::bytes::Bytes),
-            #[prost(bytes, tag = "38")]
-            BufferBatchGet(::prost::bytes::Bytes),
+            #[prost(message, tag = "37")]
+            Flush(super::super::super::kvrpcpb::FlushRequest),
+            #[prost(message, tag = "38")]
+            BufferBatchGet(super::super::super::kvrpcpb::BufferBatchGetRequest),
             #[prost(message, tag = "39")]
             GetHealthFeedback(super::super::super::kvrpcpb::GetHealthFeedbackRequest),
             #[prost(bytes, tag = "40")]
@@ -186,10 +186,10 @@ pub mod batch_commands_response {
             FlashbackToVersion(::prost::bytes::Bytes),
             #[prost(bytes, tag = "36")]
             PrepareFlashbackToVersion(::prost::bytes::Bytes),
-            #[prost(bytes, tag = "37")]
-            Flush(::prost::bytes::Bytes),
-            #[prost(bytes, tag = "38")]
-            BufferBatchGet(::prost::bytes::Bytes),
+            #[prost(message, tag = "37")]
+            Flush(super::super::super::kvrpcpb::FlushResponse),
+            #[prost(message, tag = "38")]
+            BufferBatchGet(super::super::super::kvrpcpb::BufferBatchGetResponse),
             #[prost(message, tag = "39")]
             GetHealthFeedback(super::super::super::kvrpcpb::GetHealthFeedbackResponse),
             #[prost(bytes, tag = "40")]
