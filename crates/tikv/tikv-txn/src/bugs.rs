@@ -46,6 +46,16 @@ pub enum TxnBug {
     TimestampLimitIgnored,
     /// A commit below newer records leaves their `last_change_ts` as it was.
     StaleLastChange,
+    /// A late flush replaces the value of a later generation.
+    StaleFlushApplied,
+    /// A flush resets the `min_commit_ts` that a reader has pushed.
+    FlushForgetsPush,
+    /// One holder's release of a shared lock removes all holders.
+    SharedLockReleasedForAll,
+    /// A shared lock is granted over a change that its transaction has not seen.
+    SharedLockIgnoresChange,
+    /// A prewrite releases its shared lock, before the commit.
+    SharedLockNotKept,
 }
 
 /// The mistake to make; by default none.

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use quorate_tikv_proto::{
     errorpb,
     kvrpcpb::{
-        ApiVersion, Assertion, AssertionLevel, ChecksumAlgorithm, IsolationLevel, Op,
-        PessimisticLockRequest, PessimisticLockWakeUpMode, PrewriteRequest,
+        ApiVersion, Assertion, AssertionLevel, ChecksumAlgorithm, FlushRequest, IsolationLevel,
+        Mutation, Op, PessimisticLockRequest, PessimisticLockWakeUpMode, PrewriteRequest,
         prewrite_request::PessimisticAction,
     },
 };
@@ -36,6 +36,9 @@ const WRITE_KEYS_MAX: usize = 1 << 17;
 /// The most ranges in a read.
 const READ_RANGES_MAX: usize = 1 << 14;
 
+/// The longest `resource_group_tag` that a lock wait keeps. A longer one is left out.
+const WAIT_TAG_BYTES_MAX: usize = 1 << 10;
+
 /// The mode and the keyspace id that begin a key of API V2.
 const PREFIX_BYTES: usize = 4;
 
@@ -60,6 +63,13 @@ pub fn check(mut request: KvRequest, now_ms: u64) -> Result<CheckedRequest, Box<
         known::<ApiVersion>("API version", context.api_version).map_err(refuse)? == ApiVersion::V2;
     known::<IsolationLevel>("isolation level", context.isolation_level).map_err(refuse)?;
     let mode = if method.is_raw() { RAW_MODE } else { TXN_MODE };
+    // Clients from before `ttls` send one TTL for all pairs.
+    if let KvRequest::RawBatchPut(put) = &mut request
+        && put.ttls.is_empty()
+        && put.ttl != 0
+    {
+        put.ttls.push(put.ttl);
+    }
     Rules { is_v2, mode }.request(&request).map_err(refuse)?;
     if method.is_read() {
         return Ok(CheckedRequest::Read(Query::new(request, context)));
@@ -74,6 +84,8 @@ pub fn check(mut request: KvRequest, now_ms: u64) -> Result<CheckedRequest, Box<
         primary_copies_bytes = prewrite.mutations.len() * prewrite.primary_lock.len();
     } else if let KvRequest::PessimisticLock(lock) = &request {
         primary_copies_bytes = lock.mutations.len() * lock.primary_lock.len();
+    } else if let KvRequest::Flush(flush) = &request {
+        primary_copies_bytes = flush.mutations.len() * flush.primary_key.len();
     }
     let bytes = request.encoded_len() + primary_copies_bytes;
     let is_one_pair = single_pair_bytes(&request).is_some_and(|bytes| bytes < COMMAND_BYTES_MAX);
@@ -94,7 +106,11 @@ pub fn check(mut request: KvRequest, now_ms: u64) -> Result<CheckedRequest, Box<
         )));
     }
     let now_ms = if method.is_raw() { now_ms } else { 0 };
-    Ok(CheckedRequest::Write(TxnCommand::new(request, is_v2, now_ms)))
+    let mut command = TxnCommand::new(request, is_v2, now_ms);
+    if context.resource_group_tag.len() <= WAIT_TAG_BYTES_MAX {
+        command.tag = context.resource_group_tag;
+    }
+    Ok(CheckedRequest::Write(command))
 }
 
 /// The bytes of key and value, if the request stores exactly one pair.
@@ -118,6 +134,7 @@ fn named_keys(request: &KvRequest) -> usize {
     match request {
         KvRequest::Prewrite(it) => it.mutations.len().max(it.secondaries.len()),
         KvRequest::PessimisticLock(it) => it.mutations.len(),
+        KvRequest::Flush(it) => it.mutations.len(),
         KvRequest::Commit(it) => it.keys.len(),
         KvRequest::BatchRollback(it) => it.keys.len(),
         KvRequest::PessimisticRollback(it) => it.keys.len(),
@@ -143,6 +160,8 @@ impl Rules {
             KvRequest::BatchGet(get) => get.keys.iter().try_for_each(|key| self.key(key)),
             KvRequest::Scan(scan) => self.range(&scan.start_key, &scan.end_key, scan.reverse),
             KvRequest::Prewrite(prewrite) => self.prewrite(prewrite),
+            KvRequest::Flush(flush) => self.flush(flush),
+            KvRequest::BufferBatchGet(get) => get.keys.iter().try_for_each(|key| self.key(key)),
             KvRequest::PessimisticLock(lock) => self.pessimistic_lock(lock),
             KvRequest::Commit(commit) => {
                 commit_ts(commit.start_version, commit.commit_version)?;
@@ -235,12 +254,35 @@ impl Rules {
         if request.for_update_ts_constraints.iter().any(|each| each.index as usize >= mutations) {
             return Err("a for_update_ts constraint names no mutation".to_owned());
         }
+        for shared in request.mutations.iter().filter(|it| it.op() == Op::SharedLock) {
+            if request.for_update_ts == 0 || request.use_async_commit || request.try_one_pc {
+                return Err("a SharedLock needs a pessimistic transaction with two phases".into());
+            }
+            not_primary(shared, &request.primary_lock)?;
+        }
+        self.mutations(&request.mutations)
+    }
+
+    fn flush(&self, request: &FlushRequest) -> Checked {
+        start_ts(request.start_ts)?;
+        self.new_key(&request.primary_key)?;
+        known::<AssertionLevel>("assertion level", request.assertion_level)?;
+        if request.generation == 0 {
+            return Err("the generation of a flush must be above 0".to_owned());
+        }
+        if request.mutations.iter().any(|it| it.op() == Op::SharedLock) {
+            return Err("a pipelined transaction cannot take a SharedLock".to_owned());
+        }
+        self.mutations(&request.mutations)
+    }
+
+    fn mutations(&self, mutations: &[Mutation]) -> Checked {
         let mut keys = BTreeSet::new();
-        for mutation in &request.mutations {
+        for mutation in mutations {
             self.new_key(&mutation.key)?;
             known::<Assertion>("assertion", mutation.assertion)?;
             let op = known::<Op>("operation", mutation.op)?;
-            if !matches!(op, Op::Put | Op::Del | Op::Lock | Op::Insert | Op::CheckNotExists) {
+            if matches!(op, Op::Rollback | Op::PessimisticLock | Op::SharedPessimisticLock) {
                 return Err(format!("a prewrite does not support {}", op.as_str_name()));
             }
             if !keys.insert(&*mutation.key) {
@@ -261,9 +303,14 @@ impl Rules {
         if request.lock_only_if_exists && !request.return_values {
             return Err("LockIfExistsFailed: lock_only_if_exists needs return_values".to_owned());
         }
+        if !request.mutations.is_sorted_by(|one, next| one.op == next.op) {
+            return Err("the locks of one request must be all shared or all exclusive".to_owned());
+        }
         request.mutations.iter().try_for_each(|mutation| {
             let op = known::<Op>("operation", mutation.op)?;
-            if op != Op::PessimisticLock {
+            if op == Op::SharedPessimisticLock {
+                not_primary(mutation, &request.primary_lock)?;
+            } else if op != Op::PessimisticLock {
                 return Err(format!("a pessimistic lock does not support {}", op.as_str_name()));
             }
             self.new_key(&mutation.key)
@@ -284,10 +331,10 @@ impl Rules {
         if RawTable::of(self.is_v2, cf)?.expiry.is_none() && ttls.iter().any(|ttl| *ttl != 0) {
             return Err(format!("TtlNotEnabled: column family {cf} has no TTLs"));
         }
-        keys.into_iter().try_for_each(|key| self.new_key(key))
+        keys.into_iter().try_for_each(|key| self.key(key))
     }
 
-    /// A key that the request may create.
+    /// A transactional key that the request may create.
     fn new_key(&self, key: &Bytes) -> Checked {
         if key.is_empty() { Err("the key is empty".to_owned()) } else { self.key(key) }
     }
@@ -318,6 +365,15 @@ impl Rules {
     fn has_prefix(&self, key: &[u8]) -> bool {
         key.len() >= PREFIX_BYTES && key.first() == Some(&self.mode)
     }
+}
+
+fn not_primary(shared: &Mutation, primary: &Bytes) -> Checked {
+    if shared.key == primary {
+        return Err(
+            "a shared lock cannot be the primary: lock another key exclusively first".into()
+        );
+    }
+    Ok(())
 }
 
 fn sizes<'k>(keys: impl IntoIterator<Item = &'k Bytes>) -> Checked {

@@ -9,12 +9,16 @@ use crate::{
     Injection, KeySpan, KvMethod, KvRequest, KvResponse, LockWait,
     cleanup::{delete_range, garbage},
     failure::{Fallible, abort},
-    mvcc::{finish, pessimistic, prewrite, status},
+    mvcc::{finish, pessimistic, pipelined, prewrite, status},
     raw,
 };
 
 /// The first byte of an encoded command.
 const FORMAT_VERSION: u8 = 1;
+
+/// The first byte of a command with a [feature of level 5](TxnCommand::level_5_feature). Earlier
+/// releases would misread such a command, and refuse this byte.
+const LEVEL_5_FORMAT_VERSION: u8 = 2;
 
 /// The rows that one part of a command over a range visits in a table. Only live rows count:
 /// tombstones differ between replicas.
@@ -43,6 +47,8 @@ pub enum Growth {
 pub struct TxnCommand {
     pub(crate) header: CommandHeader,
     pub(crate) request: KvRequest,
+    /// The client's `resource_group_tag`. Only the leader has it.
+    pub(crate) tag: Bytes,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -76,7 +82,9 @@ pub enum CommandDecodeError {
     #[error("the command is empty")]
     Empty,
     /// A later release wrote it.
-    #[error("the command has format version {0}; this release reads version {FORMAT_VERSION}")]
+    #[error(
+        "the command has format version {0}; this release reads versions up to {LEVEL_5_FORMAT_VERSION}"
+    )]
     Version(u8),
     /// Its method is unknown, or is a read.
     #[error("the command has method {0}, which is not a write")]
@@ -121,12 +129,39 @@ impl TxnReply {
 impl TxnCommand {
     pub(crate) fn new(request: KvRequest, is_v2: bool, now_ms: u64) -> Self {
         let method = request.method().number();
-        Self { header: CommandHeader { method, is_v2, now_ms, ..Default::default() }, request }
+        let header = CommandHeader { method, is_v2, now_ms, ..Default::default() };
+        Self { header, request, tag: Bytes::new() }
     }
 
     /// The client's request, without its context.
     pub fn request(&self) -> &KvRequest {
         &self.request
+    }
+
+    /// The client's label of the request, for [`LockWait::tag`].
+    pub fn tag(&self) -> &Bytes {
+        &self.tag
+    }
+
+    /// The feature for which it must not be proposed below feature level 5.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "level 4 has all of the others")]
+    pub fn level_5_feature(&self) -> Option<&'static str> {
+        let shared = |mutations: &[Mutation]| {
+            let is_shared =
+                |it: &Mutation| matches!(it.op(), Op::SharedLock | Op::SharedPessimisticLock);
+            mutations.iter().any(is_shared).then_some("a shared lock")
+        };
+        let empty = |key: &Bytes| key.is_empty().then_some("the empty raw key");
+        match &self.request {
+            KvRequest::Flush(_) => Some("a pipelined transaction"),
+            KvRequest::Prewrite(it) => shared(&it.mutations),
+            KvRequest::PessimisticLock(it) => shared(&it.mutations),
+            KvRequest::RawCas(it) if it.delete => Some("compare-and-delete"),
+            KvRequest::RawCas(it) => empty(&it.key),
+            KvRequest::RawPut(it) => empty(&it.key),
+            KvRequest::RawBatchPut(it) => it.pairs.iter().find_map(|pair| empty(&pair.key)),
+            _ => None,
+        }
     }
 
     /// Whether it is a prewrite with async commit or one-phase commit.
@@ -161,11 +196,15 @@ impl TxnCommand {
     pub fn growth(&self) -> Growth {
         let stores = |mutation: &Mutation| matches!(mutation.op(), Op::Put | Op::Insert);
         match &self.request {
+            KvRequest::RawCas(swap) if swap.delete => Growth::Releases,
             KvRequest::RawPut(_) | KvRequest::RawBatchPut(_) | KvRequest::RawCas(_) => {
                 Growth::Stores
             }
             KvRequest::Prewrite(it) if it.mutations.iter().any(stores) => Growth::Stores,
-            KvRequest::Prewrite(_) | KvRequest::PessimisticLock(_) => Growth::Marks,
+            KvRequest::Flush(it) if it.mutations.iter().any(stores) => Growth::Stores,
+            KvRequest::Prewrite(_) | KvRequest::Flush(_) | KvRequest::PessimisticLock(_) => {
+                Growth::Marks
+            }
             _ => Growth::Releases,
         }
     }
@@ -186,6 +225,7 @@ impl TxnCommand {
                 let reason = format!("{} is above the GC safe point {safe_point}", gc.safe_point);
                 Err(Box::new(method.refusal(reason)))
             }
+            KvRequest::Flush(it) => garbage::retained(method, it.start_ts, safe_point),
             KvRequest::Prewrite(it) => garbage::retained(method, it.start_version, safe_point),
             KvRequest::PessimisticLock(it) => {
                 garbage::retained(method, it.start_version, safe_point)
@@ -203,7 +243,7 @@ impl TxnCommand {
 
     /// Appends [`Self::encode`]'s bytes to `buffer`.
     pub fn encode_into(&self, buffer: &mut Vec<u8>) {
-        buffer.push(FORMAT_VERSION);
+        buffer.push(self.level_5_feature().map_or(FORMAT_VERSION, |_| LEVEL_5_FORMAT_VERSION));
         prost::encoding::encode_varint(self.header.encoded_len() as u64, buffer);
         self.header.encode_raw(buffer);
         self.request.encode(buffer);
@@ -218,13 +258,13 @@ impl TxnCommand {
     /// Reads [`Self::encode`]'s bytes. Keys and values share their buffer.
     pub fn decode(mut bytes: Bytes) -> Result<Self, CommandDecodeError> {
         let version = bytes.try_get_u8().map_err(|_| CommandDecodeError::Empty)?;
-        if version != FORMAT_VERSION {
+        if ![FORMAT_VERSION, LEVEL_5_FORMAT_VERSION].contains(&version) {
             return Err(CommandDecodeError::Version(version));
         }
         let header = CommandHeader::decode_length_delimited(&mut bytes)?;
         let method = KvMethod::from_number(header.method).filter(|method| !method.is_read());
         let request = method.ok_or(CommandDecodeError::Method(header.method))?.decode(bytes)?;
-        Ok(Self { header, request })
+        Ok(Self { header, request, tag: Bytes::new() })
     }
 }
 
@@ -257,9 +297,9 @@ pub fn apply_with(
     }
     let next = changes.resume_key.map(|resume_key| TxnCommand {
         header: CommandHeader { resume_key, ..header.clone() },
-        request: command.request.clone(),
+        ..command.clone()
     });
-    let blocked = LockWait::of(&command.request, &response);
+    let blocked = LockWait::of(&command.request, &response, changes.met_shared_lock);
     Ok(TxnReply { response, released: changes.released, blocked, next, withheld_bytes: None })
 }
 
@@ -277,6 +317,8 @@ pub(crate) struct Evaluation<'a> {
 pub(crate) struct Changes {
     rows: Vec<(Table, Bytes, Option<Bytes>)>,
     pub(crate) released: Vec<Bytes>,
+    /// A lock request was blocked by a shared lock.
+    pub(crate) met_shared_lock: bool,
     pub(crate) resume_key: Option<Bytes>,
 }
 
@@ -296,6 +338,7 @@ impl Evaluation<'_> {
         match request {
             KvRequest::Prewrite(it) => return prewrite::prewrite(self, it).map(Into::into),
             KvRequest::PessimisticLock(it) => return pessimistic::lock(self, it).map(Into::into),
+            KvRequest::Flush(it) => return pipelined::flush(self, it).map(Into::into),
             KvRequest::Commit(it) => return finish::commit(self, it).map(Into::into),
             KvRequest::Cleanup(it) => return status::cleanup(self, it).map(Into::into),
             KvRequest::CheckTxnStatus(it) => return status::primary(self, it).map(Into::into),

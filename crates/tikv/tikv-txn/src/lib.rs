@@ -41,8 +41,8 @@
 //!
 //! **A lock wait.** Keep the command and its response. Ask [`DeadlockDetector::detect`]; on a cycle
 //! answer [`LockWait::deadlock_response`]. A woken waiter starts again at step 1 with its first
-//! deadline; an expired or drained one gets the kept response. Each way out of the queue ends with
-//! [`DeadlockDetector::remove`].
+//! deadline, unless it has a [`LockWait::woken_response`]; an expired or drained one gets the kept
+//! response. Each way out of the queue ends with [`DeadlockDetector::remove`].
 //!
 //! **A new leader**, also of a region that a split made, starts with a new manager; after a merge
 //! it calls [`ConcurrencyManager::invalidate`]. It then asks for a fresh timestamp and calls

@@ -43,7 +43,7 @@ pub fn decode(encoded: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// The groups of `bytes`, up to the first that no full marker follows.
-pub(crate) fn leading_groups(bytes: &[u8]) -> Vec<u8> {
+fn leading_groups(bytes: &[u8]) -> Vec<u8> {
     let mut key = Vec::new();
     for unit in bytes.chunks(UNIT_BYTES) {
         key.extend(unit.iter().take(GROUP_BYTES));
@@ -66,4 +66,26 @@ pub(crate) fn floor(bytes: &[u8]) -> Vec<u8> {
             return Vec::new();
         }
     }
+}
+
+/// The least encoded key at or above `bytes`. Both divide the encoded keys in the same place.
+pub fn ceiling(bytes: &[u8]) -> Vec<u8> {
+    let mut key = leading_groups(bytes);
+    let zeros = key.iter().rev().take(GROUP_BYTES).take_while(|byte| **byte == 0).count();
+    key.truncate(key.len() - zeros);
+    loop {
+        let encoded = encode(&key);
+        if encoded.as_slice() >= bytes {
+            return encoded;
+        }
+        key.push(0);
+    }
+}
+
+/// `bytes` up to the end of the encoded key with which they begin; all of them if there is none.
+/// A region may begin there, since that separates no key from its versions.
+pub fn without_suffix(bytes: &[u8]) -> &[u8] {
+    let full = bytes.chunks(UNIT_BYTES).take_while(|unit| unit.get(GROUP_BYTES) == Some(&FULL));
+    let key = bytes.get(..(full.count() + 1) * UNIT_BYTES);
+    key.filter(|key| decode(key).is_some()).unwrap_or(bytes)
 }

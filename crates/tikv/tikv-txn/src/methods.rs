@@ -149,6 +149,11 @@ macro_rules! methods {
                 match self { $(Self::$variant(response) => response.region_error.as_deref(),)* }
             }
 
+            /// Its region error, for changing it.
+            pub fn region_error_mut(&mut self) -> Option<&mut errorpb::Error> {
+                match self { $(Self::$variant(response) => response.region_error.as_deref_mut(),)* }
+            }
+
             /// The length of the encoded message.
             pub fn encoded_len(&self) -> usize {
                 match self { $(Self::$variant(response) => response.encoded_len(),)* }
@@ -189,7 +194,7 @@ methods! {
         Get Scan Prewrite Commit Cleanup BatchGet BatchRollback ScanLock ResolveLock Gc DeleteRange
         RawGet RawBatchGet RawPut RawBatchPut RawDelete RawBatchDelete RawScan RawDeleteRange
         RawBatchScan PessimisticLock PessimisticRollback CheckTxnStatus TxnHeartBeat
-        CheckSecondaryLocks
+        CheckSecondaryLocks Flush BufferBatchGet
     ]
     1 Get "KvGet" GetRequest GetResponse single;
     2 Scan "KvScan" ScanRequest ScanResponse pairs;
@@ -216,6 +221,8 @@ methods! {
     25 CheckTxnStatus "KvCheckTxnStatus" CheckTxnStatusRequest CheckTxnStatusResponse single;
     26 TxnHeartBeat "KvTxnHeartBeat" TxnHeartBeatRequest TxnHeartBeatResponse single;
     33 CheckSecondaryLocks "KvCheckSecondaryLocks" CheckSecondaryLocksRequest CheckSecondaryLocksResponse single;
+    37 Flush "KvFlush" FlushRequest FlushResponse list;
+    38 BufferBatchGet "KvBufferBatchGet" BufferBatchGetRequest BufferBatchGetResponse single;
     100 RawGetKeyTtl "RawGetKeyTTL" RawGetKeyTtlRequest RawGetKeyTtlResponse text;
     101 RawCas "RawCompareAndSwap" RawCasRequest RawCasResponse text;
     102 RawChecksum "RawChecksum" RawChecksumRequest RawChecksumResponse text;
@@ -237,6 +244,7 @@ impl KvMethod {
             Self::Get
                 | Self::Scan
                 | Self::BatchGet
+                | Self::BufferBatchGet
                 | Self::ScanLock
                 | Self::MvccGetByKey
                 | Self::MvccGetByStartTs

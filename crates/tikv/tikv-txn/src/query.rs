@@ -7,7 +7,7 @@ use crate::{
     Injection, KeySpan, KvRequest, KvResponse,
     cleanup::garbage,
     failure::{Failure, Fallible, ResponseBudget, WorkBudget, abort},
-    mvcc::{inspect, snapshot},
+    mvcc::{inspect, pipelined, snapshot},
     raw,
 };
 
@@ -49,6 +49,7 @@ impl Query {
         let ts = match &self.request {
             KvRequest::Get(get) => get.version,
             KvRequest::BatchGet(get) => get.version,
+            KvRequest::BufferBatchGet(get) => get.version,
             KvRequest::Scan(scan) => scan.version,
             _ => return Ok(()),
         };
@@ -114,6 +115,7 @@ impl Reading<'_> {
             KvRequest::BatchGet(it) => snapshot::batch_get(self, it)?.into(),
             KvRequest::Scan(it) => snapshot::scan(self, it)?.into(),
             KvRequest::ScanLock(it) => inspect::scan_locks(self, it)?.into(),
+            KvRequest::BufferBatchGet(it) => pipelined::buffered(self, it)?.into(),
             KvRequest::MvccGetByKey(it) => inspect::by_key(self, &it.key)?.into(),
             KvRequest::MvccGetByStartTs(it) => inspect::by_start_ts(self, it.start_ts)?.into(),
             KvRequest::RawGet(it) => raw::get(self, it)?.into(),

@@ -158,7 +158,9 @@ pub(crate) fn compare_and_swap(
     let succeed = previous.as_ref() == expected;
     // The request's copy is in memory already.
     let previous = if succeed { expected.cloned() } else { previous };
-    if succeed {
+    if succeed && request.delete {
+        step.changes.delete(table.rows, key);
+    } else if succeed {
         put(step, &request.cf, &request.key, &request.value, request.ttl)?;
     }
     Ok(RawCasResponse {

@@ -1,7 +1,7 @@
 //! The tables, and the one ordered space of region keys that they share.
 //!
-//! A region is the same range of stored keys in every table. Every region boundary is empty or a
-//! valid [`memcomparable`] string, because clients decode the boundaries.
+//! A region is the same range of stored keys in every table. A boundary is a [`memcomparable`]
+//! string, or a plain key of API V1's raw clients that does not begin with one.
 
 use std::ops::{Bound, ControlFlow};
 
@@ -96,12 +96,9 @@ impl KeySpan {
 
 /// A valid region boundary near `stored_key`, which keeps all rows of a key together. The caller
 /// must check that it is inside the region.
-///
-/// API V1's raw keys are stored as they are, and the ninth byte of a boundary is 247 or more. So no
-/// boundary lies between keys of text whose first eight bytes are equal. Theirs follows them all.
 pub fn boundary(table: Table, stored_key: &[u8]) -> Vec<u8> {
     if [RAW_V1, RAW_V1_EXPIRY, RAW_V1_LOCK, RAW_V1_WRITE].contains(&table) {
-        return memcomparable::encode(&memcomparable::leading_groups(stored_key));
+        return memcomparable::without_suffix(stored_key).to_vec();
     }
     memcomparable::floor(row_key(table, stored_key))
 }

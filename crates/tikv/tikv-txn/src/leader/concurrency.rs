@@ -24,6 +24,12 @@ use crate::{
 /// The keys of a region's prewrites in flight. One prewrite of any size is always admitted.
 const MEMORY_LOCKS_MAX: usize = 65_536;
 
+/// The lead over the limit that a timestamp may have if it only names a pessimistic lock: 60 s.
+const LOCK_LEAD_MAX: u64 = 60_000 << 18;
+
+/// The most that such a lock's other timestamps may be above its start: 500 ms.
+const LOCK_SPREAD_MAX: u64 = 500 << 18;
+
 /// Names the locks in memory of one prewrite.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct MemoryLockId(u64);
@@ -111,8 +117,12 @@ impl ConcurrencyManager {
     ) -> Admission<Option<MemoryLockId>> {
         let method = command.request.method();
         let (read_ts, written_ts) = timestamps(&command.request);
-        self.check_limit(method, read_ts.max(written_ts), ts_limit)?;
-        self.max_ts = self.max_ts.max(read_ts);
+        let newest = read_ts.max(written_ts);
+        let is_ahead = newest > ts_limit && newest - ts_limit <= LOCK_LEAD_MAX;
+        if !(is_ahead && may_be_ahead(&command.request, ts_limit)) {
+            self.check_limit(method, newest, ts_limit)?;
+            self.max_ts = self.max_ts.max(read_ts);
+        }
         if let Some(error) = self.unlocked_read_conflict(&command.request) {
             return Err(Box::new(method.key_error(error)));
         }
@@ -197,6 +207,7 @@ impl ConcurrencyManager {
     fn unlocked_read_conflict(&self, request: &KvRequest) -> Option<KeyError> {
         let (ts, start_ts, mutations, reads_all) = match request {
             KvRequest::Prewrite(it) => (it.start_version, it.start_version, &it.mutations, false),
+            KvRequest::Flush(it) => (it.start_ts, it.start_ts, &it.mutations, false),
             KvRequest::PessimisticLock(it) if it.lock_only_if_exists => {
                 (it.for_update_ts, it.start_version, &it.mutations, true)
             }
@@ -245,6 +256,26 @@ fn finite(ts: u64) -> u64 {
     if ts == u64::MAX { 0 } else { ts }
 }
 
+/// Whether the request takes a pessimistic lock without reading, or asks about one. It then neither
+/// needs `max_ts` raised nor leaves a record, so a timestamp that is ahead harms no other key.
+#[expect(clippy::wildcard_enum_match_arm, reason = "the others read or leave records")]
+fn may_be_ahead(request: &KvRequest, ts_limit: u64) -> bool {
+    match request {
+        KvRequest::PessimisticLock(it) => {
+            // Its prewrite must wait for `start_version`, and may then commit at the lock's bounds.
+            let bound = it.for_update_ts.max(it.min_commit_ts);
+            bound.saturating_sub(it.start_version) <= LOCK_SPREAD_MAX
+                && !it.return_values
+                && !it.check_existence
+        }
+        KvRequest::CheckTxnStatus(it) => {
+            it.resolving_pessimistic_lock
+                && finite(it.caller_start_ts).max(finite(it.current_ts)) <= ts_limit
+        }
+        _ => false,
+    }
+}
+
 /// The greatest timestamp at which a write reads, and the greatest that it may store. A record in
 /// the future would be a write conflict for every transaction until then.
 #[expect(clippy::wildcard_enum_match_arm, reason = "no other write stores a timestamp")]
@@ -259,6 +290,8 @@ fn timestamps(request: &KvRequest) -> (u64, u64) {
         KvRequest::CheckTxnStatus(it) => {
             (it.lock_ts.max(finite(it.caller_start_ts)).max(finite(it.current_ts)), 0)
         }
+        KvRequest::Flush(it) => (it.start_ts, it.min_commit_ts.saturating_sub(1)),
+        KvRequest::TxnHeartBeat(it) => (0, it.min_commit_ts.saturating_sub(1)),
         KvRequest::CheckSecondaryLocks(it) => (it.start_version, 0),
         KvRequest::Cleanup(it) => (it.start_version, 0),
         KvRequest::BatchRollback(it) => (0, it.start_version),

@@ -17,8 +17,8 @@ type Edge = (u64, u64, u64);
 /// Finds cycles of transactions that wait for each other's locks.
 #[derive(Debug, Default)]
 pub struct DeadlockDetector {
-    /// With the expiry and the key.
-    edges: BTreeMap<Edge, (u64, Bytes)>,
+    /// With the expiry.
+    edges: BTreeMap<Edge, (u64, WaitForEntry)>,
     expiries: BTreeSet<(u64, Edge)>,
 }
 
@@ -50,8 +50,10 @@ impl DeadlockDetector {
         if self.edges.len() < WAIT_EDGES_MAX {
             let edge = (wait.txn, wait.wait_for_txn, wait.key_hash);
             let expiry_ms = now_ms.saturating_add(EDGE_TTL_MS);
-            // A copy, so that the edge does not pin the buffer of a whole request.
-            self.edges.insert(edge, (expiry_ms, Bytes::copy_from_slice(&wait.key)));
+            // Copies, so that the edge does not pin the buffer of a whole request.
+            let [key, resource_group_tag] =
+                [&wait.key, &wait.resource_group_tag].map(|it| Bytes::copy_from_slice(it));
+            self.edges.insert(edge, (expiry_ms, WaitForEntry { key, resource_group_tag, ..*wait }));
             self.expiries.insert((expiry_ms, edge));
         }
         None
@@ -74,23 +76,17 @@ impl DeadlockDetector {
         let mut queue = VecDeque::from([from]);
         while !reached_by.contains_key(&to) {
             let txn = queue.pop_front()?;
-            for (&edge, (_, key)) in self.edges.range((txn, 0, 0)..=(txn, u64::MAX, u64::MAX)) {
+            for (&edge, (_, wait)) in self.edges.range((txn, 0, 0)..=(txn, u64::MAX, u64::MAX)) {
                 if let Entry::Vacant(entry) = reached_by.entry(edge.1) {
-                    entry.insert(Some((edge, key)));
+                    entry.insert(Some(wait));
                     queue.push_back(edge.1);
                 }
             }
         }
         let (mut chain, mut last) = (Vec::new(), to);
-        while let Some(&Some(((txn, wait_for_txn, key_hash), key))) = reached_by.get(&last) {
-            chain.push(WaitForEntry {
-                txn,
-                wait_for_txn,
-                key_hash,
-                key: key.clone(),
-                wait_time: 0,
-            });
-            last = txn;
+        while let Some(&Some(wait)) = reached_by.get(&last) {
+            chain.push(wait.clone());
+            last = wait.txn;
         }
         chain.reverse();
         Some(chain)

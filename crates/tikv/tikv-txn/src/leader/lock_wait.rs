@@ -5,10 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use quorate_tikv_proto::{
     deadlock::WaitForEntry,
-    kvrpcpb::{Deadlock, KeyError},
+    kvrpcpb::{Deadlock, KeyError, Op, write_conflict::Reason},
 };
 
-use crate::{KvRequest, KvResponse, crc64::crc64};
+use crate::{
+    KvMethod, KvRequest, KvResponse,
+    crc64::crc64,
+    mvcc::{pessimistic::is_forced, records::WriteRecord},
+};
 
 /// The waiters in one queue.
 const LOCK_WAITERS_MAX: usize = 4096;
@@ -18,22 +22,26 @@ const LOCK_WAITERS_MAX: usize = 4096;
 const LOCK_WAIT_MS_MAX: u64 = 1000;
 
 /// A transaction that is willing to wait for a lock.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LockWait {
     /// The client's key.
     pub key: Bytes,
     /// The waiting transaction.
     pub start_ts: u64,
-    /// The transaction that holds the lock.
-    pub lock_ts: u64,
+    /// The transactions that hold the lock.
+    pub holders: Vec<u64>,
     /// The timeout of the wait.
     pub timeout_ms: u64,
     /// It holds no lock yet, so it cannot be part of a deadlock.
     pub is_first_lock: bool,
+    /// The lock or the request is shared, and the request is not forced.
+    pub ends_in_conflict: bool,
+    /// The client's label, which the leader takes from [`TxnCommand::tag`](crate::TxnCommand::tag).
+    pub tag: Bytes,
 }
 
 impl LockWait {
-    pub(crate) fn of(request: &KvRequest, response: &KvResponse) -> Option<Self> {
+    pub(crate) fn of(request: &KvRequest, response: &KvResponse, is_shared: bool) -> Option<Self> {
         let (KvRequest::PessimisticLock(request), KvResponse::PessimisticLock(response)) =
             (request, response)
         else {
@@ -45,24 +53,39 @@ impl LockWait {
             0 => LOCK_WAIT_MS_MAX,
             ms => ms.min(LOCK_WAIT_MS_MAX),
         };
+        let locks = response.errors.iter().filter_map(|error| error.locked.as_ref());
+        let shares = request.mutations.first()?.op() == Op::SharedPessimisticLock;
         Some(Self {
             key: lock.key.clone(),
             start_ts: request.start_version,
-            lock_ts: lock.lock_version,
+            holders: locks.map(|lock| lock.lock_version).collect(),
+            ends_in_conflict: (is_shared || shares) && !is_forced(request),
+            tag: Bytes::new(),
             timeout_ms,
             is_first_lock: request.is_first_lock,
         })
     }
 
-    /// Its edge in the wait-for graph.
-    pub fn edge(&self) -> WaitForEntry {
-        WaitForEntry {
+    /// Its edges in the wait-for graph.
+    pub fn edges(&self) -> impl Iterator<Item = WaitForEntry> {
+        self.holders.iter().map(|holder| WaitForEntry {
             txn: self.start_ts,
-            wait_for_txn: self.lock_ts,
+            wait_for_txn: *holder,
             key_hash: crc64(&[&self.key]),
             key: self.key.clone(),
+            resource_group_tag: self.tag.clone(),
             wait_time: 0,
-        }
+        })
+    }
+
+    /// The answer to a woken waiter; `None` if the leader repeats its request. Clients expect a wait
+    /// that involves a shared lock to end in a write conflict, after which they ask again.
+    pub fn woken_response(&self) -> Option<KvResponse> {
+        let start_ts = *self.holders.first().filter(|_| self.ends_in_conflict)?;
+        let holder = WriteRecord { start_ts, ..WriteRecord::default() };
+        let error =
+            holder.conflict(self.start_ts, &self.key, &Bytes::new(), Reason::PessimisticRetry);
+        Some(KvMethod::PessimisticLock.key_error(error))
     }
 
     /// Turns the response that came with a wait into the answer of a deadlock's victim.

@@ -79,7 +79,7 @@ fn commit_lock(
     lock: &LockRecord,
     commit_ts: u64,
 ) -> Fallible<()> {
-    key.unlock(&mut step.changes);
+    key.unlock(step, lock)?;
     // The transaction committed without this key, and its pessimistic rollback was lost.
     if lock.is_pessimistic() && !step.bugs.makes(TxnBug::PessimisticLockCommitted) {
         return Ok(());
@@ -116,7 +116,7 @@ pub(super) fn rollback_lock(
     lock: &LockRecord,
     protects: bool,
 ) -> Fallible<()> {
-    key.unlock(&mut step.changes);
+    key.unlock(step, lock)?;
     if lock.has_long_value() {
         step.changes.delete(DEFAULT, versioned(&key.stored, lock.start_ts));
     }

@@ -19,7 +19,7 @@ use crate::{
     tables::{LOCK, WRITE, decode_key, row_key, scan_while},
 };
 
-/// A limit of 0 is no limit.
+/// A limit of 0 is no limit. The holders of a shared lock are listed together, even beyond it.
 pub(crate) fn scan_locks(
     reading: &mut Reading<'_>,
     request: &ScanLockRequest,
@@ -27,8 +27,8 @@ pub(crate) fn scan_locks(
     let span = KeySpan::encoded(&request.start_key, &request.end_key).intersection(reading.range);
     let mut locks = Vec::new();
     scan_while(reading.view, LOCK, span.bounds(), Direction::Forward, |key, row| {
-        let lock = LockRecord::parse(row)?;
-        if lock.start_ts <= request.max_version {
+        let row = LockRecord::parse(row)?;
+        for lock in row.owners().iter().filter(|lock| lock.start_ts <= request.max_version) {
             let info = lock.info(&decode_key(LOCK, key)?);
             reading.budget.charge(lock_bytes(&info, &info.secondaries))?;
             locks.push(info);
@@ -40,7 +40,7 @@ pub(crate) fn scan_locks(
 
 pub(crate) fn by_key(reading: &mut Reading<'_>, key: &Bytes) -> Fallible<MvccGetByKeyResponse> {
     let key = TxnKey::new(reading.range, key)?;
-    Ok(MvccGetByKeyResponse { info: Some(describe(reading, &key)?), ..Default::default() })
+    Ok(MvccGetByKeyResponse { info: Some(describe(reading, &key, 0)?), ..Default::default() })
 }
 
 /// The first key in the region that the transaction has locked, or else written. Without a lock
@@ -52,24 +52,27 @@ pub(crate) fn by_start_ts(
     for table in [LOCK, WRITE] {
         let mut found = None;
         scan_while(reading.view, table, reading.range.bounds(), Direction::Forward, |key, row| {
-            let owner = match table {
-                LOCK => LockRecord::parse(row)?.start_ts,
-                _ => WriteRecord::parse(row)?.start_ts,
+            let is_meant = match table {
+                LOCK => LockRecord::parse(row)?.own_or_foreign(start_ts).0.is_some(),
+                _ => WriteRecord::parse(row)?.start_ts == start_ts,
             };
-            found = (owner == start_ts).then(|| Bytes::copy_from_slice(row_key(table, key)));
+            found = is_meant.then(|| Bytes::copy_from_slice(row_key(table, key)));
             Ok::<_, Error>(found.is_none())
         })?;
         if let Some(stored) = found {
             let key = TxnKey::from_stored(stored)?;
-            let info = Some(describe(reading, &key)?);
+            let info = Some(describe(reading, &key, start_ts)?);
             return Ok(MvccGetByStartTsResponse { key: key.client, info, ..Default::default() });
         }
     }
     Ok(MvccGetByStartTsResponse::default())
 }
 
-fn describe(reading: &mut Reading<'_>, key: &TxnKey) -> Fallible<MvccInfo> {
+/// A shared lock is shown as that of the transaction `start_ts`, or else of its oldest holder.
+fn describe(reading: &mut Reading<'_>, key: &TxnKey, start_ts: u64) -> Fallible<MvccInfo> {
     let (lock, versions) = (key.lock(reading.view)?, key.versions(reading.view)?);
+    let lock =
+        lock.and_then(|row| row.owners().iter().min_by_key(|it| it.start_ts != start_ts).cloned());
     let mut records = Vec::from_iter(versions.head.clone());
     versions.older(0, u64::MAX, Direction::Forward, |record| {
         reading.budget.charge(record.encoded_len())?;

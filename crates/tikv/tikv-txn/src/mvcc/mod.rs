@@ -10,8 +10,10 @@
 pub(crate) mod finish;
 pub(crate) mod inspect;
 pub(crate) mod pessimistic;
+pub(crate) mod pipelined;
 pub(crate) mod prewrite;
 pub(crate) mod records;
+mod shared;
 pub(crate) mod snapshot;
 pub(crate) mod status;
 pub(crate) mod versions;
@@ -24,7 +26,7 @@ use quorate_engine::{Direction, View};
 use self::{records::LockRecord, versions::Versions};
 use crate::{
     KeySpan,
-    command::{Changes, Evaluation, PART_ROWS_MAX},
+    command::{Evaluation, PART_ROWS_MAX},
     failure::{Failure, Fallible, require_in},
     memcomparable,
     tables::{LOCK, decode_key, scan_while},
@@ -53,20 +55,34 @@ impl TxnKey {
 
     /// The lock, if the transaction `start_ts` holds it.
     pub(crate) fn lock_of(&self, view: &dyn View, start_ts: u64) -> Fallible<Option<LockRecord>> {
-        Ok(self.lock(view)?.filter(|lock| lock.start_ts == start_ts))
+        Ok(self.lock(view)?.and_then(|row| row.own_or_foreign(start_ts).0))
     }
 
     pub(crate) fn versions<'v>(&self, view: &'v dyn View) -> Fallible<Versions<'v>> {
         Ok(Versions::load(view, self.stored.clone())?)
     }
 
-    pub(crate) fn put_lock(&self, changes: &mut Changes, lock: &LockRecord) {
-        changes.put(LOCK, self.stored.clone(), prost::Message::encode_to_vec(lock));
+    /// Stores a transaction's lock. A command may store or remove one lock of each key.
+    pub(crate) fn put_lock(&self, step: &mut Evaluation<'_>, lock: &LockRecord) -> Fallible<()> {
+        let shared = if lock.is_shared {
+            shared::row_with(step, self, lock.start_ts, Some(lock))?
+        } else {
+            None
+        };
+        let row = prost::Message::encode_to_vec(shared.as_ref().unwrap_or(lock));
+        step.changes.put(LOCK, self.stored.clone(), row);
+        Ok(())
     }
 
-    pub(crate) fn unlock(&self, changes: &mut Changes) {
-        changes.delete(LOCK, self.stored.clone());
-        changes.released.push(self.client.clone());
+    pub(crate) fn unlock(&self, step: &mut Evaluation<'_>, lock: &LockRecord) -> Fallible<()> {
+        if lock.is_shared
+            && let Some(rest) = shared::row_with(step, self, lock.start_ts, None)?
+        {
+            return self.put_lock(step, &rest);
+        }
+        step.changes.delete(LOCK, self.stored.clone());
+        step.changes.released.push(self.client.clone());
+        Ok(())
     }
 }
 
@@ -90,10 +106,15 @@ fn locks_of_part(
             return Ok::<_, Failure>(false);
         }
         rows += 1;
-        let lock = LockRecord::parse(row)?;
-        if wanted(&lock) {
-            let lock = LockRecord { secondaries: Vec::new(), ..lock };
-            locks.push((TxnKey::from_stored(Bytes::copy_from_slice(key))?, lock));
+        let row = LockRecord { secondaries: Vec::new(), ..LockRecord::parse(row)? };
+        let mut found = row.owners().iter().filter(|lock| wanted(lock));
+        if let Some(lock) = found.next() {
+            locks.push((TxnKey::from_stored(Bytes::copy_from_slice(key))?, lock.clone()));
+        }
+        // A part changes a key once, so the next holder of a shared lock is left to the next part.
+        if found.next().is_some() {
+            step.changes.resume_key = Some(Bytes::copy_from_slice(key));
+            return Ok(false);
         }
         Ok(true)
     })?;

@@ -4,17 +4,19 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use quorate_tikv_proto::kvrpcpb::{
-    Assertion, Mutation, Op, PessimisticLockKeyResult, PessimisticLockKeyResultType as ResultType,
-    PessimisticLockRequest, PessimisticLockResponse, PessimisticLockWakeUpMode,
-    PessimisticRollbackRequest, write_conflict::Reason,
+    Assertion, KeyError, Mutation, Op, PessimisticLockKeyResult,
+    PessimisticLockKeyResultType as ResultType, PessimisticLockRequest, PessimisticLockResponse,
+    PessimisticLockWakeUpMode, PessimisticRollbackRequest, write_conflict::Reason,
 };
 
 use super::{
     TxnKey, distinct, locks_of_part,
     records::{LockRecord, WriteRecord},
+    shared,
     versions::TxnStatus,
 };
 use crate::{
+    TxnBug,
     command::{Changes, Evaluation, REPLY_BYTES_MAX},
     failure::{Failure, Fallible, ResponseBudget, abort, already_exists, describe, locked},
 };
@@ -31,12 +33,7 @@ pub(crate) fn lock(
         let id = (&mutation.key, mutation.assertion() == Assertion::NotExist);
         let result = known.get(&id).cloned();
         let result = match result.map_or_else(|| lock_key(step, request, mutation), Ok) {
-            Err(Failure::Key(error)) if is_forced(request) => {
-                step.changes = Changes::default();
-                let r#type = ResultType::LockResultFailed.into();
-                let results = vec![PessimisticLockKeyResult { r#type, ..Default::default() }];
-                return Ok(PessimisticLockResponse { errors: vec![*error], results, ..response });
-            }
+            Err(Failure::Key(error)) => return failed(step, request, mutation, *error),
             other => other?,
         };
         budget.charge(result.value.len())?;
@@ -53,8 +50,33 @@ pub(crate) fn lock(
     Ok(response)
 }
 
+/// The response to a request that takes none of its locks because of `error` at `mutation`.
+fn failed(
+    step: &mut Evaluation<'_>,
+    request: &PessimisticLockRequest,
+    mutation: &Mutation,
+    error: KeyError,
+) -> Fallible<PessimisticLockResponse> {
+    step.changes = Changes::default();
+    let key = TxnKey::new(step.range, &mutation.key)?;
+    let is_shared = error.locked.as_ref().is_some_and(|lock| lock.lock_type() == Op::SharedLock);
+    let mut errors = vec![error];
+    if is_shared && let Some(row) = key.lock(step.view)? {
+        errors = row.blockers(&key.client).map(locked).collect();
+        step.changes.met_shared_lock = true;
+        // Otherwise overlapping holders could keep a writer waiting for ever.
+        if mutation.op() == Op::PessimisticLock && request.wait_timeout >= 0 && !row.is_draining {
+            key.put_lock(step, &LockRecord { is_draining: true, ..row })?;
+        }
+    }
+    let r#type = ResultType::LockResultFailed.into();
+    let result =
+        is_forced(request).then(|| PessimisticLockKeyResult { r#type, ..Default::default() });
+    Ok(PessimisticLockResponse { errors, results: Vec::from_iter(result), ..Default::default() })
+}
+
 /// Whether the key is locked even over a newer commit.
-fn is_forced(request: &PessimisticLockRequest) -> bool {
+pub(crate) fn is_forced(request: &PessimisticLockRequest) -> bool {
     request.wake_up_mode() == PessimisticLockWakeUpMode::WakeUpModeForceLock
 }
 
@@ -70,17 +92,23 @@ fn lock_key(
         let reason = Reason::PessimisticRetry;
         Err(record.conflict(start_ts, &key.client, &request.primary_lock, reason).into())
     };
-    let held = match key.lock(step.view)? {
-        Some(lock) if lock.start_ts != start_ts => {
-            return Err(locked(lock.info(&key.client)).into());
-        }
-        Some(lock) if !lock.is_pessimistic() => return refuse("LockTypeNotMatch"),
-        own => own,
-    };
+    let shares = mutation.op() == Op::SharedPessimisticLock;
+    let held =
+        match key.lock(step.view)?.map(|row| row.own_or_foreign(start_ts)).unwrap_or_default() {
+            (_, Some(row)) if !(shares && row.admits_holder()) => {
+                return Err(locked(row.info(&key.client)).into());
+            }
+            (Some(own), _) if !own.is_pessimistic() => return refuse("LockTypeNotMatch"),
+            (Some(own), _) if own.is_shared && !shares => {
+                return Err(shared::upgrade_refused(start_ts, &key.client));
+            }
+            (own, _) => own,
+        };
     let versions = key.versions(step.view)?;
     let change = versions.change_at(u64::MAX)?;
-    // Others' rollbacks since the key was locked are no conflict.
-    let newest = if held.is_some() { change.as_ref() } else { versions.head.as_ref() };
+    // Others' rollbacks since the key was locked are no conflict, nor are other holders' commits.
+    let newest = if held.is_some() || shares { change.as_ref() } else { versions.head.as_ref() };
+    let newest = newest.filter(|_| !(shares && step.bugs.makes(TxnBug::SharedLockIgnoresChange)));
     let newer = newest.filter(|record| record.commit_ts > request.for_update_ts);
     let existence = change.as_ref().is_some_and(WriteRecord::is_put);
     let is_duplicate = existence && mutation.assertion() == Assertion::NotExist;
@@ -101,6 +129,8 @@ fn lock_key(
     }
     let conflict_ts = newer.map(|record| record.commit_ts);
     let for_update_ts = conflict_ts.unwrap_or(request.for_update_ts);
+    // An exclusive lock stays one.
+    let is_shared = held.as_ref().map_or(shares, |own| own.is_shared);
     let held = held.unwrap_or_default();
     if takes_lock && for_update_ts > held.for_update_ts {
         let lock = LockRecord {
@@ -110,9 +140,10 @@ fn lock_key(
             ttl_ms: request.lock_ttl.max(held.ttl_ms),
             for_update_ts,
             min_commit_ts: request.min_commit_ts.max(held.min_commit_ts),
+            is_shared,
             ..LockRecord::default()
         };
-        key.put_lock(&mut step.changes, &lock);
+        key.put_lock(step, &lock)?;
     }
     let value = match change {
         Some(put) if existence && (request.return_values || conflict_ts.is_some()) => {
@@ -137,14 +168,14 @@ pub(crate) fn rollback(
             && lock.for_update_ts <= request.for_update_ts
     };
     if request.keys.is_empty() {
-        for (key, _) in locks_of_part(step, is_meant)? {
-            key.unlock(&mut step.changes);
+        for (key, lock) in locks_of_part(step, is_meant)? {
+            key.unlock(step, &lock)?;
         }
     }
     for key in distinct(&request.keys) {
         let key = TxnKey::new(step.range, key)?;
-        if key.lock(step.view)?.as_ref().is_some_and(is_meant) {
-            key.unlock(&mut step.changes);
+        if let Some(lock) = key.lock_of(step.view, request.start_version)?.filter(is_meant) {
+            key.unlock(step, &lock)?;
         }
     }
     Ok(())

@@ -8,8 +8,9 @@ use quorate_tikv_proto::kvrpcpb::{
 };
 
 use super::{
-    TxnKey,
+    TxnKey, pipelined,
     records::{LockRecord, SHORT_VALUE_BYTES, WriteRecord, lock_bytes},
+    shared,
     versions::{TxnStatus, Versions},
 };
 use crate::{
@@ -29,6 +30,15 @@ pub(crate) fn prewrite(
     step: &mut Evaluation<'_>,
     request: &PrewriteRequest,
 ) -> Fallible<PrewriteResponse> {
+    lock_all(step, request, 0)
+}
+
+/// A prewrite, or with a `generation` above 0 a flush.
+pub(super) fn lock_all(
+    step: &mut Evaluation<'_>,
+    request: &PrewriteRequest,
+    generation: u64,
+) -> Fallible<PrewriteResponse> {
     let constraints = request.for_update_ts_constraints.iter();
     let expected: BTreeMap<usize, u64> =
         constraints.map(|each| (each.index as usize, each.expected_for_update_ts)).collect();
@@ -41,7 +51,7 @@ pub(crate) fn prewrite(
         let action = request.pessimistic_actions.get(index).filter(|_| request.for_update_ts != 0);
         let action = action.and_then(|action| PessimisticAction::try_from(*action).ok());
         let expected_for_update_ts = expected.get(&index).copied();
-        let item = Item { request, mutation, action, expected_for_update_ts };
+        let item = Item { request, mutation, action, expected_for_update_ts, generation };
         // An error does not end the loop: a later key may show that the transaction has committed.
         match item.examine(step) {
             Ok(KeyState::Ready(key)) => ready.push(key),
@@ -52,9 +62,13 @@ pub(crate) fn prewrite(
                 commit_ts = commit_ts.max(lock.min_commit_ts);
             }
             Ok(KeyState::Committed(commit_ts)) => return Ok(success(request, commit_ts)),
-            Ok(KeyState::Locked(lock)) => {
-                if locks.is_empty() || budget.charge(lock_bytes(&lock, &lock.secondaries)).is_ok() {
-                    locks.push(locked(lock));
+            Ok(KeyState::Locked(found)) => {
+                for lock in found {
+                    if locks.is_empty()
+                        || budget.charge(lock_bytes(&lock, &lock.secondaries)).is_ok()
+                    {
+                        locks.push(locked(lock));
+                    }
                 }
             }
             Err(Failure::Key(it)) if it.assertion_failed.is_some() => {
@@ -89,7 +103,7 @@ pub(crate) fn prewrite(
         commit_ts = commit_ts.max(new_ts);
     }
     for ReadyKey { mutation, key, versions, held, .. } in ready {
-        let mut lock = new_lock(request, mutation, held.as_ref());
+        let mut lock = LockRecord { generation, ..new_lock(request, mutation, held.as_ref()) };
         if lock.has_long_value() {
             step.changes.put(
                 DEFAULT,
@@ -97,11 +111,18 @@ pub(crate) fn prewrite(
                 mutation.value.clone(),
             );
         }
+        if let Some(flushed) = held.as_ref().filter(|_| generation != 0) {
+            pipelined::supersede(step, &key, flushed, &mut lock);
+        }
         if is_one_pc {
             versions.insert(lock.committed(commit_ts), step.bugs, &mut step.changes)?;
-            if held.is_some() {
-                key.unlock(&mut step.changes);
+            if let Some(held) = &held {
+                key.unlock(step, held)?;
             }
+            continue;
+        }
+        if lock.is_shared && step.bugs.makes(TxnBug::SharedLockNotKept) {
+            key.unlock(step, &lock)?;
             continue;
         }
         if is_async {
@@ -110,7 +131,7 @@ pub(crate) fn prewrite(
                 lock.secondaries.clone_from(&request.secondaries);
             }
         }
-        key.put_lock(&mut step.changes, &lock);
+        key.put_lock(step, &lock)?;
     }
     Ok(success(request, if falls_back { 0 } else { commit_ts }))
 }
@@ -123,16 +144,17 @@ fn success(request: &PrewriteRequest, commit_ts: u64) -> PrewriteResponse {
     }
 }
 
-/// `held` is the pessimistic lock that it replaces, which heartbeats and readers may have pushed.
+/// `held` is the own lock that it replaces, which heartbeats and readers may have pushed.
 fn new_lock(
     request: &PrewriteRequest,
     mutation: &Mutation,
     held: Option<&LockRecord>,
 ) -> LockRecord {
     let kind = if mutation.op() == Op::Insert { Op::Put } else { mutation.op() };
+    let shares = kind == Op::SharedLock;
     let is_short = kind == Op::Put && mutation.value.len() <= SHORT_VALUE_BYTES;
     LockRecord {
-        kind: kind.into(),
+        kind: if shares { Op::Lock } else { kind }.into(),
         start_ts: request.start_version,
         primary: request.primary_lock.clone(),
         ttl_ms: request.lock_ttl.max(held.map_or(0, |lock| lock.ttl_ms)),
@@ -140,8 +162,8 @@ fn new_lock(
         for_update_ts: request.for_update_ts,
         min_commit_ts: request.min_commit_ts.max(held.map_or(0, |lock| lock.min_commit_ts)),
         txn_size: request.txn_size,
-        use_async_commit: false,
-        secondaries: Vec::new(),
+        is_shared: held.map_or(shares, |lock| lock.is_shared),
+        ..LockRecord::default()
     }
 }
 
@@ -152,6 +174,8 @@ struct Item<'r> {
     /// `None` in an optimistic transaction.
     action: Option<PessimisticAction>,
     expected_for_update_ts: Option<u64>,
+    /// 0, unless it is part of a flush.
+    generation: u64,
 }
 
 enum KeyState<'r, 'v> {
@@ -160,7 +184,7 @@ enum KeyState<'r, 'v> {
     Checked,
     Prewritten(LockRecord),
     Committed(u64),
-    Locked(LockInfo),
+    Locked(Vec<LockInfo>),
 }
 
 struct ReadyKey<'r, 'v> {
@@ -176,10 +200,18 @@ impl<'r> Item<'r> {
     fn examine<'v>(&self, step: &Evaluation<'v>) -> Fallible<KeyState<'r, 'v>> {
         let (start_ts, mutation) = (self.request.start_version, self.mutation);
         let key = TxnKey::new(step.range, &mutation.key)?;
-        let (held, foreign) = match key.lock(step.view)? {
-            Some(lock) if lock.start_ts != start_ts => (None, Some(lock)),
-            Some(lock) if !lock.is_pessimistic() => return Ok(KeyState::Prewritten(lock)),
-            own => (own, None),
+        let row = key.lock(step.view)?;
+        let (held, foreign) = match row.map(|row| row.own_or_foreign(start_ts)).unwrap_or_default()
+        {
+            (Some(own), _) if (own.generation == 0) != (self.generation == 0) => {
+                return Err(self.abort("LockTypeNotMatch"));
+            }
+            (Some(own), _) if own.generation != 0 => return self.over_flushed(step, key, own),
+            (Some(own), _) if own.is_shared && mutation.op() != Op::SharedLock => {
+                return Err(shared::upgrade_refused(start_ts, &key.client));
+            }
+            (Some(own), _) if !own.is_pessimistic() => return Ok(KeyState::Prewritten(own)),
+            other => other,
         };
         let versions = key.versions(step.view)?;
         if let Some(lock) = &held {
@@ -221,6 +253,29 @@ impl<'r> Item<'r> {
         Ok(KeyState::Ready(ReadyKey { mutation, key, versions, held, min_commit_ts }))
     }
 
+    /// For a key that an earlier flush has locked, and so has checked for conflicts.
+    fn over_flushed<'v>(
+        &self,
+        step: &Evaluation<'v>,
+        key: TxnKey,
+        own: LockRecord,
+    ) -> Fallible<KeyState<'r, 'v>> {
+        if own.generation >= self.generation && !step.bugs.makes(TxnBug::StaleFlushApplied) {
+            return Ok(KeyState::Prewritten(own));
+        }
+        let (mutation, versions) = (self.mutation, key.versions(step.view)?);
+        if !own.is_change() {
+            self.check_existence(&versions, false)?;
+        } else if own.kind() == Op::Put && matches!(mutation.op(), Op::Insert | Op::CheckNotExists)
+        {
+            return Err(already_exists(&mutation.key).into());
+        }
+        if mutation.op() == Op::CheckNotExists {
+            return Ok(KeyState::Checked);
+        }
+        Ok(KeyState::Ready(ReadyKey { mutation, key, versions, held: Some(own), min_commit_ts: 0 }))
+    }
+
     fn needs_lock(&self) -> bool {
         self.action == Some(PessimisticAction::DoPessimisticCheck)
     }
@@ -233,12 +288,11 @@ impl<'r> Item<'r> {
         if self.needs_lock() {
             return Err(self.abort("PessimisticLockNotFound"));
         }
-        let mut info = lock.info(&self.mutation.key);
-        if self.is_unchecked() {
-            // The client's other locks exclude a live owner; TTL 0 makes it resolve at once.
-            info.lock_ttl = 0;
-        }
-        Ok(KeyState::Locked(info))
+        // The client's other locks exclude a live owner; TTL 0 makes it resolve at once. They do
+        // not exclude the holders of a shared lock.
+        let is_dead = self.is_unchecked() && lock.holders.is_empty();
+        let shown = |info| if is_dead { LockInfo { lock_ttl: 0, ..info } } else { info };
+        Ok(KeyState::Locked(lock.blockers(&self.mutation.key).map(shown).collect()))
     }
 
     /// For a key on which the transaction holds no lock.

@@ -18,7 +18,7 @@ const LOGICAL_BITS: u32 = 18;
 
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct LockRecord {
-    /// `Put`, `Del`, `Lock` or `PessimisticLock`.
+    /// `Put`, `Del`, `Lock` or `PessimisticLock`; or `SharedLock`, with `holders`.
     #[prost(enumeration = "Op", tag = "1")]
     pub(crate) kind: i32,
     #[prost(fixed64, tag = "2")]
@@ -40,6 +40,18 @@ pub(crate) struct LockRecord {
     pub(crate) use_async_commit: bool,
     #[prost(bytes = "bytes", repeated, tag = "10")]
     pub(crate) secondaries: Vec<Bytes>,
+    /// The flush of a pipelined transaction that wrote it, or 0.
+    #[prost(uint64, tag = "11")]
+    pub(crate) generation: u64,
+    /// The locks within a `SharedLock`, oldest first. Its `start_ts` is that of the first.
+    #[prost(message, repeated, tag = "12")]
+    pub(crate) holders: Vec<Self>,
+    /// It is one of the `holders`.
+    #[prost(bool, tag = "13")]
+    pub(crate) is_shared: bool,
+    /// A writer has waited for this `SharedLock`, so it takes no new holder.
+    #[prost(bool, tag = "14")]
+    pub(crate) is_draining: bool,
 }
 
 /// About the memory of a lock that lists `secondaries`: short keys take far more than their bytes.
@@ -49,13 +61,30 @@ pub(crate) fn lock_bytes(lock: &impl Message, secondaries: &[Bytes]) -> usize {
 
 impl LockRecord {
     pub(crate) fn parse(row: impl Buf) -> Result<Self, Error> {
-        let is_valid = |lock: &Self| {
-            matches!(
-                Op::try_from(lock.kind),
-                Ok(Op::Put | Op::Del | Op::Lock | Op::PessimisticLock)
-            )
+        let is_holder =
+            |it: &Self| it.is_shared && matches!(it.kind(), Op::Lock | Op::PessimisticLock);
+        let is_valid = |lock: &Self| match Op::try_from(lock.kind) {
+            Ok(Op::Put | Op::Del | Op::Lock | Op::PessimisticLock) => lock.holders.is_empty(),
+            Ok(Op::SharedLock) => !lock.holders.is_empty() && lock.holders.iter().all(is_holder),
+            _ => false,
         };
         Self::decode(row).ok().filter(is_valid).ok_or_else(|| corrupt(LOCK, "a lock"))
+    }
+
+    /// The lock of each transaction in this row.
+    pub(crate) fn owners(&self) -> &[Self] {
+        if self.holders.is_empty() { std::slice::from_ref(self) } else { &self.holders }
+    }
+
+    /// The lock of the transaction `start_ts` in this row; or else the row, as the second.
+    pub(crate) fn own_or_foreign(self, start_ts: u64) -> (Option<Self>, Option<Self>) {
+        if self.holders.is_empty() && self.start_ts == start_ts {
+            return (Some(self), None);
+        }
+        match self.holders.iter().find(|holder| holder.start_ts == start_ts) {
+            Some(own) => (Some(own.clone()), None),
+            None => (None, Some(self)),
+        }
     }
 
     pub(crate) fn is_pessimistic(&self) -> bool {

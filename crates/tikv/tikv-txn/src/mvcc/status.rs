@@ -32,7 +32,7 @@ pub(crate) fn primary(
     if verifies && lock.primary != key.client {
         // The caller met a prewrite, which names the final primary: this lock is left over.
         if lock.is_pessimistic() && !request.resolving_pessimistic_lock {
-            key.unlock(&mut step.changes);
+            key.unlock(step, &lock)?;
             return unlocked_primary(step, request, &key);
         }
         let primary_mismatch = Some(PrimaryMismatch { lock_info: Some(lock.info(&key.client)) });
@@ -60,7 +60,7 @@ fn locked_primary(
     if lock.is_expired(request.current_ts) {
         // Before its prewrite a transaction may still choose another primary, and continue.
         if lock.is_pessimistic() && request.resolving_pessimistic_lock {
-            key.unlock(&mut step.changes);
+            key.unlock(step, &lock)?;
             return Ok(acted(Action::TtlExpirePessimisticRollback));
         }
         rollback_lock(step, key, &lock, true)?;
@@ -70,7 +70,7 @@ fn locked_primary(
     // A client that sets no `min_commit_ts` may not know how to commit above a pushed one.
     if lock.min_commit_ts != 0 && caller_ts != u64::MAX && caller_ts >= lock.min_commit_ts {
         lock.min_commit_ts = request.current_ts.max(caller_ts + 1);
-        key.put_lock(&mut step.changes, &lock);
+        key.put_lock(step, &lock)?;
     }
     let may_pass = caller_ts == u64::MAX || (caller_ts != 0 && lock.min_commit_ts > caller_ts);
     Ok(alive(&lock, if may_pass { Action::MinCommitTsPushed } else { Action::NoAction }))
@@ -172,9 +172,12 @@ pub(crate) fn heartbeat(
     let Some(mut lock) = key.lock_of(step.view, request.start_version)? else {
         return Err(txn_not_found(request.start_version, &key.client).into());
     };
-    if request.advise_lock_ttl > lock.ttl_ms {
-        lock.ttl_ms = request.advise_lock_ttl;
-        key.put_lock(&mut step.changes, &lock);
+    // Only a pipelined transaction's bound moves: that of an async commit decides its timestamp.
+    let min_commit_ts = if lock.generation == 0 { 0 } else { request.min_commit_ts };
+    if request.advise_lock_ttl > lock.ttl_ms || min_commit_ts > lock.min_commit_ts {
+        lock.ttl_ms = lock.ttl_ms.max(request.advise_lock_ttl);
+        lock.min_commit_ts = lock.min_commit_ts.max(min_commit_ts);
+        key.put_lock(step, &lock)?;
     }
     Ok(TxnHeartBeatResponse { lock_ttl: lock.ttl_ms, ..Default::default() })
 }

@@ -5,7 +5,7 @@ use quorate_engine::Batch;
 
 use super::*;
 use crate::{
-    memcomparable::{decode, encode},
+    memcomparable::{ceiling, decode, encode},
     tables::{LOCK, RAW_V1, WRITE, versioned},
 };
 
@@ -37,10 +37,16 @@ fn boundaries_are_valid_and_keep_versions_together() {
         assert_eq!(boundary(WRITE, &versioned(&encode(&key), rng.u64(..))), encode(&key));
         assert_eq!(boundary(LOCK, &encode(&key)), encode(&key));
         let plain = boundary(RAW_V1, &key);
-        assert!(decode(&plain).is_some() && plain.starts_with(&key[..key.len().min(8)]));
+        let rounded = ceiling(&plain);
+        assert!(key.starts_with(&plain) && decode(&rounded).is_some() && rounded >= plain);
+        let near = [decode(&rounded).unwrap(), vec![0; 2]].concat();
+        for other in (0..=near.len()).map(|length| encode(&near[..length])) {
+            assert_eq!(other < plain, other < rounded);
+            assert_eq!(other < plain, versioned(&other, 0) < plain);
+        }
+        assert_eq!(boundary(RAW_V1, &versioned(&encode(&key), 1)), encode(&key));
     }
-    let between = boundary(RAW_V1, b"session1:z");
-    assert!([&b"session1:z"[..], &between, b"session2:a"].is_sorted());
+    assert_eq!(boundary(RAW_V1, b"session1:z"), b"session1:z");
     let first = bootstrap_boundaries();
     assert!(first.is_sorted() && first.len() == 5 && first[1] == encode(b"r\0\0\x01"));
 }
@@ -55,8 +61,8 @@ fn stored_bytes_are_as_documented() {
     region.apply(&command);
     let record = b"\x11\x02\0\0\0\0\0\0\0\x19\x03\0\0\0\0\0\0\0\x22\x01v";
     assert_eq!(region.dump(), [(encode(b"k"), record.to_vec())]);
-    let newer = TxnCommand::decode(Bytes::from_static(b"\x02"));
-    assert!(matches!(newer, Err(CommandDecodeError::Version(2))));
+    let newer = TxnCommand::decode(Bytes::from_static(b"\x03"));
+    assert!(matches!(newer, Err(CommandDecodeError::Version(3))));
 }
 
 #[test]
@@ -70,7 +76,10 @@ fn methods_have_tikvs_names() {
 #[test]
 fn mangled_requests_never_stop_a_replica() {
     let long = "v".repeat(256);
-    let requests: [KvRequest; 8] = [
+    let requests: [KvRequest; 11] = [
+        flush(3, 2, vec![put("a", &long)]).into(),
+        share("b", 5, 6).into(),
+        prewrite_shared("b", 5).into(),
         asynchronous(prewrite(3, vec![put("a", &long), mutation(Op::Del, "b")])).into(),
         one_phase(pessimistic(6, prewrite(5, vec![put("b", &long)]))).into(),
         PessimisticLockRequest { return_values: true, ..lock("b", 5, 6) }.into(),

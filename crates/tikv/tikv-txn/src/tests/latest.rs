@@ -60,3 +60,15 @@ fn final_state_has_every_key_once_across_pages() {
         (0..1050).map(|nth| format!("{nth:04}={}", if nth < 50 { nth + 1050 } else { nth }));
     assert_eq!(latest(&region, "").0, expected.collect::<Vec<_>>().join(" "));
 }
+
+#[test]
+fn stopped_cluster_shows_the_last_flush_and_passes_shared_locks() {
+    let mut region = Region::new();
+    region.write(put("s", "kept"), 1, 2);
+    region.call(share("s", 5, 5));
+    region.call(flush(10, 1, vec![put("a", "1"), put("b", "1")]));
+    region.call(flush(10, 2, vec![put("a", "2"), put("b", "2")]));
+    assert_eq!(latest(&region, "").0, "s=kept");
+    region.call(commit("a", 10, 11));
+    assert_eq!(latest(&region, "").0, "a=2 b=2 s=kept");
+}

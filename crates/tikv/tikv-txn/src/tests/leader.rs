@@ -3,7 +3,13 @@
 use super::*;
 
 fn wait(key: &str, start_ts: u64, lock_ts: u64) -> LockWait {
-    LockWait { key: b(key), start_ts, lock_ts, timeout_ms: 1000, is_first_lock: false }
+    LockWait {
+        key: b(key),
+        start_ts,
+        holders: vec![lock_ts],
+        timeout_ms: 1000,
+        ..LockWait::default()
+    }
 }
 
 fn waiters<T>(removed: Vec<(LockWait, T)>) -> Vec<T> {
@@ -48,8 +54,8 @@ fn full_wait_queue_refuses() {
 #[test]
 fn cycle_is_reported_until_an_edge_is_removed_or_expires() {
     let mut detector = DeadlockDetector::new();
-    let [first, second, closing] =
-        [wait("a", 1, 2), wait("b", 2, 3), wait("c", 3, 1)].map(|it| it.edge());
+    let [first, second, closing] = [wait("a", 1, 2), wait("b", 2, 3), wait("c", 3, 1)]
+        .map(|it| LockWait { tag: it.key.clone(), ..it }.edges().next().unwrap());
     assert_eq!([&first, &second].map(|edge| detector.detect(edge, 0)), [None, None]);
     let deadlock = detector.detect(&closing, 2999).unwrap();
     assert_eq!(
@@ -67,9 +73,9 @@ fn cycle_is_reported_until_an_edge_is_removed_or_expires() {
 fn full_wait_for_graph_keeps_no_more_edges() {
     let mut detector = DeadlockDetector::new();
     for txn in 1..=16_385 {
-        assert_eq!(detector.detect(&wait("k", txn, 0).edge(), 0), None);
+        assert_eq!(detector.detect(&wait("k", txn, 0).edges().next().unwrap(), 0), None);
     }
-    let mut closes = |txn| detector.detect(&wait("k", 0, txn).edge(), 0).is_some();
+    let mut closes = |txn| detector.detect(&wait("k", 0, txn).edges().next().unwrap(), 0).is_some();
     assert!(closes(16_384) && !closes(16_385));
 }
 
@@ -82,4 +88,29 @@ fn memory_locks_are_bounded_and_released_one_prewrite_at_a_time() {
     assert_eq!(region.get("k", 20), "locked");
     let large = prewrite(12, (0..65_536).map(|n| put(&n.to_string(), "")).collect());
     assert!(region.call(asynchronous(large)).region_error.unwrap().server_is_busy.is_some());
+}
+
+#[test]
+fn long_tag_is_not_kept() {
+    let kept = [1024, 1025].map(|bytes| {
+        let context =
+            Some(Context { resource_group_tag: vec![1; bytes].into(), ..Context::default() });
+        let request = PessimisticLockRequest { context, ..lock("k", 1, 1) };
+        Region::new().start(request).unwrap().0.tag().len()
+    });
+    assert_eq!(kept, [1024, 0]);
+}
+
+#[test]
+fn lock_ahead_of_the_clock_delays_no_commit() {
+    let (mut region, ahead) = (Region::new(), TS_LIMIT + (60_000 << 18));
+    let reading = PessimisticLockRequest { return_values: true, ..lock("k", ahead, ahead) };
+    for request in [reading, lock("k", ahead + 1, ahead + 1), lock("k", 10, ahead)] {
+        assert!(region.call(request).errors[0].abort.contains("in the future"));
+    }
+    assert_eq!(region.call(lock("k", ahead, ahead)).errors, []);
+    let status = CheckTxnStatusRequest { resolving_pessimistic_lock: true, ..push("k", ahead, 20) };
+    assert_eq!(region.call(status).lock_ttl, 100);
+    region.refused(pessimistic(ahead, prewrite(ahead, vec![put("k", "v")])));
+    assert_eq!(region.manager.max_ts(), 1);
 }

@@ -6,8 +6,10 @@ mod encoding;
 mod latest;
 mod leader;
 mod model;
+mod pipelined;
 mod raw;
 mod reads;
+mod shared;
 mod traps;
 
 use std::ops::ControlFlow;
@@ -44,6 +46,8 @@ calls! {
     Scan ScanRequest ScanResponse;
     ScanLock ScanLockRequest ScanLockResponse;
     Prewrite PrewriteRequest PrewriteResponse;
+    Flush FlushRequest FlushResponse;
+    BufferBatchGet BufferBatchGetRequest BufferBatchGetResponse;
     Commit CommitRequest CommitResponse;
     Cleanup CleanupRequest CleanupResponse;
     BatchRollback BatchRollbackRequest BatchRollbackResponse;
@@ -280,6 +284,29 @@ fn lock(key: &str, start_version: u64, for_update_ts: u64) -> PessimisticLockReq
         lock_ttl: 100,
         ..Default::default()
     }
+}
+
+/// The first key is the primary.
+fn flush(start_ts: u64, generation: u64, mutations: Vec<Mutation>) -> FlushRequest {
+    let primary_key = mutations[0].key.clone();
+    FlushRequest {
+        mutations,
+        primary_key,
+        start_ts,
+        generation,
+        lock_ttl: 100,
+        ..Default::default()
+    }
+}
+
+fn share(key: &str, start_ts: u64, for_update_ts: u64) -> PessimisticLockRequest {
+    let mutations = vec![mutation(Op::SharedPessimisticLock, key)];
+    PessimisticLockRequest { mutations, ..lock("primary", start_ts, for_update_ts) }
+}
+
+fn prewrite_shared(key: &str, start_ts: u64) -> PrewriteRequest {
+    let request = prewrite(start_ts, vec![mutation(Op::SharedLock, key)]);
+    PrewriteRequest { primary_lock: b("primary"), ..pessimistic(start_ts, request) }
 }
 
 fn unlock(key: &str, start_version: u64, for_update_ts: u64) -> PessimisticRollbackRequest {

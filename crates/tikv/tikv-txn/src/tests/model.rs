@@ -22,6 +22,8 @@ struct Txn {
     is_async: bool,
     is_one_phase: bool,
     is_pessimistic: bool,
+    /// Of a pipelined transaction: the mutations that its first generation flushes.
+    drafts: Option<Vec<Mutation>>,
     max_commit_ts: u64,
     /// For each pessimistic lock, its timestamp and the value that came with it.
     locked: BTreeMap<Bytes, (u64, Option<Bytes>)>,
@@ -39,6 +41,10 @@ struct World {
     sent: Vec<KvRequest>,
     proposed: Vec<Proposed>,
     reads: Vec<(u64, Bytes, Option<Bytes>)>,
+}
+
+fn is_change(mutation: &Mutation) -> bool {
+    matches!(mutation.op(), Op::Put | Op::Del)
 }
 
 impl World {
@@ -90,7 +96,8 @@ impl World {
             2 => put(key, &format!("{start_ts:300}")),
             _ => put(key, &start_ts.to_string()),
         });
-        let txn = Txn {
+        let mut txn = Txn {
+            drafts: None,
             mutations: mutations.collect(),
             is_async: rng.bool(),
             is_one_phase: rng.u32(..3) == 0,
@@ -100,6 +107,23 @@ impl World {
             prewritten: BTreeMap::new(),
             outcome: None,
         };
+        match rng.u32(..4) {
+            0 => {
+                let changes = txn.mutations.iter().filter(|it| is_change(it));
+                let drafts =
+                    changes.map(|it| put(&text(&it.key), &"draft".repeat(rng.usize(1..99))));
+                (txn.drafts, txn.is_pessimistic) = (Some(drafts.collect()), false);
+            }
+            1 => {
+                // All share one key, so that holders meet.
+                txn.mutations = vec![
+                    put(KEYS[rng.usize(1..4)], &start_ts.to_string()),
+                    mutation(Op::SharedLock, KEYS[0]),
+                ];
+                (txn.is_pessimistic, txn.is_async, txn.is_one_phase) = (true, false, false);
+            }
+            _ => {}
+        }
         self.txns.insert(start_ts, txn);
     }
 
@@ -118,8 +142,16 @@ impl World {
             (Some(0), ..) => rollback(&any_key, start_ts).into(),
             (Some(commit_ts), ..) => commit(&any_key, start_ts, commit_ts).into(),
             (None, Some(next), _) => {
-                let request = lock(&text(&next.key), start_ts, now);
+                let take = if next.op() == Op::SharedLock { share } else { lock };
+                let request = take(&text(&next.key), start_ts, now);
                 PessimisticLockRequest { primary_lock, return_values: true, ..request }.into()
+            }
+            (None, None, Some(next)) if txn.drafts.is_some() => {
+                let request = match txn.drafts.clone().filter(|drafts| !drafts.is_empty()) {
+                    Some(drafts) => flush(start_ts, 1, drafts),
+                    None => flush(start_ts, 2, vec![next.clone()]),
+                };
+                FlushRequest { primary_key: primary_lock, ..request }.into()
             }
             (None, None, Some(next)) => {
                 let mutations =
@@ -180,6 +212,15 @@ impl World {
                 } else if all.len() == txn.mutations.len() && all.clone().all(|ts| ts != 0) {
                     let commit_ts = all.max().unwrap();
                     self.decide(request.start_version, commit_ts);
+                }
+            }
+            (KvRequest::Flush(request), KvResponse::Flush(response))
+                if response.errors.is_empty() =>
+            {
+                let txn = self.txns.get_mut(&request.start_ts).unwrap();
+                txn.drafts = Some(Vec::new());
+                if request.generation == 2 {
+                    txn.prewritten.insert(request.mutations[0].key.clone(), 0);
                 }
             }
             (KvRequest::Commit(request), KvResponse::Commit(response)) => {
@@ -308,18 +349,23 @@ impl World {
         let value_at = |key: &Bytes, ts| {
             let mut versions =
                 history.range((key.clone(), 0)..=(key.clone(), ts)).map(|(_, it)| it);
-            let newest = versions.rfind(|it| it.op() != Op::Lock)?;
+            let newest = versions.rfind(|it| is_change(it))?;
             (newest.op() == Op::Put).then(|| newest.value.clone())
         };
         for (ts, key, value) in &self.reads {
             assert_eq!(*value, value_at(key, *ts), "read of {key:?} at {ts}");
         }
         for (start_ts, commit_ts, txn) in committed() {
-            for Mutation { key, .. } in &txn.mutations {
+            for own @ Mutation { key, .. } in &txn.mutations {
                 let read_ts = txn.locked.get(key).map_or(start_ts, |(ts, _)| *ts);
                 let mut between =
                     history.range((key.clone(), read_ts + 1)..(key.clone(), commit_ts));
-                assert!(between.next().is_none(), "{start_ts} lost an update of {key:?}");
+                let is_compatible =
+                    |other: &Mutation| own.op() == Op::SharedLock && !is_change(other);
+                assert!(
+                    between.all(|(_, other)| is_compatible(other)),
+                    "{start_ts} lost an update of {key:?}"
+                );
                 assert!(
                     txn.locked.get(key).is_none_or(|(_, value)| *value == value_at(key, read_ts))
                 );
@@ -359,7 +405,7 @@ fn run(seed: u64, bugs: Injection) -> (usize, usize) {
     (world.verify(), world.reads.len())
 }
 
-const SEEDS: u64 = 120;
+const SEEDS: u64 = 240;
 
 #[test]
 fn histories_satisfy_snapshot_isolation() {
@@ -383,6 +429,9 @@ fn histories_detect_injected_bugs() {
         TxnBug::ReadLeavesMaxTs,
         TxnBug::AsyncPrimaryRolledBack,
         TxnBug::StaleLastChange,
+        TxnBug::StaleFlushApplied,
+        TxnBug::SharedLockReleasedForAll,
+        TxnBug::SharedLockIgnoresChange,
     ];
     let is_detected =
         |bug| (0..SEEDS).any(|seed| catch_unwind(|| run(seed, Injection::of(bug))).is_err());

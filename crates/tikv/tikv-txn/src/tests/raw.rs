@@ -124,7 +124,7 @@ fn checksum_is_crc64_of_key_and_value() {
 fn bad_requests_are_refused_by_name() {
     let long = "k".repeat(KEY_BYTES_MAX + 1);
     let cases: [(KvRequest, &str); 12] = [
-        (raw_put("", "v", 0).into(), "key is empty"),
+        (prewrite(1, vec![put("", "v")]).into(), "key is empty"),
         (raw_put(&long, "v", 0).into(), "KeyTooLarge"),
         (prewrite(1, vec![put(&long, "v")]).into(), "KeyTooLarge"),
         (RawPutRequest { cf: "other".into(), ..raw_put("k", "v", 0) }.into(), "InvalidCf"),
@@ -162,4 +162,26 @@ fn writes_and_their_replies_are_bounded() {
     let response =
         region.call(PessimisticLockRequest { mutations, return_values: true, ..lock("a", 5, 5) });
     assert!(response.errors[0].abort.contains("exceeds the limit"));
+}
+
+#[test]
+fn compare_and_delete_removes_only_the_expected_value() {
+    let mut region = Region::new();
+    region.call(raw_put("k", "owner", 0));
+    let delete = |expected| RawCasRequest { delete: true, ..swap("k", Some(expected), "") };
+    assert_eq!(region.call(delete("other")).previous_value, "owner");
+    let (command, _) = region.start(delete("owner")).unwrap();
+    assert_eq!((command.growth(), command.encode()[0]), (Growth::Releases, 2));
+    assert!(region.call(delete("owner")).succeed);
+    assert_eq!(region.dump(), []);
+}
+
+#[test]
+fn single_ttl_of_older_clients_expires_a_batch() {
+    let mut region = Region::new();
+    region.call(RawBatchPutRequest { ttl: 1, ..batch_put(&["", "a"], &[]) });
+    assert_eq!(region.call(raw_scan("", "", 9)).kvs.len(), 2);
+    region.now_ms = 1000;
+    region.collect(0);
+    assert_eq!(region.dump(), []);
 }

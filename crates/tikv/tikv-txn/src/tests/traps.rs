@@ -10,7 +10,7 @@ use quorate_tikv_proto::kvrpcpb::{
 use super::*;
 
 #[track_caller]
-fn holds_and_detects(bugs: &[TxnBug], case: fn(&mut Region)) {
+pub(super) fn holds_and_detects(bugs: &[TxnBug], case: fn(&mut Region)) {
     case(&mut Region::new());
     for &bug in bugs {
         let result = catch_unwind(|| case(&mut Region::with(Injection::of(bug))));
