@@ -10,6 +10,7 @@
 //! `service` and the default [`ScanExecutor`] need a runtime or threads: a simulator polls
 //! [`TikvStore::execute`] and calls [`TikvStore::tick`] itself.
 
+mod bounds;
 mod budget;
 mod cleanup;
 mod errors;

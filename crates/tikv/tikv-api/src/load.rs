@@ -67,7 +67,13 @@ impl TikvStore {
                 written_bytes: cost.written_bytes as u64,
                 cpu_micros: (busy + Duration::from_nanos(500)).as_micros().try_into().unwrap_or(0),
             };
-            let key = || Some(boundary_near(cost.key.as_ref()?, cost.is_key_encoded));
+            let key = || {
+                Some(boundary_near(
+                    cost.key.as_ref()?,
+                    cost.is_key_encoded,
+                    self.agent.has_plain_bounds(),
+                ))
+            };
             self.agent.record_load(cost.route, counts, key);
         }
         Ok(response)
@@ -75,10 +81,13 @@ impl TikvStore {
 }
 
 /// A boundary at or shortly before `key`, so that a split there puts the key on the right.
-fn boundary_near(key: &[u8], is_encoded: bool) -> Bytes {
+fn boundary_near(key: &[u8], is_encoded: bool, may_be_plain: bool) -> Bytes {
     let key = key.get(..SAMPLED_KEY_BYTES_MAX).unwrap_or(key);
     if is_encoded {
         return memcomparable::encode(key).into();
+    }
+    if may_be_plain {
+        return Bytes::copy_from_slice(memcomparable::without_suffix(key));
     }
     // The encoding of a plain key's first eight bytes is above the key. That of the eight bytes
     // before them is not.
@@ -99,6 +108,7 @@ fn some_key(request: &KvRequest, random: usize) -> Option<&Bytes> {
         KvRequest::Scan(scan) => Some(&scan.start_key),
         KvRequest::Prewrite(write) => pick(&write.mutations, random).map(|it| &it.key),
         KvRequest::PessimisticLock(lock) => pick(&lock.mutations, random).map(|it| &it.key),
+        KvRequest::Flush(flush) => pick(&flush.mutations, random).map(|it| &it.key),
         KvRequest::Commit(commit) => pick(&commit.keys, random),
         KvRequest::RawGet(get) => Some(&get.key),
         KvRequest::RawBatchGet(get) => pick(&get.keys, random),
@@ -118,6 +128,9 @@ fn written_bytes(request: &KvRequest) -> usize {
         KvRequest::Prewrite(write) => {
             write.mutations.iter().map(|it| it.key.len() + it.value.len()).sum()
         }
+        KvRequest::Flush(flush) => {
+            flush.mutations.iter().map(|it| it.key.len() + it.value.len()).sum()
+        }
         KvRequest::RawPut(put) => put.key.len() + put.value.len(),
         KvRequest::RawBatchPut(put) => {
             put.pairs.iter().map(|it| it.key.len() + it.value.len()).sum()
@@ -135,11 +148,12 @@ mod tests {
     fn sampled_key_becomes_a_short_boundary_that_is_not_above_it() {
         let long = vec![b'k'; 8 << 10];
         for key in [b"user0001234".as_slice(), b"a", b"\0", &long] {
-            let (encoded, raw) = (boundary_near(key, true), boundary_near(key, false));
+            let (encoded, raw) = (boundary_near(key, true, true), boundary_near(key, false, false));
             assert!(*encoded <= *memcomparable::encode(key) && *raw <= *key);
             assert_eq!(memcomparable::decode(&encoded).unwrap().len(), key.len().min(1 << 10));
             assert!(raw.is_empty() || memcomparable::decode(&raw).is_some());
         }
-        assert!(*boundary_near(b"session2:a", false) > *b"session1:z".as_slice());
+        assert_eq!(boundary_near(b"session2:a", false, true), "session2:a");
+        assert!(*boundary_near(b"session2:a", false, false) > *b"session1:z".as_slice());
     }
 }

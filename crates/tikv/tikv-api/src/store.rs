@@ -16,6 +16,7 @@ use quorate_tikv_txn::{
 
 use crate::{
     ScanExecutor, UnknownOutcome,
+    bounds::SenderBounds,
     budget::ClientBudget,
     cleanup::Cleanup,
     errors::{Refusal, described, region_error},
@@ -118,8 +119,17 @@ impl TikvStore {
         if let (KvRequest::UnsafeDestroyRange(destroy), false) = (&request, has_region) {
             return Ok(Box::pin(self.destroy_range(destroy.clone())).await);
         }
+        let bounds = SenderBounds::of(method.is_raw(), request.context());
+        if let Some(error) = bounds.mismatch(self) {
+            return Ok(method.region_error(error));
+        }
         let cost = self.cost_of(&request);
-        self.metered(cost, std::pin::pin!(self.execute_in_region(method, request, budget))).await
+        let work = std::pin::pin!(self.execute_in_region(method, request, budget));
+        let mut response = self.metered(cost, work).await?;
+        if let Some(error) = response.region_error_mut() {
+            bounds.translate(error);
+        }
+        Ok(response)
     }
 
     /// Checks the request at once. The future holds it in a box: a request has hundreds of bytes,
@@ -151,10 +161,23 @@ impl TikvStore {
         Ok(match quorate_tikv_txn::check(request, now_ms)? {
             CheckedRequest::Read(query) => (route, Admitted::Read(query.into())),
             CheckedRequest::Write(command) => {
+                self.check_level(&command)?;
                 self.check_room(route.region, &command)?;
                 (route, Admitted::Write(command.into()))
             }
         })
+    }
+
+    fn check_level(&self, command: &TxnCommand) -> Result<(), Box<KvResponse>> {
+        let level = self.handle.feature_level();
+        if level < 5
+            && let Some(feature) = command.level_5_feature()
+        {
+            return Err(Box::new(command.request().method().refusal(format_args!(
+                "{feature} needs feature level 5, and the cluster has {level}: finalize its upgrade"
+            ))));
+        }
+        Ok(())
     }
 
     async fn carry_out(

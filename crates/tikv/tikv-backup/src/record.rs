@@ -192,7 +192,7 @@ impl Tally {
             Record::Pairs(space, pairs) => {
                 require(!pairs.is_empty(), "a batch is empty")?;
                 for Pair { key, expiry_ms, .. } in pairs {
-                    require(!key.is_empty(), "a key is empty")?;
+                    require(!key.is_empty() || *space != DataSpace::Txn, "a key is empty")?;
                     require(*expiry_ms == 0 || space.has_ttls(), "such a key cannot expire")?;
                     let has_prefix = key.len() >= 4 && key.starts_with(b"r");
                     require(*space != DataSpace::RawV2 || has_prefix, "a key has no keyspace")?;

@@ -9,8 +9,6 @@ use quorate_tikv_txn::memcomparable;
 
 /// The mode and the keyspace id that begin a key of API V2.
 const PREFIX_BYTES: usize = 4;
-/// A memcomparable group of eight bytes, with its marker.
-const GROUP_BYTES: usize = 9;
 
 /// One of TiKV's two interfaces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,20 +52,19 @@ impl Keyspace {
         if self.has_plain_bounds() { key.clone() } else { memcomparable::encode(key).into() }
     }
 
-    /// A region's bound as a request's key; `None` if it should be memcomparable, and is not. The
-    /// empty bound at either end of all keys stays empty.
-    pub(crate) fn decode(self, bound: &Bytes) -> Option<Bytes> {
+    /// A region's bound as a request's key. The empty bound at either end of all keys stays empty.
+    pub(crate) fn decode(self, bound: &Bytes) -> Bytes {
         if self.has_plain_bounds() || bound.is_empty() {
-            return Some(bound.clone());
+            return bound.clone();
         }
-        // A timestamp may follow the last group, which is the first whose marker is not 0xFF.
-        let last = bound.chunks(GROUP_BYTES).position(|group| group.last() != Some(&0xFF))?;
-        let mut key = memcomparable::decode(bound.get(..(last + 1) * GROUP_BYTES)?)?;
+        // A timestamp may follow an encoded key, and a raw key of API V1 is not encoded at all.
+        let encoded = memcomparable::ceiling(memcomparable::without_suffix(bound));
+        let mut key = memcomparable::decode(&encoded).unwrap_or_default();
         // API V2 refuses a shorter bound, and has no key between that and the padded one.
         if self.is_v2() && key.len() < PREFIX_BYTES {
             key.resize(PREFIX_BYTES, 0);
         }
-        Some(key.into())
+        key.into()
     }
 
     fn has_plain_bounds(self) -> bool {
@@ -94,23 +91,23 @@ mod tests {
         ];
         for (key, bound) in pairs {
             assert_eq!(TXN.encode(&key.into()), bound);
-            assert_eq!(TXN.decode(&bound.into()).unwrap(), key);
-            assert_eq!(TXN.decode(&[bound, &[7; 8]].concat().into()).unwrap(), key);
+            assert_eq!(TXN.decode(&bound.into()), key);
+            assert_eq!(TXN.decode(&[bound, &[7; 8]].concat().into()), key);
         }
     }
 
     #[test]
-    fn plain_bound_is_invalid_for_transactions() {
-        for bound in [&b"user42"[..], b"user424242", b"12345678\xff"] {
-            assert_eq!(TXN.decode(&bound.into()), None, "{bound:?}");
-            assert_eq!(Keyspace { mode: Mode::Raw, ..TXN }.decode(&bound.into()).unwrap(), bound);
+    fn plain_bound_is_rounded_up_for_transactions() {
+        for (bound, key) in [("user42", "user42"), ("user424242", "user4242")] {
+            assert_eq!(TXN.decode(&bound.into()), key);
+            assert_eq!(Keyspace { mode: Mode::Raw, ..TXN }.decode(&bound.into()), bound);
         }
     }
 
     #[test]
     fn short_bound_is_padded_for_api_v2() {
         let raw = Keyspace { mode: Mode::Raw, version: ApiVersion::V2 };
-        assert_eq!(raw.decode(&memcomparable::encode(b"ra").into()).unwrap(), "ra\0\0");
-        assert_eq!(raw.decode(&Bytes::new()).unwrap(), "");
+        assert_eq!(raw.decode(&memcomparable::encode(b"ra").into()), "ra\0\0");
+        assert_eq!(raw.decode(&Bytes::new()), "");
     }
 }

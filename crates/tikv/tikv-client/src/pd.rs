@@ -135,7 +135,10 @@ struct AnyResponse {
 impl Leader {
     pub(crate) fn header(&self) -> Option<RequestHeader> {
         let cluster_id = self.cluster_id.load(Relaxed);
-        (cluster_id != 0).then_some(RequestHeader { cluster_id, sender_id: 0 })
+        (cluster_id != 0).then_some(RequestHeader {
+            cluster_id,
+            sender_id: quorate_tikv_proto::EXACT_BOUNDS_SENDER,
+        })
     }
 
     /// Calls the leader, without retries.

@@ -88,16 +88,7 @@ impl RegionCache {
             return Err(Error::Region(format!("PD knows no leader for {key:?}")));
         };
         let (id, epoch) = (meta.id, meta.region_epoch.unwrap_or_default());
-        let decode = |bound: &Bytes| {
-            self.keyspace.decode(bound).ok_or_else(|| {
-                Error::Refused(format!(
-                    "region {id} is bounded by the plain key \"{}\", as in a cluster of raw keys \
-                     of API V1",
-                    bound.escape_ascii()
-                ))
-            })
-        };
-        let (start, end) = (decode(&meta.start_key)?, decode(&meta.end_key)?);
+        let [start, end] = [&meta.start_key, &meta.end_key].map(|it| self.keyspace.decode(it));
         let region = Region { id, epoch, leader, start, end };
         if !region.contains(key) {
             let text = format!("PD names region {id} for {key:?}, which is outside that region");

@@ -21,9 +21,11 @@ use std::{
 
 use futures_util::{StreamExt, future::BoxFuture, stream};
 use parking_lot::Mutex;
+use quorate_tikv_pd::PdError;
+use quorate_tikv_proto::kvrpcpb::GcResponse;
 use quorate_tikv_region::RegionId;
 use quorate_tikv_store::{RegionError, RegionRoute, RegionStatus};
-use quorate_tikv_txn::GarbageReport;
+use quorate_tikv_txn::{GarbageReport, KvMethod, KvResponse};
 
 pub(crate) use self::ledger::WriteLedger;
 use self::ledger::Written;
@@ -95,6 +97,16 @@ impl TikvStore {
         }
         let mut context = Context::from_waker(Waker::noop());
         schedule.running.take_if(|pass| pass.as_mut().poll(&mut context).is_ready());
+    }
+
+    /// Answers a `KvGC` whose point is not collectable yet. Once it is announced, the passes of all
+    /// leaders collect up to it.
+    pub(crate) async fn collect_later(&self, point: u64) -> Result<KvResponse, Refusal> {
+        match self.agent.announce_for_collector(point).await {
+            Ok(()) => Ok(GcResponse::default().into()),
+            Err(PdError::Invalid(why)) => Ok(KvMethod::Gc.refusal(why)),
+            Err(error) => Err(error.into()),
+        }
     }
 
     async fn clean_up(&self, points: Points) {

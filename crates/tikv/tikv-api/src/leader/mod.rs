@@ -78,7 +78,7 @@ impl Leaderships {
                 .lock()
                 .lock_waits
                 .waits()
-                .map(quorate_tikv_txn::LockWait::edge)
+                .flat_map(quorate_tikv_txn::LockWait::edges)
                 .collect()
         };
         self.0.lock().waiting.iter().flat_map(edges).collect()

@@ -2,10 +2,14 @@
 
 use std::{pin::pin, sync::Arc};
 
-use futures_util::future::{Either, select};
+use futures_util::{
+    StreamExt,
+    future::{Either, ready, select},
+    stream::FuturesUnordered,
+};
 use quorate_rpc::admission::Charge;
 use quorate_tikv_store::{MachineReply, RegionError, RegionRoute};
-use quorate_tikv_txn::{KvMethod, KvResponse, LockWait, TxnCommand, TxnReply};
+use quorate_tikv_txn::{KvMethod, KvRequest, KvResponse, LockWait, TxnCommand, TxnReply};
 use tokio::sync::oneshot;
 
 use super::{ELECTIONS_PER_REQUEST_MAX, Leadership};
@@ -74,6 +78,11 @@ impl TikvStore {
     ) -> Result<KvResponse, Refusal> {
         let began_ms = self.now_ms();
         let mut leadership = self.leadership(route, false).await?;
+        if let KvRequest::Gc(gc) = command.request()
+            && gc.safe_point > self.agent.gc_safe_point()
+        {
+            return Box::pin(self.collect_later(gc.safe_point)).await;
+        }
         let (mut elections, mut withheld_bytes) = (0, None);
         loop {
             let permit = CommandPermit::acquire(budget, &mut command, withheld_bytes).await?;
@@ -127,6 +136,7 @@ impl TikvStore {
         command.check_safe_point(if is_gc { self.agent.gc_safe_point() } else { announced })?;
         let memory_lock = leadership.state.lock().manager.admit_write(command, limit)?;
         let (sender, applied) = oneshot::channel();
+        let tag = command.tag().clone();
         let (store, leadership, route) =
             (self.this.clone(), Arc::clone(leadership), leadership.route);
         self.handle.write(route, &command.encode(), move |result| {
@@ -136,7 +146,10 @@ impl TikvStore {
                 state.manager.release(id);
                 state.blocked_reads.clear();
             }
-            let result = txn_reply(result).map(|reply| {
+            let result = txn_reply(result).map(|mut reply| {
+                if let Some(wait) = &mut reply.blocked {
+                    wait.tag = tag;
+                }
                 for (_, waiter) in state.lock_waits.wake(&reply.released) {
                     let _ = waiter.send(());
                 }
@@ -164,19 +177,23 @@ impl TikvStore {
         wake_up: oneshot::Receiver<()>,
         locked: KvResponse,
     ) -> Option<KvResponse> {
-        if wait.is_first_lock {
-            return wake_up.await.err().map(|_| locked);
-        }
-        let edge = wait.edge();
-        let outcome = match select(wake_up, pin!(self.detect_deadlock(&edge))).await {
-            Either::Left((woken, _)) => woken,
-            Either::Right((None, wake_up)) => wake_up.await,
-            Either::Right((Some(deadlock), _)) => {
-                return Some(LockWait::deadlock_response(locked, deadlock));
-            }
+        let edges: Vec<_> = wait.edges().filter(|_| !wait.is_first_lock).collect();
+        let searches: FuturesUnordered<_> =
+            edges.iter().map(|it| self.detect_deadlock(it)).collect();
+        let mut deadlocks = pin!(searches.filter_map(ready));
+        let outcome = match select(wake_up, deadlocks.next()).await {
+            Either::Left((woken, _)) => Ok(woken),
+            Either::Right((None, wake_up)) => Ok(wake_up.await),
+            Either::Right((Some(deadlock), _)) => Err(deadlock),
         };
-        self.end_wait(&edge);
-        outcome.err().map(|_| locked)
+        for edge in &edges {
+            self.end_wait(edge);
+        }
+        match outcome {
+            Ok(Ok(())) => wait.woken_response(),
+            Ok(Err(_)) => Some(locked),
+            Err(deadlock) => Some(LockWait::deadlock_response(locked, deadlock)),
+        }
     }
 }
 

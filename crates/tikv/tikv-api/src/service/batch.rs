@@ -18,6 +18,7 @@ use quorate_rpc::{
     grpc::{GrpcCall, ReplySource, RequestStream, Segments},
 };
 use quorate_tikv_proto::{
+    fields::MessageFields,
     kvrpcpb::GetHealthFeedbackResponse,
     tikvpb::{
         BatchCommandsEmptyResponse, BatchCommandsResponse,
@@ -27,7 +28,7 @@ use quorate_tikv_proto::{
 };
 use quorate_tikv_txn::KvRequest;
 
-use super::{REQUEST_FIELDS_MAX, TikvService, count_fields, not_served};
+use super::{REQUEST_FIELDS_MAX, TikvService, count_fields, refusals::refusal};
 use crate::budget::ClientBudget;
 
 /// A stream is not read while this many of its requests are unanswered.
@@ -46,6 +47,7 @@ pub(super) struct BatchStream {
     /// `None` once the client has closed its side.
     requests: Option<RequestStream<EncodedBatch>>,
     running: FuturesUnordered<BoxFuture<'static, (u64, Option<Answer>)>>,
+    fields: Option<MessageFields>,
     /// Answers that needed no store.
     ready: Vec<(u64, Option<Answer>)>,
 }
@@ -134,6 +136,7 @@ impl BatchStream {
             budget: Arc::new(ClientBudget::of_stream(&call.connection().account)),
             requests: Some(call.messages()),
             running: FuturesUnordered::new(),
+            fields: MessageFields::of("tikvpb.BatchCommandsRequest.Request"),
             ready: Vec::new(),
         }
     }
@@ -144,10 +147,15 @@ impl BatchStream {
         let charge: Arc<Charge> =
             Arc::new(self.connection.account.charge(bytes + count * REQUEST_OVERHEAD_BYTES));
         for (id, request) in batch.request_ids.into_iter().zip(batch.requests) {
+            let checked = self.service.store.agent.check_fields(self.fields, &request);
             let (request_bytes, request) = (request.len(), Request::decode(request));
             let request = request.map_err(|error| Status::internal(format!("grpc: {error}")))?;
             match request.cmd.map(KvRequest::from_batch) {
                 Some(Ok(request)) => {
+                    if let Err(why) = checked {
+                        self.ready.push((id, request.method().refusal(why).into_batch()));
+                        continue;
+                    }
                     let (service, charge) = (Arc::clone(&self.service), Arc::clone(&charge));
                     let (connection, budget) =
                         (Arc::clone(&self.connection), Arc::clone(&self.budget));
@@ -166,7 +174,7 @@ impl BatchStream {
         Ok(())
     }
 
-    #[expect(clippy::wildcard_enum_match_arm, reason = "the others are refused alike")]
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the store evaluates the others")]
     fn answer_other(&self, command: &Command) -> Option<Answer> {
         match command {
             Command::Empty(empty) => {
@@ -178,21 +186,21 @@ impl BatchStream {
                     health_feedback: Some(self.service.feedback()),
                 }))
             }
-            // `coprocessor.Response.other_error` and `RawCoprocessorResponse.error`.
-            Command::Coprocessor(_) => Some(Answer::Coprocessor(refusal(4, "Coprocessor"))),
+            Command::BroadcastTxnStatus(_) => Some(Answer::BroadcastTxnStatus(Bytes::new())),
+            Command::Coprocessor(_) => refusal("Coprocessor").ok().map(Answer::Coprocessor),
             Command::RawCoprocessor(_) => {
-                Some(Answer::RawCoprocessor(refusal(2, "RawCoprocessor")))
+                refusal("RawCoprocessor").ok().map(Answer::RawCoprocessor)
+            }
+            Command::Import(_) => refusal("KvImport").ok().map(Answer::Import),
+            Command::FlashbackToVersion(_) => {
+                refusal("KvFlashbackToVersion").ok().map(Answer::FlashbackToVersion)
+            }
+            Command::PrepareFlashbackToVersion(_) => {
+                refusal("KvPrepareFlashbackToVersion").ok().map(Answer::PrepareFlashbackToVersion)
             }
             _ => None,
         }
     }
-}
-
-/// A message whose only field is the text that refuses `method`.
-fn refusal(field: u32, method: &str) -> Bytes {
-    let mut message = Vec::new();
-    encoding::string::encode(field, &not_served(method), &mut message);
-    message.into()
 }
 
 impl ReplySource for BatchStream {

@@ -2,7 +2,9 @@
 
 mod batch;
 mod inline;
+mod refusals;
 mod sampled;
+mod split;
 
 use std::sync::{
     Arc, LazyLock,
@@ -16,13 +18,13 @@ use quorate_rpc::{
     ServiceSpec, Status,
     grpc::{CallReply, GrpcCall, MethodSpec, PREFIX_BYTES, Segments, put_prefix},
 };
+use quorate_tikv_proto::fields::MessageFields;
 use quorate_tikv_proto::kvrpcpb::{
-    GetHealthFeedbackResponse, GetLockWaitInfoResponse, HealthFeedback, SplitRegionRequest,
-    SplitRegionResponse, StoreSafeTsResponse,
+    GetHealthFeedbackResponse, GetLockWaitInfoResponse, HealthFeedback, StoreSafeTsResponse,
 };
-use quorate_tikv_txn::{KvMethod, memcomparable};
+use quorate_tikv_txn::KvMethod;
 
-use crate::{TikvStore, UnknownOutcome, budget::ClientBudget, errors::described};
+use crate::{TikvStore, UnknownOutcome, budget::ClientBudget};
 
 /// The largest request. Well above the largest entry, so that an oversized write gets TiKV's error,
 /// and a batch of several large ones does not end its stream.
@@ -40,6 +42,7 @@ enum Handler {
     SafeTs,
     LockWaitInfo,
     HealthFeedback,
+    TxnStatus,
     Refused,
 }
 
@@ -50,6 +53,7 @@ static METHODS: LazyLock<Vec<(String, Handler)>> = LazyLock::new(|| {
         "GetStoreSafeTS" => Handler::SafeTs,
         "GetLockWaitInfo" => Handler::LockWaitInfo,
         "GetHealthFeedback" => Handler::HealthFeedback,
+        "BroadcastTxnStatus" => Handler::TxnStatus,
         _ => KvMethod::from_name(name).map_or(Handler::Refused, Handler::Kv),
     };
     let names = quorate_tikv_proto::methods::TIKV.iter();
@@ -102,7 +106,8 @@ impl Service for TikvService {
             }
             Handler::SplitRegion => {
                 return Box::pin(async move {
-                    Ok(CallReply::message(&self.split(call.message().await?).await))
+                    let request = self.store.agent.checked_request(&mut call).await?;
+                    Ok(CallReply::message(&self.store.split(request).await))
                 });
             }
             Handler::BatchCommands => {
@@ -121,7 +126,10 @@ impl Service for TikvService {
                     health_feedback,
                 }))
             }
-            Handler::Refused => Err(Status::unimplemented(not_served(call.method().name()))),
+            // A hint for a cache that stores do not have.
+            Handler::TxnStatus => Ok(CallReply::message(&())),
+            Handler::Refused => refusals::refusal(call.method().name())
+                .map(|response| framed(response.len(), |out| out.extend_from_slice(&response))),
         };
         Box::pin(std::future::ready(reply))
     }
@@ -153,6 +161,12 @@ impl TikvService {
         if request.len() > REQUEST_FIELDS_MAX {
             count_fields(request.clone(), 0)?;
         }
+        if let Err(why) =
+            self.store.agent.check_fields(MessageFields::of(call.method().path), &request)
+        {
+            let response = method.refusal(why);
+            return Ok(framed(response.encoded_len(), |out| response.encode(out)));
+        }
         let (request_bytes, request) = (request.len(), method.decode(request));
         let request = request.map_err(|error| Status::internal(format!("grpc: {error}")))?;
         let budget = ClientBudget::of_call(&call.connection().account);
@@ -162,45 +176,7 @@ impl TikvService {
                 "the outcome is unknown: the write may have taken effect, or may yet",
             )
         })?;
-        let length = response.encoded_len();
-        let mut encoded = Vec::with_capacity(PREFIX_BYTES + length);
-        put_prefix(&mut encoded, length);
-        response.encode(&mut encoded);
-        let mut framed = Segments::default();
-        framed.push_shared(&encoded.into());
-        Ok(CallReply::framed(framed))
-    }
-
-    async fn split(&self, request: SplitRegionRequest) -> SplitRegionResponse {
-        let failed =
-            |error| SplitRegionResponse { region_error: Some(error), ..Default::default() };
-        let route = match self.store.route(request.context.as_ref()) {
-            Ok(route) => route,
-            Err(error) => return failed(error),
-        };
-        if let Err(error) = self.store.view(route).await {
-            return failed(crate::errors::region_error(&error, route.region).into());
-        }
-        let single = [request.split_key].into_iter().filter(|key| !key.is_empty());
-        let mut keys: Vec<Bytes> = request.split_keys.into_iter().chain(single).collect();
-        keys.sort_unstable();
-        keys.dedup();
-        // Transactional clients decode every boundary, so a raw key must be one as it stands.
-        if request.is_raw_kv && keys.iter().any(|key| memcomparable::decode(key).is_none()) {
-            return failed(
-                described("a raw split key must be a memcomparable string".into()).into(),
-            );
-        } else if !request.is_raw_kv {
-            keys = keys.iter().map(|key| memcomparable::encode(key).into()).collect();
-        }
-        match self.store.agent.split(route.region, keys).await {
-            Ok(regions) => {
-                let regions: Vec<_> = regions.iter().map(quorate_tikv_pd::region_meta).collect();
-                let (left, right) = (regions.first().cloned(), regions.last().cloned());
-                SplitRegionResponse { left, right, regions, ..Default::default() }
-            }
-            Err(error) => failed(described(error.to_string()).into()),
-        }
+        Ok(framed(response.encoded_len(), |out| response.encode(out)))
     }
 
     /// Stores have no slowness score, so each reports the best one.
@@ -229,6 +205,28 @@ fn count_fields(mut request: Bytes, mut count: usize) -> Result<usize, Status> {
     Ok(count)
 }
 
-fn not_served(method: &str) -> String {
-    format!("Quorate does not serve tikvpb.Tikv/{method}")
+/// The reply whose message of `length` bytes `encode` appends.
+fn framed(length: usize, encode: impl FnOnce(&mut Vec<u8>)) -> CallReply {
+    let mut encoded = Vec::with_capacity(PREFIX_BYTES + length);
+    put_prefix(&mut encoded, length);
+    encode(&mut encoded);
+    let mut framed = Segments::default();
+    framed.push_shared(&encoded.into());
+    CallReply::framed(framed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn served_methods_have_their_fields_listed() {
+        for (path, handler) in METHODS.iter() {
+            assert_eq!(
+                MessageFields::of(path).is_none(),
+                matches!(handler, Handler::Refused),
+                "{path}"
+            );
+        }
+    }
 }

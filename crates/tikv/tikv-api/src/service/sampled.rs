@@ -65,6 +65,7 @@ fn first_key(request: &KvRequest) -> Option<&Bytes> {
         | R::TxnHeartBeat(pb::TxnHeartBeatRequest { primary_lock: key, .. }) => Some(key),
         R::Commit(pb::CommitRequest { keys, .. })
         | R::BatchGet(pb::BatchGetRequest { keys, .. })
+        | R::BufferBatchGet(pb::BufferBatchGetRequest { keys, .. })
         | R::BatchRollback(pb::BatchRollbackRequest { keys, .. })
         | R::ResolveLock(pb::ResolveLockRequest { keys, .. })
         | R::RawBatchGet(pb::RawBatchGetRequest { keys, .. })
@@ -72,6 +73,7 @@ fn first_key(request: &KvRequest) -> Option<&Bytes> {
         | R::PessimisticRollback(pb::PessimisticRollbackRequest { keys, .. })
         | R::CheckSecondaryLocks(pb::CheckSecondaryLocksRequest { keys, .. }) => keys.first(),
         R::Prewrite(pb::PrewriteRequest { mutations, .. })
+        | R::Flush(pb::FlushRequest { mutations, .. })
         | R::PessimisticLock(pb::PessimisticLockRequest { mutations, .. }) => {
             mutations.first().map(|mutation| &mutation.key)
         }

@@ -255,3 +255,26 @@ fn destroyed_range_spans_regions_of_other_stores() {
         assert_only_version(client, "t", "old").await;
     });
 }
+
+#[test]
+fn collection_resolves_flushed_and_shared_locks_across_a_split() {
+    for (commits, value) in [(true, "new"), (false, "old")] {
+        on_two_regions(short_life(), async |_, client| {
+            client.put("s", "kept").await;
+            let pipelined = client.writing(Protocol::Pipelined, &["a", "m"], "new").await;
+            pipelined.flush_all().await.unwrap();
+            assert!(!commits || matches!(pipelined.commit_primary().await, Ending::Committed(_)));
+            for (primary, decides) in [("b", commits), ("c", true), ("d", false)] {
+                let mut holder = client.begin(Protocol::TwoPhase).await;
+                holder.lock(&key(primary)).await.unwrap();
+                assert_eq!(holder.share(&key("s")).await.unwrap(), "kept");
+                assert!(!decides || matches!(holder.decide().await.0, Ending::Committed(_)));
+            }
+            assert!(client.split(&key("n")).await);
+            collect(client).await;
+            for (name, value) in [("a", value), ("m", value), ("s", "kept")] {
+                assert_only_version(client, name, value).await;
+            }
+        });
+    }
+}

@@ -39,6 +39,11 @@ pub(super) fn key(name: &str) -> Bytes {
     Bytes::copy_from_slice(name.as_bytes())
 }
 
+/// The first transactional key at or above a region's bound.
+pub(super) fn first_key_from(bound: &[u8]) -> Bytes {
+    memcomparable::decode(&memcomparable::ceiling(bound)).unwrap().into()
+}
+
 /// The message inside `response`.
 pub(super) fn unwrapped<Response: Message + Default>(response: &KvResponse) -> Response {
     let mut encoded = Vec::new();
@@ -178,7 +183,7 @@ impl Client {
                 continue;
             }
             values.extend(response.pairs.into_iter().map(|pair| pair.value));
-            start = memcomparable::decode(&self.locate(&start).await.0.end).unwrap().into();
+            start = first_key_from(&self.locate(&start).await.0.end);
             if start >= end {
                 return Some(values);
             }
@@ -263,8 +268,13 @@ impl Client {
 
     /// Makes `key` a boundary.
     pub(super) async fn split(&self, key: &Bytes) -> bool {
+        self.split_at(key, memcomparable::encode(key).into()).await
+    }
+
+    /// Splits the region of `key` at `bound`.
+    pub(super) async fn split_at(&self, key: &Bytes, bound: Bytes) -> bool {
         let (region, store) = self.look_up(key).await;
-        let boundary = vec![memcomparable::encode(key).into()];
+        let boundary = vec![bound];
         let split = async move |tikv: Arc<TikvStore>| tikv.agent.split(region.id, boundary).await;
         matches!(self.cluster.call(store, split).await, Some(Ok(_)))
     }

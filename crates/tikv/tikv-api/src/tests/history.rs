@@ -19,6 +19,9 @@ pub(super) struct Record {
     pub(super) steps: Vec<Step>,
     /// The sum of all accounts, if it read them.
     pub(super) total: Option<u64>,
+    /// The list on which it holds a shared lock, with the elements that came with the lock.
+    pub(super) shared: Option<(&'static str, Vec<u64>)>,
+    pub(super) is_pipelined: bool,
     pub(super) ending: Ending,
 }
 
@@ -29,6 +32,7 @@ pub(super) fn check(history: &[Record]) -> Result<(), String> {
     }
     check_real_time(history)?;
     check_visibility(history)?;
+    check_shared_locks(history)?;
     check_cycles(history)
 }
 
@@ -78,6 +82,22 @@ fn check_visibility(history: &[Record]) -> Result<(), String> {
         };
         if !holds {
             return Err(format!("missed at {last_without} and seen at {first_with}: {record:?}"));
+        }
+    }
+    Ok(())
+}
+
+/// A list does not change between a shared lock on it and the holder's commit.
+fn check_shared_locks(history: &[Record]) -> Result<(), String> {
+    for holder in history {
+        let (Some((list, seen)), Ending::Committed(end)) = (&holder.shared, holder.ending) else {
+            continue;
+        };
+        let is_unseen = |step: &Step| matches!(step, Step::Append { key, element } if key == list && !seen.contains(element));
+        let mut earlier =
+            history.iter().filter(|it| matches!(it.ending, Ending::Committed(ts) if ts <= end));
+        if let Some(writer) = earlier.find(|it| it.steps.iter().any(is_unseen)) {
+            return Err(format!("{writer:?} wrote under the shared lock of {holder:?}"));
         }
     }
     Ok(())

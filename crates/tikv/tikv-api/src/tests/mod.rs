@@ -7,11 +7,12 @@
 //! | `transaction` | a client's locks, prewrites and commit |
 //! | `simulation` | seeded runs of bank and list-append transactions under faults |
 //! | `history` | the checks of such a run |
-//! | `leader`, `cleanup`, `limits`, `space` | directed tests |
+//! | `leader`, `cleanup`, `features`, `limits`, `space` | directed tests |
 
 mod cleanup;
 mod client;
 mod cluster;
+mod features;
 mod history;
 mod leader;
 mod limits;

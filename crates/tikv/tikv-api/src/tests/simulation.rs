@@ -21,7 +21,7 @@ use quorate_tikv_txn::{Injection, memcomparable};
 use quorate_vfs::CrashStyle;
 
 use super::{
-    client::{Client, key},
+    client::{Client, first_key_from, key},
     cluster::{Cluster, Faults, STORES, Settings, run},
     history::{Record, check},
     transaction::{Ending, Protocol, Transaction},
@@ -79,9 +79,12 @@ impl Simulation {
             start_ts: None,
             steps: Vec::new(),
             total: None,
+            shared: None,
+            is_pipelined: false,
             ending: Ending::Unknown,
         });
-        let protocols = [Protocol::TwoPhase, Protocol::Async, Protocol::OnePhase];
+        let protocols =
+            [Protocol::TwoPhase, Protocol::Async, Protocol::OnePhase, Protocol::Pipelined];
         let transaction = client.begin(self.cluster.pick(&protocols)).await;
         self.edit(index, |record| record.start_ts = Some(transaction.start_ts));
         (index, transaction)
@@ -159,6 +162,10 @@ impl Simulation {
                     let new = Some(total(&[old]).wrapping_add(amount)).filter(|new| *new != 0);
                     it.put(&key(name), new.into_iter().flat_map(u64::to_be_bytes).collect());
                 }
+                if is_pessimistic && !cluster.one_in(3) {
+                    let seen = numbers(&it.share(&key(LISTS[0])).await?);
+                    self.edit(index, |record| record.shared = Some((LISTS[0], seen)));
+                }
             }
             _ => {
                 for name in some_of(&LISTS, 1 + cluster.below(3)) {
@@ -175,6 +182,7 @@ impl Simulation {
                 }
             }
         }
+        self.edit(index, |record| record.is_pipelined = it.protocol == Protocol::Pipelined);
         self.think().await;
         Some(true)
     }
@@ -213,8 +221,10 @@ impl Simulation {
             let key = key(cluster.pick(&names));
             let (region, _) = client.look_up(&key).await;
             let voters: Vec<_> = region.voter_stores().into_iter().collect();
-            let right = Bytes::from(memcomparable::decode(&region.end).unwrap());
+            let right = first_key_from(&region.end);
             match cluster.below(8) {
+                // As a raw key of API V1 would.
+                0 if cluster.one_in(3) => _ = client.split_at(&key, key.clone()).await,
                 0 | 1 => self.count(
                     1,
                     region.start != memcomparable::encode(&key) && client.split(&key).await,
@@ -322,10 +332,19 @@ fn simulate(seed: u64, groups: usize, bugs: Injection) -> (Vec<Vec<Record>>, [us
     })
 }
 
-const COUNTED: [&str; 7] =
-    ["committed", "failed", "unknown", "crashes", "splits", "merges", "moves"];
+const COUNTED: [&str; 9] = [
+    "committed",
+    "failed",
+    "unknown",
+    "crashes",
+    "splits",
+    "merges",
+    "moves",
+    "pipelined",
+    "sharing",
+];
 
-fn describe(counts: [usize; 7]) -> String {
+fn describe(counts: [usize; 9]) -> String {
     COUNTED
         .iter()
         .zip(counts)
@@ -335,14 +354,26 @@ fn describe(counts: [usize; 7]) -> String {
 }
 
 /// Runs and checks a seed. Returns the counts named in [`COUNTED`].
-fn check_seed(seed: u64, groups: usize) -> [usize; 7] {
+fn check_seed(seed: u64, groups: usize) -> [usize; 9] {
     let (histories, [crashes, splits, merges, moves]) =
         simulate(seed, groups, Injection::default());
     let records = || histories.iter().flatten();
     let count = |ending| records().filter(|record| record.ending == ending).count();
     let (failed, unknown) = (count(Ending::Failed), count(Ending::Unknown));
-    let counts =
-        [records().count() - failed - unknown, failed, unknown, crashes, splits, merges, moves];
+    let committed = || records().filter(|record| matches!(record.ending, Ending::Committed(_)));
+    let pipelined = committed().filter(|record| record.is_pipelined).count();
+    let sharing = committed().filter(|record| record.shared.is_some()).count();
+    let counts = [
+        records().count() - failed - unknown,
+        failed,
+        unknown,
+        crashes,
+        splits,
+        merges,
+        moves,
+        pipelined,
+        sharing,
+    ];
     println!("seed {seed}: {}", describe(counts));
     for history in &histories {
         assert_eq!(check(history), Ok(()), "seed {seed}");
@@ -357,7 +388,7 @@ fn seeds_show_no_anomaly() {
     let range = std::env::var("QUORATE_TXN_SEEDS").unwrap_or_else(|_| usual.into());
     let (first, end) = range.split_once("..").expect("QUORATE_TXN_SEEDS is FIRST..END");
     let (seeds, sums) =
-        (Mutex::new(first.parse().unwrap()..end.parse().unwrap()), Mutex::new([0; 7]));
+        (Mutex::new(first.parse().unwrap()..end.parse().unwrap()), Mutex::new([0; 9]));
     let next_seed = || seeds.lock().next();
     let work = || {
         while goal.is_none_or(|goal| sums.lock()[0] < goal)
@@ -406,6 +437,16 @@ mod detects {
     #[test]
     fn rolled_back_async_primary() {
         detect(TxnBug::AsyncPrimaryRolledBack);
+    }
+
+    #[test]
+    fn applied_stale_flush() {
+        detect(TxnBug::StaleFlushApplied);
+    }
+
+    #[test]
+    fn writer_that_passes_a_shared_lock() {
+        detect(TxnBug::SharedLockNotKept);
     }
 
     #[test]

@@ -1,12 +1,13 @@
-//! A client's transaction: pessimistic locks, prewrites, and the three ways to commit.
+//! A client's transaction: pessimistic locks, prewrites, and the four ways to commit.
 
 use std::{cell::Cell, collections::BTreeMap, slice};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
 use quorate_tikv_proto::kvrpcpb::{
-    BatchRollbackRequest, BatchRollbackResponse, CommitRequest, CommitResponse, Context, Mutation,
-    Op, PessimisticLockRequest, PessimisticLockResponse, PrewriteRequest, PrewriteResponse,
+    BatchRollbackRequest, BatchRollbackResponse, BufferBatchGetRequest, BufferBatchGetResponse,
+    CommitRequest, CommitResponse, Context, FlushRequest, FlushResponse, Mutation, Op,
+    PessimisticLockRequest, PessimisticLockResponse, PrewriteRequest, PrewriteResponse,
     prewrite_request::PessimisticAction,
 };
 
@@ -21,6 +22,8 @@ pub(super) enum Protocol {
     Async,
     /// Async commit if the keys are in several regions.
     OnePhase,
+    /// Two phases, the first of which flushes a draft of each value and then the value.
+    Pipelined,
 }
 
 /// The outcome that the application sees.
@@ -41,13 +44,24 @@ pub(super) struct Transaction<'a> {
     keys: Vec<Bytes>,
     /// An empty value is a deletion.
     values: BTreeMap<Bytes, Bytes>,
+    /// The key that it locks in shared mode.
+    shared: Option<Bytes>,
 }
 
 impl Client {
     pub(super) async fn begin(&self, protocol: Protocol) -> Transaction<'_> {
         let (start_ts, keys, values) = (self.timestamp().await, Vec::new(), BTreeMap::new());
         let (max_commit_ts, for_update_ts) = (0, 0);
-        Transaction { client: self, start_ts, protocol, max_commit_ts, for_update_ts, keys, values }
+        Transaction {
+            client: self,
+            start_ts,
+            protocol,
+            max_commit_ts,
+            for_update_ts,
+            keys,
+            values,
+            shared: None,
+        }
     }
 
     /// A transaction that will put `value` under each name.
@@ -81,7 +95,11 @@ impl Transaction<'_> {
     pub(super) async fn lock_once(&mut self, key: &Bytes) -> Option<PessimisticLockResponse> {
         self.put(key, Bytes::new());
         self.for_update_ts = self.client.timestamp().await;
-        let op = Op::PessimisticLock.into();
+        let is_shared = self.shared.as_ref() == Some(key);
+        let op = if is_shared { Op::SharedPessimisticLock } else { Op::PessimisticLock }.into();
+        if is_shared || self.protocol == Protocol::Pipelined {
+            self.protocol = Protocol::TwoPhase;
+        }
         let request = |context| PessimisticLockRequest {
             context,
             mutations: vec![Mutation { op, key: key.clone(), ..Default::default() }],
@@ -110,6 +128,50 @@ impl Transaction<'_> {
         None
     }
 
+    /// Takes a shared lock on `key`, and returns its latest value.
+    pub(super) async fn share(&mut self, key: &Bytes) -> Option<Bytes> {
+        self.shared = Some(key.clone());
+        self.lock(key).await
+    }
+
+    /// Flushes one key: a long draft in generation 1, and its value in any later one.
+    pub(super) async fn flush(&self, key: &Bytes, generation: u64) -> Option<()> {
+        let mut mutations = self.prewrite_request(slice::from_ref(key), None).mutations;
+        if generation == 1 {
+            (mutations[0].op, mutations[0].value) = (Op::Put.into(), vec![1; 264].into());
+        }
+        let request = |context| FlushRequest {
+            context,
+            mutations: mutations.clone(),
+            primary_key: self.keys[0].clone(),
+            start_ts: self.start_ts,
+            generation,
+            lock_ttl: LOCK_TTL_MS,
+            ..Default::default()
+        };
+        for attempt in 0..ATTEMPTS {
+            let response: FlushResponse = self.client.send(key, request).await?;
+            let Some(error) = response.errors.first() else { return Some(()) };
+            let older = error.locked.as_ref().filter(|lock| lock.lock_version < self.start_ts)?;
+            self.client.resolve(older, 0).await;
+            self.client.back_off(attempt).await;
+        }
+        None
+    }
+
+    /// `None`: the transaction must be rolled back.
+    pub(super) async fn flush_all(&self) -> Option<()> {
+        // The last one stands for copies that the network has delayed.
+        for generation in [1, 2].into_iter().chain(self.client.cluster.one_in(4).then_some(1)) {
+            let flushed = join_all(self.keys.iter().map(|key| self.flush(key, generation))).await;
+            flushed.into_iter().collect::<Option<()>>()?;
+        }
+        let (last, version) = (self.keys.last()?, self.start_ts);
+        let request =
+            |context| BufferBatchGetRequest { context, keys: vec![last.clone()], version };
+        self.client.send::<_, BufferBatchGetResponse>(last, request).await?.pairs.pop().map(drop)
+    }
+
     pub(super) fn prewrite_request(
         &self,
         keys: &[Bytes],
@@ -118,6 +180,7 @@ impl Transaction<'_> {
         let mutation = |key: &Bytes| {
             let value = self.values[key].clone();
             let op = if value.is_empty() { Op::Del } else { Op::Put };
+            let op = if self.shared.as_ref() == Some(key) { Op::SharedLock } else { op };
             Mutation { op: op.into(), key: key.clone(), value, ..Default::default() }
         };
         let actions = if self.for_update_ts == 0 { 0 } else { keys.len() };
@@ -188,6 +251,10 @@ impl Transaction<'_> {
     /// Runs up to the point at which a client answers its application. Also returns whether locks
     /// are left.
     pub(super) async fn decide(&self) -> (Ending, bool) {
+        if self.protocol == Protocol::Pipelined {
+            let is_flushed = self.flush_all().await.is_some();
+            return (if is_flushed { self.commit_primary().await } else { Ending::Failed }, true);
+        }
         let mut batches: BTreeMap<_, Vec<Bytes>> = BTreeMap::new();
         for key in &self.keys {
             batches.entry(self.client.locate(key).await.0.id).or_default().push(key.clone());

@@ -278,8 +278,8 @@ pub(crate) async fn keyspace_names(client: &ClusterClient) -> Result<BTreeMap<u3
     Ok(names)
 }
 
-/// A boundary near `bound` that Quorate accepts. TiKV bounds the regions of API V1's raw keys by
-/// plain keys.
+/// A boundary near `bound` that a cluster of any feature level accepts. The regions of API V1's raw
+/// keys have plain bounds.
 pub(crate) fn boundary_near(bound: &[u8]) -> Bytes {
     let (mut key, length) = match memcomparable::decode(bound) {
         Some(key) => (key, KEY_BYTES_MAX),

@@ -149,7 +149,7 @@ impl Writer<'_> {
 
     /// Returns the key at which the range leaves the region of `start`.
     async fn delete_in_region(self, space: DataSpace, start: &Bytes, end: &Bytes) -> Result<Bytes> {
-        // No key is empty, and a deletion without any bound is refused.
+        // No transactional key is empty, and their deletion without any bound is refused.
         let first = || start.clone().max(Bytes::from_static(&[0]));
         let router = self.client.router(space);
         let (error, region) = if space == DataSpace::Txn {
@@ -161,7 +161,7 @@ impl Writer<'_> {
             (response.error, region)
         } else {
             let request = |context, region: &Region| {
-                let (start_key, end_key) = (first(), region.clip(end));
+                let (start_key, end_key) = (start.clone(), region.clip(end));
                 pb::RawDeleteRangeRequest { context, start_key, end_key, cf: space.column_family() }
             };
             let (response, region) = router.send(start, request).await?;

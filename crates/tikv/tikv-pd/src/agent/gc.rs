@@ -4,12 +4,12 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use quorate_tikv_placement::{
-    KeyCoverage, LOGICAL_BITS, PlacementCommand, PlacementQuery, PlacementReply, SafePoints,
-    ServiceSafePoint,
+    GC_WORKER, KeyCoverage, LOGICAL_BITS, PlacementCommand, PlacementQuery, PlacementReply,
+    SafePoints, ServiceSafePoint,
 };
 use quorate_tikv_region::PLACEMENT_REGION;
 
-use super::{Core, State, message::Message, unexpected_reply};
+use super::{Core, PdAgent, State, message::Message, unexpected_reply};
 use crate::PdError;
 
 /// The safe point advances this many times in one life time.
@@ -38,6 +38,27 @@ impl State {
                 self.resolved.coverage.add(start, end);
             }
         }
+    }
+}
+
+impl PdAgent {
+    /// Announces the point of a `KvGC`. That names one region, so it counts for all only as far as
+    /// its sender has raised the service safe point of the cluster's collector.
+    pub async fn announce_for_collector(&self, point: u64) -> Result<(), PdError> {
+        let mut gc = self.core.safe_points().await?;
+        if gc.announced < point && gc.services.get(GC_WORKER).is_some_and(|it| it.point >= point) {
+            gc = self.core.announce(point).await?;
+        }
+        if gc.announced >= point {
+            return Ok(());
+        }
+        let lowest =
+            gc.lowest_service(self.core.proven_seconds()).filter(|(_, it)| it.point < point);
+        let service = lowest.map_or(GC_WORKER, |(name, _)| name).escape_ascii();
+        Err(PdError::Invalid(format!(
+            "{point} is above the GC safe point {}: raise the service safe point of {service} first",
+            gc.announced
+        )))
     }
 }
 

@@ -5,6 +5,7 @@
 
 mod balance;
 mod calls;
+mod fields;
 mod gc;
 mod health;
 mod leader;
@@ -24,6 +25,7 @@ mod reports;
 mod routing;
 mod safety;
 mod settings;
+mod split_keys;
 mod status;
 mod task;
 mod time;
@@ -55,6 +57,7 @@ pub(crate) use self::{
 };
 use self::{
     calls::PendingCall,
+    fields::UnknownFields,
     gc::Resolved,
     health::HealthWatch,
     leader::Duties,
@@ -92,7 +95,9 @@ impl PdAgent {
         let (meter, origins) = (Meter::default(), Origins::default());
         let now = ClockReading { elapsed: clock.elapsed(), unix_ms: clock.unix_millis() };
         let (steady, state) = (RwLock::new(SteadyClock::new(now)), Mutex::new(state));
-        let core = Core { config, clock, steady, store, listeners, meter, origins, state };
+        let unknown_fields = UnknownFields::default();
+        let core =
+            Core { config, clock, steady, store, listeners, meter, origins, unknown_fields, state };
         Arc::new(Self { core: Arc::new(core) })
     }
 
@@ -214,6 +219,7 @@ pub(crate) struct Core {
     listeners: Mutex<Vec<Weak<dyn PdListener>>>,
     meter: Meter,
     origins: Origins,
+    pub(crate) unknown_fields: UnknownFields,
     state: Mutex<State>,
 }
 

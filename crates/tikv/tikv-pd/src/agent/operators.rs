@@ -13,8 +13,7 @@ use bytes::Bytes;
 use quorate_tikv_placement::{
     DiskState, Operator, OperatorStep, StoreProfile, StoreStage, ids_for_split,
 };
-use quorate_tikv_region::{BOUNDARY_BYTES_MAX, RegionDescriptor, RegionId, StoreId};
-use quorate_tikv_txn::memcomparable;
+use quorate_tikv_region::{RegionDescriptor, RegionId, StoreId};
 
 use super::{
     Core, Lookup, State,
@@ -25,8 +24,6 @@ use crate::PdError;
 
 /// The most regions with a client's operator on one store.
 const MANUAL_REGIONS_MAX: usize = 4_096;
-/// The most split keys in one request.
-const REQUESTED_SPLIT_KEYS_MAX: usize = 16_384;
 /// The time that a region's leader gets for an order before the order is sent again.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause after an order that has not brought its result.
@@ -64,19 +61,7 @@ pub(super) enum Origin {
 impl Core {
     /// Makes each key a boundary.
     pub(crate) async fn split(self: &Arc<Self>, keys: &[Bytes]) -> Result<(), PdError> {
-        if !(1..=REQUESTED_SPLIT_KEYS_MAX).contains(&keys.len()) {
-            let why = format!("a split takes 1 to {REQUESTED_SPLIT_KEYS_MAX} keys");
-            return Err(PdError::Invalid(why));
-        }
-        if keys.iter().any(|key| key.len() > BOUNDARY_BYTES_MAX) {
-            let why = format!("a split key has at most {BOUNDARY_BYTES_MAX} bytes");
-            return Err(PdError::Invalid(why));
-        }
-        // Transactional clients decode every boundary, so a single other one would break them.
-        if let Some(key) = keys.iter().find(|key| memcomparable::decode(key).is_none()) {
-            let why = format!("the split key \"{}\" is not memcomparable", key.escape_ascii());
-            return Err(PdError::Invalid(why));
-        }
+        self.check_split_keys(keys)?;
         // A key must not keep its whole request in memory for the life of a region.
         let keys = keys.iter().map(|key| Bytes::copy_from_slice(key)).collect();
         self.run(&Operator::Split(keys)).await

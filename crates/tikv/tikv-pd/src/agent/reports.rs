@@ -103,6 +103,7 @@ impl State {
 
 impl Core {
     pub(super) fn replica_changed(&self, state: &mut State, status: &RegionStatus, now: Duration) {
+        let status = &self.with_allowed_split_key(status);
         let region = status.descriptor.id;
         if !status.descriptor.has_range() {
             for replica in status.descriptor.replicas() {

@@ -35,6 +35,12 @@ impl PdAgent {
         for (name, help, value) in counters {
             page.counter(&format!("quorate_store_{name}_total"), help, value);
         }
+        let help = "Requests with a field that this release does not know.";
+        page.counter(
+            "quorate_store_unknown_field_requests_total",
+            help,
+            core.unknown_fields.requests(),
+        );
         let leads = u8::from(core.leader() == Some(me));
         page.gauge("quorate_placement_is_leader", "1 if this store leads placement.", leads);
         let help = "The busiest store's load as a multiple of the mean.";

@@ -49,6 +49,7 @@ pub(super) fn key_text(boundary: &str) -> String {
     }
     let byte = |digits| u8::from_str_radix(str::from_utf8(digits).ok()?, 16).ok();
     let encoded: Option<Vec<u8>> = boundary.as_bytes().chunks(2).map(byte).collect();
-    let key = encoded.and_then(|encoded| memcomparable::decode(&encoded));
-    key.map_or_else(|| boundary.to_owned(), |key| go::quoted(&key))
+    let Some(bound) = encoded else { return boundary.to_owned() };
+    let plain = || format!("raw {}", go::quoted(&bound));
+    memcomparable::decode(&bound).map_or_else(plain, |key| go::quoted(&key))
 }

@@ -35,6 +35,9 @@ pub(crate) enum RegionVerb {
     Split {
         #[arg(required = true)]
         keys: Vec<OsString>,
+        /// The keys are raw keys of API V1
+        #[arg(long)]
+        raw: bool,
     },
     /// Merge a region into its neighbour, moving it to the neighbour's stores first
     Merge { source: u64, target: u64 },
@@ -79,11 +82,12 @@ pub(crate) async fn run(session: &Session, verb: RegionVerb) -> Result<(), CliEr
         RegionVerb::Plan(args) => return plan::plan(session, &pd, args).await,
         RegionVerb::Scheduler(args) => return plan::scheduler(session, &pd, args).await,
         RegionVerb::SafePoint(args) => return settings::safe_point(session, &pd, args).await,
-        RegionVerb::Split { keys } => {
+        RegionVerb::Split { keys, raw } => {
             if keys.iter().any(|key| key.is_empty()) {
                 return Err(bad_arguments("a region cannot be split at the empty key"));
             }
-            let keys: Vec<_> = keys.into_iter().map(|key| boundary(&bytes(key))).collect();
+            let form = if raw { hex } else { boundary };
+            let keys: Vec<_> = keys.into_iter().map(|key| form(&bytes(key))).collect();
             json!({ "name": "split-region", "keys": keys })
         }
         RegionVerb::Merge { source, target } => {
@@ -147,7 +151,11 @@ impl Region {
 
 /// A key as a boundary in PD's form: memcomparable, in hexadecimal.
 pub(crate) fn boundary(key: &[u8]) -> String {
-    memcomparable::encode(key).iter().fold(String::new(), |mut text, byte| {
+    hex(&memcomparable::encode(key))
+}
+
+fn hex(key: &[u8]) -> String {
+    key.iter().fold(String::new(), |mut text, byte| {
         // Writing to a string does not fail.
         let _ = write!(text, "{byte:02X}");
         text
@@ -162,6 +170,6 @@ mod tests {
     fn boundary_is_shown_as_its_key() {
         assert_eq!(boundary(b"m"), "6D00000000000000F8");
         assert_eq!(key_text(&boundary(b"longer than eight")), "\"longer than eight\"");
-        assert_eq!(key_text("6D"), "6D");
+        assert_eq!(key_text("6D"), "raw \"m\"");
     }
 }

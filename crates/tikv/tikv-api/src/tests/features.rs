@@ -1,0 +1,139 @@
+//! The features of level 5 on whole stores: their gate, full disks, deadlocks and plain bounds.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::future::join;
+use quorate_duties::DiskRoom;
+use quorate_tikv_pd::ROUNDED_PEER;
+use quorate_tikv_proto::{
+    kvrpcpb::{
+        Context, FlushRequest, GetRequest, Mutation, Op, PessimisticLockRequest, RawCasRequest,
+        RawGetRequest, RawGetResponse, RawPutRequest, RawPutResponse,
+    },
+    metapb::Peer,
+};
+use quorate_tikv_store::RegionOrder;
+use quorate_tikv_txn::{KvRequest, memcomparable};
+
+use super::{
+    client::{Client, key},
+    cluster::{STORES, Settings},
+    leader::on_two_regions,
+    transaction::Protocol,
+};
+use crate::peers::context_of;
+
+/// Whether the answers contain `text`: to a flushed put, a flushed deletion, a shared lock, a
+/// compare-and-delete and a put of the empty key.
+async fn answered_with(client: &Client, text: &str) -> Vec<bool> {
+    let ((region, leader), start_ts) = (client.look_up(&key("a")).await, client.timestamp().await);
+    let context = || Some(context_of(&region));
+    let one = |op: Op, name| vec![Mutation { op: op.into(), key: key(name), ..Default::default() }];
+    let flush = |op| FlushRequest {
+        context: context(),
+        mutations: one(op, "a"),
+        primary_key: key("a"),
+        start_ts,
+        generation: 1,
+        ..Default::default()
+    };
+    let share = PessimisticLockRequest {
+        context: context(),
+        mutations: one(Op::SharedPessimisticLock, "b"),
+        start_version: start_ts,
+        for_update_ts: start_ts,
+        ..Default::default()
+    };
+    let delete =
+        RawCasRequest { context: context(), key: key("a"), delete: true, ..Default::default() };
+    let empty = RawPutRequest { context: context(), ..Default::default() };
+    let mut found = Vec::new();
+    for request in
+        [flush(Op::Put).into(), flush(Op::Del).into(), share.into(), delete.into(), empty.into()]
+    {
+        found.push(format!("{:?}", client.execute(leader, request).await.unwrap()).contains(text));
+    }
+    found
+}
+
+#[test]
+fn new_commands_wait_for_their_level_and_for_room() {
+    on_two_regions(Settings::default(), async |cluster, client| {
+        let (tikv, room) = (cluster.tikv(STORES[0]).unwrap(), Arc::new(DiskRoom::default()));
+        tikv.handle.set_feature_level(4);
+        assert_eq!(answered_with(client, "needs feature level 5").await, [true; 5]);
+        tikv.handle.set_feature_level(5);
+        tikv.follow_disk(Arc::clone(&room));
+        room.observe(99, 100);
+        assert_eq!(answered_with(client, "is full").await, [true, false, false, false, true]);
+        room.observe(0, 100);
+        assert_eq!(answered_with(client, "is full").await, [true, true, true, false, true]);
+    });
+}
+
+#[test]
+fn deadlock_through_the_second_holder_of_a_shared_lock_is_found() {
+    on_two_regions(Settings::default(), async |cluster, client| {
+        let holding = async |primary| {
+            let mut transaction = client.begin(Protocol::TwoPhase).await;
+            transaction.lock(&key(primary)).await.unwrap();
+            transaction
+        };
+        let (mut first, mut second, mut writer) =
+            (holding("b").await, holding("c").await, holding("d").await);
+        for holder in [&mut first, &mut second] {
+            holder.share(&key("m")).await.unwrap();
+        }
+        let closing = async {
+            cluster.wait(50).await;
+            second.lock_once(&key("d")).await.unwrap()
+        };
+        let (_, victim) = join(writer.lock_once(&key("m")), closing).await;
+        assert_eq!(victim.errors[0].deadlock.as_ref().unwrap().deadlock_key, "m");
+    });
+}
+
+#[test]
+fn region_errors_show_each_kind_of_client_its_own_bounds() {
+    on_two_regions(Settings::default(), async |_, client| {
+        let (whole, leader) = client.look_up(&key("a")).await;
+        assert!(client.split_at(&key("a"), key("chunks/0/17")).await);
+        let bounds = async |store, request: KvRequest| {
+            let response = client.execute(store, request).await.unwrap();
+            let regions = response.region_error().unwrap().epoch_not_match.clone().unwrap();
+            regions
+                .current_regions
+                .into_iter()
+                .flat_map(|it| [it.start_key, it.end_key])
+                .collect::<Vec<_>>()
+        };
+        let raw = |context| RawGetRequest { context: Some(context), ..Default::default() }.into();
+        assert!(bounds(leader, raw(context_of(&whole))).await.contains(&key("chunks/0/17")));
+        let get = GetRequest { context: Some(context_of(&whole)), ..Default::default() };
+        assert!(
+            bounds(leader, get.into()).await.contains(&memcomparable::encode(b"chunks/0").into())
+        );
+        let (left, leader) = client.look_up(&key("a")).await;
+        let peer = Some(Peer { id: ROUNDED_PEER, store_id: leader.0.into(), ..Peer::default() });
+        assert_eq!(
+            bounds(leader, raw(Context { peer, ..context_of(&left) })).await,
+            ["", "chunks/0/17"]
+        );
+    });
+}
+
+#[test]
+fn empty_raw_key_moves_with_its_region() {
+    on_two_regions(Settings::default(), async |_, client| {
+        let empty = Bytes::new();
+        let put = |context| RawPutRequest { context, value: key("v"), ..Default::default() };
+        assert_eq!(client.send(&empty, put).await, Some(RawPutResponse::default()));
+        assert!(
+            client.order(&empty, RegionOrder::Place([0, 1, 3].map(|at| STORES[at]).into())).await
+        );
+        client.lead(&empty, STORES[3]).await;
+        let get = |context| RawGetRequest { context, ..Default::default() };
+        assert_eq!(client.send::<_, RawGetResponse>(&empty, get).await.unwrap().value, "v");
+    });
+}
