@@ -21,7 +21,7 @@ Jobs, all by default, in this order:
   load           every kind of load of `quorate bench`, for a second each
   tikv           `quorate bench` on stores whose regions split, merge and change leaders: raw, in two phases and in one
   tikv-rust      the 33 tests that the crate tikv-client ships, on few regions and on many; its bank while each store is killed
-  tikv-go        client-go, raw and in transactions; its bank while regions split, merge and move and stores are killed
+  tikv-go        client-go, raw and in transactions, also v2.0.7; the list of request fields; its bank while regions split, merge and move and stores are killed
   tikv-python    PyPI's tikv-client and tikv-python
   tikv-java      TiKV's Java client, raw, versions 1 and 2 of the API
   ycsb           go-ycsb's workloads A, B, C and E, raw and in transactions; with --ycsb-etcd beside etcd 3.7.2

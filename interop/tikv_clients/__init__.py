@@ -11,7 +11,7 @@ from pathlib import Path
 
 from shipping.programs import passes, run
 
-from . import balance, bench, faults, upgrade, ycsb
+from . import balance, bench, faults, fields, sharing, upgrade, ycsb
 from .cluster import RAW, TXN, Cluster, stores
 
 HERE = Path(__file__).resolve().parent
@@ -30,7 +30,7 @@ def build(folder: Path, *command: str | Path) -> str:
 
 
 def rust_programs() -> dict[str, Path]:
-    """The two test programs of the crate tikv-client, the bank and the book's program."""
+    """The two test programs of the crate tikv-client, the bank, that of sharing.py and the book's program."""
     tests = BUILD / "crates" / "tikv-client" / "tests"
     if not tests.exists():
         packages = json.loads(build(HERE / "rust", "cargo", "metadata", "--locked", "--format-version", "1"))["packages"]
@@ -81,6 +81,8 @@ def check_script(binary: Path, port: int, *script: str | Path) -> None:
     with stores(binary, port) as cluster:
         for key in (b"\x40", RAW + b"\x40", RAW + b"\x80"):
             cluster.split(key)
+        # No transactional key lies between these. The scripts' scans cross them in both directions.
+        cluster.split_raw(b"s/0450-a-1", b"s/0450-a-2")
         print(run(*script, cluster.address), flush=True)
 
 
@@ -89,12 +91,13 @@ def job_rust(options: argparse.Namespace) -> Results:
     yield "tikv-rust/book", passes(check_hello, options.binary, port, "Rust", programs["hello"])
     yield "tikv-rust/founding regions", passes(check_rust, options.binary, programs, port, False)
     yield "tikv-rust/split regions", passes(check_rust, options.binary, programs, port, True)
+    yield "tikv-rust/sharing", passes(sharing.check, options.binary, port, [programs["sharing"]])
     yield "tikv-rust/bank", passes(faults.check, options.binary, [programs["bank"]], port, False)
 
 
-def go_program(package: str = "tikv") -> Path:
-    program = BUILD / "bin" / f"go-{package}"
-    build(HERE.parent / "go", "go", "build", "-o", program, f"./{package}")
+def go_program(package: str = "tikv", module: str = "go") -> Path:
+    program = BUILD / "bin" / f"{module}-{package}"
+    build(HERE.parent / "go", "go", "build", f"-modfile={module}.mod", "-o", program, f"./{package}")
     return program
 
 
@@ -113,6 +116,9 @@ def job_go(options: argparse.Namespace) -> Results:
     program, port = go_program(), options.port + PORT_OFFSET
     yield "tikv-go/book", passes(check_hello, options.binary, port, "Go", go_program("hello-tikv"))
     yield "tikv-go/script", passes(check_script, options.binary, port, program, "script")
+    kvproto = build(HERE.parent / "go", "go", "list", "-m", "-f", "{{.Dir}}", "github.com/pingcap/kvproto").strip()
+    yield "tikv-go/fields", passes(fields.check, Path(kvproto) / "proto")
+    yield "tikv-go/sharing", passes(sharing.check, options.binary, port, [program, "hold"], [go_program("sharing")], [go_program("sharing", "oldest")])
     yield "tikv-go/bank", passes(faults.check, options.binary, [program, "bank"], port, True)
 
 
@@ -128,6 +134,7 @@ def job_python(options: argparse.Namespace) -> Results:
     build(HERE, home / "bin" / "pip", "install", "--quiet", "--disable-pip-version-check", "--no-compile", "-r", "python/requirements.txt")
     python, port = home / "bin" / "python", options.port + PORT_OFFSET
     yield "tikv-python/book", passes(check_hello, options.binary, port, "Python", python, *WITHOUT_SHUTDOWN, HERE / "python" / "hello.py")
+    yield "tikv-python/sharing", passes(sharing.check, options.binary, port, [python, *WITHOUT_SHUTDOWN, HERE / "python" / "sharing.py"])
     yield "tikv-python/script", passes(check_script, options.binary, port, python, *WITHOUT_SHUTDOWN, HERE / "python" / "clients.py")
 
 
@@ -136,6 +143,7 @@ def job_java(options: argparse.Namespace) -> Results:
     if not home.exists():
         build(HERE / "java", "mvn", "--batch-mode", "--quiet", "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies", f"-DoutputDirectory={home}")
     script = ["java", "-XX:TieredStopAtLevel=1", "-cp", home / "*", HERE / "java" / "Raw.java"]
+    yield "tikv-java/sharing", passes(sharing.check, options.binary, options.port + PORT_OFFSET, [*script, "sharing"])
     yield "tikv-java", passes(check_script, options.binary, options.port + PORT_OFFSET, *script)
 
 

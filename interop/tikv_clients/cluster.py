@@ -126,6 +126,12 @@ class Cluster:
             lambda: {"name": "split-region", "region_id": self.region(key)["id"], "policy": "usekey", "keys": [memcomparable(key).hex()]},
             lambda: self.starts_region(key), f"a split at {key!r}")
 
+    def split_raw(self, *keys: bytes) -> None:
+        """At raw keys of API V1."""
+        self.operate(
+            lambda: {"name": "split-region", "keys": [key.hex() for key in keys]},
+            lambda: set(keys) <= {bytes.fromhex(region["start_key"]) for region in self.pd("regions")["regions"]}, f"a split at {keys!r}")
+
     def merge(self, left: bytes, right: bytes) -> None:
         """Of the regions that have these keys, and of those that a split for load has put between them."""
         def operator() -> dict[str, object]:

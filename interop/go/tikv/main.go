@@ -3,6 +3,7 @@
 //
 //	tikv script HOST:PORT,...             raw and transactional calls
 //	tikv bank HOST:PORT,...               transfers, which may not fail
+//	tikv hold HOST:PORT,...               a pipelined transaction and shared locks that stay open
 //	tikv history [-seed N] HOST:PORT,...  transactions for quake to check
 //	tikv load [-keys N] [-value N] [-zipf S] [-rate N] HOST:PORT,...  raw reads and writes
 package main
@@ -38,11 +39,12 @@ func main() {
 	commands := map[string]func([]string){
 		"script":  runScript,
 		"bank":    runBank,
+		"hold":    runHold,
 		"history": func(endpoints []string) { runHistory(endpoints, *seed) },
 		"load":    func(endpoints []string) { runLoad(endpoints, *seed, shape) },
 	}
 	if len(os.Args) < 3 || commands[os.Args[1]] == nil || flags.Parse(os.Args[2:]) != nil || flags.NArg() != 1 {
-		fmt.Fprintln(os.Stderr, "usage: tikv script|bank|history|load [FLAGS] HOST:PORT,...")
+		fmt.Fprintln(os.Stderr, "usage: tikv script|bank|hold|history|load [FLAGS] HOST:PORT,...")
 		os.Exit(2)
 	}
 	if !isVerbose {
@@ -61,6 +63,7 @@ func runScript(endpoints []string) {
 	}
 	// After the other transactions, since the safe point holds for the whole cluster.
 	step("garbage collection", func() { collectsGarbage(connect(endpoints, kvrpcpb.APIVersion_V1)) })
+	step("garbage collection by region", func() { collectsByRegion(connect(endpoints, kvrpcpb.APIVersion_V1)) })
 	step("large values", func() { rawLargeValues(endpoints) })
 	fmt.Printf("client-go: %d steps passed, %d failed\n", passed, failed)
 }

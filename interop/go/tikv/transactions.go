@@ -40,6 +40,11 @@ func transactionSteps(endpoints []string, version kvrpcpb.APIVersion) {
 	run("lock waits", lockWaits)
 	run("deadlock", deadlock)
 	run("deleted ranges", deletedRanges)
+	run("shared locks", func(client *txnkv.Client) { openShared(client)() })
+	run("a start ahead of the clock", lockAhead)
+	if version == kvrpcpb.APIVersion_V1 {
+		run("refusals", refusals)
+	}
 }
 
 func begin(client *txnkv.Client, protocol string, pessimistic bool) (*transaction.KVTxn, error) {
@@ -59,6 +64,7 @@ func lock(client *txnkv.Client, txn *transaction.KVTxn, waitMillis int64, keys .
 		return nil, err
 	}
 	request := kv.NewLockCtx(now, waitMillis, time.Now())
+	request.ResourceGroupTag = []byte("tag")
 	request.InitReturnValues(len(keys))
 	err = txn.LockKeys(ctx, request, keys...)
 	return request.Values, err
@@ -186,6 +192,7 @@ func deadlock(client *txnkv.Client) {
 	first, second := <-results, <-results
 	holds(errors.As(errors.Join(first, second), &found), "no deadlock is reported: %v; %v", first, second)
 	equal("edges of the cycle", len(found.WaitChain), 2)
+	equal("the tag of an edge", string(found.WaitChain[0].ResourceGroupTag), "tag")
 }
 
 func deletedRanges(client *txnkv.Client) {

@@ -2,6 +2,7 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Objects;
 import java.util.Optional;
+import java.util.Scanner;
 import java.util.stream.Collectors;
 import java.util.stream.IntStream;
 import org.tikv.common.TiConfiguration;
@@ -13,12 +14,16 @@ import org.tikv.kvproto.Kvrpcpb.KvPair;
 import org.tikv.raw.RawKVClient;
 import org.tikv.shade.com.google.protobuf.ByteString;
 
-/** TiKV's Java client on the raw API, versions 1 and 2. Its argument is HOST:PORT,... */
+/** TiKV's Java client on the raw API, versions 1 and 2. Its arguments are [sharing] HOST:PORT,... */
 public class Raw {
   static int checks;
 
   public static void main(String[] arguments) {
     try {
+      if (arguments[0].equals("sharing")) {
+        sharing(arguments[1]);
+        System.exit(0);
+      }
       for (ApiVersion version : List.of(ApiVersion.V1, ApiVersion.V2)) {
         try (TiSession session = TiSession.create(configuration(arguments[0], version));
             RawKVClient client = session.createRawClient()) {
@@ -75,6 +80,9 @@ public class Raw {
     equal("an empty value", client.get(key), Optional.of(ByteString.EMPTY));
     client.delete(key);
     equal("a deleted key", client.get(key), Optional.empty());
+    client.put(ByteString.EMPTY, value);
+    equal("the empty key", client.get(ByteString.EMPTY), Optional.of(value));
+    client.delete(ByteString.EMPTY);
   }
 
   /** The keys have every first byte, so that they cross all regions. The client sorts lists in place. */
@@ -94,6 +102,21 @@ public class Raw {
     client.deleteRange(keys.get(20), ByteString.EMPTY);
     equal("keys left", keysOf(client.scan(ByteString.EMPTY, ByteString.EMPTY)), keys.subList(10, 20));
     client.batchDelete(new ArrayList<>(keys));
+  }
+
+  /** The rounds of sharing.py. */
+  static void sharing(String endpoints) {
+    RawKVClient client = TiSession.create(configuration(endpoints, ApiVersion.V1)).createRawClient();
+    List<ByteString> keys = IntStream.range(0, 200).mapToObj(number -> bytes("chunks/0/%03d".formatted(number))).toList();
+    client.batchPut(keys.stream().collect(Collectors.toMap(key -> key, key -> ByteString.copyFrom(new byte[1000]))));
+    for (Scanner input = new Scanner(System.in); input.hasNextLine(); input.nextLine()) {
+      try {
+        equal("a scan", keysOf(client.scan(bytes("a"), bytes("d"))), keys);
+        System.out.println("ok");
+      } catch (RuntimeException problem) {
+        System.out.println("error " + problem);
+      }
+    }
   }
 
   static void swaps(RawKVClient client) {
