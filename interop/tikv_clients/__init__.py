@@ -11,7 +11,7 @@ from pathlib import Path
 
 from shipping.programs import passes, run
 
-from . import balance, bench, faults, fields, sharing, upgrade, ycsb
+from . import balance, bench, faults, fields, followers, sharing, upgrade, ycsb
 from .cluster import RAW, TXN, Cluster, stores
 
 HERE = Path(__file__).resolve().parent
@@ -119,6 +119,7 @@ def job_go(options: argparse.Namespace) -> Results:
     kvproto = build(HERE.parent / "go", "go", "list", "-m", "-f", "{{.Dir}}", "github.com/pingcap/kvproto").strip()
     yield "tikv-go/fields", passes(fields.check, Path(kvproto) / "proto")
     yield "tikv-go/sharing", passes(sharing.check, options.binary, port, [program, "hold"], [go_program("sharing")], [go_program("sharing", "oldest")])
+    yield "tikv-go/followers", passes(followers.check, options.binary, port, True, program, "followers")
     yield "tikv-go/bank", passes(faults.check, options.binary, [program, "bank"], port, True)
 
 
@@ -145,6 +146,7 @@ def job_java(options: argparse.Namespace) -> Results:
     script = ["java", "-XX:TieredStopAtLevel=1", "-cp", home / "*", HERE / "java" / "Raw.java"]
     yield "tikv-java/sharing", passes(sharing.check, options.binary, options.port + PORT_OFFSET, [*script, "sharing"])
     yield "tikv-java", passes(check_script, options.binary, options.port + PORT_OFFSET, *script)
+    yield "tikv-java/followers", passes(followers.check, options.binary, options.port + PORT_OFFSET, False, *script[:-1], HERE / "java" / "Followers.java")
 
 
 def job_ycsb(options: argparse.Namespace, etcd: Callable[[], Path]) -> Results:

@@ -1,7 +1,8 @@
-// Tikv drives a cluster with TiKV's Go client. All commands but the first run until their standard
-// input closes.
+// Tikv drives a cluster with TiKV's Go client. All commands but the first two run until their
+// standard input closes.
 //
 //	tikv script HOST:PORT,...             raw and transactional calls
+//	tikv followers HOST:PORT,...          replica and stale reads in each store's zone
 //	tikv bank HOST:PORT,...               transfers, which may not fail
 //	tikv hold HOST:PORT,...               a pipelined transaction and shared locks that stay open
 //	tikv history [-seed N] HOST:PORT,...  transactions for quake to check
@@ -43,8 +44,9 @@ func main() {
 		"history": func(endpoints []string) { runHistory(endpoints, *seed) },
 		"load":    func(endpoints []string) { runLoad(endpoints, *seed, shape) },
 	}
+	commands["followers"] = runFollowers
 	if len(os.Args) < 3 || commands[os.Args[1]] == nil || flags.Parse(os.Args[2:]) != nil || flags.NArg() != 1 {
-		fmt.Fprintln(os.Stderr, "usage: tikv script|bank|hold|history|load [FLAGS] HOST:PORT,...")
+		fmt.Fprintln(os.Stderr, "usage: tikv script|followers|bank|hold|history|load [FLAGS] HOST:PORT,...")
 		os.Exit(2)
 	}
 	if !isVerbose {

@@ -3,6 +3,7 @@
 //! ```text
 //! service (gRPC) --> TikvStore::execute --> StoreHandle --> Raft --> TikvMachine on every replica
 //!                      leader: max_ts, locks in memory, lock waits
+//!                      follower: reads by a read index or a resolved timestamp
 //!                      cleanup: old locks, old versions, expired keys
 //! ```
 //!
@@ -14,6 +15,7 @@ mod bounds;
 mod budget;
 mod cleanup;
 mod errors;
+mod follower;
 mod inspect;
 mod leader;
 mod load;
@@ -24,6 +26,7 @@ mod service;
 mod space;
 mod stopped;
 mod store;
+mod tasks;
 #[cfg(test)]
 mod tests;
 

@@ -6,9 +6,11 @@ mod encoding;
 mod latest;
 mod leader;
 mod model;
+mod parts;
 mod pipelined;
 mod raw;
 mod reads;
+mod scans;
 mod shared;
 mod traps;
 
