@@ -37,6 +37,8 @@ struct World {
     rng: Rng,
     region: Region,
     clock: u64,
+    /// Of this many transactions one is pipelined, two are plain and the others share a lock.
+    kinds: u32,
     txns: BTreeMap<u64, Txn>,
     sent: Vec<KvRequest>,
     proposed: Vec<Proposed>,
@@ -107,17 +109,17 @@ impl World {
             prewritten: BTreeMap::new(),
             outcome: None,
         };
-        match rng.u32(..4) {
+        match rng.u32(..self.kinds) {
             0 => {
                 let changes = txn.mutations.iter().filter(|it| is_change(it));
                 let drafts =
                     changes.map(|it| put(&text(&it.key), &"draft".repeat(rng.usize(1..99))));
                 (txn.drafts, txn.is_pessimistic) = (Some(drafts.collect()), false);
             }
-            1 => {
+            3.. => {
                 // All share one key, so that holders meet.
                 txn.mutations = vec![
-                    put(KEYS[rng.usize(1..4)], &start_ts.to_string()),
+                    put(KEYS[1 + self.txns.len() % 3], &start_ts.to_string()),
                     mutation(Op::SharedLock, KEYS[0]),
                 ];
                 (txn.is_pessimistic, txn.is_async, txn.is_one_phase) = (true, false, false);
@@ -143,6 +145,9 @@ impl World {
             (Some(commit_ts), ..) => commit(&any_key, start_ts, commit_ts).into(),
             (None, Some(next), _) => {
                 let take = if next.op() == Op::SharedLock { share } else { lock };
+                // A late request meets the commits since its timestamp.
+                let now =
+                    if next.op() == Op::SharedLock && self.rng.bool() { start_ts } else { now };
                 let request = take(&text(&next.key), start_ts, now);
                 PessimisticLockRequest { primary_lock, return_values: true, ..request }.into()
             }
@@ -193,6 +198,11 @@ impl World {
                 if response.errors.is_empty() =>
             {
                 let value = (!response.not_founds[0]).then(|| response.values[0].clone());
+                let records = self.region.records(&text(&request.mutations[0].key));
+                let is_unseen = |(op, ts): &(Op, u64)| {
+                    matches!(op, Op::Put | Op::Del) && *ts > request.for_update_ts
+                };
+                assert!(!records.iter().any(is_unseen), "a lock over a newer change");
                 let locked = &mut self.txns.get_mut(&request.start_version).unwrap().locked;
                 locked
                     .entry(request.mutations[0].key.clone())
@@ -389,6 +399,7 @@ fn run(seed: u64, bugs: Injection) -> (usize, usize) {
         rng: Rng::with_seed(seed),
         region: Region::with(bugs),
         clock: 1,
+        kinds: [3, 4, 4, 12][usize::try_from(seed % 4).unwrap()],
         txns: BTreeMap::new(),
         sent: Vec::new(),
         proposed: Vec::new(),

@@ -23,6 +23,7 @@ fn writers_are_blocked_until_the_last_holder_ends() {
         assert_eq!(region.get("k", 15), "v");
         assert_eq!(region.call(commit("k", 10, 20)).error, None);
         hold(region, &[12]);
+        assert_eq!(holders(&region.call(writer.clone()).errors), [11, 12]);
         region.call(unlock("k", 11, 11));
         assert_eq!(holders(&region.call(writer.clone()).errors), [12]);
         region.call(rollback("k", 12));
