@@ -26,7 +26,7 @@ const FILES: [&str; 8] = [
 ];
 
 /// The files of `quorate-tikv-proto` that import all its others.
-const KVPROTO_FILES: [&str; 2] = ["tikvpb.proto", "keyspacepb.proto"];
+const KVPROTO_FILES: [&str; 3] = ["tikvpb.proto", "keyspacepb.proto", "meta_storagepb.proto"];
 
 /// The messages of `kvrpcpb` whose field `error` is a `KeyError`, which is large and rare.
 const WITH_KEY_ERROR: [&str; 14] = [

@@ -43,6 +43,8 @@ generated! {
     keyspacepb = "keyspacepb.rs";
     /// Raw and transactional requests and responses.
     kvrpcpb = "kvrpcpb.rs";
+    /// The discovery of PD's microservices.
+    meta_storagepb = "meta_storagepb.rs";
     /// Stores, regions and peers.
     metapb = "metapb.rs";
     /// PD's requests and responses.

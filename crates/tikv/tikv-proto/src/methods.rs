@@ -137,3 +137,6 @@ pub const PD: &[&str] = &[
 /// The methods of `keyspacepb.Keyspace`.
 pub const KEYSPACE: &[&str] =
     &["LoadKeyspace", "WatchKeyspaces", "UpdateKeyspaceState", "GetAllKeyspaces"];
+
+/// The methods of `meta_storagepb.MetaStorage`.
+pub const META_STORAGE: &[&str] = &["Watch", "Get", "Put", "Delete"];

@@ -13,6 +13,8 @@ use crate::PdError;
 
 /// The time that a lookup waits. The Rust client's deadline for a call is 2 s.
 const HOLD_TIME: Duration = Duration::from_secs(1);
+/// The same for a batch, which holds up the lookups behind it. Its client retries by itself.
+const BATCH_HOLD_TIME: Duration = Duration::from_millis(100);
 /// The most leaderless regions that one lookup hurries at a time.
 const HURRIED_PER_LOOKUP_MAX: usize = 64;
 
@@ -120,6 +122,32 @@ impl Core {
             };
             self.wait_for(patience, are_elected).await?;
         }
+    }
+
+    /// The region of each lookup, if it has one. A hole or an election fails none of the others.
+    pub(crate) async fn route_each(
+        &self,
+        lookups: &[Lookup<'_>],
+    ) -> Result<Vec<Option<Route>>, PdError> {
+        let mut found = vec![None; lookups.len()];
+        let mut open: Vec<_> = lookups.iter().zip(&mut found).collect();
+        let look = || {
+            let mut hurried = 0;
+            open.retain_mut(|(lookup, route)| {
+                let mut state = self.state.lock();
+                let Some(mut routes) = state.routes(**lookup) else { return true };
+                **route = routes.pop();
+                let Some(Route { region, leader: None, .. }) = route else { return false };
+                hurried += 1;
+                if hurried <= HURRIED_PER_LOOKUP_MAX {
+                    self.hurry(&mut state, region.id);
+                }
+                true
+            });
+            open.is_empty().then_some(())
+        };
+        self.wait_for(BATCH_HOLD_TIME, look).await?;
+        Ok(found)
     }
 
     async fn regions_within(

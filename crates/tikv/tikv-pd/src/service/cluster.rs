@@ -5,7 +5,10 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use quorate_rpc::Status;
 use quorate_tikv_placement::GC_WORKER;
-use quorate_tikv_proto::pdpb::{self, ErrorType, ServiceMode};
+use quorate_tikv_proto::{
+    meta_storagepb,
+    pdpb::{self, ErrorType, ServiceMode},
+};
 use quorate_tikv_region::{PLACEMENT_REGION, StoreId};
 
 use super::{
@@ -19,6 +22,8 @@ use crate::{
 
 /// The time that a call waits for the first heartbeat of a store, which has its address.
 const ADDRESS_WAIT: Duration = Duration::from_millis(600);
+/// The most ids that one call takes.
+const ALLOCATED_IDS_MAX: u32 = 1 << 16;
 
 /// The members, and their leader unless an election takes too long.
 pub(super) async fn members(
@@ -84,12 +89,36 @@ pub(crate) async fn is_bootstrapped(
     Ok(pdpb::IsBootstrappedResponse { header, bootstrapped: true })
 }
 
+/// `MetaStorage.Get`, with which clients look for PD's microservices under `/ms/`. There are none,
+/// so clients use PD itself. Other keys are etcd's, whose permissions this service would bypass.
+pub(crate) async fn find_microservice(
+    core: &Arc<Core>,
+    request: meta_storagepb::GetRequest,
+) -> Result<meta_storagepb::GetResponse, Status> {
+    let meta_storagepb::GetRequest { header, key, range_end } = request;
+    let cluster_id = header.map_or(0, |header| header.cluster_id);
+    checked(core, Some(&pdpb::RequestHeader { cluster_id, ..Default::default() }))?;
+    let ends_inside = range_end.is_empty() || range_end.starts_with(b"/ms/") || range_end == "/ms0";
+    if !key.starts_with(b"/ms/") || !ends_inside {
+        let why = "MetaStorage serves only keys under /ms/: use etcd's API, on a member's port";
+        return Err(Status::unimplemented(why));
+    }
+    let header = Some(meta_storagepb::ResponseHeader { cluster_id: core.config.cluster_id });
+    Ok(meta_storagepb::GetResponse { header })
+}
+
+/// As in PD, the reply has the last of the consecutive ids.
 pub(crate) async fn alloc_id(
     core: &Arc<Core>,
     request: pdpb::AllocIdRequest,
 ) -> Result<pdpb::AllocIdResponse, Status> {
     let header = checked(core, request.header.as_ref())?;
-    Ok(pdpb::AllocIdResponse { header, id: core.allocate_ids(1).await? })
+    let count = request.count.max(1);
+    if count > ALLOCATED_IDS_MAX {
+        return Err(Status::invalid_argument(format!("count is at most {ALLOCATED_IDS_MAX}")));
+    }
+    let id = core.allocate_ids(count).await? + u64::from(count - 1);
+    Ok(pdpb::AllocIdResponse { header, id, count })
 }
 
 pub(crate) async fn get_store(

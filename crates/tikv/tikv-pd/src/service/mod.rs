@@ -6,6 +6,7 @@
 mod admin;
 mod balance;
 pub(crate) mod cluster;
+pub(crate) mod gc_state;
 pub(crate) mod http;
 mod json;
 pub(crate) mod keyspaces;
@@ -31,8 +32,9 @@ pub use self::meta::{peer_meta, region_meta};
 use crate::{PdAgent, PdError, agent::Core};
 
 const TSO: &str = "/pdpb.PD/Tso";
+const QUERY_REGION: &str = "/pdpb.PD/QueryRegion";
 
-/// `pdpb.PD`, `keyspacepb.Keyspace` and the HTTP routes under `/pd/`.
+/// `pdpb.PD`, `keyspacepb.Keyspace`, `meta_storagepb.MetaStorage` and the HTTP routes under `/pd/`.
 pub fn pd_service(agent: Arc<PdAgent>) -> Arc<dyn Service> {
     Arc::new(PdService { agent })
 }
@@ -40,8 +42,9 @@ pub fn pd_service(agent: Arc<PdAgent>) -> Arc<dyn Service> {
 /// The methods of [`pd_service`], for a server that listens before its store is open.
 pub fn pd_service_spec() -> ServiceSpec {
     let unary = UNARY.iter().map(|path| MethodSpec::unary(path));
+    let streams = [TSO, QUERY_REGION].map(|path| MethodSpec::bidi_stream(path).blocking());
     ServiceSpec {
-        methods: unary.chain([MethodSpec::bidi_stream(TSO).blocking()]).collect(),
+        methods: unary.chain(streams).collect(),
         http_prefixes: vec!["/pd/"],
         limits: ServiceLimits::default(),
     }
@@ -91,6 +94,15 @@ unary_methods! {
     "/keyspacepb.Keyspace/LoadKeyspace" => keyspaces::load_keyspace,
     "/keyspacepb.Keyspace/GetAllKeyspaces" => keyspaces::get_all_keyspaces,
     "/keyspacepb.Keyspace/UpdateKeyspaceState" => keyspaces::update_keyspace_state,
+    "/pdpb.PD/GetGCState" => gc_state::get,
+    "/pdpb.PD/GetAllKeyspacesGCStates" => gc_state::get_all,
+    "/pdpb.PD/AdvanceTxnSafePoint" => gc_state::advance_txn_safe_point,
+    "/pdpb.PD/AdvanceGCSafePoint" => gc_state::advance_gc_safe_point,
+    "/pdpb.PD/SetGCBarrier" => gc_state::set_barrier,
+    "/pdpb.PD/DeleteGCBarrier" => gc_state::delete_barrier,
+    "/pdpb.PD/SetGlobalGCBarrier" => gc_state::set_global_barrier,
+    "/pdpb.PD/DeleteGlobalGCBarrier" => gc_state::delete_global_barrier,
+    "/meta_storagepb.MetaStorage/Get" => cluster::find_microservice,
 }
 
 impl Service for PdService {
@@ -103,6 +115,9 @@ impl Service for PdService {
             let core = &self.agent.core;
             if call.method().path == TSO {
                 return Ok(CallReply::stream(tso::stream(Arc::clone(core), call.messages())));
+            }
+            if call.method().path == QUERY_REGION {
+                return Ok(CallReply::stream(regions::queries(Arc::clone(core), call.messages())));
             }
             unary(core, &mut call).await
         })
@@ -157,8 +172,12 @@ mod tests {
 
     #[test]
     fn served_methods_have_the_names_of_the_protocol() {
-        for spec in UNARY.iter().chain([&TSO]).map(|path| MethodSpec::unary(path)) {
-            let names = if spec.service() == "pdpb.PD" { methods::PD } else { methods::KEYSPACE };
+        for spec in UNARY.iter().chain([&TSO, &QUERY_REGION]).map(|path| MethodSpec::unary(path)) {
+            let names = match spec.service() {
+                "pdpb.PD" => methods::PD,
+                "keyspacepb.Keyspace" => methods::KEYSPACE,
+                _ => methods::META_STORAGE,
+            };
             assert!(names.contains(&spec.name()), "{}", spec.path);
         }
     }

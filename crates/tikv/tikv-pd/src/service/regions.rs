@@ -1,8 +1,12 @@
 //! The calls that find, split and scatter regions.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use bytes::Bytes;
+use futures_util::{Stream, StreamExt};
 use quorate_rpc::Status;
 use quorate_tikv_proto::pdpb::{self, ErrorType, OperatorStatus, RequestHeader};
 use quorate_tikv_region::RegionId;
@@ -12,6 +16,58 @@ use crate::{
     PdError,
     agent::{Core, Lookup, Route},
 };
+
+/// The most keys and ids in one `QueryRegion` request.
+const QUERIED_REGIONS_MAX: usize = 16_384;
+
+/// Answers the requests of a `QueryRegion` stream in order.
+pub(crate) fn queries(
+    core: Arc<Core>,
+    requests: impl Stream<Item = Result<pdpb::QueryRegionRequest, Status>> + Send + 'static,
+) -> impl Stream<Item = Result<pdpb::QueryRegionResponse, Status>> + Send + 'static {
+    requests.then(move |request| {
+        let core = Arc::clone(&core);
+        async move { query(&core, request?).await }
+    })
+}
+
+/// A key without a known region gets the id 0, and an unknown id no entry.
+async fn query(
+    core: &Core,
+    request: pdpb::QueryRegionRequest,
+) -> Result<pdpb::QueryRegionResponse, Status> {
+    let pdpb::QueryRegionRequest { header, ids, keys, prev_keys } = request;
+    let header = checked(core, header.as_ref())?;
+    if keys.len() + prev_keys.len() + ids.len() > QUERIED_REGIONS_MAX {
+        let why = format!("a query has at most {QUERIED_REGIONS_MAX} keys and ids");
+        return Err(Status::invalid_argument(why));
+    }
+    let mut lookups: Vec<_> = keys.iter().map(|key| Lookup::Key(key)).collect();
+    lookups.extend(prev_keys.iter().map(|key| Lookup::Before(key)));
+    lookups.extend(ids.iter().map(|id| Lookup::Id(RegionId(*id))));
+    let routes = core.route_each(&lookups).await?;
+    check_reach(core, routes.iter().flatten())?;
+    let mut regions_by_id = BTreeMap::<u64, &Route>::new();
+    for route in routes.iter().flatten().filter(|route| route.region.has_range()) {
+        regions_by_id.entry(route.region.id.0).or_insert(route);
+    }
+    // A region may have changed between two lookups, and the reply has room for one of its ranges.
+    let mut found = routes.iter().map(|route| {
+        let Some(Route { region, .. }) = route else { return 0 };
+        let sent = regions_by_id.get(&region.id.0);
+        sent.filter(|it| it.region.epoch.version == region.epoch.version).map_or(0, |_| region.id.0)
+    });
+    let entry = |(id, route)| {
+        let pdpb::Region { region, leader, .. } = listed(route);
+        (id, pdpb::RegionResponse { region, leader })
+    };
+    Ok(pdpb::QueryRegionResponse {
+        header,
+        key_id_map: found.by_ref().take(keys.len()).collect(),
+        prev_key_id_map: found.take(prev_keys.len()).collect(),
+        regions_by_id: regions_by_id.into_iter().map(entry).collect(),
+    })
+}
 
 pub(crate) async fn get_region(
     core: &Arc<Core>,
@@ -46,14 +102,22 @@ async fn one_region(
     Ok(pdpb::GetRegionResponse { header, region, leader, ..Default::default() })
 }
 
-/// A store that knows neither a region's leader nor PD's is probably cut off, and sends the client
-/// to another member.
 async fn routes(core: &Core, lookup: Lookup<'_>) -> Result<Vec<Route>, PdError> {
     let routes = core.route(lookup).await?;
-    if routes.iter().any(|route| route.leader.is_none()) && core.leader().is_none() {
+    check_reach(core, routes.iter())?;
+    Ok(routes)
+}
+
+/// A store that knows neither a region's leader nor PD's is probably cut off, and sends the client
+/// to another member.
+fn check_reach<'a>(
+    core: &Core,
+    mut routes: impl Iterator<Item = &'a Route>,
+) -> Result<(), PdError> {
+    if routes.any(|route| route.leader.is_none()) && core.leader().is_none() {
         return Err(PdError::Unavailable("this store reaches no leader".into()));
     }
-    Ok(routes)
+    Ok(())
 }
 
 fn listed(route: &Route) -> pdpb::Region {

@@ -3,5 +3,6 @@
 mod agent;
 mod cluster;
 mod duties;
+mod newer_calls;
 mod plans;
 mod service;

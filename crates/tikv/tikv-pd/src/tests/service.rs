@@ -14,7 +14,7 @@ use super::cluster::{CLUSTER_ID, Cluster, boundary};
 use crate::service::{cluster as calls, http::serve, keyspaces, regions, tso};
 
 /// Three stores, led by store 1. The tests ask store 2.
-fn started(seed: u64) -> Cluster {
+pub(super) fn started(seed: u64) -> Cluster {
     let mut cluster = Cluster::new(3, seed);
     cluster.lead(PLACEMENT_REGION, 1);
     cluster.pass(1);

@@ -63,6 +63,8 @@ pub struct IsBootstrappedResponse {
 pub struct AllocIdRequest {
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<RequestHeader>,
+    #[prost(uint32, tag = "2")]
+    pub count: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AllocIdResponse {
@@ -70,6 +72,8 @@ pub struct AllocIdResponse {
     pub header: ::core::option::Option<ResponseHeader>,
     #[prost(uint64, tag = "2")]
     pub id: u64,
+    #[prost(uint32, tag = "3")]
+    pub count: u32,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetStoreRequest {
@@ -467,6 +471,208 @@ pub struct GetMinTsResponse {
     pub header: ::core::option::Option<ResponseHeader>,
     #[prost(message, optional, tag = "2")]
     pub timestamp: ::core::option::Option<Timestamp>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QueryRegionRequest {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<RequestHeader>,
+    #[prost(uint64, repeated, tag = "3")]
+    pub ids: ::prost::alloc::vec::Vec<u64>,
+    #[prost(bytes = "bytes", repeated, tag = "4")]
+    pub keys: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    #[prost(bytes = "bytes", repeated, tag = "5")]
+    pub prev_keys: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct QueryRegionResponse {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<ResponseHeader>,
+    #[prost(uint64, repeated, tag = "2")]
+    pub key_id_map: ::prost::alloc::vec::Vec<u64>,
+    #[prost(uint64, repeated, tag = "3")]
+    pub prev_key_id_map: ::prost::alloc::vec::Vec<u64>,
+    #[prost(btree_map = "uint64, message", tag = "4")]
+    pub regions_by_id: ::prost::alloc::collections::BTreeMap<u64, RegionResponse>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RegionResponse {
+    #[prost(message, optional, tag = "1")]
+    pub region: ::core::option::Option<super::metapb::Region>,
+    #[prost(message, optional, tag = "2")]
+    pub leader: ::core::option::Option<super::metapb::Peer>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KeyspaceScope {
+    #[prost(oneof = "keyspace_scope::Keyspace", tags = "1, 2")]
+    pub keyspace: ::core::option::Option<keyspace_scope::Keyspace>,
+}
+/// Nested message and enum types in `KeyspaceScope`.
+pub mod keyspace_scope {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Keyspace {
+        #[prost(uint32, tag = "1")]
+        KeyspaceId(u32),
+        #[prost(bytes, tag = "2")]
+        KeyspaceIdentity(::prost::bytes::Bytes),
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AdvanceGcSafePointRequest {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<RequestHeader>,
+    #[prost(message, optional, tag = "2")]
+    pub keyspace_scope: ::core::option::Option<KeyspaceScope>,
+    #[prost(uint64, tag = "3")]
+    pub target: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AdvanceGcSafePointResponse {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<ResponseHeader>,
+    #[prost(uint64, tag = "2")]
+    pub old_gc_safe_point: u64,
+    #[prost(uint64, tag = "3")]
+    pub new_gc_safe_point: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AdvanceTxnSafePointRequest {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<RequestHeader>,
+    #[prost(message, optional, tag = "2")]
+    pub keyspace_scope: ::core::option::Option<KeyspaceScope>,
+    #[prost(uint64, tag = "3")]
+    pub target: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AdvanceTxnSafePointResponse {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<ResponseHeader>,
+    #[prost(uint64, tag = "2")]
+    pub old_txn_safe_point: u64,
+    #[prost(uint64, tag = "3")]
+    pub new_txn_safe_point: u64,
+    #[prost(string, tag = "4")]
+    pub blocker_description: ::prost::alloc::string::String,
+}
+/// Also stands for GlobalGCBarrierInfo, which has the same fields. So do the responses with it.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GcBarrierInfo {
+    #[prost(string, tag = "1")]
+    pub barrier_id: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub barrier_ts: u64,
+    #[prost(int64, tag = "3")]
+    pub ttl_seconds: i64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetGcBarrierRequest {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<RequestHeader>,
+    #[prost(message, optional, tag = "2")]
+    pub keyspace_scope: ::core::option::Option<KeyspaceScope>,
+    #[prost(string, tag = "3")]
+    pub barrier_id: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "4")]
+    pub barrier_ts: u64,
+    #[prost(int64, tag = "5")]
+    pub ttl_seconds: i64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetGcBarrierResponse {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<ResponseHeader>,
+    #[prost(message, optional, tag = "2")]
+    pub new_barrier_info: ::core::option::Option<GcBarrierInfo>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeleteGcBarrierRequest {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<RequestHeader>,
+    #[prost(message, optional, tag = "2")]
+    pub keyspace_scope: ::core::option::Option<KeyspaceScope>,
+    #[prost(string, tag = "3")]
+    pub barrier_id: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeleteGcBarrierResponse {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<ResponseHeader>,
+    #[prost(message, optional, tag = "2")]
+    pub deleted_barrier_info: ::core::option::Option<GcBarrierInfo>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetGlobalGcBarrierRequest {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<RequestHeader>,
+    #[prost(string, tag = "2")]
+    pub barrier_id: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "3")]
+    pub barrier_ts: u64,
+    #[prost(int64, tag = "4")]
+    pub ttl_seconds: i64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeleteGlobalGcBarrierRequest {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<RequestHeader>,
+    #[prost(string, tag = "2")]
+    pub barrier_id: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct GcState {
+    #[prost(message, optional, tag = "1")]
+    pub keyspace_scope: ::core::option::Option<KeyspaceScope>,
+    #[prost(bool, tag = "2")]
+    pub is_keyspace_level_gc: bool,
+    #[prost(uint64, tag = "3")]
+    pub txn_safe_point: u64,
+    #[prost(uint64, tag = "4")]
+    pub gc_safe_point: u64,
+    #[prost(message, repeated, tag = "5")]
+    pub gc_barriers: ::prost::alloc::vec::Vec<GcBarrierInfo>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct GlobalGcBarriersInfo {
+    #[prost(message, repeated, tag = "1")]
+    pub barriers: ::prost::alloc::vec::Vec<GcBarrierInfo>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetGcStateRequest {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<RequestHeader>,
+    #[prost(message, optional, tag = "2")]
+    pub keyspace_scope: ::core::option::Option<KeyspaceScope>,
+    #[prost(bool, tag = "3")]
+    pub exclude_gc_barriers: bool,
+    #[prost(bool, tag = "4")]
+    pub include_global_gc_barriers: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct GetGcStateResponse {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<ResponseHeader>,
+    #[prost(message, optional, tag = "2")]
+    pub gc_state: ::core::option::Option<GcState>,
+    #[prost(message, optional, tag = "3")]
+    pub global_gc_barriers: ::core::option::Option<GlobalGcBarriersInfo>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetAllKeyspacesGcStatesRequest {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<RequestHeader>,
+    #[prost(bool, tag = "2")]
+    pub exclude_gc_barriers: bool,
+    #[prost(bool, tag = "3")]
+    pub exclude_global_gc_barriers: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct GetAllKeyspacesGcStatesResponse {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<ResponseHeader>,
+    #[prost(message, repeated, tag = "2")]
+    pub gc_states: ::prost::alloc::vec::Vec<GcState>,
+    #[prost(message, repeated, tag = "3")]
+    pub global_gc_barriers: ::prost::alloc::vec::Vec<GcBarrierInfo>,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]

@@ -129,8 +129,9 @@ fn check_auth(cluster: &dyn StoreCluster, is_lookup: bool) -> Result<(), Status>
 
 /// Whether a gRPC method only reads placement's state, or asks it for timestamps.
 fn is_lookup_call(path: &str) -> bool {
-    let name = path.strip_prefix("/pdpb.PD/").or(path.strip_prefix("/keyspacepb.Keyspace/"));
-    let verbs = ["Get", "Is", "Load", "Scan", "BatchScan", "Tso"];
+    let services = ["/pdpb.PD/", "/keyspacepb.Keyspace/", "/meta_storagepb.MetaStorage/"];
+    let name = services.iter().find_map(|service| path.strip_prefix(service));
+    let verbs = ["Get", "Is", "Load", "Scan", "BatchScan", "Query", "Tso"];
     name.is_some_and(|name| verbs.iter().any(|verb| name.starts_with(verb)))
 }
 
@@ -273,7 +274,9 @@ mod tests {
         let refused = methods.iter().filter(|it| !is_served(is_lookup_call(it.path)));
         let refused: Vec<_> = refused.filter_map(|it| it.path.rsplit('/').next()).collect();
         let changes = "AllocID UpdateGCSafePoint UpdateServiceGCSafePoint SetExternalTimestamp \
-                       SplitRegions ScatterRegion SplitAndScatterRegions UpdateKeyspaceState";
+                       SplitRegions ScatterRegion SplitAndScatterRegions UpdateKeyspaceState \
+                       AdvanceTxnSafePoint AdvanceGCSafePoint SetGCBarrier DeleteGCBarrier \
+                       SetGlobalGCBarrier DeleteGlobalGCBarrier";
         assert_eq!(refused.join(" "), changes);
         let methods = quorate_tikv_api::tikv_service_spec().methods;
         assert!(!methods.iter().any(|it| is_served(is_lookup_call(it.path))));
