@@ -8,7 +8,11 @@
 //! Safety does not rest on that: the peers of a rounded region are marked, requests repeat their
 //! peer, and a store refuses a raw request with the mark.
 
-use std::{collections::BTreeMap, sync::{Arc, Weak}, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Weak},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -104,7 +108,8 @@ impl ClientView {
     }
 
     pub(super) fn note_lookup(&self, lookup: Lookup<'_>) {
-        if let Lookup::Key(key) | Lookup::Before(key) | Lookup::Ranges(&[(key, _), ..], _) = lookup {
+        if let Lookup::Key(key) | Lookup::Before(key) | Lookup::Ranges(&[(key, _), ..], _) = lookup
+        {
             if key.is_empty() {
                 self.note(Evidence::EmptyKey);
             } else if is_plain(key) {
@@ -119,12 +124,21 @@ impl ClientView {
     }
 
     /// Whether an answer with `routes` must be rounded.
-    pub(super) fn rounds<'a>(&self, header: Option<&RequestHeader>, mut routes: impl Iterator<Item = &'a Route>, now: Duration) -> bool {
+    pub(super) fn rounds<'a>(
+        &self,
+        header: Option<&RequestHeader>,
+        mut routes: impl Iterator<Item = &'a Route>,
+        now: Duration,
+    ) -> bool {
         let evidence = *self.evidence.lock();
-        if matches!(evidence, Evidence::EmptyKey | Evidence::PlainKey) || header.is_some_and(|it| it.sender_id == EXACT_BOUNDS_SENDER) {
+        if matches!(evidence, Evidence::EmptyKey | Evidence::PlainKey)
+            || header.is_some_and(|it| it.sender_id == EXACT_BOUNDS_SENDER)
+        {
             return false;
         }
-        let Some(Route { region, leader, .. }) = routes.find(|it| it.has_plain_bound()) else { return false };
+        let Some(Route { region, leader, .. }) = routes.find(|it| it.has_plain_bound()) else {
+            return false;
+        };
         let is_stuck = |leader| self.is_stuck((region.id, region.epoch.version, leader), now);
         evidence == Evidence::Timestamp || !leader.is_some_and(is_stuck)
     }
@@ -172,7 +186,9 @@ mod tests {
     #[test]
     fn only_a_long_series_of_one_answer_counts_as_stuck() {
         let view = ClientView::default();
-        let ask = |region, ms| view.is_stuck((RegionId(region), 1, ReplicaId(1)), Duration::from_millis(ms));
+        let ask = |region, ms| {
+            view.is_stuck((RegionId(region), 1, ReplicaId(1)), Duration::from_millis(ms))
+        };
         assert!(!(0..100).any(|region| (0..100).any(|_| ask(region, 0))));
         assert_eq!(view.repeats.lock().len(), REPEATED_LOOKUPS_MAX);
         assert!(!(1..20).any(|nth| ask(1, nth * 3000)));

@@ -5,6 +5,7 @@
 
 mod admin;
 mod balance;
+pub(crate) mod bounds;
 pub(crate) mod cluster;
 pub(crate) mod gc_state;
 pub(crate) mod http;
@@ -21,6 +22,8 @@ pub(crate) mod tso;
 use std::sync::Arc;
 
 use ::http::Request;
+use futures_util::TryStreamExt;
+use parking_lot::Mutex;
 use quorate_rpc::{
     CallFuture, ClientConnection, HttpFuture, RequestBody, Service, ServiceLimits, ServiceSpec,
     Status,
@@ -36,7 +39,7 @@ const QUERY_REGION: &str = "/pdpb.PD/QueryRegion";
 
 /// `pdpb.PD`, `keyspacepb.Keyspace`, `meta_storagepb.MetaStorage` and the HTTP routes under `/pd/`.
 pub fn pd_service(agent: Arc<PdAgent>) -> Arc<dyn Service> {
-    Arc::new(PdService { agent })
+    Arc::new(PdService { agent, views: Mutex::default() })
 }
 
 /// The methods of [`pd_service`], for a server that listens before its store is open.
@@ -53,16 +56,23 @@ pub fn pd_service_spec() -> ServiceSpec {
 #[derive(Debug)]
 struct PdService {
     agent: Arc<PdAgent>,
+    views: Mutex<bounds::ClientViews>,
 }
 
-/// Lists the unary methods once, for the spec and for the dispatch.
+/// Lists the unary methods once, for the spec and for the dispatch. A lookup also gets its
+/// client's view.
 macro_rules! unary_methods {
-    ($($path:literal => $handler:path,)*) => {
+    ($($path:literal => $handler:path $(| $view:ident)?,)*) => {
         const UNARY: &[&str] = &[$($path),*];
 
-        async fn unary(core: &Arc<Core>, call: &mut GrpcCall) -> Result<CallReply, Status> {
+        async fn unary(service: &PdService, call: &mut GrpcCall) -> Result<CallReply, Status> {
+            let agent = &service.agent;
             match call.method().path {
-                $($path => Ok(CallReply::message(&$handler(core, call.message().await?).await?)),)*
+                $($path => {
+                    let request = agent.checked_request(call).await?;
+                    $(let $view = service.views.lock().of(call.connection());)?
+                    Ok(CallReply::message(&$handler(&agent.core, $(&$view,)? request).await?))
+                })*
                 path => Err(unknown_method(path, |_| true)),
             }
         }
@@ -82,11 +92,11 @@ unary_methods! {
     "/pdpb.PD/GetMinTS" => tso::get_min_ts,
     "/pdpb.PD/GetExternalTimestamp" => tso::get_external_timestamp,
     "/pdpb.PD/SetExternalTimestamp" => tso::set_external_timestamp,
-    "/pdpb.PD/GetRegion" => regions::get_region,
-    "/pdpb.PD/GetPrevRegion" => regions::get_prev_region,
-    "/pdpb.PD/GetRegionByID" => regions::get_region_by_id,
-    "/pdpb.PD/ScanRegions" => regions::scan_regions,
-    "/pdpb.PD/BatchScanRegions" => regions::batch_scan_regions,
+    "/pdpb.PD/GetRegion" => regions::get_region | view,
+    "/pdpb.PD/GetPrevRegion" => regions::get_prev_region | view,
+    "/pdpb.PD/GetRegionByID" => regions::get_region_by_id | view,
+    "/pdpb.PD/ScanRegions" => regions::scan_regions | view,
+    "/pdpb.PD/BatchScanRegions" => regions::batch_scan_regions | view,
     "/pdpb.PD/SplitRegions" => regions::split_regions,
     "/pdpb.PD/ScatterRegion" => regions::scatter_region,
     "/pdpb.PD/SplitAndScatterRegions" => regions::split_and_scatter_regions,
@@ -114,12 +124,17 @@ impl Service for PdService {
         Box::pin(async move {
             let core = &self.agent.core;
             if call.method().path == TSO {
-                return Ok(CallReply::stream(tso::stream(Arc::clone(core), call.messages())));
+                let view = self.views.lock().of(call.connection());
+                let requests = Arc::clone(&self.agent).checked_requests(&mut call);
+                let requests = requests.inspect_ok(move |_| view.note_timestamp());
+                return Ok(CallReply::stream(tso::stream(Arc::clone(core), requests)));
             }
             if call.method().path == QUERY_REGION {
-                return Ok(CallReply::stream(regions::queries(Arc::clone(core), call.messages())));
+                let view = self.views.lock().of(call.connection());
+                let requests = Arc::clone(&self.agent).checked_requests(&mut call);
+                return Ok(CallReply::stream(regions::queries(Arc::clone(core), view, requests)));
             }
-            unary(core, &mut call).await
+            unary(&self, &mut call).await
         })
     }
 

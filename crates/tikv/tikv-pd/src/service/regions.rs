@@ -11,7 +11,10 @@ use quorate_rpc::Status;
 use quorate_tikv_proto::pdpb::{self, ErrorType, OperatorStatus, RequestHeader};
 use quorate_tikv_region::RegionId;
 
-use super::{checked, failed, peer_meta, region_meta};
+use super::{
+    bounds::{ClientView, ROUNDED_PEER, rounded_region},
+    checked, failed, peer_meta, region_meta,
+};
 use crate::{
     PdError,
     agent::{Core, Lookup, Route},
@@ -23,21 +26,23 @@ const QUERIED_REGIONS_MAX: usize = 16_384;
 /// Answers the requests of a `QueryRegion` stream in order.
 pub(crate) fn queries(
     core: Arc<Core>,
+    view: Arc<ClientView>,
     requests: impl Stream<Item = Result<pdpb::QueryRegionRequest, Status>> + Send + 'static,
 ) -> impl Stream<Item = Result<pdpb::QueryRegionResponse, Status>> + Send + 'static {
     requests.then(move |request| {
-        let core = Arc::clone(&core);
-        async move { query(&core, request?).await }
+        let (core, view) = (Arc::clone(&core), Arc::clone(&view));
+        async move { query(&core, &view, request?).await }
     })
 }
 
 /// A key without a known region gets the id 0, and an unknown id no entry.
 async fn query(
     core: &Core,
+    view: &ClientView,
     request: pdpb::QueryRegionRequest,
 ) -> Result<pdpb::QueryRegionResponse, Status> {
-    let pdpb::QueryRegionRequest { header, ids, keys, prev_keys } = request;
-    let header = checked(core, header.as_ref())?;
+    let pdpb::QueryRegionRequest { header: asked, ids, keys, prev_keys } = request;
+    let header = checked(core, asked.as_ref())?;
     if keys.len() + prev_keys.len() + ids.len() > QUERIED_REGIONS_MAX {
         let why = format!("a query has at most {QUERIED_REGIONS_MAX} keys and ids");
         return Err(Status::invalid_argument(why));
@@ -45,7 +50,15 @@ async fn query(
     let mut lookups: Vec<_> = keys.iter().map(|key| Lookup::Key(key)).collect();
     lookups.extend(prev_keys.iter().map(|key| Lookup::Before(key)));
     lookups.extend(ids.iter().map(|id| Lookup::Id(RegionId(*id))));
-    let routes = core.route_each(&lookups).await?;
+    for lookup in &lookups {
+        view.note_lookup(*lookup);
+    }
+    let mut routes = core.route_each(&lookups).await?;
+    let rounds = view.rounds(asked.as_ref(), routes.iter().flatten(), core.now());
+    for (route, lookup) in routes.iter_mut().zip(lookups).filter(|_| rounds) {
+        let found = Vec::from_iter(route.take());
+        *route = without_raw_only(core, lookup, found).await?.pop();
+    }
     check_reach(core, routes.iter().flatten())?;
     let mut regions_by_id = BTreeMap::<u64, &Route>::new();
     for route in routes.iter().flatten().filter(|route| route.region.has_range()) {
@@ -58,7 +71,7 @@ async fn query(
         sent.filter(|it| it.region.epoch.version == region.epoch.version).map_or(0, |_| region.id.0)
     });
     let entry = |(id, route)| {
-        let pdpb::Region { region, leader, .. } = listed(route);
+        let pdpb::Region { region, leader, .. } = listed(route, rounds);
         (id, pdpb::RegionResponse { region, leader })
     };
     Ok(pdpb::QueryRegionResponse {
@@ -71,40 +84,81 @@ async fn query(
 
 pub(crate) async fn get_region(
     core: &Arc<Core>,
+    view: &ClientView,
     request: pdpb::GetRegionRequest,
 ) -> Result<pdpb::GetRegionResponse, Status> {
-    one_region(core, request.header, Lookup::Key(&request.region_key)).await
+    one_region(core, view, request.header, Lookup::Key(&request.region_key)).await
 }
 
 pub(crate) async fn get_prev_region(
     core: &Arc<Core>,
+    view: &ClientView,
     request: pdpb::GetRegionRequest,
 ) -> Result<pdpb::GetRegionResponse, Status> {
-    one_region(core, request.header, Lookup::Before(&request.region_key)).await
+    one_region(core, view, request.header, Lookup::Before(&request.region_key)).await
 }
 
 pub(crate) async fn get_region_by_id(
     core: &Arc<Core>,
+    view: &ClientView,
     request: pdpb::GetRegionByIdRequest,
 ) -> Result<pdpb::GetRegionResponse, Status> {
-    one_region(core, request.header, Lookup::Id(RegionId(request.region_id))).await
+    one_region(core, view, request.header, Lookup::Id(RegionId(request.region_id))).await
 }
 
-/// The placement region is hidden: a client would take its empty bounds for the whole key space.
 async fn one_region(
     core: &Core,
-    header: Option<RequestHeader>,
+    view: &ClientView,
+    asked: Option<RequestHeader>,
     lookup: Lookup<'_>,
 ) -> Result<pdpb::GetRegionResponse, Status> {
-    let header = checked(core, header.as_ref())?;
-    let route = routes(core, lookup).await?.pop().filter(|route| route.region.has_range());
-    let pdpb::Region { region, leader, .. } = route.as_ref().map(listed).unwrap_or_default();
+    let header = checked(core, asked.as_ref())?;
+    let found = find(core, view, asked.as_ref(), lookup).await?.pop();
+    let pdpb::Region { region, leader, .. } = found.unwrap_or_default();
     Ok(pdpb::GetRegionResponse { header, region, leader, ..Default::default() })
 }
 
-async fn routes(core: &Core, lookup: Lookup<'_>) -> Result<Vec<Route>, PdError> {
-    let routes = core.route(lookup).await?;
+/// The placement region is hidden: a client would take its empty bounds for the whole key space.
+async fn find(
+    core: &Core,
+    view: &ClientView,
+    header: Option<&RequestHeader>,
+    lookup: Lookup<'_>,
+) -> Result<Vec<pdpb::Region>, PdError> {
+    view.note_lookup(lookup);
+    let mut routes = core.route(lookup).await?;
+    let rounds = view.rounds(header, routes.iter(), core.now());
+    if rounds {
+        routes = without_raw_only(core, lookup, routes).await?;
+    }
     check_reach(core, routes.iter())?;
+    Ok(routes.iter().filter(|it| it.region.has_range()).map(|it| listed(it, rounds)).collect())
+}
+
+/// Replaces the regions that can hold only raw keys by the next ones in the lookup's direction.
+async fn without_raw_only(
+    core: &Core,
+    lookup: Lookup<'_>,
+    mut routes: Vec<Route>,
+) -> Result<Vec<Route>, PdError> {
+    match lookup {
+        Lookup::Before(_) => {
+            while let Some(passed) = routes.pop_if(|it| it.is_raw_only()) {
+                routes = core.regions(Lookup::Before(&passed.region.start)).await?;
+            }
+        }
+        // Of the keys that get here, only the empty one can be in such a region.
+        Lookup::Key(_) => {
+            while let Some(passed) = routes.pop_if(|it| it.is_raw_only()) {
+                routes = core.regions(Lookup::Key(&passed.region.end)).await?;
+            }
+        }
+        Lookup::Ranges(ranges, limit) if routes.iter().any(Route::is_raw_only) => {
+            let all = core.regions(Lookup::Ranges(ranges, usize::MAX)).await?;
+            routes = all.into_iter().filter(|it| !it.is_raw_only()).take(limit).collect();
+        }
+        Lookup::Ranges(..) | Lookup::Id(_) => routes.retain(|it| !it.is_raw_only()),
+    }
     Ok(routes)
 }
 
@@ -120,8 +174,14 @@ fn check_reach<'a>(
     Ok(())
 }
 
-fn listed(route: &Route) -> pdpb::Region {
-    let (region, leader) = (Some(region_meta(&route.region)), route.leader.map(peer_meta));
+fn listed(route: &Route, rounds: bool) -> pdpb::Region {
+    let (mut region, mut leader) = (Some(region_meta(&route.region)), route.leader.map(peer_meta));
+    if rounds && route.has_plain_bound() {
+        region = region.and_then(rounded_region);
+        if let Some(leader) = &mut leader {
+            leader.id |= ROUNDED_PEER;
+        }
+    }
     pdpb::Region { region, leader, ..Default::default() }
 }
 
@@ -132,22 +192,26 @@ fn limit_of(limit: i32) -> usize {
 
 pub(crate) async fn scan_regions(
     core: &Arc<Core>,
+    view: &ClientView,
     request: pdpb::ScanRegionsRequest,
 ) -> Result<pdpb::ScanRegionsResponse, Status> {
     let header = checked(core, request.header.as_ref())?;
     let range = [(&*request.start_key, &*request.end_key)];
-    let routes = routes(core, Lookup::Ranges(&range, limit_of(request.limit))).await?;
+    let regions =
+        find(core, view, request.header.as_ref(), Lookup::Ranges(&range, limit_of(request.limit)))
+            .await?;
     Ok(pdpb::ScanRegionsResponse {
         header,
-        region_metas: routes.iter().map(|route| region_meta(&route.region)).collect(),
-        leaders: routes.iter().map(|it| it.leader.map(peer_meta).unwrap_or_default()).collect(),
-        regions: routes.iter().map(listed).collect(),
+        region_metas: regions.iter().filter_map(|it| it.region.clone()).collect(),
+        leaders: regions.iter().map(|it| it.leader.unwrap_or_default()).collect(),
+        regions,
     })
 }
 
 /// A reply never has a hole, regardless of `contain_all_key_range`.
 pub(crate) async fn batch_scan_regions(
     core: &Arc<Core>,
+    view: &ClientView,
     request: pdpb::BatchScanRegionsRequest,
 ) -> Result<pdpb::BatchScanRegionsResponse, Status> {
     let header = checked(core, request.header.as_ref())?;
@@ -158,8 +222,10 @@ pub(crate) async fn batch_scan_regions(
     if ranges.iter().any(|(start, end)| !end.is_empty() && start > end) {
         return Err(Status::invalid_argument("a range starts after its end"));
     }
-    let routes = routes(core, Lookup::Ranges(&ranges, limit_of(request.limit))).await?;
-    Ok(pdpb::BatchScanRegionsResponse { header, regions: routes.iter().map(listed).collect() })
+    let regions =
+        find(core, view, request.header.as_ref(), Lookup::Ranges(&ranges, limit_of(request.limit)))
+            .await?;
+    Ok(pdpb::BatchScanRegionsResponse { header, regions })
 }
 
 pub(crate) async fn split_regions(

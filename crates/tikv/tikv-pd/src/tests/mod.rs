@@ -1,6 +1,7 @@
 //! Agents on real stores, with disks in memory and a network and clocks that the test drives.
 
 mod agent;
+mod bounds;
 mod cluster;
 mod duties;
 mod newer_calls;

@@ -16,7 +16,11 @@ fn region_queries_keep_their_order_and_are_bounded() {
         pdpb::QueryRegionRequest { ids: vec![1, 3, 99], ..Default::default() },
         pdpb::QueryRegionRequest { ids: vec![3; 16_385], ..Default::default() },
     ];
-    let replies = regions::queries(cluster.core(2), stream::iter(requests.map(Ok)));
+    let replies = regions::queries(
+        cluster.core(2),
+        std::sync::Arc::default(),
+        stream::iter(requests.map(Ok)),
+    );
     let replies: Vec<_> = cluster.run(replies.collect());
     let [Ok(by_key), Ok(by_id), Err(refusal)] = &replies[..] else { panic!("{replies:?}") };
     assert_eq!(by_key.key_id_map, [3, 2, 3]);

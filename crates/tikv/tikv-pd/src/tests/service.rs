@@ -11,7 +11,7 @@ use quorate_tikv_region::{PLACEMENT_REGION, RegionId};
 use serde_json::{Value, json};
 
 use super::cluster::{CLUSTER_ID, Cluster, boundary};
-use crate::service::{cluster as calls, http::serve, keyspaces, regions, tso};
+use crate::service::{bounds::ClientView, cluster as calls, http::serve, keyspaces, regions, tso};
 
 /// Three stores, led by store 1. The tests ask store 2.
 pub(super) fn started(seed: u64) -> Cluster {
@@ -64,8 +64,9 @@ fn members_have_a_leader_or_an_error() {
     cluster.kill(3);
     let reply = cluster.run(members()).unwrap();
     assert!(reply.leader.is_none() && reply.header.unwrap().error.is_some());
-    let refusal =
-        cluster.run(regions::get_region(&core, pdpb::GetRegionRequest::default())).unwrap_err();
+    let refusal = cluster
+        .run(regions::get_region(&core, &ClientView::default(), pdpb::GetRegionRequest::default()))
+        .unwrap_err();
     assert!(refusal.code() == Code::Unavailable && refusal.message().starts_with("not leader"));
 }
 
@@ -125,7 +126,7 @@ fn scans_list_each_region_once_and_hide_the_placement_region() {
         cluster.run(regions::split_regions(&core, request))
     };
     let ids = split(["t", "c", "f"].map(boundary).into()).unwrap().regions_id;
-    for bad in [vec!["raw".into()], vec![], vec![boundary("z"); 16_385]] {
+    for bad in [vec!["".into()], vec![], vec![boundary("z"); 16_385]] {
         assert_eq!(split(bad).unwrap_err().code(), Code::InvalidArgument);
     }
     let mut scan = |ranges: &[(&'static str, &'static str)], limit| {
@@ -135,7 +136,9 @@ fn scans_list_each_region_once_and_hide_the_placement_region() {
         };
         let ranges = ranges.iter().map(range).collect();
         let request = pdpb::BatchScanRegionsRequest { ranges, limit, ..Default::default() };
-        let reply = cluster.run(regions::batch_scan_regions(&core, request)).ok()?;
+        let reply = cluster
+            .run(regions::batch_scan_regions(&core, &ClientView::default(), request))
+            .ok()?;
         assert!(reply.regions.iter().all(|region| region.leader.is_some()));
         Some(reply.regions.into_iter().map(|it| it.region.unwrap().id).collect::<Vec<_>>())
     };
@@ -144,12 +147,22 @@ fn scans_list_each_region_once_and_hide_the_placement_region() {
     assert_eq!(scan(&[("d", ""), ("u", "")], 0), None);
     let mut before = |key: &'static str| {
         let request = pdpb::GetRegionRequest { header: None, region_key: key.into() };
-        cluster.run(regions::get_prev_region(&core, request)).unwrap().region.map(|it| it.id)
+        cluster
+            .run(regions::get_prev_region(&core, &ClientView::default(), request))
+            .unwrap()
+            .region
+            .map(|it| it.id)
     };
     assert_eq!((before("g"), before("a")), (Some(ids[0]), None));
     for region_id in [1, 999] {
         let request = pdpb::GetRegionByIdRequest { header: None, region_id };
-        assert_eq!(cluster.run(regions::get_region_by_id(&core, request)).unwrap().region, None);
+        assert_eq!(
+            cluster
+                .run(regions::get_region_by_id(&core, &ClientView::default(), request))
+                .unwrap()
+                .region,
+            None
+        );
     }
 }
 
@@ -276,7 +289,7 @@ fn bad_http_requests_name_their_cause() {
         (json!({ "name": "transfer-region", "region_id": 2, "to_store_ids": [] }), "one peer"),
         (json!({ "name": "transfer-leader", "region_id": 2, "to_store_id": 4 }), "has no voter"),
         (json!({ "name": "split-region", "keys": ["6"] }), "not hexadecimal"),
-        (json!({ "name": "split-region", "keys": ["61"] }), "not memcomparable"),
+        (json!({ "name": "split-region", "keys": ["6100000000000000F801"] }), "its versions"),
         (json!({ "name": "split-region", "region_id": 2, "keys": [hex("z")] }), "outside region"),
         (json!({ "name": "a".repeat(1 << 20) }), "up to 1048576 bytes"),
         (merge(2.into()), "not adjacent"),
