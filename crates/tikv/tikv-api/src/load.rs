@@ -52,10 +52,12 @@ impl TikvStore {
         mut work: Pin<&mut impl Future<Output = Result<KvResponse, UnknownOutcome>>>,
     ) -> Result<KvResponse, UnknownOutcome> {
         let (clock, mut first, mut busy) = (self.agent.clock(), Some(cost.began), Duration::ZERO);
+        let mut ended = cost.began;
         let response = poll_fn(|context| {
             let began = first.take().unwrap_or_else(|| clock.elapsed());
             let poll = work.as_mut().poll(context);
-            busy += clock.elapsed().saturating_sub(began);
+            ended = clock.elapsed();
+            busy += ended.saturating_sub(began);
             poll
         })
         .await?;
@@ -74,7 +76,7 @@ impl TikvStore {
                     self.agent.has_plain_bounds(),
                 ))
             };
-            self.agent.record_load(cost.route, counts, key);
+            self.agent.record_load(cost.route, counts, cost.began..ended, key);
         }
         Ok(response)
     }

@@ -13,7 +13,7 @@ use quorate_tikv_store::StoreConfig;
 use quorate_tikv_txn::memcomparable;
 
 /// Neighbours merge up to this fraction of the size at which a region splits.
-const MERGE_DIVISOR: u64 = 4;
+pub(crate) const MERGE_DIVISOR: u64 = 4;
 
 /// The agent's clocks. The order of timestamps rests on neither.
 pub trait PdClock: Debug + Send + Sync {
@@ -122,6 +122,7 @@ impl PdConfig {
             SettingName::SplitSize => self.split_bytes,
             SettingName::GcLifeTime => millis(self.gc_life_time),
             SettingName::StoreDownTime => millis(self.replace_delay),
+            SettingName::MoveRate | SettingName::SnapshotRate => 0,
         }
     }
 
@@ -136,6 +137,7 @@ impl PdConfig {
 
     pub(crate) fn scheduler(&self, setting: impl Fn(SettingName) -> u64) -> SchedulerConfig {
         let split_bytes = setting(SettingName::SplitSize);
+        let move_rate = setting(SettingName::MoveRate).try_into().unwrap_or(u32::MAX);
         SchedulerConfig {
             replicas: setting(SettingName::Replicas).try_into().unwrap_or(usize::MAX),
             merge_size: (split_bytes / MERGE_DIVISOR, self.split_keys / MERGE_DIVISOR),
@@ -143,6 +145,7 @@ impl PdConfig {
             requested_merge_delay: self.requested_merge_delay,
             replace_delay: Duration::from_millis(setting(SettingName::StoreDownTime)),
             steady_delay: self.steady_delay,
+            move_interval: Duration::from_mins(1).checked_div(move_rate).unwrap_or_default(),
             is_fixed: is_fixed_boundary,
             ..SchedulerConfig::default()
         }

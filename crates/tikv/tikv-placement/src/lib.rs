@@ -49,8 +49,9 @@ pub use scheduler::{
 pub use state::{
     GC_WORKER, KeyspaceRecord, KeyspaceStatus, PlacementCatalog, PlacementCommand, PlacementQuery,
     PlacementReply, ReplicatedSettings, SafePoints, SchedulerChange, SchedulerMode,
-    SchedulerSettings, ServiceSafePoint, SettingName, SettingSeed, StoreInfo, StoreRecord,
-    StoreStage, TABLES, ZoneRule, apply, duration_text, query, timestamp_bound,
+    SchedulerSettings, ServiceSafePoint, SettingName, SettingSeed, StoreInfo, StoreMark,
+    StoreRecord, StoreStage, TABLES, ZoneRule, apply, duration_millis, duration_text, query,
+    timestamp_bound,
 };
 pub use state::{PlacementFloors, recovered_rows};
 pub use table::{LeaderReport, RegionEntry, RegionReport, RegionTable, StoreCounts};

@@ -73,7 +73,8 @@ impl Core {
             let record = state.catalog.stores.get(&store);
             let location = record.map(|it| StoreLocation::of(&it.info.labels)).unwrap_or_default();
             let (stage, disk) = (state.catalog.stage(store), self.disk_of(state, store));
-            (store, StoreProfile { condition, stage, disk, location })
+            let is_evicted = state.is_evicted(store);
+            (store, StoreProfile { condition, stage, disk, location, is_evicted })
         };
         conditions.into_iter().map(profile).collect()
     }

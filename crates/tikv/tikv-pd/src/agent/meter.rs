@@ -6,7 +6,7 @@
 
 use std::{
     cmp::Reverse,
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::atomic::{AtomicUsize, Ordering::Relaxed},
     time::Duration,
 };
@@ -14,12 +14,14 @@ use std::{
 use bytes::Bytes;
 use parking_lot::Mutex;
 use quorate_tikv_placement::{
-    KeySamples, LOAD_WINDOW, LoadRates, RegionLoadReport, StoreLoadReport, WINDOW_SAMPLES_MAX,
+    KeySamples, LOAD_WINDOW, LoadRates, RegionLoadReport, SettingName, StoreLoadReport,
+    WINDOW_SAMPLES_MAX,
 };
 use quorate_tikv_region::RegionId;
 use quorate_tikv_store::RegionRoute;
 
 use super::{Core, PdAgent, message::Message};
+use crate::config::MERGE_DIVISOR;
 
 /// More threads than these share shards.
 const SHARDS: usize = 32;
@@ -29,6 +31,10 @@ const METERED_REGIONS_MAX: usize = 16_384;
 const REPORTED_REGIONS_MAX: usize = 1_024;
 /// The most reported regions whose samples are kept, and which can thus be split by load.
 const SAMPLED_REGIONS_MAX: usize = 64;
+/// A region is contended if one in this many of its requests overlaps another.
+const OVERLAP_DIVISOR: u64 = 128;
+/// It is also contended if it takes this fraction of a core: reads that never wait don't overlap.
+const CORE_DIVISOR: u32 = 4;
 
 /// A region and the version of its range.
 type Range = (RegionId, u64);
@@ -38,6 +44,21 @@ struct Tally {
     counts: LoadRates,
     /// A uniform sample of the requests that had a key.
     keys: Vec<Bytes>,
+    /// When the last request on this thread ended.
+    last_end: Duration,
+    /// The requests that began before that.
+    overlaps: u64,
+    /// The sum of the requests' durations, which shows overlaps between threads.
+    in_flight: Duration,
+}
+
+impl Tally {
+    /// Whether requests competed in a window of this length, so that two leaders would do better.
+    fn is_contended(&self, length: Duration) -> bool {
+        self.overlaps * OVERLAP_DIVISOR >= self.counts.reads + self.counts.writes
+            || self.in_flight > length + length / 4
+            || Duration::from_micros(self.counts.cpu_micros) > length / CORE_DIVISOR
+    }
 }
 
 /// Aligned so that two threads don't share a cache line.
@@ -63,12 +84,20 @@ pub(super) struct Meter {
 struct Window {
     began: Duration,
     samples: BTreeMap<Range, KeySamples>,
+    /// The sampled regions that were contended.
+    contended: BTreeSet<RegionId>,
     totals: LoadRates,
     was_active: bool,
 }
 
 impl Meter {
-    fn record(&self, range: Range, counts: LoadRates, key: impl FnOnce() -> Option<Bytes>) {
+    fn record(
+        &self,
+        range: Range,
+        counts: LoadRates,
+        time: std::ops::Range<Duration>,
+        key: impl FnOnce() -> Option<Bytes>,
+    ) {
         static THREADS: AtomicUsize = AtomicUsize::new(0);
         thread_local! {
             static SHARD: usize = THREADS.fetch_add(1, Relaxed) % SHARDS;
@@ -81,6 +110,9 @@ impl Meter {
         }
         let tally = ranges.entry(range).or_default();
         tally.counts += counts;
+        tally.overlaps += u64::from(time.start < tally.last_end);
+        tally.in_flight += time.end.saturating_sub(time.start);
+        tally.last_end = time.end;
         if tally.keys.len() < WINDOW_SAMPLES_MAX {
             tally.keys.extend(key());
             return;
@@ -111,6 +143,8 @@ impl Meter {
             for (range, tally) in taken {
                 let sum = ranges.entry(range).or_default();
                 sum.counts += tally.counts;
+                sum.overlaps += tally.overlaps;
+                sum.in_flight += tally.in_flight;
                 sum.keys.extend(tally.keys);
             }
         }
@@ -123,7 +157,10 @@ impl Meter {
         ranges.sort_by_key(|(_, tally)| Reverse(tally.counts.load()));
         let (mut earlier, mut regions) = (std::mem::take(&mut window.samples), Vec::new());
         window.totals += rest;
-        for (rank, (range, Tally { counts, keys })) in ranges.into_iter().enumerate() {
+        let sampled = ranges.iter().take(SAMPLED_REGIONS_MAX);
+        let contended = sampled.filter(|(_, tally)| tally.is_contended(length));
+        window.contended = contended.map(|((region, _), _)| *region).collect();
+        for (rank, (range, Tally { counts, keys, .. })) in ranges.into_iter().enumerate() {
             window.totals += counts;
             let mut median = None;
             if rank < SAMPLED_REGIONS_MAX {
@@ -149,13 +186,15 @@ impl Meter {
 impl PdAgent {
     /// Counts a request that this store has served as the region's leader. `key` is called for a
     /// sample of the requests, and gives a boundary at or just before one of the request's keys.
+    /// `time` is from its arrival to its answer, by the agent's clock.
     pub fn record_load(
         &self,
         route: RegionRoute,
         counts: LoadRates,
+        time: std::ops::Range<Duration>,
         key: impl FnOnce() -> Option<Bytes>,
     ) {
-        self.core.meter.record((route.region, route.version), counts, key);
+        self.core.meter.record((route.region, route.version), counts, time, key);
     }
 
     /// The number of requests that this store has served, up to the end of the last window.
@@ -168,9 +207,16 @@ impl PdAgent {
 impl Core {
     /// Once a window: reports this store's load, averages all reports, and looks at the disk.
     pub(super) fn tick_load(&self, now: Duration) {
-        let Some((is_news, report)) = self.meter.end_window(now) else { return };
+        let Some((is_news, mut report)) = self.meter.end_window(now) else { return };
         let free_bytes = self.free_bytes();
+        let contended = std::mem::take(&mut self.meter.window.lock().contended);
         let state = &mut *self.state.lock();
+        // A split does nothing for requests that come one by one, and a merge would undo it later.
+        let small_bytes = self.setting(state, SettingName::SplitSize) / MERGE_DIVISOR;
+        for region in report.regions.iter_mut().filter(|it| !contended.contains(&it.region)) {
+            let size = state.table.get(region.region).and_then(|entry| entry.measured.size);
+            region.median.take_if(|_| size.is_none_or(|(bytes, _)| bytes <= small_bytes));
+        }
         state.peers.free_bytes = free_bytes;
         if is_news {
             for store in state.peers.up() {
@@ -197,6 +243,7 @@ impl Core {
 mod tests {
     use super::*;
 
+    const INSTANT: std::ops::Range<Duration> = Duration::ZERO..Duration::ZERO;
     const READ: LoadRates =
         LoadRates { reads: 1, writes: 0, read_bytes: 0, written_bytes: 0, cpu_micros: 0 };
 
@@ -207,7 +254,7 @@ mod tests {
         for second in 1..=2 {
             for region in 0..count {
                 for at in 0..if region < 100 { 200_u8 } else { 1 } {
-                    meter.record((RegionId(region), 1), READ, || Some(vec![at].into()));
+                    meter.record((RegionId(region), 1), READ, INSTANT, || Some(vec![at].into()));
                 }
             }
             let (_, report) = meter.end_window(second * LOAD_WINDOW).unwrap();
@@ -224,7 +271,7 @@ mod tests {
     #[test]
     fn idle_store_reports_once_and_then_stays_silent() {
         let meter = Meter::default();
-        meter.record((RegionId(2), 1), READ, || None);
+        meter.record((RegionId(2), 1), READ, INSTANT, || None);
         let news = [1, 2, 3].map(|second| meter.end_window(second * LOAD_WINDOW).unwrap().0);
         assert_eq!(news, [true, true, false]);
     }

@@ -10,6 +10,7 @@ mod gc;
 mod health;
 mod leader;
 mod lookups;
+mod marks;
 mod message;
 mod meter;
 mod operators;

@@ -89,6 +89,13 @@ impl Core {
 
     /// Carries out a client's operator. Only a move or a merge continues if the future is dropped.
     pub(crate) async fn operate(self: &Arc<Self>, operator: Operator) -> Result<(), PdError> {
+        if let Operator::Lead(_, store) = operator
+            && self.state.lock().is_evicted(store)
+        {
+            return Err(PdError::Invalid(format!(
+                "the leaders of store {store} are evicted: run `quorate ctl store unevict {store}`"
+            )));
+        }
         let reservation = self.reserve(operator.name(), &operator)?;
         if matches!(operator, Operator::Place(..) | Operator::Merge { .. }) {
             return self.request_plan(operator).await;
@@ -122,7 +129,8 @@ impl Core {
         drop(state);
         let place = Operator::Place(region, chosen.iter().copied().collect());
         let reservation = self.reserve(NAME, &place)?;
-        let lead = chosen.first().map(|store| Operator::Lead(region, *store));
+        let leader = chosen.iter().find(|store| stores.get(store).is_some_and(|it| !it.is_evicted));
+        let lead = leader.map(|store| Operator::Lead(region, *store));
         let (core, operators) = (Arc::clone(self), [place].into_iter().chain(lead).collect());
         task::spawn(async move {
             // This store's copy of the rules may be behind.

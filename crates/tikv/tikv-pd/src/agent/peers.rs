@@ -7,7 +7,7 @@ use std::{
 
 use quorate_tikv_placement::{
     DiskState, PlacementCatalog, SettingName, SettingSeed, StoreCondition, StoreCounts, StoreInfo,
-    StoreStage,
+    StoreMark, StoreStage,
 };
 use quorate_tikv_region::StoreId;
 use quorate_tikv_store::LinkEvent;
@@ -143,9 +143,14 @@ pub(crate) struct StoreView {
     pub(crate) free_bytes: Option<u64>,
     pub(crate) disk: DiskState,
     pub(crate) stage: StoreStage,
+    pub(crate) mark: Option<StoreMark>,
 }
 
 impl StoreView {
+    pub(crate) fn is_evicted(&self) -> bool {
+        self.mark == Some(StoreMark::Evicted) && !self.is_tombstone()
+    }
+
     /// Whether it never serves a region again.
     pub(crate) fn is_tombstone(&self) -> bool {
         self.is_removed || self.stage == StoreStage::Retired
@@ -204,6 +209,7 @@ impl Core {
                 free_bytes,
                 disk: self.disk_of(state, store),
                 stage: state.catalog.stage(store),
+                mark: state.settings.marks.get(&store).copied(),
             }
         };
         infos.into_iter().map(view).collect()

@@ -44,6 +44,10 @@ impl Core {
         state.settings.values.get(&name).copied().unwrap_or_else(flag)
     }
 
+    pub(crate) fn known_setting(&self, name: SettingName) -> u64 {
+        self.setting(&self.state.lock(), name)
+    }
+
     pub(super) fn replicas_in(&self, state: &State) -> usize {
         self.setting(state, SettingName::Replicas).try_into().unwrap_or(usize::MAX)
     }
@@ -76,6 +80,7 @@ impl Core {
             state.watch.settings_since = self.now();
             if let Ok(store) = self.store() {
                 store.set_split_bytes(self.setting(state, SettingName::SplitSize));
+                store.set_snapshot_rate(self.setting(state, SettingName::SnapshotRate));
             }
         }
         is_newer
@@ -110,17 +115,31 @@ impl Core {
         is_sound.then(|| PlacementCommand::SetSettings { values: values.collect(), is_seed: true })
     }
 
-    /// The settings by a linearizable read, after making the `change`.
+    /// The settings by a linearizable read, after setting `values`.
     pub(crate) async fn cluster_settings(
         self: &Arc<Self>,
-        change: Option<(SettingName, u64)>,
+        values: BTreeMap<SettingName, u64>,
     ) -> Result<BTreeMap<SettingName, u64>, PdError> {
-        if let Some((name, value)) = change.filter(|(name, value)| !name.range().contains(value)) {
-            let (least, most) = name.range().into_inner();
-            let (side, limit) = if value < least { ("least", least) } else { ("most", most) };
-            let why = format!("{} is at {side} {}", name.flag(), name.text(limit));
-            return Err(PdError::Invalid(why));
+        values.iter().try_for_each(|(name, value)| name.check(*value)).map_err(PdError::Invalid)?;
+        let command = (!values.is_empty())
+            .then_some(PlacementCommand::SetSettings { values, is_seed: false });
+        Ok(self.settings_after(command).await?.values)
+    }
+
+    /// Brings this store's catalog and settings up to date, at any feature level.
+    pub(crate) async fn refresh(self: &Arc<Self>) -> Result<(), PdError> {
+        self.settings().await?;
+        if self.has_status_level() {
+            self.settings_after(None).await?;
         }
+        Ok(())
+    }
+
+    /// The settings after a command that changes them. It waits until all stores can read it.
+    pub(super) async fn settings_after(
+        self: &Arc<Self>,
+        command: Option<PlacementCommand>,
+    ) -> Result<ReplicatedSettings, PdError> {
         let is_seeded = || (self.state.lock().settings.revision > 0).then_some(());
         if self.wait_for(SEED_WAIT, is_seeded).await?.is_none() {
             return Err(PdError::Unavailable(format!(
@@ -130,15 +149,12 @@ impl Core {
                 self.store()?.feature_level()
             )));
         }
-        let reply = match change {
-            Some(change) => {
-                let values = [change].into();
-                self.write(PlacementCommand::SetSettings { values, is_seed: false }).await?
-            }
+        let reply = match command {
+            Some(command) => self.write(command).await?,
             None => self.read(PlacementQuery::Settings).await?,
         };
         let PlacementReply::Settings(settings) = reply else { return Err(unexpected_reply()) };
         self.publish_settings(&mut self.state.lock(), settings.clone());
-        Ok(settings.values)
+        Ok(settings)
     }
 }

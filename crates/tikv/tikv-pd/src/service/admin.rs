@@ -30,7 +30,8 @@ pub(super) async fn settings(
             PdError::Invalid(format!("{name:?} is not a setting; expected one of {names}"))
         })
     };
-    let values = core.cluster_settings(change.map(named).transpose()?).await?.into_iter();
+    let change = change.map(named).transpose()?;
+    let values = core.cluster_settings(change.into_iter().collect()).await?.into_iter();
     let rows = values.map(
         |(name, value)| json!({ "name": name.flag(), "value": value, "text": name.text(value) }),
     );
@@ -72,6 +73,7 @@ pub(super) struct ServiceName {
 
 /// The body of PD's `admin/reset-ts`.
 #[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
 pub(super) struct TimestampFloor {
     tso: String,
     #[serde(default, rename = "force-use-larger")]

@@ -62,10 +62,13 @@ impl PdAgent {
     }
 }
 
-/// The mean load of the stores that are up and serving, and the highest as a multiple of it.
+/// The mean load of the stores that take leaders, and the highest as a multiple of it.
 pub(super) fn balance(stores: &[StoreView], loads: &BTreeMap<StoreId, LoadRates>) -> (u64, f64) {
     let serves = |it: &&StoreView| {
-        !it.is_removed && it.down_for.is_none() && it.stage == StoreStage::Serving
+        !it.is_removed
+            && it.down_for.is_none()
+            && it.stage == StoreStage::Serving
+            && !it.is_evicted()
     };
     let load = |store: &StoreView| loads.get(&store.info.id).map_or(0, LoadRates::load);
     let loads: Vec<u64> = stores.iter().filter(serves).map(load).collect();

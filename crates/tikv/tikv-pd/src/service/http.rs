@@ -1,58 +1,38 @@
 //! PD's HTTP routes. An error's body is a JSON string, as in PD.
 
-use std::{collections::BTreeMap, pin::pin, str::FromStr, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
-use futures_util::future::{Either, select};
 use http::{
-    HeaderValue, Request, Response, StatusCode,
+    HeaderValue, Method, Request, Response, StatusCode,
     header::{CONTENT_TYPE, ORIGIN},
     request::Parts,
 };
-use http_body_util::{BodyExt, Limited};
 use quorate_rpc::{ReplyBody, RequestBody};
 use quorate_tikv_placement::{PlanChange, StoreStage};
 use quorate_tikv_proto::keyspacepb::{KeyspaceMeta, KeyspaceState};
 use quorate_tikv_region::{RegionId, StoreId};
-use serde::{Deserialize, de::DeserializeOwned};
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{
-    admin, balance, cluster, json as shapes, keyspaces, locality, meta::TIKV_VERSION, operators,
+    admin, balance, cluster, json as shapes, keyspaces, locality,
+    meta::TIKV_VERSION,
+    operators, recovery,
+    request::{
+        Failure, bad_request, chosen, from_json, key, not_found, number_parameter, parameter,
+        parse, read_body,
+    },
+    routes::{self, HttpRoute as R},
+    tools::{config, listings, schedulers, stores},
 };
 use crate::{
     PdError,
-    agent::{Core, Lookup, StoreView},
+    agent::{Core, Lookup, RecoveryRequest, StoreView},
 };
-
-/// The size of a request's body.
-const PD_BODY_BYTES_MAX: usize = 1 << 20;
-/// The timeout for receiving a request's body.
-const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The default number of regions in the load report.
 const LISTED_REGIONS: usize = 100;
-
-/// A status other than 200, with its reason.
-struct Failure(StatusCode, String);
-
-impl From<PdError> for Failure {
-    fn from(error: PdError) -> Self {
-        let status = match error {
-            PdError::Invalid(_) => StatusCode::BAD_REQUEST,
-            PdError::Unavailable(_) | PdError::Stopped => StatusCode::SERVICE_UNAVAILABLE,
-        };
-        Self(status, error.to_string())
-    }
-}
-
-fn bad_request(why: String) -> Failure {
-    Failure(StatusCode::BAD_REQUEST, why)
-}
-
-fn not_found(why: String) -> Failure {
-    Failure(StatusCode::NOT_FOUND, why)
-}
 
 pub(crate) async fn serve(core: &Arc<Core>, request: Request<RequestBody>) -> Response<ReplyBody> {
     let (head, body) = request.into_parts();
@@ -67,40 +47,26 @@ pub(crate) async fn serve(core: &Arc<Core>, request: Request<RequestBody>) -> Re
 }
 
 async fn route(core: &Arc<Core>, head: &Parts, body: RequestBody) -> Result<String, Failure> {
-    let (method, path) = (head.method.as_str(), head.uri.path());
-    if method != "GET" && head.headers.contains_key(ORIGIN) {
+    let is_change = head.method != Method::GET;
+    if is_change && head.headers.contains_key(ORIGIN) {
         let why = "a web page may not change the cluster through PD's routes";
         return Err(Failure(StatusCode::FORBIDDEN, why.into()));
     }
-    if let Some(rest) = path.strip_prefix("/pd/api/v1/quorate/") {
-        return Ok(own_route(core, head, rest, body).await?.to_string());
-    }
-    let steps: Vec<&str> = path.strip_prefix("/pd/api/").unwrap_or(path).splitn(4, '/').collect();
-    let reply = match (method, steps.as_slice()) {
-        ("GET", ["v1", "regions"]) => return regions(core, b"", b"", usize::MAX).await,
-        ("GET", ["v1", "regions", "key"]) => {
-            let key = |name| key(head, parameter(head, name).unwrap_or_default());
-            let limit = number_parameter::<i64>(head, "limit")?.unwrap_or(16);
-            let limit = limit.try_into().ok().filter(|it| *it > 0).unwrap_or(usize::MAX);
-            return regions(core, &key("key")?, &key("end_key")?, limit).await;
+    let (route, argument) = routes::find(head)?;
+    let body = &if is_change { read_body(core, head, body).await? } else { Bytes::new() };
+    let store = || parse(argument).map(StoreId);
+    let reply = match route {
+        R::Ping => json!({}),
+        R::Ready => {
+            listings::all(core).await?;
+            json!({ "region_loaded": true })
         }
-        ("GET", ["v1", "region", "id", id]) => {
-            region(core, Lookup::Id(RegionId(parse(id)?))).await?
-        }
-        ("GET", ["v1", "region", "key", text]) => {
-            region(core, Lookup::Key(&key(head, text)?)).await?
-        }
-        ("GET", ["v1", "stores"]) => {
-            let describe = |store| shapes::store(store, core.store_down_time());
-            let stores = present_stores(core);
-            json!({ "count": stores.len(), "stores": stores.iter().map(describe).collect::<Value>() })
-        }
-        ("GET", ["v1", "store", id]) => {
-            let store = cluster::store(core, StoreId(parse(id)?)).await?;
-            let store = store.ok_or_else(|| not_found(format!("store {id} not found")))?;
-            shapes::store(&store, core.store_down_time())
-        }
-        ("GET", ["v1", "members"]) => {
+        R::Version => json!({ "version": format!("v{TIKV_VERSION}") }),
+        R::Health => present_stores(core).iter().map(health).collect(),
+        R::Cluster => json!({ "id": core.config.cluster_id, "max_peer_count": core.replicas() }),
+        // A store opens only once the cluster is founded.
+        R::ClusterStatus => json!({ "is_initialized": true }),
+        R::Members => {
             let (members, leader) = cluster::members(core).await?;
             let leader = leader.as_ref().map(shapes::member);
             json!({
@@ -110,127 +76,130 @@ async fn route(core: &Arc<Core>, head: &Parts, body: RequestBody) -> Result<Stri
                 "etcd_leader": leader,
             })
         }
-        ("GET", ["v1", "leader"]) => {
+        R::Leader => {
             let leader = cluster::members(core).await?.1;
             shapes::member(&leader.ok_or_else(|| PdError::Unavailable("no leader".into()))?)
         }
-        ("GET", ["v1", "version"]) => json!({ "version": format!("v{TIKV_VERSION}") }),
-        ("GET", ["v1", "health"]) => present_stores(core).iter().map(health).collect(),
-        ("GET", ["v1", "min-resolved-ts"]) => {
-            min_resolved_ts(core, parameter(head, "scope")).await?
+        R::MoveLeader => schedulers::move_leader(core, argument).await?,
+        R::Config => config::show(core, argument).await?,
+        R::SetConfig => config::change(core, from_json(body)?).await?,
+        R::Limits => config::limits(core, head).await?,
+        R::SetLimits => config::set_limits(core, from_json(body)?).await?,
+
+        R::Stores => stores::by_state(core, head)?,
+        R::CheckStores => stores::by_state_name(core, head)?,
+        R::Store => shapes::store(&stores::find(core, store()?).await?, core.store_down_time()),
+        R::DeleteStore => stores::set_stage(core, store()?, StoreStage::Draining).await?,
+        R::SetStoreState => stores::set_stage(core, store()?, stores::stage(head)?).await?,
+        R::SetLabels => stores::confirm_labels(core, store()?, from_json(body)?).await?,
+        R::RemoveTombstones => {
+            core.unlist_tombstones().await?;
+            json!("The tombstones are no longer listed.")
         }
-        ("GET", ["v1", "gc", "safepoint"]) => admin::safe_points(core, &core.safe_points().await?),
-        ("DELETE", ["v1", "gc", "safepoint", service]) => {
-            admin::release(core, &shapes::from_escaped(service)?).await?;
-            json!("Delete service GC safepoint successfully.")
-        }
-        ("POST", ["v1", "admin", "reset-ts"]) => {
-            admin::reset_ts(core, read_json(core, body).await?).await?
-        }
-        ("POST", ["v1", "operators"]) => {
-            operators::carry_out(core, read_json(core, body).await?).await?;
+        R::Labels => stores::labels(core),
+        R::LabelledStores => stores::by_label(core, head)?,
+
+        R::Schedulers => schedulers::list(core, head).await?,
+        R::AddScheduler => schedulers::add(core, from_json(body)?).await?,
+        R::RemoveScheduler => schedulers::remove(core, argument).await?,
+        R::EvictedStores => schedulers::evicted_stores(core).await?,
+        R::EndEviction => schedulers::end_eviction(core, Some(store()?)).await?,
+        R::Operators => schedulers::operators(core, head).await?,
+        R::Operator => schedulers::operator(core, RegionId(parse(argument)?)).await?,
+        R::AddOperator => {
+            operators::carry_out(core, from_json(body)?).await?;
             json!("The operator is done.")
         }
-        ("GET", ["v2", "keyspaces"]) => list_keyspaces(core, head).await?,
-        ("POST", ["v2", "keyspaces"]) => {
-            let NewKeyspace { name, config } = read_json(core, body).await?;
+        R::CancelOperators => schedulers::cancel_operators(core, argument).await?,
+
+        R::Regions => return Ok(listings::text(core, &listings::all(core).await?)),
+        R::ScanRegions => return listings::scan(core, head).await,
+        R::StoreRegions => return listings::on_store(core, store()?).await,
+        R::CheckRegions => return listings::check(core, argument).await,
+        R::RegionById => region(core, Lookup::Id(RegionId(parse(argument)?))).await?,
+        R::RegionByKey => region(core, Lookup::Key(&key(head, argument)?)).await?,
+        R::HotRegions => listings::hot_regions(core, head, argument)?,
+        R::HotStores => listings::hot_stores(core),
+
+        R::MinResolvedTs => min_resolved_ts(core, parameter(head, "scope")).await?,
+        R::SafePoints => admin::safe_points(core, &core.safe_points().await?),
+        R::DeleteSafePoint => {
+            admin::release(core, &shapes::from_escaped(argument)?).await?;
+            json!("Delete service GC safepoint successfully.")
+        }
+        R::ResetTs => admin::reset_ts(core, from_json(body)?).await?,
+
+        R::Keyspaces => list_keyspaces(core, head).await?,
+        R::CreateKeyspace => {
+            let NewKeyspace { name, config } = from_json(body)?;
             shapes::keyspace(&keyspaces::create(core, name, config.unwrap_or_default()).await?)
         }
-        ("GET", ["v2", "keyspaces", name]) => {
-            shapes::keyspace(&existing(keyspaces::load(core, (*name).into()).await?)?)
+        R::Keyspace => shapes::keyspace(&existing(keyspaces::load(core, argument.into()).await?)?),
+        R::KeyspaceById => {
+            shapes::keyspace(&existing(keyspaces::list(core, parse(argument)?, 1).await?.pop())?)
         }
-        ("GET", ["v2", "keyspaces", "id", id]) => {
-            shapes::keyspace(&existing(keyspaces::list(core, parse(id)?, 1).await?.pop())?)
-        }
-        ("PUT", ["v2", "keyspaces", name, "state"]) => {
-            let NewState { state } = read_json(core, body).await?;
+        R::SetKeyspaceState => {
+            let NewState { state } = from_json(body)?;
             let unknown = || bad_request(format!("{state:?} is not a keyspace state"));
             let state = KeyspaceState::from_str_name(&state.to_uppercase()).ok_or_else(unknown)?;
-            let id = existing(keyspaces::load(core, (*name).into()).await?)?.id;
+            let id = existing(keyspaces::load(core, argument.into()).await?)?.id;
             shapes::keyspace(&existing(keyspaces::set_state(core, id, state).await?)?)
         }
-        _ => return Err(not_found(format!("Quorate does not serve {method} {path}"))),
+
+        R::Load => balance::load(core, number_parameter(head, "limit")?.unwrap_or(LISTED_REGIONS)),
+        R::Plans => balance::plans(core).await?,
+        R::ApprovePlan => {
+            balance::plan(&core.change_plan(PlanChange::Approve(parse(argument)?)).await?)
+        }
+        R::CancelPlan => {
+            balance::plan(&core.change_plan(PlanChange::Cancel(parse(argument)?)).await?)
+        }
+        R::Origins => locality::origins(core),
+        R::PlanRecovery | R::Recover => {
+            let lost = parameter(head, "lost").unwrap_or_default().split_terminator(',');
+            let request = RecoveryRequest {
+                lost: lost.map(|id| parse(id).map(StoreId)).collect::<Result<_, _>>()?,
+                gives_up_damage: chosen(head, "damaged", &["true", "false"])? == ["true"],
+                acts: route == R::Recover,
+            };
+            recovery::recover(core, &request).await?
+        }
+        R::Rules => locality::rules(core, None).await?,
+        R::SetRules => locality::rules(core, Some(from_json(body)?)).await?,
+        R::Settings => admin::settings(core, None).await?,
+        R::SetSetting => admin::settings(core, Some(from_json(body)?)).await?,
+        R::ReleaseSafePoint => {
+            let admin::ServiceName { service_id } = from_json(body)?;
+            admin::release(core, service_id.as_bytes()).await?
+        }
+        R::Scheduler => balance::settings(core.settings().await?),
+        R::SetScheduler => balance::settings(core.set_settings(from_json(body)?).await?),
+        R::DrainStatus => balance::drain(store()?, &core.drain_status(store()?).await?),
+        R::Drain | R::Undrain => {
+            let stage = if route == R::Drain { StoreStage::Draining } else { StoreStage::Serving };
+            balance::drain(store()?, &core.set_stage(store()?, stage).await?)
+        }
+        R::EvictionStatus | R::Evict | R::Unevict => {
+            if is_change {
+                core.evict(vec![store()?], route == R::Evict).await?;
+            }
+            json!(core.eviction_status(store()?).await?)
+        }
     };
     Ok(reply.to_string())
 }
 
-/// The routes that only Quorate has.
-async fn own_route(
-    core: &Arc<Core>,
-    head: &Parts,
-    path: &str,
-    body: RequestBody,
-) -> Result<Value, Failure> {
-    let steps: Vec<&str> = path.splitn(4, '/').collect();
-    Ok(match (head.method.as_str(), steps.as_slice()) {
-        ("GET", ["load"]) => {
-            balance::load(core, number_parameter(head, "limit")?.unwrap_or(LISTED_REGIONS))
-        }
-        ("GET", ["plans"]) => balance::plans(core).await?,
-        ("POST", ["plans", id, "approve"]) => {
-            balance::plan(&core.change_plan(PlanChange::Approve(parse(id)?)).await?)
-        }
-        ("POST", ["plans", id, "cancel"]) => {
-            balance::plan(&core.change_plan(PlanChange::Cancel(parse(id)?)).await?)
-        }
-        ("GET", ["origins"]) => locality::origins(core),
-        (method @ ("GET" | "POST"), ["recovery"]) => {
-            let lost = parameter(head, "lost").unwrap_or_default().split_terminator(',');
-            let request = crate::agent::RecoveryRequest {
-                lost: lost.map(|id| parse(id).map(StoreId)).collect::<Result<_, _>>()?,
-                gives_up_damage: parameter(head, "damaged") == Some("true"),
-                acts: method == "POST",
-            };
-            super::recovery::recover(core, &request).await?
-        }
-        ("GET", ["rules"]) => locality::rules(core, None).await?,
-        ("POST", ["rules"]) => locality::rules(core, Some(read_json(core, body).await?)).await?,
-        ("GET", ["settings"]) => admin::settings(core, None).await?,
-        ("POST", ["settings"]) => admin::settings(core, Some(read_json(core, body).await?)).await?,
-        ("POST", ["safe-points", "release"]) => {
-            let admin::ServiceName { service_id } = read_json(core, body).await?;
-            admin::release(core, service_id.as_bytes()).await?
-        }
-        ("GET", ["scheduler"]) => balance::settings(core.settings().await?),
-        ("POST", ["scheduler"]) => {
-            balance::settings(core.set_settings(read_json(core, body).await?).await?)
-        }
-        ("GET", ["stores", id, "drain"]) => {
-            let store = StoreId(parse(id)?);
-            balance::drain(store, &core.drain_status(store).await?)
-        }
-        ("POST", ["stores", id, verb @ ("drain" | "undrain")]) => {
-            let store = StoreId(parse(id)?);
-            let stage = if *verb == "drain" { StoreStage::Draining } else { StoreStage::Serving };
-            balance::drain(store, &core.set_stage(store, stage).await?)
-        }
-        (method, _) => {
-            return Err(not_found(format!("Quorate does not serve {method} {}", head.uri.path())));
-        }
-    })
-}
-
 #[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
 struct NewKeyspace {
     name: String,
     config: Option<BTreeMap<String, String>>,
 }
 
 #[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
 struct NewState {
     state: String,
-}
-
-/// Written region by region, since a tree of values for all would be many times the text.
-async fn regions(core: &Core, start: &[u8], end: &[u8], limit: usize) -> Result<String, Failure> {
-    let routes = core.regions(Lookup::Ranges(&[(start, end)], limit)).await?;
-    let stores = core.stores();
-    let mut text = format!("{{\"count\":{},\"regions\":[", routes.len());
-    for (index, route) in routes.iter().enumerate() {
-        text += if index == 0 { "" } else { "," };
-        text += &shapes::region(route, &stores).to_string();
-    }
-    Ok(text + "]}")
 }
 
 async fn region(core: &Core, lookup: Lookup<'_>) -> Result<Value, Failure> {
@@ -281,39 +250,4 @@ async fn list_keyspaces(core: &Arc<Core>, head: &Parts) -> Result<Value, Failure
 
 fn existing(keyspace: Option<KeyspaceMeta>) -> Result<KeyspaceMeta, Failure> {
     keyspace.ok_or_else(|| not_found(keyspaces::NOT_FOUND.into()))
-}
-
-fn parameter<'a>(head: &'a Parts, name: &str) -> Option<&'a str> {
-    head.uri.query()?.split('&').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))
-}
-
-fn number_parameter<T: FromStr>(head: &Parts, name: &str) -> Result<Option<T>, Failure> {
-    parameter(head, name).filter(|text| !text.is_empty()).map(parse).transpose()
-}
-
-fn parse<T: FromStr>(text: &str) -> Result<T, Failure> {
-    text.parse().map_err(|_| bad_request(format!("{text:?} is not a number, or is out of range")))
-}
-
-fn key(head: &Parts, text: &str) -> Result<Bytes, Failure> {
-    match parameter(head, "format") {
-        Some("hex") => Ok(shapes::from_hex(text)?),
-        None | Some("raw") => Ok(shapes::from_escaped(text)?),
-        Some(other) => Err(bad_request(format!("the format is hex or raw, not {other:?}"))),
-    }
-}
-
-async fn read_json<T: DeserializeOwned>(core: &Core, body: RequestBody) -> Result<T, Failure> {
-    let whole = pin!(Limited::new(body, PD_BODY_BYTES_MAX).collect());
-    let bytes = match select(whole, pin!(core.wait_for(BODY_TIMEOUT, || None::<()>))).await {
-        Either::Left((Ok(body), _)) => body.to_bytes(),
-        Either::Left((Err(error), _)) => {
-            let why = format!("a body of up to {PD_BODY_BYTES_MAX} bytes can't be read: {error}");
-            return Err(bad_request(why));
-        }
-        Either::Right(_) => {
-            return Err(Failure(StatusCode::REQUEST_TIMEOUT, "the body has not arrived".into()));
-        }
-    };
-    serde_json::from_slice(&bytes).map_err(|error| bad_request(format!("bad JSON body: {error}")))
 }

@@ -46,15 +46,19 @@ pub(super) fn region(route: &Route, stores: &[StoreView]) -> Value {
 }
 
 /// A store is `Down` once its replicas are being replaced.
-pub(super) fn store(store: &StoreView, replace_delay: Duration) -> Value {
-    let meta = store_meta(store);
-    let state_name = match store.down_for {
+pub(super) fn state_name(store: &StoreView, replace_delay: Duration) -> &'static str {
+    match store.down_for {
         _ if store.is_tombstone() => "Tombstone",
         _ if store.stage == StoreStage::Draining => "Offline",
         Some(time) if time >= replace_delay => "Down",
         Some(_) => "Disconnected",
         None => "Up",
-    };
+    }
+}
+
+/// The capacity is what the store uses and may still use.
+pub(super) fn store(store: &StoreView, replace_delay: Duration) -> Value {
+    let (meta, free_bytes) = (store_meta(store), store.free_bytes.unwrap_or(0));
     let labels = meta.labels.iter().map(|it| json!({ "key": it.key, "value": it.value }));
     json!({
         "store": {
@@ -64,7 +68,7 @@ pub(super) fn store(store: &StoreView, replace_delay: Duration) -> Value {
             "status_address": meta.status_address,
             "state": meta.state,
             "node_state": meta.node_state,
-            "state_name": state_name,
+            "state_name": state_name(store, replace_delay),
             "version": meta.version,
             "labels": labels.collect::<Vec<_>>(),
         },
@@ -72,6 +76,9 @@ pub(super) fn store(store: &StoreView, replace_delay: Duration) -> Value {
             "leader_count": store.counts.leaders,
             "region_count": store.counts.voters,
             "used_size": format!("{}B", store.engine_bytes),
+            "available": format!("{free_bytes}B"),
+            "capacity": format!("{}B", store.engine_bytes.saturating_add(free_bytes)),
+            "is_evicted": store.is_evicted(),
         },
     })
 }

@@ -17,6 +17,9 @@ mod metrics;
 mod operators;
 mod recovery;
 pub(crate) mod regions;
+mod request;
+pub(crate) mod routes;
+mod tools;
 pub(crate) mod tso;
 
 use std::sync::Arc;
@@ -31,7 +34,10 @@ use quorate_rpc::{
 };
 use quorate_tikv_proto::pdpb::{self, ErrorType, RequestHeader, ResponseHeader};
 
-pub use self::meta::{peer_meta, region_meta};
+pub use self::{
+    meta::{peer_meta, region_meta},
+    request::PdAccessCheck,
+};
 use crate::{PdAgent, PdError, agent::Core};
 
 const TSO: &str = "/pdpb.PD/Tso";
@@ -48,7 +54,7 @@ pub fn pd_service_spec() -> ServiceSpec {
     let streams = [TSO, QUERY_REGION].map(|path| MethodSpec::bidi_stream(path).blocking());
     ServiceSpec {
         methods: unary.chain(streams).collect(),
-        http_prefixes: vec!["/pd/"],
+        http_prefixes: vec!["/pd/", "/status"],
         limits: ServiceLimits::default(),
     }
 }

@@ -10,14 +10,17 @@ use serde::Deserialize;
 use super::json::from_hex;
 use crate::{PdError, agent::Core, config::is_fixed_boundary};
 
-/// The request's body. Other fields, such as a split's `policy`, are ignored.
+/// The request's body.
 #[derive(Debug, Deserialize)]
-#[serde(tag = "name", rename_all = "kebab-case")]
+#[serde(tag = "name", rename_all = "kebab-case", deny_unknown_fields)]
 pub(super) enum OperatorRequest {
     /// The keys are boundaries in hexadecimal. Without a region they may lie anywhere.
     SplitRegion {
         region_id: Option<RegionId>,
         keys: Vec<String>,
+        /// Says how to find a key, so it has no effect beside `keys`.
+        #[serde(rename = "policy")]
+        _policy: Option<String>,
     },
     MergeRegion {
         source_region_id: RegionId,
@@ -48,7 +51,7 @@ pub(super) enum OperatorRequest {
 
 pub(super) async fn carry_out(core: &Arc<Core>, request: OperatorRequest) -> Result<(), PdError> {
     let operator = match request {
-        OperatorRequest::SplitRegion { region_id, keys } => {
+        OperatorRequest::SplitRegion { region_id, keys, .. } => {
             let keys = keys.iter().map(|key| from_hex(key)).collect::<Result<Vec<_>, _>>()?;
             return match region_id {
                 Some(region) => core.split_region(region, keys).await.map(drop),

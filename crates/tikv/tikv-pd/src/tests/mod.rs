@@ -7,3 +7,4 @@ mod duties;
 mod newer_calls;
 mod plans;
 mod service;
+mod tools;

@@ -337,23 +337,36 @@ fn store_over_its_capacity_sheds_its_replicas() {
     assert_eq!(get(&mut cluster, "v1/quorate/load")["stores"][2]["disk"], "full");
 }
 
-#[test]
-fn hot_region_is_split_and_its_load_spread() {
+/// Reads 1,000 keys of one region for 40 s: one each millisecond, which takes `latency`.
+fn read_for_a_while(latency: Duration) -> Cluster {
     let (mut cluster, mut random) = (scheduled(6), fastrand::Rng::with_seed(6));
     let read = LoadRates { reads: 1, ..LoadRates::default() };
     let end = cluster.now() + Duration::from_secs(40);
     cluster.until("the end", |cluster| {
         let routes = cluster.table(1).unwrap();
-        for key in [(); 5].map(|()| boundary(&format!("n{:03}", random.u16(..1_000)))) {
+        for began in (0..5).map(|at| cluster.now() + Duration::from_millis(at)) {
+            let key = boundary(&format!("n{:03}", random.u16(..1_000)));
             let found = routes.iter().find(|route| route.region.contains(&key)).unwrap();
             let (region, version) = (found.region.id, found.region.epoch.version);
             if let Some(leader) = found.leader {
                 let route = RegionRoute { region, version, term: None };
-                cluster.running[&leader.store().0].agent.record_load(route, read, || Some(key));
+                let agent = &cluster.running[&leader.store().0].agent;
+                agent.record_load(route, read, began..began + latency, || Some(key));
             }
         }
         cluster.now() >= end
     });
+    cluster
+}
+
+#[test]
+fn sequential_client_splits_no_small_region() {
+    assert_eq!(read_for_a_while(Duration::from_millis(1)).table(1).unwrap().len(), 2);
+}
+
+#[test]
+fn hot_region_is_split_and_its_load_spread() {
+    let mut cluster = read_for_a_while(Duration::from_millis(4));
     let load = get(&mut cluster, "v1/quorate/load?limit=2");
     assert!(load["imbalance"].as_f64().unwrap() <= 1.2, "{load}");
     assert!((320..345).contains(&load["mean_load"].as_u64().unwrap()), "{load}");

@@ -299,7 +299,7 @@ fn bad_http_requests_name_their_cause() {
         let (status, why) = http(cluster, "POST", "v1/operators", &operator);
         assert!(status == 400 && why.as_str().unwrap().contains(cause), "{cause}: {status} {why}");
     }
-    for (path, status) in [("v1/region/id/x", 400), ("v1/region/key/%4", 400), ("v1/config", 404)] {
+    for (path, status) in [("v1/region/id/x", 400), ("v1/region/key/%4", 400), ("v1/plugin", 404)] {
         assert_eq!(http(cluster, "GET", path, &Value::Null).0, status);
     }
 }

@@ -3,6 +3,7 @@
 //! | File | Rules, in order of urgency |
 //! |---|---|
 //! | `ranges` | split large regions; later, merge small and idle neighbours |
+//! | `evict` | hand over the leaders of evicted stores |
 //! | `repair` | replace replicas on lost, draining and full stores; spread them over zones |
 //! | `zones` | bring regions to the zones that a rule names |
 //! | `hot` | relieve the busiest stores |
@@ -14,6 +15,7 @@
 //! a quarter of the size, and a fifth of the load, at which a region splits.
 
 mod counts;
+mod evict;
 mod hot;
 mod ranges;
 mod repair;
@@ -62,6 +64,8 @@ pub struct SchedulerConfig {
     pub steady_delay: Duration,
     /// The least time between two rounds that even out counts.
     pub balance_interval: Duration,
+    /// The least time between two plans that give one store a replica.
+    pub move_interval: Duration,
     /// A store with less [load](crate::LoadRates::load) is not relieved.
     pub hot_load: u64,
     /// Whether a boundary is never merged away.
@@ -78,6 +82,7 @@ impl Default for SchedulerConfig {
             replace_delay: Duration::from_mins(30),
             steady_delay: Duration::from_secs(10),
             balance_interval: Duration::from_millis(500),
+            move_interval: Duration::ZERO,
             hot_load: 100,
             is_fixed: |_| false,
         }
@@ -141,6 +146,10 @@ pub struct Scheduler {
     cursor: RegionId,
     /// The same for each store that has to be emptied.
     store_cursors: BTreeMap<StoreId, RegionId>,
+    /// The same for each evicted store.
+    leader_cursors: BTreeMap<StoreId, RegionId>,
+    /// When each store was last given a replica, within the move interval.
+    received: BTreeMap<StoreId, Duration>,
     next_balance: Duration,
     holds_counts: bool,
     last_plan: Option<Duration>,
@@ -157,6 +166,8 @@ impl Scheduler {
             relieved: BTreeSet::new(),
             cursor: RegionId(0),
             store_cursors: BTreeMap::new(),
+            leader_cursors: BTreeMap::new(),
+            received: BTreeMap::new(),
             next_balance: Duration::ZERO,
             holds_counts: false,
             last_plan: None,
@@ -174,17 +185,20 @@ impl Scheduler {
         for pauses in [&mut self.paused, &mut self.withdrawn, &mut self.resting] {
             pauses.retain(|_, until| *until > now);
         }
+        self.received.retain(|_, at| *at + self.config.move_interval > now);
         let allowance = self.allowance(cluster);
         if allowance == 0 {
             return Vec::new();
         }
         let mut relieved = std::mem::take(&mut self.relieved);
         let mut store_cursors = std::mem::take(&mut self.store_cursors);
+        let mut leader_cursors = std::mem::take(&mut self.leader_cursors);
         let slice: Vec<_> = table.cycle_after(self.cursor).take(REGIONS_PER_PASS_MAX).collect();
         let with_placement =
             || table.get(PLACEMENT_REGION).into_iter().chain(slice.iter().copied());
         let mut round = Round::new(self, cluster, allowance);
         table.oversized().take(REGIONS_PER_PASS_MAX).for_each(|entry| round.split_large(entry));
+        round.evict_leaders(&mut leader_cursors);
         table.get(PLACEMENT_REGION).into_iter().for_each(|entry| round.repair(entry));
         round.empty_stores(&mut store_cursors);
         for entry in &slice {
@@ -201,7 +215,9 @@ impl Scheduler {
         if self.next_balance <= now && !self.holds_counts {
             round.even_out(&slice);
         }
-        let drafts = round.into_drafts();
+        let (drafts, received) = round.finish();
+        self.received.extend(received.into_iter().map(|store| (store, now)));
+        self.leader_cursors = leader_cursors;
         (self.relieved, self.store_cursors) = (relieved, store_cursors);
         if drafts.iter().any(|draft| draft.cause == PlanCause::Count) {
             self.next_balance = now + self.config.balance_interval;

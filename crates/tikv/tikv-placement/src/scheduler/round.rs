@@ -14,6 +14,8 @@ use crate::{Operator, PlanCause, PlanDraft, PlanState, RegionEntry, StoreStage};
 /// The most splits that run at a time. They have their own limit, since they don't wait for
 /// snapshots.
 const SCHEDULED_SPLITS_MAX: usize = 8;
+/// The same for leaders that leave evicted stores.
+const SCHEDULED_HANDOVERS_MAX: usize = 64;
 
 /// A store's projected share.
 #[derive(Clone, Copy, Debug, Default)]
@@ -29,13 +31,14 @@ pub(super) struct Share {
 struct Slot {
     cause: PlanCause,
     is_split: bool,
+    is_handover: bool,
     is_proposed: bool,
 }
 
 pub(super) struct Round<'a> {
     pub(super) config: &'a SchedulerConfig,
     pub(super) cluster: &'a ClusterFacts<'a>,
-    /// Over the stores that are up and serving.
+    /// Over the stores that take leaders.
     pub(super) mean_load: u64,
     pub(super) highest_load: u64,
     /// The target number of voters per region.
@@ -50,6 +53,8 @@ pub(super) struct Round<'a> {
     busy: BTreeMap<RegionId, bool>,
     slots: Vec<Slot>,
     drafts: Vec<PlanDraft>,
+    /// The stores to which the drafts give a replica, if that rate is limited.
+    received: BTreeSet<StoreId>,
     allowance: usize,
 }
 
@@ -80,6 +85,7 @@ impl<'a> Round<'a> {
             busy: BTreeMap::new(),
             slots: Vec::new(),
             drafts: Vec::new(),
+            received: BTreeSet::new(),
             allowance,
         };
         round.add_load();
@@ -107,15 +113,15 @@ impl<'a> Round<'a> {
                 self.active.entry(store).or_default().push((load, entry));
             }
         }
-        let serving = self.shares.iter().filter(|(store, _)| self.is_serving(**store));
+        let serving = self.shares.iter().filter(|(store, _)| self.takes_leaders(**store));
         let loads: Vec<u64> = serving.map(|(_, share)| share.load).collect();
         self.highest_load = loads.iter().copied().max().unwrap_or(0);
         let total = loads.iter().copied().fold(0, u64::saturating_add);
         self.mean_load = total.checked_div(loads.len() as u64).unwrap_or(0);
     }
 
-    pub(super) fn into_drafts(self) -> Vec<PlanDraft> {
-        self.drafts
+    pub(super) fn finish(self) -> (Vec<PlanDraft>, BTreeSet<StoreId>) {
+        (self.drafts, self.received)
     }
 
     pub(super) fn share(&self, store: StoreId) -> Share {
@@ -216,12 +222,20 @@ impl<'a> Round<'a> {
         self.drafts.len() < self.allowance && splits < SCHEDULED_SPLITS_MAX
     }
 
+    pub(super) fn may_hand_over(&self) -> bool {
+        let handovers = self.slots.iter().filter(|slot| slot.is_handover).count();
+        self.drafts.len() < self.allowance && handovers < SCHEDULED_HANDOVERS_MAX
+    }
+
     /// Proposals that can wait do not keep a repair from being proposed, or a drain from running.
     pub(super) fn may_move(&self, cause: PlanCause) -> bool {
         let is_urgent = |cause| matches!(cause, PlanCause::Repair | PlanCause::Disk);
         let competes = |slot: &&Slot| {
             let yields = cause == PlanCause::Drain || (is_urgent(cause) && !is_urgent(slot.cause));
-            !(slot.is_split || slot.cause == PlanCause::Request || (slot.is_proposed && yields))
+            !(slot.is_split
+                || slot.is_handover
+                || slot.cause == PlanCause::Request
+                || (slot.is_proposed && yields))
         };
         let moves = self.slots.iter().filter(competes).count();
         self.drafts.len() < self.allowance && moves < self.cluster.settings.moves as usize
@@ -232,7 +246,9 @@ impl<'a> Round<'a> {
         let leader = entry.leader().map(ReplicaId::store).filter(|store| goal.contains(store));
         let voters = entry.descriptor.voter_stores();
         let staying = voters.intersection(goal).copied().filter(|store| self.is_up(*store));
-        let rank = |store: &StoreId| (self.share(*store).load, self.share(*store).leaders);
+        let rank = |store: &StoreId| {
+            (self.is_evicted(*store), self.share(*store).load, self.share(*store).leaders)
+        };
         leader.or_else(|| staying.min_by_key(rank))
     }
 
@@ -259,6 +275,9 @@ impl<'a> Round<'a> {
         if steps.iter().any(|step| copies.check_order(&step.step(table)).is_err()) {
             return false;
         }
+        if !self.book_receivers(entry, &steps) {
+            return false;
+        }
         let mut draft = PlanDraft::new(self.cluster.table, entry, cause, reason, steps);
         let mut stores = entry.descriptor.voter_stores();
         for step in &draft.steps {
@@ -271,6 +290,29 @@ impl<'a> Round<'a> {
         draft.effect = effect.unwrap_or_else(|| self.changes_since(&before));
         self.drafts.push(draft);
         true
+    }
+
+    /// Whether the move rate allows the replicas that `steps` add. If so, they count against it.
+    fn book_receivers(&mut self, entry: &RegionEntry, steps: &[Operator]) -> bool {
+        if self.config.move_interval.is_zero() {
+            return true;
+        }
+        let goal = |step: &Operator| match step {
+            Operator::Place(_, goal) => Some(goal.clone()),
+            Operator::Merge { target, .. } => {
+                Some(self.cluster.table.get(*target)?.descriptor.voter_stores())
+            }
+            Operator::Split(_) | Operator::Lead(..) => None,
+        };
+        let stores = steps.iter().filter_map(goal).flatten();
+        let new: Vec<_> = stores.filter(|it| entry.descriptor.replica_on(*it).is_none()).collect();
+        let is_resting =
+            |it| self.received.contains(it) || self.scheduler.received.contains_key(it);
+        let is_allowed = !new.iter().any(is_resting);
+        if is_allowed {
+            self.received.extend(new);
+        }
+        is_allowed
     }
 
     /// Such as `replicas of store 1: 9 -> 8, of store 4: 0 -> 1`.
@@ -295,7 +337,9 @@ impl<'a> Round<'a> {
     /// Books a plan as if `steps` were done.
     fn count(&mut self, draft: &PlanDraft, steps: &[Operator], is_proposed: bool) {
         self.busy.extend(draft.regions().into_iter().map(|region| (region, is_proposed)));
-        self.slots.push(Slot { cause: draft.cause, is_split: draft.is_split(), is_proposed });
+        let (cause, is_split) = (draft.cause, draft.is_split());
+        let is_handover = cause == PlanCause::Drain && matches!(*draft.steps, [Operator::Lead(..)]);
+        self.slots.push(Slot { cause, is_split, is_handover, is_proposed });
         let Some(entry) = self.cluster.table.get(draft.region) else { return };
         let (voters, leader) =
             (entry.descriptor.voter_stores(), entry.leader().map(ReplicaId::store));

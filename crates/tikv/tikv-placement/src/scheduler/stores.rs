@@ -89,12 +89,19 @@ pub struct StoreProfile {
     pub disk: DiskState,
     /// Its location.
     pub location: StoreLocation,
+    /// Whether an operator keeps leaders off it.
+    pub is_evicted: bool,
 }
 
 impl StoreProfile {
     /// A serving store with room and without labels.
     pub fn new(condition: StoreCondition) -> Self {
         let (disk, location) = (DiskState::Ok, StoreLocation::default());
-        Self { condition, stage: StoreStage::Serving, disk, location }
+        Self { condition, stage: StoreStage::Serving, disk, location, is_evicted: false }
+    }
+
+    /// Whether it is up, not leaving and not evicted.
+    pub fn takes_leaders(&self) -> bool {
+        self.condition.is_up && self.stage == StoreStage::Serving && !self.is_evicted
     }
 }

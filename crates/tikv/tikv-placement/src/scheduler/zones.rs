@@ -29,7 +29,8 @@ impl<'a> Round<'a> {
 
     /// Whether balancing may make the store lead the region.
     pub(super) fn may_lead(&self, entry: &RegionEntry, store: StoreId) -> bool {
-        self.rules(entry).iter().all(|rule| rule.leader == self.zone(store))
+        !self.is_evicted(store)
+            && self.rules(entry).iter().all(|rule| rule.leader == self.zone(store))
     }
 
     pub(super) fn follow_rule(&mut self, entry: &RegionEntry) {

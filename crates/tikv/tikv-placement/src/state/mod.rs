@@ -20,7 +20,9 @@ pub use self::{
         GC_WORKER, PlacementCatalog, SafePoints, ServiceSafePoint, StoreInfo, StoreRecord,
         StoreStage,
     },
-    cluster_settings::{ReplicatedSettings, SettingName, SettingSeed, duration_text},
+    cluster_settings::{
+        ReplicatedSettings, SettingName, SettingSeed, StoreMark, duration_millis, duration_text,
+    },
     keyspaces::{KeyspaceRecord, KeyspaceStatus},
     recovery::{PlacementFloors, recovered_rows},
     rules::ZoneRule,
@@ -121,6 +123,13 @@ pub enum PlacementCommand {
         values: BTreeMap<SettingName, u64>,
         /// Whether they come from flags, and so count only where there is no value yet.
         is_seed: bool,
+    },
+    /// Marks stores, once the settings are seeded. It needs feature level 5.
+    MarkStores {
+        /// The stores.
+        stores: Vec<StoreId>,
+        /// Their new mark, or none.
+        mark: Option<StoreMark>,
     },
 }
 
@@ -231,6 +240,14 @@ pub fn apply(command: &Bytes, state: &mut Staged) -> Result<PlacementReply, Erro
         PlacementCommand::SetSettings { values, is_seed } => {
             let mut settings: ReplicatedSettings = get(state, SETTINGS)?.unwrap_or_default();
             settings.change(values, is_seed);
+            put(state, SETTINGS, &settings);
+            Ok(PlacementReply::Settings(settings))
+        }
+        PlacementCommand::MarkStores { stores, mark } => {
+            let Some(mut settings) = get::<ReplicatedSettings>(state, SETTINGS)? else {
+                return Ok(PlacementReply::Refused("the settings are not seeded yet".into()));
+            };
+            settings.mark(&stores, mark, &catalog(state)?);
             put(state, SETTINGS, &settings);
             Ok(PlacementReply::Settings(settings))
         }

@@ -100,7 +100,7 @@ mod tests {
     fn settings_come_back_from_any_store_that_knows_them() {
         let mut state = Staged::new(MemoryEngine::new().view().unwrap());
         let values = [(crate::SettingName::GcLifeTime, 86_400_000)].into();
-        let settings = ReplicatedSettings { revision: 3, values };
+        let settings = ReplicatedSettings { revision: 3, values, ..Default::default() };
         let mut floors = PlacementFloors::default();
         floors.raise(PlacementFloors { settings: settings.clone(), ..Default::default() });
         let rows = recovered_rows(Some(floors), &state).unwrap();

@@ -48,7 +48,8 @@ pub struct SchedulerChange {
 }
 
 impl SchedulerSettings {
-    pub(super) fn change(&mut self, change: SchedulerChange) -> Result<(), String> {
+    /// Makes the change, unless a value is out of range.
+    pub fn change(&mut self, change: SchedulerChange) -> Result<(), String> {
         if change.moves.is_some_and(|moves| !(1..=SCHEDULED_MOVES_MAX).contains(&moves)) {
             return Err(format!("moves must be from 1 to {SCHEDULED_MOVES_MAX}"));
         }

@@ -126,6 +126,11 @@ impl StoreHandle {
         self.inbox.split_bytes.store(bytes, Relaxed);
     }
 
+    /// Limits the bytes per second of all snapshots that this store sends; 0 means no limit.
+    pub fn set_snapshot_rate(&self, bytes: u64) {
+        self.inbox.snapshot_rate.store(bytes, Relaxed);
+    }
+
     /// Replicates `command` and applies it, if the region then still has the route's version.
     ///
     /// While this store leads in the term of the proposal, there is no timeout and `done` is called

@@ -94,6 +94,8 @@ pub(crate) struct Inbox {
     pub(crate) disk_level: Mutex<quorate_duties::DiskLevel>,
     /// The split size that replaces the configured one; 0: none.
     pub(crate) split_bytes: AtomicU64,
+    /// The bytes of snapshots that are sent per second; 0 means no limit.
+    pub(crate) snapshot_rate: AtomicU64,
     /// Set if the store runs on threads.
     pub(crate) driver: OnceLock<Weak<Driver>>,
     queue: Mutex<Queue>,
@@ -140,6 +142,7 @@ impl Inbox {
             feature_level: AtomicU8::new(u8::MAX),
             disk_level: Mutex::default(),
             split_bytes: AtomicU64::new(0),
+            snapshot_rate: AtomicU64::new(0),
             driver: OnceLock::new(),
             queue: Mutex::default(),
             filled: Condvar::new(),

@@ -13,6 +13,7 @@
 //! The sender repeats its last message until it is answered. A transfer does not survive a restart.
 
 mod install;
+mod pace;
 mod reader;
 mod receiver;
 mod sender;
@@ -37,6 +38,8 @@ pub(crate) struct Transfers {
     outgoing: BTreeMap<u64, Outgoing>,
     /// By sender and transfer number.
     incoming: BTreeMap<(StoreId, u64), Incoming>,
+    /// The time at which the snapshot rate has paid for all chunks so far.
+    paid_until: Option<Mono>,
 }
 
 impl Transfers {

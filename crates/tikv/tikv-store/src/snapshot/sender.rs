@@ -151,11 +151,14 @@ impl RegionStore {
     }
 
     fn send_chunk(&mut self, transfer: u64, number: u64, reader: RangeReader, chunk: Chunk) {
+        let delay = self.chunk_delay(chunk.pairs.len());
         let Some(outgoing) = self.transfers.outgoing.get_mut(&transfer) else { return };
         let message = StoreMessage::SnapshotChunk { transfer, number, chunk };
-        self.outbox.push(outgoing.to.store(), message.clone());
+        if delay.is_none() {
+            self.outbox.push(outgoing.to.store(), message.clone());
+        }
         (outgoing.reader, outgoing.sent) = (Some(reader), (number, message));
-        outgoing.resend_at = self.now.after(nanos(self.config.election_timeout));
+        outgoing.resend_at = delay.unwrap_or(self.now.after(nanos(self.config.election_timeout)));
     }
 
     /// Stops trying. The core, if it waits for this snapshot, probes the replica again.

@@ -19,7 +19,7 @@ use quorate_rpc::{
     CallFuture, ClientConnection, ClientInfo, HttpFuture, ReplyBody, RequestBody, Service,
     ServiceSpec, Status, grpc::GrpcCall, metrics::MetricsPage,
 };
-use quorate_tikv_pd::PdAgent;
+use quorate_tikv_pd::{PdAccessCheck, PdAgent};
 use quorate_tikv_store::StoreHandle;
 use tokio::sync::watch;
 
@@ -137,7 +137,7 @@ fn is_lookup_call(path: &str) -> bool {
 
 /// The same for an HTTP request.
 fn is_lookup_route(method: &Method, path: &str) -> bool {
-    method == Method::GET && path.starts_with("/pd/")
+    method == Method::GET && (path.starts_with("/pd/") || path == "/status")
 }
 
 impl TikvSide for Gate {
@@ -210,7 +210,7 @@ impl Service for Gated {
     fn http(
         self: Arc<Self>,
         connection: Arc<ClientConnection>,
-        request: Request<RequestBody>,
+        mut request: Request<RequestBody>,
     ) -> HttpFuture {
         Box::pin(async move {
             let gate = &self.gate;
@@ -228,6 +228,9 @@ impl Service for Gated {
                     if is_denied { StatusCode::FORBIDDEN } else { StatusCode::SERVICE_UNAVAILABLE };
                 return refusal(code, status.message());
             }
+            let gate = Arc::clone(gate);
+            let check = move || gate.check(&client, is_lookup);
+            request.extensions_mut().insert(PdAccessCheck(Arc::new(check)));
             Arc::clone((self.pick)(backends)).http(connection, request).await
         })
     }
