@@ -47,11 +47,11 @@ use crate::{
     write::Plan,
 };
 pub use crate::{
-    client::{ClusterClient, UnfinishedRestore},
+    client::{ClusterClient, TransferPace, UnfinishedRestore},
     error::Error,
     file::BackupFileInfo,
     pairs::RegionBackupWriter,
-    read::{ImportSelection, TikvApiVersion},
+    read::{ImportSelection, TikvApiVersion, read_snapshot},
     record::{BackupContents, DataSpace, SpaceTotals},
     series::RegionBackupSeries,
     write::RestoreOutcome,

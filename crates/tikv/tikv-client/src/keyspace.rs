@@ -39,7 +39,7 @@ impl Keyspace {
     }
 
     /// The first key above all those of [`Keyspace::key`]; empty for no bound.
-    pub(crate) fn end(self) -> Bytes {
+    pub fn end(self) -> Bytes {
         match (self.is_v2(), self.mode) {
             (false, _) => Bytes::new(),
             (true, Mode::Raw) => Bytes::from_static(b"r\0\0\x01"),

@@ -103,6 +103,14 @@ impl Router {
         Ok(())
     }
 
+    /// The region of `key`, as it was last seen.
+    ///
+    /// # Errors
+    /// As [`Router::send`].
+    pub async fn region_of(&self, key: &Bytes) -> Result<Arc<Region>> {
+        self.locate(key, &mut self.policy().backoff()).await
+    }
+
     async fn locate(&self, key: &Bytes, backoff: &mut Backoff) -> Result<Arc<Region>> {
         loop {
             match self.regions.load(key).await {

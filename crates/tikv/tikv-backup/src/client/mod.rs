@@ -6,6 +6,7 @@
 //! Every request is sent again after a failure, so every request has to be idempotent.
 
 mod marker;
+mod pace;
 mod pd;
 
 use std::{cell::Cell, ops::Range, sync::Arc, time::Duration};
@@ -15,7 +16,7 @@ use quorate_tikv_client::{
     ApiVersion, Backoff, Dialer, Keyspace, Mode, Pd, Policy, RegionCache, Router,
 };
 
-pub use self::marker::UnfinishedRestore;
+pub use self::{marker::UnfinishedRestore, pace::TransferPace};
 pub(crate) use self::{marker::is_marker, pd::ClusterClock};
 use crate::{DataSpace, error::Result};
 
@@ -43,6 +44,7 @@ pub struct ClusterClient {
     txn_v2: Router,
     /// The timestamp at which this client holds the safe point.
     held: Cell<Option<u64>>,
+    pub(crate) pace: TransferPace,
 }
 
 impl ClusterClient {
@@ -72,7 +74,14 @@ impl ClusterClient {
             txn_v2: router(Mode::Txn, ApiVersion::V2),
             raw_v1,
             held: Cell::new(None),
+            pace: TransferPace::default(),
         })
+    }
+
+    /// Sets the limits for reading from this cluster and for writing to it.
+    #[must_use]
+    pub fn with_pace(self, pace: TransferPace) -> Self {
+        Self { pace, ..self }
     }
 
     /// The cluster's PD.

@@ -3,8 +3,10 @@
 //! Transactional keys come first, so that garbage collection is held back no longer than needed.
 //! Keyspaces come last, so that every key that was read belongs to a listed one.
 
+mod ahead;
 mod locks;
 mod scan;
+mod space;
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -12,25 +14,24 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures_util::future::try_join_all;
-use quorate_tikv_client::{Error as ClientError, check_raw_error};
-use quorate_tikv_proto::{kvrpcpb as pb, pdpb};
+use quorate_tikv_client::Error as ClientError;
+use quorate_tikv_proto::pdpb;
 use quorate_tikv_txn::{KEY_BYTES_MAX, memcomparable};
 
 pub(crate) use self::scan::Scanner;
+pub use self::space::read_snapshot;
+use self::{ahead::ReadAhead, space::SpaceReader};
 use crate::{
     ClusterClient, DataSpace, Error,
     client::{ClusterClock, POLICY, Scope},
     error::Result,
-    record::{Pair, Record},
+    record::Record,
 };
 
 /// The interval at which the hold on the safe point is renewed.
 const HOLD_INTERVAL: Duration = Duration::from_mins(1);
 /// Few enough for one call that splits and scatters.
 const REGIONS_PER_CALL: i32 = 128;
-/// The number of concurrent TTL lookups. A scan returns no TTLs, so each key takes a call.
-const TTL_CALLS_AT_ONCE: usize = 64;
 /// The memcomparable form of a key of up to this many bytes sorts right after that key.
 const PLAIN_BOUNDARY_BYTES: usize = 7;
 
@@ -59,7 +60,7 @@ pub struct ImportSelection {
 enum Stage<'c> {
     /// Holds the next key, and the last boundary.
     Boundaries(Bytes, Bytes),
-    Pairs(Scanner<'c>),
+    Pairs(ReadAhead<'c, SpaceReader<'c>>),
     /// Holds the next id.
     Keyspaces(u32),
     Done,
@@ -164,7 +165,7 @@ impl<'c> ClusterReader<'c> {
             }
             self.stage = match std::mem::replace(&mut self.stage, Stage::Done) {
                 Stage::Boundaries(start, last) => Box::pin(self.boundaries(start, last)).await?,
-                Stage::Pairs(scanner) => Box::pin(self.pairs(scanner)).await?,
+                Stage::Pairs(reader) => Box::pin(self.pairs(reader)).await?,
                 Stage::Keyspaces(start_id) => Box::pin(self.keyspaces(start_id)).await?,
                 Stage::Done => Stage::Done,
             };
@@ -197,42 +198,22 @@ impl<'c> ClusterReader<'c> {
         Ok(if end.is_empty() { self.next_scope() } else { Stage::Boundaries(end, last) })
     }
 
-    async fn pairs(&mut self, mut scanner: Scanner<'c>) -> Result<Stage<'c>> {
-        let scope = scanner.scope;
-        let Some(mut pairs) = scanner.next_page().await? else {
-            if scope.space == DataSpace::Txn {
-                // TiKV serves reads below the safe point, so only this shows that none was.
-                self.hold().await?;
-                self.client.release_safe_point().await;
-                self.held_at = None;
-            }
-            return Ok(self.next_scope());
+    async fn pairs(&mut self, mut reader: ReadAhead<'c, SpaceReader<'c>>) -> Result<Stage<'c>> {
+        // Many empty or locked regions in a row must not keep the hold from being renewed.
+        let Ok(next) = tokio::time::timeout(HOLD_INTERVAL, reader.next()).await else {
+            return Ok(Stage::Pairs(reader));
         };
-        if self.has_ttls && scope.space.has_ttls() {
-            let mut live = Vec::with_capacity(pairs.len());
-            for chunk in pairs.chunks(TTL_CALLS_AT_ONCE) {
-                let lookups = chunk.iter().map(|pair| self.with_expiry(scope, pair));
-                live.extend(try_join_all(lookups).await?.into_iter().flatten());
-            }
-            pairs = live;
+        if let Some(record) = next? {
+            self.ready.push_back(record);
+            return Ok(Stage::Pairs(reader));
         }
-        self.ready.extend(Record::batches(scope.space, pairs));
-        Ok(Stage::Pairs(scanner))
-    }
-
-    /// Looks up a pair's expiry. `None` if the key was deleted, or has expired, since the scan.
-    async fn with_expiry(&self, scope: Scope, pair: &Pair) -> Result<Option<Pair>> {
-        let request = |context, _: &_| pb::RawGetKeyTtlRequest {
-            context,
-            key: pair.key.clone(),
-            cf: String::new(),
-        };
-        let (pb::RawGetKeyTtlResponse { error, ttl, not_found, .. }, _) =
-            self.client.router_of(scope).send(&pair.key, request).await?;
-        check_raw_error(&error)?;
-        let expiry_ms =
-            if ttl == 0 { 0 } else { self.clock.now_ms().saturating_add(ttl.saturating_mul(1000)) };
-        Ok((!not_found).then(|| Pair { expiry_ms, ..pair.clone() }))
+        if reader.source.scope.space == DataSpace::Txn {
+            // TiKV serves reads below the safe point, so only this shows that none was.
+            self.hold().await?;
+            self.client.release_safe_point().await;
+            self.held_at = None;
+        }
+        Ok(self.next_scope())
     }
 
     async fn keyspaces(&mut self, start_id: u32) -> Result<Stage<'c>> {
@@ -252,13 +233,20 @@ impl<'c> ClusterReader<'c> {
 
     fn next_scope(&mut self) -> Stage<'c> {
         self.scopes.pop_front().map_or(Stage::Keyspaces(0), |scope| {
-            Stage::Pairs(Scanner::new(self.client, scope, scope.range(), self.timestamp))
+            let Self { client, timestamp, clock, has_ttls, .. } = *self;
+            let source = SpaceReader { client, scope, timestamp, clock, has_ttls };
+            Stage::Pairs(ReadAhead::new(source, scope.range(), client.pace.concurrency))
         })
     }
 
     async fn hold(&mut self) -> Result<()> {
         self.held_at = Some(Instant::now());
-        self.client.hold_safe_point(self.timestamp).await
+        let hold = Box::pin(self.client.hold_safe_point(self.timestamp));
+        if let Stage::Pairs(reader) = &mut self.stage {
+            reader.beside(hold).await
+        } else {
+            hold.await
+        }
     }
 }
 

@@ -24,7 +24,7 @@ const PAGE_BYTES: usize = 2 << 20;
 
 pub(crate) struct Scanner<'c> {
     router: &'c Router,
-    pub(super) scope: Scope,
+    scope: Scope,
     /// The timestamp at which transactional keys are read.
     timestamp: u64,
     /// The next key; `None` at the end.

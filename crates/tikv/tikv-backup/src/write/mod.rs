@@ -27,7 +27,7 @@ use crate::{
     record::{Record, Tally},
 };
 
-/// The number of batches that are written concurrently.
+/// The number of batches that are written at a time, for each unit of concurrency.
 const BATCHES_AT_ONCE: usize = 4;
 
 /// The description of the data to write.
@@ -73,12 +73,13 @@ pub(crate) async fn fill(
                 let end = Bytes::from([&last.key[..], &[0]].concat());
                 let start = uncovered.insert(space, end.clone()).unwrap_or_default();
                 batches.push(async move {
+                    client.pace.pay(bytes).await;
                     let expired = Box::pin(writer.put(space, &pairs)).await?;
                     Box::pin(writer.verify(space, start..end, &pairs)).await?;
                     progress(bytes);
                     Ok::<_, Error>(expired)
                 });
-                if batches.len() >= BATCHES_AT_ONCE {
+                if batches.len() >= BATCHES_AT_ONCE * client.pace.concurrency {
                     expired_keys += batches.try_next().await?.unwrap_or_default();
                 }
             }
