@@ -4,6 +4,8 @@
 mod directories;
 #[path = "tikv/recovery.rs"]
 mod recovery;
+#[path = "tikv/tools.rs"]
+mod tools;
 
 use std::{
     fs,

@@ -94,11 +94,18 @@ async fn authentication_closes_calls_routes_and_open_streams() {
     enable_auth(&endpoint);
     requests.send(request).unwrap();
     assert_eq!(timestamps.message().await.unwrap_err().code(), Code::PermissionDenied);
-    for path in ["/pdpb.PD/GetMembers", "/tikvpb.Tikv/RawGet"] {
+    for path in ["/pdpb.PD/GetMembers", "/pdpb.PD/AdvanceTxnSafePoint", "/tikvpb.Tikv/RawGet"] {
         let refusal = pd::<(), ()>(&channel, path, ()).await.unwrap_err();
         assert_eq!(refusal.code(), Code::PermissionDenied, "{path}");
     }
-    for route in ["GET /pd/api/v1/regions", "GET /config"] {
+    for route in [
+        "GET /pd/api/v1/regions",
+        "GET /config",
+        "GET /status",
+        "DELETE /pd/api/v1/store/1",
+        "POST /pd/api/v1/config",
+        "POST /pd/api/v1/schedulers",
+    ] {
         assert!(exchange(connect(&endpoint), route, "").starts_with("HTTP/1.1 403"), "{route}");
     }
     assert!(!lists_members(&channel).await && etcd_value(&channel, SAFE_POINT_KEY).await.is_err());

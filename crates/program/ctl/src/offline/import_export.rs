@@ -37,7 +37,8 @@ use crate::{
 pub(super) struct ImportArgs {
     /// A snapshot, a stopped etcd's data directory, or a running etcd's client URL. If --data-dir
     /// holds a stopped etcd member, the new member replaces it. Or `tikv://PD,PD`, a running TiKV
-    /// whose keys are copied to --dest-endpoints
+    /// whose keys are copied to --dest-endpoints. Or TiKV's or PD's FILE.toml, whose equivalent
+    /// settings are printed
     source: PathBuf,
     /// The source etcd's --wal-dir, if it had one
     #[arg(long)]
@@ -78,6 +79,9 @@ pub(super) fn import(args: ImportArgs) -> Result<(), CliError> {
     let ImportArgs { source, etcd_wal_dir, member, client, tikv } = args;
     if let Some(endpoints) = tikv.endpoints(source.to_str())? {
         return tikv.run(endpoints, client);
+    }
+    if source.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("toml")) {
+        return Ok(output::line(super::tikv_config::translate_file(&source)?)?);
     }
     let wal_dir = etcd_wal_dir.as_deref();
     let Some(url) = source.to_str().filter(|source| source.contains("://")) else {

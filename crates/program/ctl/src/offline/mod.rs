@@ -8,6 +8,7 @@ mod import_export;
 mod inspect;
 mod keygen;
 mod restore;
+mod tikv_config;
 mod whole_backup;
 
 use std::{
@@ -82,7 +83,7 @@ enum Verb {
         #[arg(long)]
         data_dir: PathBuf,
     },
-    /// Import etcd's data with its revisions, history, leases and users, or copy TiKV's keys
+    /// Import etcd's data with its revisions, history, leases and users, or TiKV's keys or settings
     Import(Box<import_export::ImportArgs>),
     /// Write a backup of a stopped Quorate or etcd member
     Export(import_export::ExportArgs),

@@ -201,7 +201,7 @@ enum Verb {
     Store(store::StoreVerb),
     /// Show or change the settings that all stores share
     Settings(settings::SettingsArgs),
-    /// Show a TiKV transaction by its start timestamp
+    /// Show a TiKV transaction by its start timestamp, or read transactional keys
     Transaction(transaction::TransactionArgs),
 }
 

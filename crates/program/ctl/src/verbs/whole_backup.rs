@@ -34,12 +34,14 @@ pub(crate) enum WholeBackupVerb {
         directory: PathBuf,
         #[command(flatten)]
         encryption: EncryptionArgs,
+        #[command(flatten)]
+        pace: regions::PaceArgs,
     },
 }
 
 /// Runs `backup save`, which ignores `--command-timeout`.
 pub(crate) async fn run(session: &Session, verb: WholeBackupVerb) -> Result<(), CliError> {
-    let WholeBackupVerb::Save { directory, encryption } = verb;
+    let WholeBackupVerb::Save { directory, encryption, pace } = verb;
     let recipients = encryption.recipients()?;
     let endpoints = all_endpoints(session).await?;
     // From here on a signal removes the draft.
@@ -59,7 +61,7 @@ pub(crate) async fn run(session: &Session, verb: WholeBackupVerb) -> Result<(), 
             "reach the regions (`quorate ctl snapshot save` saves etcd's keys alone, and `quorate \
              backup save` reads stopped stores)",
         )?;
-        let scope = regions::SavedCluster::Whole;
+        let (cluster, scope) = (cluster.with_pace(pace.into()), regions::SavedCluster::Whole);
         Box::pin(regions::save(&cluster, scope, &path, recipients.as_ref(), &mut stop)).await?;
     }
     session.show(&draft.publish()?)

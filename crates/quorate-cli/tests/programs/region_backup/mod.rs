@@ -3,6 +3,7 @@
 mod bank;
 mod cluster;
 mod encrypted;
+mod reads;
 mod whole;
 
 use std::{fs, os::unix::fs::PermissionsExt, path::Path};

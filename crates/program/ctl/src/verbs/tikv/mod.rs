@@ -1,6 +1,7 @@
 //! The verbs for TiKV's API, which etcdctl does not have. `docs/book/tikv.md` shows them.
 
 pub(crate) mod backup;
+mod evict;
 pub(super) mod listing;
 mod load;
 mod plan;

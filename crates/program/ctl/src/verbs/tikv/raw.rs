@@ -1,6 +1,6 @@
 //! `raw get`, `raw put`, `raw delete` and `raw scan`.
 
-use std::ffi::OsString;
+use std::{ffi::OsString, ops::Range};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
@@ -46,19 +46,32 @@ enum RawVerb {
         key: OsString,
     },
     /// Print the keys of a range, with their values
-    Scan {
-        /// The first key
-        start: Option<OsString>,
-        /// The end of the range (exclusive)
-        #[arg(conflicts_with = "prefix")]
-        end: Option<OsString>,
-        /// Scan the keys that have the prefix START
-        #[arg(long)]
-        prefix: bool,
-        /// Maximum number of keys; 0 means no limit
-        #[arg(long, default_value_t = 0)]
-        limit: usize,
-    },
+    Scan(ScanArgs),
+}
+
+#[derive(Debug, Args)]
+pub(super) struct ScanArgs {
+    /// The first key
+    start: Option<OsString>,
+    /// The end of the range (exclusive)
+    #[arg(conflicts_with = "prefix")]
+    end: Option<OsString>,
+    /// Scan the keys that have the prefix START
+    #[arg(long)]
+    prefix: bool,
+    /// Maximum number of keys; 0 means no limit
+    #[arg(long, default_value_t = 0)]
+    limit: usize,
+}
+
+impl ScanArgs {
+    /// The range, whose empty end is no bound, and the limit.
+    pub(super) fn bounds(self) -> (Range<Bytes>, usize) {
+        let start = self.start.map(bytes).unwrap_or_default();
+        let behind = || Some(prefix_end(&start)).filter(|end| self.prefix && *end != no_end());
+        let end = self.end.map(bytes).or_else(behind).unwrap_or_default();
+        (start..end, if self.limit == 0 { usize::MAX } else { self.limit })
+    }
 }
 
 /// Runs a verb of `raw`.
@@ -71,20 +84,18 @@ pub(crate) async fn run(session: &Session, args: RawArgs) -> Result<(), CliError
         }
         RawVerb::Put { key, value } => client.put(bytes(key), bytes(value)).await.map(|()| None),
         RawVerb::Delete { key } => client.delete(bytes(key)).await.map(|()| None),
-        RawVerb::Scan { start, end, prefix, limit } => {
-            let start = start.map(bytes).unwrap_or_default();
-            let behind = || Some(prefix_end(&start)).filter(|end| prefix && *end != no_end());
-            let end = end.map(bytes).or_else(behind).unwrap_or_default();
-            client.scan(start, end, if limit == 0 { usize::MAX } else { limit }).await.map(Some)
+        RawVerb::Scan(args) => {
+            let (range, limit) = args.bounds();
+            client.scan(range.start, range.end, limit).await.map(Some)
         }
     });
-    session.show(&RawPairs(pairs.await?))
+    session.show(&Pairs(pairs.await?))
 }
 
 /// The pairs that were read; `None` after a write.
-struct RawPairs(Option<Vec<(Bytes, Bytes)>>);
+pub(super) struct Pairs(pub(super) Option<Vec<(Bytes, Bytes)>>);
 
-impl Answer for RawPairs {
+impl Answer for Pairs {
     fn simple(&self, out: &mut Lines) {
         let Some(pairs) = &self.0 else { return out.line("OK") };
         for (key, value) in pairs {

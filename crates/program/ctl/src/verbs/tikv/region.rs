@@ -15,6 +15,7 @@ use super::{
     load,
     plan::{self, PlanArgs, SchedulerArgs},
     settings::{self, SafePointArgs},
+    store::ids_of,
 };
 use crate::{
     args::{bad_arguments, bytes},
@@ -41,14 +42,14 @@ pub(crate) enum RegionVerb {
     },
     /// Merge a region into its neighbour, moving it to the neighbour's stores first
     Merge { source: u64, target: u64 },
-    /// Move a region's replicas to exactly these stores
+    /// Move a region's replicas to exactly these stores, each by its id, name or client address
     Move {
         id: u64,
         #[arg(required = true)]
-        stores: Vec<u32>,
+        stores: Vec<String>,
     },
-    /// Transfer a region's leadership to this store
-    TransferLeader { id: u64, store: u32 },
+    /// Transfer a region's leadership to a store, by its id, name or client address
+    TransferLeader { id: u64, store: String },
     /// List the busiest regions with their load per second
     Load {
         /// Number of regions; 0 lists all that are not idle
@@ -94,9 +95,11 @@ pub(crate) async fn run(session: &Session, verb: RegionVerb) -> Result<(), CliEr
             json!({ "name": "merge-region", "source_region_id": source, "target_region_id": target })
         }
         RegionVerb::Move { id, stores } => {
+            let stores = ids_of(&pd, &stores).await?;
             json!({ "name": "transfer-region", "region_id": id, "to_store_ids": stores })
         }
         RegionVerb::TransferLeader { id, store } => {
+            let store = ids_of(&pd, &[store]).await?.pop();
             json!({ "name": "transfer-leader", "region_id": id, "to_store_id": store })
         }
     };

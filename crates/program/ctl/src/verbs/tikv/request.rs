@@ -16,9 +16,15 @@ pub(super) async fn run<T>(
             Box::pin(TikvClient::connect(&session.endpoints(), session.clone(), is_v2)).await?;
         request(&client).await
     };
+    in_time(session, Box::pin(whole)).await?.map_err(|error| anyhow!(error))
+}
+
+/// Runs `whole` within `--command-timeout`.
+pub(super) async fn in_time<T>(
+    session: &Session,
+    whole: impl Future<Output = T>,
+) -> anyhow::Result<T> {
     let timeout = session.global.command_timeout;
-    let outcome = tokio::time::timeout(timeout, Box::pin(whole)).await.ok();
-    let outcome =
-        outcome.with_context(|| format!("no answer within {timeout:?} (--command-timeout)"));
-    outcome?.map_err(|error| anyhow!(error))
+    let outcome = tokio::time::timeout(timeout, whole).await.ok();
+    outcome.with_context(|| format!("no answer within {timeout:?} (--command-timeout)"))
 }

@@ -24,7 +24,7 @@ pub(crate) struct SettingsArgs {
 
 #[derive(Debug, Subcommand)]
 enum SettingsVerb {
-    /// Change a setting on all stores; names and values are those of the server's flags
+    /// Change a setting on all stores; a size is in bytes, and a rate of 0 means no limit
     Set { name: String, value: String },
 }
 

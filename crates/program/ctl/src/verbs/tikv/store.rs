@@ -1,4 +1,4 @@
-//! `store list`, `load`, `drain`, `undrain` and `recover`.
+//! `store list`, `load`, `drain`, `undrain`, `evict`, `unevict` and `recover`.
 
 use std::time::{Duration, Instant};
 
@@ -11,10 +11,10 @@ use quorate_cli_common::{
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::{listing::PdListing, load, recover};
+use super::{evict, listing::PdListing, load, recover};
 use crate::client::{pd_http::PdHttp, session::Session};
 
-const HEAD: &[&str] = &["ID", "ADDRESS", "STATE", "REGIONS", "LEADERS"];
+const HEAD: &[&str] = &["ID", "ADDRESS", "STATE", "REGIONS", "LEADERS", "NAME"];
 const DRAIN_HEAD: &[&str] = &["ID", "STATE", "REPLICAS", "LEADERS"];
 /// The interval between polls of a drain.
 const DRAIN_POLL: Duration = Duration::from_millis(250);
@@ -38,6 +38,19 @@ pub(crate) enum StoreVerb {
     },
     /// Cancel a drain, unless the store is already retired
     Undrain {
+        /// The store's id, name or client address
+        store: String,
+    },
+    /// Hand a store's leaders to other stores, as before a restart, and keep it without any
+    Evict {
+        /// The store's id, name or client address
+        store: String,
+        /// Return once the eviction has begun
+        #[arg(long)]
+        no_wait: bool,
+    },
+    /// Let an evicted store lead again
+    Unevict {
         /// The store's id, name or client address
         store: String,
     },
@@ -68,6 +81,8 @@ struct Meta {
 struct Counts {
     region_count: u64,
     leader_count: u64,
+    #[serde(default)]
+    is_evicted: bool,
 }
 
 #[derive(Deserialize)]
@@ -86,11 +101,12 @@ pub(crate) async fn run(session: &Session, verb: StoreVerb) -> Result<(), CliErr
         StoreVerb::List => {
             let (stores, json) = list(&pd).await?;
             let row = |Entry { store, status }| {
-                let counts = [status.region_count, status.leader_count].map(|it| it.to_string());
-                [store.id.to_string(), store.address, store.state_name]
-                    .into_iter()
-                    .chain(counts)
-                    .collect()
+                let Meta { id, name, address, state_name } = store;
+                let [id, regions, leaders] =
+                    [id, status.region_count, status.leader_count].map(|it| it.to_string());
+                let leaders =
+                    if status.is_evicted { format!("{leaders} (evicted)") } else { leaders };
+                vec![id, address, state_name, regions, leaders, name]
             };
             let rows = stores.into_iter().map(row).collect();
             return session.show(&PdListing { head: HEAD, rows, json });
@@ -104,10 +120,15 @@ pub(crate) async fn run(session: &Session, verb: StoreVerb) -> Result<(), CliErr
         }
         StoreVerb::Drain { store, no_wait } => (store, "drain", !no_wait),
         StoreVerb::Undrain { store } => (store, "undrain", false),
+        StoreVerb::Evict { store, no_wait } => (store, "evict", !no_wait),
+        StoreVerb::Unevict { store } => (store, "unevict", false),
     };
     let stores: Vec<Meta> = list(&pd).await?.0.into_iter().map(|entry| entry.store).collect();
     let id = resolve(&stores, &store)?;
     let mut json = pd.post(&format!("quorate/stores/{id}/{verb}"), &Value::Null).await?;
+    if matches!(verb, "evict" | "unevict") {
+        return evict::show(session, &pd, json, waits).await;
+    }
     if waits {
         let progress = ProgressReporter::begin("drain", ProgressUnit::Items("replicas"), None);
         let others = stores.into_iter().filter(|store| store.id != id).map(|store| store.address);
@@ -123,6 +144,12 @@ pub(crate) async fn run(session: &Session, verb: StoreVerb) -> Result<(), CliErr
 async fn list(pd: &PdHttp) -> anyhow::Result<(Vec<Entry>, Value)> {
     let json: Value = pd.get("stores").await?;
     Ok((Stores::deserialize(&json).context("read PD's list of stores")?.stores, json))
+}
+
+/// The ids of the stores with these names or addresses. A number is always an id.
+pub(super) async fn ids_of(pd: &PdHttp, names: &[String]) -> anyhow::Result<Vec<u64>> {
+    let stores: Vec<Meta> = list(pd).await?.0.into_iter().map(|entry| entry.store).collect();
+    names.iter().map(|name| name.parse().or_else(|_| resolve(&stores, name))).collect()
 }
 
 fn drain_of(json: &Value) -> anyhow::Result<Drain> {

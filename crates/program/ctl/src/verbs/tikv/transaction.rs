@@ -1,31 +1,90 @@
-//! `transaction`: shows the locks and write records of a TiKV transaction.
+//! `transaction`: shows the locks and write records of a TiKV transaction, or reads keys in one.
+
+use std::ffi::OsString;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
-use clap::Args;
+use clap::{Args, Subcommand};
 use quorate_cli_common::{CliError, go};
+use quorate_tikv_backup::read_snapshot;
 use quorate_tikv_client::TxnKeyRecord;
 use quorate_tikv_proto::kvrpcpb::Op;
 use serde::Serialize;
 use serde_json::json;
 
-use super::request;
+use super::{
+    backup,
+    raw::{Pairs, ScanArgs},
+    request,
+};
 use crate::{
+    args::{bad_arguments, bytes},
     client::session::Session,
     print::{Answer, Lines},
 };
 
 /// `transaction`
-#[derive(Clone, Copy, Debug, Args)]
+#[derive(Debug, Args)]
 pub(crate) struct TransactionArgs {
     /// The transaction's start timestamp. All regions are scanned, which can be slow
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
-    start_ts: u64,
+    start_ts: Option<u64>,
+    #[command(subcommand)]
+    verb: Option<ReadVerb>,
 }
 
-/// Shows the transaction. It changes nothing, not even an expired lock.
+// The id `key` belongs to the global flag `--key`.
+#[derive(Debug, Subcommand)]
+enum ReadVerb {
+    /// Print a transactional key and its value, or nothing if it does not exist
+    Get {
+        #[arg(id = "KEY")]
+        key: OsString,
+        #[command(flatten)]
+        snapshot: SnapshotArgs,
+    },
+    /// Print the transactional keys of a range with their values, all as of one timestamp
+    Scan {
+        #[command(flatten)]
+        range: ScanArgs,
+        #[command(flatten)]
+        snapshot: SnapshotArgs,
+    },
+}
+
+#[derive(Debug, Args)]
+struct SnapshotArgs {
+    /// TiKV API version; 2 uses the keyspace DEFAULT
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=2))]
+    api_version: u8,
+    /// Read as of this timestamp, which must not be below the safe point [default: now]
+    #[arg(long)]
+    timestamp: Option<u64>,
+}
+
+async fn read(session: &Session, verb: ReadVerb) -> Result<(), CliError> {
+    let ((range, limit), SnapshotArgs { api_version, timestamp }) = match verb {
+        ReadVerb::Get { key, snapshot } => {
+            let key = bytes(key);
+            let next = Bytes::from([&key, &[0][..]].concat());
+            ((key..next, 1), snapshot)
+        }
+        ReadVerb::Scan { range, snapshot } => (range.bounds(), snapshot),
+    };
+    let pairs = Box::pin(async {
+        let cluster = backup::connect(session).await?;
+        anyhow::Ok(read_snapshot(&cluster, api_version == 2, range, timestamp, limit).await?)
+    });
+    session.show(&Pairs(Some(request::in_time(session, pairs).await??)))
+}
+
+/// Runs `transaction`. Showing one changes nothing, not even an expired lock.
 pub(crate) async fn run(session: &Session, args: TransactionArgs) -> Result<(), CliError> {
-    let TransactionArgs { start_ts } = args;
+    let start_ts = match (args.start_ts, args.verb) {
+        (Some(start_ts), None) => start_ts,
+        (None, Some(verb)) => return read(session, verb).await,
+        _ => return Err(bad_arguments("give either a start timestamp, or get or scan")),
+    };
     let records = request::run(session, false, async |client| client.transaction(start_ts).await);
     session.show(&Report::new(start_ts, records.await?))
 }

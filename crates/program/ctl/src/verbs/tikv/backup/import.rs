@@ -10,7 +10,7 @@ use quorate_cli_common::{
 };
 use quorate_tikv_backup::{ImportSelection, TikvApiVersion};
 
-use super::{connect, report::Report, start_over::StartOverArgs};
+use super::{PaceArgs, connect, report::Report, start_over::StartOverArgs};
 use crate::{
     Program,
     args::{Global, bad_arguments},
@@ -62,6 +62,8 @@ pub(crate) struct TikvImportArgs {
     dest_key: Option<String>,
     #[command(flatten)]
     start_over: StartOverArgs,
+    #[command(flatten)]
+    pace: PaceArgs,
 }
 
 impl TikvImportArgs {
@@ -74,7 +76,8 @@ impl TikvImportArgs {
             Some(list) => Ok(Some(list.split(',').map(str::to_owned).collect())),
             None if *self == Self::default() => Ok(None),
             None => Err(bad_arguments(
-                "--mode, --api-version, --start-over and --dest-* are for a source tikv://HOST:PORT",
+                "--mode, --api-version, --concurrency, --rate-limit, --start-over and --dest-* are \
+                 for a source tikv://HOST:PORT",
             )),
         }
     }
@@ -99,7 +102,7 @@ impl TikvImportArgs {
         };
         let (source, destination) =
             (session(Global { endpoints, ..client })?, session(destination)?);
-        block_on(Box::pin(import(&source, selection, &destination, &self.start_over)))
+        block_on(Box::pin(import(&source, selection, &destination, &self.start_over, self.pace)))
     }
 
     fn selection(&self) -> Result<ImportSelection, CliError> {
@@ -128,9 +131,10 @@ async fn import(
     selection: ImportSelection,
     destination: &Session,
     start_over: &StartOverArgs,
+    pace: PaceArgs,
 ) -> Result<(), CliError> {
-    let from = connect(source).await.context("reach the source")?;
-    let to = connect(destination).await.context("reach the destination")?;
+    let from = connect(source).await.context("reach the source")?.with_pace(pace.into());
+    let to = connect(destination).await.context("reach the destination")?.with_pace(pace.into());
     let mut stop = StopSignals::listen()?;
     let starts_over = Box::pin(start_over.set_aside(&to, Path::new("."), false, &mut stop)).await?;
     let imported = stop.cancels(async {

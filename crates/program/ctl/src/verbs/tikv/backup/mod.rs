@@ -1,6 +1,7 @@
 //! `region backup save`, `status` and `restore`. [`import`] is `quorate import` from TiKV.
 
 pub(crate) mod import;
+mod pace;
 mod report;
 mod start_over;
 
@@ -20,6 +21,7 @@ use quorate_cli_common::{
 use quorate_text::FileKind;
 use quorate_tikv_backup::{CheckedBackup, ClusterClient};
 
+pub(crate) use self::pace::PaceArgs;
 use self::{report::Report, start_over::StartOverArgs};
 use super::region;
 use crate::{
@@ -49,6 +51,8 @@ pub(crate) enum BackupVerb {
         file: PathBuf,
         #[command(flatten)]
         encryption: EncryptionArgs,
+        #[command(flatten)]
+        pace: PaceArgs,
     },
     /// Verify a file and show its contents; without a file, fail if the cluster has an unfinished
     /// restore
@@ -63,6 +67,8 @@ pub(crate) enum BackupVerb {
         #[command(flatten)]
         start_over: StartOverArgs,
         #[command(flatten)]
+        pace: PaceArgs,
+        #[command(flatten)]
         decryption: DecryptionArgs,
     },
 }
@@ -71,8 +77,9 @@ pub(crate) enum BackupVerb {
 pub(crate) async fn run(session: &Session, command: RegionCommand) -> Result<(), CliError> {
     match command {
         RegionCommand::Placement(verb) => region::run(session, verb).await,
-        RegionCommand::Backup(BackupVerb::Save { file, encryption }) => {
-            let (recipients, cluster) = (encryption.recipients()?, connect(session).await?);
+        RegionCommand::Backup(BackupVerb::Save { file, encryption, pace }) => {
+            let recipients = encryption.recipients()?;
+            let cluster = connect(session).await?.with_pace(pace.into());
             let mut stop = StopSignals::listen()?;
             let saved = save(&cluster, SavedCluster::Whole, &file, recipients.as_ref(), &mut stop);
             let title = format!("Regions saved at {}", file.display());
@@ -89,8 +96,8 @@ pub(crate) async fn run(session: &Session, command: RegionCommand) -> Result<(),
             }
             session.show(&Done { text: "no restore is unfinished".to_owned(), header: None })
         }
-        RegionCommand::Backup(BackupVerb::Restore { file, start_over, decryption }) => {
-            Box::pin(restore(session, &file, &start_over, &decryption)).await
+        RegionCommand::Backup(BackupVerb::Restore { file, start_over, pace, decryption }) => {
+            Box::pin(restore(session, &file, &start_over, pace, &decryption)).await
         }
     }
 }
@@ -151,10 +158,11 @@ async fn restore(
     session: &Session,
     path: &Path,
     start_over: &StartOverArgs,
+    pace: PaceArgs,
     decryption: &DecryptionArgs,
 ) -> Result<(), CliError> {
     let mut backup = check(path, decryption)?;
-    let cluster = connect(session).await?;
+    let cluster = connect(session).await?.with_pace(pace.into());
     let mut stop = StopSignals::listen()?;
     let set_aside =
         start_over.set_aside(&cluster, directory_of(path), decryption.is_given(), &mut stop);
