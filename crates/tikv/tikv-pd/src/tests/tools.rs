@@ -133,7 +133,8 @@ fn deleted_store_drains_at_the_move_rate_and_ends_as_a_tombstone() {
 fn eviction_is_bounded_needs_no_approval_and_outlasts_restarts() {
     let cluster = &mut Cluster::with(3, 5, |_| {});
     post(cluster, "v1/quorate/scheduler", &json!({ "mode": "ask" }));
-    [PLACEMENT_REGION, RegionId(3)].into_iter().for_each(|region| cluster.lead(region, 1));
+    cluster.lead(PLACEMENT_REGION, 1);
+    cluster.lead(RegionId(3), 1);
     let keys: Vec<_> = (0..80).map(|at| boundary(&format!("n{at}"))).collect();
     cluster.run(cluster.core(1).split(&keys)).unwrap();
     post(cluster, "v1/schedulers", &json!({ "name": "evict-leader-scheduler", "store_id": 1 }));

@@ -78,7 +78,7 @@ pub(crate) async fn change(core: &Arc<Core>, items: Map<String, Value>) -> Resul
                 values.insert(SettingName::StoreDownTime, millis);
             }
             "region-schedule-limit" => {
-                change.moves = Some(text.parse().map_err(|_| invalid("a count"))?)
+                change.moves = Some(text.parse().map_err(|_| invalid("a count"))?);
             }
             "leader-schedule-limit" => return Err(invalid("the same as region-schedule-limit")),
             "halt-scheduling" => {
