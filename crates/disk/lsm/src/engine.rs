@@ -35,8 +35,8 @@ use crate::{
 };
 
 const LOCK_NAME: &str = "lock";
-/// Unflushed replacements from which the pressure rises, since reads look at each. It is full at four
-/// times as many.
+/// Unflushed replacements from which the pressure rises, since reads look at each. It is full at
+/// four times as many.
 const REPLACEMENTS: usize = 32;
 
 /// A log-structured [`Engine`].
@@ -128,16 +128,20 @@ impl Lsm {
         Ok(job.map(|job| Box::new(|| job.run()) as Flush))
     }
 
-    /// Writes format 2 from now on, with compressed blocks. After the next flush the directory keeps
-    /// that format, and releases that know only format 1 refuse it.
+    /// Writes format 2 from now on, with compressed blocks. After the next flush the directory
+    /// keeps that format, and releases that know only format 1 refuse it.
     pub fn upgrade_format(&self) {
         self.store.directory.raise_format(Format::V2);
     }
 
-    /// Resizes the memtable and the cache. The shape of the levels stays.
-    pub fn resize_memory(&mut self, memtable_bytes: usize, cache_bytes: usize) {
+    /// Whether it writes format 2.
+    pub fn is_format_upgraded(&self) -> bool {
+        self.store.directory.format() == Format::V2
+    }
+
+    /// Resizes the memtable. The shape of the levels stays.
+    pub fn resize_memtable(&mut self, memtable_bytes: usize) {
         self.memtable_bytes = memtable_bytes.max(1);
-        self.store.directory.cache.resize(cache_bytes);
     }
 
     /// A writer of files for [`Self::replace`], independent of the engine's borrow.
@@ -178,8 +182,8 @@ impl Lsm {
         Ok(())
     }
 
-    /// As [`Self::replace`], but like [`Self::commit_nowait`]: visible at once, and durable with the
-    /// next flush, which the engine then wants.
+    /// As [`Self::replace`], but like [`Self::commit_nowait`]: visible at once, and durable with
+    /// the next flush, which the engine then wants.
     ///
     /// # Errors
     /// As [`Self::replace`].

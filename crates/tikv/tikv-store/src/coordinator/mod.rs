@@ -120,9 +120,7 @@ impl RegionStore {
             self.take_in(input)?;
         }
         self.keep_spare(inputs);
-        if self.node.next_deadline().is_some_and(|due| due <= self.now) {
-            self.step(NodeEvent::Wake);
-        }
+        self.step_timers();
         self.keep_up()?;
         self.finish()?;
         if self.is_apply_due() {
@@ -318,6 +316,7 @@ impl RegionStore {
 
     fn begin_flush(&mut self) -> Result<(), StoreError> {
         if let Some(flush) = self.engine.begin_flush()? {
+            self.engine.follow_feature_level(self.handle().feature_level());
             self.spawn(JobKind::Flush, flush, |store, ()| {
                 store.engine.end_flush()?;
                 store.became_durable()
