@@ -43,7 +43,10 @@ def until(is_so: Callable[[], object], what: str) -> None:
 
 
 class Cluster:
-    """Members of Quorate or etcd, each on two ports. Stores that join are numbered after them."""
+    """Members of Quorate or etcd, each on two ports. Stores that join are numbered after them.
+
+    `{member}` in the command stands for that number.
+    """
 
     def __init__(self, command: Sequence[str | Path], home: Path, port: int, size: int) -> None:
         self.command, self.home, self.port = command, home, port
@@ -59,7 +62,8 @@ class Cluster:
         client, peer = f"http://{self.endpoints[member]}", self.peer(member)
         founders = ",".join(f"n{number}={url}" for number, url in enumerate(self.peers))
         role = ["--initial-cluster", founders] if peer in self.peers else ["--tikv-join", ",".join(self.peers)]
-        line = [*self.command, "--name", f"n{member}", "--data-dir", self.home / f"n{member}",
+        command = [str(word).replace("{member}", str(member)) for word in self.command]
+        line: list[str | Path] = [*command, "--name", f"n{member}", "--data-dir", self.home / f"n{member}",
                 "--listen-client-urls", client, "--advertise-client-urls", client,
                 "--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer, *role]
         with open(self.home / f"n{member}.log", "ab") as log:
@@ -125,6 +129,12 @@ class Cluster:
         self.operate(
             lambda: {"name": "split-region", "region_id": self.region(key)["id"], "policy": "usekey", "keys": [memcomparable(key).hex()]},
             lambda: self.starts_region(key), f"a split at {key!r}")
+
+    def split_raw(self, *keys: bytes) -> None:
+        """At raw keys of API V1."""
+        self.operate(
+            lambda: {"name": "split-region", "keys": [key.hex() for key in keys]},
+            lambda: set(keys) <= {bytes.fromhex(region["start_key"]) for region in self.pd("regions")["regions"]}, f"a split at {keys!r}")
 
     def merge(self, left: bytes, right: bytes) -> None:
         """Of the regions that have these keys, and of those that a split for load has put between them."""

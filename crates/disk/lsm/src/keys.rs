@@ -101,6 +101,39 @@ pub(crate) fn successor(key: &[u8]) -> Vec<u8> {
     [key, &[0]].concat()
 }
 
+/// Whether one of the ascending, disjoint `spans` contains `key`.
+#[inline]
+pub(crate) fn covers(spans: &[SpanBuf], key: &[u8]) -> bool {
+    let next = spans.get(spans.partition_point(|it| !it.span().ends_after(key)));
+    next.is_some_and(|it| compare(&it.start, key).is_le())
+}
+
+/// As `partition_point`, in few steps if the answer is small, as it is for a short range's end.
+#[inline]
+pub(crate) fn count_leading<T>(items: &[T], holds: impl Fn(&T) -> bool) -> usize {
+    let first = items.iter().take(2).position(|item| !holds(item));
+    first.unwrap_or_else(|| items.partition_point(holds))
+}
+
+/// The greatest key of at most `bytes` that is not above `key`.
+pub(crate) fn lower_bound(key: &[u8], bytes: usize) -> &[u8] {
+    key.get(..bytes).unwrap_or(key)
+}
+
+/// A key closely above `key`: its successor, or a short one if `key` has more than `bytes`. Only a
+/// key that begins with that many bytes 0xff has no short bound.
+pub(crate) fn upper_bound(key: &[u8], bytes: usize) -> Vec<u8> {
+    if key.len() <= bytes {
+        return successor(key);
+    }
+    let can_rise = |byte: &u8| *byte < u8::MAX;
+    let last = key.iter().take(bytes).rposition(can_rise).or_else(|| key.iter().position(can_rise));
+    match last.and_then(|last| key.get(..=last)?.split_last()) {
+        Some((last, front)) => [front, &[last + 1]].concat(),
+        None => successor(key),
+    }
+}
+
 /// The part that all versions of `key` have in common.
 #[inline]
 pub(crate) fn stem(key: &[u8]) -> &[u8] {
@@ -117,6 +150,21 @@ pub(crate) fn compare(one: &[u8], other: &[u8]) -> Ordering {
 /// The length of the common prefix.
 #[inline]
 pub(crate) fn shared_prefix(one: &[u8], other: &[u8]) -> usize {
+    if one.len() < STRIDE_BYTES { shared_words(one, other) } else { shared_strides(one, other) }
+}
+
+/// Long keys are compared by `memcmp`, this many bytes at a time.
+const STRIDE_BYTES: usize = 1024;
+
+#[cold]
+fn shared_strides(one: &[u8], other: &[u8]) -> usize {
+    let strides = one.chunks_exact(STRIDE_BYTES).zip(other.chunks_exact(STRIDE_BYTES));
+    let shared = STRIDE_BYTES * strides.take_while(|(one, other)| one == other).count();
+    shared + shared_words(one.split_at(shared).1, other.split_at(shared).1)
+}
+
+#[inline]
+fn shared_words(one: &[u8], other: &[u8]) -> usize {
     let mut shared = 0;
     for (one, other) in one.as_chunks::<8>().0.iter().zip(other.as_chunks::<8>().0) {
         let difference = u64::from_le_bytes(*one) ^ u64::from_le_bytes(*other);

@@ -16,9 +16,11 @@ use quorate_tikv_txn::{
 
 use crate::{
     ScanExecutor, UnknownOutcome,
+    bounds::SenderBounds,
     budget::ClientBudget,
     cleanup::Cleanup,
     errors::{Refusal, described, region_error},
+    follower::FollowerReads,
     leader::{Leaderships, TimestampLimit},
     peers::Peers,
     scans::ScanThreads,
@@ -51,7 +53,7 @@ enum Admitted {
     Write(Box<TxnCommand>),
 }
 
-/// Serves TiKV's requests for the regions that a store leads.
+/// Serves TiKV's requests for a store's regions.
 #[derive(Debug)]
 pub struct TikvStore {
     pub(crate) this: Weak<Self>,
@@ -59,6 +61,7 @@ pub struct TikvStore {
     pub(crate) agent: Arc<PdAgent>,
     pub(crate) config: TikvConfig,
     pub(crate) leaderships: Leaderships,
+    pub(crate) followers: FollowerReads,
     pub(crate) timestamps: TimestampLimit,
     pub(crate) peers: Peers,
     pub(crate) cleanup: Cleanup,
@@ -74,6 +77,7 @@ impl TikvStore {
             agent,
             config,
             leaderships: Leaderships::default(),
+            followers: FollowerReads::default(),
             timestamps: TimestampLimit::default(),
             peers: Peers::default(),
             cleanup: Cleanup::default(),
@@ -95,6 +99,7 @@ impl TikvStore {
     /// Drops the background work, which keeps this store and its engine's views alive. Call it
     /// after the last tick, once the store behind the handle has stopped.
     pub fn stop(&self) {
+        self.followers.granting.stop();
         self.peers.stop();
         self.cleanup.stop();
     }
@@ -118,8 +123,17 @@ impl TikvStore {
         if let (KvRequest::UnsafeDestroyRange(destroy), false) = (&request, has_region) {
             return Ok(Box::pin(self.destroy_range(destroy.clone())).await);
         }
+        let bounds = SenderBounds::of(method.is_raw(), request.context());
+        if let Some(error) = bounds.mismatch(self) {
+            return Ok(method.region_error(error));
+        }
         let cost = self.cost_of(&request);
-        self.metered(cost, std::pin::pin!(self.execute_in_region(method, request, budget))).await
+        let work = std::pin::pin!(self.execute_in_region(method, request, budget));
+        let mut response = self.metered(cost, work).await?;
+        if let Some(error) = response.region_error_mut() {
+            bounds.translate(error);
+        }
+        Ok(response)
     }
 
     /// Checks the request at once. The future holds it in a box: a request has hundreds of bytes,
@@ -151,10 +165,23 @@ impl TikvStore {
         Ok(match quorate_tikv_txn::check(request, now_ms)? {
             CheckedRequest::Read(query) => (route, Admitted::Read(query.into())),
             CheckedRequest::Write(command) => {
+                self.check_level(&command)?;
                 self.check_room(route.region, &command)?;
                 (route, Admitted::Write(command.into()))
             }
         })
+    }
+
+    fn check_level(&self, command: &TxnCommand) -> Result<(), Box<KvResponse>> {
+        let level = self.handle.feature_level();
+        if level < 5
+            && let Some(feature) = command.level_5_feature()
+        {
+            return Err(Box::new(command.request().method().refusal(format_args!(
+                "{feature} needs feature level 5, and the cluster has {level}: finalize its upgrade"
+            ))));
+        }
+        Ok(())
     }
 
     async fn carry_out(
@@ -209,7 +236,9 @@ impl TikvStore {
             return Err(region_error(&RegionError::NotFound, region).into());
         };
         let (cluster, actual_store_id) = (self.agent.cluster_id(), self.handle.store().0.into());
-        let request_store_id = context.peer.as_ref().map_or(actual_store_id, |peer| peer.store_id);
+        // After `NotLeader`, the Java client takes a replica read to the leader with the old peer.
+        let peer = context.peer.as_ref().filter(|_| !context.replica_read);
+        let request_store_id = peer.map_or(actual_store_id, |peer| peer.store_id);
         let mismatch = if context.cluster_id != 0 && context.cluster_id != cluster {
             format!(
                 "the request is for cluster {}, and this is cluster {cluster}",

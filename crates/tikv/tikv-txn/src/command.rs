@@ -9,16 +9,23 @@ use crate::{
     Injection, KeySpan, KvMethod, KvRequest, KvResponse, LockWait,
     cleanup::{delete_range, garbage},
     failure::{Fallible, abort},
-    mvcc::{finish, pessimistic, prewrite, status},
+    mvcc::{finish, pessimistic, pipelined, prewrite, status},
     raw,
 };
 
 /// The first byte of an encoded command.
 const FORMAT_VERSION: u8 = 1;
 
+/// The first byte of a command with a [feature of level 5](TxnCommand::level_5_feature). Earlier
+/// releases would misread such a command, and refuse this byte.
+const LEVEL_5_FORMAT_VERSION: u8 = 2;
+
 /// The rows that one part of a command over a range visits in a table. Only live rows count:
 /// tombstones differ between replicas.
 pub(crate) const PART_ROWS_MAX: usize = 1024;
+
+/// A part ends with the value or lock that takes its reads over this size.
+const SMALL_PART_BYTES: usize = 4 << 20;
 
 /// The values and locks in the response to a write.
 pub(crate) const REPLY_BYTES_MAX: usize = 64 << 20;
@@ -43,6 +50,8 @@ pub enum Growth {
 pub struct TxnCommand {
     pub(crate) header: CommandHeader,
     pub(crate) request: KvRequest,
+    /// The client's `resource_group_tag`. Only the leader has it.
+    pub(crate) tag: Bytes,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -66,6 +75,16 @@ pub(crate) struct CommandHeader {
     /// The leader has set memory aside for a large response. It changes nothing that is stored.
     #[prost(bool, tag = "7")]
     pub(crate) is_reply_reserved: bool,
+    /// A part also ends by its bytes. From feature level 5: an earlier release would go further.
+    #[prost(bool, tag = "15")]
+    pub(crate) has_small_parts: bool,
+}
+
+impl CommandHeader {
+    /// Whether a part that has read `bytes` ends here.
+    pub(crate) fn is_part_full(&self, bytes: usize) -> bool {
+        self.has_small_parts && bytes > SMALL_PART_BYTES
+    }
 }
 
 /// An error in decoding a [`TxnCommand`].
@@ -76,7 +95,9 @@ pub enum CommandDecodeError {
     #[error("the command is empty")]
     Empty,
     /// A later release wrote it.
-    #[error("the command has format version {0}; this release reads version {FORMAT_VERSION}")]
+    #[error(
+        "the command has format version {0}; this release reads versions up to {LEVEL_5_FORMAT_VERSION}"
+    )]
     Version(u8),
     /// Its method is unknown, or is a read.
     #[error("the command has method {0}, which is not a write")]
@@ -121,12 +142,39 @@ impl TxnReply {
 impl TxnCommand {
     pub(crate) fn new(request: KvRequest, is_v2: bool, now_ms: u64) -> Self {
         let method = request.method().number();
-        Self { header: CommandHeader { method, is_v2, now_ms, ..Default::default() }, request }
+        let header = CommandHeader { method, is_v2, now_ms, ..Default::default() };
+        Self { header, request, tag: Bytes::new() }
     }
 
     /// The client's request, without its context.
     pub fn request(&self) -> &KvRequest {
         &self.request
+    }
+
+    /// The client's label of the request, for [`LockWait::tag`].
+    pub fn tag(&self) -> &Bytes {
+        &self.tag
+    }
+
+    /// The feature for which it must not be proposed below feature level 5.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "level 4 has all of the others")]
+    pub fn level_5_feature(&self) -> Option<&'static str> {
+        let shared = |mutations: &[Mutation]| {
+            let is_shared =
+                |it: &Mutation| matches!(it.op(), Op::SharedLock | Op::SharedPessimisticLock);
+            mutations.iter().any(is_shared).then_some("a shared lock")
+        };
+        let empty = |key: &Bytes| key.is_empty().then_some("the empty raw key");
+        match &self.request {
+            KvRequest::Flush(_) => Some("a pipelined transaction"),
+            KvRequest::Prewrite(it) => shared(&it.mutations),
+            KvRequest::PessimisticLock(it) => shared(&it.mutations),
+            KvRequest::RawCas(it) if it.delete => Some("compare-and-delete"),
+            KvRequest::RawCas(it) => empty(&it.key),
+            KvRequest::RawPut(it) => empty(&it.key),
+            KvRequest::RawBatchPut(it) => it.pairs.iter().find_map(|pair| empty(&pair.key)),
+            _ => None,
+        }
     }
 
     /// Whether it is a prewrite with async commit or one-phase commit.
@@ -150,6 +198,21 @@ impl TxnCommand {
         self.header.is_reply_reserved = true;
     }
 
+    /// Bounds the parts of a command over a range in bytes as well as in rows.
+    pub fn use_small_parts(&mut self) {
+        use KvMethod::{Gc, PessimisticRollback, ResolveLock};
+        self.header.has_small_parts =
+            matches!(self.request.method(), Gc | PessimisticRollback | ResolveLock);
+    }
+
+    /// Whether [`Self::encode`]'s bytes are those of a `KvGC`, without decoding them.
+    pub fn is_encoded_gc(bytes: &[u8]) -> bool {
+        let mut rest = bytes.get(1..).unwrap_or_default();
+        // The header's length, and the key and the value of its first field.
+        let [_, _, method] = [(); 3].map(|()| prost::encoding::decode_varint(&mut rest).ok());
+        method == Some(KvMethod::Gc.number().into())
+    }
+
     /// Whether it writes without reading stored rows, so that its own size bounds its work.
     pub fn is_blind(&self) -> bool {
         use KvMethod::{RawBatchDelete, RawBatchPut, RawDelete, RawPut};
@@ -161,11 +224,15 @@ impl TxnCommand {
     pub fn growth(&self) -> Growth {
         let stores = |mutation: &Mutation| matches!(mutation.op(), Op::Put | Op::Insert);
         match &self.request {
+            KvRequest::RawCas(swap) if swap.delete => Growth::Releases,
             KvRequest::RawPut(_) | KvRequest::RawBatchPut(_) | KvRequest::RawCas(_) => {
                 Growth::Stores
             }
             KvRequest::Prewrite(it) if it.mutations.iter().any(stores) => Growth::Stores,
-            KvRequest::Prewrite(_) | KvRequest::PessimisticLock(_) => Growth::Marks,
+            KvRequest::Flush(it) if it.mutations.iter().any(stores) => Growth::Stores,
+            KvRequest::Prewrite(_) | KvRequest::Flush(_) | KvRequest::PessimisticLock(_) => {
+                Growth::Marks
+            }
             _ => Growth::Releases,
         }
     }
@@ -186,6 +253,7 @@ impl TxnCommand {
                 let reason = format!("{} is above the GC safe point {safe_point}", gc.safe_point);
                 Err(Box::new(method.refusal(reason)))
             }
+            KvRequest::Flush(it) => garbage::retained(method, it.start_ts, safe_point),
             KvRequest::Prewrite(it) => garbage::retained(method, it.start_version, safe_point),
             KvRequest::PessimisticLock(it) => {
                 garbage::retained(method, it.start_version, safe_point)
@@ -203,7 +271,7 @@ impl TxnCommand {
 
     /// Appends [`Self::encode`]'s bytes to `buffer`.
     pub fn encode_into(&self, buffer: &mut Vec<u8>) {
-        buffer.push(FORMAT_VERSION);
+        buffer.push(self.level_5_feature().map_or(FORMAT_VERSION, |_| LEVEL_5_FORMAT_VERSION));
         prost::encoding::encode_varint(self.header.encoded_len() as u64, buffer);
         self.header.encode_raw(buffer);
         self.request.encode(buffer);
@@ -218,13 +286,13 @@ impl TxnCommand {
     /// Reads [`Self::encode`]'s bytes. Keys and values share their buffer.
     pub fn decode(mut bytes: Bytes) -> Result<Self, CommandDecodeError> {
         let version = bytes.try_get_u8().map_err(|_| CommandDecodeError::Empty)?;
-        if version != FORMAT_VERSION {
+        if ![FORMAT_VERSION, LEVEL_5_FORMAT_VERSION].contains(&version) {
             return Err(CommandDecodeError::Version(version));
         }
         let header = CommandHeader::decode_length_delimited(&mut bytes)?;
         let method = KvMethod::from_number(header.method).filter(|method| !method.is_read());
         let request = method.ok_or(CommandDecodeError::Method(header.method))?.decode(bytes)?;
-        Ok(Self { header, request })
+        Ok(Self { header, request, tag: Bytes::new() })
     }
 }
 
@@ -257,9 +325,9 @@ pub fn apply_with(
     }
     let next = changes.resume_key.map(|resume_key| TxnCommand {
         header: CommandHeader { resume_key, ..header.clone() },
-        request: command.request.clone(),
+        ..command.clone()
     });
-    let blocked = LockWait::of(&command.request, &response);
+    let blocked = LockWait::of(&command.request, &response, changes.met_shared_lock);
     Ok(TxnReply { response, released: changes.released, blocked, next, withheld_bytes: None })
 }
 
@@ -277,6 +345,8 @@ pub(crate) struct Evaluation<'a> {
 pub(crate) struct Changes {
     rows: Vec<(Table, Bytes, Option<Bytes>)>,
     pub(crate) released: Vec<Bytes>,
+    /// A lock request was blocked by a shared lock.
+    pub(crate) met_shared_lock: bool,
     pub(crate) resume_key: Option<Bytes>,
 }
 
@@ -296,6 +366,7 @@ impl Evaluation<'_> {
         match request {
             KvRequest::Prewrite(it) => return prewrite::prewrite(self, it).map(Into::into),
             KvRequest::PessimisticLock(it) => return pessimistic::lock(self, it).map(Into::into),
+            KvRequest::Flush(it) => return pipelined::flush(self, it).map(Into::into),
             KvRequest::Commit(it) => return finish::commit(self, it).map(Into::into),
             KvRequest::Cleanup(it) => return status::cleanup(self, it).map(Into::into),
             KvRequest::CheckTxnStatus(it) => return status::primary(self, it).map(Into::into),
@@ -309,9 +380,9 @@ impl Evaluation<'_> {
             KvRequest::ResolveLock(it) => finish::resolve(self, it)?,
             KvRequest::Gc(_) if self.header.expires_raw_keys => garbage::expire(self)?,
             KvRequest::Gc(it) => garbage::collect(self, it.safe_point)?,
-            KvRequest::DeleteRange(it) => delete_range::transactional(self, it)?,
-            KvRequest::UnsafeDestroyRange(it) => delete_range::destroy(self, it)?,
-            KvRequest::RawDeleteRange(it) => delete_range::raw(self, it)?,
+            KvRequest::DeleteRange(_)
+            | KvRequest::UnsafeDestroyRange(_)
+            | KvRequest::RawDeleteRange(_) => delete_range::delete(self, request)?,
             KvRequest::RawPut(it) => raw::put(self, &it.cf, &it.key, &it.value, it.ttl)?,
             KvRequest::RawBatchPut(it) => raw::batch_put(self, it)?,
             KvRequest::RawDelete(it) => raw::delete(self, &it.cf, std::slice::from_ref(&it.key))?,

@@ -32,18 +32,19 @@ pub fn decode(encoded: &[u8]) -> Option<Vec<u8>> {
     let ([full @ .., [last @ .., marker]], []) = encoded.as_chunks::<UNIT_BYTES>() else {
         return None;
     };
-    let mut key = Vec::with_capacity(encoded.len());
+    let (rest, padding) = last.split_at(GROUP_BYTES.checked_sub(usize::from(FULL - marker))?);
+    // With spare capacity, turning it into `Bytes` would take a second allocation.
+    let mut key = Vec::with_capacity(full.len() * GROUP_BYTES + rest.len());
     for unit in full {
         let [group @ .., FULL] = unit else { return None };
         key.extend_from_slice(group);
     }
-    let (rest, padding) = last.split_at(GROUP_BYTES.checked_sub(usize::from(FULL - marker))?);
     key.extend_from_slice(rest);
     (!padding.is_empty() && padding.iter().all(|byte| *byte == 0)).then_some(key)
 }
 
 /// The groups of `bytes`, up to the first that no full marker follows.
-pub(crate) fn leading_groups(bytes: &[u8]) -> Vec<u8> {
+fn leading_groups(bytes: &[u8]) -> Vec<u8> {
     let mut key = Vec::new();
     for unit in bytes.chunks(UNIT_BYTES) {
         key.extend(unit.iter().take(GROUP_BYTES));
@@ -66,4 +67,26 @@ pub(crate) fn floor(bytes: &[u8]) -> Vec<u8> {
             return Vec::new();
         }
     }
+}
+
+/// The least encoded key at or above `bytes`. Both divide the encoded keys in the same place.
+pub fn ceiling(bytes: &[u8]) -> Vec<u8> {
+    let mut key = leading_groups(bytes);
+    let zeros = key.iter().rev().take(GROUP_BYTES).take_while(|byte| **byte == 0).count();
+    key.truncate(key.len() - zeros);
+    loop {
+        let encoded = encode(&key);
+        if encoded.as_slice() >= bytes {
+            return encoded;
+        }
+        key.push(0);
+    }
+}
+
+/// `bytes` up to the end of the encoded key with which they begin; all of them if there is none.
+/// A region may begin there, since that separates no key from its versions.
+pub fn without_suffix(bytes: &[u8]) -> &[u8] {
+    let full = bytes.chunks(UNIT_BYTES).take_while(|unit| unit.get(GROUP_BYTES) == Some(&FULL));
+    let key = bytes.get(..(full.count() + 1) * UNIT_BYTES);
+    key.filter(|key| decode(key).is_some()).unwrap_or(bytes)
 }

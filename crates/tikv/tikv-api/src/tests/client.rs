@@ -32,11 +32,18 @@ pub(super) struct Client {
     pub(super) cluster: Rc<Cluster>,
     /// A lookup that names this store is repeated.
     pub(super) avoided: Cell<Option<StoreId>>,
+    /// Whether it sends most reads to any replica, as replica reads or stale reads.
+    pub(super) reads_anywhere: Cell<bool>,
     routes: RefCell<BTreeMap<Bytes, Location>>,
 }
 
 pub(super) fn key(name: &str) -> Bytes {
     Bytes::copy_from_slice(name.as_bytes())
+}
+
+/// The first transactional key at or above a region's bound.
+pub(super) fn first_key_from(bound: &[u8]) -> Bytes {
+    memcomparable::decode(&memcomparable::ceiling(bound)).unwrap().into()
 }
 
 /// The message inside `response`.
@@ -48,7 +55,12 @@ pub(super) fn unwrapped<Response: Message + Default>(response: &KvResponse) -> R
 
 impl Client {
     pub(super) fn new(cluster: &Rc<Cluster>) -> Self {
-        Self { cluster: Rc::clone(cluster), avoided: Cell::new(None), routes: RefCell::default() }
+        Self {
+            cluster: Rc::clone(cluster),
+            avoided: Cell::new(None),
+            reads_anywhere: Cell::new(false),
+            routes: RefCell::default(),
+        }
     }
 
     pub(super) async fn back_off(&self, attempt: u64) {
@@ -103,8 +115,18 @@ impl Client {
         request: impl Fn(Option<Context>) -> Request,
     ) -> Option<Response> {
         for attempt in 0..ATTEMPTS {
-            let (region, store) = self.locate(key).await;
-            match self.execute(store, request(Some(context_of(&region))).into()).await {
+            let (region, mut store) = self.locate(key).await;
+            let mut sent: KvRequest = request(Some(context_of(&region))).into();
+            if self.reads_anywhere.get()
+                && let KvRequest::Get(GetRequest { context: Some(context), .. })
+                | KvRequest::Scan(ScanRequest { context: Some(context), .. }) = &mut sent
+                && !self.cluster.one_in(4)
+            {
+                context.stale_read = self.cluster.one_in(2);
+                context.replica_read = !context.stale_read;
+                store = self.cluster.pick(&region.replicas().collect::<Vec<_>>()).store();
+            }
+            match self.execute(store, sent).await {
                 None => is_in_doubt.set(true),
                 Some(response) => match response.region_error() {
                     None => return Some(unwrapped(&response)),
@@ -178,7 +200,7 @@ impl Client {
                 continue;
             }
             values.extend(response.pairs.into_iter().map(|pair| pair.value));
-            start = memcomparable::decode(&self.locate(&start).await.0.end).unwrap().into();
+            start = first_key_from(&self.locate(&start).await.0.end);
             if start >= end {
                 return Some(values);
             }
@@ -263,8 +285,13 @@ impl Client {
 
     /// Makes `key` a boundary.
     pub(super) async fn split(&self, key: &Bytes) -> bool {
+        self.split_at(key, memcomparable::encode(key).into()).await
+    }
+
+    /// Splits the region of `key` at `bound`.
+    pub(super) async fn split_at(&self, key: &Bytes, bound: Bytes) -> bool {
         let (region, store) = self.look_up(key).await;
-        let boundary = vec![memcomparable::encode(key).into()];
+        let boundary = vec![bound];
         let split = async move |tikv: Arc<TikvStore>| tikv.agent.split(region.id, boundary).await;
         matches!(self.cluster.call(store, split).await, Some(Ok(_)))
     }

@@ -20,6 +20,7 @@ use crate::{
     RegionStore, StoreError,
     disk::LogBatch,
     threads::{Attendance, Driver},
+    wire::Packet,
 };
 
 /// The work that remains for the coordinator when a job has ended.
@@ -28,7 +29,7 @@ pub(crate) type Completion = Box<dyn FnOnce(&mut RegionStore) -> Result<(), Stor
 /// One input for the coordinator.
 pub(crate) enum Input {
     Request(Request),
-    Packet(StoreId, Bytes),
+    Packet(StoreId, Packet),
     Link(StoreId, LinkEvent),
     Send(StoreId, Bytes),
     Learn(RegionDescriptor),
@@ -93,6 +94,8 @@ pub(crate) struct Inbox {
     pub(crate) disk_level: Mutex<quorate_duties::DiskLevel>,
     /// The split size that replaces the configured one; 0: none.
     pub(crate) split_bytes: AtomicU64,
+    /// The bytes of snapshots that are sent per second; 0 means no limit.
+    pub(crate) snapshot_rate: AtomicU64,
     /// Set if the store runs on threads.
     pub(crate) driver: OnceLock<Weak<Driver>>,
     queue: Mutex<Queue>,
@@ -139,6 +142,7 @@ impl Inbox {
             feature_level: AtomicU8::new(u8::MAX),
             disk_level: Mutex::default(),
             split_bytes: AtomicU64::new(0),
+            snapshot_rate: AtomicU64::new(0),
             driver: OnceLock::new(),
             queue: Mutex::default(),
             filled: Condvar::new(),
@@ -159,12 +163,14 @@ impl Inbox {
         let requests = self.load.requests.fetch_add(1, Relaxed);
         let held = self.load.bytes.fetch_add(bytes, Relaxed);
         let permit = Permit { load: Arc::clone(&self.load), bytes };
-        (requests < self.requests_max && held < self.request_bytes_max).then_some(permit)
+        (requests < self.requests_max && (bytes == 0 || held < self.request_bytes_max))
+            .then_some(permit)
     }
 
     pub(crate) fn push(&self, input: Input) {
         let bytes = match &input {
-            Input::Packet(_, body) | Input::Send(_, body) => body.len() + PACKET_OVERHEAD_BYTES,
+            Input::Packet(_, packet) => packet.bytes + PACKET_OVERHEAD_BYTES,
+            Input::Send(_, body) => body.len() + PACKET_OVERHEAD_BYTES,
             Input::Learn(_) | Input::Hurry(_) => PACKET_OVERHEAD_BYTES,
             Input::Request(_) | Input::Link(..) | Input::Completed(_) | Input::Logged(_) => 0,
         };

@@ -18,7 +18,7 @@ const LOGICAL_BITS: u32 = 18;
 
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct LockRecord {
-    /// `Put`, `Del`, `Lock` or `PessimisticLock`.
+    /// `Put`, `Del`, `Lock` or `PessimisticLock`; or `SharedLock`, with `holders`.
     #[prost(enumeration = "Op", tag = "1")]
     pub(crate) kind: i32,
     #[prost(fixed64, tag = "2")]
@@ -40,6 +40,18 @@ pub(crate) struct LockRecord {
     pub(crate) use_async_commit: bool,
     #[prost(bytes = "bytes", repeated, tag = "10")]
     pub(crate) secondaries: Vec<Bytes>,
+    /// The flush of a pipelined transaction that wrote it, or 0.
+    #[prost(uint64, tag = "11")]
+    pub(crate) generation: u64,
+    /// The locks within a `SharedLock`, oldest first. Its `start_ts` is that of the first.
+    #[prost(message, repeated, tag = "12")]
+    pub(crate) holders: Vec<Self>,
+    /// It is one of the `holders`.
+    #[prost(bool, tag = "13")]
+    pub(crate) is_shared: bool,
+    /// A writer has waited for this `SharedLock`, so it takes no new holder.
+    #[prost(bool, tag = "14")]
+    pub(crate) is_draining: bool,
 }
 
 /// About the memory of a lock that lists `secondaries`: short keys take far more than their bytes.
@@ -49,13 +61,30 @@ pub(crate) fn lock_bytes(lock: &impl Message, secondaries: &[Bytes]) -> usize {
 
 impl LockRecord {
     pub(crate) fn parse(row: impl Buf) -> Result<Self, Error> {
-        let is_valid = |lock: &Self| {
-            matches!(
-                Op::try_from(lock.kind),
-                Ok(Op::Put | Op::Del | Op::Lock | Op::PessimisticLock)
-            )
+        let is_holder =
+            |it: &Self| it.is_shared && matches!(it.kind(), Op::Lock | Op::PessimisticLock);
+        let is_valid = |lock: &Self| match Op::try_from(lock.kind) {
+            Ok(Op::Put | Op::Del | Op::Lock | Op::PessimisticLock) => lock.holders.is_empty(),
+            Ok(Op::SharedLock) => !lock.holders.is_empty() && lock.holders.iter().all(is_holder),
+            _ => false,
         };
         Self::decode(row).ok().filter(is_valid).ok_or_else(|| corrupt(LOCK, "a lock"))
+    }
+
+    /// The lock of each transaction in this row.
+    pub(crate) fn owners(&self) -> &[Self] {
+        if self.holders.is_empty() { std::slice::from_ref(self) } else { &self.holders }
+    }
+
+    /// The lock of the transaction `start_ts` in this row; or else the row, as the second.
+    pub(crate) fn own_or_foreign(self, start_ts: u64) -> (Option<Self>, Option<Self>) {
+        if self.holders.is_empty() && self.start_ts == start_ts {
+            return (Some(self), None);
+        }
+        match self.holders.iter().find(|holder| holder.start_ts == start_ts) {
+            Some(own) => (Some(own.clone()), None),
+            None => (None, Some(self)),
+        }
     }
 
     pub(crate) fn is_pessimistic(&self) -> bool {
@@ -130,6 +159,36 @@ pub(crate) struct WriteRecord {
     /// the key's only record.
     #[prost(bool, tag = "8")]
     pub(crate) is_listed: bool,
+}
+
+/// The fields of a `Put` record that a read needs, borrowed from its row.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct PutRow<'a> {
+    pub(crate) start_ts: u64,
+    pub(crate) commit_ts: u64,
+    pub(crate) short_value: Option<&'a [u8]>,
+}
+
+impl<'a> PutRow<'a> {
+    /// Reads a row as [`WriteRecord`] encodes a plain `Put`. Any other needs the full decoder.
+    pub(crate) fn peek(row: &'a [u8]) -> Option<Self> {
+        // Protobuf's keys of these fields. `Put` is the default kind, which is not written.
+        const START_TS: u8 = 2 << 3 | 1;
+        const COMMIT_TS: u8 = 3 << 3 | 1;
+        const SHORT_VALUE: u8 = 4 << 3 | 2;
+        const IS_LISTED: u8 = 8 << 3;
+        let (start_ts, rest) = row.strip_prefix(&[START_TS])?.split_first_chunk()?;
+        let (commit_ts, mut rest) = rest.strip_prefix(&[COMMIT_TS])?.split_first_chunk()?;
+        let mut short_value = None;
+        if let [SHORT_VALUE, length @ 0..=0x7F, value @ ..]
+        | [SHORT_VALUE, length @ 0x80..=0xFF, 1, value @ ..] = rest
+        {
+            let (value, after) = value.split_at_checked(usize::from(*length))?;
+            (short_value, rest) = (Some(value), after);
+        }
+        let (start_ts, commit_ts) = (u64::from_le_bytes(*start_ts), u64::from_le_bytes(*commit_ts));
+        matches!(rest, [] | [IS_LISTED, 1]).then_some(Self { start_ts, commit_ts, short_value })
+    }
 }
 
 impl WriteRecord {

@@ -19,7 +19,7 @@ use quorate_rpc::{
     CallFuture, ClientConnection, ClientInfo, HttpFuture, ReplyBody, RequestBody, Service,
     ServiceSpec, Status, grpc::GrpcCall, metrics::MetricsPage,
 };
-use quorate_tikv_pd::PdAgent;
+use quorate_tikv_pd::{PdAccessCheck, PdAgent};
 use quorate_tikv_store::StoreHandle;
 use tokio::sync::watch;
 
@@ -129,14 +129,15 @@ fn check_auth(cluster: &dyn StoreCluster, is_lookup: bool) -> Result<(), Status>
 
 /// Whether a gRPC method only reads placement's state, or asks it for timestamps.
 fn is_lookup_call(path: &str) -> bool {
-    let name = path.strip_prefix("/pdpb.PD/").or(path.strip_prefix("/keyspacepb.Keyspace/"));
-    let verbs = ["Get", "Is", "Load", "Scan", "BatchScan", "Tso"];
+    let services = ["/pdpb.PD/", "/keyspacepb.Keyspace/", "/meta_storagepb.MetaStorage/"];
+    let name = services.iter().find_map(|service| path.strip_prefix(service));
+    let verbs = ["Get", "Is", "Load", "Scan", "BatchScan", "Query", "Tso"];
     name.is_some_and(|name| verbs.iter().any(|verb| name.starts_with(verb)))
 }
 
 /// The same for an HTTP request.
 fn is_lookup_route(method: &Method, path: &str) -> bool {
-    method == Method::GET && path.starts_with("/pd/")
+    method == Method::GET && (path.starts_with("/pd/") || path == "/status")
 }
 
 impl TikvSide for Gate {
@@ -209,7 +210,7 @@ impl Service for Gated {
     fn http(
         self: Arc<Self>,
         connection: Arc<ClientConnection>,
-        request: Request<RequestBody>,
+        mut request: Request<RequestBody>,
     ) -> HttpFuture {
         Box::pin(async move {
             let gate = &self.gate;
@@ -227,6 +228,9 @@ impl Service for Gated {
                     if is_denied { StatusCode::FORBIDDEN } else { StatusCode::SERVICE_UNAVAILABLE };
                 return refusal(code, status.message());
             }
+            let gate = Arc::clone(gate);
+            let check = move || gate.check(&client, is_lookup);
+            request.extensions_mut().insert(PdAccessCheck(Arc::new(check)));
             Arc::clone((self.pick)(backends)).http(connection, request).await
         })
     }
@@ -273,7 +277,9 @@ mod tests {
         let refused = methods.iter().filter(|it| !is_served(is_lookup_call(it.path)));
         let refused: Vec<_> = refused.filter_map(|it| it.path.rsplit('/').next()).collect();
         let changes = "AllocID UpdateGCSafePoint UpdateServiceGCSafePoint SetExternalTimestamp \
-                       SplitRegions ScatterRegion SplitAndScatterRegions UpdateKeyspaceState";
+                       SplitRegions ScatterRegion SplitAndScatterRegions UpdateKeyspaceState \
+                       AdvanceTxnSafePoint AdvanceGCSafePoint SetGCBarrier DeleteGCBarrier \
+                       SetGlobalGCBarrier DeleteGlobalGCBarrier";
         assert_eq!(refused.join(" "), changes);
         let methods = quorate_tikv_api::tikv_service_spec().methods;
         assert!(!methods.iter().any(|it| is_served(is_lookup_call(it.path))));
