@@ -9,7 +9,7 @@ use quorate_host::Waiter;
 use quorate_raft::{GroupId, Membership, NodeId};
 
 use super::{Group, Process};
-use crate::replicated::Records;
+use crate::replicated::{Record, Records};
 
 /// The progress of a replica's deletion.
 #[derive(Clone, Copy, Debug, Default)]
@@ -20,6 +20,18 @@ pub(super) enum Deletion {
     Requested,
     /// The log has forgotten the group, and its apply loop is ending.
     Forgotten,
+}
+
+/// Whether the voters that stay are a majority.
+fn keeps_majority(voters: &BTreeSet<NodeId>, stays: impl Fn(NodeId) -> bool) -> bool {
+    voters.is_empty() || 2 * voters.iter().filter(|node| stays(**node)).count() > voters.len()
+}
+
+/// Whether the voters that stay are sure to elect a leader: they are a majority, and nothing can
+/// have been committed by witnesses and leaving voters alone.
+fn can_elect(voters: &BTreeSet<NodeId>, stays: impl Fn(NodeId) -> bool) -> bool {
+    let with_data = voters.iter().filter(|node| stays(**node) && !node.is_witness()).count();
+    2 * with_data >= voters.len() && keeps_majority(voters, stays)
 }
 
 impl Process {
@@ -38,9 +50,8 @@ impl Process {
         drop(noticed);
         let has_leaving = |it: &Membership| leaving.iter().any(|node| it.contains(*node));
         let lacks_majority = |voters: &BTreeSet<NodeId>| {
-            let live =
-                records.members.iter().filter(|it| it.is_live() && voters.contains(&it.node));
-            !voters.is_empty() && 2 * live.count() <= voters.len()
+            let is_live = |node| records.members.iter().any(|it| it.node == node && it.is_live());
+            !can_elect(voters, is_live)
         };
         let needs_them = |(id, first_voters): (&u64, &BTreeSet<NodeId>)| {
             let views = self.views(GroupId(*id));
@@ -57,7 +68,7 @@ impl Process {
             {
                 return true;
             }
-            // The other voters must be a majority when they open the group again.
+            // The other voters must be able to elect one when they open the group again.
             let own = self.group(GroupId(*id)).map(|group| group.replica.members());
             let known: Vec<_> = views.into_iter().map(|(_, it)| it.membership).chain(own).collect();
             (known.is_empty() && lacks_majority(first_voters))
@@ -68,12 +79,30 @@ impl Process {
         !leaving.is_empty() && records.groups.iter().any(needs_them)
     }
 
-    /// Whether no group with its own members needs the files of the member `id`. A group that is
-    /// moving may have its only copy on a member that the records no longer name.
-    pub(super) fn groups_can_spare(&self, id: u64) -> bool {
-        let records = self.records().unwrap_or_default();
-        records.groups_can_spare(id)
+    /// Whether no further group needs the files of `member`. The records alone do not tell: a group
+    /// that is moving, or that later members have not opened, may have its only copy there.
+    pub(super) fn groups_can_spare(&self, member: &Record) -> bool {
+        let records = self.records().unwrap_or_else(|| Arc::new(self.seed()));
+        records.groups_can_spare(member.id)
             && records.placements.keys().all(|group| self.is_settled(GroupId(*group)))
+            && records.groups.keys().all(|group| self.runs_without(GroupId(*group), member.node))
+    }
+
+    /// Whether `group` has a majority without `node`, and another leader, which holds every
+    /// committed entry.
+    fn runs_without(&self, group: GroupId, node: NodeId) -> bool {
+        let reported = self.views(group).into_iter().filter(|(_, view)| view.leads);
+        let mut leaders: Vec<_> = reported.map(|(leader, it)| (leader, it.membership)).collect();
+        // A leader does not report if it is of an older release, or has not opened the group.
+        if let Some(own) = self.group(group).filter(|_| leaders.iter().all(|it| it.0 == node)) {
+            let membership = own.replica.members();
+            let votes = membership.voters.contains(&self.host.identity.me);
+            leaders.extend(own.replica.status.leader().filter(|_| votes).zip(Some(membership)));
+        }
+        let is_spare = |voters: &_| keeps_majority(voters, |other| other != node);
+        leaders.iter().any(|(leader, it)| {
+            *leader != node && is_spare(&it.voters) && is_spare(&it.voters_outgoing)
+        })
     }
 
     /// Takes the next step in deleting this member's replica of a group.
@@ -108,5 +137,20 @@ impl Process {
             }
             Deletion::Requested | Deletion::Forgotten => {}
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn witness_does_not_stand_in_for_a_leaving_voter() {
+        let (leaving, witness) = (NodeId(1), NodeId::witness(3));
+        let with = |third| BTreeSet::from([leaving, NodeId(2), third]);
+        assert!(can_elect(&with(NodeId(3)), |node| node != leaving));
+        assert!(can_elect(&with(witness), |node| node != witness));
+        assert!(!can_elect(&with(witness), |node| node != leaving));
+        assert!(!can_elect(&with(NodeId(2)), |node| node != leaving));
     }
 }

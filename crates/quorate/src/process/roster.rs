@@ -70,7 +70,7 @@ impl Process {
         if let Some(Damaged { member, directory, .. }) = damaged
             && self.host.knows(member, directory)
             && let Some(old) = known.iter().find(|it| it.node == member && it.is_live())
-            && self.groups_can_spare(old.id)
+            && self.groups_can_spare(old)
         {
             let (new, address) = (successor(member, directory), old.address.clone());
             tracing::warn!(member = old.id, "a member with damaged files asks to be replaced");

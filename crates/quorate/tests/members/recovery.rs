@@ -137,3 +137,32 @@ async fn damaged_member_keeps_the_only_copy_of_a_moving_group() {
     damage_snapshot(&cluster.dir(3));
     has(&open(&cluster.start(3), 7).await, 9).await;
 }
+
+#[tokio::test]
+async fn damaged_member_keeps_a_group_that_later_members_have_not_opened() {
+    let cluster = Cluster::new(28209, 1);
+    let (first, mut others) = (cluster.start(1), Vec::new());
+    add(&open(&first, 7).await, 0..1).await;
+    for id in [2, 3] {
+        first.add_voter(id, cluster.address(id)).await.unwrap();
+        others.push(cluster.start(id));
+    }
+    for member in &others {
+        voters(member, &[1, 2, 3]).await;
+    }
+    others[0].try_transfer_leader(2).await.unwrap();
+    first.take_snapshot().await.unwrap();
+    drop(first);
+    damage_snapshot(&cluster.dir(1));
+    assert!(refusal(cluster.config(1)).contains("a group needs its files"));
+
+    // The same flip mends the file. Once the others hold the group, the member is replaced.
+    damage_snapshot(&cluster.dir(1));
+    let first = open(&cluster.start(1), 7).await;
+    for group in [open(&others[0], 7).await, open(&others[1], 7).await] {
+        voters(&group, &[1, 2, 3]).await;
+    }
+    drop(first);
+    damage_snapshot(&cluster.dir(1));
+    has(&open(&cluster.start(1), 7).await, 1).await;
+}
