@@ -82,12 +82,19 @@ pub(crate) fn open(config: &Config, vfs: &Arc<dyn Vfs>, wal: WalConfig) -> anyho
     let groups = log.recover()?;
     // At every start, so that a killed process's last write is durable before it is relied on.
     Owner { is_complete: true, ..owner }.store(&mut log)?;
-    for name in names.iter().filter(|name| *name != LOCK_FILE && **name != owner.marker()) {
+    for name in names.iter().filter(|name| is_wal_file(name)) {
         vfs.remove(&dir.join(name)).map_err(failed)?;
     }
     vfs.sync_dir(&dir).map_err(failed)?;
     (log.lock, log.on_sync) = (Some(lock), wal.on_sync);
     Ok((Box::new(log), groups))
+}
+
+/// Whether the write-ahead log made this file. The program's storage may be in the same directory.
+fn is_wal_file(name: &str) -> bool {
+    let is_number = |it: &str| it.len() == 16 && it.bytes().all(|byte| byte.is_ascii_hexdigit());
+    name == "marks"
+        || name.strip_suffix(".wal").or(name.strip_prefix("spare-")).is_some_and(is_number)
 }
 
 fn open_storage(opener: &Opener) -> anyhow::Result<(StoredLog, Option<Owner>)> {

@@ -1,6 +1,6 @@
 //! The adapter against the node's own log, and the move of a write-ahead log under power cuts.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, path::Path, sync::Arc};
 
 use quorate_host::OpenLog;
 use quorate_node::{Entry, LogRecord, LogStore, MemoryLogStore};
@@ -10,7 +10,7 @@ use quorate_raft::{
 };
 use quorate_random::SplitMix64;
 use quorate_storage::WalConfig;
-use quorate_vfs::{CrashStyle, Faults, MemoryVfs, Vfs};
+use quorate_vfs::{CrashStyle, Faults, MemoryVfs, Open, Vfs};
 
 use super::{LogChange, LogStorage, MemoryLog};
 use crate::{Config, FatalKind};
@@ -117,4 +117,15 @@ fn foreign_empty_or_damaged_storage_is_refused() {
         storage.write(vec![damage]).unwrap();
         assert_eq!(kind(&vfs, Some(&storage)), FatalKind::Damaged);
     }
+}
+
+#[test]
+fn move_removes_only_the_files_of_the_write_ahead_log() {
+    let (vfs, dir) = (MemoryVfs::new(), Path::new("data/wal"));
+    write(&mut *open(&vfs, None).unwrap().0, &mut MemoryLogStore::new(), 1, 20);
+    vfs.open(&dir.join("log.db"), Open::Create).unwrap();
+    open(&vfs, Some(&MemoryLog::default())).unwrap();
+    let mut names = vfs.list(dir).unwrap();
+    names.retain(|name| name != "LOCK" && !name.starts_with("external-"));
+    assert_eq!(names, ["log.db"]);
 }
