@@ -62,7 +62,7 @@ pub(crate) fn port() -> CommandPort {
 }
 
 impl<'a> Command<'a> {
-    fn version(&self) -> u8 {
+    pub(crate) fn version(&self) -> u8 {
         let is_new = matches!(self, Self::Change(_, change) if change.needs_newest_version());
         if is_new { NEWEST_VERSION } else { VERSION }
     }

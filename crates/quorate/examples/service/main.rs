@@ -86,6 +86,9 @@ impl Cluster {
     /// Creates a certificate authority for this cluster alone, and a certificate for each member.
     /// Founds the cluster, once: a member that later loses its disk must not found another.
     fn init(&self) -> Result<(), BoxError> {
+        if self.directory.join("cluster.json").try_exists()? {
+            return Err("the cluster exists already: `replace` a member that lost its disk".into());
+        }
         fs::create_dir_all(&self.directory)?;
         let write = |name: String, text: String| fs::write(self.directory.join(name), text);
         let mut authority = CertificateParams::default();

@@ -95,7 +95,7 @@ impl<M: TypedStateMachine> Member<Typed<M>> {
     /// # Errors
     /// Those of `propose`; [`Error::Invalid`] if the encoded command cannot be decoded again.
     pub async fn propose_typed(&self, command: &M::Command) -> Result<M::Answer, Error> {
-        self.propose(self.encode_typed(command)?).await
+        self.propose(self.encode_typed(command).await?).await
     }
 
     /// [`propose_once`](Self::propose_once) with a typed command, and as safe to cancel.
@@ -107,14 +107,17 @@ impl<M: TypedStateMachine> Member<Typed<M>> {
         request: RequestId,
         command: &M::Command,
     ) -> Result<M::Answer, Error> {
-        self.propose_once(request, self.encode_typed(command)?).await
+        self.propose_once(request, self.encode_typed(command).await?).await
     }
 
     /// Refuses a command that would end the members of an earlier release.
-    fn encode_typed(&self, command: &M::Command) -> Result<Vec<u8>, Error> {
+    async fn encode_typed(&self, command: &M::Command) -> Result<Vec<u8>, Error> {
         let encoded = message_pack::to_vec(command).map_err(|_| UNENCODABLE)?;
-        if encoded.has_extension && self.process().host.command_version() < EXTENSION_VERSION {
-            return Err(Error::OlderRelease);
+        if encoded.has_extension {
+            let (process, began) = (self.process(), self.process().host.clock.now());
+            while process.host.command_version() < EXTENSION_VERSION {
+                process.wait_for_founders(EXTENSION_VERSION, began).await?;
+            }
         }
         Ok(encoded.bytes)
     }

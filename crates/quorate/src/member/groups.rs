@@ -13,6 +13,7 @@ use quorate_raft::{GroupId, Membership};
 use super::{Member, Running};
 use crate::{
     Error, FatalError, StateMachine,
+    fatal::catch,
     process::{Group, Process},
     replicated::{Change, SharedState},
     startup,
@@ -171,7 +172,9 @@ fn open<G: StateMachine>(
         let state = state.and_then(|it| (it as Arc<dyn Any + Send + Sync>).downcast().ok());
         return state.context("it was opened here before");
     }
-    let apply = startup::attach(process, &group, machine)?;
+    // No apply loop will close the store, which the group's removal waits for.
+    let apply =
+        catch(|| startup::attach(process, &group, machine)).inspect_err(|_| group.store.close())?;
     let state = Arc::clone(apply.machine().state());
     threads.spawn_apply(apply)?;
     process.news.announce();

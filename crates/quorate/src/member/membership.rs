@@ -197,9 +197,17 @@ impl<M: StateMachine> Member<M> {
         change: impl FnOnce() -> Result<Change, Error>,
     ) -> Result<(), Error> {
         let process = self.process();
+        let began = process.host.clock.now();
         process.first.barrier().await?;
         let command = Command::Change(process.seed(), change()?);
-        process.first.control(&command).await.map(drop)
+        loop {
+            match process.first.control(&command).await {
+                Err(Error::OlderRelease) => {
+                    process.wait_for_founders(command.version(), began).await?
+                }
+                outcome => return outcome.map(drop),
+            }
+        }
     }
 
     /// Waits until the member `id` has a role: in this group, or in the first if this one is not on

@@ -57,8 +57,8 @@ pub(crate) struct Group {
     pub(crate) watchdog: Watchdog,
     /// The last index of its log when the member started.
     pub(crate) log_end: AtomicU64,
-    /// Whether this member was its only voter then.
-    pub(crate) began_alone: AtomicBool,
+    /// Whether the newest membership in that log had this member.
+    pub(crate) began_as_member: AtomicBool,
     /// The program waits for a snapshot that holds this index.
     pub(crate) snapshot_wanted: AtomicU64,
     pub(crate) news: Arc<News>,
@@ -108,7 +108,7 @@ impl Group {
             hashes: Hashes::default(),
             watchdog: Watchdog::default(),
             log_end: AtomicU64::new(0),
-            began_alone: AtomicBool::new(false),
+            began_as_member: AtomicBool::new(false),
             snapshot_wanted: AtomicU64::new(0),
             news: Arc::clone(news),
             is_claimed: AtomicBool::new(id == SYSTEM_GROUP),

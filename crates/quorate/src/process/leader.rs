@@ -15,7 +15,7 @@ use quorate_raft::{GroupId, Membership, NodeId, PeerView, Role, Term};
 
 use super::{Group, Process, reports::GroupView};
 use crate::{
-    command::Command,
+    command::{self, Command},
     replicated::{Goal, Record, Records},
 };
 
@@ -78,9 +78,11 @@ impl Process {
     }
 }
 
-/// A sole voter needs no lease.
+/// A sole voter needs no lease. A member of command version 1 keeps no membership in its snapshots,
+/// so it could forget that it must wait for one.
 fn lease_ms(process: &Process, membership: &Membership) -> u32 {
-    if membership.voters.len() > 1 { process.config.lease_ms() } else { 0 }
+    let lease_ms = if membership.voters.len() > 1 { process.config.lease_ms() } else { 0 };
+    if lease_ms > 0 && process.host.command_version() < command::VERSION { 0 } else { lease_ms }
 }
 
 /// One turn of a leader's work. With `keeps_removed`, removed nodes stay in the group.

@@ -14,7 +14,7 @@ use quorate_raft::{Mono, NodeId};
 
 use super::Process;
 use crate::{
-    FatalKind,
+    Error, FatalKind,
     replicated::{Goal, Record, Records},
     startup::LocalFile,
 };
@@ -102,6 +102,24 @@ impl Process {
         let groups = self.groups().into_iter().skip(1);
         let groups = groups.map(|group| (group.replica.group.0, voters.clone())).collect();
         Records { cluster_id, members, groups, ..Records::default() }
+    }
+
+    /// Waits for the next tick, for a request that `began` then and needs all members to have the
+    /// command `version`. A founder that has not connected yet counts as lacking it.
+    ///
+    /// # Errors
+    /// [`Error::OlderRelease`] if a member is known to lack it, or the request's time is over.
+    pub(crate) async fn wait_for_founders(&self, version: u8, began: Mono) -> Result<(), Error> {
+        let next = self.news.signal.next();
+        if self.ended.is_over() {
+            return Err(Error::Stopped);
+        } else if self.host.admitted_peers().iter().any(|(_, it)| it.command_version < version)
+            || self.host.clock.elapsed(began) >= self.config.call_timeout()
+        {
+            return Err(Error::OlderRelease);
+        }
+        next.await;
+        Ok(())
     }
 
     /// Notes that a node of this cluster connected from an unknown address.

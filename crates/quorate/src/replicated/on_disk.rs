@@ -32,7 +32,8 @@ impl Provenance {
         // A directory is named by the node id of its successor, which that successor knows too.
         let owner = |name: NodeId| (name.0 ^ id.0.wrapping_mul(0x9e37_79b9_7f4a_7c15)) >> 1;
         let is_successor = process.local.lock().is_successor;
-        let is_filling = is_successor && !group.began_alone.load(SeqCst);
+        // A successor was added after the last entry that its predecessor applied.
+        let is_filling = is_successor && !group.began_as_member.load(SeqCst);
         Self {
             group: id,
             owner: owner(successor(me, process.host.peer_info().directory)),

@@ -191,7 +191,7 @@ pub(crate) fn open(
     for group in process.groups() {
         let Some(view) = raft.view(group.replica.group) else { continue };
         group.log_end.store(view.last.index.0, SeqCst);
-        group.began_alone.store(view.membership.voters == [host.identity.me].into(), SeqCst);
+        group.began_as_member.store(view.membership.contains(host.identity.me), SeqCst);
     }
     Ok(Recovered { process: Arc::new(process), raft, log, is_new })
 }

@@ -122,6 +122,7 @@ fn the_service_applies_each_acknowledged_command_once_under_kill_9() {
     };
     let host = super::address(1).replace(":2380", "");
     assert!(service(&["init", &host, "28700"]).status().unwrap().success());
+    assert!(!service(&["init", &host, "28700"]).output().unwrap().status.success());
     let serve = |id: usize| {
         let log = id.is_multiple_of(2).then_some("sqlite-log");
         Process::serving(service(&["serve", &id.to_string()]).args(log))

@@ -261,6 +261,22 @@ async fn successor_of_a_damaged_member_keeps_its_state_on_disk() {
         third.read(|_| ()).await.unwrap();
         assert_eq!(third.propose_command(&Command::Count).await, Ok(count));
     }
+    // Its log is filled now, so the state must fit it again.
+    disks[2].stored.lock().0.index += 900;
+    let error = cluster.config(3).start(counter(&disks[2])).unwrap_err();
+    assert!(error.to_string().contains("the log ends"), "{error}");
+}
+
+#[tokio::test]
+async fn group_whose_state_was_refused_can_be_removed() {
+    let (cluster, disk) = (Cluster::new(28374, 1), Arc::<Disk>::default());
+    let group = cluster.start(1).open_group(7, counter(&disk)).await.unwrap();
+    group.propose_command(&Command::Count).await.unwrap();
+    drop(group);
+    disk.stored.lock().0.index += 900;
+    let member = cluster.start(1);
+    assert_eq!(member.open_group(7, counter(&disk)).await.unwrap_err().kind(), FatalKind::Mismatch);
+    member.remove_group(7).await.unwrap();
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -287,6 +303,20 @@ async fn nil_inside_some_survives_the_log_a_snapshot_and_a_retry() {
         assert_eq!(member.read(|flag| flag.0.0).await, Ok(Some(())));
         member.take_snapshot().await.unwrap();
     }
+}
+
+#[tokio::test]
+async fn late_founder_is_not_taken_for_an_older_release() {
+    let cluster = Cluster::new(28375, 3);
+    let start = |id| cluster.config(id).start(Typed(Flag::default())).unwrap();
+    let [first, _second] = [1, 2].map(start);
+    let late = async {
+        until(async || metric(&first, "quorate_proposals_failed_total") > 0).await;
+        start(3)
+    };
+    let (answer, created, _third) =
+        tokio::join!(first.propose_typed(&Some(())), first.create_group(7, &[1]), late);
+    assert_eq!((answer, created), (Ok(Some(())), Ok(())));
 }
 
 /// A sum whose every function needs a task of the runtime.
