@@ -54,7 +54,8 @@ pub(crate) fn listen(shared: &Arc<Shared>, listener: &PeerListener) {
 }
 
 fn take(shared: &Arc<Shared>, stream: Socket, security: Security) {
-    let Ok(kept) = stream.try_clone() else { return };
+    let stream = Arc::new(stream);
+    let kept = Arc::clone(&stream);
     let number = shared.unauthenticated.admit(kept, shared.config.limits.unauthenticated_max);
     let reader = Arc::clone(shared);
     let spawned = thread::Builder::new().name("peer-reader".to_owned()).spawn(move || {
@@ -71,7 +72,7 @@ fn take(shared: &Arc<Shared>, stream: Socket, security: Security) {
 }
 
 /// Reads one connection until it breaks, misbehaves, falls silent or the transport stops.
-fn serve(shared: &Shared, socket: &Socket, number: u64, security: Security) {
+fn serve(shared: &Shared, socket: &Arc<Socket>, number: u64, security: Security) {
     let Some(_registration) = shared.register(socket) else { return };
     let address = remote(socket).ok().flatten();
     let mut receiver =
@@ -112,12 +113,12 @@ fn serve(shared: &Shared, socket: &Socket, number: u64, security: Security) {
     let _ = socket.shutdown(Shutdown::Both);
 }
 
-fn secure(shared: &Shared, socket: &Socket, security: Security) -> io::Result<PeerStream> {
+fn secure(shared: &Shared, socket: &Arc<Socket>, security: Security) -> io::Result<PeerStream> {
     if remote(socket)?.is_some() {
         socket.set_tcp_nodelay(true)?;
     }
     let Config { tls, limits, .. } = &shared.config;
-    PeerStream::accept(socket.try_clone()?, security.apply(tls.as_deref()), limits.handshake_wait)
+    PeerStream::accept(Arc::clone(socket), security.apply(tls.as_deref()), limits.handshake_wait)
 }
 
 /// Logs a closed connection. End of stream is normal when a peer stops; anything else is a warning.

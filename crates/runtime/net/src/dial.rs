@@ -236,8 +236,7 @@ fn serve(
     let Some(_registration) = shared.register(stream.socket()) else { return };
     let connection = peer.connection(lane);
     let queue = &connection.queue;
-    let Ok(writing) = stream.try_clone() else { return };
-    connection.connect(writing);
+    connection.connect(stream.clone());
     queue.open();
     if peer.is_retired() {
         queue.close();
@@ -276,7 +275,7 @@ fn watch(
     stream: &PeerStream,
     receiver: Receiver,
 ) -> io::Result<thread::JoinHandle<()>> {
-    let stream = stream.try_clone()?;
+    let stream = stream.clone();
     let (shared, peer) = (Arc::clone(shared), Arc::clone(peer));
     thread::Builder::new().name("peer-pongs".to_owned()).spawn(move || {
         if let Err(error) = read_pongs(&shared, &peer, lane, &stream, receiver) {
@@ -328,7 +327,7 @@ fn write_queued(
         if let Some(Waiting::Rest(_)) = batch.front()
             && let Some(Waiting::Rest(rest)) = batch.pop_front()
         {
-            stream.socket().write_all(&rest)?;
+            stream.socket().as_ref().write_all(&rest)?;
         }
         let outgoing = &mut writer.outgoing;
         outgoing.skips_compression = !connection.is_slow.load(Relaxed);

@@ -5,6 +5,7 @@
 use std::{
     collections::BTreeSet,
     io::{self, IoSlice, Read, Write},
+    sync::Arc,
     time::Duration,
 };
 
@@ -20,15 +21,15 @@ pub enum NoTls {}
 pub use self::NoTls as Tls;
 
 /// A connection. Clones share the socket.
-#[derive(Debug)]
-pub(crate) struct PeerStream(Socket);
+#[derive(Clone, Debug)]
+pub(crate) struct PeerStream(Arc<Socket>);
 
 impl PeerStream {
     pub(crate) fn dial(socket: Socket, _: &str, _: Option<&Tls>, _: Duration) -> io::Result<Self> {
-        Ok(Self(socket))
+        Ok(Self(Arc::new(socket)))
     }
 
-    pub(crate) fn accept(socket: Socket, _: Option<&Tls>, _: Duration) -> io::Result<Self> {
+    pub(crate) fn accept(socket: Arc<Socket>, _: Option<&Tls>, _: Duration) -> io::Result<Self> {
         Ok(Self(socket))
     }
 
@@ -49,12 +50,8 @@ impl PeerStream {
         Ok(())
     }
 
-    pub(crate) fn socket(&self) -> &Socket {
+    pub(crate) fn socket(&self) -> &Arc<Socket> {
         &self.0
-    }
-
-    pub(crate) fn try_clone(&self) -> io::Result<Self> {
-        self.0.try_clone().map(Self)
     }
 
     /// Always `None`: bytes go to the socket as they are.
@@ -68,17 +65,17 @@ impl PeerStream {
 
 impl Read for &PeerStream {
     fn read(&mut self, room: &mut [u8]) -> io::Result<usize> {
-        (&self.0).read(room)
+        (&*self.0).read(room)
     }
 }
 
 impl Write for &PeerStream {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        (&self.0).write(bytes)
+        (&*self.0).write(bytes)
     }
 
     fn write_vectored(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
-        (&self.0).write_vectored(slices)
+        (&*self.0).write_vectored(slices)
     }
 
     fn flush(&mut self) -> io::Result<()> {

@@ -71,7 +71,7 @@ pub(crate) struct Shared {
     pub(crate) store_answers: OnceLock<StoreAnswers>,
     pub(crate) delivery: OnceLock<Delivery>,
     began: Instant,
-    sockets: Mutex<BTreeMap<u64, Socket>>,
+    sockets: Mutex<BTreeMap<u64, Arc<Socket>>>,
     sockets_made: AtomicU64,
     threads: Mutex<Vec<JoinHandle<()>>>,
 }
@@ -98,7 +98,7 @@ pub(crate) struct Peer {
     /// `PeerEvent::Gone` has been reported.
     is_gone_told: AtomicBool,
     /// Its newest inbound connection on each lane.
-    inward: Mutex<BTreeMap<Lane, (u64, Socket)>>,
+    inward: Mutex<BTreeMap<Lane, (u64, Arc<Socket>)>>,
 }
 
 impl Peer {
@@ -149,7 +149,7 @@ impl Peer {
 
     /// Registers an inbound connection and closes the older one of that lane, which the peer has
     /// abandoned. The older one may be registered later, since each connection has its own thread.
-    pub(crate) fn take_in(&self, lane: Lane, number: u64, stream: Socket) {
+    pub(crate) fn take_in(&self, lane: Lane, number: u64, stream: Arc<Socket>) {
         let mut inward = self.inward.lock();
         let is_outdated = inward.get(&lane).is_some_and(|(newest, _)| *newest > number);
         let older = if is_outdated {
@@ -332,10 +332,9 @@ impl Shared {
 
     /// Registers `stream` so that stopping the transport shuts it down. `None` if the transport is
     /// already stopping.
-    pub(crate) fn register(&self, stream: &Socket) -> Option<Registration<'_>> {
+    pub(crate) fn register(&self, stream: &Arc<Socket>) -> Option<Registration<'_>> {
         let number = self.sockets_made.fetch_add(1, SeqCst);
-        let stream = stream.try_clone().ok()?;
-        self.sockets.lock().insert(number, stream);
+        self.sockets.lock().insert(number, Arc::clone(stream));
         let registration = Registration { shared: self, number };
         (!self.stopping.load(SeqCst)).then_some(registration)
     }

@@ -28,9 +28,9 @@ use crate::{
 const READ_BYTES: usize = 16 << 10;
 
 /// A connection. Clones share the socket.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct PeerStream {
-    socket: Socket,
+    socket: Arc<Socket>,
     /// `None` on a plain connection.
     secure: Option<Arc<Mutex<Secure>>>,
 }
@@ -52,6 +52,7 @@ impl PeerStream {
         tls: Option<&Tls>,
         patience: Duration,
     ) -> io::Result<Self> {
+        let socket = Arc::new(socket);
         let Some(tls) = tls else { return Ok(Self { socket, secure: None }) };
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
         let client = ClientConnection::new(layered::offering(tls, tls.client()), name)
@@ -62,7 +63,7 @@ impl PeerStream {
     /// The accepting side, after the caller has authenticated. The handshake times out after
     /// `patience`.
     pub(crate) fn accept(
-        socket: Socket,
+        socket: Arc<Socket>,
         tls: Option<&Tls>,
         patience: Duration,
     ) -> io::Result<Self> {
@@ -86,7 +87,7 @@ impl PeerStream {
         Ok(self)
     }
 
-    fn secure(socket: Socket, mut tls: Connection, patience: Duration) -> io::Result<Self> {
+    fn secure(socket: Arc<Socket>, mut tls: Connection, patience: Duration) -> io::Result<Self> {
         // The send queue already bounds the buffered data.
         tls.set_buffer_limit(None);
         shake(&socket, &mut tls, patience)?;
@@ -125,12 +126,8 @@ impl PeerStream {
     }
 
     /// The underlying socket, for timeouts and shutdown.
-    pub(crate) fn socket(&self) -> &Socket {
+    pub(crate) fn socket(&self) -> &Arc<Socket> {
         &self.socket
-    }
-
-    pub(crate) fn try_clone(&self) -> io::Result<Self> {
-        Ok(Self { socket: self.socket.try_clone()?, secure: self.secure.clone() })
     }
 
     /// Encrypts `pieces` for the socket; `None` on a plain connection.
@@ -184,7 +181,7 @@ fn shake(mut socket: &Socket, tls: &mut Connection, patience: Duration) -> io::R
 
 impl Read for &PeerStream {
     fn read(&mut self, room: &mut [u8]) -> io::Result<usize> {
-        let Some(secure) = &self.secure else { return (&self.socket).read(room) };
+        let Some(secure) = &self.secure else { return (&*self.socket).read(room) };
         let (patience, began) = (self.socket.read_timeout()?, Instant::now());
         loop {
             let mut held = secure.lock();
@@ -209,7 +206,7 @@ impl Read for &PeerStream {
                 return Err(io::ErrorKind::TimedOut.into());
             }
             let mut records = [0; READ_BYTES];
-            let count = (&self.socket).read(&mut records)?;
+            let count = (&*self.socket).read(&mut records)?;
             if count == 0 {
                 return Ok(0);
             }
@@ -225,9 +222,9 @@ impl Write for &PeerStream {
 
     fn write_vectored(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
         match self.seal(slices.iter().map(|slice| &**slice))? {
-            None => (&self.socket).write_vectored(slices),
+            None => (&*self.socket).write_vectored(slices),
             Some(sealed) => {
-                (&self.socket).write_all(&sealed)?;
+                (&*self.socket).write_all(&sealed)?;
                 Ok(slices.iter().map(|slice| slice.len()).sum())
             }
         }

@@ -3,7 +3,10 @@
 use std::{
     collections::VecDeque,
     net::Shutdown,
-    sync::atomic::{AtomicU64, Ordering::SeqCst},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::SeqCst},
+    },
 };
 
 use parking_lot::Mutex;
@@ -14,7 +17,7 @@ use socket2::Socket;
 #[derive(Debug, Default)]
 pub(crate) struct UnauthenticatedConnections {
     /// Oldest first.
-    waiting: Mutex<VecDeque<(u64, Socket)>>,
+    waiting: Mutex<VecDeque<(u64, Arc<Socket>)>>,
     numbers: AtomicU64,
     lines: Mutex<Throttle>,
 }
@@ -22,7 +25,7 @@ pub(crate) struct UnauthenticatedConnections {
 impl UnauthenticatedConnections {
     /// Adds a connection and returns its number. At `count_max` the oldest is closed: a real peer
     /// identifies itself at once, so the oldest is the least likely to be one.
-    pub(crate) fn admit(&self, stream: Socket, count_max: usize) -> u64 {
+    pub(crate) fn admit(&self, stream: Arc<Socket>, count_max: usize) -> u64 {
         let number = self.numbers.fetch_add(1, SeqCst);
         let mut waiting = self.waiting.lock();
         while waiting.len() >= count_max.max(1) {
@@ -35,7 +38,7 @@ impl UnauthenticatedConnections {
     }
 
     /// Removes a connection that has authenticated or closed. `None`: it was already evicted.
-    pub(crate) fn dismiss(&self, number: u64) -> Option<Socket> {
+    pub(crate) fn dismiss(&self, number: u64) -> Option<Arc<Socket>> {
         let mut waiting = self.waiting.lock();
         let place = waiting.iter().position(|(known, _)| *known == number)?;
         waiting.remove(place).map(|(_, stream)| stream)
