@@ -11,7 +11,7 @@ use std::{
 
 use crate::{
     ALL_KEYS, Direction, KeyBounds, Table,
-    sorted_run::{MergedWrites, SORTED_RUN_BYTES_MAX, SortedRun, Write},
+    sorted_run::{MergedWrites, Parts, SORTED_RUN_BYTES_MAX, SortedRun, Write, write_bytes},
 };
 
 /// A run is merged with the newer ones unless it is more than this many times their size. A larger
@@ -35,6 +35,12 @@ impl Batch {
     /// Sets `key` to `value`. Cheapest in key order.
     pub fn put(&mut self, table: Table, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) {
         self.insert(table, (key.as_ref(), Some(value.as_ref())));
+    }
+
+    /// Sets `key` to the concatenation of `parts`. About `more_bytes` will follow in this table; the
+    /// room for them is made at once, so that the value is not moved again.
+    pub fn put_parts(&mut self, table: Table, key: &[u8], parts: &[&[u8]], more_bytes: usize) {
+        self.insert_parts(table, key, Some(parts), more_bytes);
     }
 
     /// Removes `key`; nothing happens when it is not there.
@@ -101,10 +107,16 @@ impl Batch {
     }
 
     fn insert(&mut self, table: Table, write: Write<'_>) {
+        self.insert_parts(table, write.0, write.1.as_ref().map(std::slice::from_ref), 0);
+    }
+
+    fn insert_parts(&mut self, table: Table, key: &[u8], value: Parts<'_>, more_bytes: usize) {
         let runs = self.tables.entry(table).or_default();
-        while !runs.last_mut().and_then(Arc::get_mut).is_some_and(|run| run.try_insert(write)) {
+        while !runs.last_mut().and_then(Arc::get_mut).is_some_and(|run| run.try_insert(key, value))
+        {
             merge_newest(runs);
-            runs.push(Arc::new(SortedRun::after(runs.last().map(Arc::as_ref))));
+            let (before, bytes) = (runs.last().map(Arc::as_ref), write_bytes(key, value));
+            runs.push(Arc::new(SortedRun::after(before, bytes, more_bytes)));
         }
     }
 }

@@ -136,6 +136,18 @@ pub trait View: Send + Sync + fmt::Debug {
     /// [`Error::Corrupt`] when the stored bytes fail their check; never a wrong value.
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, Error>;
 
+    /// The value at each of `keys`, which ascend. An engine may merge and overlap their reads.
+    ///
+    /// # Errors
+    /// As [`View::get`].
+    fn get_sorted(&self, table: Table, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, Error> {
+        keys.iter().map(|key| self.get(table, key)).collect()
+    }
+
+    /// Announces lookups of these keys, or [scans of their versions](View::scan_versions), so that
+    /// their reads from the disk can overlap. An engine takes only as many keys as pay off.
+    fn prefetch(&self, _table: Table, _keys: &mut dyn Iterator<Item = Vec<u8>>) {}
+
     /// Visits the pairs in `range` in `direction` order until the visitor breaks.
     ///
     /// # Errors
@@ -197,6 +209,21 @@ pub trait Engine: Send + fmt::Debug {
     /// # Errors
     /// Any [`Error`] is fatal: the engine refuses all later commits.
     fn commit(&mut self, batch: Batch, durability: Durability) -> Result<(), Error>;
+
+    /// As [`Engine::commit`]. For some tables, `replaced` has the bytes of the stored keys and
+    /// values that `batch` overwrites or removes, so that an engine that counts them need not read
+    /// them.
+    ///
+    /// # Errors
+    /// As [`Engine::commit`].
+    fn commit_replacing(
+        &mut self,
+        batch: Batch,
+        _replaced: &[(Table, u64)],
+        durability: Durability,
+    ) -> Result<(), Error> {
+        self.commit(batch, durability)
+    }
 
     /// Applies `batch` durably, and records that the content is now that of the snapshot that
     /// `origin` names. Reading the record back is specific to each engine.

@@ -17,6 +17,13 @@ use crate::{Direction, KeyBounds};
 /// A key and its new value; `None` removes it.
 pub type Write<'a> = (&'a [u8], Option<&'a [u8]>);
 
+/// A value in pieces; `None` for a removal.
+pub(crate) type Parts<'a> = Option<&'a [&'a [u8]]>;
+
+pub(crate) fn write_bytes(key: &[u8], value: Parts<'_>) -> usize {
+    key.len() + value.unwrap_or_default().iter().map(|part| part.len()).sum::<usize>()
+}
+
 /// The maximum size of a run, by writes or by merging. It bounds the longest copy.
 pub(crate) const SORTED_RUN_BYTES_MAX: usize = 256 << 10;
 /// A run's initial capacity, unless it follows a full run.
@@ -50,11 +57,14 @@ pub(crate) struct SortedRun {
 }
 
 impl SortedRun {
-    /// An empty run for the writes that `before` did not accept.
-    pub(crate) fn after(before: Option<&Self>) -> Self {
+    /// An empty run for the writes that `before` did not accept: one of `first_bytes`, and about
+    /// `more_bytes` after it.
+    pub(crate) fn after(before: Option<&Self>, first_bytes: usize, more_bytes: usize) -> Self {
         let mut run = Self::default();
-        let full = before.filter(|before| before.held_bytes() >= SORTED_RUN_BYTES_MAX);
-        run.buffer.reserve_exact(full.map_or(FIRST_BYTES, |_| SORTED_RUN_BYTES_MAX));
+        let full = before.filter(|before| before.held_bytes() + first_bytes > SORTED_RUN_BYTES_MAX);
+        let guess = full.filter(|_| more_bytes == 0).map_or(FIRST_BYTES, |_| SORTED_RUN_BYTES_MAX);
+        let expected = first_bytes.saturating_add(more_bytes).clamp(guess, SORTED_RUN_BYTES_MAX);
+        run.buffer.reserve_exact(expected.max(first_bytes));
         run.slots.reserve_exact(full.map_or(0, |full| full.slots.len()));
         run
     }
@@ -65,7 +75,7 @@ impl SortedRun {
         merged.buffer.reserve_exact(runs.iter().map(|run| run.buffer.len()).sum());
         merged.slots.reserve_exact(runs.iter().map(|run| run.slots.len()).sum());
         for write in MergedWrites::new(runs, crate::ALL_KEYS, Direction::Forward) {
-            let slot = merged.pack(write);
+            let slot = merged.pack(write.0, write.1.as_ref().map(slice::from_ref));
             merged.slots.push(slot);
         }
         merged
@@ -77,20 +87,25 @@ impl SortedRun {
 
     /// Inserts the write if that is cheap, as it always is for an empty run. Returns whether it
     /// did.
-    pub(crate) fn try_insert(&mut self, write: Write<'_>) -> bool {
+    pub(crate) fn try_insert(&mut self, key: &[u8], value: Parts<'_>) -> bool {
         if self.held_bytes() >= SORTED_RUN_BYTES_MAX || self.ledger.get().is_some() {
             return false;
         }
-        if self.slots.last().is_none_or(|last| self.key(last) < write.0) {
-            let slot = self.pack(write);
+        // Growing a buffer of the full size would move all of it.
+        let overflows = self.buffer.len() + write_bytes(key, value) > self.buffer.capacity();
+        if overflows && self.buffer.capacity() >= SORTED_RUN_BYTES_MAX && !self.slots.is_empty() {
+            return false;
+        }
+        if self.slots.last().is_none_or(|last| self.key(last) < key) {
+            let slot = self.pack(key, value);
             self.slots.push(slot);
             return true;
         }
         if self.slots.len() >= UNORDERED_WRITES_MAX {
             return false;
         }
-        let slot = self.pack(write);
-        match self.find(write.0) {
+        let slot = self.pack(key, value);
+        match self.find(key) {
             Ok(at) => drop(self.slots.splice(at..=at, [slot])),
             Err(at) => self.slots.insert(at, slot),
         }
@@ -114,8 +129,8 @@ impl SortedRun {
         self.slots.binary_search_by(|slot| self.key(slot).cmp(key))
     }
 
-    fn pack(&mut self, write: Write<'_>) -> Slot {
-        let (key, value) = write;
+    fn pack(&mut self, key: &[u8], value: Parts<'_>) -> Slot {
+        let bytes = write_bytes(key, value);
         let narrow = |bytes| {
             let bytes = i32::try_from(bytes).expect("no key or value has 2 GiB");
             bytes.cast_unsigned()
@@ -123,13 +138,14 @@ impl SortedRun {
         let slot = Slot {
             start: narrow(self.buffer.len()),
             key_bytes: narrow(key.len()),
-            value_bytes: value.map_or(Slot::REMOVAL, |value| narrow(value.len())),
+            value_bytes: value.map_or(Slot::REMOVAL, |_| narrow(bytes - key.len())),
         };
-        self.put_bytes += value.map_or(0, |value| key.len() + value.len());
-        let value = value.unwrap_or_default();
-        self.buffer.reserve(key.len() + value.len());
+        self.put_bytes += value.map_or(0, |_| bytes);
+        self.buffer.reserve(bytes);
         self.buffer.extend_from_slice(key);
-        self.buffer.extend_from_slice(value);
+        for part in value.unwrap_or_default() {
+            self.buffer.extend_from_slice(part);
+        }
         slot
     }
 

@@ -32,6 +32,12 @@ impl Staged {
         self.batch.put(table, key, value);
     }
 
+    /// As [`Batch::put_parts`].
+    pub fn put_parts(&mut self, table: Table, key: &[u8], parts: &[&[u8]], more_bytes: usize) {
+        self.bytes += crate::sorted_run::write_bytes(key, Some(parts));
+        self.batch.put_parts(table, key, parts, more_bytes);
+    }
+
     /// As [`Batch::delete`].
     pub fn delete(&mut self, table: Table, key: impl AsRef<[u8]>) {
         self.bytes += key.as_ref().len();

@@ -71,6 +71,11 @@ macro_rules! forward_vfs {
             $inner.read_at(buffer, offset)
         }
     };
+    (@prefetch $this:ident $inner:expr) => {
+        fn prefetch(&$this, offset: u64, bytes: u64) -> bool {
+            $inner.prefetch(offset, bytes)
+        }
+    };
     (@write_all_at $this:ident $inner:expr) => {
         fn write_all_at(&$this, bytes: &[u8], offset: u64) -> ::std::io::Result<()> {
             $inner.write_all_at(bytes, offset)

@@ -120,6 +120,12 @@ pub trait VfsFile: fmt::Debug + Send + Sync {
     /// I/O errors. [`unreadable_at`] recognises a bad sector.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;
 
+    /// Starts reading a range into the system's cache, without waiting. Returns whether that was
+    /// needed; `false` if it is not known.
+    fn prefetch(&self, _offset: u64, _bytes: u64) -> bool {
+        false
+    }
+
     /// Writes all of `bytes` at `offset`; the file grows when they end beyond it.
     ///
     /// # Errors

@@ -93,6 +93,20 @@ impl VfsFile for RealFile {
         read_patiently(offset, || self.0.read_at(buffer, offset), std::thread::sleep)
     }
 
+    #[cfg(target_os = "linux")]
+    fn prefetch(&self, offset: u64, bytes: u64) -> bool {
+        use rustix::{
+            fs::{Advice, fadvise},
+            io::{Errno, ReadWriteFlags, preadv2},
+        };
+
+        // First, so that the range is one request. The probe then meets a page that is on its way.
+        let _ = fadvise(&self.0, offset, std::num::NonZero::new(bytes.max(1)), Advice::WillNeed);
+        let (mut byte, last) = ([0], offset + bytes.saturating_sub(1));
+        let probe = &mut [io::IoSliceMut::new(&mut byte)];
+        preadv2(&self.0, probe, last, ReadWriteFlags::NOWAIT) == Err(Errno::AGAIN)
+    }
+
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         self.0.write_all_at(bytes, offset)
     }
@@ -215,6 +229,7 @@ mod tests {
         let file = vfs.open(&inner.join("y"), Open::Read).unwrap();
         file.read_exact_at(&mut read, 0).unwrap();
         assert_eq!(&read, b"\0\0hello\0\0\0");
+        assert!(!file.prefetch(0, 10), "it has just been read");
         assert!(file.read_exact_at(&mut read, 1).is_err());
         vfs.remove(&inner.join("y")).unwrap();
         assert!(vfs.open(&inner.join("y"), Open::Existing).is_err());
