@@ -1,15 +1,34 @@
-//! The limit on file descriptors, and the resulting limit on client connections.
+//! The process's one budget of file descriptors, in every mode.
+//!
+//! Table files, peers and the process's own files get their shares first, and clients get the rest.
+//! Further clients wait in the listen backlog, so they cannot take a descriptor that a file needs.
 
+use std::{num::NonZero, sync::LazyLock, thread};
+
+use quorate_etcd_server::ServerConfig;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// Descriptors for everything but clients: peers, files, pipes. Source: etcd
-/// `server/embed/serve.go`, `reservedInternalFDNum`.
-const RESERVED: u64 = 150;
+/// Listeners, locks, logs, snapshots, backups and the runtimes of background threads.
+const OWN: usize = 64;
+/// A serving thread's runtime, and a table file that it still reads after its eviction.
+const PER_THREAD: usize = 5;
+/// Two lanes in each direction, and one client connection.
+const PER_PEER: usize = 5;
+/// The files that an engine writes, or that its jobs read after their eviction.
+const WRITTEN_PER_ENGINE: usize = 8;
+/// One part in this many of the limit is kept for what grows after the start: the log's segments,
+/// and members and stores that join.
+const GROWTH_PART: usize = 8;
+const GROWTH_MAX: usize = 4096;
+/// An engine keeps one part in this many of the limit open, within the next two bounds.
+const TABLE_FILES_PART: usize = 8;
+const TABLE_FILES_MIN: usize = 16;
+const TABLE_FILES_MAX: usize = 4096;
+/// Clients get this many even if the shares exceed the limit, so that an operator can connect.
+const CONNECTIONS_MIN: usize = 16;
 
-/// Raises the descriptor limit to the hard limit, as Go programs do, and returns how many client
-/// connections it allows, at most `wanted`. Further clients wait in the listen backlog, so that
-/// they cannot use up the descriptors for the member's files.
-pub(super) fn connections_max(wanted: usize) -> usize {
+/// The limit, after it was raised to the hard limit as Go programs do.
+static LIMIT: LazyLock<usize> = LazyLock::new(|| {
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
     let allowed = match setrlimit(Resource::Nofile, raised) {
@@ -19,16 +38,36 @@ pub(super) fn connections_max(wanted: usize) -> usize {
             limit.current
         }
     };
-    enough_for(allowed, wanted)
+    allowed.and_then(|allowed| allowed.try_into().ok()).unwrap_or(usize::MAX)
+});
+
+/// The table files that one engine may keep open.
+pub(crate) fn table_files_max() -> usize {
+    table_files(*LIMIT)
 }
 
-/// An `allowed` of `None` means no limit.
-fn enough_for(allowed: Option<u64>, wanted: usize) -> usize {
-    let left = allowed.map_or(usize::MAX, |allowed| {
-        usize::try_from(allowed.saturating_sub(RESERVED)).unwrap_or(usize::MAX)
-    });
-    // Always allow at least one client.
-    left.clamp(1, wanted.max(1))
+/// The client connections that the budget allows, at most `--max-connections`.
+pub(super) fn connections_max(config: &ServerConfig) -> usize {
+    let (limit, reserved) = (*LIMIT, reserved(*LIMIT, config));
+    if limit < reserved + CONNECTIONS_MIN {
+        tracing::warn!(limit, reserved, "too few file descriptors: raise the limit of open files");
+    }
+    limit.saturating_sub(reserved).max(CONNECTIONS_MIN).min(config.limits.connections_max.max(1))
+}
+
+fn table_files(limit: usize) -> usize {
+    (limit / TABLE_FILES_PART).clamp(TABLE_FILES_MIN, TABLE_FILES_MAX)
+}
+
+/// The descriptors of everything but clients.
+fn reserved(limit: usize, config: &ServerConfig) -> usize {
+    let threads = NonZero::new(config.client_threads).or(thread::available_parallelism().ok());
+    let engines = 1 + usize::from(config.tikv.is_enabled);
+    OWN + PER_THREAD * threads.map_or(1, NonZero::get)
+        + engines * (table_files(limit) + WRITTEN_PER_ENGINE)
+        + quorate_net::Limits::default().unauthenticated_max
+        + PER_PEER * config.initial_cluster.len()
+        + (limit / GROWTH_PART).min(GROWTH_MAX)
 }
 
 #[cfg(test)]
@@ -36,10 +75,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clients_get_what_is_left() {
-        assert_eq!(enough_for(Some(1024), 100_000), 874);
-        assert_eq!(enough_for(Some(1 << 20), 100_000), 100_000);
-        assert_eq!(enough_for(None, 100_000), 100_000);
-        assert_eq!(enough_for(Some(100), 100_000), 1);
+    fn files_and_peers_are_served_before_clients() {
+        let mut config = ServerConfig { client_threads: 2, ..ServerConfig::default() };
+        let limits = [512, 1024, 131_072];
+        assert_eq!(limits.map(table_files), [64, 128, 4096]);
+        assert_eq!(limits.map(|limit| limit - reserved(limit, &config)), [233, 617, 122_729]);
+        config.tikv.is_enabled = true;
+        assert_eq!(limits.map(|limit| limit - reserved(limit, &config)), [161, 481, 118_625]);
+        assert_eq!(reserved(usize::MAX, &config), reserved(131_072, &config));
     }
 }

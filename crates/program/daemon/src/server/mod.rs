@@ -542,7 +542,7 @@ fn settings(
         auth: config.auth.clone(),
         serializable_age_max: config.serializable_age_max,
         limits: quorate_etcd_api::Limits {
-            connections_max: descriptors::connections_max(config.limits.connections_max),
+            connections_max: descriptors::connections_max(config),
             ..config.limits.clone()
         },
     }

@@ -153,7 +153,7 @@ fn open_front(
     crate::server::space::register(config, &metrics);
     Directories::register(&config.data_dir.join(JOINED_STORE_DIR), &metrics.subsystems);
     let mut limits = config.limits.transport();
-    limits.connections_max = descriptors::connections_max(limits.connections_max);
+    limits.connections_max = descriptors::connections_max(config);
     let reporting =
         CallReporting { slow_call: config.reporting.slow_request, ..CallReporting::default() };
     let transport = Arc::new(ClientTransport::new(limits, reporting, metrics.transport.clone()));
