@@ -59,6 +59,18 @@ impl Segments {
         self.tail.reserve(bytes);
     }
 
+    /// Makes room to copy `bytes` now, and for as much of `later_bytes` as fits the same piece.
+    /// A piece that is full ends here, because growing it would copy it again.
+    #[inline]
+    pub fn reserve_ahead(&mut self, bytes: usize, later_bytes: usize) {
+        if self.tail.capacity() - self.tail.len() < bytes {
+            if self.tail.len() >= SHARED_BYTES_MIN {
+                self.cut();
+            }
+            self.tail.reserve((bytes + later_bytes).min(COPIED_BYTES_MAX).max(bytes));
+        }
+    }
+
     /// Appends a copy of a message, with its prefix.
     pub fn push_message(&mut self, message: &impl Message) {
         let length = message.encoded_len();

@@ -17,8 +17,13 @@ use std::{
 use bytes::{Buf, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// The size limit of the buffer. A larger write goes to the socket without a copy.
-const GATHERED_BYTES_MAX: usize = 16 << 10;
+use crate::admission::Charge;
+
+/// The first size of the buffer, which is not charged.
+const FIRST_BYTES: usize = 16 << 10;
+/// The size limit of the buffer. A larger write goes to the socket without a copy. Most clients
+/// take frames of 16 KiB, and copying one costs less than a system call and a wake-up for it.
+const GATHERED_BYTES_MAX: usize = 128 << 10;
 
 /// The driver's end.
 #[derive(Debug, Default)]
@@ -46,13 +51,18 @@ pub(super) struct Coalesced<T> {
     stream: T,
     /// Takes no memory while the connection is idle.
     unsent: BytesMut,
+    /// The charge for the buffer, once it has outgrown its first size.
+    charge: Charge,
     coalescing: Arc<Coalescing>,
 }
 
 impl<T: AsyncWrite + Unpin> Coalesced<T> {
-    pub(super) fn new(stream: T) -> (Self, Arc<Coalescing>) {
+    pub(super) fn new(stream: T, charge: Charge) -> (Self, Arc<Coalescing>) {
         let coalescing = Arc::<Coalescing>::default();
-        (Self { stream, unsent: BytesMut::new(), coalescing: Arc::clone(&coalescing) }, coalescing)
+        (
+            Self { stream, unsent: BytesMut::new(), charge, coalescing: Arc::clone(&coalescing) },
+            coalescing,
+        )
     }
 
     fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<IoResult<()>> {
@@ -63,6 +73,7 @@ impl<T: AsyncWrite + Unpin> Coalesced<T> {
             }
         }
         self.unsent = BytesMut::new();
+        self.charge.set(0);
         Poll::Ready(Ok(()))
     }
 }
@@ -88,8 +99,13 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for Coalesced<T> {
         if bytes > GATHERED_BYTES_MAX {
             return Pin::new(&mut self.stream).poll_write_vectored(cx, slices);
         }
-        let room = GATHERED_BYTES_MAX - self.unsent.len();
-        self.unsent.reserve(room);
+        let needed = self.unsent.len() + bytes;
+        if needed > self.unsent.capacity() {
+            let size = if needed <= FIRST_BYTES { FIRST_BYTES } else { GATHERED_BYTES_MAX };
+            let earlier = std::mem::replace(&mut self.unsent, BytesMut::with_capacity(size));
+            self.unsent.extend_from_slice(&earlier);
+            self.charge.set(size - FIRST_BYTES);
+        }
         for slice in slices {
             self.unsent.extend_from_slice(slice);
         }
@@ -130,22 +146,25 @@ mod tests {
     use tokio::io::AsyncWriteExt;
 
     use super::*;
+    use crate::admission::{ClientId, MemoryBudget};
 
     #[tokio::test]
     async fn writes_are_gathered_in_order_up_to_the_limit_and_until_they_are_released() {
-        let (mut socket, coalescing) = Coalesced::new(Vec::new());
+        let account = MemoryBudget::new(1 << 30).open(ClientId::default());
+        let (mut socket, coalescing) = Coalesced::new(Vec::new(), account.charge(0));
         let (mut all, mut sent) = (Vec::new(), Vec::new());
         coalescing.hold();
         for (fill, bytes) in (0..).zip([9, GATHERED_BYTES_MAX - 9, 1, GATHERED_BYTES_MAX + 1, 5]) {
             all.extend(vec![fill; bytes]);
             socket.write_all(&vec![fill; bytes]).await.unwrap();
             socket.flush().await.unwrap();
+            assert!(socket.unsent.capacity() <= FIRST_BYTES + socket.charge.bytes());
             sent.push(socket.stream.len());
         }
         assert_eq!(sent, [0, 0, GATHERED_BYTES_MAX, all.len() - 5, all.len() - 5]);
         assert!(coalescing.release());
         socket.flush().await.unwrap();
-        assert_eq!((socket.stream, socket.unsent.capacity()), (all, 0));
+        assert_eq!((socket.stream, socket.unsent.capacity(), socket.charge.bytes()), (all, 0, 0));
         assert!(!coalescing.release());
     }
 }

@@ -115,7 +115,7 @@ where
         .resetting(limits.pending_resets_max, transport.metrics.clone());
     let turn = frames.turn();
     turn.begin();
-    let (frames, coalescing) = Coalesced::new(frames);
+    let (frames, coalescing) = Coalesced::new(frames, account.charge(0));
     let mut connection = settings.handshake(frames).await?;
     let pings = KeepAlive::new(connection.ping_pong(), Arc::clone(&turn));
     let mut driver =
