@@ -8,6 +8,7 @@ use anyhow::{Context, Result, ensure};
 use crate::{
     allowance::Allowance,
     client::{Channel, Dial, patiently},
+    kubernetes::Objects,
     load::Workload,
     processes::{BFT_FLAG, Processes},
     requests,
@@ -17,6 +18,8 @@ pub(crate) struct Cluster {
     members: Members,
     /// Whether the load's keys have been written.
     pub(crate) is_filled: bool,
+    /// The objects of the load `kubernetes`, once they are written.
+    pub(crate) objects: Option<Arc<Objects>>,
 }
 
 enum Members {
@@ -35,6 +38,7 @@ impl Cluster {
         let cluster = Self {
             members: Members::Running(endpoints.to_vec(), Arc::clone(dial), Allowance::default()),
             is_filled: false,
+            objects: None,
         };
         let mut ids = Vec::new();
         for channel in cluster.connect_many(endpoints.len().try_into()?).await? {
@@ -48,12 +52,12 @@ impl Cluster {
 
     pub(crate) fn start(program: &Path, dir: &Path, load: &Workload) -> Result<Self> {
         let members = Members::Started(Processes::start(program, dir, load.members, &[])?);
-        Ok(Self { members, is_filled: false })
+        Ok(Self { members, is_filled: false, objects: None })
     }
 
     pub(crate) fn start_bft(program: &Path, dir: &Path, load: &Workload) -> Result<Self> {
         let processes = Processes::start(program, dir, load.members.max(4), &[BFT_FLAG])?;
-        Ok(Self { members: Members::Started(processes), is_filled: false })
+        Ok(Self { members: Members::Started(processes), is_filled: false, objects: None })
     }
 
     pub(crate) fn processes(&mut self) -> Option<&mut Processes> {

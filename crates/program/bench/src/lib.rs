@@ -14,6 +14,7 @@ mod cluster;
 mod error;
 mod floor;
 mod keys;
+mod kubernetes;
 mod load;
 mod pace;
 mod plot;

@@ -1,9 +1,11 @@
 //! Loads, and their syntax on the command line.
 
+use std::time::Duration;
+
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::ValueEnum;
 
-use crate::tikv;
+use crate::{kubernetes::OBJECT_BYTES_MEAN, tikv};
 
 pub(crate) const HELP: &str = "\
 Kinds of load:
@@ -23,6 +25,7 @@ Only on clusters that are started:
   disk          size of the state after a compaction, and after a defragmentation
   compact       puts while a compaction removes an old version of all `keys`
   restart       time from kill -9 of every member to a linearizable read at each
+  kubernetes    API servers: updates of objects of 1 to 20 KB, node leases, events, gets, lists, watches, compactions
 
 Settings:
   members=3   of a cluster that is started
@@ -30,6 +33,8 @@ Settings:
   keys=10000  written before the run; a key has 64 bytes
   value=256   bytes
   span=1      keys in a range
+  size=100    MB of objects; only for kubernetes, which takes no keys, value or span
+  interval=5  seconds between its compactions
   rate=0      requests a second of all clients. 0: each sends its next one on a response. Otherwise latency counts
               from when a request was due, so that a stall is not hidden by the clients that wait for it.
 A setting may have several values, as in put,clients=1/100/1000: each is a load.";
@@ -38,7 +43,7 @@ A setting may have several values, as in put,clients=1/100/1000: each is a load.
 const FEW: [&str; 4] = ["put,clients=1/100", "get,clients=1/100", "swap", "watch,rate=100"];
 const FEW_FOR_TIKV: [&str; 3] = ["put,clients=1/100", "get,clients=1/100", "swap"];
 
-const USUAL: [&str; 19] = [
+const USUAL: [&str; 20] = [
     "put,clients=1/100/1000",
     "put,rate=2000",
     "put,clients=10,keys=100,value=16/65536",
@@ -58,6 +63,7 @@ const USUAL: [&str; 19] = [
     "compact,members=1,clients=8,keys=100000",
     "disk,members=1,keys=300000",
     "restart,members=1,keys=1000000",
+    "kubernetes,interval=2",
 ];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -76,6 +82,7 @@ pub(crate) enum Kind {
     Compact,
     Restart,
     Disk,
+    Kubernetes,
 }
 
 /// The properties of the compared clusters that restrict the loads.
@@ -108,6 +115,8 @@ pub struct Workload {
     pub(crate) value_bytes: u32,
     pub(crate) span_keys: u32,
     pub(crate) rate: u32,
+    size_mb: u32,
+    interval_seconds: u32,
 }
 
 impl Workload {
@@ -140,12 +149,23 @@ impl Workload {
     }
 
     fn needs_started_cluster(&self) -> bool {
-        matches!(self.kind, Kind::Compact | Kind::Disk | Kind::Restart | Kind::IdleWatch)
-            || self.name.contains("members=")
+        matches!(
+            self.kind,
+            Kind::Compact | Kind::Disk | Kind::Restart | Kind::IdleWatch | Kind::Kubernetes
+        ) || self.name.contains("members=")
     }
 
     pub(crate) fn connections(&self) -> u32 {
         self.connections.unwrap_or((self.clients / 10).clamp(1, 100))
+    }
+
+    /// The number of objects that make up the `size`.
+    pub(crate) fn pods(&self) -> u32 {
+        self.size_mb * 1_000 / (OBJECT_BYTES_MEAN / 1_000)
+    }
+
+    pub(crate) fn interval(&self) -> Duration {
+        Duration::from_secs(self.interval_seconds.into())
     }
 
     fn parse(text: &str, prefix: &str) -> Result<Vec<Self>> {
@@ -162,9 +182,11 @@ impl Workload {
             clients: 100,
             connections: None,
             keys: 10_000,
-            value_bytes: 256,
+            value_bytes: if kind == Kind::Kubernetes { OBJECT_BYTES_MEAN } else { 256 },
             span_keys: 1,
             rate: 0,
+            size_mb: 100,
+            interval_seconds: 5,
         }];
         for part in parts {
             let (setting, values) = part.split_once('=').context("expected SETTING=N")?;
@@ -174,11 +196,23 @@ impl Workload {
             loads = each.collect::<Result<_>>()?;
         }
         ensure!(loads.iter().all(|load| load.span_keys <= load.keys), "span exceeds keys");
+        ensure!(
+            kind != Kind::Kubernetes || loads.iter().all(|load| load.clients <= load.pods()),
+            "there are more clients than objects: raise the size"
+        );
         Ok(loads)
     }
 
     fn with(mut self, setting: &str, value: &str) -> Result<Self> {
         let (field, allowed) = match setting {
+            "keys" | "value" | "span" if self.kind == Kind::Kubernetes => {
+                bail!("kubernetes takes a size, and no {setting}")
+            }
+            "size" | "interval" if self.kind != Kind::Kubernetes => {
+                bail!("only kubernetes takes the setting {setting}")
+            }
+            "size" => (&mut self.size_mb, 1..=250_000),
+            "interval" => (&mut self.interval_seconds, 1..=3_600),
             "members" => (&mut self.members, 1..=9),
             "clients" => (&mut self.clients, 1..=1_000_000),
             "connections" => (self.connections.insert(1), 1..=10_000),
@@ -219,7 +253,7 @@ mod tests {
     #[test]
     fn running_cluster_is_never_compacted() {
         assert!(Workload::parse_all(&[], "p", RUNNING).is_ok());
-        for text in ["compact", "disk", "restart", "idle-watch", "put,members=1"] {
+        for text in ["compact", "disk", "restart", "idle-watch", "kubernetes", "put,members=1"] {
             assert!(Workload::parse_all(&[text.into()], "p", RUNNING).is_err(), "{text}");
         }
     }
@@ -236,7 +270,17 @@ mod tests {
     fn the_usual_loads_have_every_kind_and_nonsense_is_refused() {
         let usual = Workload::parse_all(&[], "p", Scope::STARTED).unwrap();
         assert!(Kind::value_variants().iter().all(|kind| usual.iter().any(|it| it.kind == *kind)));
-        for text in ["", "putt", "put,clients", "put,clients=0", "put,x=1", "get,span=10001"] {
+        for text in [
+            "",
+            "putt",
+            "put,clients",
+            "put,clients=0",
+            "put,x=1",
+            "get,span=10001",
+            "put,size=1",
+            "kubernetes,keys=9",
+            "kubernetes,size=1,clients=200",
+        ] {
             assert!(Workload::parse(text, "p").is_err(), "{text}");
         }
     }

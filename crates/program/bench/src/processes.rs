@@ -22,6 +22,9 @@ const READY_INTERVAL: Duration = Duration::from_millis(5);
 /// The time that a member has to start.
 const START_WAIT_MAX: Duration = Duration::from_mins(10);
 
+/// The quota of started members: twice the largest `size` of a load.
+const QUOTA_BYTES: u64 = 512 << 30;
+
 /// Members that are started with this flag get signing keys.
 pub(crate) const BFT_FLAG: &str = "--consensus=bft";
 
@@ -93,7 +96,7 @@ impl Processes {
                     format!("--listen-peer-urls=http://{peer}"),
                     format!("--initial-advertise-peer-urls=http://{peer}"),
                     format!("--initial-cluster={}", all.join(",")),
-                    format!("--quota-backend-bytes={}", 64_u64 << 30),
+                    format!("--quota-backend-bytes={QUOTA_BYTES}"),
                 ],
             );
             command.args(flags);
@@ -213,9 +216,11 @@ fn stored_bytes(dir: &Path) -> Result<u64> {
     let entries = fs::read_dir(dir)?
         .flatten()
         .filter(|it| it.file_name() != "wal" && it.file_name() != "log");
-    let sizes = entries.map(|entry| match entry.metadata()? {
-        found if found.is_dir() => stored_bytes(&entry.path()),
-        found => Ok(found.blocks() * 512),
+    let sizes = entries.map(|entry| match entry.metadata() {
+        Ok(found) if found.is_dir() => stored_bytes(&entry.path()),
+        // A running member has just removed it.
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(0),
+        found => Ok(found?.blocks() * 512),
     });
     sizes.sum()
 }

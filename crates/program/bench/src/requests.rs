@@ -16,11 +16,11 @@ use crate::{
 };
 
 pub(crate) const PUT: &str = "/etcdserverpb.KV/Put";
-const RANGE: &str = "/etcdserverpb.KV/Range";
-const TXN: &str = "/etcdserverpb.KV/Txn";
+pub(crate) const RANGE: &str = "/etcdserverpb.KV/Range";
+pub(crate) const TXN: &str = "/etcdserverpb.KV/Txn";
 const DELETE: &str = "/etcdserverpb.KV/DeleteRange";
 const COMPACT: &str = "/etcdserverpb.KV/Compact";
-const GRANT: &str = "/etcdserverpb.Lease/LeaseGrant";
+pub(crate) const GRANT: &str = "/etcdserverpb.Lease/LeaseGrant";
 const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 pub(crate) const DEFRAGMENT: &str = "/etcdserverpb.Maintenance/Defragment";
 const STATUS: &str = "/etcdserverpb.Maintenance/Status";
@@ -130,7 +130,18 @@ pub(crate) async fn delete_all(channel: &Channel, load: &Workload) -> Result<()>
 pub(crate) async fn compact(channel: &Channel) -> Result<()> {
     let status: pb::StatusResponse = channel.unary(STATUS, &()).await?;
     let revision = status.header.unwrap_or_default().revision;
-    channel.unary(COMPACT, &pb::CompactionRequest { revision, physical: true }).await
+    compact_at(channel, revision, true).await
+}
+
+pub(crate) async fn compact_at(channel: &Channel, revision: i64, physical: bool) -> Result<()> {
+    channel.unary(COMPACT, &pb::CompactionRequest { revision, physical }).await
+}
+
+/// Puts an empty value, and returns its revision.
+pub(crate) async fn touch(channel: &Channel, key: Bytes) -> Result<i64> {
+    let pb::PutResponse { header, .. } =
+        channel.write(PUT, &pb::PutRequest { key, ..Default::default() }).await?;
+    Ok(header.unwrap_or_default().revision)
 }
 
 /// One client, with one request in flight at a time.
@@ -160,6 +171,7 @@ impl Asks for Asker {
             Kind::Put
             | Kind::Delete
             | Kind::Compact
+            | Kind::Kubernetes
             | Kind::Watch
             | Kind::SlowWatch
             | Kind::IdleWatch => self.put(self.own).await,

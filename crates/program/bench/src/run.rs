@@ -9,6 +9,7 @@ use crate::{
     client::{ANSWER_WAIT_MAX, Channel, all_succeed, patiently},
     cluster::Cluster,
     keys::KEY_BYTES,
+    kubernetes,
     load::{Kind, Workload},
     pace::{Latencies, Pace},
     processes::{self, Processes},
@@ -35,6 +36,9 @@ pub(crate) async fn run(
     lasts: Duration,
 ) -> Result<Figures> {
     cluster.ready(load).await?;
+    if load.kind == Kind::Kubernetes {
+        return Box::pin(kubernetes::run(cluster, writers, load, lasts)).await;
+    }
     if load.kind != Kind::IdleWatch {
         let is_filled = std::mem::replace(&mut cluster.is_filled, true);
         prepare(&cluster.connect().await?, writers, load, is_filled).await?;

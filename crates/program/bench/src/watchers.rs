@@ -17,7 +17,7 @@ use crate::{
     writers::Writers,
 };
 
-const WATCH: &str = "/etcdserverpb.Watch/Watch";
+pub(crate) const WATCH: &str = "/etcdserverpb.Watch/Watch";
 /// Marks the last put, in place of its time.
 const LAST: u64 = u64::MAX;
 
