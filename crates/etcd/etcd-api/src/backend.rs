@@ -425,6 +425,9 @@ pub struct Status {
     /// Bytes that the state takes on disk. The free ones among them are reused, and do not count
     /// toward the quota.
     pub file_bytes: u64,
+    /// The part of it that counts against readers of older states: the replaced files that they
+    /// retain, or all of it if the engine cannot tell.
+    pub view_bytes: u64,
     /// Descriptions of faults that an operator should know of. The API layer adds alarms and a
     /// missing leader.
     pub errors: Vec<String>,

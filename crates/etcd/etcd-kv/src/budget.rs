@@ -30,6 +30,11 @@ impl Budget {
         Self { left: usize::MAX }
     }
 
+    /// The steps that reading this many bytes costs.
+    pub const fn steps_for_bytes(bytes: usize) -> usize {
+        bytes / BYTES_PER_STEP
+    }
+
     /// Whether nothing is left.
     pub const fn is_spent(&self) -> bool {
         self.left == 0

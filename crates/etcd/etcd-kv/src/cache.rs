@@ -1,67 +1,80 @@
 //! A cache of the newest metadata of recently written keys, so that writing a hot key needs no
 //! read.
 
-use std::{
-    fmt,
-    hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
-};
+use std::fmt;
 
 use crate::schema::KeyMeta;
 
-/// The capacity in keys. A power of two.
-const SLOTS: usize = 1 << 14;
+/// The capacity in keys.
+const SLOTS: u16 = 1 << 15;
 /// Longer keys are not cached, so that the cache stays below `SLOTS` times this.
 const KEY_BYTES_MAX: usize = 256;
 
-/// The associativity: slots per set.
+/// The hints of one set. There are as many sets as slots, so a set rarely overflows.
 const WAYS: usize = 4;
 
-/// A set-associative cache that evicts the oldest key of a set. Its contents never affect a result,
-/// only whether the index is read.
+/// A cache that evicts its oldest key. Its contents never affect a result, only whether the index
+/// is read.
+///
+/// A miss reads one small set and writes the next slot of a ring, so it touches little memory. A
+/// hint is added only together with its slot's content, so a slot that has lost its hint is never
+/// found again.
 pub(crate) struct StampCache {
-    /// Each set is ordered newest first.
-    sets: Vec<[Option<Slot>; WAYS]>,
+    /// Hints, newest first: a part of a key's hash, and the slot that the key was given.
+    sets: Vec<[[u16; 2]; WAYS]>,
+    slots: Vec<Slot>,
+    /// The slot that is written next.
+    next: u16,
 }
 
 struct Slot {
-    hash: u64,
     /// A copy, because a slice of a command would keep its buffer, perhaps a whole message, alive
     /// as long as the slot.
-    key: Box<[u8]>,
+    key: Vec<u8>,
     meta: KeyMeta,
-}
-
-impl Slot {
-    fn has(&self, hash: u64, key: &[u8]) -> bool {
-        self.hash == hash && *self.key == *key
-    }
 }
 
 impl StampCache {
     pub(crate) fn new() -> Self {
-        Self { sets: std::iter::repeat_with(Default::default).take(SLOTS / WAYS).collect() }
+        Self { sets: vec![[[0; 2]; WAYS]; SLOTS.into()], slots: Vec::new(), next: 0 }
     }
 
     /// The newest change of `key`, [`KeyMeta::ABSENT`] if it is known to have none; `None` if
     /// nothing is known.
     pub(crate) fn get(&self, key: &[u8]) -> Option<KeyMeta> {
-        let (set, hash) = place(key)?;
-        self.sets.get(set)?.iter().flatten().find(|slot| slot.has(hash, key)).map(|slot| slot.meta)
+        let (set, tag) = place(key)?;
+        Some(self.slots.get(self.find(key, set, tag)?)?.meta)
     }
 
     pub(crate) fn clear(&mut self) {
-        self.sets.fill_with(Default::default);
+        self.slots.clear();
+        self.next = 0;
     }
 
     pub(crate) fn set(&mut self, key: &[u8], meta: KeyMeta) {
-        let Some((set, hash)) = place(key) else { return };
-        let Some(set) = self.sets.get_mut(set) else { return };
-        if let Some(slot) = set.iter_mut().flatten().find(|slot| slot.has(hash, key)) {
+        let Some((set, tag)) = place(key) else { return };
+        if let Some(slot) = self.find(key, set, tag).and_then(|nth| self.slots.get_mut(nth)) {
             slot.meta = meta;
-        } else {
-            set.rotate_right(1);
-            set[0] = Some(Slot { hash, key: key.into(), meta });
+            return;
         }
+        let Some(set) = self.sets.get_mut(set) else { return };
+        set.copy_within(..WAYS - 1, 1);
+        set[0] = [tag, self.next];
+        if let Some(oldest) = self.slots.get_mut(usize::from(self.next)) {
+            oldest.key.clear();
+            oldest.key.reserve_exact(key.len());
+            oldest.key.extend_from_slice(key);
+            oldest.meta = meta;
+        } else {
+            self.slots.push(Slot { key: key.to_vec(), meta });
+        }
+        self.next = (self.next + 1) % SLOTS;
+    }
+
+    fn find(&self, key: &[u8], set: usize, tag: u16) -> Option<usize> {
+        let hinted = self.sets.get(set)?.iter().filter(|[other, _]| *other == tag);
+        let mut hinted = hinted.map(|[_, nth]| usize::from(*nth));
+        hinted.find(|nth| self.slots.get(*nth).is_some_and(|slot| slot.key == key))
     }
 }
 
@@ -71,12 +84,11 @@ impl fmt::Debug for StampCache {
     }
 }
 
-/// The set and the hash of a cacheable key. The hash is not randomized: its distribution affects
+/// The set and the tag of a cacheable key. The hash is not randomized: its distribution affects
 /// only speed.
-fn place(key: &[u8]) -> Option<(usize, u64)> {
-    let hash = (key.len() <= KEY_BYTES_MAX)
-        .then(|| BuildHasherDefault::<DefaultHasher>::new().hash_one(key))?;
-    Some((usize::try_from(hash % (SLOTS / WAYS) as u64).ok()?, hash))
+fn place(key: &[u8]) -> Option<(usize, u16)> {
+    let hash = (key.len() <= KEY_BYTES_MAX).then(|| crc32c::crc32c(key))?.wrapping_mul(0x9e37_79b1);
+    Some(((hash >> 16) as usize % usize::from(SLOTS), (hash & 0xffff) as u16))
 }
 
 #[cfg(test)]
@@ -85,6 +97,24 @@ mod tests {
 
     use super::*;
     use crate::schema::Rev;
+
+    #[test]
+    fn evictions_never_bring_an_older_stamp_back() {
+        let (mut cache, mut model, mut hits) = (StampCache::new(), vec![None; 50_000], 0);
+        for main in 0..200_000_i64 {
+            let number = crc32c::crc32c(&(main * main).to_be_bytes()) as usize % model.len();
+            let (key, meta) = (number.to_be_bytes(), KeyMeta::deletion(Rev { main, sub: 0 }));
+            let (found, newest) = (cache.get(&key), model[number].replace(meta));
+            assert!(found.is_none() || found == newest, "{main}");
+            hits += usize::from(found.is_some());
+            cache.set(&key, meta);
+            if main == 20_000 {
+                cache.clear();
+                model.fill(None);
+            }
+        }
+        assert!(hits > 90_000 && cache.slots.len() == SLOTS.into(), "{hits}");
+    }
 
     #[test]
     fn it_holds_what_was_set_last_and_no_long_keys() {

@@ -73,13 +73,23 @@ pub(crate) struct Known {
     stamps: StampCache,
     pub(crate) counts: Arc<KeyCounts>,
     pub(crate) limits: StoreLimits,
+    /// An estimate of the bytes that the rest of the run adds to the history.
+    pub(crate) coming_bytes: usize,
+    /// A buffer for encoding.
+    scratch: Vec<u8>,
 }
 
 impl Known {
     /// Empty caches for a store at `revision`.
     pub(crate) fn new(revision: i64, limits: StoreLimits) -> Self {
         let counts = KeyCounts::new(revision, limits.count_span_steps, limits.count_bytes_max);
-        Self { stamps: StampCache::new(), counts: Arc::new(counts), limits }
+        Self {
+            stamps: StampCache::new(),
+            counts: Arc::new(counts),
+            limits,
+            coming_bytes: 0,
+            scratch: Vec::new(),
+        }
     }
 }
 
@@ -229,7 +239,7 @@ impl<'r> Change<'r> {
     }
 
     /// The newest version of `key`, if it is alive.
-    fn live(&mut self, key: &Bytes) -> Result<Option<KeyMeta>, Error> {
+    pub(crate) fn live(&mut self, key: &Bytes) -> Result<Option<KeyMeta>, Error> {
         let newest = if let Some(newest) = self.known.stamps.get(key) {
             newest
         } else {
@@ -293,6 +303,8 @@ impl<'r> Change<'r> {
             pair_bytes: kv.encoded_len(),
         };
         self.write(&kv, meta, old.is_none().into());
+        // Most revisions have one event, and watches keep thousands of revisions in memory.
+        self.made.events.reserve_exact(self.made.events.is_empty().into());
         self.made.events.push(Event { r#type: EventType::Put.into(), kv: Some(kv), prev_kv: None });
     }
 
@@ -310,8 +322,13 @@ impl<'r> Change<'r> {
     fn write(&mut self, pair: &KeyValue, meta: KeyMeta, more_keys: i64) {
         let key = &pair.key;
         let index_key = schema::index_key(schema::index_prefix(key), meta.rev.main);
-        self.staged.put(REV, meta.rev_key(), pair.encode_to_vec());
-        self.staged.put(IDX, &index_key, meta.encode());
+        let Known { scratch, coming_bytes, .. } = self.known;
+        let parts = schema::pair_parts(pair, scratch);
+        *coming_bytes = coming_bytes.saturating_sub(meta.pair_bytes);
+        self.staged.put_parts(REV, &meta.rev_key(), &parts, *coming_bytes);
+        scratch.clear();
+        meta.encode_into(scratch);
+        self.staged.put(IDX, &index_key, scratch);
         self.known.stamps.set(key, meta);
         if more_keys != 0 {
             self.known.counts.changed(&index_key, meta.rev.main, more_keys);

@@ -19,19 +19,28 @@ use quorate_etcd_proto::etcdserverpb::{
 
 use crate::{
     Budget, Error, KeyRange,
+    change::Change,
     index::{IndexRange, Pause, Scan},
     read_view::ReadView,
     schema::KeyMeta,
 };
 
-/// Whether all of `compares` hold.
-pub(crate) fn all_hold(read_view: &ReadView<'_>, compares: &[pb::Compare]) -> Result<bool, Error> {
-    let mut work = CompareWork::default();
-    loop {
-        if let Some(held) = work.advance(read_view, compares, &mut Budget::unlimited())? {
-            return Ok(held);
+/// Whether all of `compares` hold before `change`, which has written nothing yet.
+pub(crate) fn all_hold(change: &mut Change<'_>, compares: &[pb::Compare]) -> Result<bool, Error> {
+    for compare in compares {
+        // The put that follows a comparison of its key then finds the key in the cache.
+        let held = if compare.range_end.is_empty() && compare.target != CompareTarget::Value as i32
+        {
+            holds(compare, &change.live(&compare.key)?.unwrap_or(KeyMeta::ABSENT), &[])
+        } else {
+            let (read_view, mut whole) = (change.read_view(), Budget::unlimited());
+            CompareWork::default().one(&read_view, compare, &mut whole)? == Some(true)
+        };
+        if !held {
+            return Ok(false);
         }
     }
+    Ok(true)
 }
 
 /// Evaluates comparisons slice by slice. Every call must see the same view and the same
@@ -70,7 +79,7 @@ impl CompareWork {
     ) -> Result<Option<bool>, Error> {
         let (scan, any) = self.scan.get_or_insert_with(|| {
             let index_range = IndexRange::new(KeyRange::new(&compare.key, &compare.range_end));
-            (Scan::new(&index_range, read_view.revision), false)
+            (Scan::direct(index_range, read_view.revision), false)
         });
         let by_value = compare.target == CompareTarget::Value as i32;
         let pause = scan.advance(read_view.view, budget, &mut |found, budget| {

@@ -56,6 +56,12 @@ impl IndexRange {
         ends_behind(self, &other.low) && ends_behind(other, &self.low)
     }
 
+    /// Whether it holds the versions of exactly one key.
+    fn is_single(&self) -> bool {
+        let stem = self.high.as_ref().and_then(|high| high.strip_suffix(&[0, 1]));
+        stem.is_some() && stem == self.low.strip_suffix(&[0, 0])
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.high.as_ref().is_some_and(|high| *high <= self.low)
     }
@@ -63,19 +69,29 @@ impl IndexRange {
 
 /// The newest change of `key` at `revision`, a deletion included.
 pub(crate) fn newest(view: &dyn View, key: &[u8], revision: i64) -> Result<Option<KeyMeta>, Error> {
+    newest_entry(view, key, revision, |key, value| {
+        schema::parse_index_key(key).and_then(|(prefix, main)| decode(prefix, main, value))
+    })
+}
+
+/// Passes the key and the value of that change's entry to `read`.
+pub(crate) fn newest_entry<T>(
+    view: &dyn View,
+    key: &[u8],
+    revision: i64,
+    mut read: impl FnMut(&[u8], &[u8]) -> Result<T, Error>,
+) -> Result<Option<T>, Error> {
     let prefix = schema::index_prefix(key);
     let high = schema::behind(prefix.clone());
     let low = schema::index_key(prefix, revision);
     let range = (Bound::Included(&low[..]), Bound::Excluded(&high[..]));
-    let mut found = Ok(None);
+    let mut found = None;
     view.scan_versions(IDX, range, &mut |key, value| {
         let Some(value) = value else { return ControlFlow::Continue(()) };
-        found = schema::parse_index_key(key)
-            .and_then(|(prefix, main)| decode(prefix, main, value))
-            .map(Some);
+        found = Some(read(key, value));
         ControlFlow::Break(())
     })?;
-    found
+    found.transpose()
 }
 
 /// Visits the keys of `index_range` that are alive at `revision`, in key order.
@@ -118,8 +134,21 @@ pub(crate) struct Scan {
 impl Scan {
     pub(crate) fn new(index_range: &IndexRange, revision: i64) -> Self {
         let next = (!index_range.is_empty()).then(|| Bound::Included(index_range.low.clone()));
-        let place = ScanPosition { revision, current: Vec::new(), decided: false, passed: 0 };
+        let place = ScanPosition { revision, ..ScanPosition::default() };
         Self { next, high: index_range.high.clone(), place }
+    }
+
+    /// As [`Self::new`], but a single key takes one seek, which the engine's filters serve. It
+    /// spends fewer steps, so it is not for [work](crate::CommandWork) that members must agree on.
+    pub(crate) fn direct(index_range: IndexRange, revision: i64) -> Self {
+        if !index_range.is_single() {
+            return Self::new(&index_range, revision);
+        }
+        Self {
+            next: Some(Bound::Included(schema::index_key(index_range.low, revision))),
+            high: index_range.high,
+            place: ScanPosition { revision, is_single: true, ..ScanPosition::default() },
+        }
     }
 
     /// The keys not yet reached. `None` unless the scan has resolved its current key and has not
@@ -143,7 +172,8 @@ impl Scan {
             let low = low.as_ref().map(Vec::as_slice);
             let high = self.high.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
             let (place, mut next) = (&mut self.place, Ok(Next::End));
-            view.scan_with_removals(IDX, (low, high), Direction::Forward, &mut |key, value| {
+            let is_single = place.is_single;
+            let mut step = |key: &[u8], value: Option<&[u8]>| {
                 next = place.step(key, value, budget, visit);
                 match next {
                     Ok(Next::Step) => {
@@ -154,7 +184,12 @@ impl Scan {
                         ControlFlow::Break(())
                     }
                 }
-            })?;
+            };
+            if is_single {
+                view.scan_versions(IDX, (low, high), &mut step)?;
+            } else {
+                view.scan_with_removals(IDX, (low, high), Direction::Forward, &mut step)?;
+            }
             match next? {
                 Next::Seek(position) => self.next = Some(Bound::Included(position)),
                 Next::Pause(pause, key) => {
@@ -176,9 +211,11 @@ enum Next {
 }
 
 /// A scan's position among the versions of one key.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 struct ScanPosition {
     revision: i64,
+    /// The scan ends with its first key.
+    is_single: bool,
     /// Prefix of the key whose versions are being scanned.
     current: Vec<u8>,
     /// Whether that key's version at the revision has been found.
@@ -197,8 +234,9 @@ impl ScanPosition {
     ) -> Result<Next, Error> {
         budget.spend_steps(1);
         budget.spend_bytes(key.len());
-        let next = value.map_or(Ok(Next::Step), |value| self.look(key, value, budget, visit))?;
+        let next = self.look(key, value, budget, visit)?;
         match next {
+            Next::Step if self.is_single && self.decided => Ok(Next::End),
             Next::Step if budget.is_spent() => Ok(Next::Pause(Pause::Spent, key.to_vec())),
             Next::Step | Next::Seek(_) | Next::Pause(..) | Next::End => Ok(next),
         }
@@ -207,7 +245,7 @@ impl ScanPosition {
     fn look(
         &mut self,
         key: &[u8],
-        value: &[u8],
+        value: Option<&[u8]>,
         budget: &mut Budget,
         visit: &mut VisitFound<'_>,
     ) -> Result<Next, Error> {
@@ -221,6 +259,8 @@ impl ScanPosition {
         if self.decided || main > self.revision {
             return Ok(self.pass());
         }
+        // A snapshot that was patched over another history may have removed only the newest.
+        let Some(value) = value else { return Ok(Next::Step) };
         self.decided = true;
         if schema::is_tombstone(value) {
             return Ok(Next::Step);
@@ -246,7 +286,7 @@ impl ScanPosition {
     }
 }
 
-fn decode(prefix: &[u8], main: i64, value: &[u8]) -> Result<KeyMeta, Error> {
+pub(crate) fn decode(prefix: &[u8], main: i64, value: &[u8]) -> Result<KeyMeta, Error> {
     KeyMeta::decode(main, value).ok_or_else(|| schema::malformed(IDX, "key metadata", prefix))
 }
 
@@ -256,11 +296,34 @@ mod tests {
 
     use super::*;
 
+    fn entry(key: &[u8], main: i64) -> Vec<u8> {
+        schema::index_key(schema::index_prefix(key), main)
+    }
+
+    #[test]
+    fn purged_versions_are_skipped_by_a_seek() {
+        let mut view = Staged::new(MemoryEngine::new().view().unwrap());
+        for key in [b"b", b"d"] {
+            (1..1_000).for_each(|main| view.delete(IDX, entry(key, main)));
+            view.put(
+                IDX,
+                entry(key, 1_000),
+                KeyMeta { tombstone: false, ..KeyMeta::ABSENT }.encode(),
+            );
+        }
+        let mut scan = Scan::new(&IndexRange::new(KeyRange::new(b"a", b"z")), 1_000);
+        let mut keys = Vec::new();
+        let pause = scan.advance(&view, &mut Budget::new(30), &mut |found, _| {
+            keys.push(found.key()?);
+            Ok(ControlFlow::Continue(()))
+        });
+        assert_eq!((pause.unwrap(), keys.concat()), (Pause::Ended, b"bd".to_vec()));
+    }
+
     #[test]
     fn removals_that_wait_for_a_flush_spend_the_budget() {
         let mut view = Staged::new(MemoryEngine::new().view().unwrap());
-        (1..100)
-            .for_each(|main| view.delete(IDX, schema::index_key(schema::index_prefix(b"k"), main)));
+        (1..100).for_each(|key| view.delete(IDX, entry(&[b'k', key], 1)));
         let mut scan = Scan::new(&IndexRange::new(KeyRange::new(b"a", b"z")), 100);
         let mut slice = || scan.advance(&view, &mut Budget::new(60), &mut |_, _| panic!()).unwrap();
         assert_eq!([slice(), slice()], [Pause::Spent, Pause::Ended]);

@@ -190,7 +190,7 @@ impl CountedScan {
     pub(crate) fn new(range: IndexRange, revision: i64, visits_max: usize) -> Self {
         let stage = match visits_max {
             0 => Stage::Counting(Counting::new(range, revision)),
-            _ => Stage::Visiting(Scan::new(&range, revision)),
+            _ => Stage::Visiting(Scan::direct(range, revision)),
         };
         Self {
             stage,

@@ -40,6 +40,8 @@ mod long_read;
 mod member;
 mod member_info;
 mod output;
+mod pair_batch;
+mod prefetch;
 mod purge;
 mod range;
 mod read_view;
@@ -74,6 +76,7 @@ pub use member_info::{MemberAttributes, MemberInfo};
 pub use output::{
     Applied, ApplyOutput, Committed, HashKv, LeaseChange, LeaseRecord, Reply, RevisionEvents,
 };
+pub use purge::PURGE_CHANGE_STEPS;
 pub use reader::Reader;
 pub use schema::{INSERT_ONLY_TABLES, TABLES, VERSIONED_TABLES, WITNESS_TABLES};
 pub use sites::txn_spans;

@@ -25,6 +25,7 @@ use crate::{
     Budget, Error, KeyRange, ReadError, check,
     index::{Found, IndexRange, Pause},
     key_counts::CountedScan,
+    pair_batch::PairBatch,
     read_view::{self, ReadView},
     schema::KeyMeta,
 };
@@ -179,7 +180,8 @@ impl RangeWork {
             ..
         } = self;
         let is_filtered = is_filtered(request);
-        scan.advance(read_view, budget, &mut |found, budget| {
+        let (mut batch, known) = (PairBatch::default(), kvs.len());
+        let pause = scan.advance(read_view, budget, &mut |found, budget| {
             let passes = !is_filtered || passes(request, &found.meta()?);
             *passed += usize::from(passes);
             if !passes || (*in_order && passed > limit) {
@@ -195,13 +197,16 @@ impl RangeWork {
             } else if let Some(measured_bytes) = measured_bytes {
                 let read = || found_pair(read_view, request.keys_only, found, budget);
                 *measured_bytes += encoded_bytes(request, &found.meta()?, read)?;
+            } else if request.keys_only {
+                kvs.push(found_pair(read_view, true, found, budget)?);
             } else {
-                let kv = found_pair(read_view, request.keys_only, found, budget)?;
-                *bytes += pair_bytes(&kv);
-                kvs.push(kv);
+                batch.push(read_view, found.meta()?, kvs, budget)?;
             }
             Ok(ControlFlow::Continue(()))
-        })
+        })?;
+        batch.read(read_view, kvs)?;
+        *bytes += kvs.iter().skip(known).map(pair_bytes).sum::<usize>();
+        Ok(pause)
     }
 
     /// Sorts the keys. Sorting by value happens once the values are read.

@@ -1,6 +1,6 @@
 //! An engine view with the revisions that bound what may be read.
 
-use bytes::Buf;
+use bytes::{Buf, Bytes};
 use prost::Message;
 use quorate_engine::View;
 use quorate_etcd_proto::{etcdserverpb as pb, mvccpb::KeyValue};
@@ -48,12 +48,14 @@ impl ReadView<'_> {
     /// Loads the pair that `meta` describes, with its value.
     pub(crate) fn load(&self, meta: KeyMeta) -> Result<KeyValue, Error> {
         let key = meta.rev_key();
-        let bytes = self
-            .view
-            .get(REV, &key)?
-            .ok_or_else(|| schema::malformed(REV, "history (a change is missing)", &key))?;
-        decode_pair(&key, bytes)
+        stored_pair(&key, self.view.get(REV, &key)?)
     }
+}
+
+/// Decodes the value that was looked up at a key of `rev` that the index names.
+pub(crate) fn stored_pair(key: &[u8], value: Option<Bytes>) -> Result<KeyValue, Error> {
+    let missing = || schema::malformed(REV, "history (a change is missing)", key);
+    decode_pair(key, value.ok_or_else(missing)?)
 }
 
 /// Reads a value of `rev`.

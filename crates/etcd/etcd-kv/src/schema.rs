@@ -30,8 +30,9 @@
 use std::{borrow::Cow, fmt::Write as _, ops::Deref};
 
 use bytes::{Buf, Bytes};
-use prost::encoding::{decode_varint, encode_varint};
+use prost::encoding::{self, WireType, decode_varint, encode_key, encode_varint};
 use quorate_engine::Table;
+use quorate_etcd_proto::mvccpb::KeyValue;
 
 use crate::{Applied, Error};
 
@@ -96,6 +97,32 @@ pub(crate) fn change_bytes(key: &[u8], value: &[u8]) -> u64 {
     row_bytes + user_key_bytes.unwrap_or(0).min(row_bytes) + INDEX_ENTRY_BYTES
 }
 
+/// The value of a `rev` row in three parts, so that the pair's value is not copied to encode it.
+pub(crate) fn pair_parts<'a>(pair: &'a KeyValue, scratch: &'a mut Vec<u8>) -> [&'a [u8]; 3] {
+    let length = |tag, bytes: &[u8], out: &mut Vec<u8>| {
+        if !bytes.is_empty() {
+            encode_key(tag, WireType::LengthDelimited, out);
+            encode_varint(bytes.len() as u64, out);
+        }
+    };
+    let number = |tag, number: i64, out: &mut Vec<u8>| {
+        if number != 0 {
+            encoding::int64::encode(tag, &number, out);
+        }
+    };
+    scratch.clear();
+    length(1, &pair.key, scratch);
+    scratch.extend_from_slice(&pair.key);
+    number(2, pair.create_revision, scratch);
+    number(3, pair.mod_revision, scratch);
+    number(4, pair.version, scratch);
+    length(5, &pair.value, scratch);
+    let head_bytes = scratch.len();
+    number(6, pair.lease, scratch);
+    let (head, tail) = scratch.split_at(head_bytes);
+    [head, &pair.value, tail]
+}
+
 /// The position of a change in history.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Rev {
@@ -158,6 +185,13 @@ struct StateRecord {
     purge_main: i64,
     #[prost(uint32, tag = "7")]
     purge_sub: u32,
+}
+
+/// A value of `rev`, of which only the key is decoded.
+#[derive(prost::Message)]
+pub(crate) struct KeyOnly {
+    #[prost(bytes = "vec", tag = "1")]
+    pub key: Vec<u8>,
 }
 
 impl State {
@@ -298,11 +332,15 @@ pub(crate) fn parse_rev_key(key: &[u8]) -> Result<(Rev, bool), Error> {
 /// The part of an `idx` key that all versions of `key` share.
 pub(crate) fn index_prefix(key: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(key.len() + 10);
-    for piece in key.split_inclusive(|byte| *byte == 0) {
-        out.extend_from_slice(piece);
-        if piece.ends_with(&[0]) {
-            out.push(0xff);
+    if key.contains(&0) {
+        for piece in key.split_inclusive(|byte| *byte == 0) {
+            out.extend_from_slice(piece);
+            if piece.ends_with(&[0]) {
+                out.push(0xff);
+            }
         }
+    } else {
+        out.extend_from_slice(key);
     }
     out.extend_from_slice(&[0, 0]);
     out
@@ -412,6 +450,26 @@ mod tests {
         assert_eq!(KeyMeta::decode(7, &[0, 0, 5, 2, 0]).unwrap().pair_bytes, 0, "as first written");
         let state = State { purge_next: rev, ..State::default() };
         assert_eq!(State::decode(&state.encode()).unwrap(), state);
+    }
+
+    #[test]
+    fn pair_in_parts_is_its_protobuf() {
+        for fields in 0..64 {
+            let number = |bit: u8, number: i64| (fields >> bit & 1) * number;
+            let bytes = |bit| vec![bit; number(bit, 200).try_into().unwrap()].into();
+            let pair = KeyValue {
+                key: bytes(0),
+                create_revision: number(1, 300),
+                mod_revision: number(2, 70_000),
+                version: number(3, 2),
+                value: bytes(4),
+                lease: number(5, -9),
+            };
+            assert_eq!(
+                pair_parts(&pair, &mut vec![1]).concat(),
+                prost::Message::encode_to_vec(&pair)
+            );
+        }
     }
 
     #[test]

@@ -3,18 +3,24 @@
 use std::sync::Arc;
 
 use quorate_engine::{
-    Batch, CompactionStatus, Durability, Engine, Flush, MemoryEngine, Rewrite, SizeBytes, View,
+    Batch, CompactionStatus, Durability, Engine, Flush, MemoryEngine, Rewrite, SizeBytes, Table,
+    View,
 };
 
 use crate::{
-    AccountRecords, Applied, ApplyOutput, Committed, Error, Reader, TABLES,
+    AccountRecords, Applied, ApplyOutput, Budget, Committed, Error, Reader, TABLES,
     alarm::Raised,
     auth::AuthStore,
     change::Known,
-    feature_level, purge,
+    feature_level,
+    prefetch::{self, PREFETCHED_ENTRIES},
+    purge::{self, Purge, Removals},
     run::{Finished, Run},
     schema::{META, SCHEMA_KEY, SCHEMA_VERSION, STATE_KEY, State},
 };
+
+/// The bytes that a row of the history has beyond those of the command that put it, about.
+const ROW_OVERHEAD_BYTES: usize = 48;
 
 /// Limits of a [`Store`]. No result depends on them; tests lower them so that they are reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,6 +60,9 @@ pub struct Store {
     known: Known,
     /// Whether the schema version is stored in the engine.
     has_schema: bool,
+    /// The size of the stored [`State`] with its key; 0 if there is none.
+    state_bytes: usize,
+    purge: Purge,
     /// The number of key versions purged since the store was opened.
     purged_versions: u64,
     /// A compact copy of the engine in progress, which also receives every commit.
@@ -86,9 +95,9 @@ impl Store {
     pub fn open(engine: Box<dyn Engine>) -> Result<Self, Error> {
         let view = engine.view()?;
         let has_schema = check_schema(&*view)?;
-        let state = match view.get(META, STATE_KEY)? {
-            Some(bytes) => State::decode(&bytes)?,
-            None => State::default(),
+        let (state, state_bytes) = match view.get(META, STATE_KEY)? {
+            Some(bytes) => (State::decode(&bytes)?, STATE_KEY.len() + bytes.len()),
+            None => (State::default(), 0),
         };
         let raised = Raised::load(&*view)?;
         let auth = Arc::new(AuthStore::load(&*view)?);
@@ -101,6 +110,8 @@ impl Store {
             auth,
             known: Known::new(state.revision, StoreLimits::default()),
             has_schema,
+            state_bytes,
+            purge: Purge::default(),
             purged_versions: 0,
             rewrite: None,
         })
@@ -160,6 +171,8 @@ impl Store {
     ) -> Result<ApplyOutput, Error> {
         let auth_before = (self.auth.is_enabled(), self.auth.revision());
         let run_bytes_max = self.known.limits.run_bytes_max.max(1);
+        let commands = run.iter().filter_map(|entry| entry.command);
+        self.known.coming_bytes = commands.map(|it| it.len() + ROW_OVERHEAD_BYTES).sum();
         let mut applying = Run::new(
             Arc::clone(&self.view),
             &mut self.known,
@@ -167,9 +180,13 @@ impl Store {
             self.raised,
             &mut self.auth,
         );
-        for entry in run {
+        for (nth, entry) in run.iter().enumerate() {
             if applying.made_bytes() >= run_bytes_max {
                 break;
+            }
+            if nth % PREFETCHED_ENTRIES == 0 {
+                let next = run.get(nth..run.len().min(nth + PREFETCHED_ENTRIES));
+                prefetch::index_of(&*self.view, next.unwrap_or_default());
             }
             applying.entry(entry)?;
         }
@@ -178,30 +195,50 @@ impl Store {
         // A member that starts without a quorum serves its last durable state, so an auth change
         // must be durable: revoked access must not return.
         let is_same = auth_before == (self.auth.is_enabled(), self.auth.revision());
-        self.commit(batch, if is_same { durability } else { Durability::Durable })?;
+        self.commit(batch, Vec::new(), if is_same { durability } else { Durability::Durable })?;
         (self.state, self.raised) = (state, raised);
         Ok(output)
     }
 
-    /// Removes what compaction made unreachable, examining at most `keys_max` changes. Returns
-    /// whether there is more.
+    /// Removes what compaction made unreachable, within `budget`, which bounds the bytes that are
+    /// read and removed. Returns whether there is more.
     ///
     /// Local to this member: answers and hashes are the same before and after.
     ///
     /// # Errors
     /// [`Error::Engine`], [`Error::Malformed`].
+    pub fn purge_within(&mut self, budget: &mut Budget) -> Result<bool, Error> {
+        self.purge_by(|purge, view, state| purge.step(view, state, budget))
+    }
+
+    /// The same for the next `keys_max` changes, whatever their size. The rows that are left depend
+    /// only on the rows before, in every release, so members can sign them.
+    ///
+    /// # Errors
+    /// As [`Store::purge_within`].
     pub fn purge(&mut self, keys_max: usize) -> Result<bool, Error> {
+        self.purge_by(|purge, view, state| purge.walk(view, state, keys_max))
+    }
+
+    fn purge_by(
+        &mut self,
+        step: impl FnOnce(&mut Purge, &dyn View, &mut State) -> Result<Removals, Error>,
+    ) -> Result<bool, Error> {
         if !purge::is_due(&self.state) {
             return Ok(false);
         }
-        let step = purge::step(&*self.view, &self.state, keys_max)?;
-        self.purged_versions += step.versions() as u64;
-        self.commit(step.batch, Durability::Relaxed)?;
-        self.state = step.state;
-        Ok(step.more)
+        let (mut state, mut batch) = (self.state, Batch::new());
+        let (versions, removed) = step(&mut self.purge, &*self.view, &mut state)?.write(&mut batch);
+        if versions > 0 || state != self.state {
+            batch.put(META, STATE_KEY, state.encode());
+            self.commit(batch, removed.to_vec(), Durability::Relaxed)?;
+            self.purged_versions += versions as u64;
+            self.state = state;
+        }
+        Ok(purge::is_due(&self.state))
     }
 
-    /// The number of key versions that [`Store::purge`] has removed since the store was opened or
+    /// The number of key versions that purging has removed since the store was opened or
     /// restored.
     pub fn purged_versions(&self) -> u64 {
         self.purged_versions
@@ -283,7 +320,7 @@ impl Store {
     /// # Errors
     /// [`Error::Engine`].
     pub fn checkpoint(&mut self) -> Result<(), Error> {
-        self.commit(Batch::new(), Durability::Durable)
+        self.commit(Batch::new(), Vec::new(), Durability::Durable)
     }
 
     /// Whether enough data is not yet durable that a checkpoint should begin.
@@ -344,16 +381,31 @@ impl Store {
         self.engine
     }
 
-    fn commit(&mut self, mut batch: Batch, durability: Durability) -> Result<(), Error> {
+    /// `replaced` is that of [`Engine::commit_replacing`].
+    fn commit(
+        &mut self,
+        mut batch: Batch,
+        mut replaced: Vec<(Table, u64)>,
+        durability: Durability,
+    ) -> Result<(), Error> {
+        let (mut changes_level, mut records, mut old_state_bytes) = (false, 0, None);
+        for (key, value) in batch.writes(META) {
+            records += 1;
+            changes_level |= key == SCHEMA_KEY;
+            if key == STATE_KEY {
+                let bytes = value.map_or(0, |value| key.len() + value.len());
+                old_state_bytes = Some(std::mem::replace(&mut self.state_bytes, bytes));
+            }
+        }
+        replaced.extend(old_state_bytes.filter(|_| records == 1).map(|it| (META, it as u64)));
         // A first batch may raise the feature level.
-        let changes_level = batch.writes(META).any(|(key, _)| key == SCHEMA_KEY);
         if !self.has_schema && !changes_level {
             batch.put(META, SCHEMA_KEY, SCHEMA_VERSION.to_be_bytes());
         }
         if let Some(rewrite) = &mut self.rewrite {
             rewrite.mirror(&batch);
         }
-        self.engine.commit(batch, durability)?;
+        self.engine.commit_replacing(batch, &replaced, durability)?;
         self.has_schema = true;
         self.view = self.engine.view()?;
         if changes_level {

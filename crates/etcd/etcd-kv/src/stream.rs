@@ -15,6 +15,7 @@ use crate::{
     Budget, Error, KeyRange, ReadError, Reader, check,
     index::{IndexRange, Pause},
     key_counts::CountedScan,
+    pair_batch::PairBatch,
     range::{self, RangeWork},
     read_view,
 };
@@ -164,18 +165,23 @@ impl RangeStream {
         if let Some(kv) = ahead.take() {
             chunk.push(kv);
         }
+        let (mut batch, keys_only) = (PairBatch::default(), self.request.keys_only);
         let pause = scan.advance(&read_view, budget, &mut |found, budget| {
             self.returned += 1;
-            let kv = range::found_pair(&read_view, self.request.keys_only, found, budget)?;
             if chunk.kvs.len() >= self.chunk_keys || chunk.bytes >= self.chunk_bytes {
-                *ahead = Some(kv);
+                *ahead = Some(range::found_pair(&read_view, keys_only, found, budget)?);
                 return Ok(ControlFlow::Break(()));
             }
-            chunk.push(kv);
+            if keys_only {
+                chunk.push(range::found_pair(&read_view, keys_only, found, budget)?);
+            } else {
+                chunk.bytes += batch.push(&read_view, found.meta()?, &mut chunk.kvs, budget)?;
+            }
             Ok(ControlFlow::Continue(()))
-        });
+        })?;
+        batch.read(&read_view, &mut chunk.kvs)?;
         self.count = scan.count;
-        pause
+        Ok(pause)
     }
 
     /// Takes the current chunk, which is not the last.

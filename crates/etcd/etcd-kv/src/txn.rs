@@ -117,23 +117,19 @@ pub(crate) fn write(
     request: pb::TxnRequest,
 ) -> Result<pb::TxnResponse, ReadError> {
     let mut path = Path::new();
-    choose(&change.read_view(), &request, &mut path)?;
+    choose(change, &request, &mut path)?;
     check_ops(change, &request, &mut path.iter().copied())?;
     let mut response = run(change, request, &mut path.into_iter())?;
     response.header = Some(read_view::header(change.revision()));
     Ok(response)
 }
 
-fn choose(
-    read_view: &ReadView<'_>,
-    request: &pb::TxnRequest,
-    path: &mut Path,
-) -> Result<(), Error> {
-    let succeeded = compare::all_hold(read_view, &request.compare)?;
+fn choose(change: &mut Change<'_>, request: &pb::TxnRequest, path: &mut Path) -> Result<(), Error> {
+    let succeeded = compare::all_hold(change, &request.compare)?;
     path.push(succeeded);
     for op in branch(request, succeeded) {
         if let Some(Request::RequestTxn(nested)) = &op.request {
-            choose(read_view, nested, path)?;
+            choose(change, nested, path)?;
         }
     }
     Ok(())

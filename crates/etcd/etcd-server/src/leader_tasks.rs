@@ -24,8 +24,8 @@ use crate::members::{MembersMonitor, Removed, changes, health_check};
 use crate::shared::Shared;
 use crate::{leases, members, new_cluster, readiness};
 
-/// The size of the state's file, in quotas, above which clients lose the old views that pin space
-/// in it. Live data and the engine's overhead fit unless keys and values are very small.
+/// The disk space held for old views, in quotas, above which clients lose them. One whole state
+/// with the engine's overhead fits, unless keys and values are very small.
 const STATE_FILE_QUOTAS_MAX: u64 = 2;
 /// Old views may pin this many times `--memtable-bytes` in memory.
 const OLD_MEMTABLES_MAX: u64 = 32;
@@ -140,11 +140,11 @@ impl LeaderTasks {
         self.members_monitor.is_removed.then_some(Removed { member })
     }
 
-    /// If the state's file has outgrown its bound, revokes the views that clients opened before.
+    /// If the space held for old views has outgrown its bound, revokes those opened before.
     /// The space deleted since is freed by the next checkpoint.
     fn bound_state_file(&self) {
         let Shared { config, state, views, metrics, .. } = &*self.shared;
-        let file_bytes = state.sizes.total.load(Relaxed);
+        let file_bytes = state.sizes.held_for_views();
         let bound_bytes = config.quota_bytes().saturating_mul(STATE_FILE_QUOTAS_MAX);
         if file_bytes <= bound_bytes || self.shared.makes(Bug::ViewsKept) {
             return;

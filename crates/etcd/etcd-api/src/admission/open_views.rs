@@ -6,6 +6,9 @@
 //! [revokes](OpenViews::take_back) every stream that is older than the growth. Streams that began
 //! later retain nothing that made it grow.
 //!
+//! Of a log-structured engine, only the replaced files count as that size: the others do not shrink
+//! when a stream ends.
+//!
 //! Left out: reads that a server does at its own pace. They end by themselves.
 
 use std::{

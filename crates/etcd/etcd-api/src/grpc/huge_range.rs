@@ -59,7 +59,7 @@ pub(super) fn reply(
         pieces,
         front.stall_policy(),
         front.backend.views(),
-        front.backend.status().file_bytes,
+        front.backend.status().view_bytes,
     )))
 }
 

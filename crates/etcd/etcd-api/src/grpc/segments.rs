@@ -22,6 +22,8 @@ use crate::admission::long_work::Pairs;
 
 /// The approximate size of a range response without its pairs.
 const RANGE_FRAME_BYTES: usize = 64;
+/// The approximate size of an encoded pair without its key and value.
+const PAIR_FRAME_BYTES: usize = 32;
 
 impl Pairs for Segments {
     fn take(&mut self, kvs: &mut Vec<KeyValue>) {
@@ -74,13 +76,19 @@ impl PushEtcd for Segments {
     }
 
     fn push_pairs(&mut self, kvs: &[KeyValue]) {
-        for kv in kvs {
-            let length = kv.encoded_len();
-            if length < SHARED_BYTES_MIN {
-                self.reserve(length + RANGE_FRAME_BYTES);
+        let is_shared = |kv: &KeyValue| kv.value.len() >= SHARED_BYTES_MIN;
+        let copied = |kv: &KeyValue| {
+            PAIR_FRAME_BYTES + kv.key.len() + if is_shared(kv) { 0 } else { kv.value.len() }
+        };
+        // A shared value ends the piece that is being copied.
+        for together in kvs.split_inclusive(is_shared) {
+            let mut later_bytes = RANGE_FRAME_BYTES + together.iter().map(copied).sum::<usize>();
+            for kv in together {
+                later_bytes -= copied(kv);
+                self.reserve_ahead(copied(kv), later_bytes);
+                self.push_nested(2, kv.encoded_len());
+                push_pair(self, kv);
             }
-            self.push_nested(2, length);
-            push_pair(self, kv);
         }
     }
 

@@ -44,7 +44,7 @@ pub async fn range_stream(
     let spans = || vec![SiteSpan::new(&request.key, &request.range_end)];
     let ticket = front.settle_keys(request.serializable, spans, wanted).await?;
     front.check_token()?;
-    let file_bytes = front.backend.status().file_bytes;
+    let file_bytes = front.backend.status().view_bytes;
     let reader = front.permitted(wanted)?;
     front.confirm(ticket).await?;
     let pieces = reader.range_stream(&request, CHUNK_BYTES)?;

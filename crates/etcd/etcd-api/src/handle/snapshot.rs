@@ -50,7 +50,7 @@ pub async fn snapshot(
     if !front.backend.makes(HandlerBug::BackupUnconfirmed) {
         front.backend.read_barrier().await?;
     }
-    let file_bytes = front.backend.status().file_bytes;
+    let file_bytes = front.backend.status().view_bytes;
     let source = front.backend.snapshot()?;
     // Checked second, so the state that permits the call is not older than the one that is sent.
     front.check_token()?;

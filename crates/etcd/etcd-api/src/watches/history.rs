@@ -189,6 +189,10 @@ impl History for CachedHistory<'_> {
         self.reader.search(search, keys, budget, take)
     }
 
+    fn prefetch_before(&self, changes: &mut dyn Iterator<Item = &KeyValue>) {
+        self.reader.prefetch_before(changes);
+    }
+
     fn key_before(&self, key: &[u8], revision: i64) -> Result<Option<KeyValue>, ReadError> {
         let known = self.cache.before(revision, key);
         if known.is_some() && revision > self.reader.compact_revision() {

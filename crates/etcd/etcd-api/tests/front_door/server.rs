@@ -239,6 +239,7 @@ impl Backend for Memory {
             applied_index: applied,
             is_learner: false,
             db_size_bytes: size.in_use,
+            view_bytes: size.total,
             file_bytes: size.total,
             errors: Vec::new(),
             warnings: Vec::new(),

@@ -102,33 +102,46 @@ impl LsmState {
         self.draft.0.take().map_or(Ok(()), |dir| dir.switch_to_tables())
     }
 
-    /// Commits `batch`, whose puts to the `insert_only` tables replace nothing.
+    /// Commits `batch`, whose puts to the `insert_only` tables replace nothing. `replaced` is
+    /// that of [`Engine::commit_replacing`].
     pub(crate) fn write(
         &mut self,
         mut batch: Batch,
         insert_only: &[Table],
+        replaced: &[(Table, u64)],
         durability: Durability,
     ) -> Result<(), Error> {
         if !batch.is_empty() {
-            let live_bytes = self.live_bytes_after(&batch, insert_only)?;
+            let live_bytes = self.live_bytes_after(&batch, insert_only, replaced)?;
             batch.put(OWN_TABLE, LIVE_BYTES_KEY, live_bytes.to_le_bytes());
             self.set_live_bytes(live_bytes);
         }
         self.lsm.commit(batch, durability)
     }
 
-    fn live_bytes_after(&self, batch: &Batch, insert_only: &[Table]) -> Result<u64, Error> {
-        let (view, mut added, mut removed) = (self.lsm.view()?, 0, 0);
+    fn live_bytes_after(
+        &self,
+        batch: &Batch,
+        insert_only: &[Table],
+        replaced: &[(Table, u64)],
+    ) -> Result<u64, Error> {
+        let (mut view, mut added, mut removed) = (None, 0, 0);
         for table in batch.tables().filter(|table| *table != OWN_TABLE) {
             let may_replace = !insert_only.contains(&table);
+            let known = replaced.iter().find(|(other, _)| *other == table);
+            removed += known.map_or(0, |(_, bytes)| *bytes);
             for (key, value) in batch.writes(table) {
                 added += value.map_or(0, |value| key.len() + value.len());
-                if may_replace || value.is_none() {
-                    removed += view.get(table, key)?.map_or(0, |old| key.len() + old.len());
+                if known.is_none() && (may_replace || value.is_none()) {
+                    let view = match &mut view {
+                        Some(view) => view,
+                        none @ None => none.insert(self.lsm.view()?),
+                    };
+                    removed += view.get(table, key)?.map_or(0, |old| key.len() + old.len()) as u64;
                 }
             }
         }
-        Ok((self.live_bytes + added as u64).saturating_sub(removed as u64))
+        Ok((self.live_bytes + added as u64).saturating_sub(removed))
     }
 
     fn set_live_bytes(&mut self, live_bytes: u64) {
@@ -152,12 +165,21 @@ pub(crate) fn memory_for(config: EngineConfig, live_bytes: u64) -> (usize, usize
 
 impl Engine for LsmState {
     fn commit(&mut self, batch: Batch, durability: Durability) -> Result<(), Error> {
-        self.write(batch, &INSERT_ONLY_TABLES, durability)
+        self.commit_replacing(batch, &[], durability)
+    }
+
+    fn commit_replacing(
+        &mut self,
+        batch: Batch,
+        replaced: &[(Table, u64)],
+        durability: Durability,
+    ) -> Result<(), Error> {
+        self.write(batch, &INSERT_ONLY_TABLES, replaced, durability)
     }
 
     fn commit_snapshot(&mut self, mut batch: Batch, origin: Bytes) -> Result<(), Error> {
         batch.put(OWN_TABLE, INSTALLED_KEY, origin);
-        self.write(batch, &[], Durability::Durable)?;
+        self.write(batch, &[], &[], Durability::Durable)?;
         self.switch()
     }
 

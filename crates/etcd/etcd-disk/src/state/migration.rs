@@ -106,7 +106,7 @@ impl Rewrite for Migration {
         let is_whole = self.uncopied.is_empty();
         let flushes = is_whole || self.engine.wants_flush();
         let durability = if flushes { Durability::Durable } else { Durability::Relaxed };
-        self.engine.write(batch, &TABLES, durability)?;
+        self.engine.write(batch, &TABLES, &[], durability)?;
         Ok(is_whole)
     }
 

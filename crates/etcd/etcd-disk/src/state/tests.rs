@@ -3,7 +3,7 @@
 use std::{ops::ControlFlow, path::Path, sync::Arc};
 
 use quorate_engine::{ALL_KEYS, Direction, Durability, MemoryEngine};
-use quorate_etcd_kv::{Command, Committed, Rewritten, TABLES};
+use quorate_etcd_kv::{Budget, Command, Committed, Rewritten, TABLES};
 use quorate_etcd_proto::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest};
 use quorate_storage::{
     EngineConfig, RedbEngine,
@@ -47,7 +47,7 @@ fn advance(store: &mut Store) -> Outcome<()> {
     let command = command.encode();
     let entry = Committed { index, term: 1, command: Some(&command), reply_bytes_max: 0 };
     store.apply(&[entry], Durability::Relaxed)?;
-    while store.purge(100)? {}
+    while store.purge_within(&mut Budget::new(60))? {}
     Ok(())
 }
 

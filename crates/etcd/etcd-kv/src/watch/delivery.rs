@@ -28,6 +28,10 @@ const CATCH_UP_READS_MAX: usize = 1;
 /// not consume its budget. Above this it reads no more than the budget, since the excess would be
 /// read again.
 const CATCH_UP_BYTES_MIN: usize = 16 << 10;
+/// The events for which a poll prefetches the previous values; a few more than it usually sends.
+const PREFETCHED_EVENTS: usize = 16;
+/// A stream with more watchers prefetches nothing, since it would match each event twice.
+const PREFETCHING_WATCHERS_MAX: usize = 64;
 
 impl WatchStream {
     /// Takes this stream's revisions from the hub, within [`WatchLimits::pull_bytes_max`]. Fast: it
@@ -80,6 +84,7 @@ impl WatchStream {
     ) -> Result<Vec<WatchMessage>, ReadError> {
         let mut responses = Responses::new(history, self.limits, self.answers.drain(..));
         let share = if self.behind.is_empty() { budget_bytes } else { budget_bytes / 2 };
+        self.prefetch(history, self.feed.iter());
         self.feed_in_step(&mut responses, share)?;
         self.catch_up(history, &mut responses, budget_bytes)?;
         let cursor = self.behind.first().map(|(cursor, _)| *cursor);
@@ -147,6 +152,29 @@ impl WatchStream {
         }
     }
 
+    /// Announces the previous values that the first events of `revisions` need.
+    fn prefetch<'a, H: History + ?Sized>(
+        &self,
+        history: &H,
+        revisions: impl Iterator<Item = &'a Arc<RevisionEvents>>,
+    ) {
+        if self.watchers.len() > PREFETCHING_WATCHERS_MAX
+            || !self.watchers.values().any(|watcher| watcher.prev_kv)
+        {
+            return;
+        }
+        // The first is read next in any case.
+        let events = revisions.flat_map(|revision| &revision.events).skip(1);
+        let changes = events.take(PREFETCHED_EVENTS).filter_map(|event| event.kv.as_ref());
+        history.prefetch_before(&mut changes.filter(|kv| {
+            let mut is_wanted = false;
+            self.matching.visit(&kv.key, |id| {
+                is_wanted |= self.watchers.get(&id).is_some_and(|watcher| watcher.prev_kv);
+            });
+            is_wanted && kv.create_revision != kv.mod_revision
+        }));
+    }
+
     /// Delivers what was pulled to the watchers in step.
     fn feed_in_step<H: History + ?Sized>(
         &mut self,
@@ -197,6 +225,7 @@ impl WatchStream {
                 }
             }
             let run = self.history_from(cursor, history, budget_bytes)?;
+            self.prefetch(history, run.iter());
             let through = self.deliver_run(responses, &run, history.revision(), budget_bytes)?;
             if through < cursor {
                 break;

@@ -194,9 +194,16 @@ pub trait History {
     /// # Errors
     /// The engine's.
     fn key_before(&self, key: &[u8], revision: i64) -> Result<Option<KeyValue>, ReadError>;
+
+    /// Announces calls of [`key_before`](Self::key_before) for these changes.
+    fn prefetch_before(&self, _changes: &mut dyn Iterator<Item = &KeyValue>) {}
 }
 
 impl History for Reader {
+    fn prefetch_before(&self, changes: &mut dyn Iterator<Item = &KeyValue>) {
+        crate::prefetch::values_before(&**self.view(), changes);
+    }
+
     fn revision(&self) -> i64 {
         self.revision()
     }

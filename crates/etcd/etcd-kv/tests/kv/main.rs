@@ -22,6 +22,7 @@ mod leases;
 mod members;
 mod model;
 mod props;
+mod purge;
 mod ranges;
 mod slices;
 mod streams;

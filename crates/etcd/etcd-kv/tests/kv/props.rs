@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use proptest::{collection::vec, prelude::*, sample::select};
-use quorate_etcd_kv::{Command, RequestError, StoreLimits};
+use quorate_etcd_kv::{Budget, Command, RequestError, StoreLimits};
 use quorate_etcd_proto::{
     etcdserverpb::{
         self as pb, Compare, RequestOp,
@@ -24,6 +24,7 @@ use crate::{
 enum Step {
     Run(Vec<Command>),
     Purge(usize),
+    PurgeWithin(Vec<usize>),
     Reopen,
 }
 
@@ -154,6 +155,7 @@ fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
         6 => vec(command(), 1..5).prop_map(Step::Run),
         2 => (1..5_usize).prop_map(Step::Purge),
+        3 => vec(0..30_usize, 1..6).prop_map(Step::PurgeWithin),
         1 => Just(Step::Reopen),
     ]
 }
@@ -171,6 +173,13 @@ fn take(world: World, model: &mut Model, step: Step) -> World {
         Step::Purge(keys_max) => {
             let mut world = world;
             world.store.purge(keys_max).unwrap();
+            world
+        }
+        Step::PurgeWithin(budgets) => {
+            let mut world = world;
+            for steps in budgets {
+                world.store.purge_within(&mut Budget::new(steps)).unwrap();
+            }
             world
         }
         Step::Reopen => world.reopen(),

@@ -5,13 +5,16 @@
 //! a round may end. The machine also purges compacted revisions in small steps: when idle, and for
 //! a share of its time when busy.
 
-use std::{fmt, sync::Arc};
+use std::{
+    fmt,
+    sync::{Arc, atomic::Ordering::Relaxed},
+};
 
 use anyhow::Context;
 use quorate_duties::DiskLevel;
 use quorate_engine::{Durability, Engine};
 use quorate_etcd_api::backend::Admitted;
-use quorate_etcd_kv::{Committed, Reader, Store};
+use quorate_etcd_kv::{Budget, Committed, PURGE_CHANGE_STEPS, Reader, Store};
 use quorate_etcd_member::Bug;
 use quorate_host::{Install, Job, Run, StateMachine, Waiter, oneshot::WakeBatch};
 use quorate_node::{DirectoryId, Entry, Envelope, RoleChange};
@@ -28,13 +31,13 @@ use crate::shared::{MachineInput, Shared, account::HAS_SITES, hashes, key_count}
 /// On a disk that is low, the log keeps one part in this many of the reserve.
 const LOW_DISK_LOG_PART: u64 = 16;
 
-/// The changes that one step of purging examines when idle, which takes some milliseconds.
-const PURGE_KEYS_MAX: usize = 500;
-/// The changes that purging examines under load, for each applied change or empty entry. More than
-/// one, so that the backlog shrinks.
+/// The [`Budget`] of one step of purging when idle: about half a millisecond, or 2 MiB.
+const PURGE_STEPS: usize = 4_096;
+/// Under load, purging gets this many times the budget that the applied changes will take to purge,
+/// so that the backlog shrinks.
 const PURGE_SHARE: usize = 2;
-/// The most changes that one step of purging examines between two runs.
-const PURGE_BUSY_KEYS_MAX: usize = 4_000;
+/// The largest budget of one step of purging between two runs: 32 MiB.
+const PURGE_BUSY_STEPS_MAX: usize = 65_536;
 
 /// The advice for an entry that this version cannot apply.
 const LATER_VERSION: &str =
@@ -53,7 +56,7 @@ pub struct KvMachine {
     elected: Option<Term>,
     /// There may be something to purge.
     purging: bool,
-    /// How many changes purging may examine before the next run.
+    /// The budget of purging before the next run.
     purge_share: usize,
     purge_waiters: Vec<(i64, Waiter<()>)>,
     /// The most bytes that one run has written, and read for replies.
@@ -147,7 +150,10 @@ impl StateMachine for KvMachine {
         self.shared.keys.add(self.shared.metrics.count_applied(&output));
         if self.purging {
             let changes: usize = output.revisions.iter().map(|one| one.changes()).sum();
-            self.purge_share += PURGE_SHARE * changes.max(run.len());
+            // A value is charged when its change is examined, and when it is removed.
+            let of_values = 2 * Budget::steps_for_bytes(output.made_bytes);
+            self.purge_share +=
+                PURGE_SHARE * (PURGE_CHANGE_STEPS * changes.max(run.len()) + of_values);
         }
         if output.members_changed {
             self.learn_directories()?;
@@ -285,16 +291,16 @@ impl StateMachine for KvMachine {
         file_compaction::report(&self.shared, &self.store);
         if is_idle {
             return if self.publications.is_empty() && self.purges_at_rest() {
-                self.purge(PURGE_KEYS_MAX)
+                self.purge(PURGE_STEPS)
             } else {
                 Ok(false)
             };
         }
-        if self.purge_share < PURGE_KEYS_MAX {
+        if self.purge_share < PURGE_STEPS {
             return Ok(false);
         }
-        let keys_max = std::mem::take(&mut self.purge_share).min(PURGE_BUSY_KEYS_MAX);
-        self.purge(keys_max)
+        let steps = std::mem::take(&mut self.purge_share).min(PURGE_BUSY_STEPS_MAX);
+        self.purge(steps)
     }
 
     fn has_work(&self) -> bool {
@@ -378,9 +384,9 @@ impl KvMachine {
     }
 
     /// Hashes one compaction at a time. A compaction gets no stored hash if another is being
-    /// hashed, or if no thread is available.
+    /// hashed, if none is wanted, or if no thread is available.
     fn hash_compaction(&mut self, reader: &Reader) {
-        if self.hashing {
+        if self.hashing || !hashes::is_wanted(&self.shared) {
             return;
         }
         let previous = self.shared.state.reader.load().compact_revision();
@@ -393,6 +399,7 @@ impl KvMachine {
     /// Queues the state that was just committed, to become visible to reads.
     fn publish_state(&mut self) -> anyhow::Result<()> {
         let size = self.store.size().context("the state's size is not known")?;
+        self.shared.state.sizes.is_in_tables.store(self.store.file_compaction().is_some(), Relaxed);
         self.shared.metrics.views_held.set((self.store.views_held() as u64).cast_signed());
         self.publications.push(Publication::State(Box::new(self.store.reader()), size));
         Ok(())
@@ -410,13 +417,13 @@ impl KvMachine {
     }
 
     /// Runs one step of purging. Returns whether there was work.
-    fn purge(&mut self, keys_max: usize) -> anyhow::Result<bool> {
+    fn purge(&mut self, steps: usize) -> anyhow::Result<bool> {
         if !self.purging {
             return Ok(false);
         }
         let Shared { host, metrics, .. } = &*self.shared;
         let (begun, before) = (host.clock.now(), self.store.purged_versions());
-        self.purging = self.store.purge(keys_max).context("purge")?;
+        self.purging = self.store.purge_within(&mut Budget::new(steps)).context("purge")?;
         let compacted = self.store.reader().compact_revision();
         if compacted > 0 {
             metrics.purge_step_ms.observe(host.clock.elapsed(begun));

@@ -151,6 +151,7 @@ impl Backend for Handle {
             commit_index: standing.commit(),
             applied_index: standing.applied(),
             is_learner: is_joining || members.learners.contains(&me),
+            view_bytes: self.0.state.sizes.held_for_views(),
             file_bytes: self.0.state.sizes.total.load(Relaxed),
             db_size_bytes: self.0.state.sizes.live.load(Relaxed),
             errors,

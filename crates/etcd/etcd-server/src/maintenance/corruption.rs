@@ -106,10 +106,13 @@ pub(crate) fn hash(
     revision: i64,
     done: impl FnOnce(Answer) + Send + 'static,
 ) {
+    let reader = shared.state.reader.load_full();
+    if revision <= reader.compact_revision() {
+        shared.hashes.request();
+    }
     if let Some(kept) = shared.hashes.at(revision) {
         return done(Answer::Hash(kept));
     }
-    let reader = shared.state.reader.load_full();
     let others = shared.hashes_compared.fetch_add(1, SeqCst);
     let counted = Hashing(Arc::clone(shared));
     if others >= COMPARED_MAX || revision <= reader.compact_revision() {

@@ -4,12 +4,18 @@
 //! that revision was compacted. A job of its own reads the history from a view of just before the
 //! purge, so that neither writes nor the purge wait. As in etcd, the newest few are kept in memory.
 //!
+//! Such a hash reads the whole history, and etcd's CRC cannot be updated for removed versions. So
+//! a large state is hashed only while the hashes are compared.
+//!
 //! Source: etcd `server/storage/mvcc/hash.go` (`hashStorage`).
 
 use std::{
     collections::VecDeque,
     panic::{AssertUnwindSafe, catch_unwind},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
 };
 
 use anyhow::{Context, anyhow};
@@ -20,11 +26,15 @@ use super::{MachineInput, Shared};
 
 /// How many are kept (etcd: `hashStorageMaxSize`).
 const KEPT_MAX: usize = 10;
+/// Up to this many live bytes, every compaction is hashed.
+const ALWAYS_HASHED_BYTES_MAX: u64 = 16 << 20;
 
 /// The newest hashes, by ascending revision.
 #[derive(Debug, Default)]
 pub(crate) struct CompactionHashes {
     kept: Mutex<VecDeque<HashKv>>,
+    /// The number of coming compactions that are hashed for a leader that compares them.
+    requested: AtomicUsize,
 }
 
 impl CompactionHashes {
@@ -38,6 +48,12 @@ impl CompactionHashes {
         self.kept.lock().back().map(|hash| hash.hash_revision)
     }
 
+    /// Notes that a leader has asked for the hash of a compaction. Its flags may differ from this
+    /// member's.
+    pub(crate) fn request(&self) {
+        self.requested.store(KEPT_MAX, Relaxed);
+    }
+
     fn keep(&self, hash: HashKv) {
         let mut kept = self.kept.lock();
         kept.push_back(hash);
@@ -45,6 +61,13 @@ impl CompactionHashes {
             kept.pop_front();
         }
     }
+}
+
+/// Whether the compaction that was just applied is to be hashed. To be called once for it.
+pub(crate) fn is_wanted(shared: &Shared) -> bool {
+    shared.hashes.requested.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_ok()
+        || !shared.config.corruption_checks.compaction_interval.is_zero()
+        || shared.state.sizes.live.load(Relaxed) <= ALWAYS_HASHED_BYTES_MAX
 }
 
 /// Starts hashing the compaction that `reader` is the first to show. The apply side is told the

@@ -221,12 +221,22 @@ pub(crate) struct Published {
 pub(crate) struct Sizes {
     pub(crate) total: AtomicU64,
     pub(crate) live: AtomicU64,
+    /// Whether the engine is log-structured.
+    pub(crate) is_in_tables: AtomicBool,
     /// Memtables that only readers of older states keep in memory.
     pub(crate) pinned: AtomicU64,
     /// Files that only readers of older states keep on disk.
     pub(crate) retained: AtomicU64,
     /// How far flushes and compaction are behind, in thousandths.
     pub(crate) pressure: AtomicU64,
+}
+
+impl Sizes {
+    /// The disk space that is held against readers of older states. redb cannot tell their part of
+    /// its file.
+    pub(crate) fn held_for_views(&self) -> u64 {
+        if self.is_in_tables.load(Relaxed) { &self.retained } else { &self.total }.load(Relaxed)
+    }
 }
 
 impl StateSource for Published {

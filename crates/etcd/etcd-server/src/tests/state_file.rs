@@ -2,7 +2,7 @@
 
 use std::{
     pin::pin,
-    sync::Arc,
+    sync::{Arc, atomic::Ordering::Relaxed},
     task::{Context, Poll, Waker},
 };
 
@@ -101,4 +101,44 @@ fn clients_that_stand_still_do_not_keep_memtables_without_bound() {
         |stream| matches!(next(stream), Poll::Ready(Some(Err(ServerError::ViewTakenBack))));
     let taken: Vec<bool> = streams.iter_mut().map(is_taken).collect();
     assert!(taken[..50].iter().all(|is| *is) && !taken[199], "{taken:?}");
+}
+
+/// One member whose state is in table files.
+fn in_tables(config: &ServerConfig) -> (Cluster, Arc<Front>) {
+    let mut cluster = Cluster::new(1, config);
+    cluster.leader();
+    for level in [3, 4] {
+        cluster.propose(0, &Command::RaiseLevel(level)).unwrap();
+    }
+    cluster.pass_ms(1_000);
+    let front = Arc::new(Front::new(cluster.handle(0), Settings::default(), Arc::default()));
+    (cluster, front)
+}
+
+#[test]
+fn only_the_table_files_that_streams_retain_count_against_them() {
+    let config = ServerConfig { quota_backend_bytes: QUOTA_BYTES, ..ServerConfig::default() };
+    let (mut cluster, front) = in_tables(&config);
+    let open = |cluster: &mut Cluster| {
+        let mut backup = cluster.wait(snapshot(&front, SnapshotRequest {})).unwrap();
+        cluster.wait(backup.next()).unwrap().unwrap();
+        backup
+    };
+    overwrite(&mut cluster, 1);
+    let mut backup = open(&mut cluster);
+    // Files that no stream retains, such as dead versions that the engine has not dropped yet.
+    cluster.handle(0).0.state.sizes.total.store(9 * QUOTA_BYTES, Relaxed);
+    cluster.pass_ms(1_000);
+    assert_eq!(file_bytes(&cluster), 9 * QUOTA_BYTES);
+    while let Some(piece) = cluster.wait(backup.next()) {
+        piece.unwrap();
+    }
+
+    let mut stalled = Vec::new();
+    for _ in 0..14 {
+        stalled.push(open(&mut cluster));
+        overwrite(&mut cluster, 1);
+        cluster.wait(cluster.handle(0).defragment()).unwrap();
+    }
+    assert!(matches!(next(&mut stalled[0]), Poll::Ready(Some(Err(ServerError::ViewTakenBack)))));
 }

@@ -17,6 +17,10 @@ impl Plan {
         if drawn < if self.mutant == 0 { 2 } else { 4 } {
             return;
         }
+        // Few runs retain enough table files to reach the bound.
+        if self.mutant == super::bugs::OF_VIEWS {
+            return;
+        }
         self.load.finalizes = drawn.is_multiple_of(2) && self.mutant == 0 && !self.is_far();
         self.begins_migrated = !self.load.finalizes;
     }

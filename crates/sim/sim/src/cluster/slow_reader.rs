@@ -118,7 +118,7 @@ impl SlowReader {
             return;
         }
         let stage = Stage::Opening(opening(Arc::clone(front), self.rng.chance(500_000)));
-        let file_bytes = handle.status().file_bytes;
+        let file_bytes = handle.status().view_bytes;
         self.stream = Some(Open {
             stage,
             asks: true,
@@ -135,11 +135,11 @@ impl SlowReader {
         open.keeps_state = running.keeps_one_state();
         if open.begins {
             // Until then the request is queued, and the file may grow.
-            open.file_bytes = running.handle.status().file_bytes;
+            open.file_bytes = running.handle.status().view_bytes;
             open.begins = matches!(open.stage, Stage::Opening(_));
         }
         let bound_bytes = open.file_bytes.max(FILE_QUOTAS_MAX * self.quota_bytes);
-        if running.handle.status().file_bytes <= bound_bytes {
+        if running.handle.status().view_bytes <= bound_bytes {
             open.outgrown_since = None;
         } else {
             let since = *open.outgrown_since.get_or_insert(now);

@@ -1,0 +1,54 @@
+//! Reads the values of a slice of a range together, so that the engine can merge and overlap the
+//! reads.
+
+use prost::Message;
+use quorate_etcd_proto::mvccpb::KeyValue;
+
+use crate::{
+    Budget, Error,
+    read_view::{ReadView, stored_pair},
+    schema::{KeyMeta, REV, RevKey},
+};
+
+/// The pairs of a list that are still to be read, with their positions in it.
+#[derive(Default)]
+pub(crate) struct PairBatch(Vec<(RevKey, usize)>);
+
+impl PairBatch {
+    /// Appends a placeholder for the pair of `meta` to `kvs`. Returns the pair's encoded size.
+    pub(crate) fn push(
+        &mut self,
+        read_view: &ReadView<'_>,
+        meta: KeyMeta,
+        kvs: &mut Vec<KeyValue>,
+        budget: &mut Budget,
+    ) -> Result<usize, Error> {
+        let (bytes, kv) = if meta.pair_bytes == 0 {
+            // The budget needs the size now, and this entry does not record it.
+            let kv = read_view.load(meta)?;
+            (kv.encoded_len(), kv)
+        } else {
+            self.0.push((meta.rev_key(), kvs.len()));
+            (meta.pair_bytes, KeyValue::default())
+        };
+        kvs.push(kv);
+        budget.spend_lookup(bytes);
+        Ok(bytes)
+    }
+
+    /// Replaces the placeholders in `kvs`.
+    pub(crate) fn read(self, read_view: &ReadView<'_>, kvs: &mut [KeyValue]) -> Result<(), Error> {
+        let Self(mut wanted) = self;
+        let mut fill = |(key, position): &(RevKey, usize), value| {
+            *kvs.get_mut(*position).expect("a placeholder was pushed") = stored_pair(key, value)?;
+            Ok(())
+        };
+        if wanted.len() < 2 {
+            return wanted.iter().try_for_each(|one| fill(one, read_view.view.get(REV, &one.0)?));
+        }
+        wanted.sort_unstable_by(|one, other| one.0.cmp(&other.0));
+        let keys: Vec<&[u8]> = wanted.iter().map(|(key, _)| &**key).collect();
+        let values = read_view.view.get_sorted(REV, &keys)?;
+        wanted.iter().zip(values).try_for_each(|(one, value)| fill(one, value))
+    }
+}

@@ -1,0 +1,111 @@
+//! Removing what compaction made unreachable, in small steps.
+//!
+//! These stay: the newest version of every live key, everything visible at the compacted revision,
+//! and deletions at exactly that revision, which a watch that starts there must still see
+//! (etcd-semantics#compacted-tombstone). The next purge removes those.
+//!
+//! There are two methods with the same result. The [`walk`] reads the history since the last purge,
+//! so its work is proportional to the changes and their values. The [`sweep`] reads the whole index
+//! and no value. A purge begins with a step of the walk, which shows what the rest would cost, and
+//! continues with the cheaper method. Either can take over from the other at any step.
+//!
+//! Invariant: a key's last deletion is removed only with or after its older versions, which would
+//! otherwise come back to life.
+//!
+//! Progress is local to this member. Results and hashes do not depend on it.
+//!
+//! Source: etcd `server/storage/mvcc/kvstore_compaction.go`, `key_index.go`; issues 18089 and
+//! 19179.
+
+mod removals;
+mod sweep;
+mod walk;
+
+use quorate_engine::View;
+
+pub(crate) use self::removals::Removals;
+use self::sweep::Sweep;
+use crate::{
+    Budget, Error,
+    schema::{Rev, State},
+};
+
+/// The steps of a [`Budget`] that the purge spends on one small change, at most.
+pub const PURGE_CHANGE_STEPS: usize = walk::CHANGE_STEPS + removals::REMOVAL_STEPS;
+
+/// Whether something may be left to purge.
+pub(crate) fn is_due(state: &State) -> bool {
+    state.compact_revision > 0
+        && (state.purge_target != state.compact_revision
+            || state.purge_next.main <= state.purge_target)
+}
+
+/// The progress that is not stored. After a restart a sweep begins again.
+#[derive(Debug, Default)]
+pub(crate) struct Purge {
+    sweep: Option<Sweep>,
+    /// The steps that the last sweep spent on entries that stayed. It is 0 before the first, so
+    /// the first long purge is a sweep.
+    index_steps: u64,
+}
+
+impl Purge {
+    /// Takes one step within `budget`, and moves the cursor in `state`.
+    pub(crate) fn step(
+        &mut self,
+        view: &dyn View,
+        state: &mut State,
+        budget: &mut Budget,
+    ) -> Result<Removals, Error> {
+        let mut removals = Removals::default();
+        // A later compaction waits for the sweep, which might otherwise never reach the last keys.
+        if let Some(sweep) = &mut self.sweep {
+            if sweep.advance(view, state.purge_target, budget, &mut removals)? {
+                self.index_steps = sweep.kept_steps;
+                (self.sweep, state.purge_next) = (None, behind_target(state));
+            }
+            return Ok(removals);
+        }
+        aim(state);
+        let (first, steps) = (state.purge_next.main, budget.left());
+        let next = walk::advance(view, state, usize::MAX, budget, &mut removals)?;
+        state.purge_next = next.unwrap_or_else(|| behind_target(state));
+        if let Some(next) = next {
+            let revisions_left = state.purge_target.abs_diff(next.main) + 1;
+            let steps_left = ((steps - budget.left()) as u64).saturating_mul(revisions_left)
+                / next.main.abs_diff(first).max(1);
+            self.sweep = (steps_left > self.index_steps).then(Sweep::default);
+        }
+        Ok(removals)
+    }
+
+    /// Walks over exactly the next `changes_max` changes, at least one.
+    pub(crate) fn walk(
+        &mut self,
+        view: &dyn View,
+        state: &mut State,
+        changes_max: usize,
+    ) -> Result<Removals, Error> {
+        let mut removals = Removals::default();
+        self.sweep = None;
+        aim(state);
+        let next =
+            walk::advance(view, state, changes_max, &mut Budget::unlimited(), &mut removals)?;
+        state.purge_next = next.unwrap_or_else(|| behind_target(state));
+        Ok(removals)
+    }
+}
+
+/// Targets the newest compaction, and rewinds to the revision of the previous one, whose deletions
+/// were kept.
+fn aim(state: &mut State) {
+    if state.purge_target != state.compact_revision {
+        state.purge_next = state.purge_next.min(Rev { main: state.purge_target, sub: 0 });
+        state.purge_target = state.compact_revision;
+    }
+}
+
+/// The cursor of a purge that has reached its target.
+fn behind_target(state: &State) -> Rev {
+    Rev { main: state.purge_target.saturating_add(1), sub: 0 }
+}

@@ -1,0 +1,186 @@
+//! The purge's two methods, over an engine that keeps its tombstones and counts what is read.
+
+use std::{
+    ops::ControlFlow,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+};
+
+use bytes::Bytes;
+use proptest::{collection::vec, prelude::*};
+use quorate_engine::{
+    ALL_KEYS, Batch, Direction, Durability, Engine, Error, KeyBounds, MemoryEngine, SizeBytes,
+    Staged, Table, View, Visitor, WriteVisitor,
+};
+use quorate_etcd_kv::{Budget, Store, TABLES};
+
+use crate::world::{World, list};
+
+#[derive(Debug, Default)]
+struct Unflushed {
+    writes: Batch,
+    read_bytes: Arc<AtomicUsize>,
+}
+
+#[derive(Debug)]
+struct CountingView(Staged, Arc<AtomicUsize>);
+
+impl Unflushed {
+    fn staged(&self) -> Staged {
+        Staged::with(MemoryEngine::new().view().unwrap(), self.writes.clone())
+    }
+
+    fn into_world(self) -> World {
+        World { store: Store::open(Box::new(self)).unwrap(), ..World::new() }
+    }
+}
+
+impl Engine for Unflushed {
+    fn commit(&mut self, batch: Batch, _: Durability) -> Result<(), Error> {
+        self.writes.append(batch);
+        Ok(())
+    }
+
+    fn commit_replacing(
+        &mut self,
+        batch: Batch,
+        replaced: &[(Table, u64)],
+        durability: Durability,
+    ) -> Result<(), Error> {
+        let view = self.staged();
+        for &(table, bytes) in replaced {
+            let old = |key: &[u8]| view.get(table, key).unwrap().map(|old| key.len() + old.len());
+            let stored: usize = batch.writes(table).filter_map(|(key, _)| old(key)).sum();
+            assert_eq!(bytes, stored as u64, "{table:?}");
+        }
+        self.commit(batch, durability)
+    }
+
+    fn view(&self) -> Result<Arc<dyn View>, Error> {
+        Ok(Arc::new(CountingView(self.staged(), Arc::clone(&self.read_bytes))))
+    }
+
+    fn views_held(&self) -> usize {
+        0
+    }
+
+    fn size_bytes(&self) -> Result<SizeBytes, Error> {
+        Ok(SizeBytes::default())
+    }
+}
+
+impl View for CountingView {
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, Error> {
+        let value = self.0.get(table, key)?;
+        self.1.fetch_add(value.as_ref().map_or(0, Bytes::len), Relaxed);
+        Ok(value)
+    }
+
+    fn scan(
+        &self,
+        table: Table,
+        range: KeyBounds<'_>,
+        direction: Direction,
+        visit: &mut Visitor<'_>,
+    ) -> Result<(), Error> {
+        self.scan_with_removals(table, range, direction, &mut |key, value| {
+            value.map_or(ControlFlow::Continue(()), |value| visit(key, value))
+        })
+    }
+
+    fn scan_with_removals(
+        &self,
+        table: Table,
+        range: KeyBounds<'_>,
+        direction: Direction,
+        visit: &mut WriteVisitor<'_>,
+    ) -> Result<(), Error> {
+        self.0.scan_with_removals(table, range, direction, &mut |key, value| {
+            self.1.fetch_add(key.len() + value.map_or(0, <[u8]>::len), Relaxed);
+            visit(key, value)
+        })
+    }
+}
+
+fn rows(world: &World) -> Vec<[Vec<u8>; 2]> {
+    let mut rows = Vec::new();
+    for table in TABLES {
+        let mut visit = |key: &[u8], value: &[u8]| {
+            rows.push([key.to_vec(), value.to_vec()]);
+            ControlFlow::Continue(())
+        };
+        world.reader().view().scan(table, ALL_KEYS, Direction::Forward, &mut visit).unwrap();
+    }
+    rows
+}
+
+#[test]
+fn purge_steps_are_bounded_in_bytes_and_a_long_purge_reads_few_values() {
+    let engine = Unflushed::default();
+    let (read_bytes, mut world) = (Arc::clone(&engine.read_bytes), engine.into_world());
+    for _ in 0..100 {
+        world.put("large", &"v".repeat(100_000));
+    }
+    world.compact(world.revision()).unwrap();
+    let (mut has_more, steps) = (true, Budget::steps_for_bytes(500_000));
+    while has_more {
+        let before = world.store.purged_versions();
+        has_more = world.store.purge_within(&mut Budget::new(steps)).unwrap();
+        assert!(world.store.purged_versions() - before <= 5);
+    }
+    assert_eq!(world.store.purged_versions(), 99);
+    assert!(read_bytes.load(Relaxed) < 600_000, "{read_bytes:?}");
+}
+
+#[test]
+fn short_purge_does_not_read_a_large_index() {
+    let engine = Unflushed::default();
+    let (read_bytes, mut world) = (Arc::clone(&engine.read_bytes), engine.into_world());
+    for keys in [2_000, 20] {
+        for key in 0..keys {
+            world.put(&key.to_string(), "v");
+        }
+        world.compact(world.revision()).unwrap();
+        read_bytes.store(0, Relaxed);
+        while world.store.purge_within(&mut Budget::new(100)).unwrap() {}
+    }
+    assert_eq!(world.store.purged_versions(), 20);
+    assert!(read_bytes.load(Relaxed) < 2_000, "{read_bytes:?}");
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 200, failure_persistence: None, ..ProptestConfig::default() })]
+
+    /// An earlier release, which only walks, may take over at any step.
+    #[test]
+    fn any_mix_of_sweeps_and_walks_leaves_the_same_rows(steps in vec((0..20_u8, 0..3_u8), 1..150)) {
+        let (mut mixed, mut plain) = (Unflushed::default().into_world(), World::new());
+        for (kind, number) in steps {
+            let key = format!("k\0{number}");
+            for world in [&mut mixed, &mut plain] {
+                match kind {
+                    0..7 => drop(world.put(&key, "v")),
+                    7..10 => drop(world.delete(&key, "")),
+                    10 => drop(world.compact(world.revision() - i64::from(number))),
+                    _ => {}
+                }
+            }
+            match kind {
+                11 => drop(mixed.store.purge(number.into()).unwrap()),
+                12 => mixed = mixed.reopen(),
+                13.. => drop(mixed.store.purge_within(&mut Budget::new(9 * usize::from(number))).unwrap()),
+                _ => {}
+            }
+            let mut all = list("a", "z");
+            all.revision = plain.reader().compact_revision();
+            prop_assert_eq!(mixed.range(&all), plain.range(&all));
+            prop_assert_eq!(mixed.get(&key), plain.get(&key));
+            prop_assert_eq!(mixed.reader().hash().unwrap(), plain.reader().hash().unwrap());
+        }
+        while mixed.store.purge_within(&mut Budget::new(5)).unwrap() {}
+        plain.purge_all();
+        prop_assert_eq!(rows(&mixed), rows(&plain));
+    }
+}
