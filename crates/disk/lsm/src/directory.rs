@@ -15,6 +15,7 @@ use quorate_vfs::{Open, Vfs, VfsFile};
 
 use crate::{
     LsmConfig, cache::BlockCache, monitor::Counters, open_files::OpenFiles, table::Format,
+    table::batch_read::PrefetchGauge,
 };
 
 pub(crate) const TABLE_SUFFIX: &str = ".table";
@@ -30,6 +31,8 @@ pub(crate) struct Directory {
     /// Whether compaction is so far behind that its rate is not limited.
     pub(crate) is_behind: AtomicBool,
     pub(crate) counters: Counters,
+    /// For versioned tables and for the others: the system may cache an index and not its values.
+    pub(crate) prefetching: [PrefetchGauge; 2],
     /// The format of new files.
     format: Mutex<Format>,
     next_number: AtomicU64,
@@ -81,6 +84,7 @@ impl Directory {
             has_damage: AtomicBool::new(false),
             is_behind: AtomicBool::new(false),
             counters: Counters::default(),
+            prefetching: Default::default(),
             format: Mutex::new(Format::V1),
             next_number: AtomicU64::new(1),
             unused: Mutex::default(),

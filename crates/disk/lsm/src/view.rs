@@ -13,11 +13,11 @@ use crate::{
     TableRange,
     flush::Layers,
     keys::{Span, covers, hash, stem, successor},
-    memtable::Memtable,
+    memtable::{Memtable, filter_hash},
     merge::{Merge, Source},
     segment::{Run, containing, overlapping},
     store::FileSet,
-    table::{cursor::RunCursor, file::Lookup},
+    table::{batch_read::PrefetchGauge, cursor::RunCursor, file::Lookup},
     tree::Tree,
 };
 
@@ -95,6 +95,11 @@ impl Content {
             left.extend(stored.map(|it| TableRange { start: it.start, end: it.end, ..range }));
         }
         left
+    }
+
+    fn prefetch_gauge(&self, table: Table) -> &PrefetchGauge {
+        let [versioned, other] = &self.files.directory.prefetching;
+        if self.is_versioned(table) { versioned } else { other }
     }
 
     fn is_versioned(&self, table: Table) -> bool {
@@ -219,6 +224,32 @@ impl View for LsmView {
             Lookup::Found(value) => Some(value),
             Lookup::Absent | Lookup::Deleted => None,
         })
+    }
+
+    fn get_sorted(&self, table: Table, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, Error> {
+        let (content, is_versioned) = (&self.content, self.content.is_versioned(table));
+        let (mut values, mut in_files) = (vec![None; keys.len()], Vec::with_capacity(keys.len()));
+        for (&key, value) in keys.iter().zip(&mut values) {
+            let in_filter = filter_hash(key, is_versioned);
+            let mut memtables = content.memtables().filter(|it| it.may_have(in_filter));
+            if content.depth_of(table, key) < content.layers.len() {
+                *value = self.get(table, key)?;
+            } else if let Some((_, found)) = memtables.find_map(|it| it.find(table, key)) {
+                *value = found.map(Bytes::copy_from_slice);
+            } else {
+                in_files.push((key, value));
+            }
+        }
+        if let Some(tree) = content.tree(table) {
+            tree.get_sorted(in_files, content.prefetch_gauge(table))?;
+        }
+        Ok(values)
+    }
+
+    fn prefetch(&self, table: Table, keys: &mut dyn Iterator<Item = Vec<u8>>) {
+        if let Some(tree) = self.content.tree(table) {
+            tree.prefetch(keys, self.content.prefetch_gauge(table));
+        }
     }
 
     fn scan(

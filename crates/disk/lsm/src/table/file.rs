@@ -204,27 +204,37 @@ impl TableFile {
         Block::parse(cache.get(id).map_or_else(read, Ok)?).ok_or(Fault::malformed(pointer))
     }
 
-    fn read_data(&self, pointer: BlockPointer) -> Result<Bytes, Fault> {
-        thread_local!(static BUFFER: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) });
-        let decode = |stored: &[u8], plain: &dyn Fn(usize) -> Bytes| match Stored::parse(
-            stored,
-            self.format,
-        )? {
+    /// Checks a data block that the caller has read, and offers it to the cache.
+    pub(super) fn admit(&self, stored: &[u8], pointer: BlockPointer) -> Result<Bytes, Fault> {
+        verify(stored, pointer)?;
+        let block = self.decode(stored, |bytes| Bytes::copy_from_slice(stored.split_at(bytes).0));
+        let block = block.ok_or(Fault::malformed(pointer))?;
+        self.directory.cache.insert((self.number, pointer.offset), BlockKind::Data, &block);
+        Ok(block)
+    }
+
+    /// The content of a checked data block. `plain` gives the first bytes of `stored`.
+    fn decode(&self, stored: &[u8], plain: impl FnOnce(usize) -> Bytes) -> Option<Bytes> {
+        match Stored::parse(stored, self.format)? {
             Stored::Plain(bytes) => Some(plain(bytes)),
             Stored::Compressed(compressed) => {
                 let mut block = vec![0; compressed.bytes];
                 compressed.expand(&mut block).map(|()| block.into())
             }
-        };
+        }
+    }
+
+    fn read_data(&self, pointer: BlockPointer) -> Result<Bytes, Fault> {
+        thread_local!(static BUFFER: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) });
         let block = if pointer.bytes > READ_BUFFER_BYTES {
             let stored = self.read_checked(pointer)?;
-            decode(&stored, &|bytes| stored.slice(..bytes))
+            self.decode(&stored, |bytes| stored.slice(..bytes))
         } else {
             BUFFER.with_borrow_mut(|buffer| {
                 let stored = at_least(buffer, pointer.bytes);
                 self.read(pointer.offset, stored)?;
                 verify(stored, pointer)?;
-                Ok(decode(stored, &|bytes| Bytes::copy_from_slice(stored.split_at(bytes).0)))
+                Ok(self.decode(stored, |bytes| Bytes::copy_from_slice(stored.split_at(bytes).0)))
             })?
         };
         block.ok_or(Fault::malformed(pointer))
@@ -266,10 +276,22 @@ impl TableFile {
 
     /// Looks up `key`, whose hash is `hash`. `is_oldest` means that no run lies below this file's.
     pub(crate) fn get(&self, key: &[u8], hash: u64, is_oldest: bool) -> Result<Lookup, Error> {
+        let Some(position) = self.locate(key, hash, is_oldest)? else { return Ok(Lookup::Absent) };
+        position.block()?.get(key).ok_or_else(|| position.report(Fault::malformed(position.data)))
+    }
+
+    /// The block that [`Self::get`] reads, if any.
+    #[inline]
+    pub(super) fn locate(
+        &self,
+        key: &[u8],
+        hash: u64,
+        is_oldest: bool,
+    ) -> Result<Option<IndexCursor<'_>>, Error> {
         let root = self.root()?;
         let part = root.first_above(key).ok_or_else(|| self.malformed())?;
         if part == root.restarts() {
-            return Ok(Lookup::Absent);
+            return Ok(None);
         }
         let passes = self.passes_filter(&root, part, is_oldest, |it| {
             filter::may_contain(
@@ -278,10 +300,9 @@ impl TableFile {
             )
         })?;
         if !passes {
-            return Ok(Lookup::Absent);
+            return Ok(None);
         }
-        let position = IndexCursor::enter(self, root, part, |index| index.first_above(key))?;
-        position.block()?.get(key).ok_or_else(|| position.report(Fault::malformed(position.data)))
+        IndexCursor::enter(self, root, part, |index| index.first_above(key)).map(Some)
     }
 
     /// False only if the file has no key in `span` whose stem has this hash.

@@ -6,6 +6,7 @@
 //! An index key is an exclusive upper bound, so the blocks of a file tile its key range. A damaged
 //! block costs exactly its tile, and a read outside that tile never loads it.
 
+pub(crate) mod batch_read;
 pub(crate) mod block;
 mod compression;
 pub(crate) mod cursor;

@@ -92,6 +92,15 @@ pub(crate) fn probe(view: &dyn View, model: &Model, rng: &mut Rng) -> Result<(),
         let found = view.get(table, &key)?;
         assert_eq!(found.as_deref(), model.get(&(table, key)).map(Vec::as_slice));
     }
+    let mut apart = rng.clone();
+    let neighbours = stored.iter().skip(apart.usize(..=stored.len())).take(12);
+    let mut keys: Vec<_> = neighbours.map(|key| (*key).clone()).collect();
+    keys.extend((0..6).map(|_| some_key(&mut apart)));
+    keys.sort();
+    view.prefetch(table, &mut keys.iter().cloned());
+    let found = view.get_sorted(table, &keys.iter().map(Vec::as_slice).collect::<Vec<_>>())?;
+    let expected = keys.into_iter().map(|key| model.get(&(table, key)).map(Vec::as_slice));
+    assert!(found.iter().map(Option::as_deref).eq(expected));
     let (mut low, mut high) = (some_key(rng), some_key(rng));
     if low > high && rng.u8(..8) > 0 {
         std::mem::swap(&mut low, &mut high);

@@ -1,0 +1,209 @@
+//! Lookups of many keys at once, run by run, as in `MultiGet` of `RocksDB`.
+//!
+//! Keys in one block share its lookup, and adjacent blocks share one read. While reads miss the
+//! system's cache, all reads of a run are started before the first is awaited.
+
+use std::{
+    ops::Range,
+    sync::atomic::{AtomicU32, Ordering::Relaxed},
+};
+
+use bytes::Bytes;
+use quorate_engine::Error;
+
+use super::{
+    BlockPointer,
+    block::Block,
+    compression::at_least,
+    file::{Fault, IndexCursor, Lookup, TableFile},
+};
+use crate::{
+    keys::hash,
+    segment::{Run, containing},
+    tree::Tree,
+};
+
+/// Adjacent blocks are read together up to this size.
+const READ_BYTES_MAX: u64 = 64 << 10;
+/// Prefetching stops after this many keys or ranges in a row that did not need it.
+const NEEDLESS_MAX: u32 = 64;
+/// From then on, one batch in this many tries its first.
+const SAMPLED_BATCHES: u32 = 16;
+
+/// Tracks whether prefetching pays: it is wasted work while the system caches the files.
+#[derive(Default)]
+pub(crate) struct PrefetchGauge {
+    credit: AtomicU32,
+    batches: AtomicU32,
+}
+
+impl PrefetchGauge {
+    /// Runs as many of `prefetches` as pay. Each says whether it was needed.
+    fn run(&self, prefetches: impl Iterator<Item = bool>) {
+        let mut credit = self.credit.load(Relaxed);
+        if credit == 0 && !self.batches.fetch_add(1, Relaxed).is_multiple_of(SAMPLED_BATCHES) {
+            return;
+        }
+        for was_needed in prefetches {
+            credit = if was_needed { NEEDLESS_MAX } else { credit.saturating_sub(1) };
+            if credit == 0 {
+                break;
+            }
+        }
+        self.credit.store(credit, Relaxed);
+    }
+}
+
+/// A data block, and the positions of the keys that it may have.
+struct Wanted<'a> {
+    file: &'a TableFile,
+    pointer: BlockPointer,
+    keys: Range<usize>,
+    block: Option<Block>,
+}
+
+impl Wanted<'_> {
+    /// Whether one read fetches this block and `next`.
+    fn joins(&self, next: &Self) -> bool {
+        let (offset, next_offset) = (self.pointer.offset, next.pointer.offset);
+        (self.block.is_none() && next.block.is_none())
+            && self.file.number == next.file.number
+            && offset + self.pointer.bytes as u64 == next_offset
+            && offset / READ_BYTES_MAX == next_offset / READ_BYTES_MAX
+    }
+}
+
+impl Tree {
+    /// Looks up ascending keys, and stores each value beside its key.
+    pub(crate) fn get_sorted(
+        &self,
+        mut open: Vec<(&[u8], &mut Option<Bytes>)>,
+        gauge: &PrefetchGauge,
+    ) -> Result<(), Error> {
+        for (nth, run) in self.runs.values().enumerate() {
+            let is_oldest = nth + 1 == self.runs.len();
+            let mut wanted = locate(run, open.iter().map(|(key, _)| *key), is_oldest)?;
+            read(&mut wanted, gauge);
+            let (mut wanted, mut left) = (wanted.iter().peekable(), Vec::new());
+            for (position, (key, value)) in open.into_iter().enumerate() {
+                wanted.next_if(|it| it.keys.end <= position);
+                let found = match wanted.peek().filter(|it| it.keys.contains(&position)) {
+                    None => Lookup::Absent,
+                    Some(it) => match it.block.as_ref().and_then(|block| block.get(key)) {
+                        Some(found) => found,
+                        // A single lookup reports the damage, with the keys that it affects.
+                        None => it.file.get(key, hash(key), is_oldest)?,
+                    },
+                };
+                match found {
+                    Lookup::Absent => left.push((key, value)),
+                    Lookup::Deleted => {}
+                    Lookup::Found(found) => *value = Some(found),
+                }
+            }
+            open = left;
+        }
+        Ok(())
+    }
+
+    /// Starts reading the blocks that may have `keys`, or in a versioned table their stems.
+    pub(crate) fn prefetch(&self, keys: impl Iterator<Item = Vec<u8>>, gauge: &PrefetchGauge) {
+        gauge.run(keys.map(|key| {
+            let runs = self.runs.values().zip(1..);
+            // The read that follows reports an error.
+            let wanted = runs.filter_map(|(run, nth)| {
+                locate(run, [&key[..]].into_iter(), nth == self.runs.len()).ok()
+            });
+            wanted.fold(false, |was_needed, it| was_needed | extent(&it).is_some_and(prefetch))
+        }));
+    }
+}
+
+/// The blocks of `run` that may have `keys`, in order. Those in the cache are taken from there.
+fn locate<'a, 'k>(
+    run: &'a Run,
+    keys: impl Iterator<Item = &'k [u8]>,
+    is_oldest: bool,
+) -> Result<Vec<Wanted<'a>>, Error> {
+    let (mut wanted, mut cursor) = (Vec::<Wanted<'a>>::new(), None::<IndexCursor<'a>>);
+    for (position, key) in keys.enumerate() {
+        let Some(segment) = containing(run, key) else { continue };
+        let file = &*segment.file;
+        if let Some((last, at)) = wanted.last_mut().zip(cursor.as_ref())
+            && last.keys.end == position
+            && at.file.number == file.number
+            && at.keys().contains(key)
+        {
+            last.keys.end += 1;
+            continue;
+        }
+        cursor = file.locate(key, hash(key), is_oldest)?;
+        if let Some(pointer) = cursor.as_ref().map(|at| at.data) {
+            let block = file.directory.cache.get((file.number, pointer.offset));
+            let block = block.and_then(Block::parse);
+            wanted.push(Wanted { file, pointer, keys: position..position + 1, block });
+        }
+    }
+    Ok(wanted)
+}
+
+/// A range of a file: its offset and its size.
+type Extent<'a> = (&'a TableFile, u64, usize);
+
+/// The range to read for blocks that [join](Wanted::joins); `None` if they need no read.
+fn extent<'a>(blocks: &[Wanted<'a>]) -> Option<Extent<'a>> {
+    let first = blocks.first().filter(|first| first.block.is_none())?;
+    first.file.check_bounds(blocks.last()?.pointer).ok()?;
+    Some((first.file, first.pointer.offset, blocks.iter().map(|it| it.pointer.bytes).sum()))
+}
+
+fn prefetch(extent: Extent<'_>) -> bool {
+    let (file, offset, bytes) = extent;
+    file.directory.open_table(file.number).is_ok_and(|file| file.prefetch(offset, bytes as u64))
+}
+
+/// Reads the missing blocks. Those that fail stay missing.
+fn read(wanted: &mut [Wanted<'_>], gauge: &PrefetchGauge) {
+    // The first is read next in any case.
+    let mut later = wanted.chunk_by(Wanted::joins).filter_map(extent).skip(1).peekable();
+    if later.peek().is_some() {
+        gauge.run(later.map(prefetch));
+    }
+    let mut buffer = Vec::new();
+    for blocks in wanted.chunk_by_mut(Wanted::joins) {
+        let _ = read_joined(blocks, &mut buffer);
+    }
+}
+
+fn read_joined(blocks: &mut [Wanted<'_>], buffer: &mut Vec<u8>) -> Result<(), Fault> {
+    let Some((file, offset, bytes)) = extent(blocks) else { return Ok(()) };
+    let stored = at_least(buffer, bytes);
+    file.read(offset, stored)?;
+    let mut rest = &*stored;
+    for wanted in blocks {
+        let stored;
+        (stored, rest) = rest.split_at(wanted.pointer.bytes);
+        wanted.block = Block::parse(file.admit(stored, wanted.pointer)?);
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn prefetching_follows_the_misses() {
+        let gauge = PrefetchGauge::default();
+        let tried = |batches, is_needed| {
+            let mut tried = 0;
+            for _ in 0..batches {
+                gauge.run(std::iter::repeat_n(is_needed, 100).inspect(|_| tried += 1));
+            }
+            tried
+        };
+        assert_eq!(tried(2 * SAMPLED_BATCHES, false), 2);
+        assert_eq!(tried(3, true), 300);
+        assert_eq!(tried(3, false), NEEDLESS_MAX);
+    }
+}
