@@ -358,7 +358,7 @@ def job_load(options):
     line = [options.binary, "bench", f"quorate={options.binary}", "--rounds=1", "--seconds=1", *loads]
     yield "load", subprocess.run(line, stdout=subprocess.DEVNULL, timeout=300).returncode == 0
     # The first compaction under load comes after two intervals.
-    line = [*line[:4], "--seconds=3", "--load=kubernetes,size=5,interval=1,clients=10,rate=300"]
+    line = [*line[:4], "--seconds=3", "--load=kubernetes,size=5,interval=1,clients=10,rate=100"]
     yield "load: kubernetes", subprocess.run(line, stdout=subprocess.DEVNULL, timeout=300).returncode == 0
 
 

@@ -167,7 +167,7 @@ fn text() -> Bytes {
     let (mut text, mut rng) = (String::new(), Rng::with_seed(1));
     while text.len() < TEXT_BYTES {
         let (name, id, small) = (rng.u32(..), rng.u128(..), rng.u8(10..60));
-        text += &match rng.u8(..6) {
+        let field = match rng.u8(..6) {
             0 => format!(
                 r#"{{"apiVersion":"apps/v1","kind":"ReplicaSet","name":"service-{name:x}","uid":"{id:x}","controller":true,"blockOwnerDeletion":true}},"#
             ),
@@ -185,6 +185,7 @@ fn text() -> Bytes {
                 r#""k:{{\"name\":\"app-{name:x}\"}}":{{".":{{}},"f:image":{{}},"f:imagePullPolicy":{{}},"f:name":{{}},"f:resources":{{}}}},"#
             ),
         };
+        text += &field;
     }
     text.into()
 }
