@@ -6,6 +6,8 @@ use anyhow::anyhow;
 use quorate_host::{AlreadyBootstrapped, DataDirError, StartError};
 use quorate_node::ProposeError;
 
+use crate::fatal::{FatalKind, MachineCall, Panic};
+
 /// The advice in errors about a member whose files are lost.
 pub(crate) const REPLACE_ADVICE: &str = "call `Member::replace_member` on another member, and \
     start this one again with an empty directory";
@@ -13,12 +15,40 @@ pub(crate) const REPLACE_ADVICE: &str = "call `Member::replace_member` on anothe
 /// The reason why a member did not start, or ended by itself. Its text names the operation, the
 /// place and the value concerned, followed by the causes.
 #[derive(Clone, Debug, thiserror::Error)]
-#[error("{0:#}")]
-pub struct FatalError(Arc<anyhow::Error>);
+#[error("{:#}", .0.cause)]
+pub struct FatalError(Arc<Failure>);
+
+#[derive(Debug)]
+struct Failure {
+    kind: FatalKind,
+    cause: anyhow::Error,
+}
 
 impl FatalError {
     pub(crate) fn new(error: anyhow::Error) -> Self {
-        Self(Arc::new(advice(&error).unwrap_or(error)))
+        let kind = FatalKind::of(&error);
+        Self(Arc::new(Failure { kind, cause: advice(&error).unwrap_or(error) }))
+    }
+
+    /// The kind of the error, to match on.
+    pub fn kind(&self) -> FatalKind {
+        self.0.kind
+    }
+
+    /// The group whose state machine failed or panicked.
+    pub fn group(&self) -> Option<u64> {
+        self.0.cause.downcast_ref::<MachineCall>().map(|call| call.group.0)
+    }
+
+    /// The index at which a state machine failed or panicked: that of the command, of a batch's
+    /// first command, or of the snapshot.
+    pub fn index(&self) -> Option<u64> {
+        self.0.cause.downcast_ref::<MachineCall>().map(|call| call.index)
+    }
+
+    /// The message of a [panic](FatalKind::Panic).
+    pub fn panic_message(&self) -> Option<&str> {
+        self.0.cause.downcast_ref::<Panic>().map(|panic| panic.0.as_str())
     }
 }
 
@@ -89,6 +119,10 @@ pub enum Error {
     /// The command was applied, once, and its answer is no longer kept.
     #[error("the command was applied before, and its answer is no longer kept")]
     AnswerLost,
+    /// The group was removed, or this member's replica of it was discarded. A command's outcome is
+    /// unknown.
+    #[error("the group was removed")]
+    GroupRemoved,
 }
 
 impl Error {
@@ -99,7 +133,7 @@ impl Error {
             Self::Invalid(_) | Self::NotAMember(_) | Self::AlreadyAMember(_) => true,
             Self::OlderRelease => true,
             Self::Timeout | Self::Unknown(_) | Self::Stopped => false,
-            Self::SessionExpired | Self::AnswerLost => false,
+            Self::SessionExpired | Self::AnswerLost | Self::GroupRemoved => false,
         }
     }
 }
@@ -114,6 +148,7 @@ impl From<quorate_host::Error> for Error {
                 ProposeError::Superseded => Self::Unknown("a snapshot superseded its log entry"),
                 ProposeError::Faulted => Self::Faulted,
                 ProposeError::Refused => Self::OlderRelease,
+                ProposeError::NoGroup | ProposeError::GroupRemoved => Self::GroupRemoved,
                 // `ProposeError` may gain variants.
                 ProposeError::Timeout | _ => Self::Timeout,
             },

@@ -11,22 +11,23 @@ use std::{
     cell::{Cell, RefCell},
     collections::hash_map::RandomState,
     hash::{BuildHasher, Hasher},
-    panic::{AssertUnwindSafe, catch_unwind},
     sync::Arc,
     thread::{self, JoinHandle},
     time::Duration,
 };
 
-use anyhow::{Context as _, anyhow, ensure};
+use anyhow::{Context as _, ensure};
 use parking_lot::{ReentrantMutex, ReentrantMutexGuard};
 use quorate_host::{
-    ApplyLoop, Clock, Env, JobThreads, NeverYield, RaftThreads, Unanswered, is_damage,
+    ApplyLoop, Clock, Env, JobThreads, Jobs, NeverYield, RaftThreads, Unanswered, is_damage,
+    oneshot::{Slot, Wait, WakeBatch},
 };
 use quorate_vfs::RealVfs;
 
 use crate::{
-    Config, FatalError, Member, StateMachine,
+    Config, FatalError, FatalKind, Member, StateMachine,
     error::REPLACE_ADVICE,
+    fatal::catch,
     process::Process,
     replicated::Replicated,
     simulation::Sides,
@@ -49,6 +50,19 @@ pub(crate) fn as_own(work: impl FnOnce()) {
     IS_OWN.set(before);
 }
 
+/// Runs `work`, which may block, in a job. It runs to its end even if the future is dropped.
+pub(crate) async fn unblock<T: Send + 'static>(
+    jobs: &dyn Jobs,
+    name: &'static str,
+    work: impl FnOnce() -> anyhow::Result<T> + Send + 'static,
+) -> anyhow::Result<T> {
+    let slot = Slot::anywhere();
+    let filled = Arc::clone(&slot);
+    let job = move || filled.fill(catch(work), &mut WakeBatch::default());
+    jobs.run(name, Box::new(job)).context("start a thread")?;
+    Wait(slot).await
+}
+
 /// The threads that drive a member.
 #[derive(Debug)]
 pub(crate) struct Threads {
@@ -62,7 +76,8 @@ type Handles = RefCell<Option<Vec<JoinHandle<()>>>>;
 
 /// Starts a member.
 pub(crate) fn start<M: StateMachine>(config: &Config, machine: M) -> anyhow::Result<Member<M>> {
-    let link = transport::open(config)?;
+    startup::check_founded_once(config)?;
+    let link = transport::open(config).map_err(|error| FatalKind::Config.or(error))?;
     let opened = recover(config, &link).and_then(|recovered| recovered.attach(machine));
     let Opened { sides, process, state } = opened.inspect_err(|_| link.close())?;
     // Past delays do not predict a rare long pause of the leader, and each would cost an election.
@@ -79,11 +94,13 @@ pub(crate) fn start<M: StateMachine>(config: &Config, machine: M) -> anyhow::Res
     threads.spawn("raft", move || raft.drive())?;
     threads.spawn("raft-standby", move || standby.stand_by())?;
     threads.spawn_apply(apply)?;
+    startup::end_bootstrap(config)?;
     link.connect(&process)?;
     let tick = move || {
         process.news.ticker.get_or_init(thread::current);
         while !process.ended.is_over() {
             process.tick()?;
+            process.look_for_old_cluster(&link)?;
             link.tick();
             thread::park_timeout(TICK);
         }
@@ -106,14 +123,16 @@ fn recover(config: &Config, link: &Arc<dyn Link>) -> anyhow::Result<Recovered> {
     };
     // Asked before listening: founders that start together would wait for one another.
     let asks = !startup::is_used(&RealVfs, config) && config.identity().is_ok();
-    let admitted = if asks { startup::admission(config, &**link)? } else { None };
-    link.listen(config)?;
+    let admitted = if asks { startup::admission(config, &**link) } else { Ok(None) };
+    let admitted = admitted.map_err(|error| FatalKind::NotAdmitted.or(error))?;
+    link.listen(config).map_err(|error| FatalKind::Listen.or(error))?;
     let damage = match startup::open(config, env(), admitted) {
         Err(error) if is_damage(&error) => error,
         outcome => return outcome,
     };
     let advice = format!("the files of this member are damaged: {REPLACE_ADVICE}");
-    if !config.replaces_damaged {
+    // Only the program can empty a storage of its own.
+    if !config.replaces_damaged || config.log_storage.is_some() {
         return Err(damage.context(advice));
     }
     tracing::warn!(damage = format!("{damage:#}"), "asking peers to replace this member");
@@ -148,11 +167,9 @@ impl Threads {
         let process = Arc::clone(&self.process);
         let guarded = move || {
             IS_OWN.set(true);
-            let outcome = catch_unwind(AssertUnwindSafe(work));
-            let outcome = outcome.unwrap_or_else(|_| Err(anyhow!("thread {name} panicked")));
-            if let Err(error) = outcome {
+            if let Err(error) = catch(work) {
                 let error = FatalError::new(error);
-                tracing::error!(%error, "the member ends");
+                tracing::error!(%error, thread = name, "the member ends");
                 process.ended.error.get_or_init(|| error);
                 process.announce_end();
                 process.host.stop_raft();
@@ -165,7 +182,11 @@ impl Threads {
         };
         let running = self.hold()?;
         let thread = thread::Builder::new().name(name.into()).spawn(guarded);
-        running.borrow_mut().get_or_insert_default().push(thread.context("start a thread")?);
+        let mut running = running.borrow_mut();
+        let threads = running.get_or_insert_default();
+        // The apply threads of removed groups have ended.
+        threads.retain(|thread| !thread.is_finished());
+        threads.push(thread.context("start a thread")?);
         Ok(())
     }
 

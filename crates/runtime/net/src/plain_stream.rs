@@ -50,6 +50,10 @@ impl PeerStream {
         Ok(())
     }
 
+    pub(crate) fn is_revoked(&self, _: Option<&Tls>) -> bool {
+        false
+    }
+
     pub(crate) fn socket(&self) -> &Arc<Socket> {
         &self.0
     }

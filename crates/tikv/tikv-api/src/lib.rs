@@ -11,6 +11,7 @@
 //! `service` and the default [`ScanExecutor`] need a runtime or threads: a simulator polls
 //! [`TikvStore::execute`] and calls [`TikvStore::tick`] itself.
 
+mod bounds;
 mod budget;
 mod cleanup;
 mod errors;

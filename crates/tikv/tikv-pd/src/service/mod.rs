@@ -5,7 +5,9 @@
 
 mod admin;
 mod balance;
+pub(crate) mod bounds;
 pub(crate) mod cluster;
+pub(crate) mod gc_state;
 pub(crate) mod http;
 mod json;
 pub(crate) mod keyspaces;
@@ -15,11 +17,16 @@ mod metrics;
 mod operators;
 mod recovery;
 pub(crate) mod regions;
+mod request;
+pub(crate) mod routes;
+mod tools;
 pub(crate) mod tso;
 
 use std::sync::Arc;
 
 use ::http::Request;
+use futures_util::TryStreamExt;
+use parking_lot::Mutex;
 use quorate_rpc::{
     CallFuture, ClientConnection, HttpFuture, RequestBody, Service, ServiceLimits, ServiceSpec,
     Status,
@@ -27,22 +34,27 @@ use quorate_rpc::{
 };
 use quorate_tikv_proto::pdpb::{self, ErrorType, RequestHeader, ResponseHeader};
 
-pub use self::meta::{peer_meta, region_meta};
+pub use self::{
+    meta::{peer_meta, region_meta},
+    request::PdAccessCheck,
+};
 use crate::{PdAgent, PdError, agent::Core};
 
 const TSO: &str = "/pdpb.PD/Tso";
+const QUERY_REGION: &str = "/pdpb.PD/QueryRegion";
 
-/// `pdpb.PD`, `keyspacepb.Keyspace` and the HTTP routes under `/pd/`.
+/// `pdpb.PD`, `keyspacepb.Keyspace`, `meta_storagepb.MetaStorage` and the HTTP routes under `/pd/`.
 pub fn pd_service(agent: Arc<PdAgent>) -> Arc<dyn Service> {
-    Arc::new(PdService { agent })
+    Arc::new(PdService { agent, views: Mutex::default() })
 }
 
 /// The methods of [`pd_service`], for a server that listens before its store is open.
 pub fn pd_service_spec() -> ServiceSpec {
     let unary = UNARY.iter().map(|path| MethodSpec::unary(path));
+    let streams = [TSO, QUERY_REGION].map(|path| MethodSpec::bidi_stream(path).blocking());
     ServiceSpec {
-        methods: unary.chain([MethodSpec::bidi_stream(TSO).blocking()]).collect(),
-        http_prefixes: vec!["/pd/"],
+        methods: unary.chain(streams).collect(),
+        http_prefixes: vec!["/pd/", "/status"],
         limits: ServiceLimits::default(),
     }
 }
@@ -50,16 +62,23 @@ pub fn pd_service_spec() -> ServiceSpec {
 #[derive(Debug)]
 struct PdService {
     agent: Arc<PdAgent>,
+    views: Mutex<bounds::ClientViews>,
 }
 
-/// Lists the unary methods once, for the spec and for the dispatch.
+/// Lists the unary methods once, for the spec and for the dispatch. A lookup also gets its
+/// client's view.
 macro_rules! unary_methods {
-    ($($path:literal => $handler:path,)*) => {
+    ($($path:literal => $handler:path $(| $view:ident)?,)*) => {
         const UNARY: &[&str] = &[$($path),*];
 
-        async fn unary(core: &Arc<Core>, call: &mut GrpcCall) -> Result<CallReply, Status> {
+        async fn unary(service: &PdService, call: &mut GrpcCall) -> Result<CallReply, Status> {
+            let agent = &service.agent;
             match call.method().path {
-                $($path => Ok(CallReply::message(&$handler(core, call.message().await?).await?)),)*
+                $($path => {
+                    let request = agent.checked_request(call).await?;
+                    $(let $view = service.views.lock().of(call.connection());)?
+                    Ok(CallReply::message(&$handler(&agent.core, $(&$view,)? request).await?))
+                })*
                 path => Err(unknown_method(path, |_| true)),
             }
         }
@@ -79,11 +98,11 @@ unary_methods! {
     "/pdpb.PD/GetMinTS" => tso::get_min_ts,
     "/pdpb.PD/GetExternalTimestamp" => tso::get_external_timestamp,
     "/pdpb.PD/SetExternalTimestamp" => tso::set_external_timestamp,
-    "/pdpb.PD/GetRegion" => regions::get_region,
-    "/pdpb.PD/GetPrevRegion" => regions::get_prev_region,
-    "/pdpb.PD/GetRegionByID" => regions::get_region_by_id,
-    "/pdpb.PD/ScanRegions" => regions::scan_regions,
-    "/pdpb.PD/BatchScanRegions" => regions::batch_scan_regions,
+    "/pdpb.PD/GetRegion" => regions::get_region | view,
+    "/pdpb.PD/GetPrevRegion" => regions::get_prev_region | view,
+    "/pdpb.PD/GetRegionByID" => regions::get_region_by_id | view,
+    "/pdpb.PD/ScanRegions" => regions::scan_regions | view,
+    "/pdpb.PD/BatchScanRegions" => regions::batch_scan_regions | view,
     "/pdpb.PD/SplitRegions" => regions::split_regions,
     "/pdpb.PD/ScatterRegion" => regions::scatter_region,
     "/pdpb.PD/SplitAndScatterRegions" => regions::split_and_scatter_regions,
@@ -91,6 +110,15 @@ unary_methods! {
     "/keyspacepb.Keyspace/LoadKeyspace" => keyspaces::load_keyspace,
     "/keyspacepb.Keyspace/GetAllKeyspaces" => keyspaces::get_all_keyspaces,
     "/keyspacepb.Keyspace/UpdateKeyspaceState" => keyspaces::update_keyspace_state,
+    "/pdpb.PD/GetGCState" => gc_state::get,
+    "/pdpb.PD/GetAllKeyspacesGCStates" => gc_state::get_all,
+    "/pdpb.PD/AdvanceTxnSafePoint" => gc_state::advance_txn_safe_point,
+    "/pdpb.PD/AdvanceGCSafePoint" => gc_state::advance_gc_safe_point,
+    "/pdpb.PD/SetGCBarrier" => gc_state::set_barrier,
+    "/pdpb.PD/DeleteGCBarrier" => gc_state::delete_barrier,
+    "/pdpb.PD/SetGlobalGCBarrier" => gc_state::set_global_barrier,
+    "/pdpb.PD/DeleteGlobalGCBarrier" => gc_state::delete_global_barrier,
+    "/meta_storagepb.MetaStorage/Get" => cluster::find_microservice,
 }
 
 impl Service for PdService {
@@ -102,9 +130,17 @@ impl Service for PdService {
         Box::pin(async move {
             let core = &self.agent.core;
             if call.method().path == TSO {
-                return Ok(CallReply::stream(tso::stream(Arc::clone(core), call.messages())));
+                let view = self.views.lock().of(call.connection());
+                let requests = Arc::clone(&self.agent).checked_requests(&mut call);
+                let requests = requests.inspect_ok(move |_| view.note_timestamp());
+                return Ok(CallReply::stream(tso::stream(Arc::clone(core), requests)));
             }
-            unary(core, &mut call).await
+            if call.method().path == QUERY_REGION {
+                let view = self.views.lock().of(call.connection());
+                let requests = Arc::clone(&self.agent).checked_requests(&mut call);
+                return Ok(CallReply::stream(regions::queries(Arc::clone(core), view, requests)));
+            }
+            unary(&self, &mut call).await
         })
     }
 
@@ -157,8 +193,12 @@ mod tests {
 
     #[test]
     fn served_methods_have_the_names_of_the_protocol() {
-        for spec in UNARY.iter().chain([&TSO]).map(|path| MethodSpec::unary(path)) {
-            let names = if spec.service() == "pdpb.PD" { methods::PD } else { methods::KEYSPACE };
+        for spec in UNARY.iter().chain([&TSO, &QUERY_REGION]).map(|path| MethodSpec::unary(path)) {
+            let names = match spec.service() {
+                "pdpb.PD" => methods::PD,
+                "keyspacepb.Keyspace" => methods::KEYSPACE,
+                _ => methods::META_STORAGE,
+            };
             assert!(names.contains(&spec.name()), "{}", spec.path);
         }
     }
