@@ -25,6 +25,8 @@ use crate::{
 
 /// Adjacent blocks are read together up to this size.
 const READ_BYTES_MAX: u64 = 64 << 10;
+/// The most keys that are looked up together. Each may hold a block, however small its value is.
+const BATCH_KEYS: usize = 256;
 /// Prefetching stops after this many keys or ranges in a row that did not need it.
 const NEEDLESS_MAX: u32 = 64;
 /// From then on, one batch in this many tries its first.
@@ -76,6 +78,18 @@ impl Wanted<'_> {
 impl Tree {
     /// Looks up ascending keys, and stores each value beside its key.
     pub(crate) fn get_sorted(
+        &self,
+        keys: Vec<(&[u8], &mut Option<Bytes>)>,
+        gauge: &PrefetchGauge,
+    ) -> Result<(), Error> {
+        let mut keys = keys.into_iter();
+        while !keys.as_slice().is_empty() {
+            self.get_batch(keys.by_ref().take(BATCH_KEYS).collect(), gauge)?;
+        }
+        Ok(())
+    }
+
+    fn get_batch(
         &self,
         mut open: Vec<(&[u8], &mut Option<Bytes>)>,
         gauge: &PrefetchGauge,

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use quorate_engine::Engine;
 use quorate_vfs::MemoryVfs;
 
-use crate::workload::{Workload, contains, content, open, probe, settle, table_bytes};
+use crate::workload::{
+    DATA, Workload, contains, content, number, open, probe, settle, table_bytes, write,
+};
 
 #[test]
 fn engine_and_held_views_match_the_model() {
@@ -69,4 +71,15 @@ fn the_same_seed_writes_the_same_files() {
     };
     let first = files(1);
     assert!(first == files(1) && first != files(2));
+}
+
+#[test]
+fn sorted_lookup_spans_several_batches() {
+    let mut engine = open(&MemoryVfs::new()).unwrap();
+    write(&mut engine, (0..700).step_by(3), Some(b"value"));
+    let keys: Vec<_> = (0..700).map(number).collect();
+    let keys: Vec<_> = keys.iter().map(Vec::as_slice).collect();
+    let found = engine.view().unwrap().get_sorted(DATA, &keys).unwrap();
+    let present = (0..700_usize).filter(|nth| found[*nth].is_some());
+    assert!(present.eq((0..700_usize).step_by(3)));
 }
