@@ -24,7 +24,8 @@ use crate::{
     wire::entry::{self, Content},
 };
 
-/// Committed entries that a step has left. The node's `apply_bytes_max` bounds them.
+/// Committed entries that a step has left: twice the node's `apply_bytes_max`, and one more read
+/// of the log for each region.
 #[derive(Debug, Default)]
 pub(crate) struct Backlog {
     /// The entries right after each replica's applied one.

@@ -131,7 +131,7 @@ impl RegionStore {
         });
     }
 
-    /// Replaces an unreadable span in one durable step.
+    /// Replaces an unreadable span in one commit. The replica stays damaged until that is durable.
     pub(crate) fn receive_patch(
         &mut self,
         from: StoreId,
