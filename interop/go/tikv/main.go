@@ -4,6 +4,7 @@
 //	tikv script HOST:PORT,...             raw and transactional calls
 //	tikv followers HOST:PORT,...          replica and stale reads in each store's zone
 //	tikv bank HOST:PORT,...               transfers, which may not fail
+//	tikv hold HOST:PORT,...               a pipelined transaction and shared locks that stay open
 //	tikv history [-seed N] HOST:PORT,...  transactions for quake to check
 //	tikv load [-keys N] [-value N] [-zipf S] [-rate N] HOST:PORT,...  raw reads and writes
 package main
@@ -39,12 +40,13 @@ func main() {
 	commands := map[string]func([]string){
 		"script":  runScript,
 		"bank":    runBank,
+		"hold":    runHold,
 		"history": func(endpoints []string) { runHistory(endpoints, *seed) },
 		"load":    func(endpoints []string) { runLoad(endpoints, *seed, shape) },
 	}
 	commands["followers"] = runFollowers
 	if len(os.Args) < 3 || commands[os.Args[1]] == nil || flags.Parse(os.Args[2:]) != nil || flags.NArg() != 1 {
-		fmt.Fprintln(os.Stderr, "usage: tikv script|followers|bank|history|load [FLAGS] HOST:PORT,...")
+		fmt.Fprintln(os.Stderr, "usage: tikv script|followers|bank|hold|history|load [FLAGS] HOST:PORT,...")
 		os.Exit(2)
 	}
 	if !isVerbose {
@@ -63,6 +65,7 @@ func runScript(endpoints []string) {
 	}
 	// After the other transactions, since the safe point holds for the whole cluster.
 	step("garbage collection", func() { collectsGarbage(connect(endpoints, kvrpcpb.APIVersion_V1)) })
+	step("garbage collection by region", func() { collectsByRegion(connect(endpoints, kvrpcpb.APIVersion_V1)) })
 	step("large values", func() { rawLargeValues(endpoints) })
 	fmt.Printf("client-go: %d steps passed, %d failed\n", passed, failed)
 }

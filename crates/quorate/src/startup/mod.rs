@@ -1,10 +1,12 @@
 //! Opens a member's directory, and recovers its groups.
 
+mod founding;
 mod join;
 mod local_file;
 mod restore;
 
 use std::{
+    any::TypeId,
     collections::{BTreeMap, BTreeSet},
     sync::{Arc, atomic::Ordering::SeqCst},
 };
@@ -15,13 +17,15 @@ use quorate_host::{
 };
 use quorate_vfs::Vfs;
 
+pub use self::restore::RestoreOptions;
 pub(crate) use self::{
+    founding::{bootstrap, check_founded_once, end_bootstrap, mark_founded_twice},
     join::{Admitted, admission, admit, replace_damaged},
     local_file::LocalFile,
-    restore::restore,
+    restore::{backup_file, restore},
 };
 use crate::{
-    Config, StateMachine, command,
+    Config, FatalKind, StateMachine, Witness, command,
     error::REPLACE_ADVICE,
     process::{Counters, Group, Process},
     replicated::{Replicated, SharedState},
@@ -53,6 +57,7 @@ impl Recovered {
     /// Gives the first group its state machine.
     pub(crate) fn attach<M: StateMachine>(self, machine: M) -> anyhow::Result<Opened<M>> {
         let Self { process, raft, log, is_new } = self;
+        check_role::<M>(&process).map_err(|error| FatalKind::Config.or(error))?;
         if is_new {
             check_empty(&process, &machine)?;
         }
@@ -70,8 +75,8 @@ pub(crate) fn attach<M: StateMachine>(
     group: &Arc<Group>,
     machine: M,
 ) -> anyhow::Result<ApplyLoop<Replicated<M>>> {
-    let replicated =
-        Replicated::open(Arc::clone(group), machine, process.config.snapshot_count / 2)?;
+    let replicated = Replicated::open(process, Arc::clone(group), machine)?;
+    group.state.get_or_init(|| Arc::downgrade(replicated.state()) as _);
     group.is_open.store(true, SeqCst);
     Ok(ApplyLoop::new(Arc::clone(&group.replica), replicated))
 }
@@ -81,11 +86,34 @@ pub(crate) fn check_empty(process: &Process, machine: &impl StateMachine) -> any
     let applied = machine.applied_on_disk().unwrap_or(0);
     ensure!(
         applied == 0 || process.local.lock().is_successor,
-        "the state machine has applied index {applied}, but {} has no log of it: put that \
-         directory back, or delete the state machine's files",
-        process.config.data_dir.display()
+        FatalKind::Mismatch.error(format!(
+            "the state machine has applied index {applied}, but {} has no log of it: put that \
+             directory back, or delete the state machine's files",
+            process.config.data_dir.display()
+        ))
     );
     Ok(())
+}
+
+/// A witness would answer reads from an empty state, and another member with a [`Witness`] would
+/// send empty snapshots.
+pub(crate) fn check_role<M: StateMachine>(process: &Process) -> anyhow::Result<()> {
+    let (me, holds_nothing) = (process.config.me, TypeId::of::<M>() == TypeId::of::<Witness>());
+    if process.host.identity.me.is_witness() {
+        ensure!(holds_nothing, "member {me} is a witness: its state machine must be `Witness`");
+    } else {
+        ensure!(
+            !holds_nothing,
+            "member {me} is not a witness: give it the program's state machine"
+        );
+    }
+    Ok(())
+}
+
+/// The configured identity, if all settings are valid.
+fn checked_identity(config: &Config) -> anyhow::Result<Identity> {
+    let identity = config.identity().and_then(|it| config.check(&it).map(|()| it));
+    identity.map_err(|error| FatalKind::Config.or(error))
 }
 
 /// Whether a member has claimed the directory.
@@ -99,13 +127,12 @@ pub(crate) fn open(
     env: Env,
     admitted: Option<Admitted>,
 ) -> anyhow::Result<Recovered> {
-    let configured = config.identity()?;
-    config.check(&configured)?;
+    let configured = checked_identity(config)?;
     let is_used = is_used(&*env.vfs, config);
     ensure!(is_used || admitted.is_some() || config.seeds.is_none(), "no member has admitted it");
     let stored = RecoveredIdentity::find(&env.vfs, &config.data_dir).map(|it| it.identity);
     let found = if is_used { LocalFile::read(&*env.vfs, &config.data_dir)? } else { None };
-    check_owner(config, stored.as_ref(), found.as_ref())?;
+    check_owner(config, stored.as_ref(), found.as_ref()).map_err(|it| FatalKind::Config.or(it))?;
     let mut local = found.clone().unwrap_or_else(|| LocalFile {
         id: config.me,
         name_hash: config.name_hash(),
@@ -120,12 +147,16 @@ pub(crate) fn open(
     };
     let counters = Arc::<Counters>::default();
     let (host, observer) = (config.host(local.oldest_version), Arc::clone(&counters));
-    let mut opening = HostBuilder::open(host, identity, config.wal(), env, observer)?;
+    let open_log = |vfs: &_, wal| crate::log::open(config, vfs, wal);
+    let mut opening =
+        HostBuilder::open_with_log(host, identity, config.wal(), env, observer, open_log)?;
     // The host refuses it too, but by then the files of the real owner would be replaced.
     ensure!(
         is_used || opening.groups().next().is_none(),
-        "{} has a log, and its file `identity` is lost. Put it back, or {REPLACE_ADVICE}",
-        config.data_dir.display()
+        FatalKind::Mismatch.error(format!(
+            "{} has a log, and its file `identity` is lost. Put it back, or {REPLACE_ADVICE}",
+            config.data_dir.display()
+        ))
     );
     let host = Arc::clone(opening.host());
     if local.cluster_id != host.identity.cluster_id {
@@ -142,7 +173,7 @@ pub(crate) fn open(
     let (mut groups, news) = (BTreeMap::new(), Arc::default());
     for id in ids {
         let logged = opening.membership(id).filter(|_| id != SYSTEM_GROUP).cloned();
-        let (state, number) = (opening.open_state(id)?, opening.draw());
+        let (state, number) = (opening.open_bare_state(id)?, opening.draw());
         let (group, installed) = Group::new(
             &host,
             id,
@@ -157,6 +188,11 @@ pub(crate) fn open(
     let process = Process::new(config.clone(), groups, local, counters, opening.draw())?;
     let (node, seed) = (config.node(host.identity.me, opening.draw()), opening.draw());
     let (raft, log) = opening.start(node, seed)?;
+    for group in process.groups() {
+        let Some(view) = raft.view(group.replica.group) else { continue };
+        group.log_end.store(view.last.index.0, SeqCst);
+        group.began_alone.store(view.membership.voters == [host.identity.me].into(), SeqCst);
+    }
     Ok(Recovered { process: Arc::new(process), raft, log, is_new })
 }
 

@@ -7,11 +7,12 @@
 //! | `transaction` | a client's locks, prewrites and commit |
 //! | `simulation` | seeded runs of bank and list-append transactions under faults |
 //! | `history` | the checks of such a run |
-//! | `leader`, `follower`, `cleanup`, `ranges`, `limits`, `space` | directed tests |
+//! | `leader`, `follower`, `cleanup`, `features`, `ranges`, `limits`, `space` | directed tests |
 
 mod cleanup;
 mod client;
 mod cluster;
+mod features;
 mod follower;
 mod history;
 mod leader;

@@ -15,6 +15,7 @@ use super::{
     load,
     plan::{self, PlanArgs, SchedulerArgs},
     settings::{self, SafePointArgs},
+    store::ids_of,
 };
 use crate::{
     args::{bad_arguments, bytes},
@@ -35,17 +36,20 @@ pub(crate) enum RegionVerb {
     Split {
         #[arg(required = true)]
         keys: Vec<OsString>,
+        /// The keys are raw keys of API V1
+        #[arg(long)]
+        raw: bool,
     },
     /// Merge a region into its neighbour, moving it to the neighbour's stores first
     Merge { source: u64, target: u64 },
-    /// Move a region's replicas to exactly these stores
+    /// Move a region's replicas to exactly these stores, each by its id, name or client address
     Move {
         id: u64,
         #[arg(required = true)]
-        stores: Vec<u32>,
+        stores: Vec<String>,
     },
-    /// Transfer a region's leadership to this store
-    TransferLeader { id: u64, store: u32 },
+    /// Transfer a region's leadership to a store, by its id, name or client address
+    TransferLeader { id: u64, store: String },
     /// List the busiest regions with their load per second
     Load {
         /// Number of regions; 0 lists all that are not idle
@@ -79,20 +83,23 @@ pub(crate) async fn run(session: &Session, verb: RegionVerb) -> Result<(), CliEr
         RegionVerb::Plan(args) => return plan::plan(session, &pd, args).await,
         RegionVerb::Scheduler(args) => return plan::scheduler(session, &pd, args).await,
         RegionVerb::SafePoint(args) => return settings::safe_point(session, &pd, args).await,
-        RegionVerb::Split { keys } => {
+        RegionVerb::Split { keys, raw } => {
             if keys.iter().any(|key| key.is_empty()) {
                 return Err(bad_arguments("a region cannot be split at the empty key"));
             }
-            let keys: Vec<_> = keys.into_iter().map(|key| boundary(&bytes(key))).collect();
+            let form = if raw { hex } else { boundary };
+            let keys: Vec<_> = keys.into_iter().map(|key| form(&bytes(key))).collect();
             json!({ "name": "split-region", "keys": keys })
         }
         RegionVerb::Merge { source, target } => {
             json!({ "name": "merge-region", "source_region_id": source, "target_region_id": target })
         }
         RegionVerb::Move { id, stores } => {
+            let stores = ids_of(&pd, &stores).await?;
             json!({ "name": "transfer-region", "region_id": id, "to_store_ids": stores })
         }
         RegionVerb::TransferLeader { id, store } => {
+            let store = ids_of(&pd, &[store]).await?.pop();
             json!({ "name": "transfer-leader", "region_id": id, "to_store_id": store })
         }
     };
@@ -147,7 +154,11 @@ impl Region {
 
 /// A key as a boundary in PD's form: memcomparable, in hexadecimal.
 pub(crate) fn boundary(key: &[u8]) -> String {
-    memcomparable::encode(key).iter().fold(String::new(), |mut text, byte| {
+    hex(&memcomparable::encode(key))
+}
+
+fn hex(key: &[u8]) -> String {
+    key.iter().fold(String::new(), |mut text, byte| {
         // Writing to a string does not fail.
         let _ = write!(text, "{byte:02X}");
         text
@@ -162,6 +173,6 @@ mod tests {
     fn boundary_is_shown_as_its_key() {
         assert_eq!(boundary(b"m"), "6D00000000000000F8");
         assert_eq!(key_text(&boundary(b"longer than eight")), "\"longer than eight\"");
-        assert_eq!(key_text("6D"), "6D");
+        assert_eq!(key_text("6D"), "raw \"m\"");
     }
 }
