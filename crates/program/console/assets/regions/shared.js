@@ -49,6 +49,8 @@ export function regionKey(key) {
 export function boundary(hex, open) {
     if (!hex) return h("span.quiet", open);
     const bytes = hex.replace(/../g, (digits) => String.fromCharCode(parseInt(digits, 16)));
-    const key = spell(bytes.replace(/([^]{8})([^])/g, (_, group, marker) => group.slice(0, marker.charCodeAt(0) - 247)));
+    const decoded = bytes.replace(/([^]{8})([^])/g, (_, group, marker) => group.slice(0, marker.charCodeAt(0) - 247));
+    // A raw key of API V1 is not encoded.
+    const key = spell(regionKey(decoded).toLowerCase() === hex.toLowerCase() ? decoded : bytes);
     return h("span.key", { title: key }, key);
 }
