@@ -19,7 +19,7 @@ for _ in sys.stdin:
     try:
         snapshot = client.snapshot(client.current_timestamp(), pessimistic=False)
         found = [list(raw.scan_keys(b"a", b"d")), list(raw.scan_keys(b"a", b"d", reverse=True))[::-1], snapshot.scan_keys(b"a", b"d", 1000)]
-    except Exception as error:  # tikv-client raises nothing narrower.
+    except Exception as error:  # noqa: BLE001 (tikv-client raises nothing narrower)
         print(f"error {error!r}")
     else:
         assert found == [KEYS] * 3, [len(keys) for keys in found]
