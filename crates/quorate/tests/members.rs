@@ -1,23 +1,32 @@
 //! Three members in one process, over real sockets and disks.
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
+#![allow(deprecated, reason = "`Config::new` must keep working; `founding` tests its successor")]
 
 #[path = "members/cluster.rs"]
 mod cluster;
 #[path = "members/examples.rs"]
 mod examples;
+#[path = "members/founding.rs"]
+mod founding;
 #[path = "members/groups.rs"]
 mod groups;
+#[path = "members/machines.rs"]
+mod machines;
 #[path = "members/membership.rs"]
 mod membership;
 #[path = "members/recovery.rs"]
 mod recovery;
 #[path = "members/releases.rs"]
 mod releases;
+#[path = "members/roles.rs"]
+mod roles;
 #[path = "members/sessions.rs"]
 mod sessions;
 #[path = "members/snapshots.rs"]
 mod snapshots;
+#[path = "members/sqlite.rs"]
+mod sqlite;
 #[path = "members/transports.rs"]
 mod transports;
 #[path = "members/watching.rs"]
@@ -69,7 +78,9 @@ impl StateMachine for Journal {
 
 /// Addresses that no other process of these tests uses: all of 127.0.0.0/8 is this machine.
 fn address(id: u64) -> String {
-    let [_, _, high, low] = process::id().to_be_bytes();
+    // macOS has only the addresses that were added as aliases of `lo0`.
+    let process = if cfg!(target_os = "macos") { 0 } else { process::id() };
+    let [_, _, high, low] = process.to_be_bytes();
     format!("127.{}.{low}.{id}:2380", 100 + high % 100)
 }
 
@@ -273,7 +284,7 @@ fn a_program_hears_that_its_member_has_ended_and_why() {
     block_on(member.ended());
     for asks in [&member, &member.clone()] {
         let why = asks.stop().unwrap_err().to_string();
-        assert!(why.contains("thread apply panicked"), "{why}");
+        assert!(why.contains("panicked") && why.contains("as it was told to"), "{why}");
     }
 }
 

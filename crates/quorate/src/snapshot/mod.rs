@@ -1,6 +1,6 @@
 //! A group's newest snapshot: one file, which a rename replaces.
 //!
-//! The host keeps an engine for each group too. It stays empty, except in a directory of an earlier
+//! The first group has an engine too. It stays empty, except in a directory of an earlier
 //! release, whose snapshot moves into the file at the first start.
 
 mod draft;
@@ -31,7 +31,7 @@ use quorate_vfs::{Open, Vfs};
 
 use self::{
     draft::Temporary,
-    file::{HEAD, PIECES},
+    file::{HEAD, PIECES, WITNESS_HEAD},
 };
 pub(crate) use self::{
     draft::{Draft, Pace, write_frozen},
@@ -78,6 +78,7 @@ pub(crate) fn tidy(host: &Host, groups: &[GroupId]) -> anyhow::Result<()> {
 /// The snapshots of one group.
 pub(crate) struct SnapshotStore {
     vfs: Arc<dyn Vfs>,
+    group: GroupId,
     path: PathBuf,
     /// A simulated disk needs no pauses.
     is_paced: bool,
@@ -114,6 +115,7 @@ impl SnapshotStore {
         };
         Ok(Self {
             vfs: Arc::clone(&host.vfs),
+            group,
             path,
             is_paced: matches!(host.clock, Clock::System { .. }),
             newest: ArcSwapOption::from_pointee(newest),
@@ -165,7 +167,7 @@ impl SnapshotStore {
         pace: Pace,
     ) -> anyhow::Result<()> {
         let _writer = self.writers.read_recursive();
-        let (file, name) = self.draft(&self.path, pace)?.fill(head, state)?;
+        let (file, name) = self.draft(&self.path, pace)?.fill(self.group, head, state)?;
         self.replace(file, name, pace)
     }
 
@@ -176,7 +178,8 @@ impl SnapshotStore {
         head: Head,
         state: FrozenState,
     ) -> anyhow::Result<()> {
-        let (mut file, name) = self.draft(path, Pace::Background)?.fill(head, Some(state))?;
+        let (mut file, name) =
+            self.draft(path, Pace::Background)?.fill(self.group, head, Some(state))?;
         name.rename(&mut file, path)
     }
 
@@ -184,6 +187,17 @@ impl SnapshotStore {
     pub(crate) fn close(&self) {
         self.is_closed.store(true, SeqCst);
         drop(self.writers.write());
+    }
+
+    /// Whether it was closed, as it is when the group's apply loop ends.
+    pub(crate) fn is_closed(&self) -> bool {
+        self.is_closed.load(SeqCst)
+    }
+
+    /// Deletes the snapshot of a group that the log has forgotten.
+    pub(crate) fn delete(&self) -> io::Result<()> {
+        self.close();
+        self.newest.swap(None).map_or(Ok(()), |_| self.vfs.remove(&self.path))
     }
 
     fn draft(&self, path: &Path, pace: Pace) -> anyhow::Result<Draft> {
@@ -225,7 +239,7 @@ impl SnapshotStore {
     fn export(&self) -> anyhow::Result<SnapshotFile> {
         let (head, state) = self.export.get().context("the group is not open here")?()?;
         let _writer = self.writers.read_recursive();
-        Ok(self.draft(&self.path, Pace::Background)?.fill(head, Some(state))?.0)
+        Ok(self.draft(&self.path, Pace::Background)?.fill(self.group, head, Some(state))?.0)
     }
 }
 
@@ -252,9 +266,8 @@ impl StateSource for SnapshotStore {
         }
     }
 
-    /// The library's groups have no witnesses.
     fn witness_tables(&self) -> Vec<Table> {
-        vec![HEAD, PIECES]
+        vec![WITNESS_HEAD]
     }
 }
 

@@ -236,8 +236,7 @@ fn serve(
     let Some(_registration) = shared.register(stream.socket()) else { return };
     let connection = peer.connection(lane);
     let queue = &connection.queue;
-    let Ok(writing) = stream.try_clone() else { return };
-    connection.connect(writing);
+    connection.connect(stream.clone());
     queue.open();
     if peer.is_retired() {
         queue.close();
@@ -276,7 +275,7 @@ fn watch(
     stream: &PeerStream,
     receiver: Receiver,
 ) -> io::Result<thread::JoinHandle<()>> {
-    let stream = stream.try_clone()?;
+    let stream = stream.clone();
     let (shared, peer) = (Arc::clone(shared), Arc::clone(peer));
     thread::Builder::new().name("peer-pongs".to_owned()).spawn(move || {
         if let Err(error) = read_pongs(&shared, &peer, lane, &stream, receiver) {
@@ -321,6 +320,10 @@ fn write_queued(
     loop {
         let since = pinged.map_or(limits.ping_interval, |at| at.elapsed());
         connection.queue.wait(limits.ping_interval.saturating_sub(since));
+        let is_ping_due = pinged.is_none_or(|at| at.elapsed() >= limits.ping_interval);
+        if is_ping_due {
+            shared.check_not_revoked(stream, node)?;
+        }
         let mut writer = connection.writer();
         if connection.queue.take(&mut batch) == Taken::Closed {
             return Ok(());
@@ -328,13 +331,13 @@ fn write_queued(
         if let Some(Waiting::Rest(_)) = batch.front()
             && let Some(Waiting::Rest(rest)) = batch.pop_front()
         {
-            stream.socket().write_all(&rest)?;
+            stream.socket().as_ref().write_all(&rest)?;
         }
         let outgoing = &mut writer.outgoing;
         outgoing.skips_compression = !connection.is_slow.load(Relaxed);
         let count = batch.len();
         encode_all(node, peer, &mut batch, outgoing);
-        if pinged.is_none_or(|at| at.elapsed() >= limits.ping_interval) {
+        if is_ping_due {
             wire::encode(&Body::Ping(shared.now_ns()), outgoing).map_err(wire::too_large)?;
             pinged = Some(Instant::now());
         }

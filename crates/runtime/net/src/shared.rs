@@ -21,6 +21,7 @@ use crate::{
     Config, Damaged, Lane, Limits, PeerEvent,
     address::Security,
     dictionary::Learner,
+    handshake::Hello,
     is_store_node,
     peer_connection::PeerConnection,
     refusals::{RefusalTable, Unauthentic},
@@ -47,6 +48,9 @@ pub(crate) type StoreAnswers = Box<dyn Fn(&[u8]) -> Vec<u8> + Send + Sync>;
 /// The callback that wraps the delivery of one read's messages. It must call its argument.
 pub(crate) type Delivery = Box<dyn Fn(&mut dyn FnMut()) + Send + Sync>;
 
+/// The callback that sees the handshake of a refused caller.
+pub(crate) type RefusalWatcher = Box<dyn Fn(&Hello) + Send + Sync>;
+
 /// One transport's state.
 pub(crate) struct Shared {
     pub(crate) config: Config,
@@ -70,8 +74,9 @@ pub(crate) struct Shared {
     pub(crate) roster: OnceLock<Roster>,
     pub(crate) store_answers: OnceLock<StoreAnswers>,
     pub(crate) delivery: OnceLock<Delivery>,
+    pub(crate) refusal_watcher: OnceLock<RefusalWatcher>,
     began: Instant,
-    sockets: Mutex<BTreeMap<u64, Socket>>,
+    sockets: Mutex<BTreeMap<u64, Arc<Socket>>>,
     sockets_made: AtomicU64,
     threads: Mutex<Vec<JoinHandle<()>>>,
 }
@@ -98,7 +103,7 @@ pub(crate) struct Peer {
     /// `PeerEvent::Gone` has been reported.
     is_gone_told: AtomicBool,
     /// Its newest inbound connection on each lane.
-    inward: Mutex<BTreeMap<Lane, (u64, Socket)>>,
+    inward: Mutex<BTreeMap<Lane, (u64, Arc<Socket>)>>,
 }
 
 impl Peer {
@@ -149,7 +154,7 @@ impl Peer {
 
     /// Registers an inbound connection and closes the older one of that lane, which the peer has
     /// abandoned. The older one may be registered later, since each connection has its own thread.
-    pub(crate) fn take_in(&self, lane: Lane, number: u64, stream: Socket) {
+    pub(crate) fn take_in(&self, lane: Lane, number: u64, stream: Arc<Socket>) {
         let mut inward = self.inward.lock();
         let is_outdated = inward.get(&lane).is_some_and(|(newest, _)| *newest > number);
         let older = if is_outdated {
@@ -227,6 +232,7 @@ impl Shared {
             roster: OnceLock::new(),
             store_answers: OnceLock::new(),
             delivery: OnceLock::new(),
+            refusal_watcher: OnceLock::new(),
             began: Instant::now(),
             sockets: Mutex::default(),
             sockets_made: AtomicU64::new(0),
@@ -303,6 +309,15 @@ impl Shared {
         stream.authenticate(self.config.tls.as_deref(), node, &self.removed.read())
     }
 
+    /// Fails if the certificate with which `node` opened `stream` has been revoked since.
+    pub(crate) fn check_not_revoked(&self, stream: &PeerStream, node: NodeId) -> io::Result<()> {
+        if stream.is_revoked(self.config.tls.as_deref()) {
+            self.count_refusal("tls", Some(node));
+            return Err(io::Error::other("the peer's certificate was revoked"));
+        }
+        Ok(())
+    }
+
     /// Counts a refusal, under `node` if that is a peer.
     pub(crate) fn count_refusal(&self, kind: &'static str, node: Option<NodeId>) {
         self.refusals.count(kind, node.filter(|node| self.peer(*node).is_some()));
@@ -332,10 +347,9 @@ impl Shared {
 
     /// Registers `stream` so that stopping the transport shuts it down. `None` if the transport is
     /// already stopping.
-    pub(crate) fn register(&self, stream: &Socket) -> Option<Registration<'_>> {
+    pub(crate) fn register(&self, stream: &Arc<Socket>) -> Option<Registration<'_>> {
         let number = self.sockets_made.fetch_add(1, SeqCst);
-        let stream = stream.try_clone().ok()?;
-        self.sockets.lock().insert(number, stream);
+        self.sockets.lock().insert(number, Arc::clone(stream));
         let registration = Registration { shared: self, number };
         (!self.stopping.load(SeqCst)).then_some(registration)
     }

@@ -166,6 +166,11 @@ impl Host {
         }
     }
 
+    /// The peers that were [admitted](Self::admits) in any run, with their last handshakes.
+    pub fn admitted_peers(&self) -> Vec<(NodeId, PeerInfo)> {
+        self.admission.met()
+    }
+
     /// Whether `directory` is the known data directory of `member`.
     pub fn knows(&self, member: NodeId, directory: DirectoryId) -> bool {
         self.admission.knows(member, directory)
@@ -226,9 +231,14 @@ impl Host {
 
     /// Tells the node the newest command version that all members can apply.
     pub(crate) fn report_command_version(&self) {
-        let first = self.identity.members.keys().copied().collect();
-        let version = self.admission.command_version(&first, self.config.command_versions);
+        let version = self.command_version();
         self.raft.put(RaftInput::Event(NodeEvent::CommandVersion { version }));
+    }
+
+    /// The newest command version that all members can apply.
+    pub fn command_version(&self) -> u8 {
+        let first = self.identity.members.keys().copied().collect();
+        self.admission.command_version(&first, self.config.command_versions)
     }
 
     fn end_as_known_from_elsewhere(&self, by: String) {

@@ -9,6 +9,8 @@ use quorate_tikv_region::{RegionDescriptor, RegionId};
 
 use crate::RegionMachine;
 
+/// The feature level from which table files are compressed, which earlier releases cannot read.
+const FORMAT_2_FEATURE_LEVEL: u8 = 5;
 /// The engine's pressure when it has no room left.
 pub(crate) const FULL_PRESSURE: u16 = 1_000;
 
@@ -152,6 +154,13 @@ impl SharedEngine {
         }
         self.flushing = Some((self.commits, std::mem::take(&mut self.unflushed)));
         self.lsm.begin_flush().map(Some)
+    }
+
+    /// Upgrades the format of new files if the cluster's `level` rules out a downgrade.
+    pub(crate) fn follow_feature_level(&self, level: u8) {
+        if level >= FORMAT_2_FEATURE_LEVEL {
+            self.lsm.upgrade_format();
+        }
     }
 
     /// The next step of compaction. Also releases files that the last step replaced.

@@ -1,0 +1,156 @@
+//! The end of a removal: when a removed node may be cut off, and how a replica is deleted.
+
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, atomic::Ordering::SeqCst},
+};
+
+use quorate_host::Waiter;
+use quorate_raft::{GroupId, Membership, NodeId};
+
+use super::{Group, Process};
+use crate::replicated::{Record, Records};
+
+/// The progress of a replica's deletion.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) enum Deletion {
+    #[default]
+    NotBegun,
+    /// The host was asked to remove the group.
+    Requested,
+    /// The log has forgotten the group, and its apply loop is ending.
+    Forgotten,
+}
+
+/// Whether the voters that stay are a majority.
+fn keeps_majority(voters: &BTreeSet<NodeId>, stays: impl Fn(NodeId) -> bool) -> bool {
+    voters.is_empty() || 2 * voters.iter().filter(|node| stays(**node)).count() > voters.len()
+}
+
+/// Whether the voters that stay are sure to elect a leader: they are a majority, and nothing can
+/// have been committed by witnesses and leaving voters alone.
+fn can_elect(voters: &BTreeSet<NodeId>, stays: impl Fn(NodeId) -> bool) -> bool {
+    let with_data = voters.iter().filter(|node| stays(**node) && !node.is_witness()).count();
+    2 * with_data >= voters.len() && keeps_majority(voters, stays)
+}
+
+impl Process {
+    /// Whether removed nodes must stay in the first group for the sake of a further one. A node
+    /// that has left the first group is cut off.
+    pub(super) fn needs_removed_nodes(&self, records: &Records) -> bool {
+        let first = self.first.replica.members();
+        let leaving = records.members.iter().filter(|it| !it.is_live() && first.contains(it.node));
+        let leaving: BTreeSet<_> = leaving.map(|record| record.node).collect();
+        let mut noticed = self.leaving.lock();
+        if noticed.1 != leaving {
+            *noticed = (self.host.clock.now(), leaving.clone());
+        }
+        let awaits_reports =
+            self.host.clock.elapsed(noticed.0) < self.config.election_timeout.saturating_mul(2);
+        drop(noticed);
+        let has_leaving = |it: &Membership| leaving.iter().any(|node| it.contains(*node));
+        let lacks_majority = |voters: &BTreeSet<NodeId>| {
+            let is_live = |node| records.members.iter().any(|it| it.node == node && it.is_live());
+            !can_elect(voters, is_live)
+        };
+        let needs_them = |(id, first_voters): (&u64, &BTreeSet<NodeId>)| {
+            let views = self.views(GroupId(*id));
+            // A leader removes a node by itself, once a majority of the others keeps up.
+            let mut leaders = views.iter().filter(|(_, view)| view.leads).peekable();
+            if leaders.peek().is_some() {
+                return leaders.all(|(_, view)| has_leaving(&view.membership));
+            }
+            // Without one, a node that runs the group may be needed to elect one.
+            if awaits_reports
+                || views
+                    .iter()
+                    .any(|(node, it)| leaving.contains(node) && it.membership.contains(*node))
+            {
+                return true;
+            }
+            // The other voters must be able to elect one when they open the group again.
+            let own = self.group(GroupId(*id)).map(|group| group.replica.members());
+            let known: Vec<_> = views.into_iter().map(|(_, it)| it.membership).chain(own).collect();
+            (known.is_empty() && lacks_majority(first_voters))
+                || known
+                    .iter()
+                    .any(|it| lacks_majority(&it.voters) || lacks_majority(&it.voters_outgoing))
+        };
+        !leaving.is_empty() && records.groups.iter().any(needs_them)
+    }
+
+    /// Whether no further group needs the files of `member`. The records alone do not tell: a group
+    /// that is moving, or that later members have not opened, may have its only copy there.
+    pub(super) fn groups_can_spare(&self, member: &Record) -> bool {
+        let records = self.records().unwrap_or_else(|| Arc::new(self.seed()));
+        records.groups_can_spare(member.id)
+            && records.placements.keys().all(|group| self.is_settled(GroupId(*group)))
+            && records.groups.keys().all(|group| self.runs_without(GroupId(*group), member.node))
+    }
+
+    /// Whether `group` has a majority without `node`, and another leader, which holds every
+    /// committed entry.
+    fn runs_without(&self, group: GroupId, node: NodeId) -> bool {
+        let reported = self.views(group).into_iter().filter(|(_, view)| view.leads);
+        let mut leaders: Vec<_> = reported.map(|(leader, it)| (leader, it.membership)).collect();
+        // A leader does not report if it is of an older release, or has not opened the group.
+        if let Some(own) = self.group(group).filter(|_| leaders.iter().all(|it| it.0 == node)) {
+            let membership = own.replica.members();
+            let votes = membership.voters.contains(&self.host.identity.me);
+            leaders.extend(own.replica.status.leader().filter(|_| votes).zip(Some(membership)));
+        }
+        let is_spare = |voters: &_| keeps_majority(voters, |other| other != node);
+        leaders.iter().any(|(leader, it)| {
+            *leader != node && is_spare(&it.voters) && is_spare(&it.voters_outgoing)
+        })
+    }
+
+    /// Takes the next step in deleting this member's replica of a group.
+    pub(super) fn delete_replica(&self, group: &Arc<Group>) {
+        let (id, progress) = (group.replica.group, *group.deletion.lock());
+        match progress {
+            Deletion::NotBegun => {
+                *group.deletion.lock() = Deletion::Requested;
+                // No apply loop will close the store of a group that was never opened.
+                if !group.is_claimed.swap(true, SeqCst) {
+                    group.store.close();
+                }
+                let group = Arc::clone(group);
+                let done = move |outcome: Result<(), _>| {
+                    *group.deletion.lock() =
+                        outcome.map_or(Deletion::NotBegun, |()| Deletion::Forgotten);
+                };
+                self.host.remove_group(id, Waiter::Call(Box::new(done)));
+            }
+            Deletion::Forgotten if group.store.is_closed() => {
+                group.replica.close();
+                let deleted = group.store.delete().map_err(anyhow::Error::from);
+                if let Err(error) = deleted.and_then(|()| self.host.remove_state(id)) {
+                    let error = format!("{error:#}");
+                    tracing::warn!(
+                        group = id.0,
+                        error,
+                        "a group's files stay until the next start"
+                    );
+                }
+                self.groups.write().remove(&id);
+            }
+            Deletion::Requested | Deletion::Forgotten => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn witness_does_not_stand_in_for_a_leaving_voter() {
+        let (leaving, witness) = (NodeId(1), NodeId::witness(3));
+        let with = |third| BTreeSet::from([leaving, NodeId(2), third]);
+        assert!(can_elect(&with(NodeId(3)), |node| node != leaving));
+        assert!(can_elect(&with(witness), |node| node != witness));
+        assert!(!can_elect(&with(witness), |node| node != leaving));
+        assert!(!can_elect(&with(NodeId(2)), |node| node != leaving));
+    }
+}
