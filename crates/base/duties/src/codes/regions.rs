@@ -37,6 +37,10 @@ codes! {
         "A store that is being drained cannot give up its replicas.",
         "Remove the obstacle that the finding names, or cancel the drain with `quorate ctl store undrain ID`.";
 
+    STORE_EVICTED = "store-evicted",
+        "A store's leaders have been evicted for over ten minutes, so the other stores carry its load.",
+        "When its maintenance is over, run `quorate ctl store unevict ID`.";
+
     GC_STALLED = "gc-stalled",
         "Old versions of transactions' keys are not collected, so the stores grow.",
         "Every region needs a leader and readable data: repair the regions that other findings name.";

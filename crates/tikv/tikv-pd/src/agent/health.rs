@@ -29,6 +29,8 @@ const LEADERLESS_GRACE: Duration = Duration::from_secs(10);
 const REPAIR_GRACE: Duration = Duration::from_mins(1);
 /// The time for which a plan or a garbage collection pass may make no progress.
 pub(super) const STALL_GRACE: Duration = Duration::from_mins(5);
+/// The time for which a store's leaders may be evicted, which is ample for a restart.
+const EVICTION_GRACE: Duration = Duration::from_mins(10);
 /// A service is reported when it keeps the safe point back by this many life times.
 const HELD_LIFE_TIMES: u32 = 2;
 /// Timestamps that are further ahead of the clock are reported.
@@ -47,6 +49,8 @@ pub(super) struct HealthWatch {
     collected: (u64, Duration),
     /// The two replicas that differed. The entry is removed when either is replaced.
     diverged: BTreeMap<RegionId, [ReplicaId; 2]>,
+    /// When this store first saw each present eviction.
+    evicted: BTreeMap<StoreId, Duration>,
 }
 
 impl HealthWatch {
@@ -60,6 +64,10 @@ impl State {
         if self.leader_of(PLACEMENT_REGION).is_some() {
             self.watch.led_at = now;
         }
+        let evicted = self.settings.marks.keys().copied().filter(|store| self.is_evicted(*store));
+        let since = |store: StoreId| self.watch.evicted.get(&store).copied().unwrap_or(now);
+        let evicted = evicted.map(|store| (store, since(store))).collect();
+        self.watch.evicted = evicted;
         let Self { watch, table, catalog, .. } = self;
         if catalog.gc.collectable >= catalog.gc.announced
             || catalog.gc.collectable != watch.collected.0
@@ -273,7 +281,14 @@ impl Core {
         let plans = listed(state.stuck_plans(self.now())).map(|plans| {
             codes::PLAN_STUCK.finding(Warning, format!("These plans make no progress: {plans}."))
         });
-        drains.chain(plans).collect()
+        let evicted = state.watch.evicted.iter().filter_map(|(store, since)| {
+            (stores.contains_key(store) && self.now() >= *since + EVICTION_GRACE).then_some(store)
+        });
+        let evicted = listed(evicted).map(|ids| {
+            let what = format!("The leaders of these stores are still evicted: {ids}.");
+            codes::STORE_EVICTED.finding(Warning, what)
+        });
+        drains.chain(plans).chain(evicted).collect()
     }
 
     fn held_garbage(&self, state: &State) -> Vec<HealthFinding> {

@@ -270,3 +270,18 @@ fn shared_address_missing_replicas_and_stuck_work_are_reported() {
         ["stores-share-address", "drain-stuck", "gc-stalled", "region-short-of-replicas"];
     assert_eq!(examine(&cluster, 1).0, expected);
 }
+
+#[test]
+fn eviction_is_reported_once_it_lasts() {
+    let mut cluster = Cluster::with(3, 11, |_| {});
+    cluster.lead(PLACEMENT_REGION, 1);
+    for (verb, seconds, is_reported) in
+        [("evict", 10, false), ("evict", 600, true), ("unevict", 2, false), ("evict", 2, false)]
+    {
+        let path = format!("v1/quorate/stores/3/{verb}");
+        assert_eq!(http(&mut cluster, "POST", &path, &Value::Null).0, 200);
+        cluster.pass(seconds);
+        let (codes, text) = examine(&cluster, 1);
+        assert_eq!(codes.iter().any(|code| code == "store-evicted"), is_reported, "{text}");
+    }
+}
