@@ -69,7 +69,8 @@ fn cluster_from_tikvs_files_is_restarted_and_scaled_in_as_its_tools_do() {
     assert_eq!(members.ctl("store evict m2"), format!("{id}, evicted true, leaders 0\n"));
     assert!(programs.remove(2).end(Signal::TERM).success());
     programs.push(start(2));
-    assert!(members.ctl("store list").contains("(evicted), name m2"));
+    assert!(members.ctl("store list --names").contains("(evicted), name m2"));
+    assert!(members.ctl("store list").lines().all(|line| line.split(", ").count() == 5));
     assert_eq!(get("schedulers")[3], "evict-leader-scheduler");
     assert!(members.ctl("store unevict m2").contains("evicted false"));
     members.ctl("region transfer-leader 2 m2");

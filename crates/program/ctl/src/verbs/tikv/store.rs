@@ -14,7 +14,8 @@ use serde_json::Value;
 use super::{evict, listing::PdListing, load, recover};
 use crate::client::{pd_http::PdHttp, session::Session};
 
-const HEAD: &[&str] = &["ID", "ADDRESS", "STATE", "REGIONS", "LEADERS", "NAME"];
+const HEAD: &[&str] = &["ID", "ADDRESS", "STATE", "REGIONS", "LEADERS"];
+const NAMED_HEAD: &[&str] = &["ID", "ADDRESS", "STATE", "REGIONS", "LEADERS", "NAME"];
 const DRAIN_HEAD: &[&str] = &["ID", "STATE", "REPLICAS", "LEADERS"];
 /// The interval between polls of a drain.
 const DRAIN_POLL: Duration = Duration::from_millis(250);
@@ -25,7 +26,11 @@ const DRAIN_PATIENCE: Duration = Duration::from_mins(1);
 #[derive(Debug, Subcommand)]
 pub(crate) enum StoreVerb {
     /// List the stores, as the endpoint's member sees them
-    List,
+    List {
+        /// Add each store's name
+        #[arg(long)]
+        names: bool,
+    },
     /// Show each store's load per second and its disk usage
     Load,
     /// Move a store's replicas to other stores, and wait until it is empty and permanently retired
@@ -98,7 +103,7 @@ struct Drain {
 pub(crate) async fn run(session: &Session, verb: StoreVerb) -> Result<(), CliError> {
     let pd = PdHttp::connect(session).await?;
     let (store, verb, waits) = match verb {
-        StoreVerb::List => {
+        StoreVerb::List { names } => {
             let (stores, json) = list(&pd).await?;
             let row = |Entry { store, status }| {
                 let Meta { id, name, address, state_name } = store;
@@ -106,10 +111,12 @@ pub(crate) async fn run(session: &Session, verb: StoreVerb) -> Result<(), CliErr
                     [id, status.region_count, status.leader_count].map(|it| it.to_string());
                 let leaders =
                     if status.is_evicted { format!("{leaders} (evicted)") } else { leaders };
-                vec![id, address, state_name, regions, leaders, name]
+                let cells = [id, address, state_name, regions, leaders];
+                cells.into_iter().chain(names.then_some(name)).collect()
             };
             let rows = stores.into_iter().map(row).collect();
-            return session.show(&PdListing { head: HEAD, rows, json });
+            let head = if names { NAMED_HEAD } else { HEAD };
+            return session.show(&PdListing { head, rows, json });
         }
         StoreVerb::Load => return load::stores(session, &pd).await,
         StoreVerb::Recover(args) => {
