@@ -186,6 +186,18 @@ impl<'c> ClusterReader<'c> {
                 _ => backoff.after(ClientError::Unavailable("PD lists no region".into())).await?,
             }
         };
+        // Only Quorate keeps other keys beside raw ones of API V1.
+        if !self.is_quorate
+            && let Some(region) = regions.iter().find(|it| contradicts(&it.end_key, &self.scopes))
+            && !self.client.is_quorate().await?
+        {
+            return Err(Error::Refused(format!(
+                "region {} is bounded by the plain key \"{}\", as in a cluster of raw keys of API \
+                 V1: check --mode and --api-version",
+                region.id,
+                region.end_key.escape_ascii()
+            )));
+        }
         let mut boundaries = Vec::new();
         for region in regions.iter().filter(|region| !region.end_key.is_empty()) {
             let boundary = boundary_near(&region.end_key);
@@ -266,6 +278,13 @@ pub(crate) async fn keyspace_names(client: &ClusterClient) -> Result<BTreeMap<u3
     Ok(names)
 }
 
+/// Whether `bound` is plain, although TiKV encodes the bounds of one of the `scopes`.
+fn contradicts(bound: &[u8], scopes: &VecDeque<Scope>) -> bool {
+    !bound.is_empty()
+        && memcomparable::decode(memcomparable::without_suffix(bound)).is_none()
+        && scopes.iter().any(|scope| scope.is_v2 || scope.space == DataSpace::Txn)
+}
+
 /// A boundary near `bound` that a cluster of any feature level accepts. The regions of API V1's raw
 /// keys have plain bounds.
 pub(crate) fn boundary_near(bound: &[u8]) -> Bytes {
@@ -280,6 +299,16 @@ pub(crate) fn boundary_near(bound: &[u8]) -> Bytes {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn plain_bound_fits_only_raw_keys_of_api_v1() {
+        let versioned = [memcomparable::encode(b"user42"), vec![7; 8]].concat();
+        for space in [DataSpace::Txn, DataSpace::RawV1, DataSpace::RawV2] {
+            let scopes = VecDeque::from([Scope { space, is_v2: space == DataSpace::RawV2 }]);
+            assert_eq!(contradicts(b"user42", &scopes), space != DataSpace::RawV1);
+            assert!(!contradicts(b"", &scopes) && !contradicts(&versioned, &scopes));
+        }
+    }
 
     #[test]
     fn plain_boundary_becomes_memcomparable() {
