@@ -41,6 +41,8 @@ pub(super) const EQUIVALENTS: &[(&str, Form, &str)] = &[
     ("server.status-addr", Address, "--listen-metrics-urls"),
     ("server.grpc-concurrency", Count(1, 256), "--client-threads"),
     ("storage.reserve-space", Size(0), "--disk-reserve-bytes"),
+    ("storage.block-cache.capacity", Size(0), "--block-cache-bytes"),
+    ("rocksdb.rate-bytes-per-sec", Size(0), "--file-compaction-bytes-per-second"),
     ("raftstore.capacity", Size(0), "--tikv-capacity"),
     ("coprocessor.region-max-size", Size(1 << 10), "--tikv-region-split-size"),
     ("coprocessor.region-split-size", Size(1 << 10), "--tikv-region-split-size"),

@@ -161,6 +161,8 @@ mod tests {
     fn every_key_is_translated_or_listed_in_any_encoding() {
         let file = r#"
             log-file = "it's.log"
+            storage.block-cache.capacity = "1GB"
+            rocksdb.rate-bytes-per-sec = "64MB"
             raftstore.capacity = "1.5 GB"
             coprocessor = { region-max-size = "1MiB", region-split-size = 2048 }
             schedule.region-schedule-limit = 2048
@@ -175,6 +177,8 @@ mod tests {
         "#;
         let expected = r"quorate server --tikv \
   --listen-client-urls=https://10.0.0.1:20160 \
+  --block-cache-bytes=1073741824 \
+  --file-compaction-bytes-per-second=67108864 \
   --tikv-capacity=1610612736 \
   --tikv-region-split-size=1048576 \
   --log-outputs='it'\''s.log' \
