@@ -203,7 +203,8 @@ fn operators_are_the_open_plans() {
     assert_eq!(count(cluster, "v1/operators?kind=waiting"), 3);
     assert_eq!(count(cluster, "v1/operators?kind=admin"), 0);
     assert_eq!(status(cluster, "DELETE", "v1/operators/2"), 200);
-    assert!(get(cluster, "v1/operators/2").to_string().contains("state:cancelled"));
+    let ended = get(cluster, "v1/operators/2").to_string();
+    assert!(ended.contains("status: CANCEL, operator: ") && ended.contains("state:cancelled"));
     assert_eq!(count(cluster, "v1/operators"), 2);
     assert_eq!(status(cluster, "DELETE", "v1/operators"), 200);
     assert_eq!(count(cluster, "v1/operators"), 0);
@@ -223,6 +224,7 @@ fn hot_regions_labels_and_leaders_are_found_by_store() {
     }
     let hot = get(cluster, "v1/hotspot/regions/write?store_id=2");
     assert_eq!(hot["as_peer"]["2"]["statistics"][0]["region_id"], 3);
+    assert_eq!(hot["as_peer"]["2"]["statistics"][0]["stores"], json!([1, 2, 3]));
     assert_eq!(hot["as_leader"], json!({}));
     assert_eq!(get(cluster, "v1/hotspot/regions/read")["as_leader"], json!({}));
     assert_eq!(get(cluster, "v1/hotspot/stores")["query-write-rate"]["1"], 50);

@@ -91,6 +91,7 @@ pub(crate) fn hot_regions(core: &Core, head: &Parts, kind: &str) -> Result<Value
                     *sum += *rates;
                     rows.push(json!({
                         "store_id": store,
+                        "stores": region.voter_stores(),
                         "region_id": region.id,
                         "is_leader": is_leader,
                         "flow_query": queries,

@@ -137,7 +137,13 @@ pub(crate) async fn operators(core: &Arc<Core>, head: &Parts) -> Result<Value, F
 /// The region's newest plan, which may have ended.
 pub(crate) async fn operator(core: &Arc<Core>, region: RegionId) -> Result<Value, Failure> {
     let plan = core.plans().await?.into_iter().find(|it| it.draft.regions().contains(&region));
-    Ok(line(&plan.ok_or_else(|| not_found("operator not found".into()))?).into())
+    let plan = plan.ok_or_else(|| not_found("operator not found".into()))?;
+    let status = match plan.state {
+        PlanState::Proposed | PlanState::Running | PlanState::RollingBack => "RUNNING",
+        PlanState::Done => "SUCCESS",
+        PlanState::RolledBack | PlanState::Cancelled | PlanState::Failed => "CANCEL",
+    };
+    Ok(format!("status: {status}, operator: {}", line(&plan)).into())
 }
 
 /// Cancels the open plan of a region, or without one all open plans.
