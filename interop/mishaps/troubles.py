@@ -128,7 +128,11 @@ def clock_step(seconds: int) -> Callable[[World], None]:
         leader = world.cluster.leader()
         leader.clock.symlink_to(str(seconds))
         world.cluster.doctor_names("clock-skew")
-        world.write()
+        if world.parent:
+            # Members whose clocks disagree cannot tell that a term still runs, and stop serving its prefix.
+            world.cluster.doctor_names("site-term-over")
+        else:
+            world.write()
         leader.clock.unlink()
 
     return strike
