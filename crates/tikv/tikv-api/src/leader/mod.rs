@@ -152,7 +152,23 @@ impl TikvStore {
             lock_waits: LockWaitQueue::new(),
             blocked_reads: Vec::new(),
         });
-        Ok(self.leaderships.register(Leadership { route: RegionRoute { term, ..route }, state }))
+        let leadership =
+            self.leaderships.register(Leadership { route: RegionRoute { term, ..route }, state });
+        // At once, as TiKV does. A sync in a later prewrite would put this region's commit
+        // timestamp above those of the transaction's other regions, and the Rust client cannot
+        // clean up after a transaction whose primary has the greatest. That prewrite reports a
+        // failure.
+        let _ = Box::pin(self.sync_max_ts(&leadership)).await;
+        Ok(leadership)
+    }
+
+    /// Makes `max_ts` cover the reads of earlier leaderships, unless it does.
+    async fn sync_max_ts(&self, leadership: &Leadership) -> Result<(), Refusal> {
+        if !leadership.state.lock().manager.is_synced() {
+            let fresh = self.fresh_timestamp().await?;
+            leadership.state.lock().manager.sync(fresh);
+        }
+        Ok(())
     }
 }
 

@@ -150,9 +150,8 @@ impl TikvStore {
         began_ms: u64,
     ) -> Result<Applied, Refusal> {
         let limit = self.limit_for(command.timestamp()).await?;
-        if command.needs_max_ts() && !leadership.state.lock().manager.is_synced() {
-            let fresh = self.fresh_timestamp().await?;
-            leadership.state.lock().manager.sync(fresh);
+        if command.needs_max_ts() {
+            self.sync_max_ts(leadership).await?;
         }
         let announced = || self.agent.announced_safe_point();
         let (change, announced) =

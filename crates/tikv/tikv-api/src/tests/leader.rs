@@ -94,6 +94,18 @@ fn max_ts_is_fresh_after_an_election_a_split_and_a_merge() {
     }
 }
 
+#[test]
+fn first_prewrite_of_a_leadership_in_use_takes_no_timestamp() {
+    on_two_regions(Settings::default(), async |_, client| {
+        let n = key("n");
+        client.lead(&n, STORES[2]).await;
+        assert_eq!(client.get(&n, client.timestamp().await).await, Some(Bytes::new()));
+        let writer = client.writing(Protocol::OnePhase, &["n"], "new").await;
+        let later = client.timestamp().await;
+        assert!(writer.must_commit().await <= later);
+    });
+}
+
 /// Whether a get and a reverse scan both notice a one-phase commit that is in the log's queue.
 fn reads_wait_for_the_prewrite(bugs: Injection) -> bool {
     on_two_regions(Settings { bugs, ..Settings::default() }, async |cluster, client| {

@@ -77,13 +77,13 @@ fn request_gives_up_after_three_elections() {
         let get = GetRequest { context, key: a.clone(), version, ..Default::default() };
         assert_eq!(client.get(&a, version).await.unwrap(), "old");
         let mut read = pin!(tikv.execute(get.into(), None));
-        // An attempt has three steps: it asks for the term, for the safe point, and for a view.
-        for step in 0..=1 + 3 * 3 {
+        // An attempt has four steps: it asks for the term, the safe point, a timestamp and a view.
+        for step in 0..=1 + 3 * 4 {
             client.lead(&a, STORES[1]).await;
             client.lead(&a, STORES[0]).await;
             if let Some(response) = read.as_mut().now_or_never() {
                 assert!(response.unwrap().region_error().unwrap().stale_command.is_some());
-                return assert_eq!(step, 1 + 3 * 3);
+                return assert_eq!(step, 1 + 3 * 4);
             }
             cluster.wait(20).await;
         }
