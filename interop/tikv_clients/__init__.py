@@ -12,7 +12,7 @@ from pathlib import Path
 from shipping.programs import passes, run
 
 from . import balance, bench, faults, fields, followers, sharing, upgrade, ycsb
-from .cluster import RAW, TXN, Cluster, stores
+from .cluster import RAW, TXN, Cluster, stores, until
 
 HERE = Path(__file__).resolve().parent
 BUILD = HERE.parent / ".build"
@@ -63,7 +63,12 @@ def check_rust(binary: Path, programs: dict[str, Path], port: int, splits: bool)
         passed = shipped_tests(cluster, programs["integration_tests"], whole)
         if splits:
             split_keyspace(cluster, RAW, 4)
-        passed += shipped_tests(cluster, programs["integration_tests"], "--skip", whole) + shipped_tests(cluster, programs["failpoint_tests"])
+        passed += shipped_tests(cluster, programs["integration_tests"], "--skip", whole)
+        # The client's `cleanup_locks` leaves the primary out of an async commit's timestamp. It fails if the primary's region gets a new leader
+        # during the prewrite.
+        run(binary, "ctl", "--endpoints", cluster.address, "region", "scheduler", "pause")
+        until(lambda: not cluster.pd("operators"), "the end of the running plans")
+        passed += shipped_tests(cluster, programs["failpoint_tests"])
         regions = cluster.pd("regions")["count"]
         print(f"tikv-client: {passed} tests passed on {regions} regions; the servers used {cluster.cpu_seconds():.0f} s of CPU", flush=True)
         assert passed == 33, "the crate ships 33 tests"

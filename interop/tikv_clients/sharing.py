@@ -61,4 +61,5 @@ def check(binary: Path, port: int, *programs: Sequence[str | Path]) -> None:
         # Not every client repeats a call whose connection broke.
         for process in processes:
             until(lambda process=process: play(process) == "ok", f"a round of {process.args!r} after the kill")
-        assert raw_regions(cluster) >= 2, "the regions were merged under the test"
+        # The restarted member may not listen yet.
+        until(lambda: raw_regions(cluster) >= 2, "the raw regions, which must not have been merged under the test")
