@@ -187,7 +187,21 @@ pub trait View: Send + Sync + fmt::Debug {
         range: KeyBounds<'_>,
         visit: &mut WriteVisitor<'_>,
     ) -> Result<(), Error> {
-        self.scan_with_removals(table, range, Direction::Forward, visit)
+        self.scan_versions_in(table, range, Direction::Forward, visit)
+    }
+
+    /// As [`View::scan_versions`], in either direction.
+    ///
+    /// # Errors
+    /// As [`View::get`].
+    fn scan_versions_in(
+        &self,
+        table: Table,
+        range: KeyBounds<'_>,
+        direction: Direction,
+        visit: &mut WriteVisitor<'_>,
+    ) -> Result<(), Error> {
+        self.scan_with_removals(table, range, direction, visit)
     }
 
     /// The version of this content; `None` if unknown.

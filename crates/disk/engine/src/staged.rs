@@ -128,14 +128,15 @@ impl View for Staged {
         })
     }
 
-    fn scan_versions(
+    fn scan_versions_in(
         &self,
         table: Table,
         range: KeyBounds<'_>,
+        direction: Direction,
         visit: &mut WriteVisitor<'_>,
     ) -> Result<(), Error> {
-        self.merge(table, range, Direction::Forward, visit, |visit| {
-            self.base.scan_versions(table, range, visit)
+        self.merge(table, range, direction, visit, |visit| {
+            self.base.scan_versions_in(table, range, direction, visit)
         })
     }
 

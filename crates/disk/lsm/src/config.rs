@@ -45,6 +45,10 @@ pub struct LsmConfig {
     pub compactions_max: usize,
     /// The tables whose filters serve [`View::scan_versions`](quorate_engine::View::scan_versions).
     pub versioned: &'static [Table],
+    /// The tables in which only some keys end in a version, each with a unit: a key has none if its
+    /// length is a multiple of that. Their files' filters serve both lookups of whole keys and
+    /// scans of versions.
+    pub partly_versioned: &'static [(Table, u16)],
     /// The handle through which other threads observe the engine.
     pub monitor: LsmMonitor,
 }
@@ -62,6 +66,7 @@ impl Default for LsmConfig {
             level_ratio: 8,
             compactions_max: 1,
             versioned: &[],
+            partly_versioned: &[],
             monitor: LsmMonitor::default(),
         }
     }

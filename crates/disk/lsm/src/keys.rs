@@ -140,6 +140,21 @@ pub(crate) fn stem(key: &[u8]) -> &[u8] {
     key.split_at(key.len().saturating_sub(VERSION_BYTES)).0
 }
 
+/// The [`stem`] of a key, as filters are asked for it.
+#[derive(Clone, Copy)]
+pub(crate) struct Stem {
+    pub(crate) hash: u64,
+    /// The length of the whole key.
+    pub(crate) key_bytes: usize,
+}
+
+impl Stem {
+    #[inline]
+    pub(crate) fn of(key: &[u8]) -> Self {
+        Self { hash: hash(stem(key)), key_bytes: key.len() }
+    }
+}
+
 /// The order of byte strings. Most keys differ early, where words beat a call of `memcmp`.
 #[inline]
 pub(crate) fn compare(one: &[u8], other: &[u8]) -> Ordering {

@@ -12,7 +12,7 @@ use quorate_engine::{Direction, Error, KeyBounds, Table, Version, View, Visitor,
 use crate::{
     TableRange,
     flush::Layers,
-    keys::{Span, covers, hash, stem, successor},
+    keys::{Span, Stem, covers, hash, stem, successor},
     memtable::{Memtable, filter_hash},
     merge::{Merge, Source},
     segment::{Run, containing, overlapping},
@@ -111,14 +111,13 @@ impl Content {
         self.files.trees.get(table.0)
     }
 
-    /// With the hash of the one stem that all keys in the range have, runs that lack it are
-    /// skipped.
+    /// With the one stem that all keys in the range have, runs that lack it are skipped.
     fn scan(
         &self,
         table: Table,
         range: KeyBounds<'_>,
         direction: Direction,
-        stem_hash: Option<u64>,
+        stem: Option<Stem>,
         mut visit: impl FnMut(&[u8], Option<&[u8]>) -> ControlFlow<()>,
     ) -> Result<(), Error> {
         let (low, high) = range;
@@ -149,8 +148,7 @@ impl Content {
             divided.iter()
         };
         while let Some(&piece) = direction.next(&mut pieces) {
-            let mut merge =
-                Merge::new(self.sources(table, piece, direction, stem_hash)?, direction)?;
+            let mut merge = Merge::new(self.sources(table, piece, direction, stem)?, direction)?;
             while let Some(entry) = merge.next_entry()? {
                 if visit(entry.key, entry.value).is_break() {
                     return Ok(());
@@ -166,12 +164,12 @@ impl Content {
         table: Table,
         piece: Piece<'a>,
         direction: Direction,
-        stem_hash: Option<u64>,
+        stem: Option<Stem>,
     ) -> Result<Vec<Source<'a>>, Error> {
-        let mut sources = Vec::with_capacity(if stem_hash.is_some() { 0 } else { 16 });
-        let in_filter = stem_hash.filter(|_| self.is_versioned(table));
+        let mut sources = Vec::with_capacity(if stem.is_some() { 0 } else { 16 });
+        let in_filter = stem.filter(|_| self.is_versioned(table));
         for memtable in self.memtables_of(piece) {
-            if in_filter.is_none_or(|hash| memtable.may_have(hash)) {
+            if in_filter.is_none_or(|stem| memtable.may_have(stem.hash)) {
                 let cursors = memtable.runs(table).map(|run| run.cursor(piece.keys, direction));
                 sources.extend(cursors.filter(|cursor| !cursor.is_at_end()).map(Source::Memory));
             }
@@ -179,9 +177,9 @@ impl Content {
         let mut runs = self.runs_of(table, piece).peekable();
         while let Some(run) = runs.next() {
             let segments = overlapping(run, piece.keys);
-            let may_have = if let (Some(hash), [segment]) = (stem_hash, segments) {
+            let may_have = if let (Some(stem), [segment]) = (stem, segments) {
                 let keys = piece.keys.intersect(segment.span());
-                segment.file.may_have_stem(keys, hash, runs.peek().is_none())?
+                segment.file.may_have_stem(keys, stem, runs.peek().is_none())?
             } else {
                 !segments.is_empty()
             };
@@ -276,17 +274,18 @@ impl View for LsmView {
         self.content.scan(table, range, direction, None, visit)
     }
 
-    fn scan_versions(
+    fn scan_versions_in(
         &self,
         table: Table,
         range: KeyBounds<'_>,
+        direction: Direction,
         visit: &mut WriteVisitor<'_>,
     ) -> Result<(), Error> {
-        let stem_hash = match range.0 {
-            Bound::Included(key) | Bound::Excluded(key) => Some(hash(stem(key))),
+        let stem = match range.0 {
+            Bound::Included(key) | Bound::Excluded(key) => Some(Stem::of(key)),
             Bound::Unbounded => None,
         };
-        self.content.scan(table, range, Direction::Forward, stem_hash, visit)
+        self.content.scan(table, range, direction, stem, visit)
     }
 
     fn version(&self) -> Option<Version> {

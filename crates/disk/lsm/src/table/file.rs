@@ -19,14 +19,14 @@ use super::{
     BlockPointer, Format, MAGIC, Tally,
     block::{Block, BlockCursor},
     compression::{Stored, at_least},
-    filter,
+    filter::{self, FilterKind},
 };
 use crate::{
     cache::BlockKind,
     codec::Decoder,
     directory::{Directory, io_error, lock},
     garbage::Samples,
-    keys::{self, Span, SpanBuf, compare, stem},
+    keys::{self, Span, SpanBuf, Stem, compare, stem},
 };
 
 /// A file with more damaged blocks than this counts as damaged as a whole.
@@ -296,7 +296,7 @@ impl TableFile {
         let passes = self.passes_filter(&root, part, is_oldest, |it| {
             filter::may_contain(
                 it,
-                if filter::has_stems(it) { keys::hash(stem(key)) } else { hash },
+                if FilterKind::of(it) == FilterKind::Stems { keys::hash(stem(key)) } else { hash },
             )
         })?;
         if !passes {
@@ -305,11 +305,11 @@ impl TableFile {
         IndexCursor::enter(self, root, part, |index| index.first_above(key)).map(Some)
     }
 
-    /// False only if the file has no key in `span` whose stem has this hash.
+    /// False only if the file has no key in `span` with this stem.
     pub(crate) fn may_have_stem(
         &self,
         span: Span<'_>,
-        hash: u64,
+        stem: Stem,
         is_oldest: bool,
     ) -> Result<bool, Error> {
         let root = self.root()?;
@@ -322,7 +322,7 @@ impl TableFile {
             return Ok(true);
         }
         self.passes_filter(&root, part, is_oldest, |it| {
-            !filter::has_stems(it) || filter::may_contain(it, hash)
+            FilterKind::of(it).stem_hash(stem).is_none_or(|hash| filter::may_contain(it, hash))
         })
     }
 

@@ -1,13 +1,15 @@
 //! Blocked Bloom filters: all bits of a key lie in one line of 64 bytes.
 //!
-//! A filter with one more byte behind its lines holds the [stems](crate::keys::stem) of the keys.
+//! The bytes behind a filter's lines tell its [`FilterKind`].
+
+use crate::keys::{self, Stem};
 
 const LINE_BYTES: usize = 64;
 /// With six probes this lets about 1 % of absent keys pass.
 const BITS_PER_KEY: usize = 10;
 const PROBES: u64 = 6;
 
-pub(crate) fn size_bytes(keys: usize) -> usize {
+fn size_bytes(keys: usize) -> usize {
     (keys * BITS_PER_KEY).div_ceil(8 * LINE_BYTES) * LINE_BYTES
 }
 
@@ -28,7 +30,7 @@ fn probes(hash: u64) -> impl Iterator<Item = (usize, u8)> {
 }
 
 /// Appends a filter for the keys with these hashes.
-pub(crate) fn build(hashes: &[u64], out: &mut Vec<u8>) {
+fn build(hashes: &[u64], out: &mut Vec<u8>) {
     let start = out.len();
     out.resize(start + size_bytes(hashes.len()), 0);
     let lines = out.split_at_mut(start).1.as_chunks_mut::<LINE_BYTES>().0;
@@ -40,14 +42,91 @@ pub(crate) fn build(hashes: &[u64], out: &mut Vec<u8>) {
     }
 }
 
-/// Marks the filter that was just appended as one of stems.
-pub(crate) fn mark_stems(out: &mut Vec<u8>) {
-    out.push(0);
+/// The parts of the keys that a filter holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum FilterKind {
+    Keys,
+    /// Their [stems](keys::stem).
+    Stems,
+    /// The keys, and the stems of those whose length is no multiple of this unit. To a release that
+    /// does not know this kind it is a filter of keys.
+    KeysAndStems(u16),
 }
 
-#[inline]
-pub(crate) fn has_stems(filter: &[u8]) -> bool {
-    filter.len() % LINE_BYTES == 1
+impl FilterKind {
+    #[inline]
+    pub(crate) fn of(filter: &[u8]) -> Self {
+        match *filter.as_chunks::<LINE_BYTES>().1 {
+            [_] => Self::Stems,
+            [low, high] => Self::KeysAndStems(u16::from_le_bytes([low, high])),
+            _ => Self::Keys,
+        }
+    }
+
+    /// Marks the filter that was just appended as one of this kind.
+    fn mark(self, out: &mut Vec<u8>) {
+        match self {
+            Self::Keys => {}
+            Self::Stems => out.push(0),
+            Self::KeysAndStems(unit) => out.extend(unit.to_le_bytes()),
+        }
+    }
+
+    #[inline]
+    fn has_stems_of(self, key_bytes: usize) -> bool {
+        match self {
+            Self::Keys => false,
+            Self::Stems => true,
+            Self::KeysAndStems(unit) => !key_bytes.is_multiple_of(unit.into()),
+        }
+    }
+
+    /// The hash under which a filter has `stem`; `None` if it has no such stems.
+    #[inline]
+    pub(crate) fn stem_hash(self, stem: Stem) -> Option<u64> {
+        // Inverted beside keys, where a stem is often a key too.
+        let hash = if self == Self::Stems { stem.hash } else { !stem.hash };
+        self.has_stems_of(stem.key_bytes).then_some(hash)
+    }
+}
+
+/// The hashes for one filter.
+pub(crate) struct FilterBuilder {
+    kind: FilterKind,
+    hashes: Vec<u64>,
+    last_stem: Option<u64>,
+}
+
+impl FilterBuilder {
+    pub(crate) fn new(kind: FilterKind) -> Self {
+        Self { kind, hashes: Vec::new(), last_stem: None }
+    }
+
+    /// Adds the next key in ascending order.
+    #[inline]
+    pub(crate) fn add(&mut self, key: &[u8]) {
+        if self.kind != FilterKind::Stems {
+            self.hashes.push(keys::hash(key));
+        }
+        if self.kind.has_stems_of(key.len()) {
+            let stem = self.kind.stem_hash(Stem::of(key));
+            if std::mem::replace(&mut self.last_stem, stem) != stem {
+                self.hashes.extend(stem);
+            }
+        }
+    }
+
+    pub(crate) fn size_bytes(&self) -> usize {
+        size_bytes(self.hashes.len())
+    }
+
+    /// Appends the filter, and begins the next.
+    pub(crate) fn finish(&mut self, out: &mut Vec<u8>) {
+        build(&self.hashes, out);
+        self.kind.mark(out);
+        self.hashes.clear();
+        self.last_stem = None;
+    }
 }
 
 /// False only if the key is absent.
@@ -72,5 +151,20 @@ mod tests {
         assert!(hashes.iter().all(|&hash| may_contain(&filter, hash)));
         let passed = (0..20_000).filter(|n| may_contain(&filter, of(2 * n + 1))).count();
         assert!(passed < 300, "{passed}");
+    }
+
+    /// 8b1d4e8c takes a filter for one of keys unless exactly one byte follows its lines.
+    #[test]
+    fn filter_of_keys_and_stems_is_also_one_of_keys() {
+        let keys: Vec<_> = (0..=255).map(|n: u8| vec![n; 16 + usize::from(n % 2) * 2]).collect();
+        let (mut builder, mut filter) = (FilterBuilder::new(FilterKind::KeysAndStems(3)), vec![]);
+        keys.iter().for_each(|key| builder.add(key));
+        builder.finish(&mut filter);
+        assert_eq!(filter.len() % LINE_BYTES, 2);
+        for key in &keys {
+            assert!(may_contain(&filter, hash(key)));
+            let stem = FilterKind::of(&filter).stem_hash(Stem::of(key));
+            assert_eq!(stem.map(|it| may_contain(&filter, it)), (key.len() == 16).then_some(true));
+        }
     }
 }

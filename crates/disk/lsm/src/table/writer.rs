@@ -12,12 +12,16 @@ use quorate_engine::Error;
 use quorate_vfs::VfsFile;
 
 use super::{
-    BlockPointer, Format, MAGIC, Tally, block::BlockBuilder, compression::Compressor,
-    file::TableFile, filter,
+    BlockPointer, Format, MAGIC, Tally,
+    block::BlockBuilder,
+    compression::Compressor,
+    file::TableFile,
+    filter::{FilterBuilder, FilterKind},
 };
 use crate::{
+    LsmConfig,
     directory::{Directory, io_error},
-    keys::{Span, hash, lower_bound, shared_prefix, stem, upper_bound},
+    keys::{Span, lower_bound, shared_prefix, upper_bound},
     segment::Segment,
 };
 
@@ -43,6 +47,14 @@ pub(crate) enum Purpose {
     Compaction { is_paced: bool },
 }
 
+fn filter_kind(config: &LsmConfig, table: &str) -> FilterKind {
+    match config.partly_versioned.iter().find(|(other, _)| other.0 == table) {
+        _ if config.is_versioned(table) => FilterKind::Stems,
+        Some((_, unit)) => FilterKind::KeysAndStems(*unit),
+        None => FilterKind::Keys,
+    }
+}
+
 /// Writes one sorted run, as files of bounded size. Dropped, it leaves its files unused.
 pub(crate) struct RunWriter {
     directory: Arc<Directory>,
@@ -51,7 +63,7 @@ pub(crate) struct RunWriter {
     weight: u64,
     /// The weight at which the current file ends.
     file_bytes: u64,
-    filters_stems: bool,
+    filter_kind: FilterKind,
     current: Option<FileWriter>,
     finished: Vec<Segment>,
     /// Deletions since the last put.
@@ -68,7 +80,7 @@ impl RunWriter {
         purpose: Purpose,
     ) -> Self {
         Self {
-            filters_stems: directory.config.is_versioned(table),
+            filter_kind: filter_kind(&directory.config, table),
             directory: Arc::clone(directory),
             purpose,
             weight,
@@ -165,9 +177,8 @@ struct FileWriter {
     data: BlockBuilder,
     index: BlockBuilder,
     root: BlockBuilder,
-    /// The hashes of the keys under the current index block.
-    hashes: Vec<u64>,
-    filters_stems: bool,
+    /// For the keys under the current index block.
+    filter: FilterBuilder,
     /// The entries before the current data block, and before the current index block.
     before_data: Tally,
     before_index: Tally,
@@ -191,8 +202,7 @@ impl FileWriter {
             data: BlockBuilder::default(),
             index: BlockBuilder::default(),
             root: BlockBuilder::default(),
-            hashes: Vec::new(),
-            filters_stems: run.filters_stems,
+            filter: FilterBuilder::new(run.filter_kind),
             before_data: Tally::default(),
             before_index: Tally::default(),
             start: start.into(),
@@ -212,10 +222,7 @@ impl FileWriter {
     #[inline]
     fn add(&mut self, key: &[u8], shared: usize, value: Option<&[u8]>) {
         self.data.add(key, shared, value);
-        let hash = hash(if self.filters_stems { stem(key) } else { key });
-        if self.hashes.last() != Some(&hash) {
-            self.hashes.push(hash);
-        }
+        self.filter.add(key);
         self.table.tally.count(key, value);
         self.last_key.clear();
         self.last_key.extend_from_slice(key);
@@ -236,16 +243,10 @@ impl FileWriter {
         self.index.add_restart(bound, &self.scratch);
         self.before_data = self.table.tally;
 
-        let meta_bytes = self.index.len().max(filter::size_bytes(self.hashes.len()));
+        let meta_bytes = self.index.len().max(self.filter.size_bytes());
         if meta_bytes >= index_bytes {
             let index = self.append(|it| it.index.finish(|block| it.pending.extend(block)));
-            let filter = self.append(|writer| {
-                filter::build(&writer.hashes, &mut writer.pending);
-                if writer.filters_stems {
-                    filter::mark_stems(&mut writer.pending);
-                }
-            });
-            self.hashes.clear();
+            let filter = self.append(|it| it.filter.finish(&mut it.pending));
             self.scratch.clear();
             index.encode(&mut self.scratch);
             self.before_index.encode(&mut self.scratch);

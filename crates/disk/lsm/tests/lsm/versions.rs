@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use quorate_engine::{Batch, Durability, Engine, View};
+use quorate_engine::{Batch, Direction, Durability, Engine, View};
 use quorate_lsm::{Lsm, LsmConfig};
 use quorate_vfs::{MemoryVfs, Vfs};
 
@@ -74,4 +74,86 @@ fn an_absent_stem_reads_no_data_block() {
     let view = engine.view().unwrap();
     assert!((0..1_000).all(|stem| versions(&*view, 2 * stem + 1, 0).is_empty()));
     assert!(engine.cached_bytes() < 150_000, "{}", engine.cached_bytes());
+}
+
+/// A key of 9 bytes without a version, or of 17 with one.
+fn mixed_key(stem: u32, version: Option<u64>) -> Vec<u8> {
+    let version = version.into_iter().flat_map(u64::to_be_bytes);
+    [0; 5].into_iter().chain(stem.to_be_bytes()).chain(version).collect()
+}
+
+fn open_mixed(vfs: &MemoryVfs, config: LsmConfig, has_stems: bool) -> Lsm {
+    let partly_versioned: &[_] = if has_stems { &[(DATA, 9)] } else { &[] };
+    Lsm::open(Arc::new(vfs.clone()), dir(), LsmConfig { partly_versioned, ..config }).unwrap()
+}
+
+fn mixed_versions(view: &dyn View, stem: u32, direction: Direction) -> Vec<Vec<u8>> {
+    let [low, high] = [0, u64::MAX].map(|version| mixed_key(stem, Some(version)));
+    let (range, mut found) = ((Bound::Included(&*low), Bound::Included(&*high)), Vec::new());
+    let scanned = view.scan_versions_in(DATA, range, direction, &mut |key, value| {
+        found.extend(value.map(|_| key.to_vec()));
+        ControlFlow::Continue(())
+    });
+    scanned.unwrap();
+    found
+}
+
+/// The setting changes between openings, so files with and without stems lie side by side.
+#[test]
+fn partly_versioned_table_matches_the_model_whatever_its_filters() {
+    let (mut rng, mut model) = (fastrand::Rng::with_seed(2), std::collections::BTreeSet::new());
+    let vfs = MemoryVfs::new();
+    for round in 0..24 {
+        let mut engine = open_mixed(&vfs, LsmConfig::tiny(), round % 4 != 0);
+        let mut batch = Batch::new();
+        for _ in 0..100 {
+            let stem = if rng.u8(..3) == 0 { 50 } else { rng.u32(..100) };
+            let version = rng.u64(..if stem == 50 { 2_000 } else { 4 }).checked_sub(1);
+            let written = mixed_key(stem, version);
+            if rng.u8(..4) == 0 {
+                batch.delete(DATA, &written);
+                model.remove(&written);
+            } else {
+                batch.put(DATA, &written, "value");
+                model.insert(written);
+            }
+        }
+        engine.commit(batch, Durability::Durable).unwrap();
+        if round % 5 == 0 {
+            settle(&mut engine);
+        }
+        let view = engine.view().unwrap();
+        for stem in 0..100 {
+            let expected = model.range(mixed_key(stem, Some(0))..mixed_key(stem + 1, None));
+            assert!(mixed_versions(&*view, stem, Direction::Forward).iter().eq(expected.clone()));
+            assert!(mixed_versions(&*view, stem, Direction::Reverse).iter().eq(expected.rev()));
+            for one in [None, Some(1)].map(|version| mixed_key(stem, version)) {
+                assert_eq!(view.get(DATA, &one).unwrap().is_some(), model.contains(&one));
+            }
+        }
+    }
+}
+
+/// A third of the stems has versions, a third only a key without one, and a third nothing.
+#[test]
+fn partly_versioned_table_reads_no_data_block_for_absent_keys_or_versions() {
+    let [without, with] = [false, true].map(|has_stems| {
+        let mut engine = open_mixed(&MemoryVfs::new(), LsmConfig::default(), has_stems);
+        let mut batch = Batch::new();
+        for stem in (0..1_500).step_by(3) {
+            batch.put(DATA, mixed_key(stem, Some(7)), [1; 1_000]);
+            batch.put(DATA, mixed_key(stem + 1, None), [1; 1_000]);
+        }
+        engine.commit(batch, Durability::Durable).unwrap();
+        let view = engine.view().unwrap();
+        for stem in (0..1_500).step_by(3) {
+            for absent in [(stem, None), (stem, Some(8)), (stem + 2, None)] {
+                assert_eq!(view.get(DATA, &mixed_key(absent.0, absent.1)).unwrap(), None);
+            }
+            assert!(mixed_versions(&*view, stem + 1, Direction::Forward).is_empty());
+            assert!(mixed_versions(&*view, stem + 2, Direction::Reverse).is_empty());
+        }
+        engine.cached_bytes()
+    });
+    assert!(with < 250_000 && without > 900_000, "{with} {without}");
 }
