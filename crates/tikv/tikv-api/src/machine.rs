@@ -42,6 +42,10 @@ impl RegionMachine for TikvMachine {
         }
     }
 
+    fn partly_versioned(&self) -> &'static [(Table, u16)] {
+        quorate_tikv_txn::PARTLY_VERSIONED
+    }
+
     fn apply(
         &self,
         region: &RegionDescriptor,

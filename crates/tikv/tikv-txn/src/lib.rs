@@ -88,4 +88,6 @@ pub use leader::{
 };
 pub use methods::{KvMethod, KvRequest, KvResponse};
 pub use query::{Query, QueryReply, read, read_with};
-pub use tables::{KeySpan, TABLES, bootstrap_boundaries, boundary, keyspace_boundaries};
+pub use tables::{
+    KeySpan, PARTLY_VERSIONED, TABLES, bootstrap_boundaries, boundary, keyspace_boundaries,
+};

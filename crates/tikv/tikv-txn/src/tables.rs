@@ -35,6 +35,11 @@ pub const TABLES: &[Table] = &[
     RAW_V1_WRITE,
 ];
 
+/// The tables in which a key's versions are scanned, each with the unit of length of its keys
+/// without a timestamp. All other rows are looked up by their whole keys.
+#[expect(clippy::cast_possible_truncation, reason = "the unit is 9")]
+pub const PARTLY_VERSIONED: &[(Table, u16)] = &[(WRITE, memcomparable::UNIT_BYTES as u16)];
+
 /// The first byte of API V2's raw keys.
 pub(crate) const RAW_MODE: u8 = b'r';
 

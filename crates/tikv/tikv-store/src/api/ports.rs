@@ -21,6 +21,12 @@ pub trait RegionMachine: fmt::Debug + Send + Sync {
     /// end.
     fn tables(&self, region: RegionId) -> &'static [Table];
 
+    /// The tables that get prefix filters: see
+    /// [`LsmConfig::partly_versioned`](quorate_lsm::LsmConfig::partly_versioned).
+    fn partly_versioned(&self) -> &'static [(Table, u16)] {
+        &[]
+    }
+
     /// Applies a command. Every replica must write the same, and only inside `region`.
     ///
     /// [`Corrupt`](quorate_engine::Error::Corrupt) costs this replica, which is then replaced. Any

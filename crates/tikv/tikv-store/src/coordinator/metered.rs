@@ -62,13 +62,14 @@ impl View for MeteredView {
         })
     }
 
-    fn scan_versions(
+    fn scan_versions_in(
         &self,
         table: Table,
         range: KeyBounds<'_>,
+        direction: Direction,
         visit: &mut WriteVisitor<'_>,
     ) -> Result<(), Error> {
-        self.base.scan_versions(table, range, &mut |key, value| {
+        self.base.scan_versions_in(table, range, direction, &mut |key, value| {
             self.count(key, value);
             visit(key, value)
         })

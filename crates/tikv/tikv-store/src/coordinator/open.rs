@@ -7,7 +7,7 @@ use std::{
 };
 
 use quorate_engine::{Batch, Durability, Engine};
-use quorate_lsm::Lsm;
+use quorate_lsm::{Lsm, LsmConfig};
 use quorate_node::{GroupLog, GroupStart, LogRecord, LogStore, Node, NodeConfig, NodeEffects};
 use quorate_raft::{
     EntryKind, EntryMeta, EntryRange, GroupId, HardState, Index, Membership, NodeId, SnapshotMeta,
@@ -67,7 +67,9 @@ impl RegionStore {
         }
         let (mut wal, mut logs) =
             Wal::open(Arc::clone(&env.vfs), &dir.join("wal"), config.wal.clone())?;
-        let mut lsm = Lsm::open(Arc::clone(&env.vfs), &dir.join("engine"), config.engine.clone())?;
+        let partly_versioned = env.machine.partly_versioned();
+        let settings = LsmConfig { partly_versioned, ..config.engine.clone() };
+        let mut lsm = Lsm::open(Arc::clone(&env.vfs), &dir.join("engine"), settings)?;
         let sentinel = logs.remove(&SENTINEL).map(|log| log.hard_state.term);
         let found = records::identity(&*lsm.view()?)?;
         match found {

@@ -4,7 +4,7 @@
 //! checks and current reads are point lookups. A newer record moves it to the key with its
 //! timestamp. A key that has any record has a head.
 
-use std::ops::Bound::{Excluded, Included};
+use std::ops::{Bound::Included, ControlFlow};
 
 use bytes::Bytes;
 use prost::Message;
@@ -14,7 +14,7 @@ use super::records::WriteRecord;
 use crate::{
     Injection, TxnBug,
     command::Changes,
-    tables::{DEFAULT, GARBAGE, WRITE, corrupt, scan_while, versioned},
+    tables::{DEFAULT, GARBAGE, WRITE, corrupt, versioned},
 };
 
 /// A transaction's status according to a key's records.
@@ -97,14 +97,23 @@ impl<'v> Versions<'v> {
         direction: Direction,
         mut visitor: impl FnMut(WriteRecord) -> Result<bool, E>,
     ) -> Result<(), E> {
-        if !self.head.as_ref().is_some_and(|head| head.is_listed) {
+        if low_ts > high_ts || !self.head.as_ref().is_some_and(|head| head.is_listed) {
             return Ok(());
         }
-        let (first, mut end) = (versioned(&self.key, high_ts), versioned(&self.key, low_ts));
-        end.push(0);
-        scan_while(self.view, WRITE, (Included(&first), Excluded(&end)), direction, |_, row| {
-            visitor(WriteRecord::parse(row)?)
-        })
+        let (first, last) = (versioned(&self.key, high_ts), versioned(&self.key, low_ts));
+        let mut goes_on = Ok(true);
+        let range = (Included(&*first), Included(&*last));
+        self.view.scan_versions_in(WRITE, range, direction, &mut |_, row| {
+            if let Some(row) = row {
+                goes_on = WriteRecord::parse(row).map_err(E::from).and_then(&mut visitor);
+            }
+            if matches!(goes_on, Ok(true)) {
+                ControlFlow::Continue(())
+            } else {
+                ControlFlow::Break(())
+            }
+        })?;
+        goes_on.map(drop)
     }
 
     /// Adds `record`. A command may do so once for each key.
