@@ -16,7 +16,7 @@
 //!
 //! | Module | Topic |
 //! |---|---|
-//! | `node` | [`Node`]: routes events to groups and collects their effects |
+//! | `node` | [`Node`]: routes events to groups and collects their effects; [`NodeShard`] |
 //! | `group` | one group: write and read paths, effects, log compaction, hibernation |
 //! | `requests` | the queues of proposals and reads |
 //! | `sharing` | the scheduler, and the memory budget of all groups |
@@ -56,7 +56,7 @@ pub use config::{GroupConfig, NodeConfig, NodeTuning};
 pub use group::{GroupStart, StateLogMismatch};
 pub use log::{Entry, LogError, LogRecord, LogStore};
 pub use log::{GroupLog, MemoryLogStore};
-pub use node::{AddGroupError, Node};
+pub use node::{AddGroupError, Node, NodeShard};
 pub use peers::SendWindow;
 pub use peers::{Admission, DirectoryId, DirectoryMatch, PeerInfo, PeerRegistry};
 pub use peers::{PeerMessage, SnapshotProgress};

@@ -1,5 +1,6 @@
 //! The node: adds and removes groups, routes events to them, and collects their effects.
 
+mod shard;
 mod tuning;
 
 use std::cell::RefCell;
@@ -7,6 +8,7 @@ use std::collections::BTreeSet;
 
 use quorate_raft::{Broken, Core, EntryId, GroupId, Mono, NodeId, RecoverError, Role, View};
 
+pub use self::shard::NodeShard;
 use crate::api::{
     Answer, ChangeAnswer, ChangeError, NodeEffects, NodeEvent, NodeIo, Progress, ProposeError,
     REMOVED, ReadAnswer,
@@ -193,6 +195,7 @@ impl Node {
         self.shared.budget.share_among(self.groups.ids().len());
         match removed {
             GroupSlot::Hibernated(_) => self.liveness.woke(),
+            GroupSlot::Lent(_) => {}
             GroupSlot::Active(removed) => {
                 if removed.is_quiet {
                     self.liveness.woke();
@@ -225,13 +228,17 @@ impl Node {
     ) {
         let mut call = Call { now, log, out };
         self.watch_nodes(&event, &mut call);
+        self.route(event, &mut call);
+    }
+
+    fn route(&mut self, event: NodeEvent, call: &mut Call<'_>) {
         if let Some(group) = event.group() {
-            self.step_group(group, event, &mut call);
+            self.step_group(group, event, call);
         } else if let NodeEvent::CommandVersion { version } = event {
             self.shared.command_version = version;
         } else if let NodeEvent::Wake = event {
-            for group in self.scheduler.due(now) {
-                self.step_group(group, NodeEvent::Wake, &mut call);
+            for group in self.scheduler.due(call.now) {
+                self.step_group(group, NodeEvent::Wake, call);
             }
         }
     }
@@ -372,16 +379,10 @@ impl Node {
         call: &mut Call<'_>,
         act: impl FnOnce(&mut Group, &mut Round<'_>),
     ) {
-        let lend = || self.recorders.lend(id, call.now, &mut self.groups, &self.shared.config);
-        let recorder = call.out.broken.is_none().then(lend).flatten();
-        let Some(slot) = self.groups.get_mut(id) else { return };
-        let Some(group) = slot.activate(id, &self.shared.config.raft) else {
-            call.out.broken.get_or_insert((id, Broken("a quiet core can be read again")));
+        let Some(group) = activate(&mut self.groups, &mut self.recorders, &self.shared, id, call)
+        else {
             return;
         };
-        if recorder.is_some() {
-            group.recorder = recorder;
-        }
         let deferred = self.pacer.take(id);
         self.shared.visit(group, call, |group, round| {
             for (member, news) in deferred {
@@ -399,7 +400,7 @@ impl Node {
 
     /// This node's role in `group`. Cheaper than [`Node::view`] for a hibernated group.
     pub fn role(&self, group: GroupId) -> Option<Role> {
-        self.groups.get(group).map(GroupSlot::role)
+        self.groups.get(group)?.role()
     }
 
     /// The number that identifies this run of the process.
@@ -445,8 +446,28 @@ impl Node {
 
     /// The commit and apply positions of `group`, and its pending requests.
     pub fn progress(&self, group: GroupId) -> Option<Progress> {
-        self.groups.get(group).map(GroupSlot::progress)
+        self.groups.get(group)?.progress()
     }
+}
+
+/// A group, resumed if it is hibernated, and with a flight recorder if it is its turn.
+fn activate<'a>(
+    groups: &'a mut GroupTable<GroupSlot>,
+    recorders: &mut RecorderPool,
+    shared: &NodeShared,
+    id: GroupId,
+    call: &mut Call<'_>,
+) -> Option<&'a mut Group> {
+    let lend = || recorders.lend(id, call.now, groups, &shared.config);
+    let recorder = call.out.broken.is_none().then(lend).flatten();
+    let Some(group) = groups.get_mut(id)?.activate(id, &shared.config.raft) else {
+        call.out.broken.get_or_insert((id, Broken("a quiet core can be read again")));
+        return None;
+    };
+    if recorder.is_some() {
+        group.recorder = recorder;
+    }
+    Some(group)
 }
 
 /// Fails a request for a group that is not on this node.

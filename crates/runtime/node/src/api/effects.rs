@@ -82,6 +82,24 @@ impl NodeEffects {
         self.broken = None;
     }
 
+    /// Adds the effects of later steps.
+    pub fn append(&mut self, mut later: Self) {
+        self.io.append(&mut later.io);
+        self.send.append(&mut later.send);
+        self.apply.append(&mut later.apply);
+        self.answers.append(&mut later.answers);
+        self.reads.append(&mut later.reads);
+        self.changes.append(&mut later.changes);
+        self.unsent.append(&mut later.unsent);
+        self.snapshots.append(&mut later.snapshots);
+        self.roles.append(&mut later.roles);
+        self.notices.append(&mut later.notices);
+        self.refused.append(&mut later.refused);
+        self.unreadable.append(&mut later.unreadable);
+        self.fault = self.fault.take().or(later.fault);
+        self.broken = self.broken.take().or(later.broken);
+    }
+
     /// The newest token of each group in `io`.
     pub fn tokens(&self) -> Vec<(GroupId, IoToken)> {
         NodeIo::newest_tokens(&self.io)

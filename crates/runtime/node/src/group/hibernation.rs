@@ -19,6 +19,8 @@ pub(crate) enum GroupSlot {
     /// Boxed, because a map reserves room for up to twice its entries.
     Active(Box<Group>),
     Hibernated(Box<HibernatedGroup>),
+    /// A shard has it, at this position.
+    Lent(usize),
 }
 
 /// The state that a hibernated group keeps.
@@ -85,7 +87,18 @@ impl GroupSlot {
         }
         match self {
             Self::Active(group) => Some(group),
-            Self::Hibernated(_) => None,
+            Self::Hibernated(_) | Self::Lent(_) => None,
+        }
+    }
+
+    /// Takes an active group out, for `position` in a shard.
+    pub(crate) fn lend(&mut self, position: usize) -> Option<Box<Group>> {
+        match std::mem::replace(self, Self::Lent(position)) {
+            Self::Active(group) => Some(group),
+            other @ (Self::Hibernated(_) | Self::Lent(_)) => {
+                *self = other;
+                None
+            }
         }
     }
 
@@ -105,15 +118,17 @@ impl GroupSlot {
                     hibernated.unpacked.get_or_init(|| hibernated.unpack(config).map(Box::new));
                 core.as_deref()
             }
+            Self::Lent(_) => None,
         }
     }
 
     /// This member's role.
-    pub(crate) fn role(&self) -> Role {
+    pub(crate) fn role(&self) -> Option<Role> {
         match self {
-            Self::Active(group) => group.core.view().role,
-            Self::Hibernated(hibernated) if hibernated.leads => Role::Leader,
-            Self::Hibernated(_) => Role::Follower,
+            Self::Active(group) => Some(group.core.view().role),
+            Self::Hibernated(hibernated) if hibernated.leads => Some(Role::Leader),
+            Self::Hibernated(_) => Some(Role::Follower),
+            Self::Lent(_) => None,
         }
     }
 
@@ -131,6 +146,7 @@ impl GroupSlot {
                 let member = hibernated.others.iter().copied().find(|it| is_on_node(*it));
                 member.filter(|_| hibernated.leads || !is_back)
             }
+            Self::Lent(_) => None,
         }
     }
 
@@ -142,8 +158,8 @@ impl GroupSlot {
     }
 
     /// The group's positions and pending requests.
-    pub(crate) fn progress(&self) -> Progress {
-        match self {
+    pub(crate) fn progress(&self) -> Option<Progress> {
+        Some(match self {
             Self::Active(group) => Progress {
                 committed: group.committed,
                 handed: group.handed,
@@ -158,6 +174,7 @@ impl GroupSlot {
                 applied: hibernated.applied,
                 ..Progress::default()
             },
-        }
+            Self::Lent(_) => return None,
+        })
     }
 }

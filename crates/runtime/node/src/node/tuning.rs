@@ -14,7 +14,7 @@ use crate::log::LogStore;
 const BATCH_ENTRIES_MIN: u64 = 16;
 
 /// The tuning in force.
-#[derive(Debug, Default)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(super) struct TuningInForce {
     tuning: NodeTuning,
     /// Counts the changes. A new group has 0.

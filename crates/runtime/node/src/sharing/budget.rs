@@ -42,7 +42,7 @@ impl Amounts {
 }
 
 /// The limits of a node, and what its groups hold.
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug)]
 pub(crate) struct Budget {
     limits: Amounts,
     /// One group's equal share of the limits.
@@ -84,6 +84,20 @@ impl Budget {
         self.limits.zip(others, u64::saturating_sub).zip(self.part, u64::max)
     }
 
+    /// The budget of each of `count` shards. The others' parts of the free room count as held.
+    pub(crate) fn divided(&self, count: usize) -> Self {
+        let free = self.limits.zip(self.held, u64::saturating_sub);
+        let others = free.zip(free, |free, _| free - free / count as u64);
+        let others = Amounts { behind_install_bytes: 0, ..others };
+        Self { held: self.held.zip(others, u64::saturating_add), ..*self }
+    }
+
+    /// Counts the changes in a shard's budget since it held `before`.
+    pub(crate) fn merge(&mut self, before: &Amounts, shard: &Self) {
+        self.held =
+            self.held.zip(shard.held, u64::saturating_add).zip(*before, u64::saturating_sub);
+    }
+
     /// Replaces a group's counted amounts `before` with `now`.
     pub(crate) fn count(&mut self, before: &Amounts, now: &Amounts) {
         self.held = self.held.zip(*before, u64::saturating_sub).zip(*now, u64::saturating_add);
@@ -111,5 +125,21 @@ mod tests {
         assert_eq!(budget.allowance(&reads(0)).reads, 25);
         budget.count(&reads(90), &reads(0));
         assert_eq!(budget.allowance(&reads(0)).reads, 100);
+    }
+
+    #[test]
+    fn shards_divide_the_free_room() {
+        let raft = quorate_raft::Config::default();
+        let mut budget = Budget::new(&NodeConfig { reads_max: 100, ..NodeConfig::new(raft, 1) });
+        budget.share_among(50);
+        budget.count(&reads(0), &reads(40));
+        let lent = budget.divided(3);
+        assert_eq!([0, 40].map(|own| lent.allowance(&reads(own)).reads), [20, 60]);
+        for (before, now) in [(0, 20), (40, 5)] {
+            let mut shard = lent;
+            shard.count(&reads(before), &reads(now));
+            budget.merge(lent.held(), &shard);
+        }
+        assert_eq!(budget.held(), &reads(25));
     }
 }

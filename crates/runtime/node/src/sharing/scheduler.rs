@@ -16,6 +16,18 @@ pub(crate) struct ScheduleEntry {
     deadline: Option<Mono>,
 }
 
+impl ScheduleEntry {
+    /// Whether the deadline of the group's last visit has come.
+    pub(crate) fn is_due(self, now: Mono) -> bool {
+        self.deadline.is_some_and(|deadline| deadline <= now)
+    }
+
+    /// `due`, or the deadline of the last visit if that is earlier and still ahead.
+    pub(crate) fn no_later_than(self, due: Mono, now: Mono) -> Mono {
+        self.deadline.filter(|deadline| now < *deadline).map_or(due, |deadline| deadline.min(due))
+    }
+}
+
 /// The scheduler of a node.
 #[derive(Debug, Default)]
 pub(crate) struct Scheduler {
@@ -43,6 +55,19 @@ impl Scheduler {
         let before = ready.partition_point(|group| Some(*group) < first);
         ready.rotate_left(before);
         ready
+    }
+
+    /// As [`Scheduler::take_ready`], but the next visits begin at the same group: those that find
+    /// no room in a shard get their turns then.
+    pub(crate) fn lend_ready(&mut self) -> Vec<GroupId> {
+        let (first, ready) = (self.first, self.take_ready());
+        self.first = first;
+        ready
+    }
+
+    /// The groups that the end of this round visits.
+    pub(crate) fn ready(&self) -> &[GroupId] {
+        &self.ready
     }
 
     /// Records a group that found no room. The next round starts at the first such group.
