@@ -199,6 +199,7 @@ fn config(rng: &mut SplitMix64) -> StoreConfig {
         log_bytes_max: rng.one_of([512, 4 << 10, 1 << 20]),
         idle_flush_delay: ms(200),
         apply_workers: 1 + rng.index(3),
+        parallel_steps_min: 2,
         parallel_apply_entries_min: 2,
         apply_step_bytes: 64,
         split_bytes: 512,

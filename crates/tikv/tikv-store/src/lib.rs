@@ -2,7 +2,8 @@
 //!
 //! One *coordinator*, [`RegionStore`], owns the Raft groups and the engine's writing end. Splits,
 //! merges, snapshots and removals all happen inside its rounds, so none can race with another or
-//! with a read's choice of its view. Work that waits for the disk runs in jobs:
+//! with a read's choice of its view. In a large round it lends the groups to workers for their Raft
+//! steps, and the workers evaluate committed writes. Work that waits for the disk runs in jobs:
 //!
 //! ```text
 //!  StoreHandle --> inbox --> RegionStore::round --> StoreNetwork (one packet a store and lane)

@@ -1,4 +1,4 @@
-//! A store on real threads: one for the coordinator, one for each kind of job, and apply workers.
+//! A store on real threads: one for the coordinator, one for each kind of job, and workers for rounds.
 //!
 //! Between the coordinator's rounds, any thread with input may run a brief round: see
 //! [`StoreWaker`](crate::StoreWaker).
@@ -30,7 +30,7 @@ const JOB_THREADS: [(JobKind, &str); 5] = [
     (JobKind::Checksum, "store-checksum"),
 ];
 
-/// The apply workers of a large machine. Their batches are merged on one thread.
+/// The workers of a large machine. Their effects and batches are merged on one thread.
 const APPLY_WORKERS: usize = 8;
 
 /// The brief rounds that a thread runs in a row: one for its input, and one for the resulting work.
@@ -46,7 +46,7 @@ pub struct ThreadExecutor {
 }
 
 impl ThreadExecutor {
-    /// The number of apply workers that suits this machine.
+    /// The number of workers that suits this machine.
     pub fn workers_for_cores() -> usize {
         thread::available_parallelism().map_or(1, usize::from).min(APPLY_WORKERS)
     }
@@ -73,7 +73,7 @@ impl ThreadExecutor {
         let queues = JOB_THREADS.iter().map(|&(kind, name)| Ok((kind, start(name, count(kind))?)));
         let queues = queues.collect::<Result<_, StoreError>>()?;
         let workers =
-            (1..apply_workers).map(|_| start("store-apply", 1)).collect::<Result<_, _>>()?;
+            (1..apply_workers).map(|_| start("store-worker", 1)).collect::<Result<_, _>>()?;
         Ok(Self { queues, workers, has_panicked, threads: Mutex::new(threads) })
     }
 }

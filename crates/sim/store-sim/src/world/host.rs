@@ -123,6 +123,7 @@ impl Host {
         coverage.add("aborts", stats.merges_aborted);
         coverage.add("snapshots", stats.snapshots_installed);
         coverage.add("removals", stats.replicas_removed);
+        coverage.add("parallel_rounds", stats.parallel_rounds);
         coverage.add("checksums", stats.checksums_compared);
     }
 

@@ -45,8 +45,11 @@ pub struct StoreConfig {
     pub log_bytes_max: u64,
     /// The time for which an idle store keeps applied entries only in memory and the log.
     pub idle_flush_delay: Duration,
-    /// The number of threads that evaluate a round's committed entries, the coordinator included.
+    /// The number of threads that step a round's regions and evaluate its committed entries, the
+    /// coordinator included.
     pub apply_workers: usize,
+    /// The fewest Raft steps for which a round is spread over the workers.
+    pub parallel_steps_min: usize,
     /// The fewest entries for which a round is spread over the workers.
     pub parallel_apply_entries_min: usize,
     /// The bytes that one worker reads and writes for committed entries before the round goes on.
@@ -91,6 +94,7 @@ impl Default for StoreConfig {
             log_bytes_max: 128 << 20,
             idle_flush_delay: Duration::from_secs(5),
             apply_workers: 2,
+            parallel_steps_min: 512,
             parallel_apply_entries_min: 512,
             apply_step_bytes: 8 << 20,
             split_bytes: 96 << 20,

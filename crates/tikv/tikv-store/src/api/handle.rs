@@ -60,6 +60,8 @@ pub struct StoreStats {
     pub write_pressure: u16,
     /// Commands applied.
     pub commands_applied: u64,
+    /// Rounds whose Raft steps were spread over the workers.
+    pub parallel_rounds: u64,
     /// Regions made by splits.
     pub splits: u64,
     /// Merges committed.

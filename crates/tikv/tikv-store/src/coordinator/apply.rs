@@ -11,15 +11,14 @@ use std::{
     sync::Arc,
 };
 
-use parking_lot::Mutex;
 use quorate_engine::{Batch, Staged, View};
 use quorate_node::{Entry, NodeEvent};
 use quorate_raft::{EntryId, EntryKind, Index};
 use quorate_tikv_region::{PLACEMENT_REGION, RegionDescriptor, RegionId, StoreId};
 
-use super::{Health, RegionStore, metered::MeteredView, requests::Proposed};
+use super::{Health, RegionStore, metered::MeteredView, requests::Proposed, steps::CommitNotice};
 use crate::{
-    MachineReply, RegionError, RegionMachine, StoreBug, StoreError, StoreJob,
+    MachineReply, RegionError, RegionMachine, StoreBug, StoreError,
     disk::records,
     wire::entry::{self, Content},
 };
@@ -255,33 +254,27 @@ impl RegionStore {
             ignores_epoch: self.config.has(StoreBug::WriteIgnoresEpoch),
         };
         let entries: usize = runs.iter().map(|run| run.entries.len()).sum();
-        // A worker with a smaller share would cost more to wake than it saves.
-        let shares = 2 * entries / self.config.parallel_apply_entries_min.max(1);
-        let workers = self.config.apply_workers.min(runs.len()).min(shares);
+        let workers = self.workers_for(entries, self.config.parallel_apply_entries_min);
+        let workers = workers.min(runs.len());
         if workers < 2 || evaluator.holds_writes {
             let batch = evaluator.evaluate(&mut runs);
             return (runs, batch);
         }
-        let done = Arc::new(Mutex::new(BTreeMap::new()));
         let mut runs = runs.into_iter().peekable();
-        let job = |nth: usize| -> StoreJob {
+        let next_part = |_| {
             let (mut part, mut room) = (Vec::new(), entries.div_ceil(workers));
             while let Some(run) = runs.next_if(|_| room > 0) {
                 room = room.saturating_sub(run.entries.len());
                 part.push(run);
             }
-            let (evaluator, done) = (evaluator.clone(), Arc::clone(&done));
-            Box::new(move || {
-                let batch = evaluator.evaluate(&mut part);
-                done.lock().insert(nth, (part, batch));
-            })
+            part
         };
-        self.env.executor.join((0..workers).map(job).collect());
-        let parts = std::mem::take(&mut *done.lock());
-        // A worker's panic stops the store; its runs must not pass for applied meanwhile.
-        assert_eq!(parts.len(), workers, "an apply worker has panicked");
+        let parts = self.side_by_side((0..workers).map(next_part).collect(), move |mut part| {
+            let batch = evaluator.evaluate(&mut part);
+            (part, batch)
+        });
         let (mut runs, mut batch) = (Vec::new(), Batch::new());
-        for (mut part, writes) in parts.into_values() {
+        for (mut part, writes) in parts {
             runs.append(&mut part);
             batch.append(writes);
         }
@@ -329,6 +322,7 @@ impl RegionStore {
         // A new leader may be settled now, or a follower's read may have its index.
         self.requests.retry(region);
         self.engine.note_applied(region, applied.index);
-        self.step(NodeEvent::Applied { group: region.group(), index: applied.index });
+        let event = NodeEvent::Applied { group: region.group(), index: applied.index };
+        self.queue_step(event, CommitNotice::Sent);
     }
 }

@@ -39,7 +39,6 @@ impl RegionStore {
             self.postponed.extend(left);
         }
         self.keep_spare(inputs);
-        self.step_timers();
         self.finish()?;
         if !self.committed.is_empty() && self.applies_briefly() {
             self.apply_committed(self.config.apply_step_bytes.min(BRIEF_BYTES_MAX))?;

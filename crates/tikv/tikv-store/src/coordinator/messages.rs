@@ -5,7 +5,7 @@ use quorate_node::{Entry, NodeEvent, PeerMessage};
 use quorate_raft::{Message, NodeId};
 use quorate_tikv_region::{MergeState, RegionId, ReplicaId, StoreId};
 
-use super::{Health, RegionStore, Removal, nanos};
+use super::{Health, RegionStore, Removal, nanos, steps::CommitNotice};
 use crate::{
     LinkEvent, StoreError, StoreEvent,
     disk::records::{self, Tombstone},
@@ -35,33 +35,20 @@ impl RegionStore {
     /// its leader would announce a commit at once. Followers that serve no reads can learn of
     /// a committed write with the next append or periodic heartbeat. That halves the messages of a
     /// lone write.
-    pub(super) fn step_acknowledgement(&mut self, region: RegionId, event: NodeEvent) {
-        let before = self.effects.send.len();
-        self.step(event);
-        if self.effects.send.len() > before && self.commits_only_writes(region) {
-            let is_notice = |(_, message): &mut (NodeId, PeerMessage)| {
-                matches!(
-                    message,
-                    PeerMessage::Raft { message: Message::Heartbeat { quiesce: false, .. }, .. }
-                )
-            };
-            self.effects.send.extract_if(before.., is_notice).for_each(drop);
-        }
+    pub(super) fn queue_acknowledgement(&mut self, region: RegionId, event: NodeEvent) {
+        let omits = self.commits_only_writes(region);
+        self.queue_step(event, if omits { CommitNotice::Omitted } else { CommitNotice::Sent });
     }
 
-    /// Runs the node's timers that are due, and omits most heartbeats of regions that are busy with
-    /// writes, whose appends show that the leader is alive. A heartbeat that meets an append in
-    /// flight costs four messages, with the probe that follows it: twice as many as a write.
-    pub(super) fn step_timers(&mut self) {
-        if self.node.next_deadline().is_none_or(|due| self.now < due) {
-            return;
-        }
-        let before = self.effects.send.len();
-        self.step(NodeEvent::Wake);
+    /// Omits most heartbeats of regions that are busy with writes, whose appends show that the
+    /// leader is alive. The messages from `first` on are those of the node's timers. A heartbeat that
+    /// meets an append in flight costs four messages, with the probe that follows it: twice as many
+    /// as a write.
+    pub(super) fn omit_busy_heartbeats(&mut self, first: usize) {
         // An adaptive timeout relies on every heartbeat.
         if self.config.waits_full_timeout {
             let mut sent = std::mem::take(&mut self.effects.send);
-            sent.extract_if(before.., |(_, message)| self.omits_heartbeat(message)).for_each(drop);
+            sent.extract_if(first.., |(_, message)| self.omits_heartbeat(message)).for_each(drop);
             self.effects.send = sent;
         }
     }
@@ -107,6 +94,8 @@ impl RegionStore {
     }
 
     pub(super) fn link(&mut self, store: StoreId, event: LinkEvent) {
+        // The last messages of a store that is gone must not count as signs of life.
+        self.step_queued();
         let node = store.node();
         if event == LinkEvent::Up {
             self.down.remove(&store);
@@ -262,10 +251,14 @@ impl RegionStore {
         }
         match own {
             Some((id, true)) if id == to && is_acknowledgement => {
-                self.step_acknowledgement(region, NodeEvent::Peer { from: from.member(), message });
+                self.queue_acknowledgement(
+                    region,
+                    NodeEvent::Peer { from: from.member(), message },
+                );
             }
             Some((id, true)) if id == to => {
-                self.step(NodeEvent::Peer { from: from.member(), message });
+                let event = NodeEvent::Peer { from: from.member(), message };
+                self.queue_step(event, CommitNotice::Sent);
             }
             Some((id, false)) if id == to => {
                 self.wake(region, false)?;

@@ -1,7 +1,8 @@
 //! The coordinator: one state machine over all of a store's regions, driven in rounds.
 //!
 //! A round receives all waiting input, steps the node, sends, starts the log's next batch, and
-//! applies committed entries while the disk works.
+//! applies committed entries while the disk works. Steps and commands run on workers if there are
+//! many: see `steps` and `apply`.
 
 mod admin;
 mod apply;
@@ -16,14 +17,16 @@ mod recovery;
 mod replica;
 mod requests;
 mod spare_heartbeats;
+mod steps;
 
 use std::{
-    collections::{BTreeSet, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     path::PathBuf,
     sync::Arc,
     time::Duration,
 };
 
+use parking_lot::Mutex;
 use quorate_engine::View;
 use quorate_node::{Apply, Node, NodeEffects, NodeEvent, REMOVED, RoleChange};
 use quorate_raft::Mono;
@@ -32,14 +35,14 @@ use quorate_tikv_region::{RegionId, ReplicaId, StoreId};
 pub use self::replica::ReplicaSummary;
 use self::{
     apply::Backlog, lifecycle::Lifecycle, pressure::Throttle, requests::Requests,
-    spare_heartbeats::SpareHeartbeats,
+    spare_heartbeats::SpareHeartbeats, steps::CommitNotice,
 };
 pub(crate) use self::{
     lifecycle::{BIRTH, Removal, tombstone_of},
     replica::{Health, Phase, RegionReplica, Replicas},
 };
 use crate::{
-    JobKind, StoreConfig, StoreEnv, StoreError, StoreEvent, StoreHandle, StoreStats,
+    JobKind, StoreConfig, StoreEnv, StoreError, StoreEvent, StoreHandle, StoreJob, StoreStats,
     api::{Inbox, Input},
     disk::{LogBatch, LogWrite, SharedEngine, SharedLog},
     snapshot::Transfers,
@@ -69,6 +72,8 @@ pub struct RegionStore {
     skipped_ns: u64,
     pub(crate) node: Node,
     pub(crate) effects: NodeEffects,
+    /// The events that the node takes when the round finishes. The inbox's limits bound them.
+    queued_steps: Vec<(NodeEvent, CommitNotice)>,
     pub(crate) engine: SharedEngine,
     pub(crate) log: SharedLog,
     pub(crate) outbox: Outbox,
@@ -120,7 +125,6 @@ impl RegionStore {
             self.take_in(input)?;
         }
         self.keep_spare(inputs);
-        self.step_timers();
         self.keep_up()?;
         self.finish()?;
         if self.is_apply_due() {
@@ -240,14 +244,38 @@ impl RegionStore {
         self.env.executor.spawn(kind, Box::new(job));
     }
 
+    /// The number of workers for `items` of work, of which `items_min` are worth two. A worker with
+    /// a smaller share would cost more to wake than it saves.
+    fn workers_for(&self, items: usize, items_min: usize) -> usize {
+        self.config.apply_workers.min(2 * items / items_min.max(1))
+    }
+
+    /// Runs `work` on each of `parts`, on the workers, and returns the results in the same order.
+    fn side_by_side<P: Send + 'static, R: Send + 'static>(
+        &self,
+        parts: Vec<P>,
+        work: impl Fn(P) -> R + Clone + Send + 'static,
+    ) -> Vec<R> {
+        let (count, done) = (parts.len(), Arc::new(Mutex::new(BTreeMap::new())));
+        let job = |(nth, part): (usize, P)| -> StoreJob {
+            let (work, done) = (work.clone(), Arc::clone(&done));
+            Box::new(move || {
+                let result = work(part);
+                done.lock().insert(nth, result);
+            })
+        };
+        self.env.executor.join(parts.into_iter().enumerate().map(job).collect());
+        let results = std::mem::take(&mut *done.lock());
+        // A worker's panic stops the store; its part must not pass for done meanwhile.
+        assert_eq!(results.len(), count, "a worker has panicked");
+        results.into_values().collect()
+    }
+
     /// Ends the node's round and carries out its effects, except for applying.
     fn finish(&mut self) -> Result<(), StoreError> {
         self.release_throttled()?;
         self.retry_requests()?;
-        let sent_before = self.effects.send.len();
-        self.node.finish(self.now, &mut self.log, &mut self.effects);
-        self.release_spare_heartbeats();
-        self.hold_spare_heartbeats(sent_before);
+        self.finish_node();
         self.is_unfinished = false;
         self.requests.read_batch += 1;
         let mut effects = std::mem::take(&mut self.effects);
@@ -307,10 +335,12 @@ impl RegionStore {
 
     fn logged(&mut self, batch: LogBatch) {
         for (group, token) in self.log.take_back(batch) {
+            self.queue_acknowledgement(group.into(), NodeEvent::IoDone { group, token });
             if token == REMOVED {
+                // The region may come back now, and its new group must get no event of the old.
+                self.step_queued();
                 self.lifecycle.leaving.remove(&group.into());
             }
-            self.step_acknowledgement(group.into(), NodeEvent::IoDone { group, token });
         }
     }
 

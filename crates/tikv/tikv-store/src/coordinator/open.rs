@@ -107,6 +107,7 @@ impl RegionStore {
             skipped_ns: 0,
             node,
             effects,
+            queued_steps: Vec::new(),
             log,
             outbox: Outbox::default(),
             lifecycle: Lifecycle::new(replicas.iter().map(RegionReplica::region).collect()),

@@ -11,7 +11,16 @@ fn first_seeds_pass_and_reach_every_kind_of_change() {
         assert_eq!(run.breach, None, "seed {seed}");
         coverage.merge(&run.coverage);
     }
-    for name in ["splits", "merges", "aborts", "moves", "snapshots", "removals", "crashes"] {
+    for name in [
+        "splits",
+        "merges",
+        "aborts",
+        "moves",
+        "snapshots",
+        "removals",
+        "crashes",
+        "parallel_rounds",
+    ] {
         assert!(coverage.get(name) > 0, "no {name} in {coverage}");
     }
 }

@@ -23,7 +23,13 @@ const TIMEOUT: Duration = Duration::from_mins(2);
 /// No election starts by a timeout, so a loaded machine can't move a leader during a request.
 fn patient() -> StoreConfig {
     let (election_timeout, hold_time) = (TIMEOUT, TIMEOUT);
-    StoreConfig { election_timeout, hold_time, parallel_apply_entries_min: 2, ..config() }
+    StoreConfig {
+        election_timeout,
+        hold_time,
+        parallel_steps_min: 2,
+        parallel_apply_entries_min: 2,
+        ..config()
+    }
 }
 
 /// Store 1 starts last and is the only candidate, so it leads.
