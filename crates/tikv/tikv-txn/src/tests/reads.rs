@@ -2,13 +2,14 @@
 
 use std::{
     collections::BTreeMap,
+    ops::Bound::Included,
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering::Relaxed},
     },
 };
 
-use quorate_engine::{Error, KeyBounds, View, Visitor};
+use quorate_engine::{Error, KeyBounds, VERSION_BYTES, View, Visitor, WriteVisitor};
 
 use super::*;
 use crate::memcomparable::encode;
@@ -188,4 +189,56 @@ fn transaction_is_found_by_its_start_timestamp() {
     assert_eq!((written.key, info.writes.len(), info.values[0].start_ts), (b("a"), 2, 10));
     assert_eq!((locked.key, locked.info.unwrap().lock.unwrap().start_ts), (b("b"), 30));
     assert_eq!(find(40).info, None);
+}
+
+/// Counts the scans of versions, and checks what an engine's prefix filters rely on.
+#[derive(Debug)]
+struct VersionScans(Arc<dyn View>, AtomicUsize);
+
+impl View for VersionScans {
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, Error> {
+        self.0.get(table, key)
+    }
+
+    fn scan(
+        &self,
+        _: Table,
+        _: KeyBounds<'_>,
+        _: Direction,
+        _: &mut Visitor<'_>,
+    ) -> Result<(), Error> {
+        panic!("no filter serves a plain scan")
+    }
+
+    fn scan_versions_in(
+        &self,
+        table: Table,
+        range: KeyBounds<'_>,
+        direction: Direction,
+        visit: &mut WriteVisitor<'_>,
+    ) -> Result<(), Error> {
+        let (Included(low), Included(high)) = range else { panic!("{range:?}") };
+        let (_, unit) = PARTLY_VERSIONED.iter().find(|it| it.0 == table).unwrap();
+        let stem_bytes = low.len() - VERSION_BYTES;
+        assert_eq!((stem_bytes % usize::from(*unit), high.len()), (0, low.len()));
+        assert_eq!(low[..stem_bytes], high[..stem_bytes]);
+        self.1.fetch_add(1, Relaxed);
+        self.0.scan_versions_in(table, range, direction, visit)
+    }
+}
+
+#[test]
+fn read_of_the_past_and_conflict_check_use_only_filtered_lookups() {
+    let mut region = Region::new();
+    region.write(put("k", "old"), 10, 11);
+    region.write(put("k", "new"), 20, 21);
+    let view = Arc::new(VersionScans(region.engine.view().unwrap(), AtomicUsize::new(0)));
+    let Ok(CheckedRequest::Read(query)) = check(get("k", 15).into(), 0) else { panic!() };
+    let reply = read(&query, &region.range, &*view, 0, 1000).unwrap();
+    assert!(matches!(reply.response, KvResponse::Get(it) if it.value == "old"));
+    let late = check(prewrite(15, vec![put("k", "late")]).into(), 0);
+    let Ok(CheckedRequest::Write(command)) = late else { panic!() };
+    let reply = apply(&command, &region.range, &mut Staged::new(view.clone())).unwrap();
+    assert!(matches!(reply.response, KvResponse::Prewrite(it) if it.errors[0].conflict.is_some()));
+    assert_eq!(view.1.load(Relaxed), 2);
 }
