@@ -15,3 +15,4 @@ mod rig;
 mod seeds;
 mod threads;
 mod upkeep;
+mod workers;
