@@ -15,7 +15,8 @@ use crate::{
 /// For this many heartbeat intervals after a write, its region counts as busy. Fewer than the eight
 /// after which a leader hibernates, so the heartbeat that announces hibernation is never omitted.
 const BUSY_HEARTBEATS: u64 = 4;
-/// A busy region's heartbeats are this many tenths of an election timeout apart.
+/// A busy region sends heartbeats after this many tenths of an election timeout in which a follower
+/// may have heard nothing.
 const BUSY_BEAT_TENTHS: u64 = 3;
 
 impl RegionStore {
@@ -63,6 +64,16 @@ impl RegionStore {
         let is_busy =
             self.commits_only_writes(region) && !self.requests.has_reads_up_to(region, u64::MAX);
         let Some(replica) = self.replicas.get_mut(region) else { return false };
+        if is_busy
+            && replica.timer.0 != self.now
+            && let Some(view) = self.node.view(*group)
+        {
+            // A follower that holds a later entry has heard from its leader since that time.
+            let (at, last) = std::mem::replace(&mut replica.timer, (self.now, view.last.index));
+            if view.peers().all(|peer| peer.match_index > last) {
+                replica.beat_at = replica.beat_at.max(at);
+            }
+        }
         let gap_ns = nanos(self.config.election_timeout) / 10 * BUSY_BEAT_TENTHS;
         if !is_busy || self.now.since(replica.beat_at) >= gap_ns {
             replica.beat_at = self.now;

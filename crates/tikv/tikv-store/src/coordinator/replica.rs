@@ -66,8 +66,10 @@ pub(crate) struct RegionReplica {
     /// When it last proposed a write, and when it was last reported as changed.
     pub(crate) wrote_at: Mono,
     pub(crate) changed_at: Mono,
-    /// When it last sent its periodic heartbeats.
+    /// When it last sent its periodic heartbeats, or entries that all followers have acknowledged.
     pub(crate) beat_at: Mono,
+    /// When heartbeats were last due while it was busy, and the end of its log then.
+    pub(crate) timer: (Mono, Index),
     /// Bytes of the entries that it has received since it stalled.
     pub(crate) unapplied_bytes: u64,
     /// At a leader: a member whose log is full, and until when that report counts.
@@ -115,6 +117,7 @@ impl RegionReplica {
             wrote_at: Mono(0),
             changed_at: Mono(0),
             beat_at: Mono(0),
+            timer: (Mono(0), Index(0)),
             unapplied_bytes: 0,
             full_member: None,
             paused_until: Mono(0),

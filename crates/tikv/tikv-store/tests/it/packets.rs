@@ -34,29 +34,39 @@ fn malformed_packets_are_refused() {
     assert_eq!(rig.get(2, "a"), Some("1".into()));
 }
 
-#[test]
-fn busy_region_sends_a_third_of_its_heartbeats() {
-    let [all, fewer] = [false, true].map(|waits_full_timeout| {
-        let mut rig = Rig::new(3, &[]);
-        rig.config.election_timeout = 10 * rig.config.heartbeat_interval;
-        rig.config.waits_full_timeout = waits_full_timeout;
-        let mut rig = rig.started(3);
-        rig.until(|rig| rig.is_quiet().then_some(()));
-        let ((handle, status), mut heartbeats) = (rig.leader(2), 0);
-        for step in 0..480 {
-            if step % 8 == 0 {
-                handle.write(route(&status), &put_command("a", "1"), |it| drop(it.unwrap()));
-            }
-            rig.step(STEP);
-            heartbeats += rig
-                .delivered
-                .iter()
-                .map(|it| describe_packet(it).matches("Heartbeat {").count())
-                .sum::<usize>();
+/// The heartbeats in 60 intervals, with a write every `gap` steps, while one follower is silent or
+/// none.
+fn heartbeats_of_busy_region(waits_full_timeout: bool, gap: usize, has_silent: bool) -> usize {
+    let mut rig = Rig::new(3, &[]);
+    rig.config.election_timeout = 10 * rig.config.heartbeat_interval;
+    rig.config.waits_full_timeout = waits_full_timeout;
+    let mut rig = rig.started(3);
+    rig.until(|rig| rig.is_quiet().then_some(()));
+    let ((handle, status), mut heartbeats) = (rig.leader(2), 0);
+    rig.muted = has_silent.then_some(status.replica.store().0 % 3 + 1);
+    for step in 0..480 {
+        if step % gap == 0 {
+            handle.write(route(&status), &put_command("a", "1"), |it| drop(it.unwrap()));
         }
-        rig.until(|rig| rig.is_quiet().then_some(()));
-        assert_eq!(rig.leader(2).1.term, status.term);
-        heartbeats
-    });
-    assert!(fewer > 0 && fewer * 5 < all * 2, "{fewer} of {all}");
+        rig.step(STEP);
+        let packets = rig.delivered.iter().map(|packet| describe_packet(packet));
+        heartbeats += packets.map(|text| text.matches("Heartbeat {").count()).sum::<usize>();
+    }
+    rig.muted = None;
+    rig.until(|rig| rig.is_quiet().then_some(()));
+    assert_eq!(rig.leader(2).1.term, status.term);
+    heartbeats
+}
+
+#[test]
+fn busy_region_sends_heartbeats_only_while_a_follower_may_hear_no_appends() {
+    let all = heartbeats_of_busy_region(false, 2, false);
+    let fewer = heartbeats_of_busy_region(true, 2, false);
+    // Each report of a new size is followed by heartbeats.
+    assert!(fewer * 8 < all, "{fewer} of {all}");
+    // Only those for the other follower are counted.
+    let with_silent = heartbeats_of_busy_region(true, 2, true);
+    assert!((15..=25).contains(&with_silent), "{with_silent}");
+    let with_rare_writes = heartbeats_of_busy_region(true, 28, false);
+    assert!((10..=45).contains(&with_rare_writes), "{with_rare_writes}");
 }
