@@ -19,7 +19,7 @@ const USAGE: &str = "Usage: quorate-store-sim <command> [options]
   mutants  Detect every injected bug (needs --features mutants):
            --first-seed N --seeds N --parts N --part K
   bench    Measure three stores on threads and files: --dir DIR --regions N --writes N
-           --only idle|writes|clear|down|restart";
+           --workers N --only idle|writes|clear|down|restart";
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();

@@ -2,6 +2,7 @@
 //! in this process. CPU time and memory come from Linux's `/proc` and cover all stores together.
 
 use std::{
+    collections::BTreeMap,
     fs,
     path::Path,
     sync::{Arc, mpsc},
@@ -14,13 +15,14 @@ use quorate_random::SplitMix64;
 use quorate_sim_kit::Arguments;
 use quorate_store_sim::{PairCommand, ThreadedStores};
 use quorate_tikv_region::{RegionEpoch, RegionId};
-use quorate_tikv_store::{RegionOrder, StoreConfig, StoreHandle};
+use quorate_tikv_store::{RegionOrder, StoreConfig, StoreHandle, ThreadExecutor};
 use quorate_vfs::RealVfs;
 
 use super::Outcome;
 
 const IN_FLIGHT: u64 = 1_000;
 const BUSY_REGIONS: u64 = 1_000;
+const WORKERS_MAX: usize = 64;
 /// The region that is cleared has 256 MiB.
 const LARGE_VALUES: (u64, usize) = (4_096, 64 << 10);
 const PARTS: [&str; 5] = ["idle", "writes", "clear", "down", "restart"];
@@ -35,7 +37,7 @@ struct Bench {
 }
 
 pub(crate) fn bench(arguments: &[String]) -> Outcome {
-    let options = Arguments::parse(arguments, &["dir", "regions", "writes", "only"])?;
+    let options = Arguments::parse(arguments, &["dir", "regions", "writes", "workers", "only"])?;
     let only = options.text("only");
     if only.is_some_and(|only| !PARTS.contains(&only)) {
         return Err(format!("--only takes one of {PARTS:?}").into());
@@ -43,9 +45,13 @@ pub(crate) fn bench(arguments: &[String]) -> Outcome {
     let dir = Path::new(options.text("dir").ok_or("--dir must name a new directory")?);
     let regions = options.number_or("regions", 10_000_u64)?.max(1);
     let writes = options.number_or("writes", 200_000_u64)?.max(1);
+    let apply_workers = options.number_or("workers", ThreadExecutor::workers_for_cores())?;
+    if !(1..=WORKERS_MAX).contains(&apply_workers) {
+        return Err(format!("--workers takes 1 to {WORKERS_MAX}").into());
+    }
     fs::create_dir(dir).map_err(|error| format!("create {}: {error}", dir.display()))?;
     let boundaries: Vec<_> = (1..regions).map(|nth| Bytes::from(format!("{nth:012}"))).collect();
-    let config = StoreConfig { waits_full_timeout: true, ..StoreConfig::default() };
+    let config = StoreConfig { waits_full_timeout: true, apply_workers, ..StoreConfig::default() };
     let stores = ThreadedStores::new(Arc::new(RealVfs), dir, config, &boundaries);
     let outcome = Bench { stores, regions, rng: SplitMix64::mixed(1), value: vec![7; 64] }
         .run(writes, |part| only.is_none_or(|only| only == part));
@@ -70,10 +76,15 @@ impl Bench {
         if has("writes") {
             let regions = self.regions;
             for busy in [1, 10, 100, BUSY_REGIONS].into_iter().filter(|it| *it <= regions) {
-                let cpu = cpu_time()?;
+                let before = thread_nanos()?;
                 self.write(writes, busy)?;
-                let nanos = cpu_time()?.saturating_sub(cpu).as_nanos() / u128::from(writes);
-                println!("CPU per write, {busy} busy regions: {nanos} ns");
+                let mut threads = thread_nanos()?;
+                for (name, nanos) in &mut threads {
+                    *nanos = nanos.saturating_sub(before.get(name).copied().unwrap_or(0)) / writes;
+                }
+                threads.retain(|_, nanos| *nanos > 0);
+                let nanos: u64 = threads.values().sum();
+                println!("CPU per write, {busy} busy regions: {nanos} ns; by thread: {threads:?}");
             }
         }
         if has("clear") {
@@ -223,14 +234,21 @@ fn timed(what: &str, work: impl FnOnce() -> Outcome<()>) -> Outcome<()> {
     Ok(())
 }
 
-/// The CPU time of the threads that are alive. None ends during a measurement.
 fn cpu_time() -> Outcome<Duration> {
-    let mut nanos = 0;
+    Ok(Duration::from_nanos(thread_nanos()?.values().sum()))
+}
+
+/// The CPU time of the threads that are alive, by name. None ends during a measurement.
+fn thread_nanos() -> Outcome<BTreeMap<String, u64>> {
+    let mut nanos = BTreeMap::new();
     for task in fs::read_dir("/proc/self/task")? {
-        let text = fs::read_to_string(task?.path().join("schedstat"))?;
-        nanos += text.split(' ').next().unwrap_or_default().parse::<u64>()?;
+        let task = task?.path();
+        let (name, text) =
+            (fs::read_to_string(task.join("comm"))?, fs::read_to_string(task.join("schedstat"))?);
+        let used = text.split(' ').next().unwrap_or_default().parse::<u64>()?;
+        *nanos.entry(name.trim().to_owned()).or_default() += used;
     }
-    Ok(Duration::from_nanos(nanos))
+    Ok(nanos)
 }
 
 fn resident_bytes() -> Outcome<u64> {
