@@ -27,6 +27,8 @@ pub struct NodeShard<T> {
     held: Amounts,
     #[expect(clippy::vec_box, reason = "the node holds them boxed, and they are large")]
     groups: Vec<Box<Group>>,
+    /// The groups' next deadlines, once they are finished.
+    deadlines: Vec<Option<Mono>>,
     /// Each with its group's position.
     events: VecDeque<(usize, NodeEvent, T)>,
 }
@@ -53,8 +55,13 @@ impl<T> NodeShard<T> {
     /// As [`Node::finish`].
     pub fn finish(&mut self, out: &mut NodeEffects) {
         let call = &mut Call { now: self.now, log: &mut BusyLog, out };
+        self.deadlines.reserve(self.groups.len());
         for group in &mut self.groups {
             self.shared.visit(group, call, Group::finish);
+            // Each append postpones a follower's deadline. An early wake-up costs the node's thread
+            // less than moving it each time.
+            let deadline = group.next_deadline(&self.shared.config);
+            self.deadlines.push(deadline.map(|due| group.schedule.no_later_than(due, self.now)));
         }
     }
 }
@@ -100,6 +107,7 @@ impl Node {
                 effects: quorate_raft::Effects::default(),
             },
             groups: Vec::with_capacity(2 * ready.len() / count),
+            deadlines: Vec::new(),
             events: VecDeque::with_capacity(2 * events.len() / count),
         };
         let mut shards: Vec<_> = (0..count).map(new_shard).collect();
@@ -123,20 +131,19 @@ impl Node {
         shards
     }
 
-    /// Takes back a shard, whose effects are in `out` by now. That is also possible after a panic in
-    /// it, for the sake of [`Node::recording`].
+    /// Takes back a shard, whose effects are `out`. That is also possible after a panic in it, for
+    /// the sake of [`Node::recording`].
     pub fn take_back<T>(&mut self, shard: NodeShard<T>, out: &NodeEffects) {
         self.shared.budget.merge(&shard.held, &shard.shared.budget);
+        let mut deadlines = shard.deadlines.into_iter();
         for mut group in shard.groups {
-            let (id, deadline) = (group.id, group.next_deadline(&self.shared.config));
-            // Each append postpones a follower's deadline. An early wake-up costs this thread less
-            // than moving it each time.
-            let deadline = deadline.map(|due| group.schedule.no_later_than(due, shard.now));
-            let waits_for_log = group.waits_for_log();
+            let (id, waits_for_log) = (group.id, group.waits_for_log());
+            let deadline = deadlines.next().unwrap_or(Some(shard.now));
             self.scheduler.visited(id, &mut group.schedule, deadline, waits_for_log);
             if let Some(slot) = self.groups.get_mut(id) {
                 *slot = GroupSlot::Active(group);
             }
+            // The recording of a broken core must outlast the round.
             if out.broken.is_none() {
                 self.update_hibernation(id, shard.now);
             }
