@@ -158,7 +158,9 @@ mod tests {
     fn filter_of_keys_and_stems_is_also_one_of_keys() {
         let keys: Vec<_> = (0..=255).map(|n: u8| vec![n; 16 + usize::from(n % 2) * 2]).collect();
         let (mut builder, mut filter) = (FilterBuilder::new(FilterKind::KeysAndStems(3)), vec![]);
-        keys.iter().for_each(|key| builder.add(key));
+        for key in &keys {
+            builder.add(key);
+        }
         builder.finish(&mut filter);
         assert_eq!(filter.len() % LINE_BYTES, 2);
         for key in &keys {
