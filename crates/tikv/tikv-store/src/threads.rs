@@ -1,4 +1,4 @@
-//! A store on real threads: one for the coordinator, one for each kind of job, and workers for rounds.
+//! A store on real threads: one for the coordinator, one for each kind of job, and workers.
 //!
 //! Between the coordinator's rounds, any thread with input may run a brief round: see
 //! [`StoreWaker`](crate::StoreWaker).

@@ -42,9 +42,9 @@ impl RegionStore {
     }
 
     /// Omits most heartbeats of regions that are busy with writes, whose appends show that the
-    /// leader is alive. The messages from `first` on are those of the node's timers. A heartbeat that
-    /// meets an append in flight costs four messages, with the probe that follows it: twice as many
-    /// as a write.
+    /// leader is alive. The messages from `first` on are those of the node's timers. A heartbeat
+    /// that meets an append in flight costs four messages, with the probe that follows it: twice as
+    /// many as a write.
     pub(super) fn omit_busy_heartbeats(&mut self, first: usize) {
         // An adaptive timeout relies on every heartbeat.
         if self.config.waits_full_timeout {
