@@ -153,22 +153,28 @@ impl Store {
         due
     }
 
-    /// Plans and claims the most urgent step that can run beside the others.
+    /// Plans and claims the most urgent step that can run beside the others. A step that has to
+    /// wait reserves its part of the table, or less urgent ones could take turns in blocking it.
     fn claim(&self) -> Result<Option<(String, Arc<Step>, Purpose)>, Error> {
         let claims = &mut lock(&self.editor).claims;
         let (files, _) = self.newest()?;
         let is_idle = files.due.is_empty() && claims.is_empty();
         let full = is_idle.then(|| self.full_work(&files)).flatten();
+        let mut waiting = Vec::new();
         for (table, work) in files.due.iter().chain(&full) {
             let tree = files.trees.get(table);
             let step = tree.and_then(|tree| Step::plan(tree, work, &self.directory.config));
             let step = step.ok_or_else(|| self.directory.refuse("compaction has no plan"))?;
-            if !claims.iter().any(|claim| claim.overlaps(table, &step.levels(), step.keys())) {
-                let (step, cleared) = (Arc::new(step), Vec::new());
-                claims.push(Claim { step: Arc::clone(&step), table: table.clone(), cleared });
+            let step = Arc::new(step);
+            let claim =
+                Claim { step: Arc::clone(&step), table: table.clone(), cleared: Vec::new() };
+            let mut others = claims.iter().chain(&waiting);
+            if !others.any(|other| other.overlaps(table, &step.levels(), step.keys())) {
+                claims.push(claim);
                 let is_paced = lock(&self.full).is_none();
                 return Ok(Some((table.clone(), step, Purpose::Compaction { is_paced })));
             }
+            waiting.push(claim);
         }
         files.is_claimed.store(true, Relaxed);
         Ok(None)
@@ -197,5 +203,48 @@ impl Store {
             }
             Err(error) => Err(error),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_vfs::MemoryVfs;
+
+    use super::*;
+    use crate::{
+        LsmConfig,
+        directory::Directory,
+        manifest::Manifest,
+        table::writer::RunWriter,
+        tree::{RunPosition, Tree, Trees},
+    };
+
+    #[test]
+    fn no_step_passes_a_blocked_one_that_it_would_block() {
+        let vfs = Arc::new(MemoryVfs::new());
+        quorate_vfs::Vfs::create_dir_all(&*vfs, "/lsm".as_ref()).unwrap();
+        let directory = Directory::new(vfs, "/lsm".as_ref(), LsmConfig::tiny()).unwrap();
+        let mut tree = Tree::default();
+        let mut add = |place, keys: &[&str]| {
+            let mut writer = RunWriter::new(&directory, "t", 0, Purpose::Flush);
+            for key in keys {
+                writer.add(key.as_bytes(), Some(b"value")).unwrap();
+            }
+            tree.add(place, writer.finish(Span::ALL).unwrap());
+        };
+        for number in 1..=4 {
+            add(RunPosition::new(0, number), &["a", "z"]);
+        }
+        add(RunPosition::level(1), &["a"]);
+        add(RunPosition::level(1), &["z"]);
+        let files = FileSet::new(&directory, Trees::from([("t".into(), tree.clone())]));
+        assert!(matches!(files.due[..], [(_, Work::ShrinkLevel0), (_, Work::Shrink(1))]));
+        let store = Store::new(files, Manifest::default());
+        let step = Arc::new(Step::plan(&tree, &Work::PushDown(1, 1), &directory.config).unwrap());
+        lock(&store.editor).claims.push(Claim { step, table: "t".into(), cleared: Vec::new() });
+
+        assert!(store.claim().unwrap().is_none());
+        lock(&store.editor).claims.clear();
+        assert_eq!(store.claim().unwrap().unwrap().1.levels(), 0..=1);
     }
 }
