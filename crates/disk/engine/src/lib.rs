@@ -225,6 +225,15 @@ pub trait Engine: Send + fmt::Debug {
         self.commit(batch, durability)
     }
 
+    /// Makes the next commit, which must be relaxed, a *part* of a change that is too large for
+    /// memory. Views show a part at once, but a crash keeps it only together with the next commit
+    /// that is no part, and no flush makes it durable before that.
+    ///
+    /// Returns false if this engine cannot. The caller then commits the whole change at once.
+    fn begin_part(&mut self) -> bool {
+        false
+    }
+
     /// Applies `batch` durably, and records that the content is now that of the snapshot that
     /// `origin` names. Reading the record back is specific to each engine.
     ///

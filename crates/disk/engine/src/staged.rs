@@ -55,6 +55,23 @@ impl Staged {
         self.bytes
     }
 
+    /// As [`Batch::held_bytes`].
+    pub fn held_bytes(&self) -> usize {
+        self.batch.held_bytes()
+    }
+
+    /// Passes the writes so far to `commit`, and continues over the view that it returns.
+    ///
+    /// # Errors
+    /// Those of `commit`. The writes are then lost.
+    pub fn commit_with<E>(
+        &mut self,
+        commit: impl FnOnce(Batch) -> Result<Arc<dyn View>, E>,
+    ) -> Result<(), E> {
+        self.base = commit(std::mem::take(&mut self.batch))?;
+        Ok(())
+    }
+
     /// The writes as one change.
     pub fn into_batch(self) -> Batch {
         self.batch

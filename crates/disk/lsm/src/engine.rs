@@ -56,7 +56,17 @@ pub struct Lsm {
     changes: u64,
     /// [`LsmConfig::memtable_bytes`], unless the memory was resized.
     memtable_bytes: usize,
+    parts: Parts,
     _lock: Box<dyn VfsLock>,
+}
+
+/// Which commits are [parts](Engine::begin_part).
+#[derive(Default)]
+struct Parts {
+    next: bool,
+    last: bool,
+    /// The last one that was handed to a flush.
+    last_frozen: bool,
 }
 
 impl Lsm {
@@ -102,6 +112,7 @@ impl Lsm {
             views: Arc::new(()),
             changes: 0,
             memtable_bytes: directory.config.memtable_bytes,
+            parts: Parts::default(),
             _lock: lock,
         })
     }
@@ -281,6 +292,7 @@ impl Lsm {
 
     fn apply(&mut self, batch: &Batch) {
         self.changes += u64::from(!batch.is_empty());
+        self.parts.last = std::mem::take(&mut self.parts.next);
         self.content.memtable.apply(batch, self.store.directory.config.versioned);
     }
 
@@ -311,12 +323,13 @@ impl Lsm {
     /// Hands the memtable to the store, after the one before is flushed.
     fn freeze(&mut self) -> Result<(), Error> {
         self.finish_flush()?;
-        if !self.content.memtable.is_empty() || self.replacements() > 0 {
+        if !self.content.memtable.is_empty() || self.replacements() > 0 || self.parts.last_frozen {
             let empty = Memtable::new(self.memtable_bytes);
             let memtable = std::mem::replace(&mut self.content.memtable, empty);
             self.push(Layer { memtable, clear: Ranges::new(), ingested: BTreeMap::new() });
             self.frozen = self.content.layers.len();
-            self.store.freeze(Arc::clone(&self.content.layers));
+            self.parts.last_frozen = self.parts.last;
+            self.store.freeze(Arc::clone(&self.content.layers), self.parts.last);
         }
         Ok(())
     }
@@ -417,6 +430,11 @@ impl Engine for Lsm {
             self.finish_flush()?;
         }
         Ok(())
+    }
+
+    fn begin_part(&mut self) -> bool {
+        self.parts.next = true;
+        true
     }
 
     fn wants_flush(&self) -> bool {

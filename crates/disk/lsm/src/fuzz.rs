@@ -19,22 +19,27 @@ use crate::{
 
 const DIR: &str = "/lsm";
 const TABLE: Table = Table("t");
+const WAYS: u8 = 6;
+/// The size of etcd's largest request.
+const LARGEST_BYTES: usize = 3 << 19;
 
 /// Changes a small valid directory according to `input`. The first byte chooses among: the rest is
 /// the manifest; it is the manifest behind a valid header and checksum; it lists changes to the
-/// manifest; it lists changes to a table file; the same with all checksums made valid again. Its
-/// highest bit chooses format 2.
+/// manifest; it lists changes to a table file; the same with all checksums made valid again; it
+/// lists changes to the manifest's base, behind a valid checksum. Its highest bit chooses format 2,
+/// and its six highest values a file with the largest keys and values.
 ///
 /// # Panics
 /// If the engine does.
 pub fn lsm_file(input: &[u8]) {
     let Some((way, input)) = input.split_first() else { return };
     let vfs = MemoryVfs::new();
-    let (format, way) = (if *way < 0x80 { Format::V1 } else { Format::V2 }, way & 0x7f);
-    fill(&vfs, format).expect("a good disk");
+    let format = if *way < 0x80 { Format::V1 } else { Format::V2 };
+    let (has_largest, way) = (*way > u8::MAX - WAYS, (way & 0x7f) % WAYS);
+    fill(&vfs, format, has_largest).expect("a good disk");
     let manifest_path = Path::new(DIR).join(manifest::NAME);
     let mut manifest = vfs.content(&manifest_path).expect("a manifest");
-    match way % 5 {
+    match way {
         0 => manifest = input.to_vec(),
         1 => manifest = [&manifest::header(format), input, &[0; 4]].concat(),
         2 => change(&mut manifest, input),
@@ -43,26 +48,27 @@ pub fn lsm_file(input: &[u8]) {
                 Directory::new(Arc::new(vfs.clone()), Path::new(DIR), LsmConfig::tiny());
             let directory = directory.expect("valid settings");
             let (stored, trees) = Manifest::read(&directory).expect("a valid manifest");
-            let file = tree::files(&trees).into_values().next().expect("a table file");
+            let mut files = tree::files(&trees).into_values();
+            let file = files.find(|it| !has_largest || it.tally.bytes > LARGEST_BYTES as u64);
+            let file = file.expect("a table file");
             let original = vfs.content(&file.path()).expect("a table file");
-            let mut changed = original.clone();
-            change(&mut changed, input);
+            let base_path = stored.base_number.map(|it| manifest::base_path(&directory, it));
+            let mut base = base_path.as_ref().and_then(|it| vfs.content(it)).unwrap_or_default();
+            let (mut changed, base_checksum) = (original.clone(), crc32c::crc32c(&base));
+            change(if way == 5 { &mut base } else { &mut changed }, input);
             if way == 4 {
                 let checksum = reseal(&original, &mut changed, file.root, 2);
                 replace_checksum(&mut manifest, file.root.checksum, checksum);
-                if let Some(number) = stored.base_number {
-                    let path = manifest::base_path(&directory, number);
-                    let mut base = vfs.content(&path).expect("a base");
-                    let old = crc32c::crc32c(&base);
-                    replace_checksum(&mut base, file.root.checksum, checksum);
-                    replace_checksum(&mut manifest, old, crc32c::crc32c(&base));
-                    vfs.put(&path, &base);
-                }
+                replace_checksum(&mut base, file.root.checksum, checksum);
+            }
+            if let Some(path) = base_path {
+                replace_checksum(&mut manifest, base_checksum, crc32c::crc32c(&base));
+                vfs.put(&path, &base);
             }
             vfs.put(&file.path(), &changed);
         }
     }
-    if let Some((content, checksum)) = manifest.split_last_chunk_mut().filter(|_| way % 5 != 0) {
+    if let Some((content, checksum)) = manifest.split_last_chunk_mut().filter(|_| way != 0) {
         *checksum = crc32c::crc32c(content).to_le_bytes();
     }
     vfs.put(&manifest_path, &manifest);
@@ -83,10 +89,17 @@ fn write(engine: &mut Lsm, stride: usize) -> Result<(), Error> {
     engine.commit(batch, Durability::Durable)
 }
 
-fn fill(vfs: &MemoryVfs, format: Format) -> Result<(), Error> {
+fn fill(vfs: &MemoryVfs, format: Format, has_largest: bool) -> Result<(), Error> {
     let mut engine = open(vfs, LsmConfig::tiny())?;
     if format == Format::V2 {
         engine.upgrade_format();
+    }
+    if has_largest {
+        // Between the keys that are read and compacted. One block holds both pairs.
+        let (mut batch, long) = (Batch::new(), vec![0; LARGEST_BYTES]);
+        batch.put(TABLE, [b"kA", &long[..], b"1"].concat(), "a largest key");
+        batch.put(TABLE, [b"kA", &long[..], b"2"].concat(), &long);
+        engine.commit(batch, Durability::Durable)?;
     }
     // Enough files for the manifest to have a base, and a difference.
     [1, 20, 50, 60, 70].into_iter().try_for_each(|stride| write(&mut engine, stride))
@@ -95,9 +108,8 @@ fn fill(vfs: &MemoryVfs, format: Format) -> Result<(), Error> {
 /// Every three bytes of `changes` are an offset and the byte to put there.
 fn change(bytes: &mut [u8], changes: &[u8]) {
     for &[low, high, byte] in changes.as_chunks().0 {
-        if let Some(place) =
-            bytes.get_mut(usize::from(u16::from_le_bytes([low, high])) % bytes.len())
-        {
+        let offset = usize::from(u16::from_le_bytes([low, high])).checked_rem(bytes.len());
+        if let Some(place) = offset.and_then(|offset| bytes.get_mut(offset)) {
             *place = byte;
         }
     }
@@ -169,8 +181,11 @@ mod tests {
     #[test]
     fn random_changes_behind_valid_checksums_cause_no_panic() {
         let mut rng = fastrand::Rng::with_seed(1);
-        for round in 0..400 {
-            let mut input = vec![[0, 1, 2, 2, 2, 3, 4, 4, 4, 4][round % 10] | rng.u8(..2) << 7];
+        let usual = (0..400).map(|round| [0, 1, 2, 2, 5, 3, 4, 4, 4, 4][round % 10]);
+        let usual: Vec<u8> = usual.map(|way| way | rng.u8(..2) << 7).collect();
+        // The last ones change a file with the largest keys and values, behind valid checksums.
+        for way in usual.into_iter().chain([0xfc; 4]) {
+            let mut input = vec![way];
             input.extend((0..3 * rng.usize(1..12)).map(|_| rng.u8(..)));
             super::lsm_file(&input);
         }

@@ -142,7 +142,8 @@ impl LsmMonitor {
     /// the bytes read. Damage is recorded as if a read had met it.
     ///
     /// # Errors
-    /// A read failed for another reason than damage, or the engine has failed.
+    /// A read failed for another reason than damage, the manifest was damaged and is rewritten, or
+    /// the engine has failed. The scrub can go on.
     pub fn scrub(&self, scrub: &mut Scrub, bytes: u64) -> Result<u64, Error> {
         self.store().map_or(Ok(0), |store| scrub.advance(&store, bytes))
     }

@@ -84,8 +84,9 @@ impl FileSet {
 
 pub(crate) struct Store {
     pub(crate) directory: Arc<Directory>,
-    /// The layers that wait for their flush. Locked for as long as a flush takes.
-    frozen: Mutex<Option<Layers>>,
+    /// The layers that wait for their flush, and whether they end with a part of a change. Locked
+    /// for as long as a flush takes.
+    frozen: Mutex<Option<(Layers, bool)>>,
     /// Shared by the running compaction jobs.
     pub(crate) compacting: RwLock<()>,
     /// Locked while the manifest is replaced, or a step is planned.
@@ -168,17 +169,17 @@ impl Store {
     }
 
     /// Hands over layers for [`Self::flush`]. Those before must be flushed.
-    pub(crate) fn freeze(&self, layers: Layers) {
+    pub(crate) fn freeze(&self, layers: Layers, ends_with_part: bool) {
         let mut frozen = lock(&self.frozen);
         lock(&self.published).is_flushing = true;
-        *frozen = Some(layers);
+        *frozen = Some((layers, ends_with_part));
     }
 
     /// Writes the frozen layers, or waits for the thread that does.
     pub(crate) fn flush(&self) -> Result<(), Error> {
         let mut frozen = lock(&self.frozen);
-        let Some(layers) = frozen.take() else { return Ok(()) };
-        self.or_fail(self.write_layers(&layers))?;
+        let Some((layers, ends_with_part)) = frozen.take() else { return Ok(()) };
+        self.or_fail(self.write_layers(&layers, ends_with_part))?;
         self.directory.counters.flushes.fetch_add(1, Relaxed);
         drop(layers);
         lock(&self.published).is_flushing = false;
@@ -186,7 +187,7 @@ impl Store {
         self.or_fail(self.directory.remove_unused())
     }
 
-    fn write_layers(&self, layers: &Layers) -> Result<(), Error> {
+    fn write_layers(&self, layers: &Layers, ends_with_part: bool) -> Result<(), Error> {
         let runs = flush::write(layers, &self.newest()?.0)?;
         let Editor { manifest, claims } = &mut *lock(&self.editor);
         for (table, spans) in layers.iter().flat_map(|layer| &layer.clear) {
@@ -194,6 +195,7 @@ impl Store {
                 claim.cleared.extend_from_slice(spans);
             }
         }
+        manifest.is_deferred = ends_with_part;
         self.edit(manifest, |trees| {
             let place = RunPosition::new(0, self.directory.next_number());
             for (table, run) in runs {
@@ -208,13 +210,15 @@ impl Store {
         })
     }
 
-    /// Reads the manifest back, and writes it anew from memory if it is damaged.
+    /// Reads the manifest back. If it is damaged, writes it anew from memory and returns the
+    /// damage, which nothing else would report.
     pub(crate) fn verify_manifest(&self) -> Result<(), Error> {
         let manifest = &mut lock(&self.editor).manifest;
         match Manifest::read(&self.directory) {
-            Err(Error::Corrupt { .. } | Error::Backend { .. }) => {
+            Err(damage @ (Error::Corrupt { .. } | Error::Backend { .. })) => {
                 manifest.abandon_base();
-                self.edit(manifest, |_| {})
+                self.edit(manifest, |_| {})?;
+                Err(self.directory.refuse(format!("{damage}; it is rewritten from memory")))
             }
             outcome => outcome.map(drop),
         }
@@ -233,13 +237,19 @@ impl Store {
         if !trees.values().flat_map(|tree| tree.runs.values()).all(|run| segment::is_sorted(run)) {
             return Err(self.directory.refuse("an edit would make segments of a run overlap"));
         }
+        if manifest.is_deferred {
+            manifest.durable.get_or_insert_with(|| old.trees.clone());
+            self.publish(trees);
+            return Ok(());
+        }
         // After a failed write either manifest may be the durable one, so all files stay.
         let listed = tree::files(&trees);
         for file in listed.values() {
             file.is_listed.store(true, Relaxed);
         }
         self.or_fail(manifest.write(&self.directory, &trees))?;
-        for (number, file) in tree::files(&old.trees) {
+        let durable = manifest.durable.take();
+        for (number, file) in tree::files(durable.as_ref().unwrap_or(&old.trees)) {
             if !listed.contains_key(&number) {
                 self.directory.retain(number, file.size_bytes);
                 file.is_listed.store(false, Relaxed);
@@ -249,7 +259,7 @@ impl Store {
         Ok(())
     }
 
-    /// Publishes the durable `trees`. The caller holds the editor.
+    /// Publishes `trees`. The caller holds the editor.
     pub(crate) fn publish(&self, trees: Trees) {
         let mut files = FileSet::new(&self.directory, trees);
         // The old set is dropped outside the lock.

@@ -39,6 +39,11 @@ pub(crate) struct Manifest {
     pub(crate) base_number: Option<u64>,
     /// That base, if this process wrote it and later manifests may name it.
     base: Option<Base>,
+    /// Whether the files hold an incomplete change, which a crash must not keep. Edits stay in
+    /// memory until a flush completes it.
+    pub(crate) is_deferred: bool,
+    /// The content of the durable manifest, if there are such edits. Its files stay.
+    pub(crate) durable: Option<Trees>,
 }
 
 struct Base {
@@ -125,7 +130,7 @@ impl Manifest {
             }
         }
         let trees = decode(directory, format, base.as_deref(), &mut input);
-        Ok((Self { base_number, base: None }, trees.ok_or_else(|| malformed(&input))?))
+        Ok((Self { base_number, ..Self::default() }, trees.ok_or_else(|| malformed(&input))?))
     }
 }
 

@@ -3,23 +3,42 @@
 use quorate_engine::{Batch, Durability, Engine, Error};
 use quorate_vfs::{CrashStyle, Faults, MemoryVfs};
 
-use crate::workload::{Model, TABLES, Workload, content, open, settle, table_bytes};
+use crate::workload::{Model, TABLES, Workload, content, dir, has_base, open, settle, table_bytes};
+
+type Script = fn(&mut Workload) -> Result<(), Error>;
+
+fn mixed(load: &mut Workload) -> Result<(), Error> {
+    (1..=75).try_for_each(|step| match step % 30 {
+        0 => load.replace(),
+        8 => load.replace_as(Durability::Relaxed),
+        15 => load.commit(Durability::Durable),
+        _ => load.step(),
+    })
+}
+
+fn in_parts(load: &mut Workload) -> Result<(), Error> {
+    (0..4).try_for_each(|_| load.commit(Durability::Durable))?;
+    load.commit(Durability::Relaxed)?;
+    load.commit_in_parts()?;
+    load.commit(Durability::Durable)
+}
+
+fn largest(load: &mut Workload) -> Result<(), Error> {
+    (load.has_largest, load.upgrade_at) = (true, 0);
+    load.commit(Durability::Relaxed)?;
+    load.commit(Durability::Durable)
+}
 
 /// Runs the same workload until it ends or fails. Gives the model after each commit that was begun,
 /// and how many of those the engine called durable.
-fn run(vfs: &MemoryVfs, faults: Faults) -> (Vec<Model>, u64, Result<(), Error>) {
+fn run(vfs: &MemoryVfs, script: Script, faults: Faults) -> (Vec<Model>, u64, Result<(), Error>) {
     vfs.set_faults(faults);
     let mut load = match open(vfs) {
         Ok(engine) => Workload::new(engine, 3),
         Err(error) => return (vec![Model::new()], 0, Err(error)),
     };
     load.history = Some(vec![Model::new()]);
-    let outcome = (1..=75).try_for_each(|step| match step % 30 {
-        0 => load.replace(),
-        8 => load.replace_as(Durability::Relaxed),
-        15 => load.commit(Durability::Durable),
-        _ => load.step(),
-    });
+    let outcome = script(&mut load);
     let outcome = outcome.and_then(|()| {
         load.jobs.drain(..).for_each(|job| job());
         while let Some(job) = load.engine.next_compaction()? {
@@ -47,16 +66,53 @@ fn assert_a_prefix_survives(vfs: &MemoryVfs, history: &[Model], durable: u64, ca
 
 #[test]
 fn a_power_cut_at_any_call_keeps_a_prefix_of_the_commits() {
+    let vfs = cut_everywhere(mixed);
+    assert!(vfs.counts().dir_syncs > 25 && has_base(&vfs), "{:?}", vfs.counts());
+}
+
+#[test]
+fn a_power_cut_keeps_all_parts_of_a_change_or_none() {
+    cut_everywhere(in_parts);
+}
+
+#[test]
+fn a_power_cut_keeps_a_prefix_with_the_largest_keys_and_values() {
+    let vfs = cut_everywhere(largest);
+    assert!(has_base(&vfs) && table_bytes(&vfs) < 1 << 20, "{:?}", vfs.files());
+}
+
+#[test]
+fn parts_leave_memory_and_their_replaced_files_go_with_the_next_flush() {
     let vfs = MemoryVfs::new();
-    run(&vfs, Faults::default()).2.unwrap();
-    let counts = vfs.counts();
-    assert!(counts.dir_syncs > 25, "{counts:?}");
-    assert!(vfs.files().iter().any(|it| it.0.extension() == Some("manifest".as_ref())));
+    let mut load = Workload::new(open(&vfs).unwrap(), 3);
+    (0..4).for_each(|_| load.commit(Durability::Durable).unwrap());
+    let (manifest, before) = (dir().join("manifest"), load.engine.written_bytes());
+    let durable = vfs.content(&manifest);
+    (0..3).for_each(|_| {
+        assert!(load.engine.begin_part());
+        load.commit(Durability::Relaxed).unwrap();
+        load.engine.begin_flush().unwrap()();
+        settle(&mut load.engine);
+    });
+    assert!(load.engine.written_bytes() > before && vfs.content(&manifest) == durable);
+    assert!(table_bytes(&vfs) > load.engine.size_bytes().unwrap().total);
+
+    load.engine.commit(Batch::new(), Durability::Durable).unwrap();
+    settle(&mut load.engine);
+    assert_eq!(table_bytes(&vfs), load.engine.size_bytes().unwrap().total);
+    let crashed = vfs.crashed_copy(CrashStyle::Scatter, 1);
+    assert!(content(&*open(&crashed).unwrap().view().unwrap()).unwrap() == load.model);
+}
+
+/// Cuts the power at each call of `script` in turn. Returns the disk of a run without a cut.
+fn cut_everywhere(script: Script) -> MemoryVfs {
+    let whole = MemoryVfs::new();
+    run(&whole, script, Faults::default()).2.unwrap();
     let mut last_writes = None;
-    for call in 0..counts.total {
+    for call in 0..whole.counts().total {
         let vfs = MemoryVfs::new();
         let (history, durable, _) =
-            run(&vfs, Faults { power_off_at_call: Some(call), ..Faults::default() });
+            run(&vfs, script, Faults { power_off_at_call: Some(call), ..Faults::default() });
         // A cut at a read leaves the same disk as a cut at the call before it.
         let writes = Some(vfs.counts().total - vfs.counts().reads);
         if std::mem::replace(&mut last_writes, writes) == writes {
@@ -67,17 +123,18 @@ fn a_power_cut_at_any_call_keeps_a_prefix_of_the_commits() {
             assert_a_prefix_survives(&vfs.crashed_copy(style, call), &history, durable, &case);
         }
     }
+    whole
 }
 
 #[test]
 fn a_failed_write_or_sync_is_reported_and_loses_nothing_durable() {
     let vfs = MemoryVfs::new();
-    run(&vfs, Faults::default()).2.unwrap();
+    run(&vfs, mixed, Faults::default()).2.unwrap();
     let writes = (0..vfs.counts().writes).map(|n| Faults { fail_write: Some(n), ..<_>::default() });
     let syncs = (0..vfs.counts().syncs).map(|n| Faults { fail_sync: Some(n), ..<_>::default() });
     for faults in writes.chain(syncs) {
         let vfs = MemoryVfs::new();
-        let (history, durable, outcome) = run(&vfs, faults);
+        let (history, durable, outcome) = run(&vfs, mixed, faults);
         assert!(matches!(outcome, Err(Error::Io { .. })), "{faults:?}: {outcome:?}");
         vfs.crash(CrashStyle::Scatter, durable);
         assert_a_prefix_survives(&vfs, &history, durable, &format!("{faults:?}"));

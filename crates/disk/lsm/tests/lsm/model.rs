@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use quorate_engine::Engine;
+use quorate_engine::{Batch, Durability, Engine};
 use quorate_vfs::MemoryVfs;
 
 use crate::workload::{
-    DATA, Workload, contains, content, number, open, probe, settle, table_bytes, write,
+    DATA, Workload, contains, content, has_base, number, open, probe, settle, table_bytes, write,
 };
 
 #[test]
@@ -17,6 +17,9 @@ fn engine_and_held_views_match_the_model() {
         let (mut load, mut held) = (Workload::new(open(&vfs).unwrap(), seed), Vec::new());
         for step in 1..=1_500 {
             load.step().unwrap();
+            if step % 250 == 100 {
+                load.commit_in_parts().unwrap();
+            }
             if step % 5 == 0 {
                 probe(&*load.engine.view().unwrap(), &load.model, &mut load.rng).unwrap();
             }
@@ -39,6 +42,8 @@ fn engine_and_held_views_match_the_model() {
         }
         held.clear();
         load.jobs.drain(..).for_each(|job| job());
+        // The files of a replacement count only from its flush on.
+        load.engine.commit(Batch::new(), Durability::Durable).unwrap();
         settle(&mut load.engine);
         assert!(content(&*load.engine.view().unwrap()).unwrap() == load.model, "seed {seed}");
         assert_eq!(load.engine.damaged(), []);
@@ -46,6 +51,46 @@ fn engine_and_held_views_match_the_model() {
         assert_eq!(on_disk, load.engine.size_bytes().unwrap().total, "unused files are removed");
     }
     assert!(deepest_tree >= 3, "{deepest_tree}");
+}
+
+#[test]
+fn the_largest_keys_and_values_match_the_model_in_format_2() {
+    let vfs = MemoryVfs::new();
+    let mut load = Workload::new(open(&vfs).unwrap(), 1);
+    load.upgrade_at = 1;
+    for step in 1..=60 {
+        load.has_largest = step % 40 < 14;
+        load.step().unwrap();
+        if step % 10 == 0 {
+            probe(&*load.engine.view().unwrap(), &load.model, &mut load.rng).unwrap();
+            check_estimates(&mut load);
+        }
+        if step % 40 == 15 {
+            load = load.reopen(Arc::new(vfs.clone()));
+            assert!(content(&*load.engine.view().unwrap()).unwrap() == load.model, "{step}");
+        }
+    }
+    let longest = |bytes: fn((&Vec<u8>, &Vec<u8>)) -> usize| {
+        load.model.iter().map(|((_, key), value)| bytes((key, value))).max()
+    };
+    assert!(longest(|it| it.0.len()) > Some(1 << 20) && longest(|it| it.1.len()) > Some(1 << 20));
+    assert!(has_base(&vfs) && load.engine.is_format_upgraded());
+    assert!(content(&*load.engine.view().unwrap()).unwrap() == load.model);
+}
+
+/// Zeroes also reach the highest ratio of compression, which a reader checks.
+#[test]
+fn a_pair_at_the_engines_limit_is_compressed_and_read_back() {
+    const VALUE_BYTES: usize = (128 << 20) - 1;
+    let vfs = MemoryVfs::new();
+    let (mut engine, mut batch) = (open(&vfs).unwrap(), Batch::new());
+    engine.upgrade_format();
+    batch.put(DATA, "k", vec![0; VALUE_BYTES]);
+    engine.commit(batch, Durability::Durable).unwrap();
+    drop(engine);
+    assert!(table_bytes(&vfs) < 1 << 20);
+    let found = open(&vfs).unwrap().view().unwrap().get(DATA, b"k").unwrap().unwrap();
+    assert!(found == vec![0; VALUE_BYTES]);
 }
 
 fn check_estimates(load: &mut Workload) {

@@ -67,6 +67,8 @@ fn the_scrub_rewrites_a_damaged_manifest_or_base() {
         vfs.flip(&path, 15, 1);
         let refusal = open(&vfs.crashed_copy(CrashStyle::KeepAll, 0)).unwrap_err().to_string();
         assert!(refusal.starts_with(path.to_str().unwrap()), "{refusal}");
+        let report = monitor.scrub(&mut Scrub::default(), u64::MAX).unwrap_err().to_string();
+        assert!(report.contains(&refusal) && report.ends_with("from memory"), "{report}");
         pass(&monitor, Scrub::default());
         drop(engine);
         assert_eq!(content(&*open(&vfs).unwrap().view().unwrap()).unwrap().len(), 510);

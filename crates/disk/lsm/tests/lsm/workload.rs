@@ -71,6 +71,22 @@ fn value(rng: &mut Rng) -> Vec<u8> {
     if rng.bool() { vec![rng.u8(..); bytes] } else { noise(rng, bytes) }
 }
 
+/// The size of etcd's largest request.
+const LARGEST_BYTES: usize = 3 << 19;
+
+/// A write with a key or a value of the largest size. The keys repeat, and some differ only at
+/// their end. The values compress, do not, or both in turn.
+fn largest_write(rng: &mut Rng, nth: u64) -> (Vec<u8>, Option<Vec<u8>>) {
+    let (long, tag) = (vec![0; LARGEST_BYTES], [rng.u8(..2)]);
+    match nth % 6 {
+        0 | 3 => ([b"a", &long[..], &tag].concat(), Some(value(rng))),
+        1 => (tag.into(), Some(long)),
+        2 => ([&tag, &long[..]].concat(), Some([noise(rng, 70_000), long].concat())),
+        4 => (tag.into(), Some(noise(rng, LARGEST_BYTES))),
+        _ => ([b"a", &long[..], &tag].concat(), None),
+    }
+}
+
 /// Bytes that do not compress.
 pub(crate) fn noise(rng: &mut Rng, bytes: usize) -> Vec<u8> {
     let mut noise = vec![0; bytes];
@@ -139,6 +155,8 @@ pub(crate) struct Workload {
     pub(crate) history: Option<Vec<Model>>,
     /// The commit with which format 2 begins.
     pub(crate) upgrade_at: u64,
+    /// Whether each batch has a key or a value of the largest size.
+    pub(crate) has_largest: bool,
     /// The live keys of the table `history`, which is a queue.
     queue: std::ops::Range<u32>,
 }
@@ -155,6 +173,7 @@ impl Workload {
             flushing: 0,
             history: None,
             upgrade_at: if seed % 2 == 1 { 4 * seed } else { 100 * seed },
+            has_largest: false,
             queue: 0..0,
         }
     }
@@ -190,6 +209,19 @@ impl Workload {
             self.durable = self.commits;
         }
         Ok(())
+    }
+
+    /// One change of several memtables, with compactions between its parts.
+    pub(crate) fn commit_in_parts(&mut self) -> Result<(), Error> {
+        for _ in 0..24 {
+            assert!(self.engine.begin_part());
+            let outcome = self.commit(Durability::Relaxed);
+            // No crash may leave this content.
+            self.history.iter_mut().filter_map(|all| all.last_mut()).for_each(Model::clear);
+            outcome?;
+            self.engine.next_compaction()?.into_iter().for_each(|job| job());
+        }
+        self.commit(Durability::Relaxed)
     }
 
     pub(crate) fn replace(&mut self) -> Result<(), Error> {
@@ -248,6 +280,10 @@ impl Workload {
         if rng.u8(..30) == 0 {
             let gone = self.queue.by_ref().take(rng.usize(..100));
             writes.extend(gone.map(|number| (TABLES[1], number.to_be_bytes().to_vec(), None)));
+        }
+        if self.has_largest {
+            let (key, value) = largest_write(rng, self.commits);
+            writes.push((DATA, key, value));
         }
         if self.commits == self.upgrade_at {
             self.engine.upgrade_format();
@@ -323,4 +359,9 @@ pub(crate) fn table_files(vfs: &MemoryVfs) -> Vec<(std::path::PathBuf, u64)> {
 
 pub(crate) fn table_bytes(vfs: &MemoryVfs) -> u64 {
     table_files(vfs).iter().map(|(_, bytes)| bytes).sum()
+}
+
+/// Whether the manifest has a base file.
+pub(crate) fn has_base(vfs: &MemoryVfs) -> bool {
+    vfs.files().iter().any(|(path, _)| path.extension() == Some("manifest".as_ref()))
 }
