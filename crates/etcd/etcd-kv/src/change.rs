@@ -13,17 +13,20 @@ use quorate_etcd_proto::{
 use crate::{
     Budget, Deletions, Error, KeyRange, ReadError, RequestError, RevisionEvents, StoreLimits,
     cache::StampCache,
-    history,
-    index::{self, IndexRange},
+    deletion, history,
+    index::{self, IndexRange, Scan},
     key_counts::KeyCounts,
     lease,
     range::{self, RangeWork},
     read_view::{self, ReadView},
     schema::{self, IDX, KeyMeta, LEASE_KEY, REV, Rev, State},
+    writer::Writer,
 };
 
 /// The slice size when a range is read for a reply, in steps of a [`Budget`]: about a megabyte.
 const REPLY_SLICE_STEPS: usize = 2_000;
+/// A deletion works in slices of about this fraction of [`StoreLimits::deletion_part_bytes`].
+const SLICES_PER_PART: usize = 8;
 
 /// Accounts for the pairs that are read only for a command's reply.
 #[derive(Clone, Copy, Debug, Default)]
@@ -98,23 +101,31 @@ impl Known {
 /// (etcd-semantics#no-change-no-revision).
 pub(crate) struct Change<'r> {
     staged: &'r mut Staged,
+    writer: &'r mut Writer,
     known: &'r mut Known,
     /// The revision before this change.
     begin: i64,
     compact_revision: i64,
     made: RevisionEvents,
+    /// The bytes of keys that deletions of ranges and leases may still add to `made`.
+    key_room: usize,
     reply: &'r mut ReplyRoom,
 }
 
 impl<'r> Change<'r> {
+    /// With `keeps_keys`, the events name every deleted key, however many there are.
     pub(crate) fn new(
         staged: &'r mut Staged,
+        writer: &'r mut Writer,
         known: &'r mut Known,
         state: &State,
+        keeps_keys: bool,
         reply: &'r mut ReplyRoom,
     ) -> Self {
         Self {
+            key_room: if keeps_keys { usize::MAX } else { known.limits.deletion_part_bytes },
             staged,
+            writer,
             known,
             begin: state.revision,
             compact_revision: state.compact_revision,
@@ -209,8 +220,33 @@ impl<'r> Change<'r> {
     /// Deletes one key, if it exists.
     pub(crate) fn delete(&mut self, key: Bytes) -> Result<(), Error> {
         if let Some(old) = self.live(&key)? {
-            self.remove(key, old.lease);
+            let rev = self.next_rev();
+            let kv = self.remove(key, old.lease, rev);
+            self.made.events.push(history::event(rev, true, kv));
         }
+        Ok(())
+    }
+
+    /// Deletes the keys of a lease, ascending (etcd-semantics#lease-revoke).
+    pub(crate) fn delete_leased(&mut self, id: i64) -> Result<(), Error> {
+        let part_bytes = self.known.limits.deletion_part_bytes;
+        let (first, mut deletions) = (self.next_rev(), Deletions::default());
+        let (mut keys, mut has_ended) = (Vec::new(), false);
+        while !has_ended {
+            // The next slice begins behind the last key.
+            keys.drain(..keys.len().saturating_sub(1));
+            let mut slice = Budget::new(Budget::steps_for_bytes(part_bytes / SLICES_PER_PART) + 1);
+            let done = keys.len();
+            has_ended = lease::more_keys(&*self.staged, id, &mut keys, &mut slice)?;
+            for key in keys.iter().skip(done) {
+                if let Some(old) = self.live(key)? {
+                    self.remove(key.clone(), old.lease, behind(first, &deletions));
+                    deletions.push(key, &mut self.key_room);
+                }
+            }
+            self.writer.commit_part(self.staged, part_bytes)?;
+        }
+        self.report(deletions);
         Ok(())
     }
 
@@ -264,16 +300,37 @@ impl<'r> Change<'r> {
     }
 
     fn delete_all(&mut self, range: &IndexRange) -> Result<(), Error> {
-        let deletions = Deletions::of(&*self.staged, range, self.next_rev())?;
-        if deletions.count() == 0 {
-            return Ok(());
+        let part_bytes = self.known.limits.deletion_part_bytes;
+        let (first, mut deletions) = (self.next_rev(), Deletions::default());
+        let (mut scan, mut has_ended) = (Scan::new(range, i64::MAX), false);
+        while !has_ended {
+            let number = |key: &[u8]| {
+                let rev = behind(first, &deletions);
+                deletions.push(key, &mut self.key_room);
+                rev
+            };
+            let writes;
+            (writes, has_ended) = deletion::next_slice(
+                &*self.staged,
+                &mut scan,
+                part_bytes / SLICES_PER_PART,
+                number,
+            )?;
+            self.staged.append(writes);
+            self.writer.commit_part(self.staged, part_bytes)?;
         }
-        self.staged.append(deletions.writes.clone());
-        self.known.counts.emptied(range, self.made.revision);
-        if deletions.count() > self.known.limits.listed_deletions_max {
+        if deletions.count() > 0 {
+            self.known.counts.emptied(range, self.made.revision);
+        }
+        self.report(deletions);
+        Ok(())
+    }
+
+    /// Adds deletions that were written to the changes made, as events unless they are too many.
+    fn report(&mut self, deletions: Deletions) {
+        if deletions.lacks_keys() || deletions.count() > self.known.limits.listed_deletions_max {
             self.known.stamps.clear();
-            self.made.unlisted.append(deletions);
-            return Ok(());
+            return self.made.unlisted.append(deletions);
         }
         for key in deletions.keys() {
             let rev = self.next_rev();
@@ -281,7 +338,6 @@ impl<'r> Change<'r> {
             let kv = KeyValue { key: Bytes::copy_from_slice(key), ..KeyValue::default() };
             self.made.events.push(history::event(rev, true, kv));
         }
-        Ok(())
     }
 
     /// The main and sub revision of the next change.
@@ -310,13 +366,11 @@ impl<'r> Change<'r> {
 
     /// Deletes a key that is alive. The next put of it starts at version 1
     /// (etcd-semantics#delete-resets-key).
-    fn remove(&mut self, key: Bytes, lease: i64) {
+    fn remove(&mut self, key: Bytes, lease: i64, rev: Rev) -> KeyValue {
         self.move_lease(&key, lease, 0);
-        let rev = self.next_rev();
-        let meta = KeyMeta::deletion(rev);
         let kv = KeyValue { key, ..KeyValue::default() };
-        self.write(&kv, meta, -1);
-        self.made.events.push(history::event(rev, true, kv));
+        self.write(&kv, KeyMeta::deletion(rev), -1);
+        kv
     }
 
     fn write(&mut self, pair: &KeyValue, meta: KeyMeta, more_keys: i64) {
@@ -348,4 +402,10 @@ impl<'r> Change<'r> {
             self.staged.put(LEASE_KEY, schema::attachment_key(new, key), Bytes::new());
         }
     }
+}
+
+/// The revision of the change that follows `deletions`, which began at `first`.
+fn behind(first: Rev, deletions: &Deletions) -> Rev {
+    let count = u32::try_from(deletions.count()).unwrap_or(u32::MAX);
+    Rev { sub: first.sub.saturating_add(count), ..first }
 }

@@ -40,15 +40,13 @@ pub(crate) fn grant(
     Ok(LeaseChange::Granted { id, ttl })
 }
 
-/// Removes a lease, and returns the keys that must be deleted with it, ascending
-/// (etcd-semantics#lease-revoke).
-pub(crate) fn take(staged: &mut Staged, id: i64) -> Result<Vec<Bytes>, ReadError> {
+/// Removes a lease. The caller deletes its keys.
+pub(crate) fn remove(staged: &mut Staged, id: i64) -> Result<(), ReadError> {
     if get(staged, id)?.is_none() {
         return Err(RequestError::LeaseNotFound.into());
     }
-    let keys = keys(staged, id)?;
     staged.delete(LEASE, Bytes::copy_from_slice(&schema::lease_key(id)));
-    Ok(keys)
+    Ok(())
 }
 
 /// Records the remaining TTL of the leases that exist; those revoked meanwhile are skipped.

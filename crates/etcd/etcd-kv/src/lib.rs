@@ -57,6 +57,7 @@ pub mod transfer;
 mod txn;
 pub mod watch;
 mod work;
+mod writer;
 
 pub use account::AccountRecords;
 pub use budget::Budget;

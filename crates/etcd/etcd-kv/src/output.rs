@@ -86,7 +86,8 @@ impl RevisionEvents {
         self.events.len() + self.unlisted.count()
     }
 
-    /// The keys that it changes.
+    /// The keys that it changes; not all of them if it deletes more than
+    /// [`deletion_part_bytes`](crate::StoreLimits::deletion_part_bytes).
     pub fn keys(&self) -> impl Iterator<Item = &[u8]> {
         let listed = self.events.iter().filter_map(|event| Some(&event.kv.as_ref()?.key[..]));
         listed.chain(self.unlisted.keys())

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use quorate_engine::{Batch, Staged, View};
 use quorate_etcd_proto::etcdserverpb as pb;
 
@@ -16,11 +15,13 @@ use crate::{
     read_view::{self, ReadView},
     schema::{META, STATE_KEY, State},
     sites, store_table, txn,
+    writer::Writer,
 };
 
 /// Applies entries in order to staged writes that readers do not see yet.
 pub(crate) struct Run<'s> {
     staged: Staged,
+    writer: &'s mut Writer,
     known: &'s mut Known,
     state: State,
     raised: Raised,
@@ -42,15 +43,16 @@ pub(crate) struct Finished {
 
 impl<'s> Run<'s> {
     pub(crate) fn new(
-        view: Arc<dyn View>,
+        writer: &'s mut Writer,
         known: &'s mut Known,
         state: State,
         raised: Raised,
         auth: &'s mut Arc<AuthStore>,
     ) -> Self {
-        let (staged, output) = (Staged::new(view), ApplyOutput::default());
+        let (staged, output) = (Staged::new(Arc::clone(&writer.view)), ApplyOutput::default());
         Self {
             staged,
+            writer,
             known,
             state,
             raised,
@@ -78,6 +80,11 @@ impl<'s> Run<'s> {
         }
         self.state.applied = Applied { index: entry.index, term: entry.term };
         Ok(())
+    }
+
+    /// The engine's content, without the staged writes.
+    pub(crate) fn stored(&self) -> &dyn View {
+        &*self.writer.view
     }
 
     /// Bytes of what was written, and of the pairs in the replies.
@@ -237,7 +244,8 @@ impl<'s> Run<'s> {
         &mut self,
         make: impl FnOnce(&mut Change<'_>) -> Result<T, ReadError>,
     ) -> Result<T, ReadError> {
-        let mut change = Change::new(&mut self.staged, self.known, &self.state, &mut self.reply);
+        let Self { staged, writer, known, state, raised, reply, .. } = self;
+        let mut change = Change::new(staged, writer, known, state, raised.has_sites, reply);
         let value = make(&mut change)?;
         let events = change.into_events();
         self.record(events);
@@ -294,8 +302,8 @@ impl<'s> Run<'s> {
         &mut self,
         request: pb::LeaseRevokeRequest,
     ) -> Result<pb::LeaseRevokeResponse, ReadError> {
-        let keys = lease::take(&mut self.staged, request.id)?;
-        self.change(|change| keys.into_iter().try_for_each(|key: Bytes| Ok(change.delete(key)?)))?;
+        lease::remove(&mut self.staged, request.id)?;
+        self.change(|change| Ok(change.delete_leased(request.id)?))?;
         self.output.leases.push(LeaseChange::Revoked { id: request.id });
         Ok(pb::LeaseRevokeResponse { header: Some(self.header()) })
     }

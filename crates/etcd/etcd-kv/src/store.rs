@@ -3,8 +3,7 @@
 use std::sync::Arc;
 
 use quorate_engine::{
-    Batch, CompactionStatus, Durability, Engine, Flush, MemoryEngine, Rewrite, SizeBytes, Table,
-    View,
+    Batch, CompactionStatus, Durability, Engine, Flush, MemoryEngine, Rewrite, SizeBytes, View,
 };
 
 use crate::{
@@ -12,11 +11,11 @@ use crate::{
     alarm::Raised,
     auth::AuthStore,
     change::Known,
-    feature_level,
     prefetch::{self, PREFETCHED_ENTRIES},
     purge::{self, Purge, Removals},
     run::{Finished, Run},
-    schema::{META, SCHEMA_KEY, SCHEMA_VERSION, STATE_KEY, State},
+    schema::{META, STATE_KEY, State},
+    writer::Writer,
 };
 
 /// The bytes that a row of the history has beyond those of the command that put it, about.
@@ -28,8 +27,12 @@ pub struct StoreLimits {
     /// The bytes that a run may write, or read for replies, before its remaining entries are left
     /// to the next run. A small command may do both with large values.
     pub run_bytes_max: usize,
-    /// The deletion of a range with more keys is [unlisted](crate::RevisionEvents::unlisted).
+    /// The deletion of a range or a lease with more keys is
+    /// [unlisted](crate::RevisionEvents::unlisted).
     pub listed_deletions_max: usize,
+    /// The bytes of writes from which such a deletion passes them to the engine in
+    /// [parts](Engine::begin_part). A command also keeps no more bytes of deleted keys than this.
+    pub deletion_part_bytes: usize,
     /// The number of index entries per cached key count. A count scans about as many.
     pub count_span_steps: usize,
     /// The memory limit for cached counts. Beyond it, each count covers more entries.
@@ -41,6 +44,7 @@ impl Default for StoreLimits {
         Self {
             run_bytes_max: 8 << 20,
             listed_deletions_max: 20_000,
+            deletion_part_bytes: 32 << 20,
             count_span_steps: 256,
             count_bytes_max: 8 << 20,
         }
@@ -52,23 +56,14 @@ impl Default for StoreLimits {
 /// Memory is a bounded cache and what one run writes; nothing grows with the number of keys.
 #[derive(Debug)]
 pub struct Store {
-    engine: Box<dyn Engine>,
-    view: Arc<dyn View>,
+    writer: Writer,
     state: State,
     raised: Raised,
     auth: Arc<AuthStore>,
     known: Known,
-    /// Whether the schema version is stored in the engine.
-    has_schema: bool,
-    /// The size of the stored [`State`] with its key; 0 if there is none.
-    state_bytes: usize,
     purge: Purge,
     /// The number of key versions purged since the store was opened.
     purged_versions: u64,
-    /// A compact copy of the engine in progress, which also receives every commit.
-    rewrite: Option<Box<dyn Rewrite>>,
-    /// The feature level.
-    level: u8,
 }
 
 /// The outcome of a step of [`Store::rewrite`].
@@ -93,27 +88,17 @@ impl Store {
     /// [`Error::SchemaVersion`] for data of a later version, [`Error::Engine`],
     /// [`Error::Malformed`].
     pub fn open(engine: Box<dyn Engine>) -> Result<Self, Error> {
-        let view = engine.view()?;
-        let has_schema = check_schema(&*view)?;
-        let (state, state_bytes) = match view.get(META, STATE_KEY)? {
-            Some(bytes) => (State::decode(&bytes)?, STATE_KEY.len() + bytes.len()),
-            None => (State::default(), 0),
-        };
-        let raised = Raised::load(&*view)?;
-        let auth = Arc::new(AuthStore::load(&*view)?);
+        let writer = Writer::open(engine)?;
+        let stored = writer.view.get(META, STATE_KEY)?;
+        let state = stored.map(|bytes| State::decode(&bytes)).transpose()?.unwrap_or_default();
         Ok(Self {
-            level: feature_level::read(&*view)?,
-            engine,
-            view,
             state,
-            raised,
-            auth,
+            raised: Raised::load(&*writer.view)?,
+            auth: Arc::new(AuthStore::load(&*writer.view)?),
             known: Known::new(state.revision, StoreLimits::default()),
-            has_schema,
-            state_bytes,
             purge: Purge::default(),
             purged_versions: 0,
-            rewrite: None,
+            writer,
         })
     }
 
@@ -130,13 +115,13 @@ impl Store {
 
     /// The feature level, without a read.
     pub fn feature_level(&self) -> u8 {
-        self.level
+        self.writer.level
     }
 
     /// The state after the last call that changed it.
     pub fn reader(&self) -> Reader {
         let (auth, counts) = (Arc::clone(&self.auth), Arc::clone(&self.known.counts));
-        Reader::new(Arc::clone(&self.view), self.state, self.raised, auth, counts)
+        Reader::new(Arc::clone(&self.writer.view), self.state, self.raised, auth, counts)
     }
 
     /// Applies a run of entries as one engine commit that holds the applied entry as well. A large
@@ -173,20 +158,15 @@ impl Store {
         let run_bytes_max = self.known.limits.run_bytes_max.max(1);
         let commands = run.iter().filter_map(|entry| entry.command);
         self.known.coming_bytes = commands.map(|it| it.len() + ROW_OVERHEAD_BYTES).sum();
-        let mut applying = Run::new(
-            Arc::clone(&self.view),
-            &mut self.known,
-            self.state,
-            self.raised,
-            &mut self.auth,
-        );
+        let mut applying =
+            Run::new(&mut self.writer, &mut self.known, self.state, self.raised, &mut self.auth);
         for (nth, entry) in run.iter().enumerate() {
             if applying.made_bytes() >= run_bytes_max {
                 break;
             }
             if nth % PREFETCHED_ENTRIES == 0 {
                 let next = run.get(nth..run.len().min(nth + PREFETCHED_ENTRIES));
-                prefetch::index_of(&*self.view, next.unwrap_or_default());
+                prefetch::index_of(applying.stored(), next.unwrap_or_default());
             }
             applying.entry(entry)?;
         }
@@ -195,7 +175,11 @@ impl Store {
         // A member that starts without a quorum serves its last durable state, so an auth change
         // must be durable: revoked access must not return.
         let is_same = auth_before == (self.auth.is_enabled(), self.auth.revision());
-        self.commit(batch, Vec::new(), if is_same { durability } else { Durability::Durable })?;
+        self.writer.commit(
+            batch,
+            Vec::new(),
+            if is_same { durability } else { Durability::Durable },
+        )?;
         (self.state, self.raised) = (state, raised);
         Ok(output)
     }
@@ -211,13 +195,26 @@ impl Store {
         self.purge_by(|purge, view, state| purge.step(view, state, budget))
     }
 
-    /// The same for the next `keys_max` changes, whatever their size. The rows that are left depend
-    /// only on the rows before, in every release, so members can sign them.
+    /// The same for the next `keys_max` changes, whatever their size.
     ///
     /// # Errors
     /// As [`Store::purge_within`].
-    pub fn purge(&mut self, keys_max: usize) -> Result<bool, Error> {
-        self.purge_by(|purge, view, state| purge.walk(view, state, keys_max))
+    pub fn purge(&mut self, mut keys_max: usize) -> Result<bool, Error> {
+        self.purge_changes(&mut keys_max, &mut Budget::unlimited())
+    }
+
+    /// The same for as many of the next `changes` as `budget` allows, and counts them off. Once
+    /// none is left, the rows depend only on their number and on the rows before, in every release
+    /// and with any budgets. So members can sign them.
+    ///
+    /// # Errors
+    /// As [`Store::purge_within`].
+    pub fn purge_changes(
+        &mut self,
+        changes: &mut usize,
+        budget: &mut Budget,
+    ) -> Result<bool, Error> {
+        self.purge_by(|purge, view, state| purge.walk(view, state, changes, budget))
     }
 
     fn purge_by(
@@ -228,10 +225,11 @@ impl Store {
             return Ok(false);
         }
         let (mut state, mut batch) = (self.state, Batch::new());
-        let (versions, removed) = step(&mut self.purge, &*self.view, &mut state)?.write(&mut batch);
+        let (versions, removed) =
+            step(&mut self.purge, &*self.writer.view, &mut state)?.write(&mut batch);
         if versions > 0 || state != self.state {
             batch.put(META, STATE_KEY, state.encode());
-            self.commit(batch, removed.to_vec(), Durability::Relaxed)?;
+            self.writer.commit(batch, removed.to_vec(), Durability::Relaxed)?;
             self.purged_versions += versions as u64;
             self.state = state;
         }
@@ -246,7 +244,7 @@ impl Store {
 
     /// The number of open engine views, including the store's own.
     pub fn views_held(&self) -> usize {
-        self.engine.views_held()
+        self.writer.engine.views_held()
     }
 
     /// Copies about `bytes` more of the state into a new engine without free space, and switches to
@@ -269,16 +267,17 @@ impl Store {
         begin: impl FnOnce(&dyn Engine) -> Result<Box<dyn Rewrite>, quorate_engine::Error>,
         bytes: usize,
     ) -> Result<Rewritten, Error> {
-        let begun = self.rewrite.take().map_or_else(|| begin(&*self.engine), Ok);
-        match begun.and_then(|mut rewrite| Ok((rewrite.copy(&*self.view, bytes)?, rewrite))) {
+        let begun = self.writer.rewrite.take().map_or_else(|| begin(&*self.writer.engine), Ok);
+        match begun.and_then(|mut rewrite| Ok((rewrite.copy(&*self.writer.view, bytes)?, rewrite)))
+        {
             Ok((true, rewrite)) => {
-                let old = std::mem::replace(&mut self.engine, rewrite.finish()?);
-                self.view = self.engine.view()?;
+                let old = std::mem::replace(&mut self.writer.engine, rewrite.finish()?);
+                self.writer.view = self.writer.engine.view()?;
                 Ok(Rewritten::Wholly(old))
             }
             Ok((false, rewrite)) => {
                 let copied_bytes = rewrite.copied_bytes();
-                self.rewrite = Some(rewrite);
+                self.writer.rewrite = Some(rewrite);
                 Ok(Rewritten::Partly { copied_bytes })
             }
             Err(error) => Ok(Rewritten::Failed(error)),
@@ -287,7 +286,7 @@ impl Store {
 
     /// The status of the engine's file compaction; `None` if it is not log-structured.
     pub fn file_compaction(&self) -> Option<CompactionStatus> {
-        self.engine.compaction()
+        self.writer.engine.compaction()
     }
 
     /// The next step of compacting the files of the engine, or of its copy, for any thread to run.
@@ -295,8 +294,8 @@ impl Store {
     /// # Errors
     /// [`Error::Engine`]: an earlier one failed.
     pub fn next_file_compaction(&mut self) -> Result<Option<Flush>, Error> {
-        let job = self.engine.next_compaction()?;
-        Ok(job.or_else(|| self.rewrite.as_mut()?.next_compaction()))
+        let job = self.writer.engine.next_compaction()?;
+        Ok(job.or_else(|| self.writer.rewrite.as_mut()?.next_compaction()))
     }
 
     /// Installs the result of a finished step. Readers taken from then on use the new files.
@@ -304,14 +303,14 @@ impl Store {
     /// # Errors
     /// [`Error::Engine`]: it failed.
     pub fn end_file_compaction(&mut self) -> Result<(), Error> {
-        self.engine.end_flush()?;
-        self.view = self.engine.view()?;
+        self.writer.engine.end_flush()?;
+        self.writer.view = self.writer.engine.view()?;
         Ok(())
     }
 
     /// Makes the next steps drop all that was removed before the last checkpoint.
     pub fn begin_full_file_compaction(&mut self) {
-        self.engine.begin_full_compaction();
+        self.writer.engine.begin_full_compaction();
     }
 
     /// Makes everything applied so far durable. After it, the log up to [`Store::applied`] is not
@@ -320,12 +319,12 @@ impl Store {
     /// # Errors
     /// [`Error::Engine`].
     pub fn checkpoint(&mut self) -> Result<(), Error> {
-        self.commit(Batch::new(), Vec::new(), Durability::Durable)
+        self.writer.commit(Batch::new(), Vec::new(), Durability::Durable)
     }
 
     /// Whether enough data is not yet durable that a checkpoint should begin.
     pub fn wants_checkpoint(&self) -> bool {
-        self.engine.wants_flush()
+        self.writer.engine.wants_flush()
     }
 
     /// Begins a [checkpoint](Store::checkpoint) of the state as it is now, for another thread to
@@ -334,7 +333,7 @@ impl Store {
     /// # Errors
     /// [`Error::Engine`].
     pub fn begin_checkpoint(&mut self) -> Result<Flush, Error> {
-        Ok(self.engine.begin_flush()?)
+        Ok(self.writer.engine.begin_flush()?)
     }
 
     /// Whether the checkpoint that was begun is durable. Never waits. Readers taken from then on
@@ -343,9 +342,9 @@ impl Store {
     /// # Errors
     /// [`Error::Engine`]: it failed.
     pub fn end_checkpoint(&mut self) -> Result<bool, Error> {
-        let is_done = self.engine.end_flush()?;
+        let is_done = self.writer.engine.end_flush()?;
         if is_done {
-            self.view = self.engine.view()?;
+            self.writer.view = self.writer.engine.view()?;
         }
         Ok(is_done)
     }
@@ -355,7 +354,7 @@ impl Store {
     /// # Errors
     /// [`Error::Engine`].
     pub fn size(&self) -> Result<SizeBytes, Error> {
-        Ok(self.engine.size_bytes()?)
+        Ok(self.writer.engine.size_bytes()?)
     }
 
     /// Passes its engine to `install`, and continues with the state in the engine that `install`
@@ -370,53 +369,14 @@ impl Store {
         &mut self,
         install: impl FnOnce(Box<dyn Engine>) -> Result<Box<dyn Engine>, E>,
     ) -> Result<(), E> {
-        self.rewrite = None;
-        let old = std::mem::replace(&mut self.engine, Box::new(MemoryEngine::new()));
+        self.writer.rewrite = None;
+        let old = std::mem::replace(&mut self.writer.engine, Box::new(MemoryEngine::new()));
         *self = Self::open(install(old)?)?.with_limits(self.known.limits);
         Ok(())
     }
 
     /// Returns the engine. Views stay valid.
     pub fn into_engine(self) -> Box<dyn Engine> {
-        self.engine
+        self.writer.engine
     }
-
-    /// `replaced` is that of [`Engine::commit_replacing`].
-    fn commit(
-        &mut self,
-        mut batch: Batch,
-        mut replaced: Vec<(Table, u64)>,
-        durability: Durability,
-    ) -> Result<(), Error> {
-        let (mut changes_level, mut records, mut old_state_bytes) = (false, 0, None);
-        for (key, value) in batch.writes(META) {
-            records += 1;
-            changes_level |= key == SCHEMA_KEY;
-            if key == STATE_KEY {
-                let bytes = value.map_or(0, |value| key.len() + value.len());
-                old_state_bytes = Some(std::mem::replace(&mut self.state_bytes, bytes));
-            }
-        }
-        replaced.extend(old_state_bytes.filter(|_| records == 1).map(|it| (META, it as u64)));
-        // A first batch may raise the feature level.
-        if !self.has_schema && !changes_level {
-            batch.put(META, SCHEMA_KEY, SCHEMA_VERSION.to_be_bytes());
-        }
-        if let Some(rewrite) = &mut self.rewrite {
-            rewrite.mirror(&batch);
-        }
-        self.engine.commit_replacing(batch, &replaced, durability)?;
-        self.has_schema = true;
-        self.view = self.engine.view()?;
-        if changes_level {
-            self.level = feature_level::read(&*self.view)?;
-        }
-        Ok(())
-    }
-}
-
-/// Returns whether a schema version is stored. An unknown one is an error.
-fn check_schema(view: &dyn View) -> Result<bool, Error> {
-    let stored = view.get(META, SCHEMA_KEY)?;
-    feature_level::parse(stored.clone()).map(|_| stored.is_some())
 }

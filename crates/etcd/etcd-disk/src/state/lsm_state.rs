@@ -186,6 +186,10 @@ impl Engine for LsmState {
         self.write(batch, &INSERT_ONLY_TABLES, replaced, durability)
     }
 
+    fn begin_part(&mut self) -> bool {
+        self.lsm.begin_part()
+    }
+
     fn commit_snapshot(&mut self, mut batch: Batch, origin: Bytes) -> Result<(), Error> {
         batch.put(OWN_TABLE, INSTALLED_KEY, origin);
         self.write(batch, &[], &[], Durability::Durable)?;

@@ -3,8 +3,10 @@
 use std::{ops::ControlFlow, path::Path, sync::Arc};
 
 use quorate_engine::{ALL_KEYS, Direction, Durability, MemoryEngine};
-use quorate_etcd_kv::{Budget, Command, Committed, Rewritten, TABLES};
-use quorate_etcd_proto::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest};
+use quorate_etcd_kv::{Budget, Command, Committed, Rewritten, StoreLimits, TABLES};
+use quorate_etcd_proto::etcdserverpb::{
+    CompactionRequest, DeleteRangeRequest, LeaseGrantRequest, LeaseRevokeRequest, PutRequest,
+};
 use quorate_storage::{
     EngineConfig, RedbEngine,
     snapshot::{SnapshotHead, SnapshotWriter},
@@ -44,10 +46,15 @@ fn advance(store: &mut Store) -> Outcome<()> {
         }
         _ => Command::Put(PutRequest { key, value: vec![7; 150].into(), ..PutRequest::default() }),
     };
-    let command = command.encode();
+    apply(store, &command)?;
+    while store.purge_within(&mut Budget::new(60))? {}
+    Ok(())
+}
+
+fn apply(store: &mut Store, command: &Command) -> Outcome<()> {
+    let (index, command) = (store.applied().index + 1, command.encode());
     let entry = Committed { index, term: 1, command: Some(&command), reply_bytes_max: 0 };
     store.apply(&[entry], Durability::Relaxed)?;
-    while store.purge_within(&mut Budget::new(60))? {}
     Ok(())
 }
 
@@ -272,4 +279,46 @@ fn table_files_take_format_2_from_feature_level_5() {
     let before = pairs(&store);
     drop((dir, store));
     assert_eq!(pairs(&start(&vfs).unwrap().1), before);
+}
+
+#[test]
+fn a_large_deletion_goes_to_the_files_in_parts_and_a_crash_keeps_all_or_none() {
+    let disk = migrated();
+    let (dir, mut store) = start(&disk).unwrap();
+    let mut whole = model(store.applied().index);
+    let put = |nth| PutRequest { key: format!("{nth:0100}").into(), lease: 1, ..<_>::default() };
+    let grant = Command::LeaseGrant(LeaseGrantRequest { ttl: 60, id: 1 });
+    let fill: Vec<_> = [grant].into_iter().chain((0..60).map(put).map(Command::Put)).collect();
+    for command in &fill {
+        apply(&mut store, command).unwrap();
+        apply(&mut whole, command).unwrap();
+    }
+    store.checkpoint().unwrap();
+    let (before, index) = (pairs(&whole), store.applied().index - fill.len() as u64);
+    drop((dir, store));
+
+    let range = DeleteRangeRequest { key: "0".into(), range_end: "1".into(), prev_kv: false };
+    for command in [Command::DeleteRange(range), Command::LeaseRevoke(LeaseRevokeRequest { id: 1 })]
+    {
+        whole = model(index);
+        fill.iter().chain([&command]).for_each(|command| apply(&mut whole, command).unwrap());
+        let after = pairs(&whole);
+        for call in 0.. {
+            let vfs = disk.crashed_copy(CrashStyle::KeepAll, 0);
+            let limits = StoreLimits { deletion_part_bytes: 2_000, ..StoreLimits::default() };
+            let mut store = start(&vfs).unwrap().1.with_limits(limits);
+            vfs.set_faults(Faults { power_off_at_call: Some(call), ..Faults::default() });
+            let applied = apply(&mut store, &command).map(|()| vfs.counts().syncs);
+            let is_durable = applied.is_ok() && store.checkpoint().is_ok();
+            let (_, found) = start(&vfs.crashed_copy(CrashStyle::KeepAll, 0)).unwrap();
+            let (found, live_bytes) = (pairs(&found), found.size().unwrap().in_use);
+            assert!(found == after || (found == before && !is_durable), "call {call}");
+            let bytes: usize = found.iter().map(|(_, key, value)| key.len() + value.len()).sum();
+            assert_eq!(live_bytes, bytes as u64, "call {call}");
+            if is_durable {
+                assert!(applied.unwrap() >= 3, "the parts were not flushed");
+                break;
+            }
+        }
+    }
 }

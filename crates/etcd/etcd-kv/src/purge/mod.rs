@@ -7,7 +7,8 @@
 //! There are two methods with the same result. The [`walk`] reads the history since the last purge,
 //! so its work is proportional to the changes and their values. The [`sweep`] reads the whole index
 //! and no value. A purge begins with a step of the walk, which shows what the rest would cost, and
-//! continues with the cheaper method. Either can take over from the other at any step.
+//! continues with the cheaper method. Either can take over from the other at any step. The size of
+//! the index is known only from earlier sweeps, so a sweep gives up once the walk would have ended.
 //!
 //! Invariant: a key's last deletion is removed only with or after its older versions, which would
 //! otherwise come back to life.
@@ -43,9 +44,9 @@ pub(crate) fn is_due(state: &State) -> bool {
 /// The progress that is not stored. After a restart a sweep begins again.
 #[derive(Debug, Default)]
 pub(crate) struct Purge {
-    sweep: Option<Sweep>,
-    /// The steps that the last sweep spent on entries that stayed. It is 0 before the first, so
-    /// the first long purge is a sweep.
+    /// With the steps that the walk was expected to take instead.
+    sweep: Option<(Sweep, u64)>,
+    /// The steps that a sweep is expected to spend on entries that stay; 0 before the first.
     index_steps: u64,
 }
 
@@ -59,38 +60,42 @@ impl Purge {
     ) -> Result<Removals, Error> {
         let mut removals = Removals::default();
         // A later compaction waits for the sweep, which might otherwise never reach the last keys.
-        if let Some(sweep) = &mut self.sweep {
+        if let Some((sweep, walk_steps)) = &mut self.sweep {
             if sweep.advance(view, state.purge_target, budget, &mut removals)? {
                 self.index_steps = sweep.kept_steps;
                 (self.sweep, state.purge_next) = (None, behind_target(state));
+            } else if sweep.kept_steps > *walk_steps {
+                // Doubling bounds the work of all attempts together.
+                self.index_steps = sweep.kept_steps.saturating_mul(2);
+                self.sweep = None;
             }
             return Ok(removals);
         }
         aim(state);
-        let (first, steps) = (state.purge_next.main, budget.left());
-        let next = walk::advance(view, state, usize::MAX, budget, &mut removals)?;
+        let (first, steps, mut all) = (state.purge_next.main, budget.left(), usize::MAX);
+        let next = walk::advance(view, state, &mut all, budget, &mut removals)?;
         state.purge_next = next.unwrap_or_else(|| behind_target(state));
         if let Some(next) = next {
             let revisions_left = state.purge_target.abs_diff(next.main) + 1;
             let steps_left = ((steps - budget.left()) as u64).saturating_mul(revisions_left)
                 / next.main.abs_diff(first).max(1);
-            self.sweep = (steps_left > self.index_steps).then(Sweep::default);
+            self.sweep = (steps_left > self.index_steps).then(|| (Sweep::default(), steps_left));
         }
         Ok(removals)
     }
 
-    /// Walks over exactly the next `changes_max` changes, at least one.
+    /// Walks over as many of the next `changes` as `budget` allows, at least one.
     pub(crate) fn walk(
         &mut self,
         view: &dyn View,
         state: &mut State,
-        changes_max: usize,
+        changes: &mut usize,
+        budget: &mut Budget,
     ) -> Result<Removals, Error> {
         let mut removals = Removals::default();
         self.sweep = None;
         aim(state);
-        let next =
-            walk::advance(view, state, changes_max, &mut Budget::unlimited(), &mut removals)?;
+        let next = walk::advance(view, state, changes, budget, &mut removals)?;
         state.purge_next = next.unwrap_or_else(|| behind_target(state));
         Ok(removals)
     }

@@ -15,21 +15,22 @@ use crate::{
 /// The cost of seeking a change's predecessor, in steps of a [`Budget`].
 pub(super) const CHANGE_STEPS: usize = 16;
 
-/// Examines changes from the cursor on, at least one. Returns the first that is left, if any.
+/// Examines changes from the cursor on, at least one, and counts them off `changes_left`. Returns
+/// the first that is left, if any.
 pub(super) fn advance(
     view: &dyn View,
     state: &State,
-    changes_max: usize,
+    changes_left: &mut usize,
     budget: &mut Budget,
     removals: &mut Removals,
 ) -> Result<Option<Rev>, Error> {
-    let (mut examined, mut next, target) = (0, None, state.purge_target);
+    let (mut has_begun, mut next, target) = (false, None, state.purge_target);
     history::scan_from(view, state.purge_next, target, &mut |rev, tombstone, key, value| {
-        if examined > 0 && (examined >= changes_max || budget.is_spent()) {
+        if has_begun && (*changes_left == 0 || budget.is_spent()) {
             next = Some(rev);
             return Ok(ControlFlow::Break(()));
         }
-        examined += 1;
+        (has_begun, *changes_left) = (true, changes_left.saturating_sub(1));
         budget.spend_steps(CHANGE_STEPS);
         budget.spend_bytes(value.len());
         let pair = KeyOnly::decode(value).map_err(|_| schema::malformed(REV, "pair", key))?;

@@ -126,13 +126,15 @@ impl WatchHub {
             } else {
                 self.ring.push(revision);
             }
+            let all = revision.unlisted.lacks_keys().then(|| self.pending.keys().copied());
+            let all = all.map(|streams| (revision.revision, streams.collect()));
             let concern = |stream| {
                 if let Some(first @ None) = self.pending.get_mut(&stream) {
                     *first = Some(revision.revision);
                     woken.push(stream);
                 }
             };
-            match self.surveyed.take() {
+            match all.or(self.surveyed.take()) {
                 Some((of, streams)) if of == revision.revision => {
                     streams.into_iter().for_each(concern);
                 }

@@ -5,7 +5,7 @@ use std::{cell::Cell, sync::Arc};
 use prost::Message;
 use quorate_etcd_kv::{
     Budget, ChangeSearch, Command, KeyRange, LargeRevision, ReadError, Reader, RevisionEvents,
-    TakeEvent, WatchHub, WatchStream,
+    StoreLimits, TakeEvent, WatchHub, WatchStream,
     watch::{History, WatchLimits},
 };
 use quorate_etcd_proto::{
@@ -227,4 +227,22 @@ fn sliced_publication_wakes_matching_streams_and_those_that_came_meanwhile() {
     hub.survey(revisions[0].revision, &keys[300..]);
     assert_eq!(hub.publish(&revisions), [matching.id(), late.id()]);
     assert_eq!(drain(&world, &mut hub, &mut late).0.len(), 1);
+}
+
+#[test]
+fn deletion_with_too_many_bytes_of_keys_keeps_none_and_reaches_its_watchers() {
+    for command in &large_commands()[..2] {
+        let limits_of_store = StoreLimits { deletion_part_bytes: 1_000, ..StoreLimits::default() };
+        let mut world = filled();
+        world.store = world.store.with_limits(limits_of_store);
+        let mut hub = WatchHub::new(world.revision(), limits());
+        let [mut matching, mut other] = [(); 2].map(|()| hub.open());
+        matching.create(&mut hub, &on("k/599", "", 0));
+        other.create(&mut hub, &on("other", "", 0));
+        let revisions = world.apply_run(std::slice::from_ref(command)).revisions;
+        assert_eq!((revisions[0].changes(), revisions[0].keys().count()), (KEYS, 0));
+        assert!(hub.publish(&revisions).contains(&matching.id()));
+        assert_eq!(drain(&world, &mut hub, &mut matching).0.len(), 1);
+        assert_eq!(drain(&world, &mut hub, &mut other).0, []);
+    }
 }

@@ -227,8 +227,9 @@ proptest! {
     fn every_answer_is_the_models(
         steps in vec((step(), vec(range(), 3)), 1..25),
         (listed_deletions_max, count_span_steps) in (0..4_usize, 1..4_usize),
+        deletion_part_bytes in select(vec![1, 3, 1 << 20]),
     ) {
-        let limits = StoreLimits { listed_deletions_max, count_span_steps, ..Default::default() };
+        let limits = StoreLimits { listed_deletions_max, count_span_steps, deletion_part_bytes, ..Default::default() };
         let (mut world, mut model) = (World::with_limits(limits), Model::new());
         for (step, ranges) in steps {
             world = take(world, &mut model, step);

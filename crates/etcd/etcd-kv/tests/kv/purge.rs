@@ -150,8 +150,51 @@ fn short_purge_does_not_read_a_large_index() {
     assert!(read_bytes.load(Relaxed) < 2_000, "{read_bytes:?}");
 }
 
+#[test]
+fn first_sweep_after_a_restart_gives_up_on_a_large_index() {
+    let engine = Unflushed::default();
+    let (read_bytes, mut world) = (Arc::clone(&engine.read_bytes), engine.into_world());
+    for keys in [4_000, 20] {
+        for key in 0..keys {
+            world.put(&key.to_string(), "v");
+        }
+        world.compact(world.revision()).unwrap();
+        world = world.reopen();
+        read_bytes.store(0, Relaxed);
+        while world.store.purge_within(&mut Budget::new(100)).unwrap() {}
+    }
+    assert_eq!(world.store.purged_versions(), 20);
+    assert!(read_bytes.load(Relaxed) < 20_000, "{read_bytes:?}");
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 200, failure_persistence: None, ..ProptestConfig::default() })]
+
+    /// Byzantine-safe members sign the rows after each block.
+    #[test]
+    fn budgets_do_not_change_the_rows_after_a_number_of_changes(steps in vec((0..14_u8, 0..3_u8), 1..100)) {
+        let (mut sliced, mut whole) = (World::new(), World::new());
+        for (kind, number) in steps {
+            let key = format!("k{number}");
+            for world in [&mut sliced, &mut whole] {
+                match kind {
+                    0..7 => drop(world.put(&key, "v")),
+                    7..11 => drop(world.delete(&key, "")),
+                    11 => drop(world.compact(world.revision() - i64::from(number))),
+                    _ => {}
+                }
+            }
+            if kind > 11 {
+                let mut changes = 2 + 4 * usize::from(number);
+                let (expected, mut has_more) = (whole.store.purge(changes).unwrap(), true);
+                while has_more && changes > 0 {
+                    let mut slice = Budget::new(30 * usize::from(kind - 12));
+                    has_more = sliced.store.purge_changes(&mut changes, &mut slice).unwrap();
+                }
+                prop_assert_eq!((has_more, rows(&sliced)), (expected, rows(&whole)));
+            }
+        }
+    }
 
     /// An earlier release, which only walks, may take over at any step.
     #[test]

@@ -436,6 +436,7 @@ impl Plan {
             listed_deletions_max: size(&[0, 2, 20_000]),
             count_span_steps: size(&[1, 3, 256]),
             count_bytes_max: size(&[400, 8 << 20]),
+            ..StoreLimits::default()
         }
     }
 

@@ -1,0 +1,86 @@
+//! A store's engine, and what every commit to it keeps up to date.
+
+use std::sync::Arc;
+
+use quorate_engine::{Batch, Durability, Engine, Rewrite, Staged, Table, View};
+
+use crate::{
+    Error, feature_level,
+    schema::{META, SCHEMA_KEY, SCHEMA_VERSION, STATE_KEY},
+};
+
+#[derive(Debug)]
+pub(crate) struct Writer {
+    pub(crate) engine: Box<dyn Engine>,
+    /// The view of the last commit.
+    pub(crate) view: Arc<dyn View>,
+    /// A compact copy of the engine in progress, which also receives every commit.
+    pub(crate) rewrite: Option<Box<dyn Rewrite>>,
+    /// The feature level.
+    pub(crate) level: u8,
+    /// Whether the schema version is stored in the engine.
+    has_schema: bool,
+    /// The size of the stored [`State`](crate::schema::State) with its key; 0 if there is none.
+    state_bytes: usize,
+}
+
+impl Writer {
+    /// An unknown schema version is an error.
+    pub(crate) fn open(engine: Box<dyn Engine>) -> Result<Self, Error> {
+        let view = engine.view()?;
+        let schema = view.get(META, SCHEMA_KEY)?;
+        Ok(Self {
+            has_schema: schema.is_some(),
+            level: feature_level::parse(schema)?,
+            state_bytes: view.get(META, STATE_KEY)?.map_or(0, |it| STATE_KEY.len() + it.len()),
+            rewrite: None,
+            engine,
+            view,
+        })
+    }
+
+    /// Moves the writes of `staged` to the engine as a [part](Engine::begin_part) of the run's
+    /// commit, if they hold `bytes` of memory and the engine takes parts.
+    pub(crate) fn commit_part(&mut self, staged: &mut Staged, bytes: usize) -> Result<(), Error> {
+        if staged.held_bytes() < bytes || !self.engine.begin_part() {
+            return Ok(());
+        }
+        staged.commit_with(|batch| {
+            self.commit(batch, Vec::new(), Durability::Relaxed)?;
+            Ok(Arc::clone(&self.view))
+        })
+    }
+
+    /// `replaced` is that of [`Engine::commit_replacing`].
+    pub(crate) fn commit(
+        &mut self,
+        mut batch: Batch,
+        mut replaced: Vec<(Table, u64)>,
+        durability: Durability,
+    ) -> Result<(), Error> {
+        let (mut changes_level, mut records, mut old_state_bytes) = (false, 0, None);
+        for (key, value) in batch.writes(META) {
+            records += 1;
+            changes_level |= key == SCHEMA_KEY;
+            if key == STATE_KEY {
+                let bytes = value.map_or(0, |value| key.len() + value.len());
+                old_state_bytes = Some(std::mem::replace(&mut self.state_bytes, bytes));
+            }
+        }
+        replaced.extend(old_state_bytes.filter(|_| records == 1).map(|it| (META, it as u64)));
+        // A first batch may raise the feature level.
+        if !self.has_schema && !changes_level {
+            batch.put(META, SCHEMA_KEY, SCHEMA_VERSION.to_be_bytes());
+        }
+        if let Some(rewrite) = &mut self.rewrite {
+            rewrite.mirror(&batch);
+        }
+        self.engine.commit_replacing(batch, &replaced, durability)?;
+        self.has_schema = true;
+        self.view = self.engine.view()?;
+        if changes_level {
+            self.level = feature_level::read(&*self.view)?;
+        }
+        Ok(())
+    }
+}
