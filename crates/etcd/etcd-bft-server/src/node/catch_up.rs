@@ -100,6 +100,7 @@ impl BftNode {
         self.waiters.abandon();
         self.catch_up.senders = Senders::default();
         self.own_events.clear();
+        self.unapplied.clear();
         self.engine = start_engine(&shared, &self.certified, &mut self.log, &mut self.effects)?;
         shared.metrics.snapshots_received.feed([&peer], Counter::increment);
         tracing::info!(peer, height, bytes = digest.bytes(), "installed a certified snapshot");

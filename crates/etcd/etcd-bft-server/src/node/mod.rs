@@ -2,14 +2,15 @@
 //!
 //! The order within a round: messages that need no sync are sent, the log is synced once, the votes
 //! are sent, blocks are applied, the new state becomes visible, watches are notified, and then
-//! clients are answered. `catch_up` fetches and serves snapshots; `waiters` holds this member's
-//! requests.
+//! clients are answered. A block whose purge is large takes several rounds; meanwhile the member
+//! votes, and later blocks wait. `catch_up` fetches and serves snapshots; `waiters` holds this
+//! member's requests.
 
 mod catch_up;
 mod waiters;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, VecDeque},
     sync::{
         Arc, OnceLock,
         atomic::{AtomicU64, Ordering::Relaxed},
@@ -50,6 +51,8 @@ use crate::{
 const TICK: Duration = Duration::from_millis(50);
 /// The time that one peer's messages may take in a round; the rest wait for the next.
 const PEER_SLICE: Duration = Duration::from_millis(10);
+/// The blocks and checkpoints that may wait for a purge. With more, the round waits for it too.
+const UNAPPLIED_MAX: usize = 64;
 /// How long a removed member keeps serving blocks, since others may lack the last ones.
 const FAREWELL: Duration = Duration::from_secs(2);
 /// The most client streams that keep their views across checkpoints.
@@ -71,6 +74,8 @@ pub struct BftNode {
     handle: BftHandle,
     engine: bft::Engine<MemberCrypto>,
     effects: Vec<bft::Effect>,
+    /// The effects on the state that wait for the purge of an earlier block.
+    unapplied: VecDeque<bft::Effect>,
     /// Events that the engine's effects have caused.
     own_events: Vec<bft::Event>,
     log: RecordLog,
@@ -176,6 +181,7 @@ impl BftNode {
         Ok(Self {
             engine: start_engine(&shared, &certified, &mut log, &mut effects)?,
             effects,
+            unapplied: VecDeque::new(),
             own_events: Vec::new(),
             log,
             files,
@@ -218,7 +224,8 @@ impl BftNode {
     fn wait(&self) -> Inbox {
         let shared = &self.handle.0;
         let mut inbox = shared.inbox.lock();
-        if inbox.is_empty() && self.own_events.is_empty() && !self.waiters.can_release() {
+        let has_work = self.machine.owes_purge() || self.waiters.can_release();
+        if inbox.is_empty() && self.own_events.is_empty() && !has_work {
             shared.wake.wait_until(&mut inbox, self.next_tick);
         }
         inbox.take()
@@ -319,7 +326,7 @@ impl BftNode {
 
     /// Carries out the engine's effects.
     fn settle(&mut self) -> Result<()> {
-        let (mut votes, mut later, mut must_sync) = (Vec::new(), Vec::new(), false);
+        let (mut votes, mut must_sync) = (Vec::new(), false);
         for effect in std::mem::take(&mut self.effects) {
             match effect {
                 bft::Effect::Persist { height, record } => self.log.push(height, record)?,
@@ -331,7 +338,7 @@ impl BftNode {
                 | bft::Effect::Stable { .. }
                 | bft::Effect::Members { .. } => {
                     must_sync |= matches!(effect, bft::Effect::Stable { .. });
-                    later.push(effect);
+                    self.unapplied.push_back(effect);
                 }
             }
         }
@@ -341,7 +348,22 @@ impl BftNode {
         for (to, bytes) in votes {
             self.send(to, bytes);
         }
-        later.into_iter().try_for_each(|effect| self.apply(effect))
+        self.apply_waiting()
+    }
+
+    /// Takes a slice of the purge that is owed, and applies effects until one is owed again.
+    fn apply_waiting(&mut self) -> Result<()> {
+        if self.machine.owes_purge() {
+            self.machine.purge_slice()?;
+            let height = self.handle.0.published.lock().report.height;
+            self.publish_state(height)?;
+        }
+        while (!self.machine.owes_purge() || self.unapplied.len() > UNAPPLIED_MAX)
+            && let Some(effect) = self.unapplied.pop_front()
+        {
+            self.apply(effect)?;
+        }
+        Ok(())
     }
 
     fn send(&mut self, to: u64, bytes: Bytes) {

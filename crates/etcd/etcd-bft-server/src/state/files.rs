@@ -1,11 +1,13 @@
 //! The state's files: a log-structured engine that holds exactly one certified checkpoint.
 //!
-//! A thread of its own writes checkpoints and compacts, so that voting never waits for either. Each
-//! checkpoint is one atomic commit with its certificate.
+//! One thread writes checkpoints and another compacts, so that voting waits for neither, and
+//! checkpoints do not wait for a long or paced compaction. Each checkpoint is one atomic commit
+//! with its certificate.
 
 use std::{
+    panic::{AssertUnwindSafe, catch_unwind},
     path::{Path, PathBuf},
-    sync::{Arc, mpsc},
+    sync::{Arc, Weak, mpsc},
     thread::{self, JoinHandle},
 };
 
@@ -28,6 +30,8 @@ const HEIGHT_KEY: &[u8] = b"height";
 
 /// A checkpoint's height, and the commit that stores it.
 type Job = (u64, Batch);
+/// Takes each new content of the files. It is sent under the engine's lock, so the order holds.
+type Done = mpsc::Sender<Result<Certified>>;
 
 /// The checkpoint in the files.
 #[derive(Clone, Debug)]
@@ -110,31 +114,67 @@ impl BftDirectory {
     }
 }
 
-/// The files of a running member.
+/// The files of a running member. The order of the fields is that of a stop: the last checkpoints
+/// are written, and then closing the engine ends a running compaction.
 #[derive(Debug)]
 pub(crate) struct StateFiles {
+    jobs: mpsc::SyncSender<Job>,
+    _writer: Joined,
     lsm: Arc<Mutex<Lsm>>,
-    /// `None` once it is dropped.
-    writer: Option<(mpsc::SyncSender<Job>, JoinHandle<()>)>,
+    _compactor: Joined,
     written: mpsc::Receiver<Result<Certified>>,
 }
 
-impl StateFiles {
-    /// Starts the writing thread, and returns the checkpoint that is there.
-    pub(crate) fn start(directory: BftDirectory) -> Result<(Self, Certified)> {
-        let certified = Certified::read(&directory.lsm).context("read the state")?;
-        let lsm = Arc::new(Mutex::new(directory.lsm));
-        // A disk that is two checkpoints behind blocks the member.
-        let ((jobs, waiting), (done, written)) = (mpsc::sync_channel(1), mpsc::channel());
-        let own = Arc::clone(&lsm);
-        let work = move || {
-            if let Err(error) = waiting.iter().try_for_each(|job| write(&own, job, &done)) {
+/// A thread that is joined when this is dropped.
+#[derive(Debug)]
+struct Joined(Option<JoinHandle<()>>);
+
+impl Joined {
+    /// Starts `work`, and passes its error or its panic to `done`.
+    fn spawn(
+        name: &'static str,
+        done: Done,
+        work: impl FnOnce(&Done) -> Result<()> + Send + 'static,
+    ) -> Result<Self> {
+        let run = move || {
+            let outcome = catch_unwind(AssertUnwindSafe(|| work(&done)));
+            if let Err(error) = outcome.unwrap_or_else(|_| Err(anyhow!("thread {name} panicked"))) {
                 // Without a receiver the member is stopping anyway.
                 let _ = done.send(Err(error));
             }
         };
-        let thread = thread::Builder::new().name("checkpoints".into()).spawn(work)?;
-        Ok((Self { lsm, writer: Some((jobs, thread)), written }, certified))
+        Ok(Self(Some(thread::Builder::new().name(name.into()).spawn(run)?)))
+    }
+}
+
+impl Drop for Joined {
+    fn drop(&mut self) {
+        // The log replays a checkpoint that was not stored.
+        let _ = self.0.take().map(JoinHandle::join);
+    }
+}
+
+impl StateFiles {
+    /// Starts the threads, and returns the checkpoint that is there.
+    pub(crate) fn start(directory: BftDirectory) -> Result<(Self, Certified)> {
+        let certified = Certified::read(&directory.lsm).context("read the state")?;
+        let lsm = Arc::new(Mutex::new(directory.lsm));
+        let (done, written) = mpsc::channel();
+        // A disk that is two checkpoints behind blocks the member.
+        let ((jobs, waiting), (wake, woken)) = (mpsc::sync_channel(1), mpsc::sync_channel(1));
+        let (own, weak) = (Arc::clone(&lsm), Arc::downgrade(&lsm));
+        let compacts = move |done: &Done| woken.iter().try_for_each(|()| compact(&weak, done));
+        let writes = move |done: &Done| {
+            for job in waiting {
+                write(&own, job, done)?;
+                // A wake-up that is pending covers this checkpoint too.
+                let _ = wake.try_send(());
+            }
+            Ok(())
+        };
+        let compactor = Joined::spawn("compaction", done.clone(), compacts)?;
+        let writer = Joined::spawn("checkpoints", done, writes)?;
+        Ok((Self { jobs, _writer: writer, lsm, _compactor: compactor, written }, certified))
     }
 
     /// Begins to store a checkpoint, given as the changes since the one before.
@@ -142,16 +182,12 @@ impl StateFiles {
         let (mut batch, digest) = changes;
         batch.append(notes(height, anchor, &digest));
         // A thread that has ended has left its error for `written`.
-        let _ = self.writer.as_ref().map(|(jobs, _)| jobs.send((height, batch)));
+        let _ = self.jobs.send((height, batch));
     }
 
     /// The next durable content of the files, if there is a new one.
     pub(crate) fn written(&self) -> Result<Option<Certified>> {
-        match self.written.try_recv() {
-            Ok(written) => written.map(Some).context("store a checkpoint"),
-            Err(mpsc::TryRecvError::Empty) => Ok(None),
-            Err(mpsc::TryRecvError::Disconnected) => Err(anyhow!("thread checkpoints panicked")),
-        }
+        self.written.try_recv().ok().transpose().context("store a checkpoint")
     }
 
     /// Begins to ingest the pairs of a snapshot.
@@ -174,16 +210,6 @@ impl StateFiles {
     }
 }
 
-impl Drop for StateFiles {
-    fn drop(&mut self) {
-        if let Some((jobs, thread)) = self.writer.take() {
-            drop(jobs);
-            // The log replays a checkpoint that was not stored.
-            let _ = thread.join();
-        }
-    }
-}
-
 fn notes(height: u64, anchor: &[u8], digest: &StateDigest) -> Batch {
     let mut batch = Batch::new();
     batch.put(LOCAL, ANCHOR_KEY, anchor);
@@ -192,18 +218,28 @@ fn notes(height: u64, anchor: &[u8], digest: &StateDigest) -> Batch {
     batch
 }
 
-fn write(lsm: &Mutex<Lsm>, job: Job, done: &mpsc::Sender<Result<Certified>>) -> Result<()> {
+fn write(lsm: &Mutex<Lsm>, job: Job, done: &Done) -> Result<()> {
     let (height, batch) = job;
     let mut locked = lsm.lock();
     // A snapshot may have overtaken it.
     if Certified::read(&locked)?.height < height {
         locked.commit(batch, Durability::Durable)?;
     }
-    loop {
-        let (certified, step) = (Certified::read(&locked)?, locked.next_compaction()?);
-        // Without a receiver the member is stopping anyway.
-        let _ = done.send(Ok(certified));
-        let Some(step) = step else { return Ok(()) };
-        parking_lot::MutexGuard::unlocked(&mut locked, step);
+    // Without a receiver the member is stopping anyway.
+    let _ = done.send(Ok(Certified::read(&locked)?));
+    Ok(())
+}
+
+/// Compacts until nothing is due, or the engine is gone.
+fn compact(lsm: &Weak<Mutex<Lsm>>, done: &Done) -> Result<()> {
+    while let Some(lsm) = lsm.upgrade() {
+        let mut locked = lsm.lock();
+        let step = locked.next_compaction()?;
+        let _ = done.send(Ok(Certified::read(&locked)?));
+        drop(locked);
+        drop(lsm);
+        let Some(step) = step else { break };
+        step();
     }
+    Ok(())
 }

@@ -14,7 +14,7 @@ use quorate_bft as bft;
 use quorate_engine::{ALL_KEYS, Batch, Direction, Durability, Engine, View};
 use quorate_etcd_api::{backend::ServerError, metrics::Metrics};
 use quorate_etcd_kv::{
-    Command, Committed, LeaseChange, Reader, Reply, RevisionEvents, Store, WorkKind,
+    Budget, Command, Committed, LeaseChange, Reader, Reply, RevisionEvents, Store, WorkKind,
     auth::{Caller, ROOT},
 };
 use quorate_etcd_member::QUOTA_BYTES_DEFAULT;
@@ -35,6 +35,8 @@ use crate::{
 const TOTALS_KEY: &[u8] = b"totals";
 /// How many changes each block examines for purging, beside two for each change that it makes.
 const PURGE_STEP: usize = 1_000;
+/// The [`Budget`] of one slice of a block's purge: 32 MiB, which are read and hashed.
+const PURGE_SLICE_STEPS: usize = 65_536;
 /// How many leases one block expires, beside one for each of its operations.
 const EXPIRY_STEP: usize = 1_000;
 /// The bytes by which queued commands may grow a compared value without being counted.
@@ -90,6 +92,8 @@ pub(crate) struct Machine {
     metrics: Arc<Metrics>,
     pub(crate) keys: i64,
     pub(crate) is_purging: bool,
+    /// The changes that the last block has yet to examine for purging.
+    purge_owed: usize,
 }
 
 /// The announcement of each member that has started.
@@ -120,6 +124,7 @@ impl Machine {
             output: BlockOutput::default(),
             metrics,
             is_purging: false,
+            purge_owed: 0,
         })
     }
 
@@ -135,7 +140,8 @@ impl Machine {
     }
 
     /// Applies a block of a cluster of size `members`. `reply_room` gives the most bytes that may
-    /// be read for the reply to one of this member's waiters.
+    /// be read for the reply to one of this member's waiters. The block's purge may be left
+    /// [unfinished](Self::owes_purge).
     ///
     /// # Errors
     /// The state's files cannot be read. No content of a block is an error.
@@ -145,6 +151,7 @@ impl Machine {
         members: usize,
         reply_room: impl Fn(u64) -> usize,
     ) -> Result<BlockOutput> {
+        self.finish_purge()?;
         self.leases.advance(block.time_ms);
         self.allowances.begin_block(self.leases.clock_ms);
         for batch in &block.batches {
@@ -159,7 +166,8 @@ impl Machine {
         self.flush()?;
         self.expire()?;
         let changes: usize = self.output.revisions.iter().map(|it| it.changes()).sum();
-        self.is_purging = self.store.purge(PURGE_STEP + 2 * changes)?;
+        self.purge_owed = PURGE_STEP + 2 * changes;
+        self.purge_slice()?;
         if let Some(next) = &block.next_members {
             let is_gone = |id: &u64, _: &mut _| next.iter().all(|member| member.id != *id);
             for (id, _) in self.announced.extract_if(.., is_gone) {
@@ -170,8 +178,32 @@ impl Machine {
         Ok(std::mem::take(&mut self.output))
     }
 
+    /// Whether the last block's purge is unfinished. The next block or checkpoint finishes it in
+    /// one step, unless the caller has taken it in [slices](Self::purge_slice).
+    pub(crate) fn owes_purge(&self) -> bool {
+        self.purge_owed > 0
+    }
+
+    /// Continues the purge that is owed, for a bounded number of bytes.
+    pub(crate) fn purge_slice(&mut self) -> Result<()> {
+        let mut slice = Budget::new(PURGE_SLICE_STEPS);
+        self.is_purging = self.store.purge_changes(&mut self.purge_owed, &mut slice)?;
+        if !self.is_purging {
+            self.purge_owed = 0;
+        }
+        Ok(())
+    }
+
+    fn finish_purge(&mut self) -> Result<()> {
+        while self.owes_purge() {
+            self.purge_slice()?;
+        }
+        Ok(())
+    }
+
     /// Freezes the state after the block at `height`, and returns what members sign.
     pub(crate) fn checkpoint(&mut self, height: u64) -> Result<bft::State> {
+        self.finish_purge()?;
         let totals = [self.leases.clock_ms, self.leases.agreed_ms, self.keys.cast_unsigned()];
         let mut totals = totals.map(u64::to_be_bytes).concat();
         self.allowances.checkpoint(&mut totals);

@@ -129,6 +129,30 @@ async fn a_late_member_that_the_quorum_needs_catches_up_from_restarted_ones() {
 }
 
 #[tokio::test]
+async fn blocks_and_checkpoints_wait_for_a_purge_of_several_rounds() {
+    let network = Network::default();
+    let start = |at: usize| Running::start(NAMES[at], &Arc::new(MemoryVfs::new()), &network);
+    let members = [0, 1, 2].map(start);
+    let member = &members[0].0;
+    member.ready().await.unwrap();
+    for _ in 0..20 {
+        member.order(put("k", vec![7; 1 << 20], 0), async { Ok(None) }).await.unwrap();
+    }
+    let compaction = Command::Compaction(pb::CompactionRequest { revision: 21, physical: true });
+    member.order(request(&compaction), async { Ok(None) }).await.unwrap();
+    member.purged(21).await.unwrap();
+    assert!(member.0.published.lock().live_bytes < 2 << 20);
+    // A certificate needs the same digest from all three.
+    let height = member.report().height;
+    while member.report().certified_height <= height {
+        member.order(put("l", "v", 0), async { Ok(None) }).await.unwrap();
+    }
+    for member in members {
+        member.stop(&network);
+    }
+}
+
+#[tokio::test]
 async fn the_approval_that_completes_a_change_is_answered_with_success() {
     let network = Network::default();
     let members = NAMES.map(|name| Running::start(name, &Arc::new(MemoryVfs::new()), &network));

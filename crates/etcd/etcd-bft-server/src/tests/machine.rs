@@ -116,3 +116,19 @@ fn mutated_requests_neither_stop_nor_split_members() {
     }
     bft_member(&[0x12, 7, 6, 0x12, 1, b'k', 0x1a, 1, b'v', 0x18, 1]).unwrap();
 }
+
+#[test]
+fn a_blocks_purge_goes_in_slices_of_bytes_and_ends_before_a_checkpoint() {
+    let compaction = pb::CompactionRequest { revision: 25, physical: false };
+    let [mut sliced, mut pressed] = [(); 2].map(|()| {
+        let mut machine = empty_machine();
+        apply(&mut machine, 1, 0, &vec![put("k", vec![7; 1 << 20], 0); 24]);
+        apply(&mut machine, 1, 0, &[request(&Command::Compaction(compaction))]);
+        assert!(machine.owes_purge() && machine.is_purging);
+        assert!((7 << 20..10 << 20).contains(&machine.layers.bytes()));
+        machine
+    });
+    sliced.purge_slice().unwrap();
+    assert!(!sliced.owes_purge() && !sliced.is_purging && sliced.layers.bytes() < 2 << 20);
+    assert_eq!(sliced.checkpoint(2).unwrap(), pressed.checkpoint(2).unwrap());
+}

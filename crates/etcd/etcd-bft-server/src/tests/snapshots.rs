@@ -1,18 +1,23 @@
-//! Snapshots from honest and from lying senders.
+//! The state's files, and snapshots from honest and from lying senders.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, mpsc},
+    time::Duration,
+};
 
 use anyhow::Result;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use prost::Message;
-use quorate_engine::Engine;
+use quorate_engine::{Batch, Engine};
 use quorate_etcd_kv::Command;
 use quorate_etcd_proto::etcdserverpb::CompactionRequest;
+use quorate_lsm::{LsmMonitor, LsmResources, RateLimiter};
 use quorate_vfs::MemoryVfs;
 
 use super::{apply, empty_machine, put, request};
 use crate::{
-    state::{BftDirectory, Certified, StateFiles},
+    state::{BftDirectory, Certified, StateDigest, StateFiles},
     transfer::{CHUNK_BYTES, Chunk, Download, Fetch, Row, Senders, Uploads},
 };
 
@@ -84,4 +89,35 @@ fn liars_that_time_their_failures_do_not_get_every_turn() {
     senders.note_begun(2);
     assert_eq!([1, 2, 3].map(|member| senders.may_ask(member)), [false, false, true]);
     assert!(senders.may_ask(1), "the third did not answer");
+}
+
+/// Reports that a compaction writes, and holds it until the other end is dropped.
+struct Held(Mutex<(mpsc::Sender<()>, mpsc::Receiver<()>)>);
+
+impl RateLimiter for Held {
+    fn wait(&self, _: usize) {
+        let (has_begun, release) = &*self.0.lock();
+        let _ = (has_begun.send(()), release.recv());
+    }
+}
+
+#[test]
+fn checkpoints_are_stored_while_a_compaction_is_held_up() {
+    let ((has_begun, begun), (holder, release)) = (mpsc::channel(), mpsc::channel());
+    let monitor = LsmMonitor::with_limiter(Arc::new(Held(Mutex::new((has_begun, release)))));
+    let resources = LsmResources { monitor, ..LsmResources::default() };
+    let directory =
+        BftDirectory::open_shrunk(Arc::new(MemoryVfs::new()), "/member".as_ref(), 1, &resources);
+    let (files, _) = StateFiles::start(directory.unwrap()).unwrap();
+    let store = |height| {
+        files.store(height, b"anchor", (Batch::new(), StateDigest::default()));
+        while files.written().unwrap().is_none_or(|written| written.height < height) {
+            std::thread::yield_now();
+        }
+    };
+    // Level 0 is due, and not so far behind that the pace is lifted.
+    (1..=4).for_each(store);
+    begun.recv().unwrap();
+    (5..=9).for_each(store);
+    drop(holder);
 }
