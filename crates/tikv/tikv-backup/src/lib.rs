@@ -41,9 +41,9 @@ use quorate_age::{AgeFile, AgeInput, AgeWriter, BackupRecipients, ReadBackKey};
 use crate::{
     client::is_marker,
     error::{Result, during},
-    file::{FileReader, FileWriter},
+    file::{Checkpoints, FileWriter, PartReader},
     read::ClusterReader,
-    record::Record,
+    record::{Record, Tally},
     write::Plan,
 };
 pub use crate::{
@@ -152,7 +152,13 @@ pub async fn import(
         expected.keyspaces = reader.keyspace_names().await?;
         let origin = format!("an import from cluster {}", source.cluster_id());
         let plan = Plan { origin, expected: &expected, starts_over };
-        write::fill(target, &plan, async || reader.next().await, progress).await
+        let mut tally = Tally::new(expected.timestamp, expected.cluster_id);
+        let invalid = |why| Error::Refused(format!("the source's data cannot be copied: {why}"));
+        let next = async || {
+            reader.next().await?.map(|record| tally.place(record).map_err(invalid)).transpose()
+        };
+        let expired_keys = write::fill(target, &plan, next, progress).await?;
+        Ok(RestoreOutcome { contents: tally.contents, expired_keys })
     })
     .await;
     source.release_safe_point().await;
@@ -163,6 +169,7 @@ pub async fn import(
 pub struct CheckedBackup {
     file: Box<dyn AgeInput>,
     info: BackupFileInfo,
+    checkpoints: Checkpoints,
 }
 
 impl fmt::Debug for CheckedBackup {
@@ -195,8 +202,8 @@ impl CheckedBackup {
     /// # Errors
     /// Those of [`open`](Self::open).
     pub fn of(mut file: Box<dyn AgeInput>, progress: &dyn Fn(u64)) -> Result<Self> {
-        let info = file::check(&mut BufReader::new(&mut file), progress)?;
-        Ok(Self { file, info })
+        let (info, checkpoints) = file::check(&mut BufReader::new(&mut file), progress)?;
+        Ok(Self { file, info, checkpoints })
     }
 
     /// The backup's contents, size and checksum.
@@ -228,16 +235,12 @@ impl CheckedBackup {
         starts_over: bool,
         progress: &dyn Fn(u64),
     ) -> Result<RestoreOutcome> {
-        let Self { file, info } = self;
-        file.rewind().map_err(during("read the file again"))?;
-        let mut input = BufReader::new(file);
-        let mut reader = FileReader::begin(&mut input)?;
+        let Self { file, info, checkpoints } = self;
+        let mut reader = PartReader::new(&mut **file, info, checkpoints, cluster.pace.concurrency);
         let origin = format!("a restore of backup {}", info.checksum);
         let plan = Plan { origin, expected: &info.contents, starts_over };
-        let next = async || match reader.next()? {
-            None if reader.info() != *info => Err(Error::Changed),
-            record => Ok(record),
-        };
-        Box::pin(write::fill(cluster, &plan, next, progress)).await
+        let next = async || reader.next();
+        let expired_keys = Box::pin(write::fill(cluster, &plan, next, progress)).await?;
+        Ok(RestoreOutcome { contents: info.contents.clone(), expired_keys })
     }
 }

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fmt};
 use bytes::Bytes;
 use prost::Message;
 use quorate_tikv_proto::keyspacepb::{KeyspaceMeta, KeyspaceState};
-use quorate_tikv_txn::memcomparable;
+use quorate_tikv_txn::{KEY_BYTES_MAX, memcomparable};
 
 /// The most pairs or boundaries in a record.
 pub(crate) const RECORD_ITEMS_MAX: usize = 1024;
@@ -157,7 +157,7 @@ impl BackupContents {
 }
 
 /// A place in the order of records.
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Position {
     Start,
     Boundary(Bytes),
@@ -165,8 +165,11 @@ enum Position {
     Keyspace(u32),
 }
 
+/// A record, and for pairs the key that precedes them in their space.
+pub(crate) type Placed = (Record, Option<Bytes>);
+
 /// Counts records, and checks that they follow the rules.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Tally {
     pub(crate) contents: BackupContents,
     last: Position,
@@ -175,6 +178,26 @@ pub(crate) struct Tally {
 impl Tally {
     pub(crate) fn new(timestamp: u64, cluster_id: u64) -> Self {
         Self { contents: BackupContents::new(timestamp, cluster_id), last: Position::Start }
+    }
+
+    /// A copy that keeps no record's memory alive. `None` unless the last record had pairs, with a
+    /// key that a store takes.
+    pub(crate) fn after_pairs(&self) -> Option<Self> {
+        let Position::Key(space, key) = &self.last else { return None };
+        let key = (key.len() <= KEY_BYTES_MAX).then(|| Bytes::copy_from_slice(key))?;
+        Some(Self { contents: self.contents.clone(), last: Position::Key(*space, key) })
+    }
+
+    /// As [`add`](Self::add), for a record that will be written out of order.
+    pub(crate) fn place(&mut self, record: Record) -> Result<Placed, &'static str> {
+        let before = match (&self.last, &record) {
+            (Position::Key(last, key), Record::Pairs(space, _)) if last == space => {
+                Some(Bytes::copy_from_slice(key))
+            }
+            _ => None,
+        };
+        self.add(&record)?;
+        Ok((record, before))
     }
 
     /// Counts `record`. The error is the rule that it breaks.

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 /// The limits of a transfer. The default suits one that runs inside a member.
 #[derive(Debug)]
 pub struct TransferPace {
-    /// The regions that are read at a time. Read-ahead and concurrent writes grow with it.
+    /// The regions that are read, or restored, at a time. Memory grows with it.
     pub(crate) concurrency: usize,
     bytes_per_second: u64,
     /// The time at which the rate has paid for all bytes so far.

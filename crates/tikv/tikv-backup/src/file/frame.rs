@@ -23,12 +23,12 @@ pub(super) const DIGEST_BYTES: usize = 32;
 pub(super) const BACKUP_FRAME_BYTES_MAX: usize = 16 << 20;
 
 /// The position in a file, and the hash of all bytes before it.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Chain {
     pub(super) offset: u64,
-    frames: u64,
+    pub(super) frames: u64,
     hash: Sha256,
-    last_digest: [u8; DIGEST_BYTES],
+    pub(super) last_digest: [u8; DIGEST_BYTES],
 }
 
 impl Chain {
@@ -107,6 +107,11 @@ impl<'r> FrameReader<'r> {
             0 => Err(Error::Damaged { offset: 8, what: "there is no version 0" }),
             later => Err(Error::NewerFormat(later)),
         }
+    }
+
+    /// Continues `chain`, at whose offset `input` stands.
+    pub(super) fn resume(input: &'r mut dyn Read, chain: Chain) -> Self {
+        Self { input, chain }
     }
 
     /// The next frame's kind and body.

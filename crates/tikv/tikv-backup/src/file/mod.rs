@@ -1,9 +1,11 @@
 //! The backup's file: a version, then numbered frames that each end with the SHA-256 of all before.
 //!
 //! `frame` has the checksums, and this file the contents of frames. No record is returned before
-//! its frame is checked. `docs/formats/region-backup.md` lists every byte.
+//! its frame is checked. `parts` reads a checked file at several places at once.
+//! `docs/formats/region-backup.md` lists every byte.
 
 pub(crate) mod frame;
+mod parts;
 #[cfg(test)]
 mod tests;
 
@@ -14,10 +16,11 @@ use prost::Message;
 use quorate_tikv_proto::keyspacepb::KeyspaceMeta;
 
 use self::frame::{FrameReader, FrameWriter};
+pub(crate) use self::parts::{Checkpoints, PartReader};
 use crate::{
     BackupContents, DataSpace, Error,
     error::Result,
-    record::{Pair, RECORD_ITEMS_MAX, Record, Tally, require},
+    record::{Pair, Placed, RECORD_ITEMS_MAX, Record, Tally, require},
 };
 
 const HEAD: u8 = 1;
@@ -40,15 +43,20 @@ pub struct BackupFileInfo {
 }
 
 /// Reads a file to its end.
-pub(crate) fn check(input: &mut dyn Read, progress: &dyn Fn(u64)) -> Result<BackupFileInfo> {
+pub(crate) fn check(
+    input: &mut dyn Read,
+    progress: &dyn Fn(u64),
+) -> Result<(BackupFileInfo, Checkpoints)> {
     let (mut reader, mut reported) = (FileReader::begin(input)?, 0);
+    let mut checkpoints = Checkpoints::new(&reader);
     loop {
         let is_over = reader.next()?.is_none();
         let offset = reader.frames.chain.offset;
         progress(offset - std::mem::replace(&mut reported, offset));
         if is_over {
-            return Ok(reader.info());
+            return Ok((reader.info(), checkpoints));
         }
+        checkpoints.offer(&reader);
     }
 }
 
@@ -95,7 +103,7 @@ impl<'r> FileReader<'r> {
     }
 
     /// The next record; `None` at the file's proper end.
-    pub(crate) fn next(&mut self) -> Result<Option<Record>> {
+    pub(crate) fn next(&mut self) -> Result<Option<Placed>> {
         let offset = self.frames.chain.offset;
         let damaged = |what| Error::Damaged { offset, what };
         let (kind, body) = self.frames.next()?;
@@ -106,8 +114,7 @@ impl<'r> FileReader<'r> {
             return Ok(None);
         }
         let record = decode(kind, body).map_err(damaged)?;
-        self.tally.add(&record).map_err(damaged)?;
-        Ok(Some(record))
+        Ok(Some(self.tally.place(record).map_err(damaged)?))
     }
 
     /// Meaningful once the file has ended.

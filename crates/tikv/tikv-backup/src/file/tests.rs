@@ -37,7 +37,7 @@ fn written(timestamp: u64) -> (Vec<u8>, BackupFileInfo) {
 }
 
 fn refusal(mut file: &[u8]) -> Error {
-    check(&mut file, &|_| {}).unwrap_err()
+    check(&mut file, &|_| {}).err().unwrap()
 }
 
 /// The preamble, and each frame.
@@ -62,7 +62,7 @@ fn sealed(frames: &[(u8, Vec<u8>)]) -> Vec<u8> {
 
 fn read(mut file: &[u8]) -> (Vec<Record>, BackupFileInfo) {
     let mut reader = FileReader::begin(&mut file).unwrap();
-    (std::iter::from_fn(|| reader.next().unwrap()).collect(), reader.info())
+    (std::iter::from_fn(|| Some(reader.next().unwrap()?.0)).collect(), reader.info())
 }
 
 #[test]

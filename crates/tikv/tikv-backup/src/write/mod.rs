@@ -5,6 +5,7 @@
 //! 3. Split at the source's boundaries, and spread the regions.
 //! 4. Write each batch, and read back the range from the batch before it. With the range behind the
 //!    last batch, these ranges cover each space, so a missing, changed or extra key is found.
+//!    The ranges are disjoint, so batches may come in any order.
 //! 5. Make the keyspaces, and remove the mark.
 //!
 //! Every step can be repeated, so an interrupted run is simply run again. Nothing is ever deleted,
@@ -24,7 +25,7 @@ use crate::{
     BackupContents, ClusterClient, DataSpace, Error, UnfinishedRestore,
     client::{ClusterClock, POLICY, Scope},
     error::Result,
-    record::{Record, Tally},
+    record::{Placed, Record},
 };
 
 /// The number of batches that are written at a time, for each unit of concurrency.
@@ -48,30 +49,30 @@ pub struct RestoreOutcome {
     pub expired_keys: u64,
 }
 
-/// Writes the records that `next` gives.
+/// Writes the records that `next` gives, boundaries first. Returns the number of keys that were
+/// left out as expired.
 pub(crate) async fn fill(
     client: &ClusterClient,
     plan: &Plan<'_>,
-    mut next: impl AsyncFnMut() -> Result<Option<Record>>,
+    mut next: impl AsyncFnMut() -> Result<Option<Placed>>,
     progress: &dyn Fn(u64),
-) -> Result<RestoreOutcome> {
+) -> Result<u64> {
     let (writer, mark) = Box::pin(prepare(client, plan)).await?;
-    let mut tally = Tally::new(plan.expected.timestamp, plan.expected.cluster_id);
-    // For each space, the first key that no batch's range covers.
+    // For each space, the key behind the ranges of all its batches.
     let mut uncovered: BTreeMap<_, _> =
         DataSpace::ALL.map(|space| (space, Scope::from(space).range().start)).into();
     let (mut batches, mut keyspaces, mut expired_keys) = (FuturesUnordered::new(), Vec::new(), 0);
-    while let Some(record) = next().await? {
-        let invalid = |why| Error::Refused(format!("the source's data cannot be copied: {why}"));
-        tally.add(&record).map_err(invalid)?;
+    while let Some((record, before)) = next().await? {
         let bytes = record.data_bytes();
         match record {
             Record::Boundaries(boundaries) => split(client, boundaries).await?,
             Record::Keyspace(keyspace) => keyspaces.push(keyspace),
             Record::Pairs(space, pairs) => {
                 let Some(last) = pairs.last() else { continue };
-                let end = Bytes::from([&last.key[..], &[0]].concat());
-                let start = uncovered.insert(space, end.clone()).unwrap_or_default();
+                let after = |key: &Bytes| Bytes::from([&key[..], &[0]].concat());
+                let start = before.as_ref().map_or_else(|| Scope::from(space).range().start, after);
+                let end = after(&last.key);
+                uncovered.entry(space).and_modify(|key| *key = end.clone().max(key.clone()));
                 batches.push(async move {
                     client.pace.pay(bytes).await;
                     let expired = Box::pin(writer.put(space, &pairs)).await?;
@@ -93,7 +94,7 @@ pub(crate) async fn fill(
     }
     Box::pin(keyspaces::create_all(client, keyspaces)).await?;
     client.unmark(&mark).await?;
-    Ok(RestoreOutcome { contents: tally.contents, expired_keys })
+    Ok(expired_keys)
 }
 
 async fn prepare<'c>(

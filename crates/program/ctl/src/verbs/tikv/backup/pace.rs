@@ -7,7 +7,7 @@ const CONCURRENCY_DEFAULT: u8 = 4;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Args)]
 pub(crate) struct PaceArgs {
-    /// Regions to read at a time, from 1 to 32; four times as many batches are written [default: 4]
+    /// Regions to read or to restore at a time, from 1 to 32 [default: 4]
     #[arg(long, value_name = "COUNT", value_parser = value_parser!(u8).range(1..=32))]
     concurrency: Option<u8>,
     /// MiB of the regions' keys and values per second [default: no limit]
