@@ -113,13 +113,10 @@ impl Service for TikvService {
             Handler::BatchCommands => {
                 Ok(CallReply::source(batch::BatchStream::new(self, &mut call)))
             }
+            // No region has a lock below this point, or can get one.
             Handler::SafeTs => {
-                return Box::pin(async move {
-                    let safe_ts = self.store.agent.stale_read_timestamp().await;
-                    let safe_ts =
-                        safe_ts.map_err(|error| Status::unavailable(error.to_string()))?;
-                    Ok(CallReply::message(&StoreSafeTsResponse { safe_ts }))
-                });
+                let safe_ts = self.store.agent.gc_safe_point();
+                Ok(CallReply::message(&StoreSafeTsResponse { safe_ts }))
             }
             Handler::LockWaitInfo => {
                 let entries = self.store.lock_waits();

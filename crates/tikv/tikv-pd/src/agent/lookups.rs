@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use quorate_tikv_placement::{LOGICAL_BITS, PlacementQuery, PlacementReply};
+use quorate_tikv_placement::{PlacementQuery, PlacementReply};
 use quorate_tikv_region::{PLACEMENT_REGION, RegionDescriptor, StoreId};
 
 use super::{Core, Lookup, PdAgent, message::Call, unexpected_reply};
@@ -10,16 +10,8 @@ use crate::PdError;
 
 /// Ample for a lost connection to be noticed. The Go client waits a second for the members.
 const PROBE_PATIENCE: Duration = Duration::from_millis(250);
-/// The age of the timestamp that clients are offered for stale reads. A replica that is read at it
-/// asks its leader once in this time.
-const STALE_READ_LAG_MS: u64 = 3_000;
 
 impl Core {
-    pub(crate) async fn stale_read_timestamp(self: &Arc<Self>) -> Result<u64, PdError> {
-        let recent = self.timestamps(1).await?.saturating_sub(STALE_READ_LAG_MS << LOGICAL_BITS);
-        Ok(recent.max(self.state.lock().catalog.gc.announced))
-    }
-
     /// Returns when PD's leader has answered, is known to be down, or has been silent for a while.
     pub(crate) async fn probe_leader(self: &Arc<Self>) {
         let read = Call::Read(PlacementQuery::ExternalTimestamp);
@@ -31,12 +23,6 @@ impl PdAgent {
     /// The cluster's id, as clients know it.
     pub fn cluster_id(&self) -> u64 {
         self.core.config.cluster_id
-    }
-
-    /// A recent timestamp at which any replica serves stale reads. Unlike TiKV's resolved
-    /// timestamp it does not stay below open transactions: a read at it may meet their locks.
-    pub async fn stale_read_timestamp(&self) -> Result<u64, PdError> {
-        self.core.stale_read_timestamp().await
     }
 
     /// The region that contains `key` and its leader's store, unless an election takes too long.

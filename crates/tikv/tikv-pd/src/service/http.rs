@@ -121,7 +121,7 @@ async fn route(core: &Arc<Core>, head: &Parts, body: RequestBody) -> Result<Stri
         R::HotRegions => listings::hot_regions(core, head, argument)?,
         R::HotStores => listings::hot_stores(core),
 
-        R::MinResolvedTs => min_resolved_ts(core, parameter(head, "scope")).await?,
+        R::MinResolvedTs => min_resolved_ts(core, parameter(head, "scope"))?,
         R::SafePoints => admin::safe_points(core, &core.safe_points().await?),
         R::DeleteSafePoint => {
             admin::release(core, &shapes::from_escaped(argument)?).await?;
@@ -220,8 +220,10 @@ fn health(store: &StoreView) -> Value {
     })
 }
 
-async fn min_resolved_ts(core: &Arc<Core>, scope: Option<&str>) -> Result<Value, Failure> {
-    let point = core.stale_read_timestamp().await?;
+/// Regions resolve timestamps only for reads, so the safe point is the only one that is known to be
+/// below the locks of them all.
+fn min_resolved_ts(core: &Core, scope: Option<&str>) -> Result<Value, Failure> {
+    let point = core.gc_safe_point();
     let stores: Option<Vec<u32>> = match scope {
         None | Some("") => None,
         Some("cluster") => Some(present_stores(core).iter().map(|it| it.info.id.0).collect()),

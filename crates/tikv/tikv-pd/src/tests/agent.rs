@@ -13,8 +13,10 @@ use parking_lot::Mutex;
 use quorate_tikv_placement::{LOGICAL_BITS, Operator};
 use quorate_tikv_region::{PLACEMENT_REGION, RegionId, StoreId};
 use quorate_tikv_store::{RegionRoute, StoreEvent};
+use serde_json::Value;
 
 use super::cluster::{Cluster, boundary, poll};
+use super::service::get;
 use crate::{PdError, PdListener, agent::Lookup};
 
 fn leader(cluster: &Cluster, at: u32) -> u32 {
@@ -219,8 +221,16 @@ fn safe_point_is_collectable_only_when_every_region_is_resolved_and_then_rests()
     cluster.lead(PLACEMENT_REGION, 3);
     cluster.pass(2);
     assert_eq!(cluster.running[&3].agent.gc_safe_point(), 0);
+    let min_resolved = |cluster: &mut Cluster| {
+        let reply = get(cluster, "v1/min-resolved-ts?scope=2");
+        [&reply["min_resolved_ts"], &reply["stores_min_resolved_ts"]["2"]].map(Value::as_u64)
+    };
+    assert_eq!(min_resolved(&mut cluster), [Some(0); 2], "region 3 may still have old locks");
     resolve(&cluster, 3);
-    cluster.until("collection", |it| it.running[&1].agent.gc_safe_point() == announced);
+    cluster.until("collection", |it| {
+        it.running.values().all(|store| store.agent.gc_safe_point() == announced)
+    });
+    assert_eq!(min_resolved(&mut cluster), [Some(announced); 2]);
     let end = cluster.now() + Duration::from_secs(15);
     cluster.until("rest", |it| resolve(it, 2).min(resolve(it, 3)) > timestamp && it.now() > end);
     let (applied, point) = (commands_applied(&cluster), resolve(&cluster, 2));

@@ -253,10 +253,6 @@ fn operators_answer_when_they_are_done() {
     cluster.kill(4);
     assert_eq!(get(cluster, "v1/store/4")["store"]["state_name"], "Disconnected");
     assert_eq!(get(cluster, "v1/health")[3]["health"], false);
-    assert!(
-        get(cluster, "v1/min-resolved-ts?scope=2")["stores_min_resolved_ts"]["2"].as_u64()
-            > Some(0)
-    );
 }
 
 #[test]
