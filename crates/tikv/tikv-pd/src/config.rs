@@ -123,6 +123,7 @@ impl PdConfig {
             SettingName::GcLifeTime => millis(self.gc_life_time),
             SettingName::StoreDownTime => millis(self.replace_delay),
             SettingName::MoveRate | SettingName::SnapshotRate => 0,
+            SettingName::RawSplits => 1,
         }
     }
 
@@ -147,6 +148,10 @@ impl PdConfig {
             steady_delay: self.steady_delay,
             move_interval: Duration::from_mins(1).checked_div(move_rate).unwrap_or_default(),
             is_fixed: is_fixed_boundary,
+            boundary_for: match setting(SettingName::RawSplits) {
+                0 => memcomparable::ceiling,
+                _ => <[u8]>::to_vec,
+            },
             ..SchedulerConfig::default()
         }
     }

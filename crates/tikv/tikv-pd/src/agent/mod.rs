@@ -35,7 +35,7 @@ mod timestamps;
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
-    sync::{Arc, OnceLock, Weak},
+    sync::{Arc, OnceLock, Weak, atomic::AtomicBool},
     time::Duration,
 };
 
@@ -96,9 +96,18 @@ impl PdAgent {
         let (meter, origins) = (Meter::default(), Origins::default());
         let now = ClockReading { elapsed: clock.elapsed(), unix_ms: clock.unix_millis() };
         let (steady, state) = (RwLock::new(SteadyClock::new(now)), Mutex::new(state));
-        let unknown_fields = UnknownFields::default();
-        let core =
-            Core { config, clock, steady, store, listeners, meter, origins, unknown_fields, state };
+        let core = Core {
+            config,
+            clock,
+            steady,
+            store,
+            listeners,
+            meter,
+            origins,
+            unknown_fields: UnknownFields::default(),
+            has_shared_connection: AtomicBool::new(false),
+            state,
+        };
         Arc::new(Self { core: Arc::new(core) })
     }
 
@@ -221,6 +230,8 @@ pub(crate) struct Core {
     meter: Meter,
     origins: Origins,
     pub(crate) unknown_fields: UnknownFields,
+    /// Raw clients and transactions share a connection, and the settings do not show it yet.
+    has_shared_connection: AtomicBool,
     state: Mutex<State>,
 }
 
@@ -362,6 +373,7 @@ impl Core {
         self.wake_waiters();
         self.raise_bound_ahead();
         if is_pass {
+            self.tick_raw_splits();
             self.do_duties();
             self.schedule();
         }

@@ -68,7 +68,11 @@ impl Core {
 
     /// Gives the scheduler the values in force.
     pub(super) fn configure_scheduler(&self, state: &mut State) {
-        let config = self.config.scheduler(|name| self.setting(state, name));
+        // Until the settings are seeded, another store may know of a shared connection.
+        let is_unknown = |name| name == SettingName::RawSplits && state.settings.revision == 0;
+        let config = self
+            .config
+            .scheduler(|name| if is_unknown(name) { 0 } else { self.setting(state, name) });
         state.scheduler.configure(config);
     }
 
@@ -100,7 +104,7 @@ impl Core {
         if state.settings.revision > 0 || !self.has_status_level() {
             return None;
         }
-        let (mut best, mut are_all_heard) = (self.config.seeds(), true);
+        let (mut best, mut are_all_heard) = (self.seeds(), true);
         for peer in state.peers.others.values() {
             if peer.condition.is_up && peer.seeds.is_none() {
                 return None;

@@ -1,11 +1,17 @@
 //! The keys at which a region may begin.
 
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, atomic::Ordering::Relaxed},
+};
+
 use bytes::Bytes;
+use quorate_tikv_placement::{SettingName, SettingSeed};
 use quorate_tikv_region::BOUNDARY_BYTES_MAX;
 use quorate_tikv_store::RegionStatus;
 use quorate_tikv_txn::memcomparable;
 
-use super::{Core, PdAgent};
+use super::{Core, PdAgent, task};
 use crate::PdError;
 
 /// The most keys in a client's split.
@@ -54,6 +60,43 @@ impl Core {
             )));
         }
         Ok(())
+    }
+
+    /// Notes that raw clients of API V1 and transactions share a connection to this store.
+    pub(crate) fn note_shared_connection(&self) {
+        self.has_shared_connection.store(true, Relaxed);
+    }
+
+    /// This store's seeds. A cluster that is upgraded under a shared connection begins without raw
+    /// splits.
+    pub(super) fn seeds(&self) -> BTreeMap<SettingName, SettingSeed> {
+        let mut seeds = self.config.seeds();
+        if self.has_shared_connection.load(Relaxed) {
+            let off = SettingSeed { is_of_member: true, is_given: true, value: 0 };
+            seeds.insert(SettingName::RawSplits, off);
+        }
+        seeds
+    }
+
+    /// Turns raw splits off for the cluster, once for each shared connection.
+    pub(super) fn tick_raw_splits(self: &Arc<Self>) {
+        let is_seeded = self.state.lock().settings.revision > 0;
+        if !is_seeded
+            || !self.has_shared_connection.swap(false, Relaxed)
+            || self.known_setting(SettingName::RawSplits) == 0
+        {
+            return;
+        }
+        let core = Arc::clone(self);
+        task::spawn(async move {
+            match core.cluster_settings([(SettingName::RawSplits, 0)].into()).await {
+                Ok(_) => tracing::warn!(
+                    "raw and transactional clients share a connection to PD, so tikv-raw-splits is \
+                     now 0: raw keys with the same first eight bytes are no longer split apart"
+                ),
+                Err(_) => core.note_shared_connection(),
+            }
+        });
     }
 
     /// `status` with a split key that the feature level allows.

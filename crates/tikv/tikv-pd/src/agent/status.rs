@@ -77,7 +77,7 @@ impl Core {
             asked,
             clock: self.steady.read().report(self.wall_clocks()),
             settings: state.settings.clone(),
-            seeds: self.config.seeds(),
+            seeds: self.seeds(),
             damaged: state.status.damaged.keys().copied().take(DAMAGED_REPORTED_MAX).collect(),
         };
         self.send(from, Message::Status(report));

@@ -7,6 +7,9 @@
 //! A lookup does not name its kind of client, so the view follows from what the connection has sent.
 //! Safety does not rest on that: the peers of a rounded region are marked, requests repeat their
 //! peer, and a store refuses a raw request with the mark.
+//!
+//! No view suits a connection that both kinds share, so one that is noticed stops the scheduler
+//! from making plain bounds.
 
 use std::{
     collections::BTreeMap,
@@ -21,7 +24,7 @@ use quorate_tikv_proto::{EXACT_BOUNDS_SENDER, metapb, pdpb::RequestHeader};
 use quorate_tikv_region::{RegionId, ReplicaId};
 use quorate_tikv_txn::memcomparable;
 
-use crate::agent::{Lookup, Route};
+use crate::agent::{Core, Lookup, Route};
 
 /// The bit that marks the peer ids of a region whose bounds were rounded.
 pub const ROUNDED_PEER: u64 = 1 << 62;
@@ -83,6 +86,8 @@ enum Evidence {
     /// Raw clients need no timestamps.
     Timestamp,
     PlainKey,
+    /// Both of the last two.
+    Shared,
 }
 
 /// A region, its version and its leader.
@@ -103,44 +108,61 @@ pub(crate) struct ClientView {
 }
 
 impl ClientView {
-    pub(crate) fn note_timestamp(&self) {
-        self.note(Evidence::Timestamp);
+    pub(crate) fn note_timestamp(&self, core: &Core) {
+        self.note(core, Evidence::Timestamp);
     }
 
-    pub(super) fn note_lookup(&self, lookup: Lookup<'_>) {
-        if let Lookup::Key(key) | Lookup::Before(key) | Lookup::Ranges(&[(key, _), ..], _) = lookup
-        {
-            if key.is_empty() {
-                self.note(Evidence::EmptyKey);
-            } else if is_plain(key) {
-                self.note(Evidence::PlainKey);
-            }
-        }
-    }
-
-    fn note(&self, new: Evidence) {
+    fn note(&self, core: &Core, new: Evidence) -> Evidence {
         let mut evidence = self.evidence.lock();
-        *evidence = new.max(*evidence);
+        *evidence = match (new.min(*evidence), new.max(*evidence)) {
+            (Evidence::Timestamp, Evidence::PlainKey) => {
+                core.note_shared_connection();
+                Evidence::Shared
+            }
+            (_, stronger) => stronger,
+        };
+        *evidence
     }
 
-    /// Whether an answer with `routes` must be rounded.
-    pub(super) fn rounds<'a>(
+    /// Whether the answer to `lookup`, which has found `routes`, must be rounded.
+    pub(super) fn rounds(
         &self,
+        core: &Core,
         header: Option<&RequestHeader>,
-        mut routes: impl Iterator<Item = &'a Route>,
-        now: Duration,
+        lookup: Lookup<'_>,
+        routes: &[Route],
     ) -> bool {
-        let evidence = *self.evidence.lock();
-        if matches!(evidence, Evidence::EmptyKey | Evidence::PlainKey)
-            || header.is_some_and(|it| it.sender_id == EXACT_BOUNDS_SENDER)
-        {
+        if header.is_some_and(|it| it.sender_id == EXACT_BOUNDS_SENDER) {
             return false;
         }
-        let Some(Route { region, leader, .. }) = routes.find(|it| it.has_plain_bound()) else {
+        let key = match lookup {
+            Lookup::Key(key) | Lookup::Before(key) | Lookup::Ranges(&[(key, _), ..], _) => {
+                Some(key)
+            }
+            Lookup::Ranges(..) | Lookup::Id(_) => None,
+        };
+        let sign = match key {
+            Some([]) => Evidence::EmptyKey,
+            Some(key) if is_plain(key) => Evidence::PlainKey,
+            Some(_) | None => Evidence::None,
+        };
+        let evidence = self.note(core, sign);
+        let Some(Route { region, leader, .. }) = routes.iter().find(|it| it.has_plain_bound())
+        else {
             return false;
         };
-        let is_stuck = |leader| self.is_stuck((region.id, region.epoch.version, leader), now);
-        evidence == Evidence::Timestamp || !leader.is_some_and(is_stuck)
+        match evidence {
+            Evidence::EmptyKey | Evidence::PlainKey => false,
+            Evidence::Timestamp => true,
+            // A raw scan asks for the encoded bounds that it passes. In doubt the answer is exact:
+            // a client that decodes it fails, but not every raw one recovers from a rounded one.
+            Evidence::Shared => key.zip(routes.first()).is_some_and(|(key, first)| {
+                sign == Evidence::None && first.region.start != key && first.region.end != key
+            }),
+            Evidence::None => !leader.is_some_and(|leader| {
+                self.is_stuck((region.id, region.epoch.version, leader), core.now())
+            }),
+        }
     }
 
     /// A raw client that has reconnected amid a scan may ask only for an encoded bound.

@@ -132,7 +132,8 @@ impl Service for PdService {
             if call.method().path == TSO {
                 let view = self.views.lock().of(call.connection());
                 let requests = Arc::clone(&self.agent).checked_requests(&mut call);
-                let requests = requests.inspect_ok(move |_| view.note_timestamp());
+                let noted = Arc::clone(core);
+                let requests = requests.inspect_ok(move |_| view.note_timestamp(&noted));
                 return Ok(CallReply::stream(tso::stream(Arc::clone(core), requests)));
             }
             if call.method().path == QUERY_REGION {

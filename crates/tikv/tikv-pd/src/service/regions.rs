@@ -50,28 +50,27 @@ async fn query(
     let mut lookups: Vec<_> = keys.iter().map(|key| Lookup::Key(key)).collect();
     lookups.extend(prev_keys.iter().map(|key| Lookup::Before(key)));
     lookups.extend(ids.iter().map(|id| Lookup::Id(RegionId(*id))));
-    for lookup in &lookups {
-        view.note_lookup(*lookup);
+    let mut answers = Vec::with_capacity(lookups.len());
+    for (route, lookup) in core.route_each(&lookups).await?.into_iter().zip(lookups) {
+        let (mut routes, is_rounded) =
+            as_seen(core, view, asked.as_ref(), lookup, Vec::from_iter(route)).await?;
+        answers.push(routes.pop().map(|route| (route, is_rounded)));
     }
-    let mut routes = core.route_each(&lookups).await?;
-    let rounds = view.rounds(asked.as_ref(), routes.iter().flatten(), core.now());
-    for (route, lookup) in routes.iter_mut().zip(lookups).filter(|_| rounds) {
-        let found = Vec::from_iter(route.take());
-        *route = without_raw_only(core, lookup, found).await?.pop();
+    check_reach(core, answers.iter().flatten().map(|(route, _)| route))?;
+    // The reply has room for one range of a region, which may have changed between two lookups or
+    // be seen in both ways. The lookups that need another get no region, and ask again.
+    let mut regions_by_id = BTreeMap::<u64, &(Route, bool)>::new();
+    for answer in answers.iter().flatten().filter(|(route, _)| route.region.has_range()) {
+        regions_by_id.entry(answer.0.region.id.0).or_insert(answer);
     }
-    check_reach(core, routes.iter().flatten())?;
-    let mut regions_by_id = BTreeMap::<u64, &Route>::new();
-    for route in routes.iter().flatten().filter(|route| route.region.has_range()) {
-        regions_by_id.entry(route.region.id.0).or_insert(route);
-    }
-    // A region may have changed between two lookups, and the reply has room for one of its ranges.
-    let mut found = routes.iter().map(|route| {
-        let Some(Route { region, .. }) = route else { return 0 };
-        let sent = regions_by_id.get(&region.id.0);
-        sent.filter(|it| it.region.epoch.version == region.epoch.version).map_or(0, |_| region.id.0)
+    let form = |(route, is_rounded): &(Route, bool)| (route.region.epoch.version, *is_rounded);
+    let mut found = answers.iter().map(|answer| {
+        let Some(answer) = answer else { return 0 };
+        let id = answer.0.region.id.0;
+        regions_by_id.get(&id).filter(|sent| form(sent) == form(answer)).map_or(0, |_| id)
     });
-    let entry = |(id, route)| {
-        let pdpb::Region { region, leader, .. } = listed(route, rounds);
+    let entry = |(id, (route, is_rounded)): (u64, &(Route, bool))| {
+        let pdpb::Region { region, leader, .. } = listed(route, *is_rounded);
         (id, pdpb::RegionResponse { region, leader })
     };
     Ok(pdpb::QueryRegionResponse {
@@ -125,14 +124,24 @@ async fn find(
     header: Option<&RequestHeader>,
     lookup: Lookup<'_>,
 ) -> Result<Vec<pdpb::Region>, PdError> {
-    view.note_lookup(lookup);
-    let mut routes = core.route(lookup).await?;
-    let rounds = view.rounds(header, routes.iter(), core.now());
-    if rounds {
-        routes = without_raw_only(core, lookup, routes).await?;
-    }
+    let (routes, rounds) = as_seen(core, view, header, lookup, core.route(lookup).await?).await?;
     check_reach(core, routes.iter())?;
     Ok(routes.iter().filter(|it| it.region.has_range()).map(|it| listed(it, rounds)).collect())
+}
+
+/// The answer to a lookup that has found `routes`, and whether its bounds must be rounded.
+async fn as_seen(
+    core: &Core,
+    view: &ClientView,
+    header: Option<&RequestHeader>,
+    lookup: Lookup<'_>,
+    routes: Vec<Route>,
+) -> Result<(Vec<Route>, bool), PdError> {
+    if view.rounds(core, header, lookup, &routes) {
+        Ok((without_raw_only(core, lookup, routes).await?, true))
+    } else {
+        Ok((routes, false))
+    }
 }
 
 /// Replaces the regions that can hold only raw keys by the next ones in the lookup's direction.

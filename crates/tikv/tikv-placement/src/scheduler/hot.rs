@@ -9,10 +9,7 @@ use std::{cmp::Reverse, collections::BTreeSet};
 
 use quorate_tikv_region::StoreId;
 
-use super::{
-    ranges::split_at,
-    round::{Round, swapped},
-};
+use super::round::{Round, swapped};
 use crate::{Operator, PlanCause, RegionEntry};
 
 /// In percent of the mean load.
@@ -157,7 +154,8 @@ impl<'a> Round<'a> {
         let mut hot = regions.iter().take_while(|(load, _)| *load > least);
         let found = hot.find_map(|&(load, entry)| {
             let median = self.cluster.load.get(entry.descriptor.id)?.median.as_ref()?;
-            let steps = split_at(entry, median).filter(|_| self.is_free(entry, PlanCause::Load))?;
+            let steps =
+                self.split_near(entry, median).filter(|_| self.is_free(entry, PlanCause::Load))?;
             Some((load, entry, steps))
         });
         let Some((load, entry, steps)) = found.filter(|_| self.may_split()) else { return false };

@@ -70,6 +70,8 @@ pub struct SchedulerConfig {
     pub hot_load: u64,
     /// Whether a boundary is never merged away.
     pub is_fixed: fn(&[u8]) -> bool,
+    /// The boundary that is made for a split key that a store has reported.
+    pub boundary_for: fn(&[u8]) -> Vec<u8>,
 }
 
 impl Default for SchedulerConfig {
@@ -85,6 +87,7 @@ impl Default for SchedulerConfig {
             move_interval: Duration::ZERO,
             hot_load: 100,
             is_fixed: |_| false,
+            boundary_for: <[u8]>::to_vec,
         }
     }
 }

@@ -15,11 +15,16 @@ pub(super) fn split_at(entry: &RegionEntry, key: &Bytes) -> Option<Vec<Operator>
 }
 
 impl Round<'_> {
+    /// As [`split_at`], for a key that a store has reported.
+    pub(super) fn split_near(&self, entry: &RegionEntry, key: &[u8]) -> Option<Vec<Operator>> {
+        split_at(entry, &(self.config.boundary_for)(key).into())
+    }
+
     pub(super) fn split_large(&mut self, entry: &RegionEntry) {
         if self.may_split()
             && self.is_free(entry, PlanCause::Size)
             && let Some(steps) =
-                entry.measured.split_key.as_ref().and_then(|it| split_at(entry, it))
+                entry.measured.split_key.as_ref().and_then(|it| self.split_near(entry, it))
         {
             let (bytes, keys) = entry.measured.size.unwrap_or_default();
             let reason = format!("it has {bytes} bytes in {keys} keys");

@@ -25,20 +25,23 @@ pub enum SettingName {
     MoveRate,
     /// The bytes of snapshots per second that one store sends; 0 means no limit.
     SnapshotRate,
+    /// 1 if the scheduler splits between any raw keys of API V1; 0 if only at memcomparable keys.
+    RawSplits,
 }
 
 impl SettingName {
     /// Every setting.
-    pub const ALL: [Self; 6] = [
+    pub const ALL: [Self; 7] = [
         Self::Replicas,
         Self::SplitSize,
         Self::GcLifeTime,
         Self::StoreDownTime,
         Self::MoveRate,
         Self::SnapshotRate,
+        Self::RawSplits,
     ];
 
-    /// Its name, which is that of the flag that seeds it. The rates have no flag, and begin at 0.
+    /// Its name, which is that of the flag that seeds it. The last three have no flag.
     pub fn flag(self) -> &'static str {
         match self {
             Self::Replicas => "tikv-replicas",
@@ -47,6 +50,7 @@ impl SettingName {
             Self::StoreDownTime => "tikv-store-down-time",
             Self::MoveRate => "tikv-move-rate",
             Self::SnapshotRate => "tikv-snapshot-rate",
+            Self::RawSplits => "tikv-raw-splits",
         }
     }
 
@@ -68,15 +72,18 @@ impl SettingName {
             Self::StoreDownTime => 5_000..=u64::MAX,
             Self::MoveRate => 0..=u32::MAX.into(),
             Self::SnapshotRate => SNAPSHOT_RATE_MIN..=u64::MAX,
+            Self::RawSplits => 0..=1,
         }
     }
 
     /// A value as its flag takes it.
     pub fn text(self, value: u64) -> String {
         match self {
-            Self::Replicas | Self::SplitSize | Self::MoveRate | Self::SnapshotRate => {
-                value.to_string()
-            }
+            Self::Replicas
+            | Self::SplitSize
+            | Self::MoveRate
+            | Self::SnapshotRate
+            | Self::RawSplits => value.to_string(),
             Self::GcLifeTime | Self::StoreDownTime => duration_text(value),
         }
     }
