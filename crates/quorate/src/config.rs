@@ -191,30 +191,33 @@ impl Config {
 
     /// Fills the empty directory of a founder of a new cluster from a backup: the file of
     /// [`Member::backup`], or the directory of [`Member::backup_all`]. Do this on every founder in
-    /// place of [`bootstrap`](Self::bootstrap), with the same backup and list of founders, and then
-    /// [start](Self::start) them. Every founder gets every group.
+    /// place of [`bootstrap`](Self::bootstrap), with the same backup, options and list of founders,
+    /// and then [start](Self::start) them. Every founder gets every group.
     ///
-    /// Indexes go on in the next [generation](RestoreOptions::generation), above all that the
-    /// backup's cluster gave out. To restore from that cluster a second time, name a later one.
-    ///
-    /// # Errors
-    /// The backup is damaged or lacks a group, the directory holds a member, or the disk failed. An
-    /// interrupted restore can be run again.
-    pub fn restore_backup(&self, backup: impl AsRef<Path>) -> Result<(), FatalError> {
-        self.restore_backup_with(backup, RestoreOptions::default())
-    }
-
-    /// As [`restore_backup`](Self::restore_backup), with options that must be the same on every
-    /// founder.
+    /// Several founders need [`RestoreOptions::began_at`]. Indexes go on from that time, above all
+    /// that the backup's cluster and earlier restores gave out.
     ///
     /// # Errors
-    /// Those of `restore_backup`, or a generation that is not after the backup's.
-    pub fn restore_backup_with(
+    /// The backup is damaged, lacks a group or has one under another's name; the time is missing or
+    /// not recent; the directory holds a member; the disk failed. An interrupted restore can be run
+    /// again.
+    pub fn restore(
         &self,
         backup: impl AsRef<Path>,
         options: RestoreOptions,
     ) -> Result<(), FatalError> {
         startup::restore(self, backup.as_ref(), options).map_err(FatalError::new)
+    }
+
+    /// As [`restore`](Self::restore), but several founders need no common time. Their indexes then
+    /// depend on the backup alone, so two restores give out the same ones, and two of one backup
+    /// have the same cluster id.
+    ///
+    /// # Errors
+    /// Those of `restore`, except for the time.
+    #[deprecated = "a second restore of several founders repeats indexes: use `Config::restore`"]
+    pub fn restore_backup(&self, backup: impl AsRef<Path>) -> Result<(), FatalError> {
+        self.restore(backup, RestoreOptions::lenient())
     }
 
     /// The cluster's name, which must be the same on every member and at every start; empty by

@@ -81,7 +81,7 @@
 //! | the log in another database | [`LogStorage`] |
 //! | exactly once | [`Member::open_session`] |
 //! | other members | [`Member::add_voter`], [`Member::replace_member`], [`Config::join`] |
-//! | disasters | [`Member::backup_all`], [`Config::restore_backup`], [`Config::force_new_cluster`] |
+//! | disasters | [`Member::backup_all`], [`Config::restore`], [`Config::force_new_cluster`] |
 //! | monitoring | [`Member::subscribe`], [`Member::status`], [`Member::metrics`], [`Member::compare_states`] |
 //! | many state machines | [`Member::open_group`], [`Member::create_group`] |
 //! | cheaper reads, or a cheaper third member | [`Config::read_leases`], [`Member::add_witness`] |

@@ -1,7 +1,7 @@
 //! Three members in one process, over real sockets and disks.
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
-#![allow(deprecated, reason = "`Config::new` must keep working; `founding` tests its successor")]
+#![allow(deprecated, reason = "released calls must keep working; `founding` tests the new ones")]
 
 #[path = "members/cluster.rs"]
 mod cluster;

@@ -61,7 +61,7 @@ impl<M: StateMachine> Member<M> {
     }
 
     /// Writes this group's state and sessions to the file `path`, for
-    /// [`Config::restore_backup`](crate::Config::restore_backup), while commands go on. The backup
+    /// [`Config::restore`](crate::Config::restore), while commands go on. The backup
     /// holds everything that was acknowledged before this call. Returns its index. A cluster with
     /// further groups needs [`backup_all`](Self::backup_all).
     ///

@@ -85,7 +85,7 @@ impl<M: StateMachine> SharedState<M> {
         let (position, records) = (self.position.lock(), self.group.records.load());
         let library = library_state::encode(&records, &position.sessions);
         let (applied, given) = (position.applied, position.given);
-        Head { applied, given, library: library.into(), installed: None }
+        Head { applied, given, library: library.into(), ..Head::default() }
     }
 
     /// Restores `file`. If it holds no state, the state machine must have its own on disk.

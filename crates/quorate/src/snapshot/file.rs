@@ -13,7 +13,7 @@ use std::{
 use anyhow::ensure;
 use bytes::Bytes;
 use quorate_engine::{Direction, Error, KeyBounds, Table, View, Visitor};
-use quorate_raft::{EntryId, Index, Membership, Term};
+use quorate_raft::{EntryId, GroupId, Index, Membership, Term};
 use quorate_vfs::VfsFile;
 
 use crate::{
@@ -39,6 +39,9 @@ pub(super) const HEADER_BYTES: usize = 8 + 2 + 5 * 8 + SUM_BYTES;
 const SUM_BYTES: usize = 4;
 const MAGIC: &[u8; 8] = b"QLIBSNAP";
 const VERSION: u8 = 1;
+/// Precedes a backup's group, which stands in place of a membership. Release 8b1d4e8c ignores that
+/// field of a backup, so it can still restore one.
+const GROUP_TAG: &[u8] = b"group";
 
 /// A snapshot's contents other than the state machine's bytes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -50,13 +53,18 @@ pub(crate) struct Head {
     pub(crate) library: Bytes,
     /// The membership at `applied`, if a leader sent this snapshot. The log may not know of it yet.
     pub(crate) installed: Option<Membership>,
+    /// The group, if this is a backup.
+    pub(crate) backup_of: Option<GroupId>,
 }
 
 impl Head {
     /// The header and the trailer of a file; `state_bytes` is `None` if it holds no state.
     pub(super) fn encode(&self, state_bytes: Option<u64>) -> (Vec<u8>, Vec<u8>) {
-        let installed = self.installed.as_ref().map(Membership::to_bytes).unwrap_or_default();
-        let trailer = Encoder::collect(|to| to.bytes(&self.library).bytes(installed).seal());
+        let origin = match self.backup_of {
+            Some(group) => Encoder::collect(|to| to.raw(GROUP_TAG).u64(group.0)),
+            None => self.installed.as_ref().map(Membership::to_bytes).unwrap_or_default(),
+        };
+        let trailer = Encoder::collect(|to| to.bytes(&self.library).bytes(origin).seal());
         let header = Encoder::collect(|to| {
             to.raw(MAGIC).u8(VERSION).flag(state_bytes.is_some());
             to.u64(self.applied.term.0).u64(self.applied.index.0).u64(self.given);
@@ -129,13 +137,17 @@ impl SnapshotFile {
         read_at(&*file, path, &mut trailer, offset)?;
         let parts = unseal(&trailer)
             .and_then(|it| Decoder::whole(it, |from| Some((from.bytes()?, from.bytes()?))));
-        let (library, installed) =
+        let (library, origin) =
             parts.ok_or_else(|| corrupt(path, offset, "the trailer fails its checksum"))?;
         let head = Head {
             applied: EntryId { term: Term(term), index: Index(index) },
             given,
             library: Bytes::copy_from_slice(library),
-            installed: Membership::from_bytes(installed).filter(|_| !installed.is_empty()),
+            installed: Membership::from_bytes(origin),
+            backup_of: origin
+                .strip_prefix(GROUP_TAG)
+                .and_then(|group| Decoder::whole(group, Decoder::u64))
+                .map(GroupId),
         };
         let (path, is_damaged) = (path.to_owned(), AtomicBool::new(false));
         Ok(Self { head, has_state, state_bytes, file, path, is_damaged })

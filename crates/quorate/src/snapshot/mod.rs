@@ -178,6 +178,7 @@ impl SnapshotStore {
         head: Head,
         state: FrozenState,
     ) -> anyhow::Result<()> {
+        let head = Head { backup_of: Some(self.group), ..head };
         let (mut file, name) =
             self.draft(path, Pace::Background)?.fill(self.group, head, Some(state))?;
         name.rename(&mut file, path)

@@ -1,10 +1,17 @@
 //! Creates a founder's directory from a backup.
+//!
+//! Indexes serve as fencing tokens, so a restored cluster must begin above all that were given out:
+//! by the backup's cluster, and by earlier restores. No backup knows those, so the logs go on from
+//! the time of the restore, in microseconds since 1970. A group that commits fewer than a million
+//! entries a second on average never overtakes that clock.
 
 use std::{
     collections::BTreeMap,
     io,
+    ops::Range,
     path::{Path, PathBuf},
     sync::Arc,
+    time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
 use anyhow::{Context, ensure};
@@ -14,40 +21,52 @@ use quorate_vfs::{Open, RealVfs, Vfs};
 
 use super::LocalFile;
 use crate::{
-    Config, command,
+    Config, FatalKind, command,
     replicated::library_state,
     snapshot::{self, Draft, Head, Pace, SnapshotFile},
 };
 
-/// The indexes of one generation: a million commands a second use them up in twelve days.
-const GENERATION_INDEXES: u64 = 1 << 40;
+/// The times that can be a base index: from the year 2005 to 2255. An earlier one is of a clock
+/// that was never set, and a later one is not exact as an `f64`.
+const PLAUSIBLE_MICROS: Range<u64> = 1 << 50..1 << 53;
+/// A restore's time that is older than this is taken for that of an earlier restore.
+const RESTORE_AGE_MAX: Duration = Duration::from_hours(24);
+/// A restore's time may be this far ahead of a founder's clock.
+const RESTORE_SKEW_MAX: Duration = Duration::from_mins(1);
+/// Without a common time, the logs go on from a multiple of this.
+const UNTIMED_STEP: u64 = 1 << 40;
 /// The name of a group's file in the directory of a backup, before its id.
 const FILE_PREFIX: &str = "group-";
 
-/// The options of [`Config::restore_backup_with`].
+/// The options of [`Config::restore`], which must be the same on every founder.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RestoreOptions {
-    generation: Option<u16>,
+    began: Option<SystemTime>,
     allows_missing_groups: bool,
+    /// Accepts what release 8b1d4e8c did: no time, and a further group's file as the first group's.
+    is_lenient: bool,
 }
 
 impl RestoreOptions {
-    /// The restored groups' indexes go on from `generation` times 2<sup>40</sup>, and the cluster's
-    /// id depends on it. A founded cluster is of generation 0, and the default is the first that
-    /// begins at least half a generation after the backup.
+    /// The time at which this restore began. Read a clock once, give that time to every founder
+    /// within a day, and never use it for another restore. A sole founder reads its own clock.
     ///
-    /// The founders restore without contact, and a backup does not know of earlier restores. So if
-    /// a restored cluster is given up, name a later generation than it had: then no index is given
-    /// out twice, and its members are refused.
+    /// The cluster's id depends on it, and the groups' indexes go on from it, in microseconds since
+    /// 1970.
     #[must_use]
-    pub fn generation(self, generation: u16) -> Self {
-        Self { generation: Some(generation), ..self }
+    pub fn began_at(self, time: SystemTime) -> Self {
+        Self { began: Some(time), ..self }
     }
 
-    /// Accepts a backup that lacks some of its cluster's groups. They begin empty when opened.
+    /// Accepts a backup that lacks some of its cluster's groups. They begin empty when opened. The
+    /// lone file of a further group becomes group 0.
     #[must_use]
     pub fn allow_missing_groups(self) -> Self {
         Self { allows_missing_groups: true, ..self }
+    }
+
+    pub(crate) fn lenient() -> Self {
+        Self { is_lenient: true, ..Self::default() }
     }
 }
 
@@ -80,31 +99,77 @@ fn find_files(
     let ids = ids.filter(|id| !records.removed_groups.contains(id)).map(GroupId);
     let mut files: BTreeMap<_, _> = ids.map(|id| (id, backup_file(backup, id))).collect();
     files.insert(SYSTEM_GROUP, first);
+    let may_renumber = !backup.is_dir() && (options.allows_missing_groups || options.is_lenient);
+    for (group, path) in &files {
+        // The backups of release 8b1d4e8c name no group.
+        let held = open(path)?.head.backup_of.unwrap_or(*group);
+        ensure!(
+            held == *group || may_renumber,
+            FatalKind::Mismatch.error(format!(
+                "{} is a backup of group {}, not of group {}: restore a directory in which its \
+                 name is `{FILE_PREFIX}{1}`",
+                path.display(),
+                held.0,
+                group.0
+            ))
+        );
+    }
     let missing: Vec<_> =
         records.groups.keys().filter(|id| !files.contains_key(&GroupId(**id))).collect();
     ensure!(
         missing.is_empty() || options.allows_missing_groups,
-        "{} lacks the groups {missing:?}: restore a directory with a file `{FILE_PREFIX}ID` for \
-         each group, as `Member::backup_all` writes it, or give them up with \
-         `RestoreOptions::allow_missing_groups`",
-        backup.display()
+        FatalKind::Mismatch.error(format!(
+            "{} lacks the groups {missing:?}: restore a directory with a file `{FILE_PREFIX}ID` \
+             for each group, as `Member::backup_all` writes it, or give them up with \
+             `RestoreOptions::allow_missing_groups`",
+            backup.display()
+        ))
     );
     Ok(files)
 }
 
-/// The index after which the logs go on. `highest` is that of the backup.
-fn base_index(highest: u64, options: RestoreOptions) -> anyhow::Result<Index> {
-    let least = highest.saturating_add(GENERATION_INDEXES / 2).div_ceil(GENERATION_INDEXES);
-    let least = u16::try_from(least).context("the backup is of the last generation")?;
-    let generation = options.generation.unwrap_or(least);
-    ensure!(
-        generation >= least,
-        "generation {generation} would repeat indexes: this backup needs {least} or more"
-    );
-    Ok(Index(u64::from(generation) * GENERATION_INDEXES))
+fn micros(time: SystemTime) -> u64 {
+    time.duration_since(UNIX_EPOCH).unwrap_or_default().as_micros().try_into().unwrap_or(u64::MAX)
 }
 
-/// The cluster's id derives from the backup and the generation, so its members refuse those of the
+/// The index after which the logs go on. `highest` is that of the backup.
+fn base_index(
+    highest: u64,
+    options: RestoreOptions,
+    is_sole_founder: bool,
+    now: SystemTime,
+) -> anyhow::Result<u64> {
+    let usable = PLAUSIBLE_MICROS.start.max(highest.saturating_add(1))..PLAUSIBLE_MICROS.end;
+    let is_clock_usable = usable.contains(&micros(now));
+    if options.is_lenient && !(is_sole_founder && is_clock_usable) {
+        tracing::warn!("another restore of this cluster may repeat indexes: use `Config::restore`");
+        let base = highest.saturating_add(UNTIMED_STEP / 2).checked_next_multiple_of(UNTIMED_STEP);
+        return base.context("the backup's index is too high");
+    }
+    let began = options.began.or(is_sole_founder.then_some(now)).context(
+        "several founders need a common time, or two restores would give out the same indexes: \
+         pass one to all with `RestoreOptions::began_at`, or restore one founder and add the others",
+    )?;
+    let seconds = |micros: u64| micros.div_ceil(1_000_000);
+    ensure!(
+        usable.contains(&micros(began)),
+        "the restore's time must be from {} to {} s after 1970 for this backup, and is {}: set the \
+         clock right, or pass such a time to `RestoreOptions::began_at`",
+        seconds(usable.start),
+        seconds(usable.end) - 1,
+        seconds(micros(began))
+    );
+    ensure!(
+        !is_clock_usable || (now - RESTORE_AGE_MAX..=now + RESTORE_SKEW_MAX).contains(&began),
+        "the restore's time is {} s after 1970, and this clock says {}: check the clocks, and \
+         restore every founder with the present time",
+        seconds(micros(began)),
+        seconds(micros(now))
+    );
+    Ok(micros(began))
+}
+
+/// The cluster's id derives from the backup and the base index, so its members refuse those of the
 /// old cluster and of other restores.
 pub(crate) fn restore(
     config: &Config,
@@ -122,10 +187,12 @@ pub(crate) fn restore(
         origin.extend([group.0, term.0, index.0, file.verify()?.into()]);
         highest = highest.max(index.0);
     }
-    let index = base_index(highest, options)?;
+    let is_sole_founder = identity.members.len() == 1;
+    let index = base_index(highest, options, is_sole_founder, SystemTime::now());
+    let index = Index(index.map_err(|error| FatalKind::Config.or(error))?);
     origin.push(index.0);
     // A sole founder has no other to agree with.
-    if identity.members.len() == 1 {
+    if is_sole_founder {
         origin.push(vfs.random()?);
     }
     identity.cluster_id = config.cluster_id(origin);
@@ -134,12 +201,14 @@ pub(crate) fn restore(
     let mut groups = Vec::new();
     for (group, source) in files {
         let (file, path) = (open(&source)?, snapshot::path(dir, identity.me, group));
-        vfs.create_dir_all(path.parent().unwrap_or(dir))?;
+        let parent = path.parent().unwrap_or(dir);
+        vfs.create_dir_all(parent).with_context(|| format!("create {}", parent.display()))?;
         let mut draft = Draft::create(&vfs, &path, Pace::Full, Arc::default())?;
-        file.read_state(|from| Ok(io::copy(from, &mut draft).map(drop)?))?;
+        file.read_state(|from| Ok(io::copy(from, &mut draft).map(drop)?))
+            .with_context(|| format!("copy {} to {}", source.display(), path.display()))?;
         let applied = EntryId { index, ..file.head.applied };
         let (mut copy, name) =
-            draft.finish(Head { applied, installed: None, ..file.head }, true)?;
+            draft.finish(Head { applied, installed: None, backup_of: None, ..file.head }, true)?;
         name.rename(&mut copy, &path)?;
         groups.push((group, applied));
     }
@@ -152,4 +221,46 @@ pub(crate) fn restore(
     };
     local.write(&*vfs, dir)?;
     Ok(bootstrap.finish_groups(&identity, &groups)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW: u64 = 1_800_000_000_000_000;
+
+    fn at(micros: u64) -> SystemTime {
+        UNIX_EPOCH + Duration::from_micros(micros)
+    }
+
+    #[test]
+    fn restore_time_is_recent_and_after_the_backup() {
+        let base = |highest, began, now| {
+            base_index(highest, RestoreOptions::default().began_at(at(began)), false, at(now)).ok()
+        };
+        let (oldest, newest) =
+            (micros(at(NOW) - RESTORE_AGE_MAX), micros(at(NOW) + RESTORE_SKEW_MAX));
+        for began in [oldest, NOW, newest] {
+            assert_eq!(base(9, began, NOW), Some(began));
+        }
+        for began in [0, oldest - 1, newest + 1, PLAUSIBLE_MICROS.end] {
+            assert_eq!(base(9, began, NOW), None, "{began}");
+        }
+        assert_eq!(base(NOW - 1, NOW - 1, NOW), None);
+        // A clock that was never set, or is behind the backup, cannot judge the time.
+        assert_eq!(base(9, NOW, 1_000), Some(NOW));
+        assert_eq!(base(2 * NOW, 3 * NOW, NOW), Some(3 * NOW));
+    }
+
+    #[test]
+    fn only_the_released_call_restores_without_a_usable_time() {
+        for (highest, is_sole, now) in [(9, false, NOW), (9, true, 1_000), (2 * NOW, true, NOW)] {
+            let base = |options| base_index(highest, options, is_sole, at(now));
+            assert!(base(RestoreOptions::default()).unwrap_err().to_string().contains("began_at"));
+            assert!(base(RestoreOptions::lenient()).unwrap() >= highest + UNTIMED_STEP / 2);
+        }
+        for options in [RestoreOptions::default(), RestoreOptions::lenient()] {
+            assert_eq!(base_index(9, options, true, at(NOW)).unwrap(), NOW);
+        }
+    }
 }

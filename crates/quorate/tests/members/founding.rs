@@ -1,6 +1,6 @@
 //! Bootstraps, lost disks, and clusters that begin from a backup.
 
-use std::fs;
+use std::{fs, time::SystemTime};
 
 use quorate::RestoreOptions;
 
@@ -75,24 +75,71 @@ async fn restore_has_all_groups_and_repeats_no_index() {
     assert!(member.backup_all(path("all")).await.is_err());
 
     let (new, usual) = (Cluster::new(28205, 1), RestoreOptions::default());
-    let restore = |name, options| new.config(1).restore_backup_with(path(name), options);
+    let restore = |name, options| new.config(1).restore(path(name), options);
     assert!(
         restore("all/group-0", usual).unwrap_err().to_string().contains("lacks the groups [7]")
     );
     restore("all/group-0", usual.allow_missing_groups()).unwrap();
     new.start(1).backup_all(path("partial")).await.unwrap();
     fs::remove_dir_all(new.dir(1)).unwrap();
-    let early = restore("partial", usual.generation(1)).unwrap_err().to_string();
-    assert!(early.contains("needs 2 or more"), "{early}");
+    restore("partial", usual).unwrap();
+    let given_up = new.start(1).applied();
+    fs::remove_dir_all(new.dir(1)).unwrap();
 
-    restore("all", usual.generation(2)).unwrap();
+    restore("all", usual).unwrap();
     let first = new.start(1);
     first.add_voter(2, new.address(2)).await.unwrap();
     let second = new.start(2);
     for (group, count) in [(open(&first, 7).await, 3), (open(&second, 7).await, 3), (second, 2)] {
         has(&group, count).await;
-        assert_eq!(group.applied() >> 40, 2);
+        assert!(group.applied() > given_up + 100);
     }
+}
+
+#[tokio::test]
+async fn second_restore_of_several_founders_repeats_no_index_or_cluster_id() {
+    let (source, cluster) = (Cluster::new(28251, 1), Cluster::new(28252, 2));
+    let (backup, usual) = (source.root.path().join("backup"), RestoreOptions::default());
+    source.start(1).backup(&backup).await.unwrap();
+    let untimed = cluster.config(1).restore(&backup, usual).unwrap_err();
+    assert!(untimed.to_string().contains("`RestoreOptions::began_at`"), "{untimed}");
+    let mut earlier = (0, Vec::new());
+    for _ in 0..2 {
+        let options = usual.began_at(SystemTime::now());
+        for id in [1, 2] {
+            cluster.config(id).restore(&backup, options).unwrap();
+        }
+        let members = cluster.start_all();
+        let identity = fs::read(cluster.dir(1).join("identity")).unwrap();
+        assert!(members[0].applied() > earlier.0 && identity != earlier.1);
+        add(&members[0], 0..3).await;
+        earlier = (members[0].applied(), identity);
+        drop(members);
+        for id in [1, 2] {
+            fs::remove_dir_all(cluster.dir(id)).unwrap();
+        }
+    }
+}
+
+#[tokio::test]
+async fn backup_under_another_groups_name_is_refused() {
+    let (old, new) = (Cluster::new(28253, 1), Cluster::new(28254, 1));
+    let (member, path) = (old.start(1), |name| old.root.path().join(name));
+    add(&open(&member, 7).await, 0..3).await;
+    open(&member, 8).await;
+    member.backup_all(path("all")).await.unwrap();
+    fs::copy(path("all/group-7"), path("all/group-8")).unwrap();
+    let (config, usual) = (new.config(1), RestoreOptions::default());
+    let lacking = usual.allow_missing_groups();
+    for (name, options) in [("all", usual), ("all", lacking), ("all/group-7", usual)] {
+        let refused = config.restore(path(name), options).unwrap_err();
+        assert!(refused.to_string().contains("is a backup of group 7"), "{refused}");
+    }
+    config.restore(path("all/group-7"), lacking).unwrap();
+    has(&new.start(1), 3).await;
+    fs::remove_dir_all(new.dir(1)).unwrap();
+    config.restore_backup(path("all/group-7")).unwrap();
+    has(&new.start(1), 3).await;
 }
 
 #[tokio::test]
