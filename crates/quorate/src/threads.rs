@@ -111,7 +111,7 @@ pub(crate) fn start<M: StateMachine>(config: &Config, machine: M) -> anyhow::Res
 }
 
 /// Recovers the member. That claims the directory permanently, so the address is bound first.
-fn recover(config: &Config, link: &Arc<dyn Link>) -> anyhow::Result<Recovered> {
+pub(crate) fn recover(config: &Config, link: &Arc<dyn Link>) -> anyhow::Result<Recovered> {
     let env = || Env {
         vfs: Arc::new(RealVfs),
         clock: Clock::start(),

@@ -123,8 +123,13 @@ impl Process {
     }
 
     /// Notes that a node of this cluster connected from an unknown address.
+    ///
+    /// A member that has never had a peer elects itself, and its caller is of its old cluster. If
+    /// it dialled that one, the refusal would end it before its directory is marked as founded
+    /// twice, and its next start would serve again.
     pub(crate) fn found_at(&self, node: NodeId, address: String) {
-        if self.first.replica.status.leader().is_none() {
+        let has_hints = !self.local.lock().hints.is_empty();
+        if self.first.replica.status.leader().is_none() && (has_hints || self.known().len() > 1) {
             self.peers.lock().note_caller(node, address);
         }
     }
@@ -191,6 +196,38 @@ impl Process {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{BoxError, Config, TryStateMachine, threads, transport};
+
+    struct Empty;
+
+    impl TryStateMachine for Empty {
+        type Answer = ();
+
+        fn apply(&mut self, _: u64, _: &[u8]) {}
+
+        fn snapshot(&self) -> Result<Vec<u8>, BoxError> {
+            Ok(Vec::new())
+        }
+
+        fn restore(&mut self, _: &[u8]) -> Result<(), BoxError> {
+            Ok(())
+        }
+    }
+
+    #[test]
+    fn sole_founder_dials_no_caller_before_it_leads() {
+        for (founders, callers) in [(1, 0), (2, 1)] {
+            let dir = tempfile::tempdir().unwrap();
+            let config =
+                Config::founder(dir.path(), 1, (1..=founders).map(|id| (id, "127.0.0.1:0")));
+            config.bootstrap().unwrap();
+            // No thread drives it, so it has no leader.
+            let recovered = threads::recover(&config, &transport::open(&config).unwrap());
+            let process = recovered.unwrap().attach(Empty).unwrap().process;
+            process.found_at(NodeId(9), "host:9".into());
+            assert_eq!(process.peers.lock().callers.len(), callers);
+        }
+    }
 
     #[test]
     fn callers_are_bounded() {
