@@ -174,7 +174,12 @@ impl World {
         for apply in out.apply.drain(..) {
             let (group, index) = (apply.group, apply.range().last);
             inbox.push(NodeEvent::Applied { group, index });
-            inbox.push(NodeEvent::Checkpointed { group, index, log_bytes_max: u64::MAX });
+            inbox.push(NodeEvent::Checkpointed {
+                group,
+                index,
+                log_bytes_max: u64::MAX,
+                log_hold_bytes: 0,
+            });
             let own = |payload| Envelope::open(payload).is_ok_and(|one| one.origin == from);
             let own = apply.entries.iter().filter(|entry| own(&entry.payload)).count();
             self.applied += own as u64;

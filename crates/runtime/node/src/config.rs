@@ -44,7 +44,7 @@ pub struct NodeConfig {
     /// proposals wait, and a leader's entries are dropped.
     pub unwritten_bytes_max: u64,
     /// The most log retained for members that are receiving a snapshot: bytes of payload, plus 64
-    /// for each entry.
+    /// for each entry. A large state asks for more at each checkpoint.
     pub log_hold_bytes_max: u64,
     /// The node that a member is on. Events without a group, and `Alive`, name nodes; all others
     /// name members. The two differ only for groups added by `Node::add_member`.

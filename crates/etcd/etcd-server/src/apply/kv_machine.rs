@@ -21,15 +21,15 @@ use quorate_node::{DirectoryId, Entry, Envelope, RoleChange};
 use quorate_raft::{EntryId, EntryKind, Index, Mono, NodeId, Role, Term};
 use quorate_storage::StateDir;
 
-use super::Chain;
 use super::publication::{Publication, Publications};
+use super::{Chain, log_size};
 use crate::maintenance::{Defragmenter, Migrator, file_compaction};
 use crate::metrics;
 use crate::screen::commands::REFUSED;
 use crate::shared::{MachineInput, Shared, account::HAS_SITES, hashes, key_count};
 
-/// On a disk that is low, the log keeps one part in this many of the reserve.
-const LOW_DISK_LOG_PART: u64 = 16;
+/// The log retained for the receiver of a snapshot is one part in this many of the live bytes.
+const HELD_LOG_PART: u64 = 2;
 
 /// The [`Budget`] of one step of purging when idle: about half a millisecond, or 2 MiB.
 const PURGE_STEPS: usize = 4_096;
@@ -176,14 +176,16 @@ impl StateMachine for KvMachine {
         Ok(Index(self.store.applied().index))
     }
 
-    /// A log is cut by its number of entries, and large ones would keep what a deletion frees.
     fn log_bytes_max(&self) -> u64 {
-        let room = &self.shared.config.disk.keys;
-        if room.level() == DiskLevel::Ok {
-            u64::MAX
-        } else {
-            room.reserve_bytes() / LOW_DISK_LOG_PART
-        }
+        let config = &self.shared.config;
+        let room = &config.disk.keys;
+        let low_disk_reserve = (room.level() != DiskLevel::Ok).then(|| room.reserve_bytes());
+        log_size::bytes_max(config.snapshot_catchup_entries, low_disk_reserve)
+    }
+
+    fn log_hold_bytes(&self) -> u64 {
+        let has_room = self.shared.config.disk.keys.level() == DiskLevel::Ok;
+        if has_room { self.shared.state.sizes.live.load(Relaxed) / HELD_LOG_PART } else { 0 }
     }
 
     fn wants_checkpoint(&self) -> bool {

@@ -5,6 +5,7 @@
 
 mod chain;
 mod kv_machine;
+mod log_size;
 mod publication;
 
 pub(crate) use chain::Chain;

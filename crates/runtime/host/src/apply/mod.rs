@@ -346,7 +346,8 @@ impl<M: StateMachine> ApplyLoop<M> {
 
     fn report_checkpoint(&self, index: Index) {
         let (group, log_bytes_max) = (self.replica.group, self.machine.log_bytes_max());
-        let event = NodeEvent::Checkpointed { group, index, log_bytes_max };
+        let log_hold_bytes = self.machine.log_hold_bytes();
+        let event = NodeEvent::Checkpointed { group, index, log_bytes_max, log_hold_bytes };
         self.replica.host.raft.put(RaftInput::Event(event));
     }
 }

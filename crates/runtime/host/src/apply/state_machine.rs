@@ -81,6 +81,12 @@ pub trait StateMachine: fmt::Debug + Send {
         u64::MAX
     }
 
+    /// How much log is worth keeping for a member that is receiving a snapshot, in bytes. The larger
+    /// the state, the more is written while it is sent.
+    fn log_hold_bytes(&self) -> u64 {
+        Some(self.log_bytes_max()).filter(|bytes| *bytes != u64::MAX).unwrap_or(0)
+    }
+
     /// Restores from a received snapshot: passes the engine to `install` and continues with the
     /// engine that it returns. Existing readers keep the old state.
     ///

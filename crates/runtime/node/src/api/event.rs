@@ -79,6 +79,9 @@ pub enum NodeEvent {
         /// The most payload bytes to keep before `index` for lagging members, however few entries
         /// that is.
         log_bytes_max: u64,
+        /// The log to retain for members that are receiving a snapshot, if that is more than
+        /// [`NodeConfig::log_hold_bytes_max`](crate::NodeConfig::log_hold_bytes_max).
+        log_hold_bytes: u64,
     },
     /// This group's records in [`NodeEffects::io`](crate::NodeEffects) are durable up to `token`.
     IoDone {

@@ -65,7 +65,7 @@ impl Group {
         }
         while let Some(limit) = self.holds.limit().filter(|limit| *limit < upto) {
             let kept_bytes = self.core.log_bytes(limit, last) + (last.0 - limit.0) * ENTRY_BYTES;
-            if kept_bytes <= config.log_hold_bytes_max {
+            if kept_bytes <= config.log_hold_bytes_max.max(self.log_hold_bytes) {
                 return limit;
             }
             self.holds.give_up_first();

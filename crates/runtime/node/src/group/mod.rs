@@ -84,6 +84,8 @@ pub(crate) struct Group {
     pub(crate) holds: SnapshotHolds,
     /// Compaction is not retried until the log can be compacted up to this index.
     pub(crate) next_compaction: Index,
+    /// The log that the state machine last asked to retain for receivers of its snapshots.
+    pub(crate) log_hold_bytes: u64,
     pub(crate) config: GroupConfig,
     /// The generation of the node's tuning that the group has taken.
     pub(crate) tuning_generation: u64,
@@ -194,6 +196,7 @@ impl Group {
             config,
             tuning_generation: 0,
             tuned_snapshot_count: None,
+            log_hold_bytes: 0,
             schedule: ScheduleEntry::default(),
             counted: Amounts::default(),
             more: false,
@@ -228,7 +231,8 @@ impl Group {
             NodeEvent::Propose { proposal, .. } => self.propose(proposal, round),
             NodeEvent::Read { id, .. } => self.read(id, round),
             NodeEvent::Applied { index, .. } => self.note_applied(index, round),
-            NodeEvent::Checkpointed { index, log_bytes_max, .. } => {
+            NodeEvent::Checkpointed { index, log_bytes_max, log_hold_bytes, .. } => {
+                self.log_hold_bytes = log_hold_bytes;
                 self.checkpoint = self.checkpoint.max(index);
                 self.compact_large_log(log_bytes_max, round);
             }

@@ -277,11 +277,12 @@ fn a_follower_that_slept_gets_a_snapshot_and_goes_on() {
 
 /// A snapshot takes as long as three hundred entries, and the log is compacted every fifty. The log
 /// is retained, so the receiver needs only one snapshot.
-fn snapshots_for_a_slow_one(hold_bytes_max: u64, sends_checkpoints: bool) -> usize {
+fn snapshots_for_a_slow_one(hold_bytes_max: u64, asked: u64, sends_checkpoints: bool) -> usize {
     let mut world = World::new(3, 29, move |config, group| {
         small_limits(config, group);
         config.log_hold_bytes_max = hold_bytes_max;
     });
+    world.log_hold_bytes = asked;
     let leader = world.run_until_led();
     let sleeper = other_than(&world, leader);
     world.crash(sleeper);
@@ -307,15 +308,21 @@ fn snapshots_for_a_slow_one(hold_bytes_max: u64, sends_checkpoints: bool) -> usi
 
 #[test]
 fn log_is_retained_for_a_snapshot_receiver_up_to_a_limit() {
-    assert_eq!(snapshots_for_a_slow_one(1 << 20, false), 1);
-    assert!(snapshots_for_a_slow_one(2_000, false) > 2, "too much is not kept");
+    assert_eq!(snapshots_for_a_slow_one(1 << 20, 0, false), 1);
+    assert!(snapshots_for_a_slow_one(2_000, 0, false) > 2, "too much is not kept");
+}
+
+/// A large state takes long to send. With a fixed limit, its receiver never caught up under load.
+#[test]
+fn large_state_retains_more_log_for_a_snapshot_receiver() {
+    assert_eq!(snapshots_for_a_slow_one(2_000, 1 << 20, false), 1);
 }
 
 /// What lay between the last checkpoint and the newest state was cut meanwhile: the receiver got
 /// one snapshot after another.
 #[test]
 fn the_log_stays_from_where_a_snapshot_of_the_last_checkpoint_ends() {
-    assert_eq!(snapshots_for_a_slow_one(1 << 20, true), 1);
+    assert_eq!(snapshots_for_a_slow_one(1 << 20, 0, true), 1);
 }
 
 #[test]

@@ -99,6 +99,8 @@ pub(crate) struct World {
     /// A snapshot is of the last checkpoint, as where a state machine's newest state can't be given
     /// away.
     pub(crate) sends_checkpoints: bool,
+    /// The log that state machines ask to retain for receivers of their snapshots.
+    pub(crate) log_hold_bytes: u64,
     /// How many snapshots were ordered.
     pub(crate) ordered: usize,
     pub(crate) proposals: BTreeMap<u64, Asked>,
@@ -136,6 +138,7 @@ impl World {
             delay_ns: MS / 10,
             snapshot_ns: 50 * MS,
             sends_checkpoints: false,
+            log_hold_bytes: 0,
             ordered: 0,
             proposals: BTreeMap::new(),
             reads: BTreeMap::new(),
@@ -526,8 +529,13 @@ impl World {
         }
         if self.choices.one_in(10) {
             self.durable.insert((id, group), self.running[&id].machines[&group].clone());
-            self.give(id, NodeEvent::Checkpointed { group, index, log_bytes_max: u64::MAX });
+            self.checkpointed(id, group, index);
         }
+    }
+
+    fn checkpointed(&mut self, id: NodeId, group: GroupId, index: Index) {
+        let (log_bytes_max, log_hold_bytes) = (u64::MAX, self.log_hold_bytes);
+        self.give(id, NodeEvent::Checkpointed { group, index, log_bytes_max, log_hold_bytes });
     }
 
     fn install(&mut self, id: NodeId, io: &NodeIo) {
@@ -540,7 +548,7 @@ impl World {
             machines.insert(group, machine.clone());
             self.durable.insert((id, group), machine);
             self.give(id, NodeEvent::Applied { group, index });
-            self.give(id, NodeEvent::Checkpointed { group, index, log_bytes_max: u64::MAX });
+            self.checkpointed(id, group, index);
         }
     }
 

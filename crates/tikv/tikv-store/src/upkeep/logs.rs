@@ -68,7 +68,8 @@ impl RegionStore {
             });
             let index = reachable.map(|peer| peer.match_index).fold(*durable, Index::min);
             let log_bytes_max = if is_idle { 0 } else { share };
-            self.step(NodeEvent::Checkpointed { group: region.group(), index, log_bytes_max });
+            let group = region.group();
+            self.step(NodeEvent::Checkpointed { group, index, log_bytes_max, log_hold_bytes: 0 });
             !is_idle
         });
         self.upkeep.logs.durable = uncut;
