@@ -63,6 +63,12 @@ struct Issue {
     /// Issue the next signing key for this member
     #[arg(long, group = "holder", value_name = "NAME")]
     signing_key: Option<String>,
+    /// Issue a key with which this user signs requests to a Byzantine-safe cluster
+    #[arg(long, group = "holder", value_name = "NAME", conflicts_with_all = ["member_id", "renew"])]
+    user: Option<String>,
+    /// The same for an administrator, who acts as root and may change members, users and roles
+    #[arg(long, group = "holder", value_name = "NAME", conflicts_with_all = ["member_id", "renew"])]
+    administrator: Option<String>,
     /// Also bind this hexadecimal member id, as printed by `ctl member add` and `member list`
     #[arg(long, conflicts_with_all = ["store", "client"], value_parser = member_id)]
     member_id: Option<u64>,
@@ -139,6 +145,11 @@ impl Init {
 
 impl Issue {
     fn run(self) -> anyhow::Result<String> {
+        if let Some(name) = self.user.as_ref().or(self.administrator.as_ref()) {
+            let pki = PkiDirectory::open(&self.directory)?;
+            let path = pki.issue_user(name, self.administrator.is_some(), self.terms.suite)?;
+            return Ok(format!("{} and {}", path.display(), path.with_extension("key").display()));
+        }
         let rotates = self.signing_key.is_some();
         let (role, name) = match (self.member.or(self.signing_key), self.store) {
             (Some(name), _) => (HolderRole::Member, name),

@@ -7,10 +7,12 @@
 //! | `ca-endorsed.crt` | `ca.crt` and the root's endorsement of it, which names the cluster |
 //! | `members/NAME/` | `tls.key`, `tls.crt`, `signing.key`, `signing.crt`, and later keys |
 //! | `clients/NAME/`, `stores/NAME/` | `tls.key`, `tls.crt` |
+//! | `users/NAME/` | `signing.key`, `signing.crt`, and later keys |
 //!
 //! No file is ever overwritten. A directory appears whole or not at all.
 
 mod files;
+mod users;
 mod x509;
 
 use std::{

@@ -15,6 +15,7 @@ mod pem;
 mod root;
 mod slh_dsa;
 mod statement;
+mod user;
 
 use aws_lc_rs::{digest, hmac};
 use zeroize::Zeroizing;
@@ -27,6 +28,7 @@ pub use statement::{
     CaEndorsement, EndorsedCa, KeyCertificate, KeyClaims, KeyRevocation, RevokedKey, RootSigned,
     RootStatement, check_name,
 };
+pub use user::{UserCertificate, UserClaims, UserKeys};
 
 /// The reason why a key, a signature or a certificate is refused. No error quotes a private key.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

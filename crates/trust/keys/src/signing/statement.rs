@@ -225,18 +225,18 @@ pub fn check_name(name: &str) -> Result<u8, SigningError> {
         .ok_or_else(|| SigningError::BadName(name.to_owned()))
 }
 
-fn put_name(out: &mut Vec<u8>, name: &str) -> Result<(), SigningError> {
+pub(super) fn put_name(out: &mut Vec<u8>, name: &str) -> Result<(), SigningError> {
     out.push(check_name(name)?);
     out.extend(name.as_bytes());
     Ok(())
 }
 
-fn take_name(bytes: &mut &[u8]) -> Option<String> {
+pub(super) fn take_name(bytes: &mut &[u8]) -> Option<String> {
     let [length] = take(bytes)?;
     let name = str::from_utf8(bytes.split_off(..usize::from(length))?).ok()?;
     check_name(name).ok().map(|_| name.to_owned())
 }
 
-fn take<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
+pub(super) fn take<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
     bytes.split_off(..N)?.try_into().ok()
 }
