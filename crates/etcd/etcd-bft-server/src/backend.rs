@@ -16,7 +16,6 @@ use quorate_etcd_api::{
         SnapshotStream, Status,
     },
     open_views::OpenViews,
-    serve::{Running, ServeConfig, ServeError, serve},
     watches::Watches,
 };
 use quorate_etcd_disk::backup::{Export, Provenance};
@@ -30,20 +29,14 @@ use crate::{
     members::{Listing, MEMBERS_MIN, faulty, id_from},
     request::{HEAD_BYTES, PUT_KEY_BYTES_MAX, Request, longest_put_key},
     shared::{BftHandle, Shared, Submission},
-    state::{BLOCK_OPERATIONS_MAX, Outcome, announcements, remaining_seconds},
+    state::{
+        BLOCK_OPERATIONS_MAX, Outcome, announcements, needs_no_signature, remaining_seconds,
+        unsigned,
+    },
 };
 
 /// How often a member that has approved a change checks whether it has taken effect.
 const APPROVAL_POLL: Duration = Duration::from_millis(20);
-
-/// Serves etcd's API of the member behind `handle`. The function is not generic, so the backend is
-/// compiled here and not in callers.
-///
-/// # Errors
-/// [`ServeError::Listen`] names the address that failed.
-pub fn serve_bft_clients(handle: BftHandle, config: &ServeConfig) -> Result<Running, ServeError> {
-    serve(handle, config)
-}
 
 impl Backend for BftHandle {
     fn identity(&self) -> Identity {
@@ -92,6 +85,9 @@ impl Backend for BftHandle {
         command: &Command,
         admit: impl Future<Output = Result<Admitted, ServerError>> + Send,
     ) -> Result<Reply, ServerError> {
+        if self.0.outcomes.are_required.load(Relaxed) && !needs_no_signature(command) {
+            return Err(unsigned());
+        }
         if HEAD_BYTES + 1 + command.record_len() > REQUEST_BYTES_MAX {
             return Err(ServerError::RequestTooLarge);
         }
@@ -154,13 +150,7 @@ impl Backend for BftHandle {
     }
 
     fn members(&self) -> Vec<Member> {
-        let mut announced = announcements(&**self.reader().view()).unwrap_or_default();
-        let member = |member: &bft::Member| {
-            let Listing { name, peer_urls } = Listing::of(member);
-            let client_ur_ls = announced.remove(&member.id).unwrap_or_default().client_urls;
-            Member { id: member.id, name, peer_ur_ls: peer_urls, client_ur_ls, ..Member::default() }
-        };
-        self.listed().iter().map(member).collect()
+        described(&self.listed(), &self.reader())
     }
 
     async fn change_members_for(
@@ -170,12 +160,10 @@ impl Backend for BftHandle {
     ) -> Result<u64, ServerError> {
         self.read_barrier().await?;
         self.reader().access(caller)?.root()?;
-        let (id, mut next) = self.next_members(change).await?;
-        next.sort_unstable_by_key(|member| member.id);
+        self.check_unsigned_approval(caller)?;
+        let (id, next) = self.next_members(&self.listed(), change).await?;
         self.reader().access(caller)?.root()?;
-        let (answerer, answer) = oneshot::channel();
-        self.0.tell(|inbox| inbox.approval = Some((next.clone(), answerer)));
-        answer.await.unwrap_or(Err(ServerError::Timeout))?;
+        self.approve(next.clone()).await?;
         // The approval executes no later than the first barrier. If it ends the epoch, the second
         // is in the next one, which a removed member never sees.
         let mut executed = Box::pin(async {
@@ -316,9 +304,50 @@ impl BftHandle {
         members
     }
 
-    /// The id of the affected member, and the members after the change.
-    async fn next_members(
+    /// Refuses the callers that a lying member could be. Once signatures are required, that is any.
+    fn check_unsigned_approval(&self, caller: Option<&Caller>) -> Result<(), ServerError> {
+        if self.0.outcomes.are_required.load(Relaxed) {
+            return Err(unsigned());
+        }
+        let is_caller =
+            |it: &bft::Member| caller == Some(&Caller::certified(&Listing::of(it).name));
+        if self.reader().auth().is_enabled() && self.listed().iter().any(is_caller) {
+            return Err(ServerError::Refused(
+                "with --consensus bft, a member's own certificate cannot change the members: use \
+                 an operator's"
+                    .into(),
+            ));
+        }
+        Ok(())
+    }
+
+    async fn approve(&self, next: Vec<bft::Member>) -> Result<(), ServerError> {
+        let (answerer, answer) = oneshot::channel();
+        self.0.tell(|inbox| inbox.approval = Some((next, answerer)));
+        answer.await.unwrap_or(Err(ServerError::Timeout)).map(drop)
+    }
+
+    /// Approves the change from `before` to `next` that an administrator has signed, and waits
+    /// until a quorum has.
+    pub(crate) async fn approve_signed(
         &self,
+        before: &[bft::Member],
+        next: &[bft::Member],
+    ) -> Result<(), ServerError> {
+        if self.listed() == before && before != next {
+            self.approve(next.to_vec()).await?;
+            while self.listed() == before {
+                tokio::time::sleep(APPROVAL_POLL).await;
+            }
+        }
+        let why = || ServerError::Refused("the members have changed meanwhile".into());
+        (self.listed() == next).then_some(()).ok_or_else(why)
+    }
+
+    /// The id of the affected member, and the members after the change, by id.
+    pub(crate) async fn next_members(
+        &self,
+        before: &[bft::Member],
         change: MembersChange,
     ) -> Result<(u64, Vec<bft::Member>), ServerError> {
         let (id, listed) = match change {
@@ -341,14 +370,14 @@ impl BftHandle {
             }
             MembersChange::Update { id, peer_urls } => {
                 check_urls(&peer_urls)?;
-                let old = self.listed().into_iter().find(|member| member.id == id);
+                let old = before.iter().find(|member| member.id == id);
                 let old = old.ok_or(MembersError::NotFound)?;
-                (id, Some(Listing { peer_urls, ..Listing::of(&old) }.into_member(id, &old.key)))
+                (id, Some(Listing { peer_urls, ..Listing::of(old) }.into_member(id, &old.key)))
             }
-            MembersChange::Remove(id) if self.listed().iter().any(|it| it.id == id) => (id, None),
+            MembersChange::Remove(id) if before.iter().any(|it| it.id == id) => (id, None),
             MembersChange::Remove(_) => return Err(MembersError::NotFound.into()),
         };
-        let mut next = self.listed();
+        let mut next = before.to_vec();
         next.retain(|member| member.id != id);
         if let Some(member) = listed {
             let new = Listing::of(&member);
@@ -367,6 +396,7 @@ impl BftHandle {
                 format!("--consensus bft needs at least {MEMBERS_MIN} members: add one first");
             return Err(ServerError::Refused(why));
         }
+        next.sort_unstable_by_key(|member| member.id);
         Ok((id, next))
     }
 
@@ -389,6 +419,17 @@ impl BftHandle {
         }
         Ok(Listing { name: claims.member.clone(), peer_urls }.into_member(id_from(key), key))
     }
+}
+
+/// The members as etcd's API lists them, with the client URLs that `reader` has.
+pub(crate) fn described(members: &[bft::Member], reader: &Reader) -> Vec<Member> {
+    let mut announced = announcements(&**reader.view()).unwrap_or_default();
+    let member = |member: &bft::Member| {
+        let Listing { name, peer_urls } = Listing::of(member);
+        let client_ur_ls = announced.remove(&member.id).unwrap_or_default().client_urls;
+        Member { id: member.id, name, peer_ur_ls: peer_urls, client_ur_ls, ..Member::default() }
+    };
+    members.iter().map(member).collect()
 }
 
 /// The first of these peer URLs, if all are valid.

@@ -143,6 +143,11 @@ impl BftOrigin {
         self.genesis.cluster
     }
 
+    /// The SHA-256 of the genesis, which clients sign.
+    pub(crate) fn genesis_hash(&self) -> [u8; 32] {
+        quorate_keys::signing::sha256(&[&self.record.genesis])
+    }
+
     /// This member's id.
     pub fn member_id(&self) -> u64 {
         self.record.id

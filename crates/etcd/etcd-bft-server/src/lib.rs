@@ -10,24 +10,27 @@
 //! - The state's files hold exactly a certified checkpoint. Later blocks are in memory and in the
 //!   log, which is cut only behind that checkpoint.
 //! - A snapshot is installed only if it has the digest that a quorum has signed.
+//! - Once the cluster requires signatures, only a user's signature names a caller, and a signed
+//!   request runs at most once. Before that, a member vouches for the users in its requests.
 //! - Leases run on the agreed time of blocks, never on this member's clock.
 //!
 //! Each module imports only those listed after it:
 //!
 //! | Module | Topic |
 //! |---|---|
+//! | `signed` | the client port; signed requests and this member's confirmations |
 //! | `liar` | a member that lies, for tests |
 //! | `backend` | etcd's calls, and those that this mode refuses |
 //! | `node` | the loop |
 //! | `duties` | the member as a subsystem |
 //! | `shared` | the inbox, and what the loop publishes |
+//! | `outcomes` | the results of signed requests, until their clients ask |
 //! | `transfer` | snapshots between members |
 //! | `founding` | how a member finds its genesis |
 //! | `state` | the state machine, its digest and its files |
 //! | `log`, `request`, `members`, `crypto` | the engine's records, requests, members and keys |
 //!
-//! Left out: sockets ([`BftPeers`]), and proof of who a client is: a member vouches for the users
-//! in its requests. Formats: `docs/formats/bft-member.md`.
+//! Left out: sockets ([`BftPeers`]). Formats: `docs/formats/bft-member.md` and `signed.md`.
 
 mod backend;
 mod crypto;
@@ -40,17 +43,19 @@ mod liar;
 mod log;
 mod members;
 mod node;
+mod outcomes;
 mod request;
 mod shared;
+mod signed;
 mod state;
 #[cfg(test)]
 mod tests;
 mod transfer;
 
-pub use backend::serve_bft_clients;
 pub use founding::{BftFounding, BftOrigin};
 #[cfg(any(feature = "mutants", test))]
 pub use liar::BftLiar;
 pub use node::{BftNode, BftStop};
 pub use shared::{BftChannel, BftHandle, BftPeers, BftReport};
+pub use signed::serve_bft_clients;
 pub use state::BftDirectory;

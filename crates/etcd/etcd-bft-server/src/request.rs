@@ -19,6 +19,8 @@ const BARRIER: u8 = 0;
 const COMMAND: u8 = 1;
 const RENEW: u8 = 2;
 const ANNOUNCE: u8 = 3;
+const SIGNED: u8 = 16;
+const VIEW: u8 = 17;
 /// The kind and the waiter's number.
 pub(crate) const HEAD_BYTES: usize = 9;
 /// The largest announcement, encoded.
@@ -49,6 +51,10 @@ pub(crate) enum Request {
     /// Renews these leases.
     Renew(Vec<i64>),
     Announce(Announcement),
+    /// A client's encoded envelope.
+    Signed(Bytes),
+    /// Changes nothing. Every member confirms its view for the client with this nonce.
+    View([u8; 32]),
 }
 
 impl Request {
@@ -58,6 +64,8 @@ impl Request {
             Self::Command(command) => (COMMAND, command.clone()),
             Self::Renew(ids) => (RENEW, ids.iter().flat_map(|id| id.to_be_bytes()).collect()),
             Self::Announce(announcement) => (ANNOUNCE, announcement.encode_to_vec().into()),
+            Self::Signed(envelope) => (SIGNED, envelope.clone()),
+            Self::View(nonce) => (VIEW, Bytes::copy_from_slice(nonce)),
         };
         let mut out = Vec::with_capacity(HEAD_BYTES + body.len());
         out.put_u8(kind);
@@ -70,6 +78,8 @@ impl Request {
     pub(crate) fn operations(&self) -> usize {
         match self {
             Self::Barrier | Self::Announce(_) => 1,
+            // A statement's operations are counted once it is verified.
+            Self::Signed(_) | Self::View(_) => 1,
             Self::Command(command) => Command::operations(command),
             Self::Renew(ids) => ids.len().max(1),
         }
@@ -85,6 +95,8 @@ impl Request {
             _ if HEAD_BYTES + bytes.len() > REQUEST_BYTES_MAX => None,
             (BARRIER, _) if bytes.is_empty() => Some(Self::Barrier),
             (COMMAND, _) => Some(Self::Command(bytes.clone())),
+            (SIGNED, _) => Some(Self::Signed(bytes.clone())),
+            (VIEW, _) => (*bytes).try_into().ok().map(Self::View),
             (RENEW, (ids, [])) => {
                 Some(Self::Renew(ids.iter().copied().map(i64::from_be_bytes).collect()))
             }

@@ -29,6 +29,7 @@ use tokio::sync::{oneshot, watch};
 
 use crate::{
     founding::BftOrigin,
+    outcomes::Outcomes,
     request::Request,
     state::{Outcome, announcements},
 };
@@ -200,6 +201,7 @@ pub(crate) struct Shared {
     pub(crate) respondent: OnceLock<Weak<dyn Respondent>>,
     pub(crate) questions: Mutex<BTreeMap<(u64, u64), oneshot::Sender<Bytes>>>,
     pub(crate) next_question: AtomicU64,
+    pub(crate) outcomes: Outcomes,
 }
 
 impl Shared {
@@ -278,8 +280,11 @@ impl BftHandle {
     ) -> impl Future<Output = bool> + use<> {
         let request = Request::Command(quorate_etcd_kv::Command::Alarm(alarm).encode());
         let (answerer, answer) = oneshot::channel();
-        self.0
-            .tell(|inbox| inbox.submissions.push(Submission { request, answerer, admitted: None }));
+        // With signed requests, one member cannot stop the cluster's writes.
+        if !self.0.outcomes.are_required.load(Relaxed) {
+            let submission = Submission { request, answerer, admitted: None };
+            self.0.tell(|inbox| inbox.submissions.push(submission));
+        }
         async move { matches!(answer.await, Ok(Ok(_))) }
     }
 

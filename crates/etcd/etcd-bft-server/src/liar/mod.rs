@@ -2,9 +2,10 @@
 //!
 //! It is an honest member whose messages pass through [`BftLiar`]. Each is followed by a corrupt or
 //! replayed one, some members receive a conflicting block from the leader, and each vote brings a
-//! signed batch of the most expensive `requests`.
+//! signed batch of the most expensive `requests`. `signed` has its lies to clients.
 
 mod requests;
+pub(crate) mod signed;
 
 use std::{
     collections::BTreeMap,
@@ -56,6 +57,7 @@ impl BftLiar {
 
     /// Lies from now on, with the key of `member`.
     pub fn begin(&self, member: &BftHandle) {
+        member.0.outcomes.lies.store(true, std::sync::atomic::Ordering::Relaxed);
         self.member.get_or_init(|| Arc::downgrade(&member.0));
     }
 

@@ -95,6 +95,7 @@ impl BftNode {
         self.log.sync()?;
         self.certified = self.files.install(height, &anchor, &digest, files)?;
         self.machine = machine_at(&self.certified, &shared.metrics)?;
+        super::signed::trust(&mut self.machine, &shared);
         self.publish_state(height)?;
         shared.watches.restored(shared.reader.load().revision());
         self.waiters.abandon();

@@ -7,6 +7,7 @@
 //! member's requests.
 
 mod catch_up;
+mod signed;
 mod waiters;
 
 use std::{
@@ -175,7 +176,9 @@ impl BftNode {
             respondent: OnceLock::new(),
             questions: Mutex::default(),
             next_question: AtomicU64::new(0),
+            outcomes: crate::outcomes::Outcomes::default(),
         });
+        signed::trust(&mut machine, &shared);
         crate::duties::register(&shared);
         let mut effects = Vec::new();
         Ok(Self {
@@ -290,6 +293,7 @@ impl BftNode {
         self.step(bft::Event::Tick)?;
         self.catch_up.tick(faulty(self.members.len()));
         self.waiters.retry();
+        self.handle.0.outcomes.expire();
         let shared = Arc::clone(&self.handle.0);
         while let Some(written) = self.files.written()? {
             if written.height >= self.certified.height {
@@ -314,7 +318,9 @@ impl BftNode {
         }
         let mono = Mono(shared.started.elapsed().as_nanos().try_into().unwrap_or(u64::MAX));
         let due = self.compactor.due(mono, reader.revision(), reader.compact_revision());
-        if let Some(revision) = due.filter(|_| status.leader == shared.origin.member_id()) {
+        // With signed requests, a compaction takes effect when f+1 members have asked for it.
+        let asks = status.leader == shared.origin.member_id() || self.machine.requires_signatures();
+        if let Some(revision) = due.filter(|_| asks) {
             tracing::info!(revision, "auto compaction");
             let compaction = Command::Compaction(CompactionRequest { revision, physical: false });
             let command = Command::By(Caller::certified(ROOT), Box::new(compaction));
@@ -397,7 +403,7 @@ impl BftNode {
     fn commit(&mut self, block: &bft::Commit) -> Result<()> {
         let (shared, begun) = (Arc::clone(&self.handle.0), Instant::now());
         let room = |number| self.waiters.reply_room(number);
-        let BlockOutput { answers, revisions, skipped } =
+        let BlockOutput { answers, revisions, skipped, executed } =
             self.machine.apply(block, self.members.len(), room).context("apply a block")?;
         if !block.batches.is_empty() {
             shared.metrics.backend_commit_seconds.observe(begun.elapsed());
@@ -405,6 +411,7 @@ impl BftNode {
         self.publish_state(block.height)?;
         shared.published.lock().committed_at = Some(begun);
         shared.watches.publish(&revisions);
+        self.publish_outcomes(executed);
         for (origin_and_reason, count) in skipped {
             *shared.refusals.lock().entry(origin_and_reason).or_default() += count;
         }
@@ -445,6 +452,7 @@ impl BftNode {
     fn publish_state(&mut self, height: u64) -> Result<()> {
         let shared = &self.handle.0;
         shared.reader.store(Arc::new(self.machine.reader()?));
+        shared.outcomes.are_required.store(self.machine.requires_signatures(), Relaxed);
         let (leases, lease_clock_ms) = self.machine.leases();
         shared.metrics.leases.set(leases.try_into().unwrap_or(i64::MAX));
         let mut published = shared.published.lock();

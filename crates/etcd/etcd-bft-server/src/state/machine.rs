@@ -5,6 +5,8 @@
 //! the limits on a request's cost. No decision may depend on a flag, or on whether a client waits
 //! at this member.
 
+pub(super) mod signed;
+
 use std::{collections::BTreeMap, ops::ControlFlow, sync::Arc};
 
 use anyhow::{Context, Result};
@@ -21,11 +23,14 @@ use quorate_etcd_member::QUOTA_BYTES_DEFAULT;
 use quorate_etcd_proto::etcdserverpb::{
     AlarmRequest, AlarmType, LeaseRevokeRequest, alarm_request::AlarmAction,
 };
+use quorate_etcd_signed::wire::view_id;
 
+use self::signed::{Executed, Slot, Step, Verification, needs_no_signature, unsigned};
 use super::{
     ANNOUNCED, Layers, TOTALS,
     allowance::{Allowances, BLOCK_OPERATIONS_MAX, CHECKPOINT_KEPT_BYTES_MAX, COMMAND_STEPS_MAX},
     leases::Leases,
+    signers::Signers,
 };
 use crate::{
     members::faulty,
@@ -65,6 +70,8 @@ pub(crate) struct BlockOutput {
     pub(crate) revisions: Vec<Arc<RevisionEvents>>,
     /// How many requests were skipped, by origin and reason.
     pub(crate) skipped: BTreeMap<(u64, &'static str), u64>,
+    /// For the clients that wait at any member.
+    pub(crate) executed: Vec<Executed>,
 }
 
 /// A command that waits to be applied with its neighbours.
@@ -73,6 +80,8 @@ struct Queued {
     command: Bytes,
     /// The waiter at this member, and how much may be read for its reply.
     waiter: Option<(u64, usize)>,
+    /// Set for a signed command, whose reply every member computes.
+    slot: Option<Slot>,
 }
 
 /// The replicated state.
@@ -83,6 +92,8 @@ pub(crate) struct Machine {
     leases: Leases,
     announced: BTreeMap<u64, Announcement>,
     allowances: Allowances,
+    signers: Signers,
+    verification: Verification,
     /// Changes of the tables beside the key space, until the block ends.
     own_writes: Batch,
     run: Vec<Queued>,
@@ -117,6 +128,8 @@ impl Machine {
             announced: announcements(&*view)?,
             keys: totals.try_get_i64()?,
             allowances: Allowances::load(&totals)?,
+            signers: Signers::load(&*view)?,
+            verification: Verification::default(),
             layers,
             own_writes: Batch::new(),
             run: Vec::new(),
@@ -154,6 +167,7 @@ impl Machine {
         self.finish_purge()?;
         self.leases.advance(block.time_ms);
         self.allowances.begin_block(self.leases.clock_ms);
+        self.begin_signed();
         for batch in &block.batches {
             for bytes in &batch.requests {
                 let (number, request) = Request::decode(bytes.clone());
@@ -227,6 +241,20 @@ impl Machine {
         self.allowances.use_operations(origin, operations);
         let outcome = match request.filter(|_| operations <= BLOCK_OPERATIONS_MAX) {
             Some(Request::Barrier) => Outcome::Done,
+            Some(Request::Signed(envelope)) => {
+                return self.signed(envelope, origin, members).map(Some);
+            }
+            Some(Request::View(nonce)) => {
+                self.output.executed.push(Executed {
+                    id: view_id(&nonce),
+                    origin,
+                    statement: None,
+                });
+                Outcome::Done
+            }
+            Some(Request::Renew(_)) if self.refuses_unsigned() => {
+                return Ok(Some(self.skip(origin, "unsigned", Err(unsigned()))));
+            }
             Some(Request::Renew(ids)) => {
                 self.flush()?;
                 let ttls: Vec<_> = ids.into_iter().map(|id| self.leases.renew(id)).collect();
@@ -242,7 +270,10 @@ impl Machine {
                 if let Ok(decoded) = Command::decode(&command)
                     && let Some(traits) = Traits::of(&decoded) =>
             {
-                let queued = Queued { command, waiter };
+                if self.refuses_unsigned() && !needs_no_signature(&decoded) {
+                    return Ok(Some(self.unsigned_command(&decoded, origin, members)));
+                }
+                let queued = Queued { command, waiter, slot: None };
                 return self.command(queued, &decoded, traits, origin, members);
             }
             Some(Request::Command(_)) | None => {
@@ -361,7 +392,7 @@ impl Machine {
 
     fn queue_own(&mut self, command: Command) {
         let command = Command::By(Caller::certified(ROOT), Box::new(command)).encode();
-        self.run.push(Queued { command, waiter: None });
+        self.run.push(Queued { command, waiter: None, slot: None });
     }
 
     /// Applies the queued commands. The store may take them in several runs, cut where this
@@ -375,10 +406,12 @@ impl Machine {
                 index,
                 term: 1,
                 command: Some(&queued.command),
-                reply_bytes_max: queued.waiter.map_or(0, |(_, room)| room),
+                reply_bytes_max: (queued.slot.map(|slot| slot.reply_bytes_max))
+                    .or(queued.waiter.map(|(_, room)| room))
+                    .unwrap_or(0),
             })
             .collect();
-        let (mut rest, mut waiters) = (&*entries, run.iter().map(|queued| queued.waiter));
+        let (mut rest, mut waiters) = (&*entries, run.iter());
         while !rest.is_empty() {
             let output = self.store.apply(rest, Durability::Relaxed)?;
             rest = rest.get(output.replies.len()..).unwrap_or_default();
@@ -391,9 +424,13 @@ impl Machine {
                 }
             }
             self.output.revisions.extend(output.revisions);
-            for (reply, waiter) in output.replies.into_iter().zip(&mut waiters) {
+            for (reply, Queued { waiter, slot, .. }) in output.replies.into_iter().zip(&mut waiters)
+            {
                 let answer = reply.map(Outcome::Reply).map_err(ServerError::Request);
-                self.output.answers.extend(waiter.map(|(number, _)| (number, answer)));
+                match slot {
+                    Some(slot) => self.set_step(*slot, Step::Done(answer)),
+                    None => self.output.answers.extend(waiter.map(|(number, _)| (number, answer))),
+                }
             }
         }
         Ok(())

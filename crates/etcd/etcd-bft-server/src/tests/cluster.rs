@@ -26,9 +26,9 @@ use crate::{
     shared::{CONSOLE_MESSAGE_BYTES_MAX, PEER_INBOX_BYTES_MAX},
 };
 
-const NAMES: [&str; 4] = ["a", "b", "c", "d"];
+pub(super) const NAMES: [&str; 4] = ["a", "b", "c", "d"];
 
-type Network = Arc<Mutex<BTreeMap<u64, BftHandle>>>;
+pub(super) type Network = Arc<Mutex<BTreeMap<u64, BftHandle>>>;
 
 struct Link(u64, Network);
 
@@ -51,7 +51,7 @@ impl BftPeers for Link {
     }
 }
 
-fn keys(name: &str) -> MemberKeys {
+pub(super) fn keys(name: &str) -> MemberKeys {
     MemberKeys::for_tests("etcd-cluster", name, SignatureSuite::Ed25519).unwrap()
 }
 
@@ -81,7 +81,7 @@ fn origin(name: &str) -> BftOrigin {
     own.origin().unwrap().unwrap()
 }
 
-fn node(name: &str, disk: &Arc<MemoryVfs>, network: &Network) -> BftNode {
+pub(super) fn node(name: &str, disk: &Arc<MemoryVfs>, network: &Network) -> BftNode {
     let directory = BftDirectory::open(Arc::clone(disk) as _, "/member".as_ref()).unwrap();
     let origin = origin(name);
     let link = Arc::new(Link(origin.member_id(), Arc::clone(network)));

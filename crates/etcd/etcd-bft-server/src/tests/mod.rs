@@ -3,6 +3,8 @@
 mod allowance;
 mod cluster;
 mod machine;
+mod signed_clients;
+mod signed_machine;
 mod snapshots;
 
 use std::sync::Arc;

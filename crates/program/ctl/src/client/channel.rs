@@ -62,6 +62,11 @@ impl Channel {
     }
 
     async fn send(self, mut request: Request<Body>) -> Result<Response<Body>, Status> {
+        if let Some(signer) = &self.session.signer
+            && quorate_etcd_signed::Client::serves(request.uri().path())
+        {
+            return Ok(Box::pin(super::signed::send(signer, request)).await);
+        }
         let credentials = &self.session.credentials;
         consistency::add_headers(&self.session.global, request.headers_mut())?;
         if STREAMS.contains(&request.uri().path()) {

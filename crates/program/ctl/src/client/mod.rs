@@ -4,7 +4,8 @@
 //! dial becomes a [`dial_error`]. Calls go through a [`channel`], which adds the token of the
 //! [`credentials`] and retries where that is safe. All unary calls share the code in [`rpc`], and
 //! [`cause`] classifies their errors. [`metrics`] fetches a server's `/metrics`, [`discovery`] is
-//! the client of a server's discovery service, and [`pd_http`] calls PD's HTTP routes.
+//! the client of a server's discovery service, and [`pd_http`] calls PD's HTTP routes. With a
+//! signing key, a channel hands its calls to [`signed`].
 
 pub(crate) mod cause;
 pub(crate) mod channel;
@@ -17,3 +18,4 @@ pub(crate) mod metrics;
 pub(crate) mod pd_http;
 pub(crate) mod rpc;
 pub(crate) mod session;
+mod signed;

@@ -198,7 +198,7 @@ impl<T: Message + Default> Future for Reply<T> {
 }
 
 /// A codec that passes encoded messages through.
-struct Encoded;
+pub(super) struct Encoded;
 
 impl Codec for Encoded {
     type Encode = Bytes;

@@ -54,6 +54,8 @@ pub(crate) struct Session {
     pub(crate) format: Format,
     /// `None`: endpoints without a scheme are dialled without TLS.
     tls: Option<Arc<Tls>>,
+    /// The client for signed requests, if there is a signing key.
+    pub(crate) signer: Option<quorate_etcd_signed::Client>,
 }
 
 /// A network operation in progress. Boxing keeps its large state, and the code that drops it, out
@@ -131,7 +133,9 @@ impl Session {
         let format = print::format_named(&global.write_out)?;
         let tls = global.tls()?.map(Arc::new);
         let credentials = Arc::new(Credentials::new(&global, prompt)?);
-        Ok(Self { program, global: Arc::new(global), credentials, format, tls })
+        let global = Arc::new(global);
+        let session = Self { program, global, credentials, format, tls, signer: None };
+        Ok(Self { signer: super::signed::client(&session)?, ..session })
     }
 
     /// A copy without password or token, for an address that the user did not give.
@@ -193,12 +197,13 @@ impl Session {
         Box::pin(self.connect_among(endpoints.into()))
     }
 
-    /// Connects to this endpoint.
+    /// Connects to this endpoint. Its calls concern that member alone, and are not signed.
     ///
     /// # Errors
     /// The connection fails, or the server does not respond in time.
     pub(crate) fn connect_to(&self, endpoint: &str) -> Pending<'_, Result<Channel, CallError>> {
-        Box::pin(self.connect_among([endpoint.to_owned()].into()))
+        let (unsigned, endpoint) = (Self { signer: None, ..self.clone() }, endpoint.to_owned());
+        Box::pin(async move { unsigned.connect_among([endpoint].into()).await })
     }
 
     /// Scripts start a server and call etcdctl at once, so under that name a failed dial is retried

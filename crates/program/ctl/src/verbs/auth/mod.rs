@@ -1,7 +1,9 @@
-//! Authentication: `auth enable disable status` here, and the verbs [`user`] and [`role`].
+//! Authentication: the verbs of `auth` here, and the verbs [`user`] and [`role`].
 
 pub(super) mod role;
 pub(super) mod user;
+
+use std::path::PathBuf;
 
 use clap::Subcommand;
 use prost::Message;
@@ -11,9 +13,14 @@ use quorate_etcd_proto::etcdserverpb::{
     AuthDisableRequest, AuthEnableRequest, AuthRoleAddRequest, AuthStatusRequest,
     AuthStatusResponse, AuthUserGrantRoleRequest,
 };
+use quorate_keys::{
+    pki::read_key_file,
+    signing::{UserCertificate, UserClaims},
+};
 use serde::Serialize;
 
 use crate::{
+    args::bad_arguments,
     client::{
         cause::Cause,
         session::{CallError, Session},
@@ -25,7 +32,7 @@ use crate::{
 pub(crate) const ROOT: &str = "root";
 
 /// `auth`
-#[derive(Clone, Copy, Debug, Subcommand)]
+#[derive(Clone, Debug, Subcommand)]
 pub(crate) enum AuthVerb {
     /// Enable authentication; the user root must exist, and is granted the role root
     Enable,
@@ -33,6 +40,17 @@ pub(crate) enum AuthVerb {
     Disable,
     /// Show whether authentication is enabled
     Status,
+    /// Make a Byzantine-safe cluster refuse unsigned changes, for good; needs an administrator's key
+    RequireSignatures {
+        /// Do not wait for all members to answer; one that runs an earlier release will stop
+        #[arg(long)]
+        force: bool,
+    },
+    /// Make a Byzantine-safe cluster refuse a user's signing key; needs an administrator's key
+    RevokeKey {
+        /// The key's certificate: signing.crt
+        file: PathBuf,
+    },
 }
 
 /// Runs a verb of `auth`.
@@ -54,7 +72,24 @@ pub(crate) async fn run(session: &Session, verb: AuthVerb) -> Result<(), CliErro
             Ok(output::line("Authentication Disabled")?)
         }
         AuthVerb::Status => session.show(&client.unary(&AuthStatusRequest {}).await?),
+        AuthVerb::RequireSignatures { force } => {
+            signer(session)?.require_signatures(force).await.map_err(CallError::from)?;
+            Ok(output::line("The cluster takes only signed changes")?)
+        }
+        AuthVerb::RevokeKey { file } => {
+            let certificate = read_key_file(&file, UserCertificate::from_pem);
+            let certificate = certificate.map_err(anyhow::Error::from)?;
+            let UserClaims { user, key, .. } = certificate.unverified_claims();
+            signer(session)?.revoke_key(key).await.map_err(CallError::from)?;
+            Ok(output::line(format_args!("Key of {user} revoked"))?)
+        }
     }
+}
+
+fn signer(session: &Session) -> Result<&quorate_etcd_signed::Client, CliError> {
+    session.signer.as_ref().ok_or_else(|| {
+        bad_arguments("give --signing-key-file: `quorate pki issue --administrator` makes the key")
+    })
 }
 
 async fn grant_root(session: &Session) -> Result<(), CallError> {

@@ -98,6 +98,7 @@ impl TikvImportArgs {
         let session = |global| {
             let (user, password, auth_jwt_token, discovery_srv) = Default::default();
             let global = Global { user, password, auth_jwt_token, discovery_srv, ..global };
+            let global = Global { signing_key_file: None, signing_cert_file: None, ..global };
             Session::new(Program::Quorate, global, "")
         };
         let (source, destination) =

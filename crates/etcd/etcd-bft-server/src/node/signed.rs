@@ -1,0 +1,37 @@
+//! The loop's part in signed requests.
+
+use std::sync::{Arc, atomic::Ordering::Relaxed};
+
+use quorate_etcd_kv::Reader;
+
+use super::BftNode;
+use crate::{
+    outcomes::BlockState,
+    shared::Shared,
+    state::{Certificates, Executed, Machine, Trust},
+};
+
+/// Gives a newly opened state machine the facts of the founding.
+pub(super) fn trust(machine: &mut Machine, shared: &Shared) {
+    let certificates = Certificates::new(&shared.keys);
+    machine.trust(Trust { genesis: shared.origin.genesis_hash(), certificates }, false);
+    shared.outcomes.are_required.store(machine.requires_signatures(), Relaxed);
+}
+
+impl BftNode {
+    /// Hands out the results of the block whose state was just published.
+    pub(super) fn publish_outcomes(&self, executed: Vec<Executed>) {
+        if executed.is_empty() {
+            return;
+        }
+        let (shared, mut members) = (&self.handle.0, self.members.clone());
+        members.sort_unstable_by_key(|member| member.id);
+        let state = BlockState {
+            reader: Reader::clone(&shared.reader.load()),
+            clock_ms: self.machine.leases().1,
+            members,
+            requires_signatures: self.machine.requires_signatures(),
+        };
+        shared.outcomes.publish(executed, &Arc::new(state));
+    }
+}

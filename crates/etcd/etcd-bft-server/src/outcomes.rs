@@ -1,0 +1,143 @@
+//! The results of signed requests, from their block until their clients ask for them.
+//!
+//! A client asks all members at once, so it usually waits here before the block comes. A result is
+//! kept after it is handed out, or a liar could take it from under the client. Each origin has a
+//! share of its own, so that a liar's requests displace no others.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::{Arc, atomic::AtomicBool},
+    time::{Duration, Instant},
+};
+
+use parking_lot::Mutex;
+use prost::Message;
+use quorate_bft as bft;
+use quorate_etcd_api::backend::ServerError;
+use quorate_etcd_kv::{Reader, Reply};
+use quorate_etcd_signed::wire::RequestId;
+use tokio::sync::oneshot;
+
+use crate::state::{Executed, Outcome, Step};
+
+/// How long a result is kept. It pins the state after its block.
+const KEPT_FOR: Duration = Duration::from_secs(3);
+/// The most kept results of one origin.
+pub(crate) const ORIGIN_RESULTS_MAX: usize = 4_096;
+/// The most bytes of one origin's kept results, beside its newest.
+const ORIGIN_RESULT_BYTES_MAX: usize = 64 << 20;
+/// The most calls that wait for a result.
+pub(crate) const AWAITED_MAX: usize = 65_536;
+
+/// The state after a block, which is the same on all members.
+#[derive(Debug)]
+pub(crate) struct BlockState {
+    pub(crate) reader: Reader,
+    pub(crate) clock_ms: u64,
+    /// By id.
+    pub(crate) members: Vec<bft::Member>,
+    pub(crate) requires_signatures: bool,
+}
+
+/// A request's results, and the state that its reads see.
+pub(crate) type Kept = Arc<(Executed, Arc<BlockState>)>;
+
+#[derive(Debug, Default)]
+struct Share {
+    /// Oldest first, each with its size.
+    results: VecDeque<(Instant, RequestId, usize)>,
+    bytes: usize,
+}
+
+#[derive(Debug, Default)]
+struct Tables {
+    kept: BTreeMap<RequestId, Kept>,
+    shares: BTreeMap<u64, Share>,
+    awaited: BTreeMap<RequestId, Vec<oneshot::Sender<Kept>>>,
+    waiters: usize,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Outcomes {
+    tables: Mutex<Tables>,
+    /// Whether the cluster requires signatures, as of the last applied block.
+    pub(crate) are_required: AtomicBool,
+    /// This member lies to signing clients, for tests.
+    #[cfg(any(feature = "mutants", test))]
+    pub(crate) lies: AtomicBool,
+}
+
+impl Outcomes {
+    /// The result of the request `id`, now or once it has run.
+    pub(crate) fn wait(&self, id: RequestId) -> Result<oneshot::Receiver<Kept>, ServerError> {
+        let (tables, (waiter, result)) = (&mut *self.tables.lock(), oneshot::channel());
+        if let Some(kept) = tables.kept.get(&id) {
+            drop(waiter.send(Arc::clone(kept)));
+        } else if tables.waiters < AWAITED_MAX {
+            tables.waiters += 1;
+            tables.awaited.entry(id).or_default().push(waiter);
+        } else {
+            return Err(ServerError::TooManyRequests);
+        }
+        Ok(result)
+    }
+
+    /// Takes the results of a block.
+    pub(crate) fn publish(&self, executed: Vec<Executed>, state: &Arc<BlockState>) {
+        let (tables, now) = (&mut *self.tables.lock(), Instant::now());
+        for executed in executed {
+            // A liar can repeat a request for the view. All members keep to the first.
+            if tables.kept.contains_key(&executed.id) {
+                continue;
+            }
+            let (id, origin, bytes) = (executed.id, executed.origin, held_bytes(&executed));
+            let kept = Arc::new((executed, Arc::clone(state)));
+            for waiter in tables.awaited.remove(&id).unwrap_or_default() {
+                tables.waiters -= 1;
+                drop(waiter.send(Arc::clone(&kept)));
+            }
+            let share = tables.shares.entry(origin).or_default();
+            while (share.results.len() >= ORIGIN_RESULTS_MAX
+                || share.bytes > ORIGIN_RESULT_BYTES_MAX)
+                && let Some((_, oldest, bytes)) = share.results.pop_front()
+            {
+                share.bytes -= bytes;
+                tables.kept.remove(&oldest);
+            }
+            share.results.push_back((now, id, bytes));
+            share.bytes += bytes;
+            tables.kept.insert(id, kept);
+        }
+    }
+
+    /// Drops old results, and the waiters whose calls have ended.
+    pub(crate) fn expire(&self) {
+        let (tables, now) = (&mut *self.tables.lock(), Instant::now());
+        for share in tables.shares.values_mut() {
+            while let Some((_, id, bytes)) = share.results.pop_front_if(|it| now - it.0 > KEPT_FOR)
+            {
+                share.bytes -= bytes;
+                tables.kept.remove(&id);
+            }
+        }
+        tables.awaited.retain(|_, waiters| {
+            waiters.retain(|waiter| !waiter.is_closed());
+            !waiters.is_empty()
+        });
+        tables.waiters = tables.awaited.values().map(Vec::len).sum();
+    }
+}
+
+/// The approximate memory of a request's results.
+fn held_bytes(executed: &Executed) -> usize {
+    let beside = |step: &Step| match step {
+        Step::Done(Ok(Outcome::Reply(Reply::Put(it)))) => it.encoded_len(),
+        Step::Done(Ok(Outcome::Reply(Reply::DeleteRange(it)))) => it.encoded_len(),
+        Step::Done(Ok(Outcome::Reply(Reply::Txn(it)))) => it.encoded_len(),
+        Step::Read(action) => action.encoded_len(),
+        Step::ReadTxn(txn) => txn.encoded_len(),
+        Step::Done(_) | Step::Renewed(..) | Step::ChangeMembers(_) => 0,
+    };
+    let steps = executed.statement.iter().flat_map(|(_, steps)| steps);
+    steps.map(|step| size_of::<Step>() + beside(step)).sum()
+}

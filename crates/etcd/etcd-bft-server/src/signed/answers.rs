@@ -1,0 +1,282 @@
+//! The reply to an executed request. It depends only on the log, so all honest members sign the
+//! same bytes: no flag, member id or term goes into it.
+
+use bytes::Bytes;
+use prost::Message;
+use quorate_bft as bft;
+use quorate_etcd_api::{
+    backend::{MembersChange, ServerError},
+    errors::status_of,
+};
+use quorate_etcd_kv::{
+    Budget, Reply,
+    auth::{Access, AuthError, Caller, Right},
+};
+use quorate_etcd_proto::etcdserverpb as pb;
+use quorate_etcd_signed::wire::{Action, Answer, Answers, MemberKey, REPLY_BYTES_MAX, View};
+use tokio::task::yield_now;
+
+use super::internal;
+use crate::{
+    backend::described,
+    outcomes::{BlockState, Kept},
+    shared::BftHandle,
+    state::{Outcome, Step, remaining_seconds},
+};
+
+/// The steps of a read between two yields to other calls.
+const SLICE_STEPS: usize = 1_000;
+
+type Response = Result<Vec<u8>, ServerError>;
+
+/// The body of this member's confirmation.
+///
+/// # Errors
+/// A failure of this member alone, which it must not sign.
+pub(super) async fn body(handle: &BftHandle, kept: &Kept) -> Result<Bytes, ServerError> {
+    let (executed, state) = &**kept;
+    let cluster_id = handle.0.origin.cluster_id();
+    let Some((caller, steps)) = &executed.statement else {
+        let key = |it: &bft::Member| MemberKey { id: it.id, key: it.key.clone() };
+        let view = View {
+            genesis: handle.0.origin.genesis_hash().to_vec().into(),
+            clock_ms: state.clock_ms,
+            revision: state.reader.revision(),
+            requires_signatures: state.requires_signatures,
+            members: state.members.iter().map(key).collect(),
+            cluster_id,
+        };
+        return Ok(view.encode_to_vec().into());
+    };
+    let mut replier = Replier { state, caller, cluster_id, room: REPLY_BYTES_MAX };
+    let mut list = Vec::with_capacity(steps.len());
+    for step in steps {
+        let response = match step {
+            Step::Done(Err(error)) => {
+                list.push(refusal(error));
+                continue;
+            }
+            Step::Done(Ok(outcome)) => replier.written(outcome),
+            Step::Renewed(id, ttl) => {
+                let (header, id, ttl) = (replier.header(), *id, ttl.unwrap_or(0));
+                Ok(pb::LeaseKeepAliveResponse { header, id, ttl }.encode_to_vec())
+            }
+            Step::Read(action) => replier.read(action).await,
+            Step::ReadTxn(txn) => replier.txn(txn).await,
+            Step::ChangeMembers(change) => Box::pin(replier.change(handle, change)).await?,
+        };
+        list.push(match response {
+            Ok(response) => {
+                replier.room = replier.room.saturating_sub(response.len());
+                Answer { response: response.into(), ..Answer::default() }
+            }
+            Err(error @ ServerError::Internal(_)) => return Err(error),
+            Err(error) => refusal(&error),
+        });
+    }
+    Ok(Answers { list }.encode_to_vec().into())
+}
+
+fn refusal(error: &ServerError) -> Answer {
+    let status = status_of(error);
+    Answer { code: status.code().into(), error: status.message().into(), response: Bytes::new() }
+}
+
+struct Replier<'a> {
+    state: &'a BlockState,
+    caller: &'a Caller,
+    cluster_id: u64,
+    /// The bytes left for responses.
+    room: usize,
+}
+
+impl Replier<'_> {
+    #[expect(clippy::unnecessary_wraps, reason = "it is the type of the field")]
+    fn header(&self) -> Option<pb::ResponseHeader> {
+        Some(self.complete(None))
+    }
+
+    /// Keeps the revision of a header that the key space has set.
+    fn complete(&self, header: Option<pb::ResponseHeader>) -> pb::ResponseHeader {
+        let revision = header.map_or(self.state.reader.revision(), |it| it.revision);
+        pb::ResponseHeader { cluster_id: self.cluster_id, revision, ..Default::default() }
+    }
+
+    /// A response that has nothing but its header, which is the first field of all.
+    fn bare(&self) -> Vec<u8> {
+        pb::CompactionResponse { header: self.header() }.encode_to_vec()
+    }
+
+    fn access(&self) -> Result<Access<'_>, ServerError> {
+        Ok(self.state.reader.access(Some(self.caller))?)
+    }
+
+    fn check_room(&self, bytes: usize) -> Result<(), ServerError> {
+        if bytes <= self.room {
+            return Ok(());
+        }
+        Err(ServerError::Refused(format!(
+            "a confirmed response has at most {REPLY_BYTES_MAX} bytes: ask for fewer keys"
+        )))
+    }
+
+    fn written(&self, outcome: &Outcome) -> Response {
+        macro_rules! completed {
+            ($response:expr) => {{
+                let mut response = $response.to_owned();
+                response.header = Some(self.complete(response.header));
+                response.encode_to_vec()
+            }};
+        }
+        let Outcome::Reply(reply) = outcome else { return Ok(self.bare()) };
+        let response = match reply {
+            Reply::Put(it) => completed!(it),
+            Reply::DeleteRange(it) => completed!(it),
+            Reply::Txn(it) => completed!(it),
+            Reply::Compaction(it) => completed!(it),
+            Reply::LeaseGrant(it) => completed!(it),
+            Reply::LeaseRevoke(it) => completed!(it),
+            Reply::Alarm(it) => completed!(it),
+            Reply::Auth | Reply::LeaseCheckpoint(_) | Reply::Members | Reply::Sites(_) => {
+                self.bare()
+            }
+            Reply::Cut => return Err(ServerError::AnswerTooLarge),
+        };
+        self.check_room(response.len()).map(|()| response).map_err(|_| ServerError::AnswerTooLarge)
+    }
+
+    async fn read(&self, action: &Action) -> Response {
+        let (header, auth) = (self.header(), self.state.reader.auth());
+        let response = match action {
+            Action::Range(request) => self.range(request).await?,
+            Action::LeaseTimeToLive(request) => self.time_to_live(request).await?,
+            Action::LeaseLeases(()) => self.leases().await?,
+            Action::AuthStatus(()) => {
+                let (enabled, auth_revision) = (auth.is_enabled(), auth.revision());
+                pb::AuthStatusResponse { header, enabled, auth_revision }.encode_to_vec()
+            }
+            Action::UserGet(name) => {
+                self.access()?.user(name)?;
+                let roles = auth.user(name).ok_or(AuthError::UserNotFound)?.roles.clone();
+                pb::AuthUserGetResponse { header, roles }.encode_to_vec()
+            }
+            Action::UserList(()) => {
+                self.access()?.root()?;
+                pb::AuthUserListResponse { header, users: auth.user_names() }.encode_to_vec()
+            }
+            Action::RoleGet(name) => {
+                self.access()?.role(name)?;
+                let perm = auth.permissions(name).ok_or(AuthError::RoleNotFound)?;
+                pb::AuthRoleGetResponse { header, perm }.encode_to_vec()
+            }
+            Action::RoleList(()) => {
+                self.access()?.root()?;
+                pb::AuthRoleListResponse { header, roles: auth.role_names() }.encode_to_vec()
+            }
+            Action::MemberList(()) => {
+                let members = described(&self.state.members, &self.state.reader);
+                pb::MemberListResponse { header, members }.encode_to_vec()
+            }
+            Action::Watch(start) => {
+                let create = start.create.clone().unwrap_or_default();
+                self.access()?.keys(Right::Read, &create.key, &create.range_end)?;
+                self.bare()
+            }
+            Action::Command(_)
+            | Action::LeaseKeepAlive(_)
+            | Action::MemberAdd(_)
+            | Action::MemberRemove(_)
+            | Action::MemberUpdate(_)
+            | Action::RequireSignatures(())
+            | Action::RevokeKey(_) => return Err(internal("a change was taken for a read")),
+        };
+        self.check_room(response.len()).map(|()| response)
+    }
+
+    async fn range(&self, request: &pb::RangeRequest) -> Response {
+        self.access()?.keys(Right::Read, &request.key, &request.range_end)?;
+        let (mut range, mut kvs) = (self.state.reader.clone().long_range(request)?, Vec::new());
+        loop {
+            if let Some(end) = range.advance(&mut Budget::new(SLICE_STEPS), &mut kvs)? {
+                let header = Some(self.complete(end.header));
+                return Ok(pb::RangeResponse { header, kvs, ..end }.encode_to_vec());
+            }
+            self.check_room(range.held_bytes())?;
+            yield_now().await;
+        }
+    }
+
+    async fn txn(&self, request: &pb::TxnRequest) -> Response {
+        self.access()?.txn(request)?;
+        let mut txn = self.state.reader.clone().long_txn(request)?;
+        loop {
+            if let Some(end) = txn.advance(&mut Budget::new(SLICE_STEPS))? {
+                self.check_room(end.encoded_len())?;
+                let header = Some(self.complete(end.header));
+                return Ok(pb::TxnResponse { header, ..end }.encode_to_vec());
+            }
+            self.check_room(txn.held_bytes())?;
+            yield_now().await;
+        }
+    }
+
+    async fn time_to_live(&self, request: &pb::LeaseTimeToLiveRequest) -> Response {
+        let (reader, id, mut keys) = (&self.state.reader, request.id, Vec::new());
+        if request.keys {
+            self.access()?.lease(Right::Read, id)?;
+            let (mut counted, mut bytes) = (0, 0);
+            while !reader.more_lease_keys(id, &mut keys, &mut Budget::new(SLICE_STEPS))? {
+                bytes += keys.iter().skip(counted).map(Bytes::len).sum::<usize>();
+                counted = keys.len();
+                self.check_room(bytes)?;
+                yield_now().await;
+            }
+        }
+        let left =
+            remaining_seconds(&**reader.view(), id, self.state.clock_ms).map_err(internal)?;
+        let (header, (ttl, granted_ttl)) = (self.header(), left.unwrap_or((-1, 0)));
+        Ok(pb::LeaseTimeToLiveResponse { header, id, ttl, granted_ttl, keys }.encode_to_vec())
+    }
+
+    async fn leases(&self) -> Response {
+        let (mut ids, mut is_whole) = (Vec::new(), false);
+        while !is_whole {
+            let known = ids.len();
+            is_whole = self.state.reader.more_lease_ids(&mut ids, &mut Budget::new(SLICE_STEPS))?;
+            for id in ids.iter().skip(known) {
+                self.access()?.lease(Right::Read, *id)?;
+            }
+            self.check_room(size_of_val(&*ids))?;
+            yield_now().await;
+        }
+        let leases = ids.into_iter().map(|id| pb::LeaseStatus { id }).collect();
+        Ok(pb::LeaseLeasesResponse { header: self.header(), leases }.encode_to_vec())
+    }
+
+    /// Approves a change of the members, and waits until it has taken effect. The outer error is
+    /// this member's own, and is not signed.
+    async fn change(
+        &self,
+        handle: &BftHandle,
+        change: &MembersChange,
+    ) -> Result<Response, ServerError> {
+        let is_add = matches!(change, MembersChange::Add { .. });
+        let (id, next) = match handle.next_members(&self.state.members, change.clone()).await {
+            // Each member asks the new one for its key, and may get another answer.
+            Err(error @ (ServerError::Refused(_) | ServerError::Internal(_))) if is_add => {
+                return Err(error);
+            }
+            Err(error) => return Ok(Err(error)),
+            Ok(planned) => planned,
+        };
+        handle.approve_signed(&self.state.members, &next).await?;
+        let (header, members) = (self.header(), described(&next, &self.state.reader));
+        Ok(Ok(if is_add {
+            let member = members.iter().find(|member| member.id == id).cloned();
+            pb::MemberAddResponse { header, member, members }.encode_to_vec()
+        } else {
+            // The response to an update has the same fields.
+            pb::MemberRemoveResponse { header, members }.encode_to_vec()
+        }))
+    }
+}

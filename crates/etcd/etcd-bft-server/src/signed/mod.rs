@@ -1,0 +1,204 @@
+//! The service `quorate.Signed`: orders clients' signed requests, and signs this member's replies.
+//!
+//! The checks here only keep useless requests out of the log; the state machine decides. An error
+//! status is this member's own opinion, and a client never takes it as a request's outcome.
+//! `answers` computes a reply, and `watch` serves a signed watch.
+
+mod answers;
+mod watch;
+
+use std::sync::{Arc, atomic::Ordering::Relaxed};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use prost::Message;
+use quorate_bft::REQUEST_BYTES_MAX;
+use quorate_etcd_api::{
+    Front,
+    backend::{Backend, ServerError},
+    serve::{Running, ServeConfig, ServeError, serve},
+};
+use quorate_etcd_kv::{Command, RequestError};
+use quorate_etcd_signed::wire::{
+    Action, Ask, Confirmation, Envelope, Operation, Operations, RequestId, SUBMIT_PATH, Statement,
+    Submission, WATCH_PATH, view_id,
+};
+use quorate_keys::signing::{SigningError, UserClaims};
+use quorate_rpc::{
+    CallFuture, Service, ServiceLimits, ServiceSpec, Status,
+    grpc::{CallReply, GrpcCall, MethodSpec},
+};
+use tokio::time::timeout;
+
+use crate::{
+    outcomes::Kept,
+    request::{HEAD_BYTES, Request, Traits},
+    shared::BftHandle,
+    state::{BLOCK_OPERATIONS_MAX, Certificates, is_revoked},
+};
+
+/// Serves etcd's API and signed requests for the member behind `handle`. The function is not generic, so the backend is
+/// compiled here and not in callers.
+///
+/// # Errors
+/// [`ServeError::Listen`] names the address that failed.
+pub fn serve_bft_clients(handle: BftHandle, config: &ServeConfig) -> Result<Running, ServeError> {
+    let mut config = config.clone();
+    config.services.push(Arc::new(SignedService::new(handle.clone(), &config)));
+    serve(handle, &config)
+}
+
+#[derive(Debug)]
+struct SignedService {
+    handle: BftHandle,
+    /// Serves the watches.
+    front: Front,
+    certificates: Mutex<Certificates>,
+    max_txn_ops: usize,
+}
+
+impl SignedService {
+    fn new(handle: BftHandle, config: &ServeConfig) -> Self {
+        Self {
+            front: Front::new(handle.clone(), config.settings.clone(), Arc::clone(&config.metrics)),
+            certificates: Mutex::new(Certificates::new(&handle.0.keys)),
+            max_txn_ops: config.settings.max_txn_ops,
+            handle,
+        }
+    }
+
+    async fn submit(&self, ask: Ask) -> Result<Confirmation, ServerError> {
+        self.handle.ready().await?;
+        let malformed = |_| ServerError::Refused("an id or a nonce has 32 bytes".into());
+        let (id, request) = match ask {
+            Ask::Await(id) => ((*id).try_into().map_err(malformed)?, None),
+            Ask::OrderView(nonce) => {
+                (view_id(&nonce), Some(Request::View((*nonce).try_into().map_err(malformed)?)))
+            }
+            Ask::Order(envelope) => {
+                let (id, statement, _) = self.verify(&envelope)?;
+                let encoded = Bytes::from(envelope.encode_to_vec());
+                if HEAD_BYTES + encoded.len() > REQUEST_BYTES_MAX {
+                    return Err(ServerError::RequestTooLarge);
+                }
+                if !self.handle.0.config.disk.keys.admit(|| encoded.len()) && grows(statement) {
+                    return Err(RequestError::NoSpace.into());
+                }
+                (id, Some(Request::Signed(encoded)))
+            }
+        };
+        #[cfg(any(feature = "mutants", test))]
+        if self.handle.0.outcomes.lies.load(Relaxed) {
+            return self.sign(crate::liar::signed::answer(&self.handle, request).await, &id, 0);
+        }
+        let confirm = async {
+            let kept = self.result(id, request).await?;
+            let mut reply = Confirmation::default();
+            if kept.0.statement.is_none() {
+                let shared = &self.handle.0;
+                reply.certificate = Bytes::copy_from_slice(shared.keys.certificate.as_bytes());
+                reply.max_request_bytes = shared.config.max_request_bytes.into();
+                reply.max_txn_ops = self.max_txn_ops as u64;
+            }
+            reply.body = answers::body(&self.handle, &kept).await?;
+            self.sign(reply, &id, 0)
+        };
+        let limit = self.handle.0.config.request_timeout();
+        timeout(limit, confirm).await.unwrap_or(Err(ServerError::Timeout))
+    }
+
+    /// Waits for the result of the request `id`, and orders it if it is given.
+    async fn result(&self, id: RequestId, request: Option<Request>) -> Result<Kept, ServerError> {
+        let mut result = self.handle.0.outcomes.wait(id)?;
+        if let Some(request) = request {
+            // A result is published before the member that ordered it is answered.
+            tokio::select! {
+                biased;
+                kept = &mut result => return kept.map_err(|_| ServerError::Stopped),
+                ordered = self.handle.order(request, async { Ok(None) }) => drop(ordered?),
+            }
+        }
+        result.await.map_err(|_| ServerError::Stopped)
+    }
+
+    fn verify(
+        &self,
+        envelope: &Envelope,
+    ) -> Result<(RequestId, Statement, UserClaims), ServerError> {
+        let refused = |why: &str| Err(ServerError::Refused(why.into()));
+        let invalid = |error| ServerError::Refused(format!("the user's key is refused: {error}"));
+        let shared = &self.handle.0;
+        let Ok(statement) = Statement::decode(envelope.statement.clone()) else {
+            return refused("the signed request is malformed");
+        };
+        if *statement.genesis != shared.origin.genesis_hash() {
+            return refused("the request is signed for another founding of the cluster");
+        }
+        let claims = self.certificates.lock().claims(&statement.certificate).map_err(invalid)?;
+        if shared.keys.requires_post_quantum && !claims.key.suite().is_post_quantum() {
+            return Err(invalid(SigningError::NotPostQuantum("signing key")));
+        }
+        let id = envelope.verify(&claims.key).map_err(invalid)?;
+        if is_revoked(&**self.handle.reader().view(), &claims).map_err(internal)? {
+            return refused("an administrator has revoked the user's key");
+        }
+        if !claims.is_administrator && !shared.outcomes.are_required.load(Relaxed) {
+            return refused("the cluster does not take signed requests yet");
+        }
+        Ok((id, statement, claims))
+    }
+
+    fn sign(
+        &self,
+        reply: Confirmation,
+        id: &RequestId,
+        index: u64,
+    ) -> Result<Confirmation, ServerError> {
+        let (shared, member) = (&self.handle.0, self.handle.0.origin.member_id());
+        Confirmation { member, ..reply }.sign(&shared.keys.key, id, index).map_err(internal)
+    }
+}
+
+impl Service for SignedService {
+    fn spec(&self) -> ServiceSpec {
+        ServiceSpec {
+            methods: vec![MethodSpec::unary(SUBMIT_PATH), MethodSpec::server_stream(WATCH_PATH)],
+            http_prefixes: Vec::new(),
+            limits: ServiceLimits { message_bytes_max: REQUEST_BYTES_MAX, ..Default::default() },
+        }
+    }
+
+    fn call(self: Arc<Self>, mut call: GrpcCall) -> CallFuture {
+        Box::pin(async move {
+            if call.method().path == WATCH_PATH {
+                // A client that keeps its half of the call open is served at once.
+                let mut envelopes = call.messages();
+                let first = tokio_stream::StreamExt::next(&mut envelopes).await;
+                let envelope =
+                    first.ok_or_else(|| Status::internal("the call has no request"))??;
+                return Ok(CallReply::stream(Box::pin(self.watch(envelope)).await?));
+            }
+            let Submission { ask } = call.message().await?;
+            let ask =
+                ask.ok_or_else(|| Status::unimplemented("the request is of a later release"))?;
+            Ok(CallReply::message(&self.submit(ask).await?))
+        })
+    }
+}
+
+/// Whether a statement can make the state larger.
+fn grows(statement: Statement) -> bool {
+    let grows = |operation| {
+        let Action::Command(command) = Operation::decode(operation).ok()?.action? else {
+            return None;
+        };
+        let fits = Command::operations(&command) <= BLOCK_OPERATIONS_MAX;
+        Traits::of(&Command::decode(fits.then_some(&command)?).ok()?).filter(|it| it.grows)
+    };
+    let operations = Operations::decode(statement.operations).unwrap_or_default();
+    operations.list.into_iter().find_map(grows).is_some()
+}
+
+fn internal(error: impl std::fmt::Display) -> ServerError {
+    ServerError::Internal(error.to_string())
+}

@@ -1,0 +1,109 @@
+//! One watch of a signing client. Each response is signed with its position in the stream.
+
+use std::{sync::Arc, time::Duration};
+
+use prost::Message;
+use quorate_etcd_api::{
+    backend::{Backend, ServerError},
+    handle::watch::WatchSession,
+};
+use quorate_etcd_kv::auth::Right;
+use quorate_etcd_proto::etcdserverpb::{
+    WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
+    watch_request::RequestUnion,
+};
+use quorate_etcd_signed::wire::{
+    Action, Confirmation, Envelope, Operation, Operations, RequestId, WatchStart,
+};
+use quorate_rpc::Status;
+use tokio::{sync::mpsc, time::interval};
+use tokio_stream::{StreamExt, wrappers::ReceiverStream};
+
+use super::SignedService;
+use crate::state::caller_of;
+
+/// How often a watch that owes its progress is asked for it. It answers once it has caught up.
+const PROGRESS_POLL: Duration = Duration::from_millis(20);
+
+type Requests = ReceiverStream<Result<WatchRequest, ServerError>>;
+
+impl SignedService {
+    pub(super) async fn watch(
+        self: Arc<Self>,
+        envelope: Envelope,
+    ) -> Result<ReceiverStream<Result<Confirmation, Status>>, ServerError> {
+        self.handle.ready().await?;
+        let (id, statement, claims) = self.verify(&envelope)?;
+        if statement.deadline_ms < self.handle.0.published.lock().lease_clock_ms {
+            return Err(ServerError::Refused("the request's deadline has passed".into()));
+        }
+        let first = Operations::decode(statement.operations).ok().and_then(|mut it| it.list.pop());
+        let Some(Action::Watch(WatchStart { create: Some(create), progress_at })) =
+            first.and_then(|it| Operation::decode(it).ok()?.action)
+        else {
+            return Err(ServerError::Refused("the signed request is not a watch".into()));
+        };
+        let (caller, reader) = (caller_of(&claims), self.handle.reader());
+        let access = reader.access(Some(&caller));
+        if access.and_then(|it| it.keys(Right::Read, &create.key, &create.range_end)).is_err() {
+            // A refusal is signed, so it must not come from a member that lags behind a grant.
+            self.handle.read_barrier().await?;
+        }
+        let front = Arc::new(self.front.for_client().for_caller(Some(caller)));
+        let ((asker, requests), (sender, replies)) = (mpsc::channel(1), mpsc::channel(1));
+        let session = WatchSession::new(&front, ReceiverStream::new(requests));
+        // A task polls the session to its next response, so that a client that stops reading never
+        // holds a turn at the history.
+        tokio::spawn(async move {
+            let create = WatchCreateRequest { fragment: false, ..create };
+            ask(&asker, RequestUnion::CreateRequest(create));
+            tokio::select! {
+                () = sender.closed() => {}
+                Err(error) = self.follow(&id, session, progress_at, &asker, &sender) => {
+                    drop(sender.send(Err(error.into())).await);
+                }
+            }
+        });
+        Ok(ReceiverStream::new(replies))
+    }
+
+    /// Signs and sends the responses. It ends only with an error.
+    async fn follow(
+        &self,
+        id: &RequestId,
+        mut session: WatchSession<Requests>,
+        mut progress_at: i64,
+        asker: &mpsc::Sender<Result<WatchRequest, ServerError>>,
+        sender: &mpsc::Sender<Result<Confirmation, Status>>,
+    ) -> Result<(), ServerError> {
+        let (mut index, mut polls) = (0, interval(PROGRESS_POLL));
+        loop {
+            let response: WatchResponse = tokio::select! {
+                response = session.next() => response.unwrap_or(Err(ServerError::Stopped))?,
+                _ = polls.tick(), if progress_at > 0 => {
+                    if self.handle.reader().revision() >= progress_at {
+                        ask(asker, RequestUnion::ProgressRequest(WatchProgressRequest {}));
+                    }
+                    continue;
+                }
+            };
+            let is_progress = response.events.is_empty() && !response.created;
+            if is_progress && response.header.is_some_and(|it| it.revision >= progress_at) {
+                progress_at = 0;
+            }
+            #[cfg(any(feature = "mutants", test))]
+            let response = crate::liar::signed::events(&self.handle, response);
+            let reply =
+                Confirmation { body: response.encode_to_vec().into(), ..Default::default() };
+            if sender.send(Ok(self.sign(reply, id, index)?)).await.is_err() || response.canceled {
+                return Err(ServerError::Refused("the watch has ended".into()));
+            }
+            index += 1;
+        }
+    }
+}
+
+/// A request that does not fit is not needed: the one before it has yet to be read.
+fn ask(asker: &mpsc::Sender<Result<WatchRequest, ServerError>>, request: RequestUnion) {
+    drop(asker.try_send(Ok(WatchRequest { request_union: Some(request) })));
+}

@@ -1,0 +1,260 @@
+//! The signing client against whole members on Unix sockets. The first one lies to it.
+
+use std::{
+    sync::{Arc, atomic::Ordering::Relaxed},
+    thread::{self, JoinHandle},
+    time::Duration,
+};
+
+use prost::Message;
+use quorate_dial::Target;
+use quorate_etcd_api::{
+    backend::{Backend, MembersChange},
+    serve::{ListenAddress, Running, ServeConfig},
+};
+use quorate_etcd_kv::auth::{AuthChange, Caller, ROOT};
+use quorate_etcd_proto::{
+    authpb::User,
+    etcdserverpb::{self as pb, watch_request::RequestUnion},
+    v3electionpb as election, v3lockpb as lock,
+};
+use quorate_etcd_signed::Client;
+use quorate_keys::signing::UserKeys;
+use quorate_rpc::{Code, Status};
+use quorate_vfs::MemoryVfs;
+use tokio::{sync::mpsc, task::JoinSet};
+use tokio_stream::{StreamExt, wrappers::UnboundedReceiverStream};
+
+use super::{
+    cluster::{NAMES, Network, node},
+    put, request,
+};
+use crate::{BftHandle, BftStop, serve_bft_clients};
+
+struct Cluster {
+    members: Vec<(BftHandle, Running, JoinHandle<anyhow::Result<BftStop>>)>,
+    endpoints: Vec<(String, Target)>,
+    network: Network,
+    _home: tempfile::TempDir,
+}
+
+impl Cluster {
+    async fn start() -> Self {
+        let (home, network) = (tempfile::tempdir().unwrap(), Network::default());
+        let (mut members, mut endpoints) = (Vec::new(), Vec::new());
+        for name in NAMES {
+            let (node, socket) =
+                (node(name, &Arc::new(MemoryVfs::new()), &network), home.path().join(name));
+            let (handle, url) = (node.handle(), format!("unix://{}", socket.display()));
+            network.lock().insert(handle.identity().member_id, handle.clone());
+            let listen = vec![ListenAddress::Unix(socket)];
+            let config =
+                ServeConfig { listen, threads: 1, drain: Duration::ZERO, ..Default::default() };
+            let port = serve_bft_clients(handle.clone(), &config).unwrap();
+            members.push((handle, port, thread::spawn(move || node.run())));
+            endpoints.push((name.to_owned(), Target::parse(&url, None).unwrap()));
+        }
+        for (member, ..) in &members {
+            member.ready().await.unwrap();
+        }
+        Self { members, endpoints, network, _home: home }
+    }
+
+    /// It requires signatures, and the member that clients ask first lies.
+    async fn with_liar() -> Self {
+        let cluster = Self::start().await;
+        cluster.client("admin").require_signatures(false).await.unwrap();
+        cluster.members[0].0.0.outcomes.lies.store(true, Relaxed);
+        cluster
+    }
+
+    fn client(&self, user: &str) -> Client {
+        Client::new(keys(user), &self.endpoints, Duration::from_mins(1)).unwrap()
+    }
+
+    fn stop(self) {
+        self.network.lock().clear();
+        for (member, port, thread) in self.members {
+            port.stop();
+            member.stop();
+            thread.join().unwrap().unwrap();
+        }
+    }
+}
+
+fn keys(user: &str) -> UserKeys {
+    UserKeys::for_tests("etcd-cluster", user, user == "admin").unwrap()
+}
+
+async fn call<A: Message + Default>(
+    client: &Client,
+    method: &str,
+    request: impl Message,
+) -> Result<A, Status> {
+    let path = if method.starts_with("v3") { "/" } else { "/etcdserverpb." }.to_owned() + method;
+    Ok(A::decode(client.unary(&path, request.encode_to_vec().into()).await?).unwrap())
+}
+
+async fn write(client: Client, key: String) -> Result<i64, Status> {
+    let request = pb::PutRequest { key: key.into(), value: "v".into(), ..Default::default() };
+    Ok(call::<pb::PutResponse>(&client, "KV/Put", request).await?.header.unwrap().revision)
+}
+
+#[tokio::test]
+async fn liar_neither_forges_nor_hides_writes_reads_or_events() {
+    let cluster = Cluster::with_liar().await;
+    let (client, (asker, requests)) = (cluster.client("ann"), mpsc::unbounded_channel());
+    let ask = |union| asker.send(Ok(pb::WatchRequest { request_union: Some(union) })).unwrap();
+    let every = pb::WatchCreateRequest { range_end: "\0".into(), ..Default::default() };
+    ask(RequestUnion::CreateRequest(every.clone()));
+    let mut responses = client.watch(UnboundedReceiverStream::new(requests));
+    let mut next = async || responses.next().await.unwrap().unwrap();
+    assert!(next().await.created);
+
+    // A new client asks the liar first.
+    let writer = cluster.client("ann");
+    let writes: JoinSet<_> = (0..40).map(|at| write(writer.clone(), format!("k{at}"))).collect();
+    let mut revisions: Vec<_> = writes.join_all().await.into_iter().map(Result::unwrap).collect();
+    revisions.sort_unstable();
+    assert_eq!(revisions, (2..42).collect::<Vec<_>>());
+    let all = pb::RangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() };
+    let mut pairs = call::<pb::RangeResponse>(&client, "KV/Range", all).await.unwrap().kvs;
+    assert!(pairs.len() == 40 && pairs.iter().all(|it| it.version == 1 && it.value == "v"));
+    pairs.sort_by_key(|pair| pair.mod_revision);
+    for pair in pairs {
+        assert_eq!(
+            next().await.events.into_iter().map(|it| it.kv).collect::<Vec<_>>(),
+            [Some(pair)]
+        );
+    }
+
+    let quiet = pb::WatchCreateRequest { key: "quiet".into(), ..Default::default() };
+    ask(RequestUnion::CreateRequest(pb::WatchCreateRequest { start_revision: 2, ..quiet }));
+    ask(RequestUnion::ProgressRequest(pb::WatchProgressRequest {}));
+    let (created, progress) = (next().await, next().await);
+    assert_eq!(
+        (created.watch_id, progress.watch_id, progress.header.unwrap().revision),
+        (1, -1, 41)
+    );
+    let compaction = pb::CompactionRequest { revision: 30, physical: false };
+    call::<()>(&client, "KV/Compact", compaction).await.unwrap();
+    ask(RequestUnion::CreateRequest(pb::WatchCreateRequest { start_revision: 2, ..every }));
+    assert_eq!((next().await.created, next().await.compact_revision), (true, 30));
+    cluster.stop();
+}
+
+#[tokio::test]
+async fn liar_orders_copies_in_vain_and_counts_once_at_two_endpoints() {
+    let cluster = Cluster::with_liar().await;
+    let liar = &cluster.endpoints[0];
+    let twice = Client::new(keys("ann"), &[liar.clone(), liar.clone()], Duration::from_secs(1));
+    assert_eq!(write(twice.unwrap(), "k".into()).await.unwrap_err().code(), Code::Unavailable);
+
+    // It lies only after it has become the member that this client prefers.
+    let (client, lies) = (cluster.client("ann"), &cluster.members[0].0.0.outcomes.lies);
+    lies.store(false, Relaxed);
+    assert_eq!(write(client.clone(), "k".into()).await.unwrap(), 2);
+    lies.store(true, Relaxed);
+    for revision in [3, 4] {
+        assert_eq!(write(client.clone(), "k".into()).await.unwrap(), revision);
+    }
+    cluster.stop();
+}
+
+#[tokio::test]
+async fn leases_locks_and_elections_work_beside_a_liar() {
+    let cluster = Cluster::with_liar().await;
+    let (client, name) = (cluster.client("ann"), || "queue".into());
+    let grant = pb::LeaseGrantRequest { ttl: 600, id: 0 };
+    let id = call::<pb::LeaseGrantResponse>(&client, "Lease/LeaseGrant", grant).await.unwrap().id;
+    let renewals = [id, 1].map(|id| Ok(pb::LeaseKeepAliveRequest { id }.encode_to_vec().into()));
+    let renewed =
+        client.call("/etcdserverpb.Lease/LeaseKeepAlive", Box::pin(tokio_stream::iter(renewals)));
+    let ttl = |it: Result<_, _>| {
+        pb::LeaseKeepAliveResponse::decode::<bytes::Bytes>(it.unwrap()).unwrap().ttl
+    };
+    assert_eq!(renewed.await.unwrap().map(ttl).collect::<Vec<_>>().await, [600, 0]);
+
+    let request = lock::LockRequest { name: name(), lease: id };
+    let held: lock::LockResponse = call(&client, "v3lockpb.Lock/Lock", request).await.unwrap();
+    let request = pb::LeaseTimeToLiveRequest { id, keys: true };
+    let left = call::<pb::LeaseTimeToLiveResponse>(&client, "Lease/LeaseTimeToLive", request);
+    assert_eq!(left.await.unwrap().keys, std::slice::from_ref(&held.key));
+    let request = election::CampaignRequest { name: name(), lease: 0, value: "me".into() };
+    let (won, ()) = tokio::join!(
+        call::<election::CampaignResponse>(&client, "v3electionpb.Election/Campaign", request),
+        async {
+            let member = &cluster.members[1].0;
+            while member.key_count() != Some(2) {
+                member.read_barrier().await.unwrap();
+            }
+            let request = lock::UnlockRequest { key: held.key };
+            call(&client, "v3lockpb.Lock/Unlock", request).await.unwrap()
+        }
+    );
+    let leader = won.unwrap().leader;
+    let request = election::ProclaimRequest { leader: leader.clone(), value: "still me".into() };
+    call::<()>(&client, "v3electionpb.Election/Proclaim", request).await.unwrap();
+    let ask = election::LeaderRequest { name: name() };
+    let ask =
+        || call::<election::LeaderResponse>(&client, "v3electionpb.Election/Leader", ask.clone());
+    assert_eq!(ask().await.unwrap().kv.unwrap().value, "still me");
+    let request = election::ResignRequest { leader };
+    call::<()>(&client, "v3electionpb.Election/Resign", request).await.unwrap();
+    assert_eq!(ask().await.unwrap_err().message(), "election: no leader");
+    cluster.stop();
+}
+
+#[tokio::test]
+async fn only_an_administrators_signature_changes_members_users_and_keys() {
+    let cluster = Cluster::start().await;
+    let (admin, ann, member) =
+        (cluster.client("admin"), cluster.client("ann"), &cluster.members[1].0);
+    let says = |error: &dyn ToString, part| {
+        assert!(error.to_string().contains(part), "{}", error.to_string())
+    };
+    says(&write(ann.clone(), "k".into()).await.unwrap_err(), "auth require-signatures");
+    says(&ann.require_signatures(false).await.unwrap_err(), "administrator's key");
+
+    // A member makes itself root.
+    let mut changes = vec![AuthChange::RoleAdd(ROOT.into())];
+    for name in [ROOT, "d", "ann"] {
+        let grant = pb::AuthUserGrantRoleRequest { user: name.into(), role: ROOT.into() };
+        changes.push(AuthChange::UserAdd(User { name: name.into(), ..User::default() }));
+        changes.push(AuthChange::UserGrantRole(grant));
+    }
+    for change in changes.into_iter().chain([AuthChange::Enable(true)]) {
+        member.order(request(&change.into()), async { Ok(None) }).await.unwrap();
+    }
+    let (id, peer_ur_ls) = (member.identity().member_id, vec!["http://new:1".to_owned()]);
+    let approve = async |caller| {
+        let change = MembersChange::Update { id, peer_urls: peer_ur_ls.clone() };
+        member.change_members_for(Some(&Caller::certified(caller)), change).await.unwrap_err()
+    };
+    says(&approve("d").await, "a member's own certificate");
+    admin.require_signatures(false).await.unwrap();
+    says(&approve(ROOT).await, "--signing-key-file");
+    says(&member.order(put("k", "v", 0), async { Ok(None) }).await.unwrap_err(), "only signed");
+
+    let update = pb::MemberUpdateRequest { id, peer_ur_ls: peer_ur_ls.clone() };
+    let change =
+        |client| call::<pb::MemberUpdateResponse>(client, "Cluster/MemberUpdate", update.clone());
+    says(&change(&ann).await.unwrap_err(), "administrator's signature");
+    says(&call::<()>(&ann, "Auth/RoleAdd", "r".to_owned()).await.unwrap_err(), "administrator's");
+    assert!(change(&admin).await.unwrap().members.iter().any(|it| it.peer_ur_ls == peer_ur_ls));
+
+    write(ann.clone(), "k".into()).await.unwrap();
+    let (eve, read) =
+        (cluster.client("eve"), pb::RangeRequest { key: "k".into(), ..Default::default() });
+    assert_eq!(write(eve.clone(), "k".into()).await.unwrap_err().code(), Code::PermissionDenied);
+    assert_eq!(
+        call::<()>(&eve, "KV/Range", read).await.unwrap_err().code(),
+        Code::PermissionDenied
+    );
+    admin.revoke_key(&keys("ann").claims().key).await.unwrap();
+    for (member, ..) in &cluster.members {
+        member.read_barrier().await.unwrap();
+    }
+    says(&write(ann, "k".into()).await.unwrap_err(), "has revoked");
+    cluster.stop();
+}

@@ -1,0 +1,398 @@
+//! Sessions, batches and signatures.
+//!
+//! A session has one envelope in flight. Operations that arrive meanwhile wait, and share the next
+//! signature. Operations whose response may be large have sessions of their own, and go alone.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    path::Path,
+    sync::Arc,
+    time::Duration,
+};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use prost::Message;
+use quorate_dial::Target;
+use quorate_etcd_api::backend::ServerError;
+use quorate_keys::{
+    pki::read_key_file,
+    signing::{
+        KeyCertificate, RootPublicKey, SigningError, SigningKey, UserCertificate, UserKeys,
+        VerifyingKey,
+    },
+};
+use tokio::{sync::oneshot, time::Instant};
+use tonic::{Code, Status};
+
+use crate::{
+    quorum::{Link, Quorum, faulty},
+    wire::{
+        Action, Answers, Ask, Confirmation, DEADLINE_MS_MAX, ENVELOPE_OPERATIONS_MAX, Envelope,
+        Operations, RequestId, Statement, View, view_id,
+    },
+};
+
+/// The weight of all operations in one envelope. An operation of this weight goes alone.
+pub(crate) const WEIGHT_MAX: usize = ENVELOPE_OPERATIONS_MAX;
+/// The sessions of each of the two queues. More would make the batches smaller.
+const SESSIONS: usize = 4;
+/// The most operations that wait for a session, in each queue.
+const QUEUED_MAX: usize = 65_536;
+/// An envelope takes no operation that would bring it above this size, unless it is its first.
+const BATCH_BYTES: usize = 1 << 20;
+/// The age at which the view is asked for again.
+const VIEW_AGE_MAX: Duration = Duration::from_secs(5);
+
+/// Reads the files of the flags `--signing-key-file`, `--signing-cert-file` and
+/// `--trusted-root-file`. `None`: no key is given. By default the certificate lies beside the key.
+///
+/// # Errors
+/// A message that names the flag and the file.
+pub fn read_keys(
+    key: Option<&Path>,
+    certificate: Option<&Path>,
+    root: Option<&Path>,
+) -> Result<Option<UserKeys>, String> {
+    fn read<T>(
+        flag: &str,
+        path: &Path,
+        parse: fn(&str) -> Result<T, SigningError>,
+    ) -> Result<T, String> {
+        read_key_file(path, parse).map_err(|error| match std::error::Error::source(&error) {
+            Some(cause) => format!("--{flag}: {error}: {cause}"),
+            None => format!("--{flag}: {error}"),
+        })
+    }
+    let key = match (key, certificate) {
+        (Some(key), _) => key,
+        (None, Some(_)) => return Err("--signing-cert-file needs --signing-key-file".to_owned()),
+        (None, None) => return Ok(None),
+    };
+    let certificate = &certificate.map_or_else(|| key.with_extension("crt"), Path::to_owned);
+    let root = root.ok_or("--signing-key-file needs --trusted-root-file: give pki's root.pub")?;
+    let hint = |error| format!("{error}; `quorate pki issue --user` makes it");
+    UserKeys::new(
+        read("signing-key-file", key, SigningKey::from_pem).map_err(hint)?,
+        read("signing-cert-file", certificate, UserCertificate::from_pem).map_err(hint)?,
+        read("trusted-root-file", root, RootPublicKey::from_pem)?,
+    )
+    .map(Some)
+    .map_err(|error| format!("--signing-cert-file {}: {error}", certificate.display()))
+}
+
+/// A view that enough members have confirmed.
+#[derive(Debug)]
+pub(crate) struct ConfirmedView {
+    pub(crate) view: View,
+    keys: BTreeMap<u64, VerifyingKey>,
+    /// f+1.
+    pub(crate) needed: usize,
+    /// The largest among the confirming members, so that a liar cannot lower it.
+    pub(crate) max_request_bytes: usize,
+    /// Likewise.
+    pub(crate) max_txn_ops: usize,
+    asked_at: Instant,
+}
+
+impl ConfirmedView {
+    /// Whether a member has signed it as the reply with this `index` to the request `id`.
+    pub(crate) fn is_signed(&self, reply: &Confirmation, id: &RequestId, index: u64) -> bool {
+        self.keys.get(&reply.member).is_some_and(|key| reply.is_signed(key, id, index))
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Session {
+    id: [u8; 16],
+    sequence: u64,
+}
+
+impl Session {
+    pub(crate) fn new() -> Result<Self, Status> {
+        Ok(Self { id: random()?, sequence: 0 })
+    }
+}
+
+#[derive(Debug)]
+struct Queued {
+    operation: Bytes,
+    weight: usize,
+    answerer: oneshot::Sender<Result<Bytes, Status>>,
+}
+
+#[derive(Debug, Default)]
+struct Queue {
+    waiting: VecDeque<Queued>,
+    idle: Vec<Session>,
+    /// The sessions that a task drives.
+    busy: usize,
+}
+
+impl Queue {
+    fn push(&mut self, queued: Queued) -> Result<(), ServerError> {
+        if self.waiting.len() >= QUEUED_MAX {
+            return Err(ServerError::TooManyRequests);
+        }
+        self.waiting.push_back(queued);
+        Ok(())
+    }
+
+    /// The operations of the next envelope, without those whose callers have gone.
+    fn take_batch(&mut self) -> Vec<Queued> {
+        let (mut batch, mut weight, mut bytes) = (Vec::new(), 0, 0);
+        while let Some(next) = self.waiting.pop_front_if(|next| {
+            let fits =
+                weight + next.weight <= WEIGHT_MAX && bytes + next.operation.len() <= BATCH_BYTES;
+            weight == 0 || fits
+        }) {
+            if !next.answerer.is_closed() {
+                (weight, bytes) = (weight + next.weight, bytes + next.operation.len());
+                batch.push(next);
+            }
+        }
+        batch
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Shared {
+    keys: UserKeys,
+    quorum: Quorum,
+    /// Connections of their own, so that unread events never hold up a reply.
+    pub(crate) watch_links: Vec<Arc<Link>>,
+    view: tokio::sync::Mutex<Option<Arc<ConfirmedView>>>,
+    batched: Mutex<Queue>,
+    single: Mutex<Queue>,
+}
+
+/// A client of a Byzantine-safe cluster, for one user. Clones share it.
+#[derive(Clone, Debug)]
+pub struct Client(pub(crate) Arc<Shared>);
+
+impl Client {
+    /// A client of the members at `endpoints`, each with its name for errors. They must be all
+    /// members: until the first view is confirmed, f follows from their number. A request fails if
+    /// it is not confirmed within `timeout`. Nothing is dialled yet.
+    ///
+    /// # Errors
+    /// There are too few endpoints to confirm anything.
+    pub fn new(
+        keys: UserKeys,
+        endpoints: &[(String, Target)],
+        timeout: Duration,
+    ) -> Result<Self, String> {
+        if endpoints.len() < 2 {
+            return Err("replies to signed requests are confirmed by several members: name every \
+                        member in --endpoints"
+                .to_owned());
+        }
+        let links = || endpoints.iter().cloned().map(Link::new).collect();
+        Ok(Self(Arc::new(Shared {
+            keys,
+            // Longer ones would overflow the clock.
+            quorum: Quorum::new(links(), timeout.min(Duration::from_hours(1))),
+            watch_links: links(),
+            view: tokio::sync::Mutex::default(),
+            batched: Mutex::default(),
+            single: Mutex::default(),
+        })))
+    }
+
+    /// Makes the cluster refuse unsigned changes from now on. Unless `is_forced`, every member must
+    /// answer first: one that runs an earlier release would stop at the next checkpoint.
+    pub async fn require_signatures(&self, is_forced: bool) -> Result<(), Status> {
+        if !self.0.keys.claims().is_administrator {
+            return Err(Status::permission_denied(
+                "etcdserver: this needs an administrator's key: `quorate pki issue \
+                 --administrator` makes one",
+            ));
+        }
+        let view = self.ask_for_view(!is_forced).await.map_err(|error| {
+            let hint = "; every member must run this release, be up, and be named in --endpoints";
+            Status::new(error.code(), format!("{}{hint}", error.message()))
+        })?;
+        let operation = Action::RequireSignatures(()).into_bytes();
+        let answers = self.execute(&view, &mut Session::new()?, vec![operation]).await?;
+        answers.into_iter().try_for_each(|answer| answer.map(drop))
+    }
+
+    /// Makes the cluster refuse this user's key from now on.
+    pub async fn revoke_key(&self, key: &VerifyingKey) -> Result<(), Status> {
+        let fingerprint = Bytes::copy_from_slice(&key.fingerprint());
+        self.submit(Action::RevokeKey(fingerprint), 1).await.map(drop)
+    }
+
+    /// Runs one operation, and returns its encoded response. `weight`: see [`WEIGHT_MAX`].
+    pub(crate) async fn submit(&self, action: Action, weight: usize) -> Result<Bytes, Status> {
+        let (answerer, answer) = oneshot::channel();
+        let (operation, weight) = (action.into_bytes(), weight.clamp(1, WEIGHT_MAX));
+        let is_single = weight == WEIGHT_MAX;
+        {
+            let mut queue = self.queue(is_single).lock();
+            queue.push(Queued { operation, weight, answerer })?;
+            if queue.busy < SESSIONS {
+                let session = queue.idle.pop().map_or_else(Session::new, Ok)?;
+                queue.busy += 1;
+                tokio::spawn(self.clone().drain(is_single, session));
+            }
+        }
+        answer.await.unwrap_or_else(|_| Err(ServerError::Stopped.into()))
+    }
+
+    fn queue(&self, is_single: bool) -> &Mutex<Queue> {
+        if is_single { &self.0.single } else { &self.0.batched }
+    }
+
+    /// Sends batches until none is left.
+    async fn drain(self, is_single: bool, mut session: Session) {
+        loop {
+            let batch = {
+                let mut queue = self.queue(is_single).lock();
+                let batch = queue.take_batch();
+                if batch.is_empty() {
+                    queue.busy -= 1;
+                    return queue.idle.push(session);
+                }
+                batch
+            };
+            let operations = batch.iter().map(|it| it.operation.clone()).collect();
+            let executed = async {
+                let view = self.view().await?;
+                self.execute(&view, &mut session, operations).await
+            };
+            let answers = executed.await.unwrap_or_else(|error| vec![Err(error); batch.len()]);
+            for (queued, answer) in batch.into_iter().zip(answers) {
+                drop(queued.answerer.send(answer));
+            }
+        }
+    }
+
+    async fn execute(
+        &self,
+        view: &ConfirmedView,
+        session: &mut Session,
+        operations: Vec<Bytes>,
+    ) -> Result<Vec<Result<Bytes, Status>>, Status> {
+        let envelope = self.seal(view, session, operations)?;
+        let id = envelope.id();
+        let check = |reply: &Confirmation| {
+            let is_valid = view.is_signed(reply, &id, 0);
+            is_valid.then_some(view.needed).ok_or_else(|| "no member signed its answer".to_owned())
+        };
+        let agreeing = self.0.quorum.confirm(id, Ask::Order(envelope), check).await?;
+        let Answers { list } = confirmed_body(&agreeing)?;
+        let results = list.into_iter().map(|answer| match Code::from_i32(answer.code) {
+            Code::Ok => Ok(answer.response),
+            code => Err(Status::new(code, answer.error)),
+        });
+        Ok(results.collect())
+    }
+
+    /// Signs the session's next statement.
+    pub(crate) fn seal(
+        &self,
+        view: &ConfirmedView,
+        session: &mut Session,
+        list: Vec<Bytes>,
+    ) -> Result<Envelope, Status> {
+        session.sequence += 1;
+        let statement = Statement {
+            certificate: Bytes::copy_from_slice(self.0.keys.certificate.as_bytes()),
+            genesis: view.view.genesis.clone(),
+            session: Bytes::copy_from_slice(&session.id),
+            sequence: session.sequence,
+            deadline_ms: view.view.clock_ms.saturating_add(DEADLINE_MS_MAX / 2),
+            operations: Operations { list }.encode_to_vec().into(),
+        };
+        statement.seal(&self.0.keys).map_err(internal)
+    }
+
+    /// A recent view of a cluster that takes signed requests.
+    pub(crate) async fn view(&self) -> Result<Arc<ConfirmedView>, Status> {
+        let mut known = self.0.view.lock().await;
+        if let Some(view) = known.as_ref().filter(|it| it.asked_at.elapsed() < VIEW_AGE_MAX) {
+            return Ok(Arc::clone(view));
+        }
+        let view = self.ask_for_view(false).await?;
+        if !view.view.requires_signatures {
+            return Err(Status::failed_precondition(
+                "etcdserver: the cluster does not take signed requests yet: an administrator runs \
+                 `quorate ctl auth require-signatures`",
+            ));
+        }
+        Ok(Arc::clone(known.insert(Arc::new(view))))
+    }
+
+    /// The present view. Its signers must be certified by the root, and be members by that view.
+    pub(crate) async fn ask_for_view(&self, needs_all: bool) -> Result<ConfirmedView, Status> {
+        let (nonce, asked_at) = (random::<32>()?, Instant::now());
+        let (id, keys) = (view_id(&nonce), &self.0.keys);
+        let needed = |view: &View| faulty(view.members.len().max(self.0.watch_links.len())) + 1;
+        let check = |reply: &Confirmation| {
+            let refused = |error| format!("its key certificate is refused: {error}");
+            let certificate = KeyCertificate::from_bytes(&reply.certificate).map_err(refused)?;
+            let claims = certificate.verify(&keys.root).map_err(refused)?;
+            if claims.cluster != keys.claims().cluster {
+                return Err(format!("it belongs to the cluster {:?}", claims.cluster));
+            }
+            if !reply.is_signed(&claims.key, &id, 0) || reply.body.len() > BATCH_BYTES {
+                return Err("no member signed its answer".to_owned());
+            }
+            let view = View::decode(reply.body.clone()).map_err(|error| error.to_string())?;
+            let listed = view.members.iter().find(|it| it.key == claims.key.as_bytes());
+            if listed.is_none_or(|it| it.id != reply.member) {
+                return Err("it is not a member".to_owned());
+            }
+            Ok(needed(&view).max(if needs_all { view.members.len() } else { 0 }))
+        };
+        let order = Ask::OrderView(Bytes::copy_from_slice(&nonce));
+        let agreeing = self.0.quorum.confirm(id, order, check).await?;
+        let view: View = confirmed_body(&agreeing)?;
+        let largest = |limit: fn(&Confirmation) -> u64| {
+            usize::try_from(agreeing.iter().map(limit).max().unwrap_or(0)).unwrap_or(usize::MAX)
+        };
+        let parsed = view.members.iter().map(|it| Ok((it.id, VerifyingKey::from_bytes(&it.key)?)));
+        Ok(ConfirmedView {
+            keys: parsed.collect::<Result<_, SigningError>>().map_err(internal)?,
+            needed: needed(&view),
+            max_request_bytes: largest(|it| it.max_request_bytes),
+            max_txn_ops: largest(|it| it.max_txn_ops),
+            view,
+            asked_at,
+        })
+    }
+}
+
+fn confirmed_body<M: Message + Default>(agreeing: &[Confirmation]) -> Result<M, Status> {
+    M::decode(agreeing.first().map(|it| it.body.clone()).unwrap_or_default()).map_err(internal)
+}
+
+pub(crate) fn random<const N: usize>() -> Result<[u8; N], Status> {
+    let mut bytes = [0; N];
+    aws_lc_rs::rand::fill(&mut bytes).map_err(|_| internal("the system gives no randomness"))?;
+    Ok(bytes)
+}
+
+pub(crate) fn internal(error: impl std::fmt::Display) -> Status {
+    ServerError::Internal(error.to_string()).into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn signed_batches_and_their_queue_are_bounded() {
+        let (mut queue, mut callers) = (Queue::default(), Vec::new());
+        let mut push = |weight, bytes| {
+            let (answerer, answer) = oneshot::channel();
+            callers.push(answer);
+            queue.push(Queued { operation: vec![0; bytes].into(), weight, answerer }).is_ok()
+        };
+        assert!(push(1, 2 * BATCH_BYTES) && push(WEIGHT_MAX - 1, 1));
+        assert!((2..QUEUED_MAX).all(|_| push(1, 1)) && !push(1, 1));
+        callers.truncate(WEIGHT_MAX + 10);
+        assert_eq!([(); 5].map(|()| queue.take_batch().len()), [1, 2, WEIGHT_MAX, 7, 0]);
+    }
+}

@@ -1,0 +1,206 @@
+//! Merges the members' streams of one watch.
+//!
+//! An honest member's stream has every revision with events after the one that it starts from. So
+//! once all that is delivered is dropped, its head is the next revision, and a head on which f+1
+//! members agree is neither invented nor preceded by a hidden one.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use quorate_etcd_proto::{etcdserverpb::WatchResponse, mvccpb::Event};
+
+/// A part of a watch's stream.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum Item {
+    /// All events of this revision.
+    Events(i64, Vec<Event>),
+    /// There are no further events up to this revision.
+    Progress(i64),
+    /// The watch ends, since history is compacted up to this revision.
+    Compacted(i64),
+    /// The watch ends for this reason.
+    Canceled(String),
+}
+
+impl Item {
+    /// The items of a response that is not a fragment.
+    pub(super) fn split(response: WatchResponse) -> Vec<Self> {
+        if response.compact_revision > 0 {
+            return vec![Self::Compacted(response.compact_revision)];
+        } else if response.canceled {
+            return vec![Self::Canceled(response.cancel_reason)];
+        } else if response.events.is_empty() && !response.created {
+            return vec![Self::Progress(response.header.map_or(0, |header| header.revision))];
+        }
+        let mut items = Vec::new();
+        for event in response.events {
+            let revision = event.kv.as_ref().map_or(0, |pair| pair.mod_revision);
+            match items.last_mut() {
+                Some(Self::Events(last, events)) if *last == revision => events.push(event),
+                _ => items.push(Self::Events(revision, vec![event])),
+            }
+        }
+        items
+    }
+}
+
+/// One endpoint's stream. `G` is a guard that an item holds until it is dropped.
+#[derive(Debug)]
+struct Source<G> {
+    member: u64,
+    items: VecDeque<(Item, G)>,
+    /// The last progress that it has reported, if that has not been passed on.
+    progress: Option<i64>,
+}
+
+impl<G> Source<G> {
+    fn head(&self) -> Option<&Item> {
+        self.items.front().map(|(item, _)| item)
+    }
+
+    /// The revision up to which it has no undelivered events.
+    fn clear_until(&self) -> Option<i64> {
+        match self.head() {
+            Some(Item::Events(revision, _)) => Some(revision - 1),
+            Some(Item::Progress(_) | Item::Compacted(_) | Item::Canceled(_)) | None => {
+                self.progress
+            }
+        }
+    }
+
+    fn drop_delivered(&mut self, position: i64) {
+        while let Some((item, _)) = self.items.pop_front_if(|(item, _)| match item {
+            Item::Events(revision, _) => *revision <= position,
+            Item::Compacted(revision) => *revision <= position.saturating_add(1),
+            Item::Progress(_) => true,
+            Item::Canceled(_) => false,
+        }) {
+            if let Item::Progress(revision) = item {
+                self.progress = Some(revision);
+            }
+        }
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Merge<G> {
+    /// All events up to this revision are delivered.
+    pub(super) position: i64,
+    /// f+1.
+    pub(super) needed: usize,
+    sources: BTreeMap<usize, Source<G>>,
+}
+
+impl<G> Merge<G> {
+    pub(super) fn new(position: i64, needed: usize) -> Self {
+        Self { position, needed, sources: BTreeMap::new() }
+    }
+
+    /// Forgets an endpoint's stream. Its next one must start directly after the position: a start
+    /// that one member has chosen would let an honest member's head hide events.
+    pub(super) fn reset(&mut self, endpoint: usize) {
+        self.sources.remove(&endpoint);
+    }
+
+    /// Appends to an endpoint's stream, all of which one `member` has signed.
+    pub(super) fn push(&mut self, endpoint: usize, member: u64, item: Item, guard: G) {
+        let source = Source { member, items: VecDeque::new(), progress: None };
+        self.sources.entry(endpoint).or_insert(source).items.push_back((item, guard));
+    }
+
+    /// The next confirmed item, without events after the revision `until`.
+    pub(super) fn next(&mut self, until: i64) -> Option<Item> {
+        loop {
+            self.sources.values_mut().for_each(|source| source.drop_delivered(self.position));
+            match self.confirmed(Source::clear_until) {
+                Some(clear) if clear > self.position => self.position = clear,
+                Some(_) | None => break,
+            }
+        }
+        let compacted = |source: &Source<G>| {
+            if let Item::Compacted(revision) = source.head()? { Some(*revision) } else { None }
+        };
+        let is_agreed = |head: &&Item| {
+            self.confirmed(|source| (source.head() == Some(*head)).then_some(0)).is_some()
+        };
+        let agreed = self.sources.values().filter_map(Source::head).find(is_agreed).cloned();
+        if let Some(Item::Events(revision, _)) = agreed {
+            if revision > until {
+                return None;
+            }
+            self.position = revision;
+        }
+        agreed.or_else(|| self.confirmed(compacted).map(Item::Compacted)).or_else(|| {
+            self.confirmed(|source| source.progress).filter(|it| *it >= self.position)?;
+            self.sources.values_mut().for_each(|source| source.progress = None);
+            Some(Item::Progress(self.position))
+        })
+    }
+
+    /// Whether 2f+1 streams have a head. If they don't agree, honest members differ: a compaction
+    /// has taken previous values from some, and only new streams can help.
+    pub(super) fn is_full(&self) -> bool {
+        self.sources.values().filter_map(Source::head).count() + 1 >= 2 * self.needed
+    }
+
+    /// The largest value that f+1 members reach, and thus an honest one.
+    fn confirmed(&self, value: impl Fn(&Source<G>) -> Option<i64>) -> Option<i64> {
+        let pairs = self.sources.values().filter_map(|it| Some((it.member, value(it)?)));
+        let mut values: Vec<_> = pairs.collect::<BTreeMap<_, _>>().into_values().collect();
+        values.sort_unstable();
+        values.into_iter().nth_back(self.needed - 1)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_etcd_proto::mvccpb::KeyValue;
+
+    use super::*;
+
+    fn events(revision: i64, value: &'static str) -> Item {
+        let kv = KeyValue { mod_revision: revision, value: value.into(), ..Default::default() };
+        Item::Events(revision, vec![Event { kv: Some(kv), ..Default::default() }])
+    }
+
+    /// The items that are delivered when the streams arrive one after the other.
+    fn merged(needed: usize, streams: &[(u64, &[Item])]) -> Vec<Item> {
+        let (mut merge, mut delivered) = (Merge::new(4, needed), Vec::new());
+        for (endpoint, (member, items)) in streams.iter().enumerate() {
+            for item in *items {
+                merge.push(endpoint, *member, item.clone(), ());
+                while let Some(item) = merge.next(i64::MAX) {
+                    let is_last = matches!(item, Item::Compacted(_) | Item::Canceled(_));
+                    delivered.push(item);
+                    if is_last {
+                        return delivered;
+                    }
+                }
+            }
+        }
+        delivered
+    }
+
+    #[test]
+    fn one_liar_cannot_invent_hide_or_end_a_watch() {
+        let honest = [events(5, "a"), events(7, "b")];
+        for lie in [
+            vec![events(5, "forged"), events(7, "b")],
+            vec![events(7, "b")],
+            vec![events(5, "a"), events(6, "invented"), events(7, "b")],
+            vec![Item::Progress(9)],
+            vec![Item::Compacted(9)],
+            vec![Item::Canceled("no".into())],
+        ] {
+            let streams = [(1, &*lie), (1, &lie), (2, &honest), (3, &honest)];
+            assert_eq!(merged(2, &streams), honest, "{lie:?}");
+            assert_ne!(merged(1, &streams), honest, "a quorum of one must believe {lie:?}");
+        }
+    }
+
+    #[test]
+    fn progress_and_compaction_take_an_honest_members_revision() {
+        for item in [Item::Progress, Item::Compacted] {
+            assert_eq!(merged(2, &[(1, &[item(99)]), (2, &[item(8)])]), [item(8)]);
+        }
+    }
+}

@@ -1,0 +1,48 @@
+//! Signed requests: a channel's calls, served by the client of `quorate-etcd-signed`.
+
+use quorate_cli_common::CliError;
+use quorate_etcd_signed::{Client, read_keys};
+use tonic::{
+    Streaming,
+    body::Body,
+    codec::{EncodeBody, SingleMessageCompressionOverride},
+    codegen::http::{Request, Response},
+};
+
+use super::{rpc::Encoded, session::Session};
+use crate::args::bad_arguments;
+
+/// The client that the flags ask for, if any.
+pub(super) fn client(session: &Session) -> Result<Option<Client>, CliError> {
+    let global = &session.global;
+    let keys = read_keys(
+        global.signing_key_file.as_deref(),
+        global.signing_cert_file.as_deref(),
+        global.trusted_root_file.as_deref(),
+    );
+    let Some(keys) = keys.map_err(bad_arguments)? else { return Ok(None) };
+    if global.consistency_level.is_some() || global.session_file.is_some() {
+        return Err(bad_arguments("signed requests have no consistency levels"));
+    }
+    let target = |name: String| match session.target(&name) {
+        Ok(target) => Ok((name, target)),
+        Err(why) => Err(bad_arguments(format!("{name}: {why}"))),
+    };
+    let endpoints = session.endpoints().into_iter().map(target).collect::<Result<Vec<_>, _>>()?;
+    // The client's error tells what each member did, so it must come before the command's timeout.
+    let timeout = global.command_timeout / 10 * 9;
+    Client::new(keys, &endpoints, timeout).map(Some).map_err(bad_arguments)
+}
+
+/// Makes a call, and returns the response that a server would give.
+pub(super) async fn send(client: &Client, request: Request<Body>) -> Response<Body> {
+    let (head, body) = request.into_parts();
+    let requests = Streaming::new_request(Encoded, body, None, Some(usize::MAX));
+    match client.call(head.uri.path(), Box::pin(requests)).await {
+        Ok(responses) => {
+            let plain = SingleMessageCompressionOverride::default();
+            Response::new(Body::new(EncodeBody::new_server(Encoded, responses, None, plain, None)))
+        }
+        Err(status) => status.into_http(),
+    }
+}
