@@ -1,0 +1,3 @@
+//! etcd's gRPC proxy and TCP gateway.
+
+pub mod upstream;

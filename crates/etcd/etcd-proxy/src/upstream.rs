@@ -1,0 +1,81 @@
+//! The interface between the proxy and the cluster behind it.
+//!
+//! The proxy serves clients, applies the namespace and merges watches. An [`Upstream`] chooses
+//! members and talks to them. The command `grpc-proxy start` picks the implementation from its
+//! flags, in the function `upstream` of `crates/program/daemon/src/proxy/grpc.rs`.
+
+use std::{fmt, pin::Pin};
+
+use bytes::Bytes;
+use http::HeaderValue;
+use quorate_etcd_proto::etcdserverpb::{
+    LeaseKeepAliveRequest, LeaseKeepAliveResponse, WatchCreateRequest, WatchResponse,
+};
+use tokio_stream::Stream;
+use tonic::Status;
+
+/// The response of a unary call. Dropping it cancels the call.
+pub type Reply = Pin<Box<dyn Future<Output = Result<Bytes, Status>> + Send>>;
+
+/// The requests of a stream.
+pub type Requests<M> = Pin<Box<dyn Stream<Item = M> + Send>>;
+
+/// The responses of a stream. An error is its last item. Dropping it cancels the call.
+pub type Responses<M> = Pin<Box<dyn Stream<Item = Result<M, Status>> + Send>>;
+
+/// The metadata of a client's call that the cluster must see. Only equal callers share a watch.
+#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Caller {
+    /// The client's authentication token.
+    pub token: Option<HeaderValue>,
+    /// Whether the call must fail on a member without a leader (`hasleader`).
+    pub requires_leader: bool,
+    /// Other headers that members read, by name, such as a site's consistency level.
+    pub headers: Vec<(&'static str, HeaderValue)>,
+}
+
+/// Leaves the token out.
+impl fmt::Debug for Caller {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Caller").field("has_token", &self.token.is_some()).finish_non_exhaustive()
+    }
+}
+
+/// A client of the cluster. Keys already have the namespace's prefix.
+///
+/// Methods are called inside a Tokio runtime and must not block. A `path` is
+/// `/package.Service/Method`, and encoded messages have no gRPC length prefix.
+pub trait Upstream: fmt::Debug + Send + Sync + 'static {
+    /// Makes a unary call. The proxy never repeats it, so the implementation tries other members
+    /// where that is safe.
+    fn unary(&self, path: &'static str, caller: &Caller, request: Bytes) -> Reply;
+
+    /// Opens one watch. The first response has `created` set, and the revision after which a watch
+    /// without a start revision begins. Later ones hold whole revisions in order, never fragments.
+    /// A response with `canceled` is the last one. The proxy ignores `watch_id`.
+    ///
+    /// Each item of `progress` asks for a response without events, whose header has a revision up
+    /// to which all events were sent. Such a request may stay unanswered.
+    ///
+    /// When the stream ends, or fails with `UNAVAILABLE`, the proxy opens the watch again at the
+    /// next revision.
+    fn watch(
+        &self,
+        caller: &Caller,
+        create: WatchCreateRequest,
+        progress: Requests<()>,
+    ) -> Responses<WatchResponse>;
+
+    /// Renews leases: one response for each request, in order. It ends after `requests` has.
+    fn keep_alive(
+        &self,
+        caller: &Caller,
+        requests: Requests<LeaseKeepAliveRequest>,
+    ) -> Responses<LeaseKeepAliveResponse>;
+
+    /// Makes a call with one request and many responses: `RangeStream`, `Snapshot` or `Observe`.
+    fn server_stream(&self, path: &'static str, _: &Caller, _request: Bytes) -> Responses<Bytes> {
+        let refusal = Status::unimplemented(format!("this proxy does not forward {path}"));
+        Box::pin(tokio_stream::once(Err(refusal)))
+    }
+}
