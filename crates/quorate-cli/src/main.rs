@@ -14,7 +14,7 @@ use std::{ffi::OsString, path::Path, process::ExitCode};
 
 use quorate_cli_common::{CliError, output};
 use quorate_ctl::{Program, bench, connect_discovery, log, offline, top, verbs};
-use quorate_daemon::{demo, pki, qkd, run_server, version};
+use quorate_daemon::{demo, pki, proxy, qkd, run_server, version};
 
 // Built without transparent huge pages: they double a server's memory, and a request that touches a
 // fresh one waits while 2 MiB are zeroed (decision 25).
@@ -45,6 +45,9 @@ fn main() -> ExitCode {
 
 fn dispatch(program: &OsString, mut arguments: Vec<OsString>) -> Result<(), CliError> {
     if Path::new(program).file_name().is_some_and(|name| name == "etcd") {
+        if arguments.first().is_some_and(|verb| proxy::COMMANDS.iter().any(|name| verb == name)) {
+            return proxy::run("etcd", &arguments);
+        }
         return run_server("etcd", arguments, connect_discovery);
     }
     if Path::new(program).file_name().is_some_and(|name| name == "etcdctl") {
@@ -60,6 +63,9 @@ fn dispatch(program: &OsString, mut arguments: Vec<OsString>) -> Result<(), CliE
     match verb.to_str() {
         Some("server") => run_server("quorate server", arguments, connect_discovery),
         Some("demo") => demo::run(arguments),
+        Some(name) if proxy::COMMANDS.contains(&name) => {
+            proxy::run("quorate", &[vec![verb], arguments].concat())
+        }
         Some("pki") => pki::run(arguments),
         Some("bench") => bench::run(arguments),
         Some("ctl") => verbs::run(Program::Quorate, arguments, manual::grammar),

@@ -8,11 +8,12 @@ use std::{fmt, pin::Pin};
 
 use bytes::Bytes;
 use http::HeaderValue;
+use prost::Message;
 use quorate_etcd_proto::etcdserverpb::{
-    LeaseKeepAliveRequest, LeaseKeepAliveResponse, WatchCreateRequest, WatchResponse,
+    LeaseKeepAliveRequest, LeaseKeepAliveResponse, RangeRequest, WatchCreateRequest, WatchResponse,
 };
 use tokio_stream::Stream;
-use tonic::Status;
+use tonic::{Code, Status};
 
 /// The response of a unary call. Dropping it cancels the call.
 pub type Reply = Pin<Box<dyn Future<Output = Result<Bytes, Status>> + Send>>;
@@ -30,7 +31,7 @@ pub struct Caller {
     pub token: Option<HeaderValue>,
     /// Whether the call must fail on a member without a leader (`hasleader`).
     pub requires_leader: bool,
-    /// Other headers that members read, by name, such as a site's consistency level.
+    /// Other headers that members read, by name, such as `quorate-force`.
     pub headers: Vec<(&'static str, HeaderValue)>,
 }
 
@@ -78,4 +79,49 @@ pub trait Upstream: fmt::Debug + Send + Sync + 'static {
         let refusal = Status::unimplemented(format!("this proxy does not forward {path}"));
         Box::pin(tokio_stream::once(Err(refusal)))
     }
+
+    /// Fetches a member's page `/metrics`.
+    fn metrics(&self) -> Reply {
+        let refusal = Status::unimplemented("this proxy serves only /proxy/metrics");
+        Box::pin(std::future::ready(Err(refusal)))
+    }
+}
+
+pub(crate) const RANGE: &str = "/etcdserverpb.KV/Range";
+pub(crate) const WATCH: &str = "/etcdserverpb.Watch/Watch";
+pub(crate) const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
+pub(crate) const MEMBER_LIST: &str = "/etcdserverpb.Cluster/MemberList";
+
+/// The message of `UNAVAILABLE` from a member without a leader.
+pub(crate) const NO_LEADER: &str = "etcdserver: no leader";
+
+/// Whether a stream that ended with `status` may be opened again. A client that asked for a leader
+/// wants to hear that there is none.
+pub(crate) fn is_resumable(status: &Status) -> bool {
+    status.code() == Code::Unavailable && status.message() != NO_LEADER
+}
+
+/// The request of health checks: a linearizable read that returns no value.
+pub(crate) fn probe() -> (Caller, Bytes) {
+    let range = RangeRequest { key: "a".into(), count_only: true, ..RangeRequest::default() };
+    (Caller { requires_leader: true, ..Caller::default() }, encode(&range))
+}
+
+/// Whether the reply to [`probe`] shows a working member. The probe has no token, so a cluster with
+/// authentication refuses it.
+pub(crate) fn check_probe(reply: Result<Bytes, Status>) -> Result<(), Status> {
+    match reply {
+        Err(status) if status.code() == Code::PermissionDenied => Ok(()),
+        Err(status) if status.message() == "etcdserver: user name is empty" => Ok(()),
+        other => other.map(drop),
+    }
+}
+
+pub(crate) fn encode(message: &impl Message) -> Bytes {
+    message.encode_to_vec().into()
+}
+
+pub(crate) fn decode<M: Message + Default>(response: Bytes) -> Result<M, Status> {
+    M::decode(response)
+        .map_err(|error| Status::internal(format!("a member's response is malformed: {error}")))
 }

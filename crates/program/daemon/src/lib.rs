@@ -2,7 +2,7 @@
 //!
 //! [`run_server`] reads the settings (`flags`, `tls`), discovers the initial members (`discovery`)
 //! and starts the threads and sockets of one member (`server`). `consensus` selects the mode,
-//! `traces` exports spans, and [`pki`] generates keys.
+//! `traces` exports spans, [`pki`] generates keys, and [`proxy`] runs etcd's two proxies.
 
 mod consensus;
 pub mod demo;
@@ -10,6 +10,7 @@ mod discovery;
 mod flags;
 mod health;
 pub mod pki;
+pub mod proxy;
 pub mod qkd;
 mod quantum;
 mod server;

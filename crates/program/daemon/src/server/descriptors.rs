@@ -55,6 +55,12 @@ pub(super) fn connections_max(config: &ServerConfig) -> usize {
     limit.saturating_sub(reserved).max(CONNECTIONS_MIN).min(config.limits.connections_max.max(1))
 }
 
+/// The descriptors that a proxy has for its clients.
+pub(crate) fn of_proxy() -> usize {
+    let threads = thread::available_parallelism().map_or(1, NonZero::get);
+    LIMIT.saturating_sub(OWN + PER_THREAD * threads).max(CONNECTIONS_MIN)
+}
+
 fn table_files(limit: usize) -> usize {
     (limit / TABLE_FILES_PART).clamp(TABLE_FILES_MIN, TABLE_FILES_MAX)
 }

@@ -1,0 +1,292 @@
+//! The connection to one member, which carries encoded messages.
+
+use std::{
+    error::Error,
+    io, iter,
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use bytes::{Buf, BufMut, Bytes};
+use futures_util::{Stream, TryStreamExt, stream};
+use http::{HeaderMap, HeaderValue, Uri, uri::PathAndQuery};
+use quorate_dial::{Connector, EndpointError, Target};
+use quorate_tls::{Tls, TlsConfig, common_name};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tonic::{
+    ConnectError, Request, Status,
+    client::Grpc,
+    codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder},
+    codegen::Service,
+    metadata::MetadataMap,
+    transport::Channel,
+};
+
+use crate::{
+    service::STREAM_WINDOW_BYTES,
+    upstream::{Caller, Requests},
+};
+
+/// The time for a connection and its TLS handshake.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The largest window of HTTP/2, so that streams of slow clients do not block the others.
+const CONNECTION_WINDOW_BYTES: u32 = (1 << 31) - 1;
+/// The size of a member's page of metrics.
+const METRICS_BYTES_MAX: u64 = 16 << 20;
+
+/// The settings of connections to members.
+#[derive(Clone, Debug)]
+pub struct Dialer {
+    /// `None`: only `https` endpoints use TLS, with the system's authorities.
+    pub tls: Option<Arc<Tls>>,
+    /// The name that members' certificates must have, if not their host's.
+    pub server_name: Option<String>,
+    /// The silence after which a member is pinged.
+    pub ping_interval: Option<Duration>,
+    /// The time for the answer to a ping.
+    pub ping_timeout: Duration,
+    /// Whether a connection without calls is pinged too.
+    pub pings_idle: bool,
+    /// The size of a member's response.
+    pub response_bytes_max: usize,
+}
+
+impl Dialer {
+    pub(super) fn link(&self, endpoint: &str) -> Result<Arc<Link>, String> {
+        check_anonymous(self.tls.as_deref())?;
+        let target = match Target::parse(endpoint, self.tls.as_ref()) {
+            Err(EndpointError::NoTls) => {
+                let tls = Tls::open(TlsConfig::default()).map_err(|error| error.to_string())?;
+                Target::parse(endpoint, Some(&Arc::new(tls)))
+            }
+            parsed => parsed,
+        };
+        let target = target.map_err(|error| format!("{endpoint:?}: {error}"))?;
+        let target = target.with_server_name(self.server_name.clone());
+        let mut settings = target
+            .endpoint()
+            .origin(target.origin())
+            .connect_timeout(CONNECT_TIMEOUT)
+            .initial_stream_window_size(STREAM_WINDOW_BYTES)
+            .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+            .keep_alive_timeout(self.ping_timeout)
+            .keep_alive_while_idle(self.pings_idle);
+        if let Some(interval) = self.ping_interval {
+            settings = settings.http2_keep_alive_interval(interval);
+        }
+        let connector = Anonymous { connector: Connector::new(&target), tls: self.tls.clone() };
+        let grpc = Grpc::new(settings.connect_with_connector_lazy(connector))
+            .max_decoding_message_size(self.response_bytes_max);
+        Ok(Arc::new(Link { endpoint: endpoint.to_owned(), target, grpc }))
+    }
+}
+
+/// Members take a certificate's common name as the user of each call without a token, so every
+/// client of the proxy would be that user.
+fn check_anonymous(tls: Option<&Tls>) -> Result<(), String> {
+    let own = tls.and_then(|tls| tls.client().client_auth_cert_resolver.resolve(&[], &[]));
+    match own.and_then(|own| common_name(own.cert.first()?)).filter(|name| !name.is_empty()) {
+        Some(name) => Err(format!(
+            "cert has non empty Common Name ({name}): every client of the proxy would act as that \
+             user; give --cert a certificate without one"
+        )),
+        None => Ok(()),
+    }
+}
+
+/// A connector that checks the client certificate each time, since its file can be replaced.
+struct Anonymous {
+    connector: Connector,
+    tls: Option<Arc<Tls>>,
+}
+
+impl Service<Uri> for Anonymous {
+    type Response = <Connector as Service<Uri>>::Response;
+    type Error = io::Error;
+    type Future = <Connector as Service<Uri>>::Future;
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.connector.poll_ready(cx)
+    }
+
+    fn call(&mut self, uri: Uri) -> Self::Future {
+        let (connecting, tls) = (self.connector.call(uri), self.tls.clone());
+        Box::pin(async move {
+            let stream = connecting.await?;
+            check_anonymous(tls.as_deref()).map_err(io::Error::other)?;
+            Ok(stream)
+        })
+    }
+}
+
+/// The reason why a call has failed.
+#[derive(Debug)]
+pub(super) enum Failure {
+    /// No connection could be made.
+    Unsent(String),
+    /// The connection broke, and the outcome is unknown.
+    Broken(String),
+    /// The member's status.
+    Refused(Status),
+}
+
+impl Failure {
+    /// A status from the member has no source; one that tonic made of a local error has.
+    fn of(endpoint: &str, status: Status) -> Self {
+        let causes = || iter::successors(status.source(), |&cause| cause.source());
+        let Some(cause) = causes().last() else { return Self::Refused(status) };
+        if causes().any(<dyn Error>::is::<ConnectError>) {
+            Self::Unsent(format!("the proxy cannot reach {endpoint}: {cause}"))
+        } else {
+            Self::Broken(format!("the proxy lost its connection to {endpoint}: {cause}"))
+        }
+    }
+
+    /// Whether even a write may go to another member.
+    pub(super) fn had_no_effect(&self) -> bool {
+        match self {
+            Self::Unsent(_) => true,
+            Self::Broken(_) => false,
+            Self::Refused(it) => it.message() == "etcdserver: rpc not supported for learner",
+        }
+    }
+}
+
+impl From<Failure> for Status {
+    fn from(failure: Failure) -> Self {
+        match failure {
+            Failure::Unsent(error) | Failure::Broken(error) => Self::unavailable(error),
+            // Without its metadata, which holds the headers of the member's response.
+            Failure::Refused(status) => Self::new(status.code(), status.message()),
+        }
+    }
+}
+
+type Messages = Pin<Box<dyn Stream<Item = Result<Bytes, Failure>> + Send>>;
+
+/// One member. A broken connection is dialled again by the next call.
+#[derive(Debug)]
+pub(super) struct Link {
+    pub(super) endpoint: String,
+    target: Target,
+    grpc: Grpc<Channel>,
+}
+
+impl Link {
+    pub(super) fn is_secure(&self) -> bool {
+        self.target.is_secure()
+    }
+
+    /// Begins a call of any kind.
+    pub(super) async fn open(
+        &self,
+        path: &'static str,
+        caller: &Caller,
+        requests: Requests<Bytes>,
+    ) -> Result<Messages, Failure> {
+        let mut headers = HeaderMap::new();
+        let token = caller.token.clone().map(|token| ("token", token));
+        let leader =
+            caller.requires_leader.then(|| ("hasleader", HeaderValue::from_static("true")));
+        for (name, value) in caller.headers.iter().cloned().chain(token).chain(leader) {
+            headers.insert(name, value);
+        }
+        let mut request = Request::new(requests);
+        *request.metadata_mut() = MetadataMap::from_headers(headers);
+        let (mut grpc, endpoint) = (self.grpc.clone(), self.endpoint.clone());
+        grpc.ready().await.map_err(|error| Failure::Unsent(format!("{endpoint}: {error}")))?;
+        let response = grpc.streaming(request, PathAndQuery::from_static(path), Encoded).await;
+        let failure = move |status| Failure::of(&endpoint, status);
+        Ok(Box::pin(response.map_err(&failure)?.into_inner().map_err(failure)))
+    }
+
+    pub(super) async fn unary(
+        &self,
+        path: &'static str,
+        caller: &Caller,
+        request: Bytes,
+    ) -> Result<Bytes, Failure> {
+        let mut responses = self.open(path, caller, Box::pin(stream::iter([request]))).await?;
+        match (responses.try_next().await?, responses.try_next().await?) {
+            (Some(response), None) => Ok(response),
+            _ => Err(Failure::Broken(format!("{} did not send one response", self.endpoint))),
+        }
+    }
+
+    /// The member's `/metrics`. With HTTP/1.0 the body is all that follows the head.
+    pub(super) async fn metrics(&self) -> Result<Bytes, Status> {
+        let failed = |error: &dyn std::fmt::Display| {
+            Status::unavailable(format!("the metrics of {}: {error}", self.endpoint))
+        };
+        let mut response = String::new();
+        let fetch = async {
+            let mut stream = self.target.clone().http1_only().connect().await?;
+            let request = format!("GET /metrics HTTP/1.0\r\nHost: {}\r\n\r\n", self.target.host());
+            stream.write_all(request.as_bytes()).await?;
+            stream.flush().await?;
+            stream.take(METRICS_BYTES_MAX).read_to_string(&mut response).await
+        };
+        if fetch.await.map_err(|error| failed(&error))? as u64 == METRICS_BYTES_MAX {
+            return Err(failed(&format_args!("they exceed {METRICS_BYTES_MAX} bytes")));
+        }
+        match response.split_once("\r\n\r\n") {
+            Some((head, body)) if head.split(' ').nth(1) == Some("200") => {
+                Ok(body.to_owned().into())
+            }
+            _ => Err(failed(&response.lines().next().unwrap_or("no response"))),
+        }
+    }
+}
+
+/// The codec of messages that are already encoded.
+#[derive(Clone, Copy)]
+struct Encoded;
+
+/// Small first buffers, since each unmerged watch has a stream.
+fn buffers() -> BufferSettings {
+    BufferSettings::new(512, 32 << 10)
+}
+
+impl Codec for Encoded {
+    type Encode = Bytes;
+    type Decode = Bytes;
+    type Encoder = Self;
+    type Decoder = Self;
+
+    fn encoder(&mut self) -> Self {
+        Self
+    }
+
+    fn decoder(&mut self) -> Self {
+        Self
+    }
+}
+
+impl Encoder for Encoded {
+    type Item = Bytes;
+    type Error = Status;
+
+    fn encode(&mut self, message: Bytes, out: &mut EncodeBuf<'_>) -> Result<(), Status> {
+        out.put_slice(&message);
+        Ok(())
+    }
+
+    fn buffer_settings(&self) -> BufferSettings {
+        buffers()
+    }
+}
+
+impl Decoder for Encoded {
+    type Item = Bytes;
+    type Error = Status;
+
+    fn decode(&mut self, message: &mut DecodeBuf<'_>) -> Result<Option<Bytes>, Status> {
+        Ok(Some(message.copy_to_bytes(message.remaining())))
+    }
+
+    fn buffer_settings(&self) -> BufferSettings {
+        buffers()
+    }
+}

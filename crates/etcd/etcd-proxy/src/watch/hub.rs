@@ -1,0 +1,508 @@
+//! The state of all streams, watchers and feeds. It has no tasks and no clock.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    sync::Arc,
+    task::{Poll, Waker},
+};
+
+use bytes::Bytes;
+use quorate_etcd_proto::etcdserverpb::{ResponseHeader, WatchCreateRequest, WatchResponse};
+use quorate_rpc::{
+    Status,
+    admission::{Charge, MemoryAccount},
+    metrics::MetricsPage,
+};
+use tokio::sync::mpsc;
+
+use super::queue::{Batch, Outgoing, Queue, Unseen};
+use crate::{namespace::Namespace, upstream::Caller};
+
+/// The paused watchers of one stream that may wait for their first events again. More would fetch
+/// responses for which the queue has no room.
+pub(super) const RESUMING_MAX: usize = 16;
+/// The times that feeds are asked for one progress request, while events overtake their answers.
+const PROGRESS_ROUNDS: u8 = 8;
+/// The charge for a watcher and its feed, without their keys.
+const WATCHER_BYTES: usize = 8 << 10;
+/// The watch id of a response that belongs to no watcher.
+const NO_WATCH_ID: i64 = -1;
+
+pub(super) type StreamId = u64;
+pub(super) type FeedId = u64;
+
+/// Everything that must be equal for watchers to share a feed.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Topic {
+    key: Bytes,
+    range_end: Bytes,
+    filters: BTreeSet<i32>,
+    prev_kv: bool,
+    progress_notify: bool,
+    pub(super) caller: Caller,
+}
+
+impl Topic {
+    pub(super) fn new(caller: Caller, namespace: &Namespace, create: &WatchCreateRequest) -> Self {
+        Self {
+            // As in etcd, an empty key is the smallest one.
+            key: namespace.key(if create.key.is_empty() { &[0] } else { &create.key }),
+            range_end: namespace.range_end(&create.range_end),
+            // Members ignore unknown filters.
+            filters: create.filters.iter().copied().filter(|it| matches!(it, 0 | 1)).collect(),
+            prev_kv: create.prev_kv,
+            progress_notify: create.progress_notify,
+            caller,
+        }
+    }
+
+    pub(super) fn request(&self, start_revision: i64) -> WatchCreateRequest {
+        WatchCreateRequest {
+            key: self.key.clone(),
+            range_end: self.range_end.clone(),
+            filters: self.filters.iter().copied().collect(),
+            prev_kv: self.prev_kv,
+            progress_notify: self.progress_notify,
+            start_revision,
+            ..WatchCreateRequest::default()
+        }
+    }
+}
+
+/// A feed that needs a task.
+pub(super) struct NewFeed {
+    pub(super) id: FeedId,
+    pub(super) topic: Arc<Topic>,
+    /// The requests for progress. Closed when the feed is no longer needed.
+    pub(super) progress: mpsc::Receiver<()>,
+}
+
+struct Feed {
+    topic: Arc<Topic>,
+    /// The first revision that it has not delivered; at most that of each of its watchers. 0 until
+    /// a feed without a start revision is open.
+    next: i64,
+    /// The cluster's revision when the feed was last opened. Beyond it, the feed reads no history.
+    opened_at: Option<i64>,
+    watchers: BTreeSet<(StreamId, i64)>,
+    progress: mpsc::Sender<()>,
+}
+
+impl Feed {
+    /// Whether it can serve watchers from `next` on, without keeping them waiting.
+    fn serves(&self, next: i64) -> bool {
+        self.next == next || self.opened_at.is_some_and(|at| at < self.next && self.next < next)
+    }
+
+    fn ask_progress(&self) {
+        // If the channel is full, a request is already on its way.
+        let _ = self.progress.try_send(());
+    }
+}
+
+struct Watcher {
+    topic: Arc<Topic>,
+    /// The first revision that it has not been sent.
+    next: i64,
+    /// `None` while it is paused.
+    feed: Option<FeedId>,
+    takes_fragments: bool,
+    _charge: Charge,
+}
+
+struct Stream {
+    queue: Queue,
+    watchers: BTreeMap<i64, Watcher>,
+    /// The first automatic id that may be free.
+    next_id: i64,
+    /// The watcher that awaits its creation, and `next_id` before it. Clients match these responses
+    /// by their order, so no request is read meanwhile.
+    creating: Option<(i64, i64)>,
+    paused: VecDeque<i64>,
+    resuming: BTreeSet<i64>,
+    /// The watchers whose progress the client awaits.
+    unreported: BTreeSet<i64>,
+    progress_rounds_left: u8,
+    /// The highest revision of an event in any of its responses.
+    highest: i64,
+    failure: Option<Status>,
+}
+
+impl Stream {
+    fn is_creating(&self, id: i64) -> bool {
+        self.creating.is_some_and(|(creating, _)| creating == id)
+    }
+
+    fn fail(&mut self, status: Status) {
+        self.failure = Some(status);
+        self.queue.wake();
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Hub {
+    streams: BTreeMap<StreamId, Stream>,
+    feeds: BTreeMap<FeedId, Feed>,
+    topics: BTreeMap<Arc<Topic>, BTreeSet<FeedId>>,
+    new_feeds: Vec<NewFeed>,
+    /// The last id of a stream or a feed.
+    last_id: u64,
+    /// The newest header from the cluster, for responses of the proxy's own.
+    header: ResponseHeader,
+    fragment_bytes: usize,
+    shared_events: u64,
+    pauses: u64,
+}
+
+/// The requests of clients.
+impl Hub {
+    pub(super) fn new(fragment_bytes: usize) -> Self {
+        Self { fragment_bytes, ..Self::default() }
+    }
+
+    pub(super) fn open(&mut self, account: &Arc<MemoryAccount>) -> StreamId {
+        self.last_id += 1;
+        let stream = Stream {
+            queue: Queue::new(account),
+            watchers: BTreeMap::new(),
+            next_id: 0,
+            creating: None,
+            paused: VecDeque::new(),
+            resuming: BTreeSet::new(),
+            unreported: BTreeSet::new(),
+            progress_rounds_left: 0,
+            highest: 0,
+            failure: None,
+        };
+        self.streams.insert(self.last_id, stream);
+        self.last_id
+    }
+
+    pub(super) fn close(&mut self, stream: StreamId) {
+        for (id, watcher) in self.streams.remove(&stream).into_iter().flat_map(|it| it.watchers) {
+            self.detach(watcher.feed, (stream, id));
+        }
+    }
+
+    pub(super) fn takes_requests(&self, stream: StreamId) -> bool {
+        self.streams.get(&stream).is_some_and(|it| it.creating.is_none() && !it.queue.is_full())
+    }
+
+    pub(super) fn create(
+        &mut self,
+        stream_id: StreamId,
+        topic: Topic,
+        create: &WatchCreateRequest,
+    ) {
+        let Some(stream) = self.streams.get_mut(&stream_id) else { return };
+        let (mut id, next_id) = (create.watch_id, stream.next_id);
+        if id == 0 {
+            id = (next_id..i64::MAX).find(|id| !stream.watchers.contains_key(id)).unwrap_or(0);
+            stream.next_id = id + 1;
+        } else if stream.watchers.contains_key(&id) {
+            let refusal = WatchResponse {
+                created: true,
+                canceled: true,
+                cancel_reason: "mvcc: duplicate watch ID provided on the WatchStream".to_owned(),
+                ..response(self.header, NO_WATCH_ID)
+            };
+            return stream.queue.push(refusal, None);
+        }
+        let bytes = WATCHER_BYTES + topic.key.len() + topic.range_end.len();
+        let (topic, next) = (Arc::new(topic), create.start_revision);
+        let watcher = Watcher {
+            topic: Arc::clone(&topic),
+            next,
+            feed: None,
+            takes_fragments: create.fragment,
+            _charge: stream.queue.account().charge(bytes),
+        };
+        stream.watchers.insert(id, watcher);
+        stream.creating = Some((id, next_id));
+        let feed = self.add_feed(topic, next);
+        self.attach(feed, (stream_id, id));
+    }
+
+    /// As in etcd, an unknown id gets no response.
+    pub(super) fn cancel(&mut self, stream: StreamId, id: i64) {
+        self.remove((stream, id), WatchResponse { canceled: true, ..response(self.header, id) });
+    }
+
+    /// As in etcd, a stream with a watcher that is behind gets no response.
+    pub(super) fn request_progress(&mut self, stream_id: StreamId) {
+        if let Some(stream) = self.streams.get_mut(&stream_id) {
+            stream.progress_rounds_left = PROGRESS_ROUNDS;
+            self.ask_progress(stream_id, i64::MAX);
+        }
+    }
+
+    /// The next response of a stream.
+    pub(super) fn poll(&mut self, id: StreamId, waker: &Waker) -> Poll<Result<Outgoing, Status>> {
+        while let Some(stream) = self.streams.get_mut(&id) {
+            if let Some(status) = stream.failure.take() {
+                return Poll::Ready(Err(status));
+            }
+            if stream.queue.is_half_empty()
+                && stream.resuming.len() < RESUMING_MAX
+                && let Some(watcher) = stream.paused.pop_front()
+            {
+                stream.resuming.insert(watcher);
+                self.resume((id, watcher));
+            } else if let Some(message) = stream.queue.pop() {
+                return Poll::Ready(Ok(message));
+            } else {
+                stream.queue.waker = Some(waker.clone());
+                break;
+            }
+        }
+        Poll::Pending
+    }
+
+    pub(super) fn write_metrics(&self, page: &mut MetricsPage) {
+        let watchers: usize = self.streams.values().map(|it| it.watchers.len()).sum();
+        let merged: usize = self.feeds.values().map(|it| it.watchers.len().saturating_sub(1)).sum();
+        page.gauge("quorate_proxy_watchers", "Watches of clients.", watchers);
+        page.gauge("quorate_proxy_upstream_watches", "Watches at the cluster.", self.feeds.len());
+        let help = "Times that a watcher was paused because its client read too slowly.";
+        page.counter("quorate_proxy_watcher_pauses_total", help, self.pauses);
+        let help = "Watchers that share the watch of another one.";
+        page.gauge("etcd_grpc_proxy_watchers_coalescing_total", help, merged);
+        let help = "Events that were sent to a further watcher without being fetched again.";
+        page.counter("etcd_grpc_proxy_events_coalescing_total", help, self.shared_events);
+    }
+}
+
+/// The responses of feeds.
+impl Hub {
+    pub(super) fn take_new_feeds(&mut self) -> Vec<NewFeed> {
+        std::mem::take(&mut self.new_feeds)
+    }
+
+    /// The revision at which to open a feed; `None` if it is no longer needed.
+    pub(super) fn next_revision(&self, feed: FeedId) -> Option<i64> {
+        self.feeds.get(&feed).map(|feed| feed.next)
+    }
+
+    /// Ends the streams of a feed's watchers.
+    pub(super) fn fail(&mut self, feed: FeedId, status: &Status) {
+        for (stream, _) in self.remove_feed(feed).into_iter().flat_map(|feed| feed.watchers) {
+            if let Some(stream) = self.streams.get_mut(&stream) {
+                stream.fail(status.clone());
+            }
+        }
+    }
+
+    /// Takes a response of the cluster, whose events are in `batch`.
+    pub(super) fn deliver(&mut self, id: FeedId, head: &WatchResponse, batch: Option<&Arc<Batch>>) {
+        let Some(feed) = self.feeds.get_mut(&id) else { return };
+        let header = head.header.unwrap_or_default();
+        if header.revision >= self.header.revision {
+            self.header = header;
+        }
+        let watchers: Vec<_> = feed.watchers.iter().copied().collect();
+        let after = header.revision.saturating_add(1);
+        if head.canceled {
+            self.remove_feed(id);
+            return watchers.into_iter().for_each(|watcher| self.canceled(watcher, head));
+        } else if head.created {
+            feed.opened_at = Some(header.revision);
+            feed.next = if feed.next == 0 { after } else { feed.next };
+            let next = feed.next;
+            watchers.into_iter().for_each(|watcher| self.created(watcher, header, next));
+        } else if let Some(batch) = batch {
+            feed.next = feed.next.max(batch.last_revision().saturating_add(1));
+            self.shared_events += (watchers.len().saturating_sub(1) * batch.len()) as u64;
+            watchers.into_iter().for_each(|watcher| self.send_events(watcher, header, batch));
+        } else {
+            feed.next = feed.next.max(after);
+            watchers.into_iter().for_each(|watcher| self.progressed(watcher, header));
+        }
+        self.merge(id);
+    }
+
+    fn created(&mut self, (stream, id): (StreamId, i64), header: ResponseHeader, next: i64) {
+        let Some(stream) = self.streams.get_mut(&stream) else { return };
+        if stream.is_creating(id)
+            && let Some(watcher) = stream.watchers.get_mut(&id)
+        {
+            (stream.creating, watcher.next) = (None, next);
+            stream.queue.push(WatchResponse { created: true, ..response(header, id) }, None);
+        }
+    }
+
+    fn canceled(&mut self, (stream_id, id): (StreamId, i64), head: &WatchResponse) {
+        let Some(stream) = self.streams.get_mut(&stream_id) else { return };
+        let Some(watcher) = stream.watchers.get(&id) else { return };
+        if let Some((_, next_id)) = stream.creating.take_if(|(creating, _)| *creating == id) {
+            stream.next_id = next_id;
+            let refusal = WatchResponse { watch_id: NO_WATCH_ID, created: true, ..head.clone() };
+            self.remove((stream_id, id), refusal);
+        } else if head.created {
+            // The token may only have expired. The client renews it when it opens a new stream.
+            let reason = &head.cancel_reason;
+            stream.fail(Status::unavailable(format!("the proxy cannot resume a watch: {reason}")));
+        } else if head.compact_revision > 0 && watcher.next >= head.compact_revision {
+            self.resume((stream_id, id));
+        } else {
+            self.remove((stream_id, id), WatchResponse { watch_id: id, ..head.clone() });
+        }
+    }
+
+    fn send_events(&mut self, key: (StreamId, i64), header: ResponseHeader, batch: &Arc<Batch>) {
+        let (Some(stream), id) = (self.streams.get_mut(&key.0), key.1) else { return };
+        let Some(watcher) = stream.watchers.get_mut(&id) else { return };
+        let first = batch.position(watcher.next);
+        if first == batch.len() {
+            return;
+        }
+        stream.resuming.remove(&id);
+        if stream.queue.is_full() {
+            stream.paused.push_back(id);
+            stream.unreported.clear();
+            self.pauses += 1;
+            let feed = watcher.feed.take();
+            return self.detach(feed, key);
+        }
+        watcher.next = batch.last_revision().saturating_add(1);
+        stream.highest = stream.highest.max(batch.last_revision());
+        let fragment_bytes = if watcher.takes_fragments { self.fragment_bytes } else { usize::MAX };
+        let unseen = Unseen { batch: Arc::clone(batch), first, fragment_bytes };
+        stream.queue.push(response(header, id), Some(unseen));
+    }
+
+    /// A watcher has all events up to the header's revision.
+    fn progressed(&mut self, (stream_id, id): (StreamId, i64), header: ResponseHeader) {
+        let Some(stream) = self.streams.get_mut(&stream_id) else { return };
+        let after = header.revision.saturating_add(1);
+        let Some(watcher) = stream.watchers.get_mut(&id).filter(|it| it.next <= after) else {
+            return;
+        };
+        watcher.next = after;
+        if stream.unreported.remove(&id) {
+            self.report_progress(stream_id);
+        } else if watcher.topic.progress_notify && !stream.queue.is_full() {
+            stream.queue.push(response(header, id), None);
+        }
+    }
+
+    /// Answers a progress request if no watcher's report is missing. Clients resume all watches
+    /// after the revision in it, so that must not be below an event that they have.
+    fn report_progress(&mut self, id: StreamId) {
+        let Some(stream) = self.streams.get_mut(&id).filter(|it| it.unreported.is_empty()) else {
+            return;
+        };
+        let watchers = stream.watchers.iter().filter(|(id, _)| !stream.is_creating(**id));
+        let Some(next) = watchers.map(|(_, watcher)| watcher.next).min() else { return };
+        let highest = stream.highest;
+        if next > highest {
+            let header = ResponseHeader { revision: next - 1, ..self.header };
+            stream.queue.push(response(header, NO_WATCH_ID), None);
+        } else if stream.progress_rounds_left > 0 {
+            stream.progress_rounds_left -= 1;
+            self.ask_progress(id, highest);
+        }
+    }
+
+    /// Asks the feeds of those watchers of a stream that may lack `revision`.
+    fn ask_progress(&mut self, id: StreamId, revision: i64) {
+        let Some(stream) = self.streams.get_mut(&id).filter(|it| it.paused.is_empty()) else {
+            return;
+        };
+        for (id, watcher) in stream.watchers.iter().filter(|(_, it)| it.next <= revision) {
+            stream.unreported.insert(*id);
+            if let Some(feed) = watcher.feed.and_then(|feed| self.feeds.get(&feed)) {
+                feed.ask_progress();
+            }
+        }
+    }
+}
+
+/// The assignment of watchers to feeds.
+impl Hub {
+    fn add_feed(&mut self, topic: Arc<Topic>, next: i64) -> FeedId {
+        self.last_id += 1;
+        let (id, (progress, asked)) = (self.last_id, mpsc::channel(1));
+        self.topics.entry(Arc::clone(&topic)).or_default().insert(id);
+        self.new_feeds.push(NewFeed { id, topic: Arc::clone(&topic), progress: asked });
+        let feed = Feed { topic, next, opened_at: None, watchers: BTreeSet::new(), progress };
+        self.feeds.insert(id, feed);
+        id
+    }
+
+    fn remove_feed(&mut self, id: FeedId) -> Option<Feed> {
+        let feed = self.feeds.remove(&id)?;
+        let others = self.topics.get_mut(&feed.topic)?;
+        others.remove(&id);
+        if others.is_empty() {
+            self.topics.remove(&feed.topic);
+        }
+        Some(feed)
+    }
+
+    /// A feed other than `except` that can serve a watcher of `topic` from `next` on.
+    fn find_feed(&self, topic: &Topic, next: i64, except: Option<FeedId>) -> Option<FeedId> {
+        let mut others = self.topics.get(topic)?.iter().copied().filter(|id| Some(*id) != except);
+        others.find(|id| self.feeds.get(id).is_some_and(|feed| feed.serves(next)))
+    }
+
+    /// Hands a feed's watchers to another feed, if one can serve them.
+    fn merge(&mut self, id: FeedId) {
+        let Some(feed) = self.feeds.get(&id) else { return };
+        let Some(target) = self.find_feed(&feed.topic, feed.next, Some(id)) else { return };
+        for watcher in self.remove_feed(id).into_iter().flat_map(|feed| feed.watchers) {
+            self.attach(target, watcher);
+        }
+    }
+
+    /// Finds or opens a feed for a watcher without one.
+    fn resume(&mut self, key: (StreamId, i64)) {
+        let Some(watcher) = self.streams.get(&key.0).and_then(|it| it.watchers.get(&key.1)) else {
+            return;
+        };
+        let (topic, next) = (Arc::clone(&watcher.topic), watcher.next);
+        let feed = self.find_feed(&topic, next, None).unwrap_or_else(|| self.add_feed(topic, next));
+        self.attach(feed, key);
+    }
+
+    fn attach(&mut self, id: FeedId, key: (StreamId, i64)) {
+        if let Some(feed) = self.feeds.get_mut(&id)
+            && let Some(stream) = self.streams.get_mut(&key.0)
+            && let Some(watcher) = stream.watchers.get_mut(&key.1)
+        {
+            watcher.feed = Some(id);
+            feed.watchers.insert(key);
+            if stream.unreported.contains(&key.1) {
+                feed.ask_progress();
+            }
+        }
+    }
+
+    fn detach(&mut self, id: Option<FeedId>, key: (StreamId, i64)) {
+        if let Some(id) = id
+            && let Some(feed) = self.feeds.get_mut(&id)
+            && feed.watchers.remove(&key)
+            && feed.watchers.is_empty()
+        {
+            self.remove_feed(id);
+        }
+    }
+
+    /// Removes a watcher, and queues its last response.
+    fn remove(&mut self, key: (StreamId, i64), last: WatchResponse) {
+        let (Some(stream), id) = (self.streams.get_mut(&key.0), key.1) else { return };
+        let Some(watcher) = stream.watchers.remove(&id) else { return };
+        if watcher.feed.is_none() {
+            stream.paused.retain(|paused| *paused != id);
+        }
+        stream.resuming.remove(&id);
+        stream.queue.push(last, None);
+        if stream.unreported.remove(&id) {
+            self.report_progress(key.0);
+        }
+        self.detach(watcher.feed, key);
+    }
+}
+
+fn response(header: ResponseHeader, watch_id: i64) -> WatchResponse {
+    WatchResponse { header: Some(header), watch_id, ..WatchResponse::default() }
+}
