@@ -17,6 +17,7 @@ Jobs, all by default, in this order:
   recovery       leadership leaves a slow disk; --recovery picks the slow parts of recovery.py instead
   bft            four Byzantine-safe members: killed, behind, replaced, lied to; one of etcd's tests, or with --bft-all those of keys, watches and leases
   sites          a parent and a site under TLS: etcdctl through a cut and the leader's death; a killed device; a term that runs out
+  proxy          etcdctl through grpc-proxy and gateway: a namespace, merged and slow watches, failover, users
   mishaps        every mode meets a full disk, damage, lost and old directories, wrong clocks, expired certificates and a restore; the doctor names each, and the remedy works
   load           every kind of load of `quorate bench`, for a second each
   tikv           `quorate bench` on stores whose regions split, merge and change leaders: raw, in two phases and in one
@@ -71,6 +72,7 @@ import mishaps
 import moving
 import recovery
 import post_quantum
+import proxy
 import secured
 import sites
 import syscalls
@@ -422,6 +424,7 @@ JOBS["bft"] = functools.partial(bft.job, etcdctl=etcdctl, breakable=build_quorat
 JOBS["sites"] = lambda options: sites.run(options.binary, etcdctl(), options.port + 160)
 JOBS |= {"tikv-rust": tikv_clients.job_rust, "tikv-go": tikv_clients.job_go, "tikv-python": tikv_clients.job_python, "tikv-java": tikv_clients.job_java,
          "ycsb": functools.partial(tikv_clients.job_ycsb, etcd=etcd), "quake-tikv": job_quake_tikv, "balance": tikv_clients.job_balance}
+JOBS["proxy"] = lambda options: proxy.run(options.binary, etcdctl(), options.port + 180)
 JOBS["recovery"] = job_recovery
 JOBS["mishaps"] = lambda options: mishaps.run(options.binary, options.mishap_only, options.mishap_parts, options.seed)
 
