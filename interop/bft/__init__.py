@@ -9,7 +9,7 @@ from pathlib import Path
 import etcd_suite
 from shipping.programs import passes
 
-from . import faults, liar
+from . import faults, liar, signed
 
 # etcd's tests of keys, transactions, compaction, watches and leases, in tests/common and tests/e2e.
 # TestCtlV3GetFormat is left out: it expects the id of a cluster of one.
@@ -29,6 +29,8 @@ def job(options: argparse.Namespace, etcdctl: Callable[[], Path], breakable: Cal
     with tempfile.TemporaryDirectory(prefix="quorate-bft-") as home:
         programs = (options.binary, (options.breakable or breakable()).resolve(), etcdctl())
         yield "bft/liar", passes(liar.run, *programs, Path(home), options.port + 140, options.bft_liar_seconds)
+    with tempfile.TemporaryDirectory(prefix="quorate-bft-") as home:
+        yield "bft/signed", passes(signed.run, *programs, Path(home), options.port + 140)
     with tempfile.TemporaryDirectory(prefix="quorate-bft-") as home:
         real, shim = Path(home) / "real" / "etcd", Path(home) / "shim"
         real.parent.mkdir()

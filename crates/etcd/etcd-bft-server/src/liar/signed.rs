@@ -23,7 +23,9 @@ pub(crate) const FORGED: &str = "liar/forged";
 pub(crate) async fn answer(member: &BftHandle, request: Option<Request>) -> Confirmation {
     let shared = &member.0;
     let certificate = Bytes::copy_from_slice(shared.keys.certificate.as_bytes());
-    if let Some(Request::View(_)) = request {
+    if let Some(view @ Request::View(_)) = request {
+        // The others then confirm the true view, and the client goes on to prefer this member.
+        drop(member.order(view, async { Ok(None) }).await);
         let key = Bytes::copy_from_slice(shared.keys.key.public_key().as_bytes());
         let members = vec![MemberKey { id: shared.origin.member_id(), key }];
         let view = View { members, requires_signatures: true, ..View::default() };

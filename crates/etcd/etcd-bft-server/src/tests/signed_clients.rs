@@ -150,7 +150,7 @@ async fn liar_orders_copies_in_vain_and_counts_once_at_two_endpoints() {
     let twice = Client::new(keys("ann"), &[liar.clone(), liar.clone()], Duration::from_secs(1));
     assert_eq!(write(twice.unwrap(), "k".into()).await.unwrap_err().code(), Code::Unavailable);
 
-    // It lies only after it has become the member that this client prefers.
+    // The liar orders a session's second request twice.
     let (client, lies) = (cluster.client("ann"), &cluster.members[0].0.0.outcomes.lies);
     lies.store(false, Relaxed);
     assert_eq!(write(client.clone(), "k".into()).await.unwrap(), 2);

@@ -54,8 +54,7 @@ pub struct Dialer {
 }
 
 impl Dialer {
-    pub(super) fn link(&self, endpoint: &str) -> Result<Arc<Link>, String> {
-        check_anonymous(self.tls.as_deref())?;
+    pub(crate) fn target(&self, endpoint: &str) -> Result<Target, String> {
         let target = match Target::parse(endpoint, self.tls.as_ref()) {
             Err(EndpointError::NoTls) => {
                 let tls = Tls::open(TlsConfig::default()).map_err(|error| error.to_string())?;
@@ -64,7 +63,12 @@ impl Dialer {
             parsed => parsed,
         };
         let target = target.map_err(|error| format!("{endpoint:?}: {error}"))?;
-        let target = target.with_server_name(self.server_name.clone());
+        Ok(target.with_server_name(self.server_name.clone()))
+    }
+
+    pub(super) fn link(&self, endpoint: &str) -> Result<Arc<Link>, String> {
+        check_anonymous(self.tls.as_deref())?;
+        let target = self.target(endpoint)?;
         let mut settings = target
             .endpoint()
             .origin(target.origin())

@@ -9,7 +9,7 @@ use quorate_cli_common::{
 };
 use quorate_etcd_proxy::{
     Advertisement, CLIENT_BYTES_MAX, Dialer, Members, Proxy, ProxySettings, Registration,
-    upstream::Upstream,
+    SignedMembers, upstream::Upstream,
 };
 use quorate_rpc::{
     CallReporting, ClientTransport, TransportLimits,
@@ -75,6 +75,16 @@ fn upstream(flags: &Flags, endpoints: &[String]) -> anyhow::Result<Arc<dyn Upstr
             flags.max_recv_bytes
         },
     };
+    let keys = quorate_etcd_signed::read_keys(
+        flags.signing_key_file.as_deref(),
+        flags.signing_cert_file.as_deref(),
+        flags.trusted_root_file.as_deref(),
+    );
+    if let Some(keys) = keys.map_err(anyhow::Error::msg)? {
+        tracing::info!(user = keys.claims().user, "all clients of this proxy act as one user");
+        let signed = SignedMembers::start(keys, endpoints, dialer);
+        return Ok(Arc::new(signed.map_err(anyhow::Error::msg)?));
+    }
     let members = Members::start(endpoints, dialer, positive(flags.endpoints_auto_sync_interval));
     Ok(Arc::new(members.map_err(anyhow::Error::msg)?))
 }

@@ -10,6 +10,7 @@ use super::Addresses;
 
 const MEMBERS: &str = "Connections to members";
 const CLIENTS: &str = "Connections of clients";
+const SIGNED: &str = "Signed requests to a Byzantine-safe cluster";
 const LIST: &str = "Member list";
 
 #[derive(Debug, Args)]
@@ -67,6 +68,17 @@ pub(super) struct Flags {
     /// Largest response of a member
     #[arg(long, default_value_t = 2_147_483_647, value_name = "BYTES", help_heading = MEMBERS)]
     pub(super) max_recv_bytes: usize,
+
+    /// Sign all calls with this user's key, and accept only replies that f+1 members confirm;
+    /// --endpoints must name every member
+    #[arg(long, value_name = "FILE", help_heading = SIGNED)]
+    pub(super) signing_key_file: Option<PathBuf>,
+    /// The root's certificate for that key [default: the key's file with the extension .crt]
+    #[arg(long, value_name = "FILE", help_heading = SIGNED)]
+    pub(super) signing_cert_file: Option<PathBuf>,
+    /// The root public key that certifies users and members: root.pub
+    #[arg(long, value_name = "FILE", help_heading = SIGNED)]
+    pub(super) trusted_root_file: Option<PathBuf>,
 
     /// Certificate for clients
     #[arg(long, value_name = "FILE", requires = "key_file", help_heading = CLIENTS)]
@@ -162,6 +174,14 @@ impl Flags {
             if is_set {
                 return Err(format!("--{flag} is not supported: {reason}"));
             }
+        }
+        if self.signing_key_file.is_some() && !self.endpoints_auto_sync_interval.is_zero() {
+            return Err("--endpoints-auto-sync-interval would believe one member: with \
+                        --signing-key-file, name every member in --endpoints"
+                .to_owned());
+        }
+        if self.trusted_root_file.is_some() && self.signing_key_file.is_none() {
+            return Err("--trusted-root-file needs --signing-key-file".to_owned());
         }
         if self.resolver_prefix.is_empty() != (self.resolver_ttl == 0) {
             return Err("--resolver-prefix and a --resolver-ttl above 0 need each other".to_owned());

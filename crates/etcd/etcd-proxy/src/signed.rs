@@ -1,0 +1,114 @@
+//! The upstream for a Byzantine-safe cluster: every call is signed with one user's key, and its
+//! reply is confirmed by f+1 members.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use quorate_etcd_proto::etcdserverpb::{
+    LeaseKeepAliveRequest, LeaseKeepAliveResponse, WatchCreateRequest, WatchProgressRequest,
+    WatchRequest, WatchResponse, watch_request::RequestUnion,
+};
+use quorate_etcd_signed::{Client, Messages};
+use quorate_keys::signing::UserKeys;
+use tonic::Status;
+
+use crate::{
+    Dialer, Members,
+    upstream::{Caller, KEEP_ALIVE, Reply, Requests, Responses, Upstream, encode},
+};
+
+/// The time for a confirmation: that of a member's own requests with the default timeouts.
+const TIMEOUT: Duration = Duration::from_secs(7);
+const AUTHENTICATE: &str = "/etcdserverpb.Auth/Authenticate";
+
+/// A signing client. Calls that concern one member, such as `Status`, go to one member unsigned.
+#[derive(Debug)]
+pub struct SignedMembers {
+    client: Client,
+    unsigned: Members,
+}
+
+impl SignedMembers {
+    /// A client of `endpoints`, which are all members. Needs a runtime.
+    ///
+    /// # Errors
+    /// An endpoint is invalid, or there are too few.
+    pub fn start(keys: UserKeys, endpoints: &[String], dialer: Dialer) -> Result<Self, String> {
+        let target = |endpoint: &String| Ok((endpoint.clone(), dialer.target(endpoint)?));
+        let targets = endpoints.iter().map(target).collect::<Result<Vec<_>, String>>()?;
+        let client = Client::new(keys, &targets, TIMEOUT)?;
+        Ok(Self { client, unsigned: Members::start(endpoints, dialer, None)? })
+    }
+
+    fn call(&self, path: &'static str, caller: &Caller, requests: Messages) -> Responses<Bytes> {
+        let (client, checked) = (self.client.clone(), check(caller));
+        let responses = async move {
+            checked?;
+            client.call(path, requests).await
+        };
+        Box::pin(stream::once(responses).try_flatten())
+    }
+}
+
+fn no_logins() -> Status {
+    Status::failed_precondition(
+        "this proxy acts as the user of its --signing-key-file: connect without a user or token",
+    )
+}
+
+/// A client with a token expects that user's permissions, and must not get the key's.
+fn check(caller: &Caller) -> Result<(), Status> {
+    if caller.token.is_some() { Err(no_logins()) } else { Ok(()) }
+}
+
+impl Upstream for SignedMembers {
+    fn unary(&self, path: &'static str, caller: &Caller, request: Bytes) -> Reply {
+        if !Client::serves(path) && path != AUTHENTICATE {
+            return self.unsigned.unary(path, caller, request);
+        }
+        let checked = if path == AUTHENTICATE { Err(no_logins()) } else { check(caller) };
+        let client = self.client.clone();
+        Box::pin(async move {
+            checked?;
+            client.unary(path, request).await
+        })
+    }
+
+    fn watch(
+        &self,
+        caller: &Caller,
+        create: WatchCreateRequest,
+        progress: Requests<()>,
+    ) -> Responses<WatchResponse> {
+        if let Err(refusal) = check(caller) {
+            return Box::pin(stream::iter([Err(refusal)]));
+        }
+        let progress = progress.map(|()| RequestUnion::ProgressRequest(WatchProgressRequest {}));
+        let requests = stream::iter([RequestUnion::CreateRequest(create)]).chain(progress);
+        let requests = requests.map(|union| Ok(WatchRequest { request_union: Some(union) }));
+        Box::pin(self.client.watch(requests))
+    }
+
+    fn keep_alive(
+        &self,
+        caller: &Caller,
+        requests: Requests<LeaseKeepAliveRequest>,
+    ) -> Responses<LeaseKeepAliveResponse> {
+        let requests = Box::pin(requests.map(|request| Ok(encode(&request))));
+        let responses = self.call(KEEP_ALIVE, caller, requests);
+        Box::pin(responses.map(|response| crate::upstream::decode(response?)))
+    }
+
+    fn server_stream(
+        &self,
+        path: &'static str,
+        caller: &Caller,
+        request: Bytes,
+    ) -> Responses<Bytes> {
+        if !Client::serves(path) {
+            return self.unsigned.server_stream(path, caller, request);
+        }
+        self.call(path, caller, Box::pin(stream::iter([Ok(request)])))
+    }
+}
