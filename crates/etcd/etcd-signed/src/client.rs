@@ -282,9 +282,9 @@ impl Client {
         };
         let agreeing = self.0.quorum.confirm(id, Ask::Order(envelope), check).await?;
         let Answers { list } = confirmed_body(&agreeing)?;
-        let results = list.into_iter().map(|answer| match Code::from_i32(answer.code) {
-            Code::Ok => Ok(answer.response),
-            code => Err(Status::new(code, answer.error)),
+        let results = list.into_iter().map(|answer| match answer.code {
+            0 => Ok(answer.response),
+            code => Err(Status::new(Code::from_i32(code), answer.error)),
         });
         Ok(results.collect())
     }
