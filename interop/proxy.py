@@ -64,7 +64,7 @@ class World:
 
     def call(self, *words: str, at: str = "", stdin: str = "") -> subprocess.CompletedProcess[str]:
         where = [f"--endpoints=https://{at}", "--cacert", self.cluster.ca] if at else ["--endpoints", self.plain]
-        return subprocess.run([self.etcdctl, *where, "--command-timeout=20s", *words], input=stdin, capture_output=True, text=True, timeout=WAIT_SECONDS)
+        return subprocess.run([self.etcdctl, *where, "--command-timeout=20s", *words], check=False, input=stdin, capture_output=True, text=True, timeout=WAIT_SECONDS)
 
     def ctl(self, *words: str, at: str = "", stdin: str = "") -> list[str]:
         done = self.call(*words, at=at, stdin=stdin)

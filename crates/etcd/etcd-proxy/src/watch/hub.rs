@@ -308,14 +308,20 @@ impl Hub {
             feed.opened_at = Some(header.revision);
             feed.next = if feed.next == 0 { after } else { feed.next };
             let next = feed.next;
-            watchers.into_iter().for_each(|watcher| self.created(watcher, header, next));
+            for watcher in watchers {
+                self.created(watcher, header, next);
+            }
         } else if let Some(batch) = batch {
             feed.next = feed.next.max(batch.last_revision().saturating_add(1));
             self.shared_events += (watchers.len().saturating_sub(1) * batch.len()) as u64;
-            watchers.into_iter().for_each(|watcher| self.send_events(watcher, header, batch));
+            for watcher in watchers {
+                self.send_events(watcher, header, batch);
+            }
         } else {
             feed.next = feed.next.max(after);
-            watchers.into_iter().for_each(|watcher| self.progressed(watcher, header));
+            for watcher in watchers {
+                self.progressed(watcher, header);
+            }
         }
         self.merge(id);
     }

@@ -290,7 +290,7 @@ async fn slow_watcher_is_paused_and_misses_nothing() {
     assert_eq!(world.metric("watcher_pauses_total").await, 1);
     let held = world.transport.memory_load().used;
     assert!(held < 2 * QUEUE_BYTES_MAX as u64, "{held}");
-    assert_eq!(slow.events().await, Vec::from_iter((2..42).map(|at| (0, at))));
+    assert_eq!(slow.events().await, (2..42).map(|at| (0, at)).collect::<Vec<_>>());
     assert_eq!(world.metric("upstream_watches").await, 1);
 }
 
@@ -304,7 +304,9 @@ async fn paused_watchers_resume_a_few_at_a_time() {
     }
     world.write("0", 1, QUEUE_BYTES_MAX);
     settle().await;
-    keys.iter().for_each(|key| world.put(key));
+    for key in &keys {
+        world.put(key);
+    }
     assert_eq!(world.metric("upstream_watches").await, 0);
     world.change(|state| state.is_down = true);
     assert_eq!(client.events().await, [(0, 2)]);
