@@ -170,9 +170,8 @@ async fn leases_locks_and_elections_work_beside_a_liar() {
     let renewals = [id, 1].map(|id| Ok(pb::LeaseKeepAliveRequest { id }.encode_to_vec().into()));
     let renewed =
         client.call("/etcdserverpb.Lease/LeaseKeepAlive", Box::pin(tokio_stream::iter(renewals)));
-    let ttl = |it: Result<bytes::Bytes, _>| {
-        pb::LeaseKeepAliveResponse::decode(it.unwrap()).unwrap().ttl
-    };
+    let ttl =
+        |it: Result<bytes::Bytes, _>| pb::LeaseKeepAliveResponse::decode(it.unwrap()).unwrap().ttl;
     assert_eq!(renewed.await.unwrap().map(ttl).collect::<Vec<_>>().await, [600, 0]);
 
     let request = lock::LockRequest { name: name(), lease: id };

@@ -82,7 +82,8 @@ fn adopted() -> Machine {
     let mut machine = trusting(empty_machine());
     apply(&mut machine, HONEST, 0, &[adoption("admin"), signed(&user("admin"), 1, 0, actions)]);
     for member in 1..=4 {
-        apply(&mut machine, member, 0, &[Request::Announce(Announcement::default())]);
+        let announcement = Announcement { client_urls: vec![], quota_bytes: u64::MAX };
+        apply(&mut machine, member, 0, &[Request::Announce(announcement)]);
     }
     assert!(machine.requires_signatures() && machine.reader().unwrap().auth().is_enabled());
     machine
