@@ -81,6 +81,9 @@ pub struct Config {
     /// The most batches that a member sends before it has seen them in a block. Each costs a
     /// signature.
     pub batches_ahead: usize,
+    /// A random number, drawn for each start. It keeps a member on an old copy of its log from
+    /// repeating the batch numbers of a start that the copy lacks.
+    pub entropy: u32,
     /// An injected bug; ignored without the feature `mutants`.
     pub mutant: Option<Mutant>,
 }
@@ -88,7 +91,15 @@ pub struct Config {
 impl Config {
     /// Settings with a heartbeat of 500 ms and a timeout of 2 s.
     pub fn new(id: MemberId, genesis: Genesis) -> Self {
-        Self { id, genesis, heartbeat_ms: 500, timeout_ms: 2000, batches_ahead: 2, mutant: None }
+        Self {
+            id,
+            genesis,
+            heartbeat_ms: 500,
+            timeout_ms: 2000,
+            batches_ahead: 2,
+            entropy: 0,
+            mutant: None,
+        }
     }
 
     pub(crate) fn check(&self) -> Result<(), Error> {

@@ -69,6 +69,8 @@ pub enum Refusal {
     Unjustified,
     /// The peer asked or sent more than its share.
     Flood,
+    /// The signer's key is revoked.
+    Revoked,
 }
 
 impl Refusal {
@@ -87,6 +89,7 @@ impl Refusal {
             Self::Equivocation => "equivocation",
             Self::Unjustified => "unjustified",
             Self::Flood => "flood",
+            Self::Revoked => "revoked",
         }
     }
 

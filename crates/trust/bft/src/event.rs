@@ -34,7 +34,8 @@ pub enum Event {
         /// The message.
         bytes: Bytes,
     },
-    /// Requests to execute once and in this order, unless this engine is dropped first.
+    /// Requests to execute once and in this order, unless this engine is dropped or its
+    /// [`Status::incarnation`] changes first.
     Submit(Vec<Bytes>),
     /// This member agrees to a whole list of members for the next epoch, in place of any list that
     /// it approved before. The epoch ends when a quorum has approved the same.
@@ -156,6 +157,13 @@ pub struct Status {
     pub time_ms: u64,
     /// Whether this is a member of the epoch.
     pub is_member: bool,
+    /// Whether this is or was a member of any epoch so far.
+    pub was_member: bool,
+    /// The number in this member's batches. It changes if a start that the log lacks had a higher
+    /// one. The requests that waited are then dropped, and the host must sync the log.
+    pub incarnation: u64,
+    /// The starts and votes of this member that others have shown, and that its log lacks.
+    pub lost_records: u64,
     /// Submitted requests that are in no batch yet.
     pub queued_bytes: usize,
     /// Blocks in memory, committed or not.

@@ -33,6 +33,7 @@ impl<C: Crypto> Engine<C> {
     /// Takes a verified QC.
     pub(super) fn on_qc(&mut self, qc: &QuorumCert) {
         let view = self.view();
+        self.check_own_vote(qc);
         self.epoch.tree.certify(qc);
         if qc.subject.round > self.epoch.high.subject.round {
             self.epoch.high = qc.clone();
@@ -65,6 +66,7 @@ impl<C: Crypto> Engine<C> {
                 self.ledger.execute(&self.signer, &held.block, hash, own, self.config.mutant);
             self.out.push(Effect::Commit(commit));
             self.count_for_checkpoint(bytes);
+            self.check_incarnation();
         }
         if self.ledger.height > height {
             self.epoch.tree.prune();

@@ -2,11 +2,12 @@
 //!
 //! `voting` is the steady state, `pacemaker` the change of views, `requests` the path of a request
 //! to the leader, `commit` and `checkpoints` the effects of a QC, `catch_up` the help for members
-//! that lag, and `recovery` the log's records.
+//! that lag, `recovery` the log's records, and `incarnations` a log that has lost some.
 
 mod catch_up;
 mod checkpoints;
 mod commit;
+mod incarnations;
 mod pacemaker;
 mod recovery;
 mod requests;
@@ -94,6 +95,10 @@ pub struct Engine<C> {
     ledger: CommittedLedger,
     epoch: Epoch,
     outbox: requests::Outbox,
+    incarnations: incarnations::Incarnations,
+    lost_records: u64,
+    /// The members whose own messages are refused.
+    revoked: BTreeSet<MemberId>,
     checkpoints: checkpoints::Checkpoints,
     catch_up: catch_up::CatchUp,
     /// The members of all epochs so far. A removed member is still notified of its removal.
@@ -148,6 +153,9 @@ impl<C: Crypto> Engine<C> {
             stable_height: self.checkpoints.stable_height(),
             time_ms: self.ledger.time_ms,
             is_member: self.is_member(),
+            was_member: self.known.contains(&self.config.id),
+            incarnation: self.outbox.incarnation(),
+            lost_records: self.lost_records,
             queued_bytes: self.outbox.queued_bytes,
             blocks_held: self.epoch.tree.len(),
             batches_held: self.epoch.pool.len(),
@@ -165,11 +173,38 @@ impl<C: Crypto> Engine<C> {
         &self.refusals
     }
 
+    /// Sets the members whose keys are revoked. This member then treats them as crashed: it takes
+    /// none of their proposals, votes and batches. Their signatures still count within another
+    /// member's certificate or block, so members need not agree on this set.
+    pub fn set_revoked(&mut self, members: BTreeSet<MemberId>) {
+        self.revoked = members;
+    }
+
+    /// The member that has signed the message itself, if any.
+    fn signer_of(&self, message: &Message) -> Option<MemberId> {
+        match message {
+            Message::Proposal { proposal } => Some(self.leader_of(proposal.block.round)),
+            Message::Vote { vote, .. } => Some(vote.signer),
+            Message::Complaint { signer, .. } => Some(*signer),
+            Message::Timeout { timeout, .. } => Some(timeout.signer),
+            Message::Batch { batch } => Some(batch.origin),
+            Message::Share { share, .. } => Some(share.signer),
+            Message::Certified { .. }
+            | Message::Status { .. }
+            | Message::Fetch { .. }
+            | Message::Blocks { .. }
+            | Message::Anchor { .. } => None,
+        }
+    }
+
     fn on_message(&mut self, from: MemberId, bytes: &[u8]) -> Checked {
         let message = Message::decode(self.config.genesis.cluster, bytes)?;
         // A member that is epochs behind knows none of the current members.
         let is_anchor = matches!(message, Message::Anchor { .. });
         Refusal::Stranger.unless(is_anchor || self.known.contains(&from))?;
+        let is_revoked = |id| self.revoked.contains(&id);
+        Refusal::Revoked
+            .unless(!is_revoked(from) && !self.signer_of(&message).is_some_and(is_revoked))?;
         match message {
             Message::Proposal { proposal } => self.on_proposal(proposal),
             Message::Vote { subject, vote } => self.on_vote(subject, vote),

@@ -1,10 +1,13 @@
 //! The log's records, and the start from an anchor and those records.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use super::{Engine, Epoch, catch_up::CatchUp, checkpoints::Checkpoints, requests::Outbox};
+use super::{
+    Engine, Epoch, catch_up::CatchUp, checkpoints::Checkpoints, incarnations::Incarnations,
+    requests::Outbox,
+};
 use crate::{
     Config, Crypto, Effect, Error, Mutant, Now, Refusal,
     config::sorted_members,
@@ -63,21 +66,26 @@ impl<C: Crypto> Engine<C> {
             ledger = stable.ledger.clone();
             ledger.turn_epoch();
         }
-        let mut incarnation = ledger.last_executed(config.id).incarnation;
+        let mut incarnations = Incarnations::default();
         let mut decoded = Vec::new();
         for (index, record) in records.into_iter().enumerate() {
             let record = unframe(config.genesis.cluster, &record);
             let record = record.map_err(|reason| Error::Record { index, reason })?;
-            if let Record::Promises { incarnation: recorded, .. } = record {
-                incarnation = incarnation.max(recorded);
+            if let Record::Promises { incarnation, .. } = record {
+                incarnations.record(incarnation);
             }
             decoded.push(record);
         }
+        let executed = ledger.last_executed(config.id).incarnation;
+        let lost_records = u64::from(incarnations.observe(executed));
         let former = checkpoints.endings.iter().flat_map(|cert| &cert.ledger.members);
         let mut engine = Self {
             known: former.map(|member| member.id).collect(),
             epoch: Epoch::new(QuorumCert::base(0, 0, signer.genesis), &ledger, config.mutant),
-            outbox: Outbox::new(incarnation.saturating_add(1)),
+            outbox: Outbox::new(incarnations.begin(executed, &config)),
+            incarnations,
+            lost_records,
+            revoked: BTreeSet::new(),
             config,
             signer,
             ledger,
@@ -97,9 +105,25 @@ impl<C: Crypto> Engine<C> {
         engine.checkpoints.check_agreement()?;
         engine.out.retain(|effect| !matches!(effect, Effect::Persist { .. }));
         engine.epoch.failed_views = 0;
+        // A cut log may begin with blocks whose votes it no longer has.
+        engine.lost_records = lost_records;
         engine.persist_promises();
         out.append(&mut engine.out);
         Ok(engine)
+    }
+
+    /// Ends the engine of a stopped member, and commits the blocks up to its highest certified one.
+    /// Returns that block's round, or 0 if the log has none.
+    ///
+    /// Another member may have committed and acknowledged these blocks, or the cluster may still
+    /// discard them. So the result is for a backup, and must not be stored in the member.
+    pub fn commit_certified(mut self, out: &mut Vec<Effect>) -> u64 {
+        let Some(tip) = self.epoch.tree.chain_above(0).last().map(|held| held.subject) else {
+            return 0;
+        };
+        self.commit_through(tip.hash);
+        out.append(&mut self.out);
+        tip.round
     }
 
     fn replay(&mut self, record: Record) -> Checked {

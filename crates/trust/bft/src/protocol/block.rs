@@ -16,7 +16,7 @@ use crate::{
 /// A batch's place among those of its origin.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct BatchNumber {
-    /// Counts the origin's starts, from 1.
+    /// Rises with each of the origin's starts, by a random distance.
     pub incarnation: u64,
     /// Counts its batches since that start, from 1.
     pub sequence: u64,

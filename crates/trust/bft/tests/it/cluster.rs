@@ -30,6 +30,8 @@ pub(crate) struct Cluster {
     /// Every message between members: sender, receiver, bytes.
     pub(crate) sent: Vec<(MemberId, MemberId, Bytes)>,
     pub(crate) errors: Vec<(MemberId, Error)>,
+    /// The random number of the next start.
+    pub(crate) entropy: u32,
     pending: VecDeque<(MemberId, Event)>,
     now_ms: u64,
 }
@@ -52,6 +54,7 @@ impl Cluster {
             diverging: 0,
             sent: Vec::new(),
             errors: Vec::new(),
+            entropy: 0,
             pending: VecDeque::new(),
             now_ms: 0,
         };
@@ -62,7 +65,8 @@ impl Cluster {
     /// Starts a member, or restarts it with its records.
     pub(crate) fn start(&mut self, id: MemberId, anchor: Option<Bytes>) {
         let records = self.members.remove(&id).map(|old| old.records).unwrap_or_default();
-        let (config, mut out) = (Config::new(id, self.genesis.clone()), Vec::new());
+        let (mut config, mut out) = (Config::new(id, self.genesis.clone()), Vec::new());
+        config.entropy = self.entropy;
         let (key, now) = (StandInKey(id), self.now());
         let engine = Engine::start(config, key, anchor.clone(), records.clone(), now, &mut out);
         let member = Member { engine: engine.unwrap(), records, commits: Vec::new(), anchor };

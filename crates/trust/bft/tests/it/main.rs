@@ -3,5 +3,6 @@
 mod cluster;
 mod limits;
 mod protocol;
+mod recovery;
 mod refusals;
 mod verification;
