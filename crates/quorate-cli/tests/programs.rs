@@ -10,6 +10,9 @@ mod advice;
 #[path = "programs/bench.rs"]
 mod bench;
 #[cfg(test)]
+#[path = "programs/bft_recovery.rs"]
+mod bft_recovery;
+#[cfg(test)]
 #[path = "programs/chart.rs"]
 mod chart;
 #[cfg(test)]

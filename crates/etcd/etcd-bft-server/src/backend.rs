@@ -156,7 +156,7 @@ impl Backend for BftHandle {
     fn members(&self) -> Vec<Member> {
         let mut announced = announcements(&**self.reader().view()).unwrap_or_default();
         let member = |member: &bft::Member| {
-            let Listing { name, peer_urls } = Listing::of(member);
+            let Listing { name, peer_urls, .. } = Listing::of(member);
             let client_ur_ls = announced.remove(&member.id).unwrap_or_default().client_urls;
             Member { id: member.id, name, peer_ur_ls: peer_urls, client_ur_ls, ..Member::default() }
         };
@@ -387,7 +387,11 @@ impl BftHandle {
         if self.0.origin.genesis.members.iter().any(|founder| founder.key == key) {
             return Err(ServerError::Refused("a founding member's key cannot join again".into()));
         }
-        Ok(Listing { name: claims.member.clone(), peer_urls }.into_member(id_from(key), key))
+        if self.0.revocations.lock().covers(&claims) {
+            return Err(ServerError::Refused(format!("the key of {:?} is revoked", claims.member)));
+        }
+        let listing = Listing { name: claims.member.clone(), peer_urls, ..Listing::default() };
+        Ok(listing.into_member(id_from(key), key))
     }
 }
 

@@ -11,16 +11,29 @@ const CONTEXT: &str = "quorate/bft/engine/1";
 /// How many parsed keys are kept.
 const KEYS_KEPT: usize = 64;
 
+/// Bytes from the system's generator.
+pub(crate) fn random<const N: usize>() -> anyhow::Result<[u8; N]> {
+    let mut bytes = [0; N];
+    aws_lc_rs::rand::fill(&mut bytes).map_err(|_| anyhow::anyhow!("no random numbers"))?;
+    Ok(bytes)
+}
+
 /// SHA-256, and the suite of each member's key.
 #[derive(Debug)]
 pub(crate) struct MemberCrypto {
-    key: Arc<SigningKey>,
+    /// `None` when a stopped member is read.
+    key: Option<Arc<SigningKey>>,
     parsed: RefCell<BTreeMap<Vec<u8>, VerifyingKey>>,
 }
 
 impl MemberCrypto {
     pub(crate) fn new(key: &Arc<SigningKey>) -> Self {
-        Self { key: Arc::clone(key), parsed: RefCell::default() }
+        Self { key: Some(Arc::clone(key)), parsed: RefCell::default() }
+    }
+
+    /// Verifies, and signs nothing.
+    pub(crate) fn without_key() -> Self {
+        Self { key: None, parsed: RefCell::default() }
     }
 }
 
@@ -31,8 +44,8 @@ impl bft::Crypto for MemberCrypto {
 
     /// After a failure the signature is empty, and every member refuses the message.
     fn sign(&self, statement: &[u8]) -> Bytes {
-        let signed = self.key.sign(CONTEXT, statement);
-        signed
+        let Some(key) = &self.key else { return Bytes::new() };
+        key.sign(CONTEXT, statement)
             .inspect_err(|error| tracing::error!(%error, "cannot sign"))
             .unwrap_or_default()
             .into()

@@ -3,7 +3,13 @@
 use std::sync::{Arc, Weak};
 
 use quorate_duties::{
-    BackupPart, ClusterSetting, HealthReport, OwnedFile, SpaceUse, Subsystem, UnsafeStep,
+    BackupPart, ClusterSetting, FindingCode, HealthFinding, HealthReport, OwnedFile, Severity,
+    SpaceUse, Subsystem, UnsafeStep,
+    codes::{
+        members::{ENTRIES_LOST, MEMBER_DOWN, NO_MAJORITY, PEER_REFUSED},
+        process::CLOCK_SKEW,
+    },
+    span_text,
 };
 use quorate_etcd_api::{backend::Backend, examination::examine_key_space};
 
@@ -13,6 +19,35 @@ const FILES: &[OwnedFile] = &[OwnedFile {
     path: "bft",
     when_damaged: "The member stops. Remove it, and add a new one with an empty directory.",
 }];
+
+/// The lead of the agreed time over this member's clock that is reported.
+const TIME_AHEAD_MS: u64 = 5_000;
+const REPLACE: &str = "add a member with a new name and key, then remove the old one.";
+const LOST_QUORUM: &str = "If they are lost for good, stop the others, run `quorate backup save DIR \
+    --data-dir SURVIVORS`, and restore that with `--consensus bft`.";
+
+fn lost_records() -> HealthFinding {
+    let what = "The member started without votes or requests that it had signed. It catches up by \
+                itself, but may have contradicted those votes.";
+    ENTRIES_LOST.finding(Severity::Warning, what).with_remedy(
+        "An older copy of its directory was put back, or its disk loses synced writes. Rule out \
+         the disk, and restart the member to end this finding.",
+    )
+}
+
+fn time_ahead(ahead_ms: u64) -> HealthFinding {
+    let span = span_text(ahead_ms / 1000);
+    let what = format!("The cluster's agreed time is {span} ahead of this member's clock.");
+    CLOCK_SKEW.finding(Severity::Note, what).with_remedy(
+        "Set this clock right if it is wrong. If the members' clocks were set back, leases run a \
+         sixteenth slower until the clocks have caught up.",
+    )
+}
+
+fn revoked(name: &str) -> HealthFinding {
+    let what = format!("The key of {name} is revoked, so it counts as one of the faulty members.");
+    PEER_REFUSED.finding(Severity::Critical, what).with_remedy(format!("Replace it: {REPLACE}"))
+}
 
 /// The member owns the registry, so this holds it weakly.
 struct BftKeySpace(Weak<Shared>);
@@ -36,6 +71,20 @@ impl Subsystem for BftKeySpace {
             Some(needed),
             report,
         );
+        for finding in &mut report.findings {
+            let is_default = |code: &FindingCode| finding.remedy == code.remedy;
+            if is_default(&MEMBER_DOWN) {
+                finding.remedy = format!("Start it. If its machine is lost, {REPLACE}");
+            } else if finding.code == NO_MAJORITY.name {
+                finding.remedy = format!("{} {LOST_QUORUM}", finding.remedy);
+            }
+        }
+        let published = handle.0.published.lock();
+        let (has_lost_records, ahead_ms) = (published.has_lost_records, published.time_ahead_ms);
+        drop(published);
+        report.check("lost votes", has_lost_records.then(lost_records));
+        report.check("clocks", (ahead_ms > TIME_AHEAD_MS).then(|| time_ahead(ahead_ms)));
+        report.check("revoked keys", handle.revoked_members().iter().map(|it| revoked(it)));
     }
 
     /// A membership change needs the approval of a quorum, in which each member has a whole copy.

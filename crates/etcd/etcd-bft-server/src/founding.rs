@@ -3,6 +3,10 @@
 //! Every member answers an inquiry at its peer port with a signed hello. Founders build the genesis
 //! from the certificates in all hellos; the cluster's id is its hash, so founders that disagree
 //! never connect. A joining member takes the genesis on which f+1 hellos agree.
+//!
+//! Each founder adds a random nonce, and accepts only a genesis that has its own. Every signature
+//! is bound to the genesis, so nothing that an earlier cluster signed with the same keys counts
+//! here.
 
 use std::collections::BTreeMap;
 
@@ -42,6 +46,9 @@ struct GenesisRecord {
     checkpoint_blocks: u64,
     #[prost(uint64, tag = "3")]
     checkpoint_bytes: u64,
+    /// The hash of the restored state that the cluster begins with; empty if it begins empty.
+    #[prost(bytes = "bytes", tag = "4")]
+    restored: Bytes,
 }
 
 /// A member's certificate, id and genesis, as it announces them.
@@ -59,6 +66,17 @@ struct Hello {
     /// The members that have served.
     #[prost(uint64, repeated, tag = "5")]
     started: Vec<u64>,
+    /// A founder's contribution to the genesis.
+    #[prost(bytes = "bytes", tag = "6")]
+    nonce: Bytes,
+    /// As in the genesis.
+    #[prost(bytes = "bytes", tag = "7")]
+    restored: Bytes,
+    #[prost(uint64, tag = "8")]
+    epoch: u64,
+    /// The members of that epoch.
+    #[prost(uint64, repeated, tag = "9")]
+    members: Vec<u64>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -111,6 +129,8 @@ struct OriginRecord {
 pub struct BftOrigin {
     record: OriginRecord,
     pub(crate) genesis: bft::Genesis,
+    /// As in [`GenesisRecord`].
+    pub(crate) restored: Bytes,
 }
 
 impl BftOrigin {
@@ -119,15 +139,20 @@ impl BftOrigin {
     /// # Errors
     /// It is damaged, of a later version, or of a member with another key.
     pub fn stored(directory: &BftDirectory, keys: &MemberKeys) -> Result<Option<Self>> {
-        let Some(stored) = directory.stored_origin()? else { return Ok(None) };
-        let record = stored.strip_prefix(MAGIC).context("the directory is of a later version")?;
-        let record = OriginRecord::decode(record)?;
+        let Some(origin) = Self::read(directory)? else { return Ok(None) };
         ensure!(
-            record.key == keys.key.public_key().as_bytes(),
+            origin.record.key == keys.key.public_key().as_bytes(),
             "the directory belongs to a member with another --signing-key-file; to change a key, \
              add a member with the new one and remove this one"
         );
-        Self::new(record).map(Some)
+        Ok(Some(origin))
+    }
+
+    /// As [`Self::stored`], for any key.
+    pub(crate) fn read(directory: &BftDirectory) -> Result<Option<Self>> {
+        let Some(stored) = directory.stored_origin()? else { return Ok(None) };
+        let record = stored.strip_prefix(MAGIC).context("the directory is of a later version")?;
+        Self::new(OriginRecord::decode(record)?).map(Some)
     }
 
     /// Binds `directory` to this member permanently.
@@ -152,21 +177,59 @@ impl BftOrigin {
         &self.record.contacts
     }
 
-    pub(crate) fn hello(&self, keys: &MemberKeys, started: Vec<u64>) -> Result<Vec<u8>> {
-        let (id, genesis) = (self.record.id, self.record.genesis.clone());
-        let checkpoint_blocks = self.genesis.checkpoint_blocks;
-        Hello { id, genesis, checkpoint_blocks, started, ..Hello::default() }.seal(keys)
+    /// The hello of a member that is in `epoch`, which has these `members`.
+    pub(crate) fn hello(
+        &self,
+        keys: &MemberKeys,
+        started: Vec<u64>,
+        epoch: u64,
+        members: &[bft::Member],
+    ) -> Result<Vec<u8>> {
+        let hello = Hello {
+            certificate: Bytes::new(),
+            id: self.record.id,
+            genesis: self.record.genesis.clone(),
+            checkpoint_blocks: self.genesis.checkpoint_blocks,
+            started,
+            nonce: self.founder().map(|it| Listing::of(it).nonce).unwrap_or_default(),
+            restored: self.restored.clone(),
+            epoch,
+            members: members.iter().map(|member| member.id).collect(),
+        };
+        hello.seal(keys)
+    }
+
+    /// Whether `peer` has signed this hello, and says in it that an epoch after `epoch` lacks this
+    /// member.
+    pub(crate) fn is_removed_in(
+        &self,
+        hello: &[u8],
+        keys: &MemberKeys,
+        peer: &bft::Member,
+        epoch: u64,
+    ) -> bool {
+        Hello::open(hello, keys).is_ok_and(|(hello, claims)| {
+            peer.key == claims.key.as_bytes()
+                && hello.genesis == self.record.genesis
+                && hello.epoch > epoch
+                && !hello.members.contains(&self.record.id)
+        })
+    }
+
+    /// This member in the genesis, if it is a founder.
+    fn founder(&self) -> Option<&bft::Member> {
+        self.genesis.members.iter().find(|member| member.key == self.record.key)
     }
 
     fn new(record: OriginRecord) -> Result<Self> {
-        let GenesisRecord { members, checkpoint_blocks, checkpoint_bytes } =
+        let GenesisRecord { members, checkpoint_blocks, checkpoint_bytes, restored } =
             Message::decode(&*record.genesis).context("the genesis is malformed")?;
         let member = |MemberRecord { id, key, info }| bft::Member { id, key, info };
         let members = members.into_iter().map(member).collect();
         let mut genesis = bft::Genesis::new(id_from(&record.genesis), members);
         (genesis.checkpoint_blocks, genesis.checkpoint_bytes) =
             (checkpoint_blocks, checkpoint_bytes);
-        Ok(Self { record, genesis })
+        Ok(Self { record, genesis, restored })
     }
 }
 
@@ -176,15 +239,34 @@ pub struct BftFounding {
     keys: MemberKeys,
     joins: bool,
     checkpoint_blocks: u64,
+    nonce: Bytes,
+    /// As in [`GenesisRecord`].
+    restored: Bytes,
     /// Each listed member's id as a founder, and its peer URLs, by name.
     listed: BTreeMap<String, (u64, Vec<String>)>,
     hellos: BTreeMap<String, (Hello, KeyClaims)>,
 }
 
 impl BftFounding {
+    /// The size of a founder's nonce.
+    pub const NONCE_BYTES: usize = 32;
+
+    /// `nonce` is random, and stays the same until the origin is stored: the other founders may use
+    /// it at any time. `restored` is [`BftDirectory::restored`].
+    ///
     /// # Errors
     /// `--initial-cluster` is invalid, or names too few members.
-    pub fn new(config: &ServerConfig, keys: &MemberKeys) -> Result<Self> {
+    pub fn new(
+        config: &ServerConfig,
+        keys: &MemberKeys,
+        nonce: [u8; Self::NONCE_BYTES],
+        restored: Option<bft::Hash>,
+    ) -> Result<Self> {
+        ensure!(
+            restored.is_none() || !config.joins,
+            "the directory holds a restored backup, which founds a new cluster: a member that joins \
+             needs an empty directory"
+        );
         let members = identity(config)?.members.into_values();
         let listed: BTreeMap<_, _> = members.map(|it| (it.name, (it.id.0, it.peer_urls))).collect();
         ensure!(
@@ -194,7 +276,15 @@ impl BftFounding {
             listed.len()
         );
         let (keys, checkpoint_blocks) = (keys.clone(), config.snapshot_count.clamp(16, 4_096));
-        Ok(Self { keys, joins: config.joins, checkpoint_blocks, listed, hellos: BTreeMap::new() })
+        Ok(Self {
+            keys,
+            joins: config.joins,
+            checkpoint_blocks,
+            nonce: Bytes::copy_from_slice(&nonce),
+            restored: restored.into_iter().flatten().collect(),
+            listed,
+            hellos: BTreeMap::new(),
+        })
     }
 
     /// This member's hello while it has no genesis.
@@ -202,7 +292,9 @@ impl BftFounding {
     /// # Errors
     /// It cannot be signed.
     pub fn hello(&self) -> Result<Vec<u8>> {
-        Hello { checkpoint_blocks: self.checkpoint_blocks, ..Hello::default() }.seal(&self.keys)
+        let (nonce, restored) = (self.nonce.clone(), self.restored.clone());
+        Hello { checkpoint_blocks: self.checkpoint_blocks, nonce, restored, ..Hello::default() }
+            .seal(&self.keys)
     }
 
     /// The name and the peer URL of each member to ask.
@@ -218,9 +310,24 @@ impl BftFounding {
     pub fn take(&mut self, name: &str, hello: &[u8]) -> Result<()> {
         let (hello, claims) = Hello::open(hello, &self.keys)?;
         ensure!(claims.member == name, "its key certificate is for {:?}", claims.member);
-        let is_alike = hello.checkpoint_blocks == self.checkpoint_blocks;
-        ensure!(is_alike || self.joins, "it has another --snapshot-count");
+        let fits = if self.joins { Ok(()) } else { self.check_founder(&hello) };
+        // Even so it may tell that the cluster exists.
         self.hellos.insert(name.to_owned(), (hello, claims));
+        fits
+    }
+
+    fn check_founder(&self, hello: &Hello) -> Result<()> {
+        let is_alike = hello.checkpoint_blocks == self.checkpoint_blocks;
+        ensure!(is_alike, "it has another --snapshot-count");
+        ensure!(
+            hello.nonce.len() == Self::NONCE_BYTES,
+            "it adds no randomness to the genesis: all founders need this release and new directories"
+        );
+        ensure!(
+            hello.restored == self.restored,
+            "it begins with other data: restore the same backup with the same --bump-revision on all \
+             founders, or on none"
+        );
         Ok(())
     }
 
@@ -235,15 +342,18 @@ impl BftFounding {
             !genesis.is_empty()
                 && hellos().filter(|hello| hello.genesis == *genesis).count() > liars
         };
+        let all_fit = self.hellos.len() + 1 == self.listed.len()
+            && hellos().all(|hello| self.check_founder(hello).is_ok());
         let genesis = match hellos().map(|hello| &hello.genesis).find(is_agreed) {
             Some(genesis) => genesis.clone(),
-            None if !self.joins && self.hellos.len() + 1 == self.listed.len() => self.build(),
+            None if !self.joins && all_fit => self.build(),
             None => return Ok(None),
         };
         let key = Bytes::copy_from_slice(self.keys.key.public_key().as_bytes());
         let record = OriginRecord { genesis, id: id_from(&key), key, contacts: BTreeMap::new() };
         let mut origin = BftOrigin::new(record)?;
-        match origin.genesis.members.iter().find(|member| member.key == origin.record.key) {
+        let founder = origin.founder().cloned();
+        match &founder {
             Some(founder) => origin.record.id = founder.id,
             None if self.joins => {
                 let contact = |(name, url)| Some((self.hellos.get(&name)?.0.id, url));
@@ -259,18 +369,29 @@ impl BftFounding {
             "this member has served before, and its directory is empty: it could contradict its \
              own votes. Add a member with a new name and key, then remove this one"
         );
+        let is_own = |it| Listing::of(it).nonce == self.nonce && origin.restored == self.restored;
+        ensure!(
+            founder.as_ref().is_none_or(is_own),
+            "the cluster was founded with another directory of this member. Put that back, or add a \
+             member with a new name and key, then remove this one"
+        );
         Ok(Some(origin))
     }
 
     fn build(&self) -> Bytes {
         let member = |(name, (id, peer_urls)): (&String, &(u64, Vec<String>))| {
-            let claims = self.hellos.get(name).map_or(self.keys.claims(), |(_, claims)| claims);
-            let listing = Listing { name: name.clone(), peer_urls: peer_urls.clone() };
+            let theirs = self.hellos.get(name).map(|(hello, claims)| (&hello.nonce, claims));
+            let (nonce, claims) = theirs.unwrap_or((&self.nonce, self.keys.claims()));
+            let listing =
+                Listing { name: name.clone(), peer_urls: peer_urls.clone(), nonce: nonce.clone() };
             let bft::Member { id, key, info } = listing.into_member(*id, claims.key.as_bytes());
             MemberRecord { id, key, info }
         };
         let members = self.listed.iter().map(member).collect();
         let (checkpoint_blocks, checkpoint_bytes) = (self.checkpoint_blocks, CHECKPOINT_BYTES);
-        GenesisRecord { members, checkpoint_blocks, checkpoint_bytes }.encode_to_vec().into()
+        let restored = self.restored.clone();
+        GenesisRecord { members, checkpoint_blocks, checkpoint_bytes, restored }
+            .encode_to_vec()
+            .into()
     }
 }

@@ -19,8 +19,11 @@
 //! | `liar` | a member that lies, for tests |
 //! | `backend` | etcd's calls, and those that this mode refuses |
 //! | `node` | the loop |
+//! | `stopped` | a stopped member's data, for a backup |
+//! | `revoking` | the call that revokes a key |
 //! | `duties` | the member as a subsystem |
 //! | `shared` | the inbox, and what the loop publishes |
+//! | `revocations` | the revoked keys, and the members that have them |
 //! | `transfer` | snapshots between members |
 //! | `founding` | how a member finds its genesis |
 //! | `state` | the state machine, its digest and its files |
@@ -41,8 +44,11 @@ mod log;
 mod members;
 mod node;
 mod request;
+mod revocations;
+mod revoking;
 mod shared;
 mod state;
+mod stopped;
 #[cfg(test)]
 mod tests;
 mod transfer;
@@ -54,3 +60,4 @@ pub use liar::BftLiar;
 pub use node::{BftNode, BftStop};
 pub use shared::{BftChannel, BftHandle, BftPeers, BftReport};
 pub use state::BftDirectory;
+pub use stopped::StoppedBftMember;

@@ -29,7 +29,9 @@ use tokio::sync::{oneshot, watch};
 
 use crate::{
     founding::BftOrigin,
+    members::{Listing, faulty},
     request::Request,
+    revocations::Revocations,
     state::{Outcome, announcements},
 };
 
@@ -55,12 +57,15 @@ pub enum BftChannel {
     Question,
     /// The answer to a question.
     Answer,
+    /// A revocation of a key, or the sender's key certificate.
+    Keys = 16,
 }
 
 impl BftChannel {
     /// The channel with this number on the wire.
     pub fn numbered(number: u32) -> Option<Self> {
-        let all = [Self::Engine, Self::Fetch, Self::Chunk, Self::Question, Self::Answer];
+        let all =
+            [Self::Engine, Self::Fetch, Self::Chunk, Self::Question, Self::Answer, Self::Keys];
         all.into_iter().find(|channel| *channel as u32 == number)
     }
 }
@@ -73,7 +78,7 @@ fn charge(channel: BftChannel, bytes: usize) -> usize {
         BftChannel::Fetch => bytes.max(half),
         // One row, a role with all its permissions, can be larger than the whole share.
         BftChannel::Chunk => bytes.clamp(MESSAGE_BYTES_MIN, half),
-        BftChannel::Engine | BftChannel::Question | BftChannel::Answer => {
+        BftChannel::Engine | BftChannel::Question | BftChannel::Answer | BftChannel::Keys => {
             bytes.max(MESSAGE_BYTES_MIN)
         }
     }
@@ -116,13 +121,15 @@ pub(crate) struct Inbox {
     bytes_of_peer: BTreeMap<u64, usize>,
     pub(crate) submissions: Vec<Submission>,
     pub(crate) approval: Option<(Vec<bft::Member>, Answerer)>,
+    /// Calls that wait until the revocations so far are durable.
+    pub(crate) revokers: Vec<oneshot::Sender<()>>,
     pub(crate) stops: bool,
 }
 
 impl Inbox {
     pub(crate) fn is_empty(&self) -> bool {
         let has_own = !self.submissions.is_empty() || self.approval.is_some();
-        self.messages.is_empty() && !has_own && !self.stops
+        self.messages.is_empty() && self.revokers.is_empty() && !has_own && !self.stops
     }
 
     /// Takes all inputs. The messages stay charged until [`Self::put_back`].
@@ -176,6 +183,12 @@ pub(crate) struct Published {
     pub(crate) file_bytes: u64,
     pub(crate) is_purging: bool,
     pub(crate) receives_snapshot: bool,
+    /// The epoch of `members`.
+    pub(crate) members_epoch: u64,
+    /// Whether this process has found that its directory lacks some of its starts or votes.
+    pub(crate) has_lost_records: bool,
+    /// How far the agreed time is ahead of this member's wall clock.
+    pub(crate) time_ahead_ms: u64,
 }
 
 #[derive(Debug)]
@@ -197,6 +210,7 @@ pub(crate) struct Shared {
     pub(crate) inbox: Mutex<Inbox>,
     pub(crate) wake: Condvar,
     pub(crate) refusals: Mutex<BTreeMap<(u64, &'static str), u64>>,
+    pub(crate) revocations: Mutex<Revocations>,
     pub(crate) respondent: OnceLock<Weak<dyn Respondent>>,
     pub(crate) questions: Mutex<BTreeMap<(u64, u64), oneshot::Sender<Bytes>>>,
     pub(crate) next_question: AtomicU64,
@@ -267,7 +281,29 @@ impl BftHandle {
     /// The state cannot be read, or the hello cannot be signed.
     pub fn hello(&self) -> anyhow::Result<Vec<u8>> {
         let started = announcements(&**self.0.reader.load().view())?.into_keys().collect();
-        self.0.origin.hello(&self.0.keys, started)
+        let (epoch, members) = self.epoch();
+        self.0.origin.hello(&self.0.keys, started, epoch, &members)
+    }
+
+    /// Fetches the other members' hellos, and returns whether f+1 of them say that this member has
+    /// been removed. They send no blocks to a removed member, so one that missed its removal cannot
+    /// learn of it otherwise. It may wait for some seconds.
+    pub fn ask_if_removed(&self) -> bool {
+        let (Shared { origin, keys, peers, .. }, (epoch, members)) = (&*self.0, self.epoch());
+        let says_so = |peer: &&bft::Member| {
+            let urls = Listing::of(peer).peer_urls;
+            let hello = urls.first().and_then(|url| peers.hello_at(url).ok());
+            hello.is_some_and(|hello| origin.is_removed_in(&hello, keys, peer, epoch))
+        };
+        let others = members.iter().filter(|member| member.id != origin.member_id());
+        others.clone().count() < members.len()
+            && others.filter(says_so).nth(faulty(members.len())).is_some()
+    }
+
+    /// The current epoch and its members.
+    fn epoch(&self) -> (u64, Vec<bft::Member>) {
+        let published = self.0.published.lock();
+        (published.members_epoch, published.members.clone())
     }
 
     /// Proposes to raise or clear an alarm. The future tells whether that was applied, and needs no

@@ -22,7 +22,7 @@ use serde_json::{Value, json};
 use tonic::Status;
 
 use crate::{
-    SettingInForce, calls, cluster, files, hex,
+    ConsensusCall, SettingInForce, calls, cluster, files, hex,
     history::{History, Readings},
     member::{self, Question},
     turns::BrowserTurns,
@@ -37,7 +37,7 @@ enum Call {
     Cluster,
     Ask { member: String, question: Question },
     CheckYaml(String),
-    Consensus(serde::de::IgnoredAny),
+    Consensus(ConsensusCall),
 }
 
 /// The console of one Byzantine-safe member.
@@ -125,7 +125,18 @@ impl BftConsole {
                     problem.map_err(|_| Status::internal("the YAML check did not finish"))?;
                 Ok(json!({ "problem": problem }))
             }
-            Call::Consensus(_) => Ok(self.consensus()),
+            Call::Consensus(ConsensusCall::Status) => Ok(self.consensus()),
+            Call::Consensus(call) if call.needs_root() && !visitor.is_root => {
+                Err(EtcdError::PermissionDenied.into())
+            }
+            Call::Consensus(ConsensusCall::RevokeKey(pem)) => {
+                let refused = |why| Status::invalid_argument(format!("the revocation: {why:#}"));
+                let outcome = self.handle.revoke_key(&pem).await.map_err(refused);
+                let outcome = outcome.map(|()| self.consensus());
+                calls::audit(&visitor, "audit revoke-key", &outcome);
+                outcome
+            }
+            Call::Consensus(_) => Err(Status::unimplemented(NOT_SERVED)),
         }
     }
 
@@ -150,13 +161,16 @@ impl BftConsole {
             let explanation = "Refused without effect. The count does not prove the sender.";
             json!({ "peer": hex(*peer), "kind": kind, "count": count, "explanation": explanation })
         });
+        let keys = self.handle.revoked_keys().into_iter();
+        let keys =
+            keys.map(|it| json!({ "name": it.member, "serial": it.serial, "state": "revoked" }));
         json!({
             "mode": "bft",
             "notes": ["This mode has not been audited.", "Only the serving member vouches for this."],
             "figures": figures.map(|(name, value)| json!({ "name": name, "value": value })),
             "counters": counters.collect::<Value>(),
             "evidence": [],
-            "keys": [],
+            "keys": keys.collect::<Value>(),
         })
     }
 }

@@ -74,8 +74,10 @@ impl BftLiar {
         if std::mem::replace(&mut progress.round, round) != round {
             let requests = hostile(progress.batches, member.reader.load().revision());
             progress.batches += 1;
-            // The first batch of a later start may always execute next.
-            let number = BatchNumber { incarnation: (1 << 32) + progress.batches, sequence: 1 };
+            // The first batch of a later start may always execute next. The member's own engine
+            // follows each, by at most 2^32.
+            let number =
+                BatchNumber { incarnation: (1 << 62) + (progress.batches << 34), sequence: 1 };
             let batch = SignedBatch::of_requests(&signer, me, number, requests);
             let message = Message::Batch { batch }.encode(genesis.cluster);
             if proposal.is_some() {

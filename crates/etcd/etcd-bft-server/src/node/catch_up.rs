@@ -1,11 +1,12 @@
-//! Catching up by a snapshot, when the other members have cut the blocks that this one lacks.
+//! Catching up: by a snapshot, when the other members have cut the blocks that this one lacks, and
+//! after a start on an old copy of the directory.
 
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
 use bytes::Bytes;
 use prost::Message;
-use quorate_bft::{self as bft, verify_anchor};
+use quorate_bft::{self as bft, protocol, verify_anchor};
 use quorate_etcd_api::metrics::Counter;
 
 use super::{BftNode, machine_at, start_engine};
@@ -45,6 +46,39 @@ impl CatchUp {
 }
 
 impl BftNode {
+    /// Reports records that the log has lost. Returns whether the engine has dropped this member's
+    /// requests for that reason, and the log must be synced.
+    pub(super) fn note_lost_records(&mut self) -> bool {
+        let status = self.engine.status();
+        let (incarnation, lost_records) =
+            std::mem::replace(&mut self.seen, (status.incarnation, status.lost_records));
+        if status.lost_records > lost_records
+            && !std::mem::replace(&mut self.handle.0.published.lock().has_lost_records, true)
+        {
+            tracing::warn!(
+                "the data directory is an old copy, or its disk has lost synced writes: other \
+                 members hold messages that this one signed and does not remember; catching up"
+            );
+        }
+        let is_overtaken = status.incarnation != incarnation;
+        if is_overtaken {
+            self.waiters.abandon();
+        }
+        is_overtaken
+    }
+
+    /// Whether to drop this message of the engine. A member that joins a restored cluster lacks the
+    /// state below the first block, so it takes only the certificates that lead to a snapshot.
+    pub(super) fn awaits_restored_state(&self, bytes: &[u8]) -> bool {
+        let origin = &self.handle.0.origin;
+        let is_anchor = || {
+            let message = protocol::Message::decode(origin.cluster_id(), bytes);
+            matches!(message, Ok(protocol::Message::Anchor { .. }))
+        };
+        let has_joined = !origin.contacts().is_empty();
+        has_joined && self.certified.height == 0 && !origin.restored.is_empty() && !is_anchor()
+    }
+
     pub(super) fn ask_for_snapshot(&mut self, from: &bft::Member) {
         if !self.catch_up.is_downloading() && self.catch_up.senders.may_ask(from.id) {
             self.catch_up.source = Some(from.id);
@@ -102,6 +136,7 @@ impl BftNode {
         self.own_events.clear();
         self.unapplied.clear();
         self.engine = start_engine(&shared, &self.certified, &mut self.log, &mut self.effects)?;
+        self.seen = (self.engine.status().incarnation, 0);
         shared.metrics.snapshots_received.feed([&peer], Counter::increment);
         tracing::info!(peer, height, bytes = digest.bytes(), "installed a certified snapshot");
         self.settle()?;

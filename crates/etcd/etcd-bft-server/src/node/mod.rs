@@ -4,9 +4,11 @@
 //! are sent, blocks are applied, the new state becomes visible, watches are notified, and then
 //! clients are answered. A block whose purge is large takes several rounds; meanwhile the member
 //! votes, and later blocks wait. `catch_up` fetches and serves snapshots; `waiters` holds this
-//! member's requests.
+//! member's requests; `clock` gives the time of its votes; `keys` acts on revocations.
 
 mod catch_up;
+mod clock;
+mod keys;
 mod waiters;
 
 use std::{
@@ -37,13 +39,14 @@ use quorate_raft::Mono;
 use quorate_storage::{WalConfig, wal::SyncObserver};
 use tokio::sync::watch;
 
-use self::{catch_up::CatchUp, waiters::Waiters};
+use self::{catch_up::CatchUp, clock::VoteClock, keys::KeyGossip, waiters::Waiters};
 use crate::{
-    crypto::MemberCrypto,
+    crypto::{MemberCrypto, random},
     founding::BftOrigin,
     log::RecordLog,
     members::{Listing, faulty},
     request::{ANNOUNCEMENT_BYTES_MAX, Announcement, Request},
+    revocations::Revocations,
     shared::{BftChannel, BftHandle, BftPeers, BftReport, Inbox, PeerMessage, Published, Shared},
     state::{BftDirectory, BlockOutput, Certified, Layers, Machine, Outcome, StateFiles},
 };
@@ -88,6 +91,10 @@ pub struct BftNode {
     catch_up: CatchUp,
     compactor: AutoCompactor,
     next_tick: Instant,
+    clock: VoteClock,
+    gossip: KeyGossip,
+    /// The engine's incarnation and count of lost records, as last seen.
+    seen: (u64, u64),
     was_member: bool,
     removed_at: Option<Instant>,
 }
@@ -111,7 +118,6 @@ impl BftNode {
             (config.uplink.is_some(), "--site-parent"),
             (config.read_leases, "--read-leases"),
             (!matches!(config.advice.as_str(), "" | "off"), "--advice"),
-            (config.backups.dir.is_some(), "--backup-dir"),
             (!checks.history_interval.is_zero(), "--corrupt-check-time"),
         ] {
             ensure!(!is_set, "{flag} is not served with --consensus bft");
@@ -142,6 +148,7 @@ impl BftNode {
         let wal = WalConfig { segment_bytes, on_sync, ..WalConfig::default() };
         let mut log =
             RecordLog::open(Arc::clone(&directory.vfs), &directory.path.join("wal"), wal)?;
+        let revocations = Revocations::load(&directory.stored_revocations()?, &keys)?;
         let (files, certified) = StateFiles::start(directory)?;
         let mut machine = machine_at(&certified, &metrics)?;
         let reader = machine.reader()?;
@@ -155,6 +162,9 @@ impl BftNode {
             file_bytes: 0,
             is_purging: false,
             receives_snapshot: false,
+            members_epoch: 0,
+            has_lost_records: false,
+            time_ahead_ms: 0,
         };
         let shared = Arc::new(Shared {
             config: config.clone(),
@@ -172,14 +182,17 @@ impl BftNode {
             inbox: Mutex::default(),
             wake: Condvar::new(),
             refusals: Mutex::default(),
+            revocations: Mutex::new(revocations),
             respondent: OnceLock::new(),
             questions: Mutex::default(),
             next_question: AtomicU64::new(0),
         });
         crate::duties::register(&shared);
         let mut effects = Vec::new();
+        let engine = start_engine(&shared, &certified, &mut log, &mut effects)?;
+        let status = engine.status();
         Ok(Self {
-            engine: start_engine(&shared, &certified, &mut log, &mut effects)?,
+            engine,
             effects,
             unapplied: VecDeque::new(),
             own_events: Vec::new(),
@@ -192,7 +205,10 @@ impl BftNode {
             catch_up: CatchUp::default(),
             compactor: AutoCompactor::new(config.auto_compaction, Mono(0)),
             next_tick: Instant::now(),
-            was_member: shared.origin.contacts().is_empty(),
+            clock: VoteClock::default(),
+            gossip: KeyGossip::default(),
+            seen: (status.incarnation, status.lost_records),
+            was_member: status.was_member,
             removed_at: None,
             handle: BftHandle(shared),
         })
@@ -239,6 +255,7 @@ impl BftNode {
             self.step(event)?;
         }
         self.take_messages(inbox.messages)?;
+        self.store_revocations(inbox.revokers)?;
         if let Some((next, answerer)) = inbox.approval {
             let refused = |error| ServerError::Refused(format!("{error:#}"));
             let approved = self.step(bft::Event::Approve(next)).map(|()| Outcome::Done);
@@ -262,6 +279,8 @@ impl BftNode {
                 continue;
             }
             match channel {
+                BftChannel::Engine if self.awaits_restored_state(&bytes) => {}
+                BftChannel::Keys => self.take_keys(from, &bytes),
                 BftChannel::Engine => self.step(bft::Event::Message { from, bytes })?,
                 BftChannel::Fetch => self.serve_chunk(from, bytes)?,
                 BftChannel::Chunk => self.take_chunk(from, bytes)?,
@@ -274,7 +293,8 @@ impl BftNode {
     }
 
     fn step(&mut self, event: bft::Event) -> Result<()> {
-        Ok(self.engine.step(now(&self.handle.0), event, &mut self.effects)?)
+        let now = self.clock.read(now(&self.handle.0), self.engine.status().time_ms);
+        Ok(self.engine.step(now, event, &mut self.effects)?)
     }
 
     fn submit(&mut self) {
@@ -290,6 +310,7 @@ impl BftNode {
         self.step(bft::Event::Tick)?;
         self.catch_up.tick(faulty(self.members.len()));
         self.waiters.retry();
+        self.spread_revocations();
         let shared = Arc::clone(&self.handle.0);
         while let Some(written) = self.files.written()? {
             if written.height >= self.certified.height {
@@ -326,7 +347,7 @@ impl BftNode {
 
     /// Carries out the engine's effects.
     fn settle(&mut self) -> Result<()> {
-        let (mut votes, mut must_sync) = (Vec::new(), false);
+        let (mut votes, mut must_sync) = (Vec::new(), self.note_lost_records());
         for effect in std::mem::take(&mut self.effects) {
             match effect {
                 bft::Effect::Persist { height, record } => self.log.push(height, record)?,
@@ -438,8 +459,11 @@ impl BftNode {
         );
         self.was_member |= is_member;
         self.removed_at = (self.was_member && !is_member).then(Instant::now);
-        shared.published.lock().members.clone_from(&members);
+        let mut published = shared.published.lock();
+        (published.members_epoch, published.members) = (epoch, members.clone());
+        drop(published);
         self.members = members;
+        self.enforce_revocations();
     }
 
     fn publish_state(&mut self, height: u64) -> Result<()> {
@@ -475,6 +499,7 @@ impl BftNode {
             faults_tolerated: faulty(self.members.len()),
             refusals: refusals.collect(),
         };
+        published.time_ahead_ms = status.time_ms.saturating_sub(now(shared).wall_ms);
         published.file_bytes = self.certified.file_bytes;
         published.receives_snapshot = self.catch_up.is_downloading();
         shared.metrics.proposals_pending.set(self.waiters.len().try_into().unwrap_or(i64::MAX));
@@ -501,11 +526,11 @@ fn start_engine(
     config.timeout_ms = milliseconds(Shared::view_timeout(&shared.config));
     // Leases end only with a block.
     config.heartbeat_ms = (config.timeout_ms / 8).clamp(1, 500);
+    config.entropy = u32::from_be_bytes(random()?);
     let (crypto, anchor) = (MemberCrypto::new(&shared.keys.key), certified.anchor.clone());
     let engine = bft::Engine::start(config, crypto, anchor, log.records()?, now(shared), effects)
         .context("start the engine")?;
-    // The record counts this start. If a crash lost it, the next start would reuse its batch
-    // numbers, and answer its clients with the outcomes of this start's requests.
+    // The record names this start. If a crash lost it, the directory would look like an old copy.
     for effect in effects.extract_if(.., |effect| matches!(effect, bft::Effect::Persist { .. })) {
         if let bft::Effect::Persist { height, record } = effect {
             log.push(height, record)?;

@@ -11,9 +11,10 @@ use std::{
     thread::{self, JoinHandle},
 };
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result, anyhow, ensure};
 use bytes::Bytes;
 use parking_lot::Mutex;
+use quorate_bft as bft;
 use quorate_engine::{Batch, Durability, Engine, Table, View};
 use quorate_etcd_kv::VERSIONED_TABLES;
 use quorate_lsm::{IngestFiles, IngestWriter, Lsm, LsmConfig, LsmResources, TableRange};
@@ -27,6 +28,9 @@ const ORIGIN_KEY: &[u8] = b"origin";
 const ANCHOR_KEY: &[u8] = b"anchor";
 const DIGEST_KEY: &[u8] = b"digest";
 const HEIGHT_KEY: &[u8] = b"height";
+/// Present from the start of a restore until its end.
+const RESTORING_KEY: &[u8] = b"restoring";
+const REVOCATIONS_KEY: &[u8] = b"revocations";
 
 /// A checkpoint's height, and the commit that stores it.
 type Job = (u64, Batch);
@@ -37,7 +41,7 @@ type Done = mpsc::Sender<Result<Certified>>;
 #[derive(Clone, Debug)]
 pub(crate) struct Certified {
     pub(crate) height: u64,
-    /// Its certificate; `None` for the empty state.
+    /// Its certificate; `None` for the first state, which is empty or restored.
     pub(crate) anchor: Option<Bytes>,
     pub(crate) digest: StateDigest,
     pub(crate) view: Arc<dyn View>,
@@ -52,7 +56,10 @@ impl Certified {
         if anchor.is_some() {
             let stored = view.get(LOCAL, HEIGHT_KEY)?.and_then(|it| (*it).try_into().ok());
             height = u64::from_be_bytes(stored.context("the checkpoint has no height")?);
-            let stored = view.get(LOCAL, DIGEST_KEY)?.and_then(|it| StateDigest::decode(&it));
+        }
+        let stored = view.get(LOCAL, DIGEST_KEY)?;
+        if anchor.is_some() || stored.is_some() {
+            let stored = stored.and_then(|it| StateDigest::decode(&it));
             digest = stored.context("the checkpoint has no digest")?;
         }
         Ok(Self { height, anchor, digest, view, file_bytes: lsm.size_bytes()?.total })
@@ -101,6 +108,51 @@ impl BftDirectory {
         let lock = lock.with_context(|| format!("lock {}: is it in use?", dir.display()))?;
         let lsm = Lsm::open_locked(Arc::clone(&vfs), &dir, lock, config, &VERSIONED_TABLES);
         Ok(Self { vfs, path, lsm: lsm.context("open the state")? })
+    }
+
+    /// The hash of the backup that was restored here, for a member that has no origin yet.
+    ///
+    /// # Errors
+    /// The restore did not finish, or the files are damaged.
+    pub fn restored(&self) -> Result<Option<bft::Hash>> {
+        let view = self.lsm.view()?;
+        ensure!(
+            view.get(LOCAL, RESTORING_KEY)?.is_none(),
+            "the restore into {} did not finish: run it again",
+            self.path.display()
+        );
+        let digest = self.certified()?.digest;
+        Ok(view.get(LOCAL, DIGEST_KEY)?.map(|_| digest.state().hash))
+    }
+
+    /// Makes the pairs that `fill` writes the first state. Until that is done, no member starts
+    /// here, and the call can be made again.
+    pub(super) fn restore_with(
+        &mut self,
+        fill: impl FnOnce(&mut IngestWriter) -> Result<StateDigest>,
+    ) -> Result<()> {
+        ensure!(
+            self.stored_origin()?.is_none() && self.lsm.view()?.get(LOCAL, DIGEST_KEY)?.is_none(),
+            "{} is not empty: it holds a member",
+            self.path.display()
+        );
+        let (mut begun, mut done) = (Batch::new(), Batch::new());
+        begun.put(LOCAL, RESTORING_KEY, "");
+        self.lsm.commit(begun, Durability::Durable)?;
+        let mut writer = self.lsm.ingest_writer();
+        done.put(LOCAL, DIGEST_KEY, fill(&mut writer)?.encode());
+        done.delete(LOCAL, RESTORING_KEY);
+        let all: Vec<_> = tables().map(TableRange::all).collect();
+        self.lsm.replace(&all, writer.finish()?, done).context("store the restored state")?;
+        Ok(())
+    }
+
+    pub(crate) fn certified(&self) -> Result<Certified> {
+        Certified::read(&self.lsm).context("read the state")
+    }
+
+    pub(crate) fn stored_revocations(&self) -> Result<Bytes> {
+        Ok(self.lsm.view()?.get(LOCAL, REVOCATIONS_KEY)?.unwrap_or_default())
     }
 
     pub(crate) fn stored_origin(&self) -> Result<Option<Bytes>> {
@@ -157,7 +209,7 @@ impl Drop for Joined {
 impl StateFiles {
     /// Starts the threads, and returns the checkpoint that is there.
     pub(crate) fn start(directory: BftDirectory) -> Result<(Self, Certified)> {
-        let certified = Certified::read(&directory.lsm).context("read the state")?;
+        let certified = directory.certified()?;
         let lsm = Arc::new(Mutex::new(directory.lsm));
         let (done, written) = mpsc::channel();
         // A disk that is two checkpoints behind blocks the member.
@@ -188,6 +240,13 @@ impl StateFiles {
     /// The next durable content of the files, if there is a new one.
     pub(crate) fn written(&self) -> Result<Option<Certified>> {
         self.written.try_recv().ok().transpose().context("store a checkpoint")
+    }
+
+    /// Replaces the stored revocations, durably.
+    pub(crate) fn store_revocations(&self, encoded: Vec<u8>) -> Result<()> {
+        let mut batch = Batch::new();
+        batch.put(LOCAL, REVOCATIONS_KEY, encoded);
+        self.lsm.lock().commit(batch, Durability::Durable).context("store a revocation")
     }
 
     /// Begins to ingest the pairs of a snapshot.

@@ -32,7 +32,7 @@ use crate::{
     request::{Announcement, Request, Traits},
 };
 
-const TOTALS_KEY: &[u8] = b"totals";
+pub(super) const TOTALS_KEY: &[u8] = b"totals";
 /// How many changes each block examines for purging, beside two for each change that it makes.
 const PURGE_STEP: usize = 1_000;
 /// The [`Budget`] of one slice of a block's purge: 32 MiB, which are read and hashed.

@@ -3,7 +3,7 @@
 //! - `machine` applies blocks; `leases` keeps their time; `allowance` bounds each member's work;
 //! - `layers` holds in memory what is newer than the last certified checkpoint;
 //! - `digest` hashes the state incrementally, so a checkpoint costs the same at any size;
-//! - `files` stores certified checkpoints.
+//! - `files` stores certified checkpoints, and `restoring` a backup as the first state.
 
 mod allowance;
 mod digest;
@@ -11,6 +11,7 @@ mod files;
 mod layers;
 mod leases;
 mod machine;
+mod restoring;
 
 use quorate_engine::Table;
 

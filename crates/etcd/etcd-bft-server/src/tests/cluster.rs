@@ -26,11 +26,11 @@ use crate::{
     shared::{CONSOLE_MESSAGE_BYTES_MAX, PEER_INBOX_BYTES_MAX},
 };
 
-const NAMES: [&str; 4] = ["a", "b", "c", "d"];
+pub(super) const NAMES: [&str; 4] = ["a", "b", "c", "d"];
 
-type Network = Arc<Mutex<BTreeMap<u64, BftHandle>>>;
+pub(super) type Network = Arc<Mutex<BTreeMap<u64, BftHandle>>>;
 
-struct Link(u64, Network);
+pub(super) struct Link(pub(super) u64, pub(super) Network);
 
 impl std::fmt::Debug for Link {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -47,15 +47,16 @@ impl BftPeers for Link {
     fn meet(&self, _: &BTreeMap<u64, String>) {}
 
     fn hello_at(&self, url: &str) -> Result<Vec<u8>> {
-        None.context(url.to_owned())
+        let is_there = |it: &&BftHandle| url == format!("http://{}:1", it.0.config.name);
+        self.1.lock().values().find(is_there).context("no such member")?.hello()
     }
 }
 
-fn keys(name: &str) -> MemberKeys {
+pub(super) fn keys(name: &str) -> MemberKeys {
     MemberKeys::for_tests("etcd-cluster", name, SignatureSuite::Ed25519).unwrap()
 }
 
-fn config(name: &str) -> ServerConfig {
+pub(super) fn config(name: &str) -> ServerConfig {
     let listed = NAMES.map(|name| (name.to_owned(), vec![format!("http://{name}:1")]));
     ServerConfig {
         name: name.into(),
@@ -69,7 +70,7 @@ fn config(name: &str) -> ServerConfig {
 }
 
 fn founding(name: &str) -> BftFounding {
-    BftFounding::new(&config(name), &keys(name)).unwrap()
+    BftFounding::new(&config(name), &keys(name), [1; 32], None).unwrap()
 }
 
 fn origin(name: &str) -> BftOrigin {
@@ -88,7 +89,7 @@ fn node(name: &str, disk: &Arc<MemoryVfs>, network: &Network) -> BftNode {
     BftNode::start(&config(name), keys(name), origin, directory, link, Arc::default()).unwrap()
 }
 
-struct Running(BftHandle, JoinHandle<Result<BftStop>>);
+pub(super) struct Running(pub(super) BftHandle, pub(super) JoinHandle<Result<BftStop>>);
 
 impl Running {
     fn start(name: &str, disk: &Arc<MemoryVfs>, network: &Network) -> Self {
@@ -97,7 +98,7 @@ impl Running {
         Self(node.handle(), thread::spawn(move || node.run()))
     }
 
-    fn stop(self, network: &Network) {
+    pub(super) fn stop(self, network: &Network) {
         network.lock().remove(&self.0.identity().member_id);
         self.0.stop();
         assert_eq!(self.1.join().unwrap().unwrap(), BftStop::Asked);
@@ -239,7 +240,7 @@ async fn a_long_key_is_refused_by_name_and_skipped_in_a_block() {
 fn foreign_hellos_and_a_lost_directory_are_refused_by_name() {
     let refusal = |hello: &[u8]| founding("a").take("b", hello).unwrap_err().to_string();
     let foreign = MemberKeys::for_tests("other", "b", SignatureSuite::Ed25519).unwrap();
-    let foreign = BftFounding::new(&config("b"), &foreign).unwrap().hello().unwrap();
+    let foreign = BftFounding::new(&config("b"), &foreign, [1; 32], None).unwrap().hello().unwrap();
     let mut forged = founding("b").hello().unwrap();
     *forged.last_mut().unwrap() ^= 1;
     assert_eq!(refusal(b"a roster of Raft"), "it does not run with --consensus bft");
@@ -248,8 +249,8 @@ fn foreign_hellos_and_a_lost_directory_are_refused_by_name() {
     assert_eq!(refusal(&founding("c").hello().unwrap()), "its key certificate is for \"c\"");
 
     let (mut wiped, id) = (founding("a"), origin("a").member_id());
-    wiped.take("b", &origin("b").hello(&keys("b"), vec![id]).unwrap()).unwrap();
+    wiped.take("b", &origin("b").hello(&keys("b"), vec![id], 0, &[]).unwrap()).unwrap();
     assert!(wiped.origin().unwrap().is_none(), "one member may lie");
-    wiped.take("c", &origin("c").hello(&keys("c"), vec![id]).unwrap()).unwrap();
+    wiped.take("c", &origin("c").hello(&keys("c"), vec![id], 0, &[]).unwrap()).unwrap();
     assert!(wiped.origin().unwrap_err().to_string().starts_with("this member has served before"));
 }

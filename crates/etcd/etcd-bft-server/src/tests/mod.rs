@@ -3,6 +3,7 @@
 mod allowance;
 mod cluster;
 mod machine;
+mod recovery;
 mod snapshots;
 
 use std::sync::Arc;

@@ -15,6 +15,7 @@ use quorate_cli_common::{
     },
 };
 use quorate_engine::Engine;
+use quorate_etcd_bft_server::StoppedBftMember;
 use quorate_etcd_disk::backup::{Database, Export, Provenance, Restored, hash_kv};
 use quorate_etcd_kv::{Applied, HashKv, Store};
 use quorate_etcd_proto::etcdserverpb::RangeRequest;
@@ -131,6 +132,7 @@ fn import_files(path: &Path, wal_dir: Option<&Path>, member: &MemberArgs) -> Res
         Source::File(member.open(path)?)
     };
     let (data_dir, load) = (member.data_dir(), |engine| source.load(engine));
+    super::bft::refuse_member(&data_dir)?;
     let restored @ Restored { hash, .. } = if let Some(etcd) = EtcdDir::open(&data_dir, wal_dir)? {
         ensure!(
             member.initial_cluster.is_none(),
@@ -214,6 +216,14 @@ pub(super) fn export(
 ) -> Result<()> {
     let recipients = encryption.recipients()?;
     backup_file::check_target(&file)?;
+    if StoppedBftMember::is_in(&data_dir) {
+        let member = super::bft::open(&data_dir)?;
+        let version = etcd_version.unwrap_or_default();
+        let (store, provenance) = (member.store(), Provenance { version, ..Provenance::default() });
+        write_backup(store, provenance, &file, recipients.as_ref())?;
+        let hash = stages::follow(|meter| hash_kv(store, 0, meter))?;
+        return print_summary(&format!("Exported height {} to", member.height()), &file, hash);
+    }
     let (_home, engine) = scratch_for(&file, recipients.as_ref())?;
     let (store, provenance) = if let Some(etcd) = open_etcd(&data_dir, etcd_wal_dir.as_deref())? {
         (etcd.load(engine)?, etcd.member.provenance())

@@ -4,6 +4,7 @@
 //! They are verbs of `quorate` itself, and of the binary under the name `etcdutl`. Left out:
 //! `migrate`, which changes etcd's schema.
 
+mod bft;
 mod import_export;
 mod inspect;
 mod keygen;

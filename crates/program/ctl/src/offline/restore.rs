@@ -31,6 +31,9 @@ pub(super) struct RestoreArgs {
     /// resync; 0 keeps the revisions and history
     #[arg(long, default_value_t = BUMP_REVISIONS_DEFAULT)]
     bump_revision: u64,
+    /// The --consensus of the new cluster; only bft needs a directory of its own kind
+    #[arg(long, default_value = "raft", value_parser = ["raft", "accountable", "bft"])]
+    consensus: String,
     /// Implied whenever --bump-revision is above 0
     #[arg(long)]
     mark_compacted: bool,
@@ -87,6 +90,10 @@ impl RestoreArgs {
         Ok(self.member.new_member(self.bump_revision)?)
     }
 
+    pub(super) fn is_for_bft(&self) -> bool {
+        self.consensus == "bft"
+    }
+
     /// Creates the directory of `member`, with the data that `load` reads from the backup at
     /// `path`.
     pub(super) fn make_member(
@@ -96,6 +103,12 @@ impl RestoreArgs {
         load: impl FnOnce(Box<dyn Engine>) -> anyhow::Result<Store>,
     ) -> anyhow::Result<()> {
         let data_dir = self.member.data_dir();
+        if self.is_for_bft() {
+            let revision = super::bft::restore(&data_dir, self.bump_revision, load)?;
+            tracing::info!(path = %path.display(), "data-dir" = %data_dir.display(), revision, "restored snapshot");
+            return Ok(());
+        }
+        super::bft::refuse_member(&data_dir)?;
         let restored = stages::follow(|meter| restore(&data_dir, member, load, meter))?;
         let revision = restored.hash.hash_revision;
         if self.bump_revision > 0 {

@@ -11,17 +11,20 @@ use anyhow::{Result, bail, ensure};
 use quorate_cli_common::datadir::{
     JOINED_STORE_DIR, PENDING_REGIONS, STORE_DIR, etcd_dir::EtcdDir, member_dir,
 };
+use quorate_etcd_bft_server::StoppedBftMember;
 use quorate_etcd_disk::backup::{self, StoppedMember};
 use quorate_host::{DataDirError, RecoveredIdentity};
 use quorate_tikv_store::StoppedStore;
 
-use crate::offline::{disk, open_stopped};
+use crate::offline::{bft, disk, open_stopped};
 
 /// The contents of the given directories.
 #[derive(Debug, Default)]
 pub(super) struct StoppedCluster {
     /// The members that could be opened, with their ids. The newest log comes last.
     pub(super) members: Vec<(PathBuf, u64, StoppedMember)>,
+    /// The members of `--consensus bft` that could be opened.
+    pub(super) bft_members: Vec<StoppedBftMember>,
     /// Region backups that restored members have not loaded yet.
     pub(super) pending_regions: Vec<PathBuf>,
     pub(super) stores: Vec<(PathBuf, StoppedStore)>,
@@ -44,6 +47,10 @@ impl StoppedCluster {
             let shown = dir.display();
             ensure!(dir.is_dir(), "there is no directory {shown}");
             if !seen.insert(dir.canonicalize()?) {
+                continue;
+            }
+            if StoppedBftMember::is_in(dir) {
+                cluster.add_bft_member(dir)?;
                 continue;
             }
             let has_member = member_dir::find(dir, "identity").exists();
@@ -74,6 +81,10 @@ impl StoppedCluster {
                 cluster.add_store(&store)?;
             }
         }
+        ensure!(
+            cluster.bft_members.is_empty() || (cluster.members.is_empty() && !cluster.has_stores),
+            "only some of the directories are of --consensus bft: give the directories of one cluster"
+        );
         cluster.members.sort_by_key(|(.., member)| (member.last().term, member.last().index));
         Ok(cluster)
     }
@@ -98,6 +109,17 @@ impl StoppedCluster {
             self.require_same("store table", table.nonce, dir)?;
         }
         self.members.push((dir.to_owned(), found.map_or(0, |it| it.identity.me.0), member));
+        Ok(())
+    }
+
+    fn add_bft_member(&mut self, dir: &Path) -> Result<()> {
+        match bft::open(dir) {
+            Ok(member) => {
+                self.require_same("cluster id", member.cluster_id(), dir)?;
+                self.bft_members.push(member);
+            }
+            Err(error) => self.member_problems.push(damage(dir, &error)?),
+        }
         Ok(())
     }
 

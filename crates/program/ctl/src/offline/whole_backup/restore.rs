@@ -34,6 +34,12 @@ pub(super) fn run(args: &RestoreArgs) -> Result<(), CliError> {
     }
     let database = backup.file(BackupPart::Keys).map(|file| args.member.open(&file)).transpose()?;
     let regions = backup.file(BackupPart::Regions);
+    if regions.is_some() && args.is_for_bft() {
+        return Err(bad_arguments(
+            "the backup has regions, which --consensus bft does not serve: `quorate snapshot restore` \
+             takes its file of etcd's keys alone",
+        ));
+    }
     let regions = regions.map(|file| regions::check(&file, &args.member.decryption)).transpose()?;
     let loader = member.identity.members.values().find(|it| !it.id.is_witness());
     let loader = loader.map(|it| (it.name.clone(), it.id == member.identity.me));

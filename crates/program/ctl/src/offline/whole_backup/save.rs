@@ -10,6 +10,7 @@ use clap::Args;
 use quorate_age::BackupRecipients;
 use quorate_cli_common::progress::{ProgressReporter, ProgressUnit, stages};
 use quorate_duties::BackupPart;
+use quorate_etcd_bft_server::StoppedBftMember;
 use quorate_etcd_disk::backup::{Provenance, StoppedMember};
 use quorate_tikv_api::{StoppedRegions, TikvMachine};
 use quorate_tikv_backup::{DataSpace, RegionBackupWriter};
@@ -48,6 +49,19 @@ pub(super) fn run(args: &StoppedSaveArgs) -> Result<WholeBackup> {
     let pending = cluster.pending_regions.iter().map(|path| path.display());
     draft.manifest.gaps.extend(pending.map(|it| format!("the regions in {it} are not loaded yet")));
     let is_damaged = !cluster.member_problems.is_empty();
+    if let Some(newest) = StoppedBftMember::newest(&cluster.bft_members) {
+        let BackupManifest { gaps, warnings, .. } = &mut draft.manifest;
+        if let lacking @ 1.. = newest.lacking(&cluster.bft_members) {
+            let note = format!(
+                "etcd's keys may lack their latest writes: give {lacking} more of the members"
+            );
+            if is_damaged { gaps } else { warnings }.push(note);
+        }
+        check_gaps(&draft.manifest, args.allow_incomplete, true)?;
+        let path = draft.path_of(BackupPart::Keys);
+        write_backup(newest.store(), Provenance::default(), &path, recipients.as_ref())?;
+        return draft.publish();
+    }
     let has_table = write_keys(cluster.members, is_damaged, recipients.as_ref(), &mut draft);
     let has_regions = cluster.has_stores || has_table == Some(true);
 

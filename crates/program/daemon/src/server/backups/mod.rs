@@ -25,7 +25,8 @@ use parking_lot::Mutex;
 use quorate_age::BackupRecipients;
 use quorate_duties::BackupPart;
 use quorate_etcd_api::{backend::Backend, metrics::Metrics};
-use quorate_etcd_disk::backup::{BackupDir, BackupSource};
+use quorate_etcd_bft_server::BftHandle;
+use quorate_etcd_disk::backup::{BackupDir, BackupSource, Provenance};
 use quorate_etcd_member::BackupMetrics;
 use quorate_etcd_server::{Handle, ServerConfig, TroughWait};
 use quorate_host::RecoveredIdentity;
@@ -43,6 +44,27 @@ const BACKUP_STALL_MAX: Duration = Duration::from_mins(1);
 const BACKUP_FINISH_FACTOR: u64 = 10;
 /// The longest wait for a period of low load. It is also at most three quarters of the interval.
 const BACKUP_WAIT: Duration = Duration::from_hours(18);
+
+/// A member whose keys are saved, in any mode of consensus.
+trait SavedMember: Backend {
+    /// Delays a due backup until a period of low load, if the member can predict one.
+    fn await_trough(&self, _interval: Duration) {}
+
+    /// Warns if a backup of the keys alone leaves data out.
+    fn warn_of_regions(&self) {}
+}
+
+impl SavedMember for BftHandle {}
+
+impl SavedMember for Handle {
+    fn await_trough(&self, interval: Duration) {
+        await_trough(self, interval);
+    }
+
+    fn warn_of_regions(&self) {
+        self.warn_if_backup_lacks_regions();
+    }
+}
 
 /// Starts the backups that `config` schedules. A restart does not postpone the next one.
 ///
@@ -64,7 +86,7 @@ pub(super) fn begin(
     let vfs: Arc<dyn Vfs> = Arc::new(RealVfs);
     let own =
         RecoveredIdentity::find(&vfs, &config.data_dir).context("read the data directory's id")?;
-    let (series, keep, interval) = (own.directory.0, config.backups.keep, config.backups.interval);
+    let (series, keep) = (own.directory.0, config.backups.keep);
     let regions_keep = config.backups.regions_keep.map_or(Some(keep), NonZeroUsize::new);
     let freshness = Arc::new(Freshness {
         metrics: metrics.registry.group(),
@@ -73,18 +95,53 @@ pub(super) fn begin(
         saves_regions: regions_keep.is_some(),
         newest: Mutex::default(),
     });
-    let recipients = config.backups.encrypt_to.as_deref().map(BackupRecipients::read);
-    let recipients = recipients.transpose()?.map(Arc::new);
+    let recipients = recipients(config)?;
     if let Some(keep) = regions_keep {
         let series =
             RegionBackupSeries { dir: dir.clone(), series, keep, recipients: recipients.clone() };
         regions::begin(config, series, Arc::clone(&freshness))?;
     }
-    let dir = BackupDir { vfs, dir, series, keep };
+    begin_keys(config, BackupDir { vfs, dir, series, keep }, recipients, freshness)
+}
+
+/// As [`begin`], for a member with `--consensus bft`.
+pub(super) fn begin_bft(
+    config: &ServerConfig,
+    handle: &BftHandle,
+    metrics: &Arc<Metrics>,
+) -> anyhow::Result<()> {
+    let Some(dir) = config.backups.dir.clone() else { return Ok(()) };
+    let health = Arc::new(BackupHealth::default());
+    metrics.subsystems.register(Arc::clone(&health) as _);
+    // No member starts over under its id, and each founding gives the cluster a new one.
+    let series = handle.identity().cluster_id ^ handle.identity().member_id;
+    let freshness = Arc::new(Freshness {
+        metrics: metrics.registry.group(),
+        handle: handle.clone(),
+        health,
+        saves_regions: false,
+        newest: Mutex::default(),
+    });
+    let dir = BackupDir { vfs: Arc::new(RealVfs), dir, series, keep: config.backups.keep };
+    begin_keys(config, dir, recipients(config)?, freshness)
+}
+
+fn recipients(config: &ServerConfig) -> anyhow::Result<Option<Arc<BackupRecipients>>> {
+    let recipients = config.backups.encrypt_to.as_deref().map(BackupRecipients::read);
+    Ok(recipients.transpose()?.map(Arc::new))
+}
+
+/// Starts the thread that saves etcd's keys.
+fn begin_keys(
+    config: &ServerConfig,
+    dir: BackupDir,
+    recipients: Option<Arc<BackupRecipients>>,
+    freshness: Arc<Freshness<impl SavedMember>>,
+) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
-    let (handle, metrics) = (handle.clone(), metrics.registry.group());
+    let (version, interval) = (config.reported_version.clone(), config.backups.interval);
     let cipher = recipients.map(|recipients| AgeCipher::new(recipients, &config.data_dir));
-    let backups = Backups { dir, cipher, runtime, handle, metrics, freshness };
+    let backups = Backups { dir, cipher, runtime, version, freshness };
     let work = move || backups.run(interval);
     thread::Builder::new().name("backups".into()).spawn(work).context("start a thread")?;
     Ok(())
@@ -98,15 +155,15 @@ struct Newest {
 }
 
 /// Publishes the time up to which all of the cluster's data is saved.
-struct Freshness {
+struct Freshness<M = Handle> {
     metrics: Arc<BackupMetrics>,
-    handle: Handle,
+    handle: M,
     health: Arc<BackupHealth>,
     saves_regions: bool,
     newest: Mutex<Newest>,
 }
 
-impl Freshness {
+impl<M: SavedMember> Freshness<M> {
     /// Calls `take` every `interval`, and sooner after a failure. `newest` is the time in the name
     /// of the newest backup so far.
     fn keep(
@@ -124,7 +181,7 @@ impl Freshness {
         loop {
             thread::sleep(pause);
             if pause == interval {
-                await_trough(&self.handle, interval);
+                self.handle.await_trough(interval);
             }
             let (seconds, begun) = (now_seconds(), Instant::now());
             pause = interval;
@@ -165,16 +222,16 @@ impl Freshness {
     }
 }
 
-struct Backups {
+struct Backups<M> {
     dir: BackupDir,
     cipher: Option<AgeCipher>,
     runtime: tokio::runtime::Runtime,
-    handle: Handle,
-    metrics: Arc<BackupMetrics>,
-    freshness: Arc<Freshness>,
+    /// The version of etcd that a backup claims.
+    version: String,
+    freshness: Arc<Freshness<M>>,
 }
 
-impl Backups {
+impl<M: SavedMember> Backups<M> {
     fn run(&self, interval: Duration) {
         let newest = self.dir.newest_seconds().ok().flatten();
         self.freshness.keep(BackupPart::Keys, interval, newest, |seconds| self.take(seconds));
@@ -195,16 +252,17 @@ impl Backups {
     }
 
     fn take(&self, seconds: u64) -> anyhow::Result<()> {
-        let begun = Instant::now();
+        let (begun, Freshness { handle, metrics, .. }) = (Instant::now(), &*self.freshness);
         // A partitioned member must not save stale state as a new backup.
-        self.runtime.block_on(self.handle.read_barrier()).context("catch up with the cluster")?;
-        let reader = self.handle.reader();
+        self.runtime.block_on(handle.read_barrier()).context("catch up with the cluster")?;
+        let reader = handle.reader();
         ensure!(!reader.is_corrupt(), "the alarm CORRUPT is raised, and earlier backups are kept");
         if !self.freshness.saves_regions {
-            self.handle.warn_if_backup_lacks_regions();
+            handle.warn_of_regions();
         }
         let revision = reader.revision();
-        let source = &BackupSource::new(reader, self.handle.provenance())?;
+        let provenance = Provenance { members: handle.members(), version: self.version.clone() };
+        let source = &BackupSource::new(reader, provenance)?;
         let (path, size_bytes) = thread::scope(|scope| {
             let (_running, ended) = mpsc::channel();
             thread::Builder::new()
@@ -213,7 +271,7 @@ impl Backups {
             let cipher = self.cipher.as_ref().map(|cipher| cipher as _);
             anyhow::Ok(self.dir.take_with(cipher, source, seconds)?)
         })?;
-        self.metrics.backup_bytes.set(size_bytes.cast_signed());
+        metrics.backup_bytes.set(size_bytes.cast_signed());
         tracing::info!(path = %path.display(), revision, size_bytes, took = ?begun.elapsed(), "saved and verified a backup");
         Ok(())
     }

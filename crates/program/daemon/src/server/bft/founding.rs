@@ -1,6 +1,13 @@
 //! The first start: this member serves its key certificate, and fetches those of the others.
 
-use std::{collections::BTreeMap, sync::mpsc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    fs::{self, File},
+    io::{self, ErrorKind, Write},
+    path::Path,
+    sync::mpsc,
+    time::Duration,
+};
 
 use anyhow::{Context, Result};
 use quorate_etcd_bft_server::{BftFounding, BftOrigin, BftPeers};
@@ -8,6 +15,7 @@ use quorate_etcd_server::ServerConfig;
 use quorate_keys::signing::MemberKeys;
 use quorate_net::Transport;
 use quorate_node::Admission;
+use quorate_vfs::{RealVfs, Vfs};
 use signal_hook::consts::SIGUSR1;
 
 use super::peers::{BftSockets, transport_config};
@@ -16,13 +24,51 @@ use crate::server::ProcessEvent;
 /// The pause between two rounds of requests.
 const PAUSE: Duration = Duration::from_millis(100);
 
+/// Holds this member's nonce until it has its origin. It is beside the mode's folder, so a founding
+/// that is given up leaves the directory free for another mode.
+const NONCE_FILE: &str = "bft-founding";
+
+/// The nonce of an earlier attempt, which other founders may have used, or else a new one.
+fn nonce(data_dir: &Path) -> io::Result<[u8; BftFounding::NONCE_BYTES]> {
+    let path = data_dir.join(NONCE_FILE);
+    let stored = match fs::read(&path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
+        read => read?,
+    };
+    // A partial one was never served.
+    if let Ok(nonce) = stored.try_into() {
+        return Ok(nonce);
+    }
+    let mut nonce = [0; BftFounding::NONCE_BYTES];
+    for part in nonce.as_chunks_mut().0 {
+        *part = RealVfs.random()?.to_be_bytes();
+    }
+    RealVfs.create_dir_all(data_dir)?;
+    let mut file = File::create(&path)?;
+    file.write_all(&nonce)?;
+    file.sync_all()?;
+    RealVfs.sync_dir(data_dir).map(|()| nonce)
+}
+
+/// Deletes the nonce, so that no later founding in this directory uses it again.
+pub(super) fn forget_nonce(data_dir: &Path) -> Result<()> {
+    match fs::remove_file(data_dir.join(NONCE_FILE)) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        removed => removed.and_then(|()| RealVfs.sync_dir(data_dir)),
+    }
+    .with_context(|| format!("remove {NONCE_FILE} from {}", data_dir.display()))
+}
+
 /// Waits until enough members have answered. Returns `None` if a signal arrives first.
 pub(super) fn find_origin(
     config: &ServerConfig,
     keys: &MemberKeys,
+    restored: Option<[u8; 32]>,
     events: &mpsc::Receiver<ProcessEvent>,
 ) -> Result<Option<BftOrigin>> {
-    let mut founding = BftFounding::new(config, keys)?;
+    let nonce = nonce(&config.data_dir)
+        .with_context(|| format!("keep {NONCE_FILE} in {}", config.data_dir.display()))?;
+    let mut founding = BftFounding::new(config, keys, nonce, restored)?;
     let hello = founding.hello()?;
     // There is no cluster and no peer yet, so this transport only answers inquiries.
     let waiting = transport_config(config, 1, 1);
@@ -48,5 +94,21 @@ pub(super) fn find_origin(
         {
             return Ok(None);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nonce_survives_a_restart_and_serves_one_founding() {
+        let home = tempfile::tempdir().unwrap();
+        let dir = &home.path().join("member");
+        let first = nonce(dir).unwrap();
+        assert_eq!(nonce(dir).unwrap(), first);
+        forget_nonce(dir).unwrap();
+        forget_nonce(dir).unwrap();
+        assert_ne!(nonce(dir).unwrap(), first);
     }
 }

@@ -5,6 +5,8 @@
 //! |---|---|---|
 //! | `bft` | the engine, the log, the state | peers, clients, the disk, time |
 //! | `checkpoints` | the state's files | certified checkpoints |
+//! | `removal` | inquiries at the peers while there is no leader | time, peers |
+//! | `backups` | backups on a schedule | time, the disk |
 //! | `client-N`, `peer-*` | connections | requests, messages |
 
 mod founding;
@@ -13,6 +15,7 @@ mod peers;
 use std::{
     path::Path,
     sync::{Arc, mpsc},
+    time::Duration,
 };
 
 use anyhow::{Context, Result, bail, ensure};
@@ -22,7 +25,9 @@ use quorate_cli_common::{
 };
 use quorate_console::BftConsole;
 use quorate_etcd_api::{backend::Backend, serve::ServeConfig};
-use quorate_etcd_bft_server::{BftDirectory, BftNode, BftOrigin, BftStop, serve_bft_clients};
+use quorate_etcd_bft_server::{
+    BftDirectory, BftHandle, BftNode, BftOrigin, BftStop, serve_bft_clients,
+};
 use quorate_etcd_server::{Removed, ServerConfig, TICK};
 use quorate_keys::signing::MemberKeys;
 use signal_hook::consts::SIGUSR1;
@@ -33,6 +38,9 @@ use crate::{demo, flags::Settings, tls::TlsPlan, traces::Traces};
 
 const NO_ADVISER: &str = "--consensus bft has no adviser, since advisers trust their peers: look at \
                           `quorate ctl doctor` and at the console";
+
+/// The pause between two inquiries whether this member has been removed.
+const REMOVAL_PAUSE: Duration = Duration::from_secs(1);
 
 /// Refuses the directory of a Byzantine-safe member, for a server of another mode.
 pub(crate) fn refuse_directory(data_dir: &Path) -> Result<()> {
@@ -65,6 +73,7 @@ pub(crate) fn run(settings: &Settings, keys: &MemberKeys) -> Result<()> {
         );
     }
     let Some((directory, origin)) = open_directory(config, keys, &events)? else { return Ok(()) };
+    founding::forget_nonce(&config.data_dir)?;
 
     let (metrics, sockets) = (super::metrics::of_member(config), Arc::new(BftSockets::new(config)));
     super::warn_if_breakable(config);
@@ -82,6 +91,8 @@ pub(crate) fn run(settings: &Settings, keys: &MemberKeys) -> Result<()> {
     let identity = handle.identity();
     let _clocks = crate::health::compare_clocks(handle.clone(), &metrics)?;
     sockets.open(config, &handle).context("listen for peers")?;
+    let _removal = watch_for_removal(&handle, &exit)?;
+    super::backups::begin_bft(config, &handle, &metrics).context("use --backup-dir")?;
     let _scrub = super::engines::watch(config, &metrics)?;
     let _disk = super::space::DiskWatch::of_bft_member(config, &metrics, &handle)?;
     let traces = Traces::begin(config, &settings.traces, &metrics).context("set up tracing")?;
@@ -145,6 +156,24 @@ pub(crate) fn run(settings: &Settings, keys: &MemberKeys) -> Result<()> {
     })
 }
 
+/// Ends the server if the member turns out to have missed its removal. The thread runs until the
+/// result is dropped.
+fn watch_for_removal(
+    handle: &BftHandle,
+    exit: &mpsc::Sender<ProcessEvent>,
+) -> Result<mpsc::Sender<()>> {
+    let (handle, (running, stop)) = (handle.clone(), mpsc::channel());
+    super::spawn(exit, "removal", move || {
+        while stop.recv_timeout(REMOVAL_PAUSE) == Err(mpsc::RecvTimeoutError::Timeout) {
+            if handle.leaderless_for().is_some() && handle.ask_if_removed() {
+                return Err(Removed { member: handle.identity().member_id }.into());
+            }
+        }
+        Ok(())
+    })?;
+    Ok(running)
+}
+
 fn check(settings: &Settings) -> Result<()> {
     let data_dir = &settings.server.data_dir;
     ensure!(settings.join_urls.is_empty(), "--tikv-join is not served with --consensus bft");
@@ -153,7 +182,7 @@ fn check(settings: &Settings) -> Result<()> {
     if holds_member(data_dir) || others.iter().any(|name| data_dir.join(name).exists()) {
         bail!(
             "{} holds a member that runs Raft, and a cluster's mode never changes: --consensus bft \
-             needs an empty directory",
+             needs an empty directory, or one from `quorate snapshot restore --consensus bft`",
             data_dir.display()
         );
     }
@@ -175,15 +204,20 @@ fn open_directory(
             &config.engine.keys,
         )
     };
+    let mut found = None;
     if config.data_dir.join(BftDirectory::FOLDER).exists() {
         let directory = open()?;
         if let Some(origin) = BftOrigin::stored(&directory, keys)? {
             return Ok(Some((directory, origin)));
         }
+        found = Some(directory);
     }
+    let restored = found.as_ref().map_or(Ok(None), BftDirectory::restored)?;
     super::try_addresses(config)?;
-    let Some(origin) = founding::find_origin(config, keys, events)? else { return Ok(None) };
-    let mut directory = open()?;
+    let Some(origin) = founding::find_origin(config, keys, restored, events)? else {
+        return Ok(None);
+    };
+    let mut directory = found.map_or_else(open, Ok)?;
     origin.store(&mut directory)?;
     Ok(Some((directory, origin)))
 }

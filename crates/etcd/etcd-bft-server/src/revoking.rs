@@ -1,0 +1,53 @@
+//! The operator's call that revokes a key.
+
+use anyhow::{Context, Result, ensure};
+use quorate_keys::signing::{KeyRevocation, RevokedKey};
+use tokio::sync::oneshot;
+
+use crate::{
+    members::{Listing, faulty},
+    shared::BftHandle,
+};
+
+impl BftHandle {
+    /// Takes a revocation, and resolves when it is durable here. This member then passes it on.
+    ///
+    /// # Errors
+    /// It is invalid, is of this member's own key, or would leave the cluster without a quorum.
+    pub async fn revoke_key(&self, pem: &str) -> Result<()> {
+        self.add_revocation(KeyRevocation::from_pem(pem)?)?;
+        let (revoker, stored) = oneshot::channel();
+        self.0.tell(|inbox| inbox.revokers.push(revoker));
+        stored.await.context("the member is stopping")
+    }
+
+    fn add_revocation(&self, revocation: KeyRevocation) -> Result<()> {
+        let (keys, members) = (&self.0.keys, self.0.published.lock().members.clone());
+        let mut revocations = self.0.revocations.lock();
+        let mut next = revocations.clone();
+        next.add(revocation, keys)?;
+        ensure!(!next.covers(keys.claims()), "it is of this member's key: ask another member");
+        let [before, after] = [&*revocations, &next]
+            .map(|list| members.iter().filter(|member| list.is_revoked(member)).count());
+        ensure!(
+            after <= before.max(faulty(members.len())),
+            "{after} of the {} members would be revoked, which leaves no quorum: replace one first",
+            members.len()
+        );
+        *revocations = next;
+        Ok(())
+    }
+
+    /// The revoked keys that this member knows of.
+    pub fn revoked_keys(&self) -> Vec<RevokedKey> {
+        self.0.revocations.lock().keys().cloned().collect()
+    }
+
+    /// The names of the members whose keys are revoked.
+    pub(crate) fn revoked_members(&self) -> Vec<String> {
+        let members = self.0.published.lock().members.clone();
+        let revocations = self.0.revocations.lock();
+        let revoked = members.iter().filter(|member| revocations.is_revoked(member));
+        revoked.map(|member| Listing::of(member).name).collect()
+    }
+}

@@ -1,0 +1,75 @@
+//! Restores a backup as the first state of a new cluster.
+//!
+//! The result depends only on the backup and the bump of the revision. Founders compare its digest
+//! before they build the genesis, which names it.
+
+use std::{num::NonZeroU64, ops::ControlFlow};
+
+use anyhow::{Context, Result};
+use quorate_engine::{ALL_KEYS, Batch, Direction, Staged, View};
+use quorate_etcd_kv::{Applied, Reader, Store, transfer::Loader};
+use quorate_etcd_proto::etcdserverpb::RangeRequest;
+
+use super::{BftDirectory, StateDigest, TOTALS, leases::Leases, machine::TOTALS_KEY, tables};
+
+impl BftDirectory {
+    /// Makes the data that `load` returns this member's first state, and returns its revision. It
+    /// skips `bump_revisions`, with all history before them compacted; 0 keeps both. After a crash
+    /// or an error no member starts here, and the same call can be made again.
+    ///
+    /// # Errors
+    /// The directory holds a member; those of `load` and of the disk.
+    pub fn restore(
+        &mut self,
+        bump_revisions: u64,
+        load: impl FnOnce() -> Result<Store>,
+    ) -> Result<i64> {
+        let mut revision = 0;
+        self.restore_with(|writer| {
+            let mut loader = Loader::open(load()?.into_engine())?;
+            if let Some(revisions) = NonZeroU64::new(bump_revisions) {
+                loader
+                    .bump(revisions)
+                    .with_context(|| format!("bump the revision by {revisions}"))?;
+            }
+            // They refer to the earlier cluster's members.
+            loader.clear_space_alarms()?;
+            let store = loader.finish(Applied { index: 1, term: 1 })?;
+            let (reader, mut digest) = (store.reader(), StateDigest::default());
+            revision = reader.revision();
+            if !reader.alarms()?.is_empty() {
+                tracing::warn!(
+                    "the data has alarms raised, which stay: see `quorate ctl alarm list`"
+                );
+            }
+            let view = Staged::with(reader.view().clone(), own_rows(&reader)?);
+            for table in tables() {
+                let mut copy = |key: &[u8], value: &[u8]| {
+                    digest.add(table, key, value)?;
+                    anyhow::Ok(writer.put(table, key, value)?)
+                };
+                let mut copied = Ok(());
+                view.scan(table, ALL_KEYS, Direction::Forward, &mut |key, value| {
+                    copied = copy(key, value);
+                    if copied.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+                })?;
+                copied?;
+            }
+            Ok(digest)
+        })?;
+        Ok(revision)
+    }
+}
+
+/// The rows beside the key space. Each lease gets its whole TTL from the first block on.
+fn own_rows(reader: &Reader) -> Result<Batch> {
+    let (mut batch, mut leases) = (Batch::new(), Leases::default());
+    for (id, lease) in reader.leases()? {
+        leases.grant(id, lease.ttl);
+    }
+    leases.write(&mut batch);
+    let (key, range_end) = ("\0".into(), "\0".into());
+    let all = RangeRequest { key, range_end, count_only: true, ..RangeRequest::default() };
+    batch.put(TOTALS, TOTALS_KEY, [0, 0, reader.range(&all)?.count].map(i64::to_be_bytes).concat());
+    Ok(batch)
+}

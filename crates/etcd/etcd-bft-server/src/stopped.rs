@@ -1,0 +1,120 @@
+//! A stopped member: its certified checkpoint, and the blocks of its log.
+//!
+//! All certified blocks count, committed or not: another member may have acknowledged their writes.
+//! A quorum holds each committed block as certified, so one of any f+1 honest members has them all.
+
+use std::{path::Path, sync::Arc};
+
+use anyhow::{Context, Result};
+use quorate_bft as bft;
+use quorate_etcd_kv::Store;
+use quorate_storage::WalConfig;
+use quorate_vfs::{Open, OverlayVfs, Vfs};
+
+use crate::{
+    crypto::MemberCrypto,
+    founding::BftOrigin,
+    log::RecordLog,
+    members::faulty,
+    state::{BftDirectory, Layers, Machine},
+};
+
+/// The newest data of a stopped member, whose directory is locked and unchanged.
+#[derive(Debug)]
+pub struct StoppedBftMember {
+    store: Store,
+    origin: BftOrigin,
+    /// The last block that it knows to be committed, and the last certified one.
+    heights: (u64, u64),
+    /// The epoch and the round of the latter.
+    position: (u64, u64),
+    members: Vec<u64>,
+    _directory: BftDirectory,
+}
+
+impl StoppedBftMember {
+    /// Whether `data_dir` is the directory of a member of this mode.
+    pub fn is_in(data_dir: &Path) -> bool {
+        data_dir.join(BftDirectory::FOLDER).exists()
+    }
+
+    /// Opens `data_dir`, and applies its log in memory. It needs no key.
+    ///
+    /// # Errors
+    /// The member never started, is running, or is damaged.
+    pub fn open(vfs: Arc<dyn Vfs>, data_dir: &Path) -> Result<Self> {
+        let (vfs, shown) = (Arc::new(OverlayVfs::new(vfs)) as Arc<dyn Vfs>, data_dir.display());
+        let directory = BftDirectory::open(Arc::clone(&vfs), data_dir)?;
+        let origin = BftOrigin::read(&directory)?
+            .with_context(|| format!("the member in {shown} has never been part of a cluster"))?;
+        // Opening would create a missing log, which would hide the loss of its blocks.
+        let wal = directory.path.join("wal");
+        vfs.open(&wal.join("marks"), Open::Read)
+            .with_context(|| format!("open the log in {}", wal.display()))?;
+        let records = RecordLog::open(vfs, &wal, WalConfig::default())?.records()?;
+        let (certified, mut effects) = (directory.certified()?, Vec::new());
+        let config = bft::Config::new(origin.member_id(), origin.genesis.clone());
+        let (crypto, now) = (MemberCrypto::without_key(), bft::Now { mono_ms: 0, wall_ms: 0 });
+        let engine =
+            bft::Engine::start(config, crypto, certified.anchor, records, now, &mut effects)
+                .context("replay the log")?;
+        let status = engine.status();
+        let position = (status.epoch, engine.commit_certified(&mut effects));
+
+        let layers = Layers::new(certified.view, certified.digest);
+        let mut machine = Machine::open(layers, Arc::default()).context("open the state")?;
+        let (mut members, mut height) = (Vec::new(), certified.height);
+        for effect in effects {
+            match effect {
+                bft::Effect::Members { members: next, .. } => members = next,
+                bft::Effect::Commit(block) => {
+                    machine.apply(&block, members.len(), |_| 0).context("apply a block")?;
+                    height = block.height;
+                }
+                bft::Effect::Checkpoint { height } => drop(machine.checkpoint(height)?),
+                bft::Effect::Persist { .. }
+                | bft::Effect::Send { .. }
+                | bft::Effect::Stable { .. }
+                | bft::Effect::NeedSnapshot { .. } => {}
+            }
+        }
+        Ok(Self {
+            store: Store::open(Box::new(machine.layers))?,
+            origin,
+            heights: (status.height, height),
+            position,
+            members: members.iter().map(|member| member.id).collect(),
+            _directory: directory,
+        })
+    }
+
+    /// The key space after its last certified block.
+    pub fn store(&self) -> &Store {
+        &self.store
+    }
+
+    /// The height of that block.
+    pub fn height(&self) -> u64 {
+        self.heights.1
+    }
+
+    /// The id of its cluster.
+    pub fn cluster_id(&self) -> u64 {
+        self.origin.cluster_id()
+    }
+
+    /// The member with the newest data, among some of one cluster. A certified block that was never
+    /// committed may be higher than a committed one, so the round decides.
+    pub fn newest(members: &[Self]) -> Option<&Self> {
+        let committed = members.iter().map(|member| member.heights.0).max()?;
+        let current = members.iter().filter(|member| member.height() >= committed);
+        current.max_by_key(|member| (member.position, member.height()))
+    }
+
+    /// How many more members are needed beside `given`, so that one is sure to have every write.
+    pub fn lacking(&self, given: &[Self]) -> usize {
+        let is_given = |id: &&u64| given.iter().any(|it| it.origin.member_id() == **id);
+        (faulty(self.members.len()) + 1)
+            .saturating_sub(self.members.iter().filter(is_given).count())
+    }
+}
