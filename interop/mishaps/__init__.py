@@ -22,9 +22,7 @@ from .troubles import MISHAPS
 HERE = Path(__file__).resolve().parent
 CELL_SECONDS = 600
 SIDE_BY_SIDE = 4
-# The Byzantine-safe mode has no remedy for these yet.
-WITHOUT_REMEDY = {"bft/old-directory", "bft/majority-lost", "bft/restore"}
-CELLS = [cell for mode in MODES for mishap in MISHAPS if (cell := f"{mode}/{mishap}") not in WITHOUT_REMEDY]
+CELLS = [f"{mode}/{mishap}" for mode in MODES for mishap in MISHAPS]
 
 
 def run_cell(binary: Path, clock_library: Path, cell: str) -> tuple[str, bool]:

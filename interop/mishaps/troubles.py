@@ -120,7 +120,13 @@ def old_directory(world: World) -> None:
     copy.rename(victim.dir)
     world.machine.start(victim)
     world.cluster.doctor_names("store-down" if victim.kind == "store" else "entries-lost")
-    replace(world, victim)
+    if world.consensus == "bft":
+        # It has recovered by itself, and this start ends the finding.
+        world.cluster.ctl("get", "/absent", at=[victim])
+        world.machine.stop(victim)
+        world.machine.start(victim)
+    else:
+        replace(world, victim)
 
 
 def clock_step(seconds: int) -> Callable[[World], None]:
@@ -151,6 +157,9 @@ def majority_lost(world: World) -> None:
             machine.start(survivor, "--force-new-cluster")
         else:
             machine.must("backup", "save", "--data-dir", survivor.dir, machine.home / "backup")
+            if world.consensus == "bft":
+                # The new cluster needs four members again.
+                cluster.processes += lost
             restore_from(world)
     if cluster.has_regions:
         recover(world)
@@ -164,7 +173,7 @@ def restore_from(world: World) -> None:
     for member in members:
         member.membership = ["--initial-cluster", ",".join(f"{it.name}={it.peer}" for it in members)]
         machine.must("backup", "restore", machine.home / "backup", "--data-dir", member.dir, "--name", member.name,
-                     "--initial-advertise-peer-urls", member.peer, *member.membership)
+                     "--initial-advertise-peer-urls", member.peer, "--consensus", world.consensus, *member.membership)
     for process in cluster.processes:
         machine.start(process)
 
