@@ -22,8 +22,11 @@
 //! | `liar` | a member that lies, for tests |
 //! | `backend` | etcd's calls, and those that this mode refuses |
 //! | `node` | the loop |
+//! | `stopped` | a stopped member's data, for a backup |
+//! | `revoking` | the call that revokes a key |
 //! | `duties` | the member as a subsystem |
 //! | `shared` | the inbox, and what the loop publishes |
+//! | `revocations` | the revoked keys, and the members that have them |
 //! | `outcomes` | the results of signed requests, until their clients ask |
 //! | `transfer` | snapshots between members |
 //! | `founding` | how a member finds its genesis |
@@ -45,9 +48,12 @@ mod members;
 mod node;
 mod outcomes;
 mod request;
+mod revocations;
+mod revoking;
 mod shared;
 mod signed;
 mod state;
+mod stopped;
 #[cfg(test)]
 mod tests;
 mod transfer;
@@ -59,3 +65,4 @@ pub use node::{BftNode, BftStop};
 pub use shared::{BftChannel, BftHandle, BftPeers, BftReport};
 pub use signed::serve_bft_clients;
 pub use state::BftDirectory;
+pub use stopped::StoppedBftMember;

@@ -4,7 +4,7 @@
 //! - `signers` has the sessions and keys of signed requests;
 //! - `layers` holds in memory what is newer than the last certified checkpoint;
 //! - `digest` hashes the state incrementally, so a checkpoint costs the same at any size;
-//! - `files` stores certified checkpoints.
+//! - `files` stores certified checkpoints, and `restoring` a backup as the first state.
 
 mod allowance;
 mod digest;
@@ -12,6 +12,7 @@ mod files;
 mod layers;
 mod leases;
 mod machine;
+mod restoring;
 mod signers;
 
 use quorate_engine::Table;

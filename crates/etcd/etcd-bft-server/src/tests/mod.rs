@@ -3,6 +3,7 @@
 mod allowance;
 mod cluster;
 mod machine;
+mod recovery;
 mod signed_clients;
 mod signed_machine;
 mod snapshots;
