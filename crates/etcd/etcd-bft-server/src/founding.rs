@@ -19,7 +19,7 @@ use quorate_keys::signing::{KeyCertificate, KeyClaims, MemberKeys};
 
 use crate::{
     members::{Listing, MEMBERS_MIN, faulty, id_from},
-    state::BftDirectory,
+    state::{BftDirectory, Certificates, Machine, Trust},
 };
 
 /// The prefix of a hello and of a stored origin, with their version.
@@ -49,6 +49,9 @@ struct GenesisRecord {
     /// The hash of the restored state that the cluster begins with; empty if it begins empty.
     #[prost(bytes = "bytes", tag = "4")]
     restored: Bytes,
+    /// The cluster takes only signed changes from its first block on.
+    #[prost(bool, tag = "5")]
+    requires_signatures: bool,
 }
 
 /// A member's certificate, id and genesis, as it announces them.
@@ -77,6 +80,9 @@ struct Hello {
     /// The members of that epoch.
     #[prost(uint64, repeated, tag = "9")]
     members: Vec<u64>,
+    /// As in the genesis.
+    #[prost(bool, tag = "10")]
+    requires_signatures: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -122,6 +128,10 @@ struct OriginRecord {
     /// The peer URL of each member that a joining member has met.
     #[prost(btree_map = "uint64, string", tag = "4")]
     contacts: BTreeMap<u64, String>,
+    /// The root and the cluster's name at the last start. With them the log's signed requests can
+    /// be replayed without any key.
+    #[prost(bytes = "vec", tag = "5")]
+    root: Vec<u8>,
 }
 
 /// A member's genesis and id, which never change.
@@ -131,6 +141,7 @@ pub struct BftOrigin {
     pub(crate) genesis: bft::Genesis,
     /// As in [`GenesisRecord`].
     pub(crate) restored: Bytes,
+    requires_signatures: bool,
 }
 
 impl BftOrigin {
@@ -168,6 +179,34 @@ impl BftOrigin {
         self.genesis.cluster
     }
 
+    /// Whether the cluster was founded to take only signed changes.
+    pub fn requires_signatures(&self) -> bool {
+        self.requires_signatures
+    }
+
+    /// Stores the root of `keys`, unless it is stored already.
+    pub(crate) fn note_root(
+        &mut self,
+        keys: &MemberKeys,
+        directory: &mut BftDirectory,
+    ) -> Result<()> {
+        let root = Certificates::new(keys).encode();
+        if self.record.root == root {
+            return Ok(());
+        }
+        self.record.root = root;
+        self.store(directory)
+    }
+
+    /// Gives a newly opened state machine what it needs to verify signed requests. A directory
+    /// without a root is of an earlier release, and has run none.
+    pub(crate) fn prepare(&self, machine: &mut Machine) {
+        if let Some(certificates) = Certificates::decode(&self.record.root) {
+            let trust = Trust { genesis: self.genesis_hash(), certificates };
+            machine.trust(trust, self.requires_signatures);
+        }
+    }
+
     /// The SHA-256 of the genesis, which clients sign.
     pub(crate) fn genesis_hash(&self) -> [u8; 32] {
         quorate_keys::signing::sha256(&[&self.record.genesis])
@@ -200,6 +239,7 @@ impl BftOrigin {
             restored: self.restored.clone(),
             epoch,
             members: members.iter().map(|member| member.id).collect(),
+            requires_signatures: self.requires_signatures,
         };
         hello.seal(keys)
     }
@@ -227,14 +267,19 @@ impl BftOrigin {
     }
 
     fn new(record: OriginRecord) -> Result<Self> {
-        let GenesisRecord { members, checkpoint_blocks, checkpoint_bytes, restored } =
-            Message::decode(&*record.genesis).context("the genesis is malformed")?;
+        let GenesisRecord {
+            members,
+            checkpoint_blocks,
+            checkpoint_bytes,
+            restored,
+            requires_signatures,
+        } = Message::decode(&*record.genesis).context("the genesis is malformed")?;
         let member = |MemberRecord { id, key, info }| bft::Member { id, key, info };
         let members = members.into_iter().map(member).collect();
         let mut genesis = bft::Genesis::new(id_from(&record.genesis), members);
         (genesis.checkpoint_blocks, genesis.checkpoint_bytes) =
             (checkpoint_blocks, checkpoint_bytes);
-        Ok(Self { record, genesis, restored })
+        Ok(Self { record, genesis, restored, requires_signatures })
     }
 }
 
@@ -247,6 +292,7 @@ pub struct BftFounding {
     nonce: Bytes,
     /// As in [`GenesisRecord`].
     restored: Bytes,
+    requires_signatures: bool,
     /// Each listed member's id as a founder, and its peer URLs, by name.
     listed: BTreeMap<String, (u64, Vec<String>)>,
     hellos: BTreeMap<String, (Hello, KeyClaims)>,
@@ -287,9 +333,16 @@ impl BftFounding {
             checkpoint_blocks,
             nonce: Bytes::copy_from_slice(&nonce),
             restored: restored.into_iter().flatten().collect(),
+            requires_signatures: false,
             listed,
             hellos: BTreeMap::new(),
         })
+    }
+
+    /// Sets whether the new cluster takes only signed changes. All founders must agree.
+    #[must_use]
+    pub fn requiring_signatures(self, requires_signatures: bool) -> Self {
+        Self { requires_signatures, ..self }
     }
 
     /// This member's hello while it has no genesis.
@@ -298,7 +351,8 @@ impl BftFounding {
     /// It cannot be signed.
     pub fn hello(&self) -> Result<Vec<u8>> {
         let (nonce, restored) = (self.nonce.clone(), self.restored.clone());
-        Hello { checkpoint_blocks: self.checkpoint_blocks, nonce, restored, ..Hello::default() }
+        let Self { checkpoint_blocks, requires_signatures, .. } = *self;
+        Hello { checkpoint_blocks, nonce, restored, requires_signatures, ..Hello::default() }
             .seal(&self.keys)
     }
 
@@ -324,6 +378,8 @@ impl BftFounding {
     fn check_founder(&self, hello: &Hello) -> Result<()> {
         let is_alike = hello.checkpoint_blocks == self.checkpoint_blocks;
         ensure!(is_alike, "it has another --snapshot-count");
+        let is_alike = hello.requires_signatures == self.requires_signatures;
+        ensure!(is_alike, "give --require-signed-requests to all founders, or to none");
         ensure!(
             hello.nonce.len() == Self::NONCE_BYTES,
             "it adds no randomness to the genesis: all founders need this release and new directories"
@@ -355,7 +411,7 @@ impl BftFounding {
             None => return Ok(None),
         };
         let key = Bytes::copy_from_slice(self.keys.key.public_key().as_bytes());
-        let record = OriginRecord { genesis, id: id_from(&key), key, contacts: BTreeMap::new() };
+        let record = OriginRecord { genesis, id: id_from(&key), key, ..OriginRecord::default() };
         let mut origin = BftOrigin::new(record)?;
         let founder = origin.founder().cloned();
         match &founder {
@@ -394,9 +450,15 @@ impl BftFounding {
         };
         let members = self.listed.iter().map(member).collect();
         let (checkpoint_blocks, checkpoint_bytes) = (self.checkpoint_blocks, CHECKPOINT_BYTES);
-        let restored = self.restored.clone();
-        GenesisRecord { members, checkpoint_blocks, checkpoint_bytes, restored }
-            .encode_to_vec()
-            .into()
+        let (restored, requires_signatures) = (self.restored.clone(), self.requires_signatures);
+        GenesisRecord {
+            members,
+            checkpoint_blocks,
+            checkpoint_bytes,
+            restored,
+            requires_signatures,
+        }
+        .encode_to_vec()
+        .into()
     }
 }

@@ -63,6 +63,7 @@ impl StoppedBftMember {
 
         let layers = Layers::new(certified.view, certified.digest);
         let mut machine = Machine::open(layers, Arc::default()).context("open the state")?;
+        origin.prepare(&mut machine);
         let (mut members, mut height) = (Vec::new(), certified.height);
         for effect in effects {
             match effect {

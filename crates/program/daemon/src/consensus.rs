@@ -31,7 +31,8 @@ impl ConsensusMode {
 pub(crate) enum Consensus {
     Raft,
     Accountable(AccountKeys),
-    Bft(MemberKeys),
+    /// With whether `--require-signed-requests` is set.
+    Bft(MemberKeys, bool),
 }
 
 /// A member's keys, and the files that are reread at a key rotation.

@@ -67,6 +67,6 @@ fn run_mode(settings: &flags::Settings) -> anyhow::Result<()> {
             server::run(server, join_urls, tls, Some(keys), console.as_deref(), traces)
         }
         Consensus::Raft => server::run(server, join_urls, tls, None, console.as_deref(), traces),
-        Consensus::Bft(keys) => server::bft::run(settings, keys),
+        Consensus::Bft(keys, is_signed) => server::bft::run(settings, keys, *is_signed),
     }
 }

@@ -129,7 +129,7 @@ impl BftNode {
         self.log.sync()?;
         self.certified = self.files.install(height, &anchor, &digest, files)?;
         self.machine = machine_at(&self.certified, &shared.metrics)?;
-        super::signed::trust(&mut self.machine, &shared);
+        shared.origin.prepare(&mut self.machine);
         self.publish_state(height)?;
         shared.watches.restored(shared.reader.load().revision());
         self.waiters.abandon();

@@ -138,8 +138,8 @@ impl BftNode {
     pub fn start(
         config: &ServerConfig,
         keys: MemberKeys,
-        origin: BftOrigin,
-        directory: BftDirectory,
+        mut origin: BftOrigin,
+        mut directory: BftDirectory,
         peers: Arc<dyn BftPeers>,
         metrics: Arc<Metrics>,
     ) -> Result<Self> {
@@ -150,8 +150,10 @@ impl BftNode {
         let mut log =
             RecordLog::open(Arc::clone(&directory.vfs), &directory.path.join("wal"), wal)?;
         let revocations = Revocations::load(&directory.stored_revocations()?, &keys)?;
+        origin.note_root(&keys, &mut directory)?;
         let (files, certified) = StateFiles::start(directory)?;
         let mut machine = machine_at(&certified, &metrics)?;
+        origin.prepare(&mut machine);
         let reader = machine.reader()?;
         let published = Published {
             report: BftReport::default(),
@@ -189,7 +191,7 @@ impl BftNode {
             next_question: AtomicU64::new(0),
             outcomes: crate::outcomes::Outcomes::default(),
         });
-        signed::trust(&mut machine, &shared);
+        shared.outcomes.are_required.store(machine.requires_signatures(), Relaxed);
         crate::duties::register(&shared);
         let mut effects = Vec::new();
         let engine = start_engine(&shared, &certified, &mut log, &mut effects)?;

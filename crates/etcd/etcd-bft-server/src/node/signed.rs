@@ -1,22 +1,11 @@
 //! The loop's part in signed requests.
 
-use std::sync::{Arc, atomic::Ordering::Relaxed};
+use std::sync::Arc;
 
 use quorate_etcd_kv::Reader;
 
 use super::BftNode;
-use crate::{
-    outcomes::BlockState,
-    shared::Shared,
-    state::{Certificates, Executed, Machine, Trust},
-};
-
-/// Gives a newly opened state machine the facts of the founding.
-pub(super) fn trust(machine: &mut Machine, shared: &Shared) {
-    let certificates = Certificates::new(&shared.keys);
-    machine.trust(Trust { genesis: shared.origin.genesis_hash(), certificates }, false);
-    shared.outcomes.are_required.store(machine.requires_signatures(), Relaxed);
-}
+use crate::{outcomes::BlockState, state::Executed};
 
 impl BftNode {
     /// Hands out the results of the block whose state was just published.

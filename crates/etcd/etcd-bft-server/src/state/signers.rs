@@ -85,7 +85,11 @@ impl Certificates {
         Ok(claims)
     }
 
-    fn decode(stored: &[u8]) -> Option<Self> {
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        [self.root.as_bytes(), self.cluster.as_bytes()].concat()
+    }
+
+    pub(crate) fn decode(stored: &[u8]) -> Option<Self> {
         let (root, cluster) = stored.split_first_chunk::<33>()?;
         let (root, cluster) =
             (RootPublicKey::from_bytes(root).ok()?, str::from_utf8(cluster).ok()?);
@@ -144,8 +148,7 @@ impl Signers {
     /// Requires signatures under the root of `certificates`, unless they are required already.
     pub(super) fn adopt(&mut self, certificates: &Certificates, batch: &mut Batch) {
         if self.adopted.is_none() {
-            let stored = [certificates.root.as_bytes(), certificates.cluster.as_bytes()].concat();
-            batch.put(SIGNERS, [ROOT_ROW], stored);
+            batch.put(SIGNERS, [ROOT_ROW], certificates.encode());
             self.adopted = Some(certificates.clone());
         }
     }

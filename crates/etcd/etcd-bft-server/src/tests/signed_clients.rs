@@ -26,15 +26,19 @@ use tokio::{sync::mpsc, task::JoinSet};
 use tokio_stream::{StreamExt, wrappers::UnboundedReceiverStream};
 
 use super::{
-    cluster::{NAMES, Network, node},
-    put, request,
+    apply,
+    cluster::{self, NAMES, Network, config, node},
+    empty_machine, put, request,
 };
-use crate::{BftHandle, BftStop, serve_bft_clients};
+use crate::{
+    BftDirectory, BftFounding, BftHandle, BftOrigin, BftStop, StoppedBftMember, serve_bft_clients,
+};
 
 struct Cluster {
     members: Vec<(BftHandle, Running, JoinHandle<anyhow::Result<BftStop>>)>,
     endpoints: Vec<(String, Target)>,
     network: Network,
+    disks: [Arc<MemoryVfs>; 4],
     _home: tempfile::TempDir,
 }
 
@@ -42,9 +46,9 @@ impl Cluster {
     async fn start() -> Self {
         let (home, network) = (tempfile::tempdir().unwrap(), Network::default());
         let (mut members, mut endpoints) = (Vec::new(), Vec::new());
-        for name in NAMES {
-            let (node, socket) =
-                (node(name, &Arc::new(MemoryVfs::new()), &network), home.path().join(name));
+        let disks = NAMES.map(|_| Arc::new(MemoryVfs::new()));
+        for (name, disk) in NAMES.into_iter().zip(&disks) {
+            let (node, socket) = (node(name, disk, &network), home.path().join(name));
             let (handle, url) = (node.handle(), format!("unix://{}", socket.display()));
             network.lock().insert(handle.identity().member_id, handle.clone());
             let listen = vec![ListenAddress::Unix(socket)];
@@ -57,7 +61,7 @@ impl Cluster {
         for (member, ..) in &members {
             member.ready().await.unwrap();
         }
-        Self { members, endpoints, network, _home: home }
+        Self { members, endpoints, network, disks, _home: home }
     }
 
     /// It requires signatures, and the member that clients ask first lies.
@@ -256,4 +260,39 @@ async fn only_an_administrators_signature_changes_members_users_and_keys() {
     }
     says(&write(ann, "k".into()).await.unwrap_err(), "has revoked");
     cluster.stop();
+}
+
+#[tokio::test]
+async fn stopped_member_replays_signed_writes_without_a_key() {
+    let cluster = Cluster::start().await;
+    cluster.client("admin").require_signatures(false).await.unwrap();
+    write(cluster.client("ann"), "k".into()).await.unwrap();
+    cluster.members[1].0.read_barrier().await.unwrap();
+    let disk = Arc::clone(&cluster.disks[1]);
+    cluster.stop();
+    let stopped = StoppedBftMember::open(disk, "/member".as_ref()).unwrap();
+    assert_eq!(stopped.store().reader().revision(), 2);
+}
+
+#[test]
+fn founders_that_all_ask_for_it_require_signatures_from_the_first_block() {
+    let founding = |name: &str, requires| {
+        let plain = BftFounding::new(&config(name), &cluster::keys(name), [1; 32], None);
+        plain.unwrap().requiring_signatures(requires)
+    };
+    let mut own = founding("a", true);
+    for name in ["b", "c", "d"] {
+        let refusal = own.take(name, &founding(name, false).hello().unwrap()).unwrap_err();
+        assert!(refusal.to_string().contains("--require-signed-requests"));
+        assert!(own.origin().unwrap().is_none());
+        own.take(name, &founding(name, true).hello().unwrap()).unwrap();
+    }
+    let (mut origin, mut machine) = (own.origin().unwrap().unwrap(), empty_machine());
+    let mut directory = BftDirectory::open(Arc::new(MemoryVfs::new()), "/m".as_ref()).unwrap();
+    origin.note_root(&cluster::keys("a"), &mut directory).unwrap();
+    BftOrigin::read(&directory).unwrap().unwrap().prepare(&mut machine);
+    assert_eq!(
+        apply(&mut machine, 1, 0, &[put("k", "v", 0)]).skipped,
+        [((1, "unsigned"), 1)].into()
+    );
 }

@@ -16,6 +16,7 @@ pub(super) struct ConsensusDraft {
     pub(super) cert_file: String,
     pub(super) root_file: String,
     pub(super) requires_post_quantum: bool,
+    pub(super) requires_signatures: bool,
 }
 
 impl Draft {
@@ -25,13 +26,18 @@ impl Draft {
     /// A message that names the flag and the file.
     pub(super) fn consensus(&mut self) -> Result<Consensus, String> {
         let draft = &self.consensus;
+        if draft.requires_signatures && draft.mode != ConsensusMode::Bft {
+            return Err("--require-signed-requests needs --consensus bft".to_owned());
+        }
         match draft.mode {
             ConsensusMode::Accountable => Ok(Consensus::Accountable(AccountKeys {
                 keys: self.member_keys()?,
                 key_file: draft.key_file.clone().into(),
                 cert_file: draft.cert_file.clone().into(),
             })),
-            ConsensusMode::Bft => self.member_keys().map(Consensus::Bft),
+            ConsensusMode::Bft => {
+                Ok(Consensus::Bft(self.member_keys()?, draft.requires_signatures))
+            }
             ConsensusMode::Raft if draft.requires_post_quantum => {
                 Err("--require-post-quantum-evidence needs --consensus accountable or bft"
                     .to_owned())
@@ -71,7 +77,7 @@ impl Draft {
 impl Consensus {
     /// The suite's name for metrics; `mixed` is a hybrid key certified by a classical root.
     pub(super) fn evidence(&self) -> Option<&'static str> {
-        let (Self::Accountable(AccountKeys { keys, .. }) | Self::Bft(keys)) = self else {
+        let (Self::Accountable(AccountKeys { keys, .. }) | Self::Bft(keys, _)) = self else {
             return None;
         };
         let suite = keys.key.suite();
@@ -140,6 +146,7 @@ mod tests {
             ("--trusted-root-file=@/other/root.pub", "not signed by the trusted root"),
             ("--trusted-root-file=", "needs --trusted-root-file"),
             ("--require-post-quantum-evidence", "Ed25519 only"),
+            ("--require-signed-requests", "needs --consensus bft"),
             ("--consensus=paxos", "not raft, accountable or bft"),
         ] {
             let error = evidence(more).unwrap_err();

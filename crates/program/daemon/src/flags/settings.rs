@@ -209,7 +209,7 @@ impl Draft {
         self.check_backup_keys()?;
         self.note_tikv_flags();
         let is_member =
-            self.join_urls.is_empty() && !matches!(consensus, crate::consensus::Consensus::Bft(_));
+            self.join_urls.is_empty() && !matches!(consensus, crate::consensus::Consensus::Bft(..));
         let uplink = self.site.open(is_member, self.tls_policy.clone())?;
         self.tikv.requires_certificates =
             tls.client.as_ref().is_some_and(|plan| plan.config.requires_client_cert);

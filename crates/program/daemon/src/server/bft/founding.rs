@@ -64,11 +64,13 @@ pub(super) fn find_origin(
     config: &ServerConfig,
     keys: &MemberKeys,
     restored: Option<[u8; 32]>,
+    is_signed: bool,
     events: &mpsc::Receiver<ProcessEvent>,
 ) -> Result<Option<BftOrigin>> {
     let nonce = nonce(&config.data_dir)
         .with_context(|| format!("keep {NONCE_FILE} in {}", config.data_dir.display()))?;
-    let mut founding = BftFounding::new(config, keys, nonce, restored)?;
+    let mut founding =
+        BftFounding::new(config, keys, nonce, restored)?.requiring_signatures(is_signed);
     let hello = founding.hello()?;
     // There is no cluster and no peer yet, so this transport only answers inquiries.
     let waiting = transport_config(config, 1, 1);

@@ -53,7 +53,7 @@ pub(crate) fn refuse_directory(data_dir: &Path) -> Result<()> {
 }
 
 /// Runs a member until SIGTERM or SIGINT, or until it is removed.
-pub(crate) fn run(settings: &Settings, keys: &MemberKeys) -> Result<()> {
+pub(crate) fn run(settings: &Settings, keys: &MemberKeys, is_signed: bool) -> Result<()> {
     check(settings)?;
     super::log_settings(&settings.server);
     tracing::warn!("--consensus bft has not been audited");
@@ -72,7 +72,14 @@ pub(crate) fn run(settings: &Settings, keys: &MemberKeys) -> Result<()> {
              by connecting under the others' ids"
         );
     }
-    let Some((directory, origin)) = open_directory(config, keys, &events)? else { return Ok(()) };
+    let Some((directory, origin)) = open_directory(config, keys, is_signed, &events)? else {
+        return Ok(());
+    };
+    ensure!(
+        origin.requires_signatures() || !is_signed,
+        "--require-signed-requests counts only at the founding, and this cluster was founded \
+         without it: drop the flag, and run `quorate ctl auth require-signatures`"
+    );
     founding::forget_nonce(&config.data_dir)?;
 
     let (metrics, sockets) = (super::metrics::of_member(config), Arc::new(BftSockets::new(config)));
@@ -193,6 +200,7 @@ fn check(settings: &Settings) -> Result<()> {
 fn open_directory(
     config: &ServerConfig,
     keys: &MemberKeys,
+    is_signed: bool,
     events: &mpsc::Receiver<ProcessEvent>,
 ) -> Result<Option<(BftDirectory, BftOrigin)>> {
     let factor = super::space::shrink_factor(config, &config.data_dir);
@@ -214,7 +222,7 @@ fn open_directory(
     }
     let restored = found.as_ref().map_or(Ok(None), BftDirectory::restored)?;
     super::try_addresses(config)?;
-    let Some(origin) = founding::find_origin(config, keys, restored, events)? else {
+    let Some(origin) = founding::find_origin(config, keys, restored, is_signed, events)? else {
         return Ok(None);
     };
     let mut directory = found.map_or_else(open, Ok)?;
