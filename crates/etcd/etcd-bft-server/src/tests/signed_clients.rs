@@ -192,7 +192,7 @@ async fn leases_locks_and_elections_work_beside_a_liar() {
                 member.read_barrier().await.unwrap();
             }
             let request = lock::UnlockRequest { key: held.key };
-            call(&client, "v3lockpb.Lock/Unlock", request).await.unwrap()
+            call::<()>(&client, "v3lockpb.Lock/Unlock", request).await.unwrap();
         }
     );
     let leader = won.unwrap().leader;
@@ -214,7 +214,7 @@ async fn only_an_administrators_signature_changes_members_users_and_keys() {
     let (admin, ann, member) =
         (cluster.client("admin"), cluster.client("ann"), &cluster.members[1].0);
     let says = |error: &dyn ToString, part| {
-        assert!(error.to_string().contains(part), "{}", error.to_string())
+        assert!(error.to_string().contains(part), "{}", error.to_string());
     };
     says(&write(ann.clone(), "k".into()).await.unwrap_err(), "auth require-signatures");
     says(&ann.require_signatures(false).await.unwrap_err(), "administrator's key");
