@@ -95,6 +95,8 @@ pub struct BftNode {
     gossip: KeyGossip,
     /// The engine's incarnation and count of lost records, as last seen.
     seen: (u64, u64),
+    /// The height that the log gave at the start.
+    start_height: u64,
     was_member: bool,
     removed_at: Option<Instant>,
 }
@@ -208,6 +210,7 @@ impl BftNode {
             clock: VoteClock::default(),
             gossip: KeyGossip::default(),
             seen: (status.incarnation, status.lost_records),
+            start_height: status.height,
             was_member: status.was_member,
             removed_at: None,
             handle: BftHandle(shared),
@@ -329,7 +332,9 @@ impl BftNode {
         if let Some(damage) = reader.damage() {
             return Err(damage).context("read the state");
         }
-        if status.is_member && !*shared.is_ready.borrow() && self.waiters.announcement.is_none() {
+        // A snapshot shows only the last start that executed, so this one would hide a lost one.
+        let follows = status.is_member && status.height > self.start_height;
+        if follows && !*shared.is_ready.borrow() && self.waiters.announcement.is_none() {
             let request = Request::Announce(announcement(&shared.config));
             self.waiters.announcement = Some(self.waiters.admit_own(request));
         }
