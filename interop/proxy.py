@@ -1,9 +1,11 @@
 """etcdctl through two gRPC proxies and a gateway, before three members with TLS that are killed, paused and given users."""
+import argparse
 import contextlib
 import json
 import signal
 import ssl
 import subprocess
+import sys
 import tempfile
 import time
 import traceback
@@ -12,9 +14,17 @@ import urllib.request
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
+import etcd_suite
 import secured
 
 WAIT_SECONDS = 60
+# etcd's tests of keys, transactions, compaction, watches, leases and locks, in tests/common and tests/e2e.
+# TestCtlV3GetRevokedCRLGRPCOnly is left out: it gives HTTP a port of its own.
+TESTS = {"common": "^Test(KV|Txn|Compact|Watch|Lease)", "e2e": "^TestCtlV3(Put|Del|Watch|LeaseKeepAlive|Get(?!RevokedCRLGRPCOnly)|Lock|Elect)"}
+# Without --proxy-all, the seed picks one of these.
+QUICK = ("TestKVPut", "TestTxnSucc", "TestWatch", "TestLeaseGrantRevoke", "TestTxnFail", "TestCompact")
+
+Suites = Callable[[argparse.Namespace, Path, list[str]], Iterator[etcd_suite.Suite]]
 
 
 def await_true(what: str, is_so: Callable[[], object]) -> None:
@@ -123,6 +133,9 @@ def member_list(world: World) -> None:
 
 def locks(world: World) -> None:
     assert world.ctl("lock", "mutex", "printenv", "ETCD_LOCK_KEY")[0].startswith("mutex/")
+    # etcdctl locks by transactions and watches; this is the server's service of locks.
+    ours = [world.binary, "ctl", "--endpoints", world.plain, "lock", "mutex", "printenv", "ETCD_LOCK_KEY"]
+    assert subprocess.run(ours, check=True, capture_output=True, text=True, timeout=WAIT_SECONDS).stdout.startswith("mutex/")
     leader = world.client("leader", "elect", "office", "first", ready="first")
     listener = world.client("listener", "elect", "--listen", "office", ready="first")
     successor = world.client("successor", "elect", "office", "second")
@@ -207,3 +220,15 @@ def run(binary: Path, etcdctl: Path, port: int) -> Iterator[tuple[str, bool]]:
                 yield f"proxy/{step.__name__}", False
                 return
             yield f"proxy/{step.__name__}", True
+
+
+def job(options: argparse.Namespace, etcdctl: Callable[[], Path], suites: Suites) -> Iterator[tuple[str, bool]]:
+    yield from run(options.binary, etcdctl(), options.port + 180)
+    with tempfile.TemporaryDirectory(prefix="quorate-proxy-") as home:
+        real, shim = Path(home) / "etcd", Path(home) / "shim"
+        real.symlink_to(options.binary)
+        shim.write_text(f'#!/bin/sh\nexec {sys.executable} {Path(__file__).with_name("behind_proxy.py")} {real} "$@"\n')
+        shim.chmod(0o755)
+        for suite in suites(options, shim, list(TESTS) if options.proxy_all else ["common"]):
+            only = TESTS[suite.name] if options.proxy_all else f"^{QUICK[options.seed % len(QUICK)]}/"
+            yield f"proxy/{suite.name}", suite.run_share(only, 1, 0, options.suite_jobs)

@@ -17,7 +17,7 @@ Jobs, all by default, in this order:
   recovery       leadership leaves a slow disk; --recovery picks the slow parts of recovery.py instead
   bft            four Byzantine-safe members: killed, behind, replaced, lied to; one of etcd's tests, or with --bft-all those of keys, watches and leases
   sites          a parent and a site under TLS: etcdctl through a cut and the leader's death; a killed device; a term that runs out
-  proxy          etcdctl through grpc-proxy and gateway: a namespace, merged and slow watches, failover, users
+  proxy          etcdctl through grpc-proxy and gateway: a namespace, merged and slow watches, failover, users; one of etcd's tests, or with --proxy-all those of keys, watches and leases
   mishaps        every mode meets a full disk, damage, lost and old directories, wrong clocks, expired certificates and a restore; the doctor names each, and the remedy works
   load           every kind of load of `quorate bench`, for a second each
   tikv           `quorate bench` on stores whose regions split, merge and change leaders: raw, in two phases and in one
@@ -424,7 +424,7 @@ JOBS["bft"] = functools.partial(bft.job, etcdctl=etcdctl, breakable=build_quorat
 JOBS["sites"] = lambda options: sites.run(options.binary, etcdctl(), options.port + 160)
 JOBS |= {"tikv-rust": tikv_clients.job_rust, "tikv-go": tikv_clients.job_go, "tikv-python": tikv_clients.job_python, "tikv-java": tikv_clients.job_java,
          "ycsb": functools.partial(tikv_clients.job_ycsb, etcd=etcd), "quake-tikv": job_quake_tikv, "balance": tikv_clients.job_balance}
-JOBS["proxy"] = lambda options: proxy.run(options.binary, etcdctl(), options.port + 180)
+JOBS["proxy"] = functools.partial(proxy.job, etcdctl=etcdctl, suites=suites)
 JOBS["recovery"] = job_recovery
 JOBS["mishaps"] = lambda options: mishaps.run(options.binary, options.mishap_only, options.mishap_parts, options.seed)
 
@@ -451,6 +451,7 @@ def main():
     parser.add_argument("--suite-parts", type=int, default=1, help="run one of so many parts of etcd's tests, chosen by --seed")
     parser.add_argument("--suite-jobs", type=int, default=1, help="how many of them run side by side, where network namespaces are allowed")
     parser.add_argument("--suite-only", default="", metavar="REGEX", help="only the tests with such a name")
+    parser.add_argument("--proxy-all", action="store_true", help="all of etcd's tests of keys, watches and leases through the proxy, not one")
     parser.add_argument("--suite-all", action="store_true", help="run all that apply, and write the lists of those that pass")
     parser.add_argument("--suite-own-tools", action="store_true", help="the binary is etcdctl and etcdutl too")
     parser.add_argument("--mishap-parts", type=int, default=1, help="run one of so many parts of the mishaps' cells, chosen by --seed")
