@@ -129,7 +129,7 @@ impl Addresses {
         Ok(urls)
     }
 
-    /// The name that members' certificates must have instead of their host's, if DNS is not trusted.
+    /// The name that members' certificates need instead of their host's, if DNS is not trusted.
     fn server_name(&self) -> Option<String> {
         Some(self.discovery_srv.clone()).filter(|it| !it.is_empty() && !self.insecure_discovery)
     }
