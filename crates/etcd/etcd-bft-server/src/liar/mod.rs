@@ -2,9 +2,10 @@
 //!
 //! It is an honest member whose messages pass through [`BftLiar`]. Each is followed by a corrupt or
 //! replayed one, some members receive a conflicting block from the leader, and each vote brings a
-//! signed batch of the most expensive `requests`.
+//! signed batch of the most expensive `requests`. `signed` has its lies to clients.
 
 mod requests;
+pub(crate) mod signed;
 
 use std::{
     collections::BTreeMap,
@@ -56,6 +57,7 @@ impl BftLiar {
 
     /// Lies from now on, with the key of `member`.
     pub fn begin(&self, member: &BftHandle) {
+        member.0.outcomes.lies.store(true, std::sync::atomic::Ordering::Relaxed);
         self.member.get_or_init(|| Arc::downgrade(&member.0));
     }
 
@@ -74,8 +76,10 @@ impl BftLiar {
         if std::mem::replace(&mut progress.round, round) != round {
             let requests = hostile(progress.batches, member.reader.load().revision());
             progress.batches += 1;
-            // The first batch of a later start may always execute next.
-            let number = BatchNumber { incarnation: (1 << 32) + progress.batches, sequence: 1 };
+            // The first batch of a later start may always execute next. The member's own engine
+            // follows each, by at most 2^32.
+            let number =
+                BatchNumber { incarnation: (1 << 62) + (progress.batches << 34), sequence: 1 };
             let batch = SignedBatch::of_requests(&signer, me, number, requests);
             let message = Message::Batch { batch }.encode(genesis.cluster);
             if proposal.is_some() {
