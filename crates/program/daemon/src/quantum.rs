@@ -14,7 +14,7 @@ use quorate_etcd_api::metrics::Metrics;
 use quorate_etcd_server::ServerConfig;
 use quorate_keys::entropy::{EntropyPool, EntropySource, EntropyStatus, MinEntropy};
 use quorate_qkd::{KmeClient, KmeUrl, QkdFigures, QkdLinks, QkdSettings, SIMULATED};
-use quorate_rpc::metrics::MetricsPage;
+use quorate_rpc::metrics::{MetricsPage, escape_label};
 use quorate_tls::{Tls, TlsConfig, TlsError};
 
 /// The TLS client for the key manager; a process has at most one.
@@ -36,6 +36,11 @@ pub(crate) struct QkdPlan {
 impl QkdPlan {
     pub(crate) fn start(&self) -> Result<QkdLinks, TlsError> {
         let tls = Arc::new(Tls::open(self.tls.clone())?);
+        if self.tls.server_id.is_none() {
+            tracing::warn!(
+                "without --qkd-kme-id, any trusted certificate for its host passes as the KME's"
+            );
+        }
         KME_TLS.get_or_init(|| Arc::clone(&tls));
         let kme = KmeClient::new(self.url.clone(), tls);
         QkdLinks::start(kme, self.settings.clone())
@@ -113,6 +118,7 @@ fn write_qkd(page: &mut MetricsPage, figures: &QkdFigures) {
     let name = "quorate_qkd_pool_keys";
     page.family(name, "Quantum keys that were fetched ahead for a peer.", "gauge");
     for (peer, keys) in &figures.pooled {
+        let peer = escape_label(&peer.to_string());
         page.sample(name, &format!("{source},peer=\"{peer}\""), keys);
     }
     for (name, help, value) in [

@@ -70,7 +70,7 @@ fn strict_members_replicate_under_changing_quantum_keys_and_refuse_one_without()
     let _members: Vec<_> = ["a", "b", "c"].into_iter().zip(ports).map(|(name, port)| {
         let qkd = format!(
             "--qkd-kme-url=https://127.0.0.1:{kme_port} --qkd-peers=a,b --qkd-policy=refuse \
-             --qkd-rekey-interval=1s {}",
+             --qkd-kme-id=kme --qkd-rekey-interval=1s {}",
             files("qkd-", name)
         );
         let (common, own, tls) = (serving(port), url(port), files("peer-", name));
@@ -127,6 +127,7 @@ fn quantum_flags_that_would_not_count_stop_the_start() {
     let home = tempfile::tempdir().unwrap();
     for (flags, cause) in [
         ("--qkd-policy=refuse", "need --qkd-kme-url"),
+        ("--qkd-kme-id=kme", "need --qkd-kme-url"),
         ("--qkd-kme-url=https://127.0.0.1:1", "needs https in all --listen-peer-urls"),
         ("--qkd-rekey-interval=999ms", "less than 1s"),
         ("--entropy-source=missing", "there is no device or file missing"),

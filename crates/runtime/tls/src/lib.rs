@@ -85,6 +85,9 @@ pub struct TlsConfig {
     /// Accepts any server certificate, for self-signed peers. Traffic is encrypted, but not
     /// protected from a man in the middle.
     pub trusts_any_server: bool,
+    /// The id that a server's certificate must have in place of the dialled host: as its common
+    /// name, or as a DNS or URI alternative name, exactly.
+    pub server_id: Option<String>,
     /// The requirements for peers' certificates; `None` if bindings are not checked.
     pub binding: Option<BindingRules>,
     /// The endorsement check for the post-quantum authorities in the trusted file.

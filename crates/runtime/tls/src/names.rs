@@ -3,6 +3,7 @@
 use std::net::{IpAddr, ToSocketAddrs};
 
 use rustls::{
+    CertificateError,
     client::verify_server_name,
     pki_types::{CertificateDer, ServerName},
     server::ParsedCertificate,
@@ -14,7 +15,7 @@ use x509_parser::{
 
 use crate::{
     TlsError,
-    certificate::{Purpose, allows},
+    certificate::{Purpose, allows, parse, refusal},
     leaf::Leaf,
 };
 
@@ -73,6 +74,21 @@ pub(crate) fn check_address(
         return Ok(());
     }
     Err(TlsError::Elsewhere { good_for: known.join(", "), remote })
+}
+
+/// Checks that a certificate has `id` as its common name, or as a DNS or URI alternative name.
+pub(crate) fn check_id(certificate: &CertificateDer<'_>, id: &str) -> Result<(), CertificateError> {
+    let (parsed, mut found) = (parse(certificate)?, Vec::from_iter(common_name(certificate)));
+    let names = parsed.subject_alternative_name().map_err(|_| CertificateError::BadEncoding)?;
+    for name in names.iter().flat_map(|names| &names.value.general_names) {
+        if let GeneralName::DNSName(name) | GeneralName::URI(name) = name {
+            found.push((*name).to_owned());
+        }
+    }
+    if found.iter().any(|name| name == id) {
+        return Ok(());
+    }
+    Err(refusal(format!("it names {found:?}, but the expected id is {id:?}")))
 }
 
 /// Whether a server could present this certificate.

@@ -20,6 +20,7 @@ use crate::{
     TlsConfig, callers,
     certificate::Purpose,
     leaf::Leaf,
+    names,
     post_quantum::{chain_algorithm, is_post_quantum},
     trust::Trust,
 };
@@ -112,7 +113,11 @@ impl ServerCertVerifier for Verifier {
             self.trust.check_revocations(leaf, intermediates)?;
         } else {
             self.trust.verify(leaf, intermediates, now, Purpose::Server)?;
-            verify_server_name(&ParsedCertificate::try_from(&Leaf::new(leaf)?.der)?, name)?;
+            if let Some(id) = &self.config.server_id {
+                names::check_id(leaf, id)?;
+            } else {
+                verify_server_name(&ParsedCertificate::try_from(&Leaf::new(leaf)?.der)?, name)?;
+            }
         }
         Ok(ServerCertVerified::assertion())
     }

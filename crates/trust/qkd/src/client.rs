@@ -1,7 +1,7 @@
 //! The client of ETSI GS QKD 014 V1.1.1: JSON over HTTPS, with certificates on both sides.
 
 use std::{
-    fmt,
+    fmt, io,
     str::FromStr,
     sync::{
         Arc,
@@ -18,42 +18,21 @@ use hyper_util::rt::TokioIo;
 use quorate_dial::Target;
 use quorate_tls::Tls;
 use serde_json::{Value, json};
+use tokio_rustls::rustls::{self, CertificateError};
 use zeroize::Zeroizing;
 
-use crate::SIMULATED;
+use crate::{
+    SIMULATED, SaeId,
+    ids::is_key_id,
+    supply::{KME_KEY_BITS_MAX, KME_KEY_BITS_MIN},
+};
 
 /// The timeout of a request, including its connection.
 const KME_PATIENCE: Duration = Duration::from_secs(2);
 /// The size of a body, of a request or of an answer.
 pub(crate) const KME_BODY_BYTES_MAX: usize = 64 << 10;
-/// The length of the id of an SAE or of a key.
-pub(crate) const QKD_ID_BYTES_MAX: usize = 128;
+/// The least key material that one offer puts into a link.
 pub(crate) const KEY_BYTES: usize = 32;
-
-/// The name of a member at its KME. Its characters are safe in a path and in a metric's label.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct SaeId(String);
-
-impl FromStr for SaeId {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let why = "an SAE id has 1 to 128 letters, digits and - . _ : @, and begins with no dot";
-        is_id(text).then(|| Self(text.to_owned())).ok_or_else(|| why.to_owned())
-    }
-}
-
-impl fmt::Display for SaeId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-pub(crate) fn is_id(text: &str) -> bool {
-    (1..=QKD_ID_BYTES_MAX).contains(&text.len())
-        && !text.starts_with('.')
-        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._:@".contains(&byte))
-}
 
 /// `https://HOST[:PORT][/PREFIX]`, to which `/api/v1/keys/…` is added.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -98,6 +77,19 @@ pub enum KmeError {
     /// Its answer breaks the standard.
     #[error("the KME's answer cannot be used: {0}")]
     Malformed(&'static str),
+    /// It refused, and its status has no key size that a link can use.
+    #[error(
+        "{refusal}; it delivers keys of {min} to {max} bits, and must allow a size from \
+         {KME_KEY_BITS_MIN} to {KME_KEY_BITS_MAX}"
+    )]
+    Sizes {
+        /// Its answer to the request for a key.
+        refusal: Box<Self>,
+        /// Its `min_key_size`.
+        min: u64,
+        /// Its `max_key_size`.
+        max: u64,
+    },
 }
 
 pub(crate) struct QuantumKey {
@@ -107,8 +99,11 @@ pub(crate) struct QuantumKey {
 
 /// A source of keys. Calls block until the reply arrives.
 pub(crate) trait KeyDelivery: fmt::Debug + Send + Sync {
-    /// One to `number` new keys, which `slave` can then ask for by their ids.
-    fn new_keys(&self, slave: &SaeId, number: usize) -> Result<Vec<QuantumKey>, KmeError>;
+    /// The status of the keys that are shared with `slave`.
+    fn status(&self, slave: &SaeId) -> Result<Value, KmeError>;
+
+    /// A new key, which `slave` can then ask for by its id. A KME may ignore the size.
+    fn new_key(&self, slave: &SaeId, bits: u64) -> Result<QuantumKey, KmeError>;
 
     /// The key that `master` was given under this id.
     fn key_with_id(&self, master: &SaeId, id: &str) -> Result<QuantumKey, KmeError>;
@@ -126,7 +121,8 @@ pub struct KmeClient {
 }
 
 impl KmeClient {
-    /// `tls` has the SAE's certificate, and the authority of the KME's.
+    /// `tls` has the SAE's certificate, the authority of the KME's, and the KME's id as its
+    /// `server_id` (section 5.1). Without an id, the certificate must name the URL's host.
     pub fn new(url: KmeUrl, tls: impl Into<Arc<Tls>>) -> Self {
         Self { url, tls: tls.into(), is_simulated: false.into() }
     }
@@ -140,7 +136,7 @@ impl KmeClient {
         let unreachable = |error: &dyn fmt::Display| KmeError::Unreachable(error.to_string());
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| unreachable(&error))?;
-        let exchange = Box::pin(self.exchange(format!("{other}/{method}"), body));
+        let exchange = Box::pin(self.exchange(format!("{}/{method}", other.in_path()), body));
         let answer = runtime.block_on(async { tokio::time::timeout(KME_PATIENCE, exchange).await });
         // A name may still be being looked up.
         runtime.shutdown_background();
@@ -183,15 +179,18 @@ impl KmeClient {
 }
 
 impl KeyDelivery for KmeClient {
-    fn new_keys(&self, slave: &SaeId, number: usize) -> Result<Vec<QuantumKey>, KmeError> {
-        let request = json!({ "number": number, "size": KEY_BYTES * 8 });
-        keys_in(&self.call(slave, "enc_keys", Some(&request))?, number)
+    fn status(&self, slave: &SaeId) -> Result<Value, KmeError> {
+        Self::status(self, slave)
+    }
+
+    fn new_key(&self, slave: &SaeId, bits: u64) -> Result<QuantumKey, KmeError> {
+        key_in(&self.call(slave, "enc_keys", Some(&json!({ "number": 1, "size": bits })))?)
     }
 
     fn key_with_id(&self, master: &SaeId, id: &str) -> Result<QuantumKey, KmeError> {
         let request = json!({ "key_IDs": [{ "key_ID": id }] });
-        let key = keys_in(&self.call(master, "dec_keys", Some(&request))?, 1)?.pop();
-        key.filter(|key| key.id == id).ok_or(KmeError::Malformed("it holds another key"))
+        let key = key_in(&self.call(master, "dec_keys", Some(&request))?)?;
+        (key.id == id).then_some(key).ok_or(KmeError::Malformed("it holds another key"))
     }
 
     fn is_simulated(&self) -> bool {
@@ -199,19 +198,34 @@ impl KeyDelivery for KmeClient {
     }
 }
 
-pub(crate) fn keys_in(container: &Value, most: usize) -> Result<Vec<QuantumKey>, KmeError> {
-    let keys = container.get("keys").and_then(Value::as_array);
-    let keys = keys.filter(|keys| (1..=most).contains(&keys.len()));
-    let key = |key: &Value| {
-        let id = key.get("key_ID")?.as_str().filter(|id| is_id(id))?.to_owned();
-        let bytes = Zeroizing::new(BASE64.decode(key.get("key")?.as_str()?).ok()?);
-        (bytes.len() == KEY_BYTES).then_some(QuantumKey { id, bytes })
+/// The only key of a key container.
+pub(crate) fn key_in(container: &Value) -> Result<QuantumKey, KmeError> {
+    let Some([key]) = container.get("keys").and_then(Value::as_array).map(Vec::as_slice) else {
+        return Err(KmeError::Malformed("it has no keys, or too many"));
     };
-    let keys = keys.ok_or(KmeError::Malformed("it has no keys, or too many"))?.iter().map(key);
-    keys.collect::<Option<_>>().ok_or(KmeError::Malformed("a key lacks its id or its 256 bits"))
+    let parse = || {
+        let id = key.get("key_ID")?.as_str().filter(|id| is_key_id(id))?.to_owned();
+        let bytes = Zeroizing::new(BASE64.decode(key.get("key")?.as_str()?).ok()?);
+        (bytes.len() as u64 * 8 >= KME_KEY_BITS_MIN).then_some(QuantumKey { id, bytes })
+    };
+    parse().ok_or(KmeError::Malformed("a key lacks its id, or has less than 128 bits"))
 }
 
 fn causes(error: &(dyn std::error::Error + 'static)) -> String {
-    let chain = std::iter::successors(Some(error), |error| error.source());
-    chain.map(ToString::to_string).collect::<Vec<_>>().join(": ")
+    use CertificateError::{NotValidForName, NotValidForNameContext};
+    let inner = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
+    match inner.and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
+        Some(rustls::Error::InvalidCertificate(
+            NotValidForName | NotValidForNameContext { .. },
+        )) => {
+            format!(
+                "{error}; to check its id instead, give --qkd-kme-id, or --kme-id to `qkd status`"
+            )
+        }
+        Some(refusal) => quorate_tls::explained(refusal),
+        None => {
+            let chain = std::iter::successors(Some(error), |error| error.source());
+            chain.map(ToString::to_string).collect::<Vec<_>>().join(": ")
+        }
+    }
 }

@@ -8,6 +8,8 @@
 //! |---|---|
 //! | `bb84` | a seeded simulation of BB84, with Cascade and privacy amplification |
 //! | `client` | the API's client, [`KmeClient`] |
+//! | `ids` | the ids of SAEs and of keys |
+//! | `supply` | link keys from the key sizes that a KME delivers |
 //! | `pool` | keys that were fetched ahead, so that a link never waits for a KME |
 //! | `links` | [`QkdLinks`]: the layer that the transport uses, its policy and its figures |
 //! | `session`, `records` | one link's protocol, and its keys and encryption |
@@ -18,16 +20,19 @@
 
 pub mod bb84;
 mod client;
+mod ids;
 mod links;
 mod pool;
 mod records;
 mod session;
 mod simulator;
+mod supply;
 #[cfg(test)]
 mod tests;
 
 pub use crate::{
-    client::{KmeClient, KmeError, KmeUrl, SaeId},
+    client::{KmeClient, KmeError, KmeUrl},
+    ids::SaeId,
     links::{QkdFigures, QkdLinks, QkdPolicy, QkdSettings},
     simulator::SimulatedKme,
 };

@@ -154,7 +154,7 @@ impl QkdLinks {
             let (member, peer) = (Arc::clone(&links.0), peer.clone());
             thread::Builder::new().name("qkd-pool".into()).spawn(move || {
                 if let Some(pool) = member.pools.get(&peer) {
-                    pool.refill(&member.kme, &peer, || count(&member.counts.kme_failures));
+                    pool.refill(&*member.kme, &peer, || count(&member.counts.kme_failures));
                 }
             })?;
         }

@@ -2,7 +2,6 @@
 
 use std::{
     collections::VecDeque,
-    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -11,6 +10,7 @@ use parking_lot::{Condvar, Mutex};
 use crate::{
     SaeId,
     client::{KeyDelivery, QuantumKey},
+    supply::KeySupply,
 };
 
 /// The keys that are held for one peer.
@@ -68,14 +68,15 @@ impl KeyPool {
 
     /// Keeps the pool full until it is closed. One key is asked for at a time, since a KME that is
     /// short of keys refuses a larger request as a whole.
-    pub(crate) fn refill(&self, kme: &Arc<dyn KeyDelivery>, peer: &SaeId, failed: impl Fn()) {
+    pub(crate) fn refill(&self, kme: &dyn KeyDelivery, peer: &SaeId, failed: impl Fn()) {
+        let mut supply = KeySupply::new(kme, peer);
         loop {
-            let fetched = kme.new_keys(peer, 1);
+            let fetched = supply.next_key();
             let mut state = self.state.lock();
             let was_dry = std::mem::replace(&mut state.is_dry, fetched.is_err());
             self.changed.notify_all();
             match fetched {
-                Ok(keys) => state.keys.extend(keys),
+                Ok(key) => state.keys.push_back(key),
                 Err(error) => {
                     failed();
                     if !was_dry {

@@ -22,9 +22,11 @@ use quorate_tls::LinkCipher;
 
 use crate::{
     KmeError, SaeId,
-    client::{QuantumKey, is_id},
+    client::QuantumKey,
+    ids::is_key_id,
     links::{Standing, count},
     records::{ChainSecret, Direction, QKD_RECORD_BYTES_MAX},
+    supply::offered_key,
 };
 
 const DATA: u8 = 0;
@@ -153,14 +155,15 @@ impl Session {
     /// Asks the KME, but only for keys of a listed peer.
     fn fetch(&mut self, offer: &[u8]) -> io::Result<()> {
         let (confirmation, id) = offer.split_first_chunk().ok_or_else(unexpected)?;
-        let id = str::from_utf8(id).ok().filter(|id| is_id(id)).ok_or_else(unexpected)?.to_owned();
+        let id =
+            str::from_utf8(id).ok().filter(|id| is_key_id(id)).ok_or_else(unexpected)?.to_owned();
         let Some(peer) = self.peer.clone().filter(|_| self.unlisted().is_none()) else {
             return self.decline(false, self.unlisted().unwrap_or_default());
         };
         let kme = Arc::clone(&self.standing.member.kme);
         let fetch = thread::Builder::new().name("qkd-key".into());
         self.step =
-            Step::Fetching(fetch.spawn(move || kme.key_with_id(&peer, &id))?, *confirmation);
+            Step::Fetching(fetch.spawn(move || offered_key(&*kme, &peer, &id))?, *confirmation);
         Ok(())
     }
 

@@ -1,5 +1,8 @@
 //! Links between two members that share a simulated KME, without sockets.
 
+mod https;
+mod sizes;
+
 use std::{
     io,
     sync::{
@@ -11,12 +14,13 @@ use std::{
 
 use crate::bb84::{Bb84Link, OpticalChannel};
 use http::Method;
-use quorate_tls::{CertificateFiles, LinkCipher, LinkLayer, Tls, TlsConfig};
+use quorate_tls::{LinkCipher, LinkLayer};
 use serde_json::{Value, json};
 
 use crate::{
     QkdPolicy::{Degrade, Refuse},
-    client::{KME_BODY_BYTES_MAX, KeyDelivery, QKD_ID_BYTES_MAX, QuantumKey, keys_in},
+    client::{KeyDelivery, QuantumKey, key_in},
+    ids::QKD_ID_BYTES_MAX,
     links::{ALARM_INTERVAL, QKD_PEERS_MAX, Standing},
     pool::POOLED_KEYS_MAX,
     records::{ChainSecret, QKD_RECORD_BYTES_MAX},
@@ -41,21 +45,29 @@ struct Direct {
 }
 
 impl Direct {
-    fn keys(&self, path: &str, body: &Value) -> Result<Vec<QuantumKey>, KmeError> {
+    fn call(&self, path: &str, body: &Value) -> Result<Value, KmeError> {
         let refused = |status| KmeError::Refused { status, message: String::new() };
-        let mut keys = keys_in(&ask(&self.kme, self.caller, path, body).map_err(refused)?, 1)?;
-        keys[0].bytes[0] ^= u8::from(self.corrupts.load(Relaxed));
-        Ok(keys)
+        ask(&self.kme, self.caller, path, body).map_err(refused)
+    }
+
+    fn key(&self, path: &str, body: &Value) -> Result<QuantumKey, KmeError> {
+        let mut key = key_in(&self.call(path, body)?)?;
+        key.bytes[0] ^= u8::from(self.corrupts.load(Relaxed));
+        Ok(key)
     }
 }
 
 impl KeyDelivery for Direct {
-    fn new_keys(&self, slave: &SaeId, number: usize) -> Result<Vec<QuantumKey>, KmeError> {
-        self.keys(&format!("{slave}/enc_keys"), &json!({ "number": number }))
+    fn status(&self, slave: &SaeId) -> Result<Value, KmeError> {
+        self.call(&format!("{slave}/status"), &json!({}))
+    }
+
+    fn new_key(&self, slave: &SaeId, bits: u64) -> Result<QuantumKey, KmeError> {
+        self.key(&format!("{slave}/enc_keys"), &json!({ "size": bits }))
     }
 
     fn key_with_id(&self, master: &SaeId, id: &str) -> Result<QuantumKey, KmeError> {
-        Ok(self.keys(&format!("{master}/dec_keys"), &json!({ "key_ID": id }))?.remove(0))
+        self.key(&format!("{master}/dec_keys"), &json!({ "key_ID": id }))
     }
 
     fn is_simulated(&self) -> bool {
@@ -241,7 +253,7 @@ fn qkd_records_ids_and_peers_over_their_limits_are_refused() {
     assert!(direction.open(&mut [0x40, 0x11]).unwrap().is_none());
     assert!(direction.open(&mut [0x40, 0x12]).is_err());
     assert!("a".repeat(QKD_ID_BYTES_MAX).parse::<SaeId>().is_ok());
-    for id in [&"a".repeat(QKD_ID_BYTES_MAX + 1), "", "..", "a/b", "a\"b"] {
+    for id in [&"a".repeat(QKD_ID_BYTES_MAX + 1), "", "..", "a\nb", " a"] {
         assert!(id.parse::<SaeId>().is_err());
     }
     for url in ["http://kme", "kme:443", "https://kme:99999", "https://a@kme"] {
@@ -251,7 +263,7 @@ fn qkd_records_ids_and_peers_over_their_limits_are_refused() {
     let direct = member(&kme(1.0), "a", Degrade).1;
     assert!(QkdLinks::start_with(direct, QkdSettings { peers, ..settings("a", Degrade) }).is_err());
     let short = json!({ "keys": [{ "key_ID": "1", "key": "AAAA" }] });
-    assert!(keys_in(&short, 1).is_err() && keys_in(&json!({ "keys": [] }), 1).is_err());
+    assert!(key_in(&short).is_err() && key_in(&json!({ "keys": [] })).is_err());
 }
 
 #[test]
@@ -283,43 +295,4 @@ fn simulated_kme_keeps_to_its_limits() {
     (0..UNCLAIMED_KEYS_MAX / REQUESTED_KEYS_MAX)
         .for_each(|_| drop(issue(REQUESTED_KEYS_MAX).unwrap()));
     assert_eq!(ask(&kme, "b", "a/dec_keys", &oldest), Err(400));
-}
-
-#[test]
-fn kme_is_asked_over_https_with_bounded_bodies() {
-    let home = tempfile::tempdir().unwrap();
-    let path = |name: &str| home.path().join(name);
-    let params = |name: &str| {
-        let mut params = rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
-        params.distinguished_name.push(rcgen::DnType::CommonName, name);
-        (params, rcgen::KeyPair::generate().unwrap())
-    };
-    let (mut authority, key) = params("ca");
-    authority.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
-    std::fs::write(path("ca"), authority.self_signed(&key).unwrap().pem()).unwrap();
-    let issuer = rcgen::Issuer::new(authority, key);
-    let tls = |name: &str| {
-        let ((params, key), key_file) = (params(name), path(&format!("{name}.key")));
-        std::fs::write(path(name), params.signed_by(&key, &issuer).unwrap().pem()).unwrap();
-        std::fs::write(&key_file, key.serialize_pem()).unwrap();
-        let identity = Some(CertificateFiles { cert_file: path(name), key_file });
-        let config =
-            TlsConfig { identity, trusted_ca_file: Some(path("ca")), ..TlsConfig::default() };
-        Tls::open(TlsConfig { requires_client_cert: true, ..config }).unwrap()
-    };
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().unwrap();
-    let listener = runtime.block_on(tokio::net::TcpListener::bind("127.0.0.1:0")).unwrap();
-    let url: KmeUrl = format!("https://{}", listener.local_addr().unwrap()).parse().unwrap();
-    let (kme, own) = (kme(0.0), Arc::new(tls("kme")));
-    runtime.spawn(async move { kme.serve(listener, own).await });
-
-    let [a, b] = ["a", "b"].map(|name| KmeClient::new(url.clone(), tls(name)));
-    let (master, slave) = ("a".parse().unwrap(), "b".parse().unwrap());
-    assert!(b.key_with_id(&master, "unknown").is_err() && b.is_simulated());
-    let key = a.new_keys(&slave, 1).unwrap().remove(0);
-    assert_eq!(b.key_with_id(&master, &key.id).unwrap().bytes, key.bytes);
-    assert!(a.is_simulated() && a.status(&slave).unwrap()["master_SAE_ID"] == "a");
-    let refusal = |id: &str| b.key_with_id(&master, id).err().unwrap().to_string();
-    assert!(refusal(&key.id).contains("not found"));
-    assert!(!refusal(&"a".repeat(KME_BODY_BYTES_MAX)).contains("not found"));
 }

@@ -19,6 +19,7 @@ const REKEY_INTERVAL_DEFAULT: Duration = Duration::from_mins(1);
 #[derive(Debug, Default)]
 pub(super) struct QuantumDraft {
     pub(super) kme_url: Option<KmeUrl>,
+    pub(super) kme_id: Option<String>,
     pub(super) sae_id: Option<SaeId>,
     pub(super) peers: Vec<SaeId>,
     pub(super) policy: QkdPolicy,
@@ -35,8 +36,10 @@ impl Draft {
     pub(super) fn with_qkd(&self, peer: Option<TlsPlan>) -> Result<Option<TlsPlan>, String> {
         let draft = &self.quantum;
         let Some(url) = draft.kme_url.clone() else {
-            let is_meant = draft.policy == QkdPolicy::Refuse || !draft.peers.is_empty();
-            let why = "--qkd-peers and --qkd-policy need --qkd-kme-url";
+            let is_meant = draft.policy == QkdPolicy::Refuse
+                || !draft.peers.is_empty()
+                || draft.kme_id.is_some();
+            let why = "--qkd-kme-id, --qkd-peers and --qkd-policy need --qkd-kme-url";
             return if is_meant { Err(why.to_owned()) } else { Ok(peer) };
         };
         let is_all_tls = self.listen_peer_urls.iter().all(|url| is_secure(url));
@@ -63,7 +66,8 @@ impl Draft {
             rekey_interval: draft.rekey_interval.unwrap_or(REKEY_INTERVAL_DEFAULT),
         };
         let identity = Some(CertificateFiles { cert_file, key_file });
-        let tls = TlsConfig { identity, trusted_ca_file, ..TlsConfig::default() };
+        let server_id = draft.kme_id.clone();
+        let tls = TlsConfig { identity, trusted_ca_file, server_id, ..TlsConfig::default() };
         Ok(Some(TlsPlan { qkd: Some(QkdPlan { url, tls, settings }), ..peer }))
     }
 

@@ -35,6 +35,9 @@ enum Verb {
         /// URL of the key manager
         #[arg(long, value_name = "URL")]
         kme_url: KmeUrl,
+        /// The key manager's id, which its certificate must name in place of the URL's host
+        #[arg(long, value_name = "ID")]
+        kme_id: Option<String>,
         /// The peer's SAE id
         peer: SaeId,
         #[command(flatten)]
@@ -93,12 +96,13 @@ struct Files {
 }
 
 impl Files {
-    fn open(self) -> anyhow::Result<Tls> {
+    fn open(self, server_id: Option<String>) -> anyhow::Result<Tls> {
         let Self { cert_file, key_file, trusted_ca_file } = self;
         Ok(Tls::open(TlsConfig {
             identity: Some(CertificateFiles { cert_file, key_file }),
             trusted_ca_file: Some(trusted_ca_file),
             requires_client_cert: true,
+            server_id,
             ..TlsConfig::default()
         })?)
     }
@@ -122,8 +126,8 @@ pub fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
     logging::start(&LogConfig { format: LogFormat::Console, ..LogConfig::default() })?;
     match verb {
         Verb::Simulate(arguments) => simulate(arguments)?,
-        Verb::Status { kme_url, peer, files } => {
-            let status = KmeClient::new(kme_url, files.open()?).status(&peer);
+        Verb::Status { kme_url, kme_id, peer, files } => {
+            let status = KmeClient::new(kme_url, files.open(kme_id)?).status(&peer);
             output::line(format_args!("{:#}", status.map_err(anyhow::Error::new)?))?;
         }
         Verb::Figures { bits, runs, seed } => figures::print(bits, runs, seed)?,
@@ -137,7 +141,7 @@ fn simulate(arguments: Simulate) -> anyhow::Result<()> {
     let mut drawn = [0; 8];
     quorate_keys::entropy::fill(&mut drawn)?;
     let mut link = Bb84Link::new(channel, RUN_BITS, seed.unwrap_or(u64::from_le_bytes(drawn)))?;
-    let (tls, kme) = (Arc::new(files.open()?), SimulatedKme::default());
+    let (tls, kme) = (Arc::new(files.open(None)?), SimulatedKme::default());
     kme.distil(&mut link);
     let filled = kme.clone();
     thread::Builder::new().name("bb84".into()).spawn(move || filled.keep_filled(link))?;

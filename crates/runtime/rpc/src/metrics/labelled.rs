@@ -47,7 +47,7 @@ impl<M: Metric, const N: usize> Metric for Labelled<M, N> {
 
     fn write(&self, page: &mut MetricsPage, name: &str, _: &str) {
         for (values, metric) in self.series() {
-            let label = |(name, value): (_, &String)| format!("{name}=\"{}\"", escape(value));
+            let label = |(name, value): (_, &String)| format!("{name}=\"{}\"", escape_label(value));
             let mut labels: Vec<_> = self.names.iter().zip(values).map(label).collect();
             labels.sort_unstable();
             metric.write(page, name, &labels.join(","));
@@ -60,7 +60,8 @@ pub fn success<T, E>(outcome: &Result<T, E>) -> &'static str {
     if outcome.is_ok() { "true" } else { "false" }
 }
 
-fn escape(value: &str) -> String {
+/// Any text as the value of a label, without the quotes around it.
+pub fn escape_label(value: &str) -> String {
     value.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n")
 }
 

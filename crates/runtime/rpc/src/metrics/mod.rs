@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 pub use self::{
     grpc::{GrpcMetrics, MethodMetrics},
-    labelled::{Labelled, success},
+    labelled::{Labelled, escape_label, success},
     registry::{Families, Registry},
     text::{Metric, MetricsPage},
     value::{Counter, Gauge, Histogram},

@@ -5,12 +5,10 @@ use std::{collections::VecDeque, fmt::Write};
 use crate::bb84::Bb84Abort;
 use base64::{Engine, engine::general_purpose::STANDARD as BASE64};
 use http::{Method, Uri};
+use percent_encoding::percent_decode_str;
 use serde_json::{Map, Value, json};
 
-use crate::{
-    SIMULATED,
-    client::{KEY_BYTES, is_id},
-};
+use crate::{SIMULATED, SaeId, client::KEY_BYTES};
 
 /// The keys of 256 bits that are stored.
 pub(crate) const STORED_KEYS_MAX: usize = 1024;
@@ -61,7 +59,11 @@ impl KeyStore {
         body: &[u8],
     ) -> Result<Value, Refusal> {
         let route = uri.path().strip_prefix("/api/v1/keys/").and_then(|it| it.split_once('/'));
-        let (other, name) = route.filter(|(other, _)| is_id(other)).unwrap_or_default();
+        let route = route.and_then(|(other, name)| {
+            let other = percent_decode_str(other).decode_utf8().ok()?;
+            other.parse::<SaeId>().is_ok().then_some((other, name))
+        });
+        let (other, name) = route.unwrap_or_default();
         let request = if method == Method::GET {
             parameters(uri.query().unwrap_or_default())
         } else if method != Method::POST {
@@ -72,9 +74,9 @@ impl KeyStore {
             serde_json::from_slice(body).map_err(|_| MALFORMED)?
         };
         let keys = match name {
-            "status" => return Ok(self.status(caller, other)),
-            "enc_keys" => self.issue(caller, other, &request)?,
-            "dec_keys" => self.claim(other, caller, &request)?,
+            "status" => return Ok(self.status(caller, &other)),
+            "enc_keys" => self.issue(caller, &other, &request)?,
+            "dec_keys" => self.claim(&other, caller, &request)?,
             _ => return Err(Refusal(404, "there is no such method")),
         };
         Ok(json!({ "keys": keys, "key_container_extension": { "source": SIMULATED } }))

@@ -3,6 +3,7 @@
 use std::{str::FromStr, time::Duration};
 
 use quorate_cli_common::flags::values::{self, ValueError};
+use quorate_qkd::SaeId;
 
 use super::{Flag, duration, text};
 use crate::flags::settings::Draft;
@@ -18,6 +19,15 @@ pub(super) const FLAGS: &[Flag] = &[
         |draft, text| optional(text).map(|it| draft.quantum.kme_url = it),
         "This member's key manager (KME, ETSI GS QKD 014), whose keys are mixed into peer links. \
          Needs https peer URLs and --peer-trusted-ca-file.",
+    )
+    .own(),
+    text(
+        "qkd-kme-id",
+        "ID",
+        "''",
+        |draft, text| optional(text).map(|it| draft.quantum.kme_id = it),
+        "The key manager's id, which its certificate must name; by default the certificate must \
+         name the URL's host.",
     )
     .own(),
     text(
@@ -101,8 +111,7 @@ fn optional<T: FromStr<Err: ToString>>(text: &str) -> Result<Option<T>, ValueErr
 }
 
 fn peers(draft: &mut Draft, text: &str) -> Result<(), ValueError> {
-    let ids = text.split(',').map(str::trim).filter(|id| !id.is_empty());
-    draft.quantum.peers = ids.map(str::parse).collect::<Result<_, _>>()?;
+    draft.quantum.peers = SaeId::parse_list(text)?;
     Ok(())
 }
 
