@@ -1,6 +1,10 @@
 //! `quorate pki`: generates a cluster's keys and certificates.
 
-use std::{ffi::OsString, path::PathBuf, time::Duration};
+use std::{
+    ffi::OsString,
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use clap::{ArgGroup, Args, Parser, Subcommand};
 use quorate_cli_common::{CliError, output};
@@ -21,6 +25,8 @@ enum Verb {
     Init(Init),
     /// Issue keys for a member, store or client, or a member's next signing key
     Issue(Issue),
+    /// Renew the X.509 CA for ten years, with the same key; issued certificates stay valid
+    Renew(Renew),
     /// Revoke a member's signing key, with the root's signature
     Revoke(Revoke),
 }
@@ -80,13 +86,19 @@ struct Terms {
     /// only
     #[arg(long, value_delimiter = ',', default_value = "localhost,127.0.0.1,::1")]
     hosts: Vec<String>,
-    /// Validity of the TLS certificates, in days
+    /// Validity of the TLS certificates, in days; they end with the CA at the latest
     #[arg(long, default_value_t = 365, value_parser = clap::value_parser!(u64).range(1..=3650))]
     days: u64,
     /// Signature suite of the signing keys: ed25519 or ed25519+ml-dsa-65; by default the
     /// directory's
     #[arg(long)]
     suite: Option<SignatureSuite>,
+}
+
+#[derive(Debug, Args)]
+struct Renew {
+    /// The directory created by `quorate pki init`
+    directory: PathBuf,
 }
 
 #[derive(Debug, Args)]
@@ -112,6 +124,7 @@ pub fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
     let written = match Arguments::try_parse_from([program].into_iter().chain(arguments)) {
         Ok(Arguments { verb: Verb::Init(init) }) => init.run()?,
         Ok(Arguments { verb: Verb::Issue(issue) }) => issue.run()?,
+        Ok(Arguments { verb: Verb::Renew(renew) }) => renew.run()?,
         Ok(Arguments { verb: Verb::Revoke(revoke) }) => revoke.run()?,
         Err(error) if error.use_stderr() => return Err(CliError::Usage(error.to_string())),
         Err(help) => return Ok(output::line(help)?),
@@ -148,12 +161,45 @@ impl Issue {
         let applicant = self.terms.applicant(role, &name, self.member_id);
         self.terms.check_hosts(std::slice::from_ref(&applicant))?;
         let pki = PkiDirectory::open(&self.directory)?;
-        let path = match (rotates, self.renew) {
-            (true, _) => pki.rotate(&applicant)?,
-            (false, true) => pki.renew(&applicant)?,
-            (false, false) => return Ok(pki.issue(&applicant)?.display().to_string()),
+        let pair = |path: &Path| {
+            format!("{} and {}", path.display(), path.with_extension("key").display())
         };
-        Ok(format!("{} and {}", path.display(), path.with_extension("key").display()))
+        let written = match (rotates, self.renew) {
+            (true, _) => return Ok(pair(&pki.rotate(&applicant)?)),
+            (false, true) => {
+                let renewal = pki.renew(&applicant)?;
+                if renewal.may_lack_id {
+                    output::complain(
+                        "warning: the last certificate is missing, so the new one binds only the \
+                         name; to bind the id too, renew again with --member-id",
+                    );
+                }
+                pair(&renewal.certificate)
+            }
+            (false, false) => pki.issue(&applicant)?.display().to_string(),
+        };
+        let left = pki.authority_validity();
+        if left < applicant.validity {
+            output::complain(format_args!(
+                "warning: the certificate expires with the CA, in {}; `quorate pki renew {}` \
+                 renews the CA",
+                quorate_duties::span_text(left.as_secs()),
+                self.directory.display()
+            ));
+        }
+        Ok(written)
+    }
+}
+
+impl Renew {
+    fn run(self) -> anyhow::Result<String> {
+        let [plain, endorsed] = PkiDirectory::open(&self.directory)?.renew_authority()?;
+        Ok(format!(
+            "{} and {}\n\
+             Put them in place of the old CA in the trusted files of members and clients, in any order.",
+            plain.display(),
+            endorsed.display()
+        ))
     }
 }
 

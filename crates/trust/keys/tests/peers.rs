@@ -100,6 +100,27 @@ fn members_with_their_own_certificates_connect_whoever_checks() {
 }
 
 #[test]
+fn members_connect_before_and_after_they_trust_the_renewed_authority() {
+    let home = directory();
+    let path = |name| home.path().join(name);
+    let one = start(A, "https://", Some(tls(home.path(), "members/a", Some(true))));
+    let mut pki = PkiDirectory::open(home.path()).unwrap();
+    let [renewed, _] = pki.renew_authority().unwrap();
+    let (role, name, validity) = (HolderRole::Member, "b".to_owned(), Duration::from_hours(1));
+    let b = Applicant { role, name, member_id: None, hosts: Vec::new(), validity, suite: None };
+    let certificate = pki.renew(&b).unwrap().certificate;
+    // The second member has only new files, in a directory of its own; the first has only old ones.
+    std::fs::create_dir(path("new")).unwrap();
+    std::fs::copy(renewed, path("new/ca.crt")).unwrap();
+    std::fs::copy(&certificate, path("new/tls.crt")).unwrap();
+    std::fs::copy(certificate.with_extension("key"), path("new/tls.key")).unwrap();
+    let two = start(B, "https://", Some(tls(&path("new"), ".", Some(true))));
+    introduce(&one, &two);
+    wait_until(|| one.stats()[0].active && two.stats()[0].active);
+    assert!(one.refusals().is_empty() && two.refusals().is_empty());
+}
+
+#[test]
 fn anothers_certificate_is_refused_in_both_directions() {
     let home = directory();
     let start_one = || start(A, "https://", Some(tls(home.path(), "members/a", Some(false))));

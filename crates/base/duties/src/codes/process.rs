@@ -11,11 +11,11 @@ codes! {
 
     CERTIFICATE_EXPIRED = "certificate-expired",
         "A certificate has expired, so new connections that use it fail.",
-        "Replace the files; they are reloaded without a restart.";
+        "Replace the files; they are reloaded without a restart. If `quorate pki` made them, `quorate pki renew DIR` renews the authority, and `quorate pki issue DIR --member NAME --renew` the certificate of a member.";
 
     CERTIFICATE_EXPIRING = "certificate-expiring",
         "A certificate expires soon.",
-        "Replace the files; they are reloaded without a restart.";
+        "Replace the files; they are reloaded without a restart. If `quorate pki` made them, `quorate pki renew DIR` renews the authority, and `quorate pki issue DIR --member NAME --renew` the certificate of a member.";
 
     CERTIFICATE_UNUSABLE = "certificate-unusable",
         "A changed certificate, key or trusted file cannot be used, so the old one stays in use; or a certificate is not valid yet.",

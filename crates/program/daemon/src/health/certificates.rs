@@ -129,6 +129,15 @@ mod tests {
     }
 
     #[test]
+    fn expiry_names_the_renewal_of_the_authority() {
+        let (kind, path, name) = (DatedKind::Trusted, "ca.crt".into(), "ca".into());
+        let item = DatedItem { kind, path, name, not_before: -3650 * DAY, not_after: 0 };
+        for now in [-DAY, DAY] {
+            assert!(by_dates(&item, now).unwrap().remedy.contains("`quorate pki renew DIR`"));
+        }
+    }
+
+    #[test]
     fn certificate_findings_follow_their_dates() {
         use DatedKind::{Revocations, Shown, Trusted};
         assert!(found(&[(Shown, "a", -300, 31), (Shown, "short", -2, 1)]).is_empty());

@@ -5,11 +5,13 @@
 //! | `root.key`, `root.pub` | the root, which certifies signing keys and endorses the authority |
 //! | `ca.key`, `ca.crt` | the X.509 authority, which issues the certificates of TLS |
 //! | `ca-endorsed.crt` | `ca.crt` and the root's endorsement of it, which names the cluster |
+//! | `ca-N.crt`, `ca-endorsed-N.crt` | the authority's renewals, for the same key |
 //! | `members/NAME/` | `tls.key`, `tls.crt`, `signing.key`, `signing.crt`, and later keys |
 //! | `clients/NAME/`, `stores/NAME/` | `tls.key`, `tls.crt` |
 //!
 //! No file is ever overwritten. A directory appears whole or not at all.
 
+mod authority;
 mod files;
 mod x509;
 
@@ -20,8 +22,8 @@ use std::{
 };
 
 use crate::signing::{
-    CaEndorsement, EndorsedCa, KeyCertificate, KeyClaims, RevokedKey, RootAlgorithm, RootKey,
-    SignatureSuite, SigningError, SigningKey, check_name, sha256,
+    KeyCertificate, KeyClaims, RevokedKey, RootAlgorithm, RootKey, SignatureSuite, SigningError,
+    SigningKey, check_name,
 };
 
 pub use files::{KEY_FILE_BYTES_MAX, read_key_file};
@@ -66,6 +68,12 @@ pub enum PkiError {
     /// A host is not valid in a certificate.
     #[error("{0:?} is not a host name or IP address; give it without scheme and port")]
     Host(String),
+    /// The authority's last certificate has expired.
+    #[error("the authority has expired; renew it first, with `quorate pki renew DIRECTORY`")]
+    AuthorityExpired,
+    /// The system's generator fails.
+    #[error("draw a serial number")]
+    Random(#[source] io::Error),
     /// A key or a statement cannot be made.
     #[error(transparent)]
     Signing(#[from] SigningError),
@@ -106,10 +114,20 @@ pub struct Applicant {
     pub member_id: Option<u64>,
     /// The host names and addresses of a member or store.
     pub hosts: Vec<String>,
-    /// The validity period of its X.509 certificate.
+    /// The validity period of its X.509 certificate, unless the authority expires earlier.
     pub validity: Duration,
     /// The suite of a member's signing key; `None`: hybrid under a post-quantum root.
     pub suite: Option<SignatureSuite>,
+}
+
+/// The outcome of [`PkiDirectory::renew`].
+#[derive(Debug)]
+pub struct Renewal {
+    /// The new certificate's file; its key lies beside it.
+    pub certificate: PathBuf,
+    /// It binds only a member's name, and the last certificate, which is missing, may have bound an
+    /// id.
+    pub may_lack_id: bool,
 }
 
 /// An open directory, with its private keys.
@@ -144,14 +162,11 @@ impl PkiDirectory {
             };
             let root = RootKey::generate(algorithm)?;
             let (authority, certificate) = Authority::generate(cluster, is_post_quantum)?;
-            let (cluster, certificate_sha256) = (cluster.to_owned(), sha256(&[certificate.der()]));
-            let endorsed = EndorsedCa { cluster: cluster.clone(), certificate_sha256 };
-            let endorsed = certificate.pem() + &root.endorse(endorsed)?.to_pem();
             create_file(&draft.join("root.key"), &root.to_pem(), Access::Owner)?;
             create_file(&draft.join("root.pub"), &root.public_key().to_pem(), Access::All)?;
             create_file(&draft.join("ca.key"), &authority.key_pem(), Access::Owner)?;
-            create_file(&draft.join("ca.crt"), &certificate.pem(), Access::All)?;
-            create_file(&draft.join("ca-endorsed.crt"), &endorsed, Access::All)?;
+            authority::write(draft, 1, &root, cluster, &certificate)?;
+            let cluster = cluster.to_owned();
             let directory = Self { path: draft.to_owned(), cluster, root, authority };
             applicants.iter().try_for_each(|applicant| directory.issue(applicant).map(drop))?;
             Ok(directory)
@@ -162,12 +177,7 @@ impl PkiDirectory {
     /// Opens a directory that [`Self::init`] created.
     pub fn open(path: &Path) -> Result<Self, PkiError> {
         let root = read_key_file(&path.join("root.key"), RootKey::from_pem)?;
-        let cluster = read_key_file(&path.join("ca-endorsed.crt"), |text| {
-            let endorsement = CaEndorsement::from_pem(text)?;
-            endorsement.verify(root.public_key()).map(|endorsed| endorsed.cluster.clone())
-        })?;
-        let authority =
-            read_key_file(&path.join("ca.key"), |text| Authority::from_pem(&cluster, text))?;
+        let (cluster, authority) = authority::read(path, &root)?;
         Ok(Self { path: path.to_owned(), cluster, root, authority })
     }
 
@@ -194,13 +204,14 @@ impl PkiDirectory {
         Ok(home)
     }
 
-    /// Writes `tls-N.key` and `tls-N.crt` beside a holder's first ones, and returns the latter. The
-    /// hosts and the id are those of the last certificate unless `applicant` has others; with
-    /// hosts, that certificate may be missing.
-    pub fn renew(&self, applicant: &Applicant) -> Result<PathBuf, PkiError> {
+    /// Writes `tls-N.key` and `tls-N.crt` beside a holder's first ones. The hosts and the id are
+    /// those of the last certificate unless `applicant` has others. With hosts, that certificate
+    /// may be missing; the id is then that of an earlier one, or of the last signing key.
+    pub fn renew(&self, applicant: &Applicant) -> Result<Renewal, PkiError> {
         let home = self.home(applicant.role, &applicant.name)?;
         let (serial, mut applicant) = (last_serial(&home, "tls")?, applicant.clone());
         let last = home.join(stem("tls", serial)).with_extension("crt");
+        let last_key = last_serial_of(&home, "tls", ".key")?;
         if applicant.role != HolderRole::Client && (applicant.hosts.is_empty() || last.exists()) {
             let (hosts, member_id) = read_key_file(&last, x509::holder_of)?;
             applicant.member_id = applicant.member_id.or(member_id);
@@ -208,7 +219,16 @@ impl PkiDirectory {
                 applicant.hosts = hosts;
             }
         }
-        self.write_tls(&home.join(stem("tls", serial.saturating_add(1))), &applicant)
+        let mut may_lack_id = applicant.role == HolderRole::Member
+            && applicant.member_id.is_none()
+            && (!last.exists() || last_key > serial);
+        let signing = last_serial(&home, "signing")?;
+        if may_lack_id && home.join(stem("signing", signing)).with_extension("crt").exists() {
+            applicant.member_id = self.claims(&home, signing)?.member_id;
+            may_lack_id = applicant.member_id.is_none();
+        }
+        let next = home.join(stem("tls", serial.max(last_key).saturating_add(1)));
+        Ok(Renewal { certificate: self.write_tls(&next, &applicant)?, may_lack_id })
     }
 
     /// Writes a member's next signing key and its certificate, and returns the latter. The id and
@@ -291,12 +311,16 @@ fn stem(kind: &str, serial: u64) -> String {
 
 /// The highest serial among the certificates of this kind. Private keys may have been moved away.
 fn last_serial(home: &Path, kind: &str) -> Result<u64, PkiError> {
+    last_serial_of(home, kind, ".crt")
+}
+
+fn last_serial_of(home: &Path, kind: &str, suffix: &str) -> Result<u64, PkiError> {
     let failed = |source| PkiError::Io { action: "read", path: home.to_owned(), source };
     let mut last = 1;
     for entry in fs::read_dir(home).map_err(failed)? {
         let name = entry.map_err(failed)?.file_name();
         let digits = name.to_str().and_then(|name| name.strip_prefix(kind)?.strip_prefix('-'));
-        last = last.max(digits.and_then(|it| it.strip_suffix(".crt")?.parse().ok()).unwrap_or(1));
+        last = last.max(digits.and_then(|it| it.strip_suffix(suffix)?.parse().ok()).unwrap_or(1));
     }
     Ok(last)
 }

@@ -37,7 +37,7 @@ fn private_keys_are_for_their_owner_and_are_never_overwritten() {
     }
     assert!(matches!(PkiDirectory::init(&path, "c", false, &[]), Err(PkiError::Exists(_))));
     assert!(matches!(pki.issue(&member("a")), Err(PkiError::Exists(_))));
-    assert!(pki.renew(&member("a")).unwrap().ends_with("members/a/tls-2.crt"));
+    assert!(pki.renew(&member("a")).unwrap().certificate.ends_with("members/a/tls-2.crt"));
     assert_eq!(read(), before);
 }
 
@@ -47,13 +47,34 @@ fn a_renewed_certificate_keeps_the_hosts_and_the_id_unless_others_are_given() {
     let hosts = ["a.example", "10.0.0.1", "fd00::1"].map(str::to_owned).to_vec();
     let first = Applicant { hosts: hosts.clone(), member_id: Some(0xab), ..member("a:1") };
     let pki = PkiDirectory::init(&home.path().join("pki"), "c:d", false, &[first]).unwrap();
-    let renewed = |it| read_key_file(&pki.renew(it).unwrap(), x509::holder_of).unwrap();
+    let renewed = |it| read_key_file(&pki.renew(it).unwrap().certificate, x509::holder_of).unwrap();
     let (same, other) = (Applicant { hosts: Vec::new(), ..member("a:1") }, member("a:1"));
     assert_eq!(renewed(&same), (hosts, Some(0xab)));
     assert_eq!(renewed(&other), (other.hosts.clone(), Some(0xab)));
     assert_eq!(renewed(&same), (other.hosts.clone(), Some(0xab)));
     fs::write(home.path().join("pki/members/a:1/tls-4.crt"), "rubbish").unwrap();
     assert!(matches!(pki.renew(&same), Err(PkiError::Content { .. })));
+}
+
+#[test]
+fn renewal_without_the_last_certificate_keeps_the_id_or_says_so() {
+    let home = tempfile::tempdir().unwrap();
+    let members = [Applicant { member_id: Some(0xab), ..member("a") }, member("b")];
+    let pki = PkiDirectory::init(home.path(), "c", false, &members).unwrap();
+    let remove = |name| fs::remove_file(home.path().join("members").join(name)).unwrap();
+    let renewed = |applicant: &Applicant| {
+        let Renewal { certificate, may_lack_id } = pki.renew(applicant).unwrap();
+        (read_key_file(&certificate, x509::holder_of).unwrap().1, may_lack_id)
+    };
+    remove("a/tls.crt");
+    assert_eq!(renewed(&member("a")), (Some(0xab), false));
+    remove("a/tls-2.crt");
+    remove("a/signing.crt");
+    assert_eq!(renewed(&member("a")), (None, true));
+    assert_eq!(renewed(&member("b")), (None, false));
+    assert_eq!(renewed(&Applicant { member_id: Some(7), ..member("b") }), (Some(7), false));
+    remove("b/tls-3.crt");
+    assert_eq!(renewed(&member("b")), (None, true));
 }
 
 #[test]

@@ -2,7 +2,8 @@
 
 use std::{
     net::IpAddr,
-    time::{Duration, SystemTime},
+    path::Path,
+    time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
 use crate::signing::sha256;
@@ -11,22 +12,26 @@ use rcgen::{
     BasicConstraints, Certificate, CertificateParams, DistinguishedName, DnType,
     ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth},
     IsCa, Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PKCS_ML_DSA_65, PublicKeyData,
-    SanType,
+    SanType, SerialNumber,
 };
-use x509_parser::{extensions::GeneralName, pem::parse_x509_pem};
+use x509_parser::{extensions::GeneralName, parse_x509_certificate, pem::parse_x509_pem};
 use zeroize::Zeroizing;
 
 use crate::pki::{Applicant, HolderRole, PkiError};
 
 /// Certificates are valid from so long before they are made, since clocks differ.
 const BACKDATING: Duration = Duration::from_hours(1);
-const AUTHORITY_VALIDITY: Duration = Duration::from_hours(24 * 3650);
+pub(crate) const AUTHORITY_VALIDITY: Duration = Duration::from_hours(24 * 3650);
 
 /// All but the unreserved characters of RFC 3986.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 #[derive(Debug)]
-pub(crate) struct Authority(Issuer<'static, KeyPair>);
+pub(crate) struct Authority {
+    issuer: Issuer<'static, KeyPair>,
+    /// The end of its last certificate.
+    expiry: SystemTime,
+}
 
 impl Authority {
     pub(crate) fn generate(
@@ -34,28 +39,71 @@ impl Authority {
         is_post_quantum: bool,
     ) -> Result<(Self, Certificate), PkiError> {
         let algorithm = if is_post_quantum { &PKCS_ML_DSA_65 } else { &PKCS_ECDSA_P256_SHA256 };
-        let key = KeyPair::generate_for(algorithm)?;
-        let params = authority_params(cluster, &key);
-        let certificate = params.self_signed(&key)?;
-        Ok((Self(Issuer::new(params, key)), certificate))
+        let mut authority = Self::new(cluster, KeyPair::generate_for(algorithm)?, UNIX_EPOCH);
+        let certificate = authority.certify_itself(cluster, AUTHORITY_VALIDITY)?;
+        Ok((authority, certificate))
     }
 
-    pub(crate) fn from_pem(cluster: &str, key: &str) -> Result<Self, rcgen::Error> {
-        let key = KeyPair::from_pem(key)?;
-        Ok(Self(Issuer::new(authority_params(cluster, &key), key)))
+    /// The authority of `certificate`, which is in DER and comes from `file`, with its `key`.
+    pub(crate) fn open(
+        cluster: &str,
+        key: &str,
+        certificate: &[u8],
+        file: &Path,
+    ) -> Result<Self, String> {
+        let key = KeyPair::from_pem(key).map_err(|error| error.to_string())?;
+        let certificate = parse_x509_certificate(certificate).ok().map(|(_, parsed)| parsed);
+        let own =
+            certificate.filter(|it| *it.public_key().subject_public_key.data == *key.der_bytes());
+        let own = own.ok_or_else(|| {
+            let file = file.display();
+            format!("it is not the key of the authority in {file}; put back the ca.key that was made with it")
+        })?;
+        let seconds = own.validity().not_after.timestamp().try_into().unwrap_or_default();
+        Ok(Self::new(cluster, key, UNIX_EPOCH + Duration::from_secs(seconds)))
+    }
+
+    fn new(cluster: &str, key: KeyPair, expiry: SystemTime) -> Self {
+        Self { issuer: Issuer::new(authority_params(cluster, &key, expiry), key), expiry }
+    }
+
+    /// A new certificate for the same key and subject.
+    pub(crate) fn certify_itself(
+        &mut self,
+        cluster: &str,
+        validity: Duration,
+    ) -> Result<Certificate, PkiError> {
+        let expiry = SystemTime::now() + validity;
+        let mut params = authority_params(cluster, self.issuer.key(), expiry);
+        // The default follows from the key, and RFC 5280 4.1.2.2 forbids using one twice.
+        let mut serial = [0; 16];
+        crate::entropy::fill(&mut serial).map_err(PkiError::Random)?;
+        params.serial_number = Some(SerialNumber::from_slice(&serial));
+        let certificate = params.self_signed(self.issuer.key())?;
+        self.expiry = expiry;
+        Ok(certificate)
+    }
+
+    pub(crate) fn time_left(&self) -> Duration {
+        self.expiry.duration_since(SystemTime::now()).unwrap_or_default()
     }
 
     pub(crate) fn key_pem(&self) -> Zeroizing<String> {
-        Zeroizing::new(self.0.key().serialize_pem())
+        Zeroizing::new(self.issuer.key().serialize_pem())
     }
 
-    /// A new key, of the authority's algorithm, and its certificate.
+    /// A new key, of the authority's algorithm, and its certificate, which ends with the
+    /// authority at the latest.
     pub(crate) fn issue(
         &self,
         cluster: &str,
         applicant: &Applicant,
     ) -> Result<(Zeroizing<String>, String), PkiError> {
-        let mut params = params(&applicant.name, applicant.validity);
+        if self.time_left().is_zero() {
+            return Err(PkiError::AuthorityExpired);
+        }
+        let wanted = SystemTime::now() + applicant.validity.min(AUTHORITY_VALIDITY);
+        let mut params = params(&applicant.name, wanted.min(self.expiry));
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ClientAuth];
         params.use_authority_key_identifier_extension = true;
@@ -66,8 +114,8 @@ impl Authority {
                 applicant.hosts.iter().map(|it| host(it)).collect::<Result<_, _>>()?;
         }
         params.subject_alt_names.push(SanType::URI(binding(cluster, applicant).try_into()?));
-        let key = KeyPair::generate_for(self.0.key().algorithm())?;
-        let certificate = params.signed_by(&key, &self.0)?;
+        let key = KeyPair::generate_for(self.issuer.key().algorithm())?;
+        let certificate = params.signed_by(&key, &self.issuer)?;
         Ok((Zeroizing::new(key.serialize_pem()), certificate.pem()))
     }
 }
@@ -96,20 +144,20 @@ pub(crate) fn holder_of(pem: &str) -> Result<(Vec<String>, Option<u64>), &'stati
 }
 
 /// The subject follows from the key, so that two authorities of one cluster differ in it.
-fn authority_params(cluster: &str, key: &KeyPair) -> CertificateParams {
+fn authority_params(cluster: &str, key: &KeyPair, expiry: SystemTime) -> CertificateParams {
     let [first, second, third, fourth, ..] = sha256(&[key.der_bytes()]);
     let name = format!("Quorate CA {:08x}", u32::from_be_bytes([first, second, third, fourth]));
-    let mut params = params(&name, AUTHORITY_VALIDITY);
+    let mut params = params(&name, expiry);
     params.distinguished_name.push(DnType::OrganizationName, cluster);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     params
 }
 
-fn params(common_name: &str, validity: Duration) -> CertificateParams {
-    let (mut params, now) = (CertificateParams::default(), SystemTime::now());
-    params.not_before = (now - BACKDATING).into();
-    params.not_after = (now + validity.min(AUTHORITY_VALIDITY)).into();
+fn params(common_name: &str, expiry: SystemTime) -> CertificateParams {
+    let mut params = CertificateParams::default();
+    params.not_before = (SystemTime::now() - BACKDATING).into();
+    params.not_after = expiry.into();
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, common_name);
     params
