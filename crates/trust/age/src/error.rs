@@ -74,12 +74,6 @@ impl From<aws_lc_rs::error::Unspecified> for Error {
     }
 }
 
-impl From<aws_lc_rs::error::KeyRejected> for Error {
-    fn from(_: aws_lc_rs::error::KeyRejected) -> Self {
-        Self::Cryptography
-    }
-}
-
 impl From<Error> for io::Error {
     fn from(error: Error) -> Self {
         if let Error::Io(error) = error { error } else { Self::other(error) }

@@ -1,80 +1,91 @@
-//! The KEM MLKEM768-X25519, also called X-Wing: secure while either of its parts is.
+//! Wraps a file key by HPKE, with the KEM MLKEM768-X25519, which is also called X-Wing.
 //!
-//! Source: draft-connolly-cfrg-xwing-kem, section 5.
+//! The constructions are those of the crates `hpke` and `x-wing`.
 
-use aws_lc_rs::{
-    agreement::{self, PrivateKey, UnparsedPublicKey, X25519},
-    kem::{DecapsulationKey, EncapsulationKey, ML_KEM_768},
+use aws_lc_rs::agreement::{self, UnparsedPublicKey, X25519};
+use hpke::{
+    Deserializable, HpkeError, Kem, OpModeR, OpModeS, PskBundle, Serializable,
+    aead::ChaCha20Poly1305, kdf::HkdfSha256,
 };
-use ml_kem::{EncodedSizeUser, KemCore, MlKem768};
-use sha3::{
-    Digest, Sha3_256, Shake256,
-    digest::{ExtendableOutput, XofReader},
-};
-use zeroize::{Zeroize, Zeroizing};
+use zeroize::Zeroizing;
 
 use crate::{
+    coins::Coins,
     error::{Error, Result},
-    kdf::{Secret, random},
+    kdf::FileKey,
+    payload::TAG_BYTES,
 };
 
 pub(crate) const PUBLIC_BYTES: usize = 1184 + 32;
-const CIPHERTEXT_BYTES: usize = 1088 + 32;
-const LABEL: &[u8] = br"\.//^\";
 
-/// A ciphertext for `public`, and the secret in it.
-pub(crate) fn encapsulate(public: &[u8]) -> Result<(Vec<u8>, Secret)> {
-    let (lattice, curve) = public.split_last_chunk::<32>().ok_or(Error::Cryptography)?;
-    let (ciphertext, shared) = EncapsulationKey::new(&ML_KEM_768, lattice)?.encapsulate()?;
-    let ephemeral = PrivateKey::from_private_key(&X25519, &*random::<32>()?)?;
-    let share = ephemeral.compute_public_key()?;
-    let agreed = agree(&ephemeral, curve, Error::Cryptography)?;
-    let secret = combine([shared.as_ref(), &agreed, share.as_ref(), curve]);
-    Ok(([ciphertext.as_ref(), share.as_ref()].concat(), secret))
+/// age refuses an X25519 share of low order, which plain X-Wing accepts.
+type XWing = hpke::kem::XWingRejectNonContrib;
+
+/// A pre-shared key and its id select HPKE's `mode_psk`, and `None` its `mode_base`.
+type Psk<'a> = Option<(&'a [u8], &'a [u8])>;
+
+pub(crate) struct HybridPublicKey(<XWing as Kem>::PublicKey);
+
+impl HybridPublicKey {
+    /// `None`: it is invalid, or its X25519 part is of low order, so that no file would open.
+    pub(crate) fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        let curve = UnparsedPublicKey::new(&X25519, bytes.last_chunk::<32>()?);
+        // Any scalar serves: each one maps a point of low order to zero, which is an error.
+        let probe = agreement::PrivateKey::from_private_key(&X25519, &[1; 32]).ok()?;
+        agreement::agree(&probe, curve, (), |_| Ok(())).ok()?;
+        Deserializable::from_bytes(bytes).ok().map(Self)
+    }
+
+    /// The KEM's ciphertext, and the wrapped key.
+    pub(crate) fn wrap(
+        &self,
+        file_key: &FileKey,
+        info: &str,
+        psk: Psk<'_>,
+    ) -> Result<(Vec<u8>, Vec<u8>)> {
+        let mode = bundle(psk)?.map_or(OpModeS::Base, OpModeS::Psk);
+        let seal = hpke::single_shot_seal_with_rng::<ChaCha20Poly1305, HkdfSha256, XWing>;
+        let sealed = seal(&mode, &self.0, info.as_bytes(), &**file_key, &[], &mut Coins::draw()?);
+        let (ciphertext, body) = sealed.map_err(|_| Error::Cryptography)?;
+        Ok((ciphertext.to_bytes().to_vec(), body))
+    }
 }
 
-pub(crate) struct HybridPrivateKey {
-    lattice: DecapsulationKey,
-    curve: PrivateKey,
-    pub(crate) public: Vec<u8>,
-}
+pub(crate) struct HybridPrivateKey(<XWing as Kem>::PrivateKey);
 
 impl HybridPrivateKey {
     pub(crate) fn from_seed(seed: &[u8; 32]) -> Result<Self> {
-        let mut shake = Shake256::default();
-        sha3::digest::Update::update(&mut shake, seed);
-        let mut stream = shake.finalize_xof();
-        let [d, z, scalar] = [(); 3].map(|()| {
-            let mut part = Zeroizing::new([0; 32]);
-            stream.read(&mut *part);
-            part
-        });
-        // AWS-LC takes only the expanded form of a key.
-        let (private, public) = MlKem768::generate_deterministic(&(*d).into(), &(*z).into());
-        let mut expanded = private.as_bytes();
-        let lattice = DecapsulationKey::new(&ML_KEM_768, &expanded);
-        expanded.as_mut_slice().zeroize();
-        let curve = PrivateKey::from_private_key(&X25519, &*scalar)?;
-        let public = [public.as_bytes().as_slice(), curve.compute_public_key()?.as_ref()].concat();
-        Ok(Self { lattice: lattice?, curve, public })
+        Deserializable::from_bytes(seed).map(Self).map_err(|_| Error::Cryptography)
     }
 
-    pub(crate) fn decapsulate(&self, ciphertext: &[u8]) -> Result<Secret> {
-        let parts = ciphertext.split_last_chunk().filter(|_| ciphertext.len() == CIPHERTEXT_BYTES);
-        let (lattice, share) = parts.ok_or(Error::Header("a ciphertext has a wrong length"))?;
-        let shared = self.lattice.decapsulate(lattice.into())?;
-        let agreed = agree(&self.curve, share, Error::Header("an X25519 share is of low order"))?;
-        let own = self.curve.compute_public_key()?;
-        Ok(combine([shared.as_ref(), &agreed, share, own.as_ref()]))
+    pub(crate) fn public_bytes(&self) -> Vec<u8> {
+        XWing::sk_to_pk(&self.0).to_bytes().to_vec()
+    }
+
+    /// `None`: it was wrapped for another key.
+    pub(crate) fn open(
+        &self,
+        ciphertext: &[u8],
+        body: &[u8],
+        info: &str,
+        psk: Psk<'_>,
+    ) -> Result<Option<FileKey>> {
+        let ciphertext = Deserializable::from_bytes(ciphertext)
+            .map_err(|_| Error::Header("a ciphertext has a wrong length"))?;
+        if body.len() != size_of::<FileKey>() + TAG_BYTES {
+            return Err(Error::Header("a wrapped key has a wrong length"));
+        }
+        let mode = bundle(psk)?.map_or(OpModeR::Base, OpModeR::Psk);
+        let open = hpke::single_shot_open::<ChaCha20Poly1305, HkdfSha256, XWing>;
+        match open(&mode, &self.0, &ciphertext, info.as_bytes(), body, &[]).map(Zeroizing::new) {
+            Ok(key) => Ok(key.first_chunk().copied().map(Zeroizing::new)),
+            Err(HpkeError::OpenError) => Ok(None),
+            Err(HpkeError::DecapError) => Err(Error::Header("an X25519 share is of low order")),
+            Err(_) => Err(Error::Cryptography),
+        }
     }
 }
 
-fn agree(own: &PrivateKey, other: &[u8; 32], error: Error) -> Result<Zeroizing<Vec<u8>>> {
-    let other = UnparsedPublicKey::new(&X25519, other);
-    agreement::agree(own, other, error, |secret| Ok(secret.to_vec().into()))
-}
-
-fn combine(parts: [&[u8]; 4]) -> Secret {
-    let hash = parts.into_iter().fold(Sha3_256::new(), Digest::chain_update);
-    Zeroizing::new(hash.chain_update(LABEL).finalize().into())
+fn bundle(psk: Psk<'_>) -> Result<Option<PskBundle<'_>>> {
+    psk.map(|(key, id)| PskBundle::new(key, id)).transpose().map_err(|_| Error::Cryptography)
 }

@@ -2,17 +2,17 @@
 
 use std::{fmt, fs::File, io::Read, path::Path};
 
+use aws_lc_rs::digest::{SHA3_256, digest};
 use base64::{Engine, engine::general_purpose::STANDARD_NO_PAD as BASE64};
 use bech32::{Bech32, Checksum, Hrp, primitives::decode::CheckedHrpstring};
 use quorate_text::FileKind;
-use sha3::{Digest, Sha3_256};
 use zeroize::Zeroizing;
 
 use crate::{
     error::{Error, Result},
     header::{Stanza, decode},
-    hybrid::{self, HybridPrivateKey},
-    kdf::{FileKey, Hpke, random},
+    hybrid::{self, HybridPrivateKey, HybridPublicKey},
+    kdf::{FileKey, random},
     mceliece,
 };
 
@@ -71,7 +71,7 @@ impl BackupKeyPair {
     /// Draws a key.
     pub fn generate(suite: BackupKeySuite) -> Result<Self> {
         let seed = random::<32>()?;
-        let public = HybridPrivateKey::from_seed(&seed)?.public;
+        let public = HybridPrivateKey::from_seed(&seed)?.public_bytes();
         let (public, private) = match suite {
             BackupKeySuite::Hybrid => {
                 let public =
@@ -94,7 +94,7 @@ impl BackupKeyPair {
 pub struct BackupRecipients(Vec<Recipient>);
 
 struct Recipient {
-    hybrid: Vec<u8>,
+    hybrid: HybridPublicKey,
     mceliece: Option<Vec<u8>>,
 }
 
@@ -112,10 +112,7 @@ impl BackupRecipients {
             let why = "keys with and without McEliece are mixed, which would be only as strong as the weaker kind";
             return Err(Error::Key(why.to_owned()));
         }
-        let recipients = Self(keys);
-        // An invalid key is found now, and not at the first backup.
-        recipients.wrap(&FileKey::default())?;
-        Ok(recipients)
+        Ok(Self(keys))
     }
 
     /// That of all its keys.
@@ -130,12 +127,13 @@ impl BackupRecipients {
 
 impl Recipient {
     fn parse(line: &str) -> Result<Self, &'static str> {
+        let checked = |key: &[u8]| HybridPublicKey::from_bytes(key).ok_or("the key is invalid");
         if let Some(text) = line.strip_prefix(MCELIECE_PUBLIC) {
             let bytes = decode_summed(text, hybrid::PUBLIC_BYTES + mceliece::PUBLIC_BYTES)?;
             let (hybrid, second) = bytes.split_at(hybrid::PUBLIC_BYTES);
-            Ok(Self { hybrid: hybrid.to_vec(), mceliece: Some(second.to_vec()) })
+            Ok(Self { hybrid: checked(hybrid)?, mceliece: Some(second.to_vec()) })
         } else if line.starts_with("age1pq1") {
-            let hybrid = decode_bech32(line, PUBLIC_HRP, hybrid::PUBLIC_BYTES)?.to_vec();
+            let hybrid = checked(&decode_bech32(line, PUBLIC_HRP, hybrid::PUBLIC_BYTES)?)?;
             Ok(Self { hybrid, mceliece: None })
         } else if line.starts_with("AGE-SECRET-KEY-") || line.starts_with(MCELIECE_PRIVATE) {
             Err("this is a private key, and backups are encrypted to the public one")
@@ -148,10 +146,9 @@ impl Recipient {
 
     fn wrap(&self, file_key: &FileKey) -> Result<Stanza> {
         let suite = BackupKeySuite::of(self.mceliece.as_ref());
-        let (ciphertext, shared) = hybrid::encapsulate(&self.hybrid)?;
         let second = self.mceliece.as_deref().map(mceliece::encapsulate).transpose()?;
         let psk = second.as_ref().map(|(id, secret)| (secret.as_slice(), id.as_slice()));
-        let body = Hpke::new(&shared, suite.hpke_info(), psk)?.wrap(file_key)?;
+        let (ciphertext, body) = self.hybrid.wrap(file_key, suite.hpke_info(), psk)?;
         let mut words = vec![suite.name().to_owned(), BASE64.encode(ciphertext)];
         words.extend(second.map(|(ciphertext, _)| BASE64.encode(ciphertext)));
         Ok(Stanza { words, body })
@@ -223,8 +220,7 @@ impl Identity {
             _ => return Err(Error::Header("a stanza has a wrong number of arguments")),
         };
         let psk = second.as_ref().map(|(secret, id)| (secret.as_slice(), id.as_slice()));
-        let shared = self.hybrid.decapsulate(&decode(first)?)?;
-        Hpke::new(&shared, suite.hpke_info(), psk)?.open(&stanza.body)
+        self.hybrid.open(&decode(first)?, &stanza.body, suite.hpke_info(), psk)
     }
 }
 
@@ -285,16 +281,20 @@ fn decode_bech32(line: &str, hrp: &str, bytes: usize) -> Result<Zeroizing<Vec<u8
 
 /// With a checksum, since a damaged public key would make backups that nothing opens.
 fn encode_summed(prefix: &str, first: &[u8], second: &[u8]) -> String {
-    let sum = Sha3_256::new().chain_update(first).chain_update(second).finalize();
+    let key = Zeroizing::new([first, second].concat());
+    let sum = digest(&SHA3_256, &key);
     let mut line = prefix.to_owned();
-    BASE64.encode_string(Zeroizing::new([first, second, &sum].concat()).as_slice(), &mut line);
+    BASE64.encode_string(
+        Zeroizing::new([key.as_slice(), sum.as_ref()].concat()).as_slice(),
+        &mut line,
+    );
     line
 }
 
 fn decode_summed(text: &str, bytes: usize) -> Result<Zeroizing<Vec<u8>>, &'static str> {
     let decoded = Zeroizing::new(BASE64.decode(text).map_err(|_| DAMAGED)?);
     let (key, sum) = decoded.split_at_checked(bytes).ok_or(DAMAGED)?;
-    (*Sha3_256::digest(key) == *sum).then(|| key.to_vec().into()).ok_or(DAMAGED)
+    (digest(&SHA3_256, key).as_ref() == sum).then(|| key.to_vec().into()).ok_or(DAMAGED)
 }
 
 /// Bech32 without its limit on the length, as age uses it.

@@ -8,12 +8,13 @@
 //! of our own, needs a Classic `McEliece` key in addition. Classical recipients and passphrases are
 //! left out, and armor is only read. A file is not signed: the public key is enough to make one.
 //!
-//! Primitives are those of AWS-LC, except ML-KEM's key expansion, SHAKE256 and `McEliece`, which it
-//! does not offer. The crate does not interpret a backup's content.
+//! The crates `hpke` and `x-wing` wrap the file key, and AWS-LC encrypts the payload. The crate
+//! does not interpret a backup's content.
 //!
 //! Sources: c2sp.org/age; RFC 9180; `docs/formats/encrypted-backup.md`.
 
 mod armor;
+mod coins;
 mod disk;
 mod error;
 #[doc(hidden)]

@@ -6,16 +6,12 @@ use classic_mceliece_rust::{self as kem, CRYPTO_CIPHERTEXTBYTES};
 pub(crate) use classic_mceliece_rust::{
     CRYPTO_PUBLICKEYBYTES as PUBLIC_BYTES, CRYPTO_SECRETKEYBYTES as PRIVATE_BYTES,
 };
-use rand_core::{CryptoRng, RngCore, impls};
-use sha3::{
-    Shake256, Shake256Reader,
-    digest::{ExtendableOutput, Update, XofReader},
-};
 use zeroize::Zeroizing;
 
 use crate::{
+    coins::Coins,
     error::{Error, Result},
-    kdf::{Secret, random},
+    kdf::Secret,
 };
 
 /// Key generation keeps a matrix on the stack.
@@ -47,34 +43,4 @@ pub(crate) fn decapsulate(private: &[u8], ciphertext: &[u8]) -> Result<Secret> {
 
 fn boxed<const N: usize>(key: &[u8]) -> Result<Box<[u8; N]>> {
     Box::<[u8]>::from(key).try_into().map_err(|_| Error::Cryptography)
-}
-
-/// The library's generator must not fail, so it expands a seed that was drawn before.
-struct Coins(Shake256Reader);
-
-impl Coins {
-    fn draw() -> Result<Self> {
-        Ok(Self(Shake256::default().chain(random::<32>()?.as_slice()).finalize_xof()))
-    }
-}
-
-impl CryptoRng for Coins {}
-
-impl RngCore for Coins {
-    fn next_u32(&mut self) -> u32 {
-        impls::next_u32_via_fill(self)
-    }
-
-    fn next_u64(&mut self) -> u64 {
-        impls::next_u64_via_fill(self)
-    }
-
-    fn fill_bytes(&mut self, bytes: &mut [u8]) {
-        self.0.read(bytes);
-    }
-
-    fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> Result<(), rand_core::Error> {
-        self.fill_bytes(bytes);
-        Ok(())
-    }
 }

@@ -152,6 +152,19 @@ fn keys_of_the_wrong_kind_are_named_and_not_shown() {
 }
 
 #[test]
+fn public_key_that_no_file_would_open_with_is_refused() {
+    let valid = hybrid::HybridPrivateKey::from_seed(&[1; 32]).unwrap().public_bytes();
+    let is_accepted = |range: std::ops::Range<usize>, byte| {
+        let mut key = valid.clone();
+        key[range].fill(byte);
+        hybrid::HybridPublicKey::from_bytes(&key).is_some()
+    };
+    assert!(is_accepted(0..0, 0));
+    assert!(!is_accepted(1184..1216, 0), "an X25519 point of low order");
+    assert!(!is_accepted(0..3, 0xff), "ML-KEM coefficients above the modulus");
+}
+
+#[test]
 fn mceliece_file_needs_both_private_keys() {
     let both = BackupKeyPair::generate(BackupKeySuite::HybridMcEliece).unwrap();
     let file = encrypt(&both.public, b"secret");
