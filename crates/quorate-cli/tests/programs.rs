@@ -4,6 +4,9 @@
 #[path = "programs/accountable.rs"]
 mod accountable;
 #[cfg(test)]
+#[path = "programs/accountable_members.rs"]
+mod accountable_members;
+#[cfg(test)]
 #[path = "programs/advice.rs"]
 mod advice;
 #[cfg(test)]

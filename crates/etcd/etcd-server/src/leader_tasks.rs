@@ -218,7 +218,7 @@ impl LeaderTasks {
     /// them from the log before it can meet a peer with a replaced directory.
     fn tell_directories(&self) {
         let shared = &self.shared;
-        // An accountable member believes only its own handshakes.
+        // An accountable member signs its own directory instead.
         let is_untold = shared.config.is_accountable || shared.makes(Bug::DirectoriesUntold);
         if shared.replica.status.leader().is_none() || is_untold {
             return;

@@ -77,5 +77,5 @@ pub use quorate_etcd_member::{
 pub use quorate_host::{LogLoop, RaftLoop, SYSTEM_GROUP};
 pub use screen::ACCOUNTABLE_REQUEST_BYTES_MAX;
 pub use serve::serve_clients;
-pub use shared::TICK;
+pub use shared::{TICK, account::ChainObserver};
 pub use start::{ServerStartError, Started, start, start_with};

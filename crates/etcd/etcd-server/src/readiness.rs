@@ -5,7 +5,7 @@
 //! served from it, however long catching up takes. The member serves once
 //!
 //! 1. a linearizable read of its own has completed, so it has applied all that was committed when
-//!    it started, and
+//!    it started (under certified commits, that must have its certificate too), and
 //! 2. the member list shows its name and client URLs, from which clients take their endpoints.
 //!
 //! Until then a request waits for [`cluster_ready_wait`](crate::ServerConfig::cluster_ready_wait),
@@ -23,7 +23,10 @@ use std::{
 use quorate_etcd_api::backend::ServerError;
 use quorate_etcd_kv::Command;
 use quorate_etcd_member::Bug;
-use quorate_host::{Waiter, oneshot::Wait};
+use quorate_host::{
+    Waiter,
+    oneshot::{Wait, WakeBatch},
+};
 use quorate_node::Scope;
 
 use crate::shared::Shared;
@@ -121,7 +124,12 @@ fn advance(shared: &Arc<Shared>) {
             }
         }));
     };
-    shared.replica.read_surely(Waiter::Call(Box::new(then)));
+    let (server, then) = (Arc::clone(shared), Waiter::Call(Box::new(then)));
+    let confirmed = move |outcome: Result<(), _>| match outcome {
+        Ok(()) => server.certified.await_applied(then),
+        Err(error) => then.give(Err(error), &mut WakeBatch::default()),
+    };
+    shared.replica.read_surely(Waiter::Call(Box::new(confirmed)));
 }
 
 /// Serves clients as soon as the member list shows this member's attributes.

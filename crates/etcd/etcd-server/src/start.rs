@@ -275,6 +275,7 @@ fn share(
         founding: Mutex::default(),
         joined_levels: Mutex::default(),
         account: crate::shared::account::AccountLink::default(),
+        certified: crate::shared::certified::CertifiedState::default(),
         auth_index: AuthIndex::default(),
         raft_metrics: metrics.registry.group(),
         metrics,

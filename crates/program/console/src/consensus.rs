@@ -30,6 +30,8 @@ pub enum ConsensusCall {
     RotateKey,
     /// Registers this revocation, given as PEM.
     RevokeKey(String),
+    /// Switches certified commits on.
+    CertifyCommits,
 }
 
 impl ConsensusCall {
@@ -72,6 +74,7 @@ impl Console {
             let subject = match call {
                 ConsensusCall::RotateKey => Some("audit rotate-key"),
                 ConsensusCall::RevokeKey(_) => Some("audit revoke-key"),
+                ConsensusCall::CertifyCommits => Some("audit certify-commits"),
                 ConsensusCall::Status
                 | ConsensusCall::Ready
                 | ConsensusCall::Statements

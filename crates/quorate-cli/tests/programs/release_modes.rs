@@ -209,6 +209,7 @@ fn accountable_members_keep_their_evidence_and_the_root_issues_keys() {
     fixture.expect(&format!("audit verify signed.receipt {root}"), "");
     fixture.assert_keys(&["m0", "m1", "m2"]);
     fixture.finalize("m0");
+    fixture.ctl("m0", "audit certify-commits", "Certified commits: on");
     fixture.ctl("m0", "audit put signed 4 --receipt=new.receipt", "");
     fixture.expect(&format!("audit verify new.receipt {root}"), "");
     fixture.ctl("m0", &format!("audit {root}"), "");

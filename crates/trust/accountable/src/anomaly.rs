@@ -24,6 +24,8 @@ pub enum PeerAnomaly {
     Flooded,
     /// A signed batch differs from this member's log.
     Diverged,
+    /// A leader's batch came without a majority's votes.
+    Unelected,
     /// A candidate's log ends before the attested entry.
     StaleCandidacy,
     /// A candidate asked for votes while a leader was known.
@@ -95,6 +97,10 @@ impl PeerAnomaly {
             Self::Diverged => (
                 "diverged",
                 "Its signed batch differs from this member's log. Run `quorate ctl audit`.",
+            ),
+            Self::Unelected => (
+                "unelected",
+                "Not acknowledged: it leads without a majority's signed votes. They may come a second later.",
             ),
             Self::StaleCandidacy => (
                 "stale-candidacy",

@@ -79,7 +79,7 @@ impl Auditor {
                     self.keyring.learn(certificate);
                     true
                 }
-                JournalRecord::Revocation(_) => true,
+                JournalRecord::Revocation(_) | JournalRecord::Continuity(_) => true,
                 JournalRecord::Proof(proof) => self.keep((**proof).clone()),
                 JournalRecord::Statement(signed) => self.compare(signed),
             };

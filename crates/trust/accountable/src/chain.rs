@@ -72,7 +72,8 @@ impl ChainHead {
     pub fn append(&mut self, term: u64, kind: EntryKind, content: &[u8]) -> ChainLink {
         let at = LogPosition { term, index: self.last.index.saturating_add(1) };
         let digest = entry_digest(at, kind, content);
-        let link = ChainLink { term, digest, hash: follow(self.hash, &[digest]), write: None };
+        let (hash, changes_members) = (follow(self.hash, &[digest]), kind == EntryKind::Membership);
+        let link = ChainLink { term, digest, hash, changes_members, write: None };
         self.advance(&link);
         link
     }
@@ -102,6 +103,7 @@ pub struct ChainLink {
     term: u64,
     digest: ChainHash,
     hash: ChainHash,
+    changes_members: bool,
     /// The revision that the entry made and its content, if a client may ask for a receipt.
     pub write: Option<(i64, Box<[u8]>)>,
 }
@@ -121,6 +123,10 @@ pub struct ChainFeed {
 }
 
 impl ChainFeed {
+    pub(crate) fn restarts(&self) -> bool {
+        self.restart.is_some()
+    }
+
     /// The chain continues from `head`: after a start, or a snapshot.
     pub fn restart(&mut self, head: ChainHead) {
         *self = Self { restart: Some(head), ..Self::default() };
@@ -145,6 +151,8 @@ impl ChainFeed {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ChainWindow {
     pub(crate) head: ChainHead,
+    /// The last term, if the window has taken all of its entries and none changed the members.
+    pub(crate) steady_term: Option<u64>,
     /// The hash before the first link.
     start: ChainHash,
     links: VecDeque<ChainLink>,
@@ -166,6 +174,11 @@ impl ChainWindow {
                 self.content_bytes -= oldest.content_bytes();
                 self.stripped = self.stripped.saturating_sub(1);
             }
+            if link.changes_members {
+                self.steady_term = None;
+            } else if link.term != self.head.last.term {
+                self.steady_term = Some(link.term);
+            }
             self.head.advance(&link);
             self.content_bytes += link.content_bytes();
             self.links.push_back(link);
@@ -177,6 +190,11 @@ impl ChainWindow {
             link.write = None;
             self.stripped += 1;
         }
+    }
+
+    /// The index before the first link.
+    pub(crate) fn start_index(&self) -> u64 {
+        self.head.last.index.saturating_sub(self.links.len() as u64)
     }
 
     /// The number of links up to and including `index`, if the window reaches there.

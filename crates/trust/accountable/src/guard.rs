@@ -25,13 +25,15 @@ impl SigningGuard {
             return false;
         }
         let applied = self.attestation.and_then(|old| old.attests()).unwrap_or_default().0;
-        match new.claim {
+        match new.claim.plain() {
             // A term with an attestation has its leader, and needs no more votes.
             StatementClaim::Vote { last, .. } => new.term > applied.term && last >= applied,
             StatementClaim::Batch { index, .. } => {
                 index > applied.index && new.term > self.closed_term
             }
-            StatementClaim::Ack { index, .. } => index > applied.index,
+            StatementClaim::Ack { index, .. } | StatementClaim::Commit { index, .. } => {
+                index > applied.index
+            }
         }
     }
 

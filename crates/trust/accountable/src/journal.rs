@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     codec::{self, EvidenceError},
+    continuity::Continuity,
     proof::MisdeedProof,
     statement::SignedStatement,
 };
@@ -25,6 +26,8 @@ pub enum JournalRecord {
     Proof(Box<MisdeedProof>),
     /// A revocation. The registry may lose it.
     Revocation(Vec<u8>),
+    /// This member's state under certified commits.
+    Continuity(Continuity),
 }
 
 /// One frame: the body's length, the length's CRC-32C, the body's CRC-32C, and the body.

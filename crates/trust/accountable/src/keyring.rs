@@ -125,6 +125,10 @@ impl Keyring {
         self.keys.get(key).map(|(holder, _)| holder)
     }
 
+    pub(crate) fn certificate(&self, key: &ChainHash) -> Option<&[u8]> {
+        self.keys.get(key).map(|(_, certificate)| certificate.as_slice())
+    }
+
     pub(crate) fn certificates(&self) -> impl Iterator<Item = &Vec<u8>> {
         self.keys.values().map(|(_, certificate)| certificate)
     }
@@ -156,17 +160,23 @@ impl Keyring {
 
     /// Checks a statement's signature, unless that was done recently, and returns its signer.
     pub(crate) fn verify(&mut self, signed: &SignedStatement) -> Result<KeyHolder, EvidenceError> {
-        let (holder, certificate) =
-            self.keys.get(&signed.body.key).ok_or(EvidenceError::Uncertified)?;
-        let message = signed.body.message();
-        let id = sha256(&[&message.len().to_be_bytes(), &message, &signed.signature]);
+        let body = &signed.body;
+        self.verify_message(&body.key, body.by.member, &body.message(), &signed.signature)
+    }
+
+    /// The same for any message that `member` has signed with the certificate of hash `key`.
+    pub(crate) fn verify_message(
+        &mut self,
+        key: &ChainHash,
+        member: u64,
+        message: &[u8],
+        signature: &[u8],
+    ) -> Result<KeyHolder, EvidenceError> {
+        let (holder, certificate) = self.keys.get(key).ok_or(EvidenceError::Uncertified)?;
+        // The message holds `key` and `member`.
+        let id = sha256(&[&message.len().to_be_bytes(), message, signature]);
         if !self.verified.contains(&id) {
-            if !self.verifier.verify(
-                certificate,
-                signed.body.by.member,
-                &message,
-                &signed.signature,
-            ) {
+            if !self.verifier.verify(certificate, member, message, signature) {
                 return Err(EvidenceError::Signature);
             }
             if self.verified.len() == VERIFIED_SIGNATURES_MAX

@@ -83,6 +83,10 @@ impl Ledger {
         }
     }
 
+    pub(crate) fn vote(&self, term: u64) -> Option<&SignedStatement> {
+        self.votes.get(&term)
+    }
+
     pub(crate) fn attestations_from(&self, index: u64) -> impl Iterator<Item = &SignedStatement> {
         self.attestations.range(index..).map(|(_, signed)| signed)
     }

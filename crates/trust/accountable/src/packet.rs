@@ -1,4 +1,4 @@
-//! The message between accountants.
+//! The messages between accountants.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,10 +6,11 @@ use crate::{
     anomaly::PeerAnomaly,
     chain::ChainHead,
     codec,
+    directory::DirectoryClaim,
     journal::read_journal,
     proof::MisdeedProof,
     receipt::WriteReceipt,
-    registry::{KeyRegistry, RegistryChange},
+    registry::{CERTIFICATE_BYTES_MAX, KeyRegistry, RegistryChange},
     statement::SignedStatement,
 };
 
@@ -49,6 +50,28 @@ impl Packet {
     }
 }
 
+/// Any member's claim of its directory, with the certificate of the claim's key.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct DirectoryPacket {
+    pub(crate) certificate: Vec<u8>,
+    pub(crate) claim: DirectoryClaim,
+}
+
+impl DirectoryPacket {
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        codec::encode(&[PACKET_TAG, 2], self)
+    }
+
+    /// `None`: it is another kind of packet.
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Result<Self, PeerAnomaly>> {
+        let body = bytes.strip_prefix(&[PACKET_TAG, 2])?;
+        if body.len() > 2 * CERTIFICATE_BYTES_MAX {
+            return Some(Err(PeerAnomaly::Oversized));
+        }
+        Some(codec::decode(&[], body, "packet").or(Err(PeerAnomaly::Truncated)))
+    }
+}
+
 /// Gives `bytes` to every parser of this crate, for fuzzing. Returns how many accept them.
 pub fn parse_untrusted(bytes: &[u8]) -> usize {
     let accepted = [
@@ -59,6 +82,8 @@ pub fn parse_untrusted(bytes: &[u8]) -> usize {
         RegistryChange::decode(bytes).is_ok(),
         KeyRegistry::decode(bytes).is_ok(),
         ChainHead::decode(bytes).is_ok(),
+        DirectoryClaim::decode(bytes).is_ok(),
+        DirectoryPacket::decode(bytes).is_some_and(|it| it.is_ok()),
     ];
     accepted.into_iter().filter(|is_accepted| *is_accepted).count()
 }

@@ -38,6 +38,8 @@ pub enum Misdeed {
     RewrittenEntry,
     /// An entry of a later term at a lower index than one that the signer had applied.
     DroppedEntries,
+    /// A log that was promised to continue an earlier signed one, and does not.
+    AbandonedLog,
 }
 
 impl Misdeed {
@@ -53,6 +55,7 @@ impl Misdeed {
             Self::ForkedChain => "signed a batch that does not continue its earlier one as leader",
             Self::RewrittenEntry => "signed two different logs up to the same index",
             Self::DroppedEntries => "dropped entries that it had applied",
+            Self::AbandonedLog => "signed a log that does not continue one that it had signed",
         }
     }
 
@@ -63,7 +66,7 @@ impl Misdeed {
 
     fn of(one: &StatementBody, other: &StatementBody) -> Option<Self> {
         let (me, is_same_term) = (one.by.member, one.term == other.term);
-        let found = match (one.claim, other.claim) {
+        let found = match (one.claim.plain(), other.claim.plain()) {
             (Vote { candidate, last, .. }, Vote { candidate: rival, last: stated, .. })
                 if is_same_term =>
             {
@@ -82,7 +85,7 @@ impl Misdeed {
             }
             (Batch { after, index, .. }, Batch { index: end, .. }) if is_same_term => {
                 let overlaps = end == index || (after < end && end < index);
-                (overlaps && one.claim != other.claim).then_some(Self::Equivocation)
+                (overlaps && one.claim.plain() != other.claim.plain()).then_some(Self::Equivocation)
             }
             _ => None,
         };
@@ -171,8 +174,8 @@ impl MisdeedProof {
     }
 }
 
-/// Only batches of one term must form one chain: between terms, a member may get a snapshot with a
-/// hash that it cannot check.
+/// A member may get a snapshot with a hash that it cannot check. So two attestations must form one
+/// chain only if they are batches of one term, or if the later one promises it.
 fn forked(
     earlier: &StatementBody,
     later: &StatementBody,
@@ -182,6 +185,8 @@ fn forked(
     let ((from, signed), (to, end)) = (earlier.attests()?, later.attests()?);
     let is_one_term = earlier.is_batch() && later.is_batch() && from.term == to.term;
     let spans = to.index.checked_sub(from.index) == Some(digests.len() as u64);
-    (is_one_term && spans && hash != signed && follow(hash, digests) == end)
-        .then_some(Misdeed::ForkedChain)
+    let is_promised = later.claim.since().is_some_and(|since| since < from.index);
+    let misdeed = is_promised.then_some(Misdeed::AbandonedLog);
+    let misdeed = misdeed.or(is_one_term.then_some(Misdeed::ForkedChain));
+    misdeed.filter(|_| spans && hash != signed && follow(hash, digests) == end)
 }

@@ -20,6 +20,8 @@ pub enum RegistryChange {
     Register(Vec<u8>),
     /// Adds a revocation.
     Revoke(Vec<u8>),
+    /// Switches certified commits on, for good. From feature level 5 on.
+    CertifyCommits,
 }
 
 impl RegistryChange {
@@ -41,14 +43,21 @@ pub struct KeyRegistry {
     pub certificates: Vec<Vec<u8>>,
     /// When it is full, the oldest one goes; members keep it in their journals and add it again.
     pub revocations: Vec<Vec<u8>>,
+    /// The index of the entry that switched certified commits on.
+    #[serde(skip)]
+    pub certifies_from: Option<u64>,
 }
 
 impl KeyRegistry {
-    /// Applies a change. A repeated or oversized one has no effect.
-    pub fn apply(&mut self, change: RegistryChange) {
+    /// Applies the change in the entry at `index`. A repeated or oversized one has no effect.
+    pub fn apply(&mut self, index: u64, change: RegistryChange) {
         let (rows, row) = match change {
             RegistryChange::Register(row) => (&mut self.certificates, row),
             RegistryChange::Revoke(row) => (&mut self.revocations, row),
+            RegistryChange::CertifyCommits => {
+                self.certifies_from.get_or_insert(index);
+                return;
+            }
         };
         if row.len() > CERTIFICATE_BYTES_MAX || rows.contains(&row) {
             return;
@@ -59,13 +68,20 @@ impl KeyRegistry {
         rows.push(row);
     }
 
-    /// Its stored form.
+    /// Its stored form: version 1, which release 8b1d4e8c reads, until commits are certified.
     pub fn encode(&self) -> Vec<u8> {
-        codec::encode(&[1], self)
+        match self.certifies_from {
+            None => codec::encode(&[1], self),
+            Some(index) => codec::encode(&[2], &(self, index)),
+        }
     }
 
     /// Reads its stored form.
     pub fn decode(bytes: &[u8]) -> Result<Self, EvidenceError> {
-        codec::decode(&[1], bytes, "key registry")
+        if bytes.first() != Some(&2) {
+            return codec::decode(&[1], bytes, "key registry");
+        }
+        let (registry, index): (Self, u64) = codec::decode(&[2], bytes, "key registry")?;
+        Ok(Self { certifies_from: Some(index), ..registry })
     }
 }

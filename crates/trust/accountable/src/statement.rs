@@ -49,6 +49,41 @@ pub enum StatementClaim {
         /// The chain's hash there.
         hash: ChainHash,
     },
+    /// A batch or an acknowledgement under certified commits.
+    Commit {
+        /// All of the signer's attestations above this index lie on the same chain.
+        since: u64,
+        /// The index of the last entry, which is of this term.
+        index: u64,
+        /// The chain's hash there.
+        hash: ChainHash,
+        /// A leader's `after` and `base`, as in a batch.
+        batch: Option<(u64, Option<LogPosition>)>,
+    },
+}
+
+impl StatementClaim {
+    /// The claim without its promise about earlier attestations.
+    pub(crate) fn plain(self) -> Self {
+        let Self::Commit { index, hash, batch, .. } = self else { return self };
+        let batch = batch.map(|(after, base)| Self::Batch { after, index, hash, base });
+        batch.unwrap_or(Self::Ack { index, hash })
+    }
+
+    /// The claim with that promise, if it is a batch or an acknowledgement.
+    pub(crate) fn promising(self, since: u64) -> Self {
+        match self {
+            Self::Batch { after, index, hash, base } => {
+                Self::Commit { since, index, hash, batch: Some((after, base)) }
+            }
+            Self::Ack { index, hash } => Self::Commit { since, index, hash, batch: None },
+            Self::Vote { .. } | Self::Commit { .. } => self,
+        }
+    }
+
+    pub(crate) fn since(self) -> Option<u64> {
+        if let Self::Commit { since, .. } = self { Some(since) } else { None }
+    }
 }
 
 /// The signed part of a statement.
@@ -76,14 +111,16 @@ impl StatementBody {
     pub fn attests(&self) -> Option<(LogPosition, ChainHash)> {
         match self.claim {
             StatementClaim::Vote { .. } => None,
-            StatementClaim::Batch { index, hash, .. } | StatementClaim::Ack { index, hash } => {
+            StatementClaim::Batch { index, hash, .. }
+            | StatementClaim::Ack { index, hash }
+            | StatementClaim::Commit { index, hash, .. } => {
                 Some((LogPosition { term: self.term, index }, hash))
             }
         }
     }
 
     pub(crate) fn is_batch(&self) -> bool {
-        matches!(self.claim, StatementClaim::Batch { .. })
+        matches!(self.claim.plain(), StatementClaim::Batch { .. })
     }
 }
 

@@ -81,7 +81,7 @@ impl Chain {
             let term = entry.meta.term.0;
             let change = changes.next_if(|(at, _)| *at == index.0);
             if let Some(Ok(change)) = change.map(|(_, change)| RegistryChange::decode(change)) {
-                self.registry.apply(change);
+                self.registry.apply(index.0, change);
                 self.has_new_keys = true;
                 if self.head.is_none() {
                     let last = LogPosition { term, index: index.previous().0 };
@@ -109,6 +109,10 @@ impl Chain {
     /// Passes what has changed to the accountant.
     pub(crate) fn publish(&mut self, shared: &Shared) {
         let Some(head) = self.head else { return };
+        let certifies = self.registry.certifies_from.is_some();
+        if certifies {
+            shared.certified.require(shared.state.reader.load_full());
+        }
         if std::mem::take(&mut self.has_new_keys) {
             *shared.account.registry.lock() = Some(Arc::new(self.registry.clone()));
         }
@@ -117,6 +121,10 @@ impl Chain {
             feed.restart(start);
         }
         feed.extend(std::mem::take(&mut self.links), head);
+        drop(feed);
+        if certifies && let Some(observer) = shared.account.observer() {
+            observer.wake();
+        }
     }
 
     /// # Errors

@@ -147,6 +147,7 @@ impl StateMachine for KvMachine {
             self.hash_compaction(&self.store.reader());
         }
         self.made_bytes_most = self.made_bytes_most.max(output.made_bytes);
+        self.shared.certified.charge(output.made_bytes);
         self.shared.keys.add(self.shared.metrics.count_applied(&output));
         if self.purging {
             let changes: usize = output.revisions.iter().map(|one| one.changes()).sum();
@@ -209,6 +210,7 @@ impl StateMachine for KvMachine {
 
     /// Readers of the old state keep their views.
     fn restore(&mut self, install: Install<'_>) -> anyhow::Result<()> {
+        self.shared.account.observer().map_or(Ok(()), |it| it.await_snapshot())?;
         self.replaced.extend(self.migrator.restore(&self.shared, &mut self.store, install)?);
         (self.checkpointing, self.purged_durably) = (None, 0);
         self.shared.keys.forget();
@@ -376,7 +378,8 @@ impl KvMachine {
 
     /// Passes the members' committed directories to the host.
     fn learn_directories(&self) -> anyhow::Result<()> {
-        // A liar could record a false directory of an honest member, which would then stop.
+        // A liar could record a false directory of an honest member, which would then stop. The
+        // members sign their own directories instead.
         if self.shared.config.is_accountable {
             return Ok(());
         }

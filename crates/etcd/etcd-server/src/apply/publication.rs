@@ -4,7 +4,8 @@
 //! leases, the replies to this node's clients, and last the applied index for the Raft side, which
 //! releases linearizable reads. So a client that has its reply can read its own write, a released
 //! read sees everything before it, and a watch never reports a revision that its client cannot read
-//! yet.
+//! yet. Under certified commits, the results for clients then wait for their
+//! [certificate](crate::shared::certified).
 //!
 //! Other threads may run between any two of these steps. A simulator reproduces that through
 //! [`Turns`](quorate_host::Turns): the apply side's round may end after each publication, and the
@@ -18,10 +19,11 @@ use std::{
 use quorate_engine::SizeBytes;
 use quorate_etcd_kv::{ApplyOutput, LeaseChange, LeaseRecord, Reader, RevisionEvents};
 use quorate_etcd_member::Bug;
-use quorate_host::{nanoseconds, oneshot::WakeBatch};
+use quorate_host::nanoseconds;
 use quorate_raft::Term;
 
 use crate::metrics::count_leases;
+use crate::shared::certified::{ClientResult, offer};
 use crate::shared::{Answered, Shared};
 
 /// One result that becomes visible atomically.
@@ -105,13 +107,15 @@ impl Publication {
     fn publish(self, shared: &Shared) {
         match self {
             Self::State(reader, size) => {
-                shared.state.reader.store(Arc::from(reader));
+                let reader = Arc::from(reader);
+                shared.state.reader.store(Arc::clone(&reader));
+                offer(shared, ClientResult::State(reader));
                 shared.state.sizes.total.store(size.total, Relaxed);
                 shared.state.sizes.live.store(size.in_use, Relaxed);
                 shared.state.sizes.pinned.store(size.pinned, Relaxed);
             }
-            Self::Events(revisions) => shared.watches.publish(told(shared, &revisions)),
-            Self::Restored(revision) => shared.watches.restored(revision),
+            Self::Events(revisions) => offer(shared, ClientResult::Events(told(shared, revisions))),
+            Self::Restored(revision) => offer(shared, ClientResult::Restored(revision)),
             Self::Leases(changes) => {
                 let (now, mut lessor) = (shared.host.clock.now(), shared.lessor.lock());
                 for change in &changes {
@@ -127,18 +131,14 @@ impl Publication {
                 let extend_ns = nanoseconds(shared.config.election_timeout);
                 shared.lessor.lock().promote(shared.host.clock.now().0, extend_ns, term.0);
             }
-            Self::Answers(answers) => {
-                shared.pending.answer(answers, &mut WakeBatch::default());
-            }
+            Self::Answers(answers) => offer(shared, ClientResult::Answers(answers)),
             Self::Applied(index) => shared.replica.set_applied(index),
         }
     }
 }
 
 /// The revisions that watches receive: all of them, unless a bug is injected.
-fn told<'a>(shared: &Shared, revisions: &'a [Arc<RevisionEvents>]) -> &'a [Arc<RevisionEvents>] {
-    match revisions.split_last() {
-        Some((_, told)) if shared.makes(Bug::EventsForgotten) => told,
-        Some(_) | None => revisions,
-    }
+fn told(shared: &Shared, mut revisions: Vec<Arc<RevisionEvents>>) -> Vec<Arc<RevisionEvents>> {
+    revisions.pop_if(|_| shared.makes(Bug::EventsForgotten));
+    revisions
 }

@@ -1,20 +1,24 @@
 //! The entry points for the accountant of accountable mode.
 
 use std::{
-    collections::BTreeMap,
-    sync::{Arc, atomic::Ordering::Relaxed},
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, Weak, atomic::Ordering::Relaxed},
 };
 
 use quorate_accountable::{ChainFeed, KeyRegistry, PeerAnomaly, RegistryChange};
 use quorate_etcd_api::backend::ServerError;
 use quorate_etcd_kv::Command;
-use quorate_host::Leadership;
-use quorate_node::Scope;
+use quorate_host::{
+    Leadership, Waiter, nanoseconds,
+    oneshot::{Slot, Wait},
+};
+use quorate_node::{DirectoryId, Scope};
 use quorate_raft::{Membership, NodeId};
 
 use super::Handle;
 use crate::screen::commands::{Guarded, REWRITTEN_BYTES_MAX, SCREENED_OPERATIONS_MAX};
-use crate::shared::account::RUNS_ACCOUNTABLE;
+use crate::shared::account::{ChainObserver, RUNS_ACCOUNTABLE};
+use crate::shared::{certified, server_error};
 
 pub(super) const NO_WITNESS: &str =
     "a witness does not work with --consensus accountable: it has no entries to sign";
@@ -58,6 +62,40 @@ impl Handle {
         self.0.account.is_attached.store(is_attached, Relaxed);
         anyhow::ensure!(is_attached || self.key_registry().is_none(), RUNS_ACCOUNTABLE);
         Ok(())
+    }
+
+    /// Connects the accountant. Call it before the apply side is driven.
+    pub fn observe_chain(&self, observer: Weak<dyn ChainObserver>) {
+        self.0.account.observer.get_or_init(|| observer);
+    }
+
+    /// Shows clients the log up to `index`, which a majority has signed.
+    pub fn certify(&self, index: u64) {
+        certified::certify(&self.0, index);
+    }
+
+    /// Resolves once clients see all that is applied now.
+    pub(super) async fn await_certificate(&self) -> Result<(), ServerError> {
+        let (slot, clock) = (Slot::here(), &self.0.host.clock);
+        self.0.certified.await_applied(Waiter::Task(Arc::clone(&slot)));
+        let deadline = clock.now().after(nanoseconds(self.0.request_timeout()));
+        clock.before(deadline, Wait(slot)).await.ok_or(ServerError::Timeout)?.map_err(server_error)
+    }
+
+    /// Replaces the data directories that each member has signed. A peer that this member has never
+    /// met is admitted only with one of its own, if it has any.
+    pub fn set_signed_directories(&self, signed: BTreeMap<u64, BTreeSet<u64>>) {
+        *self.0.account.directories.lock() = signed;
+    }
+
+    /// Whether `directory` is the one with which this member has met `member`; or, before they have
+    /// met, the only one that `member` has signed.
+    pub fn knows_directory(&self, member: NodeId, directory: DirectoryId) -> bool {
+        if self.0.host.knows_any_directory(member) {
+            return self.0.host.knows(member, directory);
+        }
+        let signed = self.0.account.directories.lock();
+        signed.get(&member.0).is_some_and(|signed| signed.iter().eq([&directory.0]))
     }
 
     /// The applied key registry. `None`: the replicated state is not in accountable mode.

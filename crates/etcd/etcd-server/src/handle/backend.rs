@@ -60,7 +60,10 @@ impl Backend for Handle {
 
     fn reader(&self) -> Reader {
         self.0.host.turns.interleave();
-        let reader = Reader::clone(&self.0.state.reader.load());
+        // In this order, since certificates are required before an uncertified state is stored.
+        let (applied, certified) = (self.0.state.reader.load(), self.0.certified.reader.load());
+        let reader = Reader::clone(certified.as_ref().unwrap_or(&applied));
+        drop((applied, certified));
         self.0.host.turns.interleave();
         reader
     }
@@ -131,6 +134,9 @@ impl Backend for Handle {
         let confirmed = Wait(slot).await;
         if self.0.host.clock.elapsed(begun) > SLOW_READ {
             self.0.metrics.read_indexes_slow.increment();
+        }
+        if confirmed.is_ok() && self.0.certified.is_required() {
+            return Box::pin(self.await_certificate()).await;
         }
         confirmed.map_err(server_error)
     }

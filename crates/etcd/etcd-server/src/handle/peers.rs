@@ -65,6 +65,9 @@ impl Handle {
         if !hearsay::may_meet(&self.0, peer, peer_info) {
             return Admission::Unavailable;
         }
+        if hearsay::has_signed_otherwise(&self.0, peer, peer_info) {
+            return Admission::OtherDirectory;
+        }
         let admission = self.0.host.admits(peer, peer_info);
         if admission == Admission::Admitted {
             crate::new_cluster::met(&self.0, peer, peer_info);

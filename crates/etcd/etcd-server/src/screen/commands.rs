@@ -7,8 +7,10 @@ use std::sync::LazyLock;
 
 use bytes::Bytes;
 use prost::Message as _;
+use quorate_accountable::RegistryChange;
 use quorate_etcd_kv::{
-    COMMAND_VERSION, Command, MemberInfo, ReadError, Reader, check::TXN_DEPTH_MAX,
+    COMMAND_VERSION, Command, FEATURE_LEVEL_RECOVERY, MemberInfo, ReadError, Reader,
+    check::TXN_DEPTH_MAX,
 };
 use quorate_etcd_proto::etcdserverpb::{
     AlarmMember, PutRequest, RangeRequest, RequestOp, TxnRequest, alarm_request::AlarmAction,
@@ -107,7 +109,8 @@ impl Guarded {
                 | Command::Alarm(_)
                 | Command::Stores(_)
         );
-        (is_guarded || !rewrites(&command).is_empty()).then_some(Self(command))
+        (is_guarded || certifies(&command) || !rewrites(&command).is_empty())
+            .then_some(Self(command))
     }
 
     /// Whether it may be applied to `state`. Members that ran plain Raft may have applied a large
@@ -126,6 +129,10 @@ impl Guarded {
         if matches!(self.0, Command::MemberDirectories(_) | Command::Stores(_)) {
             return Ok(false);
         }
+        // Release 8b1d4e8c applies it without effect.
+        if certifies(&self.0) {
+            return Ok(is_fixed && state.feature_level()? >= FEATURE_LEVEL_RECOVERY);
+        }
         let mut bytes = 0;
         for put in rewrites(&self.0).into_iter().filter(|put| is_fixed && !put.key.is_empty()) {
             let old = state.range(&RangeRequest { key: put.key.clone(), ..Default::default() })?;
@@ -136,6 +143,11 @@ impl Guarded {
         }
         Ok(true)
     }
+}
+
+fn certifies(command: &Command) -> bool {
+    matches!(command, Command::Accountable(change)
+        if RegistryChange::decode(change) == Ok(RegistryChange::CertifyCommits))
 }
 
 /// The puts that keep their key's value, in both branches.

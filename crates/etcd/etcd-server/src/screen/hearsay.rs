@@ -29,6 +29,13 @@ pub(crate) fn believes(shared: &Shared, by: NodeId) -> bool {
     is_majority
 }
 
+/// Whether a peer that this member has never met has signed only other directories than it shows.
+pub(crate) fn has_signed_otherwise(shared: &Shared, peer: NodeId, peer_info: PeerInfo) -> bool {
+    let signed = shared.account.directories.lock();
+    signed.get(&peer.0).is_some_and(|signed| !signed.contains(&peer_info.directory.0))
+        && !shared.host.knows_any_directory(peer)
+}
+
 /// Whether a peer's handshake may be recorded. One that claims an old build would keep every
 /// leader from changing the key registry.
 pub(crate) fn may_meet(shared: &Shared, peer: NodeId, peer_info: PeerInfo) -> bool {

@@ -2,7 +2,8 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, atomic::AtomicBool},
+    fmt::Debug,
+    sync::{Arc, OnceLock, Weak, atomic::AtomicBool},
 };
 
 use parking_lot::Mutex;
@@ -17,8 +18,23 @@ pub(crate) const HAS_SITES: &str = "this cluster is or was a site or a parent of
 pub(crate) const RUNS_ACCOUNTABLE: &str =
     "this cluster runs --consensus accountable, and this member was started with --consensus raft";
 
+/// The accountant, as the apply thread calls it.
+pub trait ChainObserver: Debug + Send + Sync {
+    /// Entries wait for a certificate. It must not block.
+    fn wake(&self);
+
+    /// Durably notes that a snapshot is about to replace the chain.
+    ///
+    /// # Errors
+    /// The journal has failed, and the snapshot must not be installed.
+    fn await_snapshot(&self) -> anyhow::Result<()>;
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct AccountLink {
+    pub(crate) observer: OnceLock<Weak<dyn ChainObserver>>,
+    /// The data directories that each member has signed.
+    pub(crate) directories: Mutex<BTreeMap<u64, BTreeSet<u64>>>,
     /// This process runs an accountant.
     pub(crate) is_attached: AtomicBool,
     pub(crate) feed: Mutex<ChainFeed>,
@@ -31,6 +47,12 @@ pub(crate) struct AccountLink {
     pub(crate) rejecting: Mutex<BTreeSet<NodeId>>,
     /// The admitted peers that were not members.
     pub(crate) strangers: Mutex<BTreeSet<NodeId>>,
+}
+
+impl AccountLink {
+    pub(crate) fn observer(&self) -> Option<Arc<dyn ChainObserver>> {
+        self.observer.get()?.upgrade()
+    }
 }
 
 /// What the screen has refused since the accountant last asked.

@@ -9,6 +9,7 @@ pub(crate) mod account;
 pub(crate) mod advice;
 mod auth_index;
 mod calls;
+pub(crate) mod certified;
 pub(crate) mod connections;
 mod errors;
 mod founding;
@@ -99,6 +100,7 @@ pub(crate) struct Shared {
     /// The highest feature level that each connected joined store supports, by the store's id.
     pub(crate) joined_levels: Mutex<BTreeMap<u32, u8>>,
     pub(crate) account: account::AccountLink,
+    pub(crate) certified: certified::CertifiedState,
     pub(crate) auth_index: AuthIndex,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) raft_metrics: Arc<crate::metrics::RaftMetrics>,

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::{Accountant, AccountantEffects, AccountedCluster};
 use crate::{
     anomaly::PeerAnomaly,
+    bugs::AccountBug,
     chain::{ChainHash, LogPosition},
     codec::EvidenceError,
     keyring::KeyState,
@@ -31,23 +32,57 @@ impl Accountant {
         out: &mut AccountantEffects,
     ) -> Result<(), EvidenceError> {
         self.ticks += 1;
-        let head = self.window.head;
-        if cluster.leadership() == (head.last.term, Some(self.me.member)) {
-            let previous = self.guard.attestation.and_then(|it| it.attests());
-            let after = previous.filter(|(at, _)| at.term == head.last.term);
-            let (after, index) = (after.map_or(0, |(at, _)| at.index), head.last.index);
-            let claim = StatementClaim::Batch { after, index, hash: head.hash, base: head.base };
-            if let Some(batch) = self.sign(head.last.term, claim, out)? {
-                self.await_quorum((head.last, head.hash));
-                self.send(None, Packet { fresh: Some(batch), ..Packet::default() }, out);
-            }
-        }
+        self.sign_batch(cluster, out)?;
         self.acknowledge(cluster, out)?;
         self.count_lateness(cluster);
         if self.ticks.is_multiple_of(GOSSIP_TICKS) {
+            if self.certifies() {
+                self.prove_abandoned_logs(out);
+            }
             self.gossip(cluster, out);
         }
         Ok(())
+    }
+
+    /// Under certified commits, signs a leader's next batch as soon as the last one has its
+    /// certificate. So the batches grow with the load, and their number does not.
+    pub fn sign_next_batch(
+        &mut self,
+        cluster: &dyn AccountedCluster,
+        out: &mut AccountantEffects,
+    ) -> Result<(), EvidenceError> {
+        if self.certifies() && self.open.is_empty() {
+            self.sign_batch(cluster, out)?;
+            self.tally(cluster, out);
+        }
+        Ok(())
+    }
+
+    fn sign_batch(
+        &mut self,
+        cluster: &dyn AccountedCluster,
+        out: &mut AccountantEffects,
+    ) -> Result<(), EvidenceError> {
+        let (head, previous) = (self.window.head, self.last_signed());
+        if cluster.leadership() != (head.last.term, Some(self.me.member)) {
+            return Ok(());
+        }
+        let after = if previous.term == head.last.term { previous.index } else { 0 };
+        let index = head.last.index;
+        let claim = StatementClaim::Batch { after, index, hash: head.hash, base: head.base };
+        if let Some(batch) = self.sign(head.last.term, claim, out)? {
+            self.await_quorum((head.last, head.hash));
+            let votes = self.own_election().filter(|_| after == 0);
+            let relayed = votes.take(RELAYED_STATEMENTS_MAX).cloned().collect();
+            self.send(None, Packet { fresh: Some(batch), relayed, ..Packet::default() }, out);
+        }
+        Ok(())
+    }
+
+    /// This member's certificate as the leader of its last entry's term.
+    fn own_election(&self) -> impl Iterator<Item = &SignedStatement> {
+        let head = self.window.head;
+        self.votes_for(self.me.member, head.last.term, head.base).filter(|_| self.certifies())
     }
 
     fn gossip(&self, cluster: &dyn AccountedCluster, out: &mut AccountantEffects) {
@@ -55,8 +90,11 @@ impl Accountant {
             let holder = self.keyring.holder(&signed.body.key);
             holder.is_some_and(|holder| cluster.admits(signed.body.by, &holder.name))
         };
-        let latest = self.dossiers.values().flat_map(|it| it.ledger.latest()).filter(is_member);
-        let relayed = latest.take(RELAYED_STATEMENTS_MAX).cloned().collect();
+        // A liar chooses its latest statement, and not the one that a certificate holds.
+        let commit = self.attested.iter().filter(|_| self.certifies());
+        let latest = self.dossiers.values().flat_map(|it| it.ledger.latest());
+        let statements = commit.chain(self.own_election()).chain(latest).filter(is_member);
+        let relayed = statements.take(RELAYED_STATEMENTS_MAX).cloned().collect();
         let turn = (self.ticks / GOSSIP_TICKS).checked_rem(self.proofs.len() as u64);
         let proof = turn.and_then(|turn| self.proofs.values().nth(usize::try_from(turn).ok()?));
         let proof = proof.map(|(_, proof)| proof.clone());
@@ -69,6 +107,8 @@ impl Accountant {
         cluster: &dyn AccountedCluster,
         out: &mut AccountantEffects,
     ) -> Result<(), EvidenceError> {
+        // A peer may have shown this member a statement of an earlier process.
+        self.review_chain(false, out);
         let head = self.window.head;
         let is_reached = |it: &SignedStatement| {
             it.body.attests().is_some_and(|it| it.0.index <= head.last.index)
@@ -79,7 +119,7 @@ impl Accountant {
             dossier.pending.retain(|it| !is_reached(it));
         }
         for batch in reached {
-            let StatementClaim::Batch { index, hash, base, .. } = batch.body.claim else {
+            let StatementClaim::Batch { index, hash, base, .. } = batch.body.claim.plain() else {
                 continue;
             };
             let Some(own) = self.window.hash_at(index) else { continue };
@@ -91,7 +131,11 @@ impl Accountant {
                 }
             } else if cluster.leadership() == (term, Some(signer)) && term == head.last.term {
                 self.await_quorum((LogPosition { term, index }, hash));
-                if let Some(ack) = self.sign(term, StatementClaim::Ack { index, hash }, out)? {
+                if !self.is_elected(signer, &cluster.voters()) {
+                    self.count(signer, PeerAnomaly::Unelected);
+                } else if let Some(ack) =
+                    self.sign(term, StatementClaim::Ack { index, hash }, out)?
+                {
                     let packet =
                         Packet { fresh: Some(ack), relayed: vec![batch], ..Packet::default() };
                     self.send(None, packet, out);
@@ -99,7 +143,7 @@ impl Accountant {
             }
         }
         self.prove_forks(out);
-        self.tally(cluster);
+        self.tally(cluster, out);
         Ok(())
     }
 
@@ -112,11 +156,12 @@ impl Accountant {
         }
     }
 
-    fn tally(&mut self, cluster: &dyn AccountedCluster) {
-        if self.open.is_empty() {
+    fn tally(&mut self, cluster: &dyn AccountedCluster, out: &mut AccountantEffects) {
+        if self.open.is_empty() || !self.is_sound() {
             return;
         }
         let voters = cluster.voters();
+        let majority = voters.len() / 2 + usize::from(self.bug != Some(AccountBug::CountsMinority));
         let quorum = self.open.iter().rev().find_map(|batch| {
             let mut names = BTreeSet::new();
             let statement = |voter| {
@@ -124,16 +169,18 @@ impl Accountant {
                     self.dossiers.get(voter)?.ledger.attestations_from(batch.0.index).next()?;
                 let holder = self.keyring.holder(&signed.body.key)?;
                 let counts = signed.body.attests() == Some(*batch)
+                    && self.binds_its_signer(&signed.body)
                     && self.keyring.state(holder) != KeyState::Revoked;
                 (counts && names.insert(&holder.name)).then_some(signed)
             };
             let statements: Vec<_> = voters.iter().filter_map(statement).collect();
-            (statements.len() > voters.len() / 2).then(|| statements.into_iter().cloned().collect())
+            (statements.len() >= majority)
+                .then(|| (*batch, statements.into_iter().cloned().collect()))
         });
-        if let Some(quorum) = quorum {
+        if let Some(((end, hash), quorum)) = quorum {
             self.attested = quorum;
-            let attested = self.attested_index();
-            self.open.retain(|(at, _)| at.index > attested);
+            self.open.retain(|(at, _)| at.index > end.index);
+            self.update_continuity(out, |continuity, _| continuity.certify(end.index, hash));
         }
     }
 

@@ -8,7 +8,7 @@ use crate::{
     codec::EvidenceError,
     journal::JournalRecord,
     keyring::KeyState,
-    packet::Packet,
+    packet::{DirectoryPacket, Packet},
     proof::MisdeedProof,
     statement::{SignedStatement, StatementBody, StatementClaim},
 };
@@ -26,7 +26,10 @@ impl Accountant {
         cluster: &dyn AccountedCluster,
         out: &mut AccountantEffects,
     ) {
-        let taken = Packet::decode(packet).and_then(|it| self.take(from, it, cluster, out));
+        let taken = match DirectoryPacket::decode(packet) {
+            Some(claim) => claim.and_then(|it| self.take_directory(it, cluster, out)),
+            None => Packet::decode(packet).and_then(|it| self.take(from, it, cluster, out)),
+        };
         if let Err(anomaly) = taken {
             self.count(from, anomaly);
         }
@@ -153,7 +156,7 @@ impl Accountant {
         }
         for (misdeed, old) in contradictions {
             // A proof is costly to check, and a liar can repeat its misdeed at will.
-            if !self.convictions().any(|it| (it.by, it.misdeed) == (body.by, misdeed)) {
+            if !self.has_convicted(body.by, misdeed) {
                 self.prove(MisdeedProof::new([old, signed.clone()], &self.keyring), out);
             }
         }

@@ -1,7 +1,10 @@
 //! One member's accountant. This file has its state and its votes; `inbound` checks peers'
-//! messages, and `attestation` signs batches and acknowledgements.
+//! messages, `attestation` signs batches and acknowledgements, `certificates` adds the rules of
+//! certified commits, and `directories` has the members' signed data directories.
 
 mod attestation;
+mod certificates;
+mod directories;
 mod inbound;
 
 use std::{
@@ -14,12 +17,16 @@ use quorate_raft::Message;
 #[cfg(test)]
 pub(crate) use self::{
     attestation::{FORK_DIGESTS_MAX, OPEN_BATCHES_MAX},
+    directories::DIRECTORY_CLAIMS_MAX,
     inbound::PENDING_BATCHES_MAX,
 };
 use crate::{
     anomaly::PeerAnomaly,
+    bugs::AccountBug,
     chain::{ChainFeed, ChainHash, ChainWindow, LogPosition, sha256},
     codec::EvidenceError,
+    continuity::Continuity,
+    directory::DirectoryClaim,
     guard::SigningGuard,
     journal::JournalRecord,
     keyring::{KeyHolder, KeyState, Keyring, StatementSigner, StatementVerifier},
@@ -43,6 +50,12 @@ pub trait AccountedCluster {
 
     /// The voters.
     fn voters(&self) -> BTreeSet<u64>;
+
+    /// A member's name, if it is known.
+    fn name(&self, member: u64) -> Option<String>;
+
+    /// The directories of the peers that this member has met itself.
+    fn met(&self) -> BTreeMap<u64, u64>;
 }
 
 /// The effects that the driver must execute, in this order.
@@ -102,11 +115,16 @@ pub struct Accountant {
     proofs: BTreeMap<(String, Misdeed), (Conviction, MisdeedProof)>,
     counters: BTreeMap<(u64, PeerAnomaly), u64>,
     ticks: u64,
+    /// `None` until commits are certified.
+    continuity: Option<Continuity>,
+    directories: Vec<DirectoryClaim>,
+    pub(crate) bug: Option<AccountBug>,
 }
 
 impl Accountant {
     /// Recovers from the member's own journal, whose signatures are not checked again. The driver
-    /// then replaces the journal with [`Accountant::records`].
+    /// then replaces the journal with [`Accountant::records`], and saves the records of a first
+    /// [`Accountant::follow`] before it applies an entry.
     pub fn recover(
         me: Signatory,
         signer: Arc<dyn StatementSigner>,
@@ -127,6 +145,9 @@ impl Accountant {
             proofs: BTreeMap::new(),
             counters: BTreeMap::new(),
             ticks: 0,
+            continuity: None,
+            directories: Vec::new(),
+            bug: None,
         };
         for record in records {
             accountant.replay(record);
@@ -136,10 +157,14 @@ impl Accountant {
 
     fn replay(&mut self, record: JournalRecord) {
         match record {
-            JournalRecord::Certificate(certificate) => drop(self.keyring.learn(&certificate)),
+            JournalRecord::Certificate(bytes) => match DirectoryClaim::decode(&bytes) {
+                Ok(claim) => self.keep_directory(claim, &mut AccountantEffects::default()),
+                Err(_) => drop(self.keyring.learn(&bytes)),
+            },
             JournalRecord::Revocation(revocation) => {
                 self.keyring.revoke(&revocation);
             }
+            JournalRecord::Continuity(continuity) => self.continuity = Some(continuity),
             JournalRecord::Proof(proof) => {
                 if let Ok(conviction) = proof.verify(&self.keyring.verifier) {
                     self.convict(conviction, *proof, &mut AccountantEffects::default());
@@ -160,19 +185,28 @@ impl Accountant {
 
     /// Everything that it keeps, as the content of a new journal or for an audit.
     pub fn records(&self) -> Vec<JournalRecord> {
-        let certificates = self.keyring.certificates().cloned().map(JournalRecord::Certificate);
+        let claims = self.directories.iter().map(DirectoryClaim::encode);
+        let certificates =
+            self.keyring.certificates().cloned().chain(claims).map(JournalRecord::Certificate);
         let mut statements: Vec<_> =
             self.dossiers.values().flat_map(|it| it.ledger.all()).collect();
         statements.sort_by_key(|signed| signed.body.sequence);
         let statements = statements.into_iter().cloned().map(JournalRecord::Statement);
         let proofs = self.proofs.values().map(|(_, it)| JournalRecord::Proof(Box::new(it.clone())));
         let revocations = self.keyring.revocations().cloned().map(JournalRecord::Revocation);
-        certificates.chain(revocations).chain(statements).chain(proofs).collect()
+        let continuity = self.continuity.map(JournalRecord::Continuity);
+        certificates.chain(revocations).chain(continuity).chain(statements).chain(proofs).collect()
     }
 
     /// Takes the newly applied entries.
-    pub fn follow(&mut self, feed: ChainFeed) {
+    pub fn follow(&mut self, feed: ChainFeed, out: &mut AccountantEffects) {
+        let has_restarted = feed.restarts();
         self.window.take(feed);
+        if has_restarted && self.certifies() {
+            // They may be of another chain.
+            self.open.clear();
+        }
+        self.review_chain(has_restarted, out);
     }
 
     /// Takes a new state of the key registry.
@@ -183,6 +217,9 @@ impl Accountant {
         self.keyring.follow(registry);
         for revocation in &registry.revocations {
             self.revoke(revocation, out);
+        }
+        if let Some(index) = registry.certifies_from {
+            self.begin_certifying(index, out);
         }
     }
 
@@ -252,8 +289,9 @@ impl Accountant {
     ) -> Result<Option<SignedStatement>, EvidenceError> {
         let key = sha256(&[self.signer.certificate()]);
         let sequence = self.guard.sequence.saturating_add(1);
+        let claim = self.continuity.map_or(claim, |it| claim.promising(it.since));
         let body = StatementBody { by: self.me, key, term, sequence, claim };
-        if !self.guard.allows(&body) {
+        if !self.guard.allows(&body) || (body.attests().is_some() && !self.is_sound()) {
             return Ok(None);
         }
         let signed = SignedStatement { body, signature: self.signer.sign(&body.message())? };
@@ -280,6 +318,10 @@ impl Accountant {
         out.must_sync = true;
         out.alarms.push(found.clone());
         self.proofs.insert(key, (found, proof));
+    }
+
+    fn has_convicted(&self, by: Signatory, misdeed: Misdeed) -> bool {
+        self.convictions().any(|it| (it.by, it.misdeed) == (by, misdeed))
     }
 
     /// A revoked key may have been stolen, so its statements prove nothing about its member.
@@ -329,7 +371,13 @@ impl Accountant {
         self.keyring.state(holder)
     }
 
-    /// The highest index that a quorum is known to have signed with this member's own hash.
+    /// The end of this member's chain.
+    pub fn applied_index(&self) -> u64 {
+        self.window.head.last.index
+    }
+
+    /// The highest index that a quorum is known to have signed with this member's own hash. Under
+    /// certified commits, the member serves its log up to there.
     pub fn attested_index(&self) -> u64 {
         self.attested.first().and_then(|it| it.body.attests()).map_or(0, |(at, _)| at.index)
     }

@@ -1,6 +1,9 @@
 //! One simulated member: a Raft core, its disk, its chain and its accountant.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use quorate_raft::{
     Config, Core, Effects, EntryId, EntryKind, EntryMeta, Event, HardState, Index, Io, IoToken,
@@ -10,8 +13,10 @@ use quorate_raft::{
 use super::keys::{SimKey, name};
 use crate::{
     accountant::{Accountant, AccountantEffects, AccountedCluster, needs_signature},
-    chain::{ChainFeed, ChainHead},
+    bugs::AccountBug,
+    chain::{ChainFeed, ChainHash, ChainHead},
     journal::JournalRecord,
+    registry::KeyRegistry,
     statement::Signatory,
 };
 
@@ -58,6 +63,12 @@ pub(crate) struct Disk {
     pub(crate) journal: Vec<JournalRecord>,
 }
 
+impl Disk {
+    pub(crate) fn with_journal(self, journal: Vec<JournalRecord>) -> Self {
+        Self { journal, ..self }
+    }
+}
+
 /// The parts of a member that do not change.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Setup {
@@ -66,6 +77,8 @@ pub(crate) struct Setup {
     /// Differs after each restore of the cluster.
     pub(crate) directory: u64,
     pub(crate) election_ms: u64,
+    pub(crate) certifies: bool,
+    pub(crate) bug: Option<AccountBug>,
 }
 
 pub(crate) struct View(Setup, (u64, Option<u64>));
@@ -82,6 +95,14 @@ impl AccountedCluster for View {
     fn voters(&self) -> BTreeSet<u64> {
         (1..=self.0.voters).collect()
     }
+
+    fn name(&self, member: u64) -> Option<String> {
+        Some(name(member))
+    }
+
+    fn met(&self) -> BTreeMap<u64, u64> {
+        self.voters().into_iter().map(|member| (member, self.0.directory)).collect()
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -94,6 +115,11 @@ pub(crate) struct Member {
     pub(crate) head: ChainHead,
     /// The index and the content of the proposals that this process has applied.
     pub(crate) applied: Vec<(u64, u64)>,
+    /// The chain's hash at each entry that this member has ever applied, and has ever served.
+    pub(crate) hashes: BTreeSet<(u64, ChainHash)>,
+    pub(crate) served: BTreeSet<(u64, ChainHash)>,
+    /// The applied entries that wait for a certificate.
+    unserved: Vec<(u64, ChainHash)>,
     unsynced: Option<IoToken>,
     held: Vec<(u64, Wire)>,
     pub(crate) effects: AccountantEffects,
@@ -139,7 +165,12 @@ impl Member {
         let mut accountant = Accountant::recover(me, key, SimKey::root(), disk.journal.clone());
         let mut feed = ChainFeed::default();
         feed.restart(disk.state);
-        accountant.follow(feed);
+        accountant.bug = setup.bug;
+        // The new journal has these records.
+        let out = &mut AccountantEffects::default();
+        accountant.follow(feed, out);
+        let certifies_from = setup.certifies.then_some(0);
+        accountant.follow_registry(&KeyRegistry { certifies_from, ..KeyRegistry::default() }, out);
         Some(Self {
             setup,
             core,
@@ -148,6 +179,9 @@ impl Member {
             disk: Disk { journal: accountant.records(), ..disk },
             accountant,
             applied: Vec::new(),
+            hashes: BTreeSet::new(),
+            served: BTreeSet::new(),
+            unserved: Vec::new(),
             unsynced: None,
             held: Vec::new(),
             effects: AccountantEffects::default(),
@@ -197,6 +231,25 @@ impl Member {
         // Simulated keys always sign.
         let _ = self.accountant.tick(&view, &mut self.effects);
         self.carry_out();
+    }
+
+    /// Does the work that newly applied entries cause under certified commits.
+    pub(crate) fn certify(&mut self) {
+        if !self.setup.certifies {
+            return;
+        }
+        let view = self.view();
+        let _ = self.accountant.acknowledge(&view, &mut self.effects);
+        let _ = self.accountant.sign_next_batch(&view, &mut self.effects);
+        self.carry_out();
+        let serves_all = self.setup.bug == Some(AccountBug::ServesUncertified);
+        let end = if serves_all { u64::MAX } else { self.accountant.attested_index() };
+        self.served.extend(self.unserved.extract_if(.., |(index, _)| *index <= end));
+    }
+
+    /// Makes the whole journal durable.
+    pub(crate) fn stop_cleanly(&mut self) {
+        self.disk.journal.append(&mut self.effects.records);
     }
 
     pub(crate) fn receive(&mut self, now: Mono, from: u64, wire: Wire) {
@@ -256,6 +309,9 @@ impl Member {
             self.unsynced = Some(io.token());
             self.write(io, given);
             if let (Io::Install { .. }, Some(head)) = (io, snapshot) {
+                self.accountant.await_snapshot(&mut self.effects);
+                self.carry_out();
+                self.unserved.clear();
                 (self.head, self.disk.state, self.disk.log) = (head, head, self.log.clone());
                 self.events.1 += 1;
                 feed.restart(head);
@@ -270,9 +326,11 @@ impl Member {
                 link.write = Some((value.cast_signed(), value.to_be_bytes().into()));
                 self.applied.push((index, value));
             }
+            self.hashes.insert((index, self.head.hash));
+            self.unserved.push((index, self.head.hash));
             feed.extend(vec![link], self.head);
         }
-        self.accountant.follow(feed);
+        self.accountant.follow(feed, &mut self.effects);
         for send in effects.send {
             let wire = Wire::Raft(send.message.map_entries(|range| {
                 (range.first.0..=range.last.0).filter_map(|index| self.log.get(index)).collect()

@@ -16,10 +16,10 @@ use crate::{
 };
 
 /// Election timeouts in milliseconds: of a member that campaigns, and of one that never does.
-const EAGER: u64 = 150;
-const PASSIVE: u64 = 1_000_000;
+pub(super) const EAGER: u64 = 150;
+pub(super) const PASSIVE: u64 = 1_000_000;
 /// The liar is the first process.
-const LIAR: u64 = 1;
+pub(super) const LIAR: u64 = 1;
 
 /// The outcome of a run without a liar.
 #[derive(Clone, Debug, Default)]
@@ -40,14 +40,19 @@ pub struct HonestOutcome {
     pub statements: u64,
 }
 
-/// Runs three or five honest members under random faults, and audits all their journals.
+/// Runs three or five honest members under random faults, and audits all their journals. With odd
+/// seeds they certify their commits.
 pub fn honest_run(seed: u64) -> HonestOutcome {
     let timeouts = vec![EAGER; if seed.is_multiple_of(5) { 5 } else { 3 }];
-    let restores = u64::from(seed.is_multiple_of(8));
+    let restores = u64::from(seed % 16 < 2);
     let mut outcome = HonestOutcome { recovered: true, restores, ..HonestOutcome::default() };
     let mut journals = Vec::new();
     for directory in 0..=restores {
-        let mut world = World::new(seed ^ (directory << 32), directory, &timeouts);
+        let mut world = if seed.is_multiple_of(2) {
+            World::new(seed ^ (directory << 32), directory, &timeouts)
+        } else {
+            World::certifying(seed ^ (directory << 32), directory, &timeouts, None)
+        };
         world.is_rough = true;
         for value in 0..120 {
             let process = usize::try_from(world.below(timeouts.len() as u64)).unwrap_or(0);
@@ -89,7 +94,7 @@ pub fn honest_run(seed: u64) -> HonestOutcome {
 }
 
 /// Only leaders take a proposal.
-fn propose_everywhere(world: &mut World, value: u64) {
+pub(super) fn propose_everywhere(world: &mut World, value: u64) {
     for process in 0..world.members.len() {
         world.with(process, |member, now| member.propose(now, value * 8 + process as u64));
     }

@@ -10,9 +10,10 @@ use super::{
 };
 use crate::{
     auditor::{AuditFindings, audit},
+    bugs::AccountBug,
     journal::JournalRecord,
     packet::Packet,
-    statement::StatementBody,
+    statement::{SignedStatement, StatementBody},
 };
 
 const STEP_NS: u64 = 10_000_000;
@@ -35,14 +36,42 @@ pub(crate) struct World {
     pub(crate) is_rough: bool,
     /// This member signs its statements as modified by `Tamper`, and passes on no proofs.
     pub(crate) liar: Option<(u64, Tamper)>,
+    /// The ids of the members to which the liar sends no batch and no acknowledgement.
+    pub(crate) unsigned_to: Vec<u64>,
+    /// The liar sends no more batches to any member.
+    pub(crate) hides_batches: bool,
+    /// The liar does not pass on the votes of its election.
+    pub(crate) hides_votes: bool,
+    /// The first process hears nothing of the second.
+    pub(crate) cut: Option<(usize, usize)>,
 }
 
 impl World {
     /// One member for each election timeout.
     pub(crate) fn new(seed: u64, directory: u64, election_ms: &[u64]) -> Self {
+        Self::start(seed, directory, election_ms, false, None)
+    }
+
+    /// The same, with certified commits from the first entry on.
+    pub(crate) fn certifying(
+        seed: u64,
+        directory: u64,
+        election_ms: &[u64],
+        bug: Option<AccountBug>,
+    ) -> Self {
+        Self::start(seed, directory, election_ms, true, bug)
+    }
+
+    fn start(
+        seed: u64,
+        directory: u64,
+        election_ms: &[u64],
+        certifies: bool,
+        bug: Option<AccountBug>,
+    ) -> Self {
         let (mut random, voters) = (SplitMix64::new(seed), election_ms.len() as u64);
         let start = |(id, election_ms): (u64, &u64)| {
-            let setup = Setup { id, voters, directory, election_ms: *election_ms };
+            let setup = Setup { id, voters, directory, election_ms: *election_ms, certifies, bug };
             Member::start(setup, Disk::default(), Mono(0), random.draw())
         };
         Self {
@@ -53,6 +82,10 @@ impl World {
             steps: 0,
             is_rough: false,
             liar: None,
+            unsigned_to: Vec::new(),
+            hides_batches: false,
+            hides_votes: false,
+            cut: None,
         }
     }
 
@@ -79,9 +112,8 @@ impl World {
         let restart = |member: &mut Member, now| {
             let disk = disk.unwrap_or_else(|| member.disk.clone());
             let started = Member::start(member.setup, disk, now, seed)?;
-            let events = member.events;
-            *member = started;
-            member.events = events;
+            let old = std::mem::replace(member, started);
+            (member.events, member.hashes, member.served) = (old.events, old.hashes, old.served);
             Some(())
         };
         self.with(process, restart).flatten().is_some()
@@ -115,6 +147,7 @@ impl World {
                 if steps.is_multiple_of(TICK_STEPS) {
                     member.tick();
                 }
+                member.certify();
                 (member.setup.id, std::mem::take(&mut member.outbox))
             });
             let (from, outbox) = sent.unwrap_or_default();
@@ -129,7 +162,8 @@ impl World {
         for receiver in 0..self.members.len() {
             let id = self.members.get(receiver).map_or(0, |member| member.setup.id);
             let is_reached = self.networks.get(receiver).is_some_and(|theirs| theirs & own != 0);
-            if !is_reached || id == from || to.is_some_and(|to| to != id) {
+            let is_cut = self.cut == Some((receiver, process));
+            if !is_reached || is_cut || id == from || to.is_some_and(|to| to != id) {
                 continue;
             }
             let copies = match self.is_rough.then(|| self.below(40)) {
@@ -148,8 +182,15 @@ impl World {
     fn tampered(&self, from: u64, to: u64, wire: &Wire) -> Option<Wire> {
         let (_, tamper) = self.liar.filter(|(liar, _)| *liar == from)?;
         let Wire::Packet(packet) = wire else { return None };
-        let mut packet =
-            Packet { proof: None, relayed: Vec::new(), ..Packet::decode(packet).ok()? };
+        let mut packet = Packet { proof: None, ..Packet::decode(packet).ok()? };
+        // Without the votes, no follower would acknowledge it.
+        let shows_votes = !self.hides_votes && self.members.iter().all(|it| it.setup.certifies);
+        packet.relayed.retain(|it| shows_votes && it.body.attests().is_none());
+        let is_hidden = |it: &mut SignedStatement| {
+            (it.body.attests().is_some() && self.unsigned_to.contains(&to))
+                || (it.body.is_batch() && self.hides_batches)
+        };
+        packet.fresh.take_if(is_hidden);
         if let Some(fresh) = &mut packet.fresh {
             tamper(&mut fresh.body, to);
             *fresh = SimKey::of(from).forge(fresh.body);

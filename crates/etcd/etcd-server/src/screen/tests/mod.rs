@@ -1,5 +1,6 @@
 //! Each check of the screen at its limit. `quorate-cli` has a liar meet real servers.
 
+mod certified;
 mod members;
 mod raft;
 mod snapshot;

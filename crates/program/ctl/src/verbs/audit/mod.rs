@@ -84,6 +84,8 @@ enum AuditVerb {
         /// Member ID in hexadecimal, or member name
         member: String,
     },
+    /// Serve only writes that a majority has signed, from now on; this cannot be undone
+    CertifyCommits,
     /// Make the endpoint's member sign with the new key in its key files
     RotateKey,
     /// Register a revocation that `quorate pki revoke` wrote
@@ -102,6 +104,7 @@ pub(crate) async fn run(session: &Session, mut args: AuditArgs) -> Result<(), Cl
     let channel = session.connect().await?;
     let request = match verb {
         AuditVerb::Status => json!("status"),
+        AuditVerb::CertifyCommits => json!("certify_commits"),
         AuditVerb::RotateKey => json!("rotate_key"),
         AuditVerb::RevokeKey { file } => {
             json!({ "revoke_key": quorate_text::decode_lossy(&read_file(&file)?) })

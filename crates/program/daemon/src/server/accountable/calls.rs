@@ -11,7 +11,7 @@ use quorate_accountable::{Conviction, JOURNAL_MAGIC, KeyState, RegistryChange, j
 use quorate_cli_common::evidence::{MemberSigner, holder_of};
 use quorate_console::{ConsensusCall, ConsensusSource};
 use quorate_etcd_api::{SiteVisitor, backend::Backend, errors::EtcdError};
-use quorate_etcd_kv::Command;
+use quorate_etcd_kv::{Command, FEATURE_LEVEL_RECOVERY};
 use quorate_keys::pki::read_key_file;
 use quorate_keys::signing::{KeyCertificate, KeyRevocation, MemberKeys, SigningKey};
 use quorate_node::Envelope;
@@ -53,6 +53,7 @@ impl ConsensusSource for Accounting {
             ConsensusCall::Receipt(revision) => return self.receipt(state, revision, visitor),
             ConsensusCall::RotateKey => self.rotate(state)?,
             ConsensusCall::RevokeKey(pem) => self.revoke(state, &pem)?,
+            ConsensusCall::CertifyCommits => self.certify_commits(state)?,
         }
         Ok(self.status(state))
     }
@@ -105,6 +106,8 @@ impl Accounting {
             "figures": [
                 figure("Committed index", self.handle.status().commit_index),
                 figure("Attested index", accountant.attested_index()),
+                { "name": "Certified commits", "value": if accountant.certifies() { "on" } else { "off" } },
+                figure("Signed directories", accountant.signed_directories(&cluster).len() as u64),
                 { "name": "Signatures", "value": suite },
             ],
             "evidence": evidence.collect::<Value>(),
@@ -134,6 +137,21 @@ impl Accounting {
         let late = "the write is committed, but no majority has signed it yet";
         self.wait(state, late, |state| state.accountant.finish_receipt(&mut receipt))?;
         Ok(json!({ "file": BASE64_STANDARD.encode(receipt.encode_file()) }))
+    }
+
+    fn certify_commits(&self, state: &mut MutexGuard<'_, AccountState>) -> Result<(), Status> {
+        if !self.handle.reader().feature_level().is_ok_and(|it| it >= FEATURE_LEVEL_RECOVERY) {
+            return Err(Status::failed_precondition(
+                "certified commits need feature level 5: upgrade all members, and run \
+                 `quorate ctl upgrade finalize`",
+            ));
+        }
+        self.wait(state, NOT_FIXED, |it| it.registry.is_some())?;
+        self.handle.change_key_registry(&RegistryChange::CertifyCommits);
+        self.wait(state, "no majority has signed the change yet: run the command again", |it| {
+            let from = it.registry.as_ref().and_then(|registry| registry.certifies_from);
+            from.is_some_and(|from| it.accountant.attested_index() >= from)
+        })
     }
 
     fn rotate(&self, state: &mut MutexGuard<'_, AccountState>) -> Result<(), Status> {

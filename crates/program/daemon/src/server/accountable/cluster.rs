@@ -82,12 +82,21 @@ impl AccountedCluster for Cluster<'_> {
             None => self.names.values().all(|taken| taken != name),
         };
         let has_directory =
-            || self.handle.host().knows(NodeId(by.member), DirectoryId(by.directory));
+            || self.handle.knows_directory(NodeId(by.member), DirectoryId(by.directory));
         is_named && (by == self.me || has_directory())
     }
 
     fn voters(&self) -> BTreeSet<u64> {
         self.voters.clone()
+    }
+
+    fn name(&self, member: u64) -> Option<String> {
+        self.names.get(&member).cloned()
+    }
+
+    fn met(&self) -> BTreeMap<u64, u64> {
+        let met = self.handle.host().admitted_peers().into_iter();
+        met.map(|(peer, info)| (peer.0, info.directory.0)).collect()
     }
 }
 

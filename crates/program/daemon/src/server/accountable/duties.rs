@@ -5,7 +5,8 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use quorate_duties::{
     BackupPart, ClusterSetting, HealthFinding, HealthReport, OwnedFile, Severity, SpaceUse,
-    Subsystem, UnsafeStep, codes::damage,
+    Subsystem, UnsafeStep,
+    codes::{damage, members},
 };
 
 /// The accountant's status at its last tick: a copy, because the thread holds its own lock across
@@ -17,6 +18,10 @@ pub(super) struct AccountStatus {
     pub(super) is_key_revoked: bool,
     /// The cluster has had a leader for longer than a start takes, but has not fixed the mode.
     pub(super) is_mode_unfixed: bool,
+    /// Under certified commits: the cluster has a leader, but no entry was certified for seconds.
+    pub(super) lacks_certificate: bool,
+    /// Under certified commits: the log differs from one that this member has signed.
+    pub(super) has_diverged: bool,
     pub(super) journal_bytes: u64,
 }
 
@@ -43,6 +48,17 @@ impl Subsystem for AccountDuties {
             damage::MODE_NOT_FIXED.finding(Severity::Warning, what)
         });
         report.check("the signing key and its registry", revoked.into_iter().chain(unfixed));
+        let uncertified = last_status.lacks_certificate.then(|| {
+            let what = "No majority has signed this member's log, so its clients wait. If the \
+                        other members serve, run `quorate ctl audit`, and replace this one.";
+            members::NO_MAJORITY.finding(Severity::Critical, what)
+        });
+        let diverged = last_status.has_diverged.then(|| {
+            let what = "This member's log differs from one that it has signed: a leader has lied, \
+                        or its directory is an old copy. Run `quorate ctl audit`, and replace it.";
+            members::LOG_CONFLICT.finding(Severity::Critical, what)
+        });
+        report.check("certificates of commits", uncertified.into_iter().chain(diverged));
     }
 
     /// The peers keep a member's statements too, and no majority depends on a journal.
@@ -82,7 +98,7 @@ mod tests {
         let codes = || {
             let mut report = HealthReport::default();
             duties.examine(&mut report);
-            assert_eq!(report.checked.len(), 2);
+            assert_eq!(report.checked.len(), 3);
             report.findings.into_iter().map(|it| it.code).collect::<Vec<_>>().join(" ")
         };
         assert_eq!(codes(), "");
@@ -90,8 +106,13 @@ mod tests {
             misdeeds: vec!["m1 voted twice".into()],
             is_key_revoked: true,
             is_mode_unfixed: true,
+            lacks_certificate: true,
+            has_diverged: true,
             journal_bytes: 0,
         };
-        assert_eq!(codes(), "misdeed-proved signing-key-revoked mode-not-fixed");
+        assert_eq!(
+            codes(),
+            "misdeed-proved signing-key-revoked mode-not-fixed no-majority log-conflict"
+        );
     }
 }

@@ -89,6 +89,12 @@ impl AccountInbox {
         }
     }
 
+    /// Ends the current or the next wait for input.
+    pub(super) fn wake(&self) {
+        self.shares.lock().entry(self.me).or_default();
+        self.arrived.notify_one();
+    }
+
     /// Waits for input until `deadline`, and takes all of it.
     pub(super) fn take(&self, deadline: Instant) -> Vec<(NodeId, Input)> {
         let mut shares = self.shares.lock();

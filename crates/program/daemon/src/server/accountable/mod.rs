@@ -1,12 +1,13 @@
 //! Accountable mode in a server: one thread drives the member's [`Accountant`].
 //!
 //! The transport diverts votes and the accountants' packets into the `inbox`. The thread signs and
-//! checks them, writes the `journal`, and only then sends. Writes never wait for it; an election
-//! waits for one sync of the journal at the candidate and one at each voter. `calls` answers the
-//! console and `quorate ctl audit`.
+//! checks them, writes the `journal`, and only then sends. An election waits for one sync of the
+//! journal at the candidate and one at each voter. Writes wait for the same only under certified
+//! commits. `calls` answers the console and `quorate ctl audit`.
 
 mod calls;
 mod cluster;
+mod directories;
 mod duties;
 mod inbox;
 mod journal;
@@ -29,12 +30,15 @@ use quorate_accountable::{
 };
 use quorate_cli_common::evidence::{MemberSigner, RootVerifier, holder_of};
 use quorate_etcd_api::metrics::Metrics;
-use quorate_etcd_server::{ACCOUNTABLE_REQUEST_BYTES_MAX, Handle, SYSTEM_GROUP, ServerConfig};
+use quorate_etcd_server::{
+    ACCOUNTABLE_REQUEST_BYTES_MAX, ChainObserver, Handle, SYSTEM_GROUP, ServerConfig,
+};
 use quorate_node::PeerMessage;
 use quorate_raft::NodeId;
 
 use self::{
     cluster::Cluster,
+    directories::DirectoryGossip,
     duties::{AccountDuties, AccountStatus},
     inbox::Input,
     journal::Journal,
@@ -48,6 +52,8 @@ const BATCH_INTERVAL: Duration = Duration::from_millis(100);
 const UPKEEP_TICKS: u64 = 10;
 /// The batch intervals under a leader after which a mode that is not fixed is reported.
 const UNFIXED_TICKS_MAX: u64 = 100;
+/// The batch intervals under a leader after which a missing certificate is reported.
+const UNCERTIFIED_TICKS: u64 = 50;
 
 /// Rejects the settings that this mode does not support.
 pub(crate) fn check_settings(config: &ServerConfig, join_urls: &[String]) -> anyhow::Result<()> {
@@ -96,6 +102,9 @@ struct AccountState {
     is_settled: bool,
     /// The ticks under a leader without a registry.
     unfixed_ticks: u64,
+    /// The attested index at the last tick, and for how many ticks entries have waited behind it.
+    uncertified: (u64, u64),
+    gossip: DirectoryGossip,
 }
 
 impl AccountState {
@@ -103,19 +112,53 @@ impl AccountState {
         self.accountant.key_state(&holder_of(self.keys.keys.claims()))
     }
 
+    fn check_key(&self) -> anyhow::Result<()> {
+        ensure!(
+            self.key_state() == KeyState::Current,
+            "--signing-cert-file {}: this key was revoked or replaced; `quorate pki issue` makes a new one",
+            self.keys.cert_file.display()
+        );
+        Ok(())
+    }
+
     fn is_registered(&self) -> bool {
         let own = self.keys.keys.certificate.as_bytes();
         self.registry.iter().flat_map(|it| &it.certificates).any(|known| known == own)
     }
 
+    /// Writes the records if they must be durable, or if `is_due`.
+    fn save(&mut self, is_due: bool) -> anyhow::Result<()> {
+        if std::mem::take(&mut self.effects.must_sync) || is_due {
+            let records = &mut self.effects.records;
+            self.journal.append(records, &self.accountant).context("save signed statements")?;
+        }
+        self.is_settled = true;
+        Ok(())
+    }
+
     fn follow(&mut self, handle: &Handle) {
-        self.accountant.follow(handle.take_chain_feed());
+        self.accountant.follow(handle.take_chain_feed(), &mut self.effects);
         if let Some(registry) = handle.key_registry()
             && !self.registry.as_ref().is_some_and(|known| Arc::ptr_eq(known, &registry))
         {
             self.accountant.follow_registry(&registry, &mut self.effects);
             self.registry = Some(registry);
         }
+    }
+}
+
+impl ChainObserver for Accounting {
+    fn wake(&self) {
+        self.inbox.wake();
+    }
+
+    fn await_snapshot(&self) -> anyhow::Result<()> {
+        let state = &mut *self.state.lock();
+        ensure!(state.is_settled, "the journal of statements has failed");
+        state.is_settled = false;
+        state.follow(&self.handle);
+        state.accountant.await_snapshot(&mut state.effects);
+        state.save(false)
     }
 }
 
@@ -145,16 +188,17 @@ impl Accounting {
             registry: None,
             is_settled: true,
             unfixed_ticks: 0,
+            uncertified: (0, 0),
+            gossip: DirectoryGossip::default(),
         };
         state.follow(handle);
-        ensure!(
-            state.key_state() == KeyState::Current,
-            "--signing-cert-file {}: this key was revoked or replaced; `quorate pki issue` makes a new one",
-            keys.cert_file.display()
-        );
+        state.save(false)?;
+        handle
+            .set_signed_directories(state.accountant.signed_directories(&Cluster::of(handle, me)));
+        state.check_key()?;
         let last_status = Arc::default();
         metrics.subsystems.register(Arc::new(AccountDuties(Arc::clone(&last_status))));
-        Ok(Arc::new(Self {
+        let accounting = Arc::new(Self {
             last_status,
             handle: handle.clone(),
             metrics: metrics.registry.group(),
@@ -163,7 +207,9 @@ impl Accounting {
             state: Mutex::new(state),
             progress: Condvar::new(),
             stops: AtomicBool::new(false),
-        }))
+        });
+        handle.observe_chain(Arc::downgrade(&accounting) as _);
+        Ok(accounting)
     }
 
     /// Ends [`Accounting::drive`] within a batch interval.
@@ -192,6 +238,7 @@ impl Accounting {
     fn round(&self, inputs: Vec<(NodeId, Input)>, tick: Option<u64>) -> anyhow::Result<()> {
         let mut guard = self.state.lock();
         let state = &mut *guard;
+        ensure!(state.is_settled, "the journal of statements has failed");
         state.is_settled = false;
         state.follow(&self.handle);
         let cluster = Cluster::of(&self.handle, self.me);
@@ -214,15 +261,31 @@ impl Accounting {
             Some(_) => accountant.tick(&cluster, out)?,
             None => accountant.acknowledge(&cluster, out)?,
         }
-        let is_upkeep = tick.is_some_and(|tick| tick.is_multiple_of(UPKEEP_TICKS));
-        if std::mem::take(&mut out.must_sync) || is_upkeep {
-            state.journal.append(&mut out.records, accountant).context("save signed statements")?;
+        // With a leader it has met peers, whose directories tie its claim to this cluster.
+        if tick.is_some() && cluster.leadership().1.is_some() {
+            accountant.claim_directory(&cluster, out)?;
         }
-        state.is_settled = true;
+        let is_upkeep = tick.is_some_and(|tick| tick.is_multiple_of(UPKEEP_TICKS));
+        state.save(is_upkeep)?;
         self.carry_out(&mut state.effects, &cluster);
-        if tick.is_some() {
+        if state.accountant.certifies() {
+            // Clients are answered before the sync of the next batch.
+            self.handle.certify(state.accountant.attested_index());
+            state.is_settled = false;
+            state.accountant.sign_next_batch(&cluster, &mut state.effects)?;
+            state.save(false)?;
+            self.carry_out(&mut state.effects, &cluster);
+            self.handle.certify(state.accountant.attested_index());
+        }
+        if let Some(tick) = tick {
             self.register(state, &cluster, is_upkeep);
+            state.gossip.tick(tick, &self.handle, &state.accountant, &cluster);
             self.report(state, &cluster);
+            // It would stay the leader, and no write would get a certificate.
+            let leads = state.accountant.certifies() && cluster.is_led_by(NodeId(self.me.member));
+            if leads {
+                state.check_key()?;
+            }
         }
         drop(guard);
         self.progress.notify_all();
@@ -276,11 +339,19 @@ impl Accounting {
         self.metrics.attested_index.set(state.accountant.attested_index().cast_signed());
         let is_unfixed = state.registry.is_none() && cluster.leadership().1.is_some();
         state.unfixed_ticks = if is_unfixed { state.unfixed_ticks + 1 } else { 0 };
+        let attested = state.accountant.attested_index();
+        let waits = state.accountant.certifies()
+            && cluster.leadership().1.is_some()
+            && attested == state.uncertified.0
+            && attested < state.accountant.applied_index();
+        state.uncertified = (attested, if waits { state.uncertified.1 + 1 } else { 0 });
         let is_key_revoked = state.key_state() != KeyState::Current;
         *self.last_status.lock() = AccountStatus {
             misdeeds: alarms.clone(),
             is_key_revoked,
             is_mode_unfixed: state.unfixed_ticks > UNFIXED_TICKS_MAX,
+            lacks_certificate: state.uncertified.1 > UNCERTIFIED_TICKS,
+            has_diverged: state.accountant.has_diverged(),
             journal_bytes: state.journal.size_bytes(),
         };
         if is_key_revoked {

@@ -1,5 +1,8 @@
 //! The simulator's runs, and the messages that a liar may send.
 
+mod certified;
+mod directories;
+
 use std::sync::Arc;
 
 use quorate_raft::{EntryKind, Message, Term};
@@ -227,7 +230,7 @@ fn rotation_retires_and_revocation_voids_a_key() {
     let (mut world, old, new) = (idle(), SimKey([1, 1]), SimKey([1, 2]));
     let mut registry = KeyRegistry::default();
     let mut change = |world: &mut World, change| {
-        registry.apply(change);
+        registry.apply(1, change);
         world.members[1].accountant.follow_registry(&registry, &mut AccountantEffects::default());
     };
     assert_eq!(give(&mut world, &packet(old, body(1, 1, 1, vote(2))).encode()), 1);
@@ -246,11 +249,11 @@ fn liar_that_fills_the_registry_neither_blocks_nor_undoes_a_revocation() {
     let (mut world, key, mut registry) = (idle(), SimKey::of(1), KeyRegistry::default());
     let fill = |registry: &mut KeyRegistry, byte| {
         for length in 3..3 + REGISTRY_ROWS_MAX {
-            registry.apply(RegistryChange::Revoke(vec![byte; length]));
+            registry.apply(1, RegistryChange::Revoke(vec![byte; length]));
         }
     };
     fill(&mut registry, 0);
-    registry.apply(RegistryChange::Revoke(key.0.to_vec()));
+    registry.apply(1, RegistryChange::Revoke(key.0.to_vec()));
     let member = &mut world.members[1];
     member.accountant.follow_registry(&registry, &mut member.effects);
     assert_eq!(member.accountant.unregistered_revocation(&registry), None);
@@ -425,7 +428,7 @@ fn extend(accountant: &mut Accountant, head: &mut ChainHead, count: usize) {
     let links = (0..count).map(|_| head.append(1, EntryKind::Normal, b"x")).collect();
     let mut feed = ChainFeed::default();
     feed.extend(links, *head);
-    accountant.follow(feed);
+    accountant.follow(feed, &mut AccountantEffects::default());
 }
 
 #[test]
@@ -466,10 +469,10 @@ fn fork_is_proved_only_along_a_path_that_fits_a_packet() {
 #[test]
 fn key_registry_is_bounded() {
     let mut registry = KeyRegistry::default();
-    registry.apply(RegistryChange::Revoke(vec![0; CERTIFICATE_BYTES_MAX + 1]));
+    registry.apply(1, RegistryChange::Revoke(vec![0; CERTIFICATE_BYTES_MAX + 1]));
     for row in (0..=REGISTRY_ROWS_MAX).map(|number| number.to_be_bytes().to_vec()) {
-        registry.apply(RegistryChange::Register(row.clone()));
-        registry.apply(RegistryChange::Revoke(row));
+        registry.apply(1, RegistryChange::Register(row.clone()));
+        registry.apply(1, RegistryChange::Revoke(row));
     }
     assert_eq!(registry.certificates[0], 1_usize.to_be_bytes());
     assert_eq!(registry.revocations[0], 1_usize.to_be_bytes());

@@ -1,0 +1,157 @@
+//! Accountable members that lose their directories or start on an earlier cluster's, and certified
+//! commits through crashes and snapshots.
+
+use std::{fs, path::PathBuf, time::Instant};
+
+use rustix::process::Signal;
+use tempfile::TempDir;
+
+use crate::process::{PATIENCE, Program, ctl, ctl_at_last, free_ports, quorate, text, wait_logged};
+
+const NAMES: [&str; 3] = ["a", "b", "c"];
+
+struct Members {
+    running: [Option<Program>; 3],
+    home: TempDir,
+    port: usize,
+}
+
+impl Members {
+    /// None of them runs yet.
+    fn new() -> Self {
+        let home = tempfile::tempdir().unwrap();
+        let init = ["pki", "init", "pki", "--members", "a,b,c"];
+        assert!(quorate().current_dir(&home).args(init).output().unwrap().status.success());
+        Self { running: [None, None, None], home, port: free_ports().into() }
+    }
+
+    fn url(&self, member: usize, more: usize) -> String {
+        format!("http://127.0.0.1:{}", self.port + 100 * member + more)
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.home.path().join(name)
+    }
+
+    fn start(&mut self, members: &[usize]) {
+        let [a, b, c] = [0, 1, 2].map(|member| self.url(member, 1));
+        for &member in members {
+            let (name, client, peer) = (NAMES[member], self.url(member, 0), self.url(member, 1));
+            fs::write(self.path(&format!("{name}.log")), "").unwrap();
+            let line = format!(
+                "server --name {name} --data-dir {name} --log-outputs {name}.log \
+                 --listen-client-urls {client} --advertise-client-urls {client} \
+                 --listen-peer-urls {peer} --initial-advertise-peer-urls {peer} \
+                 --initial-cluster a={a},b={b},c={c} --consensus accountable \
+                 --snapshot-count 4 --snapshot-catchup-entries 1 --trusted-root-file pki/root.pub \
+                 --signing-key-file pki/members/{name}/signing.key \
+                 --signing-cert-file pki/members/{name}/signing.crt"
+            );
+            let program = Program::spawn(quorate().current_dir(&self.home).args(line.split(' ')));
+            self.running[member] = Some(program);
+        }
+    }
+
+    fn end(&mut self, members: &[usize], signal: Signal) {
+        for &member in members {
+            self.running[member].take().unwrap().end(signal);
+        }
+    }
+
+    #[track_caller]
+    fn expect(&self, member: usize, line: &str, wanted: &str) {
+        let (words, began) = (line.split(' ').collect::<Vec<_>>(), Instant::now());
+        loop {
+            let printed = ctl_at_last(&self.url(member, 0), &words);
+            if printed.contains(wanted) {
+                return;
+            }
+            assert!(began.elapsed() < PATIENCE, "{line}: no {wanted:?} in {printed}");
+        }
+    }
+
+    /// Founds the cluster so that `b` and `c` never meet, and waits until each member has the
+    /// directories that its peers signed.
+    fn found_apart(&mut self) {
+        self.start(&[0, 1]);
+        self.expect(0, "audit status", "Signed directories: 2");
+        self.end(&[1], Signal::KILL);
+        self.start(&[2]);
+        self.expect(2, "audit status", "Signed directories: 3");
+        self.end(&[2], Signal::KILL);
+        self.start(&[1]);
+        self.expect(1, "audit status", "Signed directories: 3");
+    }
+
+    /// Waits until `b` has been refused by `c`, and asserts that the two have no quorum.
+    fn assert_refused(&self) {
+        wait_logged(&self.path("b.log"), "was removed or has lost its directory");
+        let read = ctl(&self.url(2, 0), &["get", "acked", "--command-timeout=2s"]);
+        assert!(read.is_err(), "{read:?}");
+    }
+
+    fn assert_no_misdeed(&self) {
+        let root = self.path("pki/root.pub");
+        self.expect(0, &format!("audit --trusted-root-file {}", text(&root)), "no misdeed found");
+    }
+}
+
+#[test]
+fn wiped_member_is_refused_by_one_that_never_met_it() {
+    let mut members = Members::new();
+    members.found_apart();
+    members.expect(0, "put acked yes", "OK");
+    members.end(&[0, 1], Signal::KILL);
+    fs::remove_dir_all(members.path("b")).unwrap();
+    members.start(&[1, 2]);
+    members.assert_refused();
+    members.start(&[0]);
+    members.expect(2, "get acked", "yes");
+}
+
+#[test]
+fn directory_of_an_earlier_cluster_costs_no_write() {
+    let mut members = Members::new();
+    members.found_apart();
+    members.end(&[0, 1], Signal::TERM);
+    fs::rename(members.path("b"), members.path("earlier")).unwrap();
+    for name in ["a", "c"] {
+        fs::remove_dir_all(members.path(name)).unwrap();
+    }
+    // The new `b` never runs, so the new `c` knows nothing of it.
+    members.start(&[0, 2]);
+    members.expect(2, "put acked yes", "OK");
+    members.end(&[0], Signal::KILL);
+    fs::rename(members.path("earlier"), members.path("b")).unwrap();
+    members.start(&[1]);
+    wait_logged(&members.path("c.log"), "was removed or has lost its directory");
+    members.start(&[0]);
+    for member in [0, 2] {
+        members.expect(member, "get acked", "yes");
+    }
+}
+
+#[test]
+fn certified_commits_outlast_snapshots_and_crashes() {
+    let mut members = Members::new();
+    members.start(&[0, 1, 2]);
+    members.expect(2, "audit certify-commits", "Certified commits: on");
+    members.end(&[2], Signal::KILL);
+    for value in 0..20 {
+        members.expect(0, &format!("put early {value}"), "OK");
+    }
+    // A clean stop makes a checkpoint, behind which the log is cut.
+    members.end(&[0, 1], Signal::TERM);
+    members.start(&[0, 2]);
+    // Each certificate now needs the signature of the member that gets the snapshot.
+    members.expect(2, "get early", "19");
+    wait_logged(&members.path("c.log"), "installed a snapshot");
+    members.expect(2, "put late 1", "OK");
+    members.end(&[0, 2], Signal::KILL);
+    members.start(&[0, 1, 2]);
+    for member in 0..3 {
+        members.expect(member, "get late", "1");
+        members.expect(member, "put late 1", "OK");
+    }
+    members.assert_no_misdeed();
+}
