@@ -47,9 +47,10 @@ def endure(cluster: Cluster, breakable: Path, stack: contextlib.ExitStack) -> No
             stack.callback(stack.enter_context(subprocess.Popen(line, stdout=out, stderr=out)).kill)
 
     # Clients ask the first endpoint first.
+    assert "only signed changes" in call(cluster.etcdctl, "--endpoints", cluster.client(0), "put", "counter", "0").stderr
     cluster.kill(0)
     start([breakable, *cluster.line(0)[1:], "--break=lies"], cluster.home / "n0.log")
-    until(lambda: "unsigned" in refusals(cluster, [1, 2, 3], liar), "the liar orders nothing")
+    until(lambda: cluster.metric(0, "quorate_catching_up") == 0, "the liar does not serve")
     address = cluster.client(4).removeprefix("http://")
     start([cluster.binary, "grpc-proxy", "start", "--listen-addr", address, *trust, "--signing-key-file", pki / "users/app/signing.key"], log)
     etcdctl: list[str | Path] = [cluster.etcdctl, "--endpoints", address, "--command-timeout=30s"]
@@ -65,7 +66,7 @@ def endure(cluster: Cluster, breakable: Path, stack: contextlib.ExitStack) -> No
     assert written == list(range(1, total + 1)), written
     until(lambda: f"\n{total}\n" in events.read_text(), "the watch misses events")
     assert events.read_text().split() == [word for value in range(total + 1) for word in ("PUT", "counter", str(value))]
-    until(lambda: output(*ctl, "get", "counter") and "forged" in refusals(cluster, [1, 2, 3], liar), "the liar forges nothing")
+    until(lambda: output(*ctl, "get", "counter") and {"forged", "unsigned"} <= refusals(cluster, [1, 2, 3], liar), "the liar forges nothing")
     # An honest member holds no write that no client has made.
     state = json.loads(output(cluster.etcdctl, "--endpoints", cluster.client(1), "get", "", "--prefix", "-w", "json"))
     assert (state["count"], state["header"]["revision"]) == (1, total + 2), state

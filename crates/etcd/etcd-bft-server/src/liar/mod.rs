@@ -73,7 +73,9 @@ impl BftLiar {
             (subject.round, None)
         };
         let mut progress = self.progress.lock();
-        if std::mem::replace(&mut progress.round, round) != round {
+        // These batches would displace its own, which carry its forgeries of signed requests.
+        let forges = member.outcomes.are_required.load(std::sync::atomic::Ordering::Relaxed);
+        if std::mem::replace(&mut progress.round, round) != round && !forges {
             let requests = hostile(progress.batches, member.reader.load().revision());
             progress.batches += 1;
             // The first batch of a later start may always execute next. The member's own engine
