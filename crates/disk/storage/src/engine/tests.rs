@@ -423,13 +423,12 @@ fn a_block_in_anothers_place_is_refused() {
 
 #[test]
 fn more_tables_than_the_limit_are_an_error() {
-    const NAMES: [&str; 17] =
-        ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k", "l", "m", "n", "o", "p", "q"];
+    const NAMES: &str = "abcdefghijklmnopqrstuvwxyz0123456";
     let engine = open(&MemoryVfs::new()).unwrap();
     let view = engine.view().unwrap();
-    let found: Vec<_> = NAMES.iter().map(|name| view.get(Table(name), b"x").is_ok()).collect();
-    assert_eq!(found.iter().filter(|ok| **ok).count(), 16);
-    assert!(!found[16]);
+    let found: Vec<_> = (0..33).map(|at| view.get(Table(&NAMES[at..=at]), b"x").is_ok()).collect();
+    assert_eq!(found.iter().filter(|ok| **ok).count(), 32);
+    assert!(!found[32]);
 }
 
 #[derive(Clone, Debug)]

@@ -17,7 +17,7 @@ use super::error::translate;
 use crate::blocks::Report;
 
 /// The maximum number of tables in an engine. Views keep a slot for each.
-const TABLES_MAX: usize = 16;
+const TABLES_MAX: usize = 32;
 
 type Pairs = ReadOnlyTable<&'static [u8], &'static [u8]>;
 
