@@ -91,6 +91,8 @@ pub struct Checker {
     reads: Vec<OpenRead>,
     /// A summary of each member's disk at its last write.
     disks: Vec<(HardState, EntryId, Snapshot)>,
+    /// The membership by which a term's leader counted in the step that it did not finish.
+    last_counted: BTreeMap<Term, MemberBits>,
 }
 
 fn place(number: u64) -> usize {
@@ -202,6 +204,15 @@ impl Checker {
         self.reads.retain(|read| read.node != node);
     }
 
+    /// Records that a member dies within a step. What it commits there as the leader is first seen
+    /// at a follower, whose log may lack the membership that the leader counted by.
+    pub fn dies_within_step(&mut self, member: &Member) {
+        let view = member.core.as_ref().map(quorate_raft::Core::view);
+        if let Some(view) = view.filter(|view| view.role == Role::Leader) {
+            self.last_counted.insert(view.term, member.counted);
+        }
+    }
+
     /// Checks the member that has just made a step. Its log holds what the step appended, but none
     /// of that is applied yet.
     pub fn after_step(&mut self, members: &[Member], seat: usize) -> Result<(), Violation> {
@@ -293,7 +304,7 @@ impl Checker {
                 return Err(Violation::new(Property::Contract, detail));
             };
             let id = EntryId { term: entry.meta.term, index };
-            check_quorum(members, member, id)?;
+            check_quorum(members, member, self.last_counted.get(&term).copied(), id)?;
             check_later_leaders(members, id, term)?;
             self.settle(index, entry, term)?;
         }
@@ -431,11 +442,17 @@ fn convict_past(broken: quorate_raft::Broken, node: NodeId) -> Violation {
 }
 
 /// Checks that an entry first committed at `leader` is durable on a quorum. A step that leaves a
-/// joint configuration may count by the old membership or the new.
-fn check_quorum(members: &[Member], leader: &Member, id: EntryId) -> Result<(), Violation> {
+/// joint configuration may count by the old membership or the new. If the term's leader has died
+/// within a step, `leader` is a follower, and `last_counted` is what that step counted by.
+fn check_quorum(
+    members: &[Member],
+    leader: &Member,
+    last_counted: Option<MemberBits>,
+    id: EntryId,
+) -> Result<(), Violation> {
     let holds =
         |seat: usize| members.get(seat).is_some_and(|member: &Member| member.disk.vouches_for(id));
-    let all_seats = [leader.counted, leader.log.seats()];
+    let all_seats = [leader.counted, leader.log.seats(), last_counted.unwrap_or(leader.counted)];
     hold(all_seats.iter().any(|seats| seats.is_quorum(holds)), Property::DurableQuorum, || {
         let copies = (0..members.len()).filter(|seat| holds(*seat)).count();
         format!("{id} is committed with {copies} durable copies, members are {:?}", all_seats[0])

@@ -366,6 +366,7 @@ impl World {
         units: u32,
     ) -> Result<(), Violation> {
         let Some(member) = self.members.get_mut(seat) else { return Ok(()) };
+        self.checker.dies_within_step(member);
         let mut left = usize::try_from(units).unwrap_or(usize::MAX);
         let writes: Vec<Io> = effects.io.drain(..effects.io.len().min(left)).collect();
         left -= writes.len();
