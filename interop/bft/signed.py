@@ -12,7 +12,7 @@ CLIENTS, INCREMENTS = 3, 4
 
 
 def call(*line: str | Path, stdin: str = "") -> subprocess.CompletedProcess[str]:
-    return subprocess.run(line, input=stdin, capture_output=True, text=True, timeout=WAIT_SECONDS)
+    return subprocess.run(line, input=stdin, capture_output=True, text=True, check=False, timeout=WAIT_SECONDS)
 
 
 def output(*line: str | Path, stdin: str = "") -> str:

@@ -33,7 +33,8 @@
 //! | `state` | the state machine, its digest and its files |
 //! | `log`, `request`, `members`, `crypto` | the engine's records, requests, members and keys |
 //!
-//! Left out: sockets ([`BftPeers`]). Formats: `docs/formats/bft-member.md` and `signed.md`.
+//! Left out: sockets ([`BftPeers`]). Formats: `docs/formats/bft-member.md` and
+//! `docs/formats/signed.md`.
 
 mod backend;
 mod crypto;
