@@ -290,7 +290,7 @@ pub struct Answer {
     /// The error's text.
     #[prost(string, tag = "2")]
     pub error: String,
-    /// The encoded response. Its header has no member id and no term.
+    /// The encoded response. Its header names the member that ordered the request, and no term.
     #[prost(bytes = "bytes", tag = "3")]
     pub response: Bytes,
 }

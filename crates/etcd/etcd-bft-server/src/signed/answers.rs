@@ -1,5 +1,5 @@
 //! The reply to an executed request. It depends only on the log, so all honest members sign the
-//! same bytes: no flag, member id or term goes into it.
+//! same bytes: no flag, no term and not the signer's id goes into it.
 
 use bytes::Bytes;
 use prost::Message;
@@ -48,7 +48,8 @@ pub(super) async fn body(handle: &BftHandle, kept: &Kept) -> Result<Bytes, Serve
         };
         return Ok(view.encode_to_vec().into());
     };
-    let mut replier = Replier { state, caller, cluster_id, room: REPLY_BYTES_MAX };
+    let member_id = executed.origin;
+    let mut replier = Replier { state, caller, cluster_id, member_id, room: REPLY_BYTES_MAX };
     let mut list = Vec::with_capacity(steps.len());
     for step in steps {
         let response = match step {
@@ -86,6 +87,8 @@ struct Replier<'a> {
     state: &'a BlockState,
     caller: &'a Caller,
     cluster_id: u64,
+    /// The member that ordered the request.
+    member_id: u64,
     /// The bytes left for responses.
     room: usize,
 }
@@ -99,7 +102,8 @@ impl Replier<'_> {
     /// Keeps the revision of a header that the key space has set.
     fn complete(&self, header: Option<pb::ResponseHeader>) -> pb::ResponseHeader {
         let revision = header.map_or(self.state.reader.revision(), |it| it.revision);
-        pb::ResponseHeader { cluster_id: self.cluster_id, revision, ..Default::default() }
+        let Self { cluster_id, member_id, .. } = *self;
+        pb::ResponseHeader { cluster_id, member_id, revision, ..Default::default() }
     }
 
     /// A response that has nothing but its header, which is the first field of all.
