@@ -15,7 +15,7 @@ Jobs, all by default, in this order:
   console        Chromium walks every page of the web console, with axe-core
   members        members come, leave, move and are replaced under writes
   recovery       leadership leaves a slow disk; --recovery picks the slow parts of recovery.py instead
-  bft            four Byzantine-safe members: killed, behind, replaced, lied to; one of etcd's tests, or with --bft-all those of keys, watches and leases
+  bft            four Byzantine-safe members: killed, behind, replaced, lied to; a checked history beside a liar; one of etcd's tests, or with --bft-all those of keys, watches and leases, directly and signed
   sites          a parent and a site under TLS: etcdctl through a cut and the leader's death; a killed device; a term that runs out
   proxy          etcdctl through grpc-proxy and gateway: a namespace, merged and slow watches, failover, users; one of etcd's tests, or with --proxy-all those of keys, watches and leases
   mishaps        every mode meets a full disk, damage, lost and old directories, wrong clocks, expired certificates and a restore; the doctor names each, and the remedy works
@@ -420,7 +420,7 @@ def quake(line, seconds, tail=None):
 
 
 JOBS = {"clients": job_clients, "secured": job_secured, "post-quantum": job_post_quantum, "ctl": job_ctl, "differential": job_differential, "gateway": job_gateway, "console": job_console, "suite": job_suite, "members": job_members, "moving": job_moving, "packages": job_packages, "chart": job_chart, "monitoring": job_monitoring, "damage": job_damage, "syscalls": job_syscalls, "crowds": job_crowds, "load": job_load, "tikv": tikv_clients.job_bench, "book": job_book, "upgrade": job_upgrade, "kill": job_kill, "quake": job_quake, "broken": job_broken}
-JOBS["bft"] = functools.partial(bft.job, etcdctl=etcdctl, breakable=build_quorate, suites=suites)
+JOBS["bft"] = functools.partial(bft.job, etcdctl=etcdctl, breakable=build_quorate, clients=lambda: go_program("history", "go", "./history"), suites=suites)
 JOBS["sites"] = lambda options: sites.run(options.binary, etcdctl(), options.port + 160)
 JOBS |= {"tikv-rust": tikv_clients.job_rust, "tikv-go": tikv_clients.job_go, "tikv-python": tikv_clients.job_python, "tikv-java": tikv_clients.job_java,
          "ycsb": functools.partial(tikv_clients.job_ycsb, etcd=etcd), "quake-tikv": job_quake_tikv, "balance": tikv_clients.job_balance}
@@ -456,7 +456,9 @@ def main():
     parser.add_argument("--suite-own-tools", action="store_true", help="the binary is etcdctl and etcdutl too")
     parser.add_argument("--mishap-parts", type=int, default=1, help="run one of so many parts of the mishaps' cells, chosen by --seed")
     parser.add_argument("--mishap-only", default="", metavar="REGEX", help="only the cells with such a MODE/MISHAP")
-    parser.add_argument("--bft-all", action="store_true", help="the bft job runs all of etcd's tests of keys, transactions, watches and leases")
+    parser.add_argument("--bft-all", action="store_true", help="the bft job runs all of etcd's tests of keys, transactions, watches and leases, directly and through signing proxies")
+    parser.add_argument("--bft-requests", type=int, default=100, help="how many requests each of eight Go clients sends beside a liar in the bft job")
+    parser.add_argument("--judge", type=Path, help="quorate-check's example of that name, for the bft job; built when not given")
     parser.add_argument("--bft-liar-seconds", type=int, default=0, help="how long a member lies in the bft job at least")
     parser.add_argument("--ycsb-operations", type=int, default=1000, help="how many records go-ycsb loads, and how many operations each workload has")
     parser.add_argument("--ycsb-threads", type=int, default=16)

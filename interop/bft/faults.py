@@ -25,10 +25,11 @@ def until(holds: Callable[[], Found], what: str) -> Found:
 class Cluster:
     """Members n0 to n4, of which the first four are the founders. Their TLS certificates are bound to their names."""
 
-    def __init__(self, binary: Path, etcdctl: Path, home: Path, port: int) -> None:
+    def __init__(self, binary: Path, etcdctl: Path, home: Path, port: int, flags: dict[str, str] | None = None) -> None:
         self.binary, self.etcdctl, self.home, self.port = binary, etcdctl, home, port
         self.running: dict[int, subprocess.Popen[bytes]] = {}
         self.written = 0
+        self.flags = flags or {}
         subprocess.run([binary, "pki", "init", home / "pki", "--members", "n0,n1,n2,n3,n4", "--hosts", "127.0.0.1"], check=True, stdout=subprocess.DEVNULL)
 
     def client(self, member: int) -> str:
@@ -50,7 +51,7 @@ class Cluster:
         if signs:
             flags |= {"consensus": "bft", "signing-key-file": own / "signing.key", "signing-cert-file": own / "signing.crt",
                       "trusted-root-file": self.home / "pki" / "root.pub"}
-        return [str(self.binary), "server", *(f"--{name}={value}" for name, value in flags.items())]
+        return [str(self.binary), "server", *(f"--{name}={value}" for name, value in (flags | self.flags).items())]
 
     def start(self, *members: int) -> None:
         for member in members:

@@ -1,8 +1,10 @@
 """Stands in for the program `etcd` in etcd's tests, and makes each of their clusters four Byzantine-safe members.
 
-usage: four_members.py PROGRAM FLAG...
+usage: four_members.py direct|signed PROGRAM FLAG...
 
 The tests start one or three members. The first of those also starts the missing ones, which end with it.
+With `signed` the members require signed requests, and a signing proxy takes each one's client URL and its TLS flags for clients.
+Keys and the missing members' data go into PROGRAM's directory.
 """
 import ctypes
 import fcntl
@@ -11,10 +13,10 @@ import os
 import signal
 import subprocess
 import sys
-import tempfile
 from pathlib import Path
 
 PR_SET_PDEATHSIG = 1
+TLS_FLAGS = ("--cert-file", "--key-file", "--trusted-ca-file", "--client-crl-file", "--auto-tls")
 
 
 def member_id(url: str, token: str) -> bytes:
@@ -30,12 +32,13 @@ def more_members(listed: dict[str, str], token: str) -> dict[str, str]:
 
 def keys(program: Path, names: list[str], token: str) -> Path:
     """The cluster's keys, which the member that comes first makes."""
-    path = Path(tempfile.gettempdir()) / f"pki-{hashlib.sha1(repr((names, token)).encode()).hexdigest()}"
+    path = program.parent / f"pki-{hashlib.sha1(repr((names, token)).encode()).hexdigest()}"
     with open(f"{path}.lock", "w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not path.exists():
             line = [str(program.resolve()), "pki", "init", str(path), "--members", ",".join(names), "--cluster", token]
             subprocess.run(line, check=True, stdout=subprocess.DEVNULL)
+            subprocess.run([program.resolve(), "pki", "issue", path, "--user", "app"], check=True, stdout=subprocess.DEVNULL)
     return path
 
 
@@ -43,7 +46,24 @@ def end_with_parent() -> None:
     ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
 
 
-def main(program: Path, arguments: list[str]) -> None:
+def start(line: list[str]) -> None:
+    subprocess.Popen(line, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, preexec_fn=end_with_parent)  # noqa: PLW1509 (no threads)
+
+
+def hidden_url(peer_url: str) -> str:
+    """Where the member with this peer URL serves the proxies."""
+    return f"http://127.0.0.1:{int(peer_url.rsplit(':', 1)[1]) + 2000}"
+
+
+def start_proxy(program: Path, pki: Path, flags: dict[str, str], peer_urls: list[str]) -> None:
+    """Moves the TLS flags for clients from `flags` to the proxy."""
+    tls = [f"{name}={flags.pop(name)}" for name in TLS_FLAGS if name in flags]
+    start([str(program), "grpc-proxy", "start", f"--listen-addr={flags['--listen-client-urls'].split('://')[1]}",
+           f"--endpoints={','.join(map(hidden_url, peer_urls))}", "--advertise-client-url=", f"--data-dir={pki / flags['--name']}",
+           f"--trusted-root-file={pki / 'root.pub'}", f"--signing-key-file={pki / 'users/app/signing.key'}", *tls])
+
+
+def main(is_signed: bool, program: Path, arguments: list[str]) -> None:
     flags: dict[str, str] = {}
     for at, argument in enumerate(arguments):
         if argument.startswith("--"):
@@ -58,6 +78,9 @@ def main(program: Path, arguments: list[str]) -> None:
     pki = keys(program, [*listed, *more], token)
     flags |= {"--consensus": "bft", "--trusted-root-file": str(pki / "root.pub"),
               "--initial-cluster": ",".join(f"{name}={url}" for name, url in (listed | more).items())}
+    if is_signed:
+        start_proxy(program, pki, flags, list((listed | more).values()))
+        flags |= {"--require-signed-requests": "true", "--listen-client-urls": hidden_url(listed[flags["--name"]])}
 
     def line(own: dict[str, str]) -> list[str]:
         folder = pki / "members" / own["--name"]
@@ -65,14 +88,14 @@ def main(program: Path, arguments: list[str]) -> None:
         return [str(program), *(f"{name}={value}" for name, value in own.items())]
 
     for name, url in more.items() if flags["--name"] == next(iter(listed)) else ():
-        client = f"http://localhost:{int(url.rsplit(':', 1)[1]) + 1}"
+        client = hidden_url(url) if is_signed else f"http://localhost:{int(url.rsplit(':', 1)[1]) + 1}"
         own = {flag: value for flag, value in flags.items() if not flag.startswith("--listen-")}
-        own |= {"--name": name, "--data-dir": tempfile.gettempdir() + f"/{name}-{hashlib.sha1(flags['--data-dir'].encode()).hexdigest()}",
+        own |= {"--name": name, "--data-dir": f"{program.parent}/{name}-{hashlib.sha1(flags['--data-dir'].encode()).hexdigest()}",
                 "--listen-client-urls": client, "--advertise-client-urls": client,
                 "--listen-peer-urls": url, "--initial-advertise-peer-urls": url}
-        subprocess.Popen(line(own), stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, preexec_fn=end_with_parent)  # noqa: PLW1509 (no threads)
+        start(line(own))
     os.execv(program, line(flags))
 
 
 if __name__ == "__main__":
-    main(Path(sys.argv[1]), sys.argv[2:])
+    main(sys.argv[1] == "signed", Path(sys.argv[2]), sys.argv[3:])
