@@ -233,6 +233,13 @@ impl Confirmation {
         key.verify(REPLY_CONTEXT, &self.hash(id, index), &self.signature).is_ok()
     }
 
+    /// The id for the next reply of a stream, after this one had `id`. Anybody who sees a watch's
+    /// envelope can open it twice at a member, which may divide the events differently each time.
+    /// Without this chain, parts of both streams would make one that lacks events.
+    pub fn next_id(&self, id: &RequestId) -> RequestId {
+        sha256(&[id, &self.signature])
+    }
+
     fn hash(&self, id: &RequestId, index: u64) -> [u8; 32] {
         let numbers = [index, self.member, self.max_request_bytes, self.max_txn_ops];
         sha256(&[id, numbers.map(u64::to_be_bytes).as_flattened(), &self.body])
@@ -293,4 +300,28 @@ pub struct Answer {
     /// The encoded response. Its header has no member id and no term.
     #[prost(bytes = "bytes", tag = "3")]
     pub response: Bytes,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn two_streams_of_one_watch_cannot_be_spliced() {
+        let keys = UserKeys::for_tests("etcd-cluster", "member", false).unwrap();
+        let stream = |bodies: [&'static str; 2]| {
+            let (mut id, mut replies) = ([7; 32], Vec::new());
+            for (index, body) in (0..).zip(bodies) {
+                let reply = Confirmation { body: body.into(), ..Default::default() };
+                let reply = reply.sign(&keys.key, &id, index).unwrap();
+                id = reply.next_id(&id);
+                replies.push(reply);
+            }
+            replies
+        };
+        let (one, other) = (stream(["5", "6 7"]), stream(["5 6", "7"]));
+        let id = one[0].next_id(&[7; 32]);
+        assert!(one[1].is_signed(&keys.claims().key, &id, 1));
+        assert!(!other[1].is_signed(&keys.claims().key, &id, 1));
+    }
 }

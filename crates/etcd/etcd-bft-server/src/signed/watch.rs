@@ -1,4 +1,4 @@
-//! One watch of a signing client. Each response is signed with its position in the stream.
+//! One watch of a signing client. Each response is signed with all that precedes it in the stream.
 
 use std::{sync::Arc, time::Duration};
 
@@ -59,7 +59,7 @@ impl SignedService {
             ask(&asker, RequestUnion::CreateRequest(create));
             tokio::select! {
                 () = sender.closed() => {}
-                Err(error) = self.follow(&id, session, progress_at, &asker, &sender) => {
+                Err(error) = self.follow(id, session, progress_at, &asker, &sender) => {
                     drop(sender.send(Err(error.into())).await);
                 }
             }
@@ -70,7 +70,7 @@ impl SignedService {
     /// Signs and sends the responses. It ends only with an error.
     async fn follow(
         &self,
-        id: &RequestId,
+        mut id: RequestId,
         mut session: WatchSession<Requests>,
         mut progress_at: i64,
         asker: &mpsc::Sender<Result<WatchRequest, ServerError>>,
@@ -95,7 +95,9 @@ impl SignedService {
             let response = crate::liar::signed::events(&self.handle, response);
             let reply =
                 Confirmation { body: response.encode_to_vec().into(), ..Default::default() };
-            if sender.send(Ok(self.sign(reply, id, index)?)).await.is_err() || response.canceled {
+            let reply = self.sign(reply, &id, index)?;
+            id = reply.next_id(&id);
+            if sender.send(Ok(reply)).await.is_err() || response.canceled {
                 return Err(ServerError::Refused("the watch has ended".into()));
             }
             index += 1;

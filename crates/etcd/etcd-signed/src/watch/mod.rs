@@ -309,7 +309,7 @@ async fn read(
     let (channel, view) = (link.channel().await.ok()?, client.view().await.ok()?);
     let operations = vec![Action::Watch(start).into_bytes()];
     let envelope = client.seal(&view, &mut Session::new().ok()?, operations).ok()?;
-    let (id, mut signer) = (envelope.id(), None);
+    let (mut id, mut signer) = (envelope.id(), None);
     let follow = async {
         let mut call = channel.stream(WATCH_PATH, &envelope).await?;
         for index in 0.. {
@@ -320,6 +320,7 @@ async fn read(
             if member != reply.member || !view.is_signed(&reply, &id, index) {
                 break;
             }
+            id = reply.next_id(&id);
             let Ok(response) = WatchResponse::decode(reply.body) else { break };
             tell(Verified { member, needed: view.needed, items: Item::split(response), permit });
         }
