@@ -29,7 +29,7 @@ use crate::{
     quorum::{Link, Quorum, faulty},
     wire::{
         Action, Answers, Ask, Confirmation, DEADLINE_MS_MAX, ENVELOPE_OPERATIONS_MAX, Envelope,
-        Operations, RequestId, Statement, View, view_id,
+        Operations, RequestId, STREAM_SESSION_BYTES, Statement, View, view_id,
     },
 };
 
@@ -104,13 +104,19 @@ impl ConfirmedView {
 
 #[derive(Debug)]
 pub(crate) struct Session {
-    id: [u8; 16],
+    id: Bytes,
     sequence: u64,
 }
 
 impl Session {
     pub(crate) fn new() -> Result<Self, Status> {
-        Ok(Self { id: random()?, sequence: 0 })
+        Ok(Self { id: Bytes::copy_from_slice(&random::<16>()?), sequence: 0 })
+    }
+
+    /// For the envelope of a watch's stream. No block runs a statement with an id of this length.
+    /// Otherwise a liar could order each one that it gets, until the key has no room for sessions.
+    pub(crate) fn for_stream() -> Result<Self, Status> {
+        Ok(Self { id: Bytes::copy_from_slice(&random::<STREAM_SESSION_BYTES>()?), sequence: 0 })
     }
 }
 
@@ -300,7 +306,7 @@ impl Client {
         let statement = Statement {
             certificate: Bytes::copy_from_slice(self.0.keys.certificate.as_bytes()),
             genesis: view.view.genesis.clone(),
-            session: Bytes::copy_from_slice(&session.id),
+            session: session.id.clone(),
             sequence: session.sequence,
             deadline_ms: view.view.clock_ms.saturating_add(DEADLINE_MS_MAX / 2),
             operations: Operations { list }.encode_to_vec().into(),

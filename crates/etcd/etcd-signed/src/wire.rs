@@ -17,6 +17,8 @@ pub const ENVELOPE_OPERATIONS_MAX: usize = 512;
 pub const REPLY_BYTES_MAX: usize = 64 << 20;
 /// How far a deadline may be ahead of the cluster's clock, in ms.
 pub const DEADLINE_MS_MAX: u64 = 60_000;
+/// The length of [`Statement::session`] for [`WATCH_PATH`]. Such a statement never runs in a block.
+pub const STREAM_SESSION_BYTES: usize = 32;
 
 const REQUEST_CONTEXT: &str = "quorate/signed/request/1";
 const VIEW_CONTEXT: &str = "quorate/signed/view/1";
@@ -39,7 +41,7 @@ pub struct Statement {
     /// [`View::genesis`].
     #[prost(bytes = "bytes", tag = "2")]
     pub genesis: Bytes,
-    /// 16 random bytes.
+    /// 16 random bytes, or [`STREAM_SESSION_BYTES`].
     #[prost(bytes = "bytes", tag = "3")]
     pub session: Bytes,
     /// It runs only if no statement of the session with this or a higher number has run.

@@ -10,7 +10,8 @@ use quorate_etcd_kv::{
 };
 use quorate_etcd_proto::{authpb::User, etcdserverpb as pb};
 use quorate_etcd_signed::wire::{
-    Action, DEADLINE_MS_MAX, ENVELOPE_OPERATIONS_MAX, Envelope, Operations, Statement,
+    Action, DEADLINE_MS_MAX, ENVELOPE_OPERATIONS_MAX, Envelope, Operations, STREAM_SESSION_BYTES,
+    Statement, WatchStart,
 };
 use quorate_keys::signing::UserKeys;
 use quorate_random::SplitMix64;
@@ -214,6 +215,16 @@ fn signed_requests_change_nothing_before_the_adoption() {
     assert!(output.skipped.is_empty() && machine.keys == 1);
     let output = apply(&mut machine, HONEST, 0, &[put("l", "", 0), Request::Renew(vec![1])]);
     assert_eq!((output.skipped, machine.keys), ([((HONEST, "unsigned"), 2)].into(), 1));
+}
+
+#[test]
+fn envelope_of_a_watchs_stream_takes_no_session() {
+    let (mut machine, ann) = (adopted(), user("ann"));
+    let watch = statement(&ann, 2, 0, vec![Action::Watch(WatchStart::default())]);
+    let watch = Statement { session: vec![2; STREAM_SESSION_BYTES].into(), ..watch };
+    let output = apply(&mut machine, LIAR, 0, &[ordered(&watch.seal(&ann).unwrap())]);
+    assert!(output.executed.is_empty());
+    assert_eq!(output.skipped, [((LIAR, "request"), 1)].into());
 }
 
 #[test]

@@ -308,7 +308,7 @@ async fn read(
 ) -> Option<()> {
     let (channel, view) = (link.channel().await.ok()?, client.view().await.ok()?);
     let operations = vec![Action::Watch(start).into_bytes()];
-    let envelope = client.seal(&view, &mut Session::new().ok()?, operations).ok()?;
+    let envelope = client.seal(&view, &mut Session::for_stream().ok()?, operations).ok()?;
     let (mut id, mut signer) = (envelope.id(), None);
     let follow = async {
         let mut call = channel.stream(WATCH_PATH, &envelope).await?;
