@@ -13,7 +13,7 @@ use quorate_etcd_proto::etcdserverpb::{
     watch_request::RequestUnion,
 };
 use quorate_etcd_signed::wire::{
-    Action, Confirmation, Envelope, Operation, Operations, RequestId, WatchStart,
+    Action, Confirmation, Envelope, Operation, Operations, REPLY_BYTES_MAX, RequestId, WatchStart,
 };
 use quorate_rpc::Status;
 use tokio::{sync::mpsc, time::interval};
@@ -87,6 +87,7 @@ impl SignedService {
                     continue;
                 }
             };
+            let response = fitting(response);
             let is_progress = response.events.is_empty() && !response.created;
             if is_progress && response.header.is_some_and(|it| it.revision >= progress_at) {
                 progress_at = 0;
@@ -105,7 +106,39 @@ impl SignedService {
     }
 }
 
+/// Replaces a response that no client would read by the end of the watch. The client would
+/// otherwise open the stream again for ever, and deliver nothing more.
+fn fitting(response: WatchResponse) -> WatchResponse {
+    if response.encoded_len() <= REPLY_BYTES_MAX {
+        return response;
+    }
+    let cancel_reason = format!(
+        "etcdserver: the events of one revision exceed the {REPLY_BYTES_MAX} bytes of a confirmed \
+         response: read the keys again, and start a new watch"
+    );
+    WatchResponse { header: response.header, canceled: true, cancel_reason, ..Default::default() }
+}
+
 /// A request that does not fit is not needed: the one before it has yet to be read.
 fn ask(asker: &mpsc::Sender<Result<WatchRequest, ServerError>>, request: RequestUnion) {
     drop(asker.try_send(Ok(WatchRequest { request_union: Some(request) })));
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_etcd_proto::mvccpb::{Event, KeyValue};
+
+    use super::*;
+
+    #[test]
+    fn revision_that_no_client_would_read_ends_the_watch() {
+        let pair = KeyValue { value: vec![0; 1 << 20].into(), ..Default::default() };
+        let event = Event { prev_kv: Some(pair), ..Default::default() };
+        let sent = |count: usize| {
+            let events = vec![event.clone(); count];
+            let response = fitting(WatchResponse { events, ..Default::default() });
+            (response.events.len(), response.canceled)
+        };
+        assert_eq!([sent(63), sent(64)], [(63, false), (0, true)]);
+    }
 }
