@@ -28,7 +28,7 @@ use crate::{
     founding::claims_on,
     members::{Listing, MEMBERS_MIN, faulty, id_from},
     request::{HEAD_BYTES, PUT_KEY_BYTES_MAX, Request, longest_put_key},
-    shared::{BftHandle, Shared, Submission},
+    shared::{Approval, BftHandle, Shared, Submission},
     state::{
         BLOCK_OPERATIONS_MAX, Outcome, announcements, needs_no_signature, remaining_seconds,
         unsigned,
@@ -163,7 +163,7 @@ impl Backend for BftHandle {
         self.check_unsigned_approval(caller)?;
         let (id, next) = self.next_members(&self.listed(), change).await?;
         self.reader().access(caller)?.root()?;
-        self.approve(next.clone()).await?;
+        self.approve(Approval { next: next.clone(), deadline_ms: None }).await?;
         // The approval executes no later than the first barrier. If it ends the epoch, the second
         // is in the next one, which a removed member never sees.
         let mut executed = Box::pin(async {
@@ -298,7 +298,7 @@ impl BftHandle {
     }
 
     /// The members, by id.
-    fn listed(&self) -> Vec<bft::Member> {
+    pub(crate) fn listed(&self) -> Vec<bft::Member> {
         let mut members = self.0.published.lock().members.clone();
         members.sort_unstable_by_key(|member| member.id);
         members
@@ -321,9 +321,9 @@ impl BftHandle {
         Ok(())
     }
 
-    async fn approve(&self, next: Vec<bft::Member>) -> Result<(), ServerError> {
+    pub(crate) async fn approve(&self, approval: Approval) -> Result<(), ServerError> {
         let (answerer, answer) = oneshot::channel();
-        self.0.tell(|inbox| inbox.approval = Some((next, answerer)));
+        self.0.tell(|inbox| inbox.approval = Some((approval, answerer)));
         answer.await.unwrap_or(Err(ServerError::Timeout)).map(drop)
     }
 
@@ -333,9 +333,10 @@ impl BftHandle {
         &self,
         before: &[bft::Member],
         next: &[bft::Member],
+        deadline_ms: u64,
     ) -> Result<(), ServerError> {
         if self.listed() == before && before != next {
-            self.approve(next.to_vec()).await?;
+            self.approve(Approval { next: next.to_vec(), deadline_ms: Some(deadline_ms) }).await?;
             while self.listed() == before {
                 tokio::time::sleep(APPROVAL_POLL).await;
             }

@@ -16,7 +16,7 @@ use quorate_bft as bft;
 use quorate_etcd_api::backend::ServerError;
 use quorate_etcd_kv::{Reader, Reply};
 use quorate_etcd_signed::wire::RequestId;
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 use crate::state::{Executed, Outcome, Step};
 
@@ -62,6 +62,8 @@ pub(crate) struct Outcomes {
     tables: Mutex<Tables>,
     /// Whether the cluster requires signatures, as of the last applied block.
     pub(crate) are_required: AtomicBool,
+    /// Whether a quorum has withdrawn the approvals that it gave before that.
+    pub(crate) unsigned_approvals_are_void: watch::Sender<bool>,
     /// This member lies to signing clients, for tests.
     #[cfg(any(feature = "mutants", test))]
     pub(crate) lies: AtomicBool,
@@ -136,7 +138,7 @@ fn held_bytes(executed: &Executed) -> usize {
         Step::Done(Ok(Outcome::Reply(Reply::Txn(it)))) => it.encoded_len(),
         Step::Read(action) => action.encoded_len(),
         Step::ReadTxn(txn) => txn.encoded_len(),
-        Step::Done(_) | Step::Renewed(..) | Step::ChangeMembers(_) => 0,
+        Step::Done(_) | Step::Renewed(..) | Step::ChangeMembers(_) | Step::Adopted => 0,
     };
     let steps = executed.statement.iter().flat_map(|(_, steps)| steps);
     steps.map(|step| size_of::<Step>() + beside(step)).sum()

@@ -110,6 +110,14 @@ pub(crate) struct Submission {
     pub(crate) admitted: Option<Admitted>,
 }
 
+/// A change of the members that this member is to approve.
+#[derive(Debug)]
+pub(crate) struct Approval {
+    pub(crate) next: Vec<bft::Member>,
+    /// The deadline of the signed request on the lease clock; `None` for an unsigned one.
+    pub(crate) deadline_ms: Option<u64>,
+}
+
 /// The sender, the channel and the body.
 pub(crate) type PeerMessage = (u64, BftChannel, Bytes);
 
@@ -121,7 +129,7 @@ pub(crate) struct Inbox {
     /// processed.
     bytes_of_peer: BTreeMap<u64, usize>,
     pub(crate) submissions: Vec<Submission>,
-    pub(crate) approval: Option<(Vec<bft::Member>, Answerer)>,
+    pub(crate) approval: Option<(Approval, Answerer)>,
     /// Calls that wait until the revocations so far are durable.
     pub(crate) revokers: Vec<oneshot::Sender<()>>,
     pub(crate) stops: bool,

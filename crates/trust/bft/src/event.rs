@@ -40,6 +40,9 @@ pub enum Event {
     /// This member agrees to a whole list of members for the next epoch, in place of any list that
     /// it approved before. The epoch ends when a quorum has approved the same.
     Approve(Vec<Member>),
+    /// This member takes back what it has approved, also in earlier starts. An approval that a liar
+    /// holds back executes before this or never, since a member's batches execute in order.
+    Withdraw,
     /// The answer to [`Effect::Checkpoint`].
     Checkpointed {
         /// The checkpoint's height.

@@ -3,12 +3,19 @@
 use std::collections::BTreeMap;
 
 use crate::{
-    Batch, Commit, Crypto, EPOCHS_MAX, Hash, Member, MemberId, Mutant,
+    Batch, Commit, Crypto, EPOCHS_MAX, Hash, MEMBERS_MIN, Member, MemberId, Mutant,
     config::sorted_members,
     protocol::{
         BatchNumber, Block, CommittedLedger, Signer, block::Body, liars_tolerated, signing::Hashed,
     },
 };
+
+/// The list that `member` approves in order to withdraw. No other honest member approves it, so it
+/// gets no quorum. It is a valid list, so members of release 8b1d4e8c execute it alike.
+pub(crate) fn withdrawal(member: MemberId) -> Vec<Member> {
+    let bytes = |number: u64| number.to_be_bytes().to_vec().into();
+    (1..).take(MEMBERS_MIN).map(|id| Member { id, key: bytes(id), info: bytes(member) }).collect()
+}
 
 impl CommittedLedger {
     pub(crate) fn genesis(hash: Hash, members: Vec<Member>) -> Self {
@@ -83,6 +90,14 @@ impl CommittedLedger {
     /// Whether there can be another epoch.
     pub(crate) fn may_turn(&self) -> bool {
         usize::try_from(self.epoch).is_ok_and(|epoch| epoch + 1 < EPOCHS_MAX)
+    }
+
+    /// Whether a quorum's last approvals are withdrawals, or no approval counts any more.
+    pub(crate) fn quorum_has_withdrawn(&self, signer: &Signer<impl Crypto>) -> bool {
+        let withdrawn = (self.approvals.iter())
+            .filter(|(id, hash)| **hash == signer.hash(Hashed::Members, &withdrawal(**id)));
+        !self.may_turn()
+            || withdrawn.count() >= self.members.len() - liars_tolerated(self.members.len())
     }
 
     fn approve(&mut self, signer: &Signer<impl Crypto>, origin: MemberId, list: Vec<Member>) {

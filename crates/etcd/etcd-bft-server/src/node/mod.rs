@@ -98,6 +98,8 @@ pub struct BftNode {
     seen: (u64, u64),
     /// The height that the log gave at the start.
     start_height: u64,
+    /// The time on the lease clock at which this member's approval of a signed change ends.
+    approved_until_ms: u64,
     was_member: bool,
     removed_at: Option<Instant>,
 }
@@ -216,6 +218,7 @@ impl BftNode {
             gossip: KeyGossip::default(),
             seen: (status.incarnation, status.lost_records),
             start_height: status.height,
+            approved_until_ms: 0,
             was_member: status.was_member,
             removed_at: None,
             handle: BftHandle(shared),
@@ -256,7 +259,8 @@ impl BftNode {
     }
 
     fn round(&mut self, inbox: Inbox) -> Result<()> {
-        // First, so that a leader's next block has them.
+        self.withdraw_if_due()?;
+        // Before the messages, so that a leader's next block has them.
         self.waiters.admit(inbox.submissions);
         self.submit();
         for event in std::mem::take(&mut self.own_events) {
@@ -264,10 +268,8 @@ impl BftNode {
         }
         self.take_messages(inbox.messages)?;
         self.store_revocations(inbox.revokers)?;
-        if let Some((next, answerer)) = inbox.approval {
-            let refused = |error| ServerError::Refused(format!("{error:#}"));
-            let approved = self.step(bft::Event::Approve(next)).map(|()| Outcome::Done);
-            drop(answerer.send(approved.map_err(refused)));
+        if let Some((approval, answerer)) = inbox.approval {
+            drop(answerer.send(self.approve(approval).map(|()| Outcome::Done)));
         }
         if Instant::now() >= self.next_tick {
             self.next_tick = Instant::now() + TICK;
@@ -320,6 +322,7 @@ impl BftNode {
         self.waiters.retry();
         self.spread_revocations();
         self.handle.0.outcomes.expire();
+        self.note_withdrawals();
         let shared = Arc::clone(&self.handle.0);
         while let Some(written) = self.files.written()? {
             if written.height >= self.certified.height {
@@ -476,7 +479,7 @@ impl BftNode {
         let mut published = shared.published.lock();
         (published.members_epoch, published.members) = (epoch, members.clone());
         drop(published);
-        self.members = members;
+        (self.members, self.approved_until_ms) = (members, 0);
         self.enforce_revocations();
     }
 

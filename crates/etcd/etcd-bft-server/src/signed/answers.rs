@@ -63,7 +63,14 @@ pub(super) async fn body(handle: &BftHandle, kept: &Kept) -> Result<Bytes, Serve
             }
             Step::Read(action) => replier.read(action).await,
             Step::ReadTxn(txn) => replier.txn(txn).await,
-            Step::ChangeMembers(change) => Box::pin(replier.change(handle, change)).await?,
+            Step::ChangeMembers(change) => {
+                Box::pin(replier.change(handle, change, executed.deadline_ms)).await?
+            }
+            Step::Adopted => {
+                let mut are_void = handle.0.outcomes.unsigned_approvals_are_void.subscribe();
+                are_void.wait_for(|are_void| *are_void).await.map_err(internal)?;
+                Ok(replier.bare())
+            }
         };
         list.push(match response {
             Ok(response) => {
@@ -259,6 +266,7 @@ impl Replier<'_> {
         &self,
         handle: &BftHandle,
         change: &MembersChange,
+        deadline_ms: u64,
     ) -> Result<Response, ServerError> {
         let is_add = matches!(change, MembersChange::Add { .. });
         let (id, next) = match handle.next_members(&self.state.members, change.clone()).await {
@@ -269,7 +277,7 @@ impl Replier<'_> {
             Err(error) => return Ok(Err(error)),
             Ok(planned) => planned,
         };
-        handle.approve_signed(&self.state.members, &next).await?;
+        handle.approve_signed(&self.state.members, &next, deadline_ms).await?;
         let (header, members) = (self.header(), described(&next, &self.state.reader));
         Ok(Ok(if is_add {
             let member = members.iter().find(|member| member.id == id).cloned();

@@ -248,6 +248,7 @@ impl Machine {
                 self.output.executed.push(Executed {
                     id: view_id(&nonce),
                     origin,
+                    deadline_ms: 0,
                     statement: None,
                 });
                 Outcome::Done

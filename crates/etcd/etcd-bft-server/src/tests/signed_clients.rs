@@ -9,7 +9,7 @@ use std::{
 use prost::Message;
 use quorate_dial::Target;
 use quorate_etcd_api::{
-    backend::{Backend, MembersChange},
+    backend::{Backend, MembersChange, ServerError},
     serve::{ListenAddress, Running, ServeConfig},
 };
 use quorate_etcd_kv::auth::{AuthChange, Caller, ROOT};
@@ -32,6 +32,7 @@ use super::{
 };
 use crate::{
     BftDirectory, BftFounding, BftHandle, BftOrigin, BftStop, StoppedBftMember, serve_bft_clients,
+    shared::Approval,
 };
 
 struct Cluster {
@@ -74,6 +75,21 @@ impl Cluster {
 
     fn client(&self, user: &str) -> Client {
         Client::new(keys(user), &self.endpoints, Duration::from_mins(1)).unwrap()
+    }
+
+    /// The member `at` approves that the first member moves.
+    async fn approve(&self, at: usize, deadline_ms: Option<u64>) -> Result<(), ServerError> {
+        let (member, id) = (&self.members[at].0, self.members[0].0.identity().member_id);
+        let change = MembersChange::Update { id, peer_urls: vec!["http://new:1".into()] };
+        let (_, next) = member.next_members(&member.listed(), change).await?;
+        member.approve(Approval { next, deadline_ms }).await?;
+        // If the approval ends the epoch, the second barrier is in the next one.
+        member.read_barrier().await?;
+        member.read_barrier().await
+    }
+
+    fn epoch_at(&self, at: usize) -> u64 {
+        self.members[at].0.0.published.lock().members_epoch
     }
 
     fn stop(self) {
@@ -259,6 +275,45 @@ async fn only_an_administrators_signature_changes_members_users_and_keys() {
         member.read_barrier().await.unwrap();
     }
     says(&write(ann, "k".into()).await.unwrap_err(), "has revoked");
+    cluster.stop();
+}
+
+#[tokio::test]
+async fn liar_cannot_complete_a_change_that_was_approved_before_the_adoption() {
+    let cluster = Cluster::start().await;
+    for at in [1, 2] {
+        cluster.approve(at, None).await.unwrap();
+    }
+    cluster.client("admin").require_signatures(false).await.unwrap();
+    cluster.approve(0, Some(u64::MAX)).await.unwrap();
+    assert_eq!(cluster.epoch_at(0), 0);
+    let refusal = cluster.approve(0, None).await.unwrap_err();
+    assert!(refusal.to_string().contains("only signed"), "{refusal}");
+    cluster.stop();
+}
+
+#[tokio::test]
+async fn approval_of_a_signed_change_ends_at_its_deadline() {
+    let cluster = Cluster::start().await;
+    cluster.client("admin").require_signatures(false).await.unwrap();
+    for at in [1, 2] {
+        let member = &cluster.members[at].0;
+        let clock_ms = || member.0.published.lock().lease_clock_ms;
+        member.read_barrier().await.unwrap();
+        let deadline_ms = clock_ms() + 1_000;
+        // On a slow machine it is refused as late, and then must not count either.
+        drop(cluster.approve(at, Some(deadline_ms)).await);
+        while clock_ms() < deadline_ms {
+            member.read_barrier().await.unwrap();
+        }
+        member.read_barrier().await.unwrap();
+        let refusal = cluster.approve(at, Some(deadline_ms)).await.unwrap_err();
+        assert!(refusal.to_string().contains("deadline has passed"), "{refusal}");
+    }
+    for (at, epoch) in [(0, 0), (1, 0), (2, 1)] {
+        cluster.approve(at, Some(u64::MAX)).await.unwrap();
+        assert_eq!(cluster.epoch_at(at), epoch);
+    }
     cluster.stop();
 }
 

@@ -274,6 +274,7 @@ fn results_and_their_waiters_are_bounded_and_a_liar_displaces_only_its_own() {
     let result = |number| Executed {
         id: id(number),
         origin: if number == 0 { HONEST } else { LIAR },
+        deadline_ms: 0,
         statement: None,
     };
     outcomes.publish((0..ORIGIN_RESULTS_MAX + 2).map(result).collect(), &Arc::new(state));

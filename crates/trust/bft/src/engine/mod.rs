@@ -134,6 +134,7 @@ impl<C: Crypto> Engine<C> {
             }
             Event::Submit(requests) => self.on_submit(requests)?,
             Event::Approve(members) => self.on_approve(members)?,
+            Event::Withdraw => self.on_withdraw(),
             Event::Checkpointed { height, state } => self.on_checkpointed(height, state),
         }
         self.propose();

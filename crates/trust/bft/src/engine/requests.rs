@@ -9,6 +9,7 @@ use crate::{
     BATCH_REQUESTS_MAX, Crypto, Error, Member, MemberId, ORIGIN_BATCHES_MAX, QUEUE_BYTES_MAX,
     REQUEST_BYTES_MAX, Refusal,
     config::sorted_members,
+    ledger::withdrawal,
     limits::CHUNK_BYTES,
     protocol::{BatchNumber, Block, Message, SignedBatch, block::Body, codec::Checked},
 };
@@ -23,6 +24,8 @@ pub(super) struct Outbox {
     pub(super) queued_bytes: usize,
     /// An approval that is in no batch yet, and its epoch.
     approval: Option<(u64, Vec<Member>)>,
+    /// The epoch of the last withdrawal, unless an approval has followed it.
+    withdrawn_in: Option<u64>,
     /// Sealed and not executed, in order.
     sealed: VecDeque<SignedBatch>,
     /// The last batch sealed.
@@ -37,6 +40,7 @@ impl Outbox {
             queue: VecDeque::new(),
             queued_bytes: 0,
             approval: None,
+            withdrawn_in: None,
             sealed: VecDeque::new(),
             last: BatchNumber { incarnation, sequence: 0 },
             proposed: BatchNumber::default(),
@@ -105,7 +109,27 @@ impl<C: Crypto> Engine<C> {
             return Err(Error::Members("they have changed 1,023 times, which is the limit"));
         }
         self.outbox.approval = Some((self.ledger.epoch, members));
+        self.outbox.withdrawn_in = None;
         Ok(())
+    }
+
+    pub(super) fn on_withdraw(&mut self) {
+        if self.is_member() {
+            self.outbox.approval = Some((self.ledger.epoch, withdrawal(self.config.id)));
+        }
+        self.outbox.withdrawn_in = Some(self.ledger.epoch);
+    }
+
+    /// Whether [`crate::Event::Withdraw`] was given in this epoch and incarnation, and no approval
+    /// since.
+    pub fn has_withdrawn(&self) -> bool {
+        self.outbox.withdrawn_in == Some(self.ledger.epoch)
+    }
+
+    /// Whether the committed blocks show that a quorum has withdrawn. No list can then get a quorum
+    /// unless an honest member approves it after its withdrawal.
+    pub fn quorum_has_withdrawn(&self) -> bool {
+        self.ledger.quorum_has_withdrawn(&self.signer)
     }
 
     /// Seals the next batch, if there is one and room for it.

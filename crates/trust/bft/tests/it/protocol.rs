@@ -92,6 +92,29 @@ fn members_change_only_when_a_quorum_approves_one_list() {
 }
 
 #[test]
+fn withdrawn_approvals_do_not_count_and_withdrawals_change_no_members() {
+    let mut cluster = Cluster::new();
+    cluster.step(2, Event::Approve(members(1..=5)));
+    // This approval is held back.
+    cluster.cut.insert(3);
+    cluster.step(3, Event::Approve(members(1..=5)));
+    (1..=3).for_each(|id| cluster.step(id, Event::Withdraw));
+    assert!(!cluster.members[&1].engine.quorum_has_withdrawn());
+    cluster.cut.clear();
+    cluster.wait(5000);
+    assert!(cluster.members[&1].engine.quorum_has_withdrawn());
+    for id in [4, 1] {
+        cluster.step(id, Event::Approve(members(1..=5)));
+    }
+    cluster.wait(2000);
+    assert_eq!(cluster.status(1).epoch, 0);
+    assert_eq!([1, 2].map(|id| cluster.members[&id].engine.has_withdrawn()), [false, true]);
+    cluster.step(2, Event::Approve(members(1..=5)));
+    cluster.wait(2000);
+    assert_eq!(cluster.status(1).epoch, 1);
+}
+
+#[test]
 fn anchor_with_any_bit_changed_or_of_another_genesis_is_refused() {
     let mut cluster = Cluster::checkpointing(2);
     (1..=3).for_each(|id| cluster.step(id, Event::Approve(members(1..=5))));

@@ -103,6 +103,8 @@ pub(crate) enum Step {
     ReadTxn(pb::TxnRequest),
     /// An administrator asks for it. Each member approves it when the client asks for its answer.
     ChangeMembers(MembersChange),
+    /// Signatures are required. It is confirmed once the earlier approvals are withdrawn.
+    Adopted,
 }
 
 /// A request whose reply every member can confirm.
@@ -111,6 +113,8 @@ pub(crate) struct Executed {
     pub(crate) id: RequestId,
     /// The member that ordered it.
     pub(crate) origin: u64,
+    /// The statement's deadline on the lease clock.
+    pub(crate) deadline_ms: u64,
     /// The caller and the operations' results; `None` for a request for the view.
     pub(crate) statement: Option<(Caller, Vec<Step>)>,
 }
@@ -191,12 +195,13 @@ impl Machine {
         if forgeries >= BLOCK_FORGERIES_MAX || !self.allowances.has_steps(origin) {
             return Ok(self.defer(origin));
         }
-        let (id, claims, operations) = match self.admit(bytes, origin) {
-            Ok(admitted) => admitted,
-            Err((kind, why)) => {
-                return Ok(self.skip(origin, kind, Err(ServerError::Refused(why.into()))));
-            }
-        };
+        let (id, claims, Statement { operations, deadline_ms, .. }) =
+            match self.admit(bytes, origin) {
+                Ok(admitted) => admitted,
+                Err((kind, why)) => {
+                    return Ok(self.skip(origin, kind, Err(ServerError::Refused(why.into()))));
+                }
+            };
         let list = Operations::decode(operations).map(|it| it.list).unwrap_or_default();
         // An envelope with too many gets one answer, the refusal of a malformed operation.
         let list = if list.len() > ENVELOPE_OPERATIONS_MAX { vec![Bytes::new()] } else { list };
@@ -209,6 +214,7 @@ impl Machine {
         self.output.executed.push(Executed {
             id,
             origin,
+            deadline_ms,
             statement: Some((caller_of(&claims), Vec::with_capacity(actions.len()))),
         });
         // Only transactions read for their replies.
@@ -252,7 +258,7 @@ impl Machine {
         &mut self,
         bytes: Bytes,
         origin: u64,
-    ) -> Result<(RequestId, UserClaims, Bytes), (&'static str, &'static str)> {
+    ) -> Result<(RequestId, UserClaims, Statement), (&'static str, &'static str)> {
         let malformed = ("request", "the signed request is malformed");
         let envelope = Envelope::decode(bytes).map_err(|_| malformed)?;
         let statement = Statement::decode(envelope.statement.clone()).map_err(|_| malformed)?;
@@ -282,7 +288,7 @@ impl Machine {
             return Err(("forged", "the request has no signature that counts"));
         };
         self.signers.note(session, &statement, &mut self.own_writes);
-        Ok((id, claims, statement.operations))
+        Ok((id, claims, statement))
     }
 
     fn verify(
@@ -341,7 +347,7 @@ impl Machine {
                 if let Some(trust) = &self.verification.trust {
                     self.signers.adopt(&trust.certificates, &mut self.own_writes);
                 }
-                done
+                Step::Adopted
             }
             Some(Action::RevokeKey(fingerprint)) => match (*fingerprint).try_into() {
                 Ok(fingerprint) if self.signers.revoke(fingerprint, &mut self.own_writes) => done,
