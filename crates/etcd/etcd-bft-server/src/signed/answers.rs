@@ -29,11 +29,15 @@ const SLICE_STEPS: usize = 1_000;
 
 type Response = Result<Vec<u8>, ServerError>;
 
-/// The body of this member's confirmation.
+/// The body of this member's confirmation; `None` if its responses need more than `bytes_max`.
 ///
 /// # Errors
 /// A failure of this member alone, which it must not sign.
-pub(super) async fn body(handle: &BftHandle, kept: &Kept) -> Result<Bytes, ServerError> {
+pub(super) async fn body(
+    handle: &BftHandle,
+    kept: &Kept,
+    bytes_max: usize,
+) -> Result<Option<Bytes>, ServerError> {
     let (executed, state) = &**kept;
     let cluster_id = handle.0.origin.cluster_id();
     let Some((caller, steps)) = &executed.statement else {
@@ -46,9 +50,9 @@ pub(super) async fn body(handle: &BftHandle, kept: &Kept) -> Result<Bytes, Serve
             members: state.members.iter().map(key).collect(),
             cluster_id,
         };
-        return Ok(view.encode_to_vec().into());
+        return Ok(Some(view.encode_to_vec().into()));
     };
-    let mut replier = Replier { state, caller, cluster_id, room: REPLY_BYTES_MAX };
+    let mut replier = Replier { state, caller, cluster_id, room: REPLY_BYTES_MAX, bytes_max };
     let mut list = Vec::with_capacity(steps.len());
     for step in steps {
         let response = match step {
@@ -78,10 +82,11 @@ pub(super) async fn body(handle: &BftHandle, kept: &Kept) -> Result<Bytes, Serve
                 Answer { response: response.into(), ..Answer::default() }
             }
             Err(error @ ServerError::Internal(_)) => return Err(error),
+            Err(ServerError::ReadTooLarge(_)) => return Ok(None),
             Err(error) => refusal(&error),
         });
     }
-    Ok(Answers { list }.encode_to_vec().into())
+    Ok(Some(Answers { list }.encode_to_vec().into()))
 }
 
 fn refusal(error: &ServerError) -> Answer {
@@ -95,6 +100,8 @@ struct Replier<'a> {
     cluster_id: u64,
     /// The bytes left for responses.
     room: usize,
+    /// The bytes of responses for which this member has memory. No signed byte depends on it.
+    bytes_max: usize,
 }
 
 impl Replier<'_> {
@@ -120,7 +127,8 @@ impl Replier<'_> {
 
     fn check_room(&self, bytes: usize) -> Result<(), ServerError> {
         if bytes <= self.room {
-            return Ok(());
+            let fits = REPLY_BYTES_MAX - self.room + bytes <= self.bytes_max;
+            return fits.then_some(()).ok_or(ServerError::ReadTooLarge(self.bytes_max));
         }
         Err(ServerError::Refused(format!(
             "a confirmed response has at most {REPLY_BYTES_MAX} bytes: ask for fewer keys"
@@ -149,7 +157,10 @@ impl Replier<'_> {
             }
             Reply::Cut => return Err(ServerError::AnswerTooLarge),
         };
-        self.check_room(response.len()).map(|()| response).map_err(|_| ServerError::AnswerTooLarge)
+        if response.len() > self.room {
+            return Err(ServerError::AnswerTooLarge);
+        }
+        self.check_room(response.len()).map(|()| response)
     }
 
     async fn read(&self, action: &Action) -> Response {

@@ -2,9 +2,11 @@
 //!
 //! The checks here only keep useless requests out of the log; the state machine decides. An error
 //! status is this member's own opinion, and a client never takes it as a request's outcome.
-//! `answers` computes a reply, and `watch` serves a signed watch.
+//! `answers` computes a reply, `large` bounds the memory of large ones, and `watch` serves a signed
+//! watch.
 
 mod answers;
+mod large;
 mod watch;
 
 use std::sync::{Arc, atomic::Ordering::Relaxed};
@@ -20,16 +22,18 @@ use quorate_etcd_api::{
 };
 use quorate_etcd_kv::{Command, RequestError};
 use quorate_etcd_signed::wire::{
-    Action, Ask, Confirmation, Envelope, Operation, Operations, RequestId, SUBMIT_PATH, Statement,
-    Submission, WATCH_PATH, view_id,
+    Action, Ask, Confirmation, Envelope, Operation, Operations, REPLY_BYTES_MAX, RequestId,
+    SUBMIT_PATH, Statement, Submission, WATCH_PATH, view_id,
 };
 use quorate_keys::signing::{SigningError, UserClaims};
 use quorate_rpc::{
     CallFuture, Service, ServiceLimits, ServiceSpec, Status,
+    admission::ClientId,
     grpc::{CallReply, GrpcCall, MethodSpec},
 };
 use tokio::time::timeout;
 
+use self::large::{LargeReplies, SMALL_REPLY_BYTES_MAX};
 use crate::{
     outcomes::Kept,
     request::{HEAD_BYTES, Request, Traits},
@@ -54,6 +58,7 @@ struct SignedService {
     /// Serves the watches.
     front: Front,
     certificates: Mutex<Certificates>,
+    large: LargeReplies,
     max_txn_ops: usize,
 }
 
@@ -62,12 +67,13 @@ impl SignedService {
         Self {
             front: Front::new(handle.clone(), config.settings.clone(), Arc::clone(&config.metrics)),
             certificates: Mutex::new(Certificates::new(&handle.0.keys)),
+            large: LargeReplies::new(&config.settings.limits, handle.0.config.request_timeout()),
             max_txn_ops: config.settings.max_txn_ops,
             handle,
         }
     }
 
-    async fn submit(&self, ask: Ask) -> Result<Confirmation, ServerError> {
+    async fn submit(&self, ask: Ask, client: ClientId) -> Result<CallReply, ServerError> {
         self.handle.ready().await?;
         let malformed = |_| ServerError::Refused("an id or a nonce has 32 bytes".into());
         let (id, request) = match ask {
@@ -89,22 +95,42 @@ impl SignedService {
         };
         #[cfg(any(feature = "mutants", test))]
         if self.handle.0.outcomes.lies.load(Relaxed) {
-            return self.sign(crate::liar::signed::answer(&self.handle, request).await, &id, 0);
+            let lie = crate::liar::signed::answer(&self.handle, request).await;
+            return Ok(CallReply::message(&self.sign(lie, &id, 0)?));
         }
         let confirm = async {
             let kept = self.result(id, request).await?;
-            let mut reply = Confirmation::default();
-            if kept.0.statement.is_none() {
-                let shared = &self.handle.0;
-                reply.certificate = Bytes::copy_from_slice(shared.keys.certificate.as_bytes());
-                reply.max_request_bytes = shared.config.max_request_bytes.into();
-                reply.max_txn_ops = self.max_txn_ops as u64;
+            if let Some(reply) = self.confirmation(&kept, SMALL_REPLY_BYTES_MAX).await? {
+                return Ok(CallReply::message(&reply));
             }
-            reply.body = answers::body(&self.handle, &kept).await?;
-            self.sign(reply, &id, 0)
+            let build = async {
+                let reply = self.confirmation(&kept, REPLY_BYTES_MAX).await?;
+                reply.ok_or_else(|| internal("a reply exceeds its limit"))
+            };
+            let reply = self.large.reply(id, client, Box::pin(build)).await?;
+            Ok(CallReply::pieces(self.large.send(reply)))
         };
         let limit = self.handle.0.config.request_timeout();
         timeout(limit, confirm).await.unwrap_or(Err(ServerError::Timeout))
+    }
+
+    /// The signed reply; `None` if its responses need more than `bytes_max`.
+    async fn confirmation(
+        &self,
+        kept: &Kept,
+        bytes_max: usize,
+    ) -> Result<Option<Confirmation>, ServerError> {
+        let Some(body) = answers::body(&self.handle, kept, bytes_max).await? else {
+            return Ok(None);
+        };
+        let mut reply = Confirmation { body, ..Confirmation::default() };
+        if kept.0.statement.is_none() {
+            let shared = &self.handle.0;
+            reply.certificate = Bytes::copy_from_slice(shared.keys.certificate.as_bytes());
+            reply.max_request_bytes = shared.config.max_request_bytes.into();
+            reply.max_txn_ops = self.max_txn_ops as u64;
+        }
+        self.sign(reply, &kept.0.id, 0).map(Some)
     }
 
     /// Waits for the result of the request `id`, and orders it if it is given.
@@ -181,7 +207,8 @@ impl Service for SignedService {
             let Submission { ask } = call.message().await?;
             let ask =
                 ask.ok_or_else(|| Status::unimplemented("the request is of a later release"))?;
-            Ok(CallReply::message(&self.submit(ask).await?))
+            let client = call.connection().id;
+            Ok(self.submit(ask, client).await?)
         })
     }
 }

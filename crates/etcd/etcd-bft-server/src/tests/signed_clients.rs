@@ -182,6 +182,22 @@ async fn liar_orders_copies_in_vain_and_counts_once_at_two_endpoints() {
 }
 
 #[tokio::test]
+async fn large_replies_to_reads_and_writes_are_confirmed() {
+    let cluster = Cluster::start().await;
+    cluster.client("admin").require_signatures(false).await.unwrap();
+    let (client, value) = (cluster.client("ann"), bytes::Bytes::from(vec![7; 300 << 10]));
+    let (key, prev_kv) = (bytes::Bytes::from("k"), true);
+    let put =
+        pb::PutRequest { key: key.clone(), value: value.clone(), prev_kv, ..Default::default() };
+    call::<()>(&client, "KV/Put", put.clone()).await.unwrap();
+    let written: pb::PutResponse = call(&client, "KV/Put", put).await.unwrap();
+    let range = pb::RangeRequest { key, ..Default::default() };
+    let read: pb::RangeResponse = call(&client, "KV/Range", range).await.unwrap();
+    assert!(written.prev_kv.unwrap().value == value && read.kvs[0].value == value);
+    cluster.stop();
+}
+
+#[tokio::test]
 async fn leases_locks_and_elections_work_beside_a_liar() {
     let cluster = Cluster::with_liar().await;
     let (client, name) = (cluster.client("ann"), || "queue".into());
