@@ -333,7 +333,7 @@ impl Machine {
                 | Action::MemberList(())
                 | Action::Watch(_)),
             ) => Step::Read(Box::new(read)),
-            Some(_) if !self.administers(claims, &"members or keys") => not_an_administrator(),
+            Some(action) if !self.administers(claims, &audited(&action)) => not_an_administrator(),
             Some(Action::MemberAdd(request)) => {
                 let pb::MemberAddRequest { peer_ur_ls: peer_urls, is_learner, is_witness } =
                     request;
@@ -358,9 +358,9 @@ impl Machine {
     }
 
     /// Whether the signer may make an administrator's change. Logs it if so.
-    fn administers(&self, claims: &UserClaims, change: &dyn std::fmt::Debug) -> bool {
+    fn administers(&self, claims: &UserClaims, change: &str) -> bool {
         if claims.is_administrator {
-            tracing::info!(administrator = claims.user, ?change, "audit: a signed change");
+            tracing::info!(administrator = claims.user, change, "audit: a signed change");
         }
         claims.is_administrator || self.has(SignedBug::AnybodyAdministers)
     }
@@ -381,7 +381,9 @@ impl Machine {
             Ok(Command::Txn(txn)) if check::is_read_only(&txn) => {
                 return Ok(Some(Step::ReadTxn(txn)));
             }
-            Ok(Command::Auth(AuthCommand { change })) if !self.administers(claims, &change) => {
+            Ok(Command::Auth(AuthCommand { change }))
+                if !self.administers(claims, &audited_auth(change.as_ref())) =>
+            {
                 return Ok(Some(not_an_administrator()));
             }
             Ok(command) => (caller_of(claims), command),
@@ -424,6 +426,26 @@ fn adoption() -> Vec<u8> {
     Operations { list: vec![Action::RequireSignatures(()).into_bytes()] }.encode_to_vec()
 }
 
+/// A change of members or keys, in the words of `quorate ctl`.
+fn audited(action: &Action) -> String {
+    if let Action::MemberAdd(request) = action {
+        format!("member add {}", request.peer_ur_ls.join(","))
+    } else if let Action::MemberRemove(id) = action {
+        format!("member remove {id:x}")
+    } else if let Action::MemberUpdate(request) = action {
+        format!("member update {:x} {}", request.id, request.peer_ur_ls.join(","))
+    } else if let Action::RevokeKey(_) = action {
+        "auth revoke-key".into()
+    } else {
+        "auth require-signatures".into()
+    }
+}
+
+/// The same for a change of users or roles.
+fn audited_auth(change: Option<&AuthChange>) -> String {
+    change.map_or_else(|| "unknown".into(), |change| format!("{change:?}"))
+}
+
 fn refusal(why: impl Into<String>) -> Step {
     Step::Done(Err(ServerError::Refused(why.into())))
 }
@@ -433,4 +455,15 @@ fn not_an_administrator() -> Step {
         "changes of members, users, roles and keys need an administrator's signature: `quorate pki \
          issue --administrator` makes such a key",
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn audit_names_a_change_as_its_command_does() {
+        assert_eq!(audited(&Action::MemberRemove(0xab)), "member remove ab");
+        assert_eq!(audited_auth(Some(&AuthChange::Enable(false))), "auth disable");
+    }
 }

@@ -85,7 +85,11 @@ pub(super) fn find_origin(
             {
                 let why = format!("{error:#}");
                 if logged.insert(name.clone(), why.clone()).as_ref() != Some(&why) {
-                    tracing::warn!(name, why, "waiting for a member's key certificate");
+                    tracing::warn!(
+                        name,
+                        why,
+                        "waiting for a member that does not answer, or is refused"
+                    );
                 }
             }
         }
