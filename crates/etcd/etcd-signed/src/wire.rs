@@ -17,6 +17,8 @@ pub const ENVELOPE_OPERATIONS_MAX: usize = 512;
 pub const REPLY_BYTES_MAX: usize = 64 << 20;
 /// How far a deadline may be ahead of the cluster's clock, in ms.
 pub const DEADLINE_MS_MAX: u64 = 60_000;
+/// The length of [`Statement::session`] for [`WATCH_PATH`]. Such a statement never runs in a block.
+pub const STREAM_SESSION_BYTES: usize = 32;
 
 const REQUEST_CONTEXT: &str = "quorate/signed/request/1";
 const VIEW_CONTEXT: &str = "quorate/signed/view/1";
@@ -39,7 +41,7 @@ pub struct Statement {
     /// [`View::genesis`].
     #[prost(bytes = "bytes", tag = "2")]
     pub genesis: Bytes,
-    /// 16 random bytes.
+    /// 16 random bytes, or [`STREAM_SESSION_BYTES`].
     #[prost(bytes = "bytes", tag = "3")]
     pub session: Bytes,
     /// It runs only if no statement of the session with this or a higher number has run.
@@ -233,6 +235,13 @@ impl Confirmation {
         key.verify(REPLY_CONTEXT, &self.hash(id, index), &self.signature).is_ok()
     }
 
+    /// The id for the next reply of a stream, after this one had `id`. Anybody who sees a watch's
+    /// envelope can open it twice at a member, which may divide the events differently each time.
+    /// Without this chain, parts of both streams would make one that lacks events.
+    pub fn next_id(&self, id: &RequestId) -> RequestId {
+        sha256(&[id, &self.signature])
+    }
+
     fn hash(&self, id: &RequestId, index: u64) -> [u8; 32] {
         let numbers = [index, self.member, self.max_request_bytes, self.max_txn_ops];
         sha256(&[id, numbers.map(u64::to_be_bytes).as_flattened(), &self.body])
@@ -293,4 +302,28 @@ pub struct Answer {
     /// The encoded response. Its header names the member that ordered the request, and no term.
     #[prost(bytes = "bytes", tag = "3")]
     pub response: Bytes,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn two_streams_of_one_watch_cannot_be_spliced() {
+        let keys = UserKeys::for_tests("etcd-cluster", "member", false).unwrap();
+        let stream = |bodies: [&'static str; 2]| {
+            let (mut id, mut replies) = ([7; 32], Vec::new());
+            for (index, body) in (0..).zip(bodies) {
+                let reply = Confirmation { body: body.into(), ..Default::default() };
+                let reply = reply.sign(&keys.key, &id, index).unwrap();
+                id = reply.next_id(&id);
+                replies.push(reply);
+            }
+            replies
+        };
+        let (one, other) = (stream(["5", "6 7"]), stream(["5 6", "7"]));
+        let id = one[0].next_id(&[7; 32]);
+        assert!(one[1].is_signed(&keys.claims().key, &id, 1));
+        assert!(!other[1].is_signed(&keys.claims().key, &id, 1));
+    }
 }

@@ -29,11 +29,15 @@ const SLICE_STEPS: usize = 1_000;
 
 type Response = Result<Vec<u8>, ServerError>;
 
-/// The body of this member's confirmation.
+/// The body of this member's confirmation; `None` if its responses need more than `bytes_max`.
 ///
 /// # Errors
 /// A failure of this member alone, which it must not sign.
-pub(super) async fn body(handle: &BftHandle, kept: &Kept) -> Result<Bytes, ServerError> {
+pub(super) async fn body(
+    handle: &BftHandle,
+    kept: &Kept,
+    bytes_max: usize,
+) -> Result<Option<Bytes>, ServerError> {
     let (executed, state) = &**kept;
     let cluster_id = handle.0.origin.cluster_id();
     let Some((caller, steps)) = &executed.statement else {
@@ -46,10 +50,10 @@ pub(super) async fn body(handle: &BftHandle, kept: &Kept) -> Result<Bytes, Serve
             members: state.members.iter().map(key).collect(),
             cluster_id,
         };
-        return Ok(view.encode_to_vec().into());
+        return Ok(Some(view.encode_to_vec().into()));
     };
-    let member_id = executed.origin;
-    let mut replier = Replier { state, caller, cluster_id, member_id, room: REPLY_BYTES_MAX };
+    let (member_id, room) = (executed.origin, REPLY_BYTES_MAX);
+    let mut replier = Replier { state, caller, cluster_id, member_id, room, bytes_max };
     let mut list = Vec::with_capacity(steps.len());
     for step in steps {
         let response = match step {
@@ -64,7 +68,14 @@ pub(super) async fn body(handle: &BftHandle, kept: &Kept) -> Result<Bytes, Serve
             }
             Step::Read(action) => replier.read(action).await,
             Step::ReadTxn(txn) => replier.txn(txn).await,
-            Step::ChangeMembers(change) => Box::pin(replier.change(handle, change)).await?,
+            Step::ChangeMembers(change) => {
+                Box::pin(replier.change(handle, change, executed.deadline_ms)).await?
+            }
+            Step::Adopted => {
+                let mut are_void = handle.0.outcomes.unsigned_approvals_are_void.subscribe();
+                are_void.wait_for(|are_void| *are_void).await.map_err(internal)?;
+                Ok(replier.bare())
+            }
         };
         list.push(match response {
             Ok(response) => {
@@ -72,10 +83,11 @@ pub(super) async fn body(handle: &BftHandle, kept: &Kept) -> Result<Bytes, Serve
                 Answer { response: response.into(), ..Answer::default() }
             }
             Err(error @ ServerError::Internal(_)) => return Err(error),
+            Err(ServerError::ReadTooLarge(_)) => return Ok(None),
             Err(error) => refusal(&error),
         });
     }
-    Ok(Answers { list }.encode_to_vec().into())
+    Ok(Some(Answers { list }.encode_to_vec().into()))
 }
 
 fn refusal(error: &ServerError) -> Answer {
@@ -91,6 +103,8 @@ struct Replier<'a> {
     member_id: u64,
     /// The bytes left for responses.
     room: usize,
+    /// The bytes of responses for which this member has memory. No signed byte depends on it.
+    bytes_max: usize,
 }
 
 impl Replier<'_> {
@@ -117,7 +131,8 @@ impl Replier<'_> {
 
     fn check_room(&self, bytes: usize) -> Result<(), ServerError> {
         if bytes <= self.room {
-            return Ok(());
+            let fits = REPLY_BYTES_MAX - self.room + bytes <= self.bytes_max;
+            return fits.then_some(()).ok_or(ServerError::ReadTooLarge(self.bytes_max));
         }
         Err(ServerError::Refused(format!(
             "a confirmed response has at most {REPLY_BYTES_MAX} bytes: ask for fewer keys"
@@ -146,7 +161,10 @@ impl Replier<'_> {
             }
             Reply::Cut => return Err(ServerError::AnswerTooLarge),
         };
-        self.check_room(response.len()).map(|()| response).map_err(|_| ServerError::AnswerTooLarge)
+        if response.len() > self.room {
+            return Err(ServerError::AnswerTooLarge);
+        }
+        self.check_room(response.len()).map(|()| response)
     }
 
     async fn read(&self, action: &Action) -> Response {
@@ -263,6 +281,7 @@ impl Replier<'_> {
         &self,
         handle: &BftHandle,
         change: &MembersChange,
+        deadline_ms: u64,
     ) -> Result<Response, ServerError> {
         let is_add = matches!(change, MembersChange::Add { .. });
         let (id, next) = match handle.next_members(&self.state.members, change.clone()).await {
@@ -273,7 +292,7 @@ impl Replier<'_> {
             Err(error) => return Ok(Err(error)),
             Ok(planned) => planned,
         };
-        handle.approve_signed(&self.state.members, &next).await?;
+        handle.approve_signed(&self.state.members, &next, deadline_ms).await?;
         let (header, members) = (self.header(), described(&next, &self.state.reader));
         Ok(Ok(if is_add {
             let member = members.iter().find(|member| member.id == id).cloned();

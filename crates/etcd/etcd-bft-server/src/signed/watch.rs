@@ -1,4 +1,4 @@
-//! One watch of a signing client. Each response is signed with its position in the stream.
+//! One watch of a signing client. Each response is signed with all that precedes it in the stream.
 
 use std::{sync::Arc, time::Duration};
 
@@ -13,7 +13,7 @@ use quorate_etcd_proto::etcdserverpb::{
     watch_request::RequestUnion,
 };
 use quorate_etcd_signed::wire::{
-    Action, Confirmation, Envelope, Operation, Operations, RequestId, WatchStart,
+    Action, Confirmation, Envelope, Operation, Operations, REPLY_BYTES_MAX, RequestId, WatchStart,
 };
 use quorate_rpc::Status;
 use tokio::{sync::mpsc, time::interval};
@@ -59,7 +59,7 @@ impl SignedService {
             ask(&asker, RequestUnion::CreateRequest(create));
             tokio::select! {
                 () = sender.closed() => {}
-                Err(error) = self.follow(&id, session, progress_at, &asker, &sender) => {
+                Err(error) = self.follow(id, session, progress_at, &asker, &sender) => {
                     drop(sender.send(Err(error.into())).await);
                 }
             }
@@ -70,7 +70,7 @@ impl SignedService {
     /// Signs and sends the responses. It ends only with an error.
     async fn follow(
         &self,
-        id: &RequestId,
+        mut id: RequestId,
         mut session: WatchSession<Requests>,
         mut progress_at: i64,
         asker: &mpsc::Sender<Result<WatchRequest, ServerError>>,
@@ -87,6 +87,7 @@ impl SignedService {
                     continue;
                 }
             };
+            let response = fitting(response);
             let is_progress = response.events.is_empty() && !response.created;
             if is_progress && response.header.is_some_and(|it| it.revision >= progress_at) {
                 progress_at = 0;
@@ -95,7 +96,9 @@ impl SignedService {
             let response = crate::liar::signed::events(&self.handle, response);
             let reply =
                 Confirmation { body: response.encode_to_vec().into(), ..Default::default() };
-            if sender.send(Ok(self.sign(reply, id, index)?)).await.is_err() || response.canceled {
+            let reply = self.sign(reply, &id, index)?;
+            id = reply.next_id(&id);
+            if sender.send(Ok(reply)).await.is_err() || response.canceled {
                 return Err(ServerError::Refused("the watch has ended".into()));
             }
             index += 1;
@@ -103,7 +106,39 @@ impl SignedService {
     }
 }
 
+/// Replaces a response that no client would read by the end of the watch. The client would
+/// otherwise open the stream again for ever, and deliver nothing more.
+fn fitting(response: WatchResponse) -> WatchResponse {
+    if response.encoded_len() <= REPLY_BYTES_MAX {
+        return response;
+    }
+    let cancel_reason = format!(
+        "etcdserver: the events of one revision exceed the {REPLY_BYTES_MAX} bytes of a confirmed \
+         response: read the keys again, and start a new watch"
+    );
+    WatchResponse { header: response.header, canceled: true, cancel_reason, ..Default::default() }
+}
+
 /// A request that does not fit is not needed: the one before it has yet to be read.
 fn ask(asker: &mpsc::Sender<Result<WatchRequest, ServerError>>, request: RequestUnion) {
     drop(asker.try_send(Ok(WatchRequest { request_union: Some(request) })));
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_etcd_proto::mvccpb::{Event, KeyValue};
+
+    use super::*;
+
+    #[test]
+    fn revision_that_no_client_would_read_ends_the_watch() {
+        let pair = KeyValue { value: vec![0; 1 << 20].into(), ..Default::default() };
+        let event = Event { prev_kv: Some(pair), ..Default::default() };
+        let sent = |count: usize| {
+            let events = vec![event.clone(); count];
+            let response = fitting(WatchResponse { events, ..Default::default() });
+            (response.events.len(), response.canceled)
+        };
+        assert_eq!([sent(63), sent(64)], [(63, false), (0, true)]);
+    }
 }

@@ -10,7 +10,8 @@ use quorate_etcd_kv::{
 };
 use quorate_etcd_proto::{authpb::User, etcdserverpb as pb};
 use quorate_etcd_signed::wire::{
-    Action, DEADLINE_MS_MAX, ENVELOPE_OPERATIONS_MAX, Envelope, Operations, Statement,
+    Action, DEADLINE_MS_MAX, ENVELOPE_OPERATIONS_MAX, Envelope, Operations, STREAM_SESSION_BYTES,
+    Statement, WatchStart,
 };
 use quorate_keys::signing::UserKeys;
 use quorate_random::SplitMix64;
@@ -217,6 +218,16 @@ fn signed_requests_change_nothing_before_the_adoption() {
 }
 
 #[test]
+fn envelope_of_a_watchs_stream_takes_no_session() {
+    let (mut machine, ann) = (adopted(), user("ann"));
+    let watch = statement(&ann, 2, 0, vec![Action::Watch(WatchStart::default())]);
+    let watch = Statement { session: vec![2; STREAM_SESSION_BYTES].into(), ..watch };
+    let output = apply(&mut machine, LIAR, 0, &[ordered(&watch.seal(&ann).unwrap())]);
+    assert!(output.executed.is_empty());
+    assert_eq!(output.skipped, [((LIAR, "request"), 1)].into());
+}
+
+#[test]
 fn automatic_compaction_needs_an_honest_member() {
     let mut machine = adopted();
     apply(&mut machine, HONEST, 0, &[signed(&user("ann"), 2, 0, vec![action(put_of("k")); 9])]);
@@ -263,6 +274,7 @@ fn results_and_their_waiters_are_bounded_and_a_liar_displaces_only_its_own() {
     let result = |number| Executed {
         id: id(number),
         origin: if number == 0 { HONEST } else { LIAR },
+        deadline_ms: 0,
         statement: None,
     };
     outcomes.publish((0..ORIGIN_RESULTS_MAX + 2).map(result).collect(), &Arc::new(state));

@@ -103,6 +103,8 @@ pub(crate) enum Step {
     ReadTxn(pb::TxnRequest),
     /// An administrator asks for it. Each member approves it when the client asks for its answer.
     ChangeMembers(MembersChange),
+    /// Signatures are required. It is confirmed once the earlier approvals are withdrawn.
+    Adopted,
 }
 
 /// A request whose reply every member can confirm.
@@ -111,6 +113,8 @@ pub(crate) struct Executed {
     pub(crate) id: RequestId,
     /// The member that ordered it.
     pub(crate) origin: u64,
+    /// The statement's deadline on the lease clock.
+    pub(crate) deadline_ms: u64,
     /// The caller and the operations' results; `None` for a request for the view.
     pub(crate) statement: Option<(Caller, Vec<Step>)>,
 }
@@ -191,12 +195,13 @@ impl Machine {
         if forgeries >= BLOCK_FORGERIES_MAX || !self.allowances.has_steps(origin) {
             return Ok(self.defer(origin));
         }
-        let (id, claims, operations) = match self.admit(bytes, origin) {
-            Ok(admitted) => admitted,
-            Err((kind, why)) => {
-                return Ok(self.skip(origin, kind, Err(ServerError::Refused(why.into()))));
-            }
-        };
+        let (id, claims, Statement { operations, deadline_ms, .. }) =
+            match self.admit(bytes, origin) {
+                Ok(admitted) => admitted,
+                Err((kind, why)) => {
+                    return Ok(self.skip(origin, kind, Err(ServerError::Refused(why.into()))));
+                }
+            };
         let list = Operations::decode(operations).map(|it| it.list).unwrap_or_default();
         // An envelope with too many gets one answer, the refusal of a malformed operation.
         let list = if list.len() > ENVELOPE_OPERATIONS_MAX { vec![Bytes::new()] } else { list };
@@ -209,6 +214,7 @@ impl Machine {
         self.output.executed.push(Executed {
             id,
             origin,
+            deadline_ms,
             statement: Some((caller_of(&claims), Vec::with_capacity(actions.len()))),
         });
         // Only transactions read for their replies.
@@ -252,7 +258,7 @@ impl Machine {
         &mut self,
         bytes: Bytes,
         origin: u64,
-    ) -> Result<(RequestId, UserClaims, Bytes), (&'static str, &'static str)> {
+    ) -> Result<(RequestId, UserClaims, Statement), (&'static str, &'static str)> {
         let malformed = ("request", "the signed request is malformed");
         let envelope = Envelope::decode(bytes).map_err(|_| malformed)?;
         let statement = Statement::decode(envelope.statement.clone()).map_err(|_| malformed)?;
@@ -282,7 +288,7 @@ impl Machine {
             return Err(("forged", "the request has no signature that counts"));
         };
         self.signers.note(session, &statement, &mut self.own_writes);
-        Ok((id, claims, statement.operations))
+        Ok((id, claims, statement))
     }
 
     fn verify(
@@ -327,7 +333,7 @@ impl Machine {
                 | Action::MemberList(())
                 | Action::Watch(_)),
             ) => Step::Read(Box::new(read)),
-            Some(_) if !self.administers(claims, &"members or keys") => not_an_administrator(),
+            Some(action) if !self.administers(claims, &audited(&action)) => not_an_administrator(),
             Some(Action::MemberAdd(request)) => {
                 let pb::MemberAddRequest { peer_ur_ls: peer_urls, is_learner, is_witness } =
                     request;
@@ -341,7 +347,7 @@ impl Machine {
                 if let Some(trust) = &self.verification.trust {
                     self.signers.adopt(&trust.certificates, &mut self.own_writes);
                 }
-                done
+                Step::Adopted
             }
             Some(Action::RevokeKey(fingerprint)) => match (*fingerprint).try_into() {
                 Ok(fingerprint) if self.signers.revoke(fingerprint, &mut self.own_writes) => done,
@@ -352,9 +358,9 @@ impl Machine {
     }
 
     /// Whether the signer may make an administrator's change. Logs it if so.
-    fn administers(&self, claims: &UserClaims, change: &dyn std::fmt::Debug) -> bool {
+    fn administers(&self, claims: &UserClaims, change: &str) -> bool {
         if claims.is_administrator {
-            tracing::info!(administrator = claims.user, ?change, "audit: a signed change");
+            tracing::info!(administrator = claims.user, change, "audit: a signed change");
         }
         claims.is_administrator || self.has(SignedBug::AnybodyAdministers)
     }
@@ -375,7 +381,9 @@ impl Machine {
             Ok(Command::Txn(txn)) if check::is_read_only(&txn) => {
                 return Ok(Some(Step::ReadTxn(txn)));
             }
-            Ok(Command::Auth(AuthCommand { change })) if !self.administers(claims, &change) => {
+            Ok(Command::Auth(AuthCommand { change }))
+                if !self.administers(claims, &audited_auth(change.as_ref())) =>
+            {
                 return Ok(Some(not_an_administrator()));
             }
             Ok(command) => (caller_of(claims), command),
@@ -418,6 +426,26 @@ fn adoption() -> Vec<u8> {
     Operations { list: vec![Action::RequireSignatures(()).into_bytes()] }.encode_to_vec()
 }
 
+/// A change of members or keys, in the words of `quorate ctl`.
+fn audited(action: &Action) -> String {
+    if let Action::MemberAdd(request) = action {
+        format!("member add {}", request.peer_ur_ls.join(","))
+    } else if let Action::MemberRemove(id) = action {
+        format!("member remove {id:x}")
+    } else if let Action::MemberUpdate(request) = action {
+        format!("member update {:x} {}", request.id, request.peer_ur_ls.join(","))
+    } else if let Action::RevokeKey(_) = action {
+        "auth revoke-key".into()
+    } else {
+        "auth require-signatures".into()
+    }
+}
+
+/// The same for a change of users or roles.
+fn audited_auth(change: Option<&AuthChange>) -> String {
+    change.map_or_else(|| "unknown".into(), |change| format!("{change:?}"))
+}
+
 fn refusal(why: impl Into<String>) -> Step {
     Step::Done(Err(ServerError::Refused(why.into())))
 }
@@ -427,4 +455,15 @@ fn not_an_administrator() -> Step {
         "changes of members, users, roles and keys need an administrator's signature: `quorate pki \
          issue --administrator` makes such a key",
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn audit_names_a_change_as_its_command_does() {
+        assert_eq!(audited(&Action::MemberRemove(0xab)), "member remove ab");
+        assert_eq!(audited_auth(Some(&AuthChange::Enable(false))), "auth disable");
+    }
 }
