@@ -151,6 +151,11 @@ pub fn status_of(error: &ServerError) -> Status {
             };
             return Status::new(code, format!("etcdserver: {refusal}"));
         }
+        ServerError::Request(RequestError::Standby(refusal)) => {
+            let code =
+                if refusal.is_transient() { Code::Unavailable } else { Code::FailedPrecondition };
+            return Status::new(code, format!("etcdserver: {refusal}"));
+        }
         ServerError::Sites(code, text) => return Status::new(*code, format!("etcdserver: {text}")),
         ServerError::Request(request) => match named_request(*request) {
             Some(named) => named,

@@ -16,14 +16,17 @@ use quorate_etcd_proto::etcdserverpb::{
 use crate::{
     Error, RequestError, lease,
     schema::{self, ALARM},
+    standby::{self, StandbyGate},
 };
 
-/// The conditions that can block a change: the kinds of alarm raised by any member, and sites.
+/// The conditions that can block a change: the kinds of alarm raised by any member, sites, and
+/// being a standby.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Raised {
     pub nospace: bool,
     pub corrupt: bool,
     pub has_sites: bool,
+    pub standby: StandbyGate,
 }
 
 impl Raised {
@@ -31,7 +34,9 @@ impl Raised {
         let alarms = all(view)?;
         let any = |kind: AlarmType| alarms.iter().any(|alarm| alarm.alarm == kind as i32);
         let has_sites = crate::sites::exist(view)?;
-        Ok(Self { nospace: any(AlarmType::Nospace), corrupt: any(AlarmType::Corrupt), has_sites })
+        let standby = StandbyGate::of(standby::read(view)?.as_ref());
+        let (nospace, corrupt) = (any(AlarmType::Nospace), any(AlarmType::Corrupt));
+        Ok(Self { nospace, corrupt, has_sites, standby })
     }
 
     pub(crate) fn refuse_if_corrupt(self) -> Result<(), RequestError> {

@@ -14,8 +14,10 @@ use quorate_etcd_proto::etcdserverpb as pb;
 use quorate_sites::SiteCommand;
 
 use crate::{
-    Error, FEATURE_LEVEL_FIRST, FEATURE_LEVEL_STORES, MemberDirectories, MemberInfo, StoreCommand,
+    Error, FEATURE_LEVEL_FIRST, FEATURE_LEVEL_RECOVERY, FEATURE_LEVEL_STORES, MemberDirectories,
+    MemberInfo, StoreCommand,
     auth::{AuthCommand, Caller},
+    standby::StandbyCommand,
 };
 
 /// The newest version that [`Command::encode`] writes and [`Command::decode`] reads.
@@ -57,6 +59,8 @@ pub enum Command {
     Stores(StoreCommand),
     /// Changes a parent's records of its sites, or a site's of its parent. From version 4 on.
     Sites(Box<SiteCommand>),
+    /// Changes a standby. From version 5 on.
+    Standby(Box<StandbyCommand>),
     /// Changes users and roles.
     Auth(AuthCommand),
     /// Another command with its caller. While authentication is on, a command that [needs a
@@ -71,7 +75,7 @@ pub enum Command {
 struct Record {
     #[prost(
         oneof = "Kind",
-        tags = "4, 5, 6, 7, 8, 9, 10, 11, 100000, 100001, 100002, 100003, 100004, 100010, 100020"
+        tags = "4, 5, 6, 7, 8, 9, 10, 11, 100000, 100001, 100002, 100003, 100004, 100010, 100020, 100030"
     )]
     kind: Option<Kind>,
     #[prost(message, optional, tag = "100")]
@@ -110,6 +114,8 @@ enum Kind {
     Auth(AuthCommand),
     #[prost(message, boxed, tag = "100020")]
     Sites(Box<SiteCommand>),
+    #[prost(message, boxed, tag = "100030")]
+    Standby(Box<StandbyCommand>),
 }
 
 impl Command {
@@ -131,6 +137,7 @@ impl Command {
             Self::RaiseLevel(level) => *level,
             Self::Stores(command) => command.version(),
             Self::Sites(_) => FEATURE_LEVEL_STORES,
+            Self::Standby(_) => FEATURE_LEVEL_RECOVERY,
             Self::By(_, inner) => inner.version(),
         }
     }
@@ -150,6 +157,7 @@ impl Command {
                 | Self::MemberInfo(_)
                 | Self::RaiseLevel(_)
                 | Self::Stores(_)
+                | Self::Standby(_)
                 | Self::By(..)
         )
     }
@@ -172,6 +180,7 @@ impl Command {
             Self::Stores(_) => "Stores",
             Self::Auth(_) => "Auth",
             Self::Sites(_) => "Sites",
+            Self::Standby(_) => "Standby",
             Self::By(_, command) => command.name(),
         }
     }
@@ -222,6 +231,7 @@ impl Command {
             Self::Stores(command) => message::encode(100_003, command, out),
             Self::Auth(change) => message::encode(100_010, change, out),
             Self::Sites(command) => message::encode(100_020, command, out),
+            Self::Standby(command) => message::encode(100_030, command, out),
             Self::By(caller, inner) => {
                 inner.encode_record(out);
                 message::encode(100, caller, out);
@@ -275,6 +285,7 @@ impl Command {
             Self::Stores(command) => message::encoded_len(100_003, command),
             Self::Auth(change) => message::encoded_len(100_010, change),
             Self::Sites(command) => message::encoded_len(100_020, command),
+            Self::Standby(command) => message::encoded_len(100_030, command),
             Self::By(caller, inner) => inner.record_len() + message::encoded_len(100, caller),
         }
     }
@@ -311,7 +322,8 @@ impl Command {
             Some(Kind::Sites(command)) if command.change.is_some() => Ok(Self::Sites(command)),
             Some(Kind::Auth(command)) if command.change.is_some() => Ok(Self::Auth(command)),
             Some(Kind::Stores(command)) if command.change.is_some() => Ok(Self::Stores(command)),
-            Some(Kind::Auth(_) | Kind::Sites(_) | Kind::Stores(_)) | None => {
+            Some(Kind::Standby(command)) if command.change.is_some() => Ok(Self::Standby(command)),
+            Some(Kind::Auth(_) | Kind::Sites(_) | Kind::Standby(_) | Kind::Stores(_)) | None => {
                 Err(Error::CommandMalformed { what: "no known command in it".to_owned() })
             }
         }?;

@@ -253,6 +253,7 @@ impl Named {
             | Command::Alarm(_)
             | Command::RaiseLevel(_)
             | Command::Sites(_)
+            | Command::Standby(_)
             | Command::Stores(_)
             | Command::MemberDirectories(_)
             | Command::Accountable(_)

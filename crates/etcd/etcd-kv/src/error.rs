@@ -69,6 +69,9 @@ pub enum RequestError {
     /// Another cluster owns the keys, or this site can't serve them now.
     #[error(transparent)]
     Site(#[from] quorate_sites::SiteRefusal),
+    /// The cluster is a standby, or a change of a standby does not fit.
+    #[error(transparent)]
+    Standby(#[from] crate::standby::StandbyRefusal),
 }
 
 impl RequestError {

@@ -49,6 +49,7 @@ mod reader;
 mod run;
 mod schema;
 mod sites;
+pub mod standby;
 mod state_check;
 mod store;
 mod store_table;

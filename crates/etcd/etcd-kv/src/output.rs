@@ -52,7 +52,7 @@ pub enum Reply {
     LeaseCheckpoint(pb::LeaseCheckpointResponse),
     /// To an alarm request.
     Alarm(pb::AlarmResponse),
-    /// To a change of the member records.
+    /// To a change of the member records, or of a standby.
     Members,
     /// To a command about sites.
     Sites(quorate_sites::SiteOutcome),
@@ -140,6 +140,12 @@ pub struct ApplyOutput {
     pub leases: Vec<LeaseChange>,
     /// The compacted revision, when it moved in this run.
     pub compacted: Option<i64>,
+    /// A standby has loaded a base or skipped revisions, so `revisions` is incomplete: watches
+    /// continue from the history.
+    pub is_rebased: bool,
+    /// The lessor must load all leases again, since a standby has begun or ceased to keep their
+    /// time, or has replaced them.
+    pub reloads_leases: bool,
     /// Whether the member records changed.
     pub members_changed: bool,
     /// The index and the content of each [`Command::Accountable`](crate::Command::Accountable).

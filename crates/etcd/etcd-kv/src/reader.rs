@@ -74,6 +74,19 @@ impl Reader {
         self.raised.has_sites
     }
 
+    /// The reason why this state takes no writes of clients, if it is a standby's.
+    pub fn standby_refusal(&self) -> Option<crate::standby::StandbyRefusal> {
+        self.raised.standby.refusal
+    }
+
+    /// The record of a cluster that is or was a standby.
+    ///
+    /// # Errors
+    /// [`ReadError::Store`] only.
+    pub fn standby(&self) -> Result<Option<crate::standby::StandbyRecord>, ReadError> {
+        Ok(crate::standby::read(&*self.view)?)
+    }
+
     /// The tables that a snapshot of this state lists. Earlier builds do not know the table for
     /// sites.
     pub fn tables(&self) -> Vec<quorate_engine::Table> {

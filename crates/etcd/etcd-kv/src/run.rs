@@ -20,15 +20,15 @@ use crate::{
 
 /// Applies entries in order to staged writes that readers do not see yet.
 pub(crate) struct Run<'s> {
-    staged: Staged,
-    writer: &'s mut Writer,
-    known: &'s mut Known,
-    state: State,
-    raised: Raised,
-    auth: &'s mut Arc<AuthStore>,
-    output: ApplyOutput,
+    pub(crate) staged: Staged,
+    pub(crate) writer: &'s mut Writer,
+    pub(crate) known: &'s mut Known,
+    pub(crate) state: State,
+    pub(crate) raised: Raised,
+    pub(crate) auth: &'s mut Arc<AuthStore>,
+    pub(crate) output: ApplyOutput,
     /// Accounts for the reads for the current entry's reply.
-    reply: ReplyRoom,
+    pub(crate) reply: ReplyRoom,
     /// Bytes read for all earlier replies.
     replies_bytes: usize,
 }
@@ -108,15 +108,37 @@ impl<'s> Run<'s> {
         if command.needs_caller() {
             Access::new(self.auth, &self.staged, caller)?.command(&command)?;
         }
-        self.admit(&command)?;
+        if let Some(refusal) = self.raised.standby.refusal
+            && command.is_refused_by_standby()
+        {
+            return Err(refusal.into());
+        }
+        admit(self.raised, &command)?;
         if self.raised.has_sites
             && let Some(spans) = command.spans()
         {
             self.sites(|space| quorate_sites::check_write(space, &spans, command.may_put()))?
                 .map_err(RequestError::Site)?;
         }
+        let is_first_write = self.raised.standby.is_unwritten
+            && command.is_refused_by_standby()
+            && !matches!(command, Command::LeaseCheckpoint(_) | Command::By(..));
+        let (revision, is_txn) = (self.state.revision, matches!(command, Command::Txn(_)));
+        let reply = self.execute(command)?;
+        if is_first_write && (!is_txn || self.state.revision > revision) {
+            self.note_written()?;
+        }
+        Ok(reply)
+    }
+
+    /// Carries out a command that has been admitted.
+    pub(crate) fn execute(&mut self, command: Command) -> Result<Reply, ReadError> {
         match command {
             Command::By(caller, inner) => self.command(Some(&caller), *inner),
+            Command::Standby(command) => {
+                command.change.map_or(Ok(()), |change| self.standby(change))?;
+                Ok(Reply::Members)
+            }
             Command::Auth(command) => {
                 if let Some(change) = command.change {
                     Arc::make_mut(self.auth).apply(&mut self.staged, change)?;
@@ -171,42 +193,6 @@ impl<'s> Run<'s> {
                 }
                 Ok(Reply::Members)
             }
-        }
-    }
-
-    /// Checks that a command is well formed and that no alarm blocks it.
-    fn admit(&self, command: &Command) -> Result<(), RequestError> {
-        match command {
-            Command::Put(request) => {
-                check::put(request)?;
-                self.raised.refuse_if_corrupt()?;
-                self.raised.refuse_if_full()
-            }
-            Command::DeleteRange(request) => {
-                check::delete_range(request)?;
-                self.raised.refuse_if_corrupt()
-            }
-            Command::Txn(request) => {
-                check::txn(request, usize::MAX)?;
-                self.raised.refuse_if_corrupt()?;
-                if check::takes_space(request) { self.raised.refuse_if_full() } else { Ok(()) }
-            }
-            Command::Compaction(_) | Command::LeaseRevoke(_) => self.raised.refuse_if_corrupt(),
-            Command::Sites(_) => self.raised.refuse_if_corrupt(),
-            Command::LeaseGrant(request) => {
-                check::lease_grant(request)?;
-                self.raised.refuse_if_corrupt()?;
-                self.raised.refuse_if_full()
-            }
-            Command::LeaseCheckpoint(_)
-            | Command::Alarm(_)
-            | Command::Auth(_)
-            | Command::By(..)
-            | Command::RaiseLevel(_)
-            | Command::Stores(_)
-            | Command::MemberDirectories(_)
-            | Command::Accountable(_)
-            | Command::MemberInfo(_) => Ok(()),
         }
     }
 
@@ -316,5 +302,42 @@ impl<'s> Run<'s> {
 
     fn header(&self) -> pb::ResponseHeader {
         read_view::header(self.state.revision)
+    }
+}
+
+/// Checks that a command is well formed and that no alarm blocks it.
+pub(crate) fn admit(raised: Raised, command: &Command) -> Result<(), RequestError> {
+    match command {
+        Command::Put(request) => {
+            check::put(request)?;
+            raised.refuse_if_corrupt()?;
+            raised.refuse_if_full()
+        }
+        Command::DeleteRange(request) => {
+            check::delete_range(request)?;
+            raised.refuse_if_corrupt()
+        }
+        Command::Txn(request) => {
+            check::txn(request, usize::MAX)?;
+            raised.refuse_if_corrupt()?;
+            if check::takes_space(request) { raised.refuse_if_full() } else { Ok(()) }
+        }
+        Command::Compaction(_) | Command::LeaseRevoke(_) => raised.refuse_if_corrupt(),
+        Command::Sites(_) => raised.refuse_if_corrupt(),
+        Command::LeaseGrant(request) => {
+            check::lease_grant(request)?;
+            raised.refuse_if_corrupt()?;
+            raised.refuse_if_full()
+        }
+        Command::LeaseCheckpoint(_)
+        | Command::Alarm(_)
+        | Command::Auth(_)
+        | Command::By(..)
+        | Command::RaiseLevel(_)
+        | Command::Stores(_)
+        | Command::Standby(_)
+        | Command::MemberDirectories(_)
+        | Command::Accountable(_)
+        | Command::MemberInfo(_) => Ok(()),
     }
 }

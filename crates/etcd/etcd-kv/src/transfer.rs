@@ -97,6 +97,11 @@ pub fn revision_bytes(main: i64) -> Vec<u8> {
     etcd_key(Rev { main, sub: 0 }, false)
 }
 
+/// The key of a deletion in [`Bucket::Key`].
+pub fn deletion_bytes(main: i64, sub: u32) -> Vec<u8> {
+    etcd_key(Rev { main, sub }, true)
+}
+
 /// The main revision in a key of [`Bucket::Key`], and whether the change is a deletion.
 ///
 /// # Errors
@@ -105,7 +110,7 @@ pub fn parse_revision(key: &[u8]) -> Result<(i64, bool), Error> {
     parse_etcd_key(key).map(|(rev, tombstone)| (rev.main, tombstone))
 }
 
-fn parse_etcd_key(key: &[u8]) -> Result<(Rev, bool), Error> {
+pub(crate) fn parse_etcd_key(key: &[u8]) -> Result<(Rev, bool), Error> {
     let parse = |mut rest: &[u8]| {
         let main = rest.try_get_i64().ok()?;
         rest = rest.strip_prefix(b"_")?;
@@ -275,7 +280,7 @@ impl Loader {
     pub fn put(&mut self, bucket: Bucket, key: &[u8], value: &[u8]) -> Result<(), Error> {
         match bucket {
             Bucket::Key => self.change(key, value)?,
-            Bucket::Lease => self.lease(key, value)?,
+            Bucket::Lease => load_lease(&mut self.staged, key, value)?,
             Bucket::Alarm => self.alarm(key)?,
             Bucket::Auth | Bucket::AuthRoles | Bucket::AuthUsers => {
                 self.staged.put(bucket.table(), key, value);
@@ -340,55 +345,10 @@ impl Loader {
     }
 
     fn change(&mut self, key: &[u8], value: &[u8]) -> Result<(), Error> {
-        let (rev, tombstone) = parse_etcd_key(key)?;
-        let pair = decode_pair(key, value)?;
-        let is_sound =
-            pair.mod_revision == rev.main && (0..=LOADED_REVISION_MAX).contains(&pair.version);
-        if rev.main == 0 || !(is_sound || tombstone || value.is_empty()) {
-            return Err(schema::malformed(REV, "pair", key));
-        }
-        if let Some(old) = index::newest(&self.staged, &pair.key, i64::MAX)? {
-            self.supersede(&pair.key, old, rev);
-        }
-        let (create_revision, version, lease) = (pair.create_revision, pair.version, pair.lease);
-        let meta = KeyMeta {
-            rev,
-            create_revision,
-            version,
-            lease,
-            tombstone,
-            pair_bytes: pair.encoded_len(),
-        };
-        if lease != 0 && !tombstone {
-            self.staged.put(LEASE_KEY, schema::attachment_key(lease, &pair.key), Bytes::new());
-        }
-        self.staged.put(REV, meta.rev_key(), value);
-        self.staged.put(
-            IDX,
-            schema::index_key(schema::index_prefix(&pair.key), rev.main),
-            meta.encode(),
-        );
+        let (rev, is_merged) = load_change(&mut self.staged, key, value)?;
+        self.merged += u64::from(is_merged);
         self.state.revision = self.state.revision.max(rev.main);
         Ok(())
-    }
-
-    fn supersede(&mut self, key: &[u8], old: KeyMeta, by: Rev) {
-        if old.lease != 0 {
-            self.staged.delete(LEASE_KEY, schema::attachment_key(old.lease, key));
-        }
-        // The index has room for one change of a key in a revision.
-        if old.rev.main == by.main {
-            self.staged.delete(REV, old.rev_key());
-            self.merged += 1;
-        }
-    }
-
-    fn lease(&mut self, key: &[u8], value: &[u8]) -> Result<(), Error> {
-        let malformed = || schema::malformed(LEASE, "lease", key);
-        let LeaseRow { id, ttl } = LeaseRow::decode(value).map_err(|_| malformed())?;
-        let request = pb::LeaseGrantRequest { ttl, id };
-        check::lease_grant(&request).map_err(|_| malformed())?;
-        split(lease::grant(&mut self.staged, request))?.map(drop).map_err(|_| malformed())
     }
 
     fn alarm(&mut self, key: &[u8]) -> Result<(), Error> {
@@ -405,6 +365,53 @@ impl Loader {
         self.staged = Staged::new(self.engine.view()?);
         Ok(())
     }
+}
+
+/// Appends a row of [`Bucket::Key`] to the history. Returns its revision, and whether it replaces a
+/// change of the same key in that revision.
+pub(crate) fn load_change(
+    staged: &mut Staged,
+    key: &[u8],
+    value: &[u8],
+) -> Result<(Rev, bool), Error> {
+    let (rev, tombstone) = parse_etcd_key(key)?;
+    let pair = decode_pair(key, value)?;
+    let is_sound =
+        pair.mod_revision == rev.main && (0..=LOADED_REVISION_MAX).contains(&pair.version);
+    if rev.main == 0 || !(is_sound || tombstone || value.is_empty()) {
+        return Err(schema::malformed(REV, "pair", key));
+    }
+    let old = index::newest(staged, &pair.key, i64::MAX)?;
+    let is_merged = old.is_some_and(|old| supersede(staged, &pair.key, old, rev));
+    let (create_revision, version, lease) = (pair.create_revision, pair.version, pair.lease);
+    let meta =
+        KeyMeta { rev, create_revision, version, lease, tombstone, pair_bytes: pair.encoded_len() };
+    if lease != 0 && !tombstone {
+        staged.put(LEASE_KEY, schema::attachment_key(lease, &pair.key), Bytes::new());
+    }
+    staged.put(REV, meta.rev_key(), value);
+    staged.put(IDX, schema::index_key(schema::index_prefix(&pair.key), rev.main), meta.encode());
+    Ok((rev, is_merged))
+}
+
+fn supersede(staged: &mut Staged, key: &[u8], old: KeyMeta, by: Rev) -> bool {
+    if old.lease != 0 {
+        staged.delete(LEASE_KEY, schema::attachment_key(old.lease, key));
+    }
+    // The index has room for one change of a key in a revision.
+    if old.rev.main == by.main {
+        staged.delete(REV, old.rev_key());
+    }
+    old.rev.main == by.main
+}
+
+/// Grants the lease in a row of [`Bucket::Lease`].
+pub(crate) fn load_lease(staged: &mut Staged, key: &[u8], value: &[u8]) -> Result<(), Error> {
+    let malformed = || schema::malformed(LEASE, "lease", key);
+    let LeaseRow { id, ttl } = LeaseRow::decode(value).map_err(|_| malformed())?;
+    let request = pb::LeaseGrantRequest { ttl, id };
+    check::lease_grant(&request).map_err(|_| malformed())?;
+    split(lease::grant(staged, request))?.map(drop).map_err(|_| malformed())
 }
 
 #[cfg(test)]

@@ -113,6 +113,8 @@ impl LeaderTasks {
         let reader = self.shared.state.reader.load();
         let now = self.shared.host.clock.now();
         let due = self.compactor.due(now, reader.revision(), reader.compact_revision());
+        // A standby compacts where its source does.
+        let due = due.filter(|_| reader.standby_refusal().is_none());
         // The compactor repeats a target that was not reached.
         if let (Some(term), Some(revision), false) = (leads, due, self.holds_compaction()) {
             tracing::info!(revision, "auto compaction");

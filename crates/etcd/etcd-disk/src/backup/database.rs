@@ -211,6 +211,34 @@ impl Database {
         Ok(loader.finish(self.head.applied)?)
     }
 
+    /// Its compacted revision, if it has one.
+    pub fn compact_revision(&self) -> Option<i64> {
+        self.head.compacted
+    }
+
+    /// Visits the rows of these buckets, those of each by ascending key.
+    ///
+    /// # Errors
+    /// It is damaged, or a backup of the first releases; those of `visit`.
+    pub fn rows(
+        &self,
+        buckets: &[Bucket],
+        mut visit: impl FnMut(Bucket, &[u8], &[u8]) -> Result<()>,
+    ) -> Result<(), Error> {
+        let find = |name: &[u8]| buckets.iter().copied().find(|it| it.name().as_bytes() == name);
+        let mut read = || {
+            let Content::Bolt(file) = &self.content else { bail!("it is not a bbolt database") };
+            file.walk(
+                |name| find(name).is_some(),
+                |item| {
+                    let Item::Pair { bucket, key, value } = item else { return Ok(()) };
+                    find(bucket).map_or(Ok(()), |bucket| visit(bucket, key, value))
+                },
+            )
+        };
+        read().during(|| format!("read {}", self.path.display()))
+    }
+
     fn walk(
         &self,
         file: &BoltFile,

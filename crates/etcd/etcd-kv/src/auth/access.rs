@@ -141,6 +141,7 @@ impl<'a> Access<'a> {
             Command::Alarm(_)
             | Command::Auth(_)
             | Command::Sites(_)
+            | Command::Standby(_)
             | Command::Compaction(_)
             | Command::LeaseCheckpoint(_)
             | Command::RaiseLevel(_)

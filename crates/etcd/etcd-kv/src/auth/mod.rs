@@ -14,6 +14,7 @@
 
 mod access;
 mod change;
+mod etcd_access;
 mod spans;
 mod steps;
 mod stored;
@@ -23,6 +24,7 @@ use std::{collections::BTreeMap, fmt, sync::Arc};
 pub use access::{Access, Right};
 use bytes::Bytes;
 pub use change::{AUTH_BYTES_MAX, AuthChange, AuthCommand};
+pub(crate) use etcd_access::EtcdAccess;
 use quorate_etcd_proto::authpb::{self, Permission, permission::Type};
 use spans::Spans;
 

@@ -50,6 +50,7 @@ impl Model {
             | Command::Alarm(_)
             | Command::RaiseLevel(_)
             | Command::Sites(_)
+            | Command::Standby(_)
             | Command::Stores(_)
             | Command::MemberDirectories(_)
             | Command::Accountable(_)

@@ -14,7 +14,7 @@ use anyhow::Context;
 use quorate_duties::DiskLevel;
 use quorate_engine::{Durability, Engine};
 use quorate_etcd_api::backend::Admitted;
-use quorate_etcd_kv::{Budget, Committed, PURGE_CHANGE_STEPS, Reader, Store};
+use quorate_etcd_kv::{ApplyOutput, Budget, Committed, PURGE_CHANGE_STEPS, Reader, Store};
 use quorate_etcd_member::Bug;
 use quorate_host::{Install, Job, Run, StateMachine, Waiter, oneshot::WakeBatch};
 use quorate_node::{DirectoryId, Entry, Envelope, RoleChange};
@@ -54,6 +54,8 @@ pub struct KvMachine {
     publications: Publications,
     /// The term in which this node leads, until its first entry is applied.
     elected: Option<Term>,
+    /// The term in which this node leads.
+    leads: Option<Term>,
     /// There may be something to purge.
     purging: bool,
     /// The budget of purging before the next run.
@@ -161,6 +163,7 @@ impl StateMachine for KvMachine {
         }
         self.publish_state()?;
         let promotion = self.elected.take_if(|elected| applied.term >= elected.0);
+        let output = self.publish_standby(output)?;
         self.publications.push_run(output, mine, promotion, applied.index);
         Ok(rest)
     }
@@ -242,6 +245,7 @@ impl StateMachine for KvMachine {
     fn change_role(&mut self, change: &RoleChange) {
         let leads = change.role == Role::Leader;
         self.elected = leads.then_some(change.term);
+        self.leads = self.elected;
         if self.shared.lessor.lock().demote_unless(self.elected.map(|term| term.0)) {
             self.elected = None;
         }
@@ -342,6 +346,7 @@ impl KvMachine {
             chain,
             publications: Publications::default(),
             elected: None,
+            leads: None,
             purging: true,
             purge_share: 0,
             purge_waiters: Vec::new(),
@@ -376,6 +381,25 @@ impl KvMachine {
     /// The number of clients that wait for a purge.
     pub(crate) fn purges_waiting(&self) -> usize {
         self.purge_waiters.len()
+    }
+
+    /// Queues what a standby's commands have changed without events, in place of the run's own.
+    fn publish_standby(&mut self, mut output: ApplyOutput) -> anyhow::Result<ApplyOutput> {
+        if output.is_rebased {
+            output.revisions.clear();
+            self.purging = true;
+            self.shared.keys.forget();
+            self.publications.push(Publication::Restored(self.store.reader().revision()));
+        }
+        if output.reloads_leases {
+            output.leases.clear();
+            let leases = self.store.reader().leases().context("read the leases")?;
+            self.publications.push(Publication::AllLeases(leases));
+            if let Some(term) = self.leads.filter(|term| self.store.applied().term >= term.0) {
+                self.publications.push(Publication::Promotion(term));
+            }
+        }
+        Ok(output)
     }
 
     /// Passes the members' committed directories to the host.

@@ -127,6 +127,8 @@ impl Publication {
                 count_leases(&shared.metrics, leases.len());
                 shared.lessor.lock().load(leases);
             }
+            // A standby's leases end when its source revokes them.
+            Self::Promotion(_) if shared.state.reader.load().standby_refusal().is_some() => {}
             Self::Promotion(term) => {
                 let extend_ns = nanoseconds(shared.config.election_timeout);
                 shared.lessor.lock().promote(shared.host.clock.now().0, extend_ns, term.0);

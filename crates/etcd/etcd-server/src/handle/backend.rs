@@ -96,6 +96,9 @@ impl Backend for Handle {
         if self.is_witness() {
             return Err(ServerError::Witness);
         }
+        if command.is_refused_by_standby() {
+            self.refuse_if_standby()?;
+        }
         self.check_operations(command)?;
         self.check_room(command, 0)?;
         let _counted = GaugeGuard::new(&self.0.metrics.proposals_pending);
@@ -318,6 +321,7 @@ impl Backend for Handle {
     }
 
     async fn leases_renew(&self, ids: Vec<i64>) -> Result<Vec<Option<i64>>, ServerError> {
+        self.refuse_if_standby()?;
         let count = ids.len();
         match self.ask_leader(&Call::Renew { ids: ids.into() }).await? {
             Answer::Renewed(ttls) if ttls.len() == count => Ok(ttls),
@@ -333,6 +337,7 @@ impl Backend for Handle {
     }
 
     async fn lease_time_to_live(&self, id: i64) -> Result<Option<LeaseTimeToLive>, ServerError> {
+        self.refuse_if_standby()?;
         let left = match self.ask_leader(&Call::TimeToLive { id }).await? {
             Answer::TimeToLive(left) => left,
             Answer::Failed(words) => return Err(ServerError::Internal(words)),
@@ -387,6 +392,7 @@ impl Backend for Handle {
     }
 
     fn snapshot(&self) -> Result<SnapshotStream, ServerError> {
+        self.refuse_if_loading()?;
         self.warn_if_backup_lacks_regions();
         let mut export = Export::new(self.reader(), self.provenance());
         let next = move || {
@@ -428,6 +434,7 @@ fn grows(command: &Command) -> bool {
         | Command::Auth(_)
         | Command::RaiseLevel(_)
         | Command::Stores(_)
+        | Command::Standby(_)
         | Command::MemberDirectories(_)
         | Command::Accountable(_)
         | Command::MemberInfo(_) => false,

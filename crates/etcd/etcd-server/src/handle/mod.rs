@@ -9,6 +9,7 @@
 //! | `stores` | the store of regions |
 //! | `advice` | the adviser |
 //! | `sites` | the layer of sites |
+//! | `standby` | the follower of a standby |
 //! | `space` | the watcher of the disk |
 //! | `console` | the web console |
 //! | `duties` | the registry of subsystems |
@@ -25,6 +26,7 @@ mod forwarding;
 mod peers;
 mod sites;
 mod space;
+mod standby;
 mod stores;
 mod trough;
 

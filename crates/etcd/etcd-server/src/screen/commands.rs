@@ -57,7 +57,7 @@ pub(super) fn decode(bytes: &[u8]) -> Option<Command> {
     }
     let command = without_caller(Command::decode(bytes).ok()?);
     let is_large = matches!(&command, Command::MemberInfo(info) if !fits(info, 1));
-    (!is_large && !matches!(command, Command::Sites(_))).then_some(command)
+    (!is_large && !matches!(command, Command::Sites(_) | Command::Standby(_))).then_some(command)
 }
 
 /// As [`Command::version_of`], and `None` for a command that may not enter the log.

@@ -26,6 +26,7 @@ pub(super) fn is_etcds(command: &Command) -> bool {
         | Command::RaiseLevel(_)
         | Command::Stores(_)
         | Command::Sites(_)
+        | Command::Standby(_)
         | Command::Auth(_) => false,
         Command::By(_, inner) => is_etcds(inner),
     }
@@ -59,6 +60,10 @@ pub(crate) fn request(command: &Command) -> Value {
         Command::Sites(command) => {
             let words = command.change.as_ref().map(|change| format!("{change:?}"));
             ("sites", Fields::default().set("change", words, false))
+        }
+        Command::Standby(command) => {
+            let name = command.change.as_ref().map(|change| change.name().to_owned());
+            ("standby", Fields::default().set("change", name, false))
         }
         Command::Auth(command) => {
             let words = command.change.as_ref().map(|change| format!("{change:?}"));

@@ -1,0 +1,51 @@
+//! The entry point for the follower of a standby, and the refusals of a standby's clients.
+
+use std::sync::Arc;
+
+use quorate_etcd_api::backend::ServerError;
+use quorate_etcd_kv::{
+    Command,
+    standby::{StandbyChange, StandbyRefusal},
+};
+use quorate_host::{
+    Waiter,
+    oneshot::{Slot, Wait},
+};
+use quorate_node::Scope;
+
+use super::Handle;
+use crate::shared::reply;
+
+impl Handle {
+    /// Proposes a change of the standby, on the server's own authority, and waits until this
+    /// member has applied it. Data is refused when this member has no room for it.
+    ///
+    /// # Errors
+    /// Those of a proposal; [`RequestError::Standby`](quorate_etcd_kv::RequestError::Standby).
+    pub async fn propose_for_standby(&self, change: StandbyChange) -> Result<(), ServerError> {
+        let grows = matches!(change, StandbyChange::Follow(_) | StandbyChange::Load(_));
+        let command = Command::from(change);
+        if grows {
+            let (used_bytes, quota_bytes) = self.quota_use();
+            let is_full = self.0.state.reader.load().is_out_of_space() || used_bytes > quota_bytes;
+            if is_full || !self.0.config.disk.keys.admit(|| command.record_len()) {
+                return Err(quorate_etcd_kv::RequestError::NoSpace.into());
+            }
+        }
+        let slot = Slot::here();
+        self.0.propose(&command, Scope::Anywhere, Some(Waiter::Task(Arc::clone(&slot))));
+        reply(Wait(slot).await).map(drop)
+    }
+
+    /// The state machine refuses a write again; this keeps it out of the log.
+    pub(super) fn refuse_if_standby(&self) -> Result<(), ServerError> {
+        let refusal = self.0.state.reader.load().standby_refusal();
+        refusal.map_or(Ok(()), |refusal| Err(ServerError::Request(refusal.into())))
+    }
+
+    pub(super) fn refuse_if_loading(&self) -> Result<(), ServerError> {
+        let refusal = self.0.state.reader.load().standby_refusal();
+        let refusal = refusal.filter(|refusal| *refusal == StandbyRefusal::Loading);
+        refusal.map_or(Ok(()), |refusal| Err(ServerError::Request(refusal.into())))
+    }
+}
