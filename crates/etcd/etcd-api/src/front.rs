@@ -76,6 +76,8 @@ pub struct Settings {
     pub tikv: Option<Arc<dyn TikvSide>>,
     /// The layer of sites; without it, consistency levels are refused.
     pub sites: Option<Arc<dyn SiteLayer>>,
+    /// The follower of a standby; without it, `quorate.Standby` is refused.
+    pub standby: Option<Arc<dyn crate::standby::StandbyLayer>>,
     /// The limits on clients' resource use.
     pub limits: Limits,
     /// The authentication settings.
@@ -99,6 +101,7 @@ impl Default for Settings {
             advice: None,
             tikv: None,
             sites: None,
+            standby: None,
             limits: Limits::default(),
             auth: AuthSettings::default(),
         }

@@ -29,6 +29,7 @@ pub mod json;
 pub mod metrics;
 pub mod serve;
 pub mod sites;
+pub mod standby;
 pub mod trace;
 pub mod watches;
 

@@ -23,6 +23,7 @@ pub mod process;
 pub mod regions;
 pub mod sites;
 pub mod space;
+pub mod standby;
 
 /// Every code.
 pub fn all() -> impl Iterator<Item = &'static FindingCode> {
@@ -31,6 +32,7 @@ pub fn all() -> impl Iterator<Item = &'static FindingCode> {
         lifecycle::ALL,
         regions::ALL,
         sites::ALL,
+        standby::ALL,
         space::ALL,
         damage::ALL,
         backups::ALL,

@@ -53,6 +53,7 @@ impl Method {
             | Self::Downgrade
             | Self::UpgradeFinalize
             | Self::SitesAdmin
+            | Self::StandbyCall
             | Self::MemberAdd
             | Self::MemberRemove
             | Self::MemberUpdate

@@ -243,6 +243,7 @@ impl EtcdCall<'_, '_> {
             Method::UpgradeFinalize => {
                 done(&upgrade::finalize(front, self.message().await?).await?)
             }
+            Method::StandbyCall => done(&crate::standby::call(front, self.message().await?).await?),
             Method::SitesAdmin => done(&sites::admin(front, self.message().await?).await?),
             Method::Downgrade => done(&maintenance::downgrade(front, &self.message().await?)?),
             Method::MoveLeader => {

@@ -158,6 +158,9 @@ methods! {
         UpgradeStatus "Status" unary;
         UpgradeFinalize "Finalize" unary;
     }
+    "quorate.Standby" {
+        StandbyCall "Call" unary;
+    }
     "quorate.Sites" {
         SitesAdmin "Admin" unary;
     }

@@ -16,6 +16,7 @@ mod command;
 mod follow;
 mod phases;
 mod record;
+mod rpc;
 
 pub use command::{
     BaseRow, BaseStep, EtcdRules, FollowedBatch, FollowedEntry, StandbyChange, StandbyCommand,
@@ -23,6 +24,7 @@ pub use command::{
 pub use record::{
     Comparison, Fault, Loading, MemberHash, Observation, Phase, StandbyRecord, Verdict,
 };
+pub use rpc::{STANDBY_PATH, StandbyCall, StandbyRequest, StandbyStatus, StatusCall};
 
 pub(crate) use record::{StandbyGate, read};
 

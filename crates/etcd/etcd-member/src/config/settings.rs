@@ -76,6 +76,8 @@ pub struct ServerConfig {
     pub backups: BackupSchedule,
     /// The parent, if this cluster is a site. Read by the program.
     pub uplink: Option<quorate_etcd_api::sites::UplinkConfig>,
+    /// The source, if this cluster is a standby. Read by the program.
+    pub standby: Option<quorate_etcd_api::standby::StandbyConfig>,
     /// The store of regions and TiKV's API. Read by the program.
     pub tikv: TikvSettings,
     /// The most members that were added as learners (etcd: `--max-learners`).
@@ -301,6 +303,7 @@ impl Default for ServerConfig {
             speaks_http_to_peers: false,
             backups: BackupSchedule::default(),
             uplink: None,
+            standby: None,
             tikv: TikvSettings::default(),
             learners_max: 1,
             changes_need_connections: false,

@@ -13,6 +13,7 @@ use std::{
 
 use bytes::{Buf, BufMut, Bytes};
 use prost::Message;
+use quorate_etcd_kv::standby::{STANDBY_PATH, StandbyRequest, StandbyStatus};
 use quorate_etcd_proto::{etcdserverpb as pb, inspect, v3electionpb, v3lockpb};
 use quorate_sites::{ADMIN_PATH, AdminReply, AdminRequest};
 use tonic::{
@@ -110,6 +111,11 @@ methods! {
 impl Unary for AdminRequest {
     const PATH: &'static str = ADMIN_PATH;
     type Response = AdminReply;
+}
+
+impl Unary for StandbyRequest {
+    const PATH: &'static str = STANDBY_PATH;
+    type Response = StandbyStatus;
 }
 
 /// An encoded request and its options.

@@ -19,6 +19,7 @@ pub(crate) mod maintenance;
 mod place;
 mod remedies;
 pub(crate) mod sites;
+mod standby;
 pub(crate) mod tikv;
 mod tune;
 mod whole_backup;
@@ -54,7 +55,7 @@ const GROUPS: &[Group<'static>] = &[
     ("Keys", &["put", "get", "del", "txn", "watch", "lease", "lock", "elect"]),
     ("Cluster", &["member", "endpoint", "move-leader", "upgrade", "downgrade"]),
     ("Maintenance", &["doctor", "alarm", "compaction", "defrag", "check"]),
-    ("Backups", &["backup", "snapshot", "make-mirror"]),
+    ("Backups", &["backup", "snapshot", "make-mirror", "standby"]),
     ("Security", &["auth", "user", "role", "audit"]),
     ("TiKV API", &["raw", "transaction", "region", "store", "settings"]),
     ("Sites and placement", &["site", "device", "place"]),
@@ -149,6 +150,9 @@ enum Verb {
     /// Show the members' builds, and raise the feature level
     #[command(subcommand)]
     Upgrade(upgrade::UpgradeVerb),
+    /// Manage a cluster that follows etcd or another cluster
+    #[command(subcommand)]
+    Standby(standby::StandbyVerb),
     /// Diagnose current and impending problems, and suggest remedies
     Doctor {
         /// With -w json, also print the list of checks and each process's report
@@ -293,6 +297,7 @@ fn dispatch(session: &Session, verb: Verb) -> Work<'_> {
         Verb::Check(verb) => Box::pin(check::run(session, verb)),
         Verb::MakeMirror(args) => Box::pin(mirror::run(session, args)),
         Verb::Place(verb) => Box::pin(place::run(session, verb)),
+        Verb::Standby(verb) => Box::pin(standby::run(session, verb)),
         Verb::Site(verb) => Box::pin(sites::run(session, verb)),
         Verb::Device(args) => Box::pin(sites::device::run(session, args)),
         Verb::Raw(args) => {

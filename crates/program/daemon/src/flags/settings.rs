@@ -54,6 +54,7 @@ pub(super) struct Draft {
     pub(super) initial_cluster: BTreeMap<String, Vec<String>>,
     pub(super) join_urls: Vec<String>,
     pub(super) site: super::table::sites::SiteFlags,
+    pub(super) standby: super::table::standby::StandbyFlags,
     pub(super) initial_cluster_token: String,
     /// Whether `--initial-cluster-state` is `existing`.
     pub(super) existing: bool,
@@ -131,6 +132,7 @@ impl Default for Draft {
             initial_cluster: BTreeMap::new(),
             join_urls: Vec::new(),
             site: super::table::sites::SiteFlags::default(),
+            standby: super::table::standby::StandbyFlags::default(),
             initial_cluster_token: server.initial_cluster_token,
             existing: false,
             forces_new_cluster: false,
@@ -211,6 +213,9 @@ impl Draft {
         let is_member =
             self.join_urls.is_empty() && !matches!(consensus, crate::consensus::Consensus::Bft(..));
         let uplink = self.site.open(is_member, self.tls_policy.clone())?;
+        let is_plain =
+            is_member && uplink.is_none() && matches!(consensus, crate::consensus::Consensus::Raft);
+        let standby = self.standby.open(is_plain, self.tls_policy.clone())?;
         self.tikv.requires_certificates =
             tls.client.as_ref().is_some_and(|plan| plan.config.requires_client_cert);
         let was_used = holds_member(&data_dir);
@@ -264,6 +269,7 @@ impl Draft {
             backups: self.backups,
             tikv: self.tikv,
             uplink,
+            standby,
             learners_max: self.learners_max,
             changes_need_connections: self.upkeep.changes_need_connections,
             corruption_checks: self.upkeep.corruption_checks(),

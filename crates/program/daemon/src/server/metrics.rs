@@ -30,6 +30,7 @@ pub(super) fn of_member(config: &ServerConfig) -> Arc<Metrics> {
     build.build.feed([&config.build], |gauge| gauge.set(1));
     registry.group::<AccountMetrics>();
     registry.group::<BackupMetrics>();
+    registry.group::<quorate_etcd_standby::StandbyMetrics>();
     registry.group::<TraceMetrics>();
     registry.group::<RaftMetrics>();
     metrics

@@ -18,6 +18,7 @@
 //! | `scrub` | its position in the table files | time, the disk |
 //! | `backups` | backups on a schedule | time, the disk |
 //! | `sites` | a site's connection to its parent; a parent's terms | time, the parent |
+//! | `standby` | a standby's connections to its source | time, the source |
 //! | `traces` | the connection to a collector | time, the collector |
 //! | `hash`, `count`, `snapshot`, `chunks`, `discard`, `beside` | one background job | the disk, locks |
 
@@ -68,6 +69,7 @@ use quorate_etcd_server::{
     ApplyLoop, AutoCompaction, Handle, LeaderTasks, Removed, ServerConfig, Started, TICK, identity,
     start,
 };
+use quorate_etcd_standby::StandbyDriver;
 use quorate_host::{Clock, Env, JobThreads, NeverYield, RaftThreads, RecoveredIdentity, is_damage};
 use quorate_net::PeerListener;
 use quorate_vfs::{RealVfs, Vfs};
@@ -516,6 +518,9 @@ fn open_front(
     serve_config.metrics.subsystems.register(sites.subsystem());
     serve_config.settings.sites = Some(Arc::clone(&sites) as _);
     serve_config.services.push(sites);
+    let (source, metrics) = (config.standby.as_ref(), &serve_config.metrics);
+    let standby = StandbyDriver::start(handle.clone(), source, &config.data_dir, metrics);
+    serve_config.settings.standby = Some(standby.context("start the standby's follower")?);
     let running = quorate_etcd_server::serve_clients(handle.clone(), &serve_config)
         .context("listen for clients")?;
     demo::notify_parent();
@@ -540,6 +545,7 @@ fn settings(
         tikv: None,
         max_txn_ops: config.max_txn_ops,
         sites: None,
+        standby: None,
         reporting: config.reporting.clone(),
         tracer: traces.map(|traces| Arc::clone(&traces.tracer)),
         quota_backend_bytes: config.quota_bytes(),

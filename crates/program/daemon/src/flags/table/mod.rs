@@ -21,6 +21,7 @@ mod mutants;
 mod quantum;
 mod raft;
 pub(super) mod sites;
+pub(super) mod standby;
 mod storage;
 mod tikv;
 mod tls;
@@ -50,6 +51,7 @@ pub(super) const TOPICS: &[(&str, &[Flag])] = &[
     ("Corruption checks and feature gates", corruption::FLAGS),
     ("Advice and leader placement", advice::FLAGS),
     ("Sites", sites::FLAGS),
+    ("Standby", standby::FLAGS),
     ("Consensus mode", consensus::FLAGS),
     ("Quantum keys and entropy", quantum::FLAGS),
     ("Discovery", discovery::FLAGS),

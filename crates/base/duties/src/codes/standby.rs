@@ -1,0 +1,22 @@
+//! A standby, and the source that it follows.
+
+codes! {
+    STANDBY_DIFFERS = "standby-differs",
+        "The standby and a member of its source have different hashes for the same revision.",
+        "Do not take over. `quorate ctl standby status` shows each member's hash. If the source's members differ among themselves, repair the source. Then start the standby again from empty data directories.";
+    STANDBY_HALTED = "standby-halted",
+        "The standby met an entry that it cannot apply as its source did, and follows no further.",
+        "Remove the learner from the source. Compact the source beyond that entry, and start the standby again from empty data directories.";
+    STANDBY_PROMOTED = "standby-promoted",
+        "The source counts the standby as a voter. A standby never votes, so the source tolerates fewer failures than its size suggests.",
+        "Remove the standby from the source now with `etcdctl member remove`, and add it again with `--learner`.";
+    STANDBY_NOT_FOLLOWING = "standby-not-following",
+        "The standby receives or applies nothing, and grows stale.",
+        "Remove the cause that the finding names; the standby continues by itself.";
+    STANDBY_BEHIND = "standby-behind",
+        "The standby is loading its source's data, or lacks many committed entries.",
+        "Wait. If it does not catch up, check the standby's disk and its link to the source.";
+    STANDBY_UNVERIFIED = "standby-unverified",
+        "The standby's hash has not been compared lately with that of every member of its source.",
+        "Run `quorate ctl standby status --compare`, which names each member's obstacle.";
+}

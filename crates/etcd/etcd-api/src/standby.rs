@@ -1,0 +1,63 @@
+//! The interface between etcd's API and the follower of a standby.
+
+use std::{fmt::Debug, pin::Pin, sync::Arc, time::Duration};
+
+use quorate_etcd_kv::standby::{StandbyCall, StandbyRequest, StandbyStatus};
+use quorate_tls::Tls;
+
+use crate::{backend::ServerError, front::Front};
+
+/// The future of a [`StandbyLayer`]'s answer.
+pub type StandbyAnswer = Pin<Box<dyn Future<Output = Result<StandbyStatus, ServerError>> + Send>>;
+
+/// The follower of a standby, which answers `quorate.Standby`.
+pub trait StandbyLayer: Debug + Send + Sync {
+    /// Answers a call whose caller has the `root` role.
+    fn answer(self: Arc<Self>, call: StandbyCall) -> StandbyAnswer;
+}
+
+/// The source that a standby follows.
+#[derive(Clone, Debug)]
+pub struct StandbyConfig {
+    /// The kind of source, with its addresses.
+    pub source: SourceConfig,
+    /// The certificates towards the source, if any URL is secure.
+    pub tls: Option<Arc<Tls>>,
+    /// The time between comparisons of hashes.
+    pub compare_interval: Duration,
+}
+
+/// The addresses of a source.
+#[derive(Clone, Debug)]
+pub enum SourceConfig {
+    /// An etcd cluster, which has the standby as a learner.
+    Etcd(LearnerConfig),
+}
+
+/// The addresses of a learner of etcd.
+#[derive(Clone, Debug)]
+pub struct LearnerConfig {
+    /// Peer URLs of some of etcd's members.
+    pub source_urls: Vec<String>,
+    /// The `HOST:PORT` at which this member listens for etcd's members.
+    pub listen_address: String,
+    /// Whether it listens with TLS.
+    pub listens_securely: bool,
+    /// The peer URL under which etcd lists this member.
+    pub advertised_url: String,
+}
+
+/// Serves the call of an operator with the `root` role.
+pub(crate) async fn call(
+    front: &Front,
+    request: StandbyRequest,
+) -> Result<StandbyStatus, ServerError> {
+    let refused = |why: &str| ServerError::Refused(why.to_owned());
+    let layer = front.settings.standby.clone();
+    let layer = layer.ok_or_else(|| refused("a standby needs --consensus raft"))?;
+    let call = request.call.ok_or_else(|| refused("this call of a standby is not known"))?;
+    front.confirm_root().await?;
+    let status = layer.answer(call).await?;
+    front.permitted(|access| access.root())?;
+    Ok(status)
+}

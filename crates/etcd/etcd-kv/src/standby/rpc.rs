@@ -1,0 +1,49 @@
+//! The messages of the RPC by which an operator reaches a standby.
+
+use prost::Message;
+
+use super::StandbyRecord;
+
+/// The RPC's path.
+pub const STANDBY_PATH: &str = "/quorate.Standby/Call";
+
+/// A [`StandbyCall`] as a message.
+#[derive(Clone, PartialEq, Message)]
+pub struct StandbyRequest {
+    /// The call.
+    #[prost(oneof = "StandbyCall", tags = "1")]
+    pub call: Option<StandbyCall>,
+}
+
+/// A call, which any member answers with the [`StandbyStatus`] after it.
+#[derive(Clone, PartialEq, prost::Oneof)]
+pub enum StandbyCall {
+    /// Changes nothing but the recorded comparison.
+    #[prost(message, tag = "1")]
+    Status(StatusCall),
+}
+
+/// Asks for the status.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct StatusCall {
+    /// Compares hashes with the source's members first.
+    #[prost(bool, tag = "1")]
+    pub compare: bool,
+}
+
+/// A linearizable view of a standby.
+#[derive(Clone, PartialEq, Message)]
+pub struct StandbyStatus {
+    /// `None`: the cluster never was a standby.
+    #[prost(message, optional, tag = "1")]
+    pub record: Option<StandbyRecord>,
+    /// The cluster's revision.
+    #[prost(int64, tag = "2")]
+    pub revision: i64,
+    /// Its compacted revision.
+    #[prost(int64, tag = "3")]
+    pub compact_revision: i64,
+    /// The member's wall clock, in milliseconds since 1970.
+    #[prost(uint64, tag = "4")]
+    pub now_ms: u64,
+}

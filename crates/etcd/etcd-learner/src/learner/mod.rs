@@ -1,0 +1,277 @@
+//! The learner's side of Raft, without a log of its own.
+//!
+//! It holds entries in memory until they are committed, and acknowledges them only once the standby
+//! has applied them, which is after a quorum of the standby has them durably. No commit of etcd
+//! waits for a learner, so the delay costs etcd nothing, and a standby that restarts or changes its
+//! leader never lacks an entry that it acknowledged.
+//!
+//! Invariants:
+//! - the held entries follow the position without a gap, and each is committed or from the current
+//!   leader, so they match that leader's log without a comparison of terms;
+//! - no response names an index that the current leader has not sent;
+//! - at most one rejection leaves per tick, and none to a leader that cannot act on it.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, VecDeque};
+
+use bytes::Bytes;
+
+use crate::wire::{APPEND, APPEND_RESPONSE, Entry, HEARTBEAT, HEARTBEAT_RESPONSE, Message};
+
+/// The most bytes of entries that are not applied yet, and again of appends that came early. One
+/// message may exceed it. Further ones are dropped, and the leader sends them again.
+pub const HELD_BYTES_MAX: usize = 64 << 20;
+
+/// An append that came early waits this many ticks for those before it.
+const GAP_TICKS: u32 = 2;
+
+/// One learner of an etcd cluster.
+#[derive(Debug)]
+pub struct Learner {
+    id: u64,
+    /// The last entry that the standby has applied.
+    position: u64,
+    held: VecDeque<Entry>,
+    held_bytes: usize,
+    /// The highest commit index that any leader has named.
+    source_commit: u64,
+    /// The last entry that is applied or held, and known to be committed.
+    commit: u64,
+    is_loading: bool,
+    is_promoted: bool,
+    leader: Leader,
+}
+
+/// The state of the exchange with one term's leader.
+#[derive(Debug, Default)]
+struct Leader {
+    id: u64,
+    term: u64,
+    commit: u64,
+    /// The highest index that it has sent, or has shown to match.
+    matched: u64,
+    /// The highest index that was acknowledged to it.
+    acknowledged: u64,
+    /// Appends that came early, by the index that they follow.
+    early: BTreeMap<u64, Message>,
+    early_bytes: usize,
+    /// The index that the last early append followed, and the ticks since the gap opened.
+    gap: Option<(u64, u32)>,
+    /// It holds an acknowledgement beyond the position, and never sends those entries again.
+    is_ahead: bool,
+    owes_acknowledgement: bool,
+    owed_rejection: Option<u64>,
+    owed_heartbeat: Option<Bytes>,
+    silent_ticks: u32,
+}
+
+impl Learner {
+    /// The learner with this member id, of a standby that has applied the log up to `position`.
+    pub fn new(id: u64, position: u64) -> Self {
+        Self {
+            id,
+            position,
+            held: VecDeque::new(),
+            held_bytes: 0,
+            source_commit: position,
+            commit: position,
+            is_loading: false,
+            is_promoted: false,
+            leader: Leader::default(),
+        }
+    }
+
+    /// Takes a message. Call [`Learner::next_response`] and [`Learner::committed`] afterwards.
+    pub fn receive(&mut self, message: Message) {
+        if !matches!(message.kind, APPEND | HEARTBEAT) || !self.heed(&message) || self.is_loading {
+            return;
+        }
+        if message.kind == HEARTBEAT {
+            // A heartbeat's commit index is at most what the leader believes this member to have.
+            self.leader.is_ahead |= message.commit > self.last();
+            self.leader.owed_heartbeat = Some(message.context);
+            return self.advance_commit(message.commit.min(self.leader.matched));
+        }
+        if message.index > self.last() {
+            return self.hold_early(message);
+        }
+        self.append(message);
+        while let Some(early) = self.leader.early.first_entry()
+            && *early.key() <= self.position + self.held.len() as u64
+        {
+            let message = early.remove();
+            self.leader.early_bytes -= message.held_bytes();
+            self.append(message);
+        }
+        if self.leader.early.is_empty() {
+            (self.leader.gap, self.leader.owed_rejection) = (None, None);
+        }
+    }
+
+    /// Takes the announcement of a snapshot that has arrived whole. Returns whether to load it; the
+    /// learner is then silent until [`Learner::loaded`], so that no other one is sent.
+    pub fn receive_snapshot(&mut self, message: &Message) -> bool {
+        let Some(index) = message.snapshot_index() else { return false };
+        if self.is_loading || !self.heed(message) {
+            return false;
+        }
+        self.source_commit = self.source_commit.max(index);
+        self.leader.matched = self.leader.matched.max(index);
+        self.leader.owes_acknowledgement = true;
+        self.leader.is_ahead = false;
+        self.is_loading = index > self.position;
+        self.is_loading
+    }
+
+    /// Notes that the standby has durably applied the log up to `position`.
+    pub fn applied(&mut self, position: u64) {
+        while let Some(entry) = self.held.pop_front_if(|entry| entry.index <= position) {
+            self.held_bytes -= entry.held_bytes();
+        }
+        self.position = self.position.max(position);
+        self.commit = self.commit.max(position);
+        self.source_commit = self.source_commit.max(position);
+    }
+
+    /// Notes that the snapshot is loaded, and stands for the log up to `position`.
+    pub fn loaded(&mut self, position: u64) {
+        self.applied(position);
+        self.is_loading = false;
+    }
+
+    /// Notes whether etcd counts this member as a voter. Its commits may then need this member's
+    /// acknowledgements, also the commit of its removal, so entries are acknowledged on arrival.
+    /// That loses none: this member never votes, so any quorum of an election shares a real member
+    /// with any quorum of a commit.
+    pub fn set_promoted(&mut self, is_promoted: bool) {
+        self.is_promoted = is_promoted;
+    }
+
+    /// Advances time by one tick, which should exceed the usual reordering of messages.
+    pub fn tick(&mut self) {
+        let leader = &mut self.leader;
+        leader.silent_ticks = leader.silent_ticks.saturating_add(1);
+        let Some((index, ticks)) = &mut leader.gap else { return };
+        *ticks += 1;
+        if *ticks >= GAP_TICKS {
+            leader.owed_rejection = Some(*index).filter(|_| !leader.is_ahead);
+            (leader.gap, leader.early_bytes) = (None, 0);
+            leader.early.clear();
+        }
+    }
+
+    /// The next committed entries that are not applied: at least one if there is any, and none
+    /// after `bytes_max`.
+    pub fn committed(&self, bytes_max: usize) -> Vec<Entry> {
+        let mut bytes = 0;
+        let fits = |entry: &&Entry| {
+            let is_first = bytes == 0;
+            bytes += entry.held_bytes();
+            entry.index <= self.commit && (is_first || bytes <= bytes_max)
+        };
+        self.held.iter().take_while(fits).cloned().collect()
+    }
+
+    /// The next message for the leader. Responses that were not fetched in time are merged.
+    pub fn next_response(&mut self) -> Option<Message> {
+        let (last, leader) = (self.position + self.held.len() as u64, &mut self.leader);
+        let blank =
+            Message { to: leader.id, from: self.id, term: leader.term, ..Message::default() };
+        if self.is_loading {
+            return None;
+        }
+        if let Some(context) = leader.owed_heartbeat.take() {
+            return Some(Message { kind: HEARTBEAT_RESPONSE, context, ..blank });
+        }
+        let index = leader.matched.min(if self.is_promoted { last } else { self.position });
+        if std::mem::take(&mut leader.owes_acknowledgement) || index > leader.acknowledged {
+            leader.acknowledged = index;
+            return Some(Message { kind: APPEND_RESPONSE, index, ..blank });
+        }
+        let index = leader.owed_rejection.take()?;
+        Some(Message { kind: APPEND_RESPONSE, index, reject: true, reject_hint: last, ..blank })
+    }
+
+    /// The source's commit index, as last heard.
+    pub fn source_commit(&self) -> u64 {
+        self.source_commit
+    }
+
+    /// Whether any leader was heard.
+    pub fn knows_leader(&self) -> bool {
+        self.leader.term > 0
+    }
+
+    /// The ticks since a leader was last heard.
+    pub fn silent_ticks(&self) -> u32 {
+        self.leader.silent_ticks
+    }
+
+    /// Whether the leader holds an acknowledgement of entries that the standby lacks, as after its
+    /// data was replaced.
+    pub fn has_lost_entries(&self) -> bool {
+        self.leader.is_ahead
+    }
+
+    fn last(&self) -> u64 {
+        self.position + self.held.len() as u64
+    }
+
+    /// Whether the message is for this member, from the newest leader.
+    fn heed(&mut self, message: &Message) -> bool {
+        if message.to != self.id || message.term < self.leader.term.max(1) {
+            return false;
+        }
+        if message.term > self.leader.term {
+            while let Some(entry) = self.held.pop_back_if(|entry| entry.index > self.commit) {
+                self.held_bytes -= entry.held_bytes();
+            }
+            self.leader = Leader { id: message.from, term: message.term, ..Leader::default() };
+        }
+        self.leader.silent_ticks = 0;
+        true
+    }
+
+    fn append(&mut self, message: Message) {
+        let is_contiguous =
+            (message.index + 1..).zip(&message.entries).all(|(index, entry)| entry.index == index);
+        if !is_contiguous {
+            return;
+        }
+        let sent = message.index + message.entries.len() as u64;
+        if self.held_bytes < HELD_BYTES_MAX {
+            let last = self.last();
+            for entry in message.entries.into_iter().filter(|entry| entry.index > last) {
+                self.held_bytes += entry.held_bytes();
+                self.held.push_back(entry);
+            }
+        }
+        self.leader.matched = self.leader.matched.max(sent.min(self.last()));
+        // The leader probes, or has missed an acknowledgement.
+        self.leader.owes_acknowledgement |= sent <= self.position;
+        self.source_commit = self.source_commit.max(message.commit);
+        self.advance_commit(message.commit);
+    }
+
+    fn advance_commit(&mut self, commit: u64) {
+        self.leader.commit = self.leader.commit.max(commit);
+        self.commit = self.commit.max(self.leader.commit.min(self.last()));
+    }
+
+    fn hold_early(&mut self, message: Message) {
+        self.source_commit = self.source_commit.max(message.commit);
+        let leader = &mut self.leader;
+        leader.gap = Some((message.index, leader.gap.map_or(0, |(_, ticks)| ticks)));
+        if leader.early_bytes < HELD_BYTES_MAX {
+            // An empty append that only carries a commit index must not displace entries.
+            let known = leader.early.get(&message.index);
+            if known.is_none_or(|known| known.entries.len() <= message.entries.len()) {
+                leader.early_bytes += message.held_bytes();
+                let replaced = leader.early.insert(message.index, message);
+                leader.early_bytes -= replaced.as_ref().map_or(0, Message::held_bytes);
+            }
+        }
+    }
+}

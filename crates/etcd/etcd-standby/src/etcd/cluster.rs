@@ -1,0 +1,192 @@
+//! The members of an etcd cluster, their release and their hashes.
+
+use std::{sync::Arc, time::Duration};
+
+use anyhow::{Context, Result, ensure};
+use bytes::Bytes;
+use hyper::Request;
+use quorate_etcd_kv::{HashKv, standby::Fault};
+use quorate_etcd_learner::Release;
+use serde::Deserialize;
+use tokio::task::JoinSet;
+
+use super::{
+    EtcdSource,
+    peer::{ANSWER_TIMEOUT, CLUSTER_ID, Peer},
+};
+use crate::{SourceError, SourceHash};
+
+/// The most members of a source.
+const SOURCE_MEMBERS_MAX: usize = 64;
+/// The time that a member gets to hash its history.
+const HASH_TIMEOUT: Duration = Duration::from_mins(2);
+
+/// A cluster, as one of its members lists it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Cluster {
+    pub(super) id: u64,
+    pub(super) members: Vec<Member>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+pub(super) struct Member {
+    pub(super) id: u64,
+    name: String,
+    #[serde(rename = "peerURLs")]
+    pub(super) peer_urls: Vec<String>,
+    #[serde(rename = "clientURLs")]
+    client_urls: Vec<String>,
+    #[serde(rename = "isLearner")]
+    pub(super) is_learner: bool,
+}
+
+#[derive(Deserialize)]
+struct VersionAnswer {
+    etcdserver: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct HashAnswer {
+    header: Option<serde::de::IgnoredAny>,
+    hash: u32,
+    compact_revision: i64,
+}
+
+impl Cluster {
+    /// Asks the configured members in turn, then those that were last listed.
+    pub(super) async fn list(source: &EtcdSource) -> Result<Self, SourceError> {
+        let mut urls = source.config.source_urls.clone();
+        urls.extend(source.known_urls.lock().iter().cloned());
+        let mut failure = None;
+        for url in urls {
+            match Self::list_at(source, url).await {
+                Ok(cluster) => {
+                    let others = cluster.others(source).flat_map(|it| it.peer_urls.clone());
+                    *source.known_urls.lock() = others.collect();
+                    return Ok(cluster);
+                }
+                Err(error) => failure = failure.or(Some(format!("{error:#}"))),
+            }
+        }
+        let text = format!("no member of etcd lists its members: {}", failure.unwrap_or_default());
+        Err(SourceError::new(Fault::Unreachable, text))
+    }
+
+    async fn list_at(source: &EtcdSource, url: String) -> Result<Self> {
+        let mut peer = Peer::connect(std::slice::from_ref(&url), source.tls.as_ref()).await?;
+        let answer = peer.ask(Request::get("/members"), Bytes::new(), ANSWER_TIMEOUT).await?;
+        let id = answer.headers().get(CLUSTER_ID).and_then(|id| id.to_str().ok());
+        let id = id.and_then(|id| u64::from_str_radix(id, 16).ok());
+        Self::parse(id, answer.body()).with_context(|| format!("{url} is not a peer URL of etcd"))
+    }
+
+    fn parse(id: Option<u64>, members: &[u8]) -> Result<Self> {
+        let members: Vec<Member> = serde_json::from_slice(members)?;
+        ensure!(
+            members.len() <= SOURCE_MEMBERS_MAX,
+            "it has more than {SOURCE_MEMBERS_MAX} members"
+        );
+        Ok(Self { id: id.context("it names no cluster")?, members })
+    }
+
+    /// The member that stands for the standby.
+    pub(super) fn own(&self, source: &EtcdSource) -> Result<&Member, SourceError> {
+        let url = &source.config.advertised_url;
+        let not_member = |text| SourceError::new(Fault::NotMember, text);
+        let own = self.members.iter().find(|member| member.peer_urls.contains(url));
+        let own = own.ok_or_else(|| {
+            not_member(format!(
+                "etcd has no member with the peer URL {url}: add it with `etcdctl member add quorate --learner --peer-urls URLS`"
+            ))
+        })?;
+        // Acknowledging in a real member's name could make etcd commit what no quorum has.
+        if !own.name.is_empty() {
+            return Err(not_member(format!(
+                "{url} belongs to etcd's member {}: give the standby a URL of its own",
+                own.name
+            )));
+        }
+        Ok(own)
+    }
+
+    /// The members that have started, which the standby never does in etcd's eyes.
+    pub(super) fn others<'a>(&'a self, source: &'a EtcdSource) -> impl Iterator<Item = &'a Member> {
+        let is_own = |member: &Member| member.peer_urls.contains(&source.config.advertised_url);
+        self.members.iter().filter(move |member| !member.name.is_empty() && !is_own(member))
+    }
+
+    /// The oldest release among the members that answer. All of them must be known.
+    pub(super) async fn release(&self, source: &Arc<EtcdSource>) -> Result<Release, SourceError> {
+        let mut asked = JoinSet::new();
+        for member in self.others(source) {
+            let (source, urls) = (Arc::clone(source), member.peer_urls.clone());
+            asked.spawn(async move {
+                let mut peer = Peer::connect(&urls, source.tls.as_ref()).await?;
+                let answer =
+                    peer.ask(Request::get("/version"), Bytes::new(), ANSWER_TIMEOUT).await?;
+                anyhow::Ok(serde_json::from_slice::<VersionAnswer>(answer.body())?.etcdserver)
+            });
+        }
+        let (mut releases, mut failure) = (Vec::new(), "none has started".to_owned());
+        for answer in asked.join_all().await {
+            match answer {
+                Ok(version) => releases.push(Release::parse(&version).ok_or_else(|| {
+                    let text = format!("a member runs etcd {version}, and a standby knows the rules of 3.4 to 3.7: move with `quorate import`");
+                    SourceError::new(Fault::Unsupported, text)
+                })?),
+                Err(error) => failure = format!("{error:#}"),
+            }
+        }
+        releases.into_iter().min().ok_or_else(|| {
+            SourceError::new(
+                Fault::Unreachable,
+                format!("no member of etcd names its version: {failure}"),
+            )
+        })
+    }
+
+    /// Asks all voters for their hashes at once.
+    pub(super) async fn hashes(&self, source: &Arc<EtcdSource>, revision: i64) -> Vec<SourceHash> {
+        let mut asked = JoinSet::new();
+        for member in self.others(source).filter(|member| !member.is_learner) {
+            let (source, cluster_id) = (Arc::clone(source), self.id);
+            let Member { id, name, peer_urls, client_urls, .. } = member.clone();
+            asked.spawn(async move {
+                let hash = hash_of(&source, cluster_id, &peer_urls, revision).await;
+                SourceHash { id, name, client_urls, hash: hash.map_err(|it| format!("{it:#}")) }
+            });
+        }
+        let mut hashes = asked.join_all().await;
+        hashes.sort_by(|one, other| one.name.cmp(&other.name));
+        hashes
+    }
+}
+
+async fn hash_of(
+    source: &EtcdSource,
+    cluster_id: u64,
+    urls: &[String],
+    revision: i64,
+) -> Result<HashKv> {
+    let mut peer = Peer::connect(urls, source.tls.as_ref()).await?;
+    let request = Request::get("/members/hashkv").header(CLUSTER_ID, format!("{cluster_id:x}"));
+    let body = format!(r#"{{"revision":{revision}}}"#);
+    let answer = peer.ask(request, body.into(), HASH_TIMEOUT).await?;
+    let HashAnswer { header, hash, compact_revision } = serde_json::from_slice(answer.body())?;
+    ensure!(header.is_some(), "its answer is no hash");
+    Ok(HashKv { hash, compact_revision, hash_revision: revision })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn members_of_a_source_are_bounded() {
+        let list = |count| format!("[{}]", vec![r#"{"id":1}"#; count].join(","));
+        assert!(Cluster::parse(Some(1), list(SOURCE_MEMBERS_MAX).as_bytes()).is_ok());
+        assert!(Cluster::parse(Some(1), list(SOURCE_MEMBERS_MAX + 1).as_bytes()).is_err());
+    }
+}

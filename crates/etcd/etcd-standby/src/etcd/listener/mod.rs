@@ -1,0 +1,246 @@
+//! The port at which etcd's members reach the standby.
+//!
+//! Some answers make etcd stop or raise an alarm: 403 to a message, 410 or a malformed version to a
+//! stream, any hash at `/members/hashkv`. So an [`Answer`] is one of three statuses, without a
+//! body or a header of etcd's.
+//!
+//! etcd's leader keeps its log and a view of its database while it sends a snapshot. So a snapshot
+//! goes straight into a file, and its connection is closed as soon as that falters.
+
+use std::{
+    convert::Infallible,
+    fs::File,
+    io::{self, Write},
+    os::unix::fs::OpenOptionsExt,
+    path::{Path, PathBuf},
+    sync::{Arc, Weak},
+    time::Duration,
+};
+
+use anyhow::{Context, Result, anyhow};
+use bytes::Bytes;
+use http_body_util::{BodyExt, Empty, Limited};
+use hyper::{
+    Method, Request, Response, StatusCode,
+    body::{Body, Incoming},
+    header::{CONNECTION, HeaderValue},
+    server::conn::http1,
+    service::service_fn,
+};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use parking_lot::Mutex;
+use quorate_etcd_learner::Message;
+use quorate_tls::Tls;
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    net::{TcpListener, TcpStream},
+    sync::Semaphore,
+    task::spawn_blocking,
+    time::{Instant, sleep, timeout},
+};
+use tokio_rustls::TlsAcceptor;
+
+use super::peer::{BodyReader, CLUSTER_ID, MESSAGE_BYTES_MAX};
+
+/// The most open connections. Each member of etcd makes about ten.
+const LEARNER_CONNECTIONS_MAX: usize = 128;
+/// The longest wait for a handshake, a request, the next bytes of a snapshot, or their write.
+const STALL_MAX: Duration = Duration::from_secs(5);
+/// Snapshots are refused for this long after one has failed, since etcd would send it again at
+/// once.
+const SNAPSHOT_PAUSE: Duration = Duration::from_secs(10);
+
+/// The receiver of etcd's messages.
+pub(super) trait Inbox: std::fmt::Debug + Send + Sync {
+    fn cluster_id(&self) -> u64;
+    fn receive(&self, message: Message);
+    /// The file for a snapshot; `None` while one is being loaded.
+    fn snapshot_path(&self) -> Option<PathBuf>;
+    /// Takes the end of a transfer. Returns whether it needs the file.
+    fn receive_snapshot(&self, outcome: Result<Message>) -> bool;
+}
+
+/// The inbox, while this member follows.
+pub(super) type SessionSlot = Mutex<Weak<dyn Inbox>>;
+
+/// Every answer that etcd can get.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Answer {
+    Taken,
+    NotFound,
+    /// etcd tries the learner's next URL, which is another member of the standby.
+    Unavailable,
+}
+
+#[derive(Debug)]
+struct Routes {
+    session: Arc<SessionSlot>,
+    /// Held during a transfer, with the earliest time of the next.
+    transfer: tokio::sync::Mutex<Instant>,
+}
+
+/// Serves `address` on the current runtime.
+pub(super) fn open(
+    address: &str,
+    tls: Option<Arc<Tls>>,
+    session: Arc<SessionSlot>,
+) -> io::Result<()> {
+    let named = |error: io::Error| io::Error::new(error.kind(), format!("bind {address}: {error}"));
+    let listener = std::net::TcpListener::bind(address).map_err(named)?;
+    listener.set_nonblocking(true)?;
+    tokio::spawn(accept(TcpListener::from_std(listener)?, tls, Routes::new(session)));
+    Ok(())
+}
+
+async fn accept(listener: TcpListener, tls: Option<Arc<Tls>>, routes: Arc<Routes>) {
+    let slots = Arc::new(Semaphore::new(LEARNER_CONNECTIONS_MAX));
+    loop {
+        let Ok((socket, _)) = listener.accept().await else {
+            sleep(Duration::from_millis(100)).await;
+            continue;
+        };
+        // A connection that waited in the backlog could stall a snapshot, so it is closed.
+        let Ok(slot) = Arc::clone(&slots).try_acquire_owned() else { continue };
+        let (tls, routes) = (tls.clone(), Arc::clone(&routes));
+        tokio::spawn(async move {
+            if let Err(error) = connection(socket, tls, routes).await {
+                tracing::debug!(error = format!("{error:#}"), "a connection of etcd has ended");
+            }
+            drop(slot);
+        });
+    }
+}
+
+async fn connection(socket: TcpStream, tls: Option<Arc<Tls>>, routes: Arc<Routes>) -> Result<()> {
+    socket.set_nodelay(true)?;
+    let Some(tls) = tls else { return serve(socket, routes).await };
+    let mut config = tls.server()?;
+    Arc::make_mut(&mut config).alpn_protocols = vec![b"http/1.1".to_vec()];
+    let stream = timeout(STALL_MAX, TlsAcceptor::from(config).accept(socket)).await??;
+    tls.admit(stream.get_ref().1.peer_certificates(), None)?;
+    serve(stream, routes).await
+}
+
+async fn serve(stream: impl AsyncRead + AsyncWrite + Unpin, routes: Arc<Routes>) -> Result<()> {
+    let service = service_fn(|request: Request<Incoming>| async {
+        Ok::<_, Infallible>(routes.answer(request).await.response())
+    });
+    let mut builder = http1::Builder::new();
+    builder.timer(TokioTimer::new()).header_read_timeout(STALL_MAX);
+    Ok(builder.serve_connection(TokioIo::new(stream), service).await?)
+}
+
+impl Answer {
+    fn response(self) -> Response<Empty<Bytes>> {
+        let mut response = Response::new(Empty::new());
+        *response.status_mut() = match self {
+            Self::Taken => StatusCode::NO_CONTENT,
+            Self::NotFound => StatusCode::NOT_FOUND,
+            Self::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+        };
+        if self == Self::Unavailable {
+            response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+        }
+        response
+    }
+}
+
+impl Routes {
+    fn new(session: Arc<SessionSlot>) -> Arc<Self> {
+        Arc::new(Self { session, transfer: tokio::sync::Mutex::new(Instant::now()) })
+    }
+
+    async fn answer<B>(&self, request: Request<B>) -> Answer
+    where
+        B: Body<Data = Bytes, Error: std::error::Error + Send + Sync + 'static> + Unpin,
+    {
+        let is_snapshot = match (request.method(), request.uri().path()) {
+            (&Method::POST, "/raft") => false,
+            (&Method::POST, "/raft/snapshot") => true,
+            _ => return Answer::NotFound,
+        };
+        let session = self.session.lock().clone();
+        let is_ours = session.upgrade().is_some_and(|inbox| {
+            let cluster_id = format!("{:x}", inbox.cluster_id());
+            request.headers().get(CLUSTER_ID).is_some_and(|id| *id == cluster_id)
+        });
+        let taken = match (is_ours, is_snapshot) {
+            (false, _) => None,
+            (true, false) => message(request.into_body(), &session).await,
+            (true, true) => self.snapshot(request.into_body(), &session).await,
+        };
+        taken.map_or(Answer::Unavailable, |()| Answer::Taken)
+    }
+
+    async fn snapshot<B>(&self, body: B, session: &Weak<dyn Inbox>) -> Option<()>
+    where
+        B: Body<Data = Bytes, Error: std::error::Error + Send + Sync + 'static> + Unpin,
+    {
+        let mut not_before = self.transfer.try_lock().ok().filter(|it| **it <= Instant::now())?;
+        let path = session.upgrade()?.snapshot_path()?;
+        let mut partial = PartialFile(Some(path.clone()));
+        let outcome = download(BodyReader::new(body, STALL_MAX), path, session).await;
+        let is_whole = outcome.is_ok();
+        if !is_whole {
+            *not_before = Instant::now() + SNAPSHOT_PAUSE;
+        }
+        if session.upgrade()?.receive_snapshot(outcome) {
+            partial.0 = None;
+        }
+        is_whole.then_some(())
+    }
+}
+
+/// Removes a file that is not needed, also when its request is cancelled.
+struct PartialFile(Option<PathBuf>);
+
+impl Drop for PartialFile {
+    fn drop(&mut self) {
+        // The next transfer and the next start try again.
+        let _ = self.0.take().map(std::fs::remove_file);
+    }
+}
+
+async fn message<B>(body: B, session: &Weak<dyn Inbox>) -> Option<()>
+where
+    B: Body<Data = Bytes, Error: std::error::Error + Send + Sync + 'static>,
+{
+    let body = timeout(STALL_MAX, Limited::new(body, MESSAGE_BYTES_MAX).collect()).await;
+    let message = prost::Message::decode(&body.ok()?.ok()?.to_bytes()[..]).ok()?;
+    session.upgrade()?.receive(message);
+    Some(())
+}
+
+/// Reads a snapshot's message, and writes the database that follows it to `path`.
+async fn download<B>(
+    mut body: BodyReader<B>,
+    path: PathBuf,
+    session: &Weak<dyn Inbox>,
+) -> Result<Message>
+where
+    B: Body<Data = Bytes, Error: std::error::Error + Send + Sync + 'static> + Unpin,
+{
+    let message = body.message().await?;
+    let named = format!("write {}", path.display());
+    let mut file = on_disk(move || create(&path)).await.context(named.clone())?;
+    while let Some(chunk) = body.chunk().await? {
+        session.upgrade().context("this member no longer follows")?;
+        let write = move || file.write_all(&chunk).map(|()| file);
+        file = on_disk(write).await.context(named.clone())?;
+    }
+    Ok(message)
+}
+
+/// A new file, since an abandoned load may still read the old one.
+fn create(path: &Path) -> io::Result<File> {
+    let _ = std::fs::remove_file(path);
+    File::options().write(true).create_new(true).mode(0o600).open(path)
+}
+
+async fn on_disk(work: impl FnOnce() -> io::Result<File> + Send + 'static) -> Result<File> {
+    let done = timeout(STALL_MAX, spawn_blocking(work)).await;
+    Ok(done.map_err(|_| anyhow!("the disk took more than {STALL_MAX:?}"))???)
+}
+
+#[cfg(test)]
+mod tests;

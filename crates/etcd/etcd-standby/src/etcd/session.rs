@@ -1,0 +1,317 @@
+//! The exchange of Raft messages with etcd, while this member leads the standby.
+//!
+//! It opens a stream to every member, since any may lead, and posts its responses. Messages go
+//! into the [`Learner`] as they arrive, so a slow standby never holds up a connection of etcd.
+
+use std::{convert::Infallible, path::PathBuf, sync::Arc, time::Duration};
+
+use anyhow::Result;
+use bytes::Bytes;
+use hyper::{Request, http::request::Builder};
+use parking_lot::Mutex;
+use prost::Message as _;
+use quorate_etcd_kv::standby::{Fault, FollowedBatch, FollowedEntry};
+use quorate_etcd_learner::{Entry, Learner, Message, Release, translate};
+use tokio::{
+    sync::Notify,
+    task::JoinSet,
+    time::{sleep, timeout},
+};
+
+use super::{
+    EtcdSource,
+    cluster::{Cluster, Member},
+    listener::Inbox,
+    peer::{ANSWER_TIMEOUT, BodyReader, CLUSTER_ID, Peer},
+};
+use crate::{Sink, SourceError};
+
+/// One tick of the learner.
+const TICK: Duration = Duration::from_millis(25);
+/// A leader that is silent for this many ticks, 5 s, is reported.
+const SILENT_TICKS_MAX: u32 = 200;
+/// How often the members and their releases are listed.
+const LISTING_INTERVAL: Duration = Duration::from_secs(2);
+/// The pause before a member is dialled again.
+const REDIAL_PAUSE: Duration = Duration::from_millis(200);
+/// etcd writes to an idle stream every 1.7 s.
+const STREAM_SILENCE_MAX: Duration = Duration::from_secs(5);
+/// The bytes of entries in one batch, which a single entry may exceed.
+const BATCH_BYTES: usize = 1 << 20;
+/// The pause after a batch, which makes the next one larger and so saves syncs and responses.
+const BATCH_PAUSE: Duration = Duration::from_millis(2);
+/// etcd's default cost, for the passwords that 3.4 logs in the clear.
+const BCRYPT_COST: u32 = 10;
+
+/// The state of one exchange. A change of the source's members or release starts another.
+#[derive(Debug)]
+pub(super) struct Session {
+    source: Arc<EtcdSource>,
+    sink: Sink,
+    cluster: Cluster,
+    own: Member,
+    release: Release,
+    learner: Mutex<Learner>,
+    /// The index of a snapshot that waits in its file.
+    snapshot: Mutex<Option<u64>>,
+    /// The reason why the last snapshot was dropped.
+    snapshot_failure: Mutex<Option<String>>,
+    has_entries: Notify,
+    has_responses: Notify,
+}
+
+impl Session {
+    pub(super) async fn run(
+        source: Arc<EtcdSource>,
+        sink: Sink,
+    ) -> Result<Infallible, SourceError> {
+        loop {
+            let session = Arc::new(Self::begin(Arc::clone(&source), sink.clone()).await?);
+            *source.session.lock() = Arc::downgrade(&session) as _;
+            let mut streams = JoinSet::new();
+            for member in session.cluster.others(&source) {
+                streams.spawn(Arc::clone(&session).keep_stream(member.clone()));
+            }
+            let exchange = async {
+                tokio::select! {
+                    never = session.respond() => match never {},
+                    never = session.tick() => match never {},
+                    changed = session.await_change() => changed,
+                }
+            };
+            session.apply_until(exchange).await?;
+        }
+    }
+
+    async fn begin(source: Arc<EtcdSource>, sink: Sink) -> Result<Self, SourceError> {
+        let cluster = Cluster::list(&source).await?;
+        let record = sink.record();
+        if record.source_id != 0 && record.source_id != cluster.id {
+            let text = format!(
+                "the standby has the data of cluster {:x}, and etcd is cluster {:x}: correct --standby-of-etcd, or start from empty data directories",
+                record.source_id, cluster.id
+            );
+            return Err(SourceError::new(Fault::OtherSource, text));
+        }
+        let release = cluster.release(&source).await?;
+        let own = cluster.own(&source)?.clone();
+        let mut learner = Learner::new(own.id, record.position);
+        learner.set_promoted(!own.is_learner);
+        Ok(Self {
+            source,
+            sink,
+            cluster,
+            own,
+            release,
+            learner: Mutex::new(learner),
+            snapshot: Mutex::default(),
+            snapshot_failure: Mutex::default(),
+            has_entries: Notify::new(),
+            has_responses: Notify::new(),
+        })
+    }
+
+    /// Applies what arrives until `exchange` ends. A batch or a snapshot is not abandoned for that.
+    async fn apply_until(
+        &self,
+        exchange: impl Future<Output = Result<(), SourceError>>,
+    ) -> Result<(), SourceError> {
+        let mut exchange = std::pin::pin!(exchange);
+        loop {
+            tokio::select! {
+                ended = &mut exchange => return ended,
+                () = self.has_entries.notified() => {}
+            }
+            let mut applying = std::pin::pin!(self.apply_next());
+            tokio::select! {
+                ended = &mut exchange => return applying.await.and(ended),
+                applied = &mut applying => applied?,
+            }
+        }
+    }
+
+    async fn apply_next(&self) -> Result<(), SourceError> {
+        let snapshot = *self.snapshot.lock();
+        if snapshot.is_some() {
+            let position = self.sink.load_base(self.cluster.id, snapshot).await?;
+            *self.snapshot.lock() = None;
+            self.learner.lock().loaded(position);
+        } else {
+            let entries = self.learner.lock().committed(BATCH_BYTES);
+            let Some(batch) = self.batch(&entries)? else { return Ok(()) };
+            let position = batch.last_index;
+            self.sink.apply(batch).await?;
+            self.learner.lock().applied(position);
+        }
+        self.has_responses.notify_one();
+        self.has_entries.notify_one();
+        sleep(BATCH_PAUSE).await;
+        Ok(())
+    }
+
+    fn batch(&self, entries: &[Entry]) -> Result<Option<FollowedBatch>, SourceError> {
+        let Some((first, last)) = entries.first().zip(entries.last()) else { return Ok(None) };
+        let hash = |password: &str| bcrypt::hash(password, BCRYPT_COST).ok();
+        let mut followed = Vec::with_capacity(entries.len());
+        for entry @ &Entry { index, .. } in entries {
+            let command = translate(entry, self.release, &hash).map_err(|error| {
+                SourceError::new(
+                    Fault::Unsupported,
+                    format!("entry {index} of etcd's log: {error}"),
+                )
+            })?;
+            followed.extend(command.map(|command| FollowedEntry {
+                index,
+                command,
+                ..<_>::default()
+            }));
+        }
+        Ok(Some(FollowedBatch {
+            source_id: self.cluster.id,
+            after_index: first.index - 1,
+            last_index: last.index,
+            etcd_rules: Some(self.release.rules()),
+            entries: followed,
+        }))
+    }
+
+    /// The headers that etcd requires of a peer.
+    fn identified(&self, request: Builder) -> Builder {
+        request
+            .header(CLUSTER_ID, format!("{:x}", self.cluster.id))
+            .header("x-server-from", format!("{:x}", self.own.id))
+            .header("x-server-version", self.release.to_string())
+            .header("x-min-cluster-version", "3.0.0")
+    }
+
+    async fn keep_stream(self: Arc<Self>, member: Member) -> Infallible {
+        loop {
+            let Err(error) = self.read_stream(&member).await;
+            tracing::debug!(error = format!("{error:#}"), "a stream from etcd has ended");
+            sleep(REDIAL_PAUSE).await;
+        }
+    }
+
+    async fn read_stream(&self, member: &Member) -> Result<Infallible> {
+        let mut peer = Peer::connect(&member.peer_urls, self.source.tls.as_ref()).await?;
+        let request = Request::get(format!("/raft/stream/message/{:x}", self.own.id));
+        let request = self.identified(request).header("x-raft-to", format!("{:x}", member.id));
+        let response = timeout(ANSWER_TIMEOUT, peer.begin(request, Bytes::new())).await??;
+        let mut stream = BodyReader::new(response.into_body(), STREAM_SILENCE_MAX);
+        loop {
+            self.receive(stream.message().await?);
+            // A buffer full of messages must not keep the other tasks waiting.
+            tokio::task::coop::consume_budget().await;
+        }
+    }
+
+    /// Posts the learner's responses. A lost one is made anew when the leader asks again.
+    async fn respond(&self) -> Infallible {
+        let mut open: Option<(u64, Peer)> = None;
+        loop {
+            let response = self.learner.lock().next_response();
+            let Some(response) = response else {
+                self.has_responses.notified().await;
+                continue;
+            };
+            let known = open.take().filter(|(id, _)| *id == response.to).map(|(_, peer)| peer);
+            match self.post(known, &response).await {
+                Ok(peer) => open = Some((response.to, peer)),
+                Err(error) => {
+                    tracing::debug!(error = format!("{error:#}"), "failed to respond to etcd");
+                    sleep(TICK).await;
+                }
+            }
+        }
+    }
+
+    async fn post(&self, known: Option<Peer>, response: &Message) -> Result<Peer> {
+        let leader = self.cluster.members.iter().find(|member| member.id == response.to);
+        let urls = leader.map_or(&[][..], |leader| &leader.peer_urls);
+        let mut peer = match known {
+            Some(peer) => peer,
+            None => Peer::connect(urls, self.source.tls.as_ref()).await?,
+        };
+        let request = self.identified(Request::post("/raft"));
+        peer.ask(request, response.encode_to_vec().into(), ANSWER_TIMEOUT).await?;
+        Ok(peer)
+    }
+
+    async fn tick(&self) -> Infallible {
+        let (version, mut was_heard) = (self.release.to_string(), false);
+        loop {
+            sleep(TICK).await;
+            let mut learner = self.learner.lock();
+            was_heard |= learner.silent_ticks() == 0 && learner.knows_leader();
+            learner.tick();
+            self.has_responses.notify_one();
+            let fault = self.fault(&learner);
+            // An earlier fault stands until a leader is heard.
+            if was_heard {
+                self.sink.observe(learner.source_commit(), &version, self.own.id);
+            }
+            fault.into_iter().for_each(|fault| self.sink.report(fault));
+        }
+    }
+
+    fn fault(&self, learner: &Learner) -> Option<SourceError> {
+        let id = self.own.id;
+        let (fault, text) = if !self.own.is_learner {
+            (Fault::Promoted, format!("etcd counts the standby, its member {id:x}, as a voter"))
+        } else if learner.has_lost_entries() {
+            let text = format!(
+                "etcd's leader holds acknowledgements of entries that this standby lacks: remove the member {id:x} from etcd, and add it again"
+            );
+            (Fault::LostEntries, text)
+        } else if let Some(failure) = &*self.snapshot_failure.lock() {
+            (Fault::Local, format!("etcd's snapshot was dropped: {failure}"))
+        } else if learner.silent_ticks() > SILENT_TICKS_MAX {
+            (Fault::Unreachable, "no leader of etcd is heard".to_owned())
+        } else {
+            return None;
+        };
+        Some(SourceError { fault, text })
+    }
+
+    /// Returns when the source's members or its release have changed.
+    async fn await_change(&self) -> Result<(), SourceError> {
+        loop {
+            sleep(LISTING_INTERVAL).await;
+            // The silence of the leader shows an outage.
+            let Ok(cluster) = Cluster::list(&self.source).await else { continue };
+            let has_other_rules = match cluster.release(&self.source).await {
+                Ok(release) => release != self.release,
+                Err(error) if error.fault == Fault::Unsupported => return Err(error),
+                Err(_) => false,
+            };
+            if has_other_rules || cluster != self.cluster {
+                return Ok(());
+            }
+        }
+    }
+}
+
+impl Inbox for Session {
+    fn cluster_id(&self) -> u64 {
+        self.cluster.id
+    }
+
+    fn receive(&self, message: Message) {
+        self.learner.lock().receive(message);
+        self.has_entries.notify_one();
+        self.has_responses.notify_one();
+    }
+
+    fn snapshot_path(&self) -> Option<PathBuf> {
+        self.snapshot.lock().is_none().then(|| self.sink.base_path())
+    }
+
+    fn receive_snapshot(&self, outcome: Result<Message>) -> bool {
+        *self.snapshot_failure.lock() = outcome.as_ref().err().map(|error| format!("{error:#}"));
+        let wanted = outcome.ok().filter(|message| self.learner.lock().receive_snapshot(message));
+        *self.snapshot.lock() = wanted.as_ref().and_then(Message::snapshot_index);
+        self.has_entries.notify_one();
+        self.has_responses.notify_one();
+        wanted.is_some()
+    }
+}

@@ -1,0 +1,152 @@
+//! The leader's loop: it runs the source while the standby follows, and records how that goes.
+
+use std::{convert::Infallible, sync::Arc, time::Duration};
+
+use quorate_etcd_api::backend::Backend;
+use quorate_etcd_kv::{
+    FEATURE_LEVEL_RECOVERY,
+    standby::{Fault, Observation, Phase, StandbyChange, StandbyRecord},
+};
+use tokio::time::sleep;
+
+use crate::{Sink, Source, SourceError, StandbyDriver, now_ms};
+
+/// How often a member looks at its role and the standby's phase.
+const POLL: Duration = Duration::from_millis(25);
+/// The pause after an error.
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+/// The shortest time between two observations in the log.
+const OBSERVATION_PAUSE: Duration = Duration::from_secs(1);
+/// An observation that has not changed is repeated after this time, to show that it is current.
+pub(crate) const OBSERVATION_REPEAT_MS: u64 = 10_000;
+/// The most characters of a text that a source or a failure puts into the record.
+pub(crate) const RECORDED_TEXT_CHARS_MAX: usize = 512;
+
+/// This member's view of the link to the source, while it leads.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Link {
+    pub(crate) source_index: u64,
+    pub(crate) version: String,
+    pub(crate) learner_id: u64,
+    pub(crate) fault: Option<SourceError>,
+}
+
+impl StandbyDriver {
+    pub(crate) async fn follow(self: Arc<Self>, source: Arc<dyn Source>) {
+        loop {
+            if !self.should_follow() {
+                *self.link.lock() = Link::default();
+                sleep(POLL).await;
+                continue;
+            }
+            let ended = async {
+                while self.should_follow() {
+                    sleep(POLL).await;
+                }
+            };
+            let failed = tokio::select! {
+                Err(error) = self.attempt(&source) => Some(error),
+                () = ended => None,
+            };
+            self.remove_base();
+            if failed.is_some() {
+                self.link.lock().fault = failed;
+                sleep(RETRY_PAUSE).await;
+            }
+        }
+    }
+
+    fn should_follow(&self) -> bool {
+        let follows = |it: StandbyRecord| it.phase() == Phase::Following && it.halt.is_empty();
+        self.leads() && self.record().is_none_or(follows)
+    }
+
+    async fn attempt(
+        self: &Arc<Self>,
+        source: &Arc<dyn Source>,
+    ) -> Result<Infallible, SourceError> {
+        // The position must include all that earlier leaders have acknowledged.
+        self.handle.read_barrier().await?;
+        let level = self.handle.reader().feature_level().unwrap_or(0);
+        if level < FEATURE_LEVEL_RECOVERY {
+            let text = format!(
+                "a standby needs feature level {FEATURE_LEVEL_RECOVERY}: start all members, and see `quorate ctl upgrade status`"
+            );
+            return Err(SourceError::new(Fault::Local, text));
+        }
+        match self.record() {
+            None => self.commit(StandbyChange::Begin(source.kind().to_owned())).await?,
+            Some(record) if record.source_kind == source.kind() => {}
+            Some(record) => {
+                let text = format!(
+                    "the standby was begun for a source of the kind {}",
+                    record.source_kind
+                );
+                return Err(SourceError::new(Fault::OtherSource, text));
+            }
+        }
+        Arc::clone(source).follow(Sink(Arc::clone(self))).await
+    }
+
+    /// Commits a change. One that halts the standby is an error.
+    pub(crate) async fn commit(&self, change: StandbyChange) -> Result<(), SourceError> {
+        self.handle.propose_for_standby(change).await?;
+        match self.record().map(|record| record.halt) {
+            Some(halt) if halt.is_empty() => Ok(()),
+            halt => Err(SourceError::new(Fault::Unsupported, halt.unwrap_or_default())),
+        }
+    }
+
+    /// Records the state of the link when it has changed.
+    pub(crate) async fn keep_observation(self: Arc<Self>) {
+        loop {
+            sleep(OBSERVATION_PAUSE).await;
+            let Some(record) = self.record().filter(|_| self.should_follow()) else { continue };
+            let link = self.link.lock().clone();
+            if link.version.is_empty() && link.fault.is_none() {
+                continue;
+            }
+            let old = record.observation.unwrap_or_default();
+            let mut new = link.observation(&old, record.position);
+            let is_news = new != old;
+            new.time_ms = now_ms();
+            if is_news || new.time_ms.abs_diff(old.time_ms) >= OBSERVATION_REPEAT_MS {
+                // A failed one is made anew.
+                let _ = self.handle.propose_for_standby(StandbyChange::Observe(new)).await;
+            }
+        }
+    }
+}
+
+impl Link {
+    /// Keeps the time of `old`, and what only `old` knows.
+    fn observation(self, old: &Observation, position: u64) -> Observation {
+        let source_index = self.source_index.max(old.source_index).max(position);
+        let was_heard = !self.version.is_empty();
+        Observation {
+            time_ms: old.time_ms,
+            source_index,
+            lag_entries: source_index - position,
+            version: if was_heard { shortened(&self.version) } else { old.version.clone() },
+            learner_id: if was_heard { self.learner_id } else { old.learner_id },
+            fault: self.fault.as_ref().map_or(Fault::None, |it| it.fault).into(),
+            fault_text: self.fault.map(|it| shortened(&it.text)).unwrap_or_default(),
+        }
+    }
+}
+
+/// A text as the record keeps it: bounded, and safe to print.
+pub(crate) fn shortened(text: &str) -> String {
+    text.chars().filter(|it| !it.is_control()).take(RECORDED_TEXT_CHARS_MAX).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn recorded_texts_are_bounded_and_printable() {
+        let text = shortened(&"é\u{1b}".repeat(RECORDED_TEXT_CHARS_MAX + 1));
+        assert_eq!(text, "é".repeat(RECORDED_TEXT_CHARS_MAX));
+    }
+}

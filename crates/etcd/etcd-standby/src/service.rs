@@ -1,0 +1,42 @@
+//! Answers the operator's calls.
+
+use std::sync::Arc;
+
+use quorate_etcd_api::{
+    backend::{Backend, ServerError},
+    standby::{StandbyAnswer, StandbyLayer},
+};
+use quorate_etcd_kv::standby::{StandbyCall, StandbyStatus, StatusCall};
+
+use crate::{StandbyDriver, now_ms};
+
+impl StandbyLayer for StandbyDriver {
+    /// The call runs on the driver's thread, which owns the connections to the source.
+    fn answer(self: Arc<Self>, call: StandbyCall) -> StandbyAnswer {
+        let answering = self.runtime.clone().spawn(async move { self.serve(call).await });
+        Box::pin(async move { answering.await.unwrap_or(Err(ServerError::Stopped)) })
+    }
+}
+
+impl StandbyDriver {
+    async fn serve(&self, call: StandbyCall) -> Result<StandbyStatus, ServerError> {
+        if self.handle.is_witness() {
+            return Err(ServerError::Witness);
+        }
+        self.handle.read_barrier().await?;
+        match call {
+            StandbyCall::Status(StatusCall { compare: false }) => {}
+            StandbyCall::Status(StatusCall { compare: true }) => {
+                let refused = |why| ServerError::Refused(format!("no comparison was made: {why}"));
+                self.compare().await.map_err(|error| refused(error.text))?;
+            }
+        }
+        let reader = self.handle.reader();
+        Ok(StandbyStatus {
+            record: reader.standby()?,
+            revision: reader.revision(),
+            compact_revision: reader.compact_revision(),
+            now_ms: now_ms(),
+        })
+    }
+}

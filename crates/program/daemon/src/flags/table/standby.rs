@@ -1,0 +1,176 @@
+//! Flags that run a cluster as a standby.
+
+#![allow(clippy::unnecessary_wraps, reason = "all setters share one signature")]
+
+use std::{path::PathBuf, sync::Arc, time::Duration};
+
+use quorate_cli_common::flags::values::{self, ValueError, is_secure};
+use quorate_etcd_api::standby::{LearnerConfig, SourceConfig, StandbyConfig};
+use quorate_tls::{CertificateFiles, Policy, Tls, TlsConfig};
+
+use super::{Flag, text};
+use crate::flags::settings::Draft;
+
+/// Each comparison makes every member of the source read its whole history.
+const COMPARE_INTERVAL_DEFAULT: Duration = Duration::from_mins(5);
+
+pub(super) const FLAGS: &[Flag] = &[
+    text(
+        "standby-of-etcd",
+        "URLS",
+        "''",
+        |draft, text| urls(&mut draft.standby.etcd_urls, text),
+        "Run this new cluster as a standby of the etcd cluster at these peer URLs.",
+    )
+    .own(),
+    text(
+        "standby-listen-peer-url",
+        "URL",
+        "''",
+        |draft, text| url(&mut draft.standby.listen_url, text),
+        "The URL at which this member listens for etcd's members.",
+    )
+    .own(),
+    text(
+        "standby-advertise-peer-url",
+        "URL",
+        "''",
+        |draft, text| url(&mut draft.standby.advertised_url, text),
+        "This member's URL among the learner's peer URLs in etcd; by default the one it listens at.",
+    )
+    .own(),
+    text(
+        "standby-cert-file",
+        "FILE",
+        "''",
+        |draft, text| file(&mut draft.standby.cert_file, text),
+        "The certificate towards the source; for etcd, a peer certificate.",
+    )
+    .own(),
+    text(
+        "standby-key-file",
+        "FILE",
+        "''",
+        |draft, text| file(&mut draft.standby.key_file, text),
+        "The private key of --standby-cert-file.",
+    )
+    .own(),
+    text(
+        "standby-trusted-ca-file",
+        "FILE",
+        "''",
+        |draft, text| file(&mut draft.standby.trusted_ca_file, text),
+        "CAs that verify the source's members, also when they call this member.",
+    )
+    .own(),
+    text(
+        "standby-compare-interval",
+        "DURATION",
+        "5m",
+        compare_interval,
+        "The time between comparisons of HashKV with the source's members.",
+    )
+    .own(),
+];
+
+/// The connection from a standby to its source. Without URLs, this member follows none.
+#[derive(Clone, Debug, Default)]
+pub(in crate::flags) struct StandbyFlags {
+    etcd_urls: Vec<String>,
+    listen_url: Option<String>,
+    advertised_url: Option<String>,
+    cert_file: Option<PathBuf>,
+    key_file: Option<PathBuf>,
+    trusted_ca_file: Option<PathBuf>,
+    compare_interval: Option<Duration>,
+}
+
+impl StandbyFlags {
+    /// Checks the flags, and reads their files. `is_plain_member`: this process is a member with
+    /// `--consensus raft`, and not of a site.
+    pub(in crate::flags) fn open(
+        &self,
+        is_plain_member: bool,
+        policy: Policy,
+    ) -> Result<Option<StandbyConfig>, String> {
+        let tls_files = [&self.cert_file, &self.key_file, &self.trusted_ca_file];
+        let has_files = tls_files.iter().any(|it| it.is_some());
+        if self.etcd_urls.is_empty() {
+            let is_unused = has_files || self.listen_url.is_some() || self.advertised_url.is_some();
+            return if is_unused {
+                Err("the --standby-* flags need a source".into())
+            } else {
+                Ok(None)
+            };
+        }
+        if !is_plain_member {
+            return Err(
+                "a standby needs --consensus raft, without --tikv-join or --site-parent".to_owned()
+            );
+        }
+        let learner = self.learner()?;
+        let uses_tls = learner.listens_securely || self.etcd_urls.iter().any(|url| is_secure(url));
+        if learner.listens_securely && tls_files.iter().any(|it| it.is_none()) {
+            return Err("an https URL in --standby-listen-peer-url needs --standby-cert-file, --standby-key-file and --standby-trusted-ca-file".to_owned());
+        }
+        if has_files && !learner.listens_securely {
+            return Err("with a standby's TLS files, --standby-listen-peer-url must be an https URL: its callers determine the standby's data".to_owned());
+        }
+        Ok(Some(StandbyConfig {
+            source: SourceConfig::Etcd(learner),
+            tls: uses_tls.then(|| self.tls(policy)).transpose()?,
+            compare_interval: self.compare_interval.unwrap_or(COMPARE_INTERVAL_DEFAULT),
+        }))
+    }
+
+    fn learner(&self) -> Result<LearnerConfig, String> {
+        let listen_url =
+            self.listen_url.as_ref().ok_or("--standby-of-etcd needs --standby-listen-peer-url")?;
+        Ok(LearnerConfig {
+            source_urls: self.etcd_urls.clone(),
+            listen_address: values::peer_address(listen_url)?,
+            listens_securely: is_secure(listen_url),
+            advertised_url: self.advertised_url.as_ref().unwrap_or(listen_url).clone(),
+        })
+    }
+
+    fn tls(&self, policy: Policy) -> Result<Arc<Tls>, String> {
+        let files = self.cert_file.clone().zip(self.key_file.clone());
+        let config = TlsConfig {
+            identity: files.map(|(cert_file, key_file)| CertificateFiles { cert_file, key_file }),
+            trusted_ca_file: self.trusted_ca_file.clone(),
+            requires_client_cert: self.trusted_ca_file.is_some(),
+            policy,
+            ..TlsConfig::default()
+        };
+        let named = |error| format!("TLS towards the source: {:#}", anyhow::Error::from(error));
+        Tls::open(config).map(Arc::new).map_err(named)
+    }
+}
+
+fn urls(urls: &mut Vec<String>, text: &str) -> Result<(), ValueError> {
+    *urls = if text.is_empty() { Vec::new() } else { values::urls(text)? };
+    if urls.iter().all(|url| url.starts_with("http")) {
+        Ok(())
+    } else {
+        Err("a standby's URLs begin with http:// or https://".to_owned())
+    }
+}
+
+fn url(url: &mut Option<String>, text: &str) -> Result<(), ValueError> {
+    let mut all = Vec::new();
+    urls(&mut all, text)?;
+    *url = all.pop();
+    if all.is_empty() { Ok(()) } else { Err("expected one URL".to_owned()) }
+}
+
+fn file(path: &mut Option<PathBuf>, text: &str) -> Result<(), ValueError> {
+    *path = (!text.is_empty()).then(|| text.into());
+    Ok(())
+}
+
+fn compare_interval(draft: &mut Draft, text: &str) -> Result<(), ValueError> {
+    let interval = Some(values::duration(text)?).filter(|it| *it >= Duration::from_secs(1));
+    draft.standby.compare_interval = Some(interval.ok_or("expected at least 1s")?);
+    Ok(())
+}
