@@ -128,7 +128,9 @@ impl StandbyFlags {
             self.listen_url.as_ref().ok_or("--standby-of-etcd needs --standby-listen-peer-url")?;
         Ok(LearnerConfig {
             source_urls: self.etcd_urls.clone(),
-            listen_address: values::peer_address(listen_url)?,
+            listen_address: values::peer_address(listen_url)?
+                .trim_start_matches("https://")
+                .to_owned(),
             listens_securely: is_secure(listen_url),
             advertised_url: self.advertised_url.as_ref().unwrap_or(listen_url).clone(),
         })

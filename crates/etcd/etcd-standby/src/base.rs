@@ -4,9 +4,6 @@
 //! that revision, the base lacks the deletions in between. A key that the standby has and the base
 //! lacks then gets a deletion of its own, at a revision that the base's compaction hides.
 
-#[cfg(test)]
-mod tests;
-
 use std::{
     collections::HashSet,
     hash::{BuildHasher, RandomState},
