@@ -23,7 +23,7 @@ struct Arguments {
 enum Verb {
     /// Create a directory with a root key, an X.509 CA, and keys for members and clients
     Init(Init),
-    /// Issue keys for a member, store or client, or a member's next signing key
+    /// Issue keys for a member, store, client or proxy, or a member's next signing key
     Issue(Issue),
     /// Renew the X.509 CA for ten years, with the same key; issued certificates stay valid
     Renew(Renew),
@@ -66,6 +66,9 @@ struct Issue {
     /// Issue a client certificate for this user
     #[arg(long, group = "holder", value_name = "NAME")]
     client: Option<String>,
+    /// Issue a client certificate that names no user, for `quorate grpc-proxy`
+    #[arg(long, group = "holder", value_name = "NAME", conflicts_with = "member_id")]
+    proxy: Option<String>,
     /// Issue the next signing key for this member
     #[arg(long, group = "holder", value_name = "NAME")]
     signing_key: Option<String>,
@@ -164,10 +167,11 @@ impl Issue {
             return Ok(format!("{} and {}", path.display(), path.with_extension("key").display()));
         }
         let rotates = self.signing_key.is_some();
-        let (role, name) = match (self.member.or(self.signing_key), self.store) {
-            (Some(name), _) => (HolderRole::Member, name),
-            (None, Some(name)) => (HolderRole::Store, name),
-            (None, None) => (HolderRole::Client, self.client.unwrap_or_default()),
+        let (role, name) = match (self.member.or(self.signing_key), self.store, self.proxy) {
+            (Some(name), ..) => (HolderRole::Member, name),
+            (None, Some(name), _) => (HolderRole::Store, name),
+            (None, None, Some(name)) => (HolderRole::Proxy, name),
+            (None, None, None) => (HolderRole::Client, self.client.unwrap_or_default()),
         };
         let applicant = self.terms.applicant(role, &name, self.member_id);
         self.terms.check_hosts(std::slice::from_ref(&applicant))?;
@@ -238,7 +242,7 @@ impl Terms {
     }
 
     fn check_hosts(&self, applicants: &[Applicant]) -> anyhow::Result<()> {
-        let servers = || applicants.iter().filter(|it| it.role != HolderRole::Client);
+        let servers = || applicants.iter().filter(|it| it.role.is_server());
         for (owner, _) in self.hosts.iter().filter_map(|host| host.split_once('=')) {
             let is_known = servers().any(|server| server.name == owner);
             anyhow::ensure!(is_known, "--hosts names {owner:?}, which is not among the members");

@@ -3,7 +3,7 @@
 codes! {
     NO_MAJORITY = "no-majority",
         "Fewer than a majority of the voters answer, so nothing is written.",
-        "Start or reconnect the missing members. If they are lost for good, restore a backup, or start one survivor with --force-new-cluster.";
+        "Start or reconnect the missing members. If they are lost for good, restore a backup, or start one survivor with --force-new-cluster. With --consensus accountable or bft, restore what `quorate export` saves of a survivor.";
 
     MEMBER_DOWN = "member-down",
         "A member does not answer.",

@@ -94,7 +94,8 @@ fn check_anonymous(tls: Option<&Tls>) -> Result<(), String> {
     match own.and_then(|own| common_name(own.cert.first()?)).filter(|name| !name.is_empty()) {
         Some(name) => Err(format!(
             "cert has non empty Common Name ({name}): every client of the proxy would act as that \
-             user; give --cert a certificate without one"
+             user; give --cert a certificate without one, such as that of `quorate pki issue \
+             --proxy`"
         )),
         None => Ok(()),
     }

@@ -102,7 +102,7 @@ impl Watches {
 
     /// Keeps a feed open until the hub drops it.
     async fn run_feed(self: Arc<Self>, NewFeed { id, topic, mut progress }: NewFeed) {
-        let mut failures = 0;
+        let (mut failures, mut has_opened) = (0, false);
         loop {
             let Some(start) = self.hub.lock().next_revision(id) else { return };
             let (ask, asked) = mpsc::channel(1);
@@ -119,7 +119,7 @@ impl Watches {
                 };
                 match response {
                     Some(Ok(response)) => {
-                        failures = 0;
+                        (failures, has_opened) = (0, true);
                         self.deliver(id, response);
                     }
                     Some(Err(status)) => break status,
@@ -127,7 +127,9 @@ impl Watches {
                 }
             };
             drop((ask, responses));
-            if !is_resumable(&status) {
+            // The next member has no leader while the one that failed is being replaced.
+            let awaits_election = has_opened && status.message() == NO_LEADER;
+            if !is_resumable(&status) && !awaits_election {
                 return self.with_hub(|hub| hub.fail(id, &status));
             }
             if topic.caller.requires_leader && failures == LEADERLESS_FAILURES {

@@ -30,6 +30,8 @@ struct State {
     epoch: u32,
     is_down: bool,
     refuses: bool,
+    /// The watches of the epochs below it find no leader.
+    elected_epoch: u32,
 }
 
 /// Its watches are of one key, and send one revision in each response.
@@ -49,6 +51,9 @@ impl Cursor {
         let head = WatchResponse { header, ..Default::default() };
         if state.is_down || state.epoch != self.epoch {
             return Some(Err(Status::unavailable("gone")));
+        }
+        if self.epoch < state.elected_epoch {
+            return Some(Err(Status::unavailable(NO_LEADER)));
         }
         if !std::mem::replace(&mut self.is_created, true) {
             self.next = if self.next == 0 { state.revision + 1 } else { self.next };
@@ -336,6 +341,20 @@ async fn refused_resumption_ends_the_stream_so_that_the_client_logs_in_again() {
     client.watch("a", 0).await;
     world.change(|state| (state.epoch, state.refuses) = (1, true));
     assert_eq!(client.try_next().await.unwrap().unwrap_err().code(), Code::Unavailable);
+}
+
+#[tokio::test(start_paused = true)]
+async fn watch_that_requires_a_leader_outlasts_an_election() {
+    let world = World::new();
+    let mut client = world.client_of(Caller { requires_leader: true, ..Caller::default() });
+    client.watch("a", 0).await;
+    world.change(|state| (state.epoch, state.elected_epoch) = (1, 2));
+    assert!(time::timeout(PAUSE_MAX, client.try_next()).await.is_err());
+    world.change(|state| state.epoch = 2);
+    world.put("a");
+    assert_eq!(client.events().await, [(0, 2)]);
+    world.change(|state| state.elected_epoch = 3);
+    assert_eq!(client.try_next().await.unwrap().unwrap_err().message(), NO_LEADER);
 }
 
 #[tokio::test(start_paused = true)]

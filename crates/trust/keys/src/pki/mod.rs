@@ -93,14 +93,22 @@ pub enum HolderRole {
     Store,
     /// A client, whose name is its user's.
     Client,
+    /// A proxy: a client whose certificate has no common name, and so names no user.
+    Proxy,
 }
 
 impl HolderRole {
+    /// Whether its certificate has hosts, and serves connections.
+    pub fn is_server(self) -> bool {
+        matches!(self, Self::Member | Self::Store)
+    }
+
+    /// The role in a bound certificate.
     fn name(self) -> &'static str {
         match self {
             Self::Member => "member",
             Self::Store => "store",
-            Self::Client => "client",
+            Self::Client | Self::Proxy => "client",
         }
     }
 }
@@ -214,7 +222,7 @@ impl PkiDirectory {
         let (serial, mut applicant) = (last_serial(&home, "tls")?, applicant.clone());
         let last = home.join(stem("tls", serial)).with_extension("crt");
         let last_key = last_serial_of(&home, "tls", ".key")?;
-        if applicant.role != HolderRole::Client && (applicant.hosts.is_empty() || last.exists()) {
+        if applicant.role.is_server() && (applicant.hosts.is_empty() || last.exists()) {
             let (hosts, member_id) = read_key_file(&last, x509::holder_of)?;
             applicant.member_id = applicant.member_id.or(member_id);
             if applicant.hosts.is_empty() {
@@ -263,7 +271,13 @@ impl PkiDirectory {
         if name.starts_with('.') || name.contains(['/', ' ', '=']) {
             return Err(PkiError::Name(name.to_owned()));
         }
-        Ok(self.path.join(format!("{}s", role.name())).join(name))
+        let folder = match role {
+            HolderRole::Member => "members",
+            HolderRole::Store => "stores",
+            HolderRole::Client => "clients",
+            HolderRole::Proxy => "proxies",
+        };
+        Ok(self.path.join(folder).join(name))
     }
 
     fn claims(&self, home: &Path, serial: u64) -> Result<KeyClaims, PkiError> {

@@ -110,3 +110,18 @@ fn an_endless_key_file_is_refused() {
     let error = read_key_file(Path::new("/dev/zero"), SigningKey::from_pem).unwrap_err();
     assert_eq!(error.to_string(), "/dev/zero: it has more than 65536 bytes");
 }
+
+#[test]
+fn proxy_certificate_names_no_user_also_when_it_is_renewed() {
+    let home = tempfile::tempdir().unwrap();
+    let pki = PkiDirectory::init(&home.path().join("pki"), "c", false, &[member("a")]).unwrap();
+    let proxy = Applicant { role: HolderRole::Proxy, ..member("edge") };
+    let first = pki.issue(&proxy).unwrap().join("tls.crt");
+    assert!(first.ends_with("proxies/edge/tls.crt"));
+    for path in [first, pki.renew(&proxy).unwrap().certificate] {
+        let (_, pem) = x509_parser::pem::parse_x509_pem(&std::fs::read(path).unwrap()).unwrap();
+        let certificate = pem.parse_x509().unwrap();
+        assert_eq!(certificate.subject().to_string(), "OU=edge");
+        assert!(!certificate.extended_key_usage().unwrap().unwrap().value.server_auth);
+    }
+}

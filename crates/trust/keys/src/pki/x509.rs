@@ -108,7 +108,11 @@ impl Authority {
         params.extended_key_usages = vec![ClientAuth];
         params.use_authority_key_identifier_extension = true;
         params.is_ca = IsCa::ExplicitNoCa;
-        if applicant.role != HolderRole::Client {
+        if applicant.role == HolderRole::Proxy {
+            params.distinguished_name.remove(DnType::CommonName);
+            params.distinguished_name.push(DnType::OrganizationalUnitName, &applicant.name);
+        }
+        if applicant.role.is_server() {
             params.extended_key_usages.push(ServerAuth);
             params.subject_alt_names =
                 applicant.hosts.iter().map(|it| host(it)).collect::<Result<_, _>>()?;

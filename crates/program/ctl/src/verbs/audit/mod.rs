@@ -176,8 +176,9 @@ async fn audit_members(session: &Session, args: &AuditArgs) -> Result<(), CliErr
     }
     let found = auditor.finish();
     let signers = output::listed(found.signers.iter().map(|name| name.escape_debug()));
+    let by = if signers.is_empty() { "" } else { " by " };
     output::line(format_args!(
-        "read {read} of {asked} journals: {} statements by {signers}",
+        "read {read} of {asked} journals: {} statements{by}{signers}",
         found.statements
     ))?;
     if let Some(index) = found.fork {
