@@ -4,9 +4,9 @@
 //! signature. Operations whose response may be large have sessions of their own, and go alone.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::VecDeque,
     path::Path,
-    sync::Arc,
+    sync::{Arc, Weak},
     time::Duration,
 };
 
@@ -17,19 +17,20 @@ use quorate_dial::Target;
 use quorate_etcd_api::backend::ServerError;
 use quorate_keys::{
     pki::read_key_file,
-    signing::{
-        KeyCertificate, RootPublicKey, SigningError, SigningKey, UserCertificate, UserKeys,
-        VerifyingKey,
-    },
+    signing::{RootPublicKey, SigningError, SigningKey, UserCertificate, UserKeys, VerifyingKey},
 };
-use tokio::{sync::oneshot, time::Instant};
+use tokio::{
+    sync::oneshot,
+    time::{Instant, sleep},
+};
 use tonic::{Code, Status};
 
 use crate::{
-    quorum::{Link, Quorum, faulty},
+    quorum::{Link, Quorum},
+    signers::{Signers, ViewRequest},
     wire::{
         Action, Answers, Ask, Confirmation, DEADLINE_MS_MAX, ENVELOPE_OPERATIONS_MAX, Envelope,
-        Operations, RequestId, STREAM_SESSION_BYTES, Statement, View, view_id,
+        Operations, REVOKED_BODY, REVOKED_TEXT, STREAM_SESSION_BYTES, Statement, View, view_id,
     },
 };
 
@@ -43,6 +44,8 @@ const QUEUED_MAX: usize = 65_536;
 const BATCH_BYTES: usize = 1 << 20;
 /// The age at which the view is asked for again.
 const VIEW_AGE_MAX: Duration = Duration::from_secs(5);
+/// The pause between the requests by which an idle client follows changes of members.
+const VIEW_REFRESH_PAUSE: Duration = Duration::from_secs(4);
 
 /// Reads the files of the flags `--signing-key-file`, `--signing-cert-file` and
 /// `--trusted-root-file`. `None`: no key is given. By default the certificate lies beside the key.
@@ -67,6 +70,13 @@ pub fn read_keys(
     let key = match (key, certificate) {
         (Some(key), _) => key,
         (None, Some(_)) => return Err("--signing-cert-file needs --signing-key-file".to_owned()),
+        (None, None) if root.is_some() => {
+            return Err(
+                "--trusted-root-file needs --signing-key-file: without a key, no answer is \
+                        checked"
+                    .to_owned(),
+            );
+        }
         (None, None) => return Ok(None),
     };
     let certificate = &certificate.map_or_else(|| key.with_extension("crt"), Path::to_owned);
@@ -85,21 +95,14 @@ pub fn read_keys(
 #[derive(Debug)]
 pub(crate) struct ConfirmedView {
     pub(crate) view: View,
-    keys: BTreeMap<u64, VerifyingKey>,
-    /// f+1.
-    pub(crate) needed: usize,
+    pub(crate) signers: Signers,
+    /// Counts the changes of `signers`.
+    pub(crate) generation: u64,
     /// The largest among the confirming members, so that a liar cannot lower it.
     pub(crate) max_request_bytes: usize,
     /// Likewise.
     pub(crate) max_txn_ops: usize,
-    asked_at: Instant,
-}
-
-impl ConfirmedView {
-    /// Whether a member has signed it as the reply with this `index` to the request `id`.
-    pub(crate) fn is_signed(&self, reply: &Confirmation, id: &RequestId, index: u64) -> bool {
-        self.keys.get(&reply.member).is_some_and(|key| reply.is_signed(key, id, index))
-    }
+    pub(crate) asked_at: Instant,
 }
 
 #[derive(Debug)]
@@ -167,7 +170,10 @@ pub(crate) struct Shared {
     quorum: Quorum,
     /// Connections of their own, so that unread events never hold up a reply.
     pub(crate) watch_links: Vec<Arc<Link>>,
-    view: tokio::sync::Mutex<Option<Arc<ConfirmedView>>>,
+    pub(crate) timeout: Duration,
+    view: Mutex<Option<Arc<ConfirmedView>>>,
+    /// Held while the view is asked for. It has the start and the error of the last failed attempt.
+    asking: tokio::sync::Mutex<Option<(Instant, Status)>>,
     batched: Mutex<Queue>,
     single: Mutex<Queue>,
 }
@@ -188,18 +194,21 @@ impl Client {
         endpoints: &[(String, Target)],
         timeout: Duration,
     ) -> Result<Self, String> {
-        if endpoints.len() < 2 {
+        if endpoints.len() < 3 {
             return Err("replies to signed requests are confirmed by several members: name every \
                         member in --endpoints"
                 .to_owned());
         }
         let links = || endpoints.iter().cloned().map(Link::new).collect();
+        // Longer ones would overflow the clock.
+        let timeout = timeout.min(Duration::from_hours(1));
         Ok(Self(Arc::new(Shared {
             keys,
-            // Longer ones would overflow the clock.
-            quorum: Quorum::new(links(), timeout.min(Duration::from_hours(1))),
+            quorum: Quorum::new(links(), timeout),
             watch_links: links(),
-            view: tokio::sync::Mutex::default(),
+            timeout,
+            view: Mutex::default(),
+            asking: tokio::sync::Mutex::default(),
             batched: Mutex::default(),
             single: Mutex::default(),
         })))
@@ -214,10 +223,12 @@ impl Client {
                  --administrator` makes one",
             ));
         }
+        let asking = self.0.asking.lock().await;
         let view = self.ask_for_view(!is_forced).await.map_err(|error| {
             let hint = "; every member must run this release, be up, and be named in --endpoints";
             Status::new(error.code(), format!("{}{hint}", error.message()))
         })?;
+        drop(asking);
         let operation = Action::RequireSignatures(()).into_bytes();
         let answers = self.execute(&view, &mut Session::new()?, vec![operation]).await?;
         answers.into_iter().try_for_each(|answer| answer.map(drop))
@@ -282,11 +293,11 @@ impl Client {
     ) -> Result<Vec<Result<Bytes, Status>>, Status> {
         let envelope = self.seal(view, session, operations)?;
         let id = envelope.id();
-        let check = |reply: &Confirmation| {
-            let is_valid = view.is_signed(reply, &id, 0);
-            is_valid.then_some(view.needed).ok_or_else(|| "no member signed its answer".to_owned())
-        };
+        let check = |reply: &Confirmation| view.signers.check(reply, &id);
         let agreeing = self.0.quorum.confirm(id, Ask::Order(envelope), check).await?;
+        if agreeing.first().is_some_and(|it| it.body == REVOKED_BODY) {
+            return Err(Status::permission_denied(REVOKED_TEXT));
+        }
         let Answers { list } = confirmed_body(&agreeing)?;
         let results = list.into_iter().map(|answer| match answer.code {
             0 => Ok(answer.response),
@@ -314,60 +325,81 @@ impl Client {
         statement.seal(&self.0.keys).map_err(internal)
     }
 
+    /// The last confirmed view, however old.
+    pub(crate) fn known_view(&self) -> Option<Arc<ConfirmedView>> {
+        self.0.view.lock().clone()
+    }
+
     /// A recent view of a cluster that takes signed requests.
     pub(crate) async fn view(&self) -> Result<Arc<ConfirmedView>, Status> {
-        let mut known = self.0.view.lock().await;
-        if let Some(view) = known.as_ref().filter(|it| it.asked_at.elapsed() < VIEW_AGE_MAX) {
-            return Ok(Arc::clone(view));
+        let known = self.known_view().filter(|it| it.view.requires_signatures);
+        match known {
+            Some(view) if view.asked_at.elapsed() < VIEW_AGE_MAX => Ok(view),
+            Some(_) | None => Box::pin(self.view_within(VIEW_AGE_MAX)).await,
         }
-        let view = self.ask_for_view(false).await?;
+    }
+
+    /// Such a view, which was asked for at most `age` before this call.
+    pub(crate) async fn view_within(&self, age: Duration) -> Result<Arc<ConfirmedView>, Status> {
+        let called_at = Instant::now();
+        let mut failure = self.0.asking.lock().await;
+        let known = self.known_view().filter(|it| it.view.requires_signatures);
+        if let Some(view) = known.filter(|it| it.asked_at + age >= called_at) {
+            return Ok(view);
+        }
+        if let Some((_, error)) = failure.as_ref().filter(|it| it.0 > called_at) {
+            return Err(error.clone());
+        }
+        let (began, asked) = (Instant::now(), self.ask_for_view(false).await);
+        let view = asked.inspect_err(|error| *failure = Some((began, error.clone())))?;
         if !view.view.requires_signatures {
             return Err(Status::failed_precondition(
                 "etcdserver: the cluster does not take signed requests yet: an administrator runs \
                  `quorate ctl auth require-signatures`",
             ));
         }
-        Ok(Arc::clone(known.insert(Arc::new(view))))
+        Ok(view)
     }
 
-    /// The present view. Its signers must be certified by the root, and be members by that view.
-    pub(crate) async fn ask_for_view(&self, needs_all: bool) -> Result<ConfirmedView, Status> {
-        let (nonce, asked_at) = (random::<32>()?, Instant::now());
-        let (id, keys) = (view_id(&nonce), &self.0.keys);
-        let needed = |view: &View| faulty(view.members.len().max(self.0.watch_links.len())) + 1;
-        let check = |reply: &Confirmation| {
-            let refused = |error| format!("its key certificate is refused: {error}");
-            let certificate = KeyCertificate::from_bytes(&reply.certificate).map_err(refused)?;
-            let claims = certificate.verify(&keys.root).map_err(refused)?;
-            if claims.cluster != keys.claims().cluster {
-                return Err(format!("it belongs to the cluster {:?}", claims.cluster));
-            }
-            if !reply.is_signed(&claims.key, &id, 0) || reply.body.len() > BATCH_BYTES {
-                return Err("no member signed its answer".to_owned());
-            }
-            let view = View::decode(reply.body.clone()).map_err(|error| error.to_string())?;
-            let listed = view.members.iter().find(|it| it.key == claims.key.as_bytes());
-            if listed.is_none_or(|it| it.id != reply.member) {
-                return Err("it is not a member".to_owned());
-            }
-            Ok(needed(&view).max(if needs_all { view.members.len() } else { 0 }))
-        };
+    /// Replaces the view by the present one. The caller holds `asking`, so that views stay in order.
+    async fn ask_for_view(&self, needs_all: bool) -> Result<Arc<ConfirmedView>, Status> {
+        let (nonce, asked_at, last) = (random::<32>()?, Instant::now(), self.known_view());
+        let (id, endpoints) = (view_id(&nonce), self.0.watch_links.len());
+        let known = last.as_ref().map(|it| &it.signers);
+        let request = ViewRequest { id, user: &self.0.keys, known, endpoints, needs_all };
         let order = Ask::OrderView(Bytes::copy_from_slice(&nonce));
-        let agreeing = self.0.quorum.confirm(id, order, check).await?;
+        let agreeing = self.0.quorum.confirm(id, order, |reply| request.check(reply)).await?;
         let view: View = confirmed_body(&agreeing)?;
         let largest = |limit: fn(&Confirmation) -> u64| {
             usize::try_from(agreeing.iter().map(limit).max().unwrap_or(0)).unwrap_or(usize::MAX)
         };
-        let parsed = view.members.iter().map(|it| Ok((it.id, VerifyingKey::from_bytes(&it.key)?)));
-        Ok(ConfirmedView {
-            keys: parsed.collect::<Result<_, SigningError>>().map_err(internal)?,
-            needed: needed(&view),
+        let signers = Signers::of(&view, endpoints).map_err(internal)?;
+        let changes = last.as_ref().map(|it| it.generation + u64::from(it.signers != signers));
+        let view = Arc::new(ConfirmedView {
+            signers,
+            generation: changes.unwrap_or(0),
             max_request_bytes: largest(|it| it.max_request_bytes),
             max_txn_ops: largest(|it| it.max_txn_ops),
             view,
             asked_at,
-        })
+        });
+        if self.0.view.lock().replace(Arc::clone(&view)).is_none() {
+            follow_views(Arc::downgrade(&self.0));
+        }
+        Ok(view)
     }
+}
+
+/// Keeps the view recent until the client is dropped. An old one would trust removed members.
+fn follow_views(shared: Weak<Shared>) {
+    tokio::spawn(async move {
+        loop {
+            sleep(VIEW_REFRESH_PAUSE).await;
+            let Some(shared) = shared.upgrade() else { return };
+            // Requests and watches report a lasting failure.
+            drop(Client(shared).view_within(VIEW_REFRESH_PAUSE / 2).await);
+        }
+    });
 }
 
 fn confirmed_body<M: Message + Default>(agreeing: &[Confirmation]) -> Result<M, Status> {
@@ -387,6 +419,12 @@ pub(crate) fn internal(error: impl std::fmt::Display) -> Status {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn trusted_root_without_a_key_is_refused() {
+        let refusal = read_keys(None, None, Some("root.pub".as_ref())).unwrap_err();
+        assert!(refusal.contains("needs --signing-key-file"), "{refusal}");
+    }
 
     #[test]
     fn signed_batches_and_their_queue_are_bounded() {

@@ -18,15 +18,21 @@
 //! | `watch` | watches, merged from the members' streams |
 //! | `calls` | etcd's requests as operations |
 //! | `client` | sessions, batches and signatures |
+//! | `signers` | the keys that count, and the checks of their signatures |
 //! | `quorum` | the members' connections, failover, and the count of confirmations |
 //! | [`wire`] | the messages, which the members use too |
+//! | `bugs` | checks that tests switch off |
 //!
 //! Formats: `docs/formats/signed.md`.
 
+mod bugs;
 mod calls;
 mod client;
 mod grpc;
 mod quorum;
+mod signers;
+#[cfg(test)]
+mod tests;
 mod wait_queue;
 mod watch;
 pub mod wire;

@@ -14,17 +14,27 @@ use quorate_dial::{
     Target,
     grpc::{CallError, Channel},
 };
+use quorate_keys::signing::sha256;
 use tokio::{
-    sync::Mutex,
+    sync::{Mutex, OwnedSemaphorePermit, Semaphore},
     task::JoinSet,
     time::{Instant, sleep_until, timeout},
 };
 use tonic::{Code, Status};
 
-use crate::wire::{Ask, Confirmation, REPLY_BYTES_MAX, RequestId, SUBMIT_PATH, Submission};
+use crate::{
+    bugs::{ClientBug, has},
+    wire::{Ask, Confirmation, REPLY_BYTES_MAX, REVOKED_BODY, RequestId, SUBMIT_PATH, Submission},
+};
 
 /// How long a member has to get a request executed, before the next one is asked to order it.
 const PATIENCE: Duration = Duration::from_secs(1);
+/// The longest such turn.
+const PATIENCE_MAX: Duration = Duration::from_secs(8);
+/// The size of one confirmation.
+const MESSAGE_BYTES_MAX: usize = REPLY_BYTES_MAX + (1 << 20);
+/// The bytes of one connection's responses that are being read or verified.
+const LINK_BYTES_MAX: usize = 2 * MESSAGE_BYTES_MAX;
 /// How long slower members may still answer after a confirmation. Servers limit stream resets.
 const GRACE: Duration = Duration::from_secs(1);
 /// A dial may take this long.
@@ -37,6 +47,24 @@ const ERROR_CHARS_MAX: usize = 400;
 /// The number of faulty members that a cluster of this size tolerates; at least one.
 pub(crate) fn faulty(members: usize) -> usize {
     (members.saturating_sub(1) / 3).max(1)
+}
+
+/// The length of a turn after this many have run out. The first f may be liars'. Later ones double:
+/// the cluster is slow, and each copy of the request adds to its load.
+fn patience(expired: usize, endpoints: usize) -> Duration {
+    let doublings = (expired + 1).saturating_sub(faulty(endpoints)).min(16);
+    (PATIENCE * (1 << doublings)).min(PATIENCE_MAX)
+}
+
+/// Tells what each endpoint did, with equal reasons together.
+pub(crate) fn described<'a>(links: &[Arc<Link>], why: impl Fn(usize) -> Option<&'a str>) -> String {
+    let mut endpoints = BTreeMap::<&str, Vec<&str>>::new();
+    for (at, link) in links.iter().enumerate() {
+        endpoints.entry(why(at).unwrap_or("no answer")).or_default().push(&link.name);
+    }
+    let told: Vec<_> =
+        endpoints.iter().map(|(why, names)| format!("{}: {why}", names.join(", "))).collect();
+    told.join("; ")
 }
 
 #[derive(Debug, Default)]
@@ -53,11 +81,19 @@ pub(crate) struct Link {
     name: String,
     target: Target,
     connection: Mutex<Connection>,
+    /// Each link has its own, so that a liar uses up only that.
+    room: Arc<Semaphore>,
 }
 
 impl Link {
     pub(crate) fn new((name, target): (String, Target)) -> Arc<Self> {
-        Arc::new(Self { name, target, connection: Mutex::default() })
+        let room = Arc::new(Semaphore::new(LINK_BYTES_MAX));
+        Arc::new(Self { name, target, connection: Mutex::default(), room })
+    }
+
+    /// Room for a response of this size, if there is some now.
+    pub(crate) fn try_room(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
+        Arc::clone(&self.room).try_acquire_many_owned(bytes.try_into().ok()?).ok()
     }
 
     pub(crate) async fn channel(&self) -> Result<Channel, String> {
@@ -67,8 +103,9 @@ impl Link {
             Connection::Failed(at, why) if at.elapsed() < REDIAL_PAUSE => return Err(why.clone()),
             Connection::Closed | Connection::Failed(..) => {}
         }
-        let dialled = match timeout(DIAL_TIMEOUT, Box::pin(Channel::connect(&self.target))).await {
-            Ok(Ok(channel)) => Ok(channel.with_response_bytes_max(REPLY_BYTES_MAX + (1 << 20))),
+        let dial = Box::pin(Channel::connect_untrusted(&self.target));
+        let dialled = match timeout(DIAL_TIMEOUT, dial).await {
+            Ok(Ok(channel)) => Ok(channel.with_response_bytes_max(MESSAGE_BYTES_MAX)),
             Ok(Err(error)) => Err(format!("cannot connect: {error}")),
             Err(_) => Err("the connection attempt timed out".to_owned()),
         };
@@ -92,27 +129,48 @@ impl Link {
         text.filter(|it| !it.is_control()).take(ERROR_CHARS_MAX).collect()
     }
 
-    async fn submit(&self, ask: Ask) -> Result<Confirmation, String> {
-        match self.channel().await?.unary(SUBMIT_PATH, &Submission { ask: Some(ask) }).await {
-            Ok(confirmation) => Ok(confirmation),
+    /// Returns the reply, and the room that it takes.
+    async fn submit(&self, ask: Ask) -> Result<(Confirmation, OwnedSemaphorePermit), String> {
+        let channel = self.channel().await?;
+        let reply = async {
+            let mut call = channel.request(SUBMIT_PATH, &Submission { ask: Some(ask) }).await?;
+            let bytes = call.next_bytes().await?.try_into().unwrap_or(u32::MAX);
+            let room = Arc::clone(&self.room).acquire_many_owned(bytes).await;
+            let room = room.map_err(|_| CallError::Incomplete("a response"))?;
+            let confirmation: Confirmation = call.next().await?;
+            call.finish().await.map(|()| (confirmation, room))
+        };
+        match reply.await {
+            Ok(reply) => Ok(reply),
             Err(error) => Err(self.failed(error).await),
         }
     }
 }
 
-/// The valid confirmations of one request, by endpoint.
+/// The valid confirmations of one request, by endpoint. It keeps only the hash of each body, since
+/// the confirmation that completes a quorum brings the body again.
 #[derive(Debug, Default)]
-struct Tally(BTreeMap<usize, Confirmation>);
+pub(crate) struct Tally(BTreeMap<usize, ([u8; 32], Confirmation)>);
 
 impl Tally {
-    /// Adds a confirmation. Returns those with its body, once `needed` members have signed it. An
-    /// endpoint counts once, and so does a member that answers at several.
-    fn add(&mut self, at: usize, new: Confirmation, needed: usize) -> Option<Vec<Confirmation>> {
-        let body = new.body.clone();
-        self.0.insert(at, new);
-        let agreeing = || self.0.values().filter(|it| it.body == body);
+    /// Adds a confirmation. Returns those with its body, without certificates and signatures, once
+    /// `needed` members have signed it. An endpoint counts once, and so does a member that answers
+    /// at several.
+    pub(crate) fn add(
+        &mut self,
+        at: usize,
+        new: Confirmation,
+        needed: usize,
+    ) -> Option<Vec<Confirmation>> {
+        let Confirmation { member, body, max_request_bytes, max_txn_ops, .. } = new;
+        let kept = Confirmation { member, max_request_bytes, max_txn_ops, ..Default::default() };
+        let digest = sha256(&[&body]);
+        self.0.insert(at, (digest, kept));
+        let agreeing = || self.0.values().filter(|it| it.0 == digest).map(|it| &it.1);
         let members: BTreeSet<_> = agreeing().map(|it| it.member).collect();
-        (members.len() >= needed).then(|| agreeing().cloned().collect())
+        let count = if has(ClientBug::EndpointsCount) { agreeing().count() } else { members.len() };
+        let whole = |it: &Confirmation| Confirmation { body: body.clone(), ..it.clone() };
+        (count >= needed).then(|| agreeing().map(whole).collect())
     }
 }
 
@@ -150,21 +208,24 @@ impl Quorum {
         }
         let (mut tally, mut problems) = (Tally::default(), BTreeMap::new());
         let (deadline, mut turn_ends) = (Instant::now() + self.timeout, Instant::now() + PATIENCE);
-        let mut refusals = 0;
+        let (mut refusals, mut expired) = (0, 0);
         while refusals < self.links.len() && Instant::now() < deadline {
             tokio::select! {
                 biased;
                 Some(Ok((at, orders, reply))) = calls.join_next() => {
-                    match reply.and_then(|it| Ok((check(&it)?, it))) {
-                        Ok((needed, confirmation)) => {
+                    match reply.and_then(|it| Ok((check(&it.0)?, it))) {
+                        Ok((needed, (confirmation, _room))) => {
                             problems.insert(at, "too few members gave its answer".to_owned());
-                            let Some(agreeing) = tally.add(at, confirmation, needed) else {
+                            // Only a member that gets the envelope can refuse its key.
+                            let is_refusal = confirmation.body == REVOKED_BODY;
+                            if let Some(agreeing) = tally.add(at, confirmation, needed) {
+                                self.preferred.store(orderer, Relaxed);
+                                let rest = async move { while calls.join_next().await.is_some() {} };
+                                tokio::spawn(timeout(GRACE, rest));
+                                return Ok(agreeing);
+                            } else if !is_refusal {
                                 continue;
-                            };
-                            self.preferred.store(orderer, Relaxed);
-                            let rest = async move { while calls.join_next().await.is_some() {} };
-                            tokio::spawn(timeout(GRACE, rest));
-                            return Ok(agreeing);
+                            }
                         }
                         Err(why) => drop(problems.insert(at, why)),
                     }
@@ -173,9 +234,10 @@ impl Quorum {
                     }
                     refusals += 1;
                 }
-                () = sleep_until(turn_ends.min(deadline)) => refusals = 0,
+                () = sleep_until(turn_ends.min(deadline)) => (refusals, expired) = (0, expired + 1),
             }
-            (orderer, turn_ends) = ((orderer + 1) % self.links.len(), Instant::now() + PATIENCE);
+            orderer = (orderer + 1) % self.links.len();
+            turn_ends = Instant::now() + patience(expired, self.links.len());
             if refusals < self.links.len() && Instant::now() < deadline {
                 start(&mut calls, orderer, true);
             }
@@ -184,16 +246,9 @@ impl Quorum {
     }
 
     fn unconfirmed(&self, problems: &BTreeMap<usize, String>) -> Status {
-        let mut endpoints = BTreeMap::<&str, Vec<&str>>::new();
-        for (at, link) in self.links.iter().enumerate() {
-            let why = problems.get(&at).map_or("no answer", String::as_str);
-            endpoints.entry(why).or_default().push(&link.name);
-        }
-        let told: Vec<_> =
-            endpoints.iter().map(|(why, names)| format!("{}: {why}", names.join(", "))).collect();
         Status::unavailable(format!(
             "etcdserver: too few members confirm the request, so its outcome is unknown ({})",
-            told.join("; ")
+            described(&self.links, |at| problems.get(&at).map(String::as_str))
         ))
     }
 }
@@ -201,6 +256,27 @@ impl Quorum {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn turns_double_once_f_members_have_had_one() {
+        let turns = |endpoints| [0, 1, 2, 3, 99].map(|it| patience(it, endpoints).as_secs());
+        assert_eq!([turns(4), turns(7)], [[1, 2, 4, 8, 8], [1, 1, 2, 4, 8]]);
+    }
+
+    #[test]
+    fn unconfirmed_bodies_are_not_kept_and_each_link_has_its_own_room() {
+        let (mut tally, body) = (Tally::default(), Bytes::from(vec![7; 1 << 10]));
+        let (certificate, signature) = (body.clone(), body.to_vec());
+        let lie = Confirmation { body: body.clone(), certificate, signature, ..Default::default() };
+        assert!(tally.add(0, lie, 2).is_none() && body.is_unique());
+
+        let link = || Link::new((String::new(), Target::parse("127.0.0.1:1", None).unwrap()));
+        let (liar, honest) = (link(), link());
+        let held = [(); 2].map(|()| liar.try_room(MESSAGE_BYTES_MAX).unwrap());
+        assert!(liar.try_room(1).is_none() && honest.try_room(MESSAGE_BYTES_MAX).is_some());
+        drop(held);
+        assert!(liar.try_room(MESSAGE_BYTES_MAX).is_some());
+    }
 
     #[test]
     fn endpoints_and_members_count_once() {

@@ -20,6 +20,13 @@ pub const DEADLINE_MS_MAX: u64 = 60_000;
 /// The length of [`Statement::session`] for [`WATCH_PATH`]. Such a statement never runs in a block.
 pub const STREAM_SESSION_BYTES: usize = 32;
 
+/// The body that replaces [`Answers`] if the statement's key is revoked, and the statement has not
+/// run: `{2: true}`.
+pub const REVOKED_BODY: &[u8] = &[0x10, 1];
+/// The error for a revoked key, and the reason with which its watches are canceled.
+pub const REVOKED_TEXT: &str =
+    "etcdserver: an administrator has revoked the user's key: `quorate pki issue` makes another";
+
 const REQUEST_CONTEXT: &str = "quorate/signed/request/1";
 const VIEW_CONTEXT: &str = "quorate/signed/view/1";
 const REPLY_CONTEXT: &str = "quorate/signed/reply/1";
@@ -277,7 +284,7 @@ pub struct MemberKey {
     /// Its id.
     #[prost(uint64, tag = "1")]
     pub id: u64,
-    /// Its public key.
+    /// Its public key; empty if the root has revoked it.
     #[prost(bytes = "bytes", tag = "2")]
     pub key: Bytes,
 }

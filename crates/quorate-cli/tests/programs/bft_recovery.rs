@@ -52,6 +52,12 @@ fn survivors_give_a_backup_that_founds_a_cluster_whose_members_can_change() {
     site.run("pki init pki --members=a,b,c,d,e").unwrap();
     let old = [0, 1, 2, 3].map(|at| site.start(at, "old", "--backup-dir=scheduled"));
     ctl_at_last(&site.endpoints(&[0]), &["put", "precious", "data"]);
+    let trust =
+        format!("ctl --endpoints={} --trusted-root-file=pki/root.pub", site.endpoints(&[0]));
+    assert!(site.run(&format!("{trust} get k")).unwrap_err().contains("needs --signing-key-file"));
+    site.run("pki issue pki --user=app").unwrap();
+    site.run(&format!("{trust} --signing-key-file=pki/users/app/signing.key snapshot save s.db"))
+        .unwrap();
     assert!(site.run("export --data-dir=old-a running.db").unwrap_err().contains("in use"));
     drop(old);
 

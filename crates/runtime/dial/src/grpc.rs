@@ -20,6 +20,10 @@ use crate::Target;
 const PREFIX_BYTES: usize = 5;
 /// The size of a compressed response after decompression.
 const INFLATED_BYTES_MAX: usize = 2 << 30;
+/// A stream keeps the buffer of a response up to this size, for its next one.
+const KEPT_BUFFER_BYTES_MAX: usize = 16 << 10;
+/// The size of the headers, and of the trailers, of a server that is not trusted.
+const UNTRUSTED_HEADER_BYTES_MAX: u32 = 16 << 10;
 
 /// The reason why a call fails.
 #[derive(Debug, thiserror::Error)]
@@ -73,10 +77,24 @@ impl Channel {
     /// # Errors
     /// As [`Target::connect`].
     pub async fn connect(target: &Target) -> io::Result<Self> {
-        let (sender, connection) = h2::client::Builder::new()
+        Self::handshake(target, h2::client::Builder::new().data_frame_budget(1 << 30)).await
+    }
+
+    /// Connects to a server that may try to exhaust this process's memory, and bounds what HTTP/2
+    /// buffers for it. [`Call::next_bytes`] lets the caller bound the responses.
+    ///
+    /// # Errors
+    /// As [`Target::connect`].
+    pub async fn connect_untrusted(target: &Target) -> io::Result<Self> {
+        let mut builder = h2::client::Builder::new();
+        builder.enable_push(false).max_header_list_size(UNTRUSTED_HEADER_BYTES_MAX);
+        Self::handshake(target, builder.data_frame_budget(64 << 20)).await
+    }
+
+    async fn handshake(target: &Target, builder: &mut h2::client::Builder) -> io::Result<Self> {
+        let (sender, connection) = builder
             .initial_window_size(1 << 20)
             .initial_connection_window_size(16 << 20)
-            .data_frame_budget(1 << 30)
             .handshake(target.connect().await?)
             .await
             .map_err(io::Error::other)?;
@@ -114,9 +132,17 @@ impl Channel {
     ) -> Result<Bytes, CallError> {
         let mut call = self.begin(path, request, true).await?;
         let response = call.next_encoded().await?;
-        while call.responses.data().await.transpose()?.is_some() {}
-        call.check_end().await?;
+        call.finish().await?;
         Ok(response)
+    }
+
+    /// Begins a call with one request.
+    pub async fn request(
+        &self,
+        path: &'static str,
+        request: &impl Message,
+    ) -> Result<Call, CallError> {
+        self.begin(path, frame(request)?, true).await
     }
 
     /// Begins a bidirectional stream with its first request.
@@ -199,6 +225,24 @@ impl Call {
         decode(self.next_encoded().await?)
     }
 
+    /// Waits for the size of the next response, without reading the response. A compressed one is
+    /// refused, since its size is unknown.
+    pub async fn next_bytes(&mut self) -> Result<usize, CallError> {
+        self.fill(PREFIX_BYTES).await?;
+        let mut prefix = &*self.unread;
+        match (prefix.get_u8(), prefix.get_u32() as usize) {
+            (0, bytes) if bytes <= self.bytes_max => Ok(bytes),
+            (0, _) => Err(CallError::TooLarge(self.bytes_max)),
+            _ => Err(CallError::Invalid("it is compressed".to_owned())),
+        }
+    }
+
+    /// Waits for the call's status, and drops any further responses.
+    pub async fn finish(&mut self) -> Result<(), CallError> {
+        while self.responses.data().await.transpose()?.is_some() {}
+        self.check_end().await
+    }
+
     async fn next_encoded(&mut self) -> Result<Bytes, CallError> {
         self.fill(PREFIX_BYTES).await?;
         let (is_compressed, bytes) = (self.unread.get_u8() != 0, self.unread.get_u32() as usize);
@@ -207,6 +251,9 @@ impl Call {
         }
         self.fill(bytes).await?;
         let message = self.unread.split_to(bytes).freeze();
+        if bytes > KEPT_BUFFER_BYTES_MAX {
+            self.unread = BytesMut::from(&*self.unread);
+        }
         if is_compressed {
             inflate(&message, self.bytes_max.min(INFLATED_BYTES_MAX))
         } else {

@@ -1,5 +1,6 @@
 //! The reply to an executed request. It depends only on the log, so all honest members sign the
-//! same bytes: no flag, no term and not the signer's id goes into it.
+//! same bytes: no flag, no term and not the signer's id goes into it. The one exception is a
+//! member's revoked key: views differ until all members have the revocation.
 
 use bytes::Bytes;
 use prost::Message;
@@ -41,7 +42,10 @@ pub(super) async fn body(
     let (executed, state) = &**kept;
     let cluster_id = handle.0.origin.cluster_id();
     let Some((caller, steps)) = &executed.statement else {
-        let key = |it: &bft::Member| MemberKey { id: it.id, key: it.key.clone() };
+        let key = |it: &bft::Member| {
+            let is_revoked = handle.0.revocations.lock().is_revoked(it);
+            MemberKey { id: it.id, key: if is_revoked { Bytes::new() } else { it.key.clone() } }
+        };
         let view = View {
             genesis: handle.0.origin.genesis_hash().to_vec().into(),
             clock_ms: state.clock_ms,

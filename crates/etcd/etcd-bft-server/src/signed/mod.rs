@@ -22,8 +22,8 @@ use quorate_etcd_api::{
 };
 use quorate_etcd_kv::{Command, RequestError};
 use quorate_etcd_signed::wire::{
-    Action, Ask, Confirmation, Envelope, Operation, Operations, REPLY_BYTES_MAX, RequestId,
-    SUBMIT_PATH, Statement, Submission, WATCH_PATH, view_id,
+    Action, Ask, Confirmation, Envelope, Operation, Operations, REPLY_BYTES_MAX, REVOKED_BODY,
+    RequestId, SUBMIT_PATH, Statement, Submission, WATCH_PATH, view_id,
 };
 use quorate_keys::signing::{SigningError, UserClaims};
 use quorate_rpc::{
@@ -38,7 +38,7 @@ use crate::{
     outcomes::Kept,
     request::{HEAD_BYTES, Request, Traits},
     shared::BftHandle,
-    state::{BLOCK_OPERATIONS_MAX, Certificates, is_revoked},
+    state::{BLOCK_OPERATIONS_MAX, Certificates, has_run, is_revoked},
 };
 
 /// Serves etcd's API and signed requests for the member behind `handle`. The function is not generic, so the backend is
@@ -82,7 +82,10 @@ impl SignedService {
                 (view_id(&nonce), Some(Request::View((*nonce).try_into().map_err(malformed)?)))
             }
             Ask::Order(envelope) => {
-                let (id, statement, _) = self.verify(&envelope)?;
+                let (id, statement, claims) = self.verify(&envelope)?;
+                if self.is_revoked(&claims)? {
+                    return Box::pin(self.refuse_for_good(&id, &statement)).await;
+                }
                 let encoded = Bytes::from(envelope.encode_to_vec());
                 if HEAD_BYTES + encoded.len() > REQUEST_BYTES_MAX {
                     return Err(ServerError::RequestTooLarge);
@@ -165,13 +168,30 @@ impl SignedService {
             return Err(invalid(SigningError::NotPostQuantum("signing key")));
         }
         let id = envelope.verify(&claims.key).map_err(invalid)?;
-        if is_revoked(&**self.handle.reader().view(), &claims).map_err(internal)? {
-            return refused("an administrator has revoked the user's key");
-        }
         if !claims.is_administrator && !shared.outcomes.are_required.load(Relaxed) {
             return refused("the cluster does not take signed requests yet");
         }
         Ok((id, statement, claims))
+    }
+
+    fn is_revoked(&self, claims: &UserClaims) -> Result<bool, ServerError> {
+        is_revoked(&**self.handle.reader().view(), claims).map_err(internal)
+    }
+
+    /// Refuses a revoked key's statement. The refusal is signed only if the statement has not run.
+    async fn refuse_for_good(
+        &self,
+        id: &RequestId,
+        statement: &Statement,
+    ) -> Result<CallReply, ServerError> {
+        let has_run = has_run(&**self.handle.reader().view(), statement).map_err(internal)?;
+        // The session is forgotten after its deadline, so the clock must not lag behind that read.
+        self.handle.read_barrier().await?;
+        if has_run || statement.deadline_ms < self.handle.0.published.lock().lease_clock_ms {
+            return Err(ServerError::Refused("an administrator has revoked the user's key".into()));
+        }
+        let refusal = Confirmation { body: REVOKED_BODY.into(), ..Confirmation::default() };
+        Ok(CallReply::message(&self.sign(refusal, id, 0)?))
     }
 
     fn sign(

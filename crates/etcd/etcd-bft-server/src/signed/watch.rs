@@ -13,7 +13,8 @@ use quorate_etcd_proto::etcdserverpb::{
     watch_request::RequestUnion,
 };
 use quorate_etcd_signed::wire::{
-    Action, Confirmation, Envelope, Operation, Operations, REPLY_BYTES_MAX, RequestId, WatchStart,
+    Action, Confirmation, Envelope, Operation, Operations, REPLY_BYTES_MAX, REVOKED_TEXT,
+    RequestId, WatchStart,
 };
 use quorate_rpc::Status;
 use tokio::{sync::mpsc, time::interval};
@@ -34,6 +35,14 @@ impl SignedService {
     ) -> Result<ReceiverStream<Result<Confirmation, Status>>, ServerError> {
         self.handle.ready().await?;
         let (id, statement, claims) = self.verify(&envelope)?;
+        if self.is_revoked(&claims)? {
+            let cancel_reason = REVOKED_TEXT.to_owned();
+            let end = WatchResponse { canceled: true, cancel_reason, ..Default::default() };
+            let reply = Confirmation { body: end.encode_to_vec().into(), ..Default::default() };
+            let (sender, replies) = mpsc::channel(1);
+            drop(sender.try_send(Ok(self.sign(reply, &id, 0)?)));
+            return Ok(ReceiverStream::new(replies));
+        }
         if statement.deadline_ms < self.handle.0.published.lock().lease_clock_ms {
             return Err(ServerError::Refused("the request's deadline has passed".into()));
         }

@@ -32,7 +32,7 @@ pub(crate) use self::{
 };
 pub(crate) use self::{
     machine::signed::{Executed, Step, Trust, caller_of, needs_no_signature, unsigned},
-    signers::{Certificates, is_revoked},
+    signers::{Certificates, has_run, is_revoked},
 };
 
 /// The lease clock, the number of keys, and the members' debts of work.

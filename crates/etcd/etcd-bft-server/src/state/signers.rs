@@ -50,6 +50,16 @@ pub(crate) fn is_revoked(
     Ok(view.get(SIGNERS, &row(REVOKED_ROW, &claims.key.fingerprint()))?.is_some())
 }
 
+/// Whether this statement or a later one of its session has run. Known only until its deadline.
+pub(crate) fn has_run(
+    view: &dyn View,
+    statement: &Statement,
+) -> Result<bool, quorate_engine::Error> {
+    let Some(session) = session_of(statement) else { return Ok(false) };
+    let row = view.get(SIGNERS, &session_row(&session))?;
+    Ok(row.is_some_and(|mut row| row.try_get_u64().ok().is_none_or(|it| it >= statement.sequence)))
+}
+
 fn row(kind: u8, rest: &[u8]) -> Vec<u8> {
     [&[kind], rest].concat()
 }

@@ -18,12 +18,15 @@ use quorate_etcd_proto::{
     etcdserverpb::{self as pb, watch_request::RequestUnion},
     v3electionpb as election, v3lockpb as lock,
 };
-use quorate_etcd_signed::Client;
-use quorate_keys::signing::UserKeys;
+use quorate_etcd_signed::{Client, wire::REVOKED_TEXT};
+use quorate_keys::signing::{RevokedKey, RootAlgorithm, RootKey, UserKeys};
 use quorate_rpc::{Code, Status};
 use quorate_vfs::MemoryVfs;
 use tokio::{sync::mpsc, task::JoinSet};
-use tokio_stream::{StreamExt, wrappers::UnboundedReceiverStream};
+use tokio_stream::{
+    StreamExt,
+    wrappers::{ReceiverStream, UnboundedReceiverStream},
+};
 
 use super::{
     apply,
@@ -120,6 +123,49 @@ async fn write(client: Client, key: String) -> Result<i64, Status> {
     Ok(call::<pb::PutResponse>(&client, "KV/Put", request).await?.header.unwrap().revision)
 }
 
+/// The responses of a watch of the key `k`, after its creation.
+async fn watch(client: &Client) -> ReceiverStream<Result<pb::WatchResponse, Status>> {
+    let create = pb::WatchCreateRequest { key: "k".into(), ..Default::default() };
+    let request = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+    let mut responses = client.watch(tokio_stream::once(Ok(request)));
+    assert!(responses.next().await.unwrap().unwrap().created);
+    responses
+}
+
+#[tokio::test]
+async fn watch_that_cannot_reopen_its_streams_fails() {
+    let cluster = Cluster::start().await;
+    cluster.client("admin").require_signatures(false).await.unwrap();
+    let client = Client::new(keys("ann"), &cluster.endpoints, Duration::from_secs(3)).unwrap();
+    let mut responses = watch(&client).await;
+    cluster.stop();
+    let error = responses.next().await.unwrap().unwrap_err();
+    assert!(error.message().contains("too few members confirm the watch (a"), "{error}");
+}
+
+/// The watch reconnects because the view loses a key, and finds that its own is revoked too.
+#[tokio::test]
+async fn watch_follows_a_members_revocation_and_ends_at_its_users() {
+    let cluster = Cluster::start().await;
+    let admin = cluster.client("admin");
+    admin.require_signatures(false).await.unwrap();
+    let mut responses = watch(&cluster.client("ann")).await;
+    write(admin.clone(), "k".into()).await.unwrap();
+    assert_eq!(responses.next().await.unwrap().unwrap().events.len(), 1);
+    admin.revoke_key(&keys("ann").claims().key).await.unwrap();
+    let key = RevokedKey { cluster: "etcd-cluster".into(), member: "d".into(), serial: 1 };
+    let root = RootKey::from_seed(RootAlgorithm::Ed25519, &[0; 32]).unwrap();
+    // The revoked member hears nothing more, so that it keeps serving.
+    cluster.network.lock().remove(&cluster.members[3].0.identity().member_id);
+    let revocation = root.revoke(key).unwrap().to_pem();
+    for (member, ..) in &cluster.members[..3] {
+        member.revoke_key(&revocation).await.unwrap();
+    }
+    assert_eq!(responses.next().await.unwrap().unwrap().cancel_reason, REVOKED_TEXT);
+    write(cluster.client("eve"), "k".into()).await.unwrap();
+    cluster.stop();
+}
+
 #[tokio::test]
 async fn liar_neither_forges_nor_hides_writes_reads_or_events() {
     let cluster = Cluster::with_liar().await;
@@ -129,7 +175,8 @@ async fn liar_neither_forges_nor_hides_writes_reads_or_events() {
     ask(RequestUnion::CreateRequest(every.clone()));
     let mut responses = client.watch(UnboundedReceiverStream::new(requests));
     let mut next = async || responses.next().await.unwrap().unwrap();
-    assert!(next().await.created);
+    let created = next().await;
+    assert!(created.created && created.header.unwrap().member_id != 0);
 
     // A new client asks the liar first.
     let writer = cluster.client("ann");
@@ -167,7 +214,7 @@ async fn liar_neither_forges_nor_hides_writes_reads_or_events() {
 async fn liar_orders_copies_in_vain_and_counts_once_at_two_endpoints() {
     let cluster = Cluster::with_liar().await;
     let liar = &cluster.endpoints[0];
-    let twice = Client::new(keys("ann"), &[liar.clone(), liar.clone()], Duration::from_secs(1));
+    let twice = Client::new(keys("ann"), &vec![liar.clone(); 3], Duration::from_secs(1));
     assert_eq!(write(twice.unwrap(), "k".into()).await.unwrap_err().code(), Code::Unavailable);
 
     // The liar orders a session's second request twice.
@@ -189,7 +236,10 @@ async fn large_replies_to_reads_and_writes_are_confirmed() {
     let (key, prev_kv) = (bytes::Bytes::from("k"), true);
     let put =
         pb::PutRequest { key: key.clone(), value: value.clone(), prev_kv, ..Default::default() };
+    let mut responses = watch(&client).await;
     call::<()>(&client, "KV/Put", put.clone()).await.unwrap();
+    let events = responses.next().await.unwrap().unwrap().events;
+    assert!(events[0].kv.as_ref().unwrap().value == value);
     let written: pb::PutResponse = call(&client, "KV/Put", put).await.unwrap();
     let range = pb::RangeRequest { key, ..Default::default() };
     let read: pb::RangeResponse = call(&client, "KV/Range", range).await.unwrap();
@@ -290,7 +340,8 @@ async fn only_an_administrators_signature_changes_members_users_and_keys() {
     for (member, ..) in &cluster.members {
         member.read_barrier().await.unwrap();
     }
-    says(&write(ann, "k".into()).await.unwrap_err(), "has revoked");
+    let refusal = write(ann, "k".into()).await.unwrap_err();
+    assert_eq!((refusal.code(), refusal.message()), (Code::PermissionDenied, REVOKED_TEXT));
     cluster.stop();
 }
 

@@ -3,44 +3,28 @@
 //! An honest member's stream has every revision with events after the one that it starts from. So
 //! once all that is delivered is dropped, its head is the next revision, and a head on which f+1
 //! members agree is neither invented nor preceded by a hidden one.
+//!
+//! Only the hashes of events are kept. The last of f+1 honest responses with a revision finds all
+//! earlier ones delivered, and brings the events itself.
 
 use std::collections::{BTreeMap, VecDeque};
 
-use quorate_etcd_proto::{etcdserverpb::WatchResponse, mvccpb::Event};
+use bytes::Bytes;
+
+/// The events of one response's revisions, each as a `WatchResponse`, by their hash.
+pub(crate) type Encoded = BTreeMap<[u8; 32], Bytes>;
 
 /// A part of a watch's stream.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Item {
-    /// All events of this revision.
-    Events(i64, Vec<Event>),
+pub(crate) enum Item {
+    /// The hash of all events of this revision.
+    Events(i64, [u8; 32]),
     /// There are no further events up to this revision.
     Progress(i64),
     /// The watch ends, since history is compacted up to this revision.
     Compacted(i64),
     /// The watch ends for this reason.
     Canceled(String),
-}
-
-impl Item {
-    /// The items of a response that is not a fragment.
-    pub(super) fn split(response: WatchResponse) -> Vec<Self> {
-        if response.compact_revision > 0 {
-            return vec![Self::Compacted(response.compact_revision)];
-        } else if response.canceled {
-            return vec![Self::Canceled(response.cancel_reason)];
-        } else if response.events.is_empty() && !response.created {
-            return vec![Self::Progress(response.header.map_or(0, |header| header.revision))];
-        }
-        let mut items = Vec::new();
-        for event in response.events {
-            let revision = event.kv.as_ref().map_or(0, |pair| pair.mod_revision);
-            match items.last_mut() {
-                Some(Self::Events(last, events)) if *last == revision => events.push(event),
-                _ => items.push(Self::Events(revision, vec![event])),
-            }
-        }
-        items
-    }
 }
 
 /// One endpoint's stream. `G` is a guard that an item holds until it is dropped.
@@ -82,33 +66,33 @@ impl<G> Source<G> {
 }
 
 #[derive(Debug)]
-pub(super) struct Merge<G> {
+pub(crate) struct Merge<G> {
     /// All events up to this revision are delivered.
-    pub(super) position: i64,
+    pub(crate) position: i64,
     /// f+1.
-    pub(super) needed: usize,
+    pub(crate) needed: usize,
     sources: BTreeMap<usize, Source<G>>,
 }
 
 impl<G> Merge<G> {
-    pub(super) fn new(position: i64, needed: usize) -> Self {
+    pub(crate) fn new(position: i64, needed: usize) -> Self {
         Self { position, needed, sources: BTreeMap::new() }
     }
 
     /// Forgets an endpoint's stream. Its next one must start directly after the position: a start
     /// that one member has chosen would let an honest member's head hide events.
-    pub(super) fn reset(&mut self, endpoint: usize) {
+    pub(crate) fn reset(&mut self, endpoint: usize) {
         self.sources.remove(&endpoint);
     }
 
     /// Appends to an endpoint's stream, all of which one `member` has signed.
-    pub(super) fn push(&mut self, endpoint: usize, member: u64, item: Item, guard: G) {
+    pub(crate) fn push(&mut self, endpoint: usize, member: u64, item: Item, guard: G) {
         let source = Source { member, items: VecDeque::new(), progress: None };
         self.sources.entry(endpoint).or_insert(source).items.push_back((item, guard));
     }
 
-    /// The next confirmed item, without events after the revision `until`.
-    pub(super) fn next(&mut self, until: i64) -> Option<Item> {
+    /// The next confirmed item, without events after the revision `until` or beyond `at_hand`.
+    pub(crate) fn next(&mut self, until: i64, at_hand: &Encoded) -> Option<Item> {
         loop {
             self.sources.values_mut().for_each(|source| source.drop_delivered(self.position));
             match self.confirmed(Source::clear_until) {
@@ -119,12 +103,9 @@ impl<G> Merge<G> {
         let compacted = |source: &Source<G>| {
             if let Item::Compacted(revision) = source.head()? { Some(*revision) } else { None }
         };
-        let is_agreed = |head: &&Item| {
-            self.confirmed(|source| (source.head() == Some(*head)).then_some(0)).is_some()
-        };
-        let agreed = self.sources.values().filter_map(Source::head).find(is_agreed).cloned();
-        if let Some(Item::Events(revision, _)) = agreed {
-            if revision > until {
+        let agreed = self.agreed().cloned();
+        if let Some(Item::Events(revision, digest)) = agreed {
+            if revision > until || !at_hand.contains_key(&digest) {
                 return None;
             }
             self.position = revision;
@@ -136,9 +117,17 @@ impl<G> Merge<G> {
         })
     }
 
+    /// The head on which f+1 members agree. After [`Self::next`], its events are not at hand.
+    pub(crate) fn agreed(&self) -> Option<&Item> {
+        let is_agreed = |head: &&Item| {
+            self.confirmed(|source| (source.head() == Some(*head)).then_some(0)).is_some()
+        };
+        self.sources.values().filter_map(Source::head).find(is_agreed)
+    }
+
     /// Whether 2f+1 streams have a head. If they don't agree, honest members differ: a compaction
     /// has taken previous values from some, and only new streams can help.
-    pub(super) fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.sources.values().filter_map(Source::head).count() + 1 >= 2 * self.needed
     }
 
@@ -153,13 +142,12 @@ impl<G> Merge<G> {
 
 #[cfg(test)]
 mod tests {
-    use quorate_etcd_proto::mvccpb::KeyValue;
+    use quorate_keys::signing::sha256;
 
     use super::*;
 
     fn events(revision: i64, value: &'static str) -> Item {
-        let kv = KeyValue { mod_revision: revision, value: value.into(), ..Default::default() };
-        Item::Events(revision, vec![Event { kv: Some(kv), ..Default::default() }])
+        Item::Events(revision, sha256(&[value.as_bytes()]))
     }
 
     /// The items that are delivered when the streams arrive one after the other.
@@ -168,7 +156,11 @@ mod tests {
         for (endpoint, (member, items)) in streams.iter().enumerate() {
             for item in *items {
                 merge.push(endpoint, *member, item.clone(), ());
-                while let Some(item) = merge.next(i64::MAX) {
+                let mut at_hand = Encoded::new();
+                if let Item::Events(_, digest) = item {
+                    at_hand.insert(*digest, Bytes::new());
+                }
+                while let Some(item) = merge.next(i64::MAX, &at_hand) {
                     let is_last = matches!(item, Item::Compacted(_) | Item::Canceled(_));
                     delivered.push(item);
                     if is_last {

@@ -3,39 +3,45 @@
 //! One task owns the watches, and one task reads each member's stream. `merge` decides what is
 //! delivered.
 
-mod merge;
+pub(crate) mod merge;
+pub(crate) mod split;
+mod stream;
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
-use prost::Message;
 use quorate_etcd_proto::etcdserverpb::{
     ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse, watch_request::RequestUnion,
 };
 use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore, mpsc},
+    sync::{OwnedSemaphorePermit, mpsc},
     task::JoinHandle,
-    time::{interval, sleep, timeout},
+    time::{MissedTickBehavior, interval},
 };
 use tokio_stream::{Stream, StreamExt, wrappers::ReceiverStream};
 use tonic::{Code, Status};
 
-use self::merge::{Item, Merge};
+use self::{
+    merge::{Item, Merge},
+    split::Split,
+    stream::{Handover, Report},
+};
 use crate::{
     calls::decode,
-    client::{Client, Session},
-    quorum::Link,
-    wire::{Action, Confirmation, WATCH_PATH, WatchStart},
+    client::{Client, ConfirmedView},
+    quorum::described,
+    wire::{Action, WatchStart},
 };
 
-/// The responses of one member for one watch that wait for confirmation or for the client.
-const BUFFERED_RESPONSES: u32 = 4;
-/// A stream whose buffer stays full for this long is closed, since unread data would block the
-/// other streams of its connection. It is opened again when the buffer is empty.
-const FULL_BUFFER_TIMEOUT: Duration = Duration::from_secs(1);
-/// The pause before a stream that has ended is opened again.
-const REOPEN_PAUSE: Duration = Duration::from_millis(500);
-/// How often watches whose streams disagree are restarted.
+/// How often stuck watches are restarted, unless the client's timeout is shorter.
 const RESTART_INTERVAL: Duration = Duration::from_secs(5);
+/// A watch that has too few streams at this many of those checks in a row fails.
+const FAILED_CHECKS_MAX: u32 = 3;
+/// Watches fail once the view is this old, since removed members could feed them.
+const WATCH_VIEW_AGE_MAX: Duration = Duration::from_secs(30);
 /// The id in a response that concerns no single watch.
 const NO_WATCH: i64 = -1;
 
@@ -46,16 +52,7 @@ struct Received {
     endpoint: usize,
     /// Identifies the stream, since messages of an aborted task may still arrive.
     stream: u64,
-    /// `None`: the stream has ended, and all its items are dropped.
-    response: Option<Verified>,
-}
-
-#[derive(Debug)]
-struct Verified {
-    member: u64,
-    needed: usize,
-    items: Vec<Item>,
-    permit: OwnedSemaphorePermit,
+    report: Report,
 }
 
 /// The task that reads one member's stream. Dropping it ends the stream.
@@ -73,6 +70,54 @@ struct Watch {
     create: WatchCreateRequest,
     merge: Merge<Arc<OwnedSemaphorePermit>>,
     readers: BTreeMap<usize, Reader>,
+    /// By endpoint: the member whose stream works, or the last failure.
+    heard: BTreeMap<usize, Result<u64, String>>,
+    failed_checks: u32,
+}
+
+impl Watch {
+    fn has_enough_streams(&self) -> bool {
+        self.heard.values().flatten().collect::<BTreeSet<_>>().len() >= self.merge.needed
+    }
+
+    /// Takes a verified response. Returns the responses that it confirms, each with its revision.
+    fn take(
+        &mut self,
+        (endpoint, member): (usize, u64),
+        split: &Split,
+        place: OwnedSemaphorePermit,
+        progress_at: Option<i64>,
+    ) -> Result<Vec<(i64, WatchResponse)>, Status> {
+        let (place, mut confirmed) = (Arc::new(place), Vec::new());
+        for item in &split.items {
+            self.merge.push(endpoint, member, item.clone(), Arc::clone(&place));
+        }
+        while let Some(item) = self.merge.next(progress_at.unwrap_or(i64::MAX), &split.encoded) {
+            let empty = WatchResponse::default();
+            match item {
+                Item::Events(revision, digest) => {
+                    // A copy, so that a slow client does not hold the rest of a liar's response.
+                    let events = split.encoded.get(&digest).map_or_else(Vec::new, |it| it.to_vec());
+                    confirmed.push((revision, decode(events.into())?));
+                }
+                Item::Progress(revision) => {
+                    if self.create.progress_notify && progress_at.is_none() {
+                        confirmed.push((revision, empty));
+                    }
+                }
+                Item::Compacted(compact_revision) => {
+                    confirmed
+                        .push((0, WatchResponse { canceled: true, compact_revision, ..empty }));
+                    break;
+                }
+                Item::Canceled(cancel_reason) => {
+                    confirmed.push((0, WatchResponse { canceled: true, cancel_reason, ..empty }));
+                    break;
+                }
+            }
+        }
+        Ok(confirmed)
+    }
 }
 
 #[derive(Debug)]
@@ -84,10 +129,12 @@ struct Watches {
     /// Unbounded, since each response in it holds a permit of its stream.
     inbox: mpsc::UnboundedSender<Received>,
     responses: mpsc::Sender<Result<WatchResponse, Status>>,
-    /// The highest revision that a response has had, and the cluster's id.
+    /// The highest revision that a response has had, and the ids of the cluster and a member.
     header: ResponseHeader,
     /// The revision of a progress response that is owed. Later events wait for it.
     progress_at: Option<i64>,
+    /// Of the view whose keys have verified all that the watches hold.
+    generation: u64,
 }
 
 impl Client {
@@ -107,6 +154,7 @@ impl Client {
             responses: responses.clone(),
             header: ResponseHeader::default(),
             progress_at: None,
+            generation: 0,
         };
         tokio::spawn(async move {
             tokio::select! {
@@ -126,7 +174,9 @@ impl Watches {
         mut requests: impl Stream<Item = Result<WatchRequest, Status>> + Unpin,
         mut received: mpsc::UnboundedReceiver<Received>,
     ) -> Result<(), Status> {
-        let (mut is_open, mut restarts) = (true, interval(RESTART_INTERVAL));
+        let period = self.client.0.timeout.clamp(Duration::from_millis(1), RESTART_INTERVAL);
+        let (mut is_open, mut checks) = (true, interval(period));
+        checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {
                 request = requests.next(), if is_open && self.progress_at.is_none() => {
@@ -140,8 +190,8 @@ impl Watches {
                         None => is_open = false,
                     }
                 }
-                Some(message) = received.recv() => self.receive(message).await,
-                _ = restarts.tick() => self.restart(|watch| watch.merge.is_full()),
+                Some(message) = received.recv() => self.receive(message).await?,
+                _ = checks.tick() => self.check()?,
             }
             self.finish_progress().await;
         }
@@ -165,6 +215,8 @@ impl Watches {
             }
             Ok(response) => Ok(decode::<WatchResponse>(response)?.header.unwrap_or_default()),
         };
+        let view = self.client.view().await;
+        view.iter().for_each(|view| self.adopt(view));
         let created = WatchResponse { created: true, ..Default::default() };
         let header = match checked {
             Ok(header) => header,
@@ -174,7 +226,6 @@ impl Watches {
                 return Ok(());
             }
         };
-        self.header.cluster_id = header.cluster_id;
         let mut id = std::mem::take(&mut create.watch_id);
         if id == 0 {
             id = (self.next_id..i64::MAX).find(|id| !self.by_id.contains_key(id)).unwrap_or(0);
@@ -184,9 +235,10 @@ impl Watches {
             0 => header.revision,
             first => first.max(1) - 1,
         };
-        let merge = Merge::new(position, self.client.view().await?.needed);
+        let merge = Merge::new(position, view?.signers.needed);
         let create = WatchCreateRequest { fragment: false, ..create };
-        self.by_id.insert(id, Watch { create, merge, readers: BTreeMap::new() });
+        let (readers, heard) = Default::default();
+        self.by_id.insert(id, Watch { create, merge, readers, heard, failed_checks: 0 });
         self.open_all(id);
         self.send(id, header.revision, created).await;
         Ok(())
@@ -200,9 +252,10 @@ impl Watches {
 
     /// Asks the members for their progress, with new streams of the watches that are behind.
     async fn ask_progress(&mut self) -> Result<(), Status> {
-        let view = self.client.ask_for_view(false).await?.view;
-        let revision = view.revision.max(self.header.revision);
-        (self.progress_at, self.header.cluster_id) = (Some(revision), view.cluster_id);
+        let view = self.client.view_within(Duration::ZERO).await?;
+        self.adopt(&view);
+        let revision = view.view.revision.max(self.header.revision);
+        self.progress_at = Some(revision);
         self.restart(|watch| watch.merge.position < revision);
         Ok(())
     }
@@ -211,47 +264,81 @@ impl Watches {
         let is_reached = |at: &mut i64| self.by_id.values().all(|it| it.merge.position >= *at);
         let Some(revision) = self.progress_at.take_if(is_reached) else { return };
         self.send(NO_WATCH, revision, WatchResponse::default()).await;
-        for id in self.by_id.keys().copied().collect::<Vec<_>>() {
-            self.deliver(id).await;
+        // Events that had to wait for it were not kept.
+        self.restart(|watch| watch.merge.agreed().is_some());
+    }
+
+    /// If the members have changed, drops all that is not delivered, and opens new streams.
+    fn adopt(&mut self, view: &ConfirmedView) {
+        self.header.cluster_id = view.view.cluster_id;
+        self.header.member_id = view.view.members.first().map_or(0, |it| it.id);
+        if view.generation > self.generation {
+            self.generation = view.generation;
+            self.by_id.values_mut().for_each(|watch| watch.merge.needed = view.signers.needed);
+            self.restart(|_| true);
         }
     }
 
-    async fn receive(&mut self, Received { watch: id, endpoint, stream, response }: Received) {
+    /// Restarts stuck watches, and fails if one has had too few streams for long.
+    fn check(&mut self) -> Result<(), Status> {
+        let is_old =
+            self.client.known_view().is_some_and(|it| it.asked_at.elapsed() > WATCH_VIEW_AGE_MAX);
+        for watch in self.by_id.values_mut() {
+            watch.failed_checks += u32::from(!watch.has_enough_streams());
+            let why = if watch.failed_checks >= FAILED_CHECKS_MAX {
+                described(&self.client.0.watch_links, |at| {
+                    Some(watch.heard.get(&at)?.as_ref().err().map_or("it streams", String::as_str))
+                })
+            } else if is_old {
+                format!("the list of members is unconfirmed for {WATCH_VIEW_AGE_MAX:?}")
+            } else {
+                continue;
+            };
+            let text = format!("etcdserver: too few members confirm the watch ({why})");
+            return Err(Status::unavailable(text));
+        }
+        self.restart(|watch| watch.merge.is_full() || watch.merge.agreed().is_some());
+        Ok(())
+    }
+
+    async fn receive(&mut self, received: Received) -> Result<(), Status> {
+        let id = received.watch;
+        for (revision, response) in self.confirm(received)? {
+            if response.canceled {
+                self.cancel(id, response).await;
+            } else {
+                self.send(id, revision, response).await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the responses that a report confirms. It never waits, and frees the rest.
+    fn confirm(&mut self, received: Received) -> Result<Vec<(i64, WatchResponse)>, Status> {
+        let Received { watch: id, endpoint, stream, report } = received;
+        if let Some(view) = self.client.known_view() {
+            self.adopt(&view);
+        }
         let is_current = |it: &&mut Watch| it.readers.get(&endpoint).map(|it| it.0) == Some(stream);
-        let Some(watch) = self.by_id.get_mut(&id).filter(is_current) else { return };
-        let Some(Verified { member, needed, items, permit }) = response else {
-            return self.open(id, endpoint);
-        };
-        watch.merge.needed = needed;
-        let permit = Arc::new(permit);
-        for item in items {
-            watch.merge.push(endpoint, member, item, Arc::clone(&permit));
-        }
-        self.deliver(id).await;
-    }
-
-    async fn deliver(&mut self, id: i64) {
-        while let Some(watch) = self.by_id.get_mut(&id)
-            && let Some(item) = watch.merge.next(self.progress_at.unwrap_or(i64::MAX))
-        {
-            let empty = WatchResponse::default();
-            match item {
-                Item::Events(revision, events) => {
-                    self.send(id, revision, WatchResponse { events, ..empty }).await;
+        let Some(watch) = self.by_id.get_mut(&id).filter(is_current) else { return Ok(vec![]) };
+        match report {
+            Report::Ended => self.open(id, endpoint),
+            Report::Failed(why) => drop(watch.heard.insert(endpoint, Err(why))),
+            Report::Response(member, handover, place) => {
+                watch.heard.insert(endpoint, Ok(member));
+                if watch.failed_checks > 0 && watch.has_enough_streams() {
+                    watch.failed_checks = 0;
                 }
-                Item::Progress(revision) => {
-                    if watch.create.progress_notify && self.progress_at.is_none() {
-                        self.send(id, revision, empty).await;
-                    }
-                }
-                Item::Compacted(compact_revision) => {
-                    self.cancel(id, WatchResponse { compact_revision, ..empty }).await;
-                }
-                Item::Canceled(cancel_reason) => {
-                    self.cancel(id, WatchResponse { cancel_reason, ..empty }).await;
+                let (split, _taker) = match handover {
+                    Handover::Small(split) => (Some(split), None),
+                    Handover::Large(split, taker) => (split.upgrade(), Some(taker)),
+                };
+                if let Some(split) = split {
+                    return watch.take((endpoint, member), &split, place, self.progress_at);
                 }
             }
         }
+        Ok(vec![])
     }
 
     async fn send(&mut self, watch_id: i64, revision: i64, response: WatchResponse) {
@@ -277,6 +364,7 @@ impl Watches {
         let link = self.client.0.watch_links.get(endpoint).cloned();
         let (Some(watch), Some(link)) = (self.by_id.get_mut(&id), link) else { return };
         watch.merge.reset(endpoint);
+        watch.heard.retain(|at, heard| *at != endpoint || heard.is_err());
         let position = watch.merge.position;
         let start_revision = position.saturating_add(1);
         let start = WatchStart {
@@ -286,48 +374,9 @@ impl Watches {
         self.streams += 1;
         let (client, inbox, stream) = (self.client.clone(), self.inbox.clone(), self.streams);
         let task = tokio::spawn(async move {
-            let tell =
-                |response| drop(inbox.send(Received { watch: id, endpoint, stream, response }));
-            let buffer = Arc::new(Semaphore::new(BUFFERED_RESPONSES as usize));
-            read(&client, &link, start, &buffer, |response| tell(Some(response))).await;
-            drop(buffer.acquire_many(BUFFERED_RESPONSES).await);
-            sleep(REOPEN_PAUSE).await;
-            tell(None);
+            let tell = |report| drop(inbox.send(Received { watch: id, endpoint, stream, report }));
+            stream::follow(client, &link, start, tell).await;
         });
         watch.readers.insert(endpoint, Reader(stream, task));
     }
-}
-
-/// Passes on the responses of one stream, for as long as one member signs them in order.
-async fn read(
-    client: &Client,
-    link: &Link,
-    start: WatchStart,
-    buffer: &Arc<Semaphore>,
-    tell: impl Fn(Verified),
-) -> Option<()> {
-    let (channel, view) = (link.channel().await.ok()?, client.view().await.ok()?);
-    let operations = vec![Action::Watch(start).into_bytes()];
-    let envelope = client.seal(&view, &mut Session::for_stream().ok()?, operations).ok()?;
-    let (mut id, mut signer) = (envelope.id(), None);
-    let follow = async {
-        let mut call = channel.stream(WATCH_PATH, &envelope).await?;
-        for index in 0.. {
-            let room = timeout(FULL_BUFFER_TIMEOUT, Arc::clone(buffer).acquire_owned());
-            let Ok(Ok(permit)) = room.await else { break };
-            let reply: Confirmation = call.next().await?;
-            let member = *signer.get_or_insert(reply.member);
-            if member != reply.member || !view.is_signed(&reply, &id, index) {
-                break;
-            }
-            id = reply.next_id(&id);
-            let Ok(response) = WatchResponse::decode(reply.body) else { break };
-            tell(Verified { member, needed: view.needed, items: Item::split(response), permit });
-        }
-        Ok(())
-    };
-    if let Err(error) = follow.await {
-        link.failed(error).await;
-    }
-    Some(())
 }

@@ -148,6 +148,11 @@ pub(crate) struct Global {
 }
 
 impl Global {
+    /// A copy without the flags of signed requests.
+    pub(crate) fn unsigned(self) -> Self {
+        Self { signing_key_file: None, signing_cert_file: None, trusted_root_file: None, ..self }
+    }
+
     /// The TLS configuration, or `None` if no flag or endpoint asks for TLS.
     ///
     /// # Errors

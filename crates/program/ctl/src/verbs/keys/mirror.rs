@@ -99,11 +99,9 @@ impl MirrorArgs {
             password: self.dest_password,
             auth_jwt_token: String::new(),
             discovery_srv: String::new(),
-            signing_key_file: None,
-            signing_cert_file: None,
             ..Global::clone(&source.global)
         };
-        Session::new(source.program, global, "Destination Password: ")
+        Session::new(source.program, global.unsigned(), "Destination Password: ")
     }
 }
 

@@ -98,8 +98,7 @@ impl TikvImportArgs {
         let session = |global| {
             let (user, password, auth_jwt_token, discovery_srv) = Default::default();
             let global = Global { user, password, auth_jwt_token, discovery_srv, ..global };
-            let global = Global { signing_key_file: None, signing_cert_file: None, ..global };
-            Session::new(Program::Quorate, global, "")
+            Session::new(Program::Quorate, global.unsigned(), "")
         };
         let (source, destination) =
             (session(Global { endpoints, ..client })?, session(destination)?);
