@@ -22,7 +22,7 @@ use quorate_etcd_signed::{Client, wire::REVOKED_TEXT};
 use quorate_keys::signing::{RevokedKey, RootAlgorithm, RootKey, UserKeys};
 use quorate_rpc::{Code, Status};
 use quorate_vfs::MemoryVfs;
-use tokio::{sync::mpsc, task::JoinSet};
+use tokio::{sync::mpsc, task::JoinSet, time::timeout};
 use tokio_stream::{
     StreamExt,
     wrappers::{ReceiverStream, UnboundedReceiverStream},
@@ -139,7 +139,8 @@ async fn watch_that_cannot_reopen_its_streams_fails() {
     let client = Client::new(keys("ann"), &cluster.endpoints, Duration::from_secs(3)).unwrap();
     let mut responses = watch(&client).await;
     cluster.stop();
-    let error = responses.next().await.unwrap().unwrap_err();
+    let error = timeout(Duration::from_mins(1), responses.next()).await.unwrap();
+    let error = error.unwrap().unwrap_err();
     assert!(error.message().contains("too few members confirm the watch (a"), "{error}");
 }
 
@@ -161,7 +162,8 @@ async fn watch_follows_a_members_revocation_and_ends_at_its_users() {
     for (member, ..) in &cluster.members[..3] {
         member.revoke_key(&revocation).await.unwrap();
     }
-    assert_eq!(responses.next().await.unwrap().unwrap().cancel_reason, REVOKED_TEXT);
+    let end = timeout(Duration::from_mins(1), responses.next()).await.unwrap();
+    assert_eq!(end.unwrap().unwrap().cancel_reason, REVOKED_TEXT);
     write(cluster.client("eve"), "k".into()).await.unwrap();
     cluster.stop();
 }

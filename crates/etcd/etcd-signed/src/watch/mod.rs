@@ -216,7 +216,9 @@ impl Watches {
             Ok(response) => Ok(decode::<WatchResponse>(response)?.header.unwrap_or_default()),
         };
         let view = self.client.view().await;
-        view.iter().for_each(|view| self.adopt(view));
+        if let Ok(view) = &view {
+            self.adopt(view);
+        }
         let created = WatchResponse { created: true, ..Default::default() };
         let header = match checked {
             Ok(header) => header,
@@ -281,8 +283,9 @@ impl Watches {
 
     /// Restarts stuck watches, and fails if one has had too few streams for long.
     fn check(&mut self) -> Result<(), Status> {
-        let is_old =
-            self.client.known_view().is_some_and(|it| it.asked_at.elapsed() > WATCH_VIEW_AGE_MAX);
+        let Some(view) = self.client.known_view() else { return Ok(()) };
+        self.adopt(&view);
+        let is_old = view.asked_at.elapsed() > WATCH_VIEW_AGE_MAX;
         for watch in self.by_id.values_mut() {
             watch.failed_checks += u32::from(!watch.has_enough_streams());
             let why = if watch.failed_checks >= FAILED_CHECKS_MAX {
