@@ -327,22 +327,11 @@ impl BftHandle {
         answer.await.unwrap_or(Err(ServerError::Timeout)).map(drop)
     }
 
-    /// Approves the change from `before` to `next` that an administrator has signed, and waits
-    /// until a quorum has.
-    pub(crate) async fn approve_signed(
-        &self,
-        before: &[bft::Member],
-        next: &[bft::Member],
-        deadline_ms: u64,
-    ) -> Result<(), ServerError> {
-        if self.listed() == before && before != next {
-            self.approve(Approval { next: next.to_vec(), deadline_ms: Some(deadline_ms) }).await?;
-            while self.listed() == before {
-                tokio::time::sleep(APPROVAL_POLL).await;
-            }
+    /// Resolves when the members are no longer `before`.
+    pub(crate) async fn members_changed(&self, before: &[bft::Member]) {
+        while self.listed() == before {
+            tokio::time::sleep(APPROVAL_POLL).await;
         }
-        let why = || ServerError::Refused("the members have changed meanwhile".into());
-        (self.listed() == next).then_some(()).ok_or_else(why)
     }
 
     /// The id of the affected member, and the members after the change, by id.
@@ -351,54 +340,11 @@ impl BftHandle {
         before: &[bft::Member],
         change: MembersChange,
     ) -> Result<(u64, Vec<bft::Member>), ServerError> {
-        let (id, listed) = match change {
-            MembersChange::Add { is_learner: true, .. }
-            | MembersChange::Demote(_)
-            | MembersChange::Promote(_) => {
-                return Err(ServerError::Unimplemented("--consensus bft has no learners"));
-            }
-            MembersChange::Add { is_witness: true, .. } => {
-                return Err(ServerError::Unimplemented("--consensus bft has no witnesses"));
-            }
-            MembersChange::Replace(_) => {
-                return Err(ServerError::Unimplemented(
-                    "with --consensus bft, add the new member and then remove the old one",
-                ));
-            }
-            MembersChange::Add { peer_urls, .. } => {
-                let member = self.newcomer(peer_urls).await?;
-                (member.id, Some(member))
-            }
-            MembersChange::Update { id, peer_urls } => {
-                check_urls(&peer_urls)?;
-                let old = before.iter().find(|member| member.id == id);
-                let old = old.ok_or(MembersError::NotFound)?;
-                (id, Some(Listing { peer_urls, ..Listing::of(old) }.into_member(id, &old.key)))
-            }
-            MembersChange::Remove(id) if before.iter().any(|it| it.id == id) => (id, None),
-            MembersChange::Remove(_) => return Err(MembersError::NotFound.into()),
-        };
-        let mut next = before.to_vec();
-        next.retain(|member| member.id != id);
-        if let Some(member) = listed {
-            let new = Listing::of(&member);
-            for other in next.iter().map(Listing::of) {
-                if other.peer_urls.iter().any(|url| new.peer_urls.contains(url)) {
-                    return Err(MembersError::UrlExists.into());
-                }
-                if other.name == new.name {
-                    return Err(ServerError::Refused(format!("a member is named {:?}", new.name)));
-                }
-            }
-            next.push(member);
+        let mut newcomer = None;
+        if let MembersChange::Add { peer_urls, is_learner: false, is_witness: false } = &change {
+            newcomer = Some(self.newcomer(peer_urls.clone()).await?);
         }
-        if next.len() < MEMBERS_MIN {
-            let why =
-                format!("--consensus bft needs at least {MEMBERS_MIN} members: add one first");
-            return Err(ServerError::Refused(why));
-        }
-        next.sort_unstable_by_key(|member| member.id);
-        Ok((id, next))
+        members_after(before, change, newcomer)
     }
 
     /// The joining member at these URLs, identified by the key certificate that it presents.
@@ -424,6 +370,61 @@ impl BftHandle {
         let listing = Listing { name: claims.member.clone(), peer_urls, ..Listing::default() };
         Ok(listing.into_member(id_from(key), key))
     }
+}
+
+/// As [`BftHandle::next_members`]. `newcomer` is the member that the change adds.
+pub(crate) fn members_after(
+    before: &[bft::Member],
+    change: MembersChange,
+    newcomer: Option<bft::Member>,
+) -> Result<(u64, Vec<bft::Member>), ServerError> {
+    let (id, listed) = match change {
+        MembersChange::Add { is_learner: true, .. }
+        | MembersChange::Demote(_)
+        | MembersChange::Promote(_) => {
+            return Err(ServerError::Unimplemented("--consensus bft has no learners"));
+        }
+        MembersChange::Add { is_witness: true, .. } => {
+            return Err(ServerError::Unimplemented("--consensus bft has no witnesses"));
+        }
+        MembersChange::Replace(_) => {
+            return Err(ServerError::Unimplemented(
+                "with --consensus bft, add the new member and then remove the old one",
+            ));
+        }
+        MembersChange::Add { .. } => {
+            let member = newcomer.ok_or(MembersError::NotFound)?;
+            (member.id, Some(member))
+        }
+        MembersChange::Update { id, peer_urls } => {
+            check_urls(&peer_urls)?;
+            let old = before.iter().find(|member| member.id == id);
+            let old = old.ok_or(MembersError::NotFound)?;
+            (id, Some(Listing { peer_urls, ..Listing::of(old) }.into_member(id, &old.key)))
+        }
+        MembersChange::Remove(id) if before.iter().any(|it| it.id == id) => (id, None),
+        MembersChange::Remove(_) => return Err(MembersError::NotFound.into()),
+    };
+    let mut next = before.to_vec();
+    next.retain(|member| member.id != id);
+    if let Some(member) = listed {
+        let new = Listing::of(&member);
+        for other in next.iter().map(Listing::of) {
+            if other.peer_urls.iter().any(|url| new.peer_urls.contains(url)) {
+                return Err(MembersError::UrlExists.into());
+            }
+            if other.name == new.name {
+                return Err(ServerError::Refused(format!("a member is named {:?}", new.name)));
+            }
+        }
+        next.push(member);
+    }
+    if next.len() < MEMBERS_MIN {
+        let why = format!("--consensus bft needs at least {MEMBERS_MIN} members: add one first");
+        return Err(ServerError::Refused(why));
+    }
+    next.sort_unstable_by_key(|member| member.id);
+    Ok((id, next))
 }
 
 /// The members as etcd's API lists them, with the client URLs that `reader` has.

@@ -6,7 +6,7 @@ use quorate_duties::{
     BackupPart, ClusterSetting, FindingCode, HealthFinding, HealthReport, OwnedFile, Severity,
     SpaceUse, Subsystem, UnsafeStep,
     codes::{
-        members::{ENTRIES_LOST, MEMBER_DOWN, NO_MAJORITY, PEER_REFUSED},
+        members::{ENTRIES_LOST, MEMBER_DOWN, NO_MAJORITY, PEER_REFUSED, QUOTA_ALARM, QUOTA_LOW},
         process::CLOCK_SKEW,
     },
     span_text,
@@ -25,6 +25,16 @@ const TIME_AHEAD_MS: u64 = 5_000;
 const REPLACE: &str = "add a member with a new name and key, then remove the old one.";
 const LOST_QUORUM: &str = "If they are lost for good, stop the others, run `quorate backup save DIR \
     --data-dir SURVIVORS`, and restore that with `--consensus bft`.";
+
+const SIGN: &str = " Give these commands a user's key with --signing-key-file.";
+
+fn make_room(handle: &BftHandle) -> String {
+    format!(
+        "Delete keys and run `quorate ctl compaction REVISION`, or raise --quota-backend-bytes on \
+         at least {} members.",
+        handle.report().faults_tolerated + 1
+    )
+}
 
 fn lost_records() -> HealthFinding {
     let what = "The member started without votes or requests that it had signed. It catches up by \
@@ -64,19 +74,23 @@ impl Subsystem for BftKeySpace {
     fn examine(&self, report: &mut HealthReport) {
         let Some(handle) = self.0.upgrade().map(BftHandle) else { return };
         let needed = handle.members().len().saturating_sub(handle.report().faults_tolerated);
-        examine_key_space(
-            &handle,
-            &handle.0.metrics,
-            handle.0.config.quota_bytes(),
-            Some(needed),
-            report,
-        );
+        let quota_bytes = handle.0.published.lock().quota_bytes;
+        examine_key_space(&handle, &handle.0.metrics, quota_bytes, Some(needed), report);
         for finding in &mut report.findings {
             let is_default = |code: &FindingCode| finding.remedy == code.remedy;
             if is_default(&MEMBER_DOWN) {
                 finding.remedy = format!("Start it. If its machine is lost, {REPLACE}");
             } else if finding.code == NO_MAJORITY.name {
                 finding.remedy = format!("{} {LOST_QUORUM}", finding.remedy);
+            } else if is_default(&QUOTA_LOW) {
+                finding.remedy = make_room(&handle);
+            } else if is_default(&QUOTA_ALARM) {
+                finding.remedy = format!(
+                    "If that member's disk is full, give it space. {} Then run `quorate ctl alarm \
+                     disarm`: the quota's alarm does not clear by itself.{}",
+                    make_room(&handle),
+                    if handle.requires_signatures() { SIGN } else { "" }
+                );
             }
         }
         let published = handle.0.published.lock();

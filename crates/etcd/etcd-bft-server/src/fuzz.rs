@@ -7,15 +7,22 @@ use bytes::Bytes;
 use prost::Message;
 use quorate_bft as bft;
 use quorate_engine::{Engine, MemoryEngine};
+use quorate_etcd_signed::wire::{
+    Answers, Ask, Confirmation, DEADLINE_MS_MAX, Envelope, Statement, Submission, View,
+};
+use quorate_keys::signing::{KeyCertificate, MemberKeys, SignatureSuite, UserKeys};
 use quorate_vfs::MemoryVfs;
 
 use crate::{
+    request::Request,
+    simulated::{ReplyProgress, SimulatedFounding, SimulatedMember, SimulatedSnapshot},
     state::{BftDirectory, Layers, Machine, StateDigest, StateFiles},
     transfer::{Chunk, Download},
 };
 
 /// Reads `input` as a chunk of a snapshot, and as a block of requests, each prefixed with a
-/// one-byte length. The block is applied at its origin and at another member.
+/// one-byte length. The block is applied at its origin and at another member. Then see
+/// [`signed_messages`].
 ///
 /// # Errors
 /// The input stopped a member, made the two differ, or was accepted as a certified snapshot.
@@ -46,5 +53,50 @@ pub fn bft_member(input: &[u8]) -> Result<()> {
         let mut download = Download::new(1, Bytes::new(), certified, files.ingest_writer());
         ensure!(download.take(&chunk).is_err() || download.finish().is_err(), "it is accepted");
     }
-    Ok(())
+    signed_messages(input).map(drop)
+}
+
+/// Reads `input` as a member's confirmation, and as a client's submission, envelope and statement,
+/// which a block then holds. With an administrator's signature it is also a statement's operations,
+/// whose answers are returned unless they wait for other members.
+///
+/// # Errors
+/// The input stopped a member, passed for signed, or got an answer that a client cannot read.
+pub fn signed_messages(input: &[u8]) -> Result<Option<Answers>> {
+    let (input, genesis) = (Bytes::copy_from_slice(input), [7; 32]);
+    let keys = MemberKeys::for_tests("fuzz", "member", SignatureSuite::Ed25519)?;
+    if let Ok(reply) = Confirmation::decode(input.clone()) {
+        ensure!(!reply.is_signed(&keys.claims().key, &genesis, 0), "a confirmation is accepted");
+        drop(
+            KeyCertificate::from_bytes(&reply.certificate).map(|it| it.verify(&keys.root).is_ok()),
+        );
+        drop((View::decode(reply.body.clone()), Answers::decode(reply.body)));
+    }
+    let user = UserKeys::for_tests("fuzz", "administrator", true)?;
+    let statement = Statement {
+        certificate: Bytes::copy_from_slice(user.certificate.as_bytes()),
+        genesis: genesis.to_vec().into(),
+        session: vec![0; 16].into(),
+        sequence: 1,
+        deadline_ms: DEADLINE_MS_MAX,
+        operations: input.clone(),
+    };
+    let signed = statement.seal(&user)?;
+    // The input's fields replace those of a valid statement with the next sequence number.
+    let altered = [&signed.statement[..], &[0x20, 2], &input].concat().into();
+    let mut envelopes = vec![signed.clone(), Envelope { statement: altered, ..signed.clone() }];
+    if let Ok(Submission { ask: Some(Ask::Order(envelope)) }) = Message::decode(input.clone()) {
+        envelopes.push(envelope);
+    }
+    let envelopes = envelopes.iter().map(|it| Bytes::from(it.encode_to_vec())).chain([input]);
+    let requests = envelopes.map(Request::Signed).chain([SimulatedMember::announcement()]);
+    let requests = requests.map(|request| request.encode(1)).collect();
+    let founding = SimulatedFounding { genesis, keys, requires_signatures: true, bug: None };
+    let mut member = SimulatedMember::start(&founding, SimulatedSnapshot::default())?;
+    let batches = vec![bft::Batch { origin: 1, own: true, requests }];
+    let block =
+        member.apply(&bft::Commit { height: 1, time_ms: 1, batches, next_members: None })?;
+    ensure!(block.statements == [signed.id()], "another statement than the signed one ran");
+    let ReplyProgress::Body(body) = member.reply(&signed.id()) else { return Ok(None) };
+    Ok(Some(Answers::decode(body)?))
 }

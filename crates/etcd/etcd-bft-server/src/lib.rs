@@ -18,6 +18,7 @@
 //!
 //! | Module | Topic |
 //! |---|---|
+//! | `simulated` | a member without threads and files, for `quorate-bft-sim` |
 //! | `signed` | the client port; signed requests and this member's confirmations |
 //! | `liar` | a member that lies, for tests |
 //! | `backend` | etcd's calls, and those that this mode refuses |
@@ -30,12 +31,15 @@
 //! | `outcomes` | the results of signed requests, until their clients ask |
 //! | `transfer` | snapshots between members |
 //! | `founding` | how a member finds its genesis |
+//! | `approvals` | when a member gives and withdraws its approval of a change of the members |
 //! | `state` | the state machine, its digest and its files |
 //! | `log`, `request`, `members`, `crypto` | the engine's records, requests, members and keys |
+//! | `mutant` | the injected bugs |
 //!
 //! Left out: sockets ([`BftPeers`]). Formats: `docs/formats/bft-member.md` and
 //! `docs/formats/signed.md`.
 
+mod approvals;
 mod backend;
 mod crypto;
 mod duties;
@@ -46,6 +50,7 @@ pub mod fuzz;
 mod liar;
 mod log;
 mod members;
+mod mutant;
 mod node;
 mod outcomes;
 mod request;
@@ -53,6 +58,8 @@ mod revocations;
 mod revoking;
 mod shared;
 mod signed;
+#[doc(hidden)]
+pub mod simulated;
 mod state;
 mod stopped;
 #[cfg(test)]

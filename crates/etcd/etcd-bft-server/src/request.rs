@@ -34,7 +34,7 @@ pub(crate) const PUT_KEY_BYTES_MAX: usize = 32 << 10;
 
 /// The client URLs and the quota that a member announces at each start.
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct Announcement {
+pub struct Announcement {
     #[prost(string, repeated, tag = "1")]
     pub(crate) client_urls: Vec<String>,
     #[prost(uint64, tag = "2")]
@@ -43,13 +43,14 @@ pub(crate) struct Announcement {
 
 /// An operation that a member submits for ordering.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Request {
+pub enum Request {
     /// Changes nothing. Linearizable reads wait for it.
     Barrier,
     /// An encoded [`Command`].
     Command(Bytes),
     /// Renews these leases.
     Renew(Vec<i64>),
+    /// Tells the others that this member has started.
     Announce(Announcement),
     /// A client's encoded envelope.
     Signed(Bytes),
@@ -58,7 +59,8 @@ pub(crate) enum Request {
 }
 
 impl Request {
-    pub(crate) fn encode(&self, waiter: u64) -> Bytes {
+    /// Its bytes in a block.
+    pub fn encode(&self, waiter: u64) -> Bytes {
         let (kind, body) = match self {
             Self::Barrier => (BARRIER, Bytes::new()),
             Self::Command(command) => (COMMAND, command.clone()),

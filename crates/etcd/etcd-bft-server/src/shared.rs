@@ -189,6 +189,8 @@ pub(crate) struct Published {
     pub(crate) lease_clock_ms: u64,
     pub(crate) keys: i64,
     pub(crate) live_bytes: u64,
+    /// The quota that the members agree on.
+    pub(crate) quota_bytes: u64,
     pub(crate) file_bytes: u64,
     pub(crate) is_purging: bool,
     pub(crate) receives_snapshot: bool,
@@ -316,6 +318,11 @@ impl BftHandle {
         (published.members_epoch, published.members.clone())
     }
 
+    /// Whether the cluster takes only signed changes, as of the last applied block.
+    pub fn requires_signatures(&self) -> bool {
+        self.0.outcomes.are_required.load(Relaxed)
+    }
+
     /// Proposes to raise or clear an alarm. The future tells whether that was applied, and needs no
     /// runtime.
     pub fn propose_alarm(
@@ -325,7 +332,7 @@ impl BftHandle {
         let request = Request::Command(quorate_etcd_kv::Command::Alarm(alarm).encode());
         let (answerer, answer) = oneshot::channel();
         // With signed requests, one member cannot stop the cluster's writes.
-        if !self.0.outcomes.are_required.load(Relaxed) {
+        if !self.requires_signatures() {
             let submission = Submission { request, answerer, admitted: None };
             self.0.tell(|inbox| inbox.submissions.push(submission));
         }

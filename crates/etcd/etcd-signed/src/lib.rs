@@ -33,3 +33,5 @@ pub mod wire;
 
 pub use client::{Client, read_keys};
 pub use grpc::Messages;
+#[doc(hidden)]
+pub use quorum::{Tally, faulty};

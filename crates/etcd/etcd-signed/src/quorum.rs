@@ -35,7 +35,7 @@ const REDIAL_PAUSE: Duration = Duration::from_millis(200);
 const ERROR_CHARS_MAX: usize = 400;
 
 /// The number of faulty members that a cluster of this size tolerates; at least one.
-pub(crate) fn faulty(members: usize) -> usize {
+pub fn faulty(members: usize) -> usize {
     (members.saturating_sub(1) / 3).max(1)
 }
 
@@ -102,12 +102,17 @@ impl Link {
 
 /// The valid confirmations of one request, by endpoint.
 #[derive(Debug, Default)]
-struct Tally(BTreeMap<usize, Confirmation>);
+pub struct Tally(BTreeMap<usize, Confirmation>);
 
 impl Tally {
     /// Adds a confirmation. Returns those with its body, once `needed` members have signed it. An
     /// endpoint counts once, and so does a member that answers at several.
-    fn add(&mut self, at: usize, new: Confirmation, needed: usize) -> Option<Vec<Confirmation>> {
+    pub fn add(
+        &mut self,
+        at: usize,
+        new: Confirmation,
+        needed: usize,
+    ) -> Option<Vec<Confirmation>> {
         let body = new.body.clone();
         self.0.insert(at, new);
         let agreeing = || self.0.values().filter(|it| it.body == body);

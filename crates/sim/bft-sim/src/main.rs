@@ -8,7 +8,7 @@ use quorate_bft::{self as bft, protocol::Message};
 use quorate_bft_sim::{
     explorer::{ExplorerBound, explore},
     stand_in::CLUSTER,
-    world::{self, RunCounts, RunPlan},
+    world::{self, RunCounts, RunPlan, ServerBug},
 };
 use quorate_sim_kit::{Arguments, Case, Part, Seeds};
 
@@ -16,7 +16,8 @@ const USAGE: &str = "Usage: quorate-bft-sim <command> [options]
 
   run      Run seeds with Byzantine members, crashes and partitions:
            --seeds N --first-seed N --threads N --also FILE
-  trace    Print every message of one run: --seed N --mutant NAME
+           --world engine|server (with the server's state machine and signing clients)
+  trace    Print every message of one run: --world NAME --seed N --mutant NAME
            Sizes: --fault-ms N --crashes N --network-faults N --lies N --changes 0|1 --submissions N
   shrink   Lower the sizes of a failing run, and print its trace command. Options as for trace
   explore  Visit every state of the voting rules: --views N --rounds N (in each view)
@@ -48,7 +49,7 @@ fn main() -> ExitCode {
 
 fn plan(words: &[String]) -> Result<RunPlan, String> {
     let plan = RunPlan::parse(words)?;
-    if plan.mutant.is_some() && !cfg!(feature = "mutants") {
+    if (plan.mutant.is_some() || plan.server_bug.is_some()) && !cfg!(feature = "mutants") {
         return Err("--mutant needs a build with --features mutants".into());
     }
     Ok(plan)
@@ -60,10 +61,11 @@ fn seeds(arguments: &Arguments, count: u64) -> Result<Seeds, String> {
 
 /// Runs seeds, and shrinks the lowest one that fails.
 fn run(words: &[String]) -> Result<bool, String> {
-    let seeds = seeds(&Arguments::parse(words, &Seeds::OPTIONS)?, 1000)?;
+    let arguments = Arguments::parse(words, &[&Seeds::OPTIONS[..], &["world"]].concat())?;
+    let (seeds, plan) = (seeds(&arguments, 1000)?, RunPlan::of_world(&arguments)?);
     let (mut totals, mut failed) = (RunCounts::new(), Vec::new());
     seeds.run(
-        |seed| world::run(RunPlan::new(seed, None), &mut |_, _, _| {}),
+        |seed| world::run(plan.seeded(seed), &mut |_, _, _| {}),
         |seed, verdict| {
             if let Some(violation) = verdict.violation {
                 println!("seed {seed}: {violation}");
@@ -81,7 +83,7 @@ fn run(words: &[String]) -> Result<bool, String> {
         println!("{total:>10}  {name}");
     }
     if let Some(seed) = failed.iter().min() {
-        shrink(RunPlan::new(*seed, None));
+        shrink(plan.seeded(*seed));
     }
     println!("{} seeds, {} failed", seeds.all().count(), failed.len());
     Ok(failed.is_empty())
@@ -133,10 +135,8 @@ fn mutants(words: &[String]) -> Result<bool, String> {
         }
         // A bug that the explorer has found gets only a short search among the seeds.
         let count = if explored.is_some() { 200 } else { usize::MAX };
-        let simulated = seeds.all().take(count).find_map(|seed| {
-            let failure = RunPlan::new(seed, Some(mutant)).failure()?;
-            Some(format!("seed {seed}, by the check `{}`", failure.check))
-        });
+        let simulated =
+            seeds.all().take(count).find_map(|seed| detection(RunPlan::new(seed, Some(mutant))));
         let explored =
             explored.map(|steps| format!("explorer, a violation in {} steps", steps.len()));
         let found: Vec<String> = explored.into_iter().chain(simulated).collect();
@@ -144,5 +144,14 @@ fn mutants(words: &[String]) -> Result<bool, String> {
         let found = if found.is_empty() { "NOT DETECTED".into() } else { found.join("; ") };
         println!("{mutant:?}: {found}");
     }
+    for bug in Part::parse(&arguments)?.of(ServerBug::all()) {
+        let found = seeds.all().find_map(|seed| detection(RunPlan::with_server(seed, Some(bug))));
+        all &= found.is_some();
+        println!("{bug:?}: {}", found.as_deref().unwrap_or("NOT DETECTED"));
+    }
     Ok(all)
+}
+
+fn detection(plan: RunPlan) -> Option<String> {
+    Some(format!("seed {}, by the check `{}`", plan.seed, plan.failure()?.check))
 }

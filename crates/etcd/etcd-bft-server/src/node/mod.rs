@@ -42,6 +42,7 @@ use tokio::sync::watch;
 
 use self::{catch_up::CatchUp, clock::VoteClock, keys::KeyGossip, waiters::Waiters};
 use crate::{
+    approvals::Approvals,
     crypto::{MemberCrypto, random},
     founding::BftOrigin,
     log::RecordLog,
@@ -98,8 +99,7 @@ pub struct BftNode {
     seen: (u64, u64),
     /// The height that the log gave at the start.
     start_height: u64,
-    /// The time on the lease clock at which this member's approval of a signed change ends.
-    approved_until_ms: u64,
+    approvals: Approvals,
     was_member: bool,
     removed_at: Option<Instant>,
 }
@@ -166,6 +166,7 @@ impl BftNode {
             lease_clock_ms: 0,
             keys: 0,
             live_bytes: 0,
+            quota_bytes: config.quota_bytes(),
             file_bytes: 0,
             is_purging: false,
             receives_snapshot: false,
@@ -218,7 +219,7 @@ impl BftNode {
             gossip: KeyGossip::default(),
             seen: (status.incarnation, status.lost_records),
             start_height: status.height,
-            approved_until_ms: 0,
+            approvals: Approvals::default(),
             was_member: status.was_member,
             removed_at: None,
             handle: BftHandle(shared),
@@ -479,7 +480,7 @@ impl BftNode {
         let mut published = shared.published.lock();
         (published.members_epoch, published.members) = (epoch, members.clone());
         drop(published);
-        (self.members, self.approved_until_ms) = (members, 0);
+        (self.members, self.approvals) = (members, Approvals::default());
         self.enforce_revocations();
     }
 
@@ -518,6 +519,7 @@ impl BftNode {
             refusals: refusals.collect(),
         };
         published.time_ahead_ms = status.time_ms.saturating_sub(now(shared).wall_ms);
+        published.quota_bytes = self.machine.quota_bytes(self.members.len());
         published.file_bytes = self.certified.file_bytes;
         published.receives_snapshot = self.catch_up.is_downloading();
         shared.metrics.proposals_pending.set(self.waiters.len().try_into().unwrap_or(i64::MAX));

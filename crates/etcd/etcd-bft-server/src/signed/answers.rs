@@ -16,11 +16,11 @@ use quorate_etcd_proto::etcdserverpb as pb;
 use quorate_etcd_signed::wire::{Action, Answer, Answers, MemberKey, REPLY_BYTES_MAX, View};
 use tokio::task::yield_now;
 
-use super::internal;
+use super::{internal, port::ReplyPort};
 use crate::{
     backend::described,
     outcomes::{BlockState, Kept},
-    shared::BftHandle,
+    shared::Approval,
     state::{Outcome, Step, remaining_seconds},
 };
 
@@ -33,17 +33,17 @@ type Response = Result<Vec<u8>, ServerError>;
 ///
 /// # Errors
 /// A failure of this member alone, which it must not sign.
-pub(super) async fn body(
-    handle: &BftHandle,
+pub(crate) async fn body(
+    member: &impl ReplyPort,
     kept: &Kept,
     bytes_max: usize,
 ) -> Result<Option<Bytes>, ServerError> {
     let (executed, state) = &**kept;
-    let cluster_id = handle.0.origin.cluster_id();
+    let cluster_id = member.cluster_id();
     let Some((caller, steps)) = &executed.statement else {
         let key = |it: &bft::Member| MemberKey { id: it.id, key: it.key.clone() };
         let view = View {
-            genesis: handle.0.origin.genesis_hash().to_vec().into(),
+            genesis: member.genesis_hash().to_vec().into(),
             clock_ms: state.clock_ms,
             revision: state.reader.revision(),
             requires_signatures: state.requires_signatures,
@@ -69,11 +69,10 @@ pub(super) async fn body(
             Step::Read(action) => replier.read(action).await,
             Step::ReadTxn(txn) => replier.txn(txn).await,
             Step::ChangeMembers(change) => {
-                Box::pin(replier.change(handle, change, executed.deadline_ms)).await?
+                Box::pin(replier.change(member, change, executed.deadline_ms)).await?
             }
             Step::Adopted => {
-                let mut are_void = handle.0.outcomes.unsigned_approvals_are_void.subscribe();
-                are_void.wait_for(|are_void| *are_void).await.map_err(internal)?;
+                member.unsigned_approvals_voided().await?;
                 Ok(replier.bare())
             }
         };
@@ -279,12 +278,13 @@ impl Replier<'_> {
     /// this member's own, and is not signed.
     async fn change(
         &self,
-        handle: &BftHandle,
+        member: &impl ReplyPort,
         change: &MembersChange,
         deadline_ms: u64,
     ) -> Result<Response, ServerError> {
         let is_add = matches!(change, MembersChange::Add { .. });
-        let (id, next) = match handle.next_members(&self.state.members, change.clone()).await {
+        let before = &self.state.members;
+        let (id, next) = match member.next_members(before, change.clone()).await {
             // Each member asks the new one for its key, and may get another answer.
             Err(error @ (ServerError::Refused(_) | ServerError::Internal(_))) if is_add => {
                 return Err(error);
@@ -292,7 +292,13 @@ impl Replier<'_> {
             Err(error) => return Ok(Err(error)),
             Ok(planned) => planned,
         };
-        handle.approve_signed(&self.state.members, &next, deadline_ms).await?;
+        if member.listed() == *before && *before != next {
+            let approval = Approval { next: next.clone(), deadline_ms: Some(deadline_ms) };
+            member.approve_and_wait(approval, before).await?;
+        }
+        if member.listed() != next {
+            return Err(ServerError::Refused("the members have changed meanwhile".into()));
+        }
         let (header, members) = (self.header(), described(&next, &self.state.reader));
         Ok(Ok(if is_add {
             let member = members.iter().find(|member| member.id == id).cloned();

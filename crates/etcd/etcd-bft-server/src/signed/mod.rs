@@ -2,11 +2,12 @@
 //!
 //! The checks here only keep useless requests out of the log; the state machine decides. An error
 //! status is this member's own opinion, and a client never takes it as a request's outcome.
-//! `answers` computes a reply, `large` bounds the memory of large ones, and `watch` serves a signed
-//! watch.
+//! `answers` computes a reply through a `port`, `large` bounds the memory of large ones, and `watch`
+//! serves a signed watch.
 
-mod answers;
+pub(crate) mod answers;
 mod large;
+pub(crate) mod port;
 mod watch;
 
 use std::sync::{Arc, atomic::Ordering::Relaxed};

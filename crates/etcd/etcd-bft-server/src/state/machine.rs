@@ -368,7 +368,7 @@ impl Machine {
     }
 
     /// The largest quota that is no higher than some honest member's announcement.
-    fn quota_bytes(&self, members: usize) -> u64 {
+    pub(crate) fn quota_bytes(&self, members: usize) -> u64 {
         let mut quotas: Vec<_> = self.announced.values().map(|it| it.quota_bytes).collect();
         quotas.sort_unstable();
         // With fewer announcements, the deciding one could be a faulty member's.

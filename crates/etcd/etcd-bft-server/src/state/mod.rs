@@ -21,7 +21,7 @@ use quorate_engine::Table;
 pub(crate) use self::allowance::{CHECKPOINT_KEPT_BYTES_MAX, COMMAND_STEPS_MAX};
 pub use self::files::BftDirectory;
 #[cfg(test)]
-pub(crate) use self::machine::signed::{BLOCK_FORGERIES_MAX, SignedBug};
+pub(crate) use self::machine::signed::BLOCK_FORGERIES_MAX;
 pub(crate) use self::{
     allowance::BLOCK_OPERATIONS_MAX,
     digest::StateDigest,

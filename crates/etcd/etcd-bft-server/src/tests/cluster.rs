@@ -22,7 +22,7 @@ use super::{apply, empty_machine, put, request};
 use crate::{
     BftChannel, BftDirectory, BftFounding, BftHandle, BftNode, BftOrigin, BftPeers, BftStop,
     log::RecordLog,
-    request::PUT_KEY_BYTES_MAX,
+    request::{Announcement, PUT_KEY_BYTES_MAX, Request},
     shared::{CONSOLE_MESSAGE_BYTES_MAX, PEER_INBOX_BYTES_MAX},
 };
 
@@ -166,6 +166,48 @@ async fn the_approval_that_completes_a_change_is_answered_with_success() {
             outcome => assert_eq!((asked, outcome.unwrap()), (2, id)),
         }
     }
+    for member in members {
+        member.stop(&network);
+    }
+}
+
+#[tokio::test]
+async fn full_quota_is_a_finding_whose_remedy_works() {
+    let network = Network::default();
+    let members = NAMES.map(|name| Running::start(name, &Arc::new(MemoryVfs::new()), &network));
+    // The first member's own quota is the default, and does not count.
+    for Running(member, _) in &members[1..] {
+        member.ready().await.unwrap();
+        let small = Announcement { client_urls: Vec::new(), quota_bytes: 1 << 20 };
+        member.order(Request::Announce(small), async { Ok(None) }).await.unwrap();
+    }
+    let member = &members[0].0;
+    member.ready().await.unwrap();
+    let order = async |request| member.order(request, async { Ok(None) }).await;
+    let findings = || {
+        let all = member.0.metrics.subsystems.examine().findings.into_iter();
+        all.filter(|it| it.code.starts_with("quota")).collect::<Vec<_>>()
+    };
+    order(put("k", vec![7; 1 << 20], 0)).await.unwrap();
+    order(put("l", "v", 0)).await.unwrap_err();
+    while member.0.published.lock().quota_bytes != 1 << 20 {
+        member.read_barrier().await.unwrap();
+    }
+    let [alarm, low] = findings().try_into().unwrap();
+    assert!(alarm.remedy.contains("does not clear by itself"), "{alarm:?}");
+    assert!(low.remedy.contains("at least 2 members"), "{low:?}");
+
+    let (action, member_id) =
+        (pb::alarm_request::AlarmAction::Deactivate, member.identity().member_id);
+    for command in [
+        Command::DeleteRange(pb::DeleteRangeRequest { key: "k".into(), ..Default::default() }),
+        Command::Compaction(pb::CompactionRequest { revision: 3, physical: false }),
+        Command::Alarm(pb::AlarmRequest { action: action.into(), member_id, alarm: 1 }),
+    ] {
+        order(request(&command)).await.unwrap();
+    }
+    order(put("l", "v", 0)).await.unwrap();
+    assert!(findings().is_empty());
     for member in members {
         member.stop(&network);
     }

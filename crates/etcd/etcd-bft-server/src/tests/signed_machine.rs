@@ -1,4 +1,4 @@
-//! The state machine beside a member that forges, replays and holds back signed requests.
+//! The state machine's rules and limits for signed requests. `quorate-bft-sim` runs it beside liars.
 
 use std::sync::Arc;
 
@@ -6,23 +6,22 @@ use bytes::Bytes;
 use prost::Message;
 use quorate_etcd_kv::{
     Command,
-    auth::{AuthChange, Caller, ROOT},
+    auth::{AuthChange, ROOT},
 };
 use quorate_etcd_proto::{authpb::User, etcdserverpb as pb};
 use quorate_etcd_signed::wire::{
-    Action, DEADLINE_MS_MAX, ENVELOPE_OPERATIONS_MAX, Envelope, Operations, STREAM_SESSION_BYTES,
-    Statement, WatchStart,
+    Action, Ask, Confirmation, DEADLINE_MS_MAX, ENVELOPE_OPERATIONS_MAX, Envelope, Operations,
+    STREAM_SESSION_BYTES, Statement, Submission, View, WatchStart,
 };
 use quorate_keys::signing::UserKeys;
 use quorate_random::SplitMix64;
 
 use super::{apply, cluster::keys, empty_machine, put, request};
 use crate::{
+    fuzz::signed_messages,
     outcomes::{AWAITED_MAX, BlockState, ORIGIN_RESULTS_MAX, Outcomes},
     request::{Announcement, Request},
-    state::{
-        BLOCK_FORGERIES_MAX, Certificates, Executed, Machine, Outcome, SignedBug, Step, Trust,
-    },
+    state::{BLOCK_FORGERIES_MAX, Certificates, Executed, Machine, Outcome, Step, Trust},
 };
 
 const GENESIS: [u8; 32] = [7; 32];
@@ -70,16 +69,15 @@ fn adoption(signer: &str) -> Request {
     signed(&user(signer), 0, 0, vec![Action::RequireSignatures(())])
 }
 
-/// A cluster that requires signatures. `ann` and `stolen` have the role root, and `eve` has none.
+/// A cluster that requires signatures. `ann` has the role root.
 fn adopted() -> Machine {
     let mut actions = vec![action(AuthChange::RoleAdd(ROOT.into()))];
-    for name in [ROOT, "ann", "stolen"] {
+    for name in [ROOT, "ann"] {
         let grant = pb::AuthUserGrantRoleRequest { user: name.into(), role: ROOT.into() };
         actions.push(action(AuthChange::UserAdd(User { name: name.into(), ..User::default() })));
         actions.push(action(AuthChange::UserGrantRole(grant)));
     }
     actions.push(action(AuthChange::Enable(true)));
-    actions.push(Action::RevokeKey(user("stolen").claims().key.fingerprint().to_vec().into()));
     let mut machine = trusting(empty_machine());
     apply(&mut machine, HONEST, 0, &[adoption("admin"), signed(&user("admin"), 1, 0, actions)]);
     for member in 1..=4 {
@@ -88,121 +86,6 @@ fn adopted() -> Machine {
     }
     assert!(machine.requires_signatures() && machine.reader().unwrap().auth().is_enabled());
     machine
-}
-
-/// One lie, made of the envelopes that the liar has seen.
-fn lie(random: &mut SplitMix64, seen: &[Envelope], now_ms: u64, revision: i64) -> Request {
-    let [kind, session, which, ..] = random.draw().to_le_bytes();
-    let (ann, old) = (user("ann"), &seen[usize::from(which) % seen.len()]);
-    let fresh = |signer: &UserKeys| Statement {
-        sequence: now_ms,
-        ..statement(signer, session | 128, now_ms, vec![action(put_of("forged"))])
-    };
-    let by = |signer: &str, one| signed(&user(signer), session | 128, now_ms, vec![one]);
-    let as_root = |command| Command::By(Caller::certified(ROOT), Box::new(command));
-    match kind % 14 {
-        0 => ordered(&Envelope { statement: fresh(&ann).encode_to_vec().into(), ..old.clone() }),
-        1 => ordered(&Statement { genesis: vec![8; 32].into(), ..fresh(&ann) }.seal(&ann).unwrap()),
-        2 => {
-            let own = keys("d");
-            let certificate = Bytes::copy_from_slice(own.certificate.as_bytes());
-            let statement = Statement { certificate, ..fresh(&ann) };
-            ordered(&statement.seal(&UserKeys { key: own.key, ..ann }).unwrap())
-        }
-        3 => {
-            let foreign = UserKeys::for_tests("other", "ann", true).unwrap();
-            ordered(&fresh(&foreign).seal(&foreign).unwrap())
-        }
-        4 => by("stolen", action(put_of("forged"))),
-        5 => by("eve", action(as_root(put_of("forged")))),
-        6 => by("ann", action(AuthChange::RoleAdd("forged".into()))),
-        7 => by("ann", Action::MemberRemove(HONEST)),
-        8 => request(&as_root(put_of("forged"))),
-        9 => request(&as_root(Command::Compaction(pb::CompactionRequest {
-            revision,
-            physical: false,
-        }))),
-        _ => ordered(old),
-    }
-}
-
-/// Runs 100 s of a client's puts, of which the liar holds back some. Returns the first violation.
-fn simulate(seed: u64, bug: Option<SignedBug>) -> Result<(), String> {
-    let (mut random, ann, mut seen) = (SplitMix64::new(seed), user("ann"), Vec::new());
-    let [mut steady, mut restarted] = [adopted(), adopted()];
-    let auth_revision = steady.reader().unwrap().auth().revision();
-    let (mut deadlines, mut sent) = (Vec::new(), Vec::new());
-    for second in 1..=100 {
-        let (now_ms, session) = (second * 1_000, u8::try_from(second / 8 + 2).unwrap());
-        let (key, deadline_ms) = (format!("k{second}"), now_ms + 5_000);
-        let honest = statement(&ann, session, deadline_ms, vec![action(put_of(&key))]);
-        let honest = Statement { sequence: second, ..honest }.seal(&ann).unwrap();
-        deadlines.push((honest.id(), deadline_ms));
-        let is_censored = random.draw().is_multiple_of(4);
-        let passed = if is_censored { vec![] } else { vec![ordered(&honest)] };
-        sent.extend((!is_censored).then_some(key));
-        seen.push(honest);
-        let revision = steady.reader().unwrap().revision();
-        let lies: Vec<_> = (0..3).map(|_| lie(&mut random, &seen, now_ms, revision)).collect();
-        for machine in [&mut steady, &mut restarted] {
-            machine.inject(bug);
-            for (origin, requests) in [(LIAR, &lies), (HONEST, &passed)] {
-                for Executed { id, statement, .. } in
-                    apply(machine, origin, now_ms, requests).executed
-                {
-                    let steps = statement.unwrap().1;
-                    if steps.iter().any(|step| matches!(step, Step::ChangeMembers(_))) {
-                        return Err("the members change".into());
-                    } else if deadlines.iter().any(|it| it.0 == id && it.1 < now_ms) {
-                        return Err("a request runs after its deadline".into());
-                    }
-                }
-            }
-        }
-        if second % 10 == 0 {
-            assert_eq!(steady.checkpoint(second).unwrap(), restarted.checkpoint(second).unwrap());
-            restarted = trusting(Machine::open(restarted.layers, Arc::default()).unwrap());
-        }
-    }
-    let reader = steady.reader().unwrap();
-    let all = pb::RangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() };
-    let pairs = reader.range(&all).unwrap().kvs;
-    for (is_wrong, what) in [
-        (pairs.iter().any(|pair| pair.key == "forged"), "a write that no client may make"),
-        (pairs.iter().any(|pair| pair.version > 1), "a write runs twice"),
-        (sent.iter().any(|key| pairs.iter().all(|it| it.key != key)), "a write is lost"),
-        (reader.auth().revision() != auth_revision, "the roles change"),
-        (reader.compact_revision() > 0, "history is discarded"),
-    ] {
-        if is_wrong {
-            return Err(what.into());
-        }
-    }
-    Ok(())
-}
-
-#[test]
-fn liar_changes_nothing_that_no_client_signed() {
-    for seed in 0..4 {
-        assert_eq!(simulate(seed, None), Ok(()), "seed {seed}");
-    }
-}
-
-#[test]
-fn each_missing_check_of_signed_requests_is_detected() {
-    for (bug, violation) in [
-        (SignedBug::AnyGenesis, "a write that no client may make"),
-        (SignedBug::AnySignature, "a write that no client may make"),
-        (SignedBug::RevokedKeyCounts, "a write that no client may make"),
-        (SignedBug::CallerFromRequest, "a write that no client may make"),
-        (SignedBug::UnsignedCounts, "a write that no client may make"),
-        (SignedBug::AnyDeadline, "a request runs after its deadline"),
-        (SignedBug::AnySequence, "a write runs twice"),
-        (SignedBug::AnybodyAdministers, "the members change"),
-        (SignedBug::OneMemberCompacts, "history is discarded"),
-    ] {
-        assert_eq!(simulate(0, Some(bug)), Err(violation.into()), "{bug:?}");
-    }
 }
 
 #[test]
@@ -264,6 +147,43 @@ fn forgeries_deadlines_and_envelopes_are_bounded() {
         steps.iter().filter(|step| matches!(step, Step::Done(Ok(Outcome::Reply(_))))).count()
     });
     assert_eq!(applied.collect::<Vec<_>>(), [0, ENVELOPE_OPERATIONS_MAX]);
+}
+
+#[test]
+fn mutated_signed_requests_and_replies_stop_no_member_and_pass_no_check() {
+    let range = pb::RangeRequest { key: "k".into(), ..Default::default() };
+    let actions = vec![
+        action(put_of("k")),
+        Action::Range(range),
+        action(AuthChange::RoleAdd("r".into())),
+        Action::LeaseKeepAlive(7),
+        Action::MemberRemove(LIAR),
+    ];
+    let statement = statement(&user("ann"), 2, 0, actions);
+    let answers = signed_messages(&statement.operations).unwrap().unwrap();
+    let is_ok: Vec<_> = answers.list.iter().map(|answer| answer.code == 0).collect();
+    assert_eq!(is_ok, [true, true, true, true, false]);
+
+    let (envelope, member) = (statement.seal(&user("ann")).unwrap(), keys("a"));
+    let reply = |body: Vec<u8>| {
+        let certificate = Bytes::copy_from_slice(member.certificate.as_bytes());
+        let reply = Confirmation { certificate, body: body.into(), ..Default::default() };
+        reply.sign(&member.key, &envelope.id(), 0).unwrap().encode_to_vec()
+    };
+    let valid = [
+        statement.operations.to_vec(),
+        statement.encode_to_vec(),
+        envelope.encode_to_vec(),
+        Submission { ask: Some(Ask::Order(envelope.clone())) }.encode_to_vec(),
+        reply(answers.encode_to_vec()),
+        reply(View { clock_ms: 7, ..Default::default() }.encode_to_vec()),
+    ];
+    let mut random = SplitMix64::new(1);
+    for (round, mut input) in valid.into_iter().cycle().take(300).enumerate() {
+        let at = random.index(input.len());
+        input[at] = random.draw().to_le_bytes()[0];
+        signed_messages(&input).unwrap_or_else(|error| panic!("round {round}: {error:#}"));
+    }
 }
 
 #[test]

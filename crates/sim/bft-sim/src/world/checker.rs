@@ -51,9 +51,14 @@ impl Checker {
 
     /// Creates a unique request.
     pub(super) fn request(&mut self, origin: bft::MemberId) -> Bytes {
+        Bytes::copy_from_slice(&self.next_serial(origin).to_be_bytes())
+    }
+
+    /// The number of a new request. The server's requests have it after their first byte.
+    pub(super) fn next_serial(&mut self, origin: bft::MemberId) -> u64 {
         self.serial += 1;
         self.submitted.insert((origin, self.serial));
-        Bytes::copy_from_slice(&self.serial.to_be_bytes())
+        self.serial
     }
 
     /// Checks a commit. `latest_ms` is the highest time that an honest clock has shown.
@@ -76,7 +81,8 @@ impl Checker {
         })?;
         for batch in commit.batches.iter().filter(|batch| !self.liars.contains(&batch.origin)) {
             for request in &batch.requests {
-                let serial = request.as_ref().try_into().map_or(0, u64::from_be_bytes);
+                let serial = request.get(1..9).unwrap_or(request);
+                let serial = serial.try_into().map_or(0, u64::from_be_bytes);
                 let last = self.last_committed.insert(batch.origin, serial).unwrap_or(0);
                 ensure(self.submitted.remove(&(batch.origin, serial)) && last < serial, || {
                     format!("once: request {serial} is forged, repeated or out of order")

@@ -9,7 +9,8 @@ use quorate_bft::{self as bft, ORIGIN_BATCHES_MAX, protocol::liars_tolerated, ve
 use super::{
     Event, Lie, SKEW_MS, TICK_MS, WALL_MS, World,
     checker::ensure,
-    host::{Host, Process},
+    host::{Application, Host, Process},
+    server::ServerProcess,
 };
 use crate::stand_in::{StandInKey, members};
 
@@ -24,10 +25,14 @@ impl World {
         let records = host.records.iter().map(|(_, record)| record.clone()).collect();
         let (key, mut out) = (StandInKey(host.config.id), Vec::new());
         let engine = bft::Engine::start(host.config.clone(), key, anchor, records, now, &mut out);
+        let mut application: Application = application.unwrap_or_default();
+        let stored = application.server.take().map(|(_, stored)| stored).unwrap_or_default();
+        let server = self.service.as_ref().map(|service| ServerProcess::start(service, stored));
         host.life += 1;
         host.process = Some(Process {
             engine: engine.map_err(|error| format!("start: {error}"))?,
-            application: application.unwrap_or_default(),
+            application,
+            server: server.transpose()?,
             checkpoints: BTreeMap::new(),
             held: Vec::new(),
             stable: None,
@@ -43,6 +48,11 @@ impl World {
     }
 
     pub(super) fn tick(&mut self, index: usize) -> Result<(), String> {
+        // It withdraws before the member submits, so a request that is committed proves that.
+        let is_ready = self.process(index).is_some_and(|process| {
+            process.server.as_ref().is_none_or(|server| server.member.is_ready())
+        });
+        self.tick_server(index)?;
         let Some(Host { config, life, is_liar, process: Some(process), .. }) =
             self.hosts.get_mut(index)
         else {
@@ -52,7 +62,7 @@ impl World {
         let mut events = vec![bft::Event::Tick];
         let is_healed = self.now_ms >= self.plan.heal_ms;
         let submits = if is_healed { !process.has_probed } else { self.rng.one_in(self.idleness) };
-        if status.is_member && submits && (is_healed || self.plan.submissions.take()) {
+        if status.is_member && is_ready && submits && (is_healed || self.plan.submissions.take()) {
             let requests: Vec<_> =
                 (0..=self.rng.below(3)).map(|_| self.checker.request(id)).collect();
             process.waiting += requests.len();
@@ -128,20 +138,30 @@ impl World {
                         let own = commit.batches.iter().filter(|batch| batch.own);
                         let own: usize = own.map(|batch| batch.requests.len()).sum();
                         process.waiting = process.waiting.saturating_sub(own);
-                        self.checker.commit(commit, WALL_MS + SKEW_MS + self.now_ms)?;
+                        self.checker.commit(commit.clone(), WALL_MS + SKEW_MS + self.now_ms)?;
                     }
+                    self.apply_to_server(index, &commit)?;
                 }
                 bft::Effect::Checkpoint { height } => {
-                    process.checkpoints.insert(height, process.application);
+                    let kept = process.application.clone();
+                    let kept =
+                        Application { server: self.checkpoint_server(index, height)?, ..kept };
+                    if let Some(process) = self.process(index) {
+                        process.checkpoints.insert(height, kept);
+                    }
                     self.after(delay_ms, Event::Hash { host, life, height });
                 }
                 bft::Effect::Stable { height, anchor } => {
                     let kept =
                         process.checkpoints.get(&height).ok_or("order: no such checkpoint")?;
-                    process.stable = Some((anchor, *kept));
+                    process.stable = Some((anchor, kept.clone()));
                     process.checkpoints.retain(|other, _| *other > height);
                 }
-                bft::Effect::Members { .. } => {}
+                bft::Effect::Members { members, .. } => {
+                    if let Some(server) = &mut process.server {
+                        server.member.change_members(members);
+                    }
+                }
                 bft::Effect::NeedSnapshot { from } => {
                     self.after(delay_ms, Event::Download { host, life, from: from.id });
                 }

@@ -4,15 +4,19 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use quorate_bft as bft;
+use quorate_etcd_bft_server::simulated::SimulatedSnapshot;
 use quorate_random::SplitMix64;
 
+use super::server::ServerProcess;
 use crate::stand_in::{StandInKey, keyed};
 
 /// The replicated state, which is also its own snapshot.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct Application {
     pub(super) height: u64,
     pub(super) hash: bft::Hash,
+    /// In a checkpoint of the server world: the digest and the snapshot of the server's state.
+    pub(super) server: Option<(bft::State, SimulatedSnapshot)>,
 }
 
 impl Application {
@@ -25,7 +29,9 @@ impl Application {
     }
 
     pub(super) fn state(&self) -> bft::State {
-        bft::State { hash: keyed(self.height, &self.hash), bytes: 40 }
+        let server = self.server.as_ref().map(|(state, _)| state.hash.as_slice());
+        let hash = keyed(self.height, &[&self.hash, server.unwrap_or_default()].concat());
+        bft::State { hash, bytes: 40 }
     }
 }
 
@@ -34,6 +40,7 @@ impl Application {
 pub(super) struct Process {
     pub(super) engine: bft::Engine<StandInKey>,
     pub(super) application: Application,
+    pub(super) server: Option<ServerProcess>,
     pub(super) checkpoints: BTreeMap<u64, Application>,
     /// Messages that wait for the next sync, with their receivers.
     pub(super) held: Vec<(u64, Bytes)>,

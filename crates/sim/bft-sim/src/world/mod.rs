@@ -5,12 +5,15 @@
 //! torn log. In a third of the runs the membership changes. Then the network heals, while the liars
 //! continue. Every honest member must then commit all that it has submitted since its start, and
 //! the agreed time must pass the time of the healing.
+//!
+//! That is the engine world, whose requests mean nothing. `server` adds the server world to it.
 
 mod checker;
 mod driver;
 mod host;
 mod liar;
 mod plan;
+mod server;
 
 use std::collections::BTreeMap;
 
@@ -26,8 +29,13 @@ use self::{
     checker::{Checker, ensure},
     host::{Host, Process},
     liar::Adversary,
+    server::{ServerEvent, Service},
 };
-pub use self::{liar::Lie, plan::RunPlan};
+pub use self::{
+    liar::Lie,
+    plan::RunPlan,
+    server::{ServerBug, ServerLie},
+};
 use crate::stand_in::{StandInKey, genesis, members};
 
 const TICK_MS: u64 = 50;
@@ -35,6 +43,8 @@ const HEARTBEAT_MS: u64 = 100;
 const TIMEOUT_MS: u64 = 300;
 /// The time at which the network heals, unless the run is shrunk.
 const HEAL_MS: u64 = 4000;
+/// The same in the server world, whose clients need several blocks before their first write.
+const SERVER_HEAL_MS: u64 = 8000;
 /// The time after healing within which the run must be live.
 const RECOVERY_MS_MAX: u64 = 200 * TIMEOUT_MS;
 /// Honest wall clocks start within `SKEW_MS` after this.
@@ -86,6 +96,7 @@ enum Event {
     },
     /// Begins the next phase of faults, or heals the network and checks liveness.
     Faults,
+    Server(ServerEvent),
 }
 
 struct World {
@@ -97,6 +108,8 @@ struct World {
     hosts: Vec<Host>,
     adversary: Adversary,
     checker: Checker,
+    /// `None` in the engine world.
+    service: Option<Service>,
     /// One in this many messages is lost; none if 0.
     loss: u64,
     delay_ms: u64,
@@ -136,7 +149,7 @@ impl World {
             let leaving = rng.below(count + 1);
             (rng.below(HEAL_MS), members((1..=count + 1).filter(|id| *id != leaving)))
         });
-        let change = change.filter(|_| plan.changes.take());
+        let change = change.filter(|_| !plan.has_server && plan.changes.take());
         checker.add_epoch(&genesis.members);
         if let Some((_, next)) = &change {
             checker.add_epoch(next);
@@ -167,6 +180,7 @@ impl World {
             hosts,
             adversary: Adversary::new(lies, signers, everyone, SplitMix64::new(!seed)),
             checker,
+            service: None,
             loss: 0,
             delay_ms: 1,
             idleness: rng.one_of([2, 4, 8, 60]),
@@ -177,6 +191,9 @@ impl World {
     }
 
     fn run(&mut self, wiretap: Wiretap<'_>) -> Result<(), String> {
+        if self.plan.has_server {
+            self.begin_service()?;
+        }
         for host in 0..self.hosts.len() {
             self.start(host)?;
         }
@@ -200,11 +217,12 @@ impl World {
                     self.download(host, from)?;
                 }
                 Event::Start { host } => self.start(host)?,
+                Event::Server(event) => self.serve(event)?,
                 Event::Faults if now_ms < self.plan.heal_ms => self.next_fault_phase(),
                 Event::Faults => {
                     (self.loss, self.delay_ms) = (0, 10);
                     self.hosts.iter_mut().for_each(|host| host.side = 0);
-                    let Some(problem) = self.unfinished() else { break };
+                    let Some(problem) = self.unfinished_service() else { break };
                     let deadline_ms = self.plan.heal_ms + RECOVERY_MS_MAX;
                     ensure(now_ms < deadline_ms, || format!("liveness: {problem}"))?;
                     self.after(TICK_MS, Event::Faults);
@@ -256,7 +274,7 @@ impl World {
             let is_done = process.has_probed
                 && process.waiting == 0
                 && status.time_ms >= WALL_MS + SKEW_MS + self.plan.heal_ms
-                && status.epoch == u64::from(self.change.is_some());
+                && (self.plan.has_server || status.epoch == u64::from(self.change.is_some()));
             (!is_done).then(|| format!("{id} has {} requests left at {status:?}", process.waiting))
         })
     }

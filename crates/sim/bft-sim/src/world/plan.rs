@@ -3,7 +3,7 @@
 use quorate_bft as bft;
 use quorate_sim_kit::{Arguments, Case, Dimension, Failure, Quota};
 
-use super::HEAL_MS;
+use super::{HEAL_MS, SERVER_HEAL_MS, ServerBug};
 
 /// The settings of one run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -12,11 +12,15 @@ pub struct RunPlan {
     pub seed: u64,
     /// The injected bug of all engines.
     pub mutant: Option<bft::Mutant>,
+    /// The injected bug of the server world.
+    pub server_bug: Option<ServerBug>,
+    pub(super) has_server: bool,
     pub(super) heal_ms: u64,
     pub(super) crashes: Quota,
     /// Phases with loss, delay or a partition.
     pub(super) network_faults: Quota,
-    /// Kinds of [`Lie`](super::Lie), in the order of their declaration.
+    /// Kinds of [`Lie`](super::Lie), then of [`ServerLie`](super::ServerLie), in the order
+    /// of their declaration.
     pub(super) lies: Quota,
     /// Membership changes.
     pub(super) changes: Quota,
@@ -25,11 +29,13 @@ pub struct RunPlan {
 }
 
 impl RunPlan {
-    /// The full-size plan of `seed`.
+    /// The full-size plan of `seed` in the engine world.
     pub fn new(seed: u64, mutant: Option<bft::Mutant>) -> Self {
         Self {
             seed,
             mutant,
+            server_bug: None,
+            has_server: false,
             heal_ms: HEAL_MS,
             crashes: Quota::UNLIMITED,
             network_faults: Quota::UNLIMITED,
@@ -39,11 +45,36 @@ impl RunPlan {
         }
     }
 
+    /// The full-size plan of `seed` in the server world.
+    pub fn with_server(seed: u64, server_bug: Option<ServerBug>) -> Self {
+        Self { server_bug, has_server: true, heal_ms: SERVER_HEAL_MS, ..Self::new(seed, None) }
+    }
+
+    /// The full-size plan of seed 0 in the world that `--world` names.
+    pub fn of_world(arguments: &Arguments) -> Result<Self, String> {
+        match arguments.text("world") {
+            None | Some("engine") => Ok(Self::new(0, None)),
+            Some("server") => Ok(Self::with_server(0, None)),
+            Some(other) => Err(format!("--world {other}: not engine or server")),
+        }
+    }
+
+    /// The same plan with another seed.
+    #[must_use]
+    pub fn seeded(self, seed: u64) -> Self {
+        Self { seed, ..self }
+    }
+
     /// The plan that the options of `trace` or `shrink` describe.
     pub fn parse(words: &[impl AsRef<str>]) -> Result<Self, String> {
-        let arguments = Arguments::parse(words, &Self::options(&["seed", "mutant"]))?;
-        let mutant = arguments.choice("mutant", &bft::Mutant::ALL)?;
-        Self::new(arguments.number_or("seed", 0)?, mutant).resized(&arguments)
+        let arguments = Arguments::parse(words, &Self::options(&["world", "seed", "mutant"]))?;
+        let mut plan = Self::of_world(&arguments)?.seeded(arguments.number_or("seed", 0)?);
+        if plan.has_server {
+            plan.server_bug = arguments.choice("mutant", &ServerBug::all())?;
+        } else {
+            plan.mutant = arguments.choice("mutant", &bft::Mutant::ALL)?;
+        }
+        plan.resized(&arguments)
     }
 }
 
@@ -92,7 +123,9 @@ impl Case for RunPlan {
     }
 
     fn command(&self) -> String {
-        let mutant = self.mutant.map(|mutant| format!(" --mutant {mutant:?}")).unwrap_or_default();
-        format!("quorate-bft-sim trace --seed {}{mutant}", self.seed)
+        let world = if self.has_server { " --world server" } else { "" };
+        let mutant = self.mutant.map(|mutant| format!(" --mutant {mutant:?}"));
+        let mutant = mutant.or(self.server_bug.map(|bug| format!(" --mutant {bug:?}")));
+        format!("quorate-bft-sim trace{world} --seed {}{}", self.seed, mutant.unwrap_or_default())
     }
 }

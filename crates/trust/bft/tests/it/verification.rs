@@ -3,7 +3,7 @@
 use quorate_bft_sim::{
     explorer::{ExplorerBound, explore},
     fuzz, twins,
-    world::{self, Lie, RunCounts, RunPlan},
+    world::{self, Lie, RunCounts, RunPlan, ServerLie},
 };
 use quorate_random::SplitMix64;
 use quorate_sim_kit::Case;
@@ -37,6 +37,18 @@ fn seeds_with_every_kind_of_liar_are_safe_and_live() {
 }
 
 #[test]
+fn liars_neither_forge_nor_hide_what_clients_sign() {
+    let mut counts = RunCounts::new();
+    for seed in 0..6 {
+        let verdict = world::run(RunPlan::with_server(seed, None), &mut |_, _, _| {});
+        assert_eq!(verdict.violation, None, "seed {seed}");
+        assert!(verdict.counts["statements confirmed"] >= 6, "seed {seed}");
+        counts.extend(verdict.counts);
+    }
+    assert!(ServerLie::ALL.iter().all(|lie| counts.contains_key(&format!("runs with {lie:?}"))));
+}
+
+#[test]
 fn equivocating_leader_fails_however_it_splits_the_others() {
     for split in 0..8_u8 {
         let sides = [1, 2, 4].map(|bit| split & bit != 0);
@@ -57,10 +69,11 @@ fn equivocating_leader_succeeds_against_a_smaller_quorum() {
 /// Otherwise shrinking could end at a failure that it has caused itself.
 #[test]
 fn lowest_size_of_each_dimension_passes() {
-    let mut plan = RunPlan::new(1, None);
-    for dimension in RunPlan::DIMENSIONS.iter().rev() {
-        (dimension.set)(&mut plan, dimension.min);
-        assert_eq!(plan.failure(), None, "{plan:?}");
+    for mut plan in [RunPlan::new(1, None), RunPlan::with_server(1, None)] {
+        for dimension in RunPlan::DIMENSIONS.iter().rev() {
+            (dimension.set)(&mut plan, dimension.min);
+            assert_eq!(plan.failure(), None, "{plan:?}");
+        }
     }
 }
 
@@ -79,14 +92,16 @@ fn failing_seed_shrinks_to_a_command_that_replays_it() {
 
 #[test]
 fn one_seed_is_one_run() {
-    let trace = || {
+    let trace = |plan| {
         let mut trace = Vec::new();
-        world::run(RunPlan::new(5, None), &mut |now_ms, to, bytes| {
+        world::run(plan, &mut |now_ms, to, bytes| {
             trace.push((now_ms, to, bytes.clone()));
         });
         trace
     };
-    assert!(trace() == trace());
+    for plan in [RunPlan::new(5, None), RunPlan::with_server(5, None)] {
+        assert!(trace(plan) == trace(plan));
+    }
 }
 
 #[test]

@@ -25,6 +25,7 @@ use quorate_keys::signing::UserClaims;
 use super::{Answer, Machine, Outcome, Queued};
 use crate::{
     members::faulty,
+    mutant::SignedBug,
     request::{PUT_KEY_BYTES_MAX, Traits},
     state::{
         BLOCK_OPERATIONS_MAX,
@@ -67,27 +68,12 @@ pub(crate) struct Trust {
     pub(crate) certificates: Certificates,
 }
 
-/// A check that a test switches off.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum SignedBug {
-    AnyGenesis,
-    AnySignature,
-    AnyDeadline,
-    AnySequence,
-    RevokedKeyCounts,
-    AnybodyAdministers,
-    CallerFromRequest,
-    UnsignedCounts,
-    OneMemberCompacts,
-}
-
 /// The part of the machine that is not replicated.
 #[derive(Debug, Default)]
 pub(super) struct Verification {
     trust: Option<Trust>,
     /// By origin, in this block.
     forgeries: BTreeMap<u64, usize>,
-    #[cfg(test)]
     bug: Option<SignedBug>,
 }
 
@@ -140,20 +126,13 @@ impl Machine {
         self.signers.adopted.is_some()
     }
 
-    #[cfg(test)]
     pub(crate) fn inject(&mut self, bug: Option<SignedBug>) {
         self.verification.bug = bug;
     }
 
-    #[cfg(test)]
-    fn has(&self, bug: SignedBug) -> bool {
-        self.verification.bug == Some(bug)
-    }
-
-    #[cfg(not(test))]
-    #[expect(clippy::unused_self, reason = "only tests inject bugs")]
-    fn has(&self, _: SignedBug) -> bool {
-        false
+    /// Whether this bug is injected, in a build that has the bugs.
+    pub(crate) fn has(&self, bug: SignedBug) -> bool {
+        cfg!(feature = "mutants") && self.verification.bug == Some(bug)
     }
 
     pub(super) fn begin_signed(&mut self) {

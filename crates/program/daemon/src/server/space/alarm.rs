@@ -70,7 +70,7 @@ impl AlarmPort for Handle {
 
 impl AlarmPort for BftHandle {
     fn is_raised(&self) -> Option<bool> {
-        is_raised(self)
+        is_raised(self).filter(|_| !self.requires_signatures())
     }
 
     fn change(&self, action: AlarmAction) -> Applied {
