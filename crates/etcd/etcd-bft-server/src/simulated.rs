@@ -21,6 +21,7 @@ use quorate_keys::signing::MemberKeys;
 use crate::{
     approvals::Approvals,
     backend::members_after,
+    members::Listing,
     outcomes::{BlockState, Kept},
     shared::Approval,
     signed::{answers, port::ReplyPort},
@@ -216,6 +217,12 @@ impl SimulatedMember {
     }
 }
 
+/// The member with a name, which the server needs to change its URLs.
+pub fn named(member: &bft::Member) -> bft::Member {
+    let listing = Listing { name: format!("member{}", member.id), ..Listing::default() };
+    listing.into_member(member.id, &member.key)
+}
+
 /// The members after an update of one's peer URL.
 pub fn members_after_move(
     before: &[bft::Member],
@@ -240,6 +247,10 @@ impl ReplyPort for Port<'_> {
 
     fn genesis_hash(&self) -> [u8; 32] {
         self.genesis
+    }
+
+    fn is_revoked(&self, _: &bft::Member) -> bool {
+        false
     }
 
     fn listed(&self) -> Vec<bft::Member> {

@@ -12,6 +12,9 @@ pub(crate) trait ReplyPort: Sync {
 
     fn genesis_hash(&self) -> [u8; 32];
 
+    /// Whether the root has revoked the key of `member`.
+    fn is_revoked(&self, member: &bft::Member) -> bool;
+
     /// The present members, by id.
     fn listed(&self) -> Vec<bft::Member>;
 
@@ -40,6 +43,10 @@ impl ReplyPort for BftHandle {
 
     fn genesis_hash(&self) -> [u8; 32] {
         self.0.origin.genesis_hash()
+    }
+
+    fn is_revoked(&self, member: &bft::Member) -> bool {
+        self.0.revocations.lock().is_revoked(member)
     }
 
     fn listed(&self) -> Vec<bft::Member> {

@@ -22,6 +22,7 @@ use quorate_bft::{
     self as bft,
     protocol::{Signer, liars_tolerated},
 };
+use quorate_etcd_bft_server::simulated::named;
 use quorate_random::SplitMix64;
 use quorate_sim_kit::EventQueue;
 
@@ -138,6 +139,9 @@ impl World {
         let mut rng = SplitMix64::new(seed);
         let count = rng.one_of([4, 4, 4, 4, 4, 4, 5, 7]);
         let mut genesis = genesis(count);
+        if plan.has_server {
+            genesis.members = genesis.members.iter().map(named).collect();
+        }
         genesis.checkpoint_blocks = 4 + rng.below(28);
         let mut checker = Checker::default();
         while checker.liars.len() < liars_tolerated(genesis.members.len()) {
