@@ -45,7 +45,7 @@ const REDIAL_PAUSE: Duration = Duration::from_millis(200);
 const ERROR_CHARS_MAX: usize = 400;
 
 /// The number of faulty members that a cluster of this size tolerates; at least one.
-pub(crate) fn faulty(members: usize) -> usize {
+pub fn faulty(members: usize) -> usize {
     (members.saturating_sub(1) / 3).max(1)
 }
 
@@ -150,13 +150,13 @@ impl Link {
 /// The valid confirmations of one request, by endpoint. It keeps only the hash of each body, since
 /// the confirmation that completes a quorum brings the body again.
 #[derive(Debug, Default)]
-pub(crate) struct Tally(BTreeMap<usize, ([u8; 32], Confirmation)>);
+pub struct Tally(BTreeMap<usize, ([u8; 32], Confirmation)>);
 
 impl Tally {
     /// Adds a confirmation. Returns those with its body, without certificates and signatures, once
     /// `needed` members have signed it. An endpoint counts once, and so does a member that answers
     /// at several.
-    pub(crate) fn add(
+    pub fn add(
         &mut self,
         at: usize,
         new: Confirmation,
