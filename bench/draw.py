@@ -1,0 +1,98 @@
+"""Draws the README's chart from the lines that `quorate bench -w json` prints.
+
+    quorate bench etcd=PATH Quorate=PATH --fill-once -w json --load ... > docs/beside-etcd.jsonl
+    python3 bench/draw.py < docs/beside-etcd.jsonl > docs/beside-etcd.svg
+
+`quorate bench --plot` draws all figures of one run. This draws three, large enough for a first
+page, and takes the lines of several runs, since the loads need different durations.
+"""
+import json
+import math
+import sys
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+from html import escape
+
+# Each figure's name in the JSON, its title, and its direction.
+FIGURES = (
+    ("operations_per_second", "Operations a second", "more is better"),
+    ("p99_ms", "p99 latency, ms", "less is better"),
+    ("peak_memory_mb", "Peak memory, MB", "less is better"),
+)
+# Other loads keep the names that the benchmark gives them.
+LABELS = {
+    "put,clients=1": "Puts, 1 client",
+    "put,clients=100": "Puts, 100 clients",
+    "put,clients=1000": "Puts, 1,000 clients",
+    "get": "Linearizable gets",
+    "get,span=1000": "Ranges of 1,000 keys",
+    "kubernetes,size=2000": "Like Kubernetes, 2 GB",
+}
+COLOURS = ("#a0a0a0", "#0072b2")
+# Sizes in pixels.
+MARGIN, LABEL_WIDTH, COLUMN_WIDTH, BAR_WIDTH = 16, 190, 210, 140
+HEAD_HEIGHT, ROW_HEIGHT, BAR_HEIGHT = 60, 42, 16
+
+
+@dataclass
+class Row:
+    load: str
+    # The medians, by cluster and figure.
+    medians: dict[str, dict[str, float]]
+
+
+def parse(lines: Iterable[str]) -> list[Row]:
+    """One row for each load. The machine's floor is left out."""
+    rows = []
+    for number, line in enumerate(lines, 1):
+        try:
+            result = json.loads(line)
+            if "floor" not in result:
+                medians = {
+                    cluster["name"]: {key: float(cluster["figures"][key]["median"]) for key, _, _ in FIGURES}
+                    for cluster in result["clusters"]
+                }
+                rows.append(Row(result["load"], medians))
+        except (KeyError, TypeError, ValueError) as error:
+            raise SystemExit(f"line {number} is no result of `quorate bench -w json` on clusters that it started: {error!r}") from error
+    if not rows or any(len(row.medians) != len(COLOURS) or list(row.medians) != list(rows[0].medians) for row in rows):
+        raise SystemExit("expected at least one load, each on the same two clusters in the same order")
+    for row in rows:
+        if not all(math.isfinite(value) and value > 0 for medians in row.medians.values() for value in medians.values()):
+            raise SystemExit(f"a figure of the load {row.load} is no positive number")
+    return rows
+
+
+def bars(row: Row, key: str, left: int, top: int) -> Iterator[str]:
+    """Bars from zero. Each pair has its own scale, since the loads differ by orders of magnitude."""
+    values = [medians[key] for medians in row.medians.values()]
+    for place, (value, colour) in enumerate(zip(values, COLOURS, strict=True)):
+        width, y = BAR_WIDTH * value / max(values), top + place * BAR_HEIGHT
+        digits = f"{value:,.0f}" if value >= 100 else f"{value:.3g}"
+        yield f'<rect x="{left}" y="{y}" width="{width:.1f}" height="{BAR_HEIGHT - 2}" fill="{colour}"/>'
+        yield f'<text x="{left + width + 5:.1f}" y="{y + 12}" font-size="12">{digits}</text>'
+
+
+def draw(rows: list[Row]) -> Iterator[str]:
+    """The lines of the SVG file."""
+    width, height = LABEL_WIDTH + len(FIGURES) * COLUMN_WIDTH, HEAD_HEIGHT + len(rows) * ROW_HEIGHT + MARGIN // 2
+    lefts = range(LABEL_WIDTH, width, COLUMN_WIDTH)
+    yield f'<svg xmlns="http://www.w3.org/2000/svg" width="{width}" height="{height}" viewBox="0 0 {width} {height}" font-family="sans-serif" font-size="14">'
+    yield '<rect width="100%" height="100%" fill="white"/>'
+    for place, (name, colour) in enumerate(zip(rows[0].medians, COLOURS, strict=True)):
+        y = MARGIN + place * (BAR_HEIGHT + 2)
+        yield f'<rect x="{MARGIN}" y="{y}" width="14" height="14" fill="{colour}"/>'
+        yield f'<text x="{MARGIN + 20}" y="{y + 12}">{escape(name)}</text>'
+    for left, (_, title, direction) in zip(lefts, FIGURES, strict=True):
+        yield f'<text x="{left}" y="{MARGIN + 12}" font-weight="bold">{title}</text>'
+        yield f'<text x="{left}" y="{MARGIN + 30}" font-size="12" fill="#555">{direction}</text>'
+    for place, row in enumerate(rows):
+        top = HEAD_HEIGHT + place * ROW_HEIGHT
+        yield f'<text x="{MARGIN}" y="{top + 20}">{escape(LABELS.get(row.load, row.load))}</text>'
+        for left, (key, _, _) in zip(lefts, FIGURES, strict=True):
+            yield from bars(row, key, left, top)
+    yield "</svg>"
+
+
+if __name__ == "__main__":
+    print("\n".join(draw(parse(sys.stdin))))
