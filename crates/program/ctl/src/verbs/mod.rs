@@ -143,7 +143,7 @@ enum Verb {
     Snapshot(snapshot::SnapshotVerb),
     /// Defragment members to release free disk space
     Defrag(maintenance::DefragArgs),
-    /// Downgrade the cluster to an earlier version
+    /// Downgrade an etcd cluster; Quorate refuses it
     #[command(subcommand, alias = "do")]
     Downgrade(maintenance::DowngradeVerb),
     /// Show the members' builds, and raise the feature level
