@@ -1,4 +1,4 @@
-//! The state machine's rules and limits for signed requests. `quorate-bft-sim` runs it beside liars.
+//! The state machine's rules and limits for signed requests.
 
 use std::sync::Arc;
 
