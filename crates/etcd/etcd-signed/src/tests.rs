@@ -61,7 +61,7 @@ impl World {
     fn view(&self, ids: &[u64], revision: i64) -> View {
         let key = |id| Bytes::copy_from_slice(self.keys(id).key.public_key().as_bytes());
         let members = ids.iter().map(|&id| MemberKey { id, key: key(id) }).collect();
-        View { members, revision, ..View::default() }
+        View { revision, members, ..View::default() }
     }
 
     fn signed(&self, key: u64, member: u64, body: &Bytes, at: (RequestId, u64)) -> Confirmation {

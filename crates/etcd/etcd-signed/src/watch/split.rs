@@ -129,7 +129,7 @@ mod tests {
         let (one, other) = (one.unwrap(), other.unwrap());
         assert_eq!(one.items[1], other.items[0]);
         assert!(one.encoded.values().any(|it| *it == encoded([6, 6])) && !one.is_cut);
-        assert_eq!(Split::of(&encoded([5; 10_000])).unwrap().items.len(), 1);
+        assert_eq!(Split::of(&encoded(vec![5; 10_000])).unwrap().items.len(), 1);
         let many = Split::of(&encoded(1..10_000)).unwrap();
         assert_eq!((many.items.len(), many.is_cut), (RESPONSE_REVISIONS_MAX, true));
         assert!(Split::of(&encoded([i64::MIN])).is_none());

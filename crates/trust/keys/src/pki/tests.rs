@@ -119,7 +119,7 @@ fn proxy_certificate_names_no_user_also_when_it_is_renewed() {
     let first = pki.issue(&proxy).unwrap().join("tls.crt");
     assert!(first.ends_with("proxies/edge/tls.crt"));
     for path in [first, pki.renew(&proxy).unwrap().certificate] {
-        let (_, pem) = x509_parser::pem::parse_x509_pem(&std::fs::read(path).unwrap()).unwrap();
+        let (_, pem) = x509_parser::pem::parse_x509_pem(&fs::read(path).unwrap()).unwrap();
         let certificate = pem.parse_x509().unwrap();
         assert_eq!(certificate.subject().to_string(), "OU=edge");
         assert!(!certificate.extended_key_usage().unwrap().unwrap().value.server_auth);
