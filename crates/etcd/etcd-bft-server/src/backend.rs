@@ -161,9 +161,10 @@ impl Backend for BftHandle {
         self.read_barrier().await?;
         self.reader().access(caller)?.root()?;
         self.check_unsigned_approval(caller)?;
-        let (id, next) = self.next_members(&self.listed(), change).await?;
+        let before = self.listed();
+        let (id, next) = self.next_members(&before, change).await?;
         self.reader().access(caller)?.root()?;
-        self.approve(Approval { next: next.clone(), deadline_ms: None }).await?;
+        self.approve(Approval { before, next: next.clone(), deadline_ms: None }).await?;
         // The approval executes no later than the first barrier. If it ends the epoch, the second
         // is in the next one, which a removed member never sees.
         let mut executed = Box::pin(async {

@@ -113,6 +113,8 @@ pub(crate) struct Submission {
 /// A change of the members that this member is to approve.
 #[derive(Debug)]
 pub(crate) struct Approval {
+    /// The members from which the change was planned, by id.
+    pub(crate) before: Vec<bft::Member>,
     pub(crate) next: Vec<bft::Member>,
     /// The deadline of the signed request on the lease clock; `None` for an unsigned one.
     pub(crate) deadline_ms: Option<u64>,

@@ -3,15 +3,19 @@
 //! A load generator shares its machine with the servers that it measures, so a call passes no
 //! middleware and no task but the connection's. A broken connection is not dialled again.
 
-use std::io::{self, Read};
+use std::{
+    io::{self, Read},
+    time::Duration,
+};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use flate2::read::{GzDecoder, ZlibDecoder};
-use h2::{RecvStream, SendStream, client::SendRequest};
+use h2::{Ping, PingPong, RecvStream, SendStream, client::SendRequest};
 use http::{
     HeaderMap, HeaderValue, Request, Response, StatusCode, Uri, header, request, uri::PathAndQuery,
 };
 use prost::Message;
+use tokio::time::{sleep, timeout};
 pub use tonic::Code;
 
 use crate::Target;
@@ -24,6 +28,9 @@ const INFLATED_BYTES_MAX: usize = 2 << 30;
 const KEPT_BUFFER_BYTES_MAX: usize = 16 << 10;
 /// The size of the headers, and of the trailers, of a server that is not trusted.
 const UNTRUSTED_HEADER_BYTES_MAX: u32 = 16 << 10;
+/// The pause between pings of such a server, and the time that it has to answer one. HTTP/2 keeps
+/// abandoned calls until it can write them, so a silent connection must end.
+const UNTRUSTED_SILENCE_MAX: Duration = Duration::from_secs(10);
 
 /// The reason why a call fails.
 #[derive(Debug, thiserror::Error)]
@@ -77,7 +84,7 @@ impl Channel {
     /// # Errors
     /// As [`Target::connect`].
     pub async fn connect(target: &Target) -> io::Result<Self> {
-        Self::handshake(target, h2::client::Builder::new().data_frame_budget(1 << 30)).await
+        Self::handshake(target, h2::client::Builder::new().data_frame_budget(1 << 30), false).await
     }
 
     /// Connects to a server that may try to exhaust this process's memory, and bounds what HTTP/2
@@ -88,17 +95,27 @@ impl Channel {
     pub async fn connect_untrusted(target: &Target) -> io::Result<Self> {
         let mut builder = h2::client::Builder::new();
         builder.enable_push(false).max_header_list_size(UNTRUSTED_HEADER_BYTES_MAX);
-        Self::handshake(target, builder.data_frame_budget(64 << 20)).await
+        Self::handshake(target, builder.data_frame_budget(64 << 20), true).await
     }
 
-    async fn handshake(target: &Target, builder: &mut h2::client::Builder) -> io::Result<Self> {
-        let (sender, connection) = builder
+    async fn handshake(
+        target: &Target,
+        builder: &mut h2::client::Builder,
+        is_pinged: bool,
+    ) -> io::Result<Self> {
+        let (sender, mut connection) = builder
             .initial_window_size(1 << 20)
             .initial_connection_window_size(16 << 20)
             .handshake(target.connect().await?)
             .await
             .map_err(io::Error::other)?;
-        tokio::spawn(connection);
+        let pings = if is_pinged { connection.ping_pong() } else { None };
+        tokio::spawn(async move {
+            tokio::select! {
+                _ = connection => {}
+                () = until_silent(pings) => {}
+            }
+        });
         Ok(Self { sender, origin: target.origin(), token: None, response_bytes_max: usize::MAX })
     }
 
@@ -180,6 +197,9 @@ impl Channel {
         first: Bytes,
         is_last: bool,
     ) -> Result<Call, CallError> {
+        if self.sender.current_max_send_streams() == 0 {
+            return Err(CallError::Incomplete("a stream, since the server allows none"));
+        }
         let head = self.head(path, "application/grpc");
         let head = head.header(header::TE, HeaderValue::from_static("trailers")).body(());
         let head = head.map_err(CallError::invalid)?;
@@ -279,6 +299,17 @@ impl Call {
     }
 }
 
+/// Returns when a ping has no answer in time; without `pings`, never.
+async fn until_silent(pings: Option<PingPong>) {
+    let Some(mut pings) = pings else { return std::future::pending().await };
+    loop {
+        sleep(UNTRUSTED_SILENCE_MAX).await;
+        if timeout(UNTRUSTED_SILENCE_MAX, pings.ping(Ping::opaque())).await.is_err() {
+            return;
+        }
+    }
+}
+
 /// Encodes a message with gRPC's length prefix.
 pub fn frame(message: &impl Message) -> Result<Bytes, CallError> {
     let bytes = message.encoded_len();
@@ -346,6 +377,16 @@ fn percent_decoded(mut text: &[u8]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn connection_to_a_silent_untrusted_server_ends() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let target = Target::parse(&listener.local_addr().unwrap().to_string(), None).unwrap();
+        let channel = Channel::connect_untrusted(&target).await.unwrap();
+        tokio::time::pause();
+        let call = timeout(3 * UNTRUSTED_SILENCE_MAX, channel.unary::<()>("/a.B/C", &())).await;
+        assert!(matches!(call, Ok(Err(CallError::Broken(_)))), "{call:?}");
+    }
 
     #[test]
     fn compressed_response_is_inflated_up_to_a_limit() {

@@ -13,6 +13,12 @@ use crate::{approvals::Approvals, outcomes::BlockState, shared::Approval, state:
 impl BftNode {
     pub(super) fn approve(&mut self, approval: Approval) -> Result<(), ServerError> {
         Approvals::check(&self.machine, approval.deadline_ms)?;
+        if !self.members.iter().all(|it| approval.before.contains(it))
+            || self.members.len() != approval.before.len()
+        {
+            // The epoch has ended since the caller looked. It sees the outcome in the new list.
+            return Ok(());
+        }
         let refused = |error| ServerError::Refused(format!("{error:#}"));
         self.step(bft::Event::Approve(approval.next)).map_err(refused)?;
         self.approvals.note(approval.deadline_ms);

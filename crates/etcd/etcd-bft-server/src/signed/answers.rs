@@ -297,7 +297,11 @@ impl Replier<'_> {
             Ok(planned) => planned,
         };
         if member.listed() == *before && *before != next {
-            let approval = Approval { next: next.clone(), deadline_ms: Some(deadline_ms) };
+            let approval = Approval {
+                before: before.clone(),
+                next: next.clone(),
+                deadline_ms: Some(deadline_ms),
+            };
             member.approve_and_wait(approval, before).await?;
         }
         if member.listed() != next {

@@ -209,7 +209,7 @@ impl SignedService {
 impl Service for SignedService {
     fn spec(&self) -> ServiceSpec {
         ServiceSpec {
-            methods: vec![MethodSpec::unary(SUBMIT_PATH), MethodSpec::server_stream(WATCH_PATH)],
+            methods: vec![MethodSpec::unary(SUBMIT_PATH), MethodSpec::bidi_stream(WATCH_PATH)],
             http_prefixes: Vec::new(),
             limits: ServiceLimits { message_bytes_max: REQUEST_BYTES_MAX, ..Default::default() },
         }
@@ -218,12 +218,11 @@ impl Service for SignedService {
     fn call(self: Arc<Self>, mut call: GrpcCall) -> CallFuture {
         Box::pin(async move {
             if call.method().path == WATCH_PATH {
-                // A client that keeps its half of the call open is served at once.
                 let mut envelopes = call.messages();
                 let first = tokio_stream::StreamExt::next(&mut envelopes).await;
                 let envelope =
                     first.ok_or_else(|| Status::internal("the call has no request"))??;
-                return Ok(CallReply::stream(Box::pin(self.watch(envelope)).await?));
+                return Ok(CallReply::stream(Box::pin(self.watch(envelope, envelopes)).await?));
             }
             let Submission { ask } = call.message().await?;
             let ask =

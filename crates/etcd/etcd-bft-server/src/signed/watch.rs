@@ -16,7 +16,7 @@ use quorate_etcd_signed::wire::{
     Action, Confirmation, Envelope, Operation, Operations, REPLY_BYTES_MAX, REVOKED_TEXT,
     RequestId, WatchStart,
 };
-use quorate_rpc::Status;
+use quorate_rpc::{Status, grpc::RequestStream};
 use tokio::{sync::mpsc, time::interval};
 use tokio_stream::{StreamExt, wrappers::ReceiverStream};
 
@@ -32,6 +32,7 @@ impl SignedService {
     pub(super) async fn watch(
         self: Arc<Self>,
         envelope: Envelope,
+        later: RequestStream<Envelope>,
     ) -> Result<ReceiverStream<Result<Confirmation, Status>>, ServerError> {
         self.handle.ready().await?;
         let (id, statement, claims) = self.verify(&envelope)?;
@@ -68,7 +69,7 @@ impl SignedService {
             ask(&asker, RequestUnion::CreateRequest(create));
             tokio::select! {
                 () = sender.closed() => {}
-                Err(error) = self.follow(id, session, progress_at, &asker, &sender) => {
+                Err(error) = self.follow(id, session, progress_at, later, &asker, &sender) => {
                     drop(sender.send(Err(error.into())).await);
                 }
             }
@@ -82,13 +83,19 @@ impl SignedService {
         mut id: RequestId,
         mut session: WatchSession<Requests>,
         mut progress_at: i64,
+        later: RequestStream<Envelope>,
         asker: &mpsc::Sender<Result<WatchRequest, ServerError>>,
         sender: &mpsc::Sender<Result<Confirmation, Status>>,
     ) -> Result<(), ServerError> {
         let (mut index, mut polls) = (0, interval(PROGRESS_POLL));
+        let mut later = later.map_while(|it| WatchStart::decode(it.ok()?.statement).ok()).fuse();
         loop {
             let response: WatchResponse = tokio::select! {
                 response = session.next() => response.unwrap_or(Err(ServerError::Stopped))?,
+                Some(asked) = later.next() => {
+                    progress_at = asked.progress_at;
+                    continue;
+                }
                 _ = polls.tick(), if progress_at > 0 => {
                     if self.handle.reader().revision() >= progress_at {
                         ask(asker, RequestUnion::ProgressRequest(WatchProgressRequest {}));

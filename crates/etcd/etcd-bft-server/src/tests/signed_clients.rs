@@ -85,7 +85,7 @@ impl Cluster {
         let (member, id) = (&self.members[at].0, self.members[0].0.identity().member_id);
         let change = MembersChange::Update { id, peer_urls: vec!["http://new:1".into()] };
         let (_, next) = member.next_members(&member.listed(), change).await?;
-        member.approve(Approval { next, deadline_ms }).await?;
+        member.approve(Approval { before: member.listed(), next, deadline_ms }).await?;
         // If the approval ends the epoch, the second barrier is in the next one.
         member.read_barrier().await?;
         member.read_barrier().await
@@ -209,6 +209,46 @@ async fn liar_neither_forges_nor_hides_writes_reads_or_events() {
     call::<()>(&client, "KV/Compact", compaction).await.unwrap();
     ask(RequestUnion::CreateRequest(pb::WatchCreateRequest { start_revision: 2, ..every }));
     assert_eq!((next().await.created, next().await.compact_revision), (true, 30));
+    cluster.stop();
+}
+
+#[tokio::test]
+async fn progress_request_does_not_cancel_a_watch_that_was_quiet_through_a_compaction() {
+    let cluster = Cluster::with_liar().await;
+    let (client, (asker, requests)) = (cluster.client("ann"), mpsc::unbounded_channel());
+    let ask = |union| asker.send(Ok(pb::WatchRequest { request_union: Some(union) })).unwrap();
+    let quiet = pb::WatchCreateRequest { key: "quiet".into(), ..Default::default() };
+    ask(RequestUnion::CreateRequest(quiet));
+    let mut responses = client.watch(UnboundedReceiverStream::new(requests));
+    let mut next = async || responses.next().await.unwrap().unwrap();
+    assert!(next().await.created);
+    // The event shows that f+1 streams are open.
+    write(client.clone(), "quiet".into()).await.unwrap();
+    assert_eq!(next().await.events.len(), 1);
+    for _ in 0..5 {
+        write(client.clone(), "other".into()).await.unwrap();
+    }
+    let compaction = pb::CompactionRequest { revision: 7, physical: false };
+    call::<()>(&client, "KV/Compact", compaction).await.unwrap();
+    ask(RequestUnion::ProgressRequest(pb::WatchProgressRequest {}));
+    let progress = next().await;
+    assert_eq!((progress.canceled, progress.header.unwrap().revision), (false, 7));
+    cluster.stop();
+}
+
+#[tokio::test]
+async fn approval_that_was_planned_from_other_members_is_dropped() {
+    let cluster = Cluster::start().await;
+    let (first, listed) = (&cluster.members[0].0, cluster.members[0].0.listed());
+    let change = MembersChange::Update { id: listed[0].id, peer_urls: vec!["http://new:1".into()] };
+    let (_, next) = first.next_members(&listed, change).await.unwrap();
+    for (member, ..) in &cluster.members {
+        let (before, next) = (listed[1..].to_vec(), next.clone());
+        member.approve(Approval { before, next, deadline_ms: None }).await.unwrap();
+        member.read_barrier().await.unwrap();
+    }
+    first.read_barrier().await.unwrap();
+    assert_eq!(first.listed(), listed);
     cluster.stop();
 }
 

@@ -34,6 +34,8 @@ struct Source<G> {
     items: VecDeque<(Item, G)>,
     /// The last progress that it has reported, if that has not been passed on.
     progress: Option<i64>,
+    /// The same, also after it has been passed on at the lower revision of another member.
+    clear: Option<i64>,
 }
 
 impl<G> Source<G> {
@@ -45,9 +47,7 @@ impl<G> Source<G> {
     fn clear_until(&self) -> Option<i64> {
         match self.head() {
             Some(Item::Events(revision, _)) => Some(revision - 1),
-            Some(Item::Progress(_) | Item::Compacted(_) | Item::Canceled(_)) | None => {
-                self.progress
-            }
+            Some(Item::Progress(_) | Item::Compacted(_) | Item::Canceled(_)) | None => self.clear,
         }
     }
 
@@ -59,7 +59,7 @@ impl<G> Source<G> {
             Item::Canceled(_) => false,
         }) {
             if let Item::Progress(revision) = item {
-                self.progress = Some(revision);
+                (self.progress, self.clear) = (Some(revision), Some(revision));
             }
         }
     }
@@ -87,7 +87,7 @@ impl<G> Merge<G> {
 
     /// Appends to an endpoint's stream, all of which one `member` has signed.
     pub(crate) fn push(&mut self, endpoint: usize, member: u64, item: Item, guard: G) {
-        let source = Source { member, items: VecDeque::new(), progress: None };
+        let source = Source { member, items: VecDeque::new(), progress: None, clear: None };
         self.sources.entry(endpoint).or_insert(source).items.push_back((item, guard));
     }
 
@@ -187,6 +187,13 @@ mod tests {
             assert_eq!(merged(2, &streams), honest, "{lie:?}");
             assert_ne!(merged(1, &streams), honest, "a quorum of one must believe {lie:?}");
         }
+    }
+
+    #[test]
+    fn liar_that_repeats_old_progress_does_not_hide_the_honest_members_progress() {
+        let (old, new) = ([Item::Progress(4)], [Item::Progress(8)]);
+        let delivered = merged(2, &[(1, &old), (2, &new), (1, &old), (3, &new)]);
+        assert_eq!(delivered.last(), Some(&Item::Progress(8)));
     }
 
     #[test]

@@ -17,7 +17,7 @@ use quorate_etcd_proto::etcdserverpb::{
     ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse, watch_request::RequestUnion,
 };
 use tokio::{
-    sync::{OwnedSemaphorePermit, mpsc},
+    sync::{OwnedSemaphorePermit, mpsc, watch},
     task::JoinHandle,
     time::{MissedTickBehavior, interval},
 };
@@ -73,6 +73,8 @@ struct Watch {
     /// By endpoint: the member whose stream works, or the last failure.
     heard: BTreeMap<usize, Result<u64, String>>,
     failed_checks: u32,
+    /// Tells the open streams the revision at which to report progress.
+    asked: watch::Sender<i64>,
 }
 
 impl Watch {
@@ -239,8 +241,8 @@ impl Watches {
         };
         let merge = Merge::new(position, view?.signers.needed);
         let create = WatchCreateRequest { fragment: false, ..create };
-        let (readers, heard) = Default::default();
-        self.by_id.insert(id, Watch { create, merge, readers, heard, failed_checks: 0 });
+        let (readers, heard, asked) = Default::default();
+        self.by_id.insert(id, Watch { create, merge, readers, heard, failed_checks: 0, asked });
         self.open_all(id);
         self.send(id, header.revision, created).await;
         Ok(())
@@ -252,13 +254,16 @@ impl Watches {
         }
     }
 
-    /// Asks the members for their progress, with new streams of the watches that are behind.
+    /// Asks the members for the progress of the watches that are behind. New streams would not do:
+    /// the history after a quiet watch's position may be compacted.
     async fn ask_progress(&mut self) -> Result<(), Status> {
         let view = self.client.view_within(Duration::ZERO).await?;
         self.adopt(&view);
         let revision = view.view.revision.max(self.header.revision);
         self.progress_at = Some(revision);
-        self.restart(|watch| watch.merge.position < revision);
+        for watch in self.by_id.values().filter(|it| it.merge.position < revision) {
+            watch.asked.send_replace(revision);
+        }
         Ok(())
     }
 
@@ -374,11 +379,12 @@ impl Watches {
             create: Some(WatchCreateRequest { start_revision, ..watch.create.clone() }),
             progress_at: self.progress_at.filter(|at| *at > position).unwrap_or(0),
         };
+        let asked = watch.asked.subscribe();
         self.streams += 1;
         let (client, inbox, stream) = (self.client.clone(), self.inbox.clone(), self.streams);
         let task = tokio::spawn(async move {
             let tell = |report| drop(inbox.send(Received { watch: id, endpoint, stream, report }));
-            stream::follow(client, &link, start, tell).await;
+            stream::follow(client, &link, start, asked, tell).await;
         });
         watch.readers.insert(endpoint, Reader(stream, task));
     }

@@ -5,9 +5,10 @@ use std::{
     time::Duration,
 };
 
+use prost::Message;
 use quorate_dial::grpc::CallError;
 use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore, oneshot},
+    sync::{OwnedSemaphorePermit, Semaphore, oneshot, watch},
     time::{sleep, timeout},
 };
 
@@ -16,7 +17,7 @@ use crate::{
     client::{Client, Session},
     quorum::Link,
     signers::Chain,
-    wire::{Action, Confirmation, WATCH_PATH, WatchStart},
+    wire::{Action, Confirmation, Envelope, WATCH_PATH, WatchStart},
 };
 
 /// The responses of one member for one watch that wait for confirmation or for the client.
@@ -46,10 +47,17 @@ pub(super) enum Handover {
     Large(Weak<Split>, oneshot::Sender<()>),
 }
 
-/// Reports the responses of one stream, and then its end.
-pub(super) async fn follow(client: Client, link: &Link, start: WatchStart, tell: impl Fn(Report)) {
+/// Reports the responses of one stream, and then its end. `asked` brings the revisions at which the
+/// member is to report its progress.
+pub(super) async fn follow(
+    client: Client,
+    link: &Link,
+    start: WatchStart,
+    asked: watch::Receiver<i64>,
+    tell: impl Fn(Report),
+) {
     let buffer = Arc::new(Semaphore::new(BUFFERED_RESPONSES as usize));
-    if let Err(why) = read(&client, link, start, &buffer, &tell).await {
+    if let Err(why) = read(&client, link, start, asked, &buffer, &tell).await {
         tell(Report::Failed(why));
     }
     drop(buffer.acquire_many(BUFFERED_RESPONSES).await);
@@ -62,6 +70,7 @@ async fn read(
     client: &Client,
     link: &Link,
     start: WatchStart,
+    mut asked: watch::Receiver<i64>,
     buffer: &Arc<Semaphore>,
     tell: impl Fn(Report),
 ) -> Result<(), String> {
@@ -76,7 +85,16 @@ async fn read(
         loop {
             let place = timeout(FULL_BUFFER_TIMEOUT, Arc::clone(buffer).acquire_owned());
             let Ok(Ok(place)) = place.await else { return Ok(()) };
-            let bytes = call.next_bytes().await?;
+            let bytes = loop {
+                tokio::select! {
+                    bytes = call.next_bytes() => break bytes?,
+                    Ok(()) = asked.changed() => {
+                        let ask = WatchStart { create: None, progress_at: *asked.borrow() };
+                        let statement = ask.encode_to_vec().into();
+                        call.send(&Envelope { statement, ..Default::default() })?;
+                    }
+                }
+            };
             // A stream that waited for room would fill the window of those that have it.
             let Some(_room) = link.try_room(bytes) else { return Ok(()) };
             let reply: Confirmation = call.next().await?;
