@@ -17,22 +17,43 @@ use quorate_etcd_signed::wire::{
     RequestId, WatchStart,
 };
 use quorate_rpc::{Status, grpc::RequestStream};
-use tokio::{sync::mpsc, time::interval};
-use tokio_stream::{StreamExt, wrappers::ReceiverStream};
+use tokio::{
+    sync::{mpsc, watch},
+    time::interval,
+};
+use tokio_stream::{Stream, StreamExt, wrappers::ReceiverStream};
 
 use super::SignedService;
 use crate::state::caller_of;
 
 /// How often a watch that owes its progress is asked for it. It answers once it has caught up.
 const PROGRESS_POLL: Duration = Duration::from_millis(20);
+const ENDED: &str = "the watch has ended";
 
 type Requests = ReceiverStream<Result<WatchRequest, ServerError>>;
 
 impl SignedService {
+    /// Serves a call with its first envelope. The `later` ones ask for progress.
     pub(super) async fn watch(
         self: Arc<Self>,
         envelope: Envelope,
         later: RequestStream<Envelope>,
+    ) -> Result<impl Stream<Item = Result<Confirmation, Status>> + use<>, ServerError> {
+        let (wanted, asked) = watch::channel(0);
+        // The replies' stream reads them, since only the call's own task is woken for its body.
+        let asks = later.map_while(|it| WatchStart::decode(it.ok()?.statement).ok());
+        let asks = asks.filter_map(move |ask| {
+            wanted.send_replace(ask.progress_at);
+            None
+        });
+        let end = tokio_stream::once(Err(ServerError::Refused(ENDED.into()).into()));
+        Ok(self.open(envelope, asked).await?.chain(end).merge(asks))
+    }
+
+    async fn open(
+        self: Arc<Self>,
+        envelope: Envelope,
+        asked: watch::Receiver<i64>,
     ) -> Result<ReceiverStream<Result<Confirmation, Status>>, ServerError> {
         self.handle.ready().await?;
         let (id, statement, claims) = self.verify(&envelope)?;
@@ -69,7 +90,7 @@ impl SignedService {
             ask(&asker, RequestUnion::CreateRequest(create));
             tokio::select! {
                 () = sender.closed() => {}
-                Err(error) = self.follow(id, session, progress_at, later, &asker, &sender) => {
+                Err(error) = self.follow(id, session, progress_at, asked, &asker, &sender) => {
                     drop(sender.send(Err(error.into())).await);
                 }
             }
@@ -83,17 +104,16 @@ impl SignedService {
         mut id: RequestId,
         mut session: WatchSession<Requests>,
         mut progress_at: i64,
-        later: RequestStream<Envelope>,
+        mut asked: watch::Receiver<i64>,
         asker: &mpsc::Sender<Result<WatchRequest, ServerError>>,
         sender: &mpsc::Sender<Result<Confirmation, Status>>,
     ) -> Result<(), ServerError> {
         let (mut index, mut polls) = (0, interval(PROGRESS_POLL));
-        let mut later = later.map_while(|it| WatchStart::decode(it.ok()?.statement).ok()).fuse();
         loop {
             let response: WatchResponse = tokio::select! {
                 response = session.next() => response.unwrap_or(Err(ServerError::Stopped))?,
-                Some(asked) = later.next() => {
-                    progress_at = asked.progress_at;
+                Ok(()) = asked.changed() => {
+                    progress_at = *asked.borrow();
                     continue;
                 }
                 _ = polls.tick(), if progress_at > 0 => {
@@ -115,7 +135,7 @@ impl SignedService {
             let reply = self.sign(reply, &id, index)?;
             id = reply.next_id(&id);
             if sender.send(Ok(reply)).await.is_err() || response.canceled {
-                return Err(ServerError::Refused("the watch has ended".into()));
+                return Err(ServerError::Refused(ENDED.into()));
             }
             index += 1;
         }

@@ -191,9 +191,12 @@ mod tests {
 
     #[test]
     fn liar_that_repeats_old_progress_does_not_hide_the_honest_members_progress() {
-        let (old, new) = ([Item::Progress(4)], [Item::Progress(8)]);
-        let delivered = merged(2, &[(1, &old), (2, &new), (1, &old), (3, &new)]);
-        assert_eq!(delivered.last(), Some(&Item::Progress(8)));
+        let mut merge = Merge::new(4, 2);
+        for (endpoint, member, revision) in [(0, 1, 4), (1, 2, 8), (0, 1, 4), (2, 3, 8)] {
+            merge.push(endpoint, member, Item::Progress(revision), ());
+            while merge.next(8, &Encoded::new()).is_some() {}
+        }
+        assert_eq!(merge.position, 8);
     }
 
     #[test]
