@@ -361,7 +361,7 @@ impl Client {
         Ok(view)
     }
 
-    /// Replaces the view by the present one. The caller holds `asking`, so that views stay in order.
+    /// Replaces the view by the present one. The caller holds `asking`, so views stay in order.
     async fn ask_for_view(&self, needs_all: bool) -> Result<Arc<ConfirmedView>, Status> {
         let (nonce, asked_at, last) = (random::<32>()?, Instant::now(), self.known_view());
         let (id, endpoints) = (view_id(&nonce), self.0.watch_links.len());

@@ -2,7 +2,7 @@
 //!
 //! The checks here only keep useless requests out of the log; the state machine decides. An error
 //! status is this member's own opinion, and a client never takes it as a request's outcome.
-//! `answers` computes a reply through a `port`, `large` bounds the memory of large ones, and `watch`
+//! `answers` computes a reply through a `port`, `large` bounds large ones' memory, and `watch`
 //! serves a signed watch.
 
 pub(crate) mod answers;
