@@ -2,11 +2,12 @@
 //!
 //! The checks here only keep useless requests out of the log; the state machine decides. An error
 //! status is this member's own opinion, and a client never takes it as a request's outcome.
-//! `answers` computes a reply, `large` bounds the memory of large ones, and `watch` serves a signed
-//! watch.
+//! `answers` computes a reply through a `port`, `large` bounds large ones' memory, and `watch`
+//! serves a signed watch.
 
-mod answers;
+pub(crate) mod answers;
 mod large;
+pub(crate) mod port;
 mod watch;
 
 use std::sync::{Arc, atomic::Ordering::Relaxed};
@@ -22,8 +23,8 @@ use quorate_etcd_api::{
 };
 use quorate_etcd_kv::{Command, RequestError};
 use quorate_etcd_signed::wire::{
-    Action, Ask, Confirmation, Envelope, Operation, Operations, REPLY_BYTES_MAX, RequestId,
-    SUBMIT_PATH, Statement, Submission, WATCH_PATH, view_id,
+    Action, Ask, Confirmation, Envelope, Operation, Operations, REPLY_BYTES_MAX, REVOKED_BODY,
+    RequestId, SUBMIT_PATH, Statement, Submission, WATCH_PATH, view_id,
 };
 use quorate_keys::signing::{SigningError, UserClaims};
 use quorate_rpc::{
@@ -38,7 +39,7 @@ use crate::{
     outcomes::Kept,
     request::{HEAD_BYTES, Request, Traits},
     shared::BftHandle,
-    state::{BLOCK_OPERATIONS_MAX, Certificates, is_revoked},
+    state::{BLOCK_OPERATIONS_MAX, Certificates, has_run, is_revoked},
 };
 
 /// Serves etcd's API and signed requests for the member behind `handle`. The function is not generic, so the backend is
@@ -82,7 +83,10 @@ impl SignedService {
                 (view_id(&nonce), Some(Request::View((*nonce).try_into().map_err(malformed)?)))
             }
             Ask::Order(envelope) => {
-                let (id, statement, _) = self.verify(&envelope)?;
+                let (id, statement, claims) = self.verify(&envelope)?;
+                if self.is_revoked(&claims)? {
+                    return Box::pin(self.refuse_for_good(&id, &statement)).await;
+                }
                 let encoded = Bytes::from(envelope.encode_to_vec());
                 if HEAD_BYTES + encoded.len() > REQUEST_BYTES_MAX {
                     return Err(ServerError::RequestTooLarge);
@@ -165,13 +169,30 @@ impl SignedService {
             return Err(invalid(SigningError::NotPostQuantum("signing key")));
         }
         let id = envelope.verify(&claims.key).map_err(invalid)?;
-        if is_revoked(&**self.handle.reader().view(), &claims).map_err(internal)? {
-            return refused("an administrator has revoked the user's key");
-        }
         if !claims.is_administrator && !shared.outcomes.are_required.load(Relaxed) {
             return refused("the cluster does not take signed requests yet");
         }
         Ok((id, statement, claims))
+    }
+
+    fn is_revoked(&self, claims: &UserClaims) -> Result<bool, ServerError> {
+        is_revoked(&**self.handle.reader().view(), claims).map_err(internal)
+    }
+
+    /// Refuses a revoked key's statement. The refusal is signed only if the statement has not run.
+    async fn refuse_for_good(
+        &self,
+        id: &RequestId,
+        statement: &Statement,
+    ) -> Result<CallReply, ServerError> {
+        let has_run = has_run(&**self.handle.reader().view(), statement).map_err(internal)?;
+        // The session is forgotten after its deadline, so the clock must not lag behind that read.
+        self.handle.read_barrier().await?;
+        if has_run || statement.deadline_ms < self.handle.0.published.lock().lease_clock_ms {
+            return Err(ServerError::Refused("an administrator has revoked the user's key".into()));
+        }
+        let refusal = Confirmation { body: REVOKED_BODY.into(), ..Confirmation::default() };
+        Ok(CallReply::message(&self.sign(refusal, id, 0)?))
     }
 
     fn sign(
@@ -188,7 +209,7 @@ impl SignedService {
 impl Service for SignedService {
     fn spec(&self) -> ServiceSpec {
         ServiceSpec {
-            methods: vec![MethodSpec::unary(SUBMIT_PATH), MethodSpec::server_stream(WATCH_PATH)],
+            methods: vec![MethodSpec::unary(SUBMIT_PATH), MethodSpec::bidi_stream(WATCH_PATH)],
             http_prefixes: Vec::new(),
             limits: ServiceLimits { message_bytes_max: REQUEST_BYTES_MAX, ..Default::default() },
         }
@@ -197,12 +218,11 @@ impl Service for SignedService {
     fn call(self: Arc<Self>, mut call: GrpcCall) -> CallFuture {
         Box::pin(async move {
             if call.method().path == WATCH_PATH {
-                // A client that keeps its half of the call open is served at once.
                 let mut envelopes = call.messages();
                 let first = tokio_stream::StreamExt::next(&mut envelopes).await;
                 let envelope =
                     first.ok_or_else(|| Status::internal("the call has no request"))??;
-                return Ok(CallReply::stream(Box::pin(self.watch(envelope)).await?));
+                return Ok(CallReply::stream(Box::pin(self.watch(envelope, envelopes)).await?));
             }
             let Submission { ask } = call.message().await?;
             let ask =

@@ -13,27 +13,58 @@ use quorate_etcd_proto::etcdserverpb::{
     watch_request::RequestUnion,
 };
 use quorate_etcd_signed::wire::{
-    Action, Confirmation, Envelope, Operation, Operations, REPLY_BYTES_MAX, RequestId, WatchStart,
+    Action, Confirmation, Envelope, Operation, Operations, REPLY_BYTES_MAX, REVOKED_TEXT,
+    RequestId, WatchStart,
 };
-use quorate_rpc::Status;
-use tokio::{sync::mpsc, time::interval};
-use tokio_stream::{StreamExt, wrappers::ReceiverStream};
+use quorate_rpc::{Status, grpc::RequestStream};
+use tokio::{
+    sync::{mpsc, watch},
+    time::interval,
+};
+use tokio_stream::{Stream, StreamExt, wrappers::ReceiverStream};
 
 use super::SignedService;
 use crate::state::caller_of;
 
 /// How often a watch that owes its progress is asked for it. It answers once it has caught up.
 const PROGRESS_POLL: Duration = Duration::from_millis(20);
+const ENDED: &str = "the watch has ended";
 
 type Requests = ReceiverStream<Result<WatchRequest, ServerError>>;
 
 impl SignedService {
+    /// Serves a call with its first envelope. The `later` ones ask for progress.
     pub(super) async fn watch(
         self: Arc<Self>,
         envelope: Envelope,
+        later: RequestStream<Envelope>,
+    ) -> Result<impl Stream<Item = Result<Confirmation, Status>> + use<>, ServerError> {
+        let (wanted, asked) = watch::channel(0);
+        // The replies' stream reads them, since only the call's own task is woken for its body.
+        let asks = later.map_while(|it| WatchStart::decode(it.ok()?.statement).ok());
+        let asks = asks.filter_map(move |ask| {
+            wanted.send_replace(ask.progress_at);
+            None
+        });
+        let end = tokio_stream::once(Err(ServerError::Refused(ENDED.into()).into()));
+        Ok(self.open(envelope, asked).await?.chain(end).merge(asks))
+    }
+
+    async fn open(
+        self: Arc<Self>,
+        envelope: Envelope,
+        asked: watch::Receiver<i64>,
     ) -> Result<ReceiverStream<Result<Confirmation, Status>>, ServerError> {
         self.handle.ready().await?;
         let (id, statement, claims) = self.verify(&envelope)?;
+        if self.is_revoked(&claims)? {
+            let cancel_reason = REVOKED_TEXT.to_owned();
+            let end = WatchResponse { canceled: true, cancel_reason, ..Default::default() };
+            let reply = Confirmation { body: end.encode_to_vec().into(), ..Default::default() };
+            let (sender, replies) = mpsc::channel(1);
+            drop(sender.try_send(Ok(self.sign(reply, &id, 0)?)));
+            return Ok(ReceiverStream::new(replies));
+        }
         if statement.deadline_ms < self.handle.0.published.lock().lease_clock_ms {
             return Err(ServerError::Refused("the request's deadline has passed".into()));
         }
@@ -59,7 +90,7 @@ impl SignedService {
             ask(&asker, RequestUnion::CreateRequest(create));
             tokio::select! {
                 () = sender.closed() => {}
-                Err(error) = self.follow(id, session, progress_at, &asker, &sender) => {
+                Err(error) = self.follow(id, session, progress_at, asked, &asker, &sender) => {
                     drop(sender.send(Err(error.into())).await);
                 }
             }
@@ -73,6 +104,7 @@ impl SignedService {
         mut id: RequestId,
         mut session: WatchSession<Requests>,
         mut progress_at: i64,
+        mut asked: watch::Receiver<i64>,
         asker: &mpsc::Sender<Result<WatchRequest, ServerError>>,
         sender: &mpsc::Sender<Result<Confirmation, Status>>,
     ) -> Result<(), ServerError> {
@@ -80,6 +112,10 @@ impl SignedService {
         loop {
             let response: WatchResponse = tokio::select! {
                 response = session.next() => response.unwrap_or(Err(ServerError::Stopped))?,
+                Ok(()) = asked.changed() => {
+                    progress_at = *asked.borrow();
+                    continue;
+                }
                 _ = polls.tick(), if progress_at > 0 => {
                     if self.handle.reader().revision() >= progress_at {
                         ask(asker, RequestUnion::ProgressRequest(WatchProgressRequest {}));
@@ -99,7 +135,7 @@ impl SignedService {
             let reply = self.sign(reply, &id, index)?;
             id = reply.next_id(&id);
             if sender.send(Ok(reply)).await.is_err() || response.canceled {
-                return Err(ServerError::Refused("the watch has ended".into()));
+                return Err(ServerError::Refused(ENDED.into()));
             }
             index += 1;
         }

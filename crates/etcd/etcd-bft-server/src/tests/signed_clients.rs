@@ -18,12 +18,15 @@ use quorate_etcd_proto::{
     etcdserverpb::{self as pb, watch_request::RequestUnion},
     v3electionpb as election, v3lockpb as lock,
 };
-use quorate_etcd_signed::Client;
-use quorate_keys::signing::UserKeys;
+use quorate_etcd_signed::{Client, wire::REVOKED_TEXT};
+use quorate_keys::signing::{RevokedKey, RootAlgorithm, RootKey, UserKeys};
 use quorate_rpc::{Code, Status};
 use quorate_vfs::MemoryVfs;
-use tokio::{sync::mpsc, task::JoinSet};
-use tokio_stream::{StreamExt, wrappers::UnboundedReceiverStream};
+use tokio::{sync::mpsc, task::JoinSet, time::timeout};
+use tokio_stream::{
+    StreamExt,
+    wrappers::{ReceiverStream, UnboundedReceiverStream},
+};
 
 use super::{
     apply,
@@ -82,7 +85,7 @@ impl Cluster {
         let (member, id) = (&self.members[at].0, self.members[0].0.identity().member_id);
         let change = MembersChange::Update { id, peer_urls: vec!["http://new:1".into()] };
         let (_, next) = member.next_members(&member.listed(), change).await?;
-        member.approve(Approval { next, deadline_ms }).await?;
+        member.approve(Approval { before: member.listed(), next, deadline_ms }).await?;
         // If the approval ends the epoch, the second barrier is in the next one.
         member.read_barrier().await?;
         member.read_barrier().await
@@ -120,6 +123,51 @@ async fn write(client: Client, key: String) -> Result<i64, Status> {
     Ok(call::<pb::PutResponse>(&client, "KV/Put", request).await?.header.unwrap().revision)
 }
 
+/// The responses of a watch of the key `k`, after its creation.
+async fn watch(client: &Client) -> ReceiverStream<Result<pb::WatchResponse, Status>> {
+    let create = pb::WatchCreateRequest { key: "k".into(), ..Default::default() };
+    let request = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+    let mut responses = client.watch(tokio_stream::once(Ok(request)));
+    assert!(responses.next().await.unwrap().unwrap().created);
+    responses
+}
+
+#[tokio::test]
+async fn watch_that_cannot_reopen_its_streams_fails() {
+    let cluster = Cluster::start().await;
+    cluster.client("admin").require_signatures(false).await.unwrap();
+    let client = Client::new(keys("ann"), &cluster.endpoints, Duration::from_secs(3)).unwrap();
+    let mut responses = watch(&client).await;
+    cluster.stop();
+    let error = timeout(Duration::from_mins(1), responses.next()).await.unwrap();
+    let error = error.unwrap().unwrap_err();
+    assert!(error.message().contains("too few members confirm the watch (a"), "{error}");
+}
+
+/// The watch reconnects because the view loses a key, and finds that its own is revoked too.
+#[tokio::test]
+async fn watch_follows_a_members_revocation_and_ends_at_its_users() {
+    let cluster = Cluster::start().await;
+    let admin = cluster.client("admin");
+    admin.require_signatures(false).await.unwrap();
+    let mut responses = watch(&cluster.client("ann")).await;
+    write(admin.clone(), "k".into()).await.unwrap();
+    assert_eq!(responses.next().await.unwrap().unwrap().events.len(), 1);
+    admin.revoke_key(&keys("ann").claims().key).await.unwrap();
+    let key = RevokedKey { cluster: "etcd-cluster".into(), member: "d".into(), serial: 1 };
+    let root = RootKey::from_seed(RootAlgorithm::Ed25519, &[0; 32]).unwrap();
+    // The revoked member hears nothing more, so that it keeps serving.
+    cluster.network.lock().remove(&cluster.members[3].0.identity().member_id);
+    let revocation = root.revoke(key).unwrap().to_pem();
+    for (member, ..) in &cluster.members[..3] {
+        member.revoke_key(&revocation).await.unwrap();
+    }
+    let end = timeout(Duration::from_mins(1), responses.next()).await.unwrap();
+    assert_eq!(end.unwrap().unwrap().cancel_reason, REVOKED_TEXT);
+    write(cluster.client("eve"), "k".into()).await.unwrap();
+    cluster.stop();
+}
+
 #[tokio::test]
 async fn liar_neither_forges_nor_hides_writes_reads_or_events() {
     let cluster = Cluster::with_liar().await;
@@ -129,7 +177,8 @@ async fn liar_neither_forges_nor_hides_writes_reads_or_events() {
     ask(RequestUnion::CreateRequest(every.clone()));
     let mut responses = client.watch(UnboundedReceiverStream::new(requests));
     let mut next = async || responses.next().await.unwrap().unwrap();
-    assert!(next().await.created);
+    let created = next().await;
+    assert!(created.created && created.header.unwrap().member_id != 0);
 
     // A new client asks the liar first.
     let writer = cluster.client("ann");
@@ -164,10 +213,50 @@ async fn liar_neither_forges_nor_hides_writes_reads_or_events() {
 }
 
 #[tokio::test]
+async fn progress_request_does_not_cancel_a_watch_that_was_quiet_through_a_compaction() {
+    let cluster = Cluster::with_liar().await;
+    let (client, (asker, requests)) = (cluster.client("ann"), mpsc::unbounded_channel());
+    let ask = |union| asker.send(Ok(pb::WatchRequest { request_union: Some(union) })).unwrap();
+    let quiet = pb::WatchCreateRequest { key: "quiet".into(), ..Default::default() };
+    ask(RequestUnion::CreateRequest(quiet));
+    let mut responses = client.watch(UnboundedReceiverStream::new(requests));
+    let mut next = async || responses.next().await.unwrap().unwrap();
+    assert!(next().await.created);
+    // The event shows that f+1 streams are open.
+    write(client.clone(), "quiet".into()).await.unwrap();
+    assert_eq!(next().await.events.len(), 1);
+    for _ in 0..5 {
+        write(client.clone(), "other".into()).await.unwrap();
+    }
+    let compaction = pb::CompactionRequest { revision: 7, physical: false };
+    call::<()>(&client, "KV/Compact", compaction).await.unwrap();
+    ask(RequestUnion::ProgressRequest(pb::WatchProgressRequest {}));
+    let progress = next().await;
+    assert_eq!((progress.canceled, progress.header.unwrap().revision), (false, 7));
+    cluster.stop();
+}
+
+#[tokio::test]
+async fn approval_that_was_planned_from_other_members_is_dropped() {
+    let cluster = Cluster::start().await;
+    let (first, listed) = (&cluster.members[0].0, cluster.members[0].0.listed());
+    let change = MembersChange::Update { id: listed[0].id, peer_urls: vec!["http://new:1".into()] };
+    let (_, next) = first.next_members(&listed, change).await.unwrap();
+    for (member, ..) in &cluster.members {
+        let (before, next) = (listed[1..].to_vec(), next.clone());
+        member.approve(Approval { before, next, deadline_ms: None }).await.unwrap();
+        member.read_barrier().await.unwrap();
+    }
+    first.read_barrier().await.unwrap();
+    assert_eq!(first.listed(), listed);
+    cluster.stop();
+}
+
+#[tokio::test]
 async fn liar_orders_copies_in_vain_and_counts_once_at_two_endpoints() {
     let cluster = Cluster::with_liar().await;
     let liar = &cluster.endpoints[0];
-    let twice = Client::new(keys("ann"), &[liar.clone(), liar.clone()], Duration::from_secs(1));
+    let twice = Client::new(keys("ann"), &vec![liar.clone(); 3], Duration::from_secs(1));
     assert_eq!(write(twice.unwrap(), "k".into()).await.unwrap_err().code(), Code::Unavailable);
 
     // The liar orders a session's second request twice.
@@ -189,7 +278,10 @@ async fn large_replies_to_reads_and_writes_are_confirmed() {
     let (key, prev_kv) = (bytes::Bytes::from("k"), true);
     let put =
         pb::PutRequest { key: key.clone(), value: value.clone(), prev_kv, ..Default::default() };
+    let mut responses = watch(&client).await;
     call::<()>(&client, "KV/Put", put.clone()).await.unwrap();
+    let events = responses.next().await.unwrap().unwrap().events;
+    assert!(events[0].kv.as_ref().unwrap().value == value);
     let written: pb::PutResponse = call(&client, "KV/Put", put).await.unwrap();
     let range = pb::RangeRequest { key, ..Default::default() };
     let read: pb::RangeResponse = call(&client, "KV/Range", range).await.unwrap();
@@ -290,7 +382,8 @@ async fn only_an_administrators_signature_changes_members_users_and_keys() {
     for (member, ..) in &cluster.members {
         member.read_barrier().await.unwrap();
     }
-    says(&write(ann, "k".into()).await.unwrap_err(), "has revoked");
+    let refusal = write(ann, "k".into()).await.unwrap_err();
+    assert_eq!((refusal.code(), refusal.message()), (Code::PermissionDenied, REVOKED_TEXT));
     cluster.stop();
 }
 
