@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use http::{Request, Response, request::Parts};
 pub use quorate_rpc::server::{
-    HTTP2_DEBUG, ListenAddress, ParseAddressError, Running, ServeError, try_addresses,
+    ClientPort, HTTP2_DEBUG, ListenAddress, ParseAddressError, Running, ServeError, try_addresses,
 };
 use quorate_rpc::{
     CallFuture, ClientConnection, HttpFuture, ReplyBody, RequestBody, Service, ServiceSpec,

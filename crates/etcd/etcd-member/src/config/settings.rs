@@ -25,6 +25,8 @@ pub struct ServerConfig {
     pub listen_client: Vec<ListenAddress>,
     /// Where everything but gRPC is served; none: at `listen_client`.
     pub listen_client_http: Vec<ListenAddress>,
+    /// Where clients are also served once this standby has taken over: its source's addresses.
+    pub listen_takeover: Vec<ListenAddress>,
     /// What is served over plain HTTP, and to whom.
     pub http: HttpAccess,
     /// Where only metrics and health are served.
@@ -275,6 +277,7 @@ impl Default for ServerConfig {
             data_dir: "default.etcd".into(),
             listen_client: vec![ListenAddress::Tcp(local(2379))],
             listen_client_http: Vec::new(),
+            listen_takeover: Vec::new(),
             http: HttpAccess::default(),
             listen_metrics: Vec::new(),
             advertise_client_urls: vec!["http://localhost:2379".into()],

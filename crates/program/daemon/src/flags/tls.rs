@@ -64,7 +64,7 @@ impl Draft {
     /// A message that names the flags.
     pub(super) fn tls(&mut self, data_dir: &Path) -> Result<TlsPlans, String> {
         let lists =
-            [&self.listen_client_urls, &self.listen_client_http_urls, &self.listen_metrics_urls];
+            [&self.listen_client_urls, &self.listen_client_http_urls, &self.listen_takeover_urls, &self.listen_metrics_urls];
         let client_urls = lists.map(Vec::as_slice).concat();
         let peer_urls = self.listen_peer_urls.clone();
         self.warn_of_peer_schemes();
@@ -102,6 +102,7 @@ impl Draft {
         for (is_set, flag, urls) in [
             (is_strict(client), "require-post-quantum", &self.listen_client_urls),
             (is_strict(client), "require-post-quantum", &self.listen_client_http_urls),
+            (is_strict(client), "require-post-quantum", &self.listen_takeover_urls),
             (is_strict(peer), "require-post-quantum", &self.listen_peer_urls),
             (peer.requires_binding, "peer-require-bound-cert", &self.listen_peer_urls),
         ] {

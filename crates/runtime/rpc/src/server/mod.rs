@@ -105,6 +105,7 @@ pub enum ServeError {
 /// A running server. Dropping it stops it without waiting for calls.
 #[derive(Debug)]
 pub struct Running {
+    port: ClientPort,
     addresses: Vec<ListenAddress>,
     /// Stops the accept loop.
     closing: watch::Sender<bool>,
@@ -117,6 +118,11 @@ impl Running {
     /// The bound addresses, with the ports that were picked.
     pub fn addresses(&self) -> &[ListenAddress] {
         &self.addresses
+    }
+
+    /// The handle that opens further addresses.
+    pub fn port(&self) -> ClientPort {
+        self.port.clone()
     }
 
     /// Stops accepting connections and calls, gives open calls [`ListenConfig::drain`] to end, then
@@ -148,39 +154,69 @@ pub fn serve(
     services: Vec<Arc<dyn Service>>,
     config: &ListenConfig,
 ) -> Result<Running, ServeError> {
-    let routers = std::iter::repeat_n(services, thread_count(config.threads));
-    let routers = routers.map(|services| Router::new(transport, services));
-    let routers = routers.collect::<Result<Vec<_>, _>>()?;
-    let clients =
-        if config.listen_http.is_empty() { ListenerRole::Clients } else { ListenerRole::Grpc };
-    let mut listeners = Vec::new();
-    for (addresses, role) in [
-        (&config.listen, clients),
-        (&config.listen_http, ListenerRole::Http),
-        (&config.listen_metrics, ListenerRole::Metrics),
-    ] {
-        listeners.extend(Listener::bind_all(addresses)?.into_iter().map(|it| (it, role)));
-    }
-    let addresses = listeners.iter().map(|(listener, _)| listener.address()).collect();
-    let (stopping, stop) = watch::channel(false);
-    let (closing, close) = watch::channel(false);
-    let mut running = Running { addresses, closing, acceptor: None, stopping, threads: Vec::new() };
-    let mut workers = Vec::new();
-    for (number, router) in routers.into_iter().enumerate() {
-        let (handover, arrivals) = mpsc::channel(HANDOVER_MAX);
-        workers.push(handover);
-        let worker = Worker::new(Server::new(transport, router), config, arrivals, stop.clone());
-        running.threads.push(start(format!("client-{number}"), worker.run())?);
-    }
     let limits = &transport.limits;
     let slots = ConnectionSlots::new(
         limits.connections_max,
         limits.connections_of_address_max,
         Arc::clone(&transport.metrics.connections_refused),
     );
-    let accepting = listen::accept_all(listeners, workers, slots, close);
-    running.acceptor = Some(start("client-accept".into(), accepting)?);
-    Ok(running)
+    ClientPort { transport: Arc::clone(transport), services, slots, config: config.clone() }.start()
+}
+
+/// A server's services and limits, which further addresses can share.
+#[derive(Clone, Debug)]
+pub struct ClientPort {
+    transport: Arc<ClientTransport>,
+    services: Vec<Arc<dyn Service>>,
+    slots: Arc<ConnectionSlots>,
+    config: ListenConfig,
+}
+
+impl ClientPort {
+    /// Serves gRPC and HTTP at `listen` too, within the same limits of memory and connections.
+    /// Stopping the result closes only these addresses and their connections.
+    ///
+    /// # Errors
+    /// [`ServeError::Listen`] names the address that failed; nothing is left open then.
+    pub fn open(&self, listen: Vec<ListenAddress>) -> Result<Running, ServeError> {
+        let ListenConfig { threads, drain, tls, .. } = self.config.clone();
+        let config = ListenConfig { listen, threads, drain, tls, ..ListenConfig::default() };
+        Self { config, ..self.clone() }.start()
+    }
+
+    fn start(self) -> Result<Running, ServeError> {
+        let Self { transport, services, slots, config } = self.clone();
+        let routers = std::iter::repeat_n(services, thread_count(config.threads));
+        let routers = routers.map(|services| Router::new(&transport, services));
+        let routers = routers.collect::<Result<Vec<_>, _>>()?;
+        let clients =
+            if config.listen_http.is_empty() { ListenerRole::Clients } else { ListenerRole::Grpc };
+        let mut listeners = Vec::new();
+        for (addresses, role) in [
+            (&config.listen, clients),
+            (&config.listen_http, ListenerRole::Http),
+            (&config.listen_metrics, ListenerRole::Metrics),
+        ] {
+            listeners.extend(Listener::bind_all(addresses)?.into_iter().map(|it| (it, role)));
+        }
+        let addresses = listeners.iter().map(|(listener, _)| listener.address()).collect();
+        let (stopping, stop) = watch::channel(false);
+        let (closing, close) = watch::channel(false);
+        let threads = Vec::new();
+        let mut running =
+            Running { port: self, addresses, closing, acceptor: None, stopping, threads };
+        let mut workers = Vec::new();
+        for (number, router) in routers.into_iter().enumerate() {
+            let (handover, arrivals) = mpsc::channel(HANDOVER_MAX);
+            workers.push(handover);
+            let server = Server::new(&transport, router);
+            let worker = Worker::new(server, &config, arrivals, stop.clone());
+            running.threads.push(start(format!("client-{number}"), worker.run())?);
+        }
+        let accepting = listen::accept_all(listeners, workers, slots, close);
+        running.acceptor = Some(start("client-accept".into(), accepting)?);
+        Ok(running)
+    }
 }
 
 /// Checks that all addresses of these lists can be listened on; nothing is left open.

@@ -243,6 +243,23 @@ async fn http_goes_to_the_longest_prefix_but_not_at_a_metrics_address() {
     assert!(server.get(1, "/measure/a").await.ends_with("spell"));
 }
 
+#[tokio::test]
+async fn further_addresses_close_without_the_first() {
+    let server = Fixture::start().await;
+    let port = server.running.port();
+    let taken = port.open(server.running.addresses()[..1].to_vec());
+    assert!(matches!(taken, Err(ServeError::Listen { .. })));
+
+    let further = port.open(vec!["127.0.0.1:0".parse().unwrap()]).unwrap();
+    let mut socket = TcpStream::connect(address(&further, 0)).await.unwrap();
+    socket.write_all(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n").await.unwrap();
+    let mut response = String::from(char::from(socket.read_u8().await.unwrap()));
+    further.stop();
+    socket.read_to_string(&mut response).await.unwrap();
+    assert!(response.ends_with("spell"), "{response}");
+    assert!(server.get(0, "/").await.ends_with("spell"));
+}
+
 #[test]
 fn path_claimed_twice_stops_the_start() {
     let services: Vec<Arc<dyn Service>> = vec![Arc::new(Measure), Arc::new(Measure)];

@@ -56,6 +56,14 @@ pub(super) const FLAGS: &[Flag] = &[
         listen_http,
         "URLs to listen on for HTTP clients; --listen-client-urls then serves only gRPC.",
     ),
+    text(
+        "listen-takeover-urls",
+        "URLS",
+        "''",
+        listen_takeover,
+        "URLs to listen on for clients once this standby has taken over: those of its source.",
+    )
+    .own(),
 ];
 
 fn name(draft: &mut Draft, value: &str) -> Result<(), ValueError> {
@@ -101,6 +109,11 @@ fn advertise_peer(draft: &mut Draft, value: &str) -> Result<(), ValueError> {
 
 fn listen_http(draft: &mut Draft, value: &str) -> Result<(), ValueError> {
     draft.listen_client_http_urls = optional_urls(value)?;
+    Ok(())
+}
+
+fn listen_takeover(draft: &mut Draft, value: &str) -> Result<(), ValueError> {
+    draft.listen_takeover_urls = optional_urls(value)?;
     Ok(())
 }
 

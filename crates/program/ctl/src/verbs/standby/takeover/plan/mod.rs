@@ -1,0 +1,165 @@
+//! The order of a take-over's steps, and of the way back. It does no I/O.
+//!
+//! The only durable state is the standby's replicated phase, which changes by compare-and-set. Each
+//! phase has a list of steps that may be repeated, and whose last one enters the next phase. So a
+//! command that was killed starts its phase's list again.
+//!
+//! Both sides never accept writes at once, because:
+//! - the standby enters `Serving` only while it holds the fence, which it has from the source's log;
+//! - the fence is lifted only after the standby has entered `Returning`, or `Following` after it;
+//! - each attempt has a fence of its own, so a delayed command cannot lift a later one.
+//!
+//! A forced take-over has no fence. It rests on the operator's word that the source is lost.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::VecDeque;
+
+/// The standby's replicated phase.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Phase {
+    /// The source serves.
+    Following,
+    /// The source may be fenced. None of its members was stopped.
+    Fencing,
+    /// The standby has every write, and the source's members may be stopped.
+    Stopping,
+    /// The standby serves.
+    Serving,
+    /// The standby does not serve, and the source may be started and unfenced.
+    Returning,
+}
+
+/// The operator's request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Goal {
+    TakeOver,
+    Force,
+    GoBack,
+}
+
+/// The standby's replicated state, as far as decisions depend on it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Standby {
+    pub(super) phase: Phase,
+    /// Whether the attempt's fence has arrived through the source's log, and was not lifted.
+    pub(super) holds_fence: bool,
+    /// Whether it has changed anything since it began to serve.
+    pub(super) is_written: bool,
+}
+
+/// One action of the command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Step {
+    /// Checks that every member of the source answers, the hashes agree and the lag is small.
+    Check,
+    /// Checks that the source has no leader, and reports what the standby may lack.
+    CheckLost,
+    /// Enters a phase, unless another command has changed the phase or the attempt.
+    Enter(Phase),
+    /// Enters `Serving` without a fence, and raises the revision.
+    EnterForced,
+    /// Raises the attempt's alarm in the source.
+    Fence,
+    /// Waits until the standby holds the fence, and so every write before it.
+    Drain,
+    /// Reads the leases' remaining times. They are not stored, since renewals make them stale.
+    ReadLeases,
+    /// Runs the stop hook for every member.
+    Stop,
+    /// Waits until every member refuses connections.
+    AwaitDown,
+    /// Waits until no member accepts connections. A host may stay silent.
+    AwaitSilent,
+    /// Waits until the standby answers at the source's client addresses.
+    AwaitAddresses,
+    /// Waits until the standby has left the source's client addresses.
+    AwaitRelease,
+    /// Runs the start hook for every member, if any may have been stopped.
+    Start,
+    /// Clears the attempt's alarm in the source.
+    Unfence,
+}
+
+/// The reason why a command does nothing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Refusal {
+    #[error(
+        "the standby is going back to its source: finish that with `standby go-back`, or, if the \
+         source is lost, take over with --force"
+    )]
+    Returning,
+    #[error(
+        "the source's fence was cleared during the take-over, so it may have accepted writes: run \
+         `standby go-back` and take over again, or, if the source is lost, add --force"
+    )]
+    FenceLifted,
+    #[error(
+        "this cluster has changed since it took over, and the source lacks those changes: move \
+         the data back with `snapshot save` or `quorate export`, and restore it there"
+    )]
+    Written,
+}
+
+/// The remaining steps of one command.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Plan {
+    steps: VecDeque<Step>,
+}
+
+const FENCING: [Step; 4] = [Step::Fence, Step::Drain, Step::ReadLeases, Step::Enter(Phase::Stopping)];
+const STOPPING: [Step; 3] = [Step::Stop, Step::AwaitDown, Step::Enter(Phase::Serving)];
+const UNFENCING: [Step; 2] = [Step::Unfence, Step::Enter(Phase::Following)];
+
+impl Plan {
+    /// The steps that lead from `standby` to `goal`.
+    pub(super) fn new(goal: Goal, standby: Standby) -> Result<Self, Refusal> {
+        use Phase::{Fencing, Following, Returning, Serving, Stopping};
+        use Step::{AwaitAddresses, AwaitRelease, AwaitSilent, Enter, Start, Stop};
+        let parts: &[&[Step]] = match (goal, standby.phase) {
+            (Goal::TakeOver | Goal::Force, Serving) => &[&[AwaitAddresses]],
+            (Goal::TakeOver, Following) => {
+                &[&[Step::Check, Enter(Fencing)], &FENCING, &STOPPING, &[AwaitAddresses]]
+            }
+            (Goal::TakeOver, Fencing) => &[&FENCING, &STOPPING, &[AwaitAddresses]],
+            (Goal::TakeOver, Stopping) if standby.holds_fence => &[&STOPPING, &[AwaitAddresses]],
+            (Goal::TakeOver, Stopping) => return Err(Refusal::FenceLifted),
+            (Goal::TakeOver, Returning) => return Err(Refusal::Returning),
+            // Nothing is missing, so the revision stays and the way back remains open.
+            (Goal::Force, Stopping) if standby.holds_fence => {
+                &[&[Stop, AwaitSilent, Enter(Serving), AwaitAddresses]]
+            }
+            (Goal::Force, Following | Fencing | Stopping | Returning) => {
+                &[&[Step::CheckLost, Stop, AwaitSilent, Step::EnterForced, AwaitAddresses]]
+            }
+            // A delayed command may have raised the last attempt's fence again.
+            (Goal::GoBack, Following) => &[&[Step::Unfence]],
+            (Goal::GoBack, Serving) if standby.is_written => return Err(Refusal::Written),
+            (Goal::GoBack, Fencing) => &[&[Enter(Returning)], &UNFENCING],
+            (Goal::GoBack, Stopping | Serving) => {
+                &[&[Enter(Returning), AwaitRelease, Start], &UNFENCING]
+            }
+            (Goal::GoBack, Returning) => &[&[AwaitRelease, Start], &UNFENCING],
+        };
+        Ok(Self { steps: parts.concat().into() })
+    }
+
+    /// Removes and returns the next step. The step before it must have succeeded.
+    pub(super) fn next_step(&mut self) -> Option<Step> {
+        self.steps.pop_front()
+    }
+
+    /// Whether `step` is still to come.
+    pub(super) fn includes(&self, step: Step) -> bool {
+        self.steps.contains(&step)
+    }
+
+    /// The steps that follow a failure of `step`. While no member was stopped, the fence is lifted
+    /// without waiting for the operator.
+    pub(super) fn after_failure(step: Step) -> Self {
+        let undo = [&[Step::Enter(Phase::Returning)][..], &UNFENCING].concat();
+        let is_undone = matches!(step, Step::Fence | Step::Drain | Step::ReadLeases);
+        Self { steps: if is_undone { undo.into() } else { VecDeque::new() } }
+    }
+}
