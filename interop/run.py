@@ -29,6 +29,7 @@ Jobs, all by default, in this order:
   quake-tikv     client-go's transactions on five stores under kills, pauses, cuts, splits, merges and moves; checked for snapshot isolation
   balance        client-go under a skewed load, while stores join and drain, and while a large region moves; --balance-full for figures
   moving         from etcd to Quorate and back, backups and restores, with equal HashKV
+  takeover       a standby takes over from etcd: killed at each step and taken back, under etcd's Go client, and by force
   packages       a release made twice, its unit judged by systemd; with --clean-root installed, run, upgraded and purged, and the image
   chart          the Helm chart validated, then installed, scaled and rolled on Kubernetes' own control plane
   monitoring     Prometheus scrapes the demo: dashboard and alert rules; traces reach the OpenTelemetry Collector's OTLP service
@@ -293,6 +294,14 @@ def job_moving(options):
     yield from moving.run((options.binary, options.moving_etcd or etcd(), etcdctl(), etcdutl(), rust_program("libquake_clock.so")), options.port + 230)
 
 
+def job_takeover(options):
+    program = go_program("takeover", "go", "./takeover")
+    for name, more in {"takeover": [], "takeover/forced": ["-force"]}.items():
+        with members.scratch("quorate-takeover-") as home:
+            line = [program, "-binary", options.binary, "-etcd", etcd(), "-dir", home, "-port", options.port + 20, *more]
+            yield name, subprocess.run([str(part) for part in line], timeout=300).returncode == 0
+
+
 def job_book(options):
     programs = {
         "quorate": lambda: options.binary,
@@ -425,6 +434,7 @@ JOBS["sites"] = lambda options: sites.run(options.binary, etcdctl(), options.por
 JOBS |= {"tikv-rust": tikv_clients.job_rust, "tikv-go": tikv_clients.job_go, "tikv-python": tikv_clients.job_python, "tikv-java": tikv_clients.job_java,
          "ycsb": functools.partial(tikv_clients.job_ycsb, etcd=etcd), "quake-tikv": job_quake_tikv, "balance": tikv_clients.job_balance}
 JOBS["proxy"] = functools.partial(proxy.job, etcdctl=etcdctl, suites=suites)
+JOBS["takeover"] = job_takeover
 JOBS["recovery"] = job_recovery
 JOBS["mishaps"] = lambda options: mishaps.run(options.binary, options.mishap_only, options.mishap_parts, options.seed)
 

@@ -6,7 +6,7 @@ use quorate_etcd_api::{
     backend::{Backend, ServerError},
     standby::{StandbyAnswer, StandbyLayer},
 };
-use quorate_etcd_kv::standby::{StandbyCall, StandbyStatus, StatusCall};
+use quorate_etcd_kv::standby::{StandbyCall, StandbyChange, StandbyStatus, StatusCall};
 
 use crate::{StandbyDriver, now_ms};
 
@@ -25,6 +25,9 @@ impl StandbyDriver {
         }
         self.handle.read_barrier().await?;
         match call {
+            StandbyCall::Advance(advance) => {
+                self.handle.propose_for_standby(StandbyChange::Advance(advance)).await?;
+            }
             StandbyCall::Status(StatusCall { compare: false }) => {}
             StandbyCall::Status(StatusCall { compare: true }) => {
                 let refused = |why| ServerError::Refused(format!("no comparison was made: {why}"));

@@ -11,7 +11,7 @@ use crate::Command;
 #[derive(Clone, PartialEq, Message)]
 pub struct StandbyCommand {
     /// Always set in a decoded command.
-    #[prost(oneof = "StandbyChange", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9")]
+    #[prost(oneof = "StandbyChange", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 15")]
     pub change: Option<StandbyChange>,
 }
 
@@ -45,6 +45,9 @@ pub enum StandbyChange {
     /// Follows again, unless the cluster has been written to.
     #[prost(message, tag = "9")]
     Resume(()),
+    /// Advances a take-over.
+    #[prost(message, tag = "15")]
+    Advance(super::Advance),
 }
 
 impl StandbyChange {
@@ -60,6 +63,7 @@ impl StandbyChange {
             Self::SetLeases(_) => "set leases",
             Self::Serve(_) => "serve",
             Self::Resume(()) => "resume",
+            Self::Advance(_) => "advance",
         }
     }
 }

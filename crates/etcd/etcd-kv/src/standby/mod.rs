@@ -17,6 +17,7 @@ mod follow;
 mod phases;
 mod record;
 mod rpc;
+mod takeover;
 
 pub use command::{
     BaseRow, BaseStep, EtcdRules, FollowedBatch, FollowedEntry, StandbyChange, StandbyCommand,
@@ -25,6 +26,7 @@ pub use record::{
     Comparison, Fault, Loading, MemberHash, Observation, Phase, StandbyRecord, Verdict,
 };
 pub use rpc::{STANDBY_PATH, StandbyCall, StandbyRequest, StandbyStatus, StatusCall};
+pub use takeover::{Advance, SourceMember, Takeover, TakeoverStage};
 
 pub(crate) use record::{StandbyGate, read};
 

@@ -61,6 +61,7 @@ impl Run<'_> {
             StandbyChange::Seal(index) => seal(&mut record, index)?,
             StandbyChange::SetLeases(leases) => self.set_leases(&record, &leases)?,
             StandbyChange::Serve(revisions) => self.serve(&mut record, revisions)?,
+            StandbyChange::Advance(advance) => self.advance(&mut record, advance)?,
             StandbyChange::Resume(()) => self.resume(&mut record)?,
         }
         self.store_record(&record);

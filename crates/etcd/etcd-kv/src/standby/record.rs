@@ -56,6 +56,9 @@ pub struct StandbyRecord {
     /// The last comparison of hashes in which a member of the source answered.
     #[prost(message, optional, tag = "10")]
     pub comparison: Option<Comparison>,
+    /// The latest attempt to take over.
+    #[prost(message, optional, tag = "15")]
+    pub takeover: Option<super::Takeover>,
 }
 
 /// The progress of a base that is being loaded.

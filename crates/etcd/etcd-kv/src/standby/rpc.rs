@@ -11,7 +11,7 @@ pub const STANDBY_PATH: &str = "/quorate.Standby/Call";
 #[derive(Clone, PartialEq, Message)]
 pub struct StandbyRequest {
     /// The call.
-    #[prost(oneof = "StandbyCall", tags = "1")]
+    #[prost(oneof = "StandbyCall", tags = "1, 15")]
     pub call: Option<StandbyCall>,
 }
 
@@ -21,6 +21,9 @@ pub enum StandbyCall {
     /// Changes nothing but the recorded comparison.
     #[prost(message, tag = "1")]
     Status(StatusCall),
+    /// Advances a take-over.
+    #[prost(message, tag = "15")]
+    Advance(super::Advance),
 }
 
 /// Asks for the status.

@@ -61,6 +61,12 @@ impl Credentials {
         }
     }
 
+    /// The same login without its cached token. A token that the user gave is kept.
+    pub(crate) fn for_other_cluster(&self) -> Self {
+        let token = if self.login.is_some() { Token::Unknown } else { self.token.lock().clone() };
+        Self { login: self.login.clone(), token: Mutex::new(token), ..Self::none() }
+    }
+
     /// The token to send, if any. Authenticates on `connection` if none is cached.
     pub(crate) async fn token(
         &self,

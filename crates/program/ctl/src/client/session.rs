@@ -143,6 +143,11 @@ impl Session {
         Self { credentials: Arc::new(Credentials::none()), ..self.clone() }
     }
 
+    /// A copy that logs in anew, for another cluster with the same users.
+    pub(crate) fn for_other_cluster(&self) -> Self {
+        Self { credentials: Arc::new(self.credentials.for_other_cluster()), ..self.clone() }
+    }
+
     /// A message if the client certificate has expired. A server may close such a connection before
     /// its alert arrives.
     pub(crate) fn expired_certificate(&self) -> Option<String> {

@@ -63,8 +63,12 @@ impl Draft {
     /// # Errors
     /// A message that names the flags.
     pub(super) fn tls(&mut self, data_dir: &Path) -> Result<TlsPlans, String> {
-        let lists =
-            [&self.listen_client_urls, &self.listen_client_http_urls, &self.listen_takeover_urls, &self.listen_metrics_urls];
+        let lists = [
+            &self.listen_client_urls,
+            &self.listen_client_http_urls,
+            &self.listen_takeover_urls,
+            &self.listen_metrics_urls,
+        ];
         let client_urls = lists.map(Vec::as_slice).concat();
         let peer_urls = self.listen_peer_urls.clone();
         self.warn_of_peer_schemes();

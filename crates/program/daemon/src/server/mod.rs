@@ -19,6 +19,7 @@
 //! | `backups` | backups on a schedule | time, the disk |
 //! | `sites` | a site's connection to its parent; a parent's terms | time, the parent |
 //! | `standby` | a standby's connections to its source | time, the source |
+//! | `takeover` | the listeners of `--listen-takeover-urls` | time |
 //! | `traces` | the connection to a collector | time, the collector |
 //! | `hash`, `count`, `snapshot`, `chunks`, `discard`, `beside` | one background job | the disk, locks |
 
@@ -35,6 +36,7 @@ mod rebuild;
 pub(crate) mod sd_notify;
 mod shutdown;
 mod space;
+mod takeover;
 mod tikv;
 mod vfs;
 
@@ -204,6 +206,7 @@ pub(crate) fn run(
 struct Server {
     handle: Handle,
     front: Running,
+    takeover: Option<takeover::TakeoverListener>,
     adviser: Option<Arc<MemberAdviser>>,
     raft: [JoinHandle<()>; 2],
     accounting: Option<(Arc<Accounting>, JoinHandle<()>)>,
@@ -308,6 +311,9 @@ impl Server {
             traces.as_ref(),
             tikv.as_ref(),
         )?;
+        let addresses = config.listen_takeover.clone();
+        let takeover = takeover::TakeoverListener::start(handle.clone(), front.port(), addresses)
+            .context("start a thread")?;
         let tikv = tikv.map(|tikv| {
             let driven = tikv.clone();
             spawn(exit, "tikv", move || driven.drive(&directories)).map(|thread| (tikv, thread))
@@ -319,6 +325,7 @@ impl Server {
         Ok(Self {
             handle,
             front,
+            takeover,
             adviser,
             raft,
             accounting,
@@ -339,6 +346,9 @@ impl Server {
     fn stop(self, step: &dyn Fn(&'static str)) {
         drop((self.followers, self.health));
         step("answer the clients' open calls");
+        if let Some(takeover) = self.takeover {
+            takeover.stop();
+        }
         self.front.stop();
         step("save the adviser's state");
         self.adviser.inspect(|adviser| adviser.stop());

@@ -1,6 +1,7 @@
 //! The verbs of a standby.
 
 mod status;
+mod takeover;
 
 use clap::Subcommand;
 use quorate_cli_common::CliError;
@@ -17,11 +18,17 @@ pub(crate) enum StandbyVerb {
         #[arg(long)]
         compare: bool,
     },
+    /// Fence and stop the source, and serve in its place; repeat it to resume
+    TakeOver(takeover::TakeOverArgs),
+    /// Undo a take-over, until the first write
+    GoBack(takeover::GoBackArgs),
 }
 
 /// Runs a verb of `standby`.
 pub(crate) async fn run(session: &Session, verb: StandbyVerb) -> Result<(), CliError> {
     match verb {
+        StandbyVerb::TakeOver(args) => Box::pin(takeover::take_over(session, args)).await,
+        StandbyVerb::GoBack(args) => Box::pin(takeover::go_back(session, args)).await,
         StandbyVerb::Status { compare } => {
             let status = call(session, StandbyCall::Status(StatusCall { compare })).await?;
             status::show(session, status, compare)

@@ -9,8 +9,9 @@ use std::{
 };
 
 use anyhow::{Context, bail};
+use quorate_etcd_kv::standby::SourceMember as Member;
 
-use super::source::Member;
+use super::source::host;
 
 /// The interval at which running hooks are polled.
 const POLL: Duration = Duration::from_millis(5);
@@ -34,10 +35,11 @@ pub(super) async fn run(
     timeout: Duration,
 ) -> anyhow::Result<()> {
     let began = Instant::now();
-    let start = |member| start(script, member).with_context(|| format!("run {flag} for {member}"));
+    let start = |member| start(script, member).with_context(|| format!("run {flag}"));
     let running = members.iter().map(start).collect::<Result<Vec<_>, _>>()?;
     let mut failures = Vec::new();
     for (mut hook, member) in running.into_iter().zip(members) {
+        let member = member.name.escape_debug();
         loop {
             match hook.0.try_wait().context("wait for a hook")? {
                 Some(status) if status.success() => {}
@@ -62,7 +64,7 @@ pub(super) async fn run(
 fn start(script: &str, member: &Member) -> io::Result<Running> {
     let mut shell = Command::new("/bin/sh");
     shell.arg("-c").arg(script).stdin(Stdio::null()).stdout(io::stderr());
-    shell.env("SOURCE_NAME", &member.name).env("SOURCE_HOST", member.host());
+    shell.env("SOURCE_NAME", &member.name).env("SOURCE_HOST", host(member));
     shell.env("SOURCE_ID", format!("{:x}", member.id)).spawn().map(Running)
 }
 
@@ -92,7 +94,8 @@ mod tests {
     #[tokio::test]
     async fn a_failed_hook_names_its_member() {
         let members = [member("a"), member("b")];
-        let error = run("--stop-hook", "[ \"$SOURCE_NAME\" = a ]", &members, LONG).await.unwrap_err();
+        let error =
+            run("--stop-hook", "[ \"$SOURCE_NAME\" = a ]", &members, LONG).await.unwrap_err();
         assert_eq!(error.to_string(), "--stop-hook failed for b (exit status: 1)");
     }
 

@@ -16,20 +16,7 @@ mod tests;
 
 use std::collections::VecDeque;
 
-/// The standby's replicated phase.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Phase {
-    /// The source serves.
-    Following,
-    /// The source may be fenced. None of its members was stopped.
-    Fencing,
-    /// The standby has every write, and the source's members may be stopped.
-    Stopping,
-    /// The standby serves.
-    Serving,
-    /// The standby does not serve, and the source may be started and unfenced.
-    Returning,
-}
+use quorate_etcd_kv::standby::TakeoverStage as Phase;
 
 /// The operator's request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -76,7 +63,7 @@ pub(super) enum Step {
     AwaitAddresses,
     /// Waits until the standby has left the source's client addresses.
     AwaitRelease,
-    /// Runs the start hook for every member, if any may have been stopped.
+    /// Runs the start hook for every member.
     Start,
     /// Clears the attempt's alarm in the source.
     Unfence,
@@ -108,7 +95,8 @@ pub(super) struct Plan {
     steps: VecDeque<Step>,
 }
 
-const FENCING: [Step; 4] = [Step::Fence, Step::Drain, Step::ReadLeases, Step::Enter(Phase::Stopping)];
+const FENCING: [Step; 4] =
+    [Step::Fence, Step::Drain, Step::ReadLeases, Step::Enter(Phase::Stopping)];
 const STOPPING: [Step; 3] = [Step::Stop, Step::AwaitDown, Step::Enter(Phase::Serving)];
 const UNFENCING: [Step; 2] = [Step::Unfence, Step::Enter(Phase::Following)];
 

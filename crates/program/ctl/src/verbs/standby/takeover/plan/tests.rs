@@ -55,7 +55,11 @@ impl World {
     fn command(&self, goal: Goal) -> Result<Command, Refusal> {
         let Self { phase, fence, is_written, .. } = *self;
         let holds_fence = self.applied_alarms.contains(&fence);
-        Ok(Command { plan: Plan::new(goal, Standby { phase, holds_fence, is_written })?, phase, fence })
+        Ok(Command {
+            plan: Plan::new(goal, Standby { phase, holds_fence, is_written })?,
+            phase,
+            fence,
+        })
     }
 
     fn replicate(&mut self) {
@@ -193,7 +197,9 @@ fn after_any_kill_one_command_leaves_exactly_one_side_serving() {
         }
         match world.finish(Goal::TakeOver) {
             Ok(over) => assert!(over.phase == Phase::Serving && !reads_stale(&over) && !over.lags),
-            Err(refusal) => assert_eq!((refusal, world.phase), (Refusal::Returning, Phase::Returning)),
+            Err(refusal) => {
+                assert_eq!((refusal, world.phase), (Refusal::Returning, Phase::Returning))
+            }
         }
     }
 }

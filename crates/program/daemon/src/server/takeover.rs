@@ -1,0 +1,86 @@
+//! Listens at `--listen-takeover-urls` while this cluster serves in its source's place.
+
+use std::{
+    io,
+    sync::mpsc::{self, RecvTimeoutError},
+    thread::{self, JoinHandle},
+    time::Duration,
+};
+
+use quorate_cli_common::output::listed;
+use quorate_etcd_api::{
+    backend::Backend,
+    serve::{ClientPort, ListenAddress},
+};
+use quorate_etcd_kv::standby::Phase;
+use quorate_etcd_server::Handle;
+
+/// The interval between looks at the phase. It adds to the pause of a take-over.
+const POLL: Duration = Duration::from_millis(20);
+
+/// The failed attempts to listen between two lines of the log: ten seconds.
+const FAILURES_PER_LINE: u64 = 500;
+
+/// The thread that opens and closes the addresses.
+pub(super) struct TakeoverListener {
+    alive: mpsc::Sender<()>,
+    thread: JoinHandle<()>,
+}
+
+impl TakeoverListener {
+    /// Starts the thread, unless there are no `addresses`.
+    pub(super) fn start(
+        handle: Handle,
+        port: ClientPort,
+        addresses: Vec<ListenAddress>,
+    ) -> io::Result<Option<Self>> {
+        if addresses.is_empty() {
+            return Ok(None);
+        }
+        let (alive, dropped) = mpsc::channel();
+        let follow = move || {
+            let (mut running, mut failures) = (None, 0);
+            while dropped.recv_timeout(POLL) == Err(RecvTimeoutError::Timeout) {
+                // A read error stops the member by another path.
+                let Ok(record) = handle.reader().standby() else { continue };
+                let serves = record.is_some_and(|record| record.phase() == Phase::Serving);
+                if serves && running.is_none() {
+                    running = port.open(addresses.clone()).map_or_else(
+                        |error| {
+                            if failures % FAILURES_PER_LINE == 0 {
+                                let error = format!("{:#}", anyhow::Error::new(error));
+                                tracing::error!(
+                                    error,
+                                    "free the addresses of --listen-takeover-urls"
+                                );
+                            }
+                            failures += 1;
+                            None
+                        },
+                        |opened| {
+                            let addresses = listed(&addresses);
+                            tracing::info!(addresses, "serving at the source's addresses");
+                            Some(opened)
+                        },
+                    );
+                } else if let Some(opened) = running.take_if(|_| !serves) {
+                    opened.stop();
+                    tracing::info!("left the source's addresses");
+                }
+            }
+            if let Some(opened) = running {
+                opened.stop();
+            }
+        };
+        let thread = thread::Builder::new().name("takeover".into()).spawn(follow)?;
+        Ok(Some(Self { alive, thread }))
+    }
+
+    /// Closes the addresses, and waits for their open calls.
+    pub(super) fn stop(self) {
+        drop(self.alive);
+        if self.thread.join().is_err() {
+            tracing::error!("the thread of --listen-takeover-urls panicked");
+        }
+    }
+}
