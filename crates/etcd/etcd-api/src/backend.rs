@@ -254,6 +254,11 @@ pub trait Backend: Clone + Send + Sync + 'static {
     /// The registry of streams that pin an old state, so that the member can revoke them.
     fn views(&self) -> &Arc<OpenViews>;
 
+    /// The member's newest changes, if its mode of consensus offers them.
+    fn feed(&self) -> Option<&crate::feed::Feed> {
+        None
+    }
+
     /// The hash that was kept of a compaction at exactly `revision`, if one was.
     fn compaction_hash(&self, revision: i64) -> Option<HashKv>;
 

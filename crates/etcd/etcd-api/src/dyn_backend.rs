@@ -75,6 +75,7 @@ dyn_backend! {
     fn key_count() -> Option<i64>;
     fn watches() -> &Arc<Watches>;
     fn views() -> &Arc<OpenViews>;
+    fn feed() -> Option<&crate::feed::Feed>;
     fn compaction_hash(revision: i64) -> Option<HashKv>;
     fn write_metrics(page: &mut MetricsPage) -> ();
     fn snapshot() -> Result<SnapshotStream, ServerError>;

@@ -21,6 +21,7 @@ mod bugs;
 mod dyn_backend;
 pub mod errors;
 pub mod examination;
+pub mod feed;
 mod front;
 mod grpc;
 pub mod handle;

@@ -16,6 +16,7 @@
 
 pub mod auth;
 pub mod check;
+pub mod feed;
 
 mod account;
 mod alarm;

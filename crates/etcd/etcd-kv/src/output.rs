@@ -134,6 +134,8 @@ pub struct ApplyOutput {
     pub replies: Vec<Result<Reply, RequestError>>,
     /// The [name](crate::Command::name) of each of these commands.
     pub names: Vec<&'static str>,
+    /// The revision after each of these commands.
+    pub reached: Vec<i64>,
     /// The new revisions, ascending and without a gap.
     pub revisions: Vec<Arc<RevisionEvents>>,
     /// The lease changes, in order.

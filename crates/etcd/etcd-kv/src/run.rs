@@ -77,6 +77,7 @@ impl<'s> Run<'s> {
             let is_cut = self.reply.is_cut && entry.reply_bytes_max > 0;
             self.output.replies.push(reply.map(|whole| if is_cut { Reply::Cut } else { whole }));
             self.replies_bytes += self.reply.bytes;
+            self.output.reached.push(self.state.revision);
         }
         self.state.applied = Applied { index: entry.index, term: entry.term };
         Ok(())

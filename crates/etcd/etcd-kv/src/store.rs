@@ -113,6 +113,11 @@ impl Store {
         self.state.applied
     }
 
+    /// The current revision.
+    pub fn revision(&self) -> i64 {
+        self.state.revision
+    }
+
     /// The feature level, without a read.
     pub fn feature_level(&self) -> u8 {
         self.writer.level

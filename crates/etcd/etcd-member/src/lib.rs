@@ -22,8 +22,9 @@ pub use backup_metrics::BackupMetrics;
 #[cfg(feature = "mutants")]
 pub use config::Breaks;
 pub use config::{
-    AutoCompaction, BackupSchedule, Bug, CorruptionChecks, DiskSettings, EngineSettings,
-    LowerLimits, QUOTA_BYTES_DEFAULT, ServerConfig, TikvSettings,
+    ArchiveSettings, AutoCompaction, BackupSchedule, Bug, CorruptionChecks, DiskSettings,
+    EngineSettings, FEED_BUFFER_BYTES_DEFAULT, LowerLimits, QUOTA_BYTES_DEFAULT, ServerConfig,
+    TikvSettings,
 };
 pub use identity::{InitialClusterError, identity, later_member_id, replacement_id, same_urls};
 pub use respondent::{Respond, Respondent};

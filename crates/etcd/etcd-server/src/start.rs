@@ -5,9 +5,10 @@ use std::sync::{Arc, atomic::AtomicBool};
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
-use quorate_etcd_api::{metrics::Metrics, watches::Watches};
+use quorate_etcd_api::{feed::Feed, metrics::Metrics, watches::Watches};
 use quorate_etcd_kv::{
-    COMMAND_VERSION, COMMAND_VERSION_FIRST, Command, Lessor, Store, watch::WatchLimits,
+    COMMAND_VERSION, COMMAND_VERSION_FIRST, Command, Lessor, Store, feed::FeedPosition,
+    watch::WatchLimits,
 };
 use quorate_etcd_member::{Bug, ServerConfig};
 use quorate_host::{
@@ -251,7 +252,12 @@ fn share(
     }
     let host = Arc::clone(&replica.host);
     let readiness = Readiness::new(host.clock.now(), config.cluster_ready_wait);
+    let feed = Feed::new(FeedPosition::of(&reader), config.feed_buffer_bytes);
+    if config.backups.archive.to.is_some() {
+        feed.buffer().start();
+    }
     Ok(Shared {
+        feed,
         host,
         replica: Arc::clone(replica),
         pending,

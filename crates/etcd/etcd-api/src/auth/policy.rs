@@ -48,6 +48,7 @@ impl Method {
             | Self::Hash
             | Self::HashKv
             | Self::Snapshot
+            | Self::FeedRead
             | Self::MoveLeader
             | Self::AdviceChange
             | Self::Downgrade

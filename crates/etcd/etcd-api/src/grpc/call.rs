@@ -239,6 +239,7 @@ impl EtcdCall<'_, '_> {
             Method::Defragment => {
                 done(&maintenance::defragment(front, self.message().await?).await?)
             }
+            Method::FeedRead => done(&crate::feed::read(front, self.message().await?).await?),
             Method::UpgradeStatus => done(&upgrade::status(front, self.message().await?).await?),
             Method::UpgradeFinalize => {
                 done(&upgrade::finalize(front, self.message().await?).await?)

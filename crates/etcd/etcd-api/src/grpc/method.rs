@@ -43,7 +43,7 @@ macro_rules! methods {
                 let (spec, log_name) = match self {
                     $($(Self::$variant => (MethodSpec::$kind(self.path()), stringify!($variant)),)*)*
                 };
-                let is_blocking = matches!(self, Self::Lock | Self::Campaign);
+                let is_blocking = matches!(self, Self::Lock | Self::Campaign | Self::FeedRead);
                 MethodSpec { is_blocking, log_name: Some(log_name), ..spec }
             }
         }
@@ -149,6 +149,9 @@ methods! {
     }
     "grpc.reflection.v1alpha.ServerReflection" {
         ReflectionAlpha "ServerReflectionInfo" bidi_stream;
+    }
+    "quorate.Feed" {
+        FeedRead "Read" unary;
     }
     "quorate.Advice" {
         AdviceRead "Read" unary;

@@ -3,6 +3,7 @@
 //! `settings` holds what flags and files set. `lower_limits` lets simulations reach limits that
 //! have no flag. `bugs` and `breaks` inject bugs, only in builds with the feature `mutants`.
 
+mod archive;
 #[cfg(feature = "mutants")]
 mod breaks;
 mod bugs;
@@ -11,6 +12,7 @@ mod engine;
 mod lower_limits;
 mod settings;
 
+pub use archive::{ArchiveSettings, FEED_BUFFER_BYTES_DEFAULT};
 #[cfg(feature = "mutants")]
 pub use breaks::Breaks;
 pub use bugs::Bug;

@@ -74,6 +74,8 @@ pub struct ServerConfig {
     pub speaks_http_to_peers: bool,
     /// The member's scheduled backups. Read by the program.
     pub backups: BackupSchedule,
+    /// The memory for the newest changes, once they are archived or a standby reads them.
+    pub feed_buffer_bytes: usize,
     /// The parent, if this cluster is a site. Read by the program.
     pub uplink: Option<quorate_etcd_api::sites::UplinkConfig>,
     /// The store of regions and TiKV's API. Read by the program.
@@ -196,6 +198,8 @@ pub struct BackupSchedule {
     pub regions_keep: Option<usize>,
     /// The file of the public keys that backups are encrypted to. `None`: they are plain.
     pub encrypt_to: Option<PathBuf>,
+    /// The continuous backup.
+    pub archive: super::ArchiveSettings,
 }
 
 impl Default for BackupSchedule {
@@ -207,6 +211,7 @@ impl Default for BackupSchedule {
             keep,
             regions_keep: None,
             encrypt_to: None,
+            archive: super::ArchiveSettings::default(),
         }
     }
 }
@@ -300,6 +305,7 @@ impl Default for ServerConfig {
             compressed_round_trip_min: Duration::from_millis(10),
             speaks_http_to_peers: false,
             backups: BackupSchedule::default(),
+            feed_buffer_bytes: super::FEED_BUFFER_BYTES_DEFAULT,
             uplink: None,
             tikv: TikvSettings::default(),
             learners_max: 1,

@@ -14,7 +14,9 @@ use anyhow::Context;
 use quorate_duties::DiskLevel;
 use quorate_engine::{Durability, Engine};
 use quorate_etcd_api::backend::Admitted;
-use quorate_etcd_kv::{Budget, Committed, PURGE_CHANGE_STEPS, Reader, Store};
+use quorate_etcd_kv::{
+    Applied, ApplyOutput, Budget, Committed, PURGE_CHANGE_STEPS, Reader, Store, feed::FeedPosition,
+};
 use quorate_etcd_member::Bug;
 use quorate_host::{Install, Job, Run, StateMachine, Waiter, oneshot::WakeBatch};
 use quorate_node::{DirectoryId, Entry, Envelope, RoleChange};
@@ -137,6 +139,7 @@ impl StateMachine for KvMachine {
         }
         self.chain.publish(&self.shared);
         let applied = self.store.applied();
+        self.feed(&run, &committed, &output);
         let rest = run.split_off(run.partition_point(|(index, _)| index.0 <= applied.index));
         let took = self.shared.host.clock.elapsed(begun);
         let slow_apply = self.shared.config.reporting.slow_apply;
@@ -221,6 +224,7 @@ impl StateMachine for KvMachine {
         self.chain.check_mode(&self.shared)?;
         self.chain.publish(&self.shared);
         let revision = reader.revision();
+        self.shared.feed.buffer().skip_to(FeedPosition::of(&reader));
         self.learn_directories()?;
         if !self.shared.makes(Bug::LeasesNotReloaded) {
             let leases = reader.leases().context("read the leases")?;
@@ -376,6 +380,15 @@ impl KvMachine {
     /// The number of clients that wait for a purge.
     pub(crate) fn purges_waiting(&self) -> usize {
         self.purge_waiters.len()
+    }
+
+    /// Passes the applied part of a run to the feed.
+    fn feed(&self, run: &Run, committed: &[Committed<'_>], output: &ApplyOutput) {
+        let (Applied { index, term }, revision) = (self.store.applied(), self.store.revision());
+        let applied = committed.iter().zip(run).take_while(|(it, _)| it.index <= index);
+        let id = |entry: &Entry| Envelope::open(&entry.payload).map_or(0, |it| it.sequence);
+        let entries = applied.map(|(it, (_, entry))| (*it, id(entry)));
+        self.shared.feed.record(entries, output, FeedPosition { index, term, revision, mark: 0 });
     }
 
     /// Passes the members' committed directories to the host.

@@ -376,6 +376,11 @@ impl Backend for Handle {
         &self.0.views
     }
 
+    /// An accountable member applies entries before they are certified.
+    fn feed(&self) -> Option<&quorate_etcd_api::feed::Feed> {
+        (!self.0.config.is_accountable).then_some(&self.0.feed)
+    }
+
     fn compaction_hash(&self, revision: i64) -> Option<HashKv> {
         self.0.hashes.at(revision)
     }

@@ -94,6 +94,7 @@ pub(crate) struct Shared {
     pub(crate) hashes_compared: AtomicU64,
     pub(crate) watches: Arc<Watches>,
     pub(crate) views: Arc<OpenViews>,
+    pub(crate) feed: quorate_etcd_api::feed::Feed,
     pub(crate) lessor: Mutex<Lessor>,
     pub(crate) readiness: Readiness,
     pub(crate) founding: Mutex<Founding>,

@@ -63,6 +63,7 @@ pub(super) struct Draft {
     pub(super) compressed_round_trip_min: Duration,
     pub(super) speaks_http_to_peers: bool,
     pub(super) backups: BackupSchedule,
+    pub(super) feed_buffer_bytes: usize,
     pub(super) quantum: super::quantum::QuantumDraft,
     pub(super) tikv: TikvSettings,
     pub(super) learners_max: usize,
@@ -139,6 +140,7 @@ impl Default for Draft {
             compressed_round_trip_min: server.compressed_round_trip_min,
             speaks_http_to_peers: server.speaks_http_to_peers,
             backups: server.backups,
+            feed_buffer_bytes: server.feed_buffer_bytes,
             quantum: super::quantum::QuantumDraft::default(),
             tikv: server.tikv,
             learners_max: server.learners_max,
@@ -211,6 +213,7 @@ impl Draft {
         let is_member =
             self.join_urls.is_empty() && !matches!(consensus, crate::consensus::Consensus::Bft(..));
         let uplink = self.site.open(is_member, self.tls_policy.clone())?;
+        self.check_archive(uplink.is_some())?;
         self.tikv.requires_certificates =
             tls.client.as_ref().is_some_and(|plan| plan.config.requires_client_cert);
         let was_used = holds_member(&data_dir);
@@ -262,6 +265,7 @@ impl Draft {
             compressed_round_trip_min: self.compressed_round_trip_min,
             speaks_http_to_peers: self.speaks_http_to_peers,
             backups: self.backups,
+            feed_buffer_bytes: self.feed_buffer_bytes,
             tikv: self.tikv,
             uplink,
             learners_max: self.learners_max,

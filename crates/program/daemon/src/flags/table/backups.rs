@@ -35,7 +35,7 @@ pub(super) const FLAGS: &[Flag] = &[
         "FILE",
         "''",
         encrypt_to,
-        "Encrypt scheduled backups to the public keys in this file.",
+        "Encrypt scheduled backups and the archive to the public keys in this file.",
     )
     .own(),
 ];
@@ -57,8 +57,9 @@ impl Draft {
     pub(in crate::flags) fn check_backup_keys(&self) -> Result<(), String> {
         let Some(file) = &self.backups.encrypt_to else { return Ok(()) };
         BackupRecipients::read(file).map_err(|error| format!("--backup-encrypt-to: {error}"))?;
-        if self.backups.dir.is_none() {
-            let why = "--backup-encrypt-to needs --backup-dir: it encrypts only scheduled backups";
+        if self.backups.dir.is_none() && self.backups.archive.to.is_none() {
+            let why =
+                "--backup-encrypt-to needs --backup-dir or --archive-to: it encrypts only those";
             return Err(why.to_owned());
         }
         Ok(())

@@ -5,6 +5,7 @@
 //! command line written for etcd works. It is refused instead if ignoring it would be dangerous.
 
 mod advice;
+mod archive;
 mod auth;
 mod backups;
 mod clients;
@@ -38,6 +39,7 @@ pub(super) const TOPICS: &[(&str, &[Flag])] = &[
     ("Raft and peer traffic", raft::FLAGS),
     ("Storage and compaction", storage::FLAGS),
     ("Scheduled backups", backups::FLAGS),
+    ("Continuous backup", archive::FLAGS),
     ("Client services", clients::FLAGS),
     ("Logs and metrics", monitoring::FLAGS),
     ("Tracing", traces::FLAGS),

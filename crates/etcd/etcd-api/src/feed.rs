@@ -1,0 +1,104 @@
+//! A member's [feed](quorate_etcd_kv::feed): the buffer that its threads share, and the RPC.
+
+use std::time::{Duration, SystemTime};
+
+use parking_lot::{Mutex, MutexGuard};
+use quorate_etcd_kv::{
+    ApplyOutput, Committed,
+    feed::{FeedBuffer, FeedMiss, FeedOutcome, FeedPosition, FeedReply, FeedRequest, FeedSlice},
+};
+use tokio::{
+    sync::Notify,
+    time::{Instant, timeout_at},
+};
+use tonic::Status;
+
+use crate::{backend::ServerError, front::Front};
+
+/// The entries of one reply, which one chunk of the buffer may exceed.
+const REPLY_BYTES: usize = 900 << 10;
+/// The longest wait of one call.
+const WAIT_MAX: Duration = Duration::from_secs(30);
+
+/// The newest changes of a member.
+#[derive(Debug)]
+pub struct Feed {
+    buffer: Mutex<FeedBuffer>,
+    advanced: Notify,
+}
+
+impl Feed {
+    /// The feed of a state at `head`, which keeps nothing until its buffer is started.
+    pub fn new(head: FeedPosition, bytes_max: usize) -> Self {
+        Self { buffer: Mutex::new(FeedBuffer::new(head, bytes_max)), advanced: Notify::new() }
+    }
+
+    /// Locks the buffer. The apply thread waits meanwhile.
+    pub fn buffer(&self) -> MutexGuard<'_, FeedBuffer> {
+        self.buffer.lock()
+    }
+
+    /// Takes note of a run that led to `head`, as [`FeedBuffer::record`] does.
+    pub fn record<'a>(
+        &self,
+        run: impl Iterator<Item = (Committed<'a>, u64)>,
+        output: &ApplyOutput,
+        head: FeedPosition,
+    ) {
+        let mut buffer = self.buffer();
+        if !buffer.is_started() {
+            return buffer.skip_to(head);
+        }
+        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+        buffer.record(run, output, u64::try_from(now.as_millis()).unwrap_or(u64::MAX));
+        drop(buffer);
+        self.advanced.notify_waiters();
+    }
+
+    /// Returns when the log has advanced beyond `index`, or after `wait`.
+    async fn wait(&self, index: u64, wait: Duration) {
+        let deadline = Instant::now() + wait;
+        loop {
+            let advanced = self.advanced.notified();
+            let head = self.buffer().head();
+            if head.index > index || timeout_at(deadline, advanced).await.is_err() {
+                return;
+            }
+        }
+    }
+}
+
+/// Returns the changes after a position. A reply without news is confirmed by a quorum.
+pub(crate) async fn read(front: &Front, request: FeedRequest) -> Result<FeedReply, Status> {
+    let other_mode = || Status::failed_precondition("the feed needs --consensus raft");
+    let feed = front.backend.feed().ok_or_else(other_mode)?;
+    feed.buffer().start();
+    let index = request.after.map_or(u64::MAX, |after| after.index);
+    if request.after.is_some() {
+        feed.wait(index, Duration::from_millis(request.wait_ms.into()).min(WAIT_MAX)).await;
+    }
+    let has_news = feed.buffer().head().index > index;
+    if !has_news {
+        front.backend.read_barrier().await?;
+    }
+    let (head, slice) = {
+        let buffer = feed.buffer();
+        (buffer.head(), request.after.map(|after| buffer.read(after, REPLY_BYTES)).transpose())
+    };
+    // The state that permits the call must not be older than the changes that are sent.
+    if front.backend.reader().applied().index < head.index {
+        front.backend.read_barrier().await?;
+    }
+    front.check_token()?;
+    let reader = front.permitted(|access| access.root()).map_err(ServerError::from)?;
+    let (outcome, slice) = match slice {
+        _ if reader.has_sites() => (FeedOutcome::Sites, None),
+        Ok(slice) => (FeedOutcome::Changes, slice),
+        Err(FeedMiss::Gone) => (FeedOutcome::Gone, None),
+        Err(FeedMiss::Ahead | FeedMiss::Diverged) => (FeedOutcome::Diverged, None),
+    };
+    let batch = slice.map(FeedSlice::into_batch).transpose();
+    let batch = batch.map_err(|error| Status::internal(error.to_string()))?;
+    let cluster_id = front.backend.identity().cluster_id;
+    Ok(FeedReply { cluster_id, outcome: outcome.into(), head, batch })
+}

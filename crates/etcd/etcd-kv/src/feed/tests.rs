@@ -1,0 +1,109 @@
+//! The buffer, fed by a real store.
+
+use quorate_engine::{Durability, MemoryEngine};
+use quorate_etcd_proto::etcdserverpb as pb;
+
+use super::*;
+use crate::{Command, Committed, Store};
+
+struct Member {
+    store: Store,
+    buffer: FeedBuffer,
+    first_id: u64,
+}
+
+impl Member {
+    fn new(bytes_max: usize, first_id: u64) -> Self {
+        let store = Store::open(Box::new(MemoryEngine::new())).unwrap();
+        let mut buffer = FeedBuffer::new(FeedPosition::of(&store.reader()), bytes_max);
+        buffer.start();
+        Self { store, buffer, first_id }
+    }
+
+    fn apply(&mut self, term: u64, commands: &[Option<Command>]) -> FeedPosition {
+        let encoded: Vec<_> = commands.iter().map(|it| it.as_ref().map(Command::encode)).collect();
+        let run: Vec<_> = (self.store.applied().index + 1..)
+            .zip(&encoded)
+            .map(|(index, it)| Committed {
+                index,
+                term,
+                command: it.as_deref(),
+                reply_bytes_max: 0,
+            })
+            .collect();
+        let output = self.store.apply(&run, Durability::Relaxed).unwrap();
+        self.buffer.record(run.iter().map(|it| (*it, self.first_id + it.index)), &output, 7);
+        self.buffer.head()
+    }
+}
+
+fn put(lease: i64, value_bytes: usize) -> Command {
+    let value = vec![1; value_bytes].into();
+    Command::Put(pb::PutRequest { key: "k".into(), value, lease, ..Default::default() })
+}
+
+#[test]
+fn feed_has_the_successful_changes_with_their_revisions() {
+    let mut member = Member::new(1 << 20, 0);
+    let start = member.buffer.head();
+    let grant = Command::LeaseGrant(pb::LeaseGrantRequest { ttl: 5, id: 9 });
+    let commands = [put(9, 1), grant.clone(), Command::RaiseLevel(3), put(9, 1)].map(Some);
+    member.apply(1, &commands);
+    let head = member.apply(2, &[None]);
+    let batch = member.buffer.read(start, usize::MAX).unwrap().into_batch().unwrap();
+    let entry = |index, revision, command: Command, mark| FeedEntry {
+        index,
+        time_ms: 7,
+        revision,
+        command: command.encode(),
+        mark,
+    };
+    let entries = vec![entry(2, 1, grant, 3), entry(4, 2, put(9, 1), 5)];
+    assert_eq!(batch, FeedBatch { after: start, last: head, entries });
+    assert_eq!(head, FeedPosition { index: 5, term: 2, revision: 2, mark: 5 });
+}
+
+#[test]
+fn any_member_continues_from_any_position_of_another() {
+    let commands: Vec<_> = (0..60).map(|it| (it % 7 > 0).then(|| put(it % 5 / 4, 9000))).collect();
+    let (mut single, mut batched) = (Member::new(1 << 20, 0), Member::new(1 << 20, 0));
+    let mut positions = Vec::new();
+    for (term, run) in (1..).zip(commands.chunks(20)) {
+        positions.extend(run.chunks(1).map(|one| single.apply(term, one)));
+        batched.apply(term, run);
+    }
+    for start in positions {
+        let (mut position, mut entries) = (start, Vec::new());
+        while position != batched.buffer.head() {
+            let batch = batched.buffer.read(position, 1).unwrap().into_batch().unwrap();
+            entries.extend(batch.entries);
+            position = batch.last;
+        }
+        let whole = single.buffer.read(start, usize::MAX).unwrap().into_batch().unwrap();
+        assert_eq!(entries, whole.entries);
+        let revisions: Vec<_> = entries.iter().map(|entry| entry.revision).collect();
+        assert_eq!(revisions, (start.revision + 1..=position.revision).collect::<Vec<_>>());
+    }
+}
+
+#[test]
+fn position_of_another_history_is_refused() {
+    let (mut member, mut twin) = (Member::new(1 << 20, 0), Member::new(1 << 20, 1000));
+    let theirs = twin.apply(1, &[Some(put(0, 1))]);
+    assert_eq!(member.buffer.read(theirs, 1), Err(FeedMiss::Ahead));
+    let own = member.apply(1, &[Some(put(0, 1))]);
+    member.apply(1, &[Some(put(0, 1))]);
+    for other in [theirs, FeedPosition { term: 2, ..own }, FeedPosition { revision: 3, ..own }] {
+        assert_eq!(member.buffer.read(other, 1), Err(FeedMiss::Diverged));
+    }
+    assert!(member.buffer.read(FeedPosition { mark: 0, ..own }, 1).is_ok());
+}
+
+#[test]
+fn full_feed_buffer_drops_its_oldest_entries() {
+    let mut member = Member::new(256 << 10, 0);
+    let positions: Vec<_> = (0..40).map(|_| member.apply(1, &[Some(put(0, 33 << 10))])).collect();
+    assert!(member.buffer.capacity_bytes() <= 256 << 10);
+    assert_eq!(member.buffer.read(positions[30], 1), Err(FeedMiss::Gone));
+    assert!(member.buffer.read(positions[34], 1).is_ok());
+}

@@ -1,0 +1,91 @@
+//! Flags for the continuous backup, and for the feed that it reads.
+
+use std::time::Duration;
+
+use quorate_archive_target::TargetUrl;
+use quorate_cli_common::flags::values::{self, ValueError};
+
+use super::{Flag, duration, text};
+use crate::{consensus::ConsensusMode, flags::settings::Draft};
+
+const INTERVAL_MIN: Duration = Duration::from_millis(10);
+const PERIOD_MIN: Duration = Duration::from_secs(1);
+const FEED_BUFFER_BYTES_MIN: usize = 1 << 20;
+
+pub(super) const FLAGS: &[Flag] = &[
+    text(
+        "archive-to",
+        "TARGET",
+        "''",
+        to,
+        "Archive every change to this target, which all members share. Without it, nothing is archived.",
+    )
+    .own(),
+    duration(
+        "archive-interval",
+        "'2s'",
+        |draft, text| at_least(INTERVAL_MIN, text).map(|it| draft.backups.archive.interval = it),
+        "Interval at which new changes are archived. At least 10ms.",
+    )
+    .own(),
+    duration(
+        "archive-base-interval",
+        "'6h'",
+        |draft, text| at_least(PERIOD_MIN, text).map(|it| draft.backups.archive.base_interval = it),
+        "Interval between the archive's full copies, from which a restore replays. At least 1s.",
+    )
+    .own(),
+    duration(
+        "archive-retention",
+        "'168h'",
+        |draft, text| at_least(PERIOD_MIN, text).map(|it| draft.backups.archive.retention = it),
+        "How far back every archived moment stays restorable. At least 1s.",
+    )
+    .own(),
+    text(
+        "feed-buffer-bytes",
+        "BYTES",
+        "'67108864'",
+        feed_buffer_bytes,
+        "Memory for changes that the archive or a standby has yet to take; unused without either. At least 1 MiB.",
+    )
+    .own(),
+];
+
+fn to(draft: &mut Draft, text: &str) -> Result<(), ValueError> {
+    let target = (!text.is_empty()).then(|| TargetUrl::parse(text).map(|_| text.to_owned()));
+    draft.backups.archive.to = target.transpose()?;
+    Ok(())
+}
+
+fn at_least(least: Duration, text: &str) -> Result<Duration, ValueError> {
+    let duration = values::duration(text)?;
+    if duration < least { Err(format!("less than {least:?}")) } else { Ok(duration) }
+}
+
+fn feed_buffer_bytes(draft: &mut Draft, text: &str) -> Result<(), ValueError> {
+    draft.feed_buffer_bytes = values::number(text)?;
+    if draft.feed_buffer_bytes < FEED_BUFFER_BYTES_MIN {
+        return Err(format!("less than {FEED_BUFFER_BYTES_MIN}"));
+    }
+    Ok(())
+}
+
+impl Draft {
+    /// Refuses an archive in the modes that have no feed.
+    pub(in crate::flags) fn check_archive(&self, is_site: bool) -> Result<(), String> {
+        if self.backups.archive.to.is_none() {
+            return Ok(());
+        }
+        let other = if self.consensus.mode != ConsensusMode::Raft {
+            format!("with --consensus {}: use --backup-dir", self.consensus.mode.name())
+        } else if is_site {
+            "on a site: use --backup-dir".to_owned()
+        } else if !self.join_urls.is_empty() {
+            "with --tikv-join: give it to the members".to_owned()
+        } else {
+            return Ok(());
+        };
+        Err(format!("--archive-to is not supported {other}"))
+    }
+}

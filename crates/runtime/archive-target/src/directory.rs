@@ -1,0 +1,168 @@
+//! A directory as a target: each object is a file, which only its owner can read.
+
+use std::{
+    collections::BTreeSet,
+    fs::{self, File},
+    io::{self, ErrorKind, Read, Write},
+    path::{Path, PathBuf},
+};
+
+use bytes::Bytes;
+use tempfile::NamedTempFile;
+
+use crate::{Error, OBJECT_BYTES_MAX, Page, Target};
+
+/// The names in one page. Each page reads the whole directory, so pages are large.
+const PAGE_NAMES_MAX: usize = 100_000;
+
+/// The files below one directory, which the first object creates.
+#[derive(Debug)]
+pub struct Directory {
+    root: PathBuf,
+    page_names_max: usize,
+}
+
+impl Directory {
+    /// Touches no file yet.
+    pub fn new(root: PathBuf) -> Self {
+        Self { root, page_names_max: PAGE_NAMES_MAX }
+    }
+
+    fn path(&self, name: &str) -> Result<PathBuf, Error> {
+        let is_sound = name.split('/').all(|part| !part.is_empty() && !part.starts_with('.'));
+        if is_sound { Ok(self.root.join(name)) } else { Err(Error::Name(name.to_owned())) }
+    }
+
+    /// Visits the objects below `folder`, which is empty or ends with `/`.
+    fn walk(&self, folder: &str, prefix: &str, visit: &mut dyn FnMut(String)) -> Result<(), Error> {
+        let path = self.root.join(folder);
+        let failed = |source| Error::Io { action: "list", path: path.clone(), source };
+        for entry in if_present(fs::read_dir(&path)).map_err(failed)?.into_iter().flatten() {
+            let entry = entry.map_err(failed)?;
+            let own = entry.file_name();
+            let Some(own) = own.to_str().filter(|own| !own.starts_with('.')) else { continue };
+            let name = format!("{folder}{own}");
+            if !name.starts_with(prefix) {
+                continue;
+            }
+            if entry.file_type().map_err(failed)?.is_dir() {
+                self.walk(&format!("{name}/"), prefix, visit)?;
+            } else {
+                visit(name);
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Target for Directory {
+    fn put(&self, name: &str, content: Bytes) -> Result<(), Error> {
+        let path = self.path(name)?;
+        let write = || {
+            let folder = parent(&path);
+            create_durably(folder)?;
+            let mut draft = NamedTempFile::with_prefix_in(".part-", folder)?;
+            draft.write_all(&content)?;
+            draft.as_file().sync_data()?;
+            draft.persist(&path)?;
+            File::open(folder)?.sync_all()
+        };
+        write().map_err(|source| Error::Io { action: "write", path, source })
+    }
+
+    fn get(&self, name: &str) -> Result<Option<Bytes>, Error> {
+        let path = self.path(name)?;
+        let failed = |source| Error::Io { action: "read", path: path.clone(), source };
+        let Some(file) = if_present(File::open(&path)).map_err(failed)? else { return Ok(None) };
+        if file.metadata().map_err(failed)?.len() > OBJECT_BYTES_MAX {
+            return Err(Error::TooLarge(name.to_owned()));
+        }
+        let mut content = Vec::new();
+        file.take(OBJECT_BYTES_MAX).read_to_end(&mut content).map_err(failed)?;
+        Ok(Some(content.into()))
+    }
+
+    fn list(&self, prefix: &str, after: &str) -> Result<Page, Error> {
+        let folder = match prefix.rsplit_once('/') {
+            Some((folder, _)) => self.path(folder).map(|_| format!("{folder}/"))?,
+            None => String::new(),
+        };
+        let (mut names, mut is_truncated) = (BTreeSet::new(), false);
+        self.walk(&folder, prefix, &mut |name| {
+            if name.as_str() > after && names.insert(name) && names.len() > self.page_names_max {
+                names.pop_last();
+                is_truncated = true;
+            }
+        })?;
+        Ok(Page { names: names.into_iter().collect(), is_truncated })
+    }
+
+    fn delete(&self, name: &str) -> Result<(), Error> {
+        let path = self.path(name)?;
+        let removed = if_present(fs::remove_file(&path));
+        removed.map(drop).map_err(|source| Error::Io { action: "remove", path, source })
+    }
+}
+
+fn if_present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        other => other.map(Some),
+    }
+}
+
+fn parent(path: &Path) -> &Path {
+    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
+/// Creates a directory and its missing parents, and syncs their names.
+fn create_durably(folder: &Path) -> io::Result<()> {
+    if folder.try_exists()? || parent(folder) == folder {
+        return Ok(());
+    }
+    create_durably(parent(folder))?;
+    fs::create_dir_all(folder)?;
+    File::open(parent(folder))?.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::list_all;
+
+    #[test]
+    fn objects_are_stored_listed_in_pages_and_deleted() {
+        let home = tempfile::tempdir().unwrap();
+        let target = Directory { root: home.path().join("new/root"), page_names_max: 2 };
+        assert_eq!(target.list("", "").unwrap(), Page::default());
+        for name in ["a/3", "a/1", "b", "a/2/x", "a/4", "ab/1"] {
+            target.put(name, Bytes::from_static(name.as_bytes())).unwrap();
+        }
+        fs::write(target.root.join("a/.part-left"), "").unwrap();
+        assert!(target.list("a/", "").unwrap().is_truncated);
+        assert_eq!(list_all(&target, "a/", "").unwrap(), ["a/1", "a/2/x", "a/3", "a/4"]);
+        assert_eq!(list_all(&target, "a", "a/3").unwrap(), ["a/4", "ab/1"]);
+        assert_eq!(target.get("a/2/x").unwrap().unwrap(), "a/2/x");
+        for _ in 0..2 {
+            target.delete("b").unwrap();
+            assert_eq!(target.get("b").unwrap(), None);
+        }
+    }
+
+    #[test]
+    fn names_stay_below_the_directory() {
+        let home = tempfile::tempdir().unwrap();
+        let target = Directory::new(home.path().join("root"));
+        for name in ["", "../a", "a//b", "a/.b", "a/"] {
+            assert!(matches!(target.get(name), Err(Error::Name(_))), "{name}");
+        }
+        assert!(matches!(target.list("../", ""), Err(Error::Name(_))));
+    }
+
+    #[test]
+    fn oversized_object_is_not_read() {
+        let home = tempfile::tempdir().unwrap();
+        File::create(home.path().join("a")).unwrap().set_len(OBJECT_BYTES_MAX + 1).unwrap();
+        assert!(matches!(Directory::new(home.path().into()).get("a"), Err(Error::TooLarge(_))));
+    }
+}

@@ -1,0 +1,83 @@
+//! Where a continuous backup is kept: a [`Target`] holds small objects by name.
+//!
+//! [`TargetUrl`] opens one, and [`Bounded`] gives its calls a deadline. The crate does not know
+//! what the objects hold.
+
+mod bounded;
+mod directory;
+mod url;
+
+use std::{fmt::Debug, io, path::PathBuf, time::Duration};
+
+use bytes::Bytes;
+
+pub use crate::{bounded::Bounded, directory::Directory, url::TargetUrl};
+
+/// The largest object that is read. Writers aim at a few MiB, but never split a request.
+pub const OBJECT_BYTES_MAX: u64 = 256 << 20;
+
+/// Objects by name. A name is a path with `/`, whose parts are not empty and do not begin with a
+/// dot. Every call blocks, and sees the effect of all calls that returned before it.
+pub trait Target: Debug + Send + Sync {
+    /// Stores an object durably, in place of any other of that name. Readers see all of it or none.
+    fn put(&self, name: &str, content: Bytes) -> Result<(), Error>;
+
+    /// The object of that name, if there is one.
+    fn get(&self, name: &str) -> Result<Option<Bytes>, Error>;
+
+    /// The first names that begin with `prefix` and sort after `after`.
+    fn list(&self, prefix: &str, after: &str) -> Result<Page, Error>;
+
+    /// Removes an object. It is no error if there is none.
+    fn delete(&self, name: &str) -> Result<(), Error>;
+}
+
+/// A part of a listing.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Page {
+    /// Whole names, ascending.
+    pub names: Vec<String>,
+    /// More names follow the last one.
+    pub is_truncated: bool,
+}
+
+/// A failed call of a [`Target`].
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// The file system refused.
+    #[error("{action} {}", path.display())]
+    Io {
+        /// The operation, as a verb.
+        action: &'static str,
+        /// The file or directory.
+        path: PathBuf,
+        /// The system's error.
+        source: io::Error,
+    },
+    /// The text is not the name of an object.
+    #[error("{0:?} is not the name of an object")]
+    Name(String),
+    /// The object is larger than [`OBJECT_BYTES_MAX`].
+    #[error("the object {0} has more than {OBJECT_BYTES_MAX} bytes")]
+    TooLarge(String),
+    /// The call, or an earlier one, has not returned in this time.
+    #[error("the target has not answered within {0:?}")]
+    Hangs(Duration),
+    /// The thread for a call could not be started, or has panicked.
+    #[error("run a call of the target")]
+    Thread(#[source] io::Error),
+}
+
+/// All names that begin with `prefix` and sort after `after`, ascending.
+pub fn list_all(target: &dyn Target, prefix: &str, after: &str) -> Result<Vec<String>, Error> {
+    let mut names: Vec<String> = Vec::new();
+    loop {
+        let page = target.list(prefix, names.last().map_or(after, String::as_str))?;
+        let is_last = !page.is_truncated || page.names.is_empty();
+        names.extend(page.names);
+        if is_last {
+            return Ok(names);
+        }
+    }
+}
