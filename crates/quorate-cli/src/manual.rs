@@ -25,7 +25,7 @@ const GROUPS: &[help::Group<'_>] = &[
     ("Use and observe a cluster", &["ctl", "top", "bench", "log"]),
     (
         "Back up, restore and migrate",
-        &["backup", "snapshot", "import", "export", "hashkv", "defrag"],
+        &["backup", "archive", "snapshot", "import", "export", "hashkv", "defrag"],
     ),
     ("Keys and trust", &["pki", "audit", "qkd", "equivocate"]),
     ("Help", &["explain", "completion", "manual", "version"]),

@@ -52,6 +52,10 @@ impl DecryptionArgs {
         self.decrypt_with.is_some()
     }
 
+    pub(crate) fn identities(&self) -> anyhow::Result<Option<BackupIdentities>> {
+        Ok(self.decrypt_with.as_deref().map(BackupIdentities::read).transpose()?)
+    }
+
     /// Authenticates all of an encrypted file and returns its plaintext; `None` for an unencrypted
     /// file. A file of a known kind other than `wanted` is rejected with an error that names it.
     pub(crate) fn open(&self, path: &Path, wanted: FileKind) -> anyhow::Result<Option<AgeFile>> {

@@ -4,6 +4,7 @@
 //! They are verbs of `quorate` itself, and of the binary under the name `etcdutl`. Left out:
 //! `migrate`, which changes etcd's schema.
 
+mod archive;
 mod bft;
 mod import_export;
 mod inspect;
@@ -46,7 +47,8 @@ use crate::{
 };
 
 /// The verbs that are commands of `quorate` too.
-pub const VERBS: [&str; 6] = ["backup", "snapshot", "hashkv", "defrag", "import", "export"];
+pub const VERBS: [&str; 7] =
+    ["backup", "archive", "snapshot", "hashkv", "defrag", "import", "export"];
 
 /// Offline tools for backups and data directories of Quorate and etcd.
 #[derive(Debug, Parser)]
@@ -66,6 +68,9 @@ enum Verb {
     /// Save (from stopped members), check and restore backups of all of a cluster's data
     #[command(subcommand)]
     Backup(whole_backup::OfflineBackupVerb),
+    /// List and restore a continuous backup, to a revision or a time
+    #[command(subcommand)]
+    Archive(archive::ArchiveVerb),
     /// Check and restore backups of etcd's keys
     #[command(subcommand)]
     Snapshot(SnapshotVerb),
@@ -123,6 +128,7 @@ pub fn run(name: &'static str, arguments: Vec<OsString>) -> Result<(), CliError>
     logging::start(&LogConfig { format: LogFormat::Console, ..LogConfig::default() })?;
     match verb {
         Verb::Backup(verb) => whole_backup::run(verb, format),
+        Verb::Archive(verb) => archive::run(verb, format),
         Verb::Snapshot(SnapshotVerb::Restore(args)) => restore::run(&args),
         Verb::Snapshot(SnapshotVerb::Status { file, decryption }) => {
             print::show(format, false, &inspect::status(only(&file, "status")?, &decryption)?)

@@ -29,6 +29,7 @@ pub(super) fn of_member(config: &ServerConfig) -> Arc<Metrics> {
     build.breakable.set(cfg!(feature = "mutants").into());
     build.build.feed([&config.build], |gauge| gauge.set(1));
     registry.group::<AccountMetrics>();
+    registry.group::<super::archive::ArchiveMetrics>();
     registry.group::<BackupMetrics>();
     registry.group::<TraceMetrics>();
     registry.group::<RaftMetrics>();

@@ -17,11 +17,13 @@
 //! | `disk` | the measurements of free space, and their alarm | time, the disk |
 //! | `scrub` | its position in the table files | time, the disk |
 //! | `backups` | backups on a schedule | time, the disk |
+//! | `archive*` | the continuous backup | time, its target |
 //! | `sites` | a site's connection to its parent; a parent's terms | time, the parent |
 //! | `traces` | the connection to a collector | time, the collector |
 //! | `hash`, `count`, `snapshot`, `chunks`, `discard`, `beside` | one background job | the disk, locks |
 
 pub(crate) mod accountable;
+mod archive;
 mod backups;
 pub(crate) mod bft;
 pub(crate) mod bootstrap;
@@ -213,6 +215,7 @@ struct Server {
     health: [health::HealthThread; 2],
     tikv: Option<(Tikv, JoinHandle<()>)>,
     traces: Option<Traces>,
+    archive: Option<archive::ArchiveThread>,
     _disk: space::DiskWatch,
     _scrub: engines::ScrubThread,
 }
@@ -293,6 +296,7 @@ impl Server {
             .open(config, &handle, tikv.as_ref().map(Tikv::inbox), answers)
             .context("listen for peers")?;
         backups::begin(config, &handle, &metrics).context("use --backup-dir")?;
+        let archive = archive::begin(config, &handle, &metrics).context("use --archive-to")?;
         let scrub = engines::watch(config, &metrics)?;
         let disk = space::DiskWatch::of_member(config, &metrics, &handle)?;
         let traces =
@@ -327,6 +331,7 @@ impl Server {
             health,
             tikv,
             traces,
+            archive,
             _disk: disk,
             _scrub: scrub,
         })
@@ -357,6 +362,7 @@ impl Server {
         self.handle.stop_apply();
         clean &= self.apply.join().is_ok() && self.tasks.join().is_ok();
         self.handle.answer_all();
+        self.archive.into_iter().for_each(archive::ArchiveThread::stop);
         if let Some(traces) = self.traces {
             traces.flush();
         }

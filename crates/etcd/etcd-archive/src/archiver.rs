@@ -1,0 +1,287 @@
+//! Appends a member's feed to its cluster's history.
+//!
+//! A cluster's id does not identify a history: a restored cluster may have the same one. A member
+//! continues a history only if the last writer shared a data directory with the member's cluster,
+//! and if the member's feed passed through the position at which the history ends.
+
+use std::{fmt, sync::Arc};
+
+use quorate_age::BackupRecipients;
+use quorate_archive_target::Target;
+use quorate_etcd_kv::feed::{FeedMiss, FeedPosition, FeedSlice};
+
+use crate::{
+    BaseName, Catalog, Error, histories,
+    names::{self, SegmentName},
+    object::{self, Head, Object},
+};
+
+/// The entries of a full segment, which one chunk of the feed may exceed.
+pub const SEGMENT_BYTES: usize = 4 << 20;
+/// The newest histories with the member's cluster id among which it looks for its own.
+const HISTORIES_EXAMINED_MAX: usize = 16;
+
+/// The member whose changes are archived.
+pub trait Origin {
+    /// Its cluster's id.
+    fn cluster_id(&self) -> u64;
+
+    /// The ids of its own data directory, and of those that its cluster has recorded.
+    fn directories(&self) -> Result<Vec<u64>, Error>;
+
+    /// Returns once it has applied all that was committed before the call.
+    fn catch_up(&self) -> Result<(), Error>;
+
+    /// Its newest position.
+    fn head(&self) -> FeedPosition;
+
+    /// Reads its feed, as [`FeedBuffer::read`](quorate_etcd_kv::feed::FeedBuffer::read) does.
+    fn read(&self, after: FeedPosition, bytes: usize) -> Result<FeedSlice, FeedMiss>;
+
+    /// A random number.
+    fn random(&self) -> u32;
+}
+
+/// What an archiver has written since it was created.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Progress {
+    /// The number of segments.
+    pub segments: u64,
+    /// Their size.
+    pub bytes: u64,
+    /// The number of times that it went on after a gap.
+    pub gaps: u64,
+    /// The position after the last segment.
+    pub position: FeedPosition,
+    /// The time up to which that segment is complete, in Unix milliseconds.
+    pub until_ms: u64,
+}
+
+/// One member's writer of segments.
+pub struct Archiver {
+    target: Arc<dyn Target>,
+    recipients: Option<Arc<BackupRecipients>>,
+    cursor: Option<Cursor>,
+    progress: Progress,
+}
+
+/// The end of a history.
+#[derive(Debug)]
+struct Cursor {
+    history: String,
+    position: FeedPosition,
+    until_ms: u64,
+    /// The segments have no hole from this index on.
+    since_index: u64,
+    base: Option<BaseName>,
+}
+
+/// How a member's feed relates to the histories of a target.
+enum Found {
+    /// It continues this one.
+    End(Cursor),
+    /// It begins after the end of this one.
+    Gap(Cursor),
+    Nothing,
+}
+
+impl Archiver {
+    /// Makes no call yet.
+    pub fn new(target: Arc<dyn Target>, recipients: Option<Arc<BackupRecipients>>) -> Self {
+        Self { target, recipients, cursor: None, progress: Progress::default() }
+    }
+
+    /// Its counts.
+    pub fn progress(&self) -> Progress {
+        self.progress
+    }
+
+    /// The history that the leader writes to, once it is known.
+    pub fn history(&self) -> Option<&str> {
+        self.cursor.as_ref().map(|cursor| cursor.history.as_str())
+    }
+
+    /// The newest base, if the segments lead on from it.
+    pub fn base(&self) -> Option<BaseName> {
+        let cursor = self.cursor.as_ref()?;
+        cursor.base.filter(|base| base.index >= cursor.since_index)
+    }
+
+    /// Whether a gap lies between the newest base and the segments.
+    pub fn is_after_gap(&self) -> bool {
+        self.cursor.as_ref().is_some_and(|cursor| cursor.base.is_some()) && self.base().is_none()
+    }
+
+    /// Takes note of a completed base.
+    pub fn note_base(&mut self, history: &str, base: BaseName) {
+        if let Some(cursor) = self.cursor.as_mut().filter(|cursor| cursor.history == history) {
+            cursor.base = cursor.base.max(Some(base));
+        }
+    }
+
+    /// Makes the next call look for the history's end again.
+    pub fn forget(&mut self) {
+        self.cursor = None;
+    }
+
+    /// Forgets a history that the target has lost, as when its disk was replaced or unmounted.
+    pub fn confirm(&mut self) -> Result<(), Error> {
+        if let Some(history) = self.history()
+            && self.target.get(&names::marker(history))?.is_none()
+        {
+            tracing::error!(history, "the archive's target has lost this cluster's history");
+            self.forget();
+        }
+        Ok(())
+    }
+
+    /// The leader's round: archives all that was committed before `now_ms`. Without changes, it
+    /// writes an empty segment after `idle_ms`, which shows that none is missing.
+    ///
+    /// Unless it `may_skip`, it writes nothing after a gap, which another member may yet
+    /// [fill](Self::fill).
+    pub fn lead(
+        &mut self,
+        origin: &dyn Origin,
+        now_ms: u64,
+        idle_ms: u64,
+        may_skip: bool,
+    ) -> Result<(), Error> {
+        if self.cursor.is_none() {
+            self.cursor = match self.find(origin, true)? {
+                Found::End(cursor) => Some(cursor),
+                Found::Gap(cursor) => may_skip.then(|| self.skip(cursor, origin.head())),
+                Found::Nothing => Some(self.begin(origin, now_ms)?),
+            };
+        }
+        let Some(cursor) = &self.cursor else { return Ok(()) };
+        let is_idle = cursor.position.index == origin.head().index;
+        if is_idle && now_ms < cursor.until_ms.saturating_add(idle_ms) {
+            return Ok(());
+        }
+        let caught_up = origin.catch_up();
+        self.append(origin, caught_up.is_ok().then_some(now_ms))?;
+        caught_up
+    }
+
+    /// Any member's contribution after a change of leader and before it stops: archives what it has
+    /// applied, if that continues the history. It needs no quorum.
+    pub fn fill(&mut self, origin: &dyn Origin) -> Result<(), Error> {
+        if self.cursor.is_none()
+            && let Found::End(cursor) = self.find(origin, false)?
+        {
+            self.cursor = Some(cursor);
+        }
+        let appended = self.append(origin, None);
+        self.forget();
+        appended
+    }
+
+    /// Writes segments up to the member's present position. With `confirmed_ms`, up to which that
+    /// position is complete, it writes at least one.
+    fn append(&mut self, origin: &dyn Origin, mut confirmed_ms: Option<u64>) -> Result<(), Error> {
+        let (goal, directories) = (origin.head().index, origin.directories()?);
+        while let Some(cursor) = &mut self.cursor
+            && (cursor.position.index < goal || confirmed_ms.is_some())
+        {
+            let Ok(FeedSlice { after, last, time_ms, entries }) =
+                origin.read(cursor.position, SEGMENT_BYTES)
+            else {
+                self.forget();
+                return Err(Error::Origin(
+                    "changes have left --feed-buffer-bytes before they were archived".to_owned(),
+                ));
+            };
+            let confirmed = confirmed_ms.take_if(|_| last.index >= goal).unwrap_or(0);
+            let until_ms = cursor.until_ms.max(time_ms).max(confirmed);
+            let name = SegmentName {
+                last: last.index,
+                until_ms,
+                after: after.index,
+                revision: last.revision,
+            };
+            let (name, directories) = (name.object(&cursor.history), directories.clone());
+            let head = Head { name, after, last, directories, ..Head::default() };
+            let bytes = object::put(&*self.target, self.recipients.as_deref(), head, &entries)?;
+            (cursor.position, cursor.until_ms) = (last, until_ms);
+            let Progress { segments, bytes: before, gaps, .. } = self.progress;
+            let (segments, bytes) = (segments + 1, before + bytes);
+            self.progress = Progress { segments, bytes, gaps, position: last, until_ms };
+        }
+        Ok(())
+    }
+
+    /// Only a member that `catches_up` after it has read a history's end can conclude that the
+    /// history is ahead because it is another's.
+    fn find(&self, origin: &dyn Origin, catches_up: bool) -> Result<Found, Error> {
+        let mut found = Found::Nothing;
+        let mut candidates = histories(&*self.target)?;
+        candidates.retain(|history| names::cluster_of(history) == Some(origin.cluster_id()));
+        for history in candidates.into_iter().rev().take(HISTORIES_EXAMINED_MAX) {
+            let Some((cursor, theirs)) = self.end_of(history)? else { continue };
+            if catches_up {
+                origin.catch_up()?;
+            }
+            if !origin.directories()?.iter().any(|own| theirs.contains(own)) {
+                continue;
+            }
+            let (end, head) = (cursor.position, origin.head());
+            let may_follow = end.term <= head.term && end.revision <= head.revision;
+            match origin.read(end, 0) {
+                Ok(_) => return Ok(Found::End(cursor)),
+                Err(FeedMiss::Gone) if may_follow && matches!(found, Found::Nothing) => {
+                    found = Found::Gap(cursor);
+                }
+                Err(_) => {}
+            }
+        }
+        Ok(found)
+    }
+
+    /// The end of a history, and the data directories of its last writer. A history whose end is
+    /// damaged is left alone, so that it does not stop the archiving.
+    fn end_of(&self, history: String) -> Result<Option<(Cursor, Vec<u64>)>, Error> {
+        let catalog = Catalog::read_end(&*self.target, &history)?;
+        let last = catalog.segments.last();
+        let name = last.map_or_else(|| names::marker(&history), |last| last.object(&history));
+        let Head { last: position, directories, .. } = match Object::get(&*self.target, &name) {
+            Err(error @ (Error::Damaged { .. } | Error::Version { .. })) => {
+                tracing::warn!(%error, history, "a history of the archive cannot be continued");
+                return Ok(None);
+            }
+            object => object?.head,
+        };
+        let span = catalog.spans().pop();
+        let (since_index, until_ms) =
+            span.map_or((position.index, 0), |span| (span.after, span.end.time_ms));
+        let base = catalog.bases.last().copied();
+        Ok(Some((Cursor { history, position, until_ms, since_index, base }, directories)))
+    }
+
+    fn skip(&mut self, cursor: Cursor, head: FeedPosition) -> Cursor {
+        tracing::error!(
+            history = cursor.history,
+            after_revision = cursor.position.revision,
+            revision = head.revision,
+            "the archive has a gap; later changes become restorable with the next full copy"
+        );
+        self.progress.gaps += 1;
+        Cursor { position: head, since_index: head.index, until_ms: 0, ..cursor }
+    }
+
+    fn begin(&self, origin: &dyn Origin, now_ms: u64) -> Result<Cursor, Error> {
+        origin.catch_up()?;
+        let history = names::new_history(now_ms, origin.cluster_id(), origin.random());
+        let (last, directories) = (origin.head(), origin.directories()?);
+        let marker = Head { name: names::marker(&history), last, directories, ..Head::default() };
+        object::put(&*self.target, None, marker, &[])?;
+        tracing::info!(history, revision = last.revision, "began a new history in the archive");
+        Ok(Cursor { history, position: last, until_ms: 0, since_index: last.index, base: None })
+    }
+}
+
+impl fmt::Debug for Archiver {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Archiver").field("cursor", &self.cursor).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,79 @@
+//! The errors of writing and restoring an archive.
+
+/// Why an archive cannot be written or restored.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// A call of the target failed.
+    #[error(transparent)]
+    Target(#[from] quorate_archive_target::Error),
+    /// An object that a listing or a base names is not there.
+    #[error("the object {0} is missing")]
+    Missing(String),
+    /// An object is not what was written.
+    #[error("the object {name} is damaged: {what}")]
+    Damaged {
+        /// The object.
+        name: String,
+        /// The check that failed.
+        what: &'static str,
+    },
+    /// An object has a later format.
+    #[error("the object {name} has format {version}: use the release that wrote it")]
+    Version {
+        /// The object.
+        name: String,
+        /// Its format.
+        version: u8,
+    },
+    /// An object is encrypted, and no key was given.
+    #[error("the object {0} is encrypted: give its private key with --decrypt-with FILE")]
+    Encrypted(String),
+    /// An object cannot be encrypted or decrypted.
+    #[error("apply the key to the object {name}")]
+    Cipher {
+        /// The object.
+        name: String,
+        /// The cause.
+        source: quorate_age::Error,
+    },
+    /// The goal is in no range of the history.
+    #[error("the archive cannot restore that moment")]
+    NotCovered,
+    /// The newest changes follow a gap, and have no base.
+    #[error("the newest changes follow a gap, and no full copy was completed after it")]
+    EndsInGap,
+    /// A replay does not lead to the recorded state.
+    #[error(
+        "the object {name} does not continue revision {revision}: {what}; restore to that revision or an earlier one"
+    )]
+    Mismatch {
+        /// The segment.
+        name: String,
+        /// The last revision that was as recorded.
+        revision: i64,
+        /// The difference.
+        what: String,
+    },
+    /// The member cannot tell its state, or has given up a base.
+    #[error("{0}")]
+    Origin(String),
+    /// The key space cannot be read or written.
+    #[error(transparent)]
+    Store(#[from] quorate_etcd_kv::Error),
+    /// The key space cannot be hashed.
+    #[error(transparent)]
+    Read(#[from] quorate_etcd_kv::ReadError),
+    /// A base cannot be exported.
+    #[error(transparent)]
+    Backup(#[from] quorate_etcd_disk::backup::Error),
+    /// The local copy of a base cannot be written.
+    #[error("write the copy of a base")]
+    Copy(#[source] std::io::Error),
+}
+
+impl Error {
+    pub(crate) fn damaged(name: &str, what: &'static str) -> Self {
+        Self::Damaged { name: name.to_owned(), what }
+    }
+}

@@ -1,0 +1,37 @@
+//! The continuous backup of etcd's key space.
+//!
+//! A target holds one *history* for each cluster that wrote to it. A history has *bases*, which are
+//! full backups at a known log index, and *segments* of the [feed](quorate_etcd_kv::feed). A moment
+//! is restorable if segments lead to it from a base without a hole.
+//!
+//! | Module | Topic |
+//! |---|---|
+//! | `archiver` | finds a member's history, and appends segments |
+//! | `base` | writes and reads a base, in parts |
+//! | `restore` | finds a moment, and replays up to it |
+//! | `retention` | removes what no promised moment needs |
+//! | `catalog` | ranges and gaps, from the names alone |
+//! | `names`, `object` | the format: `docs/formats/archive.md` |
+//!
+//! Segments may overlap, since the log's committed entries are the same on every member. So writers
+//! need no lock, and a late write of a deposed leader does no harm. The crate has no clock and no
+//! thread.
+
+mod archiver;
+mod base;
+mod catalog;
+mod error;
+mod names;
+mod object;
+mod restore;
+mod retention;
+
+pub use crate::{
+    archiver::{Archiver, Origin, Progress, SEGMENT_BYTES},
+    base::write_base,
+    catalog::{Catalog, Point, Stretch, histories},
+    error::Error,
+    names::BaseName,
+    restore::{Goal, Moment, Restore},
+    retention::expire,
+};

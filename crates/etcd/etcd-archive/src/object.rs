@@ -1,0 +1,124 @@
+//! The frame of every object: a plain head, a body that may be encrypted, and a checksum.
+//!
+//! The head is plain because a member has no private key, and must find where the archive ends.
+
+use std::io::{Cursor, Read, Write};
+
+use bytes::{Buf, BufMut, Bytes};
+use prost::Message;
+use quorate_age::{AgeFile, AgeWriter, BackupIdentities, BackupRecipients};
+use quorate_archive_target::Target;
+use quorate_etcd_kv::feed::FeedPosition;
+
+use crate::Error;
+
+const MAGIC: &[u8] = b"QUORARCH";
+const VERSION: u8 = 1;
+/// Room for the frame, and for age's header and tags in a usual object.
+const OVERHEAD_BYTES: usize = 16 << 10;
+
+/// The description of an object. Each kind uses some of the fields.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Head {
+    /// The object's name, so that it cannot stand in for another.
+    #[prost(string, tag = "1")]
+    pub(crate) name: String,
+    #[prost(bool, tag = "2")]
+    pub(crate) is_encrypted: bool,
+    /// The position before a segment.
+    #[prost(message, required, tag = "3")]
+    pub(crate) after: FeedPosition,
+    /// The position after a segment, of a base, or at which a history begins.
+    #[prost(message, required, tag = "4")]
+    pub(crate) last: FeedPosition,
+    /// The data directories of the writer's cluster, in a segment and a history's marker.
+    #[prost(fixed64, repeated, tag = "5")]
+    pub(crate) directories: Vec<u64>,
+    /// The number of a base's parts.
+    #[prost(uint32, tag = "6")]
+    pub(crate) parts: u32,
+    /// A base's `HashKV`.
+    #[prost(fixed32, tag = "7")]
+    pub(crate) hash: u32,
+}
+
+/// An object whose checksum is right.
+#[derive(Debug)]
+pub(crate) struct Object {
+    pub(crate) head: Head,
+    body: Bytes,
+}
+
+/// Stores an object under the name in its head, and returns its size.
+pub(crate) fn put(
+    target: &dyn Target,
+    recipients: Option<&BackupRecipients>,
+    head: Head,
+    body: &[u8],
+) -> Result<u64, Error> {
+    let recipients = recipients.filter(|_| !body.is_empty());
+    let head = Head { is_encrypted: recipients.is_some(), ..head };
+    let mut out = Vec::with_capacity(body.len() + OVERHEAD_BYTES);
+    out.put_slice(MAGIC);
+    out.put_u8(VERSION);
+    out.put_slice(&head.encode_length_delimited_to_vec());
+    match recipients {
+        Some(recipients) => encrypt(body, recipients, &mut out)
+            .map_err(|source| Error::Cipher { name: head.name.clone(), source })?,
+        None => out.put_slice(body),
+    }
+    out.put_u32_le(crc32c::crc32c(&out));
+    let size_bytes = out.len() as u64;
+    target.put(&head.name, out.into())?;
+    Ok(size_bytes)
+}
+
+impl Object {
+    pub(crate) fn get(target: &dyn Target, name: &str) -> Result<Self, Error> {
+        let whole = target.get(name)?.ok_or_else(|| Error::Missing(name.to_owned()))?;
+        let damaged = |what| Error::damaged(name, what);
+        match whole.strip_prefix(MAGIC).and_then(<[u8]>::first) {
+            Some(&VERSION) => {}
+            Some(&version) => return Err(Error::Version { name: name.to_owned(), version }),
+            None => return Err(damaged("it is not an object of an archive")),
+        }
+        let checked = whole.split_last_chunk().filter(|(content, checksum)| {
+            content.len() > MAGIC.len() && crc32c::crc32c(content).to_le_bytes() == **checksum
+        });
+        let mut body = whole.slice_ref(checked.ok_or_else(|| damaged("its checksum is wrong"))?.0);
+        body.advance(MAGIC.len() + 1);
+        let head = Head::decode_length_delimited(&mut body);
+        let head = head.map_err(|_| damaged("its head is malformed"))?;
+        if head.name != name {
+            return Err(damaged("it was written under another name"));
+        }
+        Ok(Self { head, body })
+    }
+
+    /// The body as it was given to [`put`].
+    pub(crate) fn plaintext(&self, identities: Option<&BackupIdentities>) -> Result<Bytes, Error> {
+        if !self.head.is_encrypted {
+            return Ok(self.body.clone());
+        }
+        let name = || self.head.name.clone();
+        let identities = identities.ok_or_else(|| Error::Encrypted(name()))?;
+        decrypt(self.body.clone(), identities)
+            .map_err(|source| Error::Cipher { name: name(), source })
+    }
+}
+
+fn encrypt(
+    body: &[u8],
+    recipients: &BackupRecipients,
+    out: &mut Vec<u8>,
+) -> Result<(), quorate_age::Error> {
+    let mut writer = AgeWriter::begin(out, recipients)?;
+    writer.write_all(body)?;
+    writer.finish().map(drop)
+}
+
+fn decrypt(body: Bytes, identities: &BackupIdentities) -> Result<Bytes, quorate_age::Error> {
+    let mut plaintext = Vec::with_capacity(body.len());
+    AgeFile::open(Box::new(Cursor::new(body)), identities, &|_| {})?.read_to_end(&mut plaintext)?;
+    Ok(plaintext.into())
+}

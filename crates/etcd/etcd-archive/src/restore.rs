@@ -1,0 +1,255 @@
+//! Finds a moment in a history, and replays the changes up to it onto a base.
+
+use std::{fmt, fs::File, io::Seek};
+
+use prost::Message;
+use quorate_age::BackupIdentities;
+use quorate_archive_target::Target;
+use quorate_engine::Durability;
+use quorate_etcd_kv::{
+    Applied, Command, Committed, Store,
+    feed::{FeedBatch, FeedEntry, FeedPosition},
+};
+
+use crate::{
+    BaseName, Catalog, Error, Point, Stretch, base,
+    names::SegmentName,
+    object::{Head, Object},
+};
+
+/// The commands that are replayed between two checkpoints of the new state, in bytes.
+const CHECKPOINT_BYTES: usize = 16 << 20;
+/// The compacted changes that one commit removes.
+const PURGED_CHANGES: usize = 10_000;
+
+/// The moment that an operator asks for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Goal {
+    /// The last moment at which the cluster had this revision.
+    Revision(i64),
+    /// This time, in Unix milliseconds.
+    Time(u64),
+    /// The history's end.
+    Latest,
+}
+
+/// The moment that a restore leads to.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Moment {
+    /// The history's name.
+    pub history: String,
+    /// The last log index that is restored.
+    pub index: u64,
+    /// The revision at that index.
+    pub revision: i64,
+    /// The goal's time, or else the last known time with this state, in Unix milliseconds.
+    pub time_ms: u64,
+}
+
+/// One restore: [`plan`](Self::plan), [`download`](Self::download), [`replay`](Self::replay).
+pub struct Restore<'a> {
+    target: &'a dyn Target,
+    identities: Option<&'a BackupIdentities>,
+    catalog: &'a Catalog,
+    /// The bases that lead to the moment, oldest first.
+    bases: Vec<BaseName>,
+    /// That of the downloaded base.
+    manifest: Head,
+    moment: Moment,
+}
+
+impl Goal {
+    fn is_before(self, revision: i64, time_ms: u64) -> bool {
+        match self {
+            Self::Revision(goal) => goal < revision,
+            Self::Time(goal) => goal < time_ms,
+            Self::Latest => false,
+        }
+    }
+
+    fn is_in(self, Stretch { from, to, .. }: &Stretch) -> bool {
+        match self {
+            Self::Revision(goal) => (from.revision..=to.revision).contains(&goal),
+            Self::Time(goal) => (from.time_ms..=to.time_ms).contains(&goal),
+            Self::Latest => true,
+        }
+    }
+}
+
+impl<'a> Restore<'a> {
+    /// Finds the moment of a goal.
+    pub fn plan(
+        target: &'a dyn Target,
+        identities: Option<&'a BackupIdentities>,
+        catalog: &'a Catalog,
+        goal: Goal,
+    ) -> Result<Self, Error> {
+        let stretches = catalog.stretches();
+        if goal == Goal::Latest && stretches.last().is_some_and(|last| !last.is_restorable) {
+            return Err(Error::EndsInGap);
+        }
+        let range = stretches.iter().rfind(|it| it.is_restorable && goal.is_in(it));
+        let Stretch { from, to, .. } = *range.ok_or(Error::NotCovered)?;
+        let mut bases = catalog.bases.clone();
+        bases.retain(|base| {
+            (from.index..=to.index).contains(&base.index)
+                && !goal.is_before(base.revision, base.time_ms)
+        });
+        let newest = *bases.last().ok_or(Error::NotCovered)?;
+        let Point { index, revision, time_ms } = to;
+        let moment = Moment { history: catalog.history.clone(), index, revision, time_ms };
+        let mut restore =
+            Self { target, identities, catalog, bases, manifest: Head::default(), moment };
+        restore.stop_at(goal, newest)?;
+        if let Goal::Time(time_ms) = goal {
+            restore.moment.time_ms = time_ms;
+        }
+        Ok(restore)
+    }
+
+    /// The moment that it leads to.
+    pub fn moment(&self) -> &Moment {
+        &self.moment
+    }
+
+    /// Fills `file` with the newest intact base before the moment, as a plain backup.
+    pub fn download(&mut self, mut file: &File) -> Result<BaseName, Error> {
+        loop {
+            let base = self.bases.pop().ok_or(Error::NotCovered)?;
+            file.set_len(0).and_then(|()| file.rewind()).map_err(Error::Copy)?;
+            let place = (self.target, self.catalog.history());
+            match base::download(place, self.identities, base, &mut file) {
+                Err(error @ (Error::Missing(_) | Error::Damaged { .. }))
+                    if !self.bases.is_empty() =>
+                {
+                    tracing::warn!(%error, "a full copy is unusable; replaying from the one before");
+                }
+                manifest => {
+                    self.manifest = manifest?;
+                    return Ok(base);
+                }
+            }
+        }
+    }
+
+    /// Brings `store`, which was loaded from the downloaded base, to the moment. Every command must
+    /// succeed and lead to its recorded revision. `tell` receives the revisions that are reached.
+    pub fn replay(&self, store: &mut Store, tell: &mut dyn FnMut(i64)) -> Result<(), Error> {
+        let Head { name, last, hash, .. } = &self.manifest;
+        let reader = store.reader();
+        if !FeedPosition::of(&reader).agrees_with(last) || reader.hash_kv(0)?.hash != *hash {
+            return Err(Error::damaged(name, "it does not restore to its recorded hash"));
+        }
+        drop(reader);
+        let (mut position, mut unsynced_bytes) = (*last, 0);
+        for segment in self.catalog.chain(position.index) {
+            if position.index >= self.moment.index {
+                break;
+            }
+            let (name, batch) = (segment.object(self.catalog.history()), self.batch(segment)?);
+            let mismatch = |revision, what| Error::Mismatch { name: name.clone(), revision, what };
+            let (own, mut entries) = split(&batch, position);
+            if !own.agrees_with(&position) {
+                return Err(mismatch(position.revision, "another cluster wrote it".to_owned()));
+            }
+            entries.retain(|entry| entry.index <= self.moment.index);
+            unsynced_bytes += entries.iter().map(|entry| entry.command.len()).sum::<usize>();
+            apply(store, entries, &mismatch)?;
+            while store.purge(PURGED_CHANGES)? {}
+            if unsynced_bytes >= CHECKPOINT_BYTES {
+                store.checkpoint()?;
+                unsynced_bytes = 0;
+            }
+            position = batch.last;
+            tell(store.revision());
+        }
+        if store.revision() != self.moment.revision {
+            return Err(Error::damaged(name, "its changes do not lead to the recorded revision"));
+        }
+        Ok(())
+    }
+
+    /// Moves the moment from the range's end to just before the first change beyond the goal.
+    fn stop_at(&mut self, goal: Goal, base: BaseName) -> Result<(), Error> {
+        let (catalog, mut index, mut revision) = (self.catalog, base.index, base.revision);
+        for segment in catalog.chain(base.index) {
+            if goal.is_before(segment.revision, segment.until_ms) {
+                for entry in self.batch(segment)?.entries.iter().filter(|it| it.index > index) {
+                    if goal.is_before(entry.revision, entry.time_ms) {
+                        (self.moment.index, self.moment.revision) = (entry.index - 1, revision);
+                        self.moment.time_ms = entry.time_ms.saturating_sub(1);
+                        return Ok(());
+                    }
+                    revision = entry.revision;
+                }
+                if matches!(goal, Goal::Time(_)) {
+                    (self.moment.index, self.moment.revision) = (segment.last, segment.revision);
+                    return Ok(());
+                }
+            }
+            (index, revision) = (segment.last, segment.revision);
+        }
+        Ok(())
+    }
+
+    fn batch(&self, segment: SegmentName) -> Result<FeedBatch, Error> {
+        let name = segment.object(self.catalog.history());
+        let object = Object::get(self.target, &name)?;
+        let batch = FeedBatch::decode(object.plaintext(self.identities)?);
+        let batch = batch.map_err(|_| Error::damaged(&name, "its changes are malformed"))?;
+        Ok(FeedBatch { after: object.head.after, last: object.head.last, ..batch })
+    }
+}
+
+/// A batch's own position at the index of `position`, and its entries after that.
+fn split(batch: &FeedBatch, position: FeedPosition) -> (FeedPosition, Vec<&FeedEntry>) {
+    let (before, after): (Vec<_>, _) =
+        batch.entries.iter().partition(|entry| entry.index <= position.index);
+    let FeedPosition { revision, mark, .. } = batch.after;
+    let (revision, mark) = before.last().map_or((revision, mark), |it| (it.revision, it.mark));
+    let is_first = position.index == batch.after.index;
+    let term = if is_first { batch.after.term } else { position.term };
+    (FeedPosition { index: position.index, term, revision, mark }, after)
+}
+
+/// Applies entries under the store's own indexes. Checkpoints of leases are left out, so that each
+/// lease has its whole time to live, as after any restore.
+fn apply(
+    store: &mut Store,
+    mut entries: Vec<&FeedEntry>,
+    mismatch: &dyn Fn(i64, String) -> Error,
+) -> Result<(), Error> {
+    entries.retain(|it| !matches!(Command::decode(&it.command), Ok(Command::LeaseCheckpoint(_))));
+    while !entries.is_empty() {
+        let (Applied { index, term }, mut revision) = (store.applied(), store.revision());
+        let run: Vec<_> = (index + 1..)
+            .zip(&entries)
+            .map(|(index, it)| Committed {
+                index,
+                term,
+                command: Some(&it.command),
+                reply_bytes_max: 0,
+            })
+            .collect();
+        let output = store.apply(&run, Durability::Relaxed)?;
+        let results = output.replies.iter().zip(&output.reached);
+        for (entry, (reply, &reached)) in entries.drain(..output.reached.len()).zip(results) {
+            let what = match reply {
+                Ok(_) if reached == entry.revision => {
+                    revision = reached;
+                    continue;
+                }
+                Ok(_) => format!("a change leads to revision {reached}, not {}", entry.revision),
+                Err(error) => format!("a change fails with \"{error}\""),
+            };
+            return Err(mismatch(revision, what));
+        }
+    }
+    Ok(())
+}
+
+impl fmt::Debug for Restore<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Restore").field("moment", &self.moment).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,100 @@
+//! `archive list`: the ranges and gaps of each history.
+
+use std::fmt;
+
+use quorate_etcd_archive::{Catalog, Stretch};
+use serde::Serialize;
+
+use super::shown_time;
+use crate::print::{Answer, Lines, Table};
+
+/// The histories, oldest first.
+#[derive(Serialize)]
+pub(super) struct Listing {
+    histories: Vec<History>,
+}
+
+#[derive(Serialize)]
+struct History {
+    name: String,
+    stretches: Vec<Row>,
+}
+
+/// A range, or a gap, whose ends are those of the ranges around it.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Row {
+    kind: &'static str,
+    from_revision: i64,
+    to_revision: i64,
+    from_time: String,
+    to_time: String,
+}
+
+impl Listing {
+    pub(super) fn of(catalogs: &[Catalog]) -> Self {
+        let row = |Stretch { is_restorable, from, to }| Row {
+            kind: if is_restorable { "restorable" } else { "gap" },
+            from_revision: from.revision,
+            to_revision: to.revision,
+            from_time: shown_time(from.time_ms),
+            to_time: shown_time(to.time_ms),
+        };
+        let history = |catalog: &Catalog| History {
+            name: catalog.history().to_owned(),
+            stretches: catalog.stretches().into_iter().map(row).collect(),
+        };
+        Self { histories: catalogs.iter().map(history).collect() }
+    }
+
+    fn rows(&self) -> impl Iterator<Item = (&String, &Row)> {
+        self.histories.iter().flat_map(|it| it.stretches.iter().map(move |row| (&it.name, row)))
+    }
+}
+
+impl fmt::Display for Listing {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut separator = "";
+        for History { name, stretches } in &self.histories {
+            write!(f, "{}history {name}", std::mem::replace(&mut separator, "\n"))?;
+            if stretches.is_empty() {
+                write!(f, "\n  nothing is restorable: its first full copy is not complete")?;
+            }
+            for Row { kind, from_revision, to_revision, from_time, to_time } in stretches {
+                write!(f, "\n  {kind:10}  {from_time} to {to_time}")?;
+                write!(f, "  revision {from_revision} to {to_revision}")?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Answer for Listing {
+    fn simple(&self, out: &mut Lines) {
+        out.line(self);
+    }
+
+    fn fields(&self, out: &mut Lines) {
+        for (history, row) in self.rows() {
+            out.quoted("History", history.as_bytes());
+            out.quoted("Kind", row.kind.as_bytes());
+            out.field("FromRevision", row.from_revision);
+            out.field("ToRevision", row.to_revision);
+            out.quoted("FromTime", row.from_time.as_bytes());
+            out.quoted("ToTime", row.to_time.as_bytes());
+        }
+    }
+
+    fn json(&self) -> impl Serialize {
+        self
+    }
+
+    fn table(&self) -> Option<Table> {
+        let cells = |(history, row): (&String, &Row)| {
+            let revisions = format!("{} to {}", row.from_revision, row.to_revision);
+            let (from, to) = (row.from_time.clone(), row.to_time.clone());
+            vec![history.clone(), row.kind.to_owned(), from, to, revisions]
+        };
+        Some(Table::new(&["HISTORY", "KIND", "FROM", "TO", "REVISIONS"], self.rows().map(cells)))
+    }
+}

@@ -1,0 +1,55 @@
+//! `quorate archive`: lists and restores a continuous backup.
+
+mod list;
+mod restore;
+
+use std::sync::Arc;
+
+use anyhow::{Context, anyhow, ensure};
+use clap::Subcommand;
+use quorate_archive_target::{Target, TargetUrl};
+use quorate_cli_common::CliError;
+use quorate_etcd_archive::{Catalog, histories};
+use time::{UtcDateTime, macros::format_description};
+
+use crate::print::{self, Format};
+
+#[derive(Debug, Subcommand)]
+pub(super) enum ArchiveVerb {
+    /// Print the revisions and times that can be restored, and the gaps between them
+    List {
+        /// The cluster's --archive-to
+        target: String,
+    },
+    /// Restore a revision or a time into the data directory of a new cluster's member
+    Restore(Box<restore::ArchiveRestoreArgs>),
+}
+
+pub(super) fn run(verb: ArchiveVerb, format: Format) -> Result<(), CliError> {
+    match verb {
+        ArchiveVerb::List { target } => {
+            let (_, catalogs) = open(&target)?;
+            print::show(format, false, &list::Listing::of(&catalogs))
+        }
+        ArchiveVerb::Restore(args) => restore::run(&args),
+    }
+}
+
+/// Opens a target, and lists its histories.
+fn open(url: &str) -> anyhow::Result<(Arc<dyn Target>, Vec<Catalog>)> {
+    let target = TargetUrl::parse(url).map_err(|why| anyhow!(why))?.open()?;
+    let read = |history: &String| Catalog::read(&*target, history);
+    let catalogs: Vec<_> = histories(&*target)
+        .and_then(|histories| histories.iter().map(read).collect())
+        .with_context(|| format!("list {url}"))?;
+    ensure!(!catalogs.is_empty(), "{url} holds no archive: give the cluster's --archive-to");
+    Ok((target, catalogs))
+}
+
+/// Unix milliseconds in the form of RFC 3339.
+fn shown_time(time_ms: u64) -> String {
+    let form =
+        format_description!("[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:3]Z");
+    let time = UtcDateTime::from_unix_timestamp_nanos(i128::from(time_ms) * 1_000_000).ok();
+    time.and_then(|time| time.format(form).ok()).unwrap_or_else(|| format!("{time_ms} ms"))
+}

@@ -1,0 +1,98 @@
+//! Writes a base when one is due, and then applies the retention, on a thread of its own.
+
+use std::{
+    sync::Arc,
+    thread::{self, JoinHandle},
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context, ensure};
+use quorate_archive_target::Bounded;
+use quorate_etcd_api::backend::Backend;
+use quorate_etcd_archive::{Archiver, BaseName, expire, write_base};
+use quorate_etcd_kv::feed::FeedPosition;
+
+use super::{Archiving, CALL_TIME_MAX, milliseconds, now_ms};
+
+/// A base is given up after this time, since it keeps the state's replaced files on the disk.
+const BASE_TIME_MAX: Duration = Duration::from_hours(1);
+/// The delay after a failed base.
+const RETRY: Duration = Duration::from_secs(30);
+
+/// The schedule of bases. At most one is written at a time.
+pub(super) struct Bases {
+    shared: Arc<Archiving>,
+    target: Arc<Bounded>,
+    running: Option<(Instant, JoinHandle<Option<(String, BaseName)>>)>,
+    not_before: Instant,
+}
+
+impl Bases {
+    pub(super) fn new(shared: Arc<Archiving>) -> Self {
+        let target = Arc::new(Bounded::new(Arc::clone(&shared.target), CALL_TIME_MAX));
+        Self { shared, target, running: None, not_before: Instant::now() }
+    }
+
+    /// Takes note of a finished base, and begins one if it is due. The pause after a base is at
+    /// least as long as that base took, so that repeated gaps do not occupy the leader.
+    pub(super) fn tend(&mut self, archiver: &mut Archiver) -> anyhow::Result<()> {
+        if let Some((begun, thread)) = self.running.take_if(|(_, thread)| thread.is_finished()) {
+            let mut pause = begun.elapsed().min(BASE_TIME_MAX);
+            match thread.join().ok().flatten() {
+                Some((history, base)) => archiver.note_base(&history, base),
+                None => pause = pause.max(RETRY),
+            }
+            self.not_before = Instant::now() + pause;
+        }
+        let interval_ms = milliseconds(self.shared.settings.base_interval);
+        // A time far in the future says nothing of a base's age.
+        let is_due = archiver.base().is_none_or(|it| now_ms().abs_diff(it.time_ms) >= interval_ms);
+        let may_begin = self.running.is_none() && Instant::now() >= self.not_before;
+        let Some(history) = self.shared.history().filter(|_| is_due && may_begin) else {
+            return Ok(());
+        };
+        let (shared, target) = (Arc::clone(&self.shared), Arc::clone(&self.target));
+        let work = move || run(&shared, &target, &history).map(|base| (history, base));
+        let thread = thread::Builder::new().name("archive-base".into()).spawn(work);
+        self.running = Some((Instant::now(), thread.context("start a thread")?));
+        Ok(())
+    }
+}
+
+fn run(shared: &Archiving, target: &Bounded, history: &str) -> Option<BaseName> {
+    let mut written = None;
+    let outcome = write(shared, target, history).context("write a full copy").and_then(|base| {
+        written = Some(base);
+        let since_ms = now_ms().saturating_sub(milliseconds(shared.settings.retention));
+        expire(target, history, since_ms).context("remove expired objects")
+    });
+    let failure = outcome.err().map(|error| format!("{error:#}"));
+    if let Some(error) = &failure {
+        shared.metrics.failures.increment();
+        tracing::error!(error, "archiving has failed");
+    }
+    shared.health.note_base(failure);
+    written
+}
+
+/// The round that calls for a base has caught up with the cluster, so the state is not older than
+/// the segments' beginning.
+fn write(shared: &Archiving, target: &Bounded, history: &str) -> anyhow::Result<BaseName> {
+    let (begun, handle) = (Instant::now(), &shared.handle);
+    let reader = handle.reader();
+    ensure!(!reader.is_corrupt(), "the alarm CORRUPT is raised");
+    let own = handle.feed().and_then(|it| it.buffer().read(FeedPosition::of(&reader), 0).ok());
+    let mark = own.map_or(0, |own| own.after.mark);
+    let go_on = || {
+        let is_late = begun.elapsed() > BASE_TIME_MAX;
+        if is_late { Err(format!("it takes more than {BASE_TIME_MAX:?}")) } else { Ok(()) }
+    };
+    let (state, recipients) = ((reader, handle.provenance()), shared.recipients.as_deref());
+    let (base, size_bytes) =
+        write_base((target, history), recipients, state, (mark, now_ms()), &go_on)?;
+    shared.metrics.bases.increment();
+    shared.metrics.bytes.add(size_bytes);
+    let (revision, took) = (base.revision, begun.elapsed());
+    tracing::info!(history, revision, size_bytes, ?took, "archived a full copy");
+    Ok(base)
+}

@@ -1,0 +1,63 @@
+//! This member, as the archiver sees it.
+
+use std::{path::Path, sync::Arc};
+
+use anyhow::Context;
+use quorate_etcd_api::backend::Backend;
+use quorate_etcd_archive::{Error, Origin};
+use quorate_etcd_kv::feed::{FeedMiss, FeedPosition, FeedSlice};
+use quorate_etcd_server::Handle;
+use quorate_host::RecoveredIdentity;
+use quorate_vfs::RealVfs;
+
+pub(super) struct Member {
+    handle: Handle,
+    directory: u64,
+    runtime: tokio::runtime::Runtime,
+}
+
+impl Member {
+    pub(super) fn new(handle: Handle, data_dir: &Path) -> anyhow::Result<Self> {
+        let own = RecoveredIdentity::find(&(Arc::new(RealVfs) as _), data_dir);
+        let directory = own.context("read the data directory's id")?.directory.0;
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
+        Ok(Self { handle, directory, runtime })
+    }
+
+    pub(super) fn bytes_after(&self, index: u64) -> usize {
+        self.handle.feed().map_or(0, |feed| feed.buffer().bytes_after(index))
+    }
+
+    pub(super) fn buffer_bytes(&self) -> usize {
+        self.handle.feed().map_or(0, |feed| feed.buffer().capacity_bytes())
+    }
+}
+
+impl Origin for Member {
+    fn cluster_id(&self) -> u64 {
+        self.handle.identity().cluster_id
+    }
+
+    fn directories(&self) -> Result<Vec<u64>, Error> {
+        let recorded = self.handle.reader().member_directories()?;
+        let others = recorded.iter().map(|it| it.directory).filter(|it| *it != self.directory);
+        Ok(others.chain([self.directory]).collect())
+    }
+
+    fn catch_up(&self) -> Result<(), Error> {
+        let confirmed = self.runtime.block_on(self.handle.read_barrier());
+        confirmed.map_err(|error| Error::Origin(format!("catch up with the cluster: {error}")))
+    }
+
+    fn head(&self) -> FeedPosition {
+        self.handle.feed().map(|feed| feed.buffer().head()).unwrap_or_default()
+    }
+
+    fn read(&self, after: FeedPosition, bytes: usize) -> Result<FeedSlice, FeedMiss> {
+        self.handle.feed().ok_or(FeedMiss::Gone)?.buffer().read(after, bytes)
+    }
+
+    fn random(&self) -> u32 {
+        u32::try_from(crate::server::random() >> 32).unwrap_or_default()
+    }
+}
