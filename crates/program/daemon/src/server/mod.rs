@@ -17,6 +17,7 @@
 //! | `disk` | the measurements of free space, and their alarm | time, the disk |
 //! | `scrub` | its position in the table files | time, the disk |
 //! | `backups` | backups on a schedule | time, the disk |
+//! | `archive*` | the continuous backup | time, its target |
 //! | `sites` | a site's connection to its parent; a parent's terms | time, the parent |
 //! | `standby` | a standby's connections to its source | time, the source |
 //! | `takeover` | the listeners of `--listen-takeover-urls` | time |
@@ -24,6 +25,7 @@
 //! | `hash`, `count`, `snapshot`, `chunks`, `discard`, `beside` | one background job | the disk, locks |
 
 pub(crate) mod accountable;
+mod archive;
 mod backups;
 pub(crate) mod bft;
 pub(crate) mod bootstrap;
@@ -218,6 +220,7 @@ struct Server {
     health: [health::HealthThread; 2],
     tikv: Option<(Tikv, JoinHandle<()>)>,
     traces: Option<Traces>,
+    archive: Option<archive::ArchiveThread>,
     _disk: space::DiskWatch,
     _scrub: engines::ScrubThread,
 }
@@ -298,6 +301,7 @@ impl Server {
             .open(config, &handle, tikv.as_ref().map(Tikv::inbox), answers)
             .context("listen for peers")?;
         backups::begin(config, &handle, &metrics).context("use --backup-dir")?;
+        let archive = archive::begin(config, &handle, &metrics).context("use --archive-to")?;
         let scrub = engines::watch(config, &metrics)?;
         let disk = space::DiskWatch::of_member(config, &metrics, &handle)?;
         let traces =
@@ -336,6 +340,7 @@ impl Server {
             health,
             tikv,
             traces,
+            archive,
             _disk: disk,
             _scrub: scrub,
         })
@@ -369,6 +374,7 @@ impl Server {
         self.handle.stop_apply();
         clean &= self.apply.join().is_ok() && self.tasks.join().is_ok();
         self.handle.answer_all();
+        self.archive.into_iter().for_each(archive::ArchiveThread::stop);
         if let Some(traces) = self.traces {
             traces.flush();
         }
