@@ -5,13 +5,14 @@
 
 mod bounded;
 mod directory;
+mod s3;
 mod url;
 
 use std::{fmt::Debug, io, path::PathBuf, time::Duration};
 
 use bytes::Bytes;
 
-pub use crate::{bounded::Bounded, directory::Directory, url::TargetUrl};
+pub use crate::{bounded::Bounded, directory::Directory, s3::S3Location, url::TargetUrl};
 
 /// The largest object that is read. Writers aim at a few MiB, but never split a request.
 pub const OBJECT_BYTES_MAX: u64 = 256 << 20;
@@ -55,6 +56,21 @@ pub enum Error {
         /// The system's error.
         source: io::Error,
     },
+    /// A call to a bucket has failed.
+    #[error("{action} {name:?} in {place}: {why}")]
+    Bucket {
+        /// The operation, as a verb.
+        action: &'static str,
+        /// The object, or the prefix of a listing.
+        name: String,
+        /// The bucket and its endpoint.
+        place: String,
+        /// The cause, with its remedy if one is known.
+        why: String,
+    },
+    /// A bucket's endpoint, credentials or authorities are missing or unusable.
+    #[error("{0}")]
+    Settings(String),
     /// The text is not the name of an object.
     #[error("{0:?} is not the name of an object")]
     Name(String),
