@@ -49,6 +49,20 @@ pub enum Error {
         /// The number that it has.
         found: u64,
     },
+    /// A call of the archive's target has failed.
+    #[error(transparent)]
+    Target(#[from] quorate_archive_target::Error),
+    /// An object of the archive cannot be used.
+    #[error("the object {name} {what}")]
+    Object {
+        /// Its name in the target.
+        name: String,
+        /// The problem.
+        what: &'static str,
+    },
+    /// An increment of the archive would be larger than this many bytes.
+    #[error("the changes since the last increment have more than {0} bytes")]
+    TooManyChanges(usize),
     /// The file is not the one that was checked.
     #[error("the backup was replaced while it was in use")]
     Changed,

@@ -5,6 +5,8 @@
 //! backup  --file--> records --write-> cluster     CheckedBackup::restore
 //! cluster --read--> records --write-> cluster     import
 //! pairs ----------> records --file--> backup      RegionBackupWriter
+//! cluster --------> increments -----> archive     IncrementWriter
+//! archive --------> records --file--> backup      RegionArchive::restore
 //! ```
 //!
 //! Records are streamed, so memory does not grow with the data. The crate knows nothing of stores'
@@ -18,6 +20,7 @@
 //! The futures are not `Send`, and read and write files on the calling thread: run them on a
 //! runtime of their own. The file is described in `docs/formats/region-backup.md`.
 
+mod archive;
 mod client;
 mod error;
 mod file;
@@ -38,15 +41,8 @@ use std::{
 
 use quorate_age::{AgeFile, AgeInput, AgeWriter, BackupRecipients, ReadBackKey};
 
-use crate::{
-    client::is_marker,
-    error::{Result, during},
-    file::{Checkpoints, FileWriter, PartReader},
-    read::ClusterReader,
-    record::{Record, Tally},
-    write::Plan,
-};
 pub use crate::{
+    archive::{IncrementWriter, RegionArchive, RegionCatalog, RegionMoment, RoundOutcome},
     client::{ClusterClient, TransferPace, UnfinishedRestore},
     error::Error,
     file::BackupFileInfo,
@@ -55,6 +51,14 @@ pub use crate::{
     record::{BackupContents, DataSpace, SpaceTotals},
     series::RegionBackupSeries,
     write::RestoreOutcome,
+};
+use crate::{
+    client::is_marker,
+    error::{Result, during},
+    file::{Checkpoints, FileWriter, PartReader},
+    read::ClusterReader,
+    record::{Record, Tally},
+    write::Plan,
 };
 
 /// Writes a backup of all regions of a Quorate cluster to `out`. `progress` is called with the

@@ -1,9 +1,9 @@
 //! The method and the response type of each request to a store.
 
 use prost::Message;
-use quorate_tikv_proto::{errorpb, kvrpcpb as pb};
+use quorate_tikv_proto::{changes, errorpb, kvrpcpb as pb};
 
-/// A request of the service `tikvpb.Tikv` that goes to one region.
+/// A request that goes to one region.
 pub trait StoreRequest: Message {
     /// The gRPC path of its method.
     const PATH: &'static str;
@@ -12,6 +12,15 @@ pub trait StoreRequest: Message {
 
     /// Removes the region error from a response.
     fn take_region_error(response: &mut Self::Response) -> Option<Box<errorpb::Error>>;
+}
+
+impl StoreRequest for changes::ChangesRequest {
+    const PATH: &'static str = changes::READ_PATH;
+    type Response = changes::ChangesResponse;
+
+    fn take_region_error(response: &mut Self::Response) -> Option<Box<errorpb::Error>> {
+        response.region_error.take()
+    }
 }
 
 macro_rules! requests {

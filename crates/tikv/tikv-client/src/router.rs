@@ -12,6 +12,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use prost::Message;
 use quorate_dial::grpc::{self, Channel};
 use quorate_tikv_proto::{errorpb, kvrpcpb::Context};
 use tokio::sync::OnceCell;
@@ -91,6 +92,27 @@ impl Router {
             };
             Box::pin(self.pause(&mut backoff, error)).await?;
         }
+    }
+
+    /// Calls a method of one store, once. The caller sets the timeout.
+    ///
+    /// # Errors
+    /// The store cannot be reached, or refuses.
+    pub async fn call_store<A: Message + Default>(
+        &self,
+        store_id: u64,
+        path: &'static str,
+        request: &impl Message,
+    ) -> Result<A> {
+        let failed = |error| Error::of_call(format_args!("store {store_id}"), &error);
+        // A connection is shared again only once it has answered, also if this future is dropped.
+        let store = self.stores().remove(&store_id).unwrap_or_default();
+        let channel = Box::pin(store.get_or_init(|| self.pd().leader.dial_store(store_id))).await;
+        let response =
+            channel.clone()?.unary_framed(path, grpc::frame(request).map_err(failed)?).await;
+        let response = response.and_then(grpc::decode).map_err(failed)?;
+        self.stores().insert(store_id, store);
+        Ok(response)
     }
 
     /// Pauses before another attempt, and counts the retry.

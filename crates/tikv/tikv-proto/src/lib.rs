@@ -9,6 +9,7 @@
 //!
 //! `xtask/codegen` writes everything under `generated`; a normal build needs no protobuf compiler.
 
+pub mod changes;
 pub mod fields;
 pub mod methods;
 

@@ -21,6 +21,7 @@
 //! | `api` | the handle, requests and errors, and the ports that a program fills |
 //! | `disk` | the engine and the log as the coordinator uses them, and the records of regions |
 //! | `coordinator` | rounds: requests, messages, applying, the life of a replica, and recovery |
+//! | `journal` | the keys that were written lately, for the archive |
 //! | `snapshot` | sending a region's range to a store, and installing it |
 //! | `stopped` | reading a stopped store, with its log replayed, for a backup |
 //! | `upkeep` | merges, moves, log compaction, sizes, checksums, damage and its repair |
@@ -43,6 +44,7 @@ mod coordinator;
 mod disk;
 #[cfg(test)]
 mod fixture;
+mod journal;
 mod snapshot;
 mod stopped;
 mod threads;
@@ -56,6 +58,7 @@ pub use api::{
     StoreNetwork, StoreObserver, StoreStats, StoreWaker,
 };
 pub use coordinator::{RegionStore, ReplicaSummary};
+pub use journal::{JournalFilter, WriteJournal};
 pub use stopped::{ReplayedStore, StoppedStore};
 pub use threads::{StoreThreads, ThreadExecutor};
 pub use upkeep::RECOVERY_FEATURE_LEVEL;

@@ -59,6 +59,7 @@
 //! [`TxnCommand::destroyed_span`].
 
 mod bugs;
+mod changes;
 mod check;
 mod cleanup;
 mod command;
@@ -77,6 +78,7 @@ mod tables;
 mod tests;
 
 pub use bugs::{Injection, TxnBug};
+pub use changes::{ChangeReader, ChangedKeys, is_change_row};
 pub use check::{COMMAND_BYTES_MAX, CheckedRequest, KEY_BYTES_MAX, check};
 pub use cleanup::garbage::{GarbageReport, find_garbage, oldest_lock};
 pub use command::{CommandDecodeError, Growth, TxnCommand, TxnReply, apply, apply_with};

@@ -1,6 +1,7 @@
 //! The gRPC service `tikvpb.Tikv`, and the status route `/config`.
 
 mod batch;
+mod changes;
 mod inline;
 mod refusals;
 mod sampled;
@@ -18,6 +19,7 @@ use quorate_rpc::{
     ServiceSpec, Status,
     grpc::{CallReply, GrpcCall, MethodSpec, PREFIX_BYTES, Segments, put_prefix},
 };
+use quorate_tikv_proto::changes::{MARK_PATH, READ_PATH};
 use quorate_tikv_proto::fields::MessageFields;
 use quorate_tikv_proto::kvrpcpb::{
     GetHealthFeedbackResponse, GetLockWaitInfoResponse, HealthFeedback, StoreSafeTsResponse,
@@ -43,6 +45,8 @@ enum Handler {
     LockWaitInfo,
     HealthFeedback,
     TxnStatus,
+    MarkJournal,
+    ReadChanges,
     Refused,
 }
 
@@ -57,7 +61,8 @@ static METHODS: LazyLock<Vec<(String, Handler)>> = LazyLock::new(|| {
         _ => KvMethod::from_name(name).map_or(Handler::Refused, Handler::Kv),
     };
     let names = quorate_tikv_proto::methods::TIKV.iter();
-    names.map(|name| (format!("/tikvpb.Tikv/{name}"), handler(name))).collect()
+    let own = [(MARK_PATH.into(), Handler::MarkJournal), (READ_PATH.into(), Handler::ReadChanges)];
+    names.map(|name| (format!("/tikvpb.Tikv/{name}"), handler(name))).chain(own).collect()
 });
 
 /// TiKV's service for the client port. It does not authenticate.
@@ -108,6 +113,16 @@ impl Service for TikvService {
                 return Box::pin(async move {
                     let request = self.store.agent.checked_request(&mut call).await?;
                     Ok(CallReply::message(&self.store.split(request).await))
+                });
+            }
+            Handler::MarkJournal => {
+                return Box::pin(async move {
+                    Ok(CallReply::message(&self.store.mark_journal(call.message().await?).await?))
+                });
+            }
+            Handler::ReadChanges => {
+                return Box::pin(async move {
+                    Ok(CallReply::message(&self.store.read_changes(call.message().await?).await?))
                 });
             }
             Handler::BatchCommands => {
@@ -227,7 +242,7 @@ mod tests {
         for (path, handler) in METHODS.iter() {
             assert_eq!(
                 MessageFields::of(path).is_none(),
-                matches!(handler, Handler::Refused),
+                matches!(handler, Handler::Refused | Handler::MarkJournal | Handler::ReadChanges),
                 "{path}"
             );
         }

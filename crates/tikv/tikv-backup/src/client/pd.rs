@@ -2,9 +2,11 @@
 
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use quorate_tikv_client::{Error as ClientError, physical_ms};
 use quorate_tikv_proto::{
     keyspacepb::{GetAllKeyspacesRequest, GetAllKeyspacesResponse, KeyspaceMeta},
+    metapb::Store,
     pdpb,
 };
 
@@ -62,7 +64,16 @@ impl ClusterClient {
 
     /// Sets this backup's service safe point. Returns the lowest safe point of all services.
     async fn claim_safe_point(&self, safe_point: u64, ttl: i64) -> Result<u64> {
-        let service_id = format!("quorate-backup-{safe_point}").into();
+        self.claim_for(format!("quorate-backup-{safe_point}").into(), safe_point, ttl).await
+    }
+
+    /// The same for any service.
+    pub(crate) async fn claim_for(
+        &self,
+        service_id: Bytes,
+        safe_point: u64,
+        ttl: i64,
+    ) -> Result<u64> {
         let header = self.pd().header();
         let request = pdpb::UpdateServiceGcSafePointRequest { header, service_id, ttl, safe_point };
         let answer: pdpb::UpdateServiceGcSafePointResponse =
@@ -71,6 +82,14 @@ impl ClusterClient {
     }
 
     pub(crate) async fn is_quorate(&self) -> Result<bool> {
+        let stores = self.stores().await?;
+        Ok(stores
+            .first()
+            .is_some_and(|it| it.labels.iter().any(|label| label.key == QUORATE_LABEL)))
+    }
+
+    /// The stores that are not removed; at least one.
+    pub(crate) async fn stores(&self) -> Result<Vec<Store>> {
         let request = pdpb::GetAllStoresRequest {
             header: self.pd().header(),
             exclude_tombstone_stores: true,
@@ -79,8 +98,8 @@ impl ClusterClient {
         loop {
             let pdpb::GetAllStoresResponse { stores, .. } =
                 self.pd().call("/pdpb.PD/GetAllStores", &request).await?;
-            if let Some(store) = stores.first() {
-                return Ok(store.labels.iter().any(|label| label.key == QUORATE_LABEL));
+            if !stores.is_empty() {
+                return Ok(stores);
             }
             backoff.after(ClientError::Unavailable("PD lists no store".into())).await?;
         }

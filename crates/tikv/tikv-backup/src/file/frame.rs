@@ -91,13 +91,13 @@ impl<'w> FrameWriter<'w> {
     }
 }
 
-pub(super) struct FrameReader<'r> {
+pub(crate) struct FrameReader<'r> {
     input: &'r mut dyn Read,
     pub(super) chain: Chain,
 }
 
 impl<'r> FrameReader<'r> {
-    pub(super) fn begin(input: &'r mut dyn Read) -> Result<Self> {
+    pub(crate) fn begin(input: &'r mut dyn Read) -> Result<Self> {
         let mut reader = Self { input, chain: Chain::default() };
         if !MAGIC.starts_with(&reader.up_to(MAGIC.len())?) {
             return Err(Error::NotABackup);
@@ -114,8 +114,13 @@ impl<'r> FrameReader<'r> {
         Self { input, chain }
     }
 
+    /// The offset of the next frame.
+    pub(crate) fn offset(&self) -> u64 {
+        self.chain.offset
+    }
+
     /// The next frame's kind and body.
-    pub(super) fn next(&mut self) -> Result<(u8, Bytes)> {
+    pub(crate) fn next(&mut self) -> Result<(u8, Bytes)> {
         let (offset, expected) = (self.chain.offset, self.chain.frames);
         let damaged = |what| Error::Damaged { offset, what };
         let mut header = self.exactly(HEADER_BYTES)?;
@@ -141,7 +146,7 @@ impl<'r> FrameReader<'r> {
         Ok((kind, body.ok_or_else(|| damaged("a frame cannot be decompressed"))?.into()))
     }
 
-    pub(super) fn expect_end(&mut self) -> Result<()> {
+    pub(crate) fn expect_end(&mut self) -> Result<()> {
         let offset = self.chain.offset;
         if self.up_to(1)?.is_empty() {
             Ok(())

@@ -19,17 +19,17 @@ enum Fate {
     Pending,
 }
 
-pub(super) struct Resolver<'c> {
-    pub(super) router: &'c Router,
+pub(crate) struct Resolver<'c> {
+    pub(crate) router: &'c Router,
     /// The reader's timestamp.
-    pub(super) timestamp: u64,
+    pub(crate) timestamp: u64,
     /// The transactions whose locks the reader may pass.
-    pub(super) commit_later: Vec<u64>,
+    pub(crate) commit_later: Vec<u64>,
 }
 
 impl Resolver<'_> {
     /// Resolves those of the locks that can be resolved now.
-    pub(super) async fn resolve(&mut self, locks: Vec<LockInfo>) -> Result<()> {
+    pub(crate) async fn resolve(&mut self, locks: Vec<LockInfo>) -> Result<()> {
         let mut transactions = BTreeMap::<u64, (LockInfo, Vec<Bytes>)>::new();
         for lock in locks {
             let key = lock.key.clone();

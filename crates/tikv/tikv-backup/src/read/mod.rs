@@ -18,9 +18,12 @@ use quorate_tikv_client::Error as ClientError;
 use quorate_tikv_proto::pdpb;
 use quorate_tikv_txn::{KEY_BYTES_MAX, memcomparable};
 
-pub(crate) use self::scan::Scanner;
 pub use self::space::read_snapshot;
 use self::{ahead::ReadAhead, space::SpaceReader};
+pub(crate) use self::{
+    locks::Resolver,
+    scan::{LockWait, Scanner},
+};
 use crate::{
     ClusterClient, DataSpace, Error,
     client::{ClusterClock, POLICY, Scope},

@@ -137,11 +137,11 @@ impl<'c> Scanner<'c> {
 /// Each lock gets the whole retry time. A scan shows only a page of locks at a time, so rolling
 /// back a large transaction takes many attempts, none of which is a failure.
 #[derive(Default)]
-struct LockWait(Option<((Bytes, u64), Backoff)>);
+pub(crate) struct LockWait(Option<((Bytes, u64), Backoff)>);
 
 impl LockWait {
     /// Pauses, unless this lock has been the first for too long.
-    async fn after(&mut self, lock: (Bytes, u64)) -> Result<()> {
+    pub(crate) async fn after(&mut self, lock: (Bytes, u64)) -> Result<()> {
         self.0.take_if(|(earlier, _)| *earlier != lock);
         let ((key, owner), backoff) = self.0.get_or_insert_with(|| (lock, POLICY.backoff()));
         let locked = format!("transaction {owner} keeps the key \"{}\" locked", key.escape_ascii());

@@ -15,7 +15,7 @@ use super::{
     Responder, StoreWaker,
 };
 use crate::{
-    RegionStore, StoreError,
+    RegionStore, StoreError, WriteJournal,
     wire::{
         Packet,
         entry::{self, RangeClear},
@@ -102,6 +102,11 @@ impl StoreHandle {
     /// This store.
     pub fn store(&self) -> StoreId {
         self.inbox.store
+    }
+
+    /// The store's journal of written keys.
+    pub fn journal(&self) -> Arc<WriteJournal> {
+        Arc::clone(&self.inbox.journal)
     }
 
     /// The cluster's feature level. A command or message that an earlier release cannot read waits

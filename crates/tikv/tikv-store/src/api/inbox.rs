@@ -96,6 +96,7 @@ pub(crate) struct Inbox {
     pub(crate) split_bytes: AtomicU64,
     /// The bytes of snapshots that are sent per second; 0 means no limit.
     pub(crate) snapshot_rate: AtomicU64,
+    pub(crate) journal: Arc<crate::WriteJournal>,
     /// Set if the store runs on threads.
     pub(crate) driver: OnceLock<Weak<Driver>>,
     queue: Mutex<Queue>,
@@ -143,6 +144,7 @@ impl Inbox {
             disk_level: Mutex::default(),
             split_bytes: AtomicU64::new(0),
             snapshot_rate: AtomicU64::new(0),
+            journal: Arc::new(crate::WriteJournal::new(seed)),
             driver: OnceLock::new(),
             queue: Mutex::default(),
             filled: Condvar::new(),

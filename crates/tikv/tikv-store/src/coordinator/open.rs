@@ -91,7 +91,8 @@ impl RegionStore {
         if sentinel != Some(FOUNDED) {
             write_sentinel(&mut wal, FOUNDED)?;
         }
-        let engine = SharedEngine::new(lsm)?;
+        let inbox = Arc::new(Inbox::new(id, &config, seed));
+        let engine = SharedEngine::new(lsm, Arc::clone(&inbox.journal))?;
         let mut upkeep = Upkeep::new(ORIGIN);
         let replicas = recover(&engine, &mut wal, logs, &mut upkeep)?;
         let node = Node::recover(node_config(&config, identity, seed), [], ORIGIN, seed);
@@ -102,7 +103,7 @@ impl RegionStore {
         node.tune(ORIGIN, tuning, &mut log, &mut effects);
         Ok(Self {
             id,
-            inbox: Arc::new(Inbox::new(id, &config, seed)),
+            inbox,
             now: ORIGIN,
             skipped_ns: 0,
             node,

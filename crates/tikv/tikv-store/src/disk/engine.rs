@@ -7,7 +7,7 @@ use quorate_lsm::{IngestFiles, Lsm, TableRange};
 use quorate_raft::Index;
 use quorate_tikv_region::{RegionDescriptor, RegionId};
 
-use crate::RegionMachine;
+use crate::{RegionMachine, WriteJournal};
 
 /// The feature level from which table files are compressed, which earlier releases cannot read.
 const FORMAT_2_FEATURE_LEVEL: u8 = 5;
@@ -28,6 +28,7 @@ type AppliedIndexes = BTreeMap<RegionId, Index>;
 #[derive(Debug)]
 pub(crate) struct SharedEngine {
     pub(crate) lsm: Lsm,
+    journal: Arc<WriteJournal>,
     /// The last commit.
     pub(crate) view: Arc<dyn View>,
     /// The number of commits in this run. A commit's number is the count just after it.
@@ -46,10 +47,11 @@ pub(crate) struct SharedEngine {
 }
 
 impl SharedEngine {
-    pub(crate) fn new(lsm: Lsm) -> Result<Self, Error> {
+    pub(crate) fn new(lsm: Lsm, journal: Arc<WriteJournal>) -> Result<Self, Error> {
         Ok(Self {
             view: lsm.view()?,
             lsm,
+            journal,
             commits: 0,
             durable: 0,
             is_flush_wanted: false,
@@ -63,6 +65,7 @@ impl SharedEngine {
     /// Commits without waiting for the disk, whatever the pressure.
     pub(crate) fn commit(&mut self, batch: Batch) -> Result<(), Error> {
         self.draw(batch.held_bytes());
+        self.journal.note(&[], &batch);
         self.lsm.commit_nowait(batch)?;
         self.committed()
     }
@@ -76,6 +79,7 @@ impl SharedEngine {
     ) -> Result<(), Error> {
         // Every read pays for a pending replacement, however small it is.
         self.draw(usize::MAX);
+        self.journal.note(clear, &batch);
         self.lsm.replace_nowait(clear, files, batch)?;
         self.is_flush_wanted = true;
         self.committed()
@@ -113,6 +117,7 @@ impl SharedEngine {
         clear: &[TableRange],
         batch: Batch,
     ) -> Result<(), Error> {
+        self.journal.note(clear, &batch);
         self.lsm.replace(clear, IngestFiles::default(), batch)?;
         self.committed()?;
         self.durable = self.commits;

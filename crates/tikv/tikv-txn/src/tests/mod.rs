@@ -1,6 +1,7 @@
 //! A region with its leader, driven as the crate's documentation describes, and requests for it.
 
 mod bounds;
+mod changes;
 mod cleanup;
 mod encoding;
 mod latest;

@@ -1,0 +1,100 @@
+//! `quorate.RegionChanges`: cursors into the store's journal, and a leader's pages of changes.
+
+use bytes::Bytes;
+use quorate_rpc::Status;
+use quorate_tikv_proto::{
+    changes::{ChangesRequest, ChangesResponse, JournalCursor, MarkRequest, SPACES},
+    errorpb,
+};
+use quorate_tikv_store::RegionError;
+use quorate_tikv_txn::{ChangeReader, KeySpan, KvMethod, KvResponse, Query, is_change_row};
+
+use crate::{
+    TikvStore,
+    errors::{Refusal, described},
+    machine::span_of,
+    scans::offload,
+};
+
+impl TikvStore {
+    pub(crate) async fn mark_journal(&self, request: MarkRequest) -> Result<JournalCursor, Status> {
+        let (journal, keep) = (self.handle.journal(), self.own_generation(request.keep));
+        let (store_id, run) = (self.handle.store().0.into(), journal.run());
+        let generation = offload(&*self.config.scans, move || journal.mark(is_change_row, keep));
+        let generation =
+            generation.await.ok_or_else(|| Status::unavailable("the store is busy"))?;
+        Ok(JournalCursor { store_id, run, generation })
+    }
+
+    pub(crate) async fn read_changes(
+        &self,
+        request: ChangesRequest,
+    ) -> Result<ChangesResponse, Status> {
+        let ChangesRequest { context, scope, cursor, from_ts, to_ts } = request;
+        let scope = scope.filter(|it| it.first_space < it.end_space && it.end_space <= SPACES);
+        let scope = scope.filter(|it| it.end.is_empty() || it.start < it.end);
+        let Some(scope) = scope.filter(|_| from_ts < to_ts && to_ts < u64::MAX) else {
+            return Err(Status::invalid_argument(
+                "changes need a range of keys, and of timestamps",
+            ));
+        };
+        let route = match self.route(context.as_ref()) {
+            Ok(route) => route,
+            Err(error) => return Ok(retry(error)),
+        };
+        let refused =
+            |refusal: Refusal| refused(refusal.into_response(KvMethod::Scan, route.region));
+        let view =
+            self.leader_view(route, &Query::covering(to_ts, Bytes::new(), Bytes::new())).await;
+        let passed_safe_point = self.agent.announced_safe_point();
+        if passed_safe_point > from_ts {
+            return Ok(ChangesResponse { passed_safe_point, ..ChangesResponse::default() });
+        }
+        let view = match view {
+            Ok(view) => view,
+            Err(refusal) => return refused(refusal),
+        };
+        let range = span_of(&view.region);
+        if !range.contains(&scope.start) {
+            return refused(RegionError::EpochChanged(Vec::new()).into());
+        }
+        let (journal, since) = (self.handle.journal(), self.own_generation(cursor));
+        let commit_later = context.map(|context| context.resolved_locks).unwrap_or_default();
+        let read = move || {
+            let changed = |table, span: &KeySpan, limit| {
+                journal.written(since?, table, (&span.start, &span.end), limit)
+            };
+            let (view, range, changed, commit_later) =
+                (&*view.view, &range, &changed, &commit_later);
+            ChangeReader { view, range, changed, from_ts, to_ts, commit_later }.page(&scope)
+        };
+        match offload(&*self.config.scans, read).await {
+            Some(Ok(page)) => Ok(page),
+            Some(Err(error)) => {
+                tracing::debug!(region = %route.region, %error, "a read of changes failed");
+                refused(RegionError::Damaged.into())
+            }
+            None => refused(RegionError::Overloaded.into()),
+        }
+    }
+
+    /// The generation of a cursor that this run of this store has given out.
+    fn own_generation(&self, cursor: Option<JournalCursor>) -> Option<u64> {
+        let own = (u64::from(self.handle.store().0), self.handle.journal().run());
+        cursor.filter(|it| (it.store_id, it.run) == own).map(|it| it.generation)
+    }
+}
+
+fn retry(error: Box<errorpb::Error>) -> ChangesResponse {
+    ChangesResponse { region_error: Some(error), ..ChangesResponse::default() }
+}
+
+/// Translates the refusal of the scan that stands for a read of changes.
+fn refused(response: KvResponse) -> Result<ChangesResponse, Status> {
+    if response.has_met_lock() {
+        return Ok(retry(described("a prewrite is in flight".into()).into()));
+    }
+    let KvResponse::Scan(scan) = response else { return Err(Status::internal("no scan")) };
+    let reason = scan.error.map(|error| error.abort).unwrap_or_default();
+    scan.region_error.map(retry).ok_or_else(|| Status::invalid_argument(reason))
+}

@@ -1,0 +1,169 @@
+//! The names of the regions' objects, and the timestamps that they make restorable.
+
+use std::ops::RangeInclusive;
+
+use quorate_archive_target::list_all;
+
+use super::RegionArchive;
+use crate::error::Result;
+
+pub(super) const BASES: &str = "bases/";
+pub(super) const CHANGES: &str = "changes/";
+pub(super) const PARTS: &str = "parts/";
+pub(super) const EXPECTED: &str = "expected";
+
+/// The two numbers in an object's name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Entry {
+    /// That of a base, the last of an increment, or the stamp of a part's bundle.
+    pub(super) timestamp: u64,
+    /// When the base was sealed, the timestamp after which the increment begins, or the part's
+    /// number.
+    pub(super) other: u64,
+}
+
+impl Entry {
+    pub(super) fn name(self, folder: &str) -> String {
+        format!("{folder}{:020}-{:020}", self.timestamp, self.other)
+    }
+
+    pub(super) fn parse(name: &str) -> Option<Self> {
+        let (timestamp, other) = name.split_once('-')?;
+        let entry = Self { timestamp: timestamp.parse().ok()?, other: other.parse().ok()? };
+        (entry.name("") == name).then_some(entry)
+    }
+}
+
+/// The regions' bases and increments in one history.
+#[derive(Clone, Debug)]
+pub struct RegionCatalog {
+    bases: Vec<Entry>,
+    increments: Vec<Entry>,
+    is_expected: bool,
+}
+
+/// A restorable timestamp, with the objects that lead to it.
+#[derive(Clone, Debug)]
+pub struct RegionMoment {
+    /// Transactional keys are restored as of this timestamp.
+    pub timestamp: u64,
+    /// The states that were sealed up to this timestamp are restored.
+    pub(super) sealed_max: u64,
+    pub(super) base: Entry,
+    pub(super) increments: Vec<Entry>,
+}
+
+impl RegionArchive {
+    /// Lists the bases and increments.
+    ///
+    /// # Errors
+    /// The target's.
+    pub fn catalog(&self) -> Result<RegionCatalog> {
+        Ok(RegionCatalog {
+            is_expected: self.target.get(&self.name(EXPECTED))?.is_some(),
+            bases: self.entries(BASES, 0)?,
+            increments: self.entries(CHANGES, 0)?,
+        })
+    }
+
+    /// The objects of a folder from `timestamp` on, ascending.
+    pub(super) fn entries(&self, folder: &str, timestamp: u64) -> Result<Vec<Entry>> {
+        let prefix = self.name(folder);
+        let names = list_all(&*self.target, &prefix, &format!("{prefix}{timestamp:020}"))?;
+        Ok(names.iter().filter_map(|name| Entry::parse(name.strip_prefix(&prefix)?)).collect())
+    }
+}
+
+impl RegionCatalog {
+    /// Whether the cluster had regions to archive.
+    pub fn has_regions(&self) -> bool {
+        self.is_expected || !self.bases.is_empty() || !self.increments.is_empty()
+    }
+
+    /// The last timestamp that any object covers, restorable or not.
+    pub fn end(&self) -> Option<u64> {
+        let base = self.bases.last().map(|base| base.timestamp);
+        self.increments.last().map(|last| last.timestamp).max(base)
+    }
+
+    /// Whether archiving has gone on after `timestamp`.
+    pub fn has_increment_after(&self, timestamp: u64) -> bool {
+        self.increments.last().is_some_and(|last| last.timestamp > timestamp)
+    }
+
+    /// The restorable timestamps, ascending, with a gap between any two ranges.
+    pub fn ranges(&self) -> Vec<RangeInclusive<u64>> {
+        let mut ranges: Vec<RangeInclusive<u64>> = Vec::new();
+        for base in &self.bases {
+            if ranges.last().is_some_and(|last| base.timestamp < *last.end()) {
+                continue;
+            }
+            let end = self.chain(*base).last().map(|last| last.timestamp);
+            ranges.extend(end.filter(|end| base.other <= *end).map(|end| base.other..=end));
+        }
+        ranges
+    }
+
+    /// The way to `timestamp`, if it is in a range. With a `slack`, a timestamp that is at most so
+    /// far behind the archive's end stands for that end.
+    pub fn moment(&self, timestamp: u64, slack: u64) -> Option<RegionMoment> {
+        let (sealed_max, end) = (timestamp, self.increments.last()?.timestamp);
+        let timestamp =
+            if timestamp.saturating_sub(slack) <= end { timestamp.min(end) } else { timestamp };
+        let base = *self.bases.iter().rfind(|base| base.other <= timestamp)?;
+        let mut increments = Vec::new();
+        for increment in self.chain(base) {
+            increments.push(increment);
+            if increment.timestamp >= timestamp {
+                return Some(RegionMoment { timestamp, sealed_max, base, increments });
+            }
+        }
+        None
+    }
+
+    /// The increments that follow a base without a gap. Those of two writers may overlap.
+    fn chain(&self, base: Entry) -> impl Iterator<Item = Entry> {
+        let mut covered = base.timestamp;
+        let first = self.increments.partition_point(|it| it.timestamp <= covered);
+        self.increments.iter().skip(first).copied().filter(move |increment| {
+            let continues = increment.other <= covered && covered < increment.timestamp;
+            if continues {
+                covered = increment.timestamp;
+            }
+            continues
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn catalog(bases: &[(u64, u64)], increments: &[(u64, u64)]) -> RegionCatalog {
+        let bases = bases.iter().map(|&(timestamp, other)| Entry { timestamp, other }).collect();
+        let increments = increments.iter().map(|&(other, timestamp)| Entry { timestamp, other });
+        RegionCatalog { bases, increments: increments.collect(), is_expected: true }
+    }
+
+    #[test]
+    fn gap_in_the_regions_increments_ends_a_range_until_the_next_base() {
+        let increments = [(10, 20), (20, 30), (20, 33), (33, 40), (50, 60), (60, 70), (70, 80)];
+        let catalog = catalog(&[(12, 15), (22, 24), (45, 52), (61, 65), (79, 85)], &increments);
+        let ranges = catalog.ranges();
+        assert_eq!(ranges, [15..=40, 65..=80]);
+        for timestamp in 0..100 {
+            let is_inside = ranges.iter().any(|range| range.contains(&timestamp));
+            assert_eq!(catalog.moment(timestamp, 0).is_some(), is_inside, "{timestamp}");
+        }
+        let moment = catalog.moment(35, 0).unwrap();
+        let ends: Vec<_> = moment.increments.iter().map(|it| it.timestamp).collect();
+        assert_eq!((moment.base.timestamp, &ends[..]), (22, &[30, 33, 40][..]));
+    }
+
+    #[test]
+    fn slack_reaches_back_only_to_the_archives_end() {
+        let catalog = catalog(&[(12, 15), (51, 52)], &[(10, 20), (50, 60)]);
+        let found = [21, 55, 65, 66].map(|goal| catalog.moment(goal, 5).map(|it| it.timestamp));
+        assert_eq!(found, [None, Some(55), Some(60), None]);
+    }
+}

@@ -1,0 +1,131 @@
+//! The regions' part of a continuous backup: full copies, and a chain of increments.
+//!
+//! A *base* is an ordinary backup of regions. An *increment* has the versions that were committed
+//! between two timestamps, and the state of the raw keys and deleted ranges that were written
+//! meanwhile. The two are written independently, so a long base delays no increment.
+//!
+//! States have no timestamp of their own. They count from the moment at which their increment was
+//! *sealed*, which is after they were read. So a restore never shows a change from after its time.
+//!
+//! `catalog` has the names, `bundle` the objects, `increment` their content, `writer` the rounds,
+//! and `replay` the restore. `docs/formats/archive-regions.md` lists every byte.
+
+mod bundle;
+mod catalog;
+mod increment;
+mod overlay;
+mod replay;
+#[cfg(test)]
+mod tests;
+mod writer;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_age::BackupRecipients;
+use quorate_archive_target::Target;
+
+use self::{
+    bundle::{BundleWriter, Manifest},
+    catalog::{BASES, CHANGES, EXPECTED, Entry, PARTS},
+};
+pub use self::{
+    catalog::{RegionCatalog, RegionMoment},
+    writer::{IncrementWriter, RoundOutcome},
+};
+use crate::{ClusterClient, error::Result};
+
+/// The regions' objects in one history of an archive. Its calls of the target block.
+#[derive(Clone, Debug)]
+pub struct RegionArchive {
+    target: Arc<dyn Target>,
+    /// Ends with `/`.
+    prefix: String,
+    recipients: Option<Arc<BackupRecipients>>,
+}
+
+impl RegionArchive {
+    /// New objects are encrypted to `recipients`, if there are any.
+    pub fn new(
+        target: Arc<dyn Target>,
+        history: &str,
+        recipients: Option<Arc<BackupRecipients>>,
+    ) -> Self {
+        Self { target, prefix: format!("{history}/regions/"), recipients }
+    }
+
+    /// Records that the cluster has regions, so that a restore misses them even if no increment
+    /// ever succeeds.
+    ///
+    /// # Errors
+    /// The target's.
+    pub fn expect_regions(&self) -> Result<()> {
+        Ok(self.target.put(&self.name(EXPECTED), Bytes::from_static(b"1\n"))?)
+    }
+
+    /// The timestamp of the newest base.
+    ///
+    /// # Errors
+    /// The target's.
+    pub fn newest_base(&self) -> Result<Option<u64>> {
+        Ok(self.entries(BASES, 0)?.last().map(|base| base.timestamp))
+    }
+
+    /// Writes a base, and returns its timestamp and its size.
+    ///
+    /// # Errors
+    /// Those of [`save`](crate::save), and the target's.
+    pub async fn write_base(&self, cluster: &ClusterClient) -> Result<(u64, u64)> {
+        let mut bundle = BundleWriter::new(self, cluster.pd().timestamp().await?);
+        let mut out = bundle.encoder()?;
+        let to = Box::pin(crate::save(cluster, &mut out, &|_| {})).await?.contents.timestamp;
+        out.finish()?;
+        let sealed = cluster.pd().timestamp().await?;
+        let name = Entry { timestamp: to, other: sealed }.name(BASES);
+        Ok((to, bundle.commit(&name, Manifest { to, sealed, ..Manifest::default() })?))
+    }
+
+    /// Removes the objects that no moment from the timestamp `since` on needs. The newest base
+    /// stays whatever its age. Bases go first, so an interruption leaves no false promise.
+    ///
+    /// # Errors
+    /// The target's, or the oldest base that stays is damaged.
+    pub fn expire(&self, since: u64) -> Result<()> {
+        let bases = self.entries(BASES, 0)?;
+        let Some(kept) = bases.iter().rfind(|base| base.other <= since) else { return Ok(()) };
+        let older = || bases.iter().take_while(|base| *base < kept);
+        // A later base may have begun before this one, on another member.
+        let mut first_stamp = u64::MAX;
+        for base in bases.iter().filter(|base| *base >= kept) {
+            first_stamp = first_stamp.min(self.manifest(&base.name(BASES))?.stamp);
+        }
+        for base in older() {
+            self.target.delete(&self.name(&base.name(BASES)))?;
+        }
+        self.delete_before(CHANGES, kept.timestamp)?;
+        self.delete_before(PARTS, first_stamp)
+    }
+
+    fn delete_before(&self, folder: &str, timestamp: u64) -> Result<()> {
+        let (prefix, mut after) = (self.name(folder), String::new());
+        loop {
+            let page = self.target.list(&prefix, &after)?;
+            let is_last = !page.is_truncated || page.names.is_empty();
+            for name in page.names {
+                match name.strip_prefix(&prefix).and_then(Entry::parse) {
+                    Some(entry) if entry.timestamp >= timestamp => return Ok(()),
+                    Some(_) => self.target.delete(&name)?,
+                    None => {}
+                }
+                after = name;
+            }
+            if is_last {
+                return Ok(());
+            }
+        }
+    }
+
+    fn name(&self, relative: &str) -> String {
+        format!("{}{relative}", self.prefix)
+    }
+}

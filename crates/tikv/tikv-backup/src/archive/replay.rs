@@ -1,0 +1,106 @@
+//! Turns a base and its increments into one backup of regions.
+//!
+//! Increments are gathered in memory. Whenever that is full, and at the end, they are merged with
+//! the backup so far into a new file.
+
+use std::{
+    fs::{self, File},
+    io::{BufReader, BufWriter},
+    mem::take,
+    os::unix::fs::OpenOptionsExt,
+    path::Path,
+};
+
+use quorate_age::{AgeInput, BackupIdentities};
+
+use super::{
+    RegionArchive, RegionMoment,
+    catalog::{BASES, CHANGES},
+    increment::ItemReader,
+    overlay::Overlay,
+};
+use crate::{
+    BackupFileInfo, Error,
+    error::{Result, during},
+    file::FileReader,
+};
+
+/// The memory for changes that are not merged yet.
+const OVERLAY_BYTES_MAX: usize = 256 << 20;
+
+impl RegionArchive {
+    /// Writes the regions of `moment` as a plain backup to `path`, and syncs that file. Meanwhile
+    /// it needs room for a second one beside it. `progress` is called after each increment.
+    ///
+    /// # Errors
+    /// An object is missing, damaged or encrypted to other keys; or the disk fails.
+    pub fn restore(
+        &self,
+        moment: &RegionMoment,
+        identities: Option<&BackupIdentities>,
+        path: &Path,
+        progress: &dyn Fn(),
+    ) -> Result<BackupFileInfo> {
+        self.restore_within(OVERLAY_BYTES_MAX, moment, identities, path, progress)
+    }
+
+    pub(super) fn restore_within(
+        &self,
+        overlay_bytes_max: usize,
+        moment: &RegionMoment,
+        identities: Option<&BackupIdentities>,
+        path: &Path,
+        progress: &dyn Fn(),
+    ) -> Result<BackupFileInfo> {
+        let mut base = Some(self.manifest(&moment.base.name(BASES))?);
+        let mut merge = |overlay| {
+            let input = match base.take() {
+                Some(base) => self.stream(base, identities)?,
+                None => Box::new(File::open(path).map_err(failed("read", path))?),
+            };
+            merge_into(path, overlay, input, moment.timestamp)
+        };
+        let mut overlay = Overlay::default();
+        for increment in &moment.increments {
+            let manifest = self.manifest(&increment.name(CHANGES))?;
+            let is_sealed = manifest.sealed <= moment.sealed_max;
+            let mut input = self.stream(manifest, identities)?;
+            let mut items = ItemReader::begin(&mut input, *increment)?;
+            while let Some(item) = items.next()? {
+                overlay.apply(item, moment.timestamp, is_sealed)?;
+                if overlay.bytes > overlay_bytes_max {
+                    merge(take(&mut overlay))?;
+                }
+            }
+            progress();
+        }
+        merge(overlay)
+    }
+}
+
+impl RegionMoment {
+    /// The number of increments that a restore reads.
+    pub fn increments(&self) -> u64 {
+        self.increments.len() as u64
+    }
+}
+
+fn merge_into(
+    path: &Path,
+    overlay: Overlay,
+    input: Box<dyn AgeInput>,
+    timestamp: u64,
+) -> Result<BackupFileInfo> {
+    let (draft, mut input) = (path.with_extension("part"), BufReader::new(input));
+    let file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&draft);
+    let file = file.map_err(failed("create", &draft))?;
+    let info = FileReader::begin(&mut input)
+        .and_then(|reader| overlay.merge(reader, &mut BufWriter::new(&file), timestamp))
+        .inspect_err(|_| _ = fs::remove_file(&draft))?;
+    file.sync_all().and_then(|()| fs::rename(&draft, path)).map_err(failed("write", path))?;
+    Ok(info)
+}
+
+fn failed(verb: &str, path: &Path) -> impl FnOnce(std::io::Error) -> Error + use<> {
+    during(format!("{verb} {}", path.display()))
+}

@@ -1,0 +1,199 @@
+//! Restores from bases and increments that are written by hand, against a model.
+
+use std::{collections::BTreeMap, fs, io::Write};
+
+use quorate_archive_target::{Directory, list_all};
+use quorate_tikv_proto::changes::{ChangeSection, KeyChange, ReplacedRange};
+use quorate_tikv_txn::memcomparable;
+use tempfile::TempDir;
+
+use super::{
+    bundle::BUNDLE_PART_BYTES,
+    increment::{Item, ItemWriter},
+    *,
+};
+use crate::{
+    DataSpace,
+    file::{FileReader, FileWriter},
+    record::{Pair, Record},
+};
+
+type Model = BTreeMap<(DataSpace, Bytes), Bytes>;
+
+const SPACES: [DataSpace; 2] = [DataSpace::Txn, DataSpace::RawV1];
+
+struct Fixture {
+    home: TempDir,
+    archive: RegionArchive,
+}
+
+impl Fixture {
+    fn new() -> Self {
+        let home = tempfile::tempdir().unwrap();
+        let target = Arc::new(Directory::new(home.path().into()));
+        Self { home, archive: RegionArchive::new(target, "h", None) }
+    }
+
+    /// A base that is sealed at its own timestamp.
+    fn base(&self, to: u64, model: &Model) {
+        let mut bundle = BundleWriter::new(&self.archive, to - 1);
+        let mut writer = FileWriter::begin(&mut bundle, to, 9).unwrap();
+        for ((space, key), value) in model {
+            let pair = Pair { key: key.clone(), value: value.clone(), expiry_ms: 0 };
+            writer.push(&Record::Pairs(*space, vec![pair])).unwrap();
+        }
+        writer.finish().unwrap();
+        let name = Entry { timestamp: to, other: to }.name(BASES);
+        bundle.commit(&name, Manifest { to, sealed: to, ..Manifest::default() }).unwrap();
+    }
+
+    /// An increment of ten timestamps, which is sealed two later.
+    fn increment(&self, to: u64, sections: &[ChangeSection]) {
+        let (entry, mut bundle) =
+            (Entry { timestamp: to, other: to - 10 }, BundleWriter::new(&self.archive, to));
+        let mut items = ItemWriter::begin(&mut bundle, entry).unwrap();
+        for section in sections {
+            items.push(&Item::Section(section.clone())).unwrap();
+        }
+        items.finish().unwrap();
+        let manifest = Manifest { to, sealed: to + 2, ..Manifest::default() };
+        bundle.commit(&entry.name(CHANGES), manifest).unwrap();
+    }
+
+    fn restore(&self, timestamp: u64, overlay_bytes_max: usize) -> Result<Model> {
+        let moment = self.archive.catalog()?.moment(timestamp, 0).unwrap();
+        let path = self.home.path().join("restored");
+        self.archive.restore_within(overlay_bytes_max, &moment, None, &path, &|| {})?;
+        let (file, mut model) = (fs::read(path).unwrap(), Model::new());
+        let mut input = &file[..];
+        let mut reader = FileReader::begin(&mut input)?;
+        while let Some((Record::Pairs(space, pairs), _)) = reader.next()? {
+            model.extend(pairs.into_iter().map(|pair| ((space, pair.key), pair.value)));
+        }
+        Ok(model)
+    }
+
+    fn names(&self, folder: &str) -> Vec<String> {
+        list_all(&*self.archive.target, &self.archive.name(folder), "").unwrap()
+    }
+}
+
+fn stored(space: DataSpace, key: u8) -> Bytes {
+    if space == DataSpace::Txn { memcomparable::encode(&[key]).into() } else { vec![key].into() }
+}
+
+/// A random section of the increment that ends at `to`, and its effect on the models of all
+/// timestamps.
+fn random_section(random: &mut fastrand::Rng, to: u64, models: &mut [Model]) -> ChangeSection {
+    let space = SPACES[random.usize(..2)];
+    let mut section = ChangeSection { space: space as u32, ..ChangeSection::default() };
+    let sealed = usize::try_from(to + 2).unwrap();
+    if random.u8(..3) == 0 {
+        let start = random.u8(..20);
+        let end = Some(start + random.u8(1..9)).filter(|end| *end < 20);
+        let stored_end = end.map(|end| stored(space, end)).unwrap_or_default();
+        section.replaced = Some(ReplacedRange { start: stored(space, start), end: stored_end });
+        for model in &mut models[sealed..] {
+            model.retain(|(its, key), _| {
+                *its != space || !(start..end.unwrap_or(20)).contains(&key[0])
+            });
+        }
+    }
+    for _ in 0..3 {
+        let (key, value) =
+            (random.u8(..20), random.bool().then(|| Bytes::from(vec![random.u8(..)])));
+        let commit_ts = if space == DataSpace::Txn { to - random.u64(..10) } else { 0 };
+        let from = if commit_ts == 0 { sealed } else { usize::try_from(commit_ts).unwrap() };
+        for model in &mut models[from..] {
+            match &value {
+                Some(value) => model.insert((space, vec![key].into()), value.clone()),
+                None => model.remove(&(space, vec![key].into())),
+            };
+        }
+        section.changes.push(KeyChange { key: stored(space, key), commit_ts, value, expiry_ms: 0 });
+    }
+    section
+}
+
+#[test]
+fn regions_are_restored_to_any_timestamp_in_any_number_of_passes() {
+    for seed in 0..4 {
+        let (fixture, mut random) = (Fixture::new(), fastrand::Rng::with_seed(seed));
+        let keys =
+            SPACES.into_iter().flat_map(|space| (0..20).map(move |key| (space, vec![key].into())));
+        let mut models: Vec<Model> = vec![keys.map(|key| (key, "base".into())).collect(); 63];
+        fixture.base(10, &models[0]);
+        for to in (20..=60).step_by(10) {
+            let sections = [(); 3].map(|()| random_section(&mut random, to, &mut models));
+            fixture.increment(to, &sections);
+        }
+        for (timestamp, model) in (0..).zip(&models).take(61).skip(10).step_by(3) {
+            let memory = if timestamp % 4 == 0 { 1500 } else { usize::MAX };
+            assert_eq!(
+                fixture.restore(timestamp, memory).unwrap(),
+                *model,
+                "{seed} at {timestamp}"
+            );
+        }
+    }
+}
+
+#[test]
+fn retention_keeps_the_regions_base_before_its_horizon() {
+    let fixture = Fixture::new();
+    for to in (20..=60).step_by(10) {
+        fixture.increment(to, &[]);
+    }
+    for timestamp in [15, 35, 55] {
+        fixture.base(timestamp, &Model::new());
+    }
+    for timestamp in [14, 34] {
+        let name = Entry { timestamp, other: 0 }.name(PARTS);
+        fixture.archive.target.put(&fixture.archive.name(&name), Bytes::new()).unwrap();
+    }
+    for (since, first, objects) in [(34, 15, [3, 5, 2]), (54, 35, [2, 3, 1]), (99, 55, [1, 1, 0])] {
+        fixture.archive.expire(since).unwrap();
+        assert_eq!(fixture.archive.catalog().unwrap().ranges(), [first..=60]);
+        assert_eq!([BASES, CHANGES, PARTS].map(|folder| fixture.names(folder).len()), objects);
+    }
+}
+
+#[test]
+fn damaged_or_renamed_increment_of_regions_is_refused() {
+    let fixture = Fixture::new();
+    fixture.base(10, &Model::new());
+    fixture.increment(20, &[]);
+    fixture.increment(30, &[]);
+    let [first, second] = [0, 1].map(|nth| fixture.home.path().join(&fixture.names(CHANGES)[nth]));
+    let (intact, error) =
+        (fs::read(&first).unwrap(), || fixture.restore(15, 0).unwrap_err().to_string());
+    for (offset, cause) in [(0, "is no object"), (9, "later version"), (40, "is damaged")] {
+        let mut damaged = intact.clone();
+        damaged[offset] ^= 1;
+        fs::write(&first, damaged).unwrap();
+        assert!(error().contains(cause), "{}", error());
+    }
+    fs::copy(second, first).unwrap();
+    assert!(error().contains("has been renamed"), "{}", error());
+}
+
+#[test]
+fn long_stream_is_stored_in_checked_parts() {
+    let fixture = Fixture::new();
+    let stream = [vec![1; BUNDLE_PART_BYTES], b"tail".to_vec()].concat();
+    let mut bundle = BundleWriter::new(&fixture.archive, 7);
+    bundle.write_all(&stream).unwrap();
+    bundle.commit("one", Manifest::default()).unwrap();
+    let read = || {
+        let mut input =
+            fixture.archive.stream(fixture.archive.manifest("one").unwrap(), None).unwrap();
+        let mut found = Vec::new();
+        input.read_to_end(&mut found).map(|_| found == stream).map_err(|error| error.to_string())
+    };
+    assert_eq!(read(), Ok(true));
+    let [part] = &fixture.names(PARTS)[..] else { panic!("not one part") };
+    fixture.archive.target.put(part, "other".into()).unwrap();
+    assert!(read().unwrap_err().contains("is damaged"));
+    fixture.archive.target.delete(part).unwrap();
+    assert!(read().unwrap_err().contains("is missing"));
+}

@@ -1,0 +1,257 @@
+//! Writes the next increment.
+//!
+//! 1. Mark the journal of every store. A store that does not answer keeps its older cursor.
+//! 2. Take the increment's timestamp.
+//! 3. Ask each region's leader for the changes since that store's cursor in the last increment.
+//! 4. Store the increment with the new cursors, and move the hold on the GC safe point.
+//!
+//! All that a store has listed before its mark was committed before step 3, which therefore has seen
+//! it, on whichever store. So the next round may read from the new cursor of any store that leads
+//! then. A leader whose journal does not reach back to its cursor sends all keys of its region.
+
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
+
+use futures_util::future::join_all;
+use quorate_tikv_client::{Region, physical_ms};
+use quorate_tikv_proto::{
+    changes::{
+        ChangeScope, ChangesRequest, ChangesResponse, JournalCursor, MARK_PATH, MarkRequest, SPACES,
+    },
+    keyspacepb::KeyspaceMeta,
+    kvrpcpb::Context,
+};
+use tokio::time::{sleep, timeout};
+
+use super::{
+    RegionArchive,
+    bundle::{BundleWriter, Manifest},
+    catalog::{CHANGES, Entry},
+    increment::{Item, ItemWriter},
+};
+use crate::{
+    ClusterClient, DataSpace, Error,
+    error::Result,
+    read::{LockWait, Resolver},
+};
+
+/// The time that a store has to answer a mark.
+const MARK_TIMEOUT: Duration = Duration::from_secs(1);
+/// Stores accept commit timestamps that are up to half a second ahead. The increment's timestamp
+/// is this much later than the marks, so that it is above all that was committed before them.
+const MARK_LEAD_MS: u64 = 510;
+/// An increment is given up above this size. Rounds that copy a large cluster whole would take so
+/// long that the journals overflow again.
+const INCREMENT_BYTES_MAX: usize = 1 << 30;
+/// The service that holds the GC safe point at the chain's end.
+const SERVICE: &str = "quorate-archive";
+/// The hold ends this long after the last increment that has renewed it.
+const ARCHIVE_HOLD_SECONDS: i64 = 3600;
+/// A round renews the hold if it is this old.
+const HOLD_INTERVAL: Duration = Duration::from_mins(1);
+
+/// Appends increments to the archive. Two writers at once write overlapping ones, which is safe.
+#[derive(Debug)]
+pub struct IncrementWriter {
+    archive: RegionArchive,
+    /// `None`: a new chain must begin.
+    tip: Option<Tip>,
+    /// As this writer has last archived them.
+    keyspaces: Vec<KeyspaceMeta>,
+    held_at: Option<Instant>,
+    bytes_max: usize,
+}
+
+/// The end of a chain.
+#[derive(Clone, Debug)]
+struct Tip {
+    chain_start: u64,
+    to: u64,
+    cursors: Cursors,
+}
+
+type Cursors = BTreeMap<u64, JournalCursor>;
+
+/// The result of a round.
+#[derive(Clone, Debug)]
+pub struct RoundOutcome {
+    /// The timestamp at which the chain begins. Only a base from after it is of use.
+    pub chain_start: u64,
+    /// The timestamp up to which changes are archived.
+    pub timestamp: u64,
+    /// The size of the new objects.
+    pub size_bytes: u64,
+    /// The reason why this round has given up the chain and begun another, which leaves a gap.
+    pub gap: Option<String>,
+}
+
+impl IncrementWriter {
+    /// Continues the chain that follows the newest base, if there is one.
+    ///
+    /// # Errors
+    /// The target's.
+    pub fn resume(archive: RegionArchive) -> Result<Self> {
+        let newest = archive.entries(CHANGES, archive.newest_base()?.unwrap_or(0))?.pop();
+        let newest = if newest.is_some() { newest } else { archive.entries(CHANGES, 0)?.pop() };
+        let tip = match newest.map(|entry| archive.manifest(&entry.name(CHANGES))).transpose() {
+            Err(error @ Error::Object { .. }) => {
+                tracing::warn!(%error, "the regions' archive goes on after a gap");
+                None
+            }
+            manifest => manifest?.map(|Manifest { chain_start, to, cursors, .. }| {
+                let cursors = cursors.into_iter().map(|it| (it.store_id, it)).collect();
+                Tip { chain_start, to, cursors }
+            }),
+        };
+        Ok(Self {
+            archive,
+            tip,
+            keyspaces: Vec::new(),
+            held_at: None,
+            bytes_max: INCREMENT_BYTES_MAX,
+        })
+    }
+
+    /// Lowers the size above which an increment is given up.
+    #[doc(hidden)]
+    pub fn limit_to(&mut self, bytes: usize) {
+        self.bytes_max = bytes;
+    }
+
+    /// Archives the changes up to now, or begins a chain.
+    ///
+    /// # Errors
+    /// The cluster or the target fails, or a lock stays. The next round covers this one's changes.
+    pub async fn round(&mut self, cluster: &ClusterClient) -> Result<RoundOutcome> {
+        let mut gap = None;
+        if let Some(tip) = self.tip.clone() {
+            match Box::pin(self.append(cluster, Some(&tip))).await {
+                Err(error @ (Error::Collected { .. } | Error::TooManyChanges(_))) => {
+                    gap = Some(error.to_string());
+                }
+                outcome => return outcome,
+            }
+        }
+        Ok(RoundOutcome { gap, ..Box::pin(self.append(cluster, None)).await? })
+    }
+
+    /// The first increment of a chain covers no time, and only records the cursors.
+    async fn append(&mut self, cluster: &ClusterClient, tip: Option<&Tip>) -> Result<RoundOutcome> {
+        let cursors = mark(cluster, tip.map(|tip| &tip.cursors)).await?;
+        let to = timestamp_after_marks(cluster).await?;
+        let (chain_start, from) = tip.map_or((to, to), |tip| (tip.chain_start, tip.to));
+        let (entry, archive) = (Entry { timestamp: to, other: from }, self.archive.clone());
+        let mut bundle = BundleWriter::new(&archive, to);
+        let mut out = bundle.encoder()?;
+        let (mut items, mut keyspaces) = (ItemWriter::begin(&mut out, entry)?, Vec::new());
+        if let Some(tip) = tip {
+            self.copy_changes(cluster, tip, to, &mut items).await?;
+            keyspaces = all_keyspaces(cluster).await?;
+        }
+        for keyspace in keyspaces.iter().filter(|_| keyspaces != self.keyspaces) {
+            items.push(&Item::Keyspace(keyspace.clone()))?;
+        }
+        items.finish()?;
+        out.finish()?;
+        let (sealed, listed) =
+            (cluster.pd().timestamp().await?, cursors.values().copied().collect());
+        let manifest = Manifest { to, sealed, chain_start, cursors: listed, ..Manifest::default() };
+        let size_bytes = bundle.commit(&entry.name(CHANGES), manifest)?;
+        (self.tip, self.keyspaces) = (Some(Tip { chain_start, to, cursors }), keyspaces);
+        if tip.is_none() || self.held_at.is_none_or(|at| at.elapsed() >= HOLD_INTERVAL) {
+            cluster.claim_for(SERVICE.into(), to, ARCHIVE_HOLD_SECONDS).await?;
+            self.held_at = Some(Instant::now());
+        }
+        Ok(RoundOutcome { chain_start, timestamp: to, size_bytes, gap: None })
+    }
+
+    async fn copy_changes(
+        &self,
+        cluster: &ClusterClient,
+        tip: &Tip,
+        to: u64,
+        items: &mut ItemWriter<'_>,
+    ) -> Result<()> {
+        let router = cluster.router(DataSpace::Txn);
+        let mut scopes = vec![ChangeScope { end_space: SPACES, ..ChangeScope::default() }];
+        let mut bytes = 0;
+        while let Some(scope) = scopes.pop() {
+            let resolver = Resolver { router, timestamp: to, commit_later: Vec::new() };
+            let page = Box::pin(read_page(cluster, tip, &scope, resolver)).await?;
+            for section in page.sections {
+                bytes += items.push(&Item::Section(section))?;
+            }
+            if bytes > self.bytes_max {
+                return Err(Error::TooManyChanges(self.bytes_max));
+            }
+            scopes.extend(page.rest);
+        }
+        Ok(())
+    }
+}
+
+/// Repeats the read until no lock blocks it.
+async fn read_page(
+    cluster: &ClusterClient,
+    tip: &Tip,
+    scope: &ChangeScope,
+    mut resolver: Resolver<'_>,
+) -> Result<ChangesResponse> {
+    let mut wait = LockWait::default();
+    loop {
+        let request = |context: Option<Context>, _: &Region| {
+            let store_id = context.as_ref().and_then(|it| it.peer).map_or(0, |peer| peer.store_id);
+            let resolved_locks = resolver.commit_later.clone();
+            ChangesRequest {
+                context: context.map(|context| Context { resolved_locks, ..context }),
+                scope: Some(scope.clone()),
+                cursor: tip.cursors.get(&store_id).copied(),
+                from_ts: tip.to,
+                to_ts: resolver.timestamp,
+            }
+        };
+        // This router takes keys as they are, and a scope has region keys.
+        let (page, _) = cluster.router(DataSpace::RawV1).send(&scope.start, request).await?;
+        if page.passed_safe_point != 0 {
+            return Err(Error::Collected { timestamp: tip.to, safe_point: page.passed_safe_point });
+        }
+        let Some(first) = page.locks.first() else { return Ok(page) };
+        let first = (first.key.clone(), first.lock_version);
+        Box::pin(resolver.resolve(page.locks)).await?;
+        wait.after(first).await?;
+    }
+}
+
+/// A cursor for each store: a new one, or else the one in `older`.
+async fn mark(cluster: &ClusterClient, older: Option<&Cursors>) -> Result<Cursors> {
+    let mark = async |store_id: u64| {
+        let keep = older.and_then(|older| older.get(&store_id)).copied();
+        let (router, request) = (cluster.router(DataSpace::RawV1), MarkRequest { keep });
+        let answer = timeout(MARK_TIMEOUT, router.call_store(store_id, MARK_PATH, &request)).await;
+        Some((store_id, answer.ok().and_then(Result::ok).or(keep)?))
+    };
+    let stores = cluster.stores().await?;
+    Ok(join_all(stores.iter().map(|store| mark(store.id))).await.into_iter().flatten().collect())
+}
+
+async fn timestamp_after_marks(cluster: &ClusterClient) -> Result<u64> {
+    let mut now = cluster.pd().timestamp().await?;
+    let due_ms = physical_ms(now) + MARK_LEAD_MS;
+    while physical_ms(now) < due_ms {
+        sleep(Duration::from_millis(due_ms - physical_ms(now))).await;
+        now = cluster.pd().timestamp().await?;
+    }
+    Ok(now)
+}
+
+async fn all_keyspaces(cluster: &ClusterClient) -> Result<Vec<KeyspaceMeta>> {
+    let (mut all, mut next_id) = (Vec::new(), Some(0));
+    while let Some(start_id) = next_id {
+        let listed = cluster.keyspaces(start_id).await?.unwrap_or_default();
+        next_id = listed.last().and_then(|last| last.id.checked_add(1));
+        all.extend(listed);
+    }
+    Ok(all)
+}
