@@ -17,6 +17,7 @@ Jobs, all by default, in this order:
   recovery       leadership leaves a slow disk; --recovery picks the slow parts of recovery.py instead
   bft            four Byzantine-safe members: killed, behind, replaced, lied to; a checked history beside a liar; one of etcd's tests, or with --bft-all those of keys, watches and leases, directly and signed
   sites          a parent and a site under TLS: etcdctl through a cut and the leader's death; a killed device; a term that runs out
+  buckets        the archive in a bucket of SeaweedFS: TLS, refusals, an outage, paged lists, a restore with regions
   proxy          etcdctl through grpc-proxy and gateway: a namespace, merged and slow watches, failover, users; one of etcd's tests, or with --proxy-all those of keys, watches and leases
   mishaps        every mode meets a full disk, damage, lost and old directories, wrong clocks, expired certificates and a restore; the doctor names each, and the remedy works
   load           every kind of load of `quorate bench`, for a second each
@@ -61,6 +62,7 @@ from pathlib import Path
 
 import bft
 import book
+import buckets
 import ctl
 import damage
 import differential
@@ -424,6 +426,7 @@ JOBS["bft"] = functools.partial(bft.job, etcdctl=etcdctl, breakable=build_quorat
 JOBS["sites"] = lambda options: sites.run(options.binary, etcdctl(), options.port + 160)
 JOBS |= {"tikv-rust": tikv_clients.job_rust, "tikv-go": tikv_clients.job_go, "tikv-python": tikv_clients.job_python, "tikv-java": tikv_clients.job_java,
          "ycsb": functools.partial(tikv_clients.job_ycsb, etcd=etcd), "quake-tikv": job_quake_tikv, "balance": tikv_clients.job_balance}
+JOBS["buckets"] = lambda options: [("buckets", buckets.run(options.binary))]
 JOBS["proxy"] = functools.partial(proxy.job, etcdctl=etcdctl, suites=suites)
 JOBS["recovery"] = job_recovery
 JOBS["mishaps"] = lambda options: mishaps.run(options.binary, options.mishap_only, options.mishap_parts, options.seed)

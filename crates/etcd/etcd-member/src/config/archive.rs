@@ -16,6 +16,8 @@ pub struct ArchiveSettings {
     pub base_interval: Duration,
     /// How far back every moment stays restorable.
     pub retention: Duration,
+    /// Whether the regions are archived too, if the cluster has any.
+    pub has_regions: bool,
 }
 
 impl Default for ArchiveSettings {
@@ -25,6 +27,7 @@ impl Default for ArchiveSettings {
             interval: Duration::from_secs(2),
             base_interval: Duration::from_hours(6),
             retention: Duration::from_hours(7 * 24),
+            has_regions: true,
         }
     }
 }

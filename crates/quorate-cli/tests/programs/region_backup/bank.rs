@@ -15,21 +15,21 @@ use rustix::process::Signal;
 use super::cluster::{Client, Cluster, wait_until};
 use crate::process::{PATIENCE, text};
 
-const ACCOUNTS: usize = 120;
-const BALANCE: i64 = 100;
+pub(super) const ACCOUNTS: usize = 120;
+pub(super) const BALANCE: i64 = 100;
 
-fn account(number: usize) -> String {
+pub(super) fn account(number: usize) -> String {
     format!("a{:03}", number % ACCOUNTS)
 }
 
 #[derive(Default)]
-struct Bank {
+pub(super) struct Bank {
     transfers: AtomicUsize,
     is_closed: AtomicBool,
 }
 
 /// Ends the transfers, also when the test fails.
-struct Closes<'b>(&'b Bank);
+pub(super) struct Closes<'b>(pub(super) &'b Bank);
 
 impl Drop for Closes<'_> {
     fn drop(&mut self) {
@@ -40,14 +40,14 @@ impl Drop for Closes<'_> {
 impl Bank {
     /// Transfers between accounts that are far apart, so that a backup reads them at different
     /// times.
-    fn run(&self, client: &Client, teller: usize) {
+    pub(super) fn run(&self, client: &Client, teller: usize) {
         for step in (teller..).step_by(7).take_while(|_| !self.is_closed.load(SeqCst)) {
             let is_done = transfer(client, &account(step), &account(step + ACCOUNTS / 2));
             self.transfers.fetch_add(is_done.is_some().into(), SeqCst);
         }
     }
 
-    fn goes_on(&self) {
+    pub(super) fn goes_on(&self) {
         let wanted = self.transfers.load(SeqCst) + 10;
         wait_until("transfers go on", || self.transfers.load(SeqCst) >= wanted);
     }
@@ -81,7 +81,7 @@ fn restored(file: &str) -> Vec<i64> {
 }
 
 /// Requests the current time as the safe point, and returns the resulting one.
-fn advance_safe_point(client: &Client) -> u64 {
+pub(super) fn advance_safe_point(client: &Client) -> u64 {
     let request = pdpb::UpdateGcSafePointRequest {
         header: client.inner.pd().header(),
         safe_point: client.now(),

@@ -1,5 +1,6 @@
 //! Backups of regions, restores, and imports between two clusters.
 
+mod archive;
 mod bank;
 mod cluster;
 mod encrypted;

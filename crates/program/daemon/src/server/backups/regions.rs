@@ -68,20 +68,20 @@ impl RegionBackups {
 }
 
 /// A member's connection settings for its own cluster's TiKV API.
-pub(super) struct OwnCluster {
+pub(in crate::server) struct OwnCluster {
     pub(super) handle: Handle,
     dialer: DirectDialer,
     own_urls: Vec<String>,
 }
 
 impl OwnCluster {
-    pub(super) fn new(config: &ServerConfig, handle: &Handle) -> Self {
+    pub(in crate::server) fn new(config: &ServerConfig, handle: &Handle) -> Self {
         let (dialer, own_urls) =
             (DirectDialer(config.client_tls.clone()), config.advertise_client_urls.clone());
         Self { handle: handle.clone(), dialer, own_urls }
     }
 
-    pub(super) async fn connect(&self) -> Result<ClusterClient, Error> {
+    pub(in crate::server) async fn connect(&self) -> Result<ClusterClient, Error> {
         ClusterClient::connect(Arc::new(self.dialer.clone()), &self.endpoints(), START_WAIT_MAX)
             .await
     }

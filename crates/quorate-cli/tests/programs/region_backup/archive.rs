@@ -1,0 +1,225 @@
+//! The archive of regions: restores to a time, and rounds of increments that a test drives.
+
+use std::{ops::Range, path::Path, sync::Arc, thread};
+
+use bytes::Bytes;
+use quorate_archive_target::Directory;
+use quorate_tikv_backup::{DataSpace, IncrementWriter, RegionArchive, RoundOutcome, read_snapshot};
+use quorate_tikv_client::physical_ms;
+use quorate_tikv_proto::{kvrpcpb as pb, pdpb};
+use rustix::process::Signal;
+use time::{OffsetDateTime, format_description::well_known::Rfc3339};
+
+use super::{
+    assert_raw_v1, assert_v2,
+    bank::{ACCOUNTS, BALANCE, Bank, Closes, account, advance_safe_point},
+    cluster::{Client, Cluster, wait_until},
+    encrypted::run,
+    populate,
+};
+use crate::process::text;
+
+fn snapshot(client: &Client, timestamp: Option<u64>) -> Vec<(Bytes, Bytes)> {
+    let read = read_snapshot(&client.inner, false, Range::default(), timestamp, usize::MAX);
+    client.runtime.block_on(read).unwrap()
+}
+
+fn shown(time_ms: u64) -> String {
+    let time = OffsetDateTime::from_unix_timestamp_nanos(i128::from(time_ms) * 1_000_000);
+    time.unwrap().format(&Rfc3339).unwrap()
+}
+
+/// The end of the first restorable range of etcd's keys, or of the regions, in Unix milliseconds.
+fn archived_until(home: &Path, part: &str) -> Option<u64> {
+    let listing = super::json(&run(home, "archive list archive -w json").ok()?);
+    let end = listing["histories"][0][part][0]["toTime"].as_str()?;
+    u64::try_from(OffsetDateTime::parse(end, &Rfc3339).ok()?.unix_timestamp_nanos() / 1_000_000)
+        .ok()
+}
+
+#[test]
+fn archived_bank_is_restored_to_times_between_splits_merges_and_a_kill() {
+    let home = tempfile::tempdir().unwrap();
+    let home = home.path();
+    run(home, "snapshot keygen a").unwrap();
+    let flags = format!(
+        "--archive-to={0}/archive --archive-interval=200ms --backup-encrypt-to={0}/a.pub",
+        text(home)
+    );
+    let mut source = Cluster::start(3, &flags);
+    let (client, bank, endpoints) = (source.client(), &Bank::default(), &source.endpoints.clone());
+    client.put_all(&(0..ACCOUNTS).map(account).collect::<Vec<_>>(), &BALANCE.to_string());
+    wait_until("the regions are restorable", || archived_until(home, "regions").is_some());
+    let mut moments = Vec::new();
+    thread::scope(|scope| {
+        let _closes = Closes(bank);
+        for teller in 0..2 {
+            scope.spawn(move || bank.run(&Client::new(endpoints), teller));
+        }
+        let mut note = |source: &Cluster, phase: &str| {
+            source.ctl_at_last(&format!("put phase {phase}"));
+            bank.goes_on();
+            let time_ms = physical_ms(client.now());
+            let timestamp = ((time_ms + 1) << 18) - 1;
+            bank.goes_on();
+            wait_until("the moment has passed", || client.now() > timestamp);
+            moments.push((time_ms, phase.to_owned(), snapshot(&client, Some(timestamp))));
+            let is_archived = |part| archived_until(home, part) > Some(time_ms);
+            wait_until("the moment is archived", || {
+                is_archived("regions") && is_archived("stretches")
+            });
+        };
+        source.ctl_at_last("region split a020 a030 a060 a090");
+        note(&source, "split");
+        let [from, into] = ["a030", "a020"].map(|key| source.region_at(key).unwrap());
+        source.ctl_at_last(&format!("region merge {} {}", from["id"], into["id"]));
+        let id = source.region_at("a060").unwrap()["id"].clone();
+        source.ctl_at_last(&format!("region transfer-leader {id} 2"));
+        note(&source, "merged");
+        // The leader writes the archive, so another member must continue its chain.
+        let status = super::json(&source.ctl_at_last("endpoint status -w json"));
+        let leads =
+            |it: &serde_json::Value| it["Status"]["leader"] == it["Status"]["header"]["member_id"];
+        let leader = status.as_array().unwrap().iter().position(leads).unwrap();
+        source.members.remove(leader).end(Signal::KILL);
+        source.endpoints.remove(leader);
+        note(&source, "killed");
+    });
+    drop(source);
+
+    let restore = |time_ms, more: &str| {
+        run(home, &format!("archive restore archive --to-time {} {more}", shown(time_ms)))
+    };
+    for (time_ms, phase, expected) in &moments {
+        let prepare = |member: &str| {
+            drop(restore(*time_ms, &format!("--decrypt-with a.key {member}")).unwrap())
+        };
+        let target = Cluster::start_on(1, "", prepare);
+        let pending = target.data_dirs()[0].join("member/quorate/restore.regions");
+        wait_until("the regions are loaded", || !pending.exists());
+        let found = snapshot(&target.client(), None);
+        let balance =
+            |(_, value): &(_, Bytes)| str::from_utf8(value).unwrap().parse::<i64>().unwrap();
+        assert_eq!(
+            found.iter().map(balance).sum::<i64>(),
+            BALANCE * i64::try_from(ACCOUNTS).unwrap()
+        );
+        assert_eq!(found, *expected, "{phase}");
+        assert_eq!(target.ctl_at_last("get phase"), format!("phase\n{phase}\n"));
+    }
+    assert_ne!(moments[0].2, moments[2].2);
+
+    let history = super::json(&run(home, "archive list archive -w json").unwrap());
+    let history = history["histories"][0]["name"].as_str().unwrap();
+    std::fs::remove_dir_all(home.join(format!("archive/{history}/regions/changes"))).unwrap();
+    let error = restore(moments[0].0, "--decrypt-with a.key --data-dir none").unwrap_err();
+    assert!(
+        error.contains("does not have the regions at") && !home.join("none").exists(),
+        "{error}"
+    );
+    restore(moments[0].0, "--decrypt-with a.key --data-dir keys --skip-regions").unwrap();
+}
+
+/// An archive that only the test writes to.
+struct ManualArchive {
+    client: Client,
+    archive: RegionArchive,
+    writer: IncrementWriter,
+}
+
+impl ManualArchive {
+    /// With a chain that has begun.
+    fn new(source: &Cluster) -> Self {
+        let archive =
+            RegionArchive::new(Arc::new(Directory::new(source.path("archive"))), "h", None);
+        let writer = IncrementWriter::resume(archive.clone()).unwrap();
+        let mut manual = Self { client: source.client(), archive, writer };
+        manual.round();
+        manual
+    }
+
+    fn round(&mut self) -> RoundOutcome {
+        self.client.runtime.block_on(self.writer.round(&self.client.inner)).unwrap()
+    }
+
+    fn base(&self) {
+        self.client.runtime.block_on(self.archive.write_base(&self.client.inner)).unwrap();
+    }
+
+    /// A client of a new cluster with the regions at `timestamp`.
+    fn restored(&self, timestamp: u64) -> (Cluster, Client) {
+        let target = Cluster::start(1, "");
+        let moment = self.archive.catalog().unwrap().moment(timestamp, 0).unwrap();
+        self.archive.restore(&moment, None, &target.path("file"), &|| {}).unwrap();
+        target.ctl(&format!("region backup restore {}", text(&target.path("file")))).unwrap();
+        let client = target.client();
+        (target, client)
+    }
+}
+
+#[test]
+fn increments_hold_every_space_left_locks_and_deleted_ranges_but_no_unchanged_key() {
+    let source = Cluster::start(1, "");
+    let client = source.client();
+    // More keys than one command deletes, so that the engine cuts the range out.
+    let many: Vec<_> = (0..3000).map(|number| format!("m{number:04}")).collect();
+    client.put_all(&many, "many");
+    client.put("single", "erased");
+    client.raw_put(DataSpace::RawV1, "raw", "old", 0);
+    let mut manual = ManualArchive::new(&source);
+    manual.base();
+    populate(&source);
+    let txn = client.begin("primary", 0);
+    assert!(client.prewrite(&txn, "primary", "1") && client.prewrite(&txn, "secondary", "2"));
+    client.finish("primary", txn.start_version, client.now()).unwrap();
+    assert!(manual.round().size_bytes < 2000, "unchanged keys are archived");
+
+    let before = client.now();
+    for (start, end) in [("m0001", "n"), ("single", "singlf")] {
+        let request = |context, start_key| pb::DeleteRangeRequest {
+            context,
+            start_key,
+            end_key: end.into(),
+            ..Default::default()
+        };
+        assert_eq!(client.send(DataSpace::Txn, start, request).error, "");
+    }
+    source.ctl_at_last("raw delete raw");
+    manual.writer = IncrementWriter::resume(manual.archive.clone()).unwrap();
+    manual.round();
+    let after = client.now();
+    assert!(manual.round().size_bytes < 500, "an idle round archives keys");
+
+    let (_earlier, earlier) = manual.restored(before);
+    assert_raw_v1(&earlier);
+    assert_v2(&earlier);
+    assert_eq!(earlier.get("secondary", earlier.now()).unwrap().unwrap(), "2");
+    assert_eq!(earlier.raw_get(DataSpace::RawV1, "raw").unwrap().0, "old");
+    assert_eq!(snapshot(&earlier, None).len(), many.len() + 5);
+    let (_later, later) = manual.restored(after);
+    assert_eq!(snapshot(&later, None), snapshot(&client, None));
+    assert_eq!(later.raw_get(DataSpace::RawV1, "raw"), None);
+}
+
+#[test]
+fn archive_holds_the_safe_point_and_leaves_a_gap_without_it_or_above_its_size() {
+    let source = Cluster::start(1, "");
+    let (client, mut manual) = (source.client(), ManualArchive::new(&source));
+    manual.base();
+    let first = manual.round();
+    assert_eq!(advance_safe_point(&client), first.chain_start);
+    let header = client.inner.pd().header();
+    let service_id = "quorate-archive".into();
+    let release =
+        pdpb::UpdateServiceGcSafePointRequest { header, service_id, ttl: 0, safe_point: 0 };
+    client.pd::<()>("/pdpb.PD/UpdateServiceGCSafePoint", &release);
+    advance_safe_point(&client);
+    wait_until("the store knows the safe point", || client.get("key", first.timestamp).is_err());
+    assert!(manual.round().gap.unwrap().contains("has passed timestamp"));
+
+    manual.writer.limit_to(1);
+    client.put("key", "value");
+    assert!(manual.round().gap.unwrap().contains("more than 1 bytes"));
+    let ranges = manual.archive.catalog().unwrap().ranges();
+    assert_eq!(ranges.iter().map(|range| *range.end()).collect::<Vec<_>>(), [first.timestamp]);
+}
