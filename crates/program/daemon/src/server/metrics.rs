@@ -30,6 +30,7 @@ pub(super) fn of_member(config: &ServerConfig) -> Arc<Metrics> {
     build.build.feed([&config.build], |gauge| gauge.set(1));
     registry.group::<AccountMetrics>();
     registry.group::<super::archive::ArchiveMetrics>();
+    registry.group::<super::archive::RegionArchiveMetrics>();
     registry.group::<BackupMetrics>();
     registry.group::<TraceMetrics>();
     registry.group::<RaftMetrics>();

@@ -1,11 +1,15 @@
 //! `archive list`: the ranges and gaps of each history.
 
-use std::fmt;
+use std::{fmt, sync::Arc};
 
+use quorate_archive_target::Target;
 use quorate_etcd_archive::{Catalog, Stretch};
 use serde::Serialize;
 
-use super::shown_time;
+use super::{
+    regions::{self, RegionStretch},
+    shown_time,
+};
 use crate::print::{Answer, Lines, Table};
 
 /// The histories, oldest first.
@@ -18,6 +22,17 @@ pub(super) struct Listing {
 struct History {
     name: String,
     stretches: Vec<Row>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    regions: Option<Vec<RegionRow>>,
+}
+
+/// A range or a gap of the regions.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct RegionRow {
+    kind: &'static str,
+    from_time: String,
+    to_time: String,
 }
 
 /// A range, or a gap, whose ends are those of the ranges around it.
@@ -43,8 +58,22 @@ impl Listing {
         let history = |catalog: &Catalog| History {
             name: catalog.history().to_owned(),
             stretches: catalog.stretches().into_iter().map(row).collect(),
+            regions: None,
         };
         Self { histories: catalogs.iter().map(history).collect() }
+    }
+
+    pub(super) fn with_regions(mut self, target: &Arc<dyn Target>) -> anyhow::Result<Self> {
+        let row = |(is_restorable, times): RegionStretch| RegionRow {
+            kind: if is_restorable { "restorable" } else { "gap" },
+            from_time: shown_time(*times.start()),
+            to_time: shown_time(*times.end()),
+        };
+        for history in &mut self.histories {
+            let stretches = regions::stretches(target, &history.name)?;
+            history.regions = stretches.map(|all| all.into_iter().map(row).collect());
+        }
+        Ok(self)
     }
 
     fn rows(&self) -> impl Iterator<Item = (&String, &Row)> {
@@ -55,7 +84,7 @@ impl Listing {
 impl fmt::Display for Listing {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut separator = "";
-        for History { name, stretches } in &self.histories {
+        for History { name, stretches, regions } in &self.histories {
             write!(f, "{}history {name}", std::mem::replace(&mut separator, "\n"))?;
             if stretches.is_empty() {
                 write!(f, "\n  nothing is restorable: its first full copy is not complete")?;
@@ -63,6 +92,12 @@ impl fmt::Display for Listing {
             for Row { kind, from_revision, to_revision, from_time, to_time } in stretches {
                 write!(f, "\n  {kind:10}  {from_time} to {to_time}")?;
                 write!(f, "  revision {from_revision} to {to_revision}")?;
+            }
+            if regions.as_ref().is_some_and(Vec::is_empty) {
+                write!(f, "\n  the regions are not restorable yet")?;
+            }
+            for RegionRow { kind, from_time, to_time } in regions.iter().flatten() {
+                write!(f, "\n  {kind:10}  {from_time} to {to_time}  regions")?;
             }
         }
         Ok(())

@@ -1,6 +1,7 @@
 //! `quorate archive`: lists and restores a continuous backup.
 
 mod list;
+mod regions;
 mod restore;
 
 use std::sync::Arc;
@@ -28,8 +29,8 @@ pub(super) enum ArchiveVerb {
 pub(super) fn run(verb: ArchiveVerb, format: Format) -> Result<(), CliError> {
     match verb {
         ArchiveVerb::List { target } => {
-            let (_, catalogs) = open(&target)?;
-            print::show(format, false, &list::Listing::of(&catalogs))
+            let (target, catalogs) = open(&target)?;
+            print::show(format, false, &list::Listing::of(&catalogs).with_regions(&target)?)
         }
         ArchiveVerb::Restore(args) => restore::run(&args),
     }

@@ -16,7 +16,7 @@ use quorate_vfs::RealVfs;
 use tempfile::NamedTempFile;
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
-use super::{list::Listing, shown_time};
+use super::{list::Listing, regions::RegionRestore, shown_time};
 use crate::{args::bad_arguments, offline::restore::RestoreArgs};
 
 #[derive(Debug, Args)]
@@ -37,6 +37,9 @@ pub(in crate::offline) struct ArchiveRestoreArgs {
     /// The history to restore, if the target has several (see `quorate archive list`)
     #[arg(long, value_name = "NAME")]
     history: Option<String>,
+    /// Restore only etcd's keys, although the archive has regions
+    #[arg(long)]
+    skip_regions: bool,
     #[command(flatten)]
     restore: RestoreArgs,
 }
@@ -57,7 +60,27 @@ pub(super) fn run(args: &ArchiveRestoreArgs) -> Result<(), CliError> {
     let (history, revision, time) = (&moment.history, moment.revision, shown_time(moment.time_ms));
     tracing::info!(history, revision, time, "restoring from the archive");
     let data_dir = args.restore.member.data_dir();
-    Ok(args.restore.make_member(url, member, |engine| load(&mut restore, &data_dir, engine))?)
+    let plan = || RegionRestore::plan(&target, history, moment.time_ms, args.to_time.is_some());
+    let Some(regions) = (if args.skip_regions { None } else { plan()? }) else {
+        return Ok(args
+            .restore
+            .make_member(url, member, |engine| load(&mut restore, &data_dir, engine))?);
+    };
+    if args.restore.is_for_bft() {
+        return Err(bad_arguments(
+            "the archive has regions, which --consensus bft does not serve: add --skip-regions",
+        ));
+    }
+    let loader = member.identity.members.values().find(|it| !it.id.is_witness());
+    let loader = loader.map(|it| (it.name.clone(), it.id == member.identity.me));
+    let (loader, is_loader) = loader.context("--initial-cluster has no member with data")?;
+    args.restore.make_member(url, member, |engine| {
+        if is_loader {
+            regions.write(identities.as_ref(), &data_dir)?;
+        }
+        load(&mut restore, &data_dir, engine)
+    })?;
+    Ok(quorate_cli_common::output::line(format_args!("{}", regions.summary(&loader)))?)
 }
 
 /// The base is copied to the data directory, where its plaintext belongs.

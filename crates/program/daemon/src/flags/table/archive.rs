@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate_archive_target::TargetUrl;
 use quorate_cli_common::flags::values::{self, ValueError};
 
-use super::{Flag, duration, text};
+use super::{Flag, duration, set_bool, switch, text};
 use crate::{consensus::ConsensusMode, flags::settings::Draft};
 
 const INTERVAL_MIN: Duration = Duration::from_millis(10);
@@ -40,6 +40,13 @@ pub(super) const FLAGS: &[Flag] = &[
         "'168h'",
         |draft, text| at_least(PERIOD_MIN, text).map(|it| draft.backups.archive.retention = it),
         "How far back every archived moment stays restorable. At least 1s.",
+    )
+    .own(),
+    switch(
+        "archive-regions",
+        "'true'",
+        |draft, value| set_bool(&mut draft.backups.archive.has_regions, value),
+        "Also archive the regions, if the cluster has stores.",
     )
     .own(),
     text(

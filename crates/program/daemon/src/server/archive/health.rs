@@ -53,6 +53,10 @@ impl ArchiveMetrics {
 /// The subsystem of a member with `--archive-to`. Only the leader has findings.
 #[derive(Debug)]
 pub(super) struct ArchiveHealth {
+    /// The subsystem's name, and its subject in findings.
+    names: (&'static str, &'static str),
+    /// The presumed cause of a lag without an error.
+    slow: &'static str,
     lag_max: Duration,
     leader: Mutex<Option<Leader>>,
 }
@@ -69,7 +73,17 @@ struct Leader {
 impl ArchiveHealth {
     pub(super) fn new(interval: Duration) -> Self {
         let lag_max = interval.saturating_mul(2).saturating_add(LAG_GRACE);
-        Self { lag_max, leader: Mutex::default() }
+        Self {
+            names: ("archive", "archive"),
+            slow: "the target is slow",
+            lag_max,
+            leader: Mutex::default(),
+        }
+    }
+
+    pub(super) fn of_regions(interval: Duration) -> Self {
+        let slow = "the target is slow, a region is unavailable, or a transaction keeps its locks";
+        Self { names: ("archive-regions", "archive of regions"), slow, ..Self::new(interval) }
     }
 
     pub(super) fn change_role(&self, leads: bool) {
@@ -94,12 +108,12 @@ impl ArchiveHealth {
     fn findings(&self, now: Instant) -> Vec<HealthFinding> {
         let Some(leader) = &*self.leader.lock() else { return Vec::new() };
         let lag = now.saturating_duration_since(leader.archived);
-        let slow = (lag > self.lag_max).then_some("the target is slow");
+        let (subject, slow) = (self.names.1, (lag > self.lag_max).then_some(self.slow));
         let failing = match (leader.failure.as_deref().or(slow), &leader.base_failure) {
-            (Some(why), _) => Some(format!("The archive is {} s behind: {why}.", lag.as_secs())),
-            (None, why) => why.as_ref().map(|why| format!("The archive failed to {why}.")),
+            (Some(why), _) => Some(format!("The {subject} is {} s behind: {why}.", lag.as_secs())),
+            (None, why) => why.as_ref().map(|why| format!("The {subject} failed to {why}.")),
         };
-        let gap = "The archive has a gap, and no full copy after it yet.";
+        let gap = format!("The {subject} has a gap, and no full copy after it yet.");
         let gap = leader.is_after_gap.then(|| ARCHIVE_GAP.finding(Severity::Warning, gap));
         let failing = failing.map(|what| ARCHIVE_FAILING.finding(Severity::Warning, what));
         failing.into_iter().chain(gap).collect()
@@ -108,11 +122,11 @@ impl ArchiveHealth {
 
 impl Subsystem for ArchiveHealth {
     fn name(&self) -> &'static str {
-        "archive"
+        self.names.0
     }
 
     fn examine(&self, report: &mut HealthReport) {
-        report.check("the archive", self.findings(Instant::now()));
+        report.check(&format!("the {}", self.names.1), self.findings(Instant::now()));
     }
 
     /// Every member has the same changes.

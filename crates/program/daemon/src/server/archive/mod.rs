@@ -4,6 +4,7 @@
 mod base;
 mod health;
 mod member;
+mod regions;
 
 use std::{
     sync::{
@@ -26,8 +27,8 @@ use quorate_etcd_archive::{Archiver, SEGMENT_BYTES};
 use quorate_etcd_member::ArchiveSettings;
 use quorate_etcd_server::{Handle, ServerConfig};
 
-pub(super) use self::health::ArchiveMetrics;
 use self::{base::Bases, health::ArchiveHealth, member::Member};
+pub(super) use self::{health::ArchiveMetrics, regions::RegionArchiveMetrics};
 
 /// How often the thread looks at the member's role and at its feed.
 const TICK: Duration = Duration::from_millis(100);
@@ -101,6 +102,7 @@ pub(super) fn begin(
         health,
         history: Mutex::default(),
     });
+    regions::begin(config, &shared, metrics)?;
     let bounded = Arc::new(Bounded::new(Arc::clone(&shared.target), CALL_TIME_MAX));
     let segments = Segments {
         archiver: Archiver::new(bounded, shared.recipients.clone()),

@@ -1,0 +1,232 @@
+//! Archives the regions: one thread appends increments, and another writes a base when one is due.
+//! The leader does both as a client of its own cluster, like a scheduled backup of regions.
+
+use std::{
+    sync::Arc,
+    thread::{self, JoinHandle},
+    time::{Duration, Instant},
+};
+
+use anyhow::Context;
+use quorate_archive_target::Bounded;
+use quorate_etcd_api::{
+    backend::Backend,
+    metrics::{Counter, Gauge, Metrics, families},
+};
+use quorate_etcd_server::ServerConfig;
+use quorate_tikv_backup::{ClusterClient, IncrementWriter, RegionArchive, RoundOutcome};
+use quorate_tikv_client::physical_ms;
+use tokio::{runtime::Runtime, time::sleep};
+
+use super::{Archiving, CALL_TIME_MAX, TICK, health::ArchiveHealth, milliseconds};
+use crate::server::backups::OwnCluster;
+
+/// The least pause after a failed round.
+const ROUND_RETRY: Duration = Duration::from_secs(1);
+/// The least pause after a failed base.
+const BASE_RETRY: Duration = Duration::from_secs(30);
+/// The longest pause after a base.
+const BASE_PAUSE_MAX: Duration = Duration::from_mins(10);
+/// The bits of a timestamp below its milliseconds.
+const LOGICAL_BITS: u32 = 18;
+
+families! {
+    /// The continuous backup of regions. The leader writes it.
+    pub(in crate::server) struct RegionArchiveMetrics {
+        /// Bytes of the regions' increments and full copies that this member has archived.
+        "quorate_archive_regions_written_bytes_total" bytes: Counter;
+        /// Unix time up to which this member has archived the regions; 0 if it has archived none.
+        "quorate_archive_regions_last_success_timestamp_seconds" until_seconds: Gauge;
+    }
+}
+
+/// Starts the thread, which idles while the cluster has no stores.
+pub(super) fn begin(
+    config: &ServerConfig,
+    shared: &Arc<Archiving>,
+    metrics: &Metrics,
+) -> anyhow::Result<()> {
+    if !shared.settings.has_regions {
+        return Ok(());
+    }
+    let health = Arc::new(ArchiveHealth::of_regions(shared.settings.interval));
+    metrics.subsystems.register(Arc::clone(&health) as _);
+    let bounded = || Arc::new(Bounded::new(Arc::clone(&shared.target), CALL_TIME_MAX));
+    let regions = Arc::new(Regions {
+        cluster: OwnCluster::new(config, &shared.handle),
+        increments_target: bounded(),
+        bases_target: bounded(),
+        shared: Arc::clone(shared),
+        metrics: metrics.registry.group(),
+        health,
+    });
+    let runtime = runtime()?;
+    let work = move || runtime.block_on(Box::pin(regions.run()));
+    thread::Builder::new().name("archive-regions".into()).spawn(work).context("start a thread")?;
+    Ok(())
+}
+
+/// What the two threads share.
+struct Regions {
+    shared: Arc<Archiving>,
+    cluster: OwnCluster,
+    increments_target: Arc<Bounded>,
+    bases_target: Arc<Bounded>,
+    metrics: Arc<RegionArchiveMetrics>,
+    health: Arc<ArchiveHealth>,
+}
+
+/// The state between two rounds. After a failure it is read from the target again.
+struct Session {
+    cluster: ClusterClient,
+    writer: IncrementWriter,
+    newest_base: Option<u64>,
+}
+
+/// The base that is being written, with its start and its history.
+type RunningBase = (Instant, String, JoinHandle<Option<u64>>);
+
+/// The schedule of bases, which outlasts sessions so that only one is written at a time.
+struct Bases {
+    running: Option<RunningBase>,
+    not_before: Instant,
+}
+
+impl Regions {
+    async fn run(self: &Arc<Self>) {
+        let mut bases = Bases { running: None, not_before: Instant::now() };
+        loop {
+            if let Some(history) = self.history() {
+                self.health.change_role(true);
+                Box::pin(self.lead(&history, &mut bases)).await;
+                self.health.change_role(false);
+            }
+            sleep(TICK).await;
+        }
+    }
+
+    /// The history, while this member leads a cluster with stores.
+    fn history(&self) -> Option<String> {
+        let has_stores = || !matches!(self.shared.handle.reader().store_table(), Ok(None));
+        self.shared.history().filter(|_| has_stores())
+    }
+
+    async fn lead(self: &Arc<Self>, history: &str, bases: &mut Bases) {
+        let (mut session, mut is_failing, mut is_after_gap) = (None, false, false);
+        while self.history().as_deref() == Some(history) {
+            let begun = Instant::now();
+            let outcome = Box::pin(self.round(history, session.take(), bases)).await;
+            let mut pause = self.shared.settings.interval.saturating_sub(begun.elapsed());
+            match outcome {
+                Ok((next, has_gap)) => {
+                    (session, is_after_gap) = (Some(next), has_gap);
+                    if std::mem::take(&mut is_failing) {
+                        tracing::info!("archiving the regions has resumed");
+                    }
+                    self.health.note_round(begun, None, is_after_gap);
+                }
+                Err(error) => {
+                    let error = format!("{error:#}");
+                    if !std::mem::replace(&mut is_failing, true) {
+                        tracing::error!(error, "archiving the regions has failed");
+                    }
+                    self.shared.metrics.failures.increment();
+                    self.health.note_round(begun, Some(error), is_after_gap);
+                    pause = pause.max(ROUND_RETRY);
+                }
+            }
+            sleep(pause).await;
+        }
+    }
+
+    /// Also returns whether the chain follows a gap, and has no base yet.
+    async fn round(
+        self: &Arc<Self>,
+        history: &str,
+        session: Option<Session>,
+        bases: &mut Bases,
+    ) -> anyhow::Result<(Session, bool)> {
+        let mut session = match session {
+            Some(session) => session,
+            None => Box::pin(self.resume(history)).await?,
+        };
+        let RoundOutcome { chain_start, timestamp, size_bytes, gap } =
+            session.writer.round(&session.cluster).await?;
+        self.metrics.bytes.add(size_bytes);
+        self.metrics.until_seconds.set((physical_ms(timestamp) / 1000).cast_signed());
+        if let Some(reason) = gap {
+            self.shared.metrics.gaps.increment();
+            tracing::warn!(reason, "the archive of regions goes on after a gap");
+        }
+        session.newest_base = session.newest_base.max(bases.finished(history));
+        let usable = session.newest_base.filter(|base| *base >= chain_start);
+        let age_ms = usable.map(|base| physical_ms(timestamp.saturating_sub(base)));
+        if age_ms.is_none_or(|age_ms| age_ms >= milliseconds(self.shared.settings.base_interval)) {
+            bases.begin(self, history)?;
+        }
+        let is_after_gap = usable.is_none() && session.newest_base.is_some();
+        Ok((session, is_after_gap))
+    }
+
+    async fn resume(&self, history: &str) -> anyhow::Result<Session> {
+        let archive = self.archive(&self.increments_target, history);
+        archive.expect_regions()?;
+        let (cluster, newest_base) = (self.cluster.connect().await?, archive.newest_base()?);
+        Ok(Session { cluster, newest_base, writer: IncrementWriter::resume(archive)? })
+    }
+
+    /// Writes a base and applies the retention. Returns the base's timestamp.
+    fn write_base(&self, history: &str) -> Option<u64> {
+        let (archive, begun, mut written) =
+            (self.archive(&self.bases_target, history), Instant::now(), None);
+        let mut write = || {
+            let base = async { archive.write_base(&self.cluster.connect().await?).await };
+            let (timestamp, size_bytes) =
+                runtime()?.block_on(Box::pin(base)).context("write a full copy")?;
+            written = Some(timestamp);
+            self.metrics.bytes.add(size_bytes);
+            tracing::info!(timestamp, size_bytes, took = ?begun.elapsed(), "archived a full copy of the regions");
+            let since_ms =
+                physical_ms(timestamp).saturating_sub(milliseconds(self.shared.settings.retention));
+            archive.expire(since_ms << LOGICAL_BITS).context("remove expired objects")
+        };
+        let failure = write().err().map(|error| format!("{error:#}"));
+        if let Some(error) = &failure {
+            self.shared.metrics.failures.increment();
+            tracing::error!(error, "archiving the regions has failed");
+        }
+        self.health.note_base(failure);
+        written
+    }
+
+    fn archive(&self, target: &Arc<Bounded>, history: &str) -> RegionArchive {
+        RegionArchive::new(Arc::clone(target) as _, history, self.shared.recipients.clone())
+    }
+}
+
+impl Bases {
+    /// The timestamp of a base that has just been completed. The pause after a base is as long as
+    /// that base took, so that repeated gaps do not occupy the cluster.
+    fn finished(&mut self, history: &str) -> Option<u64> {
+        let (begun, own, thread) = self.running.take_if(|(.., thread)| thread.is_finished())?;
+        let written = thread.join().ok().flatten();
+        let least = if written.is_some() { Duration::ZERO } else { BASE_RETRY };
+        self.not_before = Instant::now() + begun.elapsed().clamp(least, BASE_PAUSE_MAX);
+        written.filter(|_| own == history)
+    }
+
+    fn begin(&mut self, regions: &Arc<Regions>, history: &str) -> anyhow::Result<()> {
+        if self.running.is_none() && Instant::now() >= self.not_before {
+            let (regions, own) = (Arc::clone(regions), history.to_owned());
+            let thread = thread::Builder::new().name("archive-regions-base".into());
+            let thread =
+                thread.spawn(move || regions.write_base(&own)).context("start a thread")?;
+            self.running = Some((Instant::now(), history.to_owned(), thread));
+        }
+        Ok(())
+    }
+}
+
+fn runtime() -> std::io::Result<Runtime> {
+    tokio::runtime::Builder::new_current_thread().enable_all().build()
+}
