@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate_archive_target::TargetUrl;
 use quorate_cli_common::flags::values::{self, ValueError};
 
-use super::{Flag, duration, set_bool, switch, text};
+use super::{Flag, duration, switch, text, tls::set_bool};
 use crate::{consensus::ConsensusMode, flags::settings::Draft};
 
 const INTERVAL_MIN: Duration = Duration::from_millis(10);

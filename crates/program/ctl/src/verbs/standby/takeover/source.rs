@@ -102,12 +102,12 @@ impl Source {
         ensure!(alarms.is_empty(), "the source has an alarm: see `alarm list` there, and clear it");
         let request = pb::MemberListRequest { linearizable: true };
         let listed = channel.unary(&request).await.map_err(failed)?.members.into_iter();
-        let members = listed.filter(|it| !(it.is_learner && it.client_urls.is_empty()));
-        let member = |pb::Member { id, name, client_urls, peer_urls, .. }| SourceMember {
+        let members = listed.filter(|it| !(it.is_learner && it.client_ur_ls.is_empty()));
+        let member = |pb::Member { id, name, client_ur_ls, peer_ur_ls, .. }| SourceMember {
             id,
             name,
-            client_urls,
-            peer_urls,
+            client_urls: client_ur_ls,
+            peer_urls: peer_ur_ls,
         };
         Ok(members.map(member).collect())
     }
