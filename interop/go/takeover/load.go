@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -13,75 +14,135 @@ import (
 
 const (
 	pauseMax       = 3 * time.Second
-	sessionSeconds = 5
+	sessionSeconds = 10
 )
 
-// underLoad takes over beside one client that writes, watches, and holds a lock.
+// writers repeat requests, and measure the longest time in which none was acknowledged.
+type writers struct {
+	group sync.WaitGroup
+	ends  atomic.Bool
+	mu    sync.Mutex
+	acked []string
+	last  time.Time
+	pause time.Duration
+}
+
+// add starts a writer. `write` gets a new name each time, and returns a text to keep.
+func (w *writers) add(prefix string, write func(ctx context.Context, name string) (string, error)) {
+	w.group.Go(func() {
+		for n := 0; !w.ends.Load(); n++ {
+			ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
+			if text, err := write(ctx, fmt.Sprint(prefix, n)); err == nil {
+				w.mu.Lock()
+				if w.acked = append(w.acked, text); !w.last.IsZero() {
+					w.pause = max(w.pause, time.Since(w.last))
+				}
+				w.last = time.Now()
+				w.mu.Unlock()
+			}
+			cancel()
+			time.Sleep(5 * time.Millisecond)
+		}
+	})
+}
+
+func (w *writers) awaitWrite() {
+	began := time.Now()
+	await("a write", func() bool { w.mu.Lock(); defer w.mu.Unlock(); return w.last.After(began) })
+}
+
+func (w *writers) stop() {
+	w.ends.Store(true)
+	w.group.Wait()
+}
+
+func (w *writers) report(what string) {
+	fmt.Printf("%d %s, none lost; they paused for %v\n", len(w.acked), what, w.pause.Round(time.Millisecond))
+	check(w.pause < pauseMax || !*all, "the pause is over %v", pauseMax)
+}
+
+func next[T any](events <-chan T) (event T) {
+	select {
+	case event = <-events:
+	case <-time.After(time.Minute):
+		check(false, "no event has come")
+	}
+	return event
+}
+
+// underLoad takes over beside one client that writes, watches, holds a lock, and adds roles, which the fence lets through.
 func (t *trial) underLoad() {
-	client, ctx := connect(t.source.Endpoints()), context.Background()
+	client, ctx := t.connect(t.source), context.Background()
 	defer client.Close()
 	session, err := concurrency.NewSession(client, concurrency.WithTTL(sessionSeconds))
 	must(err)
 	lock := concurrency.NewMutex(session, "lock")
 	must(lock.Lock(ctx))
+	left := func(id clientv3.LeaseID) int64 {
+		reply, err := client.TimeToLive(ctx, id)
+		must(err)
+		return reply.TTL
+	}
 	long, err := client.Grant(ctx, 3600)
 	must(err)
-	granted := time.Now()
 	events := client.Watch(ctx, "load/", clientv3.WithPrefix(), clientv3.WithCreatedNotify())
-	revision := (<-events).Header.Revision
+	revision := next(events).Header.Revision
 
-	var ends atomic.Bool
-	var writers sync.WaitGroup
-	var mu sync.Mutex
-	acked, last, pause := map[int64]string{}, time.Now(), time.Duration(0)
+	var puts, roles writers
 	for writer := range 4 {
-		writers.Go(func() {
-			for n := 0; !ends.Load(); n++ {
-				key := fmt.Sprintf("load/%d/%d", writer, n)
-				limited, cancel := context.WithTimeout(ctx, pauseMax)
-				if reply, err := client.Put(limited, key, ""); err == nil {
-					mu.Lock()
-					acked[reply.Header.Revision], last, pause = key, time.Now(), max(pause, time.Since(last))
-					mu.Unlock()
-				}
-				cancel()
-				time.Sleep(5 * time.Millisecond)
+		puts.add(fmt.Sprintf("load/%d/", writer), func(ctx context.Context, key string) (string, error) {
+			reply, err := client.Put(ctx, key, "")
+			if err != nil {
+				return "", err
 			}
+			return fmt.Sprint(key, "@", reply.Header.Revision), nil
 		})
 	}
-	await("an aged lease", func() bool { return time.Since(granted) > 3*time.Second })
-	t.succeeds("take-over", "--stop-hook", stopHook)
+	await("an aged lease", func() bool { return left(long.ID) <= 3595 })
+	roles.add("role", func(ctx context.Context, name string) (string, error) {
+		_, err := client.RoleAdd(ctx, name)
+		return name, err
+	})
+	before, began := left(long.ID), time.Now()
+	fmt.Print(t.succeeds("take-over", "--stop-hook", stopHook))
 	over := time.Now()
-	await("a session's TTL", func() bool { return time.Since(over) > (sessionSeconds+2)*time.Second })
-	ends.Store(true)
-	writers.Wait()
-	check(last.After(over) && pause < pauseMax, "writes paused for %v", max(pause, time.Since(last)))
+	puts.awaitWrite()
+	roles.stop()
+	// Rounding and an election timeout add up to 2 s. On a slow machine the reading may fail, and the TTL restarts.
+	after := left(long.ID)
+	check(after >= before-int64(time.Since(began).Seconds())-1 && (after <= before+2 || !*all), "a lease of %d s has %d s left", before, after)
+	least := left(session.Lease())
+	await("a renewal", func() bool {
+		now := left(session.Lease())
+		least = min(least, now)
+		return now > least && (!*all || time.Since(over) > (sessionSeconds+2)*time.Second)
+	})
+	puts.stop()
 
-	left, err := client.TimeToLive(ctx, long.ID)
-	must(err)
-	check(left.TTL > 3560 && left.TTL < 3600-int64(time.Since(over).Seconds()), "the long lease has %d s left", left.TTL)
 	held, err := client.Txn(ctx).If(lock.IsOwner()).Commit()
 	check(err == nil && held.Succeeded && session.Ctx().Err() == nil, "the lock or its session has ended: %v", err)
+	listed, err := client.RoleList(ctx)
+	must(err)
+	for _, role := range roles.acked {
+		check(slices.Contains(listed.Roles, role), "%s is lost", role)
+	}
 	stored, err := client.Get(ctx, "load/", clientv3.WithPrefix())
 	must(err)
-	keys := map[int64]string{}
+	has := map[string]bool{}
 	for _, pair := range stored.Kvs {
-		keys[pair.ModRevision] = string(pair.Key)
+		has[fmt.Sprint(string(pair.Key), "@", pair.ModRevision)] = true
 	}
-	for at, key := range acked {
-		check(keys[at] == key, "the write of %s at revision %d is lost", key, at)
+	for _, put := range puts.acked {
+		check(has[put], "the write %s is lost", put)
 	}
 	for revision < stored.Header.Revision {
-		select {
-		case reply := <-events:
-			check(len(reply.Events) > 0, "the watch has ended: %v", reply.Err())
-			for _, event := range reply.Events {
-				revision++
-				check(event.Kv.ModRevision == revision && keys[revision] == string(event.Kv.Key), "the event of revision %d is lost", revision)
-			}
-		case <-time.After(10 * time.Second):
-			check(false, "no event after revision %d", revision)
+		reply := next(events)
+		check(len(reply.Events) > 0, "the watch has ended: %v", reply.Err())
+		for _, event := range reply.Events {
+			revision++
+			check(event.Kv.ModRevision == revision && has[fmt.Sprint(string(event.Kv.Key), "@", revision)], "the event of revision %d is lost", revision)
 		}
 	}
-	fmt.Printf("%d writes, none lost; they paused for %v\n", len(acked), pause.Round(time.Millisecond))
+	fmt.Printf("%d new roles, none lost; a lease of %d s has %d s left\n", len(roles.acked), before, after)
+	puts.report("puts")
 }

@@ -112,8 +112,9 @@ fn link_finding(record: &StandbyRecord, now_ms: u64) -> Option<HealthFinding> {
         let what = format!("the standby has halted: {}", record.halt);
         return Some(codes::STANDBY_HALTED.finding(Severity::Critical, what));
     }
-    if record.phase() != Phase::Following {
-        return Some(not_following("it is sealed for a take-over"));
+    if record.stage() != quorate_etcd_kv::standby::TakeoverStage::Following {
+        let what = format!("a take-over is in the stage {:?}", record.stage());
+        return Some(codes::STANDBY_TAKING_OVER.finding(Severity::Critical, what));
     }
     let behind = |what: String| Some(codes::STANDBY_BEHIND.finding(Severity::Warning, what));
     let Some(seen) = &record.observation else {

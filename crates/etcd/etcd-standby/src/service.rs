@@ -40,6 +40,7 @@ impl StandbyDriver {
             revision: reader.revision(),
             compact_revision: reader.compact_revision(),
             now_ms: now_ms(),
+            takeover_urls: self.handle.takeover_urls(),
         })
     }
 }

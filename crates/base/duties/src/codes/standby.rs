@@ -10,6 +10,9 @@ codes! {
     STANDBY_PROMOTED = "standby-promoted",
         "The source counts the standby as a voter. A standby never votes, so the source tolerates fewer failures than its size suggests.",
         "Remove the standby from the source now with `etcdctl member remove`, and add it again with `--learner`.";
+    STANDBY_TAKING_OVER = "standby-taking-over",
+        "A take-over, or the way back from one, has begun and not ended. Neither cluster may be accepting writes.",
+        "If no command is running, repeat `quorate ctl standby take-over`, or run `quorate ctl standby go-back`.";
     STANDBY_NOT_FOLLOWING = "standby-not-following",
         "The standby receives or applies nothing, and grows stale.",
         "Remove the cause that the finding names; the standby continues by itself.";

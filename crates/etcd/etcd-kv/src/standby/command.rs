@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use prost::Message;
-use quorate_etcd_proto::etcdserverpb::{AlarmMember, LeaseCheckpointRequest};
+use quorate_etcd_proto::etcdserverpb::AlarmMember;
 
 use super::{Comparison, Observation};
 use crate::Command;
@@ -11,11 +11,11 @@ use crate::Command;
 #[derive(Clone, PartialEq, Message)]
 pub struct StandbyCommand {
     /// Always set in a decoded command.
-    #[prost(oneof = "StandbyChange", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 15")]
+    #[prost(oneof = "StandbyChange", tags = "1, 2, 3, 4, 5, 15")]
     pub change: Option<StandbyChange>,
 }
 
-/// One change of a standby. A change of phase that has already happened succeeds again.
+/// One change of a standby.
 #[derive(Clone, PartialEq, prost::Oneof)]
 pub enum StandbyChange {
     /// Makes an unused key space a standby of this kind of source.
@@ -33,18 +33,6 @@ pub enum StandbyChange {
     /// Records a comparison of hashes.
     #[prost(message, tag = "5")]
     Compare(Comparison),
-    /// Stops following, if the position is at least this index. With 0, also after a halt.
-    #[prost(uint64, tag = "6")]
-    Seal(u64),
-    /// Sets the seconds that leases have left when a sealed standby begins to serve.
-    #[prost(message, tag = "7")]
-    SetLeases(LeaseCheckpointRequest),
-    /// Makes a sealed standby serve. It first skips this many revisions and compacts there, if any.
-    #[prost(uint64, tag = "8")]
-    Serve(u64),
-    /// Follows again, unless the cluster has been written to.
-    #[prost(message, tag = "9")]
-    Resume(()),
     /// Advances a take-over.
     #[prost(message, tag = "15")]
     Advance(super::Advance),
@@ -59,10 +47,6 @@ impl StandbyChange {
             Self::Load(_) => "load",
             Self::Observe(_) => "observe",
             Self::Compare(_) => "compare",
-            Self::Seal(_) => "seal",
-            Self::SetLeases(_) => "set leases",
-            Self::Serve(_) => "serve",
-            Self::Resume(()) => "resume",
             Self::Advance(_) => "advance",
         }
     }

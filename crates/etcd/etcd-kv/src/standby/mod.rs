@@ -38,9 +38,9 @@ pub enum StandbyRefusal {
         "this cluster is a standby, which serves only serializable reads and watches: send the request to its source"
     )]
     Following,
-    /// It has stopped following, and does not serve yet.
+    /// It is about to serve.
     #[error("this standby is taking over from its source: try again")]
-    Sealed,
+    TakingOver,
     /// It has no complete state of its source.
     #[error("this standby has not loaded its source's data yet: see `quorate ctl standby status`")]
     Loading,
@@ -70,7 +70,7 @@ pub enum StandbyRefusal {
 impl StandbyRefusal {
     /// Whether the same request may succeed soon, without an operator.
     pub fn is_transient(self) -> bool {
-        matches!(self, Self::Sealed | Self::Loading)
+        matches!(self, Self::TakingOver | Self::Loading)
     }
 }
 

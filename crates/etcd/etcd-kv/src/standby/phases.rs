@@ -1,21 +1,11 @@
-//! Applies a standby's commands, and moves it between its phases.
+//! Applies a standby's commands.
 
-use std::sync::Arc;
-
-use quorate_etcd_proto::etcdserverpb::LeaseCheckpointRequest;
-
-use super::{
-    Phase, StandbyChange, StandbyGate, StandbyRecord,
-    StandbyRefusal::{self, Halted, Loading, NotEmpty, OutOfOrder, Written, WrongPhase},
-    read, require,
-};
+use super::{StandbyChange, StandbyGate, StandbyRecord, StandbyRefusal, read, require};
 use crate::{
     Command, Error, ReadError,
     auth::{AuthChange, AuthCommand},
-    change::Known,
     lease,
     run::Run,
-    transfer::{self, LOADED_REVISION_MAX},
 };
 
 impl Command {
@@ -58,11 +48,7 @@ impl Run<'_> {
             StandbyChange::Load(step) => self.load(&mut record, step)?,
             StandbyChange::Observe(observation) => record.observation = Some(observation),
             StandbyChange::Compare(comparison) => record.comparison = Some(comparison),
-            StandbyChange::Seal(index) => seal(&mut record, index)?,
-            StandbyChange::SetLeases(leases) => self.set_leases(&record, &leases)?,
-            StandbyChange::Serve(revisions) => self.serve(&mut record, revisions)?,
             StandbyChange::Advance(advance) => self.advance(&mut record, advance)?,
-            StandbyChange::Resume(()) => self.resume(&mut record)?,
         }
         self.store_record(&record);
         Ok(())
@@ -86,59 +72,8 @@ impl Run<'_> {
             && self.auth.revision() == 1
             && !self.raised.has_sites
             && lease::all(&self.staged)?.is_empty();
-        require(is_unused, NotEmpty)?;
+        require(is_unused, StandbyRefusal::NotEmpty)?;
         self.output.reloads_leases = true;
         Ok(StandbyRecord { source_kind: kind.to_owned(), ..StandbyRecord::default() })
     }
-
-    pub(super) fn set_leases(
-        &mut self,
-        record: &StandbyRecord,
-        leases: &LeaseCheckpointRequest,
-    ) -> Result<(), ReadError> {
-        require(record.phase() == Phase::Sealed, WrongPhase)?;
-        self.output.leases.extend(lease::checkpoint(&mut self.staged, leases)?);
-        Ok(())
-    }
-
-    pub(super) fn serve(
-        &mut self,
-        record: &mut StandbyRecord,
-        revisions: u64,
-    ) -> Result<(), ReadError> {
-        if record.phase() == Phase::Serving {
-            return Ok(());
-        }
-        require(record.phase() == Phase::Sealed, WrongPhase)?;
-        if revisions > 0 {
-            // As `Loader::bump`.
-            let revision = self.state.revision.saturating_add_unsigned(revisions);
-            let revision = revision.min(LOADED_REVISION_MAX);
-            transfer::load_change(&mut self.staged, &transfer::revision_bytes(revision), &[])?;
-            (self.state.revision, self.state.compact_revision) = (revision, revision);
-            Arc::make_mut(self.auth).skip_revisions(&mut self.staged, revisions);
-            *self.known = Known::new(revision, self.known.limits);
-            (self.output.compacted, self.output.is_rebased) = (Some(revision), true);
-            record.is_written = true;
-        }
-        record.set_phase(Phase::Serving);
-        self.output.reloads_leases = true;
-        Ok(())
-    }
-
-    pub(super) fn resume(&mut self, record: &mut StandbyRecord) -> Result<(), ReadError> {
-        require(!record.is_written, Written)?;
-        record.set_phase(Phase::Following);
-        self.output.reloads_leases = true;
-        Ok(())
-    }
-}
-
-pub(super) fn seal(record: &mut StandbyRecord, index: u64) -> Result<(), StandbyRefusal> {
-    require(record.phase() != Phase::Serving, WrongPhase)?;
-    require(record.is_loaded(), Loading)?;
-    require(record.halt.is_empty() || index == 0, Halted)?;
-    require(record.position >= index, OutOfOrder)?;
-    record.set_phase(Phase::Sealed);
-    Ok(())
 }

@@ -12,15 +12,13 @@ use crate::{
 
 const STANDBY_KEY: &[u8] = b"standby";
 
-/// A standby's stage on the way to serving.
+/// Whether a standby follows or serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Enumeration)]
 pub enum Phase {
     /// It applies its source's log.
     Following = 0,
-    /// It applies nothing more, and still refuses writes.
-    Sealed = 1,
     /// It has taken over, and is an ordinary cluster.
-    Serving = 2,
+    Serving = 1,
 }
 
 /// What a standby follows, and how far it has come.
@@ -205,9 +203,11 @@ impl StandbyGate {
     pub(crate) fn of(record: Option<&StandbyRecord>) -> Self {
         let Some(record) = record else { return Self::default() };
         let refusal = match record.phase() {
+            Phase::Following if record.is_loaded() && record.stage().leads_to_serving() => {
+                Some(StandbyRefusal::TakingOver)
+            }
             Phase::Following if record.is_loaded() => Some(StandbyRefusal::Following),
             Phase::Following => Some(StandbyRefusal::Loading),
-            Phase::Sealed => Some(StandbyRefusal::Sealed),
             Phase::Serving => None,
         };
         Self { refusal, is_unwritten: refusal.is_none() && !record.is_written }

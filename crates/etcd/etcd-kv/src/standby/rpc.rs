@@ -49,4 +49,7 @@ pub struct StandbyStatus {
     /// The member's wall clock, in milliseconds since 1970.
     #[prost(uint64, tag = "4")]
     pub now_ms: u64,
+    /// The member's `--listen-takeover-urls`.
+    #[prost(string, repeated, tag = "15")]
+    pub takeover_urls: Vec<String>,
 }

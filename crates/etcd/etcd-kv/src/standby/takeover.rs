@@ -1,10 +1,22 @@
 //! The durable stage of a take-over, which an operator's command advances by compare-and-set.
 
+use std::sync::Arc;
+
 use prost::{Enumeration, Message};
 use quorate_etcd_proto::etcdserverpb::{AlarmType, LeaseCheckpoint, LeaseCheckpointRequest};
 
-use super::{StandbyRecord, StandbyRefusal::WrongPhase, phases::seal, require};
-use crate::{ReadError, run::Run};
+use super::{
+    Phase, StandbyRecord,
+    StandbyRefusal::{Halted, Loading, Written, WrongPhase},
+    require,
+};
+use crate::{
+    Error, ReadError,
+    change::Known,
+    lease,
+    run::Run,
+    transfer::{self, LOADED_REVISION_MAX},
+};
 
 /// How far a take-over has come. The standby follows its source in every stage but `Serving`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Enumeration)]
@@ -13,12 +25,20 @@ pub enum TakeoverStage {
     Following = 0,
     /// The source may be fenced. None of its members was stopped.
     Fencing = 1,
-    /// The standby has every write, and the source's members may be stopped.
+    /// The standby has every write. The source's members may be stopped, except its leader.
     Stopping = 2,
+    /// The source has no quorum, and the standby has its whole log. Its leader may be stopped.
+    Drained = 3,
     /// The standby serves.
-    Serving = 3,
+    Serving = 4,
     /// The standby does not serve, and the source may be started and unfenced.
-    Returning = 4,
+    Returning = 5,
+}
+
+impl TakeoverStage {
+    pub(super) fn leads_to_serving(self) -> bool {
+        matches!(self, Self::Fencing | Self::Stopping | Self::Drained)
+    }
 }
 
 /// The latest attempt to take over.
@@ -33,6 +53,12 @@ pub struct Takeover {
     /// The source's members, which a resumed command can no longer ask for.
     #[prost(message, repeated, tag = "3")]
     pub members: Vec<SourceMember>,
+    /// The member that is stopped last: the source's leader when the stopping began.
+    #[prost(uint64, tag = "4")]
+    pub leader: u64,
+    /// The term in which it led.
+    #[prost(uint64, tag = "5")]
+    pub term: u64,
 }
 
 /// A member of the source.
@@ -73,6 +99,11 @@ pub struct Advance {
 }
 
 impl StandbyRecord {
+    /// The stage of the latest attempt to take over.
+    pub fn stage(&self) -> TakeoverStage {
+        self.takeover.as_ref().map_or(TakeoverStage::Following, Takeover::stage)
+    }
+
     /// Whether the latest attempt's fence is raised at the source, at the position.
     pub fn holds_fence(&self) -> bool {
         let fence = self.takeover.as_ref().map(|takeover| takeover.fence);
@@ -87,30 +118,66 @@ impl Run<'_> {
         record: &mut StandbyRecord,
         advance: Advance,
     ) -> Result<(), ReadError> {
-        use TakeoverStage::{Fencing, Following, Returning, Serving, Stopping};
+        use TakeoverStage::{Drained, Fencing, Following, Returning, Serving, Stopping};
         let Advance { from_stage, from_fence, to, leases, raise_revision } = advance;
-        let now = record.takeover.take().unwrap_or_default();
-        require((now.stage, now.fence) == (from_stage, from_fence), WrongPhase)?;
-        let (from, is_same_attempt) = (now.stage(), now.fence == to.fence);
-        record.takeover = Some(now);
+        let (from, fence) = (record.stage(), record.takeover.as_ref().map_or(0, |it| it.fence));
+        let is_known = TakeoverStage::try_from(to.stage).is_ok();
+        require(is_known && (from.into(), fence) == (from_stage, from_fence), WrongPhase)?;
+        let is_same_attempt = fence == to.fence;
         let is_fenced = is_same_attempt && record.holds_fence();
         match (from, to.stage()) {
             (Following, Fencing) if !is_same_attempt => {}
-            (Fencing, Stopping) if is_fenced => {}
-            (Following | Fencing | Stopping | Returning, Serving) if raise_revision > 0 => {
-                seal(record, 0)?;
-                self.serve(record, raise_revision)?;
+            (Fencing | Stopping, Stopping) | (Stopping, Drained) if is_fenced => {}
+            (Following | Fencing | Stopping | Drained | Returning, Serving)
+                if raise_revision > 0 =>
+            {
+                require(record.is_loaded(), Loading)?;
+                self.skip_revisions(raise_revision)?;
+                record.is_written = true;
+                self.change_phase(record, Phase::Serving, Vec::new())?;
             }
-            (Stopping, Serving) if is_fenced => {
-                seal(record, record.position)?;
-                self.set_leases(record, &LeaseCheckpointRequest { checkpoints: leases })?;
-                self.serve(record, 0)?;
+            (Stopping | Drained, Serving) if is_fenced => {
+                require(record.is_loaded(), Loading)?;
+                require(record.halt.is_empty(), Halted)?;
+                self.change_phase(record, Phase::Serving, leases)?;
             }
-            (Serving, Returning) if is_same_attempt => self.resume(record)?,
-            (Fencing | Stopping, Returning) | (Returning, Following) if is_same_attempt => {}
+            (Serving, Returning) if is_same_attempt => {
+                require(!record.is_written, Written)?;
+                self.change_phase(record, Phase::Following, Vec::new())?;
+            }
+            (Fencing | Stopping | Drained, Returning) | (Returning, Following)
+                if is_same_attempt => {}
             _ => return Err(WrongPhase.into()),
         }
         record.takeover = Some(to);
+        Ok(())
+    }
+
+    /// Leases that `carried` lacks get their whole TTL: an earlier checkpoint may precede a renewal
+    /// that only the other cluster knows of.
+    fn change_phase(
+        &mut self,
+        record: &mut StandbyRecord,
+        phase: Phase,
+        carried: Vec<LeaseCheckpoint>,
+    ) -> Result<(), Error> {
+        let stale = lease::all(&self.staged)?.into_iter().filter(|(_, it)| it.remaining_ttl != 0);
+        let resets = stale.map(|(id, _)| LeaseCheckpoint { id, remaining_ttl: 0 });
+        let checkpoints = resets.chain(carried).collect();
+        lease::checkpoint(&mut self.staged, &LeaseCheckpointRequest { checkpoints })?;
+        record.set_phase(phase);
+        self.output.reloads_leases = true;
+        Ok(())
+    }
+
+    /// As `Loader::bump`.
+    fn skip_revisions(&mut self, count: u64) -> Result<(), ReadError> {
+        let revision = self.state.revision.saturating_add_unsigned(count).min(LOADED_REVISION_MAX);
+        transfer::load_change(&mut self.staged, &transfer::revision_bytes(revision), &[])?;
+        (self.state.revision, self.state.compact_revision) = (revision, revision);
+        Arc::make_mut(self.auth).skip_revisions(&mut self.staged, count);
+        *self.known = Known::new(revision, self.known.limits);
+        (self.output.compacted, self.output.is_rebased) = (Some(revision), true);
         Ok(())
     }
 }

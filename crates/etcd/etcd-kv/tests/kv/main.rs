@@ -26,5 +26,6 @@ mod purge;
 mod ranges;
 mod slices;
 mod streams;
+mod takeover;
 mod txns;
 mod world;

@@ -37,6 +37,11 @@ impl Handle {
         reply(Wait(slot).await).map(drop)
     }
 
+    /// The URLs at which this member listens once its standby has taken over.
+    pub fn takeover_urls(&self) -> Vec<String> {
+        self.0.config.listen_takeover.iter().map(ToString::to_string).collect()
+    }
+
     /// The state machine refuses a write again; this keeps it out of the log.
     pub(super) fn refuse_if_standby(&self) -> Result<(), ServerError> {
         let refusal = self.0.state.reader.load().standby_refusal();

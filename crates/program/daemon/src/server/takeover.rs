@@ -43,8 +43,9 @@ impl TakeoverListener {
             while dropped.recv_timeout(POLL) == Err(RecvTimeoutError::Timeout) {
                 // A read error stops the member by another path.
                 let Ok(record) = handle.reader().standby() else { continue };
-                let serves = record.is_some_and(|record| record.phase() == Phase::Serving);
-                if serves && running.is_none() {
+                let serves = record.as_ref().is_some_and(|it| it.phase() == Phase::Serving);
+                // While a member replays its log, the phase may be that of an undone take-over.
+                if serves && running.is_none() && handle.serves() {
                     running = port.open(addresses.clone()).map_or_else(
                         |error| {
                             if failures % FAILURES_PER_LINE == 0 {
@@ -66,6 +67,9 @@ impl TakeoverListener {
                 } else if let Some(opened) = running.take_if(|_| !serves) {
                     opened.stop();
                     tracing::info!("left the source's addresses");
+                } else if running.is_some() && record.is_some_and(|it| it.is_written) {
+                    // The phase is final. This returns when the server stops.
+                    let _ = dropped.recv();
                 }
             }
             if let Some(opened) = running {

@@ -2,6 +2,7 @@
 
 use quorate_cli_common::CliError;
 use quorate_duties::span_text;
+use quorate_etcd_kv::standby::TakeoverStage as Stage;
 use quorate_etcd_kv::standby::{Fault, MemberHash, Phase, StandbyRecord, StandbyStatus, Verdict};
 use serde::Serialize;
 use serde_json::json;
@@ -44,8 +45,11 @@ impl Shown {
         match self.record.phase() {
             Phase::Following if !self.record.halt.is_empty() => "halted",
             Phase::Following if !self.record.is_loaded() => "loading",
-            Phase::Following => "following",
-            Phase::Sealed => "sealed",
+            Phase::Following => match self.record.stage() {
+                Stage::Following => "following",
+                Stage::Returning => "going back",
+                Stage::Fencing | Stage::Stopping | Stage::Drained | Stage::Serving => "taking over",
+            },
             Phase::Serving => "serving",
         }
     }

@@ -1,8 +1,11 @@
 //! `standby take-over` and `standby go-back`.
 //!
-//! [`plan`] orders the steps, and this module carries them out, through [`source`] and [`hook`].
+//! [`plan`] orders the steps, and this module carries them out.
 
+mod addresses;
+mod checks;
 mod hook;
+mod leases;
 mod plan;
 mod source;
 
@@ -11,18 +14,19 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, ensure};
 use clap::Args;
 use quorate_cli_common::{CliError, flags, output};
 use quorate_etcd_kv::standby::{
     Advance, SourceMember, StandbyCall, StandbyRecord, StandbyRequest, StandbyStatus, StatusCall,
-    Takeover, TakeoverStage as Phase, Verdict,
+    Takeover, TakeoverStage as Phase,
 };
-use quorate_etcd_proto::etcdserverpb::{LeaseCheckpoint, alarm_request::AlarmAction};
+use quorate_etcd_proto::etcdserverpb::alarm_request::AlarmAction;
 
 use self::{
+    leases::LeaseReader,
     plan::{Goal, Plan, Standby, Step},
-    source::{Probe, Source, failed},
+    source::{Source, failed},
 };
 use crate::{
     args::{bad_arguments, coded},
@@ -42,8 +46,8 @@ const FORCED_REVISIONS: u64 = 1_000_000_000;
 /// `standby take-over`
 #[derive(Debug, Default, Args)]
 pub(crate) struct TakeOverArgs {
-    /// Shell command that kills one member of the source and keeps it down; it runs for all at
-    /// once, with `SOURCE_NAME`, `SOURCE_ID` and `SOURCE_HOST` set
+    /// Shell command that kills one member of the source and keeps it down; it runs for the
+    /// followers and then for the leader, with `SOURCE_NAME`, `SOURCE_ID` and `SOURCE_HOST` set
     #[arg(long, value_name = "COMMAND")]
     stop_hook: Option<String>,
     /// Make the checks, and change nothing
@@ -52,11 +56,14 @@ pub(crate) struct TakeOverArgs {
     /// Take over from a source that is lost; its last writes may be missing
     #[arg(long)]
     force: bool,
+    /// Do not require that the standby listens at the source's client addresses
+    #[arg(long)]
+    own_addresses: bool,
     /// Time within which the standby must reach the source's revision
     #[arg(long, default_value = "1s", value_parser = flags::duration)]
     max_lag: Duration,
-    /// Time that every lease has left afterwards, unless its TTL is shorter
-    #[arg(long, default_value = "60s", value_parser = flags::duration)]
+    /// Least time that a lease has left afterwards, for its holder to reconnect
+    #[arg(long, default_value = "5s", value_parser = flags::duration)]
     min_lease_time: Duration,
     /// Timeout for the comparison of hashes, the hook, and the members' end
     #[arg(long, default_value = "60s", value_parser = flags::duration)]
@@ -114,7 +121,11 @@ struct Command<'a> {
     hook: Option<String>,
     /// The state that the next compare-and-set expects, and the source's members.
     takeover: Takeover,
-    leases: Vec<LeaseCheckpoint>,
+    /// The members for which this command has run the stop hook.
+    stopped: Vec<SourceMember>,
+    leases: LeaseReader,
+    /// The time at which the source was seen to have no quorum.
+    quorum_lost: Instant,
 }
 
 impl<'a> Command<'a> {
@@ -129,10 +140,12 @@ impl<'a> Command<'a> {
         let plan =
             Plan::new(goal, Standby { phase, holds_fence: record.holds_fence(), is_written })?;
         if phase == Phase::Following && goal != Goal::GoBack {
-            takeover.members = compared_members(&record);
+            takeover.members = checks::known_members(&record);
         }
         let source = Source::new(session, record.source_id);
-        Ok((Self { session, source, args, hook: None, takeover, leases: Vec::new() }, plan))
+        let (stopped, leases, quorum_lost) = (Vec::new(), LeaseReader::default(), Instant::now());
+        let hook = None;
+        Ok((Self { session, source, args, hook, takeover, stopped, leases, quorum_lost }, plan))
     }
 
     fn stage(&self) -> Phase {
@@ -142,20 +155,32 @@ impl<'a> Command<'a> {
     async fn run(&mut self, mut plan: Plan) -> Result<(), CliError> {
         while let Some(step) = plan.next_step() {
             let Err(error) = self.act(step).await else { continue };
-            let mut undo = Plan::after_failure(step);
+            let mut undo = Plan::after_failure(step, self.stage());
             while let Some(step) = undo.next_step() {
                 if let Err(error) = self.act(step).await {
-                    output::complain(format_args!("the fence may still be raised: {error:#}"));
+                    output::complain(format_args!(
+                        "the fence may still be raised: {error:#}. If the standby is down, run \
+                         `alarm disarm` at the source"
+                    ));
                     break;
                 }
             }
             let (code, state) = match (step, self.stage()) {
                 (Step::AwaitAddresses, _) => (
                     exit::UNKNOWN,
-                    "This cluster has taken over. Start its members with --listen-takeover-urls, \
-                     send clients to its own addresses, or run `standby go-back`",
+                    "This cluster has taken over. Correct its --listen-takeover-urls, send clients \
+                     to its own addresses, or run `standby go-back`",
                 ),
+                (Step::DrainLeader, _) => (
+                    1,
+                    "Neither side is serving. The standby has every key, but may lack a last change \
+                     of users or alarms: run `standby go-back`, or accept that with --force",
+                ),
+                (Step::Enter(Phase::Returning), Phase::Serving) => {
+                    (1, "See `standby status`, and repeat this command")
+                }
                 (_, Phase::Following) => (1, "The standby has not taken over"),
+                (_, Phase::Returning) => (1, "Neither side may be serving: run `standby go-back`"),
                 _ => (
                     1,
                     "Neither side may be serving: repeat this command, or run `standby go-back`",
@@ -167,49 +192,57 @@ impl<'a> Command<'a> {
     }
 
     async fn act(&mut self, step: Step) -> anyhow::Result<()> {
-        let Takeover { members, fence, .. } = &self.takeover;
-        let (source, timeout) = (&self.source, self.args.timeout);
+        let Takeover { members, fence, leader, .. } = self.takeover.clone();
+        let followers: Vec<_> = members.iter().filter(|it| it.id != leader).cloned().collect();
+        let timeout = self.args.timeout;
         match step {
             Step::Check => self.check().await?,
             Step::CheckLost => self.check_lost().await?,
             Step::Enter(stage) => self.enter(stage, 0).await?,
             Step::EnterForced => self.enter(Phase::Serving, FORCED_REVISIONS).await?,
             Step::Fence => {
-                source.alarm(members, AlarmAction::Activate, *fence).await?;
+                self.source.alarm(&members, AlarmAction::Activate, fence).await?;
                 say("fenced the source's writes");
             }
-            Step::Drain => {
-                let drained = async || {
-                    let (record, status) = self.look().await?;
-                    ensure!(record.holds_fence(), "the fence has not reached the standby");
-                    Ok(status.revision)
-                };
-                let revision = until(self.session.global.command_timeout, drained).await?;
-                say(&format!("applied every write, up to revision {revision}"));
-            }
+            Step::Drain => self.drain().await?,
+            Step::FindLeader => ensure!(self.find_leader().await?, "the source has no leader"),
+            Step::RecallLeader => _ = self.find_leader().await?,
             Step::ReadLeases => {
-                let (leases, all) = source.leases(members, self.args.min_lease_time).await?;
-                say(&format!("read the remaining time of {} of {all} leases", leases.len()));
-                self.leases = leases;
+                if let Ok((channel, _)) = self.source.reach(self.leader()?).await {
+                    self.leases = LeaseReader::start(channel).await;
+                }
             }
-            Step::Stop | Step::Start => {
-                let flag = if step == Step::Stop { "--stop-hook" } else { "--start-hook" };
-                if let Some(script) = &self.hook {
-                    hook::run(flag, script, members, timeout).await?;
-                    say(&format!("ran {flag}"));
+            Step::StopFollowers => self.stop(followers).await?,
+            Step::AwaitFollowersDown => {
+                until(timeout, async || self.are_down(&followers, false).await).await?;
+                say("stopped the source's followers");
+            }
+            Step::DrainLeader => self.drain_leader().await.context("ask the source's leader")?,
+            Step::Stop => self.stop(members).await?,
+            Step::TryStop => {
+                if let Err(error) = self.stop(members).await {
+                    output::complain(format_args!("{error:#}"));
                 }
             }
             Step::AwaitDown | Step::AwaitSilent => {
-                until(timeout, async || self.is_down(step == Step::AwaitSilent).await).await?;
+                let may_be_silent = step == Step::AwaitSilent;
+                until(timeout, async || self.are_down(&members, may_be_silent).await).await?;
                 say("no member of the source accepts connections");
             }
+            Step::AwaitAddresses if self.args.own_addresses => {}
             Step::AwaitAddresses => {
                 until(ADDRESSES_WAIT, async || self.answers(true).await).await?;
                 say("serving at the source's client addresses");
             }
             Step::AwaitRelease => until(timeout, async || self.answers(false).await).await?,
+            Step::Start => {
+                let script = self.hook.as_deref().context("give --start-hook")?;
+                hook::run("--start-hook", script, &members, timeout).await?;
+                say("ran --start-hook");
+            }
             Step::Unfence => {
-                let clear = async || source.alarm(members, AlarmAction::Deactivate, *fence).await;
+                let clear =
+                    async || self.source.alarm(&members, AlarmAction::Deactivate, fence).await;
                 until(timeout, clear).await?;
                 say("the source accepts writes");
             }
@@ -217,58 +250,33 @@ impl<'a> Command<'a> {
         Ok(())
     }
 
+    fn leader(&self) -> anyhow::Result<&SourceMember> {
+        let Takeover { members, leader, .. } = &self.takeover;
+        members.iter().find(|member| member.id == *leader).context("it is not a known member")
+    }
+
+    async fn drain(&self) -> anyhow::Result<()> {
+        let drained = async || {
+            let (record, status) = self.look().await?;
+            ensure!(record.holds_fence(), "the fence has not reached the standby");
+            Ok(status.revision)
+        };
+        let revision = until(self.session.global.command_timeout, drained).await?;
+        say(&format!("applied every write, up to revision {revision}"));
+        Ok(())
+    }
+
+    async fn stop(&mut self, mut members: Vec<SourceMember>) -> anyhow::Result<()> {
+        members.retain(|member| !self.stopped.contains(member));
+        if let Some(script) = &self.hook {
+            hook::run("--stop-hook", script, &members, self.args.timeout).await?;
+        }
+        self.stopped.extend(members);
+        Ok(())
+    }
+
     async fn look(&self) -> anyhow::Result<(StandbyRecord, StandbyStatus)> {
         look(self.session, false, self.session.global.command_timeout).await
-    }
-
-    async fn check(&mut self) -> anyhow::Result<()> {
-        let (record, _) = look(self.session, true, self.args.timeout).await?;
-        ensure!(record.halt.is_empty(), "the standby has halted: {}", record.halt);
-        let members = self.source.members(&compared_members(&record)).await?;
-        let comparison = record.comparison.context("no hashes were compared")?;
-        let mut revision = 0;
-        for member in &members {
-            let name = &member.name;
-            let way_out = || format!("member {name:?} cannot be checked; start it or remove it");
-            revision = self.source.identify(member).await.with_context(way_out)?.max(revision);
-        }
-        for member in &comparison.members {
-            let (name, verdict) = (&member.name, member.verdict());
-            ensure!(
-                verdict == Verdict::Agrees,
-                "the hash of member {name:?} does not agree ({verdict:?}): see `standby status`"
-            );
-        }
-        let caught_up = async || {
-            let own = self.look().await?.1.revision;
-            ensure!(
-                own >= revision,
-                "the standby lags by more than --max-lag: revision {own} of {revision}"
-            );
-            Ok(())
-        };
-        until(self.args.max_lag, caught_up).await?;
-        let count = comparison.members.len();
-        say(&format!("hashes agree with {count} members at revision {}", comparison.revision));
-        self.takeover.members = members;
-        Ok(())
-    }
-
-    async fn check_lost(&self) -> anyhow::Result<()> {
-        for url in self.takeover.members.iter().flat_map(|member| &member.client_urls) {
-            let serves = matches!(self.source.status(url).await, Ok((it, true)) if it.leader != 0);
-            ensure!(!serves, "the source has a leader, says {url}: take over without --force");
-        }
-        let (record, status) = self.look().await?;
-        let known = record.observation.map_or(0, |it| it.source_index);
-        say(&format!(
-            "every write after revision {} will be missing; the source is known to have committed \
-             {} more entries, and may have committed others",
-            status.revision,
-            known.saturating_sub(record.position)
-        ));
-        say(&format!("the revision will rise by {FORCED_REVISIONS}, and history is compacted"));
-        Ok(())
     }
 
     async fn enter(&mut self, stage: Phase, raise_revision: u64) -> anyhow::Result<()> {
@@ -277,37 +285,20 @@ impl<'a> Command<'a> {
         if stage == Phase::Fencing || to.fence == 0 {
             to.fence = RandomState::new().hash_one(from_fence) | 1;
         }
-        let leases = if stage == Phase::Serving { self.leases.clone() } else { Vec::new() };
+        let mut leases = Vec::new();
+        if stage == Phase::Serving {
+            let reader = std::mem::take(&mut self.leases);
+            leases = reader.checkpoints(self.quorum_lost, self.args.min_lease_time);
+        }
+        let carried = leases.len();
         let advance = Advance { from_stage, from_fence, to: to.clone(), leases, raise_revision };
         let request = StandbyRequest { call: Some(StandbyCall::Advance(advance)) };
         let entered = self.session.unary(&request).await.map_err(failed);
         entered.with_context(|| format!("enter the stage {stage:?}"))?;
         self.takeover = to;
         say(&format!("stage {stage:?}"));
-        Ok(())
-    }
-
-    async fn is_down(&self, may_be_silent: bool) -> anyhow::Result<()> {
-        for member in &self.takeover.members {
-            for (url, probe) in self.source.probe(member).await {
-                match probe {
-                    Probe::Accepts => bail!("member {:?} still listens at {url}", member.name),
-                    Probe::Silent if !may_be_silent => {
-                        bail!("{url} does not answer; if its host is off, add --force")
-                    }
-                    Probe::Silent | Probe::Refuses => {}
-                }
-            }
-        }
-        Ok(())
-    }
-
-    /// Checks that a server that is not the source's answers at all of its client URLs, or at none.
-    async fn answers(&self, is_wanted: bool) -> anyhow::Result<()> {
-        for url in self.takeover.members.iter().flat_map(|member| &member.client_urls) {
-            let answers = matches!(self.source.status(url).await, Ok((_, false)));
-            ensure!(answers || !is_wanted, "the standby does not answer at {url}");
-            ensure!(!answers || is_wanted, "the standby still answers at {url}");
+        if carried > 0 {
+            say(&format!("leases that keep their remaining time: {carried}; others restart"));
         }
         Ok(())
     }
@@ -322,18 +313,6 @@ async fn look(
     let channel = session.connect().await.map_err(failed)?;
     let mut status = channel.unary_within(timeout, &request).await.map_err(failed)?;
     Ok((status.record.take().context("--endpoints must name a standby")?, status))
-}
-
-/// The source's voters, as of the last comparison of hashes.
-fn compared_members(record: &StandbyRecord) -> Vec<SourceMember> {
-    let compared = record.comparison.iter().flat_map(|comparison| &comparison.members);
-    let members = compared.map(|it| SourceMember {
-        id: it.id,
-        name: it.name.clone(),
-        client_urls: it.client_urls.clone(),
-        peer_urls: Vec::new(),
-    });
-    members.collect()
 }
 
 /// Repeats `attempt` until it succeeds, or returns its last error after `timeout`.

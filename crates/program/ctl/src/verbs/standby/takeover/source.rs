@@ -1,28 +1,17 @@
 //! A take-over's calls to the source, and its probes of the source's addresses.
 
-use std::{
-    io::ErrorKind,
-    time::{Duration, Instant},
-};
+use std::io::ErrorKind;
 
 use anyhow::{Context, anyhow, bail, ensure};
 use quorate_etcd_kv::standby::SourceMember;
-use quorate_etcd_proto::etcdserverpb::{
-    self as pb, AlarmType, LeaseCheckpoint, alarm_request::AlarmAction,
-};
-use tokio::{net::TcpStream, task::JoinSet};
+use quorate_etcd_proto::etcdserverpb::{self as pb, AlarmType, alarm_request::AlarmAction};
+use tokio::net::TcpStream;
 use tonic::codegen::http::Uri;
 
 use crate::client::{
     channel::Channel,
     session::{CallError, Session},
 };
-
-/// The time spent on reading leases while writes are fenced. The others restart their TTL.
-const LEASE_READING: Duration = Duration::from_millis(500);
-
-/// The leases that are read side by side.
-const LEASES_AT_ONCE: usize = 64;
 
 /// The result of connecting to an address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,15 +34,16 @@ pub(super) fn failed(error: CallError) -> anyhow::Error {
     anyhow!(error.text)
 }
 
-fn address(url: &str) -> Option<(String, u16)> {
+pub(super) fn address(url: &str) -> Option<(String, u16)> {
     let uri: Uri = url.parse().ok()?;
     let is_tcp = matches!(uri.scheme_str(), Some("http" | "https"));
     Some((uri.host().filter(|_| is_tcp)?.trim_matches(['[', ']']).to_owned(), uri.port_u16()?))
 }
 
-/// The host of a member's first client URL.
+/// The host of a member's first client URL; of a witness, that of its peer URL.
 pub(super) fn host(member: &SourceMember) -> String {
-    member.client_urls.iter().find_map(|url| address(url)).unwrap_or_default().0
+    let mut urls = member.client_urls.iter().chain(&member.peer_urls);
+    urls.find_map(|url| address(url)).unwrap_or_default().0
 }
 
 impl Source {
@@ -73,34 +63,59 @@ impl Source {
         Ok((status, is_source))
     }
 
-    /// Connects to a member that has a leader, and is the source's.
-    async fn connect(&self, members: &[SourceMember]) -> anyhow::Result<Channel> {
+    /// Connects to `member`, and returns its status.
+    pub(super) async fn reach(
+        &self,
+        member: &SourceMember,
+    ) -> anyhow::Result<(Channel, pb::StatusResponse)> {
+        self.reach_at(member, member.client_urls.first().context("it has no client URL")?).await
+    }
+
+    async fn reach_at(
+        &self,
+        member: &SourceMember,
+        url: &str,
+    ) -> anyhow::Result<(Channel, pb::StatusResponse)> {
+        let channel = self.session.connect_to(url).await.map_err(failed)?;
+        let (status, is_source) = self.status_on(&channel).await.with_context(|| url.to_owned())?;
+        let is_member = status.header.as_ref().is_some_and(|it| it.member_id == member.id);
+        ensure!(is_source && is_member, "another server answers at {url}");
+        Ok((channel, status))
+    }
+
+    /// Connects to a voter that has a leader, and returns its status.
+    pub(super) async fn connect(
+        &self,
+        members: &[SourceMember],
+    ) -> anyhow::Result<(Channel, pb::StatusResponse)> {
         let mut problems = Vec::new();
-        for url in members.iter().flat_map(|member| &member.client_urls) {
-            let attempt = async {
-                let channel = self.session.connect_to(url).await.map_err(failed)?;
-                let (status, is_source) = self.status_on(&channel).await?;
-                ensure!(is_source, "{url} belongs to another cluster");
-                ensure!(status.leader != 0 && !status.is_learner, "{url} has no leader or no vote");
-                Ok(channel)
-            };
-            match attempt.await {
-                Ok(channel) => return Ok(channel),
+        for member in members {
+            match self.reach(member).await {
+                Ok(found) if found.1.leader != 0 && !found.1.is_learner => return Ok(found),
+                Ok(_) => problems.push(format!("{:?} has no leader or no vote", member.name)),
                 Err(error) => problems.push(format!("{error:#}")),
             }
         }
         bail!("no member of the source serves: {}", problems.join("; "))
     }
 
-    /// Lists the members that clients can reach, asking one of `known`. Refuses any alarm.
+    /// Lists the members, asking one of `known`. Refuses any alarm.
     pub(super) async fn members(
         &self,
         known: &[SourceMember],
     ) -> anyhow::Result<Vec<SourceMember>> {
-        let channel = self.connect(known).await?;
+        let (channel, _) = self.connect(known).await?;
         let alarms = channel.unary(&pb::AlarmRequest::default()).await.map_err(failed)?.alarms;
         ensure!(alarms.is_empty(), "the source has an alarm: see `alarm list` there, and clear it");
-        let request = pb::MemberListRequest { linearizable: true };
+        Self::list(&channel, true).await
+    }
+
+    /// Lists the members, without learners that serve no client, such as a standby.
+    pub(super) async fn list(
+        channel: &Channel,
+        linearizable: bool,
+    ) -> anyhow::Result<Vec<SourceMember>> {
+        let request = pb::MemberListRequest { linearizable };
         let listed = channel.unary(&request).await.map_err(failed)?.members.into_iter();
         let members = listed.filter(|it| !(it.is_learner && it.client_ur_ls.is_empty()));
         let member = |pb::Member { id, name, client_ur_ls, peer_ur_ls, .. }| SourceMember {
@@ -113,19 +128,16 @@ impl Source {
     }
 
     /// Checks that `member` is at each of its URLs, so that a later refusal there proves its end.
-    /// Returns its revision.
+    /// Returns its revision; 0 for a witness.
     pub(super) async fn identify(&self, member: &SourceMember) -> anyhow::Result<i64> {
         for (url, probe) in self.probe(member).await {
             ensure!(probe == Probe::Accepts, "{url} accepts no TCP connection from this host");
         }
-        let mut revision = None;
+        let mut revision = 0;
         for url in &member.client_urls {
-            let (status, is_source) = self.status(url).await?;
-            let header = status.header.unwrap_or_default();
-            ensure!(is_source && header.member_id == member.id, "another server answers at {url}");
-            revision = Some(header.revision);
+            revision = self.reach_at(member, url).await?.1.header.unwrap_or_default().revision;
         }
-        revision.context("it has no client URL")
+        Ok(revision)
     }
 
     /// Connects to each URL of `member`. A stopping etcd closes its client port first, and serves
@@ -156,51 +168,6 @@ impl Source {
     ) -> anyhow::Result<()> {
         let (action, alarm) = (action.into(), AlarmType::Corrupt.into());
         let request = pb::AlarmRequest { action, member_id: fence, alarm };
-        self.connect(members).await?.unary(&request).await.map(drop).map_err(failed)
-    }
-
-    /// Reads the leases' remaining times. Also returns the number of leases.
-    pub(super) async fn leases(
-        &self,
-        members: &[SourceMember],
-        time_min: Duration,
-    ) -> anyhow::Result<(Vec<LeaseCheckpoint>, usize)> {
-        let (began, channel) = (Instant::now(), self.connect(members).await?);
-        let all = channel.unary(&pb::LeaseLeasesRequest {}).await.map_err(failed)?.leases;
-        let mut checkpoints = Vec::new();
-        for some in all.chunks(LEASES_AT_ONCE).take_while(|_| began.elapsed() < LEASE_READING) {
-            let ask = |lease: &pb::LeaseStatus| {
-                let request = pb::LeaseTimeToLiveRequest { id: lease.id, keys: false };
-                channel.unary_within(LEASE_READING, &request)
-            };
-            // A lease that cannot be read restarts its TTL, which ends none early.
-            let read = some.iter().map(ask).collect::<JoinSet<_>>().join_all().await;
-            checkpoints.extend(read.into_iter().flatten().map(|lease| LeaseCheckpoint {
-                id: lease.id,
-                remaining_ttl: carried_seconds(lease.ttl, lease.granted_ttl, time_min),
-            }));
-        }
-        Ok((checkpoints, all.len()))
-    }
-}
-
-/// A lease's checkpoint; 0 means its whole TTL. The source rounds `remaining` down, and can still
-/// acknowledge a renewal after it was read, which `time_min` covers.
-fn carried_seconds(remaining: i64, granted: i64, time_min: Duration) -> i64 {
-    let least = i64::try_from(time_min.as_secs()).unwrap_or(i64::MAX).max(1);
-    Some(remaining.saturating_add(1).max(least)).filter(|it| *it < granted).unwrap_or(0)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn leases_keep_their_time_and_short_ones_restart() {
-        for (remaining, granted, carried) in
-            [(900, 3600, 901), (5, 3600, 60), (-1, 3600, 60), (3599, 3600, 0), (5, 60, 0)]
-        {
-            assert_eq!(carried_seconds(remaining, granted, Duration::from_mins(1)), carried);
-        }
+        self.connect(members).await?.0.unary(&request).await.map(drop).map_err(failed)
     }
 }

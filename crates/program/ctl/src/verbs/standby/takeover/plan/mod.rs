@@ -9,6 +9,9 @@
 //! - the fence is lifted only after the standby has entered `Returning`, or `Following` after it;
 //! - each attempt has a fence of its own, so a delayed command cannot lift a later one.
 //!
+//! The fence lets changes of users and alarms through. So the source's leader is stopped last, once
+//! it has lost its quorum and the standby has applied all that it has committed.
+//!
 //! A forced take-over has no fence. It rests on the operator's word that the source is lost.
 
 #[cfg(test)]
@@ -51,10 +54,22 @@ pub(super) enum Step {
     Fence,
     /// Waits until the standby holds the fence, and so every write before it.
     Drain,
-    /// Reads the leases' remaining times. They are not stored, since renewals make them stale.
+    /// Begins to read the leases' remaining times. They are not stored: renewals make them stale.
     ReadLeases,
-    /// Runs the stop hook for every member.
+    /// Finds the source's leader, and checks that its members have not changed.
+    FindLeader,
+    /// As `FindLeader`, but keeps the recorded leader if the source has none any more.
+    RecallLeader,
+    /// Runs the stop hook for every member but the leader.
+    StopFollowers,
+    /// Waits until those members refuse connections.
+    AwaitFollowersDown,
+    /// Waits until the standby has applied all that the leader has committed.
+    DrainLeader,
+    /// Runs the stop hook for the members that this command has not stopped.
     Stop,
+    /// Runs the stop hook for every member. It may fail for those whose hosts are lost.
+    TryStop,
     /// Waits until every member refuses connections.
     AwaitDown,
     /// Waits until no member accepts connections. A host may stay silent.
@@ -95,37 +110,48 @@ pub(super) struct Plan {
     steps: VecDeque<Step>,
 }
 
-const FENCING: [Step; 4] =
-    [Step::Fence, Step::Drain, Step::ReadLeases, Step::Enter(Phase::Stopping)];
-const STOPPING: [Step; 3] = [Step::Stop, Step::AwaitDown, Step::Enter(Phase::Serving)];
+const FENCING: [Step; 3] = [Step::Fence, Step::Drain, Step::FindLeader];
+const STOPPING: [Step; 6] = [
+    Step::Enter(Phase::Stopping),
+    Step::ReadLeases,
+    Step::StopFollowers,
+    Step::AwaitFollowersDown,
+    Step::DrainLeader,
+    Step::Enter(Phase::Drained),
+];
+const DRAINED: [Step; 4] =
+    [Step::Stop, Step::AwaitDown, Step::Enter(Phase::Serving), Step::AwaitAddresses];
 const UNFENCING: [Step; 2] = [Step::Unfence, Step::Enter(Phase::Following)];
 
 impl Plan {
     /// The steps that lead from `standby` to `goal`.
     pub(super) fn new(goal: Goal, standby: Standby) -> Result<Self, Refusal> {
-        use Phase::{Fencing, Following, Returning, Serving, Stopping};
-        use Step::{AwaitAddresses, AwaitRelease, AwaitSilent, Enter, Start, Stop};
+        use Phase::{Drained, Fencing, Following, Returning, Serving, Stopping};
+        use Step::{AwaitAddresses, AwaitRelease, AwaitSilent, Enter, Start, TryStop};
         let parts: &[&[Step]] = match (goal, standby.phase) {
             (Goal::TakeOver | Goal::Force, Serving) => &[&[AwaitAddresses]],
             (Goal::TakeOver, Following) => {
-                &[&[Step::Check, Enter(Fencing)], &FENCING, &STOPPING, &[AwaitAddresses]]
+                &[&[Step::Check, Enter(Fencing)], &FENCING, &STOPPING, &DRAINED]
             }
-            (Goal::TakeOver, Fencing) => &[&FENCING, &STOPPING, &[AwaitAddresses]],
-            (Goal::TakeOver, Stopping) if standby.holds_fence => &[&STOPPING, &[AwaitAddresses]],
-            (Goal::TakeOver, Stopping) => return Err(Refusal::FenceLifted),
+            (Goal::TakeOver, Fencing) => &[&FENCING, &STOPPING, &DRAINED],
+            (Goal::TakeOver, Stopping | Drained) if !standby.holds_fence => {
+                return Err(Refusal::FenceLifted);
+            }
+            (Goal::TakeOver, Stopping) => &[&[Step::RecallLeader], &STOPPING, &DRAINED],
+            (Goal::TakeOver, Drained) => &[&DRAINED],
             (Goal::TakeOver, Returning) => return Err(Refusal::Returning),
-            // Nothing is missing, so the revision stays and the way back remains open.
-            (Goal::Force, Stopping) if standby.holds_fence => {
-                &[&[Stop, AwaitSilent, Enter(Serving), AwaitAddresses]]
+            // No key is missing, so the revision stays and the way back remains open.
+            (Goal::Force, Stopping | Drained) if standby.holds_fence => {
+                &[&[TryStop, AwaitSilent, Enter(Serving), AwaitAddresses]]
             }
-            (Goal::Force, Following | Fencing | Stopping | Returning) => {
-                &[&[Step::CheckLost, Stop, AwaitSilent, Step::EnterForced, AwaitAddresses]]
+            (Goal::Force, Following | Fencing | Stopping | Drained | Returning) => {
+                &[&[Step::CheckLost, TryStop, AwaitSilent, Step::EnterForced, AwaitAddresses]]
             }
             // A delayed command may have raised the last attempt's fence again.
             (Goal::GoBack, Following) => &[&[Step::Unfence]],
             (Goal::GoBack, Serving) if standby.is_written => return Err(Refusal::Written),
             (Goal::GoBack, Fencing) => &[&[Enter(Returning)], &UNFENCING],
-            (Goal::GoBack, Stopping | Serving) => {
+            (Goal::GoBack, Stopping | Drained | Serving) => {
                 &[&[Enter(Returning), AwaitRelease, Start], &UNFENCING]
             }
             (Goal::GoBack, Returning) => &[&[AwaitRelease, Start], &UNFENCING],
@@ -143,11 +169,12 @@ impl Plan {
         self.steps.contains(&step)
     }
 
-    /// The steps that follow a failure of `step`. While no member was stopped, the fence is lifted
-    /// without waiting for the operator.
-    pub(super) fn after_failure(step: Step) -> Self {
+    /// The steps that follow a failure of `step` in `phase`. While no member was stopped, the fence
+    /// is lifted without waiting for the operator.
+    pub(super) fn after_failure(step: Step, phase: Phase) -> Self {
         let undo = [&[Step::Enter(Phase::Returning)][..], &UNFENCING].concat();
-        let is_undone = matches!(step, Step::Fence | Step::Drain | Step::ReadLeases);
+        let is_fencing = FENCING.contains(&step) || step == Step::Enter(Phase::Stopping);
+        let is_undone = phase == Phase::Fencing && is_fencing;
         Self { steps: if is_undone { undo.into() } else { VecDeque::new() } }
     }
 }

@@ -28,6 +28,9 @@ struct World {
     applied_alarms: BTreeSet<u8>,
     /// Whether the source has acknowledged a write that the standby lacks.
     lags: bool,
+    /// The same for a change of users, which the fence lets through.
+    lacks_user: bool,
+    /// The leader, and the member that completes its quorum.
     is_up: [bool; 2],
     commands: [Option<Command>; 2],
     started: u8,
@@ -42,6 +45,7 @@ impl World {
             alarms: BTreeSet::new(),
             applied_alarms: BTreeSet::new(),
             lags: false,
+            lacks_user: false,
             is_up: [true; 2],
             commands: [None, None],
             started: 0,
@@ -63,8 +67,8 @@ impl World {
     }
 
     fn replicate(&mut self) {
-        if self.phase != Phase::Serving && self.is_up == [true; 2] {
-            (self.applied_alarms, self.lags) = (self.alarms.clone(), false);
+        if self.phase != Phase::Serving && self.is_up[0] {
+            (self.applied_alarms, self.lags, self.lacks_user) = (self.alarms.clone(), false, false);
         }
     }
 
@@ -72,13 +76,17 @@ impl World {
     fn act(&mut self, command: &mut Command, step: Step) -> bool {
         let is_up = self.is_up == [true; 2];
         match step {
-            Step::Check | Step::ReadLeases => return is_up,
+            Step::Check | Step::FindLeader => return is_up,
+            Step::RecallLeader | Step::ReadLeases => {}
+            Step::StopFollowers => self.is_up[1] = false,
+            Step::AwaitFollowersDown => return !self.is_up[1],
+            Step::DrainLeader => return self.is_up[0] && !self.lacks_user,
             Step::CheckLost => return !is_up,
             Step::Fence | Step::Unfence if !is_up => return false,
             Step::Fence => drop(self.alarms.insert(command.fence)),
             Step::Unfence => drop(self.alarms.remove(&command.fence)),
             Step::Drain => return self.applied_alarms.contains(&command.fence),
-            Step::Stop => self.is_up = [false; 2],
+            Step::Stop | Step::TryStop => self.is_up = [false; 2],
             Step::Start => self.is_up = [true; 2],
             Step::AwaitDown | Step::AwaitSilent => return self.is_up == [false; 2],
             Step::AwaitAddresses => return self.phase == Phase::Serving,
@@ -110,6 +118,9 @@ impl World {
         };
         branch(&Self::replicate);
         branch(&|world| world.lags |= world.source_accepts_writes());
+        if slots == 1 {
+            branch(&|world| world.lacks_user |= world.is_up == [true; 2]);
+        }
         branch(&|world| world.is_written |= world.phase == Phase::Serving);
         for slot in 0..slots {
             let Some(mut command) = self.commands[slot].clone() else {
@@ -127,7 +138,8 @@ impl World {
             };
             branch(&|world| world.commands[slot] = None);
             let Some(step) = command.plan.next_step() else { continue };
-            let failed = Command { plan: Plan::after_failure(step), ..command.clone() };
+            let plan = Plan::after_failure(step, command.phase);
+            let failed = Command { plan, ..command.clone() };
             // The step fails without effect, has its effect and loses its reply, or succeeds.
             for (acts, replies) in [(false, false), (true, false), (true, true)] {
                 branch(&|world| {
@@ -135,6 +147,10 @@ impl World {
                     let succeeds = acts && world.act(&mut command, step) && replies;
                     world.commands[slot] = Some(if succeeds { command } else { failed.clone() });
                 });
+            }
+            // A hook may report success without an effect.
+            if matches!(step, Step::StopFollowers | Step::Stop) {
+                branch(&|world| world.commands[slot] = Some(command.clone()));
             }
             // Hooks run side by side, so one member may be stopped or started without the other.
             if matches!(step, Step::Stop | Step::Start) {
@@ -172,7 +188,7 @@ fn reachable(slots: usize, mutate: Mutation) -> BTreeSet<World> {
 
 fn breaks_safety(world: &World) -> bool {
     let source_serves = world.source_accepts_writes();
-    (world.phase == Phase::Serving && (source_serves || world.lags))
+    (world.phase == Phase::Serving && (source_serves || world.lags || world.lacks_user))
         || (world.is_written && world.phase != Phase::Serving)
 }
 
@@ -198,7 +214,7 @@ fn after_any_kill_one_command_leaves_exactly_one_side_serving() {
         match world.finish(Goal::TakeOver) {
             Ok(over) => assert!(over.phase == Phase::Serving && !reads_stale(&over) && !over.lags),
             Err(refusal) => {
-                assert_eq!((refusal, world.phase), (Refusal::Returning, Phase::Returning))
+                assert_eq!((refusal, world.phase), (Refusal::Returning, Phase::Returning));
             }
         }
     }
@@ -215,6 +231,11 @@ fn exploration_detects_wrong_orders() {
     assert!(reachable(1, unfence_first).iter().any(breaks_safety));
     let trust_the_hook = |plan: &mut Plan| plan.steps.retain(|step| *step != Step::AwaitDown);
     assert!(reachable(1, trust_the_hook).iter().any(reads_stale));
+    let trust_the_fence = |plan: &mut Plan| plan.steps.retain(|step| *step != Step::DrainLeader);
+    assert!(reachable(1, trust_the_fence).iter().any(breaks_safety));
+    let keep_the_quorum =
+        |plan: &mut Plan| plan.steps.retain(|step| *step != Step::AwaitFollowersDown);
+    assert!(reachable(1, keep_the_quorum).iter().any(breaks_safety));
 }
 
 #[test]
@@ -223,7 +244,8 @@ fn force_raises_the_revision_unless_the_standby_has_every_write() {
         world.is_up[1] = false;
         let forced = world.finish(Goal::Force).unwrap();
         assert!(forced.phase == Phase::Serving && !reads_stale(&forced), "{world:?}");
-        assert_eq!(forced.is_written, world.phase != Phase::Stopping, "{world:?}");
+        let has_every_write = matches!(world.phase, Phase::Stopping | Phase::Drained);
+        assert_eq!(forced.is_written, !has_every_write, "{world:?}");
         assert!(forced.is_written || !forced.lags, "{world:?}");
     }
 }
