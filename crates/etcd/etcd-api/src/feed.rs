@@ -100,5 +100,6 @@ pub(crate) async fn read(front: &Front, request: FeedRequest) -> Result<FeedRepl
     let batch = slice.map(FeedSlice::into_batch).transpose();
     let batch = batch.map_err(|error| Status::internal(error.to_string()))?;
     let cluster_id = front.backend.identity().cluster_id;
-    Ok(FeedReply { cluster_id, outcome: outcome.into(), head, batch })
+    let has_stores = reader.store_table().map_err(ServerError::from)?.is_some();
+    Ok(FeedReply { cluster_id, outcome: outcome.into(), head, batch, has_stores })
 }

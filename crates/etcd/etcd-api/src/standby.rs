@@ -1,6 +1,6 @@
 //! The interface between etcd's API and the follower of a standby.
 
-use std::{fmt::Debug, pin::Pin, sync::Arc, time::Duration};
+use std::{fmt::Debug, path::PathBuf, pin::Pin, sync::Arc, time::Duration};
 
 use quorate_etcd_kv::standby::{StandbyCall, StandbyRequest, StandbyStatus};
 use quorate_tls::Tls;
@@ -32,6 +32,17 @@ pub struct StandbyConfig {
 pub enum SourceConfig {
     /// An etcd cluster, which has the standby as a learner.
     Etcd(LearnerConfig),
+    /// A Quorate cluster, whose feed the standby reads as a client.
+    Quorate(FeedConfig),
+}
+
+/// The way to a Quorate cluster's feed.
+#[derive(Clone, Debug)]
+pub struct FeedConfig {
+    /// Client URLs of some of its members.
+    pub urls: Vec<String>,
+    /// A file with the line `USER:PASSWORD`.
+    pub credentials_file: Option<PathBuf>,
 }
 
 /// The addresses of a learner of etcd.

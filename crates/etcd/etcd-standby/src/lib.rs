@@ -2,7 +2,7 @@
 //! files that the key space lacks.
 //!
 //! - `source`: the interface of a source, and the [`Sink`] that takes its log;
-//! - `etcd`: an etcd cluster as the source;
+//! - `etcd`, `quorate`: the two kinds of source;
 //! - `follower`: the leader's loop; `base`: merging a backup; `compare`: comparing hashes;
 //! - `service`: the operator's RPC; `duties`: findings and metrics.
 //!
@@ -14,6 +14,7 @@ mod compare;
 mod duties;
 mod etcd;
 mod follower;
+mod quorate;
 mod service;
 mod source;
 
@@ -35,7 +36,7 @@ use quorate_etcd_kv::standby::StandbyRecord;
 use quorate_etcd_server::Handle;
 use tokio::runtime;
 
-use crate::{duties::Report, etcd::EtcdSource, follower::Link};
+use crate::{duties::Report, etcd::EtcdSource, follower::Link, quorate::QuorateSource};
 pub use crate::{
     duties::StandbyMetrics,
     source::{BoxFuture, Sink, Source, SourceError, SourceHash},
@@ -119,6 +120,7 @@ fn open_source(config: &StandbyConfig, runtime: &runtime::Handle) -> io::Result<
     let _entered = runtime.enter();
     match &config.source {
         SourceConfig::Etcd(learner) => Ok(EtcdSource::open(learner.clone(), config.tls.clone())?),
+        SourceConfig::Quorate(feed) => Ok(QuorateSource::new(feed.clone(), config.tls.clone())),
     }
 }
 

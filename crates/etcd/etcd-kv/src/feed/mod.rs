@@ -112,6 +112,9 @@ pub struct FeedReply {
     /// The changes after the requested position.
     #[prost(message, optional, tag = "4")]
     pub batch: Option<FeedBatch>,
+    /// The cluster also has regions, whose changes the feed does not carry.
+    #[prost(bool, tag = "5")]
+    pub has_stores: bool,
 }
 
 /// Whether a member can continue from a position.

@@ -93,6 +93,9 @@ pub struct FollowedBatch {
     /// The entries that concern the key space, ascending.
     #[prost(message, repeated, tag = "5")]
     pub entries: Vec<FollowedEntry>,
+    /// The position after it, in the feed of a Quorate source.
+    #[prost(message, optional, tag = "6")]
+    pub feed_position: Option<crate::feed::FeedPosition>,
 }
 
 /// One entry of a source's log.

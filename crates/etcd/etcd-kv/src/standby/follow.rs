@@ -67,7 +67,7 @@ impl Run<'_> {
                 return Ok(());
             }
         }
-        record.position = batch.last_index;
+        (record.position, record.feed_position) = (batch.last_index, batch.feed_position);
         Ok(())
     }
 

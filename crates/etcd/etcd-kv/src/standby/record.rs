@@ -56,6 +56,9 @@ pub struct StandbyRecord {
     /// The last comparison of hashes in which a member of the source answered.
     #[prost(message, optional, tag = "10")]
     pub comparison: Option<Comparison>,
+    /// The position in the feed of a Quorate source, if it has the index `position`.
+    #[prost(message, optional, tag = "11")]
+    pub feed_position: Option<crate::feed::FeedPosition>,
     /// The latest attempt to take over.
     #[prost(message, optional, tag = "15")]
     pub takeover: Option<super::Takeover>,

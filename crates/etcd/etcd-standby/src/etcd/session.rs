@@ -167,6 +167,7 @@ impl Session {
             }));
         }
         Ok(Some(FollowedBatch {
+            feed_position: None,
             source_id: self.cluster.id,
             after_index: first.index - 1,
             last_index: last.index,

@@ -5,7 +5,7 @@
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use quorate_cli_common::flags::values::{self, ValueError, is_secure};
-use quorate_etcd_api::standby::{LearnerConfig, SourceConfig, StandbyConfig};
+use quorate_etcd_api::standby::{FeedConfig, LearnerConfig, SourceConfig, StandbyConfig};
 use quorate_tls::{CertificateFiles, Policy, Tls, TlsConfig};
 
 use super::{Flag, text};
@@ -21,6 +21,22 @@ pub(super) const FLAGS: &[Flag] = &[
         "''",
         |draft, text| urls(&mut draft.standby.etcd_urls, text),
         "Run this new cluster as a standby of the etcd cluster at these peer URLs.",
+    )
+    .own(),
+    text(
+        "standby-of-quorate",
+        "URLS",
+        "''",
+        |draft, text| urls(&mut draft.standby.quorate_urls, text),
+        "Run this new cluster as a standby of the Quorate cluster at these client URLs.",
+    )
+    .own(),
+    text(
+        "standby-credentials-file",
+        "FILE",
+        "''",
+        |draft, text| file(&mut draft.standby.credentials_file, text),
+        "A file with USER:PASSWORD of a user with the root role, for --standby-of-quorate.",
     )
     .own(),
     text(
@@ -77,6 +93,8 @@ pub(super) const FLAGS: &[Flag] = &[
 #[derive(Clone, Debug, Default)]
 pub(in crate::flags) struct StandbyFlags {
     etcd_urls: Vec<String>,
+    quorate_urls: Vec<String>,
+    credentials_file: Option<PathBuf>,
     listen_url: Option<String>,
     advertised_url: Option<String>,
     cert_file: Option<PathBuf>,
@@ -95,7 +113,10 @@ impl StandbyFlags {
     ) -> Result<Option<StandbyConfig>, String> {
         let tls_files = [&self.cert_file, &self.key_file, &self.trusted_ca_file];
         let has_files = tls_files.iter().any(|it| it.is_some());
-        if self.etcd_urls.is_empty() {
+        if self.credentials_file.is_some() && self.quorate_urls.is_empty() {
+            return Err("--standby-credentials-file needs --standby-of-quorate".to_owned());
+        }
+        if self.etcd_urls.is_empty() && self.quorate_urls.is_empty() {
             let is_unused = has_files || self.listen_url.is_some() || self.advertised_url.is_some();
             return if is_unused {
                 Err("the --standby-* flags need a source".into())
@@ -108,6 +129,13 @@ impl StandbyFlags {
                 "a standby needs --consensus raft, without --tikv-join or --site-parent".to_owned()
             );
         }
+        let compare_interval = self.compare_interval.unwrap_or(COMPARE_INTERVAL_DEFAULT);
+        if !self.quorate_urls.is_empty() {
+            let source = SourceConfig::Quorate(self.feed(has_files)?);
+            let uses_tls = self.quorate_urls.iter().any(|url| is_secure(url));
+            let tls = uses_tls.then(|| self.tls(policy)).transpose()?;
+            return Ok(Some(StandbyConfig { source, tls, compare_interval }));
+        }
         let learner = self.learner()?;
         let uses_tls = learner.listens_securely || self.etcd_urls.iter().any(|url| is_secure(url));
         if learner.listens_securely && tls_files.iter().any(|it| it.is_none()) {
@@ -119,8 +147,32 @@ impl StandbyFlags {
         Ok(Some(StandbyConfig {
             source: SourceConfig::Etcd(learner),
             tls: uses_tls.then(|| self.tls(policy)).transpose()?,
-            compare_interval: self.compare_interval.unwrap_or(COMPARE_INTERVAL_DEFAULT),
+            compare_interval,
         }))
+    }
+
+    fn feed(&self, has_tls_files: bool) -> Result<FeedConfig, String> {
+        if !self.etcd_urls.is_empty() || self.listen_url.is_some() || self.advertised_url.is_some()
+        {
+            return Err(
+                "--standby-of-quorate excludes --standby-of-etcd and the standby's peer URLs"
+                    .to_owned(),
+            );
+        }
+        if has_tls_files && !self.quorate_urls.iter().all(|url| is_secure(url)) {
+            return Err(
+                "with a standby's TLS files, --standby-of-quorate needs https URLs".to_owned()
+            );
+        }
+        if self.cert_file.is_some() != self.key_file.is_some() {
+            return Err("--standby-cert-file and --standby-key-file need each other".to_owned());
+        }
+        if let Some(path) = &self.credentials_file {
+            let named = |error| format!("--standby-credentials-file {}: {error}", path.display());
+            std::fs::File::open(path).map_err(named)?;
+        }
+        let credentials_file = self.credentials_file.clone();
+        Ok(FeedConfig { urls: self.quorate_urls.clone(), credentials_file })
     }
 
     fn learner(&self) -> Result<LearnerConfig, String> {

@@ -1,0 +1,173 @@
+//! Calls to one member of the source.
+
+use std::{
+    path::Path,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use anyhow::{Context, Result, bail, ensure};
+use prost::Message;
+use quorate_dial::{
+    Target,
+    grpc::{CallError, Channel, Code},
+};
+use quorate_etcd_kv::{
+    feed::{FEED_READ_PATH, FeedPosition, FeedReply, FeedRequest},
+    standby::{Phase, STANDBY_PATH, StandbyCall, StandbyRequest, StandbyStatus, StatusCall},
+};
+use quorate_etcd_proto::etcdserverpb as pb;
+use tokio::time::timeout;
+
+use super::QuorateSource;
+
+/// The time that a member gets to accept a connection, or to answer a simple call.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a member holds a read of its feed that has no news.
+const FEED_WAIT_MS: u32 = 1000;
+/// The time that a member gets to send a batch.
+const FEED_TIMEOUT: Duration = Duration::from_secs(10);
+/// The largest reply. A batch is below 1 MiB, or one request of any size that the source allows.
+const REPLY_BYTES_MAX: usize = 256 << 20;
+
+/// A connection with the `root` role, which is closed when it is dropped.
+#[derive(Clone, Debug)]
+pub(super) struct Member {
+    pub(super) url: String,
+    pub(super) channel: Channel,
+    pub(super) id: u64,
+    pub(super) cluster_id: u64,
+    pub(super) version: String,
+    /// A call has failed, perhaps because the token has expired.
+    has_failed: Arc<AtomicBool>,
+}
+
+impl Member {
+    pub(super) async fn connect(source: &QuorateSource, url: &str) -> Result<Self> {
+        let target = Target::parse(url, source.tls.as_ref())?;
+        let channel = timeout(ANSWER_TIMEOUT, Channel::connect_untrusted(&target)).await;
+        let channel = channel.context("timed out")??.with_response_bytes_max(REPLY_BYTES_MAX);
+        let mut member = Self {
+            url: url.to_owned(),
+            channel,
+            id: 0,
+            cluster_id: 0,
+            version: String::new(),
+            has_failed: Arc::default(),
+        };
+        if let Some(path) = &source.config.credentials_file {
+            member.log_in(path).await.context("log in with --standby-credentials-file")?;
+        }
+        member.check_serves().await?;
+        let status = member.status().await?;
+        let pb::ResponseHeader { member_id: id, cluster_id, .. } =
+            status.header.unwrap_or_default();
+        Ok(Self { id, cluster_id, version: status.version, has_failed: Arc::default(), ..member })
+    }
+
+    /// Whether the connection can be used again. It takes no quorum, unlike a new one.
+    pub(super) async fn is_usable(&self) -> bool {
+        !self.has_failed.load(Relaxed) && self.status().await.is_ok()
+    }
+
+    async fn status(&self) -> Result<pb::StatusResponse> {
+        self.call("/etcdserverpb.Maintenance/Status", &pb::StatusRequest {}).await
+    }
+
+    /// Reads the file anew, so that a password can change without a restart.
+    async fn log_in(&mut self, path: &Path) -> Result<()> {
+        let request = credentials(&std::fs::read_to_string(path)?)?;
+        match self.call("/etcdserverpb.Auth/Authenticate", &request).await {
+            Ok(pb::AuthenticateResponse { token, .. }) => {
+                self.channel = self.channel.clone().with_token(Some(token.try_into()?));
+                Ok(())
+            }
+            // Authentication is off.
+            Err(error) if code(&error) == Some(Code::FailedPrecondition) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
+    pub(super) async fn call<A: Message + Default>(
+        &self,
+        path: &'static str,
+        request: &impl Message,
+    ) -> Result<A> {
+        self.call_within(ANSWER_TIMEOUT, path, request).await
+    }
+
+    pub(super) async fn call_within<A: Message + Default>(
+        &self,
+        patience: Duration,
+        path: &'static str,
+        request: &impl Message,
+    ) -> Result<A> {
+        let answer = timeout(patience, self.channel.unary(path, request)).await;
+        let answer = answer.context("timed out").and_then(|answer| answer.map_err(explained));
+        answer.inspect_err(|_| self.has_failed.store(true, Relaxed))
+    }
+
+    /// The changes after a position. Without one, it only makes the member record its changes.
+    pub(super) async fn read(&self, after: Option<FeedPosition>) -> Result<FeedReply> {
+        let request = FeedRequest { after, wait_ms: FEED_WAIT_MS };
+        self.call_within(FEED_TIMEOUT, FEED_READ_PATH, &request).await
+    }
+
+    /// Refuses a cluster that stands by, as the standby itself does: its feed has no changes.
+    async fn check_serves(&self) -> Result<()> {
+        let call = Some(StandbyCall::Status(StatusCall { compare: false }));
+        let status: StandbyStatus = self.call(STANDBY_PATH, &StandbyRequest { call }).await?;
+        let serves = status.record.is_none_or(|record| record.phase() == Phase::Serving);
+        ensure!(serves, "it is a standby: name the cluster that takes the writes");
+        Ok(())
+    }
+}
+
+fn code(error: &anyhow::Error) -> Option<Code> {
+    match error.downcast_ref() {
+        Some(CallError::Status { code, .. }) => Some(*code),
+        Some(_) | None => None,
+    }
+}
+
+/// Adds the way out, where the status tells one.
+fn explained(error: CallError) -> anyhow::Error {
+    let error = anyhow::Error::from(error);
+    match code(&error) {
+        Some(Code::Unimplemented) => {
+            error.context("it is not Quorate 0.2.0 or later; for etcd, use --standby-of-etcd")
+        }
+        Some(Code::PermissionDenied | Code::Unauthenticated | Code::InvalidArgument) => error
+            .context("the standby needs the root role, by --standby-credentials-file or --standby-cert-file"),
+        Some(_) | None => error,
+    }
+}
+
+fn credentials(text: &str) -> Result<pb::AuthenticateRequest> {
+    let mut lines = text.trim_start_matches('\u{feff}').lines().filter(|line| !line.is_empty());
+    let (Some((name, password)), None) =
+        (lines.next().and_then(|it| it.split_once(':')), lines.next())
+    else {
+        bail!("the file must have one line, USER:PASSWORD");
+    };
+    Ok(pb::AuthenticateRequest { name: name.into(), password: password.into() })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn credentials_are_one_line() {
+        for text in ["root:a:b", "root:a:b\n", "\u{feff}root:a:b\r\n\r\n"] {
+            let request = credentials(text).unwrap();
+            assert_eq!((&request.name[..], &request.password[..]), ("root", "a:b"));
+        }
+        for text in ["", "secret", "root:a\nroot:b"] {
+            assert!(!credentials(text).unwrap_err().to_string().contains("secret"));
+        }
+    }
+}
