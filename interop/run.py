@@ -30,7 +30,7 @@ Jobs, all by default, in this order:
   quake-tikv     client-go's transactions on five stores under kills, pauses, cuts, splits, merges and moves; checked for snapshot isolation
   balance        client-go under a skewed load, while stores join and drain, and while a large region moves; --balance-full for figures
   moving         from etcd to Quorate and back, backups and restores, with equal HashKV
-  takeover       a standby takes over from etcd: killed at each step and taken back, under etcd's Go client, and by force
+  takeover       a standby takes over by force, and by --seed from etcd or Quorate under the Go client, or below kube-apiserver; --takeover-all: each, killed at every step
   packages       a release made twice, its unit judged by systemd; with --clean-root installed, run, upgraded and purged, and the image
   chart          the Helm chart validated, then installed, scaled and rolled on Kubernetes' own control plane
   monitoring     Prometheus scrapes the demo: dashboard and alert rules; traces reach the OpenTelemetry Collector's OTLP service
@@ -297,11 +297,20 @@ def job_moving(options):
 
 
 def job_takeover(options):
-    program = go_program("takeover", "go", "./takeover")
-    for name, more in {"takeover": [], "takeover/forced": ["-force"]}.items():
+    program, of_etcd = go_program("takeover", "go", "./takeover"), ["-etcd", etcd()]
+    turns = {
+        "etcd": [*of_etcd, "-tls", "-auth", "refusals", "steps", "load"],
+        "quorate": ["-tls", "-auth", "refusals", "steps", "load"],
+        "kubernetes": [*of_etcd, "-tls", "steps", "kubernetes"],
+    }
+    runs = {"forced": [*of_etcd, "forced"]} | dict([list(turns.items())[options.seed % len(turns)]])
+    if options.takeover_all:
+        runs |= turns | {"quorate-forced": ["forced"], "kubernetes-forced": [*of_etcd, "-tls", "kubernetes-forced"]}
+    for name, more in runs.items():
         with members.scratch("quorate-takeover-") as home:
-            line = [program, "-binary", options.binary, "-etcd", etcd(), "-dir", home, "-port", options.port + 20, *more]
-            yield name, subprocess.run([str(part) for part in line], timeout=300).returncode == 0
+            line = [program, "-binary", options.binary, "-dir", home, "-port", options.port + 20, "-seed", options.seed // len(turns),
+                    f"-all={options.takeover_all}", *more]
+            yield f"takeover/{name}", subprocess.run([str(part) for part in line], timeout=1200).returncode == 0
 
 
 def job_book(options):
@@ -476,6 +485,7 @@ def main():
     parser.add_argument("--ycsb-operations", type=int, default=1000, help="how many records go-ycsb loads, and how many operations each workload has")
     parser.add_argument("--ycsb-threads", type=int, default=16)
     parser.add_argument("--ycsb-etcd", action="store_true", help="measure etcd 3.7.2 with the same workloads")
+    parser.add_argument("--takeover-all", action="store_true", help="every source and every step, and a pause under 3 s")
     parser.add_argument("--balance-full", action="store_true", help="two minutes of skewed load, 48 regions, and a move of 256 MiB")
     parser.add_argument("--without", action="append", default=[], choices=JOBS, metavar="JOB", help="leave this job out; may be repeated")
     parser.add_argument("jobs", nargs="*", choices=[[], *JOBS], help="which jobs to run")

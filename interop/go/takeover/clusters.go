@@ -39,6 +39,7 @@ type trial struct {
 func prepare() *trial {
 	must(os.Chdir(*dir))
 	must(os.Mkdir("standby", 0o700))
+	must(os.WriteFile("credentials", []byte("root:secret"), 0o600))
 	t := &trial{source: cluster.New("", *dir, *port), standby: cluster.New(*binary, filepath.Join(*dir, "standby"), *port+6), scheme: "http://"}
 	for _, line := range []string{
 		"-subj /CN=ca -keyout ca.key -out ca.pem",
@@ -78,7 +79,7 @@ func (t *trial) start() {
 	for i, member := range t.source.Members {
 		own := t.standby.Members[i]
 		common := append(files(""), "--bcrypt-cost=4", "--strict-reconfig-check=false", fmt.Sprint("--client-cert-auth=", *usesTLS))
-		program, follows := []string{*binary, "server"}, []string{"--standby-of", strings.Join(t.urls(t.source), ",")}
+		program, follows := []string{*binary, "server"}, []string{"--standby-of-quorate", strings.Join(t.urls(t.source), ","), "--standby-credentials-file=credentials"}
 		if *etcd != "" {
 			learner = append(learner, fmt.Sprintf("%s127.0.0.1:%d", t.scheme, *port+12+i))
 			program, follows = []string{*etcd}, []string{"--standby-of-etcd", strings.Replace(member.Peer, "http://", t.scheme, 1), "--standby-listen-peer-url", learner[i]}

@@ -38,25 +38,35 @@ func (t *trial) refusals() {
 	t.goesBack()
 }
 
-// killAtSteps kills a take-over at a step, and then goes back, at once or after resuming it.
+// killAtSteps kills a take-over at a step, and then goes back: at once, after resuming it, or after a kill of the whole standby too.
 func (t *trial) killAtSteps() {
 	steps := []string{"stage Fencing", "fenced", "applied", "stage Stopping", "hook", "stopped the", "stage Drained", "no member", "stage Serving"}
-	for number := range 2 * len(steps) {
-		if !*all && number != *seed%(2*len(steps)) {
+	chosen := *seed % (3 * len(steps))
+	if *usesAuth {
+		// Resuming may wait for logins to time out.
+		chosen -= chosen % 3
+	}
+	for number := range 3 * len(steps) {
+		if !*all && number != chosen {
 			continue
 		}
-		last, resumes, hook := steps[number/2], number%2 == 1, stopHook
+		last, way, hook := steps[number/3], []string{"gone back", "resumed", "resumed after a kill of the standby"}[number%3], stopHook
 		if last == "hook" {
 			hook += "; echo hook; sleep 0.2"
 		}
 		said, _ := t.ctl(last, "take-over", "--stop-hook", hook)
 		check(strings.Contains(said, " "+last), "the take-over did not reach %q:\n%s", last, said)
-		if resumes {
+		if number%3 == 2 {
+			t.standby.KillAll()
+			must(t.standby.StartAll())
+			await("the standby", func() bool { _, err := t.ctl("", "status"); return err == nil })
+		}
+		if number%3 > 0 {
 			t.resumes()
 		}
-		_, _ = t.ctl([]string{"stage Returning", "ran --start-hook", "the source accepts"}[number%3], "go-back", "--start-hook", startHook)
+		_, _ = t.ctl([]string{"stage Returning", "ran --start-hook", "the source accepts"}[(number+number/3)%3], "go-back", "--start-hook", startHook)
 		t.goesBack()
-		fmt.Printf("killed at %q, resumed: %v\n", last, resumes)
+		fmt.Printf("killed at %q, %s\n", last, way)
 	}
 }
 
@@ -64,7 +74,7 @@ func (t *trial) killAtSteps() {
 func (t *trial) resumes() {
 	said, err := t.ctl("", "take-over", "--stop-hook", stopHook)
 	// A source without a quorum lets no user log in.
-	if *usesAuth && strings.Contains(said, "accept that with --force") {
+	if *usesAuth && strings.Contains(said, "--force goes on") {
 		said, err = t.ctl("", "take-over", "--stop-hook", stopHook, "--force")
 	}
 	check(err == nil, "the take-over was not resumed:\n%s", said)

@@ -85,7 +85,7 @@ impl Command<'_> {
         Ok(())
     }
 
-    /// Notes the source's leader, if it has one, and returns whether it has.
+    /// Notes the source's leader and connects to it, if there is one. Returns whether there is.
     pub(super) async fn find_leader(&mut self) -> anyhow::Result<bool> {
         let Ok((channel, status)) = self.source.connect(&self.takeover.members).await else {
             return Ok(false);
@@ -96,6 +96,9 @@ impl Command<'_> {
             "the source's members have changed since they were checked: run `standby go-back`"
         );
         (self.takeover.leader, self.takeover.term) = (status.leader, status.raft_term);
+        // It must be asked again when it has no quorum, and cannot log a user in.
+        let reached = self.source.reach(self.leader()?).await;
+        self.leader_channel = Some(reached.context("ask the source's leader")?.0);
         Ok(true)
     }
 
@@ -105,9 +108,11 @@ impl Command<'_> {
         self.quorum_lost = Instant::now();
         let (_, status) = self.source.reach(self.leader()?).await?;
         ensure!(status.raft_term == self.takeover.term, "it has held an election");
+        let (index, revision) = (status.raft_index, status.header.unwrap_or_default().revision);
         let drained = async || {
-            let (position, index) = (self.look().await?.0.position, status.raft_index);
+            let (StandbyRecord { position, .. }, own) = self.look().await?;
             ensure!(position >= index, "the standby has applied {position} of {index} entries");
+            ensure!(own.revision >= revision, "it has accepted writes behind the fence");
             Ok(())
         };
         until(self.session.global.command_timeout, drained).await

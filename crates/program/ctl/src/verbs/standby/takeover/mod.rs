@@ -30,7 +30,7 @@ use self::{
 };
 use crate::{
     args::{bad_arguments, coded},
-    client::session::Session,
+    client::{channel::Channel, session::Session},
     exit,
 };
 
@@ -93,6 +93,9 @@ pub(crate) async fn take_over(session: &Session, args: TakeOverArgs) -> Result<(
         return Ok(output::line(format_args!("stage {:?}; nothing was changed", command.stage()))?);
     }
     command.hook = command.args.stop_hook.take();
+    if goal == Goal::Force && command.stage() == Phase::Stopping {
+        say("a change that the fence let through, such as one of users, may be missing");
+    }
     if plan.includes(Step::AwaitDown) && command.hook.is_none() {
         return Err(bad_arguments("give --stop-hook, which stops a member of the source"));
     }
@@ -123,6 +126,8 @@ struct Command<'a> {
     takeover: Takeover,
     /// The members for which this command has run the stop hook.
     stopped: Vec<SourceMember>,
+    /// A connection to the source's leader, through which the leases are read.
+    leader_channel: Option<Channel>,
     leases: LeaseReader,
     /// The time at which the source was seen to have no quorum.
     quorum_lost: Instant,
@@ -143,9 +148,18 @@ impl<'a> Command<'a> {
             takeover.members = checks::known_members(&record);
         }
         let source = Source::new(session, record.source_id);
-        let (stopped, leases, quorum_lost) = (Vec::new(), LeaseReader::default(), Instant::now());
-        let hook = None;
-        Ok((Self { session, source, args, hook, takeover, stopped, leases, quorum_lost }, plan))
+        let command = Self {
+            session,
+            source,
+            args,
+            hook: None,
+            takeover,
+            stopped: Vec::new(),
+            leader_channel: None,
+            leases: LeaseReader::default(),
+            quorum_lost: Instant::now(),
+        };
+        Ok((command, plan))
     }
 
     fn stage(&self) -> Phase {
@@ -173,8 +187,8 @@ impl<'a> Command<'a> {
                 ),
                 (Step::DrainLeader, _) => (
                     1,
-                    "Neither side is serving. The standby has every key, but may lack a last change \
-                     of users or alarms: run `standby go-back`, or accept that with --force",
+                    "Neither side is serving: run `standby go-back`. --force goes on, and may lose \
+                     what the fence let through, such as a last change of users",
                 ),
                 (Step::Enter(Phase::Returning), Phase::Serving) => {
                     (1, "See `standby status`, and repeat this command")
@@ -208,7 +222,7 @@ impl<'a> Command<'a> {
             Step::FindLeader => ensure!(self.find_leader().await?, "the source has no leader"),
             Step::RecallLeader => _ = self.find_leader().await?,
             Step::ReadLeases => {
-                if let Ok((channel, _)) = self.source.reach(self.leader()?).await {
+                if let Some(channel) = self.leader_channel.take() {
                     self.leases = LeaseReader::start(channel).await;
                 }
             }
