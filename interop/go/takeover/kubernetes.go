@@ -66,7 +66,7 @@ func (t *trial) underKubernetes(isForced bool) {
 	api, ctx := fmt.Sprintf("https://127.0.0.1:%d", *port+15), context.Background()
 	server := exec.Command("kube-apiserver", strings.Fields(fmt.Sprintf(`--etcd-servers=%s --etcd-cafile=ca.pem --etcd-certfile=host.pem --etcd-keyfile=host.key
 		--bind-address=127.0.0.1 --secure-port=%d --advertise-address=10.1.0.1 --service-cluster-ip-range=10.2.0.0/24 --endpoint-reconciler-type=none
-		--tls-cert-file=host.pem --tls-private-key-file=host.key --client-ca-file=ca.pem
+		--tls-cert-file=host.pem --tls-private-key-file=host.key --client-ca-file=ca.pem --feature-gates=WatchCacheInitializationPostStartHook=true
 		--service-account-key-file=host.pem --service-account-signing-key-file=host.key --service-account-issuer=%s`, t.urls(t.source)[0], *port+15, api))...)
 	log, err := os.Create("apiserver.log")
 	must(err)

@@ -61,6 +61,7 @@ impl Standby {
             last_index: index,
             etcd_rules: Some(EtcdRules::default()),
             entries: vec![FollowedEntry { index, command: command.encode(), ..<_>::default() }],
+            ..FollowedBatch::default()
         };
         self.0.apply(&StandbyChange::Follow(batch).into()).map(drop)
     }

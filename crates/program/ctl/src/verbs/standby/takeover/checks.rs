@@ -38,8 +38,7 @@ impl Command<'_> {
             Ok(())
         };
         until(self.args.max_lag, caught_up).await?;
-        let count = comparison.members.len();
-        say(&format!("hashes agree with {count} members at revision {}", comparison.revision));
+        say(&format!("hashes agree with every voter at revision {}", comparison.revision));
         self.takeover.members = members;
         Ok(())
     }

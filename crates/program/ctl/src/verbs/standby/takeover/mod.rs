@@ -227,6 +227,7 @@ impl<'a> Command<'a> {
                 }
             }
             Step::StopFollowers => self.stop(followers).await?,
+            Step::AwaitFollowersDown if followers.is_empty() => {}
             Step::AwaitFollowersDown => {
                 until(timeout, async || self.are_down(&followers, false).await).await?;
                 say("stopped the source's followers");
