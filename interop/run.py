@@ -30,6 +30,7 @@ Jobs, all by default, in this order:
   quake-tikv     client-go's transactions on five stores under kills, pauses, cuts, splits, merges and moves; checked for snapshot isolation
   balance        client-go under a skewed load, while stores join and drain, and while a large region moves; --balance-full for figures
   moving         from etcd to Quorate and back, backups and restores, with equal HashKV
+  standby        a standby follows etcd under the differential job's requests, kills, alarms, a full disk and a promotion, and harms no member
   takeover       a standby takes over from etcd: killed at each step and taken back, under etcd's Go client, and by force
   packages       a release made twice, its unit judged by systemd; with --clean-root installed, run, upgraded and purged, and the image
   chart          the Helm chart validated, then installed, scaled and rolled on Kubernetes' own control plane
@@ -78,6 +79,7 @@ import post_quantum
 import proxy
 import secured
 import sites
+import standby
 import syscalls
 import tikv_clients
 import version_before
@@ -437,6 +439,7 @@ JOBS |= {"tikv-rust": tikv_clients.job_rust, "tikv-go": tikv_clients.job_go, "ti
          "ycsb": functools.partial(tikv_clients.job_ycsb, etcd=etcd), "quake-tikv": job_quake_tikv, "balance": tikv_clients.job_balance}
 JOBS["buckets"] = lambda options: [("buckets", buckets.run(options.binary))]
 JOBS["proxy"] = functools.partial(proxy.job, etcdctl=etcdctl, suites=suites)
+JOBS["standby"] = lambda options: standby.job(options, options.standby_etcd or etcd(), lambda: rust_program("differential"))
 JOBS["takeover"] = job_takeover
 JOBS["recovery"] = job_recovery
 JOBS["mishaps"] = lambda options: mishaps.run(options.binary, options.mishap_only, options.mishap_parts, options.seed)
@@ -448,6 +451,9 @@ def main():
     parser.add_argument("--quake-seed", type=int, default=1, help="chooses the faults of the quake job, and what its clients do")
     parser.add_argument("--breakable", type=Path, help="a quorate binary with the feature `mutants`; built when not given")
     parser.add_argument("--moving-etcd", type=Path, help="an earlier etcd for the moving job")
+    parser.add_argument("--standby-etcd", type=Path, help="an earlier etcd for the standby job")
+    parser.add_argument("--standby-entries", type=int, default=1000, help="how many entries etcd logs in each step of the standby job")
+    parser.add_argument("--standby-rate", type=int, metavar="SECONDS", help="the standby job only measures the lag behind etcd at its full rate")
     parser.add_argument("--before", action="append", metavar="RELEASE", help="a commit of version-before.txt, or a quorate binary, to upgrade from; may be repeated; --seed picks a commit when not given")
     parser.add_argument("--simulator", type=Path, help="quorate-sim, for the book; built when not given")
     parser.add_argument("--counter", type=Path, help="the library's example of that name, for the book; built when not given")

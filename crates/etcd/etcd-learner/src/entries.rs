@@ -32,14 +32,15 @@ pub enum UnknownEntry {
 
 /// The encoded command of an entry, with its caller; `None` if it changes nothing in the key space.
 ///
-/// etcd 3.4 logs new passwords in the clear. `hash` gives the bcrypt hash of one, or `None` if
-/// etcd would refuse it.
+/// `members` counts etcd's own. etcd 3.4 logs new passwords in the clear; `hash` gives the bcrypt
+/// hash of one, or `None` if etcd would refuse it.
 ///
 /// # Errors
 /// [`UnknownEntry`]. The entry must not be skipped.
 pub fn translate(
     entry: &Entry,
     release: Release,
+    members: usize,
     hash: &dyn Fn(&str) -> Option<String>,
 ) -> Result<Option<Bytes>, UnknownEntry> {
     // The others change the members.
@@ -62,7 +63,7 @@ pub fn translate(
                 if number == 100 {
                     caller = Caller::decode(body)?;
                 } else {
-                    found = command(number, body, release, hash)?;
+                    found = command(number, body, release, members, hash)?;
                 }
             }
         }
@@ -76,6 +77,7 @@ fn command(
     number: u32,
     body: Bytes,
     release: Release,
+    members: usize,
     hash: &dyn Fn(&str) -> Option<String>,
 ) -> Result<Option<Command>, UnknownEntry> {
     Ok(Some(match number {
@@ -83,7 +85,7 @@ fn command(
         5 => Command::DeleteRange(Message::decode(body)?),
         6 => {
             let mut txn = pb::TxnRequest::decode(body)?;
-            if release.drops_ranges() {
+            if release.drops_ranges(members) {
                 let stays =
                     |op: &pb::RequestOp| !matches!(op.request, Some(Request::RequestRange(_)));
                 txn.success.retain(stays);
@@ -96,17 +98,20 @@ fn command(
         9 => Command::LeaseRevoke(Message::decode(body)?),
         10 => Command::Alarm(Message::decode(body)?),
         11 => Command::LeaseCheckpoint(Message::decode(body)?),
-        _ => return Ok(auth_change(number, body, hash)?.map(Command::from)),
+        _ => return Ok(auth_change(number, body, release, hash)?.map(Command::from)),
     }))
 }
 
 fn auth_change(
     number: u32,
     body: Bytes,
+    release: Release,
     hash: &dyn Fn(&str) -> Option<String>,
 ) -> Result<Option<AuthChange>, UnknownEntry> {
     let password = |plain: &str, hashed: &str| match (plain, hashed) {
-        (plain, "") if !plain.is_empty() => hash(plain).map(Bytes::from),
+        (plain, "") if !plain.is_empty() || release.logs_passwords() => {
+            hash(plain).map(Bytes::from)
+        }
         _ => STANDARD.decode(hashed).ok().map(Bytes::from),
     };
     let user =
@@ -151,35 +156,38 @@ mod tests {
         number: u32,
         body: &impl Message,
         version: &str,
+        members: usize,
     ) -> Result<Command, UnknownEntry> {
         let mut data = Vec::new();
         message::encode(number, body, &mut data);
         let entry = Entry { data: data.into(), ..Entry::default() };
         let hash = |plain: &str| Some(format!("hash of {plain}"));
-        let bytes = translate(&entry, Release::parse(version).unwrap(), &hash)?;
+        let bytes = translate(&entry, Release::parse(version).unwrap(), members, &hash)?;
         Ok(Command::decode(&bytes.unwrap()).unwrap())
     }
 
     #[test]
     fn unknown_request_is_an_error() {
-        assert!(matches!(translated(12, &(), "3.7.2"), Err(UnknownEntry::Field(12))));
+        assert!(matches!(translated(12, &(), "3.7.2", 3), Err(UnknownEntry::Field(12))));
     }
 
     #[test]
     fn plain_password_never_reaches_the_command() {
         let add =
             pb::AuthUserAddRequest { name: "u".into(), password: "p".into(), ..<_>::default() };
-        let Command::Auth(command) = translated(1100, &add, "3.4.23").unwrap() else { panic!() };
+        let Command::Auth(command) = translated(1100, &add, "3.4.23", 3).unwrap() else { panic!() };
         assert!(
             matches!(command.change, Some(AuthChange::UserAdd(it)) if it.password == "hash of p")
         );
     }
 
     #[test]
-    fn ranges_of_a_transaction_are_dropped_before_3_7() {
+    fn ranges_of_a_transaction_are_dropped_before_3_7_unless_one_member_is_alone() {
         let range = pb::RequestOp { request: Some(Request::RequestRange(<_>::default())) };
         let txn = pb::TxnRequest { success: vec![range], ..<_>::default() };
-        assert_eq!(translated(6, &txn, "3.6.4").unwrap(), Command::Txn(<_>::default()));
-        assert_eq!(translated(6, &txn, "3.7.2").unwrap(), Command::Txn(txn));
+        assert_eq!(translated(6, &txn, "3.6.4", 3).unwrap(), Command::Txn(<_>::default()));
+        for (version, members) in [("3.7.2", 3), ("3.6.4", 1)] {
+            assert_eq!(translated(6, &txn, version, members).unwrap(), Command::Txn(txn.clone()));
+        }
     }
 }

@@ -1,8 +1,9 @@
 //! The releases of etcd whose rules are known.
 //!
-//! Source: `apply_auth.go` or `apply/auth.go`, and `removeNeedlessRangeReqs`, of etcd 3.5.9, 3.5.10,
-//! 3.5.23, 3.5.30, 3.6.0, 3.6.8, 3.6.12 and 3.7.0. A release between two of them is taken for the
-//! earlier one, and 3.4 for 3.5.9.
+//! Source: `apply_auth.go` or `apply/auth.go`, `auth/store.go`, `quota.go` and
+//! `removeNeedlessRangeReqs` of etcd 3.4.23, 3.5.0, 3.5.7 to 3.5.9, 3.5.16, 3.5.23, 3.5.30, 3.6.0,
+//! 3.6.8, 3.6.9, 3.6.12 and 3.7.1. A release between them is placed by the date of the backport:
+//! etcd#15294, etcd#16005, etcd#21677 and the check of nested transactions in 3.6.9.
 
 use std::fmt;
 
@@ -25,25 +26,33 @@ impl Release {
         Some(Self { minor, patch })
     }
 
-    /// Its checks of permissions.
+    /// Its rules for applying entries.
     pub fn rules(self) -> EtcdRules {
-        let checks_whole_txns = match self.minor {
-            4 => false,
-            5 => self.patch >= 30,
-            6 => self.patch >= 12,
-            _ => true,
-        };
         EtcdRules {
-            checks_nested_txns: checks_whole_txns,
-            checks_txn_puts: checks_whole_txns,
-            root_revokes_any: self >= Self { minor: 5, patch: 10 },
+            checks_nested_txns: self.is_from([42, 28, 9]),
+            checks_txn_puts: self.is_from([44, 30, 11]),
+            root_revokes_any: self.is_from([27, 10, 0]),
+            grants_empty_ranges: !self.is_from([25, 8, 0]),
+            overlooks_nested_puts: self.minor < 7,
+            alarms_replace_each_other: self.minor < 6,
         }
     }
 
-    /// Whether a member without a waiting client drops the ranges of a transaction before it checks
-    /// and applies it.
-    pub(crate) fn drops_ranges(self) -> bool {
-        self.minor < 7
+    /// Whether a cluster with this many members applies a transaction without its ranges. Before
+    /// 3.7, all members but the one with the waiting client do, so a range that fails makes them
+    /// differ. The standby sides with the others, if there are any.
+    pub(crate) fn drops_ranges(self, members: usize) -> bool {
+        self.minor < 7 && members > 1
+    }
+
+    /// Whether its log holds every new password in the clear, also an empty one.
+    pub(crate) fn logs_passwords(self) -> bool {
+        self.minor == 4
+    }
+
+    /// Whether it has a change that came with these patch releases of 3.4, 3.5 and 3.6.
+    fn is_from(self, patches: [u32; 3]) -> bool {
+        (4..).zip(patches).all(|(minor, first)| minor != self.minor || self.patch >= first)
     }
 }
 
@@ -68,14 +77,16 @@ mod tests {
 
     #[test]
     fn rules_follow_the_patch_release() {
-        let rules = |version| {
+        let checks = |version| {
             let rules = Release::parse(version).unwrap().rules();
-            (rules.checks_nested_txns, rules.root_revokes_any)
+            let refuses_empty = !rules.grants_empty_ranges;
+            [refuses_empty, rules.root_revokes_any, rules.checks_nested_txns, rules.checks_txn_puts]
+                .map(u8::from)
         };
-        let found = ["3.4.23", "3.5.16", "3.5.30", "3.6.8", "3.7.0"].map(rules);
-        assert_eq!(
-            found,
-            [(false, false), (false, true), (true, true), (false, true), (true, true)]
-        );
+        assert_eq!(["3.4.23", "3.5.7"].map(checks), [[0, 0, 0, 0]; 2]);
+        assert_eq!(checks("3.5.9"), [1, 0, 0, 0]);
+        assert_eq!(["3.5.16", "3.6.8"].map(checks), [[1, 1, 0, 0]; 2]);
+        assert_eq!(checks("3.6.9"), [1, 1, 1, 0]);
+        assert_eq!(["3.5.30", "3.6.12", "3.7.0"].map(checks), [[1, 1, 1, 1]; 3]);
     }
 }

@@ -22,6 +22,9 @@ pub struct Message {
     pub(crate) from: u64,
     #[prost(uint64, tag = "4")]
     pub(crate) term: u64,
+    /// In an append, the term of the entry before its first.
+    #[prost(uint64, tag = "5")]
+    pub(crate) log_term: u64,
     /// In an append, the entry before its first. In a response, the entry that it is about.
     #[prost(uint64, tag = "6")]
     pub(crate) index: u64,

@@ -13,7 +13,7 @@ use crate::{SourceError, SourceHash, StandbyDriver, follower::shortened, now_ms}
 
 /// How often the leader looks whether a comparison is due.
 const POLL: Duration = Duration::from_secs(1);
-/// The pause after a comparison that no member answered.
+/// The pause after a comparison that could not be made.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 /// A member applies an entry a moment after it commits, so it may lack the standby's revision.
 const APPLY_PAUSE: Duration = Duration::from_millis(50);
@@ -44,9 +44,11 @@ impl StandbyDriver {
         let record = record.filter(|it| it.is_loaded() && !it.is_written);
         let record = record.ok_or_else(|| local(&"the standby holds no state of its source"))?;
         let revision = reader.revision();
+        // Asked for its compacted revision, etcd refuses, or gives the hash from before.
+        let asked = if revision == reader.compact_revision() { 0 } else { revision };
         let own = tokio::task::spawn_blocking(move || reader.hash_kv(revision));
         sleep(APPLY_PAUSE).await;
-        let theirs = Arc::clone(source).hashes(revision).await;
+        let theirs = Arc::clone(source).hashes(asked).await;
         let own = own.await.map_err(|error| local(&error))?.map_err(|error| local(&error))?;
         let members = theirs?.into_iter().map(|member| judge(own, member)).collect();
         let new = Comparison { time_ms, revision, hash: own.hash, members };
@@ -59,6 +61,9 @@ fn judge(own: HashKv, SourceHash { id, name, client_urls, hash }: SourceHash) ->
     // Before its first compaction, a member reports 0 or -1.
     let compacted = |hash: &HashKv| hash.compact_revision.max(0);
     let (verdict, hash, note) = match hash {
+        Ok(theirs) if theirs.hash_revision != own.hash_revision => {
+            (Verdict::Unknown, theirs.hash, format!("it was at revision {}", theirs.hash_revision))
+        }
         Ok(theirs) if compacted(&theirs) != compacted(&own) => {
             let note = format!("it had compacted to revision {}", theirs.compact_revision);
             (Verdict::Unknown, theirs.hash, note)

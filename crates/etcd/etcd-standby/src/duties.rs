@@ -149,7 +149,9 @@ fn unverified(record: &StandbyRecord, now_ms: u64, interval: Duration) -> Option
     } else if silent.is_empty() {
         None
     } else {
-        found(Severity::Note, format!("the standby's hash could not be compared with {silent}"))
+        let is_alone = members_with(record, Verdict::Unknown).len() == comparison.members.len();
+        let severity = if is_alone { Severity::Warning } else { Severity::Note };
+        found(severity, format!("the standby's hash could not be compared with {silent}"))
     }
 }
 

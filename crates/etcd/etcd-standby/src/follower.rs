@@ -7,14 +7,16 @@ use quorate_etcd_kv::{
     FEATURE_LEVEL_RECOVERY,
     standby::{Fault, Observation, Phase, StandbyChange, StandbyRecord},
 };
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
-use crate::{Sink, Source, SourceError, StandbyDriver, now_ms};
+use crate::{Sink, Source, SourceError, StandbyDriver, backoff::Backoff, now_ms};
 
 /// How often a member looks at its role and the standby's phase.
 const POLL: Duration = Duration::from_millis(25);
 /// The pause after an error.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
+/// The longest pause after errors that make the source send the same data again.
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(16);
 /// The shortest time between two observations in the log.
 const OBSERVATION_PAUSE: Duration = Duration::from_secs(1);
 /// An observation that has not changed is repeated after this time, to show that it is current.
@@ -33,26 +35,35 @@ pub(crate) struct Link {
 
 impl StandbyDriver {
     pub(crate) async fn follow(self: Arc<Self>, source: Arc<dyn Source>) {
+        let mut backoff = Backoff::new(RETRY_PAUSE, RETRY_PAUSE_MAX);
+        let position = || self.record().map(|record| record.position);
         loop {
             if !self.should_follow() {
+                backoff.reset();
                 *self.link.lock() = Link::default();
                 sleep(POLL).await;
                 continue;
             }
-            let ended = async {
+            let ended = async || {
                 while self.should_follow() {
                     sleep(POLL).await;
                 }
             };
+            let before = position();
             let failed = tokio::select! {
                 Err(error) = self.attempt(&source) => Some(error),
-                () = ended => None,
+                () = ended() => None,
             };
             self.remove_base();
-            if failed.is_some() {
-                self.link.lock().fault = failed;
-                sleep(RETRY_PAUSE).await;
+            let Some(error) = failed else { continue };
+            if position() != before || matches!(error.fault, Fault::Unreachable | Fault::NotMember)
+            {
+                backoff.reset();
             }
+            backoff.fail();
+            self.link.lock().fault = Some(error);
+            // A member that no longer leads need not wait.
+            let _ = timeout(backoff.left(), ended()).await;
         }
     }
 
@@ -93,7 +104,11 @@ impl StandbyDriver {
         self.handle.propose_for_standby(change).await?;
         match self.record().map(|record| record.halt) {
             Some(halt) if halt.is_empty() => Ok(()),
-            halt => Err(SourceError::new(Fault::Unsupported, halt.unwrap_or_default())),
+            halt => {
+                let why = halt.unwrap_or_default();
+                tracing::error!(why, "the standby has halted");
+                Err(SourceError::new(Fault::Unsupported, why))
+            }
         }
     }
 
@@ -109,12 +124,26 @@ impl StandbyDriver {
             let old = record.observation.unwrap_or_default();
             let mut new = link.observation(&old, record.position);
             let is_news = new != old;
+            if new.fault != old.fault {
+                log_fault(&new);
+            }
             new.time_ms = now_ms();
             if is_news || new.time_ms.abs_diff(old.time_ms) >= OBSERVATION_REPEAT_MS {
                 // A failed one is made anew.
                 let _ = self.handle.propose_for_standby(StandbyChange::Observe(new)).await;
             }
         }
+    }
+}
+
+fn log_fault(new: &Observation) {
+    let why = &new.fault_text;
+    if new.fault() == Fault::Promoted {
+        tracing::error!(why, "the standby was promoted: remove it from its source now");
+    } else if new.fault() == Fault::None {
+        tracing::info!("the standby follows its source");
+    } else {
+        tracing::warn!(why, "the standby does not follow its source");
     }
 }
 

@@ -9,6 +9,7 @@
 //! Only the standby's leader follows. All that it learns goes through the standby's log, its
 //! reports too, so any member can answer for the standby and a new leader continues exactly.
 
+mod backoff;
 mod base;
 mod compare;
 mod duties;

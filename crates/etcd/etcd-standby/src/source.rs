@@ -28,7 +28,7 @@ pub trait Source: Debug + Send + Sync {
     /// that ends. After an error it is called again.
     fn follow(self: Arc<Self>, sink: Sink) -> BoxFuture<Result<Infallible, SourceError>>;
 
-    /// `HashKV` at `revision` of every voter. Any member may call it.
+    /// `HashKV` at `revision` of every voter; with 0, at each one's newest. Any member may call it.
     fn hashes(self: Arc<Self>, revision: i64) -> BoxFuture<Result<Vec<SourceHash>, SourceError>>;
 }
 
@@ -99,11 +99,25 @@ impl Sink {
         self.0.commit(StandbyChange::Follow(batch)).await
     }
 
+    /// Admits `bytes` of a download, which must leave the disk its reserve.
+    ///
+    /// # Errors
+    /// The standby is out of space.
+    pub fn check_room(&self, bytes: usize) -> Result<(), SourceError> {
+        Ok(self.0.handle.check_room_for_standby(bytes)?)
+    }
+
+    /// Stops following for good, and returns the error with which the source ends.
+    pub async fn halt(&self, why: String) -> SourceError {
+        let ended = SourceError::new(Fault::OtherSource, &why);
+        self.0.commit(StandbyChange::Halt(why)).await.err().unwrap_or(ended)
+    }
+
     /// Merges the bbolt file at [`Sink::base_path`] into the standby, and removes it. `index` is
     /// the entry that it stands for, if the source names one. Returns the new position.
     ///
     /// # Errors
-    /// The file is damaged, or older than the standby's state; those of [`Sink::apply`].
+    /// The file is damaged, or does not continue the standby's history; those of [`Sink::apply`].
     pub async fn load_base(&self, source_id: u64, index: Option<u64>) -> Result<u64, SourceError> {
         let loaded = self.0.load_base(source_id, index).await;
         self.0.remove_base();

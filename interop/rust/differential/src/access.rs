@@ -6,7 +6,7 @@
 //! JSON web tokens are swapped: each server is shown those that the other one has signed. They are fetched anew after each change of
 //! users or roles, which makes them void in etcd alone.
 
-mod generate;
+pub mod generate;
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -234,7 +234,8 @@ fn line(name: &str) -> Call {
     Call::Range(pb::RangeRequest { key, range_end, ..Default::default() })
 }
 
-fn lacks_token(answer: &Answer) -> bool {
+/// Whether a new login may help.
+pub fn lacks_token(answer: &Answer) -> bool {
     let Answer::Failed { code, message } = answer else { return false };
     *code == Code::Unauthenticated
         || message.ends_with("user name is empty")

@@ -9,6 +9,8 @@
 //! Then come `--access-requests` of users with random permissions (`access.rs`).
 //! `--quorate` may be a second etcd (a file named `etcd`). `--plant N` alters the answer to request N on the right, to see that it is found.
 //!
+//! `differential load …` sends such requests to one running cluster, and compares nothing: see `load.rs`.
+//!
 //! The last line is `requests=N watches=N events=N differences=N`.
 
 mod accepted;
@@ -16,6 +18,7 @@ mod access;
 mod call;
 mod dice;
 mod generate;
+mod load;
 mod overlap;
 mod server;
 mod services;
@@ -115,6 +118,9 @@ struct Run {
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<ExitCode> {
+    if std::env::args().nth(1).is_some_and(|word| word == "load") {
+        return load::run().await.map(|()| ExitCode::SUCCESS);
+    }
     let options = Options::parse()?;
     let home = tempfile::Builder::new().prefix("quorate-differential-").tempdir()?;
     let site = |port| Site { home: home.path(), port, auth_token: &options.auth_token };

@@ -257,7 +257,7 @@ impl AuthStore {
         self.users.get(name).map(|user| User::clone(user)).ok_or(AuthError::UserNotFound)
     }
 
-    fn copy_of_role(&self, name: &str) -> Result<authpb::Role, AuthError> {
+    pub(super) fn copy_of_role(&self, name: &str) -> Result<authpb::Role, AuthError> {
         self.roles
             .get(name.as_bytes())
             .map(|role| role.record.clone())
@@ -268,11 +268,11 @@ impl AuthStore {
         refuse_if(self.is_enabled && is_root, AuthError::InvalidManagement)
     }
 
-    fn next_revision(&self) -> u64 {
+    pub(super) fn next_revision(&self) -> u64 {
         self.revision.saturating_add(1)
     }
 
-    fn check_room(&self) -> Result<(), AuthError> {
+    pub(super) fn check_room(&self) -> Result<(), AuthError> {
         let users = self.users.values().map(|user| RECORD_BYTES + user.record.encoded_len());
         let roles = self.roles.values().map(|role| &role.record);
         let roles =

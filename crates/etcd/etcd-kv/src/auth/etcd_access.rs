@@ -6,11 +6,11 @@
 //!
 //! Source: etcd `server/etcdserver/apply/auth.go`, `server/auth/store.go` (`isOpPermitted`).
 
-use quorate_engine::View;
+use quorate_engine::{Staged, View};
 use quorate_etcd_proto::etcdserverpb::{self as pb, request_op::Request};
 
 use super::{Access, AuthError, AuthStore, Caller, Right};
-use crate::{Command, ReadError, lease, standby::EtcdRules};
+use crate::{Command, KeyRange, ReadError, lease, standby::EtcdRules};
 
 /// The permissions of the caller in the header of one of etcd's entries.
 pub(crate) struct EtcdAccess<'a> {
@@ -90,5 +90,35 @@ impl<'a> EtcdAccess<'a> {
 
     fn current(&self) -> Result<&Access<'a>, AuthError> {
         self.access.as_ref().filter(|_| !self.is_outdated).ok_or(AuthError::InvalidToken)
+    }
+}
+
+impl AuthStore {
+    /// Grants a permission as etcd does, which looks for one to replace only at the first with the
+    /// same key.
+    pub(crate) fn grant_as_etcd(
+        &mut self,
+        staged: &mut Staged,
+        grant: &pb::AuthRoleGrantPermissionRequest,
+        rules: EtcdRules,
+    ) -> Result<(), AuthError> {
+        let new = grant.perm.clone().ok_or(AuthError::PermissionNotGiven)?;
+        let names_a_key = KeyRange::new(&new.key, &new.range_end).contains(&new.key);
+        if !rules.grants_empty_ranges && (new.key.is_empty() || !names_a_key) {
+            return Err(AuthError::InvalidManagement);
+        }
+        let mut role = self.copy_of_role(&grant.name)?;
+        let all = &mut role.key_permission;
+        let first = all.iter_mut().find(|old| old.key == new.key);
+        if let Some(old) = first.filter(|old| old.range_end == new.range_end) {
+            old.perm_type = new.perm_type;
+        } else {
+            self.check_room()?;
+            all.insert(all.partition_point(|old| old.key <= new.key), new);
+        }
+        self.put_role(staged, role);
+        self.revision = self.next_revision();
+        self.put_head(staged);
+        Ok(())
     }
 }

@@ -70,6 +70,7 @@ impl Run<'_> {
             self.replace_auth(step)?;
             replace(&mut self.staged, LEASE, &[])?;
             record.source_alarms.clear();
+            record.lifted_alarms.clear();
             step.alarms.iter().for_each(|alarm| record.raise_source_alarm(*alarm));
         }
         for BaseRow { key, value } in &step.leases {

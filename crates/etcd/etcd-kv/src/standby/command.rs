@@ -11,7 +11,7 @@ use crate::Command;
 #[derive(Clone, PartialEq, Message)]
 pub struct StandbyCommand {
     /// Always set in a decoded command.
-    #[prost(oneof = "StandbyChange", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 15")]
+    #[prost(oneof = "StandbyChange", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 15")]
     pub change: Option<StandbyChange>,
 }
 
@@ -33,6 +33,9 @@ pub enum StandbyChange {
     /// Records a comparison of hashes.
     #[prost(message, tag = "5")]
     Compare(Comparison),
+    /// Stops following for good, for this reason.
+    #[prost(string, tag = "10")]
+    Halt(String),
     /// Stops following, if the position is at least this index. With 0, also after a halt.
     #[prost(uint64, tag = "6")]
     Seal(u64),
@@ -57,6 +60,7 @@ impl StandbyChange {
             Self::Begin(_) => "begin",
             Self::Follow(_) => "follow",
             Self::Load(_) => "load",
+            Self::Halt(_) => "halt",
             Self::Observe(_) => "observe",
             Self::Compare(_) => "compare",
             Self::Seal(_) => "seal",
@@ -112,7 +116,7 @@ pub struct FollowedEntry {
     pub command: Bytes,
 }
 
-/// The checks of permissions in which etcd's releases differ.
+/// The rules in which etcd's releases differ.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct EtcdRules {
     /// The operations of nested transactions are checked.
@@ -124,6 +128,15 @@ pub struct EtcdRules {
     /// A user with the `root` role may revoke any lease, even with an outdated auth revision.
     #[prost(bool, tag = "3")]
     pub root_revokes_any: bool,
+    /// A role may be granted a range that holds no key.
+    #[prost(bool, tag = "4")]
+    pub grants_empty_ranges: bool,
+    /// A space alarm does not refuse the puts of nested transactions.
+    #[prost(bool, tag = "5")]
+    pub overlooks_nested_puts: bool,
+    /// Only the kind of alarm that was raised last has an effect, and none once a kind is cleared.
+    #[prost(bool, tag = "6")]
+    pub alarms_replace_each_other: bool,
 }
 
 /// One step of merging a base, which is a backup of the source, into the key space.

@@ -1,8 +1,8 @@
 //! Applies a source's entries by the source's rules.
 
-use quorate_etcd_proto::etcdserverpb::{
-    AlarmMember, AlarmRequest, AlarmType, alarm_request::AlarmAction,
-};
+use std::sync::Arc;
+
+use quorate_etcd_proto::etcdserverpb::{AlarmType, RequestOp, request_op::Request};
 
 use super::{
     EtcdRules, FollowedBatch, FollowedEntry, Phase, StandbyRecord,
@@ -12,14 +12,11 @@ use super::{
 use crate::{
     Command, Error, ReadError, RequestError,
     alarm::Raised,
-    auth::{AuthError, EtcdAccess},
+    auth::{AuthChange, AuthCommand, AuthError, EtcdAccess},
     change::ReplyRoom,
     read_view,
     run::{self, Run},
 };
-
-/// The most alarms of a source that are kept. Of each kind one is always kept.
-const SOURCE_ALARMS_MAX: usize = 1024;
 
 impl StandbyRecord {
     /// Checks that it takes data from this source now.
@@ -27,23 +24,6 @@ impl StandbyRecord {
         require(self.phase() == Phase::Following, WrongPhase)?;
         require(self.halt.is_empty(), Halted)?;
         require(self.source_id == 0 || self.source_id == source_id, OtherSource)
-    }
-
-    pub(super) fn raise_source_alarm(&mut self, alarm: AlarmMember) {
-        let has_room =
-            self.source_alarms.len() < SOURCE_ALARMS_MAX || !self.has_source_alarm(alarm.alarm());
-        if has_room && alarm.alarm() != AlarmType::None && !self.source_alarms.contains(&alarm) {
-            self.source_alarms.push(alarm);
-        }
-    }
-
-    fn follow_alarm(&mut self, request: AlarmRequest) {
-        let alarm = AlarmMember { member_id: request.member_id, alarm: request.alarm };
-        match request.action() {
-            AlarmAction::Activate => self.raise_source_alarm(alarm),
-            AlarmAction::Deactivate => self.source_alarms.retain(|raised| *raised != alarm),
-            AlarmAction::Get => {}
-        }
     }
 }
 
@@ -84,7 +64,7 @@ impl Run<'_> {
             Err(error) => return Ok(Some(format!("cannot be read: {error}"))),
         };
         if let Command::Alarm(request) = command {
-            record.follow_alarm(request);
+            record.follow_alarm(request, rules.is_some_and(|it| it.alarms_replace_each_other));
             return Ok(None);
         }
         if !command.is_refused_by_standby() || matches!(command, Command::Sites(_)) {
@@ -98,22 +78,38 @@ impl Run<'_> {
             if read_view::split(access.command(&command))?.is_err() {
                 return Ok(None);
             }
-            raised.nospace = record.has_source_alarm(AlarmType::Nospace);
+            raised.nospace = record.has_source_alarm(AlarmType::Nospace)
+                && !(rules.overlooks_nested_puts && is_txn_without_direct_put(&command));
             raised.corrupt = record.has_source_alarm(AlarmType::Corrupt);
         }
         let admitted = run::admit(raised, &command).map_err(ReadError::from);
-        let outcome = read_view::split(admitted.and_then(|()| self.execute(command)))?;
+        let outcome = read_view::split(admitted.and_then(|()| self.execute_by(rules, command)))?;
         let revision = self.state.revision;
         Ok(match outcome {
             Err(error) if rules.is_none() || is_stricter_than_etcd(error) => {
                 Some(format!("is refused here: {error}"))
             }
-            Ok(_) | Err(_) if entry.revision != 0 && entry.revision != revision => {
+            Ok(()) | Err(_) if entry.revision != 0 && entry.revision != revision => {
                 Some(format!("led to revision {} there, and to {revision} here", entry.revision))
             }
-            Ok(_) | Err(_) => None,
+            Ok(()) | Err(_) => None,
         })
     }
+
+    fn execute_by(&mut self, rules: Option<EtcdRules>, command: Command) -> Result<(), ReadError> {
+        if let Command::Auth(AuthCommand { change: Some(AuthChange::RoleGrantPermission(grant)) }) =
+            &command
+            && let Some(rules) = rules
+        {
+            return Ok(Arc::make_mut(self.auth).grant_as_etcd(&mut self.staged, grant, rules)?);
+        }
+        self.execute(command).map(drop)
+    }
+}
+
+fn is_txn_without_direct_put(command: &Command) -> bool {
+    let is_put = |op: &RequestOp| matches!(op.request, Some(Request::RequestPut(_)));
+    matches!(command, Command::Txn(txn) if !txn.success.iter().chain(&txn.failure).any(is_put))
 }
 
 /// Whether etcd applies a logged request that is refused here with this error. etcd validates a

@@ -11,6 +11,7 @@
 //!
 //! Format: `docs/formats/standby.md`.
 
+mod alarms;
 mod base;
 mod command;
 mod follow;
@@ -18,6 +19,8 @@ mod phases;
 mod record;
 mod rpc;
 mod takeover;
+#[cfg(test)]
+mod tests;
 
 pub use command::{
     BaseRow, BaseStep, EtcdRules, FollowedBatch, FollowedEntry, StandbyChange, StandbyCommand,

@@ -54,6 +54,10 @@ impl Run<'_> {
         };
         match change {
             StandbyChange::Begin(_) => {}
+            StandbyChange::Halt(why) => {
+                record.accepts(record.source_id)?;
+                record.halt = why;
+            }
             StandbyChange::Follow(batch) => self.follow(&mut record, &batch)?,
             StandbyChange::Load(step) => self.load(&mut record, step)?,
             StandbyChange::Observe(observation) => record.observation = Some(observation),

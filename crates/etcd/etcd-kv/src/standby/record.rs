@@ -47,9 +47,12 @@ pub struct StandbyRecord {
     /// The reason why it has stopped following for good; empty otherwise.
     #[prost(string, tag = "7")]
     pub halt: String,
-    /// The alarms that are raised at the source, at the position.
+    /// The alarms that are raised at the source and in effect, at the position.
     #[prost(message, repeated, tag = "8")]
     pub source_alarms: Vec<AlarmMember>,
+    /// Those that have lost their effect: see [`super::EtcdRules::alarms_replace_each_other`].
+    #[prost(message, repeated, tag = "12")]
+    pub lifted_alarms: Vec<AlarmMember>,
     /// The leader's last report of its link to the source.
     #[prost(message, optional, tag = "9")]
     pub observation: Option<Observation>,

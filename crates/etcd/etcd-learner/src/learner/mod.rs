@@ -26,6 +26,9 @@ pub const HELD_BYTES_MAX: usize = 64 << 20;
 
 /// An append that came early waits this many ticks for those before it.
 const GAP_TICKS: u32 = 2;
+/// A deposed leader steps down within this many ticks, so one that stays behind the position for
+/// longer has another log.
+const OTHER_LOG_TICKS: u32 = 400;
 
 /// One learner of an etcd cluster.
 #[derive(Debug)]
@@ -40,6 +43,8 @@ pub struct Learner {
     /// The last entry that is applied or held, and known to be committed.
     commit: u64,
     is_loading: bool,
+    /// The standby has a part of a snapshot, which no entry continues.
+    needs_snapshot: bool,
     is_promoted: bool,
     leader: Leader,
 }
@@ -65,6 +70,10 @@ struct Leader {
     owed_rejection: Option<u64>,
     owed_heartbeat: Option<Bytes>,
     silent_ticks: u32,
+    /// The highest commit index in any of its messages.
+    named_commit: u64,
+    /// The ticks for which it was heard since it showed a commit in its term.
+    established_ticks: Option<u32>,
 }
 
 impl Learner {
@@ -78,9 +87,15 @@ impl Learner {
             source_commit: position,
             commit: position,
             is_loading: false,
+            needs_snapshot: false,
             is_promoted: false,
             leader: Leader::default(),
         }
+    }
+
+    /// Rejects all entries until a snapshot arrives, which makes a leader send one.
+    pub fn require_snapshot(&mut self) {
+        self.needs_snapshot = true;
     }
 
     /// Takes a message. Call [`Learner::next_response`] and [`Learner::committed`] afterwards.
@@ -88,13 +103,17 @@ impl Learner {
         if !matches!(message.kind, APPEND | HEARTBEAT) || !self.heed(&message) || self.is_loading {
             return;
         }
+        self.leader.named_commit = self.leader.named_commit.max(message.commit);
+        if message.log_term == message.term && message.index <= message.commit {
+            self.leader.established_ticks.get_or_insert(0);
+        }
         if message.kind == HEARTBEAT {
             // A heartbeat's commit index is at most what the leader believes this member to have.
             self.leader.is_ahead |= message.commit > self.last();
             self.leader.owed_heartbeat = Some(message.context);
             return self.advance_commit(message.commit.min(self.leader.matched));
         }
-        if message.index > self.last() {
+        if message.index > self.last() || self.needs_snapshot {
             return self.hold_early(message);
         }
         self.append(message);
@@ -138,7 +157,8 @@ impl Learner {
     /// Notes that the snapshot is loaded, and stands for the log up to `position`.
     pub fn loaded(&mut self, position: u64) {
         self.applied(position);
-        self.is_loading = false;
+        self.leader.named_commit = self.leader.named_commit.max(position);
+        (self.is_loading, self.needs_snapshot) = (false, false);
     }
 
     /// Notes whether etcd counts this member as a voter. Its commits may then need this member's
@@ -153,6 +173,9 @@ impl Learner {
     pub fn tick(&mut self) {
         let leader = &mut self.leader;
         leader.silent_ticks = leader.silent_ticks.saturating_add(1);
+        if let Some(ticks) = leader.established_ticks.as_mut() {
+            *ticks = ticks.saturating_add((leader.silent_ticks <= OTHER_LOG_TICKS / 10).into());
+        }
         let Some((index, ticks)) = &mut leader.gap else { return };
         *ticks += 1;
         if *ticks >= GAP_TICKS {
@@ -191,7 +214,8 @@ impl Learner {
             return Some(Message { kind: APPEND_RESPONSE, index, ..blank });
         }
         let index = leader.owed_rejection.take()?;
-        Some(Message { kind: APPEND_RESPONSE, index, reject: true, reject_hint: last, ..blank })
+        let reject_hint = if self.needs_snapshot { 0 } else { last };
+        Some(Message { kind: APPEND_RESPONSE, index, reject: true, reject_hint, ..blank })
     }
 
     /// The source's commit index, as last heard.
@@ -213,6 +237,13 @@ impl Learner {
     /// data was replaced.
     pub fn has_lost_entries(&self) -> bool {
         self.leader.is_ahead
+    }
+
+    /// Whether the leader has committed less than the standby has applied, as after etcd was
+    /// restored from a backup.
+    pub fn has_other_log(&self) -> bool {
+        self.leader.established_ticks >= Some(OTHER_LOG_TICKS)
+            && self.leader.named_commit < self.position
     }
 
     fn last(&self) -> u64 {

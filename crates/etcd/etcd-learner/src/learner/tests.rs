@@ -71,6 +71,41 @@ fn learner_is_silent_while_it_loads_a_snapshot() {
 }
 
 #[test]
+fn part_of_a_snapshot_is_continued_only_by_a_snapshot() {
+    let mut learner = Learner::new(ME, 5);
+    learner.require_snapshot();
+    learner.receive(append(1, 5, 3, 8));
+    (0..GAP_TICKS).for_each(|_| learner.tick());
+    let response = learner.next_response().unwrap();
+    assert_eq!((response.reject, response.reject_hint), (true, 0));
+    assert_eq!(learner.committed(usize::MAX), []);
+    let snapshot = Some(Snapshot { metadata: Some(SnapshotMetadata { index: 70 }) });
+    assert!(learner.receive_snapshot(&Message { snapshot, ..from_leader(SNAPSHOT, 1, 0) }));
+    learner.loaded(70);
+    learner.receive(append(1, 70, 1, 71));
+    assert_eq!(learner.committed(usize::MAX), [entry(71, 1)]);
+}
+
+#[test]
+fn only_a_lasting_leader_with_fewer_commits_has_another_log() {
+    let has_other_log = |log_term, commit, is_heard| {
+        let mut learner = Learner::new(ME, 50);
+        learner.receive(Message { log_term, ..append(2, 10, 0, commit) });
+        for _ in 0..OTHER_LOG_TICKS {
+            if is_heard {
+                learner.receive(from_leader(HEARTBEAT, 2, 0));
+            }
+            learner.tick();
+        }
+        learner.has_other_log()
+    };
+    assert!(has_other_log(2, 10, true));
+    assert!(!has_other_log(2, 50, true), "it has all of the position");
+    assert!(!has_other_log(1, 10, true), "it has not committed in its term");
+    assert!(!has_other_log(2, 10, false), "it was deposed");
+}
+
+#[test]
 fn held_entries_are_bounded() {
     let mut learner = Learner::new(ME, 0);
     let data = Bytes::from(vec![0; HELD_BYTES_MAX / 2]);

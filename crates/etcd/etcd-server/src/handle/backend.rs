@@ -397,9 +397,10 @@ impl Backend for Handle {
     }
 
     fn snapshot(&self) -> Result<SnapshotStream, ServerError> {
-        self.refuse_if_loading()?;
+        let reader = self.reader();
+        self.refuse_if_loading(&reader)?;
         self.warn_if_backup_lacks_regions();
-        let mut export = Export::new(self.reader(), self.provenance());
+        let mut export = Export::new(reader, self.provenance());
         let next = move || {
             let chunk = export.next()?.map_err(|error| ServerError::Internal(error.to_string()));
             Some(chunk.map(|chunk| (chunk, export.size_bytes())))

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use quorate_etcd_api::backend::ServerError;
 use quorate_etcd_kv::{
-    Command,
+    Command, Reader,
     standby::{StandbyChange, StandbyRefusal},
 };
 use quorate_host::{
@@ -26,25 +26,48 @@ impl Handle {
         let grows = matches!(change, StandbyChange::Follow(_) | StandbyChange::Load(_));
         let command = Command::from(change);
         if grows {
-            let (used_bytes, quota_bytes) = self.quota_use();
-            let is_full = self.0.state.reader.load().is_out_of_space() || used_bytes > quota_bytes;
-            if is_full || !self.0.config.disk.keys.admit(|| command.record_len()) {
-                return Err(quorate_etcd_kv::RequestError::NoSpace.into());
-            }
+            self.check_room_for_standby(command.record_len())?;
         }
         let slot = Slot::here();
         self.0.propose(&command, Scope::Anywhere, Some(Waiter::Task(Arc::clone(&slot))));
         reply(Wait(slot).await).map(drop)
     }
 
+    /// Admits `bytes` of the source's data, by the quota and the disk's reserve.
+    ///
+    /// # Errors
+    /// [`RequestError::NoSpace`](quorate_etcd_kv::RequestError::NoSpace).
+    pub fn check_room_for_standby(&self, bytes: usize) -> Result<(), ServerError> {
+        let (used_bytes, quota_bytes) = self.quota_use();
+        let is_full = self.0.state.reader.load().is_out_of_space() || used_bytes > quota_bytes;
+        if is_full || !self.0.config.disk.keys.admit(|| bytes) {
+            return Err(quorate_etcd_kv::RequestError::NoSpace.into());
+        }
+        Ok(())
+    }
+
+    /// The reason why `reader` takes no writes. A member with a source counts as loading until its
+    /// leader has made the unused key space a standby.
+    pub fn standby_refusal(&self, reader: &Reader) -> Option<StandbyRefusal> {
+        reader.standby_refusal().or_else(|| {
+            let is_unused = reader.revision() == 1 && reader.auth().revision() == 1;
+            let awaits = self.0.config.standby.is_some() && is_unused;
+            (awaits && matches!(reader.standby(), Ok(None))).then_some(StandbyRefusal::Loading)
+        })
+    }
+
     /// The state machine refuses a write again; this keeps it out of the log.
     pub(super) fn refuse_if_standby(&self) -> Result<(), ServerError> {
-        let refusal = self.0.state.reader.load().standby_refusal();
+        let refusal = self.standby_refusal(&self.0.state.reader.load());
         refusal.map_or(Ok(()), |refusal| Err(ServerError::Request(refusal.into())))
     }
 
-    pub(super) fn refuse_if_loading(&self) -> Result<(), ServerError> {
-        let refusal = self.0.state.reader.load().standby_refusal();
+    /// Refuses a state that the source never had, which must not become a backup.
+    ///
+    /// # Errors
+    /// [`StandbyRefusal::Loading`].
+    pub fn refuse_if_loading(&self, reader: &Reader) -> Result<(), ServerError> {
+        let refusal = self.standby_refusal(reader);
         let refusal = refusal.filter(|refusal| *refusal == StandbyRefusal::Loading);
         refusal.map_or(Ok(()), |refusal| Err(ServerError::Request(refusal.into())))
     }

@@ -49,9 +49,14 @@ struct VersionAnswer {
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct HashAnswer {
-    header: Option<serde::de::IgnoredAny>,
+    header: Option<HashHeader>,
     hash: u32,
     compact_revision: i64,
+}
+
+#[derive(Deserialize)]
+struct HashHeader {
+    revision: i64,
 }
 
 impl Cluster {
@@ -175,13 +180,66 @@ async fn hash_of(
     let body = format!(r#"{{"revision":{revision}}}"#);
     let answer = peer.ask(request, body.into(), HASH_TIMEOUT).await?;
     let HashAnswer { header, hash, compact_revision } = serde_json::from_slice(answer.body())?;
-    ensure!(header.is_some(), "its answer is no hash");
-    Ok(HashKv { hash, compact_revision, hash_revision: revision })
+    let newest = header.context("its answer is no hash")?.revision;
+    let hash_revision = if revision == 0 { newest } else { revision };
+    Ok(HashKv { hash, compact_revision, hash_revision })
 }
 
 #[cfg(test)]
 mod tests {
+    use quorate_etcd_api::standby::LearnerConfig;
+    use tokio::{
+        io::{AsyncReadExt, AsyncWriteExt},
+        net::TcpListener,
+    };
+
     use super::*;
+
+    /// A member that answers one request with this version.
+    async fn member_of(version: &str) -> Member {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let peer_urls = vec![format!("http://{}", listener.local_addr().unwrap())];
+        let answer = format!("HTTP/1.1 200 OK\r\n\r\n{{\"etcdserver\":\"{version}\"}}");
+        tokio::spawn(async move {
+            let (mut socket, mut request) = (listener.accept().await.unwrap().0, Vec::new());
+            while !request.ends_with(b"\r\n\r\n") {
+                request.push(socket.read_u8().await.unwrap());
+            }
+            socket.write_all(answer.as_bytes()).await.unwrap();
+        });
+        Member { name: "etcd".into(), peer_urls, ..Member::default() }
+    }
+
+    fn source() -> Arc<EtcdSource> {
+        let config = LearnerConfig {
+            source_urls: Vec::new(),
+            listen_address: "127.0.0.1:0".into(),
+            listens_securely: false,
+            advertised_url: "http://standby".into(),
+        };
+        EtcdSource::open(config, None).unwrap()
+    }
+
+    #[tokio::test]
+    async fn one_member_of_an_unknown_version_refuses_the_source() {
+        let release = async |other| {
+            let members = vec![member_of("3.7.2").await, member_of(other).await];
+            let found = Cluster { id: 1, members }.release(&source()).await;
+            found.map(|release| release.to_string()).map_err(|error| error.fault)
+        };
+        assert_eq!(release("3.6.4").await, Ok("3.6.4".to_owned()));
+        assert_eq!(release("3.8.0").await, Err(Fault::Unsupported));
+    }
+
+    #[tokio::test]
+    async fn standby_never_speaks_for_a_member_that_has_started() {
+        let own = |name: &str| {
+            let peer_urls = vec!["http://standby".to_owned()];
+            let members = vec![Member { name: name.into(), peer_urls, ..Member::default() }];
+            Cluster { id: 1, members }.own(&source()).map(drop).map_err(|error| error.fault)
+        };
+        assert_eq!([own(""), own("etcd3")], [Ok(()), Err(Fault::NotMember)]);
+    }
 
     #[test]
     fn members_of_a_source_are_bounded() {

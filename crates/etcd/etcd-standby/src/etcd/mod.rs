@@ -16,6 +16,7 @@ use std::{
     convert::Infallible,
     io,
     sync::{Arc, Weak},
+    time::Duration,
 };
 
 use parking_lot::Mutex;
@@ -23,7 +24,11 @@ use quorate_etcd_api::standby::LearnerConfig;
 use quorate_tls::Tls;
 
 use self::{cluster::Cluster, listener::SessionSlot, session::Session};
-use crate::{BoxFuture, Sink, Source, SourceError, SourceHash};
+use crate::{BoxFuture, Sink, Source, SourceError, SourceHash, backoff::Backoff};
+
+/// The silence after a snapshot has failed, and the longest after several in a row.
+const SNAPSHOT_PAUSE: Duration = Duration::from_secs(5);
+const SNAPSHOT_PAUSE_MAX: Duration = Duration::from_mins(5);
 
 /// An etcd cluster, and this member's port for it.
 #[derive(Debug)]
@@ -33,6 +38,10 @@ pub(crate) struct EtcdSource {
     /// The peer URLs of the members that were last listed.
     known_urls: Mutex<Vec<String>>,
     session: Arc<SessionSlot>,
+    /// etcd sends a failed snapshot again at once, unless the learner is silent.
+    silence: Mutex<Backoff>,
+    /// The reason why the last snapshot failed, until other data has arrived.
+    snapshot_failure: Mutex<Option<SourceError>>,
 }
 
 impl EtcdSource {
@@ -41,7 +50,18 @@ impl EtcdSource {
         let session: Arc<SessionSlot> = Arc::new(Mutex::new(Weak::<Session>::new()));
         let own_tls = tls.clone().filter(|_| config.listens_securely);
         listener::open(&config.listen_address, own_tls, Arc::clone(&session))?;
-        Ok(Arc::new(Self { config, tls, known_urls: Mutex::default(), session }))
+        let silence = Mutex::new(Backoff::new(SNAPSHOT_PAUSE, SNAPSHOT_PAUSE_MAX));
+        let (known_urls, snapshot_failure) = <_>::default();
+        Ok(Arc::new(Self { config, tls, known_urls, session, silence, snapshot_failure }))
+    }
+
+    fn fail_snapshot(&self, why: SourceError) {
+        self.silence.lock().fail();
+        *self.snapshot_failure.lock() = Some(why);
+    }
+
+    fn is_silent(&self) -> bool {
+        !self.silence.lock().left().is_zero()
     }
 }
 

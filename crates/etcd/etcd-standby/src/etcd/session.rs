@@ -5,7 +5,7 @@
 
 use std::{convert::Infallible, path::PathBuf, sync::Arc, time::Duration};
 
-use anyhow::Result;
+use anyhow::{Result, anyhow};
 use bytes::Bytes;
 use hyper::{Request, http::request::Builder};
 use parking_lot::Mutex;
@@ -14,7 +14,7 @@ use quorate_etcd_kv::standby::{Fault, FollowedBatch, FollowedEntry};
 use quorate_etcd_learner::{Entry, Learner, Message, Release, translate};
 use tokio::{
     sync::Notify,
-    task::JoinSet,
+    task::{JoinSet, spawn_blocking},
     time::{sleep, timeout},
 };
 
@@ -54,8 +54,6 @@ pub(super) struct Session {
     learner: Mutex<Learner>,
     /// The index of a snapshot that waits in its file.
     snapshot: Mutex<Option<u64>>,
-    /// The reason why the last snapshot was dropped.
-    snapshot_failure: Mutex<Option<String>>,
     has_entries: Notify,
     has_responses: Notify,
 }
@@ -75,7 +73,7 @@ impl Session {
             let exchange = async {
                 tokio::select! {
                     never = session.respond() => match never {},
-                    never = session.tick() => match never {},
+                    halted = session.tick() => Err(halted),
                     changed = session.await_change() => changed,
                 }
             };
@@ -95,8 +93,14 @@ impl Session {
         }
         let release = cluster.release(&source).await?;
         let own = cluster.own(&source)?.clone();
+        if own.is_learner {
+            sink.check_room(0)?;
+        }
         let mut learner = Learner::new(own.id, record.position);
         learner.set_promoted(!own.is_learner);
+        if record.loading.is_some() {
+            learner.require_snapshot();
+        }
         Ok(Self {
             source,
             sink,
@@ -105,7 +109,6 @@ impl Session {
             release,
             learner: Mutex::new(learner),
             snapshot: Mutex::default(),
-            snapshot_failure: Mutex::default(),
             has_entries: Notify::new(),
             has_responses: Notify::new(),
         })
@@ -133,15 +136,18 @@ impl Session {
     async fn apply_next(&self) -> Result<(), SourceError> {
         let snapshot = *self.snapshot.lock();
         if snapshot.is_some() {
-            let position = self.sink.load_base(self.cluster.id, snapshot).await?;
+            let loaded = self.sink.load_base(self.cluster.id, snapshot).await;
+            let position = loaded.inspect_err(|error| self.source.fail_snapshot(error.clone()))?;
+            self.source.silence.lock().reset();
             *self.snapshot.lock() = None;
             self.learner.lock().loaded(position);
         } else {
             let entries = self.learner.lock().committed(BATCH_BYTES);
-            let Some(batch) = self.batch(&entries)? else { return Ok(()) };
+            let Some(batch) = self.batch(entries).await? else { return Ok(()) };
             let position = batch.last_index;
             self.sink.apply(batch).await?;
             self.learner.lock().applied(position);
+            *self.source.snapshot_failure.lock() = None;
         }
         self.has_responses.notify_one();
         self.has_entries.notify_one();
@@ -149,29 +155,18 @@ impl Session {
         Ok(())
     }
 
-    fn batch(&self, entries: &[Entry]) -> Result<Option<FollowedBatch>, SourceError> {
+    /// Translates on another thread, since hashing a password takes long.
+    async fn batch(&self, entries: Vec<Entry>) -> Result<Option<FollowedBatch>, SourceError> {
         let Some((first, last)) = entries.first().zip(entries.last()) else { return Ok(None) };
-        let hash = |password: &str| bcrypt::hash(password, BCRYPT_COST).ok();
-        let mut followed = Vec::with_capacity(entries.len());
-        for entry @ &Entry { index, .. } in entries {
-            let command = translate(entry, self.release, &hash).map_err(|error| {
-                SourceError::new(
-                    Fault::Unsupported,
-                    format!("entry {index} of etcd's log: {error}"),
-                )
-            })?;
-            followed.extend(command.map(|command| FollowedEntry {
-                index,
-                command,
-                ..<_>::default()
-            }));
-        }
+        let (after_index, last_index) = (first.index - 1, last.index);
+        let (release, members) = (self.release, self.cluster.others(&self.source).count());
+        let translated = spawn_blocking(move || commands(&entries, release, members)).await;
         Ok(Some(FollowedBatch {
             source_id: self.cluster.id,
-            after_index: first.index - 1,
-            last_index: last.index,
-            etcd_rules: Some(self.release.rules()),
-            entries: followed,
+            after_index,
+            last_index,
+            etcd_rules: Some(release.rules()),
+            entries: translated.map_err(|error| SourceError::new(Fault::Local, error))??,
         }))
     }
 
@@ -209,6 +204,10 @@ impl Session {
     async fn respond(&self) -> Infallible {
         let mut open: Option<(u64, Peer)> = None;
         loop {
+            if self.own.is_learner && self.source.is_silent() {
+                sleep(TICK).await;
+                continue;
+            }
             let response = self.learner.lock().next_response();
             let Some(response) = response else {
                 self.has_responses.notified().await;
@@ -237,9 +236,10 @@ impl Session {
         Ok(peer)
     }
 
-    async fn tick(&self) -> Infallible {
+    /// Keeps the time and the report, until it has to halt the standby.
+    async fn tick(&self) -> SourceError {
         let (version, mut was_heard) = (self.release.to_string(), false);
-        loop {
+        while !self.learner.lock().has_other_log() {
             sleep(TICK).await;
             let mut learner = self.learner.lock();
             was_heard |= learner.silent_ticks() == 0 && learner.knows_leader();
@@ -252,6 +252,8 @@ impl Session {
             }
             fault.into_iter().for_each(|fault| self.sink.report(fault));
         }
+        let why = "etcd has committed fewer entries than the standby holds, as after a restore";
+        self.sink.halt(why.to_owned()).await
     }
 
     fn fault(&self, learner: &Learner) -> Option<SourceError> {
@@ -263,8 +265,8 @@ impl Session {
                 "etcd's leader holds acknowledgements of entries that this standby lacks: remove the member {id:x} from etcd, and add it again"
             );
             (Fault::LostEntries, text)
-        } else if let Some(failure) = &*self.snapshot_failure.lock() {
-            (Fault::Local, format!("etcd's snapshot was dropped: {failure}"))
+        } else if let Some(failure) = &*self.source.snapshot_failure.lock() {
+            return Some(failure.clone());
         } else if learner.silent_ticks() > SILENT_TICKS_MAX {
             (Fault::Unreachable, "no leader of etcd is heard".to_owned())
         } else {
@@ -291,6 +293,22 @@ impl Session {
     }
 }
 
+fn commands(
+    entries: &[Entry],
+    release: Release,
+    members: usize,
+) -> Result<Vec<FollowedEntry>, SourceError> {
+    let hash = |password: &str| bcrypt::hash(password, BCRYPT_COST).ok();
+    let mut followed = Vec::with_capacity(entries.len());
+    for entry @ &Entry { index, .. } in entries {
+        let command = translate(entry, release, members, &hash).map_err(|error| {
+            SourceError::new(Fault::Unsupported, format!("entry {index} of etcd's log: {error}"))
+        })?;
+        followed.extend(command.map(|command| FollowedEntry { index, command, ..<_>::default() }));
+    }
+    Ok(followed)
+}
+
 impl Inbox for Session {
     fn cluster_id(&self) -> u64 {
         self.cluster.id
@@ -303,11 +321,21 @@ impl Inbox for Session {
     }
 
     fn snapshot_path(&self) -> Option<PathBuf> {
-        self.snapshot.lock().is_none().then(|| self.sink.base_path())
+        let is_welcome = self.snapshot.lock().is_none() && !self.source.is_silent();
+        is_welcome.then(|| self.sink.base_path())
+    }
+
+    fn check_room(&self, bytes: usize) -> Result<()> {
+        self.sink.check_room(bytes).map_err(|error| anyhow!(error.text))
     }
 
     fn receive_snapshot(&self, outcome: Result<Message>) -> bool {
-        *self.snapshot_failure.lock() = outcome.as_ref().err().map(|error| format!("{error:#}"));
+        if let Err(error) = &outcome {
+            let text = format!("etcd's snapshot was dropped: {error:#}");
+            self.source.fail_snapshot(SourceError::new(Fault::Local, text));
+        } else {
+            *self.source.snapshot_failure.lock() = None;
+        }
         let wanted = outcome.ok().filter(|message| self.learner.lock().receive_snapshot(message));
         *self.snapshot.lock() = wanted.as_ref().and_then(Message::snapshot_index);
         self.has_entries.notify_one();

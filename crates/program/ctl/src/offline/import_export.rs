@@ -259,6 +259,10 @@ pub(super) fn write_backup(
     file: &Path,
     recipients: Option<&BackupRecipients>,
 ) -> Result<()> {
+    anyhow::ensure!(
+        store.reader().standby_refusal() != Some(quorate_etcd_kv::standby::StandbyRefusal::Loading),
+        "this standby had not loaded its source's data yet: start it again, or back up the source"
+    );
     let draft = backup_file::draft_of(file)?;
     let mut export = Export::new(store.reader(), provenance);
     let in_use_bytes = store.size()?.in_use;

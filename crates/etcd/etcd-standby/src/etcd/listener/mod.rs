@@ -36,7 +36,7 @@ use tokio::{
     net::{TcpListener, TcpStream},
     sync::Semaphore,
     task::spawn_blocking,
-    time::{Instant, sleep, timeout},
+    time::{sleep, timeout},
 };
 use tokio_rustls::TlsAcceptor;
 
@@ -46,16 +46,15 @@ use super::peer::{BodyReader, CLUSTER_ID, MESSAGE_BYTES_MAX};
 const LEARNER_CONNECTIONS_MAX: usize = 128;
 /// The longest wait for a handshake, a request, the next bytes of a snapshot, or their write.
 const STALL_MAX: Duration = Duration::from_secs(5);
-/// Snapshots are refused for this long after one has failed, since etcd would send it again at
-/// once.
-const SNAPSHOT_PAUSE: Duration = Duration::from_secs(10);
 
 /// The receiver of etcd's messages.
 pub(super) trait Inbox: std::fmt::Debug + Send + Sync {
     fn cluster_id(&self) -> u64;
     fn receive(&self, message: Message);
-    /// The file for a snapshot; `None` while one is being loaded.
+    /// The file for a snapshot; `None` while none is taken.
     fn snapshot_path(&self) -> Option<PathBuf>;
+    /// Admits more bytes of a snapshot to the disk.
+    fn check_room(&self, bytes: usize) -> Result<()>;
     /// Takes the end of a transfer. Returns whether it needs the file.
     fn receive_snapshot(&self, outcome: Result<Message>) -> bool;
 }
@@ -75,8 +74,8 @@ enum Answer {
 #[derive(Debug)]
 struct Routes {
     session: Arc<SessionSlot>,
-    /// Held during a transfer, with the earliest time of the next.
-    transfer: tokio::sync::Mutex<Instant>,
+    /// Held during a transfer.
+    transfer: tokio::sync::Mutex<()>,
 }
 
 /// Serves `address` on the current runtime.
@@ -88,12 +87,18 @@ pub(super) fn open(
     let named = |error: io::Error| io::Error::new(error.kind(), format!("bind {address}: {error}"));
     let listener = std::net::TcpListener::bind(address).map_err(named)?;
     listener.set_nonblocking(true)?;
-    tokio::spawn(accept(TcpListener::from_std(listener)?, tls, Routes::new(session)));
+    let listener = TcpListener::from_std(listener)?;
+    tokio::spawn(accept(listener, LEARNER_CONNECTIONS_MAX, tls, Routes::new(session)));
     Ok(())
 }
 
-async fn accept(listener: TcpListener, tls: Option<Arc<Tls>>, routes: Arc<Routes>) {
-    let slots = Arc::new(Semaphore::new(LEARNER_CONNECTIONS_MAX));
+async fn accept(
+    listener: TcpListener,
+    open_max: usize,
+    tls: Option<Arc<Tls>>,
+    routes: Arc<Routes>,
+) {
+    let slots = Arc::new(Semaphore::new(open_max));
     loop {
         let Ok((socket, _)) = listener.accept().await else {
             sleep(Duration::from_millis(100)).await;
@@ -147,7 +152,7 @@ impl Answer {
 
 impl Routes {
     fn new(session: Arc<SessionSlot>) -> Arc<Self> {
-        Arc::new(Self { session, transfer: tokio::sync::Mutex::new(Instant::now()) })
+        Arc::new(Self { session, transfer: tokio::sync::Mutex::default() })
     }
 
     async fn answer<B>(&self, request: Request<B>) -> Answer
@@ -176,14 +181,11 @@ impl Routes {
     where
         B: Body<Data = Bytes, Error: std::error::Error + Send + Sync + 'static> + Unpin,
     {
-        let mut not_before = self.transfer.try_lock().ok().filter(|it| **it <= Instant::now())?;
+        let _alone = self.transfer.try_lock().ok()?;
         let path = session.upgrade()?.snapshot_path()?;
         let mut partial = PartialFile(Some(path.clone()));
         let outcome = download(BodyReader::new(body, STALL_MAX), path, session).await;
         let is_whole = outcome.is_ok();
-        if !is_whole {
-            *not_before = Instant::now() + SNAPSHOT_PAUSE;
-        }
         if session.upgrade()?.receive_snapshot(outcome) {
             partial.0 = None;
         }
@@ -224,7 +226,7 @@ where
     let named = format!("write {}", path.display());
     let mut file = on_disk(move || create(&path)).await.context(named.clone())?;
     while let Some(chunk) = body.chunk().await? {
-        session.upgrade().context("this member no longer follows")?;
+        session.upgrade().context("this member no longer follows")?.check_room(chunk.len())?;
         let write = move || file.write_all(&chunk).map(|()| file);
         file = on_disk(write).await.context(named.clone())?;
     }

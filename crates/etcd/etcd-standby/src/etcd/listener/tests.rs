@@ -2,10 +2,11 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::*;
 
-/// An inbox whose snapshots cannot be written, as on a full disk.
+/// An inbox that has no room, and without a path cannot even create a file.
 #[derive(Debug, Default)]
 struct Unwritable {
-    failures: Mutex<usize>,
+    path: Option<PathBuf>,
+    failures: Mutex<Vec<String>>,
 }
 
 impl Inbox for Unwritable {
@@ -16,11 +17,16 @@ impl Inbox for Unwritable {
     fn receive(&self, _: Message) {}
 
     fn snapshot_path(&self) -> Option<PathBuf> {
-        Some(Path::new(env!("CARGO_MANIFEST_DIR")).join("Cargo.toml/base"))
+        let impossible = Path::new(env!("CARGO_MANIFEST_DIR")).join("Cargo.toml/base");
+        Some(self.path.clone().unwrap_or(impossible))
+    }
+
+    fn check_room(&self, _: usize) -> Result<()> {
+        Err(anyhow!("no room"))
     }
 
     fn receive_snapshot(&self, outcome: Result<Message>) -> bool {
-        *self.failures.lock() += usize::from(outcome.is_err());
+        self.failures.lock().extend(outcome.err().map(|error| error.to_string()));
         false
     }
 }
@@ -49,8 +55,9 @@ fn routes_of(inbox: &Arc<Unwritable>) -> Arc<Routes> {
 async fn etcd_gets_no_answer_that_harms_it() {
     let inbox = Arc::default();
     let routes = routes_of(&inbox);
-    for route in ["GET /members/hashkv", "GET /version", "GET /raft/stream/message/1"] {
-        assert_eq!(exchange(&routes, route, 0, b"").await, "404");
+    let paths = "members/hashkv version members downgrade/enabled raft/probing raft/stream/message/1 raft/stream/msgapp/1";
+    for path in paths.split(' ') {
+        assert_eq!(exchange(&routes, &format!("GET /{path}"), 0, b"").await, "404");
     }
     assert_eq!(exchange(&routes, "POST /raft", 0, b"").await, "204");
     assert_eq!(exchange(&routes, "POST /raft", 1, b"\xff").await, "503");
@@ -59,18 +66,40 @@ async fn etcd_gets_no_answer_that_harms_it() {
 }
 
 #[tokio::test]
-async fn snapshot_that_cannot_be_written_is_dropped_and_not_tried_again_at_once() {
-    let inbox = Arc::default();
-    let routes = routes_of(&inbox);
-    for _ in 0..2 {
-        assert_eq!(exchange(&routes, "POST /raft/snapshot", 1 << 30, &[0; 9]).await, "503");
+async fn snapshot_that_cannot_be_written_is_closed_and_leaves_no_file() {
+    let dir = tempfile::tempdir().unwrap();
+    for (path, failure) in [(None, "write "), (Some(dir.path().join("base")), "no room")] {
+        let inbox = Arc::new(Unwritable { path, ..Unwritable::default() });
+        let status = exchange(&routes_of(&inbox), "POST /raft/snapshot", 1 << 30, &[0; 9]).await;
+        assert_eq!(status, "503");
+        assert!(inbox.failures.lock()[0].starts_with(failure));
     }
-    assert_eq!(*inbox.failures.lock(), 1);
+    assert_eq!(dir.path().read_dir().unwrap().count(), 0);
 }
 
 #[tokio::test(start_paused = true)]
 async fn stalled_snapshot_is_closed() {
     let inbox = Arc::default();
     assert_eq!(exchange(&routes_of(&inbox), "POST /raft/snapshot", 1 << 30, &[0]).await, "503");
-    assert_eq!(*inbox.failures.lock(), 1);
+    assert_eq!(*inbox.failures.lock(), ["timed out"]);
+}
+
+#[tokio::test]
+async fn connections_beyond_the_limit_are_closed() {
+    let (inbox, listener) = (Arc::default(), TcpListener::bind("127.0.0.1:0").await.unwrap());
+    let address = listener.local_addr().unwrap();
+    let connect = || std::net::TcpStream::connect(address).unwrap();
+    let mut sockets = [connect(), connect(), connect()].map(|socket| {
+        socket.set_nonblocking(true).unwrap();
+        TcpStream::from_std(socket).unwrap()
+    });
+    for socket in &mut sockets {
+        socket.write_all(b"GET /version HTTP/1.1\r\n\r\n").await.unwrap();
+    }
+    tokio::spawn(accept(listener, 2, None, routes_of(&inbox)));
+    let mut answered = Vec::new();
+    for socket in &mut sockets {
+        answered.push(socket.read_u8().await.is_ok());
+    }
+    assert_eq!(answered, [true, true, false]);
 }

@@ -27,6 +27,7 @@ use quorate_duties::BackupPart;
 use quorate_etcd_api::{backend::Backend, metrics::Metrics};
 use quorate_etcd_bft_server::BftHandle;
 use quorate_etcd_disk::backup::{BackupDir, BackupSource, Provenance};
+use quorate_etcd_kv::Reader;
 use quorate_etcd_member::BackupMetrics;
 use quorate_etcd_server::{Handle, ServerConfig, TroughWait};
 use quorate_host::RecoveredIdentity;
@@ -53,6 +54,11 @@ trait SavedMember: Backend {
 
     /// Warns if a backup of the keys alone leaves data out.
     fn warn_of_regions(&self) {}
+
+    /// Refuses a state that is not complete.
+    fn check_complete(&self, _state: &Reader) -> anyhow::Result<()> {
+        Ok(())
+    }
 }
 
 impl SavedMember for BftHandle {}
@@ -64,6 +70,10 @@ impl SavedMember for Handle {
 
     fn warn_of_regions(&self) {
         self.warn_if_backup_lacks_regions();
+    }
+
+    fn check_complete(&self, state: &Reader) -> anyhow::Result<()> {
+        Ok(self.refuse_if_loading(state)?)
     }
 }
 
@@ -258,6 +268,7 @@ impl<M: SavedMember> Backups<M> {
         self.runtime.block_on(handle.read_barrier()).context("catch up with the cluster")?;
         let reader = handle.reader();
         ensure!(!reader.is_corrupt(), "the alarm CORRUPT is raised, and earlier backups are kept");
+        handle.check_complete(&reader)?;
         if !self.freshness.saves_regions {
             handle.warn_of_regions();
         }

@@ -4,8 +4,12 @@
 //! that revision, the base lacks the deletions in between. A key that the standby has and the base
 //! lacks then gets a deletion of its own, at a revision that the base's compaction hides.
 
+#[cfg(test)]
+mod tests;
+
 use std::{
-    collections::HashSet,
+    collections::{HashSet, VecDeque},
+    fmt,
     hash::{BuildHasher, RandomState},
     sync::Arc,
 };
@@ -32,6 +36,18 @@ const STEP_BYTES: usize = 1 << 20;
 const KEYS_PER_PAGE: i64 = 10_000;
 /// The first sub revision of the standby's own deletions, which is beyond any of etcd's.
 const OWN_SUB_FIRST: u32 = 1 << 31;
+/// The number of a base's changes that are compared with the standby's state.
+const COMPARED_CHANGES: usize = 32;
+
+/// The error of a base that does not continue the standby's history.
+#[derive(Debug)]
+struct OtherHistory;
+
+impl fmt::Display for OtherHistory {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("the source's data does not continue the standby's history, as after a restore: back up the standby if you need its data, and start it from empty data directories")
+    }
+}
 
 impl StandbyDriver {
     pub(crate) async fn load_base(
@@ -56,7 +72,10 @@ impl StandbyDriver {
             self.commit(StandbyChange::Load(step)).await?;
         }
         let read = reading.await.map_err(anyhow::Error::from).flatten().context("load a base");
-        let index = read.map_err(|error| SourceError::new(Fault::Local, error))?;
+        let index = read.map_err(|error| {
+            let fault = if error.is::<OtherHistory>() { Fault::OtherSource } else { Fault::Local };
+            SourceError::new(fault, error)
+        })?;
         tracing::info!(index, revision = self.handle.reader().revision(), "loaded a base");
         Ok(index)
     }
@@ -83,8 +102,10 @@ impl<'a> Steps<'a> {
     fn merge(mut self, database: &Database, reader: Reader) -> Result<()> {
         let (revision, compacted) = (reader.revision(), self.next.compact_revision);
         let record = reader.standby()?.unwrap_or_default();
-        if record.loading.is_none() && self.next.index <= record.position {
-            ensure!(self.next.index == record.position, "it is older than the standby's state");
+        let is_whole = record.loading.is_none();
+        ensure!(self.next.index >= record.position, OtherHistory);
+        ensure!(revision == 1 || continues(database, &reader, is_whole)?, OtherHistory);
+        if is_whole && self.next.index == record.position {
             return Ok(());
         }
         let vanished = if revision > 1 && compacted >= revision {
@@ -162,6 +183,30 @@ impl<'a> Steps<'a> {
 
 fn row(key: &[u8], value: &[u8]) -> BaseRow {
     BaseRow { key: Bytes::copy_from_slice(key), value: Bytes::copy_from_slice(value) }
+}
+
+/// Whether the base reaches the standby's revision, and its last changes up to there are the
+/// standby's. A history that has branched differs in those first.
+fn continues(database: &Database, reader: &Reader, is_whole: bool) -> Result<bool> {
+    let (mut newest, mut last) = (database.compact_revision().unwrap_or(0), VecDeque::new());
+    database.rows(&[Bucket::Key], |_, key, value| {
+        let (main, is_deletion) = parse_revision(key)?;
+        newest = newest.max(main);
+        if is_whole && main <= reader.revision() {
+            last.truncate(COMPARED_CHANGES - 1);
+            last.push_front((KeyValue::decode(value)?, is_deletion));
+        }
+        Ok(())
+    })?;
+    // The empty key marks skipped revisions.
+    let mut seen = HashSet::from([Bytes::new()]);
+    for (pair, is_deletion) in last.into_iter().filter(|it| seen.insert(it.0.key.clone())) {
+        let request = RangeRequest { key: pair.key.clone(), ..RangeRequest::default() };
+        if reader.range(&request)?.kvs.pop() != (!is_deletion).then_some(pair) {
+            return Ok(false);
+        }
+    }
+    Ok(newest >= reader.revision())
 }
 
 /// The standby's keys of which the base has no change up to its compacted revision. Holds 16 bytes
