@@ -1,11 +1,11 @@
-"""A standby beside a real etcd: `stories` checks it, and `rate` measures it."""
+"""A standby beside a real etcd or Quorate: `stories` and `of_quorate` check it, and `rate` measures it."""
 import argparse
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from members import scratch
 
-from . import rate, stories
+from . import of_quorate, rate, stories
 from .clusters import Clusters
 
 
@@ -14,8 +14,8 @@ def job(options: argparse.Namespace, etcd: Path, differential: Callable[[], Path
     if options.standby_rate:
         yield "standby/rate", rate.keeps_up(options.binary, etcd, port, options.standby_rate)
         return
-    for story, size in ((stories.kills, 3), (stories.mishaps, 1)):
-        with scratch("quorate-standby-") as home, Clusters(options.binary, etcd, Path(home), port, size) as both:
+    for story, kind, size in ((stories.kills, Clusters, 3), (stories.mishaps, Clusters, 1), (of_quorate.mirror, of_quorate.QuorateClusters, 3)):
+        with scratch("quorate-standby-") as home, kind(options.binary, etcd, Path(home), port, size) as both:
             try:
                 story(both, stories.Load(both, differential(), options.seed, options.standby_entries))
                 print(f"seed={options.seed} snapshots={both.logged(both.standbys, 'loaded a base')}")
