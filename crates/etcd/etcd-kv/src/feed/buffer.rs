@@ -54,7 +54,7 @@ pub struct FeedSlice {
     pub after: FeedPosition,
     /// The position that the next slice follows.
     pub last: FeedPosition,
-    /// No entry of it is later than this, in Unix milliseconds.
+    /// When its last index was applied, in Unix milliseconds; 0 if it has none.
     pub time_ms: u64,
     /// A [`FeedBatch`] without its positions.
     pub entries: Bytes,
@@ -129,7 +129,7 @@ impl FeedBuffer {
         output: &ApplyOutput,
         time_ms: u64,
     ) {
-        self.time_ms = self.time_ms.max(time_ms);
+        self.time_ms = time_ms;
         let mut results = output.names.iter().zip(&output.replies).zip(&output.reached);
         for (Committed { index, term, command, .. }, id) in run {
             let unchanged = FeedPosition { index, term, ..self.head };
