@@ -11,7 +11,7 @@ use quorate_archive_target::Target;
 use quorate_etcd_kv::feed::{FeedMiss, FeedPosition, FeedSlice};
 
 use crate::{
-    BaseName, Catalog, Error, histories,
+    BaseName, Catalog, Error, clock, histories,
     names::{self, SegmentName},
     object::{self, Head, Object},
 };
@@ -156,7 +156,7 @@ impl Archiver {
         }
         let Some(cursor) = &self.cursor else { return Ok(()) };
         let is_idle = cursor.position.index == origin.head().index;
-        if is_idle && now_ms < cursor.until_ms.saturating_add(idle_ms) {
+        if is_idle && now_ms.abs_diff(cursor.until_ms) < idle_ms {
             return Ok(());
         }
         let caught_up = origin.catch_up();
@@ -177,6 +177,30 @@ impl Archiver {
         appended
     }
 
+    /// Archives what the leader has applied since its round, so that no base is ahead of the
+    /// segments.
+    pub fn flush(&mut self, origin: &dyn Origin) -> Result<(), Error> {
+        self.append(origin, None)
+    }
+
+    /// The last segment of each history that the member may belong to. A follower sees by them
+    /// whether its leader writes to the same target.
+    pub fn ends(&self, origin: &dyn Origin) -> Result<Vec<String>, Error> {
+        let mut ends = Vec::new();
+        for history in self.candidates(origin)? {
+            let segments = Catalog::read_end(&*self.target, &history)?.segments;
+            ends.extend(segments.last().map(|last| last.object(&history)));
+        }
+        Ok(ends)
+    }
+
+    /// The newest histories with the member's cluster id, newest first.
+    fn candidates(&self, origin: &dyn Origin) -> Result<Vec<String>, Error> {
+        let is_alike = |history: &String| names::cluster_of(history) == Some(origin.cluster_id());
+        let newest_first = histories(&*self.target)?.into_iter().rev();
+        Ok(newest_first.filter(is_alike).take(HISTORIES_EXAMINED_MAX).collect())
+    }
+
     /// Writes segments up to the member's present position. With `confirmed_ms`, up to which that
     /// position is complete, it writes at least one.
     fn append(&mut self, origin: &dyn Origin, mut confirmed_ms: Option<u64>) -> Result<(), Error> {
@@ -192,12 +216,14 @@ impl Archiver {
                     "changes have left --feed-buffer-bytes before they were archived".to_owned(),
                 ));
             };
-            let confirmed = confirmed_ms.take_if(|_| last.index >= goal).unwrap_or(0);
-            let until_ms = cursor.until_ms.max(time_ms).max(confirmed);
+            let confirmed = confirmed_ms.take_if(|_| last.index >= goal);
+            let applied = (last.index > after.index).then_some(time_ms);
+            let until_ms =
+                applied.into_iter().chain(confirmed).fold(cursor.until_ms, clock::advance);
             let name = SegmentName {
                 last: last.index,
-                until_ms,
                 after: after.index,
+                until_ms,
                 revision: last.revision,
             };
             let (name, directories) = (name.object(&cursor.history), directories.clone());
@@ -215,9 +241,7 @@ impl Archiver {
     /// history is ahead because it is another's.
     fn find(&self, origin: &dyn Origin, catches_up: bool) -> Result<Found, Error> {
         let mut found = Found::Nothing;
-        let mut candidates = histories(&*self.target)?;
-        candidates.retain(|history| names::cluster_of(history) == Some(origin.cluster_id()));
-        for history in candidates.into_iter().rev().take(HISTORIES_EXAMINED_MAX) {
+        for history in self.candidates(origin)? {
             let Some((cursor, theirs)) = self.end_of(history)? else { continue };
             if catches_up {
                 origin.catch_up()?;

@@ -3,7 +3,7 @@
 use quorate_archive_target::{Target, list_all};
 
 use crate::{
-    Error,
+    Error, clock,
     names::{self, BaseName, SegmentName},
 };
 
@@ -50,6 +50,15 @@ pub(crate) struct Span {
     pub(crate) end: Point,
 }
 
+/// The way from one known point of a range to the next.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Step {
+    pub(crate) from: Point,
+    pub(crate) to: Point,
+    /// `None` for a range's first step, which stays at its base.
+    pub(crate) segment: Option<SegmentName>,
+}
+
 impl Catalog {
     /// Lists a history.
     pub fn read(target: &dyn Target, history: &str) -> Result<Self, Error> {
@@ -76,21 +85,19 @@ impl Catalog {
 
     /// The ranges and the gaps, oldest first. It is empty until a base is complete.
     pub fn stretches(&self) -> Vec<Stretch> {
-        let (spans, mut stretches) = (self.spans(), Vec::<Stretch>::new());
+        let mut stretches = Vec::<Stretch>::new();
         for base in &self.bases {
             let from = Point { index: base.index, revision: base.revision, time_ms: base.time_ms };
-            let span = spans.iter().find(|it| (it.after..=it.end.index).contains(&base.index));
-            let end = span.map_or(from, |span| span.end);
-            let to = Point { time_ms: end.time_ms.max(from.time_ms), ..end };
-            if let Some(range) = stretches.last_mut().filter(|range| range.to.index >= base.index) {
-                range.to.time_ms = range.to.time_ms.max(to.time_ms);
-                continue;
+            if let Some(&Stretch { to: end, .. }) = stretches.last() {
+                if end.index >= base.index {
+                    continue;
+                }
+                stretches.push(Stretch { is_restorable: false, from: end, to: from });
             }
-            let gap = |range: &Stretch| Stretch { is_restorable: false, from: range.to, to: from };
-            stretches.extend(stretches.last().map(gap));
+            let to = self.steps(from).last().map_or(from, |step| step.to);
             stretches.push(Stretch { is_restorable: true, from, to });
         }
-        if let Some((range, span)) = stretches.last().zip(spans.last())
+        if let Some((range, span)) = stretches.last().zip(self.spans().pop())
             && span.end.index > range.to.index
         {
             stretches.push(Stretch { is_restorable: false, from: range.to, to: span.end });
@@ -98,14 +105,34 @@ impl Catalog {
         stretches
     }
 
+    /// The steps of the range that begins at `base`, up to the first hole.
+    pub(crate) fn steps(&self, base: Point) -> impl Iterator<Item = Step> {
+        let (first, mut from) = (Step { from: base, to: base, segment: None }, base);
+        let later = self.segments.iter().filter_map(move |&segment| {
+            let SegmentName { last, after, until_ms, revision } = segment;
+            if after > from.index || (last, until_ms) <= (base.index, base.time_ms) {
+                return None;
+            }
+            // A second writer's copy of known changes tells nothing of their times.
+            if last == from.index && after < last {
+                return None;
+            }
+            let time_ms = clock::advance(from.time_ms, until_ms);
+            let to = Point { index: last, revision, time_ms };
+            Some(Step { from: std::mem::replace(&mut from, to), to, segment: Some(segment) })
+        });
+        std::iter::once(first).chain(later)
+    }
+
     pub(crate) fn spans(&self) -> Vec<Span> {
         let mut spans: Vec<Span> = Vec::new();
         for segment in &self.segments {
-            let (mut after, mut time_ms) = (segment.after, segment.until_ms);
+            let mut after = segment.after;
             while let Some(joined) = spans.pop_if(|span| span.end.index >= after) {
-                (after, time_ms) = (after.min(joined.after), time_ms.max(joined.end.time_ms));
+                after = after.min(joined.after);
             }
-            let end = Point { index: segment.last, revision: segment.revision, time_ms };
+            let (index, revision, time_ms) = (segment.last, segment.revision, segment.until_ms);
+            let end = Point { index, revision, time_ms };
             spans.push(Span { after, end });
         }
         spans

@@ -43,9 +43,29 @@ pub enum Error {
     /// The newest changes follow a gap, and have no base.
     #[error("the newest changes follow a gap, and no full copy was completed after it")]
     EndsInGap,
+    /// The clock showed the goal's time more than once.
+    #[error(
+        "the clock was set back, and showed that time near revision {first} and again near revision {last}: use --to-revision"
+    )]
+    TimeRepeats {
+        /// A revision shortly before the first time.
+        first: i64,
+        /// One shortly before the last time.
+        last: i64,
+    },
+    /// A segment on the way to the goal is missing or damaged.
+    #[error(
+        "read the changes after revision {revision} (restore that revision, or one after a later full copy)"
+    )]
+    Unreadable {
+        /// The last revision before the segment.
+        revision: i64,
+        /// What is wrong with the segment.
+        source: Box<Self>,
+    },
     /// A replay does not lead to the recorded state.
     #[error(
-        "the object {name} does not continue revision {revision}: {what}; restore to that revision or an earlier one"
+        "the object {name} does not continue revision {revision}: {what}; restore an earlier revision"
     )]
     Mismatch {
         /// The segment.
@@ -73,6 +93,11 @@ pub enum Error {
 }
 
 impl Error {
+    /// Whether the target answers, but an object is not as it was written.
+    pub(crate) fn is_damage(&self) -> bool {
+        matches!(self, Self::Missing(_) | Self::Damaged { .. })
+    }
+
     pub(crate) fn damaged(name: &str, what: &'static str) -> Self {
         Self::Damaged { name: name.to_owned(), what }
     }

@@ -11,6 +11,7 @@
 //! | `restore` | finds a moment, and replays up to it |
 //! | `retention` | removes what no promised moment needs |
 //! | `catalog` | ranges and gaps, from the names alone |
+//! | `clock` | times from clocks that differ and are set |
 //! | `names`, `object` | the format: `docs/formats/archive.md` |
 //!
 //! Segments may overlap, since the log's committed entries are the same on every member. So writers
@@ -20,11 +21,14 @@
 mod archiver;
 mod base;
 mod catalog;
+mod clock;
 mod error;
 mod names;
 mod object;
 mod restore;
 mod retention;
+#[cfg(test)]
+mod tests;
 
 pub use crate::{
     archiver::{Archiver, Origin, Progress, SEGMENT_BYTES},

@@ -69,9 +69,10 @@ impl fmt::Display for BaseName {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct SegmentName {
     pub(crate) last: u64,
+    /// Compared before the time, so that changes precede the empty segments at their last index.
+    pub(crate) after: u64,
     /// Every change up to this time is in this segment or before it.
     pub(crate) until_ms: u64,
-    pub(crate) after: u64,
     /// The revision at `last`.
     pub(crate) revision: i64,
 }
@@ -79,7 +80,7 @@ pub(crate) struct SegmentName {
 impl SegmentName {
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let [last, until_ms, after, revision] = numbers(text)?;
-        let name = Self { last, until_ms, after, revision: revision.try_into().ok()? };
+        let name = Self { last, after, until_ms, revision: revision.try_into().ok()? };
         (after <= last && name.to_string() == text).then_some(name)
     }
 

@@ -12,7 +12,9 @@ use quorate_etcd_kv::{
 };
 
 use crate::{
-    BaseName, Catalog, Error, Point, Stretch, base,
+    BaseName, Catalog, Error, Point, base,
+    catalog::Step,
+    clock,
     names::SegmentName,
     object::{Head, Object},
 };
@@ -48,14 +50,19 @@ pub struct Moment {
 
 /// One restore: [`plan`](Self::plan), [`download`](Self::download), [`replay`](Self::replay).
 pub struct Restore<'a> {
-    target: &'a dyn Target,
-    identities: Option<&'a BackupIdentities>,
-    catalog: &'a Catalog,
+    archive: Segments<'a>,
     /// The bases that lead to the moment, oldest first.
     bases: Vec<BaseName>,
     /// That of the downloaded base.
     manifest: Head,
     moment: Moment,
+}
+
+/// The reader of a history's segments.
+struct Segments<'a> {
+    target: &'a dyn Target,
+    identities: Option<&'a BackupIdentities>,
+    catalog: &'a Catalog,
 }
 
 impl Goal {
@@ -64,14 +71,6 @@ impl Goal {
             Self::Revision(goal) => goal < revision,
             Self::Time(goal) => goal < time_ms,
             Self::Latest => false,
-        }
-    }
-
-    fn is_in(self, Stretch { from, to, .. }: &Stretch) -> bool {
-        match self {
-            Self::Revision(goal) => (from.revision..=to.revision).contains(&goal),
-            Self::Time(goal) => (from.time_ms..=to.time_ms).contains(&goal),
-            Self::Latest => true,
         }
     }
 }
@@ -84,27 +83,31 @@ impl<'a> Restore<'a> {
         catalog: &'a Catalog,
         goal: Goal,
     ) -> Result<Self, Error> {
-        let stretches = catalog.stretches();
-        if goal == Goal::Latest && stretches.last().is_some_and(|last| !last.is_restorable) {
+        let mut ranges = catalog.stretches();
+        if goal == Goal::Latest && ranges.last().is_some_and(|last| !last.is_restorable) {
             return Err(Error::EndsInGap);
         }
-        let range = stretches.iter().rfind(|it| it.is_restorable && goal.is_in(it));
-        let Stretch { from, to, .. } = *range.ok_or(Error::NotCovered)?;
+        ranges.retain(|it| it.is_restorable);
+        let archive = Segments { target, identities, catalog };
+        let Point { index, revision, time_ms } = match goal {
+            Goal::Latest => ranges.last().ok_or(Error::NotCovered)?.to,
+            Goal::Revision(revision) => {
+                let has_it = ranges.iter().rfind(|it| it.from.revision <= revision);
+                let range = has_it.filter(|it| revision <= it.to.revision);
+                let range = range.ok_or(Error::NotCovered)?;
+                let step = catalog.steps(range.from).find(|step| step.to.revision > revision);
+                step.map_or(Ok(range.to), |step| archive.last_point(step, goal))?
+            }
+            Goal::Time(time_ms) => {
+                let steps = ranges.iter().flat_map(|range| catalog.steps(range.from));
+                Point { time_ms, ..archive.last_point(clock::step_at(steps, time_ms)?, goal)? }
+            }
+        };
+        let range = ranges.iter().rfind(|it| it.from.index <= index).ok_or(Error::NotCovered)?;
         let mut bases = catalog.bases.clone();
-        bases.retain(|base| {
-            (from.index..=to.index).contains(&base.index)
-                && !goal.is_before(base.revision, base.time_ms)
-        });
-        let newest = *bases.last().ok_or(Error::NotCovered)?;
-        let Point { index, revision, time_ms } = to;
+        bases.retain(|base| (range.from.index..=index).contains(&base.index));
         let moment = Moment { history: catalog.history.clone(), index, revision, time_ms };
-        let mut restore =
-            Self { target, identities, catalog, bases, manifest: Head::default(), moment };
-        restore.stop_at(goal, newest)?;
-        if let Goal::Time(time_ms) = goal {
-            restore.moment.time_ms = time_ms;
-        }
-        Ok(restore)
+        Ok(Self { archive, bases, manifest: Head::default(), moment })
     }
 
     /// The moment that it leads to.
@@ -117,11 +120,9 @@ impl<'a> Restore<'a> {
         loop {
             let base = self.bases.pop().ok_or(Error::NotCovered)?;
             file.set_len(0).and_then(|()| file.rewind()).map_err(Error::Copy)?;
-            let place = (self.target, self.catalog.history());
-            match base::download(place, self.identities, base, &mut file) {
-                Err(error @ (Error::Missing(_) | Error::Damaged { .. }))
-                    if !self.bases.is_empty() =>
-                {
+            let Segments { target, identities, catalog } = self.archive;
+            match base::download((target, catalog.history()), identities, base, &mut file) {
+                Err(error) if error.is_damage() && !self.bases.is_empty() => {
                     tracing::warn!(%error, "a full copy is unusable; replaying from the one before");
                 }
                 manifest => {
@@ -142,11 +143,12 @@ impl<'a> Restore<'a> {
         }
         drop(reader);
         let (mut position, mut unsynced_bytes) = (*last, 0);
-        for segment in self.catalog.chain(position.index) {
+        for segment in self.archive.catalog.chain(position.index) {
             if position.index >= self.moment.index {
                 break;
             }
-            let (name, batch) = (segment.object(self.catalog.history()), self.batch(segment)?);
+            let name = segment.object(&self.moment.history);
+            let batch = self.archive.batch(segment, position.revision)?;
             let mismatch = |revision, what| Error::Mismatch { name: name.clone(), revision, what };
             let (own, mut entries) = split(&batch, position);
             if !own.agrees_with(&position) {
@@ -168,36 +170,46 @@ impl<'a> Restore<'a> {
         }
         Ok(())
     }
+}
 
-    /// Moves the moment from the range's end to just before the first change beyond the goal.
-    fn stop_at(&mut self, goal: Goal, base: BaseName) -> Result<(), Error> {
-        let (catalog, mut index, mut revision) = (self.catalog, base.index, base.revision);
-        for segment in catalog.chain(base.index) {
-            if goal.is_before(segment.revision, segment.until_ms) {
-                for entry in self.batch(segment)?.entries.iter().filter(|it| it.index > index) {
-                    if goal.is_before(entry.revision, entry.time_ms) {
-                        (self.moment.index, self.moment.revision) = (entry.index - 1, revision);
-                        self.moment.time_ms = entry.time_ms.saturating_sub(1);
-                        return Ok(());
-                    }
-                    revision = entry.revision;
-                }
-                if matches!(goal, Goal::Time(_)) {
-                    (self.moment.index, self.moment.revision) = (segment.last, segment.revision);
-                    return Ok(());
-                }
+impl Segments<'_> {
+    /// The point just before the first change of `step` that is beyond the goal.
+    fn last_point(&self, Step { from, to, segment }: Step, goal: Goal) -> Result<Point, Error> {
+        let Some(segment) = segment.filter(|_| from.index < to.index) else { return Ok(to) };
+        let batch = match self.batch(segment, from.revision) {
+            Err(Error::Unreadable { source, .. }) if goal == Goal::Revision(from.revision) => {
+                tracing::warn!(error = %source, "restoring up to an unusable segment");
+                return Ok(from);
             }
-            (index, revision) = (segment.last, segment.revision);
+            batch => batch?,
+        };
+        let mut revision = from.revision;
+        for entry in batch.entries.iter().filter(|entry| entry.index > from.index) {
+            if goal.is_before(entry.revision, entry.time_ms) {
+                let time_ms = entry.time_ms.saturating_sub(1);
+                return Ok(Point { index: entry.index - 1, revision, time_ms });
+            }
+            revision = entry.revision;
         }
-        Ok(())
+        Ok(to)
     }
 
-    fn batch(&self, segment: SegmentName) -> Result<FeedBatch, Error> {
+    /// Reads the segment that continues `revision`.
+    fn batch(&self, segment: SegmentName, revision: i64) -> Result<FeedBatch, Error> {
         let name = segment.object(self.catalog.history());
-        let object = Object::get(self.target, &name)?;
-        let batch = FeedBatch::decode(object.plaintext(self.identities)?);
-        let batch = batch.map_err(|_| Error::damaged(&name, "its changes are malformed"))?;
-        Ok(FeedBatch { after: object.head.after, last: object.head.last, ..batch })
+        let read = || {
+            let object = Object::get(self.target, &name)?;
+            let batch = FeedBatch::decode(object.plaintext(self.identities)?);
+            let batch = batch.map_err(|_| Error::damaged(&name, "its changes are malformed"))?;
+            Ok(FeedBatch { after: object.head.after, last: object.head.last, ..batch })
+        };
+        read().map_err(|error: Error| {
+            if error.is_damage() {
+                Error::Unreadable { revision, source: error.into() }
+            } else {
+                error
+            }
+        })
     }
 }
 

@@ -1,18 +1,26 @@
-//! Removes the objects that no moment since a given time needs.
+//! Removes the objects that no moment of the retention needs.
 
 use quorate_archive_target::Target;
 
-use crate::{BaseName, Catalog, Error, base, catalog::listed, names};
+use crate::{BaseName, Catalog, Error, base, catalog::listed, clock, names};
 
-/// Keeps the newest base that is not later than `since_ms`, with everything after it, and removes
-/// the rest. That base is read first. Returns the number of removed objects.
+/// Keeps the newest base after which the cluster has archived for `retention_ms`, with everything
+/// after it, and removes the rest. That base is read first. Returns the number of removed objects.
 ///
+/// A pause of more than `step_ms_max` between two segments does not count as archived time.
 /// Manifests go first, so that an interrupted call leaves no base that lacks its parts.
-pub fn expire(target: &dyn Target, history: &str, since_ms: u64) -> Result<usize, Error> {
+pub fn expire(
+    target: &dyn Target,
+    history: &str,
+    retention_ms: u64,
+    step_ms_max: u64,
+) -> Result<usize, Error> {
     let Catalog { bases, mut segments, .. } = Catalog::read(target, history)?;
-    let Some(&kept) = bases.iter().take_while(|base| base.time_ms <= since_ms).last() else {
-        return Ok(0);
+    let since = clock::archived_since(&segments, retention_ms, step_ms_max);
+    let is_old = |base: &&BaseName| {
+        since.is_some_and(|it| (base.index, base.time_ms) <= (it.last, it.until_ms))
     };
+    let Some(&kept) = bases.iter().rfind(is_old) else { return Ok(0) };
     // The next leader continues from the last segment.
     segments.pop();
     segments.retain(|it| (it.last, it.until_ms) < (kept.index, kept.time_ms));

@@ -5,6 +5,7 @@ use std::{
     fs::{self, File},
     io::{self, ErrorKind, Read, Write},
     path::{Path, PathBuf},
+    sync::atomic::{AtomicBool, Ordering},
 };
 
 use bytes::Bytes;
@@ -15,17 +16,30 @@ use crate::{Error, OBJECT_BYTES_MAX, Page, Target};
 /// The names in one page. Each page reads the whole directory, so pages are large.
 const PAGE_NAMES_MAX: usize = 100_000;
 
-/// The files below one directory, which the first object creates.
+/// The files below one directory, which the first object creates. If it vanishes later, as on a
+/// volume that is unmounted, calls fail until it is back, so that they do not fill another disk.
 #[derive(Debug)]
 pub struct Directory {
     root: PathBuf,
     page_names_max: usize,
+    has_existed: AtomicBool,
 }
 
 impl Directory {
     /// Touches no file yet.
     pub fn new(root: PathBuf) -> Self {
-        Self { root, page_names_max: PAGE_NAMES_MAX }
+        Self { root, page_names_max: PAGE_NAMES_MAX, has_existed: AtomicBool::new(false) }
+    }
+
+    fn check_root(&self) -> Result<(), Error> {
+        let failed = |source| Error::Io { action: "open", path: self.root.clone(), source };
+        if self.root.try_exists().map_err(failed)? {
+            self.has_existed.store(true, Ordering::Relaxed);
+        } else if self.has_existed.load(Ordering::Relaxed) {
+            let why = "the directory has vanished: mount it, or create it again";
+            return Err(failed(io::Error::new(ErrorKind::NotFound, why)));
+        }
+        Ok(())
     }
 
     fn path(&self, name: &str) -> Result<PathBuf, Error> {
@@ -58,6 +72,7 @@ impl Directory {
 impl Target for Directory {
     fn put(&self, name: &str, content: Bytes) -> Result<(), Error> {
         let path = self.path(name)?;
+        self.check_root()?;
         let write = || {
             let folder = parent(&path);
             create_durably(folder)?;
@@ -67,11 +82,13 @@ impl Target for Directory {
             draft.persist(&path)?;
             File::open(folder)?.sync_all()
         };
-        write().map_err(|source| Error::Io { action: "write", path, source })
+        write().map_err(|source| Error::Io { action: "write", path, source })?;
+        self.check_root()
     }
 
     fn get(&self, name: &str) -> Result<Option<Bytes>, Error> {
         let path = self.path(name)?;
+        self.check_root()?;
         let failed = |source| Error::Io { action: "read", path: path.clone(), source };
         let Some(file) = if_present(File::open(&path)).map_err(failed)? else { return Ok(None) };
         if file.metadata().map_err(failed)?.len() > OBJECT_BYTES_MAX {
@@ -87,6 +104,7 @@ impl Target for Directory {
             Some((folder, _)) => self.path(folder).map(|_| format!("{folder}/"))?,
             None => String::new(),
         };
+        self.check_root()?;
         let (mut names, mut is_truncated) = (BTreeSet::new(), false);
         self.walk(&folder, prefix, &mut |name| {
             if name.as_str() > after && names.insert(name) && names.len() > self.page_names_max {
@@ -133,7 +151,8 @@ mod tests {
     #[test]
     fn objects_are_stored_listed_in_pages_and_deleted() {
         let home = tempfile::tempdir().unwrap();
-        let target = Directory { root: home.path().join("new/root"), page_names_max: 2 };
+        let target =
+            Directory { page_names_max: 2, ..Directory::new(home.path().join("new/root")) };
         assert_eq!(target.list("", "").unwrap(), Page::default());
         for name in ["a/3", "a/1", "b", "a/2/x", "a/4", "ab/1"] {
             target.put(name, Bytes::from_static(name.as_bytes())).unwrap();
@@ -147,6 +166,18 @@ mod tests {
             target.delete("b").unwrap();
             assert_eq!(target.get("b").unwrap(), None);
         }
+    }
+
+    #[test]
+    fn vanished_directory_is_not_created_again() {
+        let home = tempfile::tempdir().unwrap();
+        let (target, away) = (Directory::new(home.path().join("root")), home.path().join("away"));
+        target.put("a", Bytes::new()).unwrap();
+        fs::rename(&target.root, &away).unwrap();
+        assert!(target.put("b", Bytes::new()).is_err() && !target.root.exists());
+        assert!(target.get("a").is_err() && target.list("", "").is_err());
+        fs::rename(&away, &target.root).unwrap();
+        assert_eq!(list_all(&target, "", "").unwrap(), ["a"]);
     }
 
     #[test]

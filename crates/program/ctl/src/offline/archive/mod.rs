@@ -3,6 +3,7 @@
 mod list;
 mod regions;
 mod restore;
+mod unnamed;
 
 use std::sync::Arc;
 

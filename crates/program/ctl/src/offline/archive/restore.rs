@@ -12,11 +12,9 @@ use quorate_engine::Engine;
 use quorate_etcd_archive::{Catalog, Error, Goal, Restore};
 use quorate_etcd_disk::backup::Database;
 use quorate_etcd_kv::Store;
-use quorate_vfs::RealVfs;
-use tempfile::NamedTempFile;
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
-use super::{list::Listing, regions::RegionRestore, shown_time};
+use super::{list::Listing, regions::RegionRestore, shown_time, unnamed::UnnamedFile};
 use crate::{args::bad_arguments, offline::restore::RestoreArgs};
 
 #[derive(Debug, Args)]
@@ -89,13 +87,13 @@ fn load(
     data_dir: &Path,
     engine: Box<dyn Engine>,
 ) -> anyhow::Result<Store> {
-    let copy = NamedTempFile::with_prefix_in(".archive-base-", data_dir)
+    let copy = UnnamedFile::create_in(data_dir)
         .with_context(|| format!("make a temporary file in {}", data_dir.display()))?;
     let progress = ProgressReporter::begin("download full copy", ProgressUnit::Bytes, None);
-    let mut reached = progress.end(restore.download(copy.as_file()))?.revision;
-    let database = Database::open_backup(&Metered(RealVfs), copy.path())?;
+    let mut reached = progress.end(restore.download(copy.file()))?.revision;
+    let database = Database::open_backup(&Metered(copy), Path::new(UnnamedFile::PATH))?;
     let mut store = crate::offline::load(&database, engine)?;
-    drop((database, copy));
+    drop(database);
     let revisions = restore.moment().revision.abs_diff(reached);
     let progress = ProgressReporter::begin(
         "replay changes",

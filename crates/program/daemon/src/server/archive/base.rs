@@ -10,9 +10,9 @@ use anyhow::{Context, ensure};
 use quorate_archive_target::Bounded;
 use quorate_etcd_api::backend::Backend;
 use quorate_etcd_archive::{Archiver, BaseName, expire, write_base};
-use quorate_etcd_kv::feed::FeedPosition;
+use quorate_etcd_kv::{Reader, feed::FeedPosition};
 
-use super::{Archiving, CALL_TIME_MAX, milliseconds, now_ms};
+use super::{Archiving, CALL_TIME_MAX, Member, milliseconds, now_ms};
 
 /// A base is given up after this time, since it keeps the state's replaced files on the disk.
 const BASE_TIME_MAX: Duration = Duration::from_hours(1);
@@ -35,7 +35,7 @@ impl Bases {
 
     /// Takes note of a finished base, and begins one if it is due. The pause after a base is at
     /// least as long as that base took, so that repeated gaps do not occupy the leader.
-    pub(super) fn tend(&mut self, archiver: &mut Archiver) -> anyhow::Result<()> {
+    pub(super) fn tend(&mut self, archiver: &mut Archiver, member: &Member) -> anyhow::Result<()> {
         if let Some((begun, thread)) = self.running.take_if(|(_, thread)| thread.is_finished()) {
             let mut pause = begun.elapsed().min(BASE_TIME_MAX);
             match thread.join().ok().flatten() {
@@ -51,20 +51,31 @@ impl Bases {
         let Some(history) = self.shared.history().filter(|_| is_due && may_begin) else {
             return Ok(());
         };
+        // The round has caught up with the cluster, so this state is not older than the segments'
+        // beginning.
+        let state = (self.shared.handle.reader(), now_ms());
+        archiver.flush(member)?;
         let (shared, target) = (Arc::clone(&self.shared), Arc::clone(&self.target));
-        let work = move || run(&shared, &target, &history).map(|base| (history, base));
+        let work = move || run(&shared, &target, &history, state).map(|base| (history, base));
         let thread = thread::Builder::new().name("archive-base".into()).spawn(work);
         self.running = Some((Instant::now(), thread.context("start a thread")?));
         Ok(())
     }
 }
 
-fn run(shared: &Archiving, target: &Bounded, history: &str) -> Option<BaseName> {
+fn run(
+    shared: &Archiving,
+    target: &Bounded,
+    history: &str,
+    state: (Reader, u64),
+) -> Option<BaseName> {
     let mut written = None;
-    let outcome = write(shared, target, history).context("write a full copy").and_then(|base| {
+    let base = write(shared, target, history, state).context("write a full copy");
+    let outcome = base.and_then(|base| {
         written = Some(base);
-        let since_ms = now_ms().saturating_sub(milliseconds(shared.settings.retention));
-        expire(target, history, since_ms).context("remove expired objects")
+        let step_max = shared.idle.saturating_mul(2).saturating_add(CALL_TIME_MAX);
+        expire(target, history, milliseconds(shared.settings.retention), milliseconds(step_max))
+            .context("remove expired objects")
     });
     let failure = outcome.err().map(|error| format!("{error:#}"));
     if let Some(error) = &failure {
@@ -75,11 +86,13 @@ fn run(shared: &Archiving, target: &Bounded, history: &str) -> Option<BaseName> 
     written
 }
 
-/// The round that calls for a base has caught up with the cluster, so the state is not older than
-/// the segments' beginning.
-fn write(shared: &Archiving, target: &Bounded, history: &str) -> anyhow::Result<BaseName> {
+fn write(
+    shared: &Archiving,
+    target: &Bounded,
+    history: &str,
+    (reader, time_ms): (Reader, u64),
+) -> anyhow::Result<BaseName> {
     let (begun, handle) = (Instant::now(), &shared.handle);
-    let reader = handle.reader();
     ensure!(!reader.is_corrupt(), "the alarm CORRUPT is raised");
     let own = handle.feed().and_then(|it| it.buffer().read(FeedPosition::of(&reader), 0).ok());
     let mark = own.map_or(0, |own| own.after.mark);
@@ -89,7 +102,7 @@ fn write(shared: &Archiving, target: &Bounded, history: &str) -> anyhow::Result<
     };
     let (state, recipients) = ((reader, handle.provenance()), shared.recipients.as_deref());
     let (base, size_bytes) =
-        write_base((target, history), recipients, state, (mark, now_ms()), &go_on)?;
+        write_base((target, history), recipients, state, (mark, time_ms), &go_on)?;
     shared.metrics.bases.increment();
     shared.metrics.bytes.add(size_bytes);
     let (revision, took) = (base.revision, begun.elapsed());

@@ -50,7 +50,7 @@ impl ArchiveMetrics {
     }
 }
 
-/// The subsystem of a member with `--archive-to`. Only the leader has findings.
+/// The subsystem of a member with `--archive-to`.
 #[derive(Debug)]
 pub(super) struct ArchiveHealth {
     /// The subsystem's name, and its subject in findings.
@@ -59,6 +59,8 @@ pub(super) struct ArchiveHealth {
     slow: &'static str,
     lag_max: Duration,
     leader: Mutex<Option<Leader>>,
+    /// The finding of a member that does not write.
+    passive: Mutex<Option<HealthFinding>>,
 }
 
 #[derive(Debug)]
@@ -78,6 +80,7 @@ impl ArchiveHealth {
             slow: "the target is slow",
             lag_max,
             leader: Mutex::default(),
+            passive: Mutex::default(),
         }
     }
 
@@ -90,6 +93,15 @@ impl ArchiveHealth {
         let archived = Instant::now();
         let leader = Leader { archived, failure: None, base_failure: None, is_after_gap: false };
         *self.leader.lock() = leads.then_some(leader);
+        *self.passive.lock() = None;
+    }
+
+    pub(super) fn lag_max(&self) -> Duration {
+        self.lag_max
+    }
+
+    pub(super) fn note_passive(&self, finding: Option<HealthFinding>) {
+        *self.passive.lock() = finding;
     }
 
     pub(super) fn note_round(&self, begun: Instant, failure: Option<String>, is_after_gap: bool) {
@@ -106,7 +118,9 @@ impl ArchiveHealth {
     }
 
     fn findings(&self, now: Instant) -> Vec<HealthFinding> {
-        let Some(leader) = &*self.leader.lock() else { return Vec::new() };
+        let Some(leader) = &*self.leader.lock() else {
+            return self.passive.lock().iter().cloned().collect();
+        };
         let lag = now.saturating_duration_since(leader.archived);
         let (subject, slow) = (self.names.1, (lag > self.lag_max).then_some(self.slow));
         let failing = match (leader.failure.as_deref().or(slow), &leader.base_failure) {

@@ -1,6 +1,7 @@
 //! The continuous backup: the thread that appends the feed to the archive, and the one that writes
 //! a [`base`] meanwhile. Neither holds a lock that the member needs while it calls the target.
 
+mod audit;
 mod base;
 mod health;
 mod member;
@@ -27,7 +28,7 @@ use quorate_etcd_archive::{Archiver, SEGMENT_BYTES};
 use quorate_etcd_member::ArchiveSettings;
 use quorate_etcd_server::{Handle, ServerConfig};
 
-use self::{base::Bases, health::ArchiveHealth, member::Member};
+use self::{audit::Audit, base::Bases, health::ArchiveHealth, member::Member};
 pub(super) use self::{health::ArchiveMetrics, regions::RegionArchiveMetrics};
 
 /// How often the thread looks at the member's role and at its feed.
@@ -47,6 +48,8 @@ const STOP_WAIT_MAX: Duration = Duration::from_secs(5);
 struct Archiving {
     handle: Handle,
     settings: ArchiveSettings,
+    /// The longest time between two segments of a healthy archive.
+    idle: Duration,
     /// Without deadlines: each thread wraps it in a [`Bounded`] of its own.
     target: Arc<dyn Target>,
     recipients: Option<Arc<BackupRecipients>>,
@@ -96,6 +99,7 @@ pub(super) fn begin(
     let shared = Arc::new(Archiving {
         handle: handle.clone(),
         settings,
+        idle,
         target,
         recipients: recipients.transpose()?.map(Arc::new),
         metrics: metrics.registry.group(),
@@ -109,7 +113,6 @@ pub(super) fn begin(
         member: Member::new(handle.clone(), &config.data_dir)?,
         bases: Bases::new(Arc::clone(&shared)),
         early_bytes: SEGMENT_BYTES.min(config.feed_buffer_bytes / 4),
-        idle,
         shared,
     };
     let ((stop, stopping), (running, stopped)) = (mpsc::channel(), mpsc::channel());
@@ -121,7 +124,8 @@ pub(super) fn begin(
     Ok(Some(ArchiveThread { stop, stopped }))
 }
 
-/// The thread that writes segments.
+/// The thread that writes segments. A standby archives nothing until it has taken over, since its
+/// feed does not carry its source's changes.
 struct Segments {
     shared: Arc<Archiving>,
     archiver: Archiver,
@@ -129,7 +133,6 @@ struct Segments {
     bases: Bases,
     /// With this much in the feed, a round begins before its interval has passed.
     early_bytes: usize,
-    idle: Duration,
 }
 
 /// The times of one term as the leader.
@@ -143,27 +146,48 @@ struct Leading {
 impl Segments {
     fn run(mut self, stopping: &Receiver<()>) {
         let (handle, interval) = (self.shared.handle.clone(), self.shared.settings.interval);
-        let (mut known, mut leading) = (None, None);
+        let (mut known, mut leading, mut audit) = (None, None, None);
         while stopping.recv_timeout(TICK.min(interval)) == Err(RecvTimeoutError::Timeout) {
             let Status { leader, raft_term, .. } = handle.status();
+            let is_standby = handle.reader().standby_refusal().is_some();
             self.shared.metrics.note_buffer(self.member.buffer_bytes());
-            if known.replace((raft_term, leader)) != Some((raft_term, leader)) {
-                let (since, leads) = (Instant::now(), leader == Some(handle.identity().member_id));
-                leading = leads.then_some(Leading {
-                    since,
-                    round: None,
-                    confirmed: since,
-                    is_failing: false,
-                });
-                self.shared.health.change_role(leads);
-                *self.shared.history.lock() = None;
-                if leads { self.archiver.forget() } else { self.fill() }
+            let role = (raft_term, leader, is_standby);
+            if known.replace(role) != Some(role) {
+                (leading, audit) = self.change_role(leader, is_standby);
             }
             if let Some(leading) = leading.as_mut().filter(|it| self.is_due(it)) {
                 self.lead(leading);
             }
+            if let Some(audit) = audit.as_mut().filter(|it| it.is_due(Instant::now())) {
+                let ends = self.archiver.ends(&self.member).map_err(anyhow::Error::new);
+                self.shared.health.note_passive(audit.note(ends, Instant::now()));
+            }
         }
         self.fill();
+    }
+
+    fn change_role(
+        &mut self,
+        leader: Option<u64>,
+        is_standby: bool,
+    ) -> (Option<Leading>, Option<Audit>) {
+        let leads = !is_standby && leader == Some(self.shared.handle.identity().member_id);
+        self.shared.health.change_role(leads);
+        *self.shared.history.lock() = None;
+        if leads || is_standby {
+            self.archiver.forget();
+        } else {
+            self.fill();
+        }
+        if is_standby {
+            tracing::info!("--archive-to has no effect until this standby has taken over");
+            return (None, None);
+        }
+        let since = Instant::now();
+        let leading = Leading { since, round: None, confirmed: since, is_failing: false };
+        let period = self.shared.idle.saturating_add(self.shared.health.lag_max());
+        let audit = (leader.is_some() && !leads).then(|| Audit::new(since + FILL_WAIT, period));
+        (leads.then_some(leading), audit)
     }
 
     fn is_due(&self, leading: &Leading) -> bool {
@@ -176,6 +200,9 @@ impl Segments {
     }
 
     fn fill(&mut self) {
+        if self.shared.handle.reader().has_sites() {
+            return;
+        }
         let before = self.archiver.progress();
         if let Err(error) = self.archiver.fill(&self.member) {
             let error = format!("{:#}", anyhow::Error::new(error));
@@ -211,9 +238,9 @@ impl Segments {
             leading.confirmed = Instant::now();
         }
         let may_skip = leading.since.elapsed() >= FILL_WAIT;
-        self.archiver.lead(&self.member, now_ms(), milliseconds(self.idle), may_skip)?;
+        self.archiver.lead(&self.member, now_ms(), milliseconds(self.shared.idle), may_skip)?;
         *self.shared.history.lock() = self.archiver.history().map(str::to_owned);
-        self.bases.tend(&mut self.archiver)
+        self.bases.tend(&mut self.archiver, &self.member)
     }
 }
 

@@ -1,0 +1,52 @@
+//! Times in a history. They come from the members' wall clocks, which differ and may be set either
+//! way, so only log indexes order the objects.
+
+use crate::{Error, catalog::Step, names::SegmentName};
+
+/// A time that is earlier than its predecessor by less than this comes from another member's clock.
+const CLOCK_SKEW_MS_MAX: u64 = 10_000;
+/// A longer step between two segments is an outage, or a clock that was set.
+const STEADY_STEP_MS_MAX: u64 = 3_600_000;
+
+/// The time after `before_ms` when a clock reads `read_ms`: it goes back only if the clock was set.
+pub(crate) fn advance(before_ms: u64, read_ms: u64) -> u64 {
+    let was_set = read_ms.saturating_add(CLOCK_SKEW_MS_MAX) < before_ms;
+    if was_set { read_ms } else { before_ms.max(read_ms) }
+}
+
+/// The step in which the clock passed `time_ms`. A clock that jumped over that time yields to one
+/// that ran through it.
+pub(crate) fn step_at(steps: impl Iterator<Item = Step>, time_ms: u64) -> Result<Step, Error> {
+    let passes = |Step { from, to, segment }: &Step| match segment {
+        Some(_) => from.time_ms < time_ms && time_ms <= to.time_ms,
+        None => time_ms == to.time_ms,
+    };
+    let (steady, long): (Vec<_>, _) =
+        steps.filter(passes).partition(|it| it.to.time_ms - it.from.time_ms <= STEADY_STEP_MS_MAX);
+    match *if steady.is_empty() { long } else { steady } {
+        [] => Err(Error::NotCovered),
+        [first, .., last] if first.from.index != last.to.index => {
+            Err(Error::TimeRepeats { first: first.from.revision, last: last.from.revision })
+        }
+        [first, ..] => Ok(first),
+    }
+}
+
+/// The newest segment after which the cluster has archived for `duration_ms`. Steps of more than
+/// `step_ms_max` do not count, so neither an outage nor a wrong clock ages a history.
+pub(crate) fn archived_since(
+    segments: &[SegmentName],
+    duration_ms: u64,
+    step_ms_max: u64,
+) -> Option<SegmentName> {
+    let mut archived_ms = 0;
+    for (earlier, later) in segments.iter().rev().skip(1).zip(segments.iter().rev()) {
+        if later.until_ms.abs_diff(earlier.until_ms) <= step_ms_max {
+            archived_ms += i128::from(later.until_ms) - i128::from(earlier.until_ms);
+        }
+        if archived_ms >= i128::from(duration_ms) {
+            return Some(*earlier);
+        }
+    }
+    None
+}

@@ -1,0 +1,338 @@
+//! A cluster in miniature: one log that a real store applies, members with a feed and an archiver
+//! each, and a target in memory. The state after every index is kept, to judge restores.
+
+use std::{
+    cell::{Cell, RefCell},
+    collections::BTreeMap,
+    rc::Rc,
+    sync::{Arc, Mutex, MutexGuard},
+};
+
+use bytes::Bytes;
+use quorate_age::{BackupIdentities, BackupRecipients};
+use quorate_archive_target::{self as target, Page, Target};
+use quorate_engine::{Durability, MemoryEngine};
+use quorate_etcd_disk::backup::{Database, Provenance};
+use quorate_etcd_kv::{
+    ApplyOutput, Budget, Command, Committed, Reader, Store,
+    feed::{FeedBuffer, FeedMiss, FeedPosition, FeedSlice},
+    transfer::Dump,
+};
+use quorate_etcd_proto::etcdserverpb as pb;
+use quorate_vfs::RealVfs;
+
+use crate::{Archiver, Catalog, Error, Goal, Moment, Origin, Restore, histories, write_base};
+
+pub(super) const START_MS: u64 = 1_800_000_000_000;
+pub(super) const IDLE_MS: u64 = 5000;
+
+#[derive(Debug, Default)]
+pub(super) struct MemoryTarget(Mutex<Objects>);
+
+#[derive(Debug, Default)]
+pub(super) struct Objects {
+    pub(super) by_name: BTreeMap<String, Bytes>,
+    /// The changes that succeed before all fail. The first that fails takes effect nevertheless.
+    pub(super) changes_left: Option<i64>,
+}
+
+impl MemoryTarget {
+    pub(super) fn objects(&self) -> MutexGuard<'_, Objects> {
+        self.0.lock().unwrap()
+    }
+
+    pub(super) fn names(&self, folder: &str) -> Vec<String> {
+        self.objects().by_name.keys().filter(|name| name.contains(folder)).cloned().collect()
+    }
+
+    fn change(&self, name: &str, content: Option<Bytes>) -> Result<(), target::Error> {
+        let mut objects = self.objects();
+        let left = objects.changes_left.unwrap_or(1);
+        objects.changes_left = objects.changes_left.map(|left| left - 1);
+        match content {
+            _ if left < 0 => None,
+            Some(content) => objects.by_name.insert(name.to_owned(), content),
+            None => objects.by_name.remove(name),
+        };
+        if left > 0 { Ok(()) } else { Err(target::Error::Settings("an outage".to_owned())) }
+    }
+}
+
+impl Target for MemoryTarget {
+    fn put(&self, name: &str, content: Bytes) -> Result<(), target::Error> {
+        self.change(name, Some(content))
+    }
+
+    fn get(&self, name: &str) -> Result<Option<Bytes>, target::Error> {
+        Ok(self.objects().by_name.get(name).cloned())
+    }
+
+    fn list(&self, prefix: &str, after: &str) -> Result<Page, target::Error> {
+        let objects = self.objects();
+        let mut all = objects.by_name.keys().filter(|it| it.starts_with(prefix) && ***it > *after);
+        let names = all.by_ref().take(20).cloned().collect();
+        Ok(Page { names, is_truncated: all.next().is_some() })
+    }
+
+    fn delete(&self, name: &str) -> Result<(), target::Error> {
+        self.change(name, None)
+    }
+}
+
+pub(super) struct Logged {
+    command: Option<Bytes>,
+    id: u64,
+    output: ApplyOutput,
+    pub(super) time_ms: u64,
+    pub(super) state: Reader,
+}
+
+pub(super) struct Member {
+    log: Rc<RefCell<Vec<Logged>>>,
+    feed: RefCell<FeedBuffer>,
+    pub(super) cluster_id: u64,
+    pub(super) directory: u64,
+    pub(super) is_cut_off: bool,
+    random: Cell<u32>,
+}
+
+impl Member {
+    /// Applies the log's entries, each at the time of its commit.
+    pub(super) fn follow(&self) {
+        let mut feed = self.feed.borrow_mut();
+        let (log, next) = (self.log.borrow(), feed.head().index + 1);
+        for entry in log.iter().skip(next.try_into().unwrap()).filter(|_| !self.is_cut_off) {
+            let FeedPosition { index, term, .. } = FeedPosition::of(&entry.state);
+            let command = entry.command.as_deref();
+            let committed = Committed { index, term, command, reply_bytes_max: 0 };
+            feed.record([(committed, entry.id)].into_iter(), &entry.output, entry.time_ms);
+        }
+    }
+
+    pub(super) fn widen_feed(&self, bytes_max: usize) {
+        let head = self.head();
+        self.feed.replace(FeedBuffer::new(head, bytes_max));
+    }
+
+    /// Loses the feed, as a restart does.
+    pub(super) fn restart(&self) {
+        let head = FeedPosition { mark: 0, ..self.head() };
+        self.feed.borrow_mut().skip_to(head);
+    }
+}
+
+impl Origin for Member {
+    fn cluster_id(&self) -> u64 {
+        self.cluster_id
+    }
+
+    fn directories(&self) -> Result<Vec<u64>, Error> {
+        Ok(vec![self.directory])
+    }
+
+    fn catch_up(&self) -> Result<(), Error> {
+        self.follow();
+        if self.is_cut_off { Err(Error::Origin("no quorum".to_owned())) } else { Ok(()) }
+    }
+
+    fn head(&self) -> FeedPosition {
+        self.feed.borrow().head()
+    }
+
+    fn read(&self, after: FeedPosition, bytes: usize) -> Result<FeedSlice, FeedMiss> {
+        self.feed.borrow().read(after, bytes)
+    }
+
+    fn random(&self) -> u32 {
+        self.random.replace(self.random.get() + 1)
+    }
+}
+
+pub(super) struct World {
+    store: Store,
+    pub(super) log: Rc<RefCell<Vec<Logged>>>,
+    pub(super) target: Arc<MemoryTarget>,
+    recipients: Option<Arc<BackupRecipients>>,
+    pub(super) members: Vec<(Member, Archiver)>,
+    pub(super) leader: usize,
+    term: u64,
+    pub(super) now_ms: u64,
+    pub(super) first_id: u64,
+}
+
+impl World {
+    /// Three members, whose leader has written the first base.
+    pub(super) fn begun() -> Self {
+        let mut world = Self::new(Arc::default(), None, 0);
+        world.base().unwrap();
+        world
+    }
+
+    /// Worlds that differ only in `twin` have the same ids, but other proposals.
+    pub(super) fn new(
+        target: Arc<MemoryTarget>,
+        recipients: Option<BackupRecipients>,
+        twin: u32,
+    ) -> Self {
+        let (store, recipients) =
+            (Store::open(Box::new(MemoryEngine::new())).unwrap(), recipients.map(Arc::new));
+        let (state, output) = (store.reader(), ApplyOutput::default());
+        let head = FeedPosition::of(&state);
+        let log =
+            Rc::new(RefCell::new(vec![Logged { command: None, id: 0, output, time_ms: 0, state }]));
+        let member = |number: u32| {
+            let (log, feed) = (Rc::clone(&log), RefCell::new(FeedBuffer::new(head, 1 << 20)));
+            let random = Cell::new(twin * 1000 + number * 100);
+            let member =
+                Member { log, feed, cluster_id: 7, directory: 1, is_cut_off: false, random };
+            (member, Archiver::new(Arc::clone(&target) as _, recipients.clone()))
+        };
+        let (members, first_id) = ((0..3).map(member).collect(), u64::from(twin) << 20);
+        let mut world = Self {
+            store,
+            log,
+            target,
+            recipients,
+            members,
+            leader: 0,
+            term: 1,
+            now_ms: START_MS,
+            first_id,
+        };
+        world.commit(None);
+        world
+    }
+
+    /// Takes 100 ms, and returns the revision.
+    pub(super) fn commit(&mut self, command: Option<&Command>) -> i64 {
+        self.now_ms += 100;
+        let (index, command) = (self.store.applied().index + 1, command.map(Command::encode));
+        let entry =
+            Committed { index, term: self.term, command: command.as_deref(), reply_bytes_max: 0 };
+        let output = self.store.apply(&[entry], Durability::Relaxed).unwrap();
+        let (id, time_ms, state) = (self.first_id + index, self.now_ms, self.store.reader());
+        self.log.borrow_mut().push(Logged { command, id, output, time_ms, state });
+        for (member, _) in &self.members {
+            member.follow();
+        }
+        self.store.revision()
+    }
+
+    pub(super) fn put(&mut self, value: impl Into<Bytes>) -> i64 {
+        let put = pb::PutRequest { key: "key".into(), value: value.into(), ..Default::default() };
+        self.commit(Some(&Command::Put(put)))
+    }
+
+    pub(super) fn revision(&self) -> i64 {
+        self.store.revision()
+    }
+
+    /// A round of a member that takes itself for the leader. It takes 100 ms.
+    pub(super) fn lead(&mut self, number: usize) -> Result<(), Error> {
+        self.now_ms += 100;
+        let (member, archiver) = &mut self.members[number];
+        archiver.lead(member, self.now_ms, IDLE_MS, true)
+    }
+
+    pub(super) fn round(&mut self) -> Result<(), Error> {
+        self.lead(self.leader)
+    }
+
+    /// One change in a segment of its own.
+    pub(super) fn archive_put(&mut self) -> i64 {
+        let revision = self.put("value");
+        self.round().unwrap();
+        revision
+    }
+
+    pub(super) fn archive_puts(&mut self, count: usize) {
+        for _ in 0..count {
+            self.archive_put();
+        }
+    }
+
+    /// A round and a base.
+    pub(super) fn base(&mut self) -> Result<(), Error> {
+        self.round()?;
+        let (member, archiver) = &mut self.members[self.leader];
+        let history = archiver.history().unwrap().to_owned();
+        let (state, recipients) =
+            ((self.store.reader(), Provenance::default()), self.recipients.as_deref());
+        let when = (member.head().mark, self.now_ms);
+        let (base, _) = write_base((&*self.target, &history), recipients, state, when, &|| Ok(()))?;
+        archiver.note_base(&history, base);
+        Ok(())
+    }
+
+    /// The members that see the election fill the archive.
+    pub(super) fn elect(&mut self, leader: usize) {
+        (self.leader, self.term, self.members[leader].0.is_cut_off) =
+            (leader, self.term + 1, false);
+        self.commit(None);
+        for (number, (member, archiver)) in self.members.iter_mut().enumerate() {
+            if number == leader {
+                archiver.forget();
+            } else if !member.is_cut_off {
+                let _ = archiver.fill(member);
+            }
+        }
+    }
+
+    /// That of the history which the leader writes.
+    pub(super) fn catalog(&self) -> Catalog {
+        let own = self.members[self.leader].1.history().map(str::to_owned);
+        let history = own.unwrap_or_else(|| histories(&*self.target).unwrap().pop().unwrap());
+        Catalog::read(&*self.target, &history).unwrap()
+    }
+
+    /// Each stretch's kind and revisions.
+    pub(super) fn stretches(&self) -> Vec<(bool, i64, i64)> {
+        let stretches = self.catalog().stretches();
+        stretches.iter().map(|it| (it.is_restorable, it.from.revision, it.to.revision)).collect()
+    }
+
+    pub(super) fn restore(&self, goal: Goal) -> Result<Moment, Error> {
+        self.restore_with(goal, None)
+    }
+
+    /// Checks that the result is the state that the cluster had at the moment's index.
+    pub(super) fn restore_with(
+        &self,
+        goal: Goal,
+        identities: Option<&BackupIdentities>,
+    ) -> Result<Moment, Error> {
+        let (moment, state) = restored(&*self.target, &self.catalog(), goal, identities)?;
+        let log = self.log.borrow();
+        assert_eq!(
+            content(&state),
+            content(&log[usize::try_from(moment.index).unwrap()].state),
+            "{goal:?}"
+        );
+        assert_eq!(state.revision(), moment.revision);
+        Ok(moment)
+    }
+}
+
+pub(super) fn restored(
+    target: &dyn Target,
+    catalog: &Catalog,
+    goal: Goal,
+    identities: Option<&BackupIdentities>,
+) -> Result<(Moment, Reader), Error> {
+    let mut restore = Restore::plan(target, identities, catalog, goal)?;
+    let copy = tempfile::NamedTempFile::new().unwrap();
+    restore.download(copy.as_file())?;
+    let mut store = Database::open(&RealVfs, copy.path())?.load(Box::new(MemoryEngine::new()))?;
+    restore.replay(&mut store, &mut |_| {})?;
+    Ok((restore.moment().clone(), store.reader()))
+}
+
+/// The revision, the compacted one, and a checksum of all that a backup holds.
+fn content(state: &Reader) -> (i64, i64, u32) {
+    let mut sum = 0;
+    let visit = &mut |_, key: &[u8], value: &[u8]| {
+        sum = [key, value].into_iter().fold(sum, crc32c::crc32c_append)
+    };
+    assert!(Dump::new(state.clone()).advance(&mut Budget::unlimited(), visit).unwrap());
+    (state.revision(), state.compact_revision(), sum)
+}
