@@ -19,6 +19,7 @@ Jobs, all by default, in this order:
   sites          a parent and a site under TLS: etcdctl through a cut and the leader's death; a killed device; a term that runs out
   buckets        the archive in a bucket of SeaweedFS: TLS, refusals, an outage, paged lists, a restore with regions
   proxy          etcdctl through grpc-proxy and gateway: a namespace, merged and slow watches, failover, users; one of etcd's tests, or with --proxy-all those of keys, watches and leases
+  archive        restores to 100 random revisions after kills and compactions, and to a time; an absent and a hung target; the modes that refuse it
   mishaps        every mode meets a full disk, damage, lost and old directories, wrong clocks, expired certificates and a restore; the doctor names each, and the remedy works
   load           every kind of load of `quorate bench`, for a second each
   tikv           `quorate bench` on stores whose regions split, merge and change leaders: raw, in two phases and in one
@@ -61,6 +62,7 @@ import time
 import urllib.request
 from pathlib import Path
 
+import archive
 import bft
 import book
 import buckets
@@ -438,6 +440,7 @@ JOBS |= {"tikv-rust": tikv_clients.job_rust, "tikv-go": tikv_clients.job_go, "ti
 JOBS["buckets"] = lambda options: [("buckets", buckets.run(options.binary))]
 JOBS["proxy"] = functools.partial(proxy.job, etcdctl=etcdctl, suites=suites)
 JOBS["takeover"] = job_takeover
+JOBS["archive"] = lambda options: archive.run(options.binary, options.port + 180, options.seed)
 JOBS["recovery"] = job_recovery
 JOBS["mishaps"] = lambda options: mishaps.run(options.binary, options.mishap_only, options.mishap_parts, options.seed)
 

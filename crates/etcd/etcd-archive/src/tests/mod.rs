@@ -164,6 +164,7 @@ fn history_with_a_damaged_end_or_without_its_marker_is_begun_anew() {
     let mut world = World::begun();
     world.archive_put();
     damage(&world, &world.target.names("/changes/")[1], DAMAGES[3]);
+    world.members[0].1.forget();
     world.elect(1);
     world.base().unwrap();
     assert_eq!(world.target.names("histories/").len(), 2);
