@@ -218,13 +218,21 @@ def restore_by_time(scene: Scene) -> Member:
     """Restores three members to just before a deletion. Returns one that archives, under a leader that does not."""
     [member] = serve(scene.cluster("t", 1, "--archive-to=timed", "--archive-interval=1h"))
     scene.await_archived("timed", 1)
+    # The next start finds a gap, and must not take an interval to pass it.
+    member.put("key")
+    member.process.terminate()
+    member.process.wait()
+    for segment in scene.home.glob("timed/*/changes/*-2"):
+        segment.unlink()
+    serve([member])
+    scene.await_archived("timed", 2)
     member.put("key", "precious")
     before = datetime.now(UTC)
     until(lambda: (datetime.now(UTC) - before).total_seconds() > 0.002, "the clock stands still")
     member.must("kv/deleterange", key=encoded("key"))
     member.process.terminate()
     member.process.wait()
-    assert scene.stretches("timed")[-1]["toRevision"] == 3, "a stopping member has not archived its last changes"
+    assert scene.stretches("timed")[-1]["toRevision"] == 4, "a stopping member has not archived its last changes"
     scene.refuses("restorable range", "archive", "restore", "timed", "--to-time=2001-01-01T00:00:00Z")
     first, second, unaware = restored = scene.cluster("r", 3, "--archive-to=timed", OFTEN)
     unaware.flags = ()

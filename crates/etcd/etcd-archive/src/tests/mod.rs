@@ -7,9 +7,10 @@ use std::{path::Path, sync::Arc};
 
 use quorate_age::{BackupIdentities, BackupKeyPair, BackupKeySuite, BackupRecipients};
 use quorate_archive_target::{Directory, Target};
+use quorate_etcd_disk::backup::Provenance;
 
 use self::world::{IDLE_MS, World, restored};
-use crate::{Catalog, Error, Goal, SEGMENT_BYTES, expire, histories};
+use crate::{Catalog, Error, Goal, SEGMENT_BYTES, expire, histories, write_base};
 
 const DAY_MS: u64 = 86_400_000;
 
@@ -157,6 +158,17 @@ fn damaged_base_is_replaced_by_the_one_before_and_stops_the_retention() {
         damage(&world, &parts[0], how);
         assert!(world.restore(Goal::Latest).unwrap_err().is_damage());
     }
+}
+
+#[test]
+fn base_that_is_given_up_leaves_no_parts() {
+    let world = World::begun();
+    let (before, state) = (world.target.names(""), world.log.borrow()[1].state.clone());
+    let go_on = || if world.target.names("") == before { Ok(()) } else { Err("late".to_owned()) };
+    let written =
+        write_base((&*world.target, "other"), None, (state, Provenance::default()), (0, 0), &go_on);
+    assert!(matches!(written, Err(Error::Origin(_))));
+    assert_eq!(world.target.names(""), before);
 }
 
 #[test]

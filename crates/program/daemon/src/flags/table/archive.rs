@@ -39,7 +39,7 @@ pub(super) const FLAGS: &[Flag] = &[
         "archive-retention",
         "'168h'",
         |draft, text| at_least(PERIOD_MIN, text).map(|it| draft.backups.archive.retention = it),
-        "How far back every archived moment stays restorable. At least 1s.",
+        "How far back every archived moment stays restorable, not counting outages. At least 1s.",
     )
     .own(),
     switch(

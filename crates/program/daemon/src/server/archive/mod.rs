@@ -195,7 +195,11 @@ impl Segments {
         let is_filling = || {
             self.archiver.history().is_some() && self.member.bytes_after(index) >= self.early_bytes
         };
-        leading.round.is_none_or(|round| round.elapsed() >= self.shared.settings.interval)
+        // A long interval must not delay the recovery from a failure or a gap.
+        let is_recovering = leading.is_failing || self.archiver.base().is_none();
+        let interval = self.shared.settings.interval;
+        let pause = if is_recovering { interval.min(FILL_WAIT) } else { interval };
+        leading.round.is_none_or(|round| round.elapsed() >= pause)
             || (!leading.is_failing && is_filling())
     }
 
