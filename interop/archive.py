@@ -7,6 +7,7 @@ import argparse
 import base64
 import contextlib
 import http.client
+import itertools
 import json
 import os
 import random
@@ -191,7 +192,7 @@ def archive_under_kills(scene: Scene, dice: random.Random) -> dict[int, int]:
         victim.kill()
         write(next(member for member in members if member is not victim), dice, hashes)
         serve([victim])
-    stretches = scene.await_archived("shared", max(hashes))
+        stretches = scene.await_archived("shared", max(hashes))
     assert [(it["kind"], it["fromRevision"]) for it in stretches] == [("restorable", 1)], stretches
     # This may leave a gap, since no member keeps its feed.
     write(members[0], dice, hashes)
@@ -350,8 +351,8 @@ def cost(binary: Path, port: int, rounds: int, load: str) -> None:
                     scene.ok("bench", "--endpoints=" + ",".join(f"127.0.0.1:{member.port}" for member in members), "--rounds=1", "--seconds=2", f"--load={load}")
         assert len(scene.await_archived("target", marks[1][-1][1])) == 1, "the archive has a gap"
     # The first turn warms up.
-    plain, archiving = ([1e6 * (b[0] - a[0]) / (b[1] - a[1]) for a, b in zip(own[1:-1], own[2:], strict=True)] for own in marks)
-    extra = [100 * (on / off - 1) for off, on in zip(plain, archiving, strict=True)]
+    plain, archiving = ([1e6 * (b[0] - a[0]) / (b[1] - a[1]) for a, b in itertools.pairwise(own[1:])] for own in marks)
+    extra = [100 * (on - off) / statistics.mean(plain) for off, on in zip(plain, archiving, strict=True)]
     print(f"CPU of three members for each put: {statistics.mean(plain):.1f} us plain, {statistics.mean(archiving):.1f} us archiving")
     print(f"archiving costs {statistics.mean(extra):+.1f} %, with a standard error of {statistics.stdev(extra) / rounds ** 0.5:.1f} over {rounds} rounds")
 
