@@ -7,29 +7,12 @@ import { isCatchingUp, logOut, needsLogin } from "./api.js";
 import { banners } from "./banner.js";
 import { fill, h, patch } from "./dom.js";
 import { clock, plural } from "./format.js";
+import { TITLES, menu, tabs } from "./menu.js";
 import { members, nameOf, refreshState, state, updates } from "./state.js";
 import { troubles } from "./troubles.js";
 import { address, badge, button, heading, problem, repeat } from "./widgets.js";
 
 const REFRESH_MS = 1000;
-const SECTIONS = {
-    Monitor: {
-        cluster: "Cluster",
-        load: "Load and latency",
-        workload: "Workload",
-        heatmap: "Heat map",
-        network: "Network",
-        groups: "Groups",
-        sites: "Sites",
-        alarms: "Alarms",
-        advice: "Advice",
-    },
-    TiKV: { stores: "Stores", regions: "Regions", plans: "Plans", transactions: "Transactions" },
-    Data: { keys: "Keys", watch: "Watch", leases: "Leases", locks: "Locks and elections" },
-    Operate: { members: "Members", maintenance: "Maintenance", users: "Users and roles" },
-    Inspect: { invariants: "Invariants", consensus: "Consensus", flight: "Flight recorder", settings: "Settings" },
-};
-const TITLES = Object.assign({}, ...Object.values(SECTIONS));
 
 const part = (id) => document.getElementById(id);
 const focusPage = () => document.querySelector("h1")?.focus();
@@ -75,7 +58,7 @@ async function openPage() {
     document.title = `${TITLES[name] ?? "Log in"} · Quorate`;
     if (name === "login") suspendDialogs();
     else replaceDialogs();
-    patch(part("pages"), name !== "login" && navigation(name));
+    navigation();
     const content = await import(`./pages/${name}.js`)
         .then((page) => signal.aborted || page.default(params, signal), notLoaded)
         .catch(problem);
@@ -97,11 +80,10 @@ function notLoaded() {
     ];
 }
 
-function navigation(current) {
-    const item = ([name, title]) => h("a", { href: address(name), "aria-current": name === current && "page" }, title);
-    return Object.entries(SECTIONS)
-        .filter(([title]) => title !== "TiKV" || state.cluster.sharding)
-        .map(([title, pages]) => [h("p", title), Object.entries(pages).map(item)]);
+function navigation() {
+    const hasMenu = present.name && present.name !== "login";
+    patch(part("pages"), hasMenu && menu(present.name));
+    patch(part("tabs"), hasMenu && tabs(present.name));
 }
 
 function health() {
@@ -145,6 +127,7 @@ function update() {
     patch(part("visitor"), !isLocked && state.visitor && visitor());
     patch(part("outage"), !isLocked && (state.error ? outage() : banners()));
     if (!present.name || isLocked !== (present.name === "login")) openPage();
+    else navigation();
 }
 
 function applyTheme() {

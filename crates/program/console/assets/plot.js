@@ -8,11 +8,14 @@ import { card, memberName, timeAxis } from "./widgets.js";
 /** A sample that is further from the pointer says nothing of that moment, in seconds. */
 const NEAR_SECONDS = 8;
 
-/** `lines` are `{ member, ages, values }`, oldest first. Units step by `base`: 1000, or 1024 for bytes. The scale reaches `top` at least. */
+/**
+ * `lines` are `{ member, ages, values }`, oldest first, or have a `label` and a `color` in place of the member.
+ * Units step by `base`: 1000, or 1024 for bytes. The scale reaches `top` at least.
+ */
 export function plot({ title, format, base = 1000, top: least = 0 }, lines, seconds) {
     const peaks = lines.map(({ values }) => Math.max(0, ...values));
     const top = ceiling(Math.max(least, ...peaks), base);
-    const summary = lines.map(({ member }, index) => `${nameOf(member)} up to ${format(peaks[index])}`).join(", ");
+    const summary = lines.map(({ member, label }, index) => `${label ?? nameOf(member)} up to ${format(peaks[index])}`).join(", ");
     const point = (canvas, share) => {
         canvas.style.setProperty("--pointer", `${share * 100}%`);
         patch(canvas.closest(".card").querySelector(".legend"), legend(lines, format, (1 - share) * seconds, seconds));
@@ -25,7 +28,7 @@ export function plot({ title, format, base = 1000, top: least = 0 }, lines, seco
         "svg",
         { viewBox: "0 0 1000 100", preserveAspectRatio: "none", role: "img", "aria-label": `${title}: ${summary}` },
         h("path.grid", { d: "M0 0H1000M0 50H1000M0 100H1000" }),
-        lines.map((line) => h("path", { d: path(line, seconds, top), style: colorOf(line.member) })),
+        lines.map((line) => h("path", { d: path(line, seconds, top), style: line.color ?? colorOf(line.member) })),
     );
     const scale = h(
         "div.scale",
@@ -54,9 +57,10 @@ function path({ ages, values }, seconds, top) {
 }
 
 function legend(lines, format, age, seconds) {
-    const entries = lines.map(({ member, ages, values }) => {
+    const entries = lines.map(({ member, label, color, ages, values }) => {
         const index = ages.findLastIndex((sampled) => sampled >= age && sampled < age + Math.max(NEAR_SECONDS, seconds / 450));
-        return h("span", memberName(member), " ", h("strong", format(values[index])));
+        const name = label ? h("span.member", { style: color }, label) : memberName(member);
+        return h("span", name, " ", h("strong", format(values[index])));
     });
     return [entries, age > 0 && h("span.quiet", `at ${moment(state.at - age * 1000, seconds)}`)];
 }

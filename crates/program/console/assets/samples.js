@@ -4,6 +4,7 @@ import { ask } from "./api.js";
 import { END, prefixEnd, spell, unspell } from "./bytes.js";
 import { h } from "./dom.js";
 import { figure, size } from "./format.js";
+import { tikvKey } from "./regions/names.js";
 import { answering, members, state, total } from "./state.js";
 import { address, field, form, go, link, select, textInput, warning } from "./widgets.js";
 
@@ -44,7 +45,11 @@ export function under(prefix) {
 }
 
 /** @type {(key: string, page: string, filters: Filters) => Node} */
-export const keyFilter = (key, page, filters) => h("a.key", { href: address(page, filters), title: spell(key) }, spell(key));
+export const keyFilter = (key, page, filters) =>
+    h("a.key", { href: address(page, filters), title: spell(key) }, keyName(key, filters));
+
+/** @type {(key: string, filters: Filters) => unknown} */
+export const keyName = (key, { api }) => (api === "tikv" ? tikvKey(key) : spell(key));
 
 /** @type {(page: string, filters: Filters) => Node} */
 export function filterBar(page, filters) {

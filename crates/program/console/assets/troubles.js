@@ -33,7 +33,7 @@ const ADVICE = {
         tone: "warn",
         title: "A member does not answer",
         effect: "The others go on as long as they are a majority.",
-        remedy: "Start it again: it catches up by itself. If it runs, look at the page Network. If its data directory is lost, replace the member; never put an older copy back.",
+        remedy: "Start it again: it catches up by itself. If it runs, look at the Network page. If its data directory is lost, replace the member; never put an older copy back.",
     },
     cut: {
         tone: "warn",
@@ -45,7 +45,7 @@ const ADVICE = {
         tone: "warn",
         title: "A member is far behind",
         effect: "Its serializable reads are stale, and its other reads wait.",
-        remedy: "After a start this passes by itself; the page Groups shows a snapshot on its way. If it does not, look at the member's fsync latency and at its link to the leader.",
+        remedy: "After a start this passes by itself; the Groups page shows a snapshot on its way. If it does not, look at the member's fsync latency and at its link to the leader.",
     },
 };
 
@@ -79,6 +79,7 @@ function findings() {
     }
     return [...merged.values()].map(({ code, severity, what, remedy, names }) => ({
         tone: severity === "critical" ? "bad" : "warn",
+        code,
         title: code,
         detail: `${names.join(", ")}:`,
         effect: what,

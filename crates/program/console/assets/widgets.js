@@ -22,6 +22,8 @@ export const link = (text, page, params) => h("a", { href: address(page, params)
 export const badge = (tone, text) => h(`span.badge.${tone}`, text);
 export const note = (...text) => h("p.note", text);
 export const empty = (...text) => h("p.empty", text);
+/** A member's sentence, which has its commands in backticks. */
+export const prose = (text) => text.split(/`([^`]+)`/).map((piece, index) => (index % 2 ? h("code", piece) : piece));
 export const problem = (error) => h("p.notice.bad", { role: "alert" }, error.message);
 export const warning = (text) => h("p.notice.warn", text);
 export const field = (label, control) => h("label.field", h("span", label), control);

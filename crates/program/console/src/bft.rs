@@ -1,7 +1,7 @@
 //! The console of a member with `--consensus bft`.
 //!
 //! It serves the same files. It supports the calls for the cluster overview, the members' history,
-//! this member's settings and the state of consensus, and refuses the others by name. Another
+//! their events, the support bundle, this member's settings and the state of consensus, and refuses the others by name. Another
 //! member's report is shown unverified.
 
 use std::{
@@ -12,6 +12,7 @@ use std::{
 use bytes::Bytes;
 use http::{Response, request::Parts};
 use parking_lot::Mutex;
+use quorate_duties::DiskRoom;
 use quorate_etcd_api::{
     Site, SiteAnswer, SiteVisitor, backend::Backend, errors::EtcdError, metrics::Metrics,
 };
@@ -22,9 +23,12 @@ use serde_json::{Value, json};
 use tonic::Status;
 
 use crate::{
-    ConsensusCall, SettingInForce, calls, cluster, files, hex,
+    ConsensusCall, EventLog, SettingInForce,
+    bundle::{self, ClusterParts},
+    calls, cluster, files, hex,
     history::{History, Readings},
     member::{self, Question},
+    timeline,
     turns::BrowserTurns,
 };
 
@@ -35,6 +39,8 @@ const NOT_SERVED: &str = "this is not served with --consensus bft";
 #[serde(rename_all = "snake_case")]
 enum Call {
     Cluster,
+    Events,
+    SupportBundle,
     Ask { member: String, question: Question },
     CheckYaml(String),
     Consensus(ConsensusCall),
@@ -48,9 +54,11 @@ pub struct BftConsole {
     settings: Vec<SettingInForce>,
     build: String,
     quota_bytes: u64,
+    disk: Arc<DiskRoom>,
     txn_ops_max: usize,
     opened: Instant,
     history: Mutex<History>,
+    events: Arc<EventLog>,
     turns: BrowserTurns,
 }
 
@@ -68,9 +76,11 @@ impl BftConsole {
             settings: settings.to_vec(),
             build: config.build.clone(),
             quota_bytes: config.quota_bytes(),
+            disk: Arc::clone(&config.disk.keys),
             txn_ops_max: config.max_txn_ops,
             opened: Instant::now(),
             history: Mutex::default(),
+            events: EventLog::of(metrics),
             turns: BrowserTurns::new(),
         });
         handle.set_respondent(Arc::<Self>::downgrade(&console));
@@ -85,6 +95,7 @@ impl BftConsole {
             quota_bytes: self.quota_bytes,
             ..Readings::default()
         });
+        self.events.note_members(&self.handle);
     }
 
     async fn answer(self: Arc<Self>, visitor: SiteVisitor, body: &[u8]) -> Result<Value, Status> {
@@ -92,17 +103,16 @@ impl BftConsole {
         let (user, console) = (visitor.user.as_deref(), Arc::clone(&self));
         match call {
             Call::Cluster => {
-                let cluster = self.turns.picture(async move {
-                    let ask = |id| Arc::clone(&console).ask(id, Question::Report);
-                    cluster::picture(&console.handle, console.txn_ops_max, ask).await
-                });
-                let (mut cluster, rights) = (cluster.await?, calls::rights(&self.handle, &visitor));
-                let quorum = self.handle.members().len();
-                let quorum = quorum.saturating_sub(self.handle.report().faults_tolerated);
-                if let Some(fields) = cluster.as_object_mut() {
-                    fields.insert("quorum".into(), quorum.into());
-                }
+                let (cluster, rights) =
+                    (self.cluster().await?, calls::rights(&self.handle, &visitor));
                 Ok(json!({ "cluster": cluster, "visitor": rights }))
+            }
+            Call::Events => self.turns.timelines.turn(user, console.timeline()).await?,
+            Call::SupportBundle => {
+                let gather = console.support_bundle(visitor.clone());
+                let outcome = self.turns.bundles.turn(user, gather).await?;
+                calls::audit(&visitor, "support-bundle", &outcome);
+                outcome
             }
             Call::Ask { question, .. } if question.needs_root() && !visitor.is_root => {
                 Err(EtcdError::PermissionDenied.into())
@@ -137,6 +147,42 @@ impl BftConsole {
                 outcome
             }
             Call::Consensus(_) => Err(Status::unimplemented(NOT_SERVED)),
+        }
+    }
+
+    async fn cluster(self: &Arc<Self>) -> Result<Value, Status> {
+        let console = Arc::clone(self);
+        let cluster = self.turns.picture(async move {
+            let ask = |id| Arc::clone(&console).ask(id, Question::Report);
+            cluster::picture(&console.handle, console.txn_ops_max, ask).await
+        });
+        let mut cluster = cluster.await?;
+        let quorum = self.handle.members().len();
+        let quorum = quorum.saturating_sub(self.handle.report().faults_tolerated);
+        if let Some(fields) = cluster.as_object_mut() {
+            fields.insert("quorum".into(), quorum.into());
+        }
+        Ok(cluster)
+    }
+
+    async fn timeline(self: Arc<Self>) -> Result<Value, Status> {
+        let cluster = self.cluster().await?;
+        Ok(timeline::gather(&cluster, None, |id, it| Arc::clone(&self).ask(id, it)).await)
+    }
+
+    async fn support_bundle(self: Arc<Self>, visitor: SiteVisitor) -> Result<Value, Status> {
+        let is_root_confirmed = bundle::confirm(&self.handle, &visitor).await?;
+        let (cluster, timeline) = (self.cluster().await?, Arc::clone(&self).timeline().await?);
+        let parts = ClusterParts { cluster, timeline, stores: None, is_root_confirmed };
+        Ok(bundle::gather(parts, |id, it| Arc::clone(&self).ask_for_root(id, it)).await)
+    }
+
+    /// Answers the questions that need the role `root` about this member, as no peer would.
+    async fn ask_for_root(self: Arc<Self>, id: u64, question: Question) -> Result<Value, String> {
+        match (question, id == self.handle.identity().member_id) {
+            (Question::Settings, true) => Ok(json!(self.settings)),
+            (Question::Process, true) => Ok(bundle::process(&self.handle, &self.metrics)),
+            (question, _) => self.ask(id, question).await,
         }
     }
 
@@ -185,13 +231,17 @@ impl Respondent for BftConsole {
                 &self.metrics,
                 &self.build,
                 self.quota_bytes,
+                &self.disk,
                 history,
                 now,
             )),
             Ok(Question::History { seconds }) => {
                 Ok(history.lock().samples(now, Duration::from_secs(seconds)))
             }
-            Ok(Question::Settings) => Err("with --consensus bft, open that member's own console"),
+            Ok(Question::Events) => Ok(json!(self.events.recent())),
+            Ok(Question::Settings | Question::Process) => {
+                Err("with --consensus bft, open that member's own console")
+            }
             Ok(_) | Err(_) => Err(NOT_SERVED),
         };
         respond(json!(answer).to_string().into());

@@ -25,6 +25,10 @@ enum Call {
     Cluster,
     /// The live check of the invariants.
     Invariants,
+    /// The timeline of events.
+    Events,
+    /// The support bundle.
+    SupportBundle,
     /// A question to the member with this id.
     Ask { member: String, question: Question },
     /// Checks this text's YAML syntax, since browsers have no parser for it.
@@ -56,13 +60,16 @@ impl Call {
     /// Keys, client names and all changes need the `root` role.
     fn needs_root(&self) -> bool {
         match self {
-            Self::Cluster | Self::Invariants | Self::CheckYaml(_) | Self::Stores => false,
+            Self::Cluster | Self::Events | Self::Invariants | Self::CheckYaml(_) | Self::Stores => {
+                false
+            }
             Self::Ask { question, .. } => question.needs_root(),
             Self::Consensus(call) => call.needs_root(),
             Self::MoveLeader { .. }
             | Self::Regions(_)
             | Self::Locks { .. }
             | Self::Sites
+            | Self::SupportBundle
             | Self::Placement { .. } => true,
         }
     }
@@ -133,6 +140,13 @@ impl Console {
             Call::Invariants => {
                 let check = Arc::clone(self).invariants(visitor.clone());
                 self.turns.invariant_checks.turn(user, check).await?
+            }
+            Call::Events => self.turns.timelines.turn(user, Arc::clone(self).timeline()).await?,
+            Call::SupportBundle => {
+                let gather = Arc::clone(self).support_bundle(visitor.clone());
+                let outcome = self.turns.bundles.turn(user, gather).await?;
+                audit(visitor, "support-bundle", &outcome);
+                outcome
             }
             // A browser could put any user into this question.
             Call::Ask { question: Question::HandOver { .. }, .. } => {

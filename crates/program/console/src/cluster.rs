@@ -6,7 +6,7 @@ use quorate_etcd_api::backend::{Backend, ServerError};
 use quorate_raft::NodeId;
 use serde_json::{Value, json};
 
-use crate::{Console, hex, member::Question};
+use crate::{Console, continuity, hex, member::Question};
 
 impl Console {
     pub(crate) async fn cluster(self: &Arc<Self>) -> Result<Value, ServerError> {
@@ -44,6 +44,28 @@ impl Console {
         }
         Ok(cluster)
     }
+}
+
+/// A member in the overview.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ListedMember<'c> {
+    pub(crate) id: u64,
+    pub(crate) name: &'c str,
+    /// `None` if it did not answer.
+    pub(crate) report: Option<&'c Value>,
+}
+
+/// The members of an overview that [`picture`] has built.
+pub(crate) fn listed(cluster: &Value) -> Vec<ListedMember<'_>> {
+    let members = cluster.get("members").and_then(Value::as_array).into_iter().flatten();
+    let members = members.filter_map(|member| {
+        Some(ListedMember {
+            id: u64::from_str_radix(member.get("id")?.as_str()?, 16).ok()?,
+            name: member.get("name")?.as_str()?,
+            report: member.get("report").filter(|report| !report.is_null()),
+        })
+    });
+    members.collect()
 }
 
 /// Builds the cluster overview: the members with the reports that `ask` fetches, and the key space.
@@ -84,6 +106,7 @@ where
         "keys": handle.key_count(),
         "txn_ops_max": txn_ops_max,
         "has_sites": handle.reader().has_sites(),
+        "standby": reader.standby()?.as_ref().map(continuity::standby),
         "alarms": alarms.collect::<Value>(),
         "members": members,
         "sharding": null,

@@ -12,6 +12,8 @@
 //! - `member`: one member's answers; `history`: its last hour; `archive`: the weeks before;
 //!   `flight`: its recording, step by step;
 //! - `workload`: its sampled requests; `regions`: its store; `leadership`: moving the leader;
+//! - `events`: what it has seen happen; `timeline`: the events of all; `bundle`: the support bundle;
+//!   `support`: the calls for both; `continuity`: a standby's and the archive's figures;
 //! - `bft`: the console of a Byzantine-safe member.
 //!
 //! Ids, terms, indexes and revisions are strings in JSON, because JavaScript's numbers have 53
@@ -20,9 +22,12 @@
 
 mod archive;
 mod bft;
+mod bundle;
 mod calls;
 mod cluster;
 mod consensus;
+mod continuity;
+mod events;
 mod files;
 mod flight;
 mod history;
@@ -32,6 +37,8 @@ mod lines;
 mod member;
 mod regions;
 mod sites;
+mod support;
+mod timeline;
 mod turns;
 mod workload;
 
@@ -44,12 +51,14 @@ use bytes::Bytes;
 use http::{Response, request::Parts};
 use parking_lot::Mutex;
 use quorate_advice_runner::MemberAdviser;
+use quorate_duties::DiskRoom;
 use quorate_etcd_api::{Site, SiteAnswer, SiteVisitor, backend::Backend, metrics::Metrics};
 use quorate_etcd_server::{Handle, ServerConfig};
 use serde::Serialize;
 
 pub use crate::bft::BftConsole;
 pub use crate::consensus::{ConsensusCall, ConsensusSource};
+pub use crate::events::EventLog;
 pub use crate::regions::{ConsoleStore, ConsoleStoreSource};
 use crate::{
     flight::Taken,
@@ -67,9 +76,11 @@ pub struct Console {
     settings: Vec<SettingInForce>,
     build: String,
     quota_bytes: u64,
+    disk: Arc<DiskRoom>,
     txn_ops_max: usize,
     opened: Instant,
     history: Mutex<History>,
+    events: Arc<EventLog>,
     workload: Mutex<Workload>,
     /// Unset in plain Raft.
     consensus: OnceLock<Arc<dyn ConsensusSource>>,
@@ -111,9 +122,11 @@ impl Console {
             settings: settings.to_vec(),
             build: config.build.clone(),
             quota_bytes: config.quota_bytes(),
+            disk: Arc::clone(&config.disk.keys),
             txn_ops_max: config.max_txn_ops,
             opened: Instant::now(),
             history: Mutex::default(),
+            events: EventLog::of(metrics),
             workload: Mutex::default(),
             consensus: OnceLock::new(),
             recording: Mutex::default(),
@@ -150,6 +163,7 @@ impl Console {
             let watchers = self.handle.watches().stats().watchers;
             Readings { watchers, quota_bytes: self.quota_bytes, tikv }
         });
+        self.events.note_members(&self.handle);
         self.recording.lock().take_if(|taken| taken.has_expired(now));
     }
 }

@@ -6,6 +6,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
+use quorate_duties::DiskRoom;
 use quorate_etcd_api::{
     backend::Backend,
     metrics::{Gauge, Labelled, Metrics, PeerMetrics},
@@ -16,7 +17,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::{
-    Console, archive,
+    Console, archive, bundle,
+    continuity::ArchiveFigures,
     flight::Taken,
     hex,
     history::History,
@@ -33,6 +35,10 @@ pub(crate) enum Question {
     History { seconds: u64 },
     /// Its adviser's reports and findings.
     Advice,
+    /// The events that it has seen.
+    Events,
+    /// Its subsystems and metrics, for a support bundle.
+    Process,
     /// Its settings.
     Settings,
     /// Takes a flight recording, which replaces the last one.
@@ -53,14 +59,19 @@ pub(crate) enum Question {
 impl Question {
     /// Anything that neither a member's status nor `/metrics` exposes needs the `root` role.
     pub(crate) fn needs_root(&self) -> bool {
-        !matches!(self, Self::Report | Self::History { .. } | Self::Advice)
+        !matches!(self, Self::Report | Self::History { .. } | Self::Advice | Self::Events)
     }
 
     /// The timeout for its answer.
     pub(crate) fn patience(&self) -> Duration {
         Duration::from_secs(match self {
             Self::Report => 1,
-            Self::History { .. } | Self::Advice | Self::Settings | Self::LockWaits => 5,
+            Self::Events => 2,
+            Self::History { .. }
+            | Self::Advice
+            | Self::Settings
+            | Self::Process
+            | Self::LockWaits => 5,
             Self::Ranking(_) | Self::Heat(_) => 10,
             Self::Record | Self::Steps { .. } | Self::HandOver { .. } => 60,
         })
@@ -75,6 +86,7 @@ impl Respondent for Console {
             Ok(
                 question @ (Question::Report
                 | Question::History { seconds: ..=3600 }
+                | Question::Events
                 | Question::Settings),
             ) => {
                 done(self.tell(question));
@@ -97,6 +109,7 @@ impl Console {
                     &self.metrics,
                     &self.build,
                     self.quota_bytes,
+                    &self.disk,
                     &self.history,
                     now,
                 ))
@@ -117,6 +130,8 @@ impl Console {
                 status.findings = self.metrics.subsystems.examine().findings;
                 Ok(json!(status))
             }
+            Question::Events => Ok(json!(self.events.recent())),
+            Question::Process => Ok(bundle::process(&self.handle, &self.metrics)),
             Question::Settings => Ok(json!(self.settings)),
             Question::Record => self.record(),
             Question::Steps { recording, from } => {
@@ -156,6 +171,7 @@ pub(crate) fn report(
     metrics: &Metrics,
     build: &str,
     quota_bytes: u64,
+    disk: &DiskRoom,
     history: &Mutex<History>,
     now: Duration,
 ) -> Value {
@@ -163,6 +179,7 @@ pub(crate) fn report(
     let catching_up = handle.catching_up();
     let faults = [status.errors, status.warnings].concat();
     let health = metrics.subsystems.examine();
+    let is_disk_measured = disk.spare_bytes() > 0 || disk.reserve_bytes() > 0;
     let history = history.lock();
     json!({
         "version": build,
@@ -174,6 +191,8 @@ pub(crate) fn report(
         "data_bytes": status.db_size_bytes,
         "file_bytes": status.file_bytes,
         "quota_bytes": (quota_bytes < u64::MAX).then_some(quota_bytes),
+        "disk_spare_bytes": is_disk_measured.then(|| disk.spare_bytes()),
+        "archive": ArchiveFigures::read(metrics).map(|archive| archive.to_json()),
         // Only the pages of release 8b1d4e8c read `faults`.
         "faults": faults,
         "health": health,

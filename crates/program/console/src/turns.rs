@@ -13,7 +13,7 @@ use crate::lines::FairQueue;
 const PICTURE_AGE_MAX: Duration = Duration::from_millis(250);
 /// The most other questions from browsers in flight at once.
 const QUESTIONS_MAX: usize = 4;
-/// The most concurrent YAML checks, and likewise invariant checks.
+/// The most concurrent YAML checks, and likewise invariant checks, timelines and support bundles.
 const CHECKS_MAX: usize = 2;
 
 #[derive(Debug)]
@@ -28,6 +28,8 @@ pub(crate) struct BrowserTurns {
     pub(crate) yaml_checks: FairQueue,
     pub(crate) consensus_calls: FairQueue,
     pub(crate) invariant_checks: FairQueue,
+    pub(crate) timelines: FairQueue,
+    pub(crate) bundles: FairQueue,
 }
 
 impl BrowserTurns {
@@ -40,6 +42,8 @@ impl BrowserTurns {
             yaml_checks: FairQueue::new(CHECKS_MAX),
             consensus_calls: FairQueue::new(crate::consensus::CONSENSUS_CALLS_MAX),
             invariant_checks: FairQueue::new(CHECKS_MAX),
+            timelines: FairQueue::new(CHECKS_MAX),
+            bundles: FairQueue::new(CHECKS_MAX),
         }
     }
 

@@ -3,7 +3,7 @@
 import { ask } from "../api.js";
 import { h } from "../dom.js";
 import { leader, state } from "../state.js";
-import { badge, card, empty, heading, memberChoice, polled, table } from "../widgets.js";
+import { badge, card, empty, heading, memberChoice, polled, prose, table } from "../widgets.js";
 
 /**
  * @typedef {{title: string, columns: string[], rows: string[][]}} ReportTable
@@ -17,7 +17,7 @@ const TONES = { critical: "bad", warning: "warn", act: "good" };
 
 /** @type {(params: {member?: string}, signal: AbortSignal) => Node[]} */
 export default ({ member }, signal) => {
-    const asked = member ?? leader()?.id ?? state.cluster.serving;
+    const asked = member ?? leader() ?? state.cluster.serving;
     return [
         heading("Advice", "What the cluster predicts, recovers and tunes, and how well it has done.", memberChoice("advice", asked)),
         polled(signal, REFRESH_MS, async () => {
@@ -32,9 +32,15 @@ const tag = (word) => badge(TONES[word] ?? "neutral", word);
 
 /** @type {(findings: Finding[]) => Node} */
 function doctor(findings) {
-    const rows = findings.map(({ severity, what, remedy }) => [tag(severity), [h("p.sentence", what), h("small.prose", remedy)]]);
+    const rows = findings.map(({ severity, what, remedy }) => [
+        tag(severity),
+        [h("p.prose", prose(what)), h("small.prose", prose(remedy))],
+    ]);
     return card("Doctor", rows.length ? table("Findings", ["Severity", "Finding"], rows) : empty("Nothing is wrong."));
 }
+
+/** @type {(row: string[]) => Node[]} */
+const cells = (row) => row.map((text) => h("span.wraps", prose(text)));
 
 /** @type {(status: {name: string, mode: string, report: Report}) => Node[]} */
 function family({ name, mode, report }) {
@@ -46,7 +52,9 @@ function family({ name, mode, report }) {
     ];
     return [
         h("h2.section", name, " ", tag(mode)),
-        h("p.prose", report.state),
-        ...tables.filter(({ rows }) => rows.length).map(({ title, columns, rows }) => card(title, table(`${name}: ${title}`, columns, rows))),
+        h("p.prose", prose(report.state)),
+        ...tables
+            .filter(({ rows }) => rows.length)
+            .map(({ title, columns, rows }) => card(title, table(`${name}: ${title}`, columns, rows.map(cells)))),
     ];
 }

@@ -1,14 +1,15 @@
 // What is wrong now, with what to do about it.
 
 import { etcd } from "../api.js";
+import { bundleButton } from "../bundle.js";
 import { h } from "../dom.js";
 import { state } from "../state.js";
 import { checked, troubles } from "../troubles.js";
-import { badge, button, card, dialog, heading, live } from "../widgets.js";
+import { badge, button, card, dialog, heading, live, prose } from "../widgets.js";
 
 export default (_, signal) => {
     return [
-        heading("Alarms", "The cluster's alarms, and the findings that its members report."),
+        heading("Alarms", "The cluster's alarms, and the findings that its members report.", bundleButton()),
         live(signal, () => (troubles().length ? troubles().map(raised) : h("p.notice.good", "No alarm is raised."))),
         live(signal, () => card("What is checked", h("div.padded.stack", h("p", checked().join(", "))))),
     ];
@@ -23,8 +24,8 @@ function raised({ tone, title, detail, effect, remedy, command, alarm }) {
         ],
         h(
             "div.padded.stack",
-            h("p", `${detail} ${effect}`),
-            h("p", h("strong", "What to do: "), remedy),
+            h("p", prose(`${detail} ${effect}`)),
+            h("p", h("strong", "What to do: "), prose(remedy)),
             command && h("pre", command),
         ),
     );

@@ -1,88 +1,95 @@
-// The members, who leads, and who led before.
+// The overview: is it well, how busy, how full? Then each part that the cluster runs, its members and its stores.
 
-import { h } from "../dom.js";
-import { NONE, clock, duration, figure, latency, size, whole } from "../format.js";
-import { answering, colorOf, lagOf, leader, members, newest, nameOf, reigns, state, total } from "../state.js";
-import { card, heading, live, memberName, roleOf, stat, table, timeAxis } from "../widgets.js";
+import { call } from "../api.js";
+import { bundleButton } from "../bundle.js";
+import { h, patch } from "../dom.js";
+import { eventList } from "../events.js";
+import { NONE, duration, figure, latency, percent, size, whole } from "../format.js";
+import { answers } from "../overview/answers.js";
+import { heldBytes, presentStores, requestsOf } from "../overview/figures.js";
+import { parts } from "../overview/parts.js";
+import { plots } from "../overview/plots.js";
+import { lagOf, members, state } from "../state.js";
+import { badge, card, empty, heading, link, live, memberName, note, polled, repeat, roleOf, table } from "../widgets.js";
 
-const COLUMNS = ["Member", "Role", ">Term", ">Commit", ">Applied", ">Lag", ">On disk", ">Fsync p99", ">Round trip", ">Version"];
-const ELECTIONS_LISTED = 8;
+const REFRESH_MS = 5000;
+const [EVENTS_SHOWN, STORES_SHOWN] = [4, 8];
+const MEMBER_COLUMNS = ["Member", "Role", ">Requests/s", ">Lag", ">Fsync p99", ">Round trip", ">CPU", ">Memory", ">Version"];
+const STORE_COLUMNS = ["Store", "State", ">Requests/s", ">Regions", ">Leaders", ">Data", ">Free"];
 
-export default (_, signal) => [
-    heading("Cluster", ["ID ", h("code", state.cluster.id)]),
-    live(signal, () => [summary(), card("Members", table("Members", COLUMNS, members().map(row))), elections()]),
-];
+export default (_, signal) => {
+    /** The answers that take calls of their own. The page is drawn without those that have not come. */
+    const details = {};
+    const top = () => answers(details);
+    const rest = () => [
+        h("div.columns", card("Services", parts(details)), recentEvents(details)),
+        card(["Members", link("Manage", "members")], table("Members", MEMBER_COLUMNS, members().map(memberRow))),
+        presentStores(details).length > 0 && storesCard(presentStores(details)),
+    ];
+    const areas = [top, rest].map((render) => live(signal, render));
+    const poll = (name, isWanted) =>
+        repeat(signal, REFRESH_MS, async () => {
+            details[name] = isWanted() ? await call(name).catch((error) => ({ error })) : undefined;
+            [top, rest].forEach((render, index) => patch(areas[index], render()));
+        });
+    poll("events", () => true);
+    poll("stores", () => state.cluster.sharding?.stores);
+    poll("sites", () => state.cluster.has_sites && state.visitor.is_root);
+    return [
+        heading("Overview", ["Cluster ", h("code", state.cluster.id)], bundleButton()),
+        areas[0],
+        polled(signal, REFRESH_MS, plots),
+        areas[1],
+    ];
+};
 
-function summary() {
-    const voters = members().filter((member) => !member.is_learner);
-    const [fullest] = answering()
-        .map(({ report }) => report)
-        .sort((one, other) => other.data_bytes - one.data_bytes);
-    const reign = reigns().find(({ term }) => BigInt(term) === newest("term"));
-    const [writes, reads] = ["writes", "reads"].map((kind) => total(kind) + total(`tikv_${kind}`));
-    return h(
-        "dl.stats",
-        stat(
-            "Members answering",
-            `${answering().length} of ${members().length}`,
-            `a quorum is ${state.cluster.quorum ?? Math.floor(voters.length / 2) + 1}`,
-        ),
-        stat(
-            "Leader",
-            nameOf(leader()) ?? "None",
-            `term ${newest("term")}${leader() ? `, for ${duration(reign?.age ?? 0)}` : ""}`,
-        ),
-        stat("Requests per second", figure(writes + reads), `${figure(writes)} writes, ${figure(reads)} reads`),
-        stat("Keys", whole(state.cluster.keys), `revision ${whole(state.cluster.revision)}`),
-        stat(
-            "Data with history",
-            size(fullest?.data_bytes),
-            fullest?.quota_bytes ? `of a quota of ${size(fullest.quota_bytes)}` : "no quota",
-        ),
-    );
+function recentEvents({ events }) {
+    const list = events?.events ? eventList(events.events.slice(0, EVENTS_SHOWN)) : empty(events?.error.message ?? "Loading…");
+    return card(["Recent events", link("All events", "events")], h("div.brief", list));
 }
 
-function row(member) {
+function memberRow(member) {
     const { id, report } = member;
-    const name = [h("strong", memberName(id)), h("small", h("code", id)), h("small", member.client_urls[0])];
+    const name = h("div.chips", { title: `ID ${id}` }, h("strong", memberName(id)), h("small", member.client_urls[0]));
     if (!report) return [name, roleOf(member), h("span.quiet", member.silence)];
-    const slowest = Math.max(0, ...report.links.filter((link) => link.is_connected).map((link) => link.round_trip_ns));
+    const slowest = Math.max(0, ...report.links.filter((peer) => peer.is_connected).map((peer) => peer.round_trip_ns));
     return [
         name,
         roleOf(member),
-        ...[report.term, report.commit, report.applied, lagOf(report)].map(whole),
-        size(report.file_bytes),
+        figure(requestsOf(report.load)),
+        whole(lagOf(report)),
         latency(report.fsync_p99),
         slowest ? latency(slowest / 1e9) : NONE,
-        [report.version, h("small", `up ${duration(report.uptime)}`)],
+        percent(report.load.cpu_share),
+        size(report.load.memory_bytes),
+        h("div.chips.end", report.version, h("small", `up ${duration(report.uptime)}`)),
     ];
 }
 
-function elections() {
-    const all = reigns();
-    const seconds = Math.min(3600, Math.max(60, 1.05 * (all[0]?.age ?? 0)));
-    const bar = ({ term, age, endAge }) => {
-        const style = `left: ${Math.max(0, 100 - (100 * age) / seconds)}%; right: ${(100 * endAge) / seconds}%`;
-        return h("span", { style, title: `term ${term}` }, h("b", `term ${term}`));
-    };
-    const lanes = members().map(({ id }) => [
-        memberName(id),
-        h("div.lane", { style: colorOf(id) }, all.filter((reign) => reign.leader === id && reign.endAge < seconds).map(bar)),
-    ]);
-    const rows = all
-        .slice(-ELECTIONS_LISTED)
-        .reverse()
-        .map(({ term, leader: id, age, endAge }) => [
-            `Term ${term}`,
-            memberName(id),
-            age < 86_400 ? clock(state.at - age * 1000) : `${duration(age)} ago`,
-            duration(Math.max(0, age - endAge)) + (endAge ? "" : " so far"),
+/** Those in trouble come first, since a large cluster's list is cut. */
+function storesCard(all) {
+    const isWell = (store) => Number(store.is_up && store.disk === "ok" && store.state === "serving");
+    const sorted = all.toSorted((one, other) => isWell(one) - isWell(other) || one.name.localeCompare(other.name, "en", { numeric: true }));
+    const rows = sorted
+        .slice(0, STORES_SHOWN)
+        .map((store) => [
+            h("div.chips", h("strong", store.name), h("small", store.address)),
+            storeState(store),
+            figure(store.reads + store.writes),
+            whole(store.regions),
+            whole(store.leaders),
+            size(heldBytes(store.id)),
+            size(store.free_bytes),
         ]);
-    const timeline = h(
-        "div.timeline",
-        { role: "img", "aria-label": "Who led when; the table below says the same" },
-        lanes,
-        timeAxis(seconds),
+    return card(
+        ["Stores", link("All stores", "stores")],
+        table("Stores", STORE_COLUMNS, rows),
+        all.length > rows.length && note(`And ${all.length - rows.length} more.`),
     );
-    return card("Elections", timeline, table("Elections", ["Term", "Leader", "Elected", ">Led for"], rows));
+}
+
+function storeState({ is_up, disk, state: stage }) {
+    if (!is_up) return badge("bad", "Down");
+    if (disk !== "ok") return badge(disk === "full" ? "bad" : "warn", `Disk ${disk}`);
+    return stage === "draining" ? badge("warn", "Draining") : badge("good", "Up");
 }

@@ -1,15 +1,15 @@
-// The Raft groups and their replicas. A server runs one group.
+// The Raft group of etcd's keys, and its replicas.
 
 import { h } from "../dom.js";
-import { figure, whole } from "../format.js";
+import { figure, size, whole } from "../format.js";
 import { answering, lagOf, leader, members, nameOf, newest, total } from "../state.js";
 import { card, heading, live, memberName, roleOf, table } from "../widgets.js";
 
 const GROUP_COLUMNS = ["Group", "Leader", ">Term", ">Commit", ">Writes/s", ">Reads/s", ">Greatest lag", ">Snapshots in flight"];
-const REPLICA_COLUMNS = ["Member", "Role", ">Applied", ">Lag", ">Writes/s", ">Reads/s", "Snapshots"];
+const REPLICA_COLUMNS = ["Member", "Role", ">Term", ">Commit", ">Applied", ">Lag", ">Writes/s", ">Reads/s", ">On disk", "Snapshots"];
 
 export default (_, signal) => [
-    heading("Groups", "One Raft group holds the whole key space. Lag counts committed entries that are not applied yet."),
+    heading("Groups", "One Raft group holds all of etcd's keys. Lag counts committed entries that are not applied yet."),
     live(signal, () => [
         card("Raft groups", table("Groups", GROUP_COLUMNS, [group()])),
         card("Replicas of group 0", table("Replicas", REPLICA_COLUMNS, members().map(replica))),
@@ -42,9 +42,9 @@ function replica(member) {
     return [
         memberName(id),
         roleOf(member),
-        whole(report.applied),
-        whole(lagOf(report)),
+        ...[report.term, report.commit, report.applied, lagOf(report)].map(whole),
         ...load,
+        size(report.file_bytes),
         snapshots.join(", ") || h("span.quiet", "none"),
     ];
 }

@@ -3,7 +3,7 @@
 import { spell } from "../bytes.js";
 import { fill, h } from "../dom.js";
 import { clock } from "../format.js";
-import { MEASURES, askAll, completed, filterBar, keyFilter } from "../samples.js";
+import { MEASURES, askAll, completed, filterBar, keyFilter, keyName } from "../samples.js";
 import { answering, state } from "../state.js";
 import { card, empty, heading, link, note, polled, rootOnly, table } from "../widgets.js";
 
@@ -56,8 +56,8 @@ function joined(parts) {
         }));
 }
 
-/** @type {(row: Row) => string} */
-const rangeName = ({ first, last }) => (first === last ? spell(first) : `${spell(first)} … ${spell(last)}`);
+/** @type {(row: Row, filters: Filters) => unknown[]} */
+const rangeName = ({ first, last }, filters) => [keyName(first, filters), first !== last && [" … ", keyName(last, filters)]];
 
 /** @type {(row: Row, filters: Filters) => Filters} */
 const narrowed = ({ first, last }, filters) => ({ ...filters, from: spell(first), to: spell(`${last}\0`) });
@@ -77,7 +77,7 @@ async function content(filters) {
         .sort((one, other) => other.mean - one.mean)
         .slice(0, RANGES_LISTED)
         .map(({ row, mean }) => [
-            h("code.bytes", rangeName(row)),
+            h("code.bytes", rangeName(row, filters)),
             format(mean),
             format(Math.max(...row.rates)),
             link("Who uses it", "workload", narrowed(row, filters)),
@@ -109,7 +109,7 @@ function map(rows, peak, filters, endMs) {
         const share = offsetX / canvas.clientWidth;
         const row = rows[Math.floor((offsetY / canvas.clientHeight) * rows.length)];
         const rate = row?.rates[Math.floor(share * columns)];
-        const text = rate !== undefined && `${rangeName(row)} at ${timeAt(share)}: ${MEASURES[filters.measure].format(rate)}`;
+        const text = rate !== undefined && [rangeName(row, filters), ` at ${timeAt(share)}: ${MEASURES[filters.measure].format(rate)}`];
         fill(canvas.parentNode.querySelector(".readout"), text);
     };
     const drawing = h(

@@ -1,6 +1,7 @@
 // Backing etcd's keys up through the browser, and compacting their history.
 
 import { etcd, stream } from "../api.js";
+import { bundleButton } from "../bundle.js";
 import { toArray } from "../bytes.js";
 import { h } from "../dom.js";
 import { size, whole } from "../format.js";
@@ -14,7 +15,7 @@ const BLOB_PIECES = 256;
 
 /** @type {(params: object, signal: AbortSignal) => unknown[]} */
 export default (_, signal) => [
-    heading("Maintenance", "Backup and compaction of etcd's keys."),
+    heading("Maintenance", "Backup and compaction of etcd's keys.", bundleButton()),
     live(signal, () => [summary(), state.visitor.is_root ? h("div.pair", backupCard(), compactionCard()) : rootOnly()]),
 ];
 

@@ -2,8 +2,9 @@
 
 import { h } from "../dom.js";
 import { clock, whole } from "../format.js";
-import { obstacle, placement, stores } from "../regions/shared.js";
-import { action, badge, card, empty, field, heading, link, note, polled, select, stat, table, textInput } from "../widgets.js";
+import { withStoreNames } from "../regions/names.js";
+import { boundary, obstacle, placement } from "../regions/shared.js";
+import { action, badge, card, empty, field, heading, link, polled, select, stat, table, textInput } from "../widgets.js";
 
 /** @typedef {Record<string, any>} Plan */
 /** @typedef {{mode: string, plans_per_minute: number, moves: number}} Scheduler */
@@ -61,11 +62,6 @@ async function content(refresh) {
         card(
             ["Open plans", settingsButton(scheduler, refresh)],
             list("Open plans", ">Actions", open, (plan) => h("div.chips.end", buttons(plan, refresh))),
-            note(
-                `Stores: ${stores()
-                    .map(({ id, name }) => `${id} is ${name}`)
-                    .join(", ")}.`,
-            ),
         ),
         card(
             "Ended plans",
@@ -74,11 +70,26 @@ async function content(refresh) {
     ];
 }
 
+/**
+ * A split names region keys in hexadecimal, and the other steps name stores by id.
+ * @type {(text: string) => unknown}
+ */
+function step(text) {
+    const keys = text.match(/^split at ([0-9A-F ]+)$/)?.[1].split(" ");
+    return keys ? ["Split at", keys.map((key) => boundary(key))] : sentence(text);
+}
+
+/**
+ * A store's name keeps its case at the start of a sentence.
+ * @type {(text: string | null) => string}
+ */
+const sentence = (text) => withStoreNames((text ?? "").replace(/^(?!stores? \d)./, (first) => first.toUpperCase()));
+
 /** @type {(plan: Plan) => Node} */
 const steps = (plan) =>
     h(
         "ol.steps",
-        plan.steps.map((text, index) => h("li.sentence", { class: index < plan.step && "done" }, text)),
+        plan.steps.map((text, index) => h("li", { class: index < plan.step && "done" }, step(text))),
     );
 
 /** @type {(plan: Plan) => unknown[]} */
@@ -87,10 +98,11 @@ function cells(plan) {
     return [
         [
             link(`${KINDS[plan.kind] ?? plan.kind} region ${plan.region}`, "regions", { id: plan.region }),
+            h("small.chips", "from", boundary(plan.start_key)),
             h("small", `plan ${plan.id} · ${plan.cause}`),
         ],
         badge(tone, text),
-        [h("p.prose.sentence", plan.reason), h("small.prose.sentence", plan.effect), h("small.prose.sentence", plan.note)],
+        [h("p.prose", sentence(plan.reason)), [plan.effect, plan.note].map((text) => h("small.prose", sentence(text)))],
         steps(plan),
     ];
 }
@@ -99,7 +111,7 @@ function cells(plan) {
 function buttons(plan, refresh) {
     /** @type {(route: string) => () => Promise<void>} */
     const post = (route) => () => placement(`quorate/plans/${plan.id}/${route}`, {}).then(refresh);
-    const about = () => [h("p.sentence", `${plan.reason}.`), steps(plan), h("p.quiet.sentence", plan.effect)];
+    const about = () => [h("p", `${sentence(plan.reason)}.`), steps(plan), h("p.quiet", sentence(plan.effect))];
     const cancel = {
         title: `Cancel plan ${plan.id}`,
         verb: "Cancel the plan",

@@ -1,15 +1,15 @@
 // The regions in key order, a page at a time; splitting and moving one by hand.
 
 import { call } from "../api.js";
-import { unspell } from "../bytes.js";
 import { h } from "../dom.js";
 import { NONE, figure, plural, size, whole } from "../format.js";
-import { boundary, obstacle, placement, regionKey, storeName, stores } from "../regions/shared.js";
+import { storeName, stores } from "../regions/names.js";
+import { boundary, keyspaceField, obstacle, placement, typedRegionKey } from "../regions/shared.js";
 import { state } from "../state.js";
 import { action, badge, card, checkbox, empty, field, form, go, heading, link, meter, note } from "../widgets.js";
 import { polled, select, table, textInput, toast } from "../widgets.js";
 
-/** @typedef {{key?: string, id?: string, store?: string, health?: string, from?: string}} Filters `from` is a region key. */
+/** @typedef {{key?: string, keyspace?: string, id?: string, store?: string, health?: string, from?: string}} Filters `from` is a region key. */
 /** @typedef {Record<string, any>} Region */
 
 const REFRESH_MS = 3000;
@@ -19,8 +19,8 @@ const COLUMNS = ["Region", "Key range", "State", "Replicas", ">Size", ">Keys", "
 const HEALTH = { healthy: ["good", "Healthy"], degraded: ["warn", "Degraded"], unavailable: ["bad", "No quorum"] };
 
 /** @type {(params: Filters, signal: AbortSignal) => unknown[]} */
-export default ({ key, id, store, health, from }, signal) => {
-    const filters = { key, id, store, health, from };
+export default ({ key, keyspace, id, store, health, from }, signal) => {
+    const filters = { key, keyspace, id, store, health, from };
     const subtitle = "Ranges of TiKV's keys, each replicated by a Raft group of its own.";
     if (obstacle(true)) return [heading("Regions", subtitle), obstacle(true)];
     const area = polled(signal, REFRESH_MS, (refresh) => content(filters, refresh));
@@ -28,12 +28,13 @@ export default ({ key, id, store, health, from }, signal) => {
 };
 
 /** @type {(filters: Filters) => Node} */
-function filterBar({ key, id, store, health }) {
+function filterBar({ key, keyspace, id, store, health }) {
     const storeOptions = [["", "Any"], ...stores().map(({ id, name }) => [String(id), name])];
     const healthOptions = [["", "Any"], ...Object.entries(HEALTH).map(([value, [, text]]) => [value, text])];
     return form(
         "filters",
         (values) => go("regions", values),
+        keyspaceField(keyspace),
         field("From key", textInput("key", key)),
         field("Region ID", textInput("id", id, { pattern: "[0-9]{1,15}" })),
         field("On store", select(storeOptions, store, { name: "store" })),
@@ -44,9 +45,9 @@ function filterBar({ key, id, store, health }) {
 
 /** @type {(filters: Filters, refresh: () => void) => Promise<unknown[]>} */
 async function content(filters, refresh) {
-    const { key, id, store, health, from } = filters;
+    const { id, store, health, from } = filters;
     if ([id, store].some((text) => text && !/^\d{1,15}$/.test(text))) throw new Error("The ID of a region or store is a number.");
-    const start = from ?? (key ? regionKey(unspell(key)) : "");
+    const start = from ?? typedRegionKey(filters);
     const query = { id: id ? Number(id) : undefined, store: store ? Number(store) : undefined, health, from: start };
     const [{ regions, next }, load] = await Promise.all([
         call({ regions: query }),
@@ -81,8 +82,8 @@ function hottest(regions) {
         .slice(0, HOTTEST_SHOWN)
         .map(({ id, start_key, end_key, leader, load, reads, writes }) => [
             link(`Region ${id}`, "regions", { id }),
-            boundary(start_key, "first key"),
-            boundary(end_key, "last key"),
+            boundary(start_key),
+            boundary(end_key, true),
             leader ? storeName(leader) : NONE,
             meter(load / regions[0].load, figure(load)),
             figure(reads),
@@ -103,7 +104,7 @@ function row(region, load, refresh) {
     return [
         h("strong", { title: `version ${region.version}, conf_version ${region.conf_version}` }, String(region.id)),
         region.has_range
-            ? [boundary(region.start_key, "first key"), h("small.chips", "up to", boundary(region.end_key, "last key"))]
+            ? [boundary(region.start_key), h("small.chips", "up to", boundary(region.end_key, true))]
             : h("span.quiet", "placement's own"),
         badge(tone, text),
         h("div.chips", replicas),
@@ -116,13 +117,14 @@ function row(region, load, refresh) {
 
 /** @type {() => Node} */
 function splitButton() {
-    /** @type {(values: {key: string}) => Promise<void>} */
-    const submit = async ({ key }) => {
-        await placement("operators", { name: "split-region", keys: [regionKey(unspell(key))] });
-        go("regions", { key });
+    /** @type {(values: {key: string, keyspace: string}) => Promise<void>} */
+    const submit = async (values) => {
+        await placement("operators", { name: "split-region", keys: [typedRegionKey(values)] });
+        go("regions", values);
     };
     return action("Split", { title: "Split a region", submit }, () => [
         h("p", "A region will start at this key. No data moves."),
+        keyspaceField(),
         field("Key", textInput("key", "", { required: true })),
     ]);
 }
@@ -149,7 +151,7 @@ function moveButton({ id, replicas }, refresh) {
         refresh();
     };
     return action("Move", { title: `Move region ${id}`, submit }, () => [
-        h("p", "It gets a replica on each of these stores, and on no other. The page Plans shows the progress, and cancels it."),
+        h("p", "It gets a replica on each of these stores, and on no other. The Plans page shows the progress, and cancels it."),
         stores().map((store) => checkbox(store.name, { name: store.id, checked: replicas.some((it) => it.store === store.id) })),
     ]);
 }

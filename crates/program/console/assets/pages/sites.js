@@ -4,7 +4,7 @@ import { call } from "../api.js";
 import { h } from "../dom.js";
 import { duration, size, whole } from "../format.js";
 import { state } from "../state.js";
-import { badge, card, empty, heading, note, polled, rootOnly, table, warning } from "../widgets.js";
+import { badge, card, empty, heading, note, polled, prose, rootOnly, table, warning } from "../widgets.js";
 
 /**
  * @typedef {{name: string, silent_seconds: number | null, backlog_writes: number, backlog_bytes: number}} Linked
@@ -32,7 +32,7 @@ async function render() {
     /** @type {{sites: SiteRow[], grants: GrantRow[], link: OwnLink | null}} */
     const { sites, grants, link } = await call("sites");
     if (link) return ownLink(link);
-    if (!sites.length) return empty("This cluster has no sites. Add one with quorate ctl site add.");
+    if (!sites.length) return empty(prose("This cluster has no sites. Add one with `quorate ctl site add`."));
     const siteRows = sites.map((site) => [
         site.name,
         contact(site.silent_seconds),
@@ -84,7 +84,7 @@ function ownLink(link) {
         it.is_moving ? badge("warn", "moving") : badge("good", "loaded"),
     ]);
     return [
-        link.refusal ? warning(link.refusal) : null,
+        link.refusal ? warning(prose(link.refusal)) : null,
         card("This site", table("This site", ["Site", "Uplink", ">Backlog", ">Backlog size"], [own])),
         card("Prefixes", table("Prefixes", ["Prefix", "Role", "State"], held)),
     ];

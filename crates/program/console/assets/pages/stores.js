@@ -2,15 +2,18 @@
 
 import { call } from "../api.js";
 import { h } from "../dom.js";
-import { NONE, duration, figure, plural, size, whole } from "../format.js";
-import { obstacle, placement, stores } from "../regions/shared.js";
+import { duration, figure, plural, size, whole } from "../format.js";
+import { heldBytes } from "../overview/figures.js";
+import { stores, withStoreNames } from "../regions/names.js";
+import { obstacle, placement } from "../regions/shared.js";
 import { state } from "../state.js";
-import { action, badge, card, confirmation, heading, link, meter, note, polled, requireConfirmed, stat, table } from "../widgets.js";
+import { action, badge, card, confirmation, heading, link, meter, note, polled, prose } from "../widgets.js";
+import { requireConfirmed, stat, table } from "../widgets.js";
 
 /** @typedef {Record<string, any>} StoreLoad A store in placement's answer about load. */
 
 const REFRESH_MS = 2000;
-const COLUMNS = ["Store", "State", ">Regions", ">Leaders", "Load", ">Reads/s", ">Writes/s", ">On disk", ">Free"];
+const COLUMNS = ["Store", "State", ">Regions", ">Leaders", "Load", ">Reads/s", ">Writes/s", ">Data", ">Free"];
 
 /** @type {(params: object, signal: AbortSignal) => unknown[]} */
 export default (_, signal) => [
@@ -36,7 +39,8 @@ async function content(refresh) {
             "Stores",
             table("Stores", is_root ? [...COLUMNS, ">Action"] : COLUMNS, await Promise.all(rows), ids),
             note(
-                "Load is requests per second, plus one for every 4 KiB, of the regions that a store leads. The scheduler evens it out.",
+                "Load is requests per second, plus one for every 4 KiB, of the regions that a store leads. The scheduler evens it out. ",
+                "Data is the estimated size of its regions. Table files are compressed, and lack the newest writes, which are in the log.",
             ),
         ),
     ];
@@ -80,14 +84,14 @@ function cells(store, busiest, drainObstacle) {
         [
             h("div.row", conditions),
             !store.is_up && downSeconds > 0 && h("small", `for ${duration(downSeconds)}`),
-            drainObstacle && h("small.prose.sentence", drainObstacle),
+            drainObstacle && h("small.prose", prose(withStoreNames(drainObstacle))),
         ],
         link(whole(store.regions), "regions", { store: store.id }),
         whole(store.leaders),
         meter(store.load / busiest, figure(store.load)),
         figure(store.reads),
         figure(store.writes),
-        store.is_up ? size(store.used_bytes) : NONE,
+        [size(heldBytes(store.id)), store.is_up && h("small", `${size(store.used_bytes)} in table files`)],
         size(store.free_bytes),
     ];
 }

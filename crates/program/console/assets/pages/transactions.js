@@ -4,6 +4,7 @@ import { ask, call } from "../api.js";
 import { spell } from "../bytes.js";
 import { h, patch } from "../dom.js";
 import { clock, duration, latency, plural, whole } from "../format.js";
+import { tikvKey } from "../regions/names.js";
 import { obstacle } from "../regions/shared.js";
 import { answering, state } from "../state.js";
 import { badge, button, card, empty, go, heading, link, note, problem, stat, table, warning } from "../widgets.js";
@@ -24,7 +25,7 @@ const COLUMNS = ["Transaction", "State", ">Age", "Primary key", "Locks", ">Waite
 const epochMs = (timestamp) => Number(BigInt(timestamp) >> 18n);
 
 /** @type {(key: string) => Node} */
-const keyText = (key) => h("span.key", { title: spell(atob(key)) }, spell(atob(key)));
+const keyText = (key) => h("span.key", { title: spell(atob(key)) }, tikvKey(atob(key)));
 
 /** @type {(params: object, signal: AbortSignal) => unknown[]} */
 export default (_, signal) => {

@@ -4,12 +4,13 @@
 //! dial becomes a [`dial_error`]. Calls go through a [`channel`], which adds the token of the
 //! [`credentials`] and retries where that is safe. All unary calls share the code in [`rpc`], and
 //! [`cause`] classifies their errors. [`metrics`] fetches a server's `/metrics`, [`discovery`] is
-//! the client of a server's discovery service, and [`pd_http`] calls PD's HTTP routes. With a
-//! signing key, a channel hands its calls to [`signed`].
+//! the client of a server's discovery service, and [`pd_http`] calls PD's HTTP routes, as
+//! [`console`] does a member's. With a signing key, a channel hands its calls to [`signed`].
 
 pub(crate) mod cause;
 pub(crate) mod channel;
 mod consistency;
+pub(crate) mod console;
 pub(crate) mod credentials;
 mod dial_error;
 pub(crate) mod discovery;

@@ -20,6 +20,7 @@ mod place;
 mod remedies;
 pub(crate) mod sites;
 mod standby;
+mod support_bundle;
 pub(crate) mod tikv;
 mod tune;
 mod whole_backup;
@@ -54,7 +55,7 @@ use crate::{
 const GROUPS: &[Group<'static>] = &[
     ("Keys", &["put", "get", "del", "txn", "watch", "lease", "lock", "elect"]),
     ("Cluster", &["member", "endpoint", "move-leader", "upgrade", "downgrade"]),
-    ("Maintenance", &["doctor", "alarm", "compaction", "defrag", "check"]),
+    ("Maintenance", &["doctor", "support-bundle", "alarm", "compaction", "defrag", "check"]),
     ("Backups", &["backup", "snapshot", "make-mirror", "standby"]),
     ("Security", &["auth", "user", "role", "audit"]),
     ("TiKV API", &["raw", "transaction", "region", "store", "settings"]),
@@ -159,6 +160,8 @@ enum Verb {
         #[arg(long)]
         full: bool,
     },
+    /// Save the cluster's state, settings and events for a bug report, without secrets or values
+    SupportBundle(support_bundle::SupportBundleArgs),
     /// Show and control predictions, recovery and tuning
     #[command(subcommand)]
     Advice(advice::AdviceVerb),
@@ -294,6 +297,7 @@ fn dispatch(session: &Session, verb: Verb) -> Work<'_> {
         Verb::Upgrade(verb) => Box::pin(upgrade::run(session, verb)),
         Verb::Downgrade(verb) => Box::pin(maintenance::downgrade(session, verb)),
         Verb::Doctor { full } => Box::pin(doctor::run(session, full)),
+        Verb::SupportBundle(args) => Box::pin(support_bundle::run(session, args)),
         Verb::Advice(verb) => Box::pin(advice::run(session, verb)),
         Verb::Tune(verb) => Box::pin(tune::run(session, verb)),
         Verb::Forecast(verb) => Box::pin(forecast::run(session, verb)),

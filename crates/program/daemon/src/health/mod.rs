@@ -10,6 +10,7 @@ use std::{
 
 use anyhow::Context;
 use parking_lot::Mutex;
+use quorate_console::EventLog;
 use quorate_duties::{
     BackgroundTask, ClockJumps, ClockOffset, FindingChange, FindingChanges, HealthFinding,
     Severity, clock_skew,
@@ -53,8 +54,13 @@ pub(crate) fn watch(metrics: &Arc<Metrics>, config: &ServerConfig) -> anyhow::Re
     jump();
     metrics.subsystems.register(BackgroundTask::new("clock", move |it| it.check("clocks", jump())));
     let (metrics, mut changes) = (Arc::clone(metrics), FindingChanges::default());
+    let events = EventLog::of(&metrics);
     repeat("health", EXAMINE_EVERY, move || {
-        changes.observe(&metrics.subsystems.examine().findings).into_iter().for_each(log);
+        for change in changes.observe(&metrics.subsystems.examine().findings) {
+            events.note_finding(&change);
+            log(change);
+        }
+        events.note_backups(&metrics);
     })
 }
 

@@ -68,6 +68,8 @@ pub struct RegionCensus {
     pub unavailable: u64,
     /// Their estimated size, counting one replica of each.
     pub bytes: u64,
+    /// For each store, the estimated size of the regions that have a replica on it.
+    pub store_bytes: BTreeMap<u32, u64>,
     /// Their estimated keys.
     pub keys: u64,
     /// Whether placement's own region lacks a quorum, so that there are no timestamps.
@@ -124,6 +126,10 @@ impl PdAgent {
             let (bytes, keys) = found.size.unwrap_or_default();
             census.regions += 1;
             census.bytes = census.bytes.saturating_add(bytes);
+            for replica in found.region.replicas() {
+                let held = census.store_bytes.entry(replica.store().0).or_default();
+                *held = held.saturating_add(bytes);
+            }
             census.keys = census.keys.saturating_add(keys);
             census.degraded += u64::from(found.health == RegionHealth::Degraded);
             if found.health == RegionHealth::Unavailable {

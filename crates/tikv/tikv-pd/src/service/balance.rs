@@ -132,6 +132,7 @@ pub(super) fn plan(plan: &RegionPlan) -> Value {
     json!({
         "id": plan.id,
         "region": draft.region.0,
+        "start_key": hex(&draft.start),
         "kind": draft.kind(),
         "cause": draft.cause.name(),
         "state": plan.state.name(),

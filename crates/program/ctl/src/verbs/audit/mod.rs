@@ -5,29 +5,25 @@ mod status;
 pub(crate) mod verify;
 
 use std::{
-    future::poll_fn,
     io::{self, Read, Write},
     path::{Path, PathBuf},
 };
 
 use anyhow::{Context, anyhow, bail};
 use base64::{Engine, prelude::BASE64_STANDARD};
-use bytes::Bytes;
 use clap::{Args, Subcommand};
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::{Request, StatusCode};
+use hyper::StatusCode;
 use quorate_accountable::{Auditor, MisdeedProof};
 use quorate_cli_common::{CliError, datadir::member_dir, evidence::JOURNAL_FILE, output};
 use quorate_etcd_proto::etcdserverpb::{MemberListRequest, MemberRemoveRequest};
 use serde_json::{Value, json};
-use tonic::{body::Body, codegen::Service};
 
 use self::status::ModeStatus;
 use super::keys::kv::PutArgs;
 use crate::{
     args::{bad_arguments, coded},
     backup_file,
-    client::{channel::Channel, session::Session},
+    client::{channel::Channel, console, session::Session},
     exit,
 };
 
@@ -217,19 +213,8 @@ async fn endpoints(session: &Session) -> Result<Vec<String>, CliError> {
 }
 
 async fn call(session: &Session, channel: &Channel, request: Value) -> anyhow::Result<Value> {
-    let body = Body::new(Full::new(Bytes::from(json!({ "consensus": request }).to_string())));
-    let request = Request::post("/ui/api").header("x-quorate-console", "ctl").body(body)?;
-    let mut channel = channel.clone();
-    let exchange = async move {
-        let broken = |status: tonic::Status| anyhow!(status.message().to_owned());
-        poll_fn(|cx| channel.poll_ready(cx)).await.map_err(broken)?;
-        let (head, body) = channel.call(request).await.map_err(broken)?.into_parts();
-        let body = Limited::new(body, EVIDENCE_BYTES_MAX).collect().await;
-        anyhow::Ok((head.status, body.map_err(anyhow::Error::from_boxed)?.to_bytes()))
-    };
-    let timeout = session.global.command_timeout;
-    let late = || format!("no answer within {timeout:?} (--command-timeout)");
-    let (status, body) = tokio::time::timeout(timeout, exchange).await.with_context(late)??;
+    let (request, timeout) = (json!({ "consensus": request }), session.global.command_timeout);
+    let (status, body) = console::post(channel, &request, timeout, EVIDENCE_BYTES_MAX).await?;
     check_values(&body)?;
     let Ok(answer) = serde_json::from_slice::<Value>(&body) else {
         bail!("this endpoint serves no console (HTTP status {status}), which `ctl audit` needs");

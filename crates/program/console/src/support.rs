@@ -1,0 +1,47 @@
+//! The calls for the timeline and the support bundle, in Raft's modes.
+
+use std::{sync::Arc, time::Duration};
+
+use quorate_etcd_api::SiteVisitor;
+use serde_json::Value;
+use tonic::Status;
+
+use crate::{
+    Console,
+    bundle::{self, ClusterParts},
+    timeline,
+};
+
+/// Plans need a quorum, and the other events must not wait for one.
+const PLANS_TIMEOUT: Duration = Duration::from_secs(2);
+
+impl Console {
+    /// The timeline. Its moves name no key, so any user may see them.
+    pub(crate) async fn timeline(self: Arc<Self>) -> Result<Value, Status> {
+        let (cluster, plans) = (self.cluster().await?, self.plans().await);
+        Ok(timeline::gather(&cluster, plans.as_ref(), |id, it| self.ask(id, it)).await)
+    }
+
+    pub(crate) async fn support_bundle(
+        self: Arc<Self>,
+        visitor: SiteVisitor,
+    ) -> Result<Value, Status> {
+        let is_root_confirmed = bundle::confirm(&self.handle, &visitor).await?;
+        let (cluster, timeline) = (self.cluster().await?, Arc::clone(&self).timeline().await?);
+        let stores = match self.store.get().map(|source| source.store()) {
+            Some(Ok(store)) => Some(store.stores().await.map_err(|it| it.message().to_owned())),
+            Some(Err(why)) => Some(Err(why)),
+            None => None,
+        };
+        let parts = ClusterParts { cluster, timeline, stores, is_root_confirmed };
+        Ok(bundle::gather(parts, |id, it| self.ask(id, it)).await)
+    }
+
+    /// `None` without `--tikv`.
+    async fn plans(&self) -> Option<Result<Value, String>> {
+        let store = self.store.get()?.store();
+        let read = async move { store?.agent.plans().await.map_err(|error| error.to_string()) };
+        let late = |_| Err("placement does not answer".to_owned());
+        Some(tokio::time::timeout(PLANS_TIMEOUT, read).await.unwrap_or_else(late))
+    }
+}

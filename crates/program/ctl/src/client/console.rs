@@ -1,0 +1,33 @@
+//! Calls of a member's console, which shares the client port.
+
+use std::{future::poll_fn, time::Duration};
+
+use anyhow::{Context, anyhow};
+use bytes::Bytes;
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::{Request, StatusCode};
+use serde_json::Value;
+use tonic::{body::Body, codegen::Service};
+
+use super::channel::Channel;
+
+/// Makes a call, and returns the status and the body of the response.
+pub(crate) async fn post(
+    channel: &Channel,
+    call: &Value,
+    timeout: Duration,
+    bytes_max: usize,
+) -> anyhow::Result<(StatusCode, Bytes)> {
+    let body = Body::new(Full::new(Bytes::from(call.to_string())));
+    let request = Request::post("/ui/api").header("x-quorate-console", "ctl").body(body)?;
+    let mut channel = channel.clone();
+    let exchange = async move {
+        let broken = |status: tonic::Status| anyhow!(status.message().to_owned());
+        poll_fn(|cx| channel.poll_ready(cx)).await.map_err(broken)?;
+        let (head, body) = channel.call(request).await.map_err(broken)?.into_parts();
+        let body = Limited::new(body, bytes_max).collect().await;
+        anyhow::Ok((head.status, body.map_err(anyhow::Error::from_boxed)?.to_bytes()))
+    };
+    let late = || format!("no answer within {timeout:?} (--command-timeout)");
+    tokio::time::timeout(timeout, exchange).await.with_context(late)?
+}
