@@ -257,7 +257,7 @@ def job_gateway(options):
 
 
 def job_console(options):
-    line = [node("console"), HERE / "console" / "main.mjs", "--binary", options.binary, "--port", str(options.port + 400)]
+    line = [node("console"), HERE / "console" / "main.mjs", "--binary", options.binary, "--etcd", etcd(), "--port", str(options.port + 400)]
     yield "console", subprocess.run(line, timeout=1200).returncode == 0
 
 

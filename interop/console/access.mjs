@@ -31,15 +31,29 @@ async function enableAuthentication(demo) {
 async function checkCalls(demo, { root, reader }) {
   const { cluster } = await (await post(demo, "cluster", { ...CALL, authorization: root })).json();
   const ask = (question) => ({ ask: { member: cluster.serving, question } });
-  const forUsers = ["cluster", "invariants", "stores", { check_yaml: "" }, ask("report"), ask({ history: { seconds: 9 } })];
+  const forUsers = [
+    "cluster",
+    "events",
+    "invariants",
+    "stores",
+    { check_yaml: "" },
+    ask("report"),
+    ask({ history: { seconds: 9 } }),
+  ];
   const samples = { seconds: 9, api: "etcd", measure: "requests" };
   const handOver = ask({ hand_over: { to: 1, caller: ["root", 1] } });
   assert.equal((await post(demo, handOver, { ...CALL, authorization: root })).status, 400);
   const forRoot = [
-    ...["settings", "record", "lock_waits", { steps: { recording: 1, from: 0 } }, { ranking: samples }, { heat: samples }].map(
-      ask,
-    ),
-    ...[handOver, { move_leader: { to: cluster.serving } }, { regions: {} }, { locks: { from: "" } }],
+    ...[
+      "settings",
+      "process",
+      "record",
+      "lock_waits",
+      { steps: { recording: 1, from: 0 } },
+      { ranking: samples },
+      { heat: samples },
+    ].map(ask),
+    ...["support_bundle", handOver, { move_leader: { to: cluster.serving } }, { regions: {} }, { locks: { from: "" } }],
     ...[undefined, { mode: "paused" }].map((body) => ({ placement: { route: "quorate/scheduler", body } })),
   ];
   for (const call of [...forUsers, ...forRoot]) {
@@ -125,10 +139,7 @@ export default {
     assert.equal((await post(demo, "cluster", { origin })).status, 403);
     const preflight = await fetch(`${demo.console}/api`, { method: "OPTIONS", headers: { origin } });
     assert.equal(preflight.headers.get("access-control-allow-origin"), null);
-    assert.match(
-      (await fetch(demo.console)).headers.get("content-security-policy"),
-      /default-src 'none'.*frame-ancestors 'none'/,
-    );
+    assert.match((await fetch(demo.console)).headers.get("content-security-policy"), /default-src 'none'.*frame-ancestors 'none'/);
     assert.equal((await fetch(demo.nodes[0].origin)).url, `${demo.console}/`);
     for (const call of [null, "other", { ask: { member: "z", question: "report" } }])
       assert.equal((await post(demo, call, CALL)).status, 400);

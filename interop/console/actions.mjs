@@ -61,9 +61,7 @@ export default {
     await tab.page.locator("dialog").waitFor({ state: "detached" });
     await tab.seeRow("Users", `${name} app`);
     await tab.audit("users");
-    assert.deepEqual((await demo.call("auth/role/get", { role: "app" })).perm, [
-      { key: btoa("/app/"), range_end: btoa("/app0") },
-    ]);
+    assert.deepEqual((await demo.call("auth/role/get", { role: "app" })).perm, [{ key: btoa("/app/"), range_end: btoa("/app0") }]);
     await act(tab, "Revoke from app: Read the prefix /app/", "Revoke");
     await tab.seeRow("Roles", /^app none/);
     await act(tab, `Delete the user ${name}`, "Delete");
@@ -121,6 +119,8 @@ export default {
           .first()
           .getAttribute("aria-label");
         const plan = label.replace("Approve ", "");
+        assert.doesNotMatch(await tab.role("group", "Open plans").innerText(), /stores? \d/i);
+        await tab.seeRow("Open plans", /node4/);
         if (button === "Approve") await tab.audit("plans");
         await act(tab, `${button} ${plan}`, verb);
         await tab.seeRow("Ended plans", new RegExp(`${plan} .* ${outcome}`));
@@ -143,6 +143,10 @@ export default {
       await tab.see("With 3 voters");
       await tab.role("row", /^node4/).waitFor({ state: "detached" });
     });
+    await tab.open("events");
+    for (const text of [`Member ${id} was added as a`, "node4 was removed.", /^Plan to place region \d+ on node\d/])
+      await tab.see(text);
+    await tab.audit("events");
     return /status of (400|503)/;
   },
 };

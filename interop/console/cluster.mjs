@@ -20,9 +20,7 @@ export const monitoring = {
       await devtools.send("Network.clearBrowserCache");
       await page.goto(`${origin}/ui`);
       const ms = Math.round(await page.evaluate(() => window.firstPage));
-      const bytes = await page.evaluate(() =>
-        performance.getEntries().reduce((sum, entry) => sum + (entry.transferSize ?? 0), 0),
-      );
+      const bytes = await page.evaluate(() => performance.getEntries().reduce((sum, entry) => sum + (entry.transferSize ?? 0), 0));
       console.log(`  first page of ${name}: ${ms} ms, ${bytes} bytes`);
       assert(bytes < 200_000 && ms < (options["first-page-ms"] ?? Infinity));
     }
@@ -32,8 +30,11 @@ export const monitoring = {
     await tab.open("cluster");
     await demo.makeLeader(demo.nodes[2]);
     await tab.seeRow("Members", /^node3 .* Leader .*s .*s \d/);
+    await tab.follow("All events");
     await tab.seeRow("Elections", /node3 .* so far/);
-    await tab.audit("cluster");
+    await tab.see(/^node3 became the leader of term \d+\.$/);
+    await tab.see("node2 started.");
+    await tab.follow("Cluster");
     await tab.follow("Network");
     await tab.seeRow("Links", /^node3 node2 Connected [\d.]+ ms/);
     await tab.seeRow("Round trips", /^node2 [\d.]+ ms .* – [\d.]+ ms/);
@@ -42,10 +43,10 @@ export const monitoring = {
     await tab.follow("Groups");
     await tab.seeRow("Groups", /^Group 0 all keys node\d/);
     await tab.audit("groups");
-    await tab.follow("Sites");
+    await tab.open("sites");
     await tab.page.getByText("This cluster has no sites.").waitFor();
     await tab.audit("sites");
-    await tab.follow("Load and latency");
+    await tab.follow("Performance");
     const plotted = () => tab.role("img", /^Write latency, p99: .*node3 up to [0.]*[1-9]/).waitFor();
     await plotted();
     await tab.role("img", /^Resident memory: node1 up to [\d.]+ MiB/).waitFor();
@@ -56,7 +57,7 @@ export const monitoring = {
   },
 
   async "the invariants are checked, and the theme switched, by keyboard"({ tab }) {
-    await tab.leave(() => tab.role("link", "Invariants").press("Enter"));
+    for (const name of ["Health", "Invariants"]) await tab.leave(() => tab.role("link", name).press("Enter"));
     await tab.page.keyboard.press("Tab");
     await tab.page.keyboard.press("Enter");
     await tab.see("12 of 12 invariants hold");
@@ -72,8 +73,8 @@ export const monitoring = {
     await tab.press("Menu");
     await tab.audit("menu");
     await tab.display("dark", PHONE);
-    await tab.follow("Alarms");
-    await tab.role("link", "Settings").waitFor({ state: "hidden" });
+    await tab.follow("Cluster");
+    await tab.role("link", "Administration").waitFor({ state: "hidden" });
     await tab.display("light", WIDE);
   },
 
@@ -171,6 +172,7 @@ export const monitoring = {
   async "each family of advice shows its track record"({ tab }) {
     await tab.open("advice");
     await tab.seeRow("prediction: Track record", /^model hits \d+/);
+    assert.doesNotMatch(await tab.front.innerText(), /`/);
     await tab.audit("advice");
   },
 
@@ -180,6 +182,12 @@ export const monitoring = {
     await tab.open("alarms");
     await tab.see("Raised for member node1");
     await tab.audit("alarms");
+    await tab.open("advice");
+    await tab.role("group", "Findings").locator("code").first().waitFor();
+    assert.doesNotMatch(await tab.front.innerText(), /`/);
+    await tab.open("events", { kind: "finding" });
+    await tab.see(/^quota-alarm: /);
+    await tab.open("alarms");
     await tab.press("Disarm");
     await tab.press("Disarm");
     await tab.page.getByText("Raised for member node1").waitFor({ state: "detached" });
@@ -189,14 +197,17 @@ export const monitoring = {
 export const failures = {
   async "the serving leader is killed, and then the majority"({ tab, demo }) {
     await demo.makeLeader(demo.nodes[0]);
-    await tab.open("cluster");
+    await tab.open("events");
     await tab.seeRow("Elections", /node1 .* so far/);
     process.kill(demo.nodes[0].pid, "SIGKILL");
     await tab.role("link", "Continue on node2").click();
     await tab.see("Served by node2");
-    await tab.seeRow("Members", /^node1 .* No answer/);
+    await tab.see("the events of node1: no answer");
     await tab.seeRow("Elections", /node[23] .* so far/);
     assert.equal(await tab.page.locator(".lane span:not(:visible)").count(), 0, "a short term has a bar too");
+    await tab.open("cluster");
+    await tab.seeRow("Members", /^node1 .* No answer/);
+    await tab.seeRow("Services", /^TiKV's regions .* \d+ degraded/);
     await tab.audit("member-down");
     await tab.open("network");
     await tab.seeRow("Links", /^node3 node1 Down/);
@@ -219,7 +230,10 @@ export const failures = {
     await tab.seeRow("Keys", /^Select \/load\/\d+ \d+ \d+/);
     await tab.audit("no-leader");
     await tab.open("cluster");
-    await tab.see("1 of 3");
-    return /net::ERR_/;
+    await tab.role("region", "Health").getByText("Critical").waitFor();
+    await tab.see("1 of 3 members");
+    const { members, missing } = JSON.parse(await tab.download("Support bundle"));
+    assert(members.find(({ name }) => name === "node2").settings && missing.includes("all about node1: no answer"));
+    return /net::ERR_|status of 503/;
   },
 };

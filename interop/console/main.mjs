@@ -1,32 +1,27 @@
 // Chromium walks the console of a demo cluster under load.
 //
-// usage: node main.mjs --binary QUORATE [--port N] [--keys N] [--only REGEX] [--screenshots DIR] [--assets DIR] [--first-page-ms N]
+// usage: node main.mjs --binary QUORATE --etcd ETCD [--port N] [--keys N] [--only REGEX] [--screenshots DIR] [--assets DIR] [--first-page-ms N]
 //
 // --assets takes scripts and styles from a directory, so that a change needs no build. --first-page-ms fails a slower first page.
 
 import assert from "node:assert/strict";
-import { existsSync } from "node:fs";
 import { parseArgs } from "node:util";
-import { chromium } from "playwright-core";
 import access from "./access.mjs";
 import actions from "./actions.mjs";
 import { failures, monitoring } from "./cluster.mjs";
 import { Demo } from "./demo.mjs";
 import importFile from "./importfile.mjs";
 import keys from "./keys.mjs";
+import overview from "./overview.mjs";
 import regions from "./regions.mjs";
 import selection from "./selection.mjs";
-import { Tab } from "./tab.mjs";
+import { Tab, launch } from "./tab.mjs";
 import workload from "./workload.mjs";
 
-const names = ["binary", "port", "keys", "only", "screenshots", "assets", "first-page-ms"];
+const names = ["binary", "etcd", "port", "keys", "only", "screenshots", "assets", "first-page-ms"];
 const given = parseArgs({ options: Object.fromEntries(names.map((name) => [name, { type: "string" }])) }).values;
 const options = { port: "25100", keys: "20000", only: "", ...given };
 assert(options.binary, "--binary is needed");
-const executablePath = process.env.PATH.split(":")
-  .map((dir) => `${dir}/chromium`)
-  .find(existsSync);
-assert(executablePath, "chromium is not on PATH: install Debian's package chromium");
 
 let provoked = [];
 
@@ -51,13 +46,13 @@ async function run(name, step) {
 }
 
 const [demo, tab] = [new Demo(), new Tab()];
-const browser = await chromium.launch({ executablePath, args: ["--disable-gpu"] });
+const browser = await launch();
 try {
   await demo.start(options.binary, options.port);
   demo.load();
   await tab.start(browser, demo, options);
   await tab.page.goto(demo.console);
-  const steps = [keys, selection, importFile, monitoring, workload, actions, regions, access, failures];
+  const steps = [keys, selection, importFile, monitoring, overview, workload, actions, regions, access, failures];
   for (const [name, step] of steps.flatMap(Object.entries)) {
     if (name.match(options.only)) await run(name, step);
   }

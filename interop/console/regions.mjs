@@ -40,6 +40,11 @@ export default {
     await tab.type("Key", `page/${MARKUP}`);
     await tab.submit("Split");
     await tab.seeRow("Regions", new RegExp(`^\\d+ page/${MARKUP} `));
+    await tab.press("Split a region");
+    await tab.role("combobox", "Keyspace").selectOption("txn");
+    await tab.type("Key", "orders/5");
+    await tab.submit("Split");
+    await tab.seeRow("Regions", /^\d+ V2 txn orders\/5 up to V2 txn last key /);
     await tab.audit("regions");
     const { id } = await pd(demo, "region/key/page%2Fz");
     await tab.open("regions", { id });

@@ -1,12 +1,22 @@
 // One tab of the browser, used by roles and labels as a screen reader would.
 
 import assert from "node:assert/strict";
+import { existsSync } from "node:fs";
 import { readFile } from "node:fs/promises";
 import axe from "axe-core";
+import { chromium } from "playwright-core";
 import { PATIENCE_MS } from "./demo.mjs";
 
 export const WIDE = { width: 1360, height: 860 };
 export const PHONE = { width: 390, height: 800 };
+
+export function launch() {
+  const executablePath = process.env.PATH.split(":")
+    .map((dir) => `${dir}/chromium`)
+    .find(existsSync);
+  assert(executablePath, "chromium is not on PATH: install Debian's package chromium");
+  return chromium.launch({ executablePath, args: ["--disable-gpu"] });
+}
 
 export class Tab {
   /** Errors in the browser's console, uncaught exceptions, and requests to anybody but a member. */

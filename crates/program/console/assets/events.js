@@ -2,7 +2,7 @@
 
 import { h } from "./dom.js";
 import { clock, duration } from "./format.js";
-import { withStoreNames } from "./regions/names.js";
+import { readable } from "./regions/names.js";
 import { empty, prose } from "./widgets.js";
 
 /** @typedef {{age: number, kind: string, severity: string | null, text: string, seen_by: string[]}} ClusterEvent */
@@ -30,7 +30,7 @@ function item({ age, kind, severity, text, seen_by }) {
     return h(
         "li",
         { class: TONES[severity ?? kind] },
-        h("p", prose(kind === "move" ? withStoreNames(text) : text)),
+        h("p", prose(kind === "move" ? readable(text) : text)),
         h("small", facts.filter(Boolean).join(" · ")),
     );
 }

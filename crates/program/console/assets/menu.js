@@ -32,7 +32,12 @@ const SECTIONS = [
         pages: { stores: "Stores", regions: "Regions", plans: "Plans", transactions: "Transactions" },
         needs: "sharding",
     },
-    { title: "Sites", icon: "M6 2h4v4H6zM1 10h4v4H1zM11 10h4v4h-4zM8 6v2M3 10V8h10v2", pages: { sites: "Sites" }, needs: "has_sites" },
+    {
+        title: "Sites",
+        icon: "M6 2h4v4H6zM1 10h4v4H1zM11 10h4v4h-4zM8 6v2M3 10V8h10v2",
+        pages: { sites: "Sites" },
+        needs: "has_sites",
+    },
     {
         title: "Cluster",
         icon: "M2 2h12v5H2zM2 9h12v5H2zM4.5 4.5h1M4.5 11.5h1",

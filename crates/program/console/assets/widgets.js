@@ -215,8 +215,7 @@ export async function repeat(signal, intervalMs, work) {
         const begun = performance.now();
         await work();
         await new Promise((resolve) => setTimeout(resolve, Math.max(intervalMs, 2 * (performance.now() - begun))));
-        if (document.hidden)
-            await new Promise((resolve) => document.addEventListener("visibilitychange", resolve, { once: true }));
+        if (document.hidden) await new Promise((resolve) => document.addEventListener("visibilitychange", resolve, { once: true }));
     }
 }
 

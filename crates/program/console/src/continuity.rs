@@ -13,12 +13,14 @@ pub(crate) fn age_of(time_ms: u64) -> Option<u64> {
 
 /// The lag and the agreement in the record that `ctl standby status` prints.
 pub(crate) fn standby(record: &StandbyRecord) -> Value {
-    let phase = match record.phase() {
-        Phase::Following if !record.halt.is_empty() => "halted",
-        Phase::Following if !record.is_loaded() => "loading",
-        Phase::Following => "following",
-        Phase::Sealed => "sealed",
-        Phase::Serving => "serving",
+    let phase = if record.phase() == Phase::Serving {
+        "serving"
+    } else if !record.halt.is_empty() {
+        "halted"
+    } else if record.is_loaded() {
+        "following"
+    } else {
+        "loading"
     };
     let (seen, compared) = (record.observation.as_ref(), record.comparison.as_ref());
     let members = || compared.into_iter().flat_map(|comparison| &comparison.members);

@@ -94,18 +94,15 @@ fn add(events: &mut Vec<Event>, member: &str, log: Vec<Event>) {
 /// A plan that has begun. Its keys are left out: the steps of a split name them, and a note may.
 fn moved(plan: &Value) -> Option<Event> {
     let text = |field: &str| plan.get(field).and_then(Value::as_str);
-    let (outcome, severity) = match text("state")? {
-        "proposed" | "cancelled" => return None,
-        "done" => (String::new(), None),
-        state => (format!(" ({state})"), (state == "failed").then_some(Severity::Warning)),
-    };
+    let state = text("state").filter(|state| !matches!(*state, "proposed" | "cancelled"))?;
+    let severity = (state == "failed").then_some(Severity::Warning);
     let steps = list(plan, "steps").iter().filter_map(Value::as_str);
     let steps = match text("kind")? {
         "split" => format!("split region {}", plan.get("region")?),
         _ => steps.collect::<Vec<_>>().join(", then "),
     };
     let age = age_of(plan.get("created")?.as_u64()?.saturating_mul(1000))?;
-    let text = format!("Plan to {steps}{outcome}: {}.", text("reason")?);
+    let text = format!("Plan to {steps} ({state}): {}.", text("reason")?);
     let age = f64::from(u32::try_from(age).unwrap_or(u32::MAX));
     Some(Event { severity, ..Event::new(age, EventKind::Move, &text) })
 }

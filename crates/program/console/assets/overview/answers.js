@@ -73,6 +73,7 @@ function load(details) {
 function capacity(details) {
     const keys = greatest((report) => report.data_bytes) ?? 0;
     const share = greatest((report) => (report.quota_bytes ? report.data_bytes / report.quota_bytes : null));
+    const quota = greatest((report) => report.quota_bytes);
     const free = [
         ...answering().map(({ name, report }) => ({ name, bytes: report.disk_spare_bytes })),
         ...presentStores(details).map(({ name, free_bytes }) => ({ name, bytes: free_bytes })),
@@ -81,9 +82,11 @@ function capacity(details) {
     const tone = share >= 1 ? "bad" : share >= QUOTA_WARNED ? "warn" : "accent";
     return answer(
         "Capacity",
-        link("Compact", "maintenance"),
+        link("Maintenance", "maintenance"),
         h("p.value", size(keys + (state.cluster.sharding?.census?.bytes ?? 0)), h("span.unit", " of data")),
-        share === undefined ? "No quota" : h(`span.${tone}`, meter(Math.min(1, share), `${percent(share)} of the quota of etcd's keys`)),
+        share === undefined
+            ? "No quota"
+            : h(`span.${tone}`, meter(Math.min(1, share), `${percent(share)} of etcd's quota of ${size(quota)}`)),
         tightest && `${size(tightest.bytes)} left on the fullest disk, at ${tightest.name}`,
     );
 }

@@ -5,7 +5,8 @@ import { answering, members, state, total } from "../state.js";
 /** @typedef {Record<string, any>} Details The answers to the calls `stores`, `sites` and `events`, or their `error`. */
 
 /** @type {(load: Record<string, number>) => number} */
-export const requestsOf = (load) => ["writes", "reads", "tikv_writes", "tikv_reads"].reduce((sum, name) => sum + (load[name] ?? 0), 0);
+export const requestsOf = (load) =>
+    ["writes", "reads", "tikv_writes", "tikv_reads"].reduce((sum, name) => sum + (load[name] ?? 0), 0);
 
 /** @type {(details: Details) => Record<string, any>[]} */
 export const presentStores = ({ stores }) => stores?.stores?.filter((store) => store.state !== "retired") ?? [];

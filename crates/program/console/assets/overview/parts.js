@@ -15,7 +15,6 @@ const SILENT_SECONDS = 5;
 const PHASES = {
     following: ["good", "Following"],
     loading: ["warn", "Loading a copy"],
-    sealed: ["warn", "Taking over"],
     halted: ["bad", "Halted"],
 };
 
@@ -46,14 +45,19 @@ const standsBy = () => Boolean(state.cluster.standby) && state.cluster.standby.p
 
 /** @type {() => Row} */
 function keys() {
-    const [alarm] = state.cluster.alarms;
+    const {
+        alarms: [alarm],
+        keys: count,
+        revision,
+    } = state.cluster;
+    const counts = [count !== null && plural(count, "key"), `revision ${whole(revision)}`];
     const working = standsBy() ? badge("neutral", "Read-only") : badge("good", "Serving");
     const condition = !leader() ? badge("bad", "No leader") : alarm ? badge("bad", alarm.kind) : working;
     return [
         cell(h("strong", link("etcd's keys", "keys")), leader() && `${nameOf(leader())} leads term ${newest("term")}`),
         condition,
         rates(total("writes"), total("reads")),
-        cell(size(greatest((report) => report.data_bytes)), `${whole(state.cluster.keys)} keys, revision ${whole(state.cluster.revision)}`),
+        cell(size(greatest((report) => report.data_bytes)), counts.filter(Boolean).join(", ")),
     ];
 }
 
@@ -107,7 +111,9 @@ function standby() {
     // Before a copy is loaded, the lag does not count what that holds.
     const hasLag = lag_entries !== null && phase !== "loading";
     const lag = `${whole(lag_entries)} ${lag_entries === 1 ? "entry" : "entries"} behind`;
-    const agreement = differing ? badge("bad", `Hash differs at ${differing} of ${compared}`) : `Hash agrees at ${agreeing} of ${compared}`;
+    const agreement = differing
+        ? badge("bad", `Hash differs at ${differing} of ${compared}`)
+        : `Hash agrees at ${agreeing} of ${compared}`;
     return [
         cell(h("strong", "Standby"), `of ${source_kind === "etcd" ? "an etcd" : "a Quorate"} cluster`),
         trouble ?? badge(tone, text),
@@ -132,7 +138,9 @@ function archive() {
     return [
         cell(h("strong", "Archive"), "continuous backup"),
         finding(/^archive-/) ?? (isWritten ? working : badge("warn", "Not written")),
-        ofKeys ? cell(`up to ${duration(ofKeys.age)} ago`, ofRegions && `regions up to ${duration(ofRegions.regions_age)} ago`) : NONE,
+        ofKeys
+            ? cell(`up to ${duration(ofKeys.age)} ago`, ofRegions && `regions up to ${duration(ofRegions.regions_age)} ago`)
+            : NONE,
         ofKeys ? `up to revision ${whole(ofKeys.revision)}` : NONE,
     ];
 }

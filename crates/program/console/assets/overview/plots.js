@@ -31,7 +31,12 @@ export async function plots() {
             .filter(([name]) => state.cluster.sharding || !name.startsWith("tikv"))
             .map(([name, label], index) => {
                 const values = ages.map((_, at) => aligned.flatMap(({ history, places }) => history[name]?.[places[at]] ?? []));
-                return { label, color: `--color: var(--member-${index})`, ages, values: values.map((it) => (it.length ? combine(it) : null)) };
+                return {
+                    label,
+                    color: `--color: var(--member-${index})`,
+                    ages,
+                    values: values.map((it) => (it.length ? combine(it) : null)),
+                };
             });
     const rates = lines(RATES, (values) => values.reduce((sum, value) => sum + value));
     const latencies = lines(LATENCIES, (values) => Math.max(...values));

@@ -19,7 +19,11 @@ const TONES = { critical: "bad", warning: "warn", act: "good" };
 export default ({ member }, signal) => {
     const asked = member ?? leader() ?? state.cluster.serving;
     return [
-        heading("Advice", "What the cluster predicts, recovers and tunes, and how well it has done.", memberChoice("advice", asked)),
+        heading(
+            "Advice",
+            "What the cluster predicts, recovers and tunes, and how well it has done.",
+            memberChoice("advice", asked),
+        ),
         polled(signal, REFRESH_MS, async () => {
             const { findings, families } = await ask(asked, "advice");
             return [doctor(findings), families.map(family)];

@@ -32,8 +32,7 @@ function raised({ tone, title, detail, effect, remedy, command, alarm }) {
 }
 
 function disarm({ kind, member }) {
-    const submit = () =>
-        etcd("maintenance/alarm", { action: "DEACTIVATE", alarm: kind, memberID: String(BigInt(`0x${member}`)) });
+    const submit = () => etcd("maintenance/alarm", { action: "DEACTIVATE", alarm: kind, memberID: String(BigInt(`0x${member}`)) });
     return dialog(
         { title: `Disarm ${kind}`, verb: "Disarm", tone: "danger", submit },
         h("p", "The cluster takes writes again. Remove the cause first."),

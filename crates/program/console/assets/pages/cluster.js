@@ -13,7 +13,7 @@ import { lagOf, members, state } from "../state.js";
 import { badge, card, empty, heading, link, live, memberName, note, polled, repeat, roleOf, table } from "../widgets.js";
 
 const REFRESH_MS = 5000;
-const [EVENTS_SHOWN, STORES_SHOWN] = [4, 8];
+const [EVENTS_SHOWN, STORES_SHOWN] = [3, 8];
 const MEMBER_COLUMNS = ["Member", "Role", ">Requests/s", ">Lag", ">Fsync p99", ">Round trip", ">CPU", ">Memory", ">Version"];
 const STORE_COLUMNS = ["Store", "State", ">Requests/s", ">Regions", ">Leaders", ">Data", ">Free"];
 
@@ -69,7 +69,9 @@ function memberRow(member) {
 /** Those in trouble come first, since a large cluster's list is cut. */
 function storesCard(all) {
     const isWell = (store) => Number(store.is_up && store.disk === "ok" && store.state === "serving");
-    const sorted = all.toSorted((one, other) => isWell(one) - isWell(other) || one.name.localeCompare(other.name, "en", { numeric: true }));
+    const sorted = all.toSorted(
+        (one, other) => isWell(one) - isWell(other) || one.name.localeCompare(other.name, "en", { numeric: true }),
+    );
     const rows = sorted
         .slice(0, STORES_SHOWN)
         .map((store) => [

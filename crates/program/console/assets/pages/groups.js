@@ -6,7 +6,18 @@ import { answering, lagOf, leader, members, nameOf, newest, total } from "../sta
 import { card, heading, live, memberName, roleOf, table } from "../widgets.js";
 
 const GROUP_COLUMNS = ["Group", "Leader", ">Term", ">Commit", ">Writes/s", ">Reads/s", ">Greatest lag", ">Snapshots in flight"];
-const REPLICA_COLUMNS = ["Member", "Role", ">Term", ">Commit", ">Applied", ">Lag", ">Writes/s", ">Reads/s", ">On disk", "Snapshots"];
+const REPLICA_COLUMNS = [
+    "Member",
+    "Role",
+    ">Term",
+    ">Commit",
+    ">Applied",
+    ">Lag",
+    ">Writes/s",
+    ">Reads/s",
+    ">On disk",
+    "Snapshots",
+];
 
 export default (_, signal) => [
     heading("Groups", "One Raft group holds all of etcd's keys. Lag counts committed entries that are not applied yet."),

@@ -109,7 +109,10 @@ function map(rows, peak, filters, endMs) {
         const share = offsetX / canvas.clientWidth;
         const row = rows[Math.floor((offsetY / canvas.clientHeight) * rows.length)];
         const rate = row?.rates[Math.floor(share * columns)];
-        const text = rate !== undefined && [rangeName(row, filters), ` at ${timeAt(share)}: ${MEASURES[filters.measure].format(rate)}`];
+        const text = rate !== undefined && [
+            rangeName(row, filters),
+            ` at ${timeAt(share)}: ${MEASURES[filters.measure].format(rate)}`,
+        ];
         fill(canvas.parentNode.querySelector(".readout"), text);
     };
     const drawing = h(

@@ -90,10 +90,7 @@ function compactionCard() {
     };
     const button = action("Compact", { title: "Compact the history", tone: "danger", submit }, () => [
         h("p", "Earlier revisions are deleted for good. Reads of them fail, and so do watches that have not come this far."),
-        field(
-            "Keep from revision",
-            textInput("revision", state.cluster.revision, { required: true, pattern: "[1-9][0-9]{0,17}" }),
-        ),
+        field("Keep from revision", textInput("revision", state.cluster.revision, { required: true, pattern: "[1-9][0-9]{0,17}" })),
     ]);
     const text = "Deletes old revisions, and frees their share of the quota. The present value of every key stays.";
     return card(

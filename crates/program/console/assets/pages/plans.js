@@ -2,7 +2,7 @@
 
 import { h } from "../dom.js";
 import { clock, whole } from "../format.js";
-import { withStoreNames } from "../regions/names.js";
+import { readable } from "../regions/names.js";
 import { boundary, obstacle, placement } from "../regions/shared.js";
 import { action, badge, card, empty, field, heading, link, polled, select, stat, table, textInput } from "../widgets.js";
 
@@ -83,7 +83,7 @@ function step(text) {
  * A store's name keeps its case at the start of a sentence.
  * @type {(text: string | null) => string}
  */
-const sentence = (text) => withStoreNames((text ?? "").replace(/^(?!stores? \d)./, (first) => first.toUpperCase()));
+const sentence = (text) => readable((text ?? "").replace(/^(?!stores? \d)./, (first) => first.toUpperCase()));
 
 /** @type {(plan: Plan) => Node} */
 const steps = (plan) =>

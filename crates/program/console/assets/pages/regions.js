@@ -49,10 +49,7 @@ async function content(filters, refresh) {
     if ([id, store].some((text) => text && !/^\d{1,15}$/.test(text))) throw new Error("The ID of a region or store is a number.");
     const start = from ?? typedRegionKey(filters);
     const query = { id: id ? Number(id) : undefined, store: store ? Number(store) : undefined, health, from: start };
-    const [{ regions, next }, load] = await Promise.all([
-        call({ regions: query }),
-        placement(`quorate/load?limit=${LOADS_ASKED}`),
-    ]);
+    const [{ regions, next }, load] = await Promise.all([call({ regions: query }), placement(`quorate/load?limit=${LOADS_ASKED}`)]);
     const loads = new Map(load.regions.map((region) => [region.id, region.load]));
     // A region that is missing from a full list is cooler than all of those, but may not be idle.
     const unlisted = loads.size < LOADS_ASKED ? "0" : `≤ ${figure(load.regions.at(-1).load)}`;
@@ -137,9 +134,7 @@ function leaderButton({ id, replicas, leader }, refresh) {
     const submit = ({ store }) =>
         placement("operators", { name: "transfer-leader", region_id: id, to_store_id: Number(store) }).then(refresh);
     const content = () => field("New leader", select(options, null, { name: "store" }));
-    return (
-        others.length > 0 && action("Leader", { title: `Change the leader of region ${id}`, verb: "Transfer", submit }, content)
-    );
+    return others.length > 0 && action("Leader", { title: `Change the leader of region ${id}`, verb: "Transfer", submit }, content);
 }
 
 /** @type {(region: Region, refresh: () => void) => Node} */

@@ -4,7 +4,7 @@ import { call } from "../api.js";
 import { h } from "../dom.js";
 import { duration, figure, plural, size, whole } from "../format.js";
 import { heldBytes } from "../overview/figures.js";
-import { stores, withStoreNames } from "../regions/names.js";
+import { stores, readable } from "../regions/names.js";
 import { obstacle, placement } from "../regions/shared.js";
 import { state } from "../state.js";
 import { action, badge, card, confirmation, heading, link, meter, note, polled, prose } from "../widgets.js";
@@ -84,7 +84,7 @@ function cells(store, busiest, drainObstacle) {
         [
             h("div.row", conditions),
             !store.is_up && downSeconds > 0 && h("small", `for ${duration(downSeconds)}`),
-            drainObstacle && h("small.prose", prose(withStoreNames(drainObstacle))),
+            drainObstacle && h("small.prose", prose(readable(drainObstacle))),
         ],
         link(whole(store.regions), "regions", { store: store.id }),
         whole(store.leaders),

@@ -72,11 +72,7 @@ function content({ now, safe_point, locks, searched, unanswered, cut, next }, wa
             "dl.stats",
             stat("Transactions", whole(all.length), `with ${plural(locks.length, "lock")} at ${clock(epochMs(now))}`),
             stat("Waiting for a lock", whole(waits.length), "pessimistic transactions"),
-            stat(
-                "Regions searched",
-                whole(searched),
-                next ? `of ${whole(state.cluster.sharding.census?.regions)}` : "all of them",
-            ),
+            stat("Regions searched", whole(searched), next ? `of ${whole(state.cluster.sharding.census?.regions)}` : "all of them"),
             stat("Safe point", collected ? `${collected} ago` : "None yet", "older versions are collected"),
         ),
         card(

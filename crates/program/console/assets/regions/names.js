@@ -2,6 +2,7 @@
 
 import { spell } from "../bytes.js";
 import { h } from "../dom.js";
+import { size } from "../format.js";
 import { state } from "../state.js";
 
 /** @typedef {{id: number, name: string, down_seconds: number | null}} Store */
@@ -13,13 +14,14 @@ export const stores = () => state.cluster.sharding?.stores ?? [];
 export const storeName = (id) => stores().find((store) => store.id === id)?.name ?? `store ${id}`;
 
 /**
- * Placement's texts are replicated, and name stores by id: "store 4", "stores 1 2 4".
+ * Placement's texts are replicated, so they name stores by id ("store 4", "stores 1 2 4"), and count in bytes.
  * @type {(text: string) => string}
  */
-export function withStoreNames(text) {
+export function readable(text) {
     /** @type {(all: string, one?: string, several?: string) => string} */
     const named = (_, one, several) => (one ?? several).trim().split(" ").map(Number).map(storeName).join(", ");
-    return text.replace(/\bstore (\d+)|\bstores((?: \d+)+)/g, named).replaceAll(" -> ", " → ");
+    const sized = text.replace(/\b(\d+) bytes/g, (_, bytes) => size(Number(bytes)));
+    return sized.replace(/\bstore (\d+)|\bstores((?: \d+)+)/g, named).replaceAll(" -> ", " → ");
 }
 
 /** The prefixes of the default keyspace, for keys that are typed. */

@@ -25,9 +25,25 @@ pub(crate) async fn post(
         let broken = |status: tonic::Status| anyhow!(status.message().to_owned());
         poll_fn(|cx| channel.poll_ready(cx)).await.map_err(broken)?;
         let (head, body) = channel.call(request).await.map_err(broken)?.into_parts();
-        let body = Limited::new(body, bytes_max).collect().await;
-        anyhow::Ok((head.status, body.map_err(anyhow::Error::from_boxed)?.to_bytes()))
+        anyhow::Ok((head.status, read(body, bytes_max).await?))
     };
     let late = || format!("no answer within {timeout:?} (--command-timeout)");
     tokio::time::timeout(timeout, exchange).await.with_context(late)?
+}
+
+async fn read(body: Body, bytes_max: usize) -> anyhow::Result<Bytes> {
+    let body = Limited::new(body, bytes_max).collect().await.map_err(anyhow::Error::from_boxed);
+    Ok(body.with_context(|| format!("read a response of up to {bytes_max} bytes"))?.to_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn response_over_the_limit_is_refused() {
+        let body = || Body::new(Full::new(Bytes::from("1234")));
+        assert_eq!(read(body(), 4).await.unwrap(), "1234");
+        assert!(read(body(), 3).await.is_err());
+    }
 }
