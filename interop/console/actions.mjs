@@ -119,8 +119,7 @@ export default {
           .first()
           .getAttribute("aria-label");
         const plan = label.replace("Approve ", "");
-        assert.doesNotMatch(await tab.role("group", "Open plans").innerText(), /stores? \d/i);
-        await tab.seeRow("Open plans", /node4/);
+        await tab.seeRow("Open plans", /Place region \d+ on node\d, node\d, node4/);
         if (button === "Approve") await tab.audit("plans");
         await act(tab, `${button} ${plan}`, verb);
         await tab.seeRow("Ended plans", new RegExp(`${plan} .* ${outcome}`));
@@ -144,7 +143,7 @@ export default {
       await tab.role("row", /^node4/).waitFor({ state: "detached" });
     });
     await tab.open("events");
-    for (const text of [`Member ${id} was added as a`, "node4 was removed.", /^Plan to place region \d+ on node\d/])
+    for (const text of [`Member ${id} was added as a`, "node4 was removed.", /^Plan to .*: node4 is being drained\.$/])
       await tab.see(text);
     await tab.audit("events");
     return /status of (400|503)/;

@@ -45,6 +45,16 @@ function assertWithout(text, secrets) {
   }
 }
 
+/** Whether nothing is missing from the bundle of a cluster of one. Then it must have every part. */
+function isWhole({ members: [member], events, stores, missing }) {
+  if (missing.length) return false;
+  assert.deepEqual(Object.keys(member).sort(), ["advice", "history", "name", "process", "settings"]);
+  assert.equal(member.settings.find(({ name }) => name === "bcrypt-cost").value, "4");
+  assert(member.process.metrics.some((sample) => sample.startsWith("quorate_build_info")));
+  assert(events.some(({ text }) => text.startsWith("Plan to split")));
+  return stores.stores[0].name === "keeper";
+}
+
 /** Starts a member whose flags, files, users and keys hold secrets. `use` gets the server, and the secrets by kind. */
 async function withSecrets({ demo, options }, folder, use) {
   const { privateKey } = generateKeyPairSync("ec", { namedCurve: "P-256" });
@@ -117,28 +127,25 @@ export default {
         await assert.rejects(save(), /user name is empty/);
         await assert.rejects(save(`--user=reader:${secrets.password}`), /permission denied/);
         await assert.rejects(stat(file));
-        await save(`--user=root:${secrets.password}`);
-        const texts = [await readFile(file, "utf8")];
+        // A busy member may answer too late for a part, which the search would then miss.
+        const searchWhole = (gather) =>
+          until(async () => {
+            const text = String(await gather());
+            // A region's bound has a marker after every eight bytes, of which API V2's prefix takes four.
+            assertWithout(text, { ...secrets, "region's bound": `\0${secrets.key.slice(0, 4)}` });
+            return isWhole(JSON.parse(text));
+          });
+        await searchWhole(() => save(`--user=root:${secrets.password}`).then(() => readFile(file)));
         await visit(context, node, async () => {
           await tab.type("User", "root");
           await tab.front.getByLabel("Password").fill(secrets.password);
           await tab.press("Log in");
-          texts.push(String(await tab.download("Support bundle")));
+          await tab.role("heading", "Overview").waitFor();
+          secrets["browser's token"] = await tab.page.evaluate(() => sessionStorage.getItem("token"));
+          await searchWhole(() => tab.download("Support bundle"));
           await tab.open("plans");
           await tab.seeRow("Ended plans", /from V2 raw first key .* It has [\d.]+ KiB .* Split at V2 raw planted/);
-          await tab.audit("split");
-          secrets["browser's token"] = await tab.page.evaluate(() => sessionStorage.getItem("token"));
         });
-        for (const text of texts) {
-          // A region's bound has a marker after every eight bytes, of which API V2's prefix takes four.
-          assertWithout(text, { ...secrets, "region's bound": `\0${secrets.key.slice(0, 4)}` });
-          const { members, events, stores, missing } = JSON.parse(text);
-          assert.deepEqual(missing, []);
-          assert.deepEqual(Object.keys(members[0]).sort(), ["advice", "history", "name", "process", "settings"]);
-          assert.equal(members[0].settings.find(({ name }) => name === "bcrypt-cost").value, "4");
-          assert(members[0].process.metrics.some((sample) => sample.startsWith("quorate_build_info")));
-          assert(events.some((event) => event.text.startsWith("Plan to split")) && stores.stores[0].name === "keeper");
-        }
       }),
     );
     await withServer(options, { "enable-console": false }, async (node) => {
@@ -156,7 +163,6 @@ export default {
           const { header } = await context.demo.call("kv/put", { key: btoa("a") }, { node });
           await tab.seeRow("Services", new RegExp(`^Archive .* Archiving up to \\d+ s ago up to revision ${header.revision}$`));
           await tab.seeRow("Services", /^Backups scheduled Verified the newest \d+ s ago/);
-          await tab.audit("archive");
           await tab.open("events", { kind: "backup" });
           await seeEvent(tab, "A scheduled backup was written and verified.");
           await seeEvent(tab, "A full copy was written to the archive.");

@@ -25,7 +25,7 @@ function item({ age, kind, severity, text, seen_by }) {
         severity,
         age < 86_400 ? clock(at) : new Date(at).toLocaleString("sv"),
         `${duration(age)} ago`,
-        kind !== "member" && seen_by.length > 0 && `from ${seen_by.join(", ")}`,
+        kind !== "member" && seen_by.length > 0 && `from ${seen_by.toSorted().join(", ")}`,
     ];
     return h(
         "li",

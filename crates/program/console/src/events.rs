@@ -4,7 +4,7 @@
 use std::{
     collections::{BTreeMap, VecDeque},
     sync::Arc,
-    time::{Duration, Instant},
+    time::Instant,
 };
 
 use parking_lot::Mutex;
@@ -20,8 +20,6 @@ use crate::continuity::ArchiveFigures;
 pub(crate) const EVENTS_PER_KIND_MAX: usize = 64;
 /// The most characters of an event's text.
 const EVENT_CHARS_MAX: usize = 400;
-/// The interval between two looks at the membership.
-const MEMBERS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The topic of an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
@@ -68,8 +66,8 @@ pub struct EventLog(Mutex<Seen>);
 #[derive(Debug, Default)]
 struct Seen {
     rings: BTreeMap<EventKind, VecDeque<(Instant, Event)>>,
-    /// The membership at the last look, and the time of that.
-    members: Option<(Instant, Membership)>,
+    /// The membership at the last look.
+    members: Option<Membership>,
     /// The scheduled backups, the failed ones, and the archive's full copies so far.
     backups: [u64; 3],
 }
@@ -96,7 +94,7 @@ impl EventLog {
             }
             FindingChange::Cleared(code) => (format!("`{code}` has cleared."), None),
         };
-        self.0.lock().push(Instant::now(), EventKind::Finding, severity, &text);
+        self.0.lock().push(EventKind::Finding, severity, &text);
     }
 
     /// Records the backups that the metrics have counted since the last call.
@@ -114,18 +112,16 @@ impl EventLog {
         for ((severity, text), (before, now)) in events.into_iter().zip(before.iter().zip(&counts))
         {
             if now > before {
-                seen.push(Instant::now(), EventKind::Backup, severity, text);
+                seen.push(EventKind::Backup, severity, text);
             }
         }
     }
 
     /// Records changes of the membership. Those that a starting member replays are not news.
     pub(crate) fn note_members(&self, handle: &impl Backend) {
-        let now = Instant::now();
-        let is_due = self.0.lock().members.as_ref().is_none_or(|it| now >= it.0 + MEMBERS_INTERVAL);
-        if is_due && handle.catching_up().is_none() {
+        if handle.catching_up().is_none() {
             let members = handle.members().into_iter().map(|it| (it.id, (it.name, it.is_learner)));
-            self.0.lock().compare_members(now, members.collect());
+            self.0.lock().compare_members(members.collect());
         }
     }
 
@@ -140,16 +136,16 @@ impl EventLog {
 }
 
 impl Seen {
-    fn push(&mut self, now: Instant, kind: EventKind, severity: Option<Severity>, text: &str) {
+    fn push(&mut self, kind: EventKind, severity: Option<Severity>, text: &str) {
         let ring = self.rings.entry(kind).or_default();
         if ring.len() == EVENTS_PER_KIND_MAX {
             ring.pop_front();
         }
-        ring.push_back((now, Event { severity, ..Event::new(0.0, kind, text) }));
+        ring.push_back((Instant::now(), Event { severity, ..Event::new(0.0, kind, text) }));
     }
 
-    fn compare_members(&mut self, now: Instant, members: Membership) {
-        let Some((_, before)) = self.members.replace((now, members.clone())) else { return };
+    fn compare_members(&mut self, members: Membership) {
+        let Some(before) = self.members.replace(members.clone()) else { return };
         let named = |id: &u64, name: &str| {
             if name.is_empty() { format!("Member {id:x}") } else { name.to_owned() }
         };
@@ -165,7 +161,7 @@ impl Seen {
             Some(format!("{} {change}.", named(id, name)))
         });
         for text in removed.chain(changed) {
-            self.push(now, EventKind::Member, None, &text);
+            self.push(EventKind::Member, None, &text);
         }
     }
 }
@@ -184,7 +180,7 @@ mod tests {
         for other in [None, Some(("", true)), Some(("b", true)), Some(("b", false)), None] {
             let other = other.map(|(name, is_learner)| (0xb2, (name.to_owned(), is_learner)));
             let members = other.into_iter().chain([(1, ("a".to_owned(), false))]);
-            log.0.lock().compare_members(Instant::now(), members.collect());
+            log.0.lock().compare_members(members.collect());
         }
         let expected =
             ["Member b2 was added as a learner.", "b was promoted to a voter.", "b was removed."];

@@ -11,7 +11,8 @@ import { state } from "../state.js";
 export const stores = () => state.cluster.sharding?.stores ?? [];
 
 /** @type {(id: number) => string} */
-export const storeName = (id) => stores().find((store) => store.id === id)?.name ?? `store ${id}`;
+export const storeName = (id) =>
+    stores().find((store) => store.id === id)?.name ?? state.cluster.sharding?.former_stores?.[id] ?? `store ${id}`;
 
 /**
  * Placement's texts are replicated, so they name stores by id ("store 4", "stores 1 2 4"), and count in bytes.
@@ -19,7 +20,7 @@ export const storeName = (id) => stores().find((store) => store.id === id)?.name
  */
 export function readable(text) {
     /** @type {(all: string, one?: string, several?: string) => string} */
-    const named = (_, one, several) => (one ?? several).trim().split(" ").map(Number).map(storeName).join(", ");
+    const named = (_, one, several) => (one ?? several).trim().split(" ").map(Number).map(storeName).sort().join(", ");
     const sized = text.replace(/\b(\d+) bytes/g, (_, bytes) => size(Number(bytes)));
     return sized.replace(/\bstore (\d+)|\bstores((?: \d+)+)/g, named).replaceAll(" -> ", " → ");
 }

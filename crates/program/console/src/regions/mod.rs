@@ -116,7 +116,11 @@ impl Console {
                 let down_seconds = store.down_for.as_ref().map(Duration::as_secs);
                 json!({ "id": store.id.0, "name": store.name, "down_seconds": down_seconds })
             });
-            json!({ "stores": stores.collect::<Value>(), "census": agent.region_census() })
+            json!({
+                "stores": stores.collect::<Value>(),
+                "former_stores": agent.former_store_names(),
+                "census": agent.region_census(),
+            })
         });
         let census =
             census.await.unwrap_or_else(|_| json!({ "obstacle": "the member is stopping" }));

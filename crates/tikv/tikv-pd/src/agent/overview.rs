@@ -16,7 +16,7 @@ use quorate_tikv_placement::RegionEntry;
 use quorate_tikv_region::{PLACEMENT_REGION, RegionDescriptor, RegionId, ReplicaId, StoreId};
 use serde::{Deserialize, Serialize};
 
-use super::{PdAgent, State};
+use super::{PdAgent, State, StoreView};
 
 /// The number of regions examined per acquisition of the lock.
 const CHUNK_REGIONS: usize = 512;
@@ -85,6 +85,12 @@ impl PdAgent {
         present
             .map(|it| StoreOverview { id: it.info.id, name: it.info.name, down_for: it.down_for })
             .collect()
+    }
+
+    /// The names of the retired and removed stores, which recent plans may still mention.
+    pub fn former_store_names(&self) -> BTreeMap<u32, String> {
+        let former = self.core.stores().into_iter().filter(StoreView::is_tombstone);
+        former.map(|store| (store.info.id.0, store.info.name)).collect()
     }
 
     /// One region, which may be placement's own.
