@@ -7,12 +7,13 @@
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
+import { createInterface } from "node:readline";
 import { setTimeout } from "node:timers/promises";
 import { parseArgs } from "node:util";
 import { Demo } from "./demo.mjs";
 import { Tab, launch } from "./tab.mjs";
 
-const LOAD_MS = 42_000;
+const LOAD_MS = 40_000;
 const VIEWPORT = { width: 1440, height: 1400 };
 /** The picture ends so far below the members, before the stores. */
 const MARGIN = 16;
@@ -26,13 +27,20 @@ const [demo, tab, browser] = [new Demo(), new Tab(), await launch()];
 const benches = [];
 try {
   await demo.start(options.binary, options.port);
+  // The browser starts and fills its caches before the load, whose latency that would raise.
+  await tab.start(browser, demo, options);
+  await tab.display("light", VIEWPORT);
+  await tab.page.goto(demo.console);
+  await tab.role("heading", "Overview").waitFor();
+  await tab.page.goto("about:blank");
   const endpoints = demo.nodes.map(({ origin }) => new URL(origin).host).join();
   for (const [cluster, rate] of [
     [`etcd=${endpoints}`, Number(options.rate)],
     [`tikv=tikv://${endpoints}`, Math.ceil(options.rate / 2)],
   ]) {
     const line = ["bench", cluster, `--load=mixed,rate=${rate}`, "--rounds=1", "--seconds=600"];
-    const bench = spawn(options.binary, line, { stdio: ["ignore", "ignore", "inherit"] });
+    const bench = spawn(options.binary, line, { stdio: ["ignore", "ignore", "pipe"] });
+    createInterface(bench.stderr).on("line", (text) => text.includes('"progress"') || console.error(text));
     benches.push({ bench, ended: once(bench, "exit") });
   }
   await setTimeout(LOAD_MS);
@@ -40,8 +48,6 @@ try {
     benches.every(({ bench }) => bench.exitCode === null),
     "a load has ended",
   );
-  await tab.start(browser, demo, options);
-  await tab.display("light", VIEWPORT);
   await tab.page.goto(demo.console);
   await Promise.all(
     [tab.role("img", /^Requests per second/), tab.role("list", "Events"), tab.role("group", "Stores")].map((it) => it.waitFor()),

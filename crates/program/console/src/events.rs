@@ -121,7 +121,7 @@ impl EventLog {
     pub(crate) fn note_members(&self, handle: &impl Backend) {
         if handle.catching_up().is_none() {
             let members = handle.members().into_iter().map(|it| (it.id, (it.name, it.is_learner)));
-            self.0.lock().compare_members(members.collect());
+            self.0.lock().compare_members(&members.collect());
         }
     }
 
@@ -144,7 +144,7 @@ impl Seen {
         ring.push_back((Instant::now(), Event { severity, ..Event::new(0.0, kind, text) }));
     }
 
-    fn compare_members(&mut self, members: Membership) {
+    fn compare_members(&mut self, members: &Membership) {
         let Some(before) = self.members.replace(members.clone()) else { return };
         let named = |id: &u64, name: &str| {
             if name.is_empty() { format!("Member {id:x}") } else { name.to_owned() }
@@ -180,7 +180,7 @@ mod tests {
         for other in [None, Some(("", true)), Some(("b", true)), Some(("b", false)), None] {
             let other = other.map(|(name, is_learner)| (0xb2, (name.to_owned(), is_learner)));
             let members = other.into_iter().chain([(1, ("a".to_owned(), false))]);
-            log.0.lock().compare_members(members.collect());
+            log.0.lock().compare_members(&members.collect());
         }
         let expected =
             ["Member b2 was added as a learner.", "b was promoted to a voter.", "b was removed."];

@@ -43,8 +43,13 @@ export default (_, signal) => {
     ];
 };
 
+/** A plan without its reason fits on a line. */
+const brief = (event) => (event.kind === "move" ? { ...event, text: event.text.replace(/\): .*/, ").") } : event);
+
 function recentEvents({ events }) {
-    const list = events?.events ? eventList(events.events.slice(0, EVENTS_SHOWN)) : empty(events?.error.message ?? "Loading…");
+    const list = events?.events
+        ? eventList(events.events.slice(0, EVENTS_SHOWN).map(brief))
+        : empty(events?.error.message ?? "Loading…");
     return card(["Recent events", link("All events", "events")], h("div.brief", list));
 }
 
