@@ -134,7 +134,7 @@ function archive() {
     const [ofKeys, ofRegions] = [latest("age"), latest("regions_age")];
     // Only a leader has findings about the archive.
     const isWritten = answering().some(({ id, report }) => id === leader() && report.archive);
-    const working = ofKeys ? badge("good", "Archiving") : badge("neutral", "Starting");
+    const working = ofKeys ? badge("good", "Archiving") : badge("neutral", standsBy() ? "Idle on a standby" : "Starting");
     return [
         cell(h("strong", "Archive"), "continuous backup"),
         finding(/^archive-/) ?? (isWritten ? working : badge("warn", "Not written")),
