@@ -16,7 +16,7 @@ use quorate_tikv_placement::RegionEntry;
 use quorate_tikv_region::{PLACEMENT_REGION, RegionDescriptor, RegionId, ReplicaId, StoreId};
 use serde::{Deserialize, Serialize};
 
-use super::{PdAgent, State};
+use super::{PdAgent, State, StoreView};
 
 /// The number of regions examined per acquisition of the lock.
 const CHUNK_REGIONS: usize = 512;
@@ -68,6 +68,8 @@ pub struct RegionCensus {
     pub unavailable: u64,
     /// Their estimated size, counting one replica of each.
     pub bytes: u64,
+    /// For each store, the estimated size of the regions that have a replica on it.
+    pub store_bytes: BTreeMap<u32, u64>,
     /// Their estimated keys.
     pub keys: u64,
     /// Whether placement's own region lacks a quorum, so that there are no timestamps.
@@ -83,6 +85,12 @@ impl PdAgent {
         present
             .map(|it| StoreOverview { id: it.info.id, name: it.info.name, down_for: it.down_for })
             .collect()
+    }
+
+    /// The names of the retired and removed stores, which recent plans may still mention.
+    pub fn former_store_names(&self) -> BTreeMap<u32, String> {
+        let former = self.core.stores().into_iter().filter(StoreView::is_tombstone);
+        former.map(|store| (store.info.id.0, store.info.name)).collect()
     }
 
     /// One region, which may be placement's own.
@@ -124,6 +132,10 @@ impl PdAgent {
             let (bytes, keys) = found.size.unwrap_or_default();
             census.regions += 1;
             census.bytes = census.bytes.saturating_add(bytes);
+            for replica in found.region.replicas() {
+                let held = census.store_bytes.entry(replica.store().0).or_default();
+                *held = held.saturating_add(bytes);
+            }
             census.keys = census.keys.saturating_add(keys);
             census.degraded += u64::from(found.health == RegionHealth::Degraded);
             if found.health == RegionHealth::Unavailable {
