@@ -1,6 +1,8 @@
 """A standby beside a real etcd: `stories` checks it, and `rate` measures it."""
 import argparse
+import time
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from members import scratch
@@ -14,13 +16,20 @@ def job(options: argparse.Namespace, etcd: Path, differential: Callable[[], Path
     if options.standby_rate:
         yield "standby/rate", rate.keeps_up(options.binary, etcd, port, options.standby_rate)
         return
-    for story, size in ((stories.kills, 3), (stories.mishaps, 1)):
+    program = differential()
+
+    def passes(story: Callable[[Clusters, stories.Load], None], size: int, port: int) -> tuple[str, bool]:
+        name, begun = f"standby/{story.__name__}", time.monotonic()
         with scratch("quorate-standby-") as home, Clusters(options.binary, etcd, Path(home), port, size) as both:
             try:
-                story(both, stories.Load(both, differential(), options.seed, options.standby_entries))
-                print(f"seed={options.seed} snapshots={both.logged(both.standbys, 'loaded a base')}")
+                story(both, stories.Load(both, program, options.seed, options.standby_entries))
                 both.check_source()
-                yield f"standby/{story.__name__}", True
             except AssertionError as error:
-                print(f"seed={options.seed}", repr(error), both.last_words(), sep="\n")
-                yield f"standby/{story.__name__}", False
+                print(f"{name} seed={options.seed}", repr(error), both.last_words(), sep="\n")
+                return name, False
+            print(f"{name} seed={options.seed} snapshots={both.logged(both.standbys, 'loaded a base')} seconds={time.monotonic() - begun:.0f}")
+        return name, True
+
+    # Both mostly wait.
+    with ThreadPoolExecutor() as pool:
+        yield from pool.map(passes, (stories.kills, stories.mishaps), (3, 1), (port, port + 20))

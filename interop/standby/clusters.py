@@ -39,7 +39,7 @@ class Clusters:
         self.tokens: dict[int, str] = {}
         self.minor = int(subprocess.check_output([etcd, "--version"], text=True).split(".")[1])
         self.catch_up_entries = CATCH_UP_ENTRIES if self.minor >= 6 else CATCH_UP_ENTRIES_OLD
-        # etcd cuts its log soon, and keeps asking every peer for its hash.
+        # etcd cuts its log soon, and from 3.6 on keeps asking every peer for its hash.
         self.etcd_flags = ["--snapshot-count=100", "--heartbeat-interval=50", "--election-timeout=500"]
         if self.minor >= 6:
             self.etcd_flags += [f"--snapshot-catchup-entries={CATCH_UP_ENTRIES}", "--feature-gates=CompactHashCheck=true", "--compact-hash-check-time=1s"]
@@ -82,6 +82,7 @@ class Clusters:
     def kill(self, members: Iterable[int]) -> None:
         for member in members:
             process = self.running.pop(member)
+            self.tokens.pop(member, None)
             assert process.poll() is None, f"n{member} has ended by itself"
             process.kill()
             process.wait()
@@ -142,7 +143,7 @@ class Clusters:
         return found[0]
 
     def source_index(self) -> int:
-        return int(max(self.metric(member, "etcd_server_proposals_committed_total") for member in self.sources))
+        return int(self.must(min(self.running), "maintenance/status")["raftIndex"])
 
     def add_learner(self) -> str:
         self.must(0, "kv/put", key=encoded("first"))

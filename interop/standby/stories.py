@@ -29,8 +29,8 @@ class Load:
 
     def await_entries(self, count: int) -> None:
         end = self.both.source_index() + count
-        while (index := self.both.source_index()) < end:
-            until("entries in etcd's log", lambda index=index: self.both.source_index() > index + 20)
+        for step in [*range(end - count, end, 1000), end]:
+            until("entries in etcd's log", lambda step=step: self.both.source_index() >= step)
 
     def run(self, entries: int) -> None:
         with self.running():
