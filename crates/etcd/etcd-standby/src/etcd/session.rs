@@ -162,6 +162,7 @@ impl Session {
         let (release, members) = (self.release, self.cluster.others(&self.source).count());
         let translated = spawn_blocking(move || commands(&entries, release, members)).await;
         Ok(Some(FollowedBatch {
+            feed_position: None,
             source_id: self.cluster.id,
             after_index,
             last_index,
