@@ -1,4 +1,4 @@
-"""A standby beside a real etcd: `stories` checks it, and `rate` measures it."""
+"""A standby beside a real etcd or Quorate: `stories` and `of_quorate` check it, and `rate` measures it."""
 import argparse
 import time
 from collections.abc import Callable, Iterator
@@ -7,20 +7,20 @@ from pathlib import Path
 
 from members import scratch
 
-from . import rate, stories
+from . import of_quorate, rate, stories
 from .clusters import Clusters
 
 
 def job(options: argparse.Namespace, etcd: Path, differential: Callable[[], Path]) -> Iterator[tuple[str, bool]]:
-    etcd, port = etcd.resolve(), options.port + 200
+    etcd, port = etcd.resolve(), options.port + 500
     if options.standby_rate:
         yield "standby/rate", rate.keeps_up(options.binary, etcd, port, options.standby_rate)
         return
     program = differential()
 
-    def passes(story: Callable[[Clusters, stories.Load], None], size: int, port: int) -> tuple[str, bool]:
+    def passes(story: Callable[[Clusters, stories.Load], None], kind: type[Clusters], size: int, port: int) -> tuple[str, bool]:
         name, begun = f"standby/{story.__name__}", time.monotonic()
-        with scratch("quorate-standby-") as home, Clusters(options.binary, etcd, Path(home), port, size) as both:
+        with scratch("quorate-standby-") as home, kind(options.binary, etcd, Path(home), port, size) as both:
             try:
                 story(both, stories.Load(both, program, options.seed, options.standby_entries))
                 both.check_source()
@@ -30,6 +30,6 @@ def job(options: argparse.Namespace, etcd: Path, differential: Callable[[], Path
             print(f"{name} seed={options.seed} snapshots={both.logged(both.standbys, 'loaded a base')} seconds={time.monotonic() - begun:.0f}")
         return name, True
 
-    # Both mostly wait.
+    # They mostly wait.
     with ThreadPoolExecutor() as pool:
-        yield from pool.map(passes, (stories.kills, stories.mishaps), (3, 1), (port, port + 20))
+        yield from pool.map(passes, (stories.kills, stories.mishaps, of_quorate.mirror), (Clusters, Clusters, of_quorate.QuorateClusters), (3, 1, 3), (port, port + 20, port + 30))

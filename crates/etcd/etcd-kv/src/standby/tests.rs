@@ -200,6 +200,14 @@ fn permissions_are_those_of_the_release() {
 }
 
 #[test]
+fn permission_with_an_empty_key_grants_nothing() {
+    let mut standby = Standby::with_users(OLD);
+    standby.follow_as("root", grant("", "\0").into());
+    assert_eq!(standby.store.reader().auth().permissions("ann").unwrap().len(), 2);
+    assert!(!standby.follow_as("ann", put("b")));
+}
+
+#[test]
 fn change_of_any_role_outdates_a_request() {
     let mut standby = Standby::with_users(NEW);
     let outdated = Command::By(standby.caller("root"), put("a").into());

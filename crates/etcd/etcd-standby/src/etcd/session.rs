@@ -40,8 +40,6 @@ const STREAM_SILENCE_MAX: Duration = Duration::from_secs(5);
 const BATCH_BYTES: usize = 1 << 20;
 /// The pause after a batch, which makes the next one larger and so saves syncs and responses.
 const BATCH_PAUSE: Duration = Duration::from_millis(2);
-/// etcd's default cost, for the passwords that 3.4 logs in the clear.
-const BCRYPT_COST: u32 = 10;
 
 /// The state of one exchange. A change of the source's members or release starts another.
 #[derive(Debug)]
@@ -160,7 +158,8 @@ impl Session {
         let Some((first, last)) = entries.first().zip(entries.last()) else { return Ok(None) };
         let (after_index, last_index) = (first.index - 1, last.index);
         let (release, members) = (self.release, self.cluster.others(&self.source).count());
-        let translated = spawn_blocking(move || commands(&entries, release, members)).await;
+        let cost = self.sink.0.bcrypt_cost;
+        let translated = spawn_blocking(move || commands(&entries, release, members, cost)).await;
         Ok(Some(FollowedBatch {
             feed_position: None,
             source_id: self.cluster.id,
@@ -298,8 +297,9 @@ fn commands(
     entries: &[Entry],
     release: Release,
     members: usize,
+    bcrypt_cost: u32,
 ) -> Result<Vec<FollowedEntry>, SourceError> {
-    let hash = |password: &str| bcrypt::hash(password, BCRYPT_COST).ok();
+    let hash = |password: &str| bcrypt::hash(password, bcrypt_cost).ok();
     let mut followed = Vec::with_capacity(entries.len());
     for entry @ &Entry { index, .. } in entries {
         let command = translate(entry, release, members, &hash).map_err(|error| {

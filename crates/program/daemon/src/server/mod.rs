@@ -535,7 +535,8 @@ fn open_front(
     serve_config.settings.sites = Some(Arc::clone(&sites) as _);
     serve_config.services.push(sites);
     let (source, metrics) = (config.standby.as_ref(), &serve_config.metrics);
-    let standby = StandbyDriver::start(handle.clone(), source, &config.data_dir, metrics);
+    let cost = serve_config.settings.auth.bcrypt_cost;
+    let standby = StandbyDriver::start(handle.clone(), source, &config.data_dir, cost, metrics);
     serve_config.settings.standby = Some(standby.context("start the standby's follower")?);
     let running = quorate_etcd_server::serve_clients(handle.clone(), &serve_config)
         .context("listen for clients")?;

@@ -5,9 +5,9 @@ mod takeover;
 
 use clap::Subcommand;
 use quorate_cli_common::CliError;
-use quorate_etcd_kv::standby::{StandbyCall, StandbyRequest, StandbyStatus, StatusCall};
+use quorate_etcd_kv::standby::{StandbyCall, StandbyRequest, StatusCall};
 
-use crate::client::session::Session;
+use crate::client::{rpc::NO_TIMEOUT, session::Session};
 
 /// `standby`
 #[derive(Debug, Subcommand)]
@@ -30,13 +30,12 @@ pub(crate) async fn run(session: &Session, verb: StandbyVerb) -> Result<(), CliE
         StandbyVerb::TakeOver(args) => Box::pin(takeover::take_over(session, args)).await,
         StandbyVerb::GoBack(args) => Box::pin(takeover::go_back(session, args)).await,
         StandbyVerb::Status { compare } => {
-            let status = call(session, StandbyCall::Status(StatusCall { compare })).await?;
+            let call = Some(StandbyCall::Status(StatusCall { compare }));
+            // Hashing takes as long as the history is; the member limits the wait for its source.
+            let timeout = if compare { NO_TIMEOUT } else { session.global.command_timeout };
+            let channel = session.connect().await?;
+            let status = channel.unary_within(timeout, &StandbyRequest { call }).await?;
             status::show(session, status, compare)
         }
     }
-}
-
-/// Makes a call at any member of the standby.
-pub(crate) async fn call(session: &Session, call: StandbyCall) -> Result<StandbyStatus, CliError> {
-    Ok(session.unary(&StandbyRequest { call: Some(call) }).await?)
 }
