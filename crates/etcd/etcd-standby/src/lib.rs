@@ -52,6 +52,8 @@ pub struct StandbyDriver {
     handle: Handle,
     source: Option<Arc<dyn Source>>,
     compare_interval: Duration,
+    /// For the passwords that etcd 3.4 logs in the clear.
+    bcrypt_cost: u32,
     base_path: PathBuf,
     runtime: runtime::Handle,
     link: Mutex<Link>,
@@ -69,6 +71,7 @@ impl StandbyDriver {
         handle: Handle,
         config: Option<&StandbyConfig>,
         data_dir: &Path,
+        bcrypt_cost: u32,
         metrics: &Metrics,
     ) -> io::Result<Arc<Self>> {
         let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
@@ -77,6 +80,7 @@ impl StandbyDriver {
             handle,
             source,
             compare_interval: config.map_or(Duration::MAX, |config| config.compare_interval),
+            bcrypt_cost,
             base_path: data_dir.join(BASE_FILE),
             runtime: runtime.handle().clone(),
             link: Mutex::default(),
