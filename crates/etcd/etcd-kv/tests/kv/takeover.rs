@@ -30,9 +30,7 @@ impl Standby {
     /// It follows an etcd that has the key `k` at revision 2, and the lease 1.
     fn new() -> Self {
         let mut world = World::new();
-        for level in 2..=FEATURE_LEVEL_RECOVERY {
-            world.apply(&Command::RaiseLevel(level)).unwrap();
-        }
+        world.apply(&Command::RaiseLevel(FEATURE_LEVEL_RECOVERY)).unwrap();
         world.apply(&StandbyChange::Begin("etcd".into()).into()).unwrap();
         let mut standby = Self(world);
         standby.follow(&Command::Put(put("k", "v"))).unwrap();
