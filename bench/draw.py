@@ -1,10 +1,9 @@
 """Draws the README's chart from the lines that `quorate bench -w json` prints.
 
-    quorate bench etcd=PATH Quorate=PATH --fill-once -w json --load ... > docs/beside-etcd.jsonl
     python3 bench/draw.py < docs/beside-etcd.jsonl > docs/beside-etcd.svg
 
-`quorate bench --plot` draws all figures of one run. This draws three, large enough for a first
-page, and takes the lines of several runs, since the loads need different durations.
+`beside_etcd.py` measures those lines, and calls this. `quorate bench --plot` draws all figures of
+one run; this draws three, large enough for a first page, from several runs.
 """
 import json
 import math
@@ -26,11 +25,12 @@ LABELS = {
     "put,clients=1000": "Puts, 1,000 clients",
     "get": "Linearizable gets",
     "get,span=1000": "Ranges of 1,000 keys",
+    "kubernetes,size=200": "Like Kubernetes, 200 MB",
     "kubernetes,size=2000": "Like Kubernetes, 2 GB",
 }
 COLOURS = ("#a0a0a0", "#0072b2")
 # Sizes in pixels.
-MARGIN, LABEL_WIDTH, COLUMN_WIDTH, BAR_WIDTH = 16, 190, 210, 140
+MARGIN, LABEL_WIDTH, COLUMN_WIDTH, BAR_WIDTH = 16, 205, 210, 140
 HEAD_HEIGHT, ROW_HEIGHT, BAR_HEIGHT = 60, 42, 16
 
 
@@ -42,12 +42,12 @@ class Row:
 
 
 def parse(lines: Iterable[str]) -> list[Row]:
-    """One row for each load. The machine's floor is left out."""
+    """One row for each load. The machine's floor and the failovers are left out."""
     rows = []
     for number, line in enumerate(lines, 1):
         try:
             result = json.loads(line)
-            if "floor" not in result:
+            if "floor" not in result and "failover" not in result:
                 medians = {
                     cluster["name"]: {key: float(cluster["figures"][key]["median"]) for key, _, _ in FIGURES}
                     for cluster in result["clusters"]
@@ -63,14 +63,17 @@ def parse(lines: Iterable[str]) -> list[Row]:
     return rows
 
 
+def digits(value: float) -> str:
+    return f"{value:,.0f}" if value >= 100 else f"{value:.3g}"
+
+
 def bars(row: Row, key: str, left: int, top: int) -> Iterator[str]:
     """Bars from zero. Each pair has its own scale, since the loads differ by orders of magnitude."""
     values = [medians[key] for medians in row.medians.values()]
     for place, (value, colour) in enumerate(zip(values, COLOURS, strict=True)):
         width, y = BAR_WIDTH * value / max(values), top + place * BAR_HEIGHT
-        digits = f"{value:,.0f}" if value >= 100 else f"{value:.3g}"
         yield f'<rect x="{left}" y="{y}" width="{width:.1f}" height="{BAR_HEIGHT - 2}" fill="{colour}"/>'
-        yield f'<text x="{left + width + 5:.1f}" y="{y + 12}" font-size="12">{digits}</text>'
+        yield f'<text x="{left + width + 5:.1f}" y="{y + 12}" font-size="12">{digits(value)}</text>'
 
 
 def draw(rows: list[Row]) -> Iterator[str]:

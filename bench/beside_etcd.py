@@ -1,0 +1,182 @@
+"""Measures a build of Quorate beside etcd, in alternating rounds, and writes the figures into the manual.
+
+    python3 bench/beside_etcd.py target/release/quorate /path/to/etcd
+
+It wants a quiet machine for about seven minutes. It rewrites `docs/beside-etcd.jsonl`, the chart
+`docs/beside-etcd.svg`, the marked tables of `docs/performance.md` and the README's lines on rate and failover.
+"""
+import argparse
+import json
+import re
+import statistics
+import subprocess
+import sys
+import tempfile
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any
+
+import draw
+
+ROOT = Path(__file__).resolve().parent.parent
+NAMES = ("etcd", "Quorate")
+COLUMNS = (
+    ("operations_per_second", "Operations/s"),
+    ("cpu_us", "CPU µs/operation"),
+    ("p50_ms", "p50 ms"),
+    ("p99_ms", "p99 ms"),
+    ("peak_memory_mb", "Memory MB"),
+    ("restart_ms", "Restart ms"),
+)
+TABLES = re.compile(r"(?<=<!-- written by bench/beside_etcd.py -->\n).*?(?=<!-- end -->)", re.DOTALL)
+RATE_LINE = re.compile(r"(?<=^- \*\*Rate:\*\* ).*?(?= By etcd's own)", re.MULTILINE)
+FAILOVER_LINE = re.compile(r"(?<=^- \*\*Failover:\*\* ).*", re.MULTILINE)
+# One line of `docs/beside-etcd.jsonl`.
+Result = dict[str, Any]
+
+
+@dataclass(frozen=True)
+class Size:
+    """How much is measured. The first two loads are those that the README quotes."""
+
+    loads: tuple[str, ...] = ("put,clients=100", "get", "put,clients=1", "put,clients=1000", "get,span=1000")
+    rounds: int = 3
+    seconds: int = 3
+    kubernetes_megabytes: int = 200
+    kubernetes_rounds: int = 2
+    kubernetes_seconds: int = 10
+    kills_per_round: int = 2
+
+
+SMOKE = Size(("put,clients=100", "get"), 1, 1, 1, 1, 1, 1)
+
+
+def bench(servers: dict[str, Path], loads: tuple[str, ...], rounds: int, seconds: int) -> list[Result]:
+    command = [str(servers["Quorate"]), "bench", *(f"{name}={path}" for name, path in servers.items()), "--fill-once", "-w", "json"]
+    command += [f"--rounds={rounds}", f"--seconds={seconds}", *(f"--load={load}" for load in loads)]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    if done.returncode != 0:
+        raise SystemExit(f"`{' '.join(command)}` failed:\n{done.stderr[-2000:]}")
+    return [json.loads(line) for line in done.stdout.splitlines()]
+
+
+def failover(killer: Path, server: Path, kills: int, is_silent: bool) -> dict[str, int]:
+    """The figures of one cluster. The tool exits with 1 if writes failed, which is a figure too."""
+    with tempfile.TemporaryDirectory() as directory:
+        command = [str(killer), "-binary", str(server), "-dir", directory, f"-failovers={kills}", f"-silent={is_silent}"]
+        done = subprocess.run(command, capture_output=True, text=True, check=False)
+    figures = {key: int(value) for key, value in re.findall(r"(\w+)=(\d+)", done.stdout)}
+    if "p50_ms" not in figures:
+        raise SystemExit(f"`{' '.join(command)}` failed:\n{done.stderr[-2000:]}")
+    return figures
+
+
+def failovers(killer: Path, servers: dict[str, Path], rounds: int, kills: int, is_silent: bool) -> Result:
+    runs = [{name: failover(killer, server, kills, is_silent) for name, server in servers.items()} for _ in range(rounds)]
+    clusters = {
+        name: {
+            "median_ms": statistics.median(run[name]["p50_ms"] for run in runs),
+            "slowest_ms": max(run[name]["max_ms"] for run in runs),
+            "errors": sum(run[name]["errors"] for run in runs),
+        }
+        for name in servers
+    }
+    return {"failover": "falls silent" if is_silent else "is killed", "times": rounds * kills, "clusters": clusters}
+
+
+def medians(result: Result, key: str) -> list[float]:
+    """One for each cluster, or none if the load lacks that figure."""
+    return [cluster["figures"][key]["median"] for cluster in result["clusters"] if key in cluster["figures"]]
+
+
+def ratio(result: Result) -> float:
+    theirs, ours = medians(result, "operations_per_second")
+    return ours / theirs
+
+
+def row(cells: list[str]) -> str:
+    return "| " + " | ".join(cells) + " |"
+
+
+def tables(loads: list[Result], ends: list[Result], size: Size, version: str) -> str:
+    lines = [
+        f"Cells are **etcd / Quorate** {version}: medians of {size.rounds} alternating rounds of {size.seconds} s, "
+        f"and for `kubernetes` of {size.kubernetes_rounds} of {size.kubernetes_seconds} s.",
+        "",
+        row(["Load", "Ratio of rates", *(title for _, title in COLUMNS)]),
+        "|---" * (len(COLUMNS) + 2) + "|",
+    ]
+    for load in loads:
+        cells = ("/".join(map(draw.digits, medians(load, key))) for key, _ in COLUMNS)
+        lines.append(row([f"`{load['load']}`", f"{ratio(load):.2f}", *cells]))
+    lines += ["", row(["The leader", "Times", "Median ms until a write", "Slowest ms", "Failed writes"]), "|---" * 5 + "|"]
+    for end in ends:
+        cells = ("/".join(f"{end['clusters'][name][key]:,.0f}" for name in NAMES) for key in ("median_ms", "slowest_ms", "errors"))
+        lines.append(row([end["failover"], str(end["times"]), *cells]))
+    return "\n".join(["", *lines, "", ""])
+
+
+def readme_lines(loads: list[Result], ends: list[Result]) -> tuple[str, str]:
+    puts, gets, kubernetes = ratio(loads[0]), ratio(loads[1]), ratio(loads[-1])
+    killed, silent = ({name: end["clusters"][name]["median_ms"] for name in NAMES} for end in ends)
+    return (
+        f"{puts:.1f} times the puts and {gets:.1f} times the gets from 100 clients, and {kubernetes:.1f} times under a load like Kubernetes'.",
+        f"in the median, writes resume {killed['Quorate']:.0f} ms after the leader is killed, against {killed['etcd'] / 1000:.1f} s. "
+        f"A leader that only falls silent costs {silent['Quorate'] / 1000:.1f} s.",
+    )
+
+
+def substitute(place: re.Pattern[str], new: str, page: str) -> str:
+    text, count = place.subn(lambda _: new, page)
+    if count != 1:
+        raise SystemExit(f"expected one place for figures that matches {place.pattern}, found {count}")
+    return text
+
+
+def build_killer() -> Path:
+    killer = ROOT / "interop/.build/bin/kill"
+    if not killer.exists():
+        subprocess.run(["go", "build", "-o", str(killer), "./kill"], cwd=ROOT / "interop/go", check=True)
+    return killer
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("quorate", type=Path, help="a release build")
+    parser.add_argument("etcd", type=Path, help="etcd 3.7.2")
+    parser.add_argument("--megabytes", type=int, default=Size.kubernetes_megabytes, help="of Kubernetes' objects; 2000 takes 15 minutes more")
+    parser.add_argument("--smoke", action="store_true", help="run each step briefly, and write no file")
+    options = parser.parse_args()
+    servers = dict(zip(NAMES, (options.etcd.resolve(), options.quorate.resolve()), strict=True))
+    for server in servers.values():
+        if not server.is_file():
+            parser.error(f"there is no program {server}")
+    size = SMOKE if options.smoke else replace(Size(), kubernetes_megabytes=options.megabytes)
+    printed = subprocess.run([str(servers["Quorate"]), "--version"], capture_output=True, text=True, check=True).stdout
+    version, killer = printed.split()[1], build_killer()
+
+    print("loads", file=sys.stderr)
+    results = bench(servers, size.loads, size.rounds, size.seconds)
+    print("Kubernetes' load", file=sys.stderr)
+    results += bench(servers, (f"kubernetes,size={size.kubernetes_megabytes}",), size.kubernetes_rounds, size.kubernetes_seconds)
+    print("failovers", file=sys.stderr)
+    ends = [failovers(killer, servers, size.rounds, size.kills_per_round, False), failovers(killer, servers, size.rounds, 1, True)]
+
+    loads = [result for result in results if "load" in result]
+    lines = [json.dumps(result, separators=(",", ":")) for result in results + ends]
+    table, (rate, resumed) = tables(loads, ends, size, version), readme_lines(loads, ends)
+    print(table, rate, resumed, sep="\n")
+    readme = substitute(RATE_LINE, rate, (ROOT / "README.md").read_text())
+    files = {
+        "docs/beside-etcd.jsonl": "\n".join(lines) + "\n",
+        "docs/beside-etcd.svg": "\n".join(draw.draw(draw.parse(lines))) + "\n",
+        "docs/performance.md": substitute(TABLES, table, (ROOT / "docs/performance.md").read_text()),
+        "README.md": substitute(FAILOVER_LINE, resumed, readme),
+    }
+    if not options.smoke:
+        for path, text in files.items():
+            (ROOT / path).write_text(text)
+
+
+if __name__ == "__main__":
+    main()
