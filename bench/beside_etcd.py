@@ -63,7 +63,10 @@ def bench(servers: dict[str, Path], loads: tuple[str, ...], rounds: int, seconds
 def failover(killer: Path, server: Path, kills: int, is_silent: bool) -> dict[str, int]:
     """The figures of one cluster. The tool exits with 1 if writes failed, which is a figure too."""
     with tempfile.TemporaryDirectory() as directory:
-        command = [str(killer), "-binary", str(server), "-dir", directory, f"-failovers={kills}", f"-silent={is_silent}"]
+        # Under this name Quorate takes etcd's flags without a command.
+        link = Path(directory) / "etcd"
+        link.symlink_to(server)
+        command = [str(killer), "-binary", str(link), "-dir", directory, f"-failovers={kills}", f"-silent={is_silent}"]
         done = subprocess.run(command, capture_output=True, text=True, check=False)
     figures = {key: int(value) for key, value in re.findall(r"(\w+)=(\d+)", done.stdout)}
     if "p50_ms" not in figures:
