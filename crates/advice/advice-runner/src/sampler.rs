@@ -148,7 +148,7 @@ impl Counters {
             links,
             commit: status.commit_index,
             applied: status.applied_index,
-            // Only an adviser of release 8b1d4e8c reads them.
+            // Only an adviser of release 0.1.4 reads them.
             faults: [status.errors, status.warnings].concat(),
             is_damaged: handle.is_damaged(),
             ..Vitals::default()

@@ -28,7 +28,7 @@ pub enum Severity {
 /// One piece of trouble. It holds no value, password or key material.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HealthFinding {
-    /// The name of its [`FindingCode`]. Release 8b1d4e8c sends none.
+    /// The name of its [`FindingCode`]. Release 0.1.4 sends none.
     #[serde(default = "older_release")]
     pub code: String,
     /// The urgency.

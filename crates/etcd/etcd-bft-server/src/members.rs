@@ -16,7 +16,7 @@ pub(crate) struct Listing {
     #[prost(string, repeated, tag = "2")]
     pub(crate) peer_urls: Vec<String>,
     /// A founder's random contribution to the genesis. Later members, and the founders of release
-    /// 8b1d4e8c, have none.
+    /// 0.1.4, have none.
     #[prost(bytes = "bytes", tag = "3")]
     pub(crate) nonce: Bytes,
 }

@@ -16,11 +16,11 @@ use crate::{
 /// The level of a group that has never raised it.
 pub const FEATURE_LEVEL_FIRST: u8 = 2;
 
-/// The first level that release 91dd2a3 does not support. Stores, and whatever else that release
+/// The first level that release 0.1.3 does not support. Stores, and whatever else that release
 /// cannot read, are written and sent only from this level on.
 pub const FEATURE_LEVEL_STORES: u8 = 4;
 
-/// The first level that release 8b1d4e8c does not support. Commands, messages and files that that
+/// The first level that release 0.1.4 does not support. Commands, messages and files that that
 /// release cannot read are written only from this level on.
 pub const FEATURE_LEVEL_RECOVERY: u8 = 5;
 

@@ -66,7 +66,7 @@ export function troubles() {
 /** What the members have examined. */
 export const checked = () => [...new Set(answering().flatMap(({ report }) => report.health?.checked ?? []))];
 
-/** The members' findings, each once with all who report it. Release 8b1d4e8c has only `faults`. */
+/** The members' findings, each once with all who report it. Release 0.1.4 has only `faults`. */
 function findings() {
     const merged = new Map();
     const older = (what) => ({ code: "older-release", severity: "warning", what, remedy: "Read the member's log." });

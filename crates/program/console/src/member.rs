@@ -174,7 +174,7 @@ pub(crate) fn report(
         "data_bytes": status.db_size_bytes,
         "file_bytes": status.file_bytes,
         "quota_bytes": (quota_bytes < u64::MAX).then_some(quota_bytes),
-        // Only the pages of release 8b1d4e8c read `faults`.
+        // Only the pages of release 0.1.4 read `faults`.
         "faults": faults,
         "health": health,
         "catching_up": catching_up,

@@ -1,4 +1,4 @@
-//! Servers of this build start on the directories that release 8b1d4e8c wrote in each mode, and its
+//! Servers of this build start on the directories that release 0.1.4 wrote in each mode, and its
 //! backups are restored. `testdata/modes/write_modes.py` describes their content.
 
 use std::{

@@ -39,7 +39,7 @@ pub(super) const HEADER_BYTES: usize = 8 + 2 + 5 * 8 + SUM_BYTES;
 const SUM_BYTES: usize = 4;
 const MAGIC: &[u8; 8] = b"QLIBSNAP";
 const VERSION: u8 = 1;
-/// Precedes a backup's group, which stands in place of a membership. Release 8b1d4e8c ignores that
+/// Precedes a backup's group, which stands in place of a membership. Release 0.1.4 ignores that
 /// field of a backup, so it can still restore one.
 const GROUP_TAG: &[u8] = b"group";
 

@@ -43,7 +43,7 @@ const FILE_PREFIX: &str = "group-";
 pub struct RestoreOptions {
     began: Option<SystemTime>,
     allows_missing_groups: bool,
-    /// Accepts what release 8b1d4e8c did: no time, and a further group's file as the first group's.
+    /// Accepts what release 0.1.4 did: no time, and a further group's file as the first group's.
     is_lenient: bool,
 }
 
@@ -101,7 +101,7 @@ fn find_files(
     files.insert(SYSTEM_GROUP, first);
     let may_renumber = !backup.is_dir() && (options.allows_missing_groups || options.is_lenient);
     for (group, path) in &files {
-        // The backups of release 8b1d4e8c name no group.
+        // The backups of release 0.1.4 name no group.
         let held = open(path)?.head.backup_of.unwrap_or(*group);
         ensure!(
             held == *group || may_renumber,

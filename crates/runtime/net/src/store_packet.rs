@@ -4,7 +4,7 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
 
-/// A packet between stores. Release 91dd2a3 closes a connection that brings one, so it may be sent
+/// A packet between stores. Release 0.1.3 closes a connection that brings one, so it may be sent
 /// only from feature level 4 on.
 ///
 /// It names both stores because a member gets a new store when it has lost one, and a packet of or

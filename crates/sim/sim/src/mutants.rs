@@ -151,16 +151,16 @@ const OUTSIDE_THE_CORE: &[KnownBug] = &[
     of(252, "the state is read by whoever brings a chunk's acknowledgement", "Quorate"),
     of(253, "the Raft side reads entries that are no longer in memory itself", "Quorate"),
     of(254, "forwarded proposals are bounded by their number only", "Quorate"),
-    of(290, "a member judges callers by its state before it has caught up", "Quorate, 91dd2a3"),
-    of(291, "a backup is older than its call", "Quorate, 91dd2a3"),
-    of(292, "a caller is checked only when its headers arrive", "Quorate, 91dd2a3"),
+    of(290, "a member judges callers by its state before it has caught up", "Quorate, 0.1.3"),
+    of(291, "a backup is older than its call", "Quorate, 0.1.3"),
+    of(292, "a caller is checked only when its headers arrive", "Quorate, 0.1.3"),
     of(293, "a watch outlives its permission", "Quorate"),
-    of(294, "the leader does not check the caller of a member change", "Quorate, 91dd2a3"),
+    of(294, "the leader does not check the caller of a member change", "Quorate, 0.1.3"),
     of(300, "a watch takes its view of the state before it pulls revisions", "Quorate"),
     of(301, "a restart forgets a membership entry that was applied last", "Quorate"),
     of(302, "a read lease counts from the acknowledgement", "thesis 6.4.1"),
     of(303, "a snapshot's difference is applied to a state that has moved", "Quorate"),
-    of(304, "a member is removed just after others have died", "Quorate, 91dd2a3"),
+    of(304, "a member is removed just after others have died", "Quorate, 0.1.3"),
 ];
 
 /// The detection of a mutant.

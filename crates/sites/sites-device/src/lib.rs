@@ -164,7 +164,7 @@ struct State {
     chain: u32,
     #[prost(uint64, tag = "8")]
     outbox_bytes: u64,
-    /// A random number in the seals of this file's records. Release 8b1d4e8c drops it.
+    /// A random number in the seals of this file's records. Release 0.1.4 drops it.
     #[prost(uint64, tag = "9")]
     file: u64,
     /// Rises with each change of the state.

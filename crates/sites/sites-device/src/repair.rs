@@ -150,7 +150,7 @@ fn salvage(image: &[u8]) -> Option<Salvage> {
     let mut chain = state.delivered_chain().map(|chain| (state.delivered, chain));
     for (seq, row) in remains.rows.range(state.delivered + 1..) {
         let Ok(write) = Write::decode(&row[..]) else { continue };
-        // A write of release 8b1d4e8c has no seal, but continues the checksum of the one before.
+        // A write of release 0.1.4 has no seal, but continues the checksum of the one before.
         let follows =
             chain.is_some_and(|(before, chain)| before + 1 == *seq && write.follows(chain));
         chain = Some((*seq, write.chain));
@@ -187,7 +187,7 @@ impl Remains {
         let view = database.begin_read().ok()?;
         let row = view.open_table(STATE).ok()?.get(()).ok()??;
         let state = State::decode(row.value()).ok()?;
-        // Only a state of release 8b1d4e8c lacks a seal, and it has neither of the newer fields.
+        // Only a state of release 0.1.4 lacks a seal, and it has neither of the newer fields.
         let is_old =
             (state.file, state.generation) == (0, 0) && state.encode_to_vec() == row.value();
         let is_whole = is_old || seal::verify(row.value(), state.file, STATE_SEQ).is_ok();

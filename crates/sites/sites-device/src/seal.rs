@@ -1,4 +1,4 @@
-//! The checksums of records, in a form that release 8b1d4e8c passes over.
+//! The checksums of records, in a form that release 0.1.4 passes over.
 //!
 //! The state and each write of the outbox end in a *seal*, one more protobuf field. It names the
 //! file, the record's number and its length, so a repair finds the record without redb's trees.
@@ -150,7 +150,7 @@ fn add_keys<V: redb::Value + 'static>(
     Ok(())
 }
 
-/// Adds the checksums that a new file lacks, or one that release 8b1d4e8c has written to, and
+/// Adds the checksums that a new file lacks, or one that release 0.1.4 has written to, and
 /// verifies the outbox. The file's pages have just been verified.
 pub(crate) fn complete(change: WriteTransaction, mut state: State) -> Result<(), Error> {
     let is_sealed = state.file != 0;

@@ -146,7 +146,7 @@ fn replace_bytes(path: &Path, old: &[u8], new: &[u8]) {
     std::fs::write(path, image).unwrap();
 }
 
-/// The file that release 8b1d4e8c made by `init d/` and a `put` of `AMOUNT=N` to `d/N`, for N from
+/// The file that release 0.1.4 made by `init d/` and a `put` of `AMOUNT=N` to `d/N`, for N from
 /// 1 to 3. It is stored as its length and its sectors that are not zero, each behind its offset.
 fn released_file(path: &Path) {
     let (length, sectors) = include_bytes!("../testdata/8b1d4e8c.sparse").split_at(4);

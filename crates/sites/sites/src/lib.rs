@@ -20,7 +20,7 @@
 //! - a write of an ended epoch is stranded, never applied.
 //!
 //! A site never overwrites a key that its parent may lack without stranding it first (`kept`).
-//! Rules that release 8b1d4e8c lacks ask [`SiteView::has_recovery_rules`].
+//! Rules that release 0.1.4 lacks ask [`SiteView::has_recovery_rules`].
 //!
 //! This crate knows no Raft, clock, socket or revision history. Its state lies behind
 //! [`SiteSpace`], which the key space implements. Format: `docs/formats/sites.md`.

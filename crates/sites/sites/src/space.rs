@@ -26,7 +26,7 @@ pub trait SiteView {
     /// The revision of the users' keys.
     fn revision(&self) -> i64;
 
-    /// Whether the cluster has feature level 5. Below it a member may run release 8b1d4e8c, so
+    /// Whether the cluster has feature level 5. Below it a member may run release 0.1.4, so
     /// commands must change the state exactly as they do there.
     fn has_recovery_rules(&self) -> bool;
 

@@ -15,7 +15,7 @@ use crate::{
     statement::Signatory,
 };
 
-/// The first bytes of a claim. The journal stores it as a certificate, which release 8b1d4e8c skips
+/// The first bytes of a claim. The journal stores it as a certificate, which release 0.1.4 skips
 /// since it does not verify.
 const DIRECTORY_MAGIC: &[u8] = b"quorate directory 1\n";
 

@@ -68,7 +68,7 @@ impl KeyRegistry {
         rows.push(row);
     }
 
-    /// Its stored form: version 1, which release 8b1d4e8c reads, until commits are certified.
+    /// Its stored form: version 1, which release 0.1.4 reads, until commits are certified.
     pub fn encode(&self) -> Vec<u8> {
         match self.certifies_from {
             None => codec::encode(&[1], self),

@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// The list that `member` approves in order to withdraw. No other honest member approves it, so it
-/// gets no quorum. It is a valid list, so members of release 8b1d4e8c execute it alike.
+/// gets no quorum. It is a valid list, so members of release 0.1.4 execute it alike.
 pub(crate) fn withdrawal(member: MemberId) -> Vec<Member> {
     let bytes = |number: u64| number.to_be_bytes().to_vec().into();
     (1..).take(MEMBERS_MIN).map(|id| Member { id, key: bytes(id), info: bytes(member) }).collect()

@@ -153,7 +153,7 @@ mod tests {
         assert!(passed < 300, "{passed}");
     }
 
-    /// 8b1d4e8c takes a filter for one of keys unless exactly one byte follows its lines.
+    /// 0.1.4 takes a filter for one of keys unless exactly one byte follows its lines.
     #[test]
     fn filter_of_keys_and_stems_is_also_one_of_keys() {
         let keys: Vec<_> = (0..=255).map(|n: u8| vec![n; 16 + usize::from(n % 2) * 2]).collect();

@@ -16,7 +16,7 @@ use quorate_vfs::Open;
 const MAGIC: [u8; 8] = *b"QRSTATE\x03";
 /// A note for humans, after the magic.
 const NOTE: &[u8] = b"\nThe state is in the files manifest and *.table of this directory.\n";
-/// The marker has the shape of a block file's header. Release 91dd2a3 treats a shorter file as
+/// The marker has the shape of a block file's header. Release 0.1.3 treats a shorter file as
 /// corrupt, and would have the member replaced.
 const BLOCKS: usize = 4;
 const BLOCK_BYTES: usize = 4096;

@@ -227,7 +227,7 @@ fn table_files_survive_an_older_program_and_a_damaged_marker() {
     let error = RedbEngine::open(Arc::new(disk.clone()), path(), SMALL).unwrap_err();
     assert!(error.to_string().contains("unknown version of the state format"), "{error}");
     assert_eq!(disk.files(), files);
-    // Release 91dd2a3 treats anything else as corruption.
+    // Release 0.1.3 treats anything else as corruption.
     let content = disk.content(&marker).unwrap();
     let named = content.chunks(4096).filter(|block| block.starts_with(b"QRSTATE\x03"));
     assert_eq!((content.len(), named.count()), (4 * 4096, 4));

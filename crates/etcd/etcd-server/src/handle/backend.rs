@@ -294,7 +294,7 @@ impl Backend for Handle {
         )) = answer
             && clock.elapsed(asked_at) < beats
         {
-            // A leader of release 91dd2a3 refuses at once, by heartbeats that it counts anew with
+            // A leader of release 0.1.3 refuses at once, by heartbeats that it counts anew with
             // each election timeout.
             clock.sleep_until(clock.now().after(nanoseconds(beats))).await;
             answer = self.ask_leader(&call).await?;

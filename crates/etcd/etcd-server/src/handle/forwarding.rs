@@ -86,7 +86,7 @@ impl Handle {
             return Answer::TryAgain;
         };
         let mut change = change.clone();
-        // A leader of release 8b1d4e8c cannot decode the list.
+        // A leader of release 0.1.4 cannot decode the list.
         if !self.reader().feature_level().is_ok_and(|level| level >= FEATURE_LEVEL_RECOVERY) {
             change.relies_on.clear();
         }

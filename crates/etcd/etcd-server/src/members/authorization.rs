@@ -3,7 +3,7 @@
 //! Membership entries name no user, so the state machine cannot check them as it checks writes. The
 //! leader does: after confirming its leadership it requires the role `root` in its own state.
 //!
-//! Release 91dd2a3 neither sends a caller nor understands one. During a rolling upgrade:
+//! Release 0.1.3 neither sends a caller nor understands one. During a rolling upgrade:
 //!
 //! - a follower asks its leader whether it checks callers. If not, the follower checks after a
 //!   linearizable read and sends the older message;

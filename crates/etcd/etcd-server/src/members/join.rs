@@ -28,7 +28,7 @@ pub(crate) struct MemberListing {
     /// The sender's id.
     #[prost(uint64, tag = "5")]
     pub(crate) told_by: u64,
-    /// The voters of which the sender knows no start. Release 91dd2a3 names none.
+    /// The voters of which the sender knows no start. Release 0.1.3 names none.
     #[prost(uint64, repeated, tag = "6")]
     pub(crate) never_met: Vec<u64>,
 }

@@ -129,7 +129,7 @@ impl Guarded {
         if matches!(self.0, Command::MemberDirectories(_) | Command::Stores(_)) {
             return Ok(false);
         }
-        // Release 8b1d4e8c applies it without effect.
+        // Release 0.1.4 applies it without effect.
         if certifies(&self.0) {
             return Ok(is_fixed && state.feature_level()? >= FEATURE_LEVEL_RECOVERY);
         }

@@ -158,7 +158,7 @@ fn change_without_a_caller_needs_a_sender_with_the_latest_users() {
 }
 
 #[test]
-fn release_91dd2a3_is_recognized_and_gets_its_own_message() {
+fn release_0_1_3_is_recognized_and_gets_its_own_message() {
     let (mut cluster, leader, follower) = with_administrators();
     let older = RaftResponse { build: "0.1.0".into(), ..RaftResponse::default() };
     assert_eq!(checks_callers(Answer::Inspected(older.encode_to_vec().into())), Some(false));

@@ -96,7 +96,7 @@ impl EtcdDir {
     /// Those of [`restore`].
     pub fn replace(&self, load: impl FnOnce(Box<dyn Engine>) -> Result<Store>) -> Result<Restored> {
         let (disk, member) = (Arc::new(RealVfs) as _, self.member.successor()?);
-        // Nothing kept etcd from founding an empty cluster beside the files of release 91dd2a3.
+        // Nothing kept etcd from founding an empty cluster beside the files of release 0.1.3.
         let may_be_mistake = !self.member.is_restored() && !self.dir.join(SET_ASIDE).is_dir();
         if may_be_mistake && member_dir::is_flat_member(&self.dir) {
             bail!(

@@ -20,7 +20,7 @@ const REWRAPPED: [EtcdError; 4] = [
     EtcdError::NotSupportedForLearner,
 ];
 
-/// Parts of the errors that release 8b1d4e8c returns for a health call, which it does not know.
+/// Parts of the errors that release 0.1.4 returns for a health call, which it does not know.
 const UNKNOWN_HEALTH_CALL: [&str; 3] =
     ["not a call to the adviser", "--advice off", "has no adviser"];
 
@@ -35,7 +35,7 @@ pub(crate) enum Cause {
     WrongMember,
     /// This member has approved a membership change, and too few others have.
     AwaitsApprovals,
-    /// The process returned no health report, and may be release 8b1d4e8c.
+    /// The process returned no health report, and may be release 0.1.4.
     NoHealthReport,
     /// TLS failed because the client's or the server's certificate has expired.
     CertificateExpired,

@@ -106,7 +106,7 @@ async fn refuse_during_restore(session: &Session, endpoints: &[String]) -> anyho
 }
 
 /// Whether a member lists regions among its parts, or serves TiKV's API, even if not to this
-/// client. Release 8b1d4e8c lists no parts, and neither does a member whose store is not open.
+/// client. Release 0.1.4 lists no parts, and neither does a member whose store is not open.
 async fn has_regions(
     session: &Session,
     endpoints: &[String],

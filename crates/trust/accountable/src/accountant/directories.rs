@@ -63,7 +63,7 @@ impl Accountant {
         signed
     }
 
-    /// The packets that pass the voters' claims on. Release 8b1d4e8c does not read them.
+    /// The packets that pass the voters' claims on. Release 0.1.4 does not read them.
     pub fn directory_packets(&self, cluster: &dyn AccountedCluster) -> Vec<Vec<u8>> {
         let (is_believed, voters) = (self.belief(cluster), cluster.voters());
         let is_passed = |it: &&DirectoryClaim| voters.contains(&it.by.member) && is_believed(it);

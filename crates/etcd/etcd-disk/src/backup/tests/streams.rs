@@ -1,4 +1,4 @@
-//! Backups of salted chunks, as 42a2478 and 05d95e1 saved them. One of unsalted chunks is a fixture
+//! Backups of salted chunks, as 0.1.1 and 0.1.2 saved them. One of unsalted chunks is a fixture
 //! of `quorate-etcd-server`.
 
 use std::sync::Arc;

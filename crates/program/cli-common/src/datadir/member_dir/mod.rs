@@ -4,11 +4,11 @@
 //! |---|---|
 //! | `member/quorate/` | the member's files: the server's real data directory |
 //! | `member/snap`, `member/wal` | guard files on which etcd fails to start; they end with the token |
-//! | `identity`, `members`, `wal`, `state`, `flight` | links into `member/quorate/`, for release 91dd2a3 |
+//! | `identity`, `members`, `wal`, `state`, `flight` | links into `member/quorate/`, for release 0.1.3 |
 //! | `member.token` | equals `member/quorate/token` while `member/` has not been swapped |
 //! | `superseded-N/` | files that a swap made obsolete; never read or removed |
 //!
-//! A restore and release 91dd2a3 write real files at the top, also in place of links. These are
+//! A restore and release 0.1.3 write real files at the top, also in place of links. These are
 //! newer than their namesakes in `member/quorate/` and move there, unless the token shows that they
 //! belong to another `member/`. Every step is atomic and synced before the next, and the next call
 //! continues after a crash. See `docs/formats/directory.md`.
@@ -400,7 +400,7 @@ impl<'a> Layout<'a> {
         self.step("make the link", name, |path| {
             if let Err(error) = symlink(&inner, path) {
                 let path = path.display();
-                tracing::warn!(%path, %error, "can't make this link: release 91dd2a3 needs member/quorate as its --data-dir");
+                tracing::warn!(%path, %error, "can't make this link: release 0.1.3 needs member/quorate as its --data-dir");
             }
             Ok(())
         })

@@ -34,7 +34,7 @@ fn swap_in(dir: &Path, name: &str) {
     fs::rename(beside.path().join(MEMBER), dir.join(MEMBER)).unwrap();
 }
 
-/// As release 91dd2a3 rewrites a file: the rename replaces the link.
+/// As release 0.1.3 rewrites a file: the rename replaces the link.
 fn rewrite(dir: &Path, file: &str, content: &str) {
     fs::write(dir.join("draft"), content).unwrap();
     fs::rename(dir.join("draft"), dir.join(file)).unwrap();

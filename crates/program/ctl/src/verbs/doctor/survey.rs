@@ -96,7 +96,7 @@ impl Survey {
         Err(CallError::unanswered(texts.join("; ")).into())
     }
 
-    /// Fetches the findings of an adviser of release 8b1d4e8c, which cover all members.
+    /// Fetches the findings of an adviser of release 0.1.4, which cover all members.
     async fn ask_adviser(&mut self, session: &Session, at: Option<u64>) -> Result<(), CliError> {
         let answer = advice::call(session, at, &AdviceCall::Status(None)).await?;
         let mut health = HealthReport::default();

@@ -3,7 +3,7 @@
 //! A member whose log or state is damaged can't read the member list, and its flags and `identity`
 //! name only the members of its first start. This file supplies further addresses. It is only a
 //! hint: a reply must carry the cluster's id, so a stale line is harmless. Each URL has a checksum
-//! line, so that damage loses only that URL. Release 8b1d4e8c skips those lines, and writes none.
+//! line, so that damage loses only that URL. Release 0.1.4 skips those lines, and writes none.
 
 use std::{
     collections::BTreeSet,
@@ -127,7 +127,7 @@ mod tests {
             .write_all_at(b"http://c:1\n", 0)
             .unwrap();
         vfs.rename(&dir.join("peers.old"), &dir.join(FILE)).unwrap();
-        assert_eq!(read(&vfs, dir), ["http://c:1"], "as release 8b1d4e8c wrote it");
+        assert_eq!(read(&vfs, dir), ["http://c:1"], "as release 0.1.4 wrote it");
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Checksums for the small text files that identify a directory's store.
 //!
-//! Release 8b1d4e8c rejects such a file if it has an extra line, so `NAME.sum` beside it holds a
+//! Release 0.1.4 rejects such a file if it has an extra line, so `NAME.sum` beside it holds a
 //! copy of the text and a line with its CRC-32C. A file that differs from its copy is never
 //! repaired automatically: that release may have given the directory to another store without
 //! updating the copy.

@@ -27,7 +27,7 @@ pub(super) fn ask(handle: &Handle, tls: Option<&Tls>, table: &StoreTable, store:
     let others = members.iter().filter(|it| it.id != me && table.of_member(it.id).is_some());
     let urls = others.filter_map(|member| member.peer_ur_ls.first());
     let urls = urls.chain(table.joined.iter().map(|joined| &joined.peer_url));
-    // Release 8b1d4e8c refuses a question without a peer URL, and changes nothing.
+    // Release 0.1.4 refuses a question without a peer URL, and changes nothing.
     let question = StoreQuestion { nonce: table.nonce, about: store, ..StoreQuestion::default() };
     let question = &question.encode_to_vec();
     let ask_one = move |url: &str| {
