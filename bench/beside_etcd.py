@@ -102,9 +102,9 @@ def row(cells: list[str]) -> str:
 
 
 def tables(loads: list[Result], ends: list[Result], size: Size, version: str) -> str:
+    rounds = f"{size.rounds} alternating rounds of {size.seconds} s, and for `kubernetes` of {size.kubernetes_rounds} of {size.kubernetes_seconds} s"
     lines = [
-        f"Cells are **etcd / Quorate** {version}: medians of {size.rounds} alternating rounds of {size.seconds} s, "
-        f"and for `kubernetes` of {size.kubernetes_rounds} of {size.kubernetes_seconds} s.",
+        f"Cells are **etcd / Quorate** {version}: medians of {rounds}.",
         "",
         row(["Load", "Ratio of rates", *(title for _, title in COLUMNS)]),
         "|---" * (len(COLUMNS) + 2) + "|",
@@ -122,11 +122,9 @@ def tables(loads: list[Result], ends: list[Result], size: Size, version: str) ->
 def readme_lines(loads: list[Result], ends: list[Result]) -> tuple[str, str]:
     puts, gets, kubernetes = ratio(loads[0]), ratio(loads[1]), ratio(loads[-1])
     killed, silent = ({name: end["clusters"][name]["median_ms"] for name in NAMES} for end in ends)
-    return (
-        f"{puts:.1f} times the puts and {gets:.1f} times the gets from 100 clients, and {kubernetes:.1f} times under a load like Kubernetes'.",
-        f"in the median, writes resume {killed['Quorate']:.0f} ms after the leader is killed, against {killed['etcd'] / 1000:.1f} s. "
-        f"A leader that only falls silent costs {silent['Quorate'] / 1000:.1f} s.",
-    )
+    rate = f"{puts:.1f} times the puts and {gets:.1f} times the gets from 100 clients, and {kubernetes:.1f} times under a load like Kubernetes'."
+    resumed = f"in the median, writes resume {killed['Quorate']:.0f} ms after the leader is killed, against {killed['etcd'] / 1000:.1f} s."
+    return rate, f"{resumed} A leader that only falls silent costs {silent['Quorate'] / 1000:.1f} s."
 
 
 def substitute(place: re.Pattern[str], new: str, page: str) -> str:
