@@ -94,7 +94,7 @@ fn check(record: &StandbyRecord, reply: &FeedReply, url: &str) -> Result<(), Sou
     let refuse = |fault, why: &str| Err(SourceError::new(fault, format_args!("{url} {why}")));
     if ![0, reply.cluster_id].contains(&record.source_id) {
         let why =
-            "belongs to another cluster: correct --standby-of-quorate, or start a new standby";
+            "belongs to another cluster: correct --standby-of-quorate. If the source was restored, this standby may have writes that it has lost: save a snapshot here, then start a new standby";
         return refuse(Fault::OtherSource, why);
     }
     if reply.has_stores {
