@@ -266,6 +266,29 @@ def check_absent_target(scene: Scene) -> Member:
     return member
 
 
+def check_lost_objects(scene: Scene) -> None:
+    """The leader replaces a lost full copy, and applies a lowered retention while its rounds fail."""
+    [member] = serve(scene.cluster("l", 1, "--archive-to=lossy", "--archive-interval=20ms"))
+    scene.await_archived("lossy", 1)
+    [marker], [first] = scene.home.glob("lossy/histories/*"), scene.home.glob("lossy/*/bases/0*")
+    member.put("key")
+    min(scene.home.glob("lossy/*/parts/0*")).unlink()
+    until(lambda: len(list(first.parent.glob("0*"))) == 2, "a full copy without its part is not replaced")
+    since = time.time()
+    until(lambda: member.metric("quorate_archive_last_success_timestamp_seconds") > since + 1, "the archive stands still")
+    member.process.terminate()
+    member.process.wait()
+    assert scene.restored_hash("lossy", "--to-latest")[1] == 2 and first.exists()
+    # A link to itself cannot be read.
+    marker.unlink()
+    marker.symlink_to(marker.name)
+    member.start("--archive-retention=1s")
+    until(lambda: not first.exists(), "a failing archive keeps its expired objects")
+    member.kill()
+    marker.with_name("9" + marker.name[1:]).touch()
+    scene.refuses("--history", "archive", "restore", "lossy", "--to-latest")
+
+
 @contextlib.contextmanager
 def hanging(file: Path) -> Iterator[None]:
     """Makes the readers of a file wait. The one that waits at the end gets its content."""
@@ -316,7 +339,9 @@ def story(scene: Scene, dice: random.Random) -> Iterator[str]:
         serve([alone])
         follower = restore_by_time(scene)
         yield "time"
-        # The two findings need about 20 s, which this fills.
+        # The two findings need about 20 s, which these fill.
+        check_lost_objects(scene)
+        yield "lost-objects"
         check_revisions(scene, dice, archive_under_kills(scene, dice))
         yield "revisions"
         follower.await_finding("The leader does not write")

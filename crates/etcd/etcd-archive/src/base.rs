@@ -3,12 +3,12 @@
 use std::io::{self, Write};
 
 use quorate_age::{BackupIdentities, BackupRecipients};
-use quorate_archive_target::Target;
+use quorate_archive_target::{Target, list_all};
 use quorate_etcd_disk::backup::{Export, Provenance};
 use quorate_etcd_kv::{Reader, feed::FeedPosition};
 
 use crate::{
-    BaseName, Error,
+    BaseName, Error, names,
     object::{self, Head, Object},
 };
 
@@ -84,6 +84,16 @@ impl Write for Cutter<'_> {
 pub(crate) fn check(target: &dyn Target, history: &str, base: BaseName) -> Result<(), Error> {
     let manifest = Object::get(target, &base.manifest(history))?.head;
     (0..manifest.parts).try_for_each(|it| Object::get(target, &base.part(history, it)).map(drop))
+}
+
+/// Whether a base's manifest is intact and all its parts are listed. It reads no part.
+pub(crate) fn is_listed(target: &dyn Target, history: &str, base: BaseName) -> Result<bool, Error> {
+    let manifest = match Object::get(target, &base.manifest(history)) {
+        Err(Error::Missing(_) | Error::Damaged { .. } | Error::Version { .. }) => return Ok(false),
+        object => object?.head,
+    };
+    let parts = list_all(target, &format!("{}{base}-", names::parts(history)), "")?;
+    Ok((0..manifest.parts).all(|it| parts.binary_search(&base.part(history, it)).is_ok()))
 }
 
 /// Writes a base's backup to `out`, and returns its manifest.

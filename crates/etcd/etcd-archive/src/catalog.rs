@@ -78,6 +78,14 @@ impl Catalog {
         Ok(Self { history: history.to_owned(), bases, segments })
     }
 
+    /// Lists a history, without the segments that end before `index`.
+    pub(crate) fn read_from(target: &dyn Target, history: &str, index: u64) -> Result<Self, Error> {
+        let after = format!("{index:020}");
+        let segments = listed(target, &names::changes(history), &after, SegmentName::parse)?;
+        let bases = listed(target, &names::bases(history), "", BaseName::parse)?;
+        Ok(Self { history: history.to_owned(), bases, segments })
+    }
+
     /// The history's name.
     pub fn history(&self) -> &str {
         &self.history

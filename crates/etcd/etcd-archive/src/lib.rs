@@ -6,7 +6,7 @@
 //!
 //! | Module | Topic |
 //! |---|---|
-//! | `archiver` | finds a member's history, and appends segments |
+//! | `archiver` | finds a member's history, appends segments, and inspects them |
 //! | `base` | writes and reads a base, in parts |
 //! | `restore` | finds a moment, and replays up to it |
 //! | `retention` | removes what no promised moment needs |

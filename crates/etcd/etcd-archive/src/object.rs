@@ -23,6 +23,7 @@ pub(crate) struct Head {
     /// The object's name, so that it cannot stand in for another.
     #[prost(string, tag = "1")]
     pub(crate) name: String,
+    /// Its writer encrypts. An empty body stays empty.
     #[prost(bool, tag = "2")]
     pub(crate) is_encrypted: bool,
     /// The position before a segment.
@@ -56,13 +57,12 @@ pub(crate) fn put(
     head: Head,
     body: &[u8],
 ) -> Result<u64, Error> {
-    let recipients = recipients.filter(|_| !body.is_empty());
     let head = Head { is_encrypted: recipients.is_some(), ..head };
     let mut out = Vec::with_capacity(body.len() + OVERHEAD_BYTES);
     out.put_slice(MAGIC);
     out.put_u8(VERSION);
     out.put_slice(&head.encode_length_delimited_to_vec());
-    match recipients {
+    match recipients.filter(|_| !body.is_empty()) {
         Some(recipients) => encrypt(body, recipients, &mut out)
             .map_err(|source| Error::Cipher { name: head.name.clone(), source })?,
         None => out.put_slice(body),
@@ -97,7 +97,7 @@ impl Object {
 
     /// The body as it was given to [`put`].
     pub(crate) fn plaintext(&self, identities: Option<&BackupIdentities>) -> Result<Bytes, Error> {
-        if !self.head.is_encrypted {
+        if !self.head.is_encrypted || self.body.is_empty() {
             return Ok(self.body.clone());
         }
         let name = || self.head.name.clone();

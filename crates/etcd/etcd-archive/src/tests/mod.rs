@@ -1,5 +1,6 @@
 //! Archives of a simulated cluster, and their restores.
 
+mod inspect;
 mod seeded;
 mod world;
 
@@ -10,7 +11,7 @@ use quorate_archive_target::{Directory, Target};
 use quorate_etcd_disk::backup::Provenance;
 
 use self::world::{IDLE_MS, World, restored};
-use crate::{Catalog, Error, Goal, SEGMENT_BYTES, expire, histories, write_base};
+use crate::{Archiver, Catalog, Error, Goal, SEGMENT_BYTES, expire, histories, write_base};
 
 const DAY_MS: u64 = 86_400_000;
 
@@ -316,6 +317,42 @@ fn encrypted_archive_is_continued_without_its_key_and_restored_only_with_it() {
     assert!(matches!(world.restore(Goal::Latest), Err(Error::Encrypted(_))));
     assert!(matches!(with(&other), Err(Error::Cipher { .. })));
     assert_eq!(with(&own).unwrap().revision, 4);
+}
+
+#[test]
+fn member_without_the_public_key_adds_nothing_to_an_encrypted_history() {
+    let pair = BackupKeyPair::generate(BackupKeySuite::Hybrid).unwrap();
+    let mut world =
+        World::new(Arc::default(), Some(BackupRecipients::parse(&pair.public).unwrap()), 0);
+    world.base().unwrap();
+    world.members[1].1 = Archiver::new(Arc::clone(&world.target) as _, None);
+    world.put("a secret");
+    let (before, (member, plain)) = (world.target.names(""), &mut world.members[1]);
+    assert!(matches!(plain.fill(member), Err(Error::WouldExpose(_))));
+    assert!(matches!(world.lead(1), Err(Error::WouldExpose(_))));
+    world.members[1].0.restart();
+    assert!(matches!(world.lead(1), Err(Error::WouldExpose(_))));
+    assert_eq!(world.target.names(""), before);
+}
+
+#[test]
+fn follower_that_encrypts_does_not_count_a_plain_end() {
+    let pair = BackupKeyPair::generate(BackupKeySuite::Hybrid).unwrap();
+    let (mut world, recipients) = (World::begun(), BackupRecipients::parse(&pair.public).unwrap());
+    world.members[1].1 = Archiver::new(Arc::clone(&world.target) as _, Some(recipients.into()));
+    let ends = |world: &World| world.members[1].1.ends(&world.members[1].0).unwrap().len();
+    assert_eq!(ends(&world), 0);
+    world.elect(1);
+    world.archive_put();
+    assert_eq!(ends(&world), 1);
+}
+
+#[test]
+fn base_after_the_clock_was_set_back_is_the_newest() {
+    let mut world = World::begun();
+    world.now_ms -= DAY_MS;
+    world.base().unwrap();
+    assert_eq!(world.members[0].1.base().unwrap().time_ms, world.now_ms);
 }
 
 /// `hashes` has what the cluster answered to `HashKV` at each revision.

@@ -70,6 +70,12 @@ fn run(world: &mut World, dice: &mut SplitMix64, has_restarts: bool) -> usize {
             }
             10..=12 => world.now_ms += dice.below(IDLE_MS),
             13..=21 => drop(world.round()),
+            22 | 23 => {
+                let (member, archiver) = &mut world.members[world.leader];
+                let gaps = archiver.progress().gaps;
+                archiver.inspect(member, world.now_ms).unwrap();
+                assert_eq!(archiver.progress().gaps, gaps, "nothing was lost");
+            }
             _ => {
                 world.commit(Some(&command(dice, world.revision())));
             }

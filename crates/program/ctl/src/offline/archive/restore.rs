@@ -108,15 +108,12 @@ fn load(
     Ok(store)
 }
 
-/// The named history, or the only one that has a range.
+/// The named history, or the only one. One without a range counts, since it may be the newest.
 fn choose<'a>(catalogs: &'a [Catalog], name: Option<&str>) -> anyhow::Result<&'a Catalog> {
-    let is_meant = |catalog: &&Catalog| {
-        name.map_or_else(|| !catalog.stretches().is_empty(), |name| catalog.history() == name)
-    };
+    let is_meant = |catalog: &&Catalog| name.is_none_or(|name| catalog.history() == name);
     let problem = match (catalogs.iter().filter(is_meant).collect::<Vec<_>>().as_slice(), name) {
         ([only], _) => return Ok(only),
         (_, Some(name)) => format!("the target has no history {name:?}"),
-        ([], None) => "the target has no complete full copy".to_owned(),
         (_, None) => "the target has several histories: choose one with --history".to_owned(),
     };
     bail!("{problem}\n{}", Listing::of(catalogs))

@@ -36,11 +36,13 @@ impl Audit {
                     self.due = None;
                     return None;
                 }
-                "The leader does not write to this member's --archive-to.".to_owned()
+                "The leader does not write to this member's --archive-to, or omits its encryption."
+                    .to_owned()
             }
             Err(error) => format!("This member cannot read its --archive-to: {error:#}."),
         };
-        let remedy = "Give every member the same --archive-to, on storage that all of them reach.";
+        let remedy = "Give every member the same --backup-encrypt-to, if any, and the same \
+                      --archive-to, on storage that all of them reach.";
         Some(ARCHIVE_FAILING.finding(Severity::Warning, what).with_remedy(remedy))
     }
 }

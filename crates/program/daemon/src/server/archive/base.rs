@@ -16,7 +16,7 @@ use super::{Archiving, CALL_TIME_MAX, Member, milliseconds, now_ms};
 
 /// A base is given up after this time, since it keeps the state's replaced files on the disk.
 const BASE_TIME_MAX: Duration = Duration::from_hours(1);
-/// The delay after a failed base.
+/// The delay after a failed base, and between two retentions on a failing target.
 const RETRY: Duration = Duration::from_secs(30);
 
 /// The schedule of bases. At most one is written at a time.
@@ -25,12 +25,26 @@ pub(super) struct Bases {
     target: Arc<Bounded>,
     running: Option<(Instant, JoinHandle<Option<(String, BaseName)>>)>,
     not_before: Instant,
+    /// The last retention that followed a failed round.
+    expiring: Option<(Instant, JoinHandle<()>)>,
 }
 
 impl Bases {
     pub(super) fn new(shared: Arc<Archiving>) -> Self {
         let target = Arc::new(Bounded::new(Arc::clone(&shared.target), CALL_TIME_MAX));
-        Self { shared, target, running: None, not_before: Instant::now() }
+        Self { shared, target, running: None, not_before: Instant::now(), expiring: None }
+    }
+
+    /// Applies the retention after a failed round, since a full target takes no further base.
+    pub(super) fn make_room(&mut self) {
+        let last = self.expiring.as_ref();
+        let may_begin = last.is_none_or(|(begun, it)| it.is_finished() && begun.elapsed() >= RETRY);
+        let Some(history) = self.shared.history().filter(|_| may_begin) else { return };
+        let (shared, target) = (Arc::clone(&self.shared), Arc::clone(&self.target));
+        // The round's failure is reported, and this one has the same cause.
+        let work = move || drop(retain(&shared, &target, &history));
+        let thread = thread::Builder::new().name("archive-expire".into()).spawn(work);
+        self.expiring = thread.ok().map(|thread| (Instant::now(), thread));
     }
 
     /// Takes note of a finished base, and begins one if it is due. The pause after a base is at
@@ -69,21 +83,21 @@ fn run(
     history: &str,
     state: (Reader, u64),
 ) -> Option<BaseName> {
-    let mut written = None;
     let base = write(shared, target, history, state).context("write a full copy");
-    let outcome = base.and_then(|base| {
-        written = Some(base);
-        let step_max = shared.idle.saturating_mul(2).saturating_add(CALL_TIME_MAX);
-        expire(target, history, milliseconds(shared.settings.retention), milliseconds(step_max))
-            .context("remove expired objects")
-    });
-    let failure = outcome.err().map(|error| format!("{error:#}"));
+    let (written, retained) = (base.as_ref().ok().copied(), retain(shared, target, history));
+    let failure = base.and(retained).err().map(|error| format!("{error:#}"));
     if let Some(error) = &failure {
         shared.metrics.failures.increment();
         tracing::error!(error, "archiving has failed");
     }
     shared.health.note_base(failure);
     written
+}
+
+fn retain(shared: &Archiving, target: &Bounded, history: &str) -> anyhow::Result<usize> {
+    let step_max = shared.idle.saturating_mul(2).saturating_add(CALL_TIME_MAX);
+    expire(target, history, milliseconds(shared.settings.retention), milliseconds(step_max))
+        .context("remove expired objects")
 }
 
 fn write(

@@ -37,8 +37,9 @@ const TICK: Duration = Duration::from_millis(100);
 const CALL_TIME_MAX: Duration = Duration::from_mins(1);
 /// How long a new leader waits for another member to fill a gap.
 const FILL_WAIT: Duration = Duration::from_secs(3);
-/// How often the leader checks that the target still has its history.
-const CONFIRM_INTERVAL: Duration = Duration::from_mins(1);
+/// The leader inspects its history after this many intervals, or after this time if that is less.
+const INSPECT_INTERVALS: u32 = 30;
+const INSPECT_PAUSE_MAX: Duration = Duration::from_mins(1);
 /// An idle cluster writes an empty segment after this many intervals.
 const IDLE_INTERVALS: u32 = 5;
 /// How long a stopping member waits for its last segment.
@@ -139,7 +140,7 @@ struct Segments {
 struct Leading {
     since: Instant,
     round: Option<Instant>,
-    confirmed: Instant,
+    inspected: Instant,
     is_failing: bool,
 }
 
@@ -184,7 +185,7 @@ impl Segments {
             return (None, None);
         }
         let since = Instant::now();
-        let leading = Leading { since, round: None, confirmed: since, is_failing: false };
+        let leading = Leading { since, round: None, inspected: since, is_failing: false };
         let period = self.shared.idle.saturating_add(self.shared.health.lag_max());
         let audit = (leader.is_some() && !leads).then(|| Audit::new(since + FILL_WAIT, period));
         (leads.then_some(leading), audit)
@@ -228,6 +229,9 @@ impl Segments {
             _ => {}
         }
         leading.is_failing = failure.is_some();
+        if leading.is_failing {
+            self.bases.make_room();
+        }
         self.shared.metrics.failures.add(leading.is_failing.into());
         self.shared.health.note_round(begun, failure, self.archiver.is_after_gap());
     }
@@ -237,9 +241,12 @@ impl Segments {
             !self.shared.handle.reader().has_sites(),
             "--archive-to is not supported in a cluster with sites: use --backup-dir"
         );
-        if leading.is_failing || leading.confirmed.elapsed() >= CONFIRM_INTERVAL {
+        let pause = self.shared.settings.interval.saturating_mul(INSPECT_INTERVALS);
+        if leading.inspected.elapsed() >= pause.min(INSPECT_PAUSE_MAX) {
+            self.archiver.inspect(&self.member, now_ms())?;
+            leading.inspected = Instant::now();
+        } else if leading.is_failing {
             self.archiver.confirm()?;
-            leading.confirmed = Instant::now();
         }
         let may_skip = leading.since.elapsed() >= FILL_WAIT;
         self.archiver.lead(&self.member, now_ms(), milliseconds(self.shared.idle), may_skip)?;

@@ -4,6 +4,8 @@
 //! continues a history only if the last writer shared a data directory with the member's cluster,
 //! and if the member's feed passed through the position at which the history ends.
 
+mod inspect;
+
 use std::{fmt, sync::Arc};
 
 use quorate_age::BackupRecipients;
@@ -74,6 +76,26 @@ struct Cursor {
     /// The segments have no hole from this index on.
     since_index: u64,
     base: Option<BaseName>,
+    /// No other cluster is known to have written up to this index.
+    inspected_index: u64,
+    /// This member's segments after that index, ascending.
+    own: Vec<SegmentName>,
+}
+
+impl Cursor {
+    /// At `position`, with no segment that leads there.
+    fn at(history: String, position: FeedPosition, base: Option<BaseName>) -> Self {
+        let (index, own) = (position.index, Vec::new());
+        Self {
+            history,
+            position,
+            until_ms: 0,
+            since_index: index,
+            base,
+            inspected_index: index,
+            own,
+        }
+    }
 }
 
 /// How a member's feed relates to the histories of a target.
@@ -112,10 +134,11 @@ impl Archiver {
         self.cursor.as_ref().is_some_and(|cursor| cursor.base.is_some()) && self.base().is_none()
     }
 
-    /// Takes note of a completed base.
+    /// Takes note of a completed base. It replaces one of the same index whatever their times, since
+    /// the clock may have been set back.
     pub fn note_base(&mut self, history: &str, base: BaseName) {
         if let Some(cursor) = self.cursor.as_mut().filter(|cursor| cursor.history == history) {
-            cursor.base = cursor.base.max(Some(base));
+            cursor.base = cursor.base.filter(|it| it.index > base.index).or(Some(base));
         }
     }
 
@@ -184,12 +207,15 @@ impl Archiver {
     }
 
     /// The last segment of each history that the member may belong to. A follower sees by them
-    /// whether its leader writes to the same target.
+    /// whether its leader writes to the same target. If it encrypts, plain ones do not count.
     pub fn ends(&self, origin: &dyn Origin) -> Result<Vec<String>, Error> {
         let mut ends = Vec::new();
         for history in self.candidates(origin)? {
             let segments = Catalog::read_end(&*self.target, &history)?.segments;
-            ends.extend(segments.last().map(|last| last.object(&history)));
+            let Some(last) = segments.last().map(|last| last.object(&history)) else { continue };
+            if self.recipients.is_none() || self.head_of(&last)?.is_some_and(|it| it.is_encrypted) {
+                ends.push(last);
+            }
         }
         Ok(ends)
     }
@@ -220,16 +246,17 @@ impl Archiver {
             let applied = (last.index > after.index).then_some(time_ms);
             let until_ms =
                 applied.into_iter().chain(confirmed).fold(cursor.until_ms, clock::advance);
-            let name = SegmentName {
+            let segment = SegmentName {
                 last: last.index,
                 after: after.index,
                 until_ms,
                 revision: last.revision,
             };
-            let (name, directories) = (name.object(&cursor.history), directories.clone());
+            let (name, directories) = (segment.object(&cursor.history), directories.clone());
             let head = Head { name, after, last, directories, ..Head::default() };
             let bytes = object::put(&*self.target, self.recipients.as_deref(), head, &entries)?;
             (cursor.position, cursor.until_ms) = (last, until_ms);
+            cursor.own.extend(applied.map(|_| segment));
             let Progress { segments, bytes: before, gaps, .. } = self.progress;
             let (segments, bytes) = (segments + 1, before + bytes);
             self.progress = Progress { segments, bytes, gaps, position: last, until_ms };
@@ -240,46 +267,61 @@ impl Archiver {
     /// Only a member that `catches_up` after it has read a history's end can conclude that the
     /// history is ahead because it is another's.
     fn find(&self, origin: &dyn Origin, catches_up: bool) -> Result<Found, Error> {
-        let mut found = Found::Nothing;
+        let (mut found, mut is_encrypted) = (Found::Nothing, false);
         for history in self.candidates(origin)? {
             let Some((cursor, theirs)) = self.end_of(history)? else { continue };
             if catches_up {
                 origin.catch_up()?;
             }
-            if !origin.directories()?.iter().any(|own| theirs.contains(own)) {
+            if !origin.directories()?.iter().any(|own| theirs.directories.contains(own)) {
                 continue;
             }
             let (end, head) = (cursor.position, origin.head());
             let may_follow = end.term <= head.term && end.revision <= head.revision;
             match origin.read(end, 0) {
-                Ok(_) => return Ok(Found::End(cursor)),
+                Ok(_) => {
+                    (found, is_encrypted) = (Found::End(cursor), theirs.is_encrypted);
+                    break;
+                }
                 Err(FeedMiss::Gone) if may_follow && matches!(found, Found::Nothing) => {
-                    found = Found::Gap(cursor);
+                    (found, is_encrypted) = (Found::Gap(cursor), theirs.is_encrypted);
                 }
                 Err(_) => {}
             }
         }
-        Ok(found)
+        match found {
+            Found::End(cursor) | Found::Gap(cursor)
+                if is_encrypted && self.recipients.is_none() =>
+            {
+                Err(Error::WouldExpose(cursor.history))
+            }
+            found => Ok(found),
+        }
     }
 
-    /// The end of a history, and the data directories of its last writer. A history whose end is
+    /// The end of a history, and the head of its last object. A history whose end is
     /// damaged is left alone, so that it does not stop the archiving.
-    fn end_of(&self, history: String) -> Result<Option<(Cursor, Vec<u64>)>, Error> {
+    fn end_of(&self, history: String) -> Result<Option<(Cursor, Head)>, Error> {
         let catalog = Catalog::read_end(&*self.target, &history)?;
         let last = catalog.segments.last();
         let name = last.map_or_else(|| names::marker(&history), |last| last.object(&history));
-        let Head { last: position, directories, .. } = match Object::get(&*self.target, &name) {
-            Err(error @ (Error::Damaged { .. } | Error::Version { .. })) => {
-                tracing::warn!(%error, history, "a history of the archive cannot be continued");
-                return Ok(None);
-            }
-            object => object?.head,
-        };
+        let Some(head) = self.head_of(&name)? else { return Ok(None) };
         let span = catalog.spans().pop();
         let (since_index, until_ms) =
-            span.map_or((position.index, 0), |span| (span.after, span.end.time_ms));
-        let base = catalog.bases.last().copied();
-        Ok(Some((Cursor { history, position, until_ms, since_index, base }, directories)))
+            span.map_or((head.last.index, 0), |span| (span.after, span.end.time_ms));
+        let cursor = Cursor::at(history, head.last, catalog.bases.last().copied());
+        Ok(Some((Cursor { until_ms, since_index, ..cursor }, head)))
+    }
+
+    /// `None` if the object is damaged or has a later format.
+    fn head_of(&self, name: &str) -> Result<Option<Head>, Error> {
+        match Object::get(&*self.target, name) {
+            Err(error @ (Error::Damaged { .. } | Error::Version { .. })) => {
+                tracing::warn!(%error, "an object of the archive is unusable");
+                Ok(None)
+            }
+            object => Ok(Some(object?.head)),
+        }
     }
 
     fn skip(&mut self, cursor: Cursor, head: FeedPosition) -> Cursor {
@@ -290,7 +332,7 @@ impl Archiver {
             "the archive has a gap; later changes become restorable with the next full copy"
         );
         self.progress.gaps += 1;
-        Cursor { position: head, since_index: head.index, until_ms: 0, ..cursor }
+        Cursor::at(cursor.history, head, cursor.base)
     }
 
     fn begin(&self, origin: &dyn Origin, now_ms: u64) -> Result<Cursor, Error> {
@@ -298,9 +340,9 @@ impl Archiver {
         let history = names::new_history(now_ms, origin.cluster_id(), origin.random());
         let (last, directories) = (origin.head(), origin.directories()?);
         let marker = Head { name: names::marker(&history), last, directories, ..Head::default() };
-        object::put(&*self.target, None, marker, &[])?;
+        object::put(&*self.target, self.recipients.as_deref(), marker, &[])?;
         tracing::info!(history, revision = last.revision, "began a new history in the archive");
-        Ok(Cursor { history, position: last, until_ms: 0, since_index: last.index, base: None })
+        Ok(Cursor::at(history, last, None))
     }
 }
 

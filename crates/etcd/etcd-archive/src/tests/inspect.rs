@@ -1,0 +1,70 @@
+//! Histories that lose objects, or that two clusters write to.
+
+use std::sync::Arc;
+
+use super::{revision_at, world::World};
+use crate::{BaseName, Goal};
+
+/// Returns whether the leader still has a base, and the gaps that it has counted.
+fn inspect(world: &mut World) -> (bool, u64) {
+    let (member, archiver) = &mut world.members[world.leader];
+    archiver.inspect(member, world.now_ms).unwrap();
+    (archiver.base().is_some(), archiver.progress().gaps)
+}
+
+#[test]
+fn leader_notices_each_lost_object_that_the_newest_state_needs() {
+    for (folder, from_end) in [("/bases/", 1), ("/parts/", 2), ("/changes/", 1), ("/changes/", 2)] {
+        let mut world = World::begun();
+        world.archive_puts(3);
+        assert_eq!(inspect(&mut world), (true, 0));
+        let names = world.target.names(folder);
+        world.target.objects().by_name.remove(&names[names.len() - from_end]);
+        assert_eq!([(); 2].map(|()| inspect(&mut world)), [(false, 1); 2], "{folder}");
+        world.base().unwrap();
+        let revision = world.archive_put();
+        assert_eq!((inspect(&mut world), revision_at(&world, Goal::Latest)), ((true, 1), revision));
+    }
+}
+
+#[test]
+fn inspections_spare_a_slow_base_and_the_segments_of_other_members() {
+    let mut world = World::new(Arc::default(), None, 0);
+    world.round().unwrap();
+    let slow = BaseName { index: 1, time_ms: world.now_ms, revision: 1 };
+    for _ in 0..3 {
+        world.put("value");
+        let (member, archiver) = &mut world.members[1];
+        archiver.fill(member).unwrap();
+        world.archive_put();
+        assert_eq!(inspect(&mut world), (false, 0));
+    }
+    let archiver = &mut world.members[0].1;
+    let history = archiver.history().unwrap().to_owned();
+    archiver.note_base(&history, slow);
+    assert_eq!(archiver.base(), Some(slow));
+}
+
+#[test]
+fn copy_of_a_cluster_and_its_original_part_ways() {
+    for puts in [1, 2, 3] {
+        let mut original = World::begun();
+        let mut copy = World::new(Arc::clone(&original.target), None, 1);
+        copy.round().unwrap();
+        original.archive_puts(2);
+        copy.now_ms += 1000;
+        copy.archive_puts(puts);
+        assert_eq!(original.target.names("histories/").len(), 1);
+        for world in [&mut original, &mut copy] {
+            world.now_ms += 2000;
+            assert_eq!(inspect(world), (false, 1));
+            world.base().unwrap();
+        }
+        for world in [&mut original, &mut copy] {
+            world.elect(1);
+            let revision = world.archive_put();
+            assert_eq!((inspect(world), revision_at(world, Goal::Latest)), ((true, 0), revision));
+        }
+        assert_eq!(original.target.names("histories/").len(), 3);
+    }
+}
