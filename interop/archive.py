@@ -6,6 +6,7 @@ With --cost it measures instead: two clusters of three take `quorate bench`'s pu
 import argparse
 import base64
 import contextlib
+import functools
 import http.client
 import itertools
 import json
@@ -274,8 +275,10 @@ def check_lost_objects(scene: Scene) -> None:
     member.put("key")
     min(scene.home.glob("lossy/*/parts/0*")).unlink()
     until(lambda: len(list(first.parent.glob("0*"))) == 2, "a full copy without its part is not replaced")
-    since = time.time()
-    until(lambda: member.metric("quorate_archive_last_success_timestamp_seconds") > since + 1, "the archive stands still")
+    archived, copied = functools.partial(member.metric, "quorate_archive_last_success_timestamp_seconds"), time.time()
+    until(lambda: archived() > copied, "no segment follows the copy")
+    since = archived()
+    until(lambda: archived() > since + 1, "the archive stands still")
     member.process.terminate()
     member.process.wait()
     assert scene.restored_hash("lossy", "--to-latest")[1] == 2 and first.exists()
