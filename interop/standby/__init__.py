@@ -30,6 +30,9 @@ def job(options: argparse.Namespace, etcd: Path, differential: Callable[[], Path
             print(f"{name} seed={options.seed} snapshots={both.logged(both.standbys, 'loaded a base')} seconds={time.monotonic() - begun:.0f}")
         return name, True
 
+    plans = [(stories.kills, Clusters, 3, port), (stories.mishaps, Clusters, 1, port + 20)]
+    if not options.standby_etcd:
+        plans.append((of_quorate.mirror, of_quorate.QuorateClusters, 3, port + 30))
     # They mostly wait.
     with ThreadPoolExecutor() as pool:
-        yield from pool.map(passes, (stories.kills, stories.mishaps, of_quorate.mirror), (Clusters, Clusters, of_quorate.QuorateClusters), (3, 1, 3), (port, port + 20, port + 30))
+        yield from pool.map(lambda plan: passes(*plan), plans)

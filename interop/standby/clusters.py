@@ -25,7 +25,7 @@ def until(what: str, holds: Callable[[], object]) -> None:
     deadline = time.monotonic() + WAIT_SECONDS
     while not holds():
         assert time.monotonic() < deadline, f"timed out: {what}"
-        time.sleep(0.1)
+        time.sleep(0.2)
 
 
 class Clusters:

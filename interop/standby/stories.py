@@ -111,7 +111,7 @@ def kills(both: Clusters, load: Load) -> None:
     agree(both)
     assert both.logged(both.standbys, "loaded a base") >= 2
     until("the metric", lambda: both.metric(both.standbys[0], "quorate_standby_members_agreeing") == 3)
-    both.must(0, "cluster/member/promote", ID=learner)
+    both.must(both.leader(both.sources), "cluster/member/promote", ID=learner)
     until("the finding", lambda: "as a voter" in both.ctl("doctor") and both.logged(both.standbys, "was promoted"))
     both.must(0, "cluster/member/remove", ID=learner)
     until("the removal", lambda: "etcd has no member" in both.ctl("standby", "status"))
