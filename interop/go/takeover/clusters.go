@@ -119,7 +119,7 @@ func (t *trial) stop() {
 	t.hook(stopHook)
 	t.standby.KillAll()
 	if failure != nil {
-		logs, _ := exec.Command("sh", "-c", "tail -n 6 *.log standby/*.log | cut -c -300").Output()
+		logs, _ := exec.Command("sh", "-c", "tail -n 5 *.log $(ls -t standby/*.log | head -3) | cut -c -300").Output()
 		fmt.Printf("%s", logs)
 		panic(failure)
 	}

@@ -44,17 +44,25 @@ func (w *web) text(ctx context.Context, method, url, body string) (string, error
 	return string(text), err
 }
 
+// series gives a family's values by their labels.
+func (w *web) series(name, url string) map[string]float64 {
+	text, err := w.text(context.Background(), "GET", url+"/metrics", "")
+	must(err)
+	values := map[string]float64{}
+	for line := range strings.Lines(text) {
+		if words := strings.Fields(line); strings.HasPrefix(line, name+"{") || strings.HasPrefix(line, name+" ") {
+			values[words[0]], err = strconv.ParseFloat(words[len(words)-1], 64)
+			must(err)
+		}
+	}
+	return values
+}
+
 // metric sums a family over its labels and these servers.
 func (w *web) metric(name string, urls ...string) (sum float64) {
 	for _, url := range urls {
-		text, err := w.text(context.Background(), "GET", url+"/metrics", "")
-		must(err)
-		for line := range strings.Lines(text) {
-			if words := strings.Fields(line); strings.HasPrefix(line, name+"{") || strings.HasPrefix(line, name+" ") {
-				value, err := strconv.ParseFloat(words[len(words)-1], 64)
-				must(err)
-				sum += value
-			}
+		for _, value := range w.series(name, url) {
+			sum += value
 		}
 	}
 	return sum
@@ -101,11 +109,19 @@ func (t *trial) underKubernetes(isForced bool) {
 	listed, watched := client.metric(listings, api), client.metric(watches, t.urls(t.source)...)
 	check(listed > 0 && watched > 0, "%v caches have %v watches", listed, watched)
 	if isForced {
+		before := client.series(listings, api)
 		t.hook(stopHook)
 		t.succeeds("take-over", "--force")
 		creations.awaitWrite()
-		await("new lists", func() bool { return client.metric(listings, api) >= 2*listed })
-		fmt.Printf("all %v caches have listed again\n", listed)
+		await("new lists", func() bool {
+			for resource, count := range client.series(listings, api) {
+				if count == before[resource] {
+					return false
+				}
+			}
+			return true
+		})
+		fmt.Printf("the caches of all %d resources have listed again\n", len(before))
 		return
 	}
 	t.succeeds("take-over", "--stop-hook", stopHook)
