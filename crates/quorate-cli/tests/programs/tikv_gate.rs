@@ -4,7 +4,7 @@ use quorate_etcd_proto::{
     etcdserverpb::{MemberListRequest, RangeRequest},
     grpc::{cluster_client::ClusterClient, kv_client::KvClient},
 };
-use quorate_tikv_proto::pdpb;
+use quorate_tikv_proto::{changes, pdpb};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::{
     Code, Request, Status, Streaming,
@@ -91,10 +91,20 @@ async fn authentication_closes_calls_routes_and_open_streams() {
     let mut timestamps: Streaming<pdpb::TsoResponse> = stream.into_inner();
     assert!(timestamps.message().await.unwrap().unwrap().timestamp.is_some());
 
+    pd::<(), ()>(&channel, changes::MARK_PATH, ()).await.unwrap();
+    let empty = pd::<(), ()>(&channel, changes::READ_PATH, ()).await.unwrap_err();
+    assert_eq!(empty.code(), Code::InvalidArgument);
+
     enable_auth(&endpoint);
     requests.send(request).unwrap();
     assert_eq!(timestamps.message().await.unwrap_err().code(), Code::PermissionDenied);
-    for path in ["/pdpb.PD/GetMembers", "/pdpb.PD/AdvanceTxnSafePoint", "/tikvpb.Tikv/RawGet"] {
+    for path in [
+        "/pdpb.PD/GetMembers",
+        "/pdpb.PD/AdvanceTxnSafePoint",
+        "/tikvpb.Tikv/RawGet",
+        changes::MARK_PATH,
+        changes::READ_PATH,
+    ] {
         let refusal = pd::<(), ()>(&channel, path, ()).await.unwrap_err();
         assert_eq!(refusal.code(), Code::PermissionDenied, "{path}");
     }

@@ -63,6 +63,15 @@ pub enum Error {
     /// An increment of the archive would be larger than this many bytes.
     #[error("the changes since the last increment have more than {0} bytes")]
     TooManyChanges(usize),
+    /// An increment of the archive would hold a part of a restore.
+    #[error("a restore or an import has begun or ended in the cluster")]
+    Restoring,
+    /// A region's leader does not serve the archive.
+    #[error(
+        "a store of an earlier release leads a region: upgrade all stores, or set \
+         --archive-regions=false until then"
+    )]
+    EarlierStore(#[source] quorate_tikv_client::Error),
     /// The file is not the one that was checked.
     #[error("the backup was replaced while it was in use")]
     Changed,

@@ -1,6 +1,6 @@
 //! The archive of regions: restores to a time, and rounds of increments that a test drives.
 
-use std::{ops::Range, path::Path, sync::Arc, thread};
+use std::{fs, ops::Range, path::Path, sync::Arc, thread};
 
 use bytes::Bytes;
 use quorate_archive_target::Directory;
@@ -37,62 +37,73 @@ fn archived_until(home: &Path, part: &str) -> Option<u64> {
         .ok()
 }
 
-#[test]
-fn archived_bank_is_restored_to_times_between_splits_merges_and_a_kill() {
-    let home = tempfile::tempdir().unwrap();
-    let home = home.path();
-    run(home, "snapshot keygen a").unwrap();
+/// A time, the value of etcd's key `phase` then, and the accounts.
+type Moment = (u64, &'static str, Vec<(Bytes, Bytes)>);
+
+/// A moment amid transfers. Returns when it is archived.
+fn archived_moment(home: &Path, source: &Cluster, bank: &Bank, phase: &'static str) -> Moment {
+    let client = source.client();
+    source.ctl_at_last(&format!("put phase {phase}"));
+    bank.goes_on();
+    let time_ms = physical_ms(client.now());
+    let timestamp = ((time_ms + 1) << 18) - 1;
+    bank.goes_on();
+    wait_until("the moment has passed", || client.now() > timestamp);
+    let is_archived = |part| archived_until(home, part) > Some(time_ms);
+    wait_until("the moment is archived", || is_archived("regions") && is_archived("stretches"));
+    (time_ms, phase, snapshot(&client, Some(timestamp)))
+}
+
+fn bank_under_faults(home: &Path) -> Vec<Moment> {
     let flags = format!(
         "--archive-to={0}/archive --archive-interval=200ms --backup-encrypt-to={0}/a.pub",
         text(home)
     );
     let mut source = Cluster::start(3, &flags);
-    let (client, bank, endpoints) = (source.client(), &Bank::default(), &source.endpoints.clone());
-    client.put_all(&(0..ACCOUNTS).map(account).collect::<Vec<_>>(), &BALANCE.to_string());
+    let (bank, endpoints) = (&Bank::default(), &source.endpoints.clone());
+    source.client().put_all(&(0..ACCOUNTS).map(account).collect::<Vec<_>>(), &BALANCE.to_string());
     wait_until("the regions are restorable", || archived_until(home, "regions").is_some());
-    let mut moments = Vec::new();
     thread::scope(|scope| {
         let _closes = Closes(bank);
         for teller in 0..2 {
             scope.spawn(move || bank.run(&Client::new(endpoints), teller));
         }
-        let mut note = |source: &Cluster, phase: &str| {
-            source.ctl_at_last(&format!("put phase {phase}"));
-            bank.goes_on();
-            let time_ms = physical_ms(client.now());
-            let timestamp = ((time_ms + 1) << 18) - 1;
-            bank.goes_on();
-            wait_until("the moment has passed", || client.now() > timestamp);
-            moments.push((time_ms, phase.to_owned(), snapshot(&client, Some(timestamp))));
-            let is_archived = |part| archived_until(home, part) > Some(time_ms);
-            wait_until("the moment is archived", || {
-                is_archived("regions") && is_archived("stretches")
-            });
-        };
         source.ctl_at_last("region split a020 a030 a060 a090");
-        note(&source, "split");
         let [from, into] = ["a030", "a020"].map(|key| source.region_at(key).unwrap());
         source.ctl_at_last(&format!("region merge {} {}", from["id"], into["id"]));
+        // Store 3 gets the region as a snapshot, of which its journal lists no key.
         let id = source.region_at("a060").unwrap()["id"].clone();
-        source.ctl_at_last(&format!("region transfer-leader {id} 2"));
-        note(&source, "merged");
+        source.ctl_at_last(&format!("region move {id} 1 2"));
+        source.ctl_at_last(&format!("region move {id} 1 2 3"));
+        source.ctl_at_last(&format!("region transfer-leader {id} 3"));
+        let reshaped = archived_moment(home, &source, bank, "reshaped");
         // The leader writes the archive, so another member must continue its chain.
         let status = super::json(&source.ctl_at_last("endpoint status -w json"));
         let leads =
             |it: &serde_json::Value| it["Status"]["leader"] == it["Status"]["header"]["member_id"];
         let leader = status.as_array().unwrap().iter().position(leads).unwrap();
         source.members.remove(leader).end(Signal::KILL);
-        source.endpoints.remove(leader);
-        note(&source, "killed");
-    });
-    drop(source);
+        bank.goes_on();
+        source.restart(leader);
+        for store in 1..=3 {
+            source.ctl_at_last(&format!("region transfer-leader {id} {store}"));
+        }
+        vec![reshaped, archived_moment(home, &source, bank, "killed")]
+    })
+}
 
+#[test]
+fn archived_bank_is_restored_to_times_between_splits_merges_moves_and_a_kill() {
+    let home = tempfile::tempdir().unwrap();
+    let home = home.path();
+    run(home, "snapshot keygen a").unwrap();
+    let moments = bank_under_faults(home);
     let restore = |time_ms, more: &str| {
         run(home, &format!("archive restore archive --to-time {} {more}", shown(time_ms)))
     };
     for (time_ms, phase, expected) in &moments {
         let prepare = |member: &str| {
-            drop(restore(*time_ms, &format!("--decrypt-with a.key {member}")).unwrap())
+            restore(*time_ms, &format!("--decrypt-with a.key {member}")).unwrap();
         };
         let target = Cluster::start_on(1, "", prepare);
         let pending = target.data_dirs()[0].join("member/quorate/restore.regions");
@@ -107,11 +118,18 @@ fn archived_bank_is_restored_to_times_between_splits_merges_and_a_kill() {
         assert_eq!(found, *expected, "{phase}");
         assert_eq!(target.ctl_at_last("get phase"), format!("phase\n{phase}\n"));
     }
-    assert_ne!(moments[0].2, moments[2].2);
+    assert_ne!(moments[0].2, moments[1].2);
 
     let history = super::json(&run(home, "archive list archive -w json").unwrap());
-    let history = history["histories"][0]["name"].as_str().unwrap();
-    std::fs::remove_dir_all(home.join(format!("archive/{history}/regions/changes"))).unwrap();
+    let regions = format!("archive/{}/regions", history["histories"][0]["name"].as_str().unwrap());
+    let objects = |folder| fs::read_dir(home.join(&regions).join(folder)).unwrap();
+    let objects = objects("bases").chain(objects("changes")).map(|it| it.unwrap().path());
+    // The kill may have left a draft, whose name begins with a dot.
+    for path in objects.filter(|path| !text(path.file_name().unwrap().as_ref()).starts_with('.')) {
+        let object = String::from_utf8_lossy(&fs::read(&path).unwrap()).into_owned();
+        assert!(object.contains("age-encryption.org") && !object.contains("QREGIONS"), "{path:?}");
+    }
+    fs::remove_dir_all(home.join(regions).join("changes")).unwrap();
     let error = restore(moments[0].0, "--decrypt-with a.key --data-dir none").unwrap_err();
     assert!(
         error.contains("does not have the regions at") && !home.join("none").exists(),
@@ -166,9 +184,11 @@ fn increments_hold_every_space_left_locks_and_deleted_ranges_but_no_unchanged_ke
     client.put_all(&many, "many");
     client.put("single", "erased");
     client.raw_put(DataSpace::RawV1, "raw", "old", 0);
+    client.raw_put(DataSpace::RawV1, "brief", "lasting", 0);
     let mut manual = ManualArchive::new(&source);
     manual.base();
     populate(&source);
+    client.raw_put(DataSpace::RawV1, "brief", "expired", 1);
     let txn = client.begin("primary", 0);
     assert!(client.prewrite(&txn, "primary", "1") && client.prewrite(&txn, "secondary", "2"));
     client.finish("primary", txn.start_version, client.now()).unwrap();
@@ -190,7 +210,9 @@ fn increments_hold_every_space_left_locks_and_deleted_ranges_but_no_unchanged_ke
     let after = client.now();
     assert!(manual.round().size_bytes < 500, "an idle round archives keys");
 
+    wait_until("the key expires", || client.raw_get(DataSpace::RawV1, "brief").is_none());
     let (_earlier, earlier) = manual.restored(before);
+    wait_until("it has expired there", || earlier.raw_get(DataSpace::RawV1, "brief").is_none());
     assert_raw_v1(&earlier);
     assert_v2(&earlier);
     assert_eq!(earlier.get("secondary", earlier.now()).unwrap().unwrap(), "2");
@@ -222,4 +244,20 @@ fn archive_holds_the_safe_point_and_leaves_a_gap_without_it_or_above_its_size() 
     assert!(manual.round().gap.unwrap().contains("more than 1 bytes"));
     let ranges = manual.archive.catalog().unwrap().ranges();
     assert_eq!(ranges.iter().map(|range| *range.end()).collect::<Vec<_>>(), [first.timestamp]);
+}
+
+#[test]
+fn restore_into_an_archived_cluster_leaves_a_gap() {
+    let source = Cluster::start(1, "");
+    let (client, mut manual) = (source.client(), ManualArchive::new(&source));
+    manual.base();
+    let before = manual.round();
+    let marker = "!quorate/unfinished-restore";
+    client.raw_put(DataSpace::RawV1, marker, "a restore", 0);
+    assert!(manual.round().gap.unwrap().contains("a restore or an import"));
+    client.runtime.block_on(manual.archive.write_base(&client.inner)).unwrap_err();
+    source.ctl_at_last(&format!("raw delete {marker}"));
+    assert!(manual.round().gap.is_some());
+    let ranges = manual.archive.catalog().unwrap().ranges();
+    assert_eq!(ranges.iter().map(|range| *range.end()).collect::<Vec<_>>(), [before.timestamp]);
 }

@@ -21,6 +21,8 @@ use crate::process::{PATIENCE, Program, ctl, ctl_at_last, free_ports, text};
 pub(super) struct Cluster {
     pub(super) members: Vec<Program>,
     pub(super) endpoints: Vec<String>,
+    /// The arguments of each member.
+    lines: Vec<String>,
     home: TempDir,
 }
 
@@ -36,7 +38,7 @@ impl Cluster {
         let ports: Vec<_> = (0..size).map(|_| free_ports()).collect();
         let peers = ports.iter().map(|port| format!("m{port}=http://127.0.0.1:{}", port + 1));
         let peers = peers.collect::<Vec<_>>().join(",");
-        let start = |port: &u16| {
+        let line = |port: &u16| {
             let (client, peer) = (format!("http://127.0.0.1:{port}"), port + 1);
             let member = format!(
                 "--name=m{port} --data-dir=@/m{port} --initial-cluster={peers} \
@@ -47,15 +49,20 @@ impl Cluster {
                 "server --tikv {member} --log-outputs=@/log --listen-client-urls={client} \
                  --advertise-client-urls={client} --listen-peer-urls=http://127.0.0.1:{peer} {flags}"
             );
-            let line = line.replace('@', text(home.path()));
-            Program::start(&line.split_whitespace().collect::<Vec<_>>())
+            line.replace('@', text(home.path()))
         };
         fs::write(home.path().join("log"), "").unwrap();
-        let members = ports.iter().map(start).collect();
+        let lines: Vec<_> = ports.iter().map(line).collect();
+        let members = lines.iter().map(|line| start(line)).collect();
         let endpoints = ports.iter().map(|port| format!("http://127.0.0.1:{port}")).collect();
-        let cluster = Self { members, endpoints, home };
+        let cluster = Self { members, endpoints, lines, home };
         cluster.ctl_at_last("raw get any");
         cluster
+    }
+
+    /// Starts a member again that was removed from `members`.
+    pub(super) fn restart(&mut self, nth: usize) {
+        self.members.insert(nth, start(&self.lines[nth]));
     }
 
     pub(super) fn path(&self, name: &str) -> PathBuf {
@@ -87,6 +94,10 @@ impl Cluster {
     pub(super) fn client(&self) -> Client {
         Client::new(&self.endpoints)
     }
+}
+
+fn start(line: &str) -> Program {
+    Program::start(&line.split_whitespace().collect::<Vec<_>>())
 }
 
 pub(super) fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {

@@ -12,7 +12,6 @@ use quorate_tikv_txn::memcomparable;
 use super::increment::Item;
 use crate::{
     BackupFileInfo, DataSpace, Error,
-    client::is_marker,
     error::Result,
     file::{FileReader, FileWriter},
     record::{BATCH_BYTES_MAX, Pair, RECORD_ITEMS_MAX, Record},
@@ -153,9 +152,7 @@ struct Output<'w> {
 
 impl Output<'_> {
     fn push_state(&mut self, (space, mut key): Key, state: State) -> Result<()> {
-        let Some((value, expiry_ms)) = state.filter(|_| !is_marker(space, &key)) else {
-            return Ok(());
-        };
+        let Some((value, expiry_ms)) = state else { return Ok(()) };
         if is_encoded(space) {
             key = memcomparable::decode(&key).ok_or_else(|| invalid("key"))?.into();
         }

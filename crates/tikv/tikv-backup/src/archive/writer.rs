@@ -15,10 +15,11 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use quorate_tikv_client::{Region, physical_ms};
+use quorate_tikv_client::{Error as ClientError, Region, physical_ms};
 use quorate_tikv_proto::{
     changes::{
-        ChangeScope, ChangesRequest, ChangesResponse, JournalCursor, MARK_PATH, MarkRequest, SPACES,
+        ChangeScope, ChangeSection, ChangesRequest, ChangesResponse, JournalCursor, MARK_PATH,
+        MarkRequest, SPACES,
     },
     keyspacepb::KeyspaceMeta,
     kvrpcpb::Context,
@@ -33,6 +34,7 @@ use super::{
 };
 use crate::{
     ClusterClient, DataSpace, Error,
+    client::is_marker,
     error::Result,
     read::{LockWait, Resolver},
 };
@@ -128,7 +130,9 @@ impl IncrementWriter {
         let mut gap = None;
         if let Some(tip) = self.tip.clone() {
             match Box::pin(self.append(cluster, Some(&tip))).await {
-                Err(error @ (Error::Collected { .. } | Error::TooManyChanges(_))) => {
+                Err(
+                    error @ (Error::Collected { .. } | Error::TooManyChanges(_) | Error::Restoring),
+                ) => {
                     gap = Some(error.to_string());
                 }
                 outcome => return outcome,
@@ -180,6 +184,9 @@ impl IncrementWriter {
         while let Some(scope) = scopes.pop() {
             let resolver = Resolver { router, timestamp: to, commit_later: Vec::new() };
             let page = Box::pin(read_page(cluster, tip, &scope, resolver)).await?;
+            if page.sections.iter().any(has_marker) {
+                return Err(Error::Restoring);
+            }
             for section in page.sections {
                 bytes += items.push(&Item::Section(section))?;
             }
@@ -190,6 +197,13 @@ impl IncrementWriter {
         }
         Ok(())
     }
+}
+
+/// The chain ends when a restore sets or removes its marker, and no base is taken in between. So no
+/// restorable moment has only a part of a restore's keys.
+fn has_marker(section: &ChangeSection) -> bool {
+    let space = DataSpace::ALL.get(section.space as usize);
+    space.is_some_and(|space| section.changes.iter().any(|it| is_marker(*space, &it.key)))
 }
 
 /// Repeats the read until no lock blocks it.
@@ -213,7 +227,10 @@ async fn read_page(
             }
         };
         // This router takes keys as they are, and a scope has region keys.
-        let (page, _) = cluster.router(DataSpace::RawV1).send(&scope.start, request).await?;
+        let page = match cluster.router(DataSpace::RawV1).send(&scope.start, request).await {
+            Err(error @ ClientError::Unimplemented(_)) => return Err(Error::EarlierStore(error)),
+            answer => answer?.0,
+        };
         if page.passed_safe_point != 0 {
             return Err(Error::Collected { timestamp: tip.to, safe_point: page.passed_safe_point });
         }

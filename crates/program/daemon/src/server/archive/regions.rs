@@ -2,7 +2,10 @@
 //! The leader does both as a client of its own cluster, like a scheduled backup of regions.
 
 use std::{
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     thread::{self, JoinHandle},
     time::{Duration, Instant},
 };
@@ -24,7 +27,7 @@ use crate::server::backups::OwnCluster;
 /// The least pause after a failed round.
 const ROUND_RETRY: Duration = Duration::from_secs(1);
 /// The least pause after a failed base.
-const BASE_RETRY: Duration = Duration::from_secs(30);
+const BASE_RETRY: Duration = Duration::from_secs(5);
 /// The longest pause after a base.
 const BASE_PAUSE_MAX: Duration = Duration::from_mins(10);
 /// The bits of a timestamp below its milliseconds.
@@ -59,6 +62,7 @@ pub(super) fn begin(
         shared: Arc::clone(shared),
         metrics: metrics.registry.group(),
         health,
+        is_base_failing: AtomicBool::new(false),
     });
     let runtime = runtime()?;
     let work = move || runtime.block_on(Box::pin(regions.run()));
@@ -74,6 +78,7 @@ struct Regions {
     bases_target: Arc<Bounded>,
     metrics: Arc<RegionArchiveMetrics>,
     health: Arc<ArchiveHealth>,
+    is_base_failing: AtomicBool,
 }
 
 /// The state between two rounds. After a failure it is read from the target again.
@@ -191,8 +196,9 @@ impl Regions {
             archive.expire(since_ms << LOGICAL_BITS).context("remove expired objects")
         };
         let failure = write().err().map(|error| format!("{error:#}"));
-        if let Some(error) = &failure {
-            self.shared.metrics.failures.increment();
+        let was_failing = self.is_base_failing.swap(failure.is_some(), Relaxed);
+        self.shared.metrics.failures.add(failure.is_some().into());
+        if let Some(error) = failure.as_ref().filter(|_| !was_failing) {
             tracing::error!(error, "archiving the regions has failed");
         }
         self.health.note_base(failure);
