@@ -1,8 +1,9 @@
 #!/usr/bin/env python3
-"""The continuous backup in a bucket of SeaweedFS: TLS, refusals, an outage, paged lists, a restore.
+"""The continuous backup in a bucket of SeaweedFS: TLS, refusals, an outage, paged lists, a restore, the retention.
 
-usage: buckets.py QUORATE_BINARY
+usage: buckets.py QUORATE_BINARY [--silent]
 
+With --silent the server also stops answering, which takes half a minute more.
 Needs `weed` on PATH, and root: it runs in a network namespace of its own, on fixed ports.
 """
 import contextlib
@@ -16,16 +17,18 @@ import urllib.request
 from collections.abc import Callable, Iterator, Sequence
 from datetime import UTC, datetime
 from pathlib import Path
+from typing import Any
 
 from sites import Proxy
 
 PATIENCE_SECONDS = 60
-S3, S3_TLS, FILER, PROXY, SOURCE, RESTORED = 8333, 8334, 8888, 8400, 2379, 2479
-KEY_ID, SECRET = "archiver", "a-secret-of-this-test"
+S3, S3_TLS, FILER, PROXY, SOURCE, RESTORED, BRIEF = 8333, 8334, 8888, 8400, 2379, 2479, 2579
+TARGET = f"s3://backups/prod?credentials=keys&cacert=s3.crt&endpoint=https://127.0.0.1:{S3_TLS}"
+KEY_ID, READER_ID, SECRET = "archiver", "reader", "a-secret-of-this-test"
 # More than the 1,000 names of a page.
 OLD_OBJECTS = 1050
 # More than the 8 MiB of a part.
-LARGE_VALUES, LARGE_BYTES = 75, 120_000
+LARGE_VALUES, LARGE = 75, os.urandom(60_000).hex()
 
 
 def wait_until(what: str, is_so: Callable[[], object]) -> None:
@@ -61,7 +64,8 @@ def filer(method: str, path: str, content: bytes | None = None) -> bool:
 @contextlib.contextmanager
 def seaweed() -> Iterator[None]:
     identity = {"name": "archiver", "credentials": [{"accessKey": KEY_ID, "secretKey": SECRET}], "actions": ["Read", "Write", "List"]}
-    Path("s3.json").write_text(json.dumps({"identities": [identity]}))
+    reader = {"name": "reader", "credentials": [{"accessKey": READER_ID, "secretKey": SECRET}], "actions": ["Read", "List"]}
+    Path("s3.json").write_text(json.dumps({"identities": [identity, reader]}))
     Path("weed").mkdir()
     subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout", "s3.key", "-out", "s3.crt",
                     "-subj", "/CN=s3", "-addext", "subjectAltName=IP:127.0.0.1", "-addext", "basicConstraints=CA:FALSE"], check=True, capture_output=True)
@@ -97,11 +101,16 @@ class Quorate:
         with running(line, f"{port}.log"):
             yield
 
+    def history(self, target: str) -> dict[str, Any]:
+        """The newest one; empty if there is none yet."""
+        history: dict[str, Any] = json.loads(self.attempt("archive", "list", target, "-w", "json").stdout or '{"histories": [{}]}')["histories"][-1]
+        return history
+
     def has_archived(self, target: str, moment: datetime) -> bool:
         """Whether one range of the keys, and one of the regions, reach that moment."""
-        histories = json.loads(self.attempt("archive", "list", target, "-w", "json").stdout or '{"histories": [{}]}')["histories"]
-        parts = [histories[0].get(part, []) for part in ("stretches", "regions")]
-        assert all(len(ranges) <= 1 for ranges in parts), f"the archive has a gap: {histories}"
+        history = self.history(target)
+        parts = [history.get(part, []) for part in ("stretches", "regions")]
+        assert all(len(ranges) <= 1 for ranges in parts), f"the archive has a gap: {history}"
         return all(ranges and datetime.fromisoformat(ranges[0]["toTime"]) > moment for ranges in parts)
 
 
@@ -124,51 +133,92 @@ def check_refusals(quorate: Quorate) -> None:
         assert cause in error and SECRET not in error and "X-Amz" not in error, error
 
 
-def check_archive(quorate: Quorate) -> None:
-    Path("keys").write_text(f"[default]\naws_access_key_id = {KEY_ID}\naws_secret_access_key = {SECRET}\n")
-    target = f"s3://backups/prod?credentials=keys&cacert=s3.crt&endpoint=https://127.0.0.1:{S3_TLS}"
-    proxy, large = Proxy(PROXY, S3_TLS), os.urandom(LARGE_BYTES // 2).hex()
-    with quorate.member(SOURCE, f"--archive-to={target.replace(str(S3_TLS), str(PROXY))}", "--archive-interval=200ms"):
-        wait_until("the archive begins", lambda: quorate.has_archived(target, datetime.fromtimestamp(0, UTC)))
-        proxy.is_cut = True
-        for number in range(LARGE_VALUES):
-            quorate.ok("ctl", f"--endpoints=127.0.0.1:{SOURCE}", "raw", "put", f"large{number}", large)
+def write_keys(key_id: str) -> None:
+    Path("keys.new").write_text(f"[default]\naws_access_key_id = {key_id}\naws_secret_access_key = {SECRET}\n")
+    Path("keys.new").replace("keys")
+
+
+def check_outages(quorate: Quorate, proxy: Proxy, is_silent: bool) -> None:
+    """The cluster serves through each, and the archive catches up without a gap."""
+    def recovers(cause: str, repair: Callable[[], object]) -> None:
         assert quorate.ctl(SOURCE, "put", "key", "then") == "OK\n"
-        wait_until("the doctor reports the outage", lambda: quorate.ctl(SOURCE, "doctor").count("archive-failing") >= 2)
-        proxy.is_cut, resumed = False, datetime.now(UTC)
-        wait_until("the archive catches up", lambda: quorate.has_archived(target, resumed))
+        wait_until(f"the doctor reports {cause!r} of the keys and of the regions", lambda: quorate.ctl(SOURCE, "doctor").count(cause) >= 2)
+        repair()
+        resumed = datetime.now(UTC)
+        wait_until("the archive catches up", lambda: quorate.has_archived(TARGET, resumed))
+
+    proxy.is_cut = True
+    for number in range(LARGE_VALUES):
+        quorate.ok("ctl", f"--endpoints=127.0.0.1:{SOURCE}", "raw", "put", f"large{number}", LARGE)
+    recovers("(attempts: 5)", lambda: setattr(proxy, "is_cut", False))
+    write_keys(READER_ID)
+    recovers("403 AccessDenied", lambda: write_keys(KEY_ID))
+    if is_silent:
+        proxy.passes = lambda: False
+        recovers("the target is slow", lambda: setattr(proxy, "passes", lambda: True))
+
+
+def check_archive(quorate: Quorate, is_silent: bool) -> datetime:
+    """Returns a moment that is archived."""
+    write_keys(KEY_ID)
+    proxy = Proxy(PROXY, S3_TLS)
+    with quorate.member(SOURCE, f"--archive-to={TARGET.replace(str(S3_TLS), str(PROXY))}", "--archive-interval=200ms"):
+        wait_until("the archive begins", lambda: quorate.has_archived(TARGET, datetime.fromtimestamp(0, UTC)))
+        check_outages(quorate, proxy, is_silent)
         moment = datetime.now(UTC)
-        assert quorate.ctl(SOURCE, "put", "key", "later") == "OK\n"
-        quorate.ctl(SOURCE, "raw", "delete", "large0")
-        wait_until("the moment is archived", lambda: quorate.has_archived(target, moment))
-        assert "archive-failing" not in quorate.ctl(SOURCE, "doctor")
+        quorate.ok("ctl", f"--endpoints=127.0.0.1:{SOURCE}", "put", "key", "later")
+        quorate.ok("ctl", f"--endpoints=127.0.0.1:{SOURCE}", "raw", "delete", "large0")
+        deleted = datetime.now(UTC)
+        wait_until("the deletion is archived", lambda: quorate.has_archived(TARGET, deleted))
+        wait_until("the doctor is content", lambda: "archive-failing" not in quorate.ctl(SOURCE, "doctor"))
     proxy.close()
-    assert SECRET not in Path(f"{SOURCE}.log").read_text() and "X-Amz" not in Path(f"{SOURCE}.log").read_text()
-    history = json.loads(quorate.ok("archive", "list", target, "-w", "json"))["histories"][0]["name"]
+    log = Path(f"{SOURCE}.log").read_text()
+    assert SECRET not in log and "X-Amz" not in log
+    return moment
+
+
+def check_restore(quorate: Quorate, moment: datetime) -> None:
     # These sort first, so the increments that count are on the second page.
+    history = quorate.history(TARGET)["name"]
     for number in range(1, OLD_OBJECTS):
         filer("PUT", f"backups/prod/{history}/regions/changes/{number:020}-{number - 1:020}", b"")
-    quorate.ok("archive", "restore", target, "--to-time", moment.isoformat(), *identity(RESTORED))
+    write_keys(READER_ID)
+    quorate.ok("archive", "restore", TARGET, "--to-time", moment.isoformat(), *identity(RESTORED))
     with quorate.member(RESTORED):
         wait_until("the regions are loaded", lambda: not Path(f"m{RESTORED}/member/quorate/restore.regions").exists())
         assert quorate.ctl(RESTORED, "get", "key") == "key\nthen\n"
-        assert all(large in quorate.ctl(RESTORED, "raw", "get", f"large{number}") for number in (0, LARGE_VALUES - 1))
+        assert all(LARGE in quorate.ctl(RESTORED, "raw", "get", f"large{number}") for number in (0, LARGE_VALUES - 1))
 
 
-def run(binary: Path) -> bool:
+def check_retention(quorate: Quorate) -> None:
+    write_keys(KEY_ID)
+    target, starts = TARGET.replace("prod", "brief"), set()
+
+    def has_moved() -> bool:
+        starts.update(stretch["fromTime"] for stretch in quorate.history(target).get("regions", [])[:1])
+        return len(starts) > 1
+
+    with quorate.member(BRIEF, f"--archive-to={target}", "--archive-interval=200ms", "--archive-base-interval=1s", "--archive-retention=1s"):
+        wait_until("the oldest copy of the regions is removed", has_moved)
+    quorate.ok("archive", "restore", target, "--to-latest", "--data-dir=latest")
+
+
+def run(binary: Path, *flags: str) -> bool:
     """Runs the checks in a new network namespace."""
     variables = {name: value for name, value in os.environ.items() if not name.startswith("AWS_") and not name.lower().endswith("_proxy")}
-    return subprocess.run(["unshare", "--net", sys.executable, __file__, binary, "inside"], env=variables, timeout=600).returncode == 0
+    line = ["unshare", "--net", sys.executable, __file__, str(binary), *flags, "--inside"]
+    return subprocess.run(line, env=variables, timeout=600).returncode == 0
 
 
 def main() -> None:
-    binary = Path(sys.argv[1]).resolve()
-    if sys.argv[2:] != ["inside"]:
-        sys.exit(0 if run(binary) else 1)
+    quorate, flags = Quorate(Path(sys.argv[1]).resolve()), sys.argv[2:]
+    if "--inside" not in flags:
+        sys.exit(0 if run(quorate.binary, *flags) else 1)
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
     with tempfile.TemporaryDirectory(prefix="quorate-buckets-") as home, contextlib.chdir(home), seaweed():
-        check_refusals(Quorate(binary))
-        check_archive(Quorate(binary))
+        check_refusals(quorate)
+        check_restore(quorate, check_archive(quorate, "--silent" in flags))
+        check_retention(quorate)
 
 
 if __name__ == "__main__":

@@ -17,7 +17,7 @@ Jobs, all by default, in this order:
   recovery       leadership leaves a slow disk; --recovery picks the slow parts of recovery.py instead
   bft            four Byzantine-safe members: killed, behind, replaced, lied to; a checked history beside a liar; one of etcd's tests, or with --bft-all those of keys, watches and leases, directly and signed
   sites          a parent and a site under TLS: etcdctl through a cut and the leader's death; a killed device; a term that runs out
-  buckets        the archive in a bucket of SeaweedFS: TLS, refusals, an outage, paged lists, a restore with regions
+  buckets        the archive in a bucket of SeaweedFS: TLS, refusals, an outage, paged lists, a restore with regions, the retention
   proxy          etcdctl through grpc-proxy and gateway: a namespace, merged and slow watches, failover, users; one of etcd's tests, or with --proxy-all those of keys, watches and leases
   mishaps        every mode meets a full disk, damage, lost and old directories, wrong clocks, expired certificates and a restore; the doctor names each, and the remedy works
   load           every kind of load of `quorate bench`, for a second each
@@ -327,6 +327,7 @@ def job_upgrade(options):
             yield f"upgrade/{name}/go", subprocess.run([str(part) for part in line], timeout=300).returncode == 0
         if has_stores:
             yield f"upgrade/{name}/regions", tikv_clients.upgrades(before, options)
+            yield f"upgrade/{name}/archive", tikv_clients.archives_beside(before, options)
 
 
 def job_packages(options):
@@ -476,6 +477,7 @@ def main():
     parser.add_argument("--ycsb-operations", type=int, default=1000, help="how many records go-ycsb loads, and how many operations each workload has")
     parser.add_argument("--ycsb-threads", type=int, default=16)
     parser.add_argument("--ycsb-etcd", action="store_true", help="measure etcd 3.7.2 with the same workloads")
+    parser.add_argument("--region-restores", type=int, default=0, help="the tikv-go job also archives its bank, and restores it to so many random times")
     parser.add_argument("--balance-full", action="store_true", help="two minutes of skewed load, 48 regions, and a move of 256 MiB")
     parser.add_argument("--without", action="append", default=[], choices=JOBS, metavar="JOB", help="leave this job out; may be repeated")
     parser.add_argument("jobs", nargs="*", choices=[[], *JOBS], help="which jobs to run")

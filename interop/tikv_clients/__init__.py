@@ -11,7 +11,7 @@ from pathlib import Path
 
 from shipping.programs import passes, run
 
-from . import balance, bench, faults, fields, followers, sharing, upgrade, ycsb
+from . import archive, balance, bench, faults, fields, followers, sharing, upgrade, ycsb
 from .cluster import RAW, TXN, Cluster, stores, until
 
 HERE = Path(__file__).resolve().parent
@@ -126,10 +126,16 @@ def job_go(options: argparse.Namespace) -> Results:
     yield "tikv-go/sharing", passes(sharing.check, options.binary, port, [program, "hold"], [go_program("sharing")], [go_program("sharing", "oldest")])
     yield "tikv-go/followers", passes(followers.check, options.binary, port, True, program, "followers")
     yield "tikv-go/bank", passes(faults.check, options.binary, [program, "bank"], port, True)
+    if options.region_restores:
+        yield "tikv-go/archive", passes(archive.check_bank, options.binary, [program, "bank"], port, options.region_restores, options.seed)
 
 
 def upgrades(before: Path, options: argparse.Namespace) -> bool:
     return passes(upgrade.check, before, options.binary, [go_program(), "bank"], options.port + PORT_OFFSET)
+
+
+def archives_beside(before: Path, options: argparse.Namespace) -> bool:
+    return passes(archive.check_mixed, before, options.binary, options.port + PORT_OFFSET)
 
 
 def job_python(options: argparse.Namespace) -> Results:

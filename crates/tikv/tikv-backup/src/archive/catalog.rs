@@ -34,6 +34,18 @@ impl Entry {
     }
 }
 
+/// The newest of the ascending `bases` that was complete `retention` before the last one began. A
+/// step from one base to the next counts as `step_max` at most.
+pub(super) fn oldest_needed(bases: &[Entry], retention: u64, step_max: u64) -> Option<&Entry> {
+    let newest = bases.last()?.timestamp;
+    let (mut later, mut age) = (newest, 0);
+    bases.iter().rfind(|base| {
+        age += (later - base.timestamp).min(step_max);
+        later = base.timestamp;
+        age >= retention && newest.saturating_sub(base.other) >= retention
+    })
+}
+
 /// The regions' bases and increments in one history.
 #[derive(Clone, Debug)]
 pub struct RegionCatalog {
@@ -158,6 +170,14 @@ mod tests {
         let moment = catalog.moment(35, 0).unwrap();
         let ends: Vec<_> = moment.increments.iter().map(|it| it.timestamp).collect();
         assert_eq!((moment.base.timestamp, &ends[..]), (22, &[30, 33, 40][..]));
+    }
+
+    #[test]
+    fn jump_of_the_clock_counts_as_one_step_of_the_regions_retention() {
+        let bases = catalog(&[(10, 11), (20, 21), (30, 38), (40, 41), (9000, 9001)], &[]).bases;
+        let oldest = |bases, retention| oldest_needed(bases, retention, 10).map(|it| it.timestamp);
+        assert_eq!([10, 25, 41].map(|age| oldest(&bases, age)), [Some(40), Some(20), None]);
+        assert_eq!(oldest(&bases[..4], 5), Some(20), "a base counts from its completion");
     }
 
     #[test]

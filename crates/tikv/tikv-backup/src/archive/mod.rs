@@ -27,7 +27,7 @@ use quorate_archive_target::Target;
 
 use self::{
     bundle::{BundleWriter, Manifest},
-    catalog::{BASES, CHANGES, EXPECTED, Entry, PARTS},
+    catalog::{BASES, CHANGES, EXPECTED, Entry, PARTS, oldest_needed},
 };
 pub use self::{
     catalog::{RegionCatalog, RegionMoment},
@@ -85,14 +85,18 @@ impl RegionArchive {
         Ok((to, bundle.commit(&name, Manifest { to, sealed, ..Manifest::default() })?))
     }
 
-    /// Removes the objects that no moment from the timestamp `since` on needs. The newest base
-    /// stays whatever its age. Bases go first, so an interruption leaves no false promise.
+    /// Removes the objects that no moment needs which is at most `retention` before the newest
+    /// base. Both arguments are differences of timestamps. Bases go first, so an interruption
+    /// leaves no false promise.
+    ///
+    /// The time between two bases counts as `step_max` at most, so that neither a clock that jumps
+    /// ahead nor a long outage empties the archive.
     ///
     /// # Errors
     /// The target's, or the oldest base that stays is damaged.
-    pub fn expire(&self, since: u64) -> Result<()> {
+    pub fn expire(&self, retention: u64, step_max: u64) -> Result<()> {
         let bases = self.entries(BASES, 0)?;
-        let Some(kept) = bases.iter().rfind(|base| base.other <= since) else { return Ok(()) };
+        let Some(kept) = oldest_needed(&bases, retention, step_max) else { return Ok(()) };
         let older = || bases.iter().take_while(|base| *base < kept);
         // A later base may have begun before this one, on another member.
         let mut first_stamp = u64::MAX;

@@ -67,7 +67,8 @@ impl Fixture {
         let (file, mut model) = (fs::read(path).unwrap(), Model::new());
         let mut input = &file[..];
         let mut reader = FileReader::begin(&mut input)?;
-        while let Some((Record::Pairs(space, pairs), _)) = reader.next()? {
+        while let Some((record, _)) = reader.next()? {
+            let Record::Pairs(space, pairs) = record else { continue };
             model.extend(pairs.into_iter().map(|pair| ((space, pair.key), pair.value)));
         }
         Ok(model)
@@ -151,8 +152,8 @@ fn retention_keeps_the_regions_base_before_its_horizon() {
         let name = Entry { timestamp, other: 0 }.name(PARTS);
         fixture.archive.target.put(&fixture.archive.name(&name), Bytes::new()).unwrap();
     }
-    for (since, first, objects) in [(34, 15, [3, 5, 2]), (54, 35, [2, 3, 1]), (99, 55, [1, 1, 0])] {
-        fixture.archive.expire(since).unwrap();
+    for (age, first, objects) in [(21, 15, [3, 5, 2]), (1, 35, [2, 3, 1]), (0, 55, [1, 1, 0])] {
+        fixture.archive.expire(age, 20).unwrap();
         assert_eq!(fixture.archive.catalog().unwrap().ranges(), [first..=60]);
         assert_eq!([BASES, CHANGES, PARTS].map(|folder| fixture.names(folder).len()), objects);
     }
@@ -196,4 +197,26 @@ fn long_stream_is_stored_in_checked_parts() {
     assert!(read().unwrap_err().contains("is damaged"));
     fixture.archive.target.delete(part).unwrap();
     assert!(read().unwrap_err().contains("is missing"));
+}
+
+/// A server wrote the fixture. Its base has the transactional keys `a` and `b` and the raw keys `r`
+/// and `s`. Later came a transaction, then raw writes and a keyspace.
+#[test]
+fn archive_of_regions_of_version_1_is_restored() {
+    let root = concat!(env!("CARGO_MANIFEST_DIR"), "/testdata");
+    let archive = RegionArchive::new(Arc::new(Directory::new(root.into())), "archive-v1", None);
+    let fixture = Fixture { home: tempfile::tempdir().unwrap(), archive };
+    let [range] = &fixture.archive.catalog().unwrap().ranges()[..] else { panic!("a gap") };
+    let shown = |timestamp| {
+        let model = fixture.restore(timestamp, usize::MAX).unwrap().into_iter();
+        let pair = |((space, key), value): ((DataSpace, Bytes), Bytes)| {
+            format!("{space}:{}={}", key.escape_ascii(), value.escape_ascii())
+        };
+        model.map(pair).collect::<Vec<_>>().join(" ")
+    };
+    assert_eq!(shown(*range.start()), "txn:a=1 txn:b=1 raw-v1:r=1 raw-v1:s=1");
+    assert_eq!(shown(*range.end()), "txn:a=2 txn:c=2 raw-v1:r=2 raw-v1:t=2");
+    let last = fixture.archive.catalog().unwrap().moment(*range.end(), 0).unwrap();
+    let info = fixture.archive.restore(&last, None, &fixture.home.path().join("file"), &|| {});
+    assert_eq!(info.unwrap().contents.keyspaces[&1], "later");
 }

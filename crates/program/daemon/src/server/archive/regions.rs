@@ -191,9 +191,10 @@ impl Regions {
             written = Some(timestamp);
             self.metrics.bytes.add(size_bytes);
             tracing::info!(timestamp, size_bytes, took = ?begun.elapsed(), "archived a full copy of the regions");
-            let since_ms =
-                physical_ms(timestamp).saturating_sub(milliseconds(self.shared.settings.retention));
-            archive.expire(since_ms << LOGICAL_BITS).context("remove expired objects")
+            let span = |duration| milliseconds(duration).saturating_mul(1 << LOGICAL_BITS);
+            let settings = &self.shared.settings;
+            let expired = archive.expire(span(settings.retention), span(settings.base_interval));
+            expired.context("remove expired objects")
         };
         let failure = write().err().map(|error| format!("{error:#}"));
         let was_failing = self.is_base_failing.swap(failure.is_some(), Relaxed);
