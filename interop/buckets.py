@@ -70,7 +70,8 @@ def seaweed() -> Iterator[None]:
     subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout", "s3.key", "-out", "s3.crt",
                     "-subj", "/CN=s3", "-addext", "subjectAltName=IP:127.0.0.1", "-addext", "basicConstraints=CA:FALSE"], check=True, capture_output=True)
     line = ["weed", "server", "-dir=weed", "-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-master.telemetry=false", "-master.volumeSizeLimitMB=64", "-volume.max=32",
-            "-s3", "-s3.config=s3.json", f"-s3.port={S3}", f"-s3.port.https={S3_TLS}", "-s3.cert.file=s3.crt", "-s3.key.file=s3.key"]
+            "-master.electionTimeout=500ms", "-master.heartbeatInterval=100ms", "-s3.port.iceberg=0", "-s3", "-s3.config=s3.json",
+            f"-s3.port={S3}", f"-s3.port.https={S3_TLS}", "-s3.cert.file=s3.crt", "-s3.key.file=s3.key"]
     with running(line, "weed.log"):
         wait_until("SeaweedFS stores a file", lambda: filer("PUT", "backups/first", b"1"))
         yield
@@ -182,6 +183,7 @@ def check_restore(quorate: Quorate, moment: datetime) -> None:
     history = quorate.history(TARGET)["name"]
     for number in range(1, OLD_OBJECTS):
         filer("PUT", f"backups/prod/{history}/regions/changes/{number:020}-{number - 1:020}", b"")
+    assert filer("GET", f"backups/prod/{history}/regions/parts/"), "no increment has a part"
     write_keys(READER_ID)
     quorate.ok("archive", "restore", TARGET, "--to-time", moment.isoformat(), *identity(RESTORED))
     with quorate.member(RESTORED):

@@ -23,9 +23,10 @@ use crate::OBJECT_BYTES_MAX;
 
 /// The time for a connection and its handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// The time for an answer to a request without a body, so that a dead connection leaves time for
-/// another attempt.
+/// The time for an answer to a small request, so that a dead connection leaves time for another
+/// attempt. A larger one may need all of the call's time on a slow link.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(20);
+const SMALL_BODY_BYTES: usize = 1 << 20;
 
 type Connection = SendRequest<Full<Bytes>>;
 type AnyError = Box<dyn Error + Send + Sync>;
@@ -102,7 +103,7 @@ async fn exchange(
     let host = head.uri.authority().ok_or("the URL has no host")?;
     head.headers.insert(HOST, HeaderValue::from_str(host.as_str())?);
     head.uri = head.uri.path_and_query().cloned().map(Uri::from).unwrap_or_default();
-    let head_timeout = if body.is_empty() { HEAD_TIMEOUT } else { Duration::MAX };
+    let head_timeout = if body.len() <= SMALL_BODY_BYTES { HEAD_TIMEOUT } else { Duration::MAX };
     let mut connection = connection(server, idle).await?;
     let response = connection.send_request(Request::from_parts(head, Full::new(body)));
     let (head, body) = timeout(head_timeout, response).await.map_err(|_| SILENT)??.into_parts();
