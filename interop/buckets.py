@@ -186,10 +186,12 @@ def check_restore(quorate: Quorate, moment: datetime) -> None:
     assert filer("GET", f"backups/prod/{history}/regions/parts/"), "no increment has a part"
     write_keys(READER_ID)
     quorate.ok("archive", "restore", TARGET, "--to-time", moment.isoformat(), *identity(RESTORED))
-    with quorate.member(RESTORED):
+    with quorate.member(RESTORED, "--archive-to=again", "--archive-interval=200ms"):
         wait_until("the regions are loaded", lambda: not Path(f"m{RESTORED}/member/quorate/restore.regions").exists())
         assert quorate.ctl(RESTORED, "get", "key") == "key\nthen\n"
         assert all(LARGE in quorate.ctl(RESTORED, "raw", "get", f"large{number}") for number in (0, LARGE_VALUES - 1))
+        wait_until("the restored cluster is archived", lambda: quorate.history("again").get("regions"))
+    assert "goes on after a gap" not in Path(f"{RESTORED}.log").read_text(), "the regions were archived before they were loaded"
 
 
 def check_retention(quorate: Quorate) -> None:

@@ -229,7 +229,7 @@ fn archive_holds_the_safe_point_and_leaves_a_gap_without_it_or_above_its_size() 
     let (client, mut manual) = (source.client(), ManualArchive::new(&source));
     manual.base();
     let first = manual.round();
-    assert_eq!(advance_safe_point(&client), first.chain_start);
+    assert_eq!(advance_safe_point(&client), first.timestamp);
     let header = client.inner.pd().header();
     let service_id = "quorate-archive".into();
     let release =

@@ -90,6 +90,14 @@ impl RegionArchive {
         }
     }
 
+    /// Reads a manifest and its parts back, and checks their checksums. It needs no private key.
+    pub(super) fn verify(&self, name: &str) -> Result<()> {
+        let manifest = self.manifest(name)?;
+        let parts = manifest.parts.len();
+        let mut reader = BundleReader { archive: self.clone(), manifest, position: 0, part: None };
+        (0..parts).try_for_each(|number| reader.piece(number).map(drop))
+    }
+
     fn object(&self, name: &str) -> Result<Bytes> {
         let name = self.name(name);
         self.target.get(&name)?.ok_or(Error::Object { name, what: "is missing" })

@@ -93,11 +93,14 @@ impl RegionArchive {
     /// ahead nor a long outage empties the archive.
     ///
     /// # Errors
-    /// The target's, or the oldest base that stays is damaged.
+    /// The target's, or a base that stays is damaged. The oldest one is read back whole.
     pub fn expire(&self, retention: u64, step_max: u64) -> Result<()> {
         let bases = self.entries(BASES, 0)?;
         let Some(kept) = oldest_needed(&bases, retention, step_max) else { return Ok(()) };
         let older = || bases.iter().take_while(|base| *base < kept);
+        if older().next().is_some() {
+            self.verify(&kept.name(BASES))?;
+        }
         // A later base may have begun before this one, on another member.
         let mut first_stamp = u64::MAX;
         for base in bases.iter().filter(|base| *base >= kept) {

@@ -160,6 +160,18 @@ fn retention_keeps_the_regions_base_before_its_horizon() {
 }
 
 #[test]
+fn retention_removes_nothing_before_a_base_that_lacks_a_part() {
+    let fixture = Fixture::new();
+    fixture.base(10, &Model::new());
+    let mut bundle = BundleWriter::new(&fixture.archive, 19);
+    bundle.write_all(&vec![1; BUNDLE_PART_BYTES + 1]).unwrap();
+    bundle.commit(&Entry { timestamp: 20, other: 20 }.name(BASES), Manifest::default()).unwrap();
+    fixture.archive.target.delete(&fixture.names(PARTS)[0]).unwrap();
+    assert!(fixture.archive.expire(0, 10).unwrap_err().to_string().contains("is missing"));
+    assert_eq!(fixture.names(BASES).len(), 2);
+}
+
+#[test]
 fn damaged_or_renamed_increment_of_regions_is_refused() {
     let fixture = Fixture::new();
     fixture.base(10, &Model::new());

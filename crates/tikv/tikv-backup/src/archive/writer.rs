@@ -5,14 +5,12 @@
 //! 3. Ask each region's leader for the changes since that store's cursor in the last increment.
 //! 4. Store the increment with the new cursors, and move the hold on the GC safe point.
 //!
-//! All that a store has listed before its mark was committed before step 3, which therefore has seen
-//! it, on whichever store. So the next round may read from the new cursor of any store that leads
-//! then. A leader whose journal does not reach back to its cursor sends all keys of its region.
+//! All that a store has listed before its mark was committed before step 3, which therefore has
+//! seen it, on whichever store. So the next round may read from the new cursor of any store that
+//! leads then. A leader whose journal does not reach back to its cursor sends all keys of its
+//! region.
 
-use std::{
-    collections::BTreeMap,
-    time::{Duration, Instant},
-};
+use std::{collections::BTreeMap, time::Duration};
 
 use futures_util::future::join_all;
 use quorate_tikv_client::{Error as ClientError, Region, physical_ms};
@@ -49,10 +47,8 @@ const MARK_LEAD_MS: u64 = 510;
 const INCREMENT_BYTES_MAX: usize = 1 << 30;
 /// The service that holds the GC safe point at the chain's end.
 const SERVICE: &str = "quorate-archive";
-/// The hold ends this long after the last increment that has renewed it.
+/// The hold ends this long after the last increment.
 const ARCHIVE_HOLD_SECONDS: i64 = 3600;
-/// A round renews the hold if it is this old.
-const HOLD_INTERVAL: Duration = Duration::from_mins(1);
 
 /// Appends increments to the archive. Two writers at once write overlapping ones, which is safe.
 #[derive(Debug)]
@@ -62,7 +58,6 @@ pub struct IncrementWriter {
     tip: Option<Tip>,
     /// As this writer has last archived them.
     keyspaces: Vec<KeyspaceMeta>,
-    held_at: Option<Instant>,
     bytes_max: usize,
 }
 
@@ -107,13 +102,7 @@ impl IncrementWriter {
                 Tip { chain_start, to, cursors }
             }),
         };
-        Ok(Self {
-            archive,
-            tip,
-            keyspaces: Vec::new(),
-            held_at: None,
-            bytes_max: INCREMENT_BYTES_MAX,
-        })
+        Ok(Self { archive, tip, keyspaces: Vec::new(), bytes_max: INCREMENT_BYTES_MAX })
     }
 
     /// Lowers the size above which an increment is given up.
@@ -164,10 +153,7 @@ impl IncrementWriter {
         let manifest = Manifest { to, sealed, chain_start, cursors: listed, ..Manifest::default() };
         let size_bytes = bundle.commit(&entry.name(CHANGES), manifest)?;
         (self.tip, self.keyspaces) = (Some(Tip { chain_start, to, cursors }), keyspaces);
-        if tip.is_none() || self.held_at.is_none_or(|at| at.elapsed() >= HOLD_INTERVAL) {
-            cluster.claim_for(SERVICE.into(), to, ARCHIVE_HOLD_SECONDS).await?;
-            self.held_at = Some(Instant::now());
-        }
+        cluster.claim_for(SERVICE.into(), to, ARCHIVE_HOLD_SECONDS).await?;
         Ok(RoundOutcome { chain_start, timestamp: to, size_bytes, gap: None })
     }
 

@@ -2,6 +2,7 @@
 //! The leader does both as a client of its own cluster, like a scheduled backup of regions.
 
 use std::{
+    path::PathBuf,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
@@ -10,8 +11,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use quorate_archive_target::Bounded;
+use quorate_cli_common::datadir::PENDING_REGIONS;
 use quorate_etcd_api::{
     backend::Backend,
     metrics::{Counter, Gauge, Metrics, families},
@@ -57,6 +59,7 @@ pub(super) fn begin(
     let bounded = || Arc::new(Bounded::new(Arc::clone(&shared.target), CALL_TIME_MAX));
     let regions = Arc::new(Regions {
         cluster: OwnCluster::new(config, &shared.handle),
+        pending: config.data_dir.join(PENDING_REGIONS),
         increments_target: bounded(),
         bases_target: bounded(),
         shared: Arc::clone(shared),
@@ -74,6 +77,8 @@ pub(super) fn begin(
 struct Regions {
     shared: Arc<Archiving>,
     cluster: OwnCluster,
+    /// The file of a restored member's regions, which exists until they are loaded.
+    pending: PathBuf,
     increments_target: Arc<Bounded>,
     bases_target: Arc<Bounded>,
     metrics: Arc<RegionArchiveMetrics>,
@@ -176,6 +181,7 @@ impl Regions {
     async fn resume(&self, history: &str) -> anyhow::Result<Session> {
         let archive = self.archive(&self.increments_target, history);
         archive.expect_regions()?;
+        ensure!(!self.pending.exists(), "the restored regions are not loaded yet");
         let (cluster, newest_base) = (self.cluster.connect().await?, archive.newest_base()?);
         Ok(Session { cluster, newest_base, writer: IncrementWriter::resume(archive)? })
     }
