@@ -70,7 +70,7 @@ def seaweed() -> Iterator[None]:
     subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout", "s3.key", "-out", "s3.crt",
                     "-subj", "/CN=s3", "-addext", "subjectAltName=IP:127.0.0.1", "-addext", "basicConstraints=CA:FALSE"], check=True, capture_output=True)
     line = ["weed", "server", "-dir=weed", "-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-master.telemetry=false", "-master.volumeSizeLimitMB=64", "-volume.max=32",
-            "-master.electionTimeout=500ms", "-master.heartbeatInterval=100ms", "-s3.port.iceberg=0", "-s3", "-s3.config=s3.json",
+            "-master.raftHashicorp", "-master.electionTimeout=500ms", "-master.heartbeatInterval=100ms", "-s3.port.iceberg=0", "-s3", "-s3.config=s3.json",
             f"-s3.port={S3}", f"-s3.port.https={S3_TLS}", "-s3.cert.file=s3.crt", "-s3.key.file=s3.key"]
     with running(line, "weed.log"):
         wait_until("SeaweedFS stores a file", lambda: filer("PUT", "backups/first", b"1"))
@@ -84,7 +84,7 @@ class Quorate:
         self.binary = binary
 
     def attempt(self, *line: str, **variables: str) -> subprocess.CompletedProcess[str]:
-        return subprocess.run([self.binary, *line], capture_output=True, text=True, timeout=PATIENCE_SECONDS, env={**os.environ, **variables})
+        return subprocess.run([self.binary, *line], check=False, capture_output=True, text=True, timeout=PATIENCE_SECONDS, env={**os.environ, **variables})
 
     def ok(self, *line: str) -> str:
         result = self.attempt(*line)
@@ -196,7 +196,8 @@ def check_restore(quorate: Quorate, moment: datetime) -> None:
 
 def check_retention(quorate: Quorate) -> None:
     write_keys(KEY_ID)
-    target, starts = TARGET.replace("prod", "brief"), set()
+    target = TARGET.replace("prod", "brief")
+    starts: set[str] = set()
 
     def has_moved() -> bool:
         starts.update(stretch["fromTime"] for stretch in quorate.history(target).get("regions", [])[:1])
@@ -211,7 +212,7 @@ def run(binary: Path, *flags: str) -> bool:
     """Runs the checks in a new network namespace."""
     variables = {name: value for name, value in os.environ.items() if not name.startswith("AWS_") and not name.lower().endswith("_proxy")}
     line = ["unshare", "--net", sys.executable, __file__, str(binary), *flags, "--inside"]
-    return subprocess.run(line, env=variables, timeout=600).returncode == 0
+    return subprocess.run(line, check=False, env=variables, timeout=600).returncode == 0
 
 
 def main() -> None:

@@ -12,7 +12,6 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 from members import scratch
-from shipping.programs import run
 
 from . import faults
 from .cluster import RAW, WAIT_SECONDS, Cluster, stores, until
@@ -151,7 +150,8 @@ def micros_per_put(binary: Path, port: int, is_archiving: bool, seconds: int) ->
     """The CPU time of three members, with the default interval."""
     with scratch(prefix="quorate-archive-") as home, stores(binary, port, flags=[f"--archive-to={home}/archive"] if is_archiving else []) as cluster:
         before = cluster.cpu_seconds()
-        [row] = map(json.loads, run(binary, "bench", "-w=json", f"it=tikv://{cluster.address}", "--load=put,keys=10000", "--rounds=1", f"--seconds={seconds}").splitlines())
+        line: list[str | Path] = [binary, "bench", "-w=json", f"it=tikv://{cluster.address}", "--load=put,keys=10000", "--rounds=1", f"--seconds={seconds}"]
+        row = json.loads(said(subprocess.run(line, capture_output=True, text=True, timeout=300, check=False)))
         rate: float = row["clusters"][0]["figures"]["operations_per_second"]["median"]
         return 1e6 * (cluster.cpu_seconds() - before) / (rate * seconds)
 
