@@ -5,20 +5,19 @@
 //! 3. Ask each region's leader for the changes since that store's cursor in the last increment.
 //! 4. Store the increment with the new cursors, and move the hold on the GC safe point.
 //!
-//! All that a store has listed before its mark was committed before step 3, which therefore has seen
-//! it, on whichever store. So the next round may read from the new cursor of any store that leads
-//! then. A leader whose journal does not reach back to its cursor sends all keys of its region.
+//! All that a store has listed before its mark was committed before step 3, which therefore has
+//! seen it, on whichever store. So the next round may read from the new cursor of any store that
+//! leads then. A leader whose journal does not reach back to its cursor sends all keys of its
+//! region.
 
-use std::{
-    collections::BTreeMap,
-    time::{Duration, Instant},
-};
+use std::{collections::BTreeMap, time::Duration};
 
 use futures_util::future::join_all;
-use quorate_tikv_client::{Region, physical_ms};
+use quorate_tikv_client::{Error as ClientError, Region, physical_ms};
 use quorate_tikv_proto::{
     changes::{
-        ChangeScope, ChangesRequest, ChangesResponse, JournalCursor, MARK_PATH, MarkRequest, SPACES,
+        ChangeScope, ChangeSection, ChangesRequest, ChangesResponse, JournalCursor, MARK_PATH,
+        MarkRequest, SPACES,
     },
     keyspacepb::KeyspaceMeta,
     kvrpcpb::Context,
@@ -33,6 +32,7 @@ use super::{
 };
 use crate::{
     ClusterClient, DataSpace, Error,
+    client::is_marker,
     error::Result,
     read::{LockWait, Resolver},
 };
@@ -47,10 +47,8 @@ const MARK_LEAD_MS: u64 = 510;
 const INCREMENT_BYTES_MAX: usize = 1 << 30;
 /// The service that holds the GC safe point at the chain's end.
 const SERVICE: &str = "quorate-archive";
-/// The hold ends this long after the last increment that has renewed it.
+/// The hold ends this long after the last increment.
 const ARCHIVE_HOLD_SECONDS: i64 = 3600;
-/// A round renews the hold if it is this old.
-const HOLD_INTERVAL: Duration = Duration::from_mins(1);
 
 /// Appends increments to the archive. Two writers at once write overlapping ones, which is safe.
 #[derive(Debug)]
@@ -60,7 +58,6 @@ pub struct IncrementWriter {
     tip: Option<Tip>,
     /// As this writer has last archived them.
     keyspaces: Vec<KeyspaceMeta>,
-    held_at: Option<Instant>,
     bytes_max: usize,
 }
 
@@ -105,13 +102,7 @@ impl IncrementWriter {
                 Tip { chain_start, to, cursors }
             }),
         };
-        Ok(Self {
-            archive,
-            tip,
-            keyspaces: Vec::new(),
-            held_at: None,
-            bytes_max: INCREMENT_BYTES_MAX,
-        })
+        Ok(Self { archive, tip, keyspaces: Vec::new(), bytes_max: INCREMENT_BYTES_MAX })
     }
 
     /// Lowers the size above which an increment is given up.
@@ -128,7 +119,9 @@ impl IncrementWriter {
         let mut gap = None;
         if let Some(tip) = self.tip.clone() {
             match Box::pin(self.append(cluster, Some(&tip))).await {
-                Err(error @ (Error::Collected { .. } | Error::TooManyChanges(_))) => {
+                Err(
+                    error @ (Error::Collected { .. } | Error::TooManyChanges(_) | Error::Restoring),
+                ) => {
                     gap = Some(error.to_string());
                 }
                 outcome => return outcome,
@@ -160,10 +153,7 @@ impl IncrementWriter {
         let manifest = Manifest { to, sealed, chain_start, cursors: listed, ..Manifest::default() };
         let size_bytes = bundle.commit(&entry.name(CHANGES), manifest)?;
         (self.tip, self.keyspaces) = (Some(Tip { chain_start, to, cursors }), keyspaces);
-        if tip.is_none() || self.held_at.is_none_or(|at| at.elapsed() >= HOLD_INTERVAL) {
-            cluster.claim_for(SERVICE.into(), to, ARCHIVE_HOLD_SECONDS).await?;
-            self.held_at = Some(Instant::now());
-        }
+        cluster.claim_for(SERVICE.into(), to, ARCHIVE_HOLD_SECONDS).await?;
         Ok(RoundOutcome { chain_start, timestamp: to, size_bytes, gap: None })
     }
 
@@ -180,6 +170,9 @@ impl IncrementWriter {
         while let Some(scope) = scopes.pop() {
             let resolver = Resolver { router, timestamp: to, commit_later: Vec::new() };
             let page = Box::pin(read_page(cluster, tip, &scope, resolver)).await?;
+            if page.sections.iter().any(has_marker) {
+                return Err(Error::Restoring);
+            }
             for section in page.sections {
                 bytes += items.push(&Item::Section(section))?;
             }
@@ -190,6 +183,13 @@ impl IncrementWriter {
         }
         Ok(())
     }
+}
+
+/// The chain ends when a restore sets or removes its marker, and no base is taken in between. So no
+/// restorable moment has only a part of a restore's keys.
+fn has_marker(section: &ChangeSection) -> bool {
+    let space = DataSpace::ALL.get(section.space as usize);
+    space.is_some_and(|space| section.changes.iter().any(|it| is_marker(*space, &it.key)))
 }
 
 /// Repeats the read until no lock blocks it.
@@ -213,7 +213,10 @@ async fn read_page(
             }
         };
         // This router takes keys as they are, and a scope has region keys.
-        let (page, _) = cluster.router(DataSpace::RawV1).send(&scope.start, request).await?;
+        let page = match cluster.router(DataSpace::RawV1).send(&scope.start, request).await {
+            Err(error @ ClientError::Unimplemented(_)) => return Err(Error::EarlierStore(error)),
+            answer => answer?.0,
+        };
         if page.passed_safe_point != 0 {
             return Err(Error::Collected { timestamp: tip.to, safe_point: page.passed_safe_point });
         }

@@ -2,13 +2,18 @@
 //! The leader does both as a client of its own cluster, like a scheduled backup of regions.
 
 use std::{
-    sync::Arc,
+    path::PathBuf,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     thread::{self, JoinHandle},
     time::{Duration, Instant},
 };
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use quorate_archive_target::Bounded;
+use quorate_cli_common::datadir::PENDING_REGIONS;
 use quorate_etcd_api::{
     backend::Backend,
     metrics::{Counter, Gauge, Metrics, families},
@@ -24,7 +29,7 @@ use crate::server::backups::OwnCluster;
 /// The least pause after a failed round.
 const ROUND_RETRY: Duration = Duration::from_secs(1);
 /// The least pause after a failed base.
-const BASE_RETRY: Duration = Duration::from_secs(30);
+const BASE_RETRY: Duration = Duration::from_secs(5);
 /// The longest pause after a base.
 const BASE_PAUSE_MAX: Duration = Duration::from_mins(10);
 /// The bits of a timestamp below its milliseconds.
@@ -54,11 +59,13 @@ pub(super) fn begin(
     let bounded = || Arc::new(Bounded::new(Arc::clone(&shared.target), CALL_TIME_MAX));
     let regions = Arc::new(Regions {
         cluster: OwnCluster::new(config, &shared.handle),
+        pending: config.data_dir.join(PENDING_REGIONS),
         increments_target: bounded(),
         bases_target: bounded(),
         shared: Arc::clone(shared),
         metrics: metrics.registry.group(),
         health,
+        is_base_failing: AtomicBool::new(false),
     });
     let runtime = runtime()?;
     let work = move || runtime.block_on(Box::pin(regions.run()));
@@ -70,10 +77,13 @@ pub(super) fn begin(
 struct Regions {
     shared: Arc<Archiving>,
     cluster: OwnCluster,
+    /// The file of a restored member's regions, which exists until they are loaded.
+    pending: PathBuf,
     increments_target: Arc<Bounded>,
     bases_target: Arc<Bounded>,
     metrics: Arc<RegionArchiveMetrics>,
     health: Arc<ArchiveHealth>,
+    is_base_failing: AtomicBool,
 }
 
 /// The state between two rounds. After a failure it is read from the target again.
@@ -171,6 +181,7 @@ impl Regions {
     async fn resume(&self, history: &str) -> anyhow::Result<Session> {
         let archive = self.archive(&self.increments_target, history);
         archive.expect_regions()?;
+        ensure!(!self.pending.exists(), "the restored regions are not loaded yet");
         let (cluster, newest_base) = (self.cluster.connect().await?, archive.newest_base()?);
         Ok(Session { cluster, newest_base, writer: IncrementWriter::resume(archive)? })
     }
@@ -186,13 +197,15 @@ impl Regions {
             written = Some(timestamp);
             self.metrics.bytes.add(size_bytes);
             tracing::info!(timestamp, size_bytes, took = ?begun.elapsed(), "archived a full copy of the regions");
-            let since_ms =
-                physical_ms(timestamp).saturating_sub(milliseconds(self.shared.settings.retention));
-            archive.expire(since_ms << LOGICAL_BITS).context("remove expired objects")
+            let span = |duration| milliseconds(duration).saturating_mul(1 << LOGICAL_BITS);
+            let settings = &self.shared.settings;
+            let expired = archive.expire(span(settings.retention), span(settings.base_interval));
+            expired.context("remove expired objects")
         };
         let failure = write().err().map(|error| format!("{error:#}"));
-        if let Some(error) = &failure {
-            self.shared.metrics.failures.increment();
+        let was_failing = self.is_base_failing.swap(failure.is_some(), Relaxed);
+        self.shared.metrics.failures.add(failure.is_some().into());
+        if let Some(error) = failure.as_ref().filter(|_| !was_failing) {
             tracing::error!(error, "archiving the regions has failed");
         }
         self.health.note_base(failure);
