@@ -58,7 +58,9 @@ impl StandbyDriver {
         loop {
             tokio::time::sleep(EXAMINATION_INTERVAL).await;
             let record = self.record();
-            record.iter().for_each(|record| metrics.set(record));
+            if let Some(record) = &record {
+                metrics.set(record);
+            }
             let findings = match record {
                 Some(record) if record.phase() == Phase::Serving => None,
                 Some(record) => Some(findings(&record, now_ms(), self.compare_interval)),

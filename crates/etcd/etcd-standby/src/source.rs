@@ -63,15 +63,16 @@ impl SourceError {
 
 impl From<ServerError> for SourceError {
     fn from(error: ServerError) -> Self {
-        match error {
-            ServerError::Request(RequestError::Standby(StandbyRefusal::OtherSource)) => {
-                Self::new(Fault::OtherSource, error)
-            }
-            ServerError::Request(RequestError::NoSpace) => Self::new(
+        if matches!(error, ServerError::Request(RequestError::Standby(StandbyRefusal::OtherSource)))
+        {
+            Self::new(Fault::OtherSource, error)
+        } else if matches!(error, ServerError::Request(RequestError::NoSpace)) {
+            Self::new(
                 Fault::Local,
                 "the standby is out of space: free its disk or raise --quota-backend-bytes, and disarm its alarm",
-            ),
-            _ => Self::new(Fault::Local, format_args!("the standby cannot commit: {error}")),
+            )
+        } else {
+            Self::new(Fault::Local, format_args!("the standby cannot commit: {error}"))
         }
     }
 }

@@ -236,7 +236,7 @@ impl ChangeReader<'_> {
             match versions.change_at(self.to_ts)?.filter(|record| record.kind() == Op::Put) {
                 Some(record) if is_whole => page.push(change(record, 0)?),
                 None if !is_whole => {
-                    page.push(KeyChange { key: key.clone(), ..Default::default() })
+                    page.push(KeyChange { key: key.clone(), ..Default::default() });
                 }
                 Some(_) | None => {}
             }

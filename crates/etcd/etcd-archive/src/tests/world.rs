@@ -331,7 +331,7 @@ pub(super) fn restored(
 fn content(state: &Reader) -> (i64, i64, u32) {
     let mut sum = 0;
     let visit = &mut |_, key: &[u8], value: &[u8]| {
-        sum = [key, value].into_iter().fold(sum, crc32c::crc32c_append)
+        sum = [key, value].into_iter().fold(sum, crc32c::crc32c_append);
     };
     assert!(Dump::new(state.clone()).advance(&mut Budget::unlimited(), visit).unwrap());
     (state.revision(), state.compact_revision(), sum)

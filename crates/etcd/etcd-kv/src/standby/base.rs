@@ -24,7 +24,7 @@ impl Run<'_> {
     pub(super) fn load(
         &mut self,
         record: &mut StandbyRecord,
-        step: BaseStep,
+        step: &BaseStep,
     ) -> Result<(), ReadError> {
         record.accepts(step.source_id)?;
         let continues = match record.loading {
@@ -36,14 +36,14 @@ impl Run<'_> {
         record.source_id = step.source_id;
         let sub = record.loading.map_or(u32::MAX, |begun| begun.last_sub);
         let mut last = Rev { main: self.state.revision, sub };
-        match self.load_rows(record, &step, &mut last) {
+        match self.load_rows(record, step, &mut last) {
             Ok(()) => {}
             Err(error @ Error::Malformed { .. }) => {
                 record.halt = format!("the source's database cannot be loaded: {error}");
             }
             Err(error) => return Err(error.into()),
         }
-        let BaseStep { index, attempt, compact_revision, .. } = step;
+        let BaseStep { index, attempt, compact_revision, .. } = *step;
         record.loading = Some(Loading { index, attempt, steps: step.step + 1, last_sub: last.sub });
         // The purge must not pass a revision that may still get changes.
         let mut compacted = compact_revision.min(last.main - 1);
@@ -115,6 +115,8 @@ fn replace(staged: &mut Staged, table: Table, rows: &[BaseRow]) -> Result<(), Er
         lease::push(&mut old, Ok(Bytes::copy_from_slice(key)))
     })?;
     old?.into_iter().for_each(|key| staged.delete(table, key));
-    rows.iter().for_each(|row| staged.put(table, &row.key, &row.value));
+    for row in rows {
+        staged.put(table, &row.key, &row.value);
+    }
     Ok(())
 }

@@ -49,7 +49,7 @@ impl Run<'_> {
                 record.halt = why;
             }
             StandbyChange::Follow(batch) => self.follow(&mut record, &batch)?,
-            StandbyChange::Load(step) => self.load(&mut record, step)?,
+            StandbyChange::Load(step) => self.load(&mut record, &step)?,
             StandbyChange::Observe(observation) => record.observation = Some(observation),
             StandbyChange::Compare(comparison) => record.comparison = Some(comparison),
             StandbyChange::Advance(advance) => self.advance(&mut record, advance)?,

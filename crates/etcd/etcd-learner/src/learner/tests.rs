@@ -6,7 +6,7 @@ use crate::wire::{SNAPSHOT, Snapshot, SnapshotMetadata};
 const ME: u64 = 9;
 
 fn entry(index: u64, term: u64) -> Entry {
-    Entry { index, term, ..Entry::default() }
+    Entry { term, index, ..Entry::default() }
 }
 
 fn from_leader(kind: i32, term: u64, commit: u64) -> Message {

@@ -250,7 +250,9 @@ impl Session {
             if was_heard {
                 self.sink.observe(learner.source_commit(), &version, self.own.id);
             }
-            fault.into_iter().for_each(|fault| self.sink.report(fault));
+            if let Some(fault) = fault {
+                self.sink.report(fault);
+            }
         }
         let why = "etcd has committed fewer entries than the standby holds, as after a restore";
         self.sink.halt(why.to_owned()).await

@@ -16,7 +16,7 @@ enum End {
     /// The member failed, and another may not.
     Failed(anyhow::Error),
     /// The member's buffer begins after the standby's position.
-    Gone(Member),
+    Gone(Box<Member>),
     /// No other member would help.
     Refused(SourceError),
 }
@@ -68,7 +68,7 @@ impl QuorateSource {
         let mut reply = member.read(position(&record)).await?;
         loop {
             check(&record, &reply, url)?;
-            let Some(batch) = reply.batch else { return Err(End::Gone(member)) };
+            let Some(batch) = reply.batch else { return Err(End::Gone(member.into())) };
             *was_heard = true;
             self.pacing.lock().note_progress();
             sink.observe(reply.head.index, &member.version, 0);
@@ -93,8 +93,7 @@ fn position(record: &StandbyRecord) -> Option<FeedPosition> {
 fn check(record: &StandbyRecord, reply: &FeedReply, url: &str) -> Result<(), SourceError> {
     let refuse = |fault, why: &str| Err(SourceError::new(fault, format_args!("{url} {why}")));
     if ![0, reply.cluster_id].contains(&record.source_id) {
-        let why =
-            "belongs to another cluster: correct --standby-of-quorate. If the source was restored, this standby may have writes that it has lost: save a snapshot here, then start a new standby";
+        let why = "belongs to another cluster: correct --standby-of-quorate. If the source was restored, this standby may have writes that it has lost: save a snapshot here, then start a new standby";
         return refuse(Fault::OtherSource, why);
     }
     if reply.has_stores {

@@ -44,7 +44,7 @@ impl S3Location {
                 ("region", region) if is_plain(region) => location.region = Some(value),
                 ("style", "path" | "virtual") => location.is_virtual_host = value == "virtual",
                 ("credentials", path) if !path.is_empty() => {
-                    location.credentials = Some(path.into())
+                    location.credentials = Some(path.into());
                 }
                 ("cacert", path) if !path.is_empty() => location.cacert = Some(path.into()),
                 _ => {

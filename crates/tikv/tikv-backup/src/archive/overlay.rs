@@ -104,7 +104,7 @@ impl Overlay {
                             output.push_state(changed, state)?;
                         }
                         if !is_changed && !is_replaced(&mut replaced, &key) {
-                            output.push(space, pair)?;
+                            output.push(space, &pair)?;
                         }
                     }
                 }
@@ -156,10 +156,10 @@ impl Output<'_> {
         if is_encoded(space) {
             key = memcomparable::decode(&key).ok_or_else(|| invalid("key"))?.into();
         }
-        self.push(space, Pair { key, value, expiry_ms })
+        self.push(space, &Pair { key, value, expiry_ms })
     }
 
-    fn push(&mut self, space: DataSpace, pair: Pair) -> Result<()> {
+    fn push(&mut self, space: DataSpace, pair: &Pair) -> Result<()> {
         let bytes = (pair.key.len() + pair.value.len()) as u64;
         let is_full = self.bytes + bytes > BATCH_BYTES_MAX || self.pairs.len() == RECORD_ITEMS_MAX;
         if is_full || space != self.space {
@@ -168,7 +168,7 @@ impl Output<'_> {
         (self.space, self.bytes) = (space, self.bytes + bytes);
         // A copy, so that a record of sparse survivors does not hold all their frames.
         let (key, value) = (Bytes::copy_from_slice(&pair.key), Bytes::copy_from_slice(&pair.value));
-        self.pairs.push(Pair { key, value, ..pair });
+        self.pairs.push(Pair { key, value, ..*pair });
         Ok(())
     }
 

@@ -54,7 +54,7 @@ fn changes_are_the_versions_between_two_timestamps() {
     region.write(put("a", "late"), 101, 102);
     region.write(put("b", "same"), 1, 2);
     region.write(put("c", "gone"), 3, 4);
-    region.call(DeleteRangeRequest { start_key: b("c"), end_key: b("d"), ..Default::default() });
+    region.send(DeleteRangeRequest { start_key: b("c"), end_key: b("d"), ..Default::default() });
     region.call(RawPutRequest { key: b("raw"), value: b("r"), ..Default::default() });
     let listed = changes(&region, Some(&["a", "b", "c"])).0;
     assert_eq!(listed.join(" "), "a@12=1 a@15=- a@100=2 c@0=-");

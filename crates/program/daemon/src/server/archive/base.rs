@@ -19,11 +19,14 @@ const BASE_TIME_MAX: Duration = Duration::from_hours(1);
 /// The delay after a failed base, and between two retentions on a failing target.
 const RETRY: Duration = Duration::from_secs(30);
 
+/// Writes a base, and returns its history and name.
+type BaseThread = JoinHandle<Option<(String, BaseName)>>;
+
 /// The schedule of bases. At most one is written at a time.
 pub(super) struct Bases {
     shared: Arc<Archiving>,
     target: Arc<Bounded>,
-    running: Option<(Instant, JoinHandle<Option<(String, BaseName)>>)>,
+    running: Option<(Instant, BaseThread)>,
     not_before: Instant,
     /// The last retention that followed a failed round.
     expiring: Option<(Instant, JoinHandle<()>)>,
