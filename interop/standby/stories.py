@@ -118,7 +118,7 @@ def kills(both: Clusters, load: Load) -> None:
 
 
 def mishaps(both: Clusters, load: Load) -> None:
-    """One member follows one: it has no room, is wiped, and at last meets an etcd that has started over."""
+    """One member follows one: it has no room, is wiped, cannot write a snapshot, and at last meets an etcd that has started over."""
     def reports(text: str) -> None:
         until(text, lambda: both.logged(both.standbys, text))
 
@@ -142,8 +142,13 @@ def mishaps(both: Clusters, load: Load) -> None:
     both.start([standby])
     reports("acknowledgements of entries that this standby lacks")
     both.must(0, "cluster/member/remove", ID=learner)
+    obstacle = both.home / f"n{standby}/member/quorate/standby-base"
+    obstacle.mkdir()
     both.add_learner()
+    reports("snapshot was dropped")
+    obstacle.rmdir()
     agree(both)
+    assert both.metric(0, "etcd_network_snapshot_send_failures") <= 8, "etcd kept sending snapshots"
     both.check_source()
 
     both.kill([0])
