@@ -1,6 +1,7 @@
 // Backing etcd's keys up through the browser, and compacting their history.
 
 import { etcd, stream } from "../api.js";
+import { bundleButton } from "../bundle.js";
 import { toArray } from "../bytes.js";
 import { h } from "../dom.js";
 import { size, whole } from "../format.js";
@@ -14,7 +15,7 @@ const BLOB_PIECES = 256;
 
 /** @type {(params: object, signal: AbortSignal) => unknown[]} */
 export default (_, signal) => [
-    heading("Maintenance", "Backup and compaction of etcd's keys."),
+    heading("Maintenance", "Backup and compaction of etcd's keys.", bundleButton()),
     live(signal, () => [summary(), state.visitor.is_root ? h("div.pair", backupCard(), compactionCard()) : rootOnly()]),
 ];
 
@@ -89,10 +90,7 @@ function compactionCard() {
     };
     const button = action("Compact", { title: "Compact the history", tone: "danger", submit }, () => [
         h("p", "Earlier revisions are deleted for good. Reads of them fail, and so do watches that have not come this far."),
-        field(
-            "Keep from revision",
-            textInput("revision", state.cluster.revision, { required: true, pattern: "[1-9][0-9]{0,17}" }),
-        ),
+        field("Keep from revision", textInput("revision", state.cluster.revision, { required: true, pattern: "[1-9][0-9]{0,17}" })),
     ]);
     const text = "Deletes old revisions, and frees their share of the quota. The present value of every key stays.";
     return card(

@@ -25,6 +25,7 @@
 //! | `hash`, `count`, `snapshot`, `chunks`, `discard`, `beside` | one background job | the disk, locks |
 
 pub(crate) mod accountable;
+mod announce;
 mod archive;
 mod backups;
 pub(crate) mod bft;
@@ -45,8 +46,6 @@ mod vfs;
 use std::{
     collections::hash_map::RandomState,
     hash::{BuildHasher, Hasher},
-    os::unix::fs::PermissionsExt,
-    path::Path,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
@@ -61,7 +60,6 @@ use quorate_advice_runner::MemberAdviser;
 use quorate_cli_common::{
     datadir::{JOINED_STORE_DIR, etcd_dir},
     logging,
-    output::listed,
 };
 use quorate_console::{Console, SettingInForce};
 use quorate_etcd_api::{
@@ -70,8 +68,7 @@ use quorate_etcd_api::{
     serve::{self, Running, ServeConfig},
 };
 use quorate_etcd_server::{
-    ApplyLoop, AutoCompaction, Handle, LeaderTasks, Removed, ServerConfig, Started, TICK, identity,
-    start,
+    ApplyLoop, Handle, LeaderTasks, Removed, ServerConfig, Started, TICK, identity, start,
 };
 use quorate_etcd_standby::StandbyDriver;
 use quorate_host::{Clock, Env, JobThreads, NeverYield, RaftThreads, RecoveredIdentity, is_damage};
@@ -84,6 +81,7 @@ use signal_hook::{
 
 use self::{
     accountable::Accounting,
+    announce::{log_ready, log_settings, warn_if_breakable, warn_if_open_to_others},
     bootstrap::{join, replace},
     directories::Directories,
     peers::{member_names, peer_counts::PeerCounts, peer_hints, sockets::PeerSockets},
@@ -382,37 +380,6 @@ impl Server {
     }
 }
 
-fn log_settings(config: &ServerConfig) {
-    let auto_compaction = match config.auto_compaction {
-        AutoCompaction::Off => "off".to_owned(),
-        AutoCompaction::Periodic(kept) => format!("keeps {kept:?}"),
-        AutoCompaction::Revision(kept) => format!("keeps {kept} revisions"),
-    };
-    tracing::info!(
-        version = crate::version::VERSION,
-        etcd_version = config.reported_version,
-        name = config.name,
-        data_dir = %config.data_dir.display(),
-        heartbeat_interval = ?config.heartbeat_interval,
-        election_timeout = ?config.election_timeout,
-        snapshot_count = config.snapshot_count,
-        snapshot_catchup_entries = config.snapshot_catchup_entries,
-        quota_backend_bytes = config.quota_bytes(),
-        auto_compaction,
-        listen_client_urls = listed(&config.listen_client),
-        listen_client_http_urls = listed(&config.listen_client_http),
-        listen_metrics_urls = listed(&config.listen_metrics),
-        listen_peer_addresses = listed(&config.listen_peer),
-        "starting a server"
-    );
-}
-
-fn log_ready(member: u64, cluster: u64) {
-    let (member, cluster) = (format!("{member:x}"), format!("{cluster:x}"));
-    tracing::info!(member, cluster, "ready to serve client requests");
-    sd_notify::ready();
-}
-
 /// Test-binds the configured addresses, because a first start stores them permanently.
 fn try_addresses(config: &ServerConfig) -> anyhow::Result<()> {
     if config.data_dir.join("identity").exists() {
@@ -426,34 +393,6 @@ fn try_addresses(config: &ServerConfig) -> anyhow::Result<()> {
         &config.listen_metrics,
     ])
     .context("listen for clients")
-}
-
-/// Warns that this build has injected bugs, so that it is not mistaken for a normal one.
-#[cfg(feature = "mutants")]
-fn warn_if_breakable(config: &ServerConfig) {
-    let quorate_etcd_server::Breaks {
-        stale_reads, vote_not_persisted, power_cut, no_fsync, ..
-    } = config.breaks;
-    tracing::warn!(
-        stale_reads,
-        vote_not_persisted,
-        power_cut,
-        no_fsync,
-        "a build for tests, which can break its promises: never for data that anybody needs"
-    );
-}
-
-/// A normal build has no injected bugs.
-#[cfg(not(feature = "mutants"))]
-fn warn_if_breakable(_: &ServerConfig) {}
-
-/// Warns if other users can access `dir`. The server creates it private, but it may have existed.
-fn warn_if_open_to_others(dir: &Path) {
-    let mode = std::fs::metadata(dir).map_or(0, |found| found.permissions().mode() & 0o777);
-    if mode & 0o077 != 0 {
-        let (dir, mode) = (dir.display(), format!("{mode:03o}"));
-        tracing::warn!(%dir, mode, "others on this machine can look into the data directory; 0700 is right");
-    }
 }
 
 fn disk(config: &ServerConfig) -> Arc<dyn Vfs> {
