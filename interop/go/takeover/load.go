@@ -70,6 +70,30 @@ func next[T any](events <-chan T) (event T) {
 	return event
 }
 
+// watch returns the events of a prefix, and the revision after which they begin.
+func watch(client *clientv3.Client, prefix string) (<-chan clientv3.WatchResponse, int64) {
+	var replies clientv3.WatchChan
+	var created clientv3.WatchResponse
+	// A member of etcd may refuse a token that another member has just issued.
+	await("a watch", func() bool {
+		replies = client.Watch(context.Background(), prefix, clientv3.WithPrefix(), clientv3.WithCreatedNotify())
+		if created = next(replies); !created.Created || created.Err() != nil {
+			fmt.Println("the source has refused a watch:", created.Err())
+			return false
+		}
+		return true
+	})
+	// The client drops a watch's last error unless it is read at once.
+	events := make(chan clientv3.WatchResponse, 100_000)
+	go func() {
+		defer close(events)
+		for reply := range replies {
+			events <- reply
+		}
+	}()
+	return events, created.Header.Revision
+}
+
 // underLoad takes over beside one client that writes, watches, holds a lock, and adds roles, which the fence lets through.
 func (t *trial) underLoad() {
 	client, ctx := t.connect(t.source), context.Background()
@@ -85,8 +109,7 @@ func (t *trial) underLoad() {
 	}
 	long, err := client.Grant(ctx, 3600)
 	must(err)
-	events := client.Watch(ctx, "load/", clientv3.WithPrefix(), clientv3.WithCreatedNotify())
-	revision := next(events).Header.Revision
+	events, revision := watch(client, "load/")
 
 	var puts, roles writers
 	for writer := range 4 {
@@ -137,7 +160,7 @@ func (t *trial) underLoad() {
 	}
 	for revision < stored.Header.Revision {
 		reply := next(events)
-		check(len(reply.Events) > 0, "the watch has ended: %v", reply.Err())
+		check(len(reply.Events) > 0, "the watch has ended after revision %d: %v", revision, reply.Err())
 		for _, event := range reply.Events {
 			revision++
 			check(event.Kv.ModRevision == revision && has[fmt.Sprint(string(event.Kv.Key), "@", revision)], "the event of revision %d is lost", revision)

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"fmt"
 	"net"
 	"slices"
@@ -99,11 +98,10 @@ func (t *trial) goesBack() {
 func (t *trial) forced() {
 	client := t.connect(t.source)
 	defer client.Close()
-	events := client.Watch(context.Background(), "probe", clientv3.WithCreatedNotify())
-	<-events
+	events, _ := watch(client, "probe")
 	_, err := t.do(t.source, clientv3.OpPut("probe", ""))
 	must(err)
-	<-events
+	next(events)
 	t.hook(stopHook)
 	said := t.succeeds("take-over", "--force", "--stop-hook", "false")
 	check(strings.Contains(said, "will be missing"), "%s", said)
