@@ -179,6 +179,7 @@ impl<'s> Run<'s> {
             }
             Command::RaiseLevel(level) => {
                 feature_level::raise(&mut self.staged, level)?;
+                Arc::make_mut(self.auth).note_level(level);
                 Ok(Reply::Members)
             }
             Command::MemberInfo(said) => {

@@ -131,6 +131,9 @@ pub struct AuthStore {
     token_key: Option<Bytes>,
     users: BTreeMap<Bytes, Arc<User>>,
     roles: BTreeMap<Bytes, Arc<Role>>,
+    /// A permission with an empty key, which etcd took before 3.5.8, grants nothing there. Release
+    /// 0.1.4 granted its range, so all members change that at one entry: the raise to level 5.
+    ignores_empty_keys: bool,
 }
 
 #[derive(Clone)]
@@ -201,10 +204,11 @@ impl User {
 }
 
 impl Role {
-    fn new(record: authpb::Role) -> Self {
+    fn new(record: authpb::Role, ignores_empty_keys: bool) -> Self {
         let spans = |kind: Type| {
             let kinds = [i32::from(kind), Type::Readwrite.into()];
-            Spans::new(record.key_permission.iter().filter(|one| kinds.contains(&one.perm_type)))
+            let granted = record.key_permission.iter().filter(|one| kinds.contains(&one.perm_type));
+            Spans::new(granted.filter(|one| !(ignores_empty_keys && one.key.is_empty())))
         };
         Self { readable: spans(Type::Read), writable: spans(Type::Write), record }
     }

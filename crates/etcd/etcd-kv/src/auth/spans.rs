@@ -17,10 +17,8 @@ pub(super) enum End {
 pub(super) struct Spans(Vec<(Bytes, End)>);
 
 impl Spans {
-    /// All keys that any of the permissions names. One with an empty key, which etcd took before
-    /// 3.5.8, names none: etcd sorts the empty key behind all others.
+    /// All keys that any of the permissions names.
     pub(super) fn new<'p>(permissions: impl Iterator<Item = &'p Permission>) -> Self {
-        let permissions = permissions.filter(|one| !one.key.is_empty());
         let mut spans: Vec<_> = permissions.map(|one| (one.key.clone(), end(one))).collect();
         spans.sort();
         spans.dedup_by(|(start, end), (_, kept_end)| {

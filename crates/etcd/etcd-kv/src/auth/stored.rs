@@ -10,7 +10,7 @@ use quorate_etcd_proto::authpb;
 
 use super::{AuthStore, Role, User};
 use crate::{
-    Error, lease,
+    Error, FEATURE_LEVEL_RECOVERY, feature_level, lease,
     schema::{self, AUTH, AUTH_ROLE, AUTH_TOKEN, AUTH_USER},
 };
 
@@ -31,14 +31,26 @@ impl AuthStore {
             token_key: view.get(AUTH_TOKEN, TOKEN_KEY)?,
             ..Self::default()
         };
+        store.note_level(feature_level::read(view)?);
         for record in records::<authpb::User>(view, AUTH_USER)? {
             let tokens_from = number(view, AUTH_TOKEN, &tokens_of(&record.name))?.unwrap_or(0);
             store.users.insert(record.name.clone(), Arc::new(User { record, tokens_from }));
         }
         for record in records::<authpb::Role>(view, AUTH_ROLE)? {
-            store.roles.insert(record.name.clone(), Arc::new(Role::new(record)));
+            let role = Role::new(record, store.ignores_empty_keys);
+            store.roles.insert(role.record.name.clone(), Arc::new(role));
         }
         Ok(store)
+    }
+
+    /// Takes on the rules of a feature level that the group has reached.
+    pub(crate) fn note_level(&mut self, level: u8) {
+        if level >= FEATURE_LEVEL_RECOVERY && !self.ignores_empty_keys {
+            self.ignores_empty_keys = true;
+            for role in self.roles.values_mut() {
+                *role = Arc::new(Role::new(role.record.clone(), true));
+            }
+        }
     }
 
     /// Advances the revision, and invalidates all tokens of earlier revisions.
@@ -74,7 +86,8 @@ impl AuthStore {
 
     pub(super) fn put_role(&mut self, staged: &mut Staged, record: authpb::Role) {
         staged.put(AUTH_ROLE, record.name.clone(), record.encode_to_vec());
-        self.roles.insert(record.name.clone(), Arc::new(Role::new(record)));
+        self.roles
+            .insert(record.name.clone(), Arc::new(Role::new(record, self.ignores_empty_keys)));
     }
 
     pub(super) fn remove_role(&mut self, staged: &mut Staged, name: Bytes) {

@@ -200,10 +200,14 @@ fn permissions_are_those_of_the_release() {
 }
 
 #[test]
-fn permission_with_an_empty_key_grants_nothing() {
+fn permission_with_an_empty_key_grants_nothing_from_level_5() {
     let mut standby = Standby::with_users(OLD);
     standby.follow_as("root", grant("", "\0").into());
     assert_eq!(standby.store.reader().auth().permissions("ann").unwrap().len(), 2);
+    assert!(standby.follow_as("ann", put("b")));
+    standby.apply(Command::RaiseLevel(crate::FEATURE_LEVEL_RECOVERY)).unwrap();
+    assert!(!standby.follow_as("ann", put("b")));
+    standby.store = Store::open(standby.store.into_engine()).unwrap();
     assert!(!standby.follow_as("ann", put("b")));
 }
 
