@@ -1,11 +1,6 @@
-"""The archive of regions: beside stores of an earlier release, and under client-go's bank and faults.
-
-In interop/, `python3 -m tikv_clients.archive --binary PATH` measures what archiving adds to the CPU time of a raw put.
-"""
-import argparse
+"""The archive of regions: beside stores of an earlier release, and under client-go's bank and faults."""
 import json
 import random
-import statistics
 import subprocess
 import time
 from datetime import UTC, datetime, timedelta
@@ -144,30 +139,3 @@ def check_bank(binary: Path, bank: list[str | Path], port: int, restores: int, s
             assert sum(int(value) for key, value in zip(words[::2], words[1::2], strict=True) if key.startswith("bank/")) == BANK_TOTAL, time_ms
             assert words == snapshot.split(), time_ms
         print(f"commits={commits} seconds={(last - first) // 1000} restores={restores} distinct={len(set(expected))}", flush=True)
-
-
-def micros_per_put(binary: Path, port: int, is_archiving: bool, seconds: int) -> float:
-    """The CPU time of three members, with the default interval."""
-    with scratch(prefix="quorate-archive-") as home, stores(binary, port, flags=[f"--archive-to={home}/archive"] if is_archiving else []) as cluster:
-        before = cluster.cpu_seconds()
-        line: list[str | Path] = [binary, "bench", "-w=json", f"it=tikv://{cluster.address}", "--load=put,keys=10000", "--rounds=1", f"--seconds={seconds}"]
-        row = json.loads(said(subprocess.run(line, capture_output=True, text=True, timeout=300, check=False)))
-        rate: float = row["clusters"][0]["figures"]["operations_per_second"]["median"]
-        return 1e6 * (cluster.cpu_seconds() - before) / (rate * seconds)
-
-
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--binary", type=Path, required=True, help="the quorate binary")
-    parser.add_argument("--port", type=int, default=24900, help="the first of 6 ports on loopback")
-    parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--seconds", type=int, default=8, help="of each round, on either cluster")
-    options = parser.parse_args()
-    rounds = [[micros_per_put(options.binary.resolve(), options.port, it, options.seconds) for it in (False, True)] for _ in range(options.rounds)]
-    for plain, archiving in rounds:
-        print(f"CPU of three members for each raw put: {plain:.1f} us plain, {archiving:.1f} us archiving")
-    print(f"archiving costs {statistics.median(100 * (archiving / plain - 1) for plain, archiving in rounds):+.1f} % (median)")
-
-
-if __name__ == "__main__":
-    main()

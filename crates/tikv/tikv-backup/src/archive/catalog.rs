@@ -78,6 +78,20 @@ impl RegionArchive {
         })
     }
 
+    /// Whether the target lists the base of the timestamp `base`, and all increments from there up
+    /// to `timestamp`.
+    ///
+    /// # Errors
+    /// The target's.
+    pub fn is_complete(&self, base: u64, timestamp: u64) -> Result<bool> {
+        let (bases, increments) = (self.entries(BASES, base)?, self.entries(CHANGES, base)?);
+        let catalog = RegionCatalog { bases, increments, is_expected: true };
+        let Some(first) = catalog.bases.first().filter(|it| it.timestamp == base) else {
+            return Ok(false);
+        };
+        Ok(catalog.chain(*first).last().map_or(base, |last| last.timestamp) >= timestamp)
+    }
+
     /// The objects of a folder from `timestamp` on, ascending.
     pub(super) fn entries(&self, folder: &str, timestamp: u64) -> Result<Vec<Entry>> {
         let prefix = self.name(folder);

@@ -33,7 +33,7 @@ pub use self::{
     catalog::{RegionCatalog, RegionMoment},
     writer::{IncrementWriter, RoundOutcome},
 };
-use crate::{ClusterClient, error::Result};
+use crate::{ClusterClient, Error, error::Result};
 
 /// The regions' objects in one history of an archive. Its calls of the target block.
 #[derive(Clone, Debug)]
@@ -93,18 +93,24 @@ impl RegionArchive {
     /// ahead nor a long outage empties the archive.
     ///
     /// # Errors
-    /// The target's, or a base that stays is damaged. The oldest one is read back whole.
+    /// The target's, or the oldest base that stays is damaged. It is read back whole.
     pub fn expire(&self, retention: u64, step_max: u64) -> Result<()> {
         let bases = self.entries(BASES, 0)?;
         let Some(kept) = oldest_needed(&bases, retention, step_max) else { return Ok(()) };
         let older = || bases.iter().take_while(|base| *base < kept);
-        if older().next().is_some() {
-            self.verify(&kept.name(BASES))?;
+        if older().next().is_none() {
+            return Ok(());
         }
+        self.verify(&kept.name(BASES))?;
         // A later base may have begun before this one, on another member.
         let mut first_stamp = u64::MAX;
         for base in bases.iter().filter(|base| *base >= kept) {
-            first_stamp = first_stamp.min(self.manifest(&base.name(BASES))?.stamp);
+            match self.manifest(&base.name(BASES)) {
+                Err(error @ Error::Object { .. }) if base != kept => {
+                    tracing::warn!(%error, "a full copy of the regions cannot be restored");
+                }
+                manifest => first_stamp = first_stamp.min(manifest?.stamp),
+            }
         }
         for base in older() {
             self.target.delete(&self.name(&base.name(BASES)))?;

@@ -172,6 +172,30 @@ fn retention_removes_nothing_before_a_base_that_lacks_a_part() {
 }
 
 #[test]
+fn damaged_newer_base_does_not_stop_the_regions_retention() {
+    let fixture = Fixture::new();
+    for timestamp in [10, 20, 30] {
+        fixture.base(timestamp, &Model::new());
+    }
+    fixture.archive.target.put(&fixture.names(BASES)[2], "damaged".into()).unwrap();
+    fixture.archive.expire(10, 10).unwrap();
+    assert_eq!(fixture.names(BASES).len(), 2);
+}
+
+#[test]
+fn lost_base_or_increment_of_regions_is_noticed() {
+    let fixture = Fixture::new();
+    fixture.base(15, &Model::new());
+    for to in [20, 30, 40] {
+        fixture.increment(to, &[]);
+    }
+    let is_complete = |base, timestamp| fixture.archive.is_complete(base, timestamp).unwrap();
+    assert!(is_complete(15, 40) && is_complete(15, 10) && !is_complete(14, 40));
+    fixture.archive.target.delete(&fixture.names(CHANGES)[1]).unwrap();
+    assert!(is_complete(15, 20) && !is_complete(15, 40));
+}
+
+#[test]
 fn damaged_or_renamed_increment_of_regions_is_refused() {
     let fixture = Fixture::new();
     fixture.base(10, &Model::new());

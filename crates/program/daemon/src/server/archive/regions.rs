@@ -32,6 +32,10 @@ const ROUND_RETRY: Duration = Duration::from_secs(1);
 const BASE_RETRY: Duration = Duration::from_secs(5);
 /// The longest pause after a base.
 const BASE_PAUSE_MAX: Duration = Duration::from_mins(10);
+/// The least pause between two attempts to make room while rounds fail.
+const EXPIRE_PAUSE: Duration = Duration::from_mins(1);
+/// The target's listing is compared with the chain once in this many rounds.
+const CHECK_ROUNDS: u64 = 30;
 /// The bits of a timestamp below its milliseconds.
 const LOGICAL_BITS: u32 = 18;
 
@@ -91,6 +95,9 @@ struct Session {
     cluster: ClusterClient,
     writer: IncrementWriter,
     newest_base: Option<u64>,
+    rounds: u64,
+    /// The target has lost an object up to this timestamp, so only a later base is of use.
+    lost_until: u64,
 }
 
 /// The base that is being written, with its start and its history.
@@ -123,6 +130,7 @@ impl Regions {
 
     async fn lead(self: &Arc<Self>, history: &str, bases: &mut Bases) {
         let (mut session, mut is_failing, mut is_after_gap) = (None, false, false);
+        let mut expired: Option<Instant> = None;
         while self.history().as_deref() == Some(history) {
             let begun = Instant::now();
             let outcome = Box::pin(self.round(history, session.take(), bases)).await;
@@ -143,6 +151,12 @@ impl Regions {
                     self.shared.metrics.failures.increment();
                     self.health.note_round(begun, Some(error), is_after_gap);
                     pause = pause.max(ROUND_RETRY);
+                    // A full target takes no base, after which the retention would run. The
+                    // round's failure is reported already.
+                    if expired.is_none_or(|at| at.elapsed() >= EXPIRE_PAUSE) {
+                        drop(self.expire(&self.archive(&self.increments_target, history)));
+                        expired = Some(Instant::now());
+                    }
                 }
             }
             sleep(pause).await;
@@ -169,7 +183,18 @@ impl Regions {
             tracing::warn!(reason, "the archive of regions goes on after a gap");
         }
         session.newest_base = session.newest_base.max(bases.finished(history));
-        let usable = session.newest_base.filter(|base| *base >= chain_start);
+        let since = chain_start.max(session.lost_until);
+        let mut usable = session.newest_base.filter(|base| *base >= since);
+        if let Some(base) = usable.filter(|_| session.rounds.is_multiple_of(CHECK_ROUNDS)) {
+            let archive = self.archive(&self.increments_target, history);
+            if !archive.is_complete(base, timestamp)? {
+                archive.expect_regions()?;
+                (session.lost_until, usable) = (timestamp, None);
+                self.shared.metrics.gaps.increment();
+                tracing::warn!("the target has lost objects of the regions' archive");
+            }
+        }
+        session.rounds += 1;
         let age_ms = usable.map(|base| physical_ms(timestamp.saturating_sub(base)));
         if age_ms.is_none_or(|age_ms| age_ms >= milliseconds(self.shared.settings.base_interval)) {
             bases.begin(self, history)?;
@@ -183,7 +208,8 @@ impl Regions {
         archive.expect_regions()?;
         ensure!(!self.pending.exists(), "the restored regions are not loaded yet");
         let (cluster, newest_base) = (self.cluster.connect().await?, archive.newest_base()?);
-        Ok(Session { cluster, newest_base, writer: IncrementWriter::resume(archive)? })
+        let writer = IncrementWriter::resume(archive)?;
+        Ok(Session { cluster, writer, newest_base, rounds: 0, lost_until: 0 })
     }
 
     /// Writes a base and applies the retention. Returns the base's timestamp.
@@ -197,12 +223,9 @@ impl Regions {
             written = Some(timestamp);
             self.metrics.bytes.add(size_bytes);
             tracing::info!(timestamp, size_bytes, took = ?begun.elapsed(), "archived a full copy of the regions");
-            let span = |duration| milliseconds(duration).saturating_mul(1 << LOGICAL_BITS);
-            let settings = &self.shared.settings;
-            let expired = archive.expire(span(settings.retention), span(settings.base_interval));
-            expired.context("remove expired objects")
+            anyhow::Ok(())
         };
-        let failure = write().err().map(|error| format!("{error:#}"));
+        let failure = write().and(self.expire(&archive)).err().map(|error| format!("{error:#}"));
         let was_failing = self.is_base_failing.swap(failure.is_some(), Relaxed);
         self.shared.metrics.failures.add(failure.is_some().into());
         if let Some(error) = failure.as_ref().filter(|_| !was_failing) {
@@ -210,6 +233,13 @@ impl Regions {
         }
         self.health.note_base(failure);
         written
+    }
+
+    fn expire(&self, archive: &RegionArchive) -> anyhow::Result<()> {
+        let span = |duration| milliseconds(duration).saturating_mul(1 << LOGICAL_BITS);
+        let settings = &self.shared.settings;
+        let expired = archive.expire(span(settings.retention), span(settings.base_interval));
+        expired.context("remove expired objects")
     }
 
     fn archive(&self, target: &Arc<Bounded>, history: &str) -> RegionArchive {
