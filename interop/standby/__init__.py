@@ -1,4 +1,4 @@
-"""A standby beside a real etcd or Quorate: `stories` and `of_quorate` check it, and `rate` measures it."""
+"""A standby beside a real etcd or Quorate: `stories`, `mistakes` and `of_quorate` check it, and `rate` measures it."""
 import argparse
 import time
 from collections.abc import Callable, Iterator
@@ -7,7 +7,7 @@ from pathlib import Path
 
 from members import scratch
 
-from . import of_quorate, rate, stories
+from . import mistakes, of_quorate, rate, stories
 from .clusters import Clusters
 
 
@@ -30,7 +30,7 @@ def job(options: argparse.Namespace, etcd: Path, differential: Callable[[], Path
             print(f"{name} seed={options.seed} snapshots={both.logged(both.standbys, 'loaded a base')} seconds={time.monotonic() - begun:.0f}")
         return name, True
 
-    plans = [(stories.kills, Clusters, 3, port), (stories.mishaps, Clusters, 1, port + 20)]
+    plans = [(stories.kills, Clusters, 3, port), (stories.mishaps, Clusters, 1, port + 20), (mistakes.mistakes, Clusters, 1, port + 50)]
     if not options.standby_etcd:
         plans.append((of_quorate.mirror, of_quorate.QuorateClusters, 3, port + 30))
     # They mostly wait.

@@ -71,11 +71,11 @@ class Clusters:
             else:
                 own = [str(self.quorate), "server", f"--standby-of-etcd={','.join(map(self.peer_url, self.sources))}", f"--standby-listen-peer-url={self.learner_url(member)}"]
                 side, tls = self.standbys, "standby"
-            line = [*own, *flags, f"--name=n{member}", f"--data-dir=n{member}", "--bcrypt-cost=4", "--strict-reconfig-check=false",
+            line = [*own, f"--name=n{member}", f"--data-dir=n{member}", "--bcrypt-cost=4", "--strict-reconfig-check=false",
                     f"--{tls}-cert-file=peer.pem", f"--{tls}-key-file=peer.key", f"--{tls}-trusted-ca-file=ca.pem",
                     f"--listen-client-urls={self.url(member)}", f"--advertise-client-urls={self.url(member)}",
                     f"--listen-peer-urls={self.peer_url(member)}", f"--initial-advertise-peer-urls={self.peer_url(member)}",
-                    "--initial-cluster=" + ",".join(f"n{other}={self.peer_url(other)}" for other in side)]
+                    "--initial-cluster=" + ",".join(f"n{other}={self.peer_url(other)}" for other in side), *flags]
             with open(self.home / f"n{member}.log", "ab") as log:
                 self.running[member] = subprocess.Popen(line, cwd=self.home, stdout=log, stderr=log)
 

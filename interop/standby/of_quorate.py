@@ -43,6 +43,8 @@ def mirror(both: Clusters, load: Load) -> None:
     credentials.write_text("root:secret\n")
     agree(both)
     assert "is a standby" in both.ctl("put", "k", "v")
+    both.must(0, "kv/compaction", revision=both.must(0, "kv/put", key=encoded("k"))["header"]["revision"])
+    until("agreement without a history", lambda: both.ctl("standby", "status", "--compare").count(": agrees") == len(both.sources))
     with load.running():
         for member in (0, both.leader(both.standbys)):
             load.await_entries(load.entries // 4)

@@ -113,6 +113,7 @@ def kills(both: Clusters, load: Load) -> None:
     until("the metric", lambda: both.metric(both.standbys[0], "quorate_standby_members_agreeing") == 3)
     both.must(both.leader(both.sources), "cluster/member/promote", ID=learner)
     until("the finding", lambda: "as a voter" in both.ctl("doctor") and both.logged(both.standbys, "was promoted"))
+    until("the refusal", lambda: "promoted standby" in both.ctl("standby", "take-over", "--own-addresses", "--dry-run"))
     both.must(0, "cluster/member/remove", ID=learner)
     until("the removal", lambda: "etcd has no member" in both.ctl("standby", "status"))
 

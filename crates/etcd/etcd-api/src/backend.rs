@@ -155,6 +155,11 @@ pub trait Backend: Clone + Send + Sync + 'static {
         false
     }
 
+    /// The reason why this member takes no writes, if it is a standby's or was given a source.
+    fn standby_refusal(&self) -> Option<quorate_etcd_kv::standby::StandbyRefusal> {
+        None
+    }
+
     /// The cluster's members, as last applied here.
     fn members(&self) -> Vec<Member>;
 

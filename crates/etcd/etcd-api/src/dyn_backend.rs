@@ -70,6 +70,7 @@ dyn_backend! {
     fn status() -> Status;
     fn leaderless_for() -> Option<Duration>;
     fn is_witness() -> bool;
+    fn standby_refusal() -> Option<quorate_etcd_kv::standby::StandbyRefusal>;
     fn members() -> Vec<Member>;
     fn lease_count() -> usize;
     fn key_count() -> Option<i64>;

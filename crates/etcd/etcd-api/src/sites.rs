@@ -168,18 +168,19 @@ impl Front {
         spans: impl FnOnce() -> Vec<SiteSpan>,
         wanted: impl Fn(Access<'_>) -> Result<(), ReadError>,
     ) -> Result<Option<Box<SiteTicket>>, ServerError> {
-        // A standby's state is behind its source's by an unknown time.
-        if let Some(refusal) = self.backend.reader().standby_refusal()
+        if self.wish.is_none() {
+            self.settle(serializable).await?;
+        }
+        // A standby's state is behind its source's by an unknown time. Only a settled member knows
+        // whether it is one.
+        if let Some(refusal) = self.backend.standby_refusal()
             && !self.is_for_probe
             && (!serializable || refusal == quorate_etcd_kv::standby::StandbyRefusal::Loading)
         {
             return Err(ServerError::Request(refusal.into()));
         }
-        if self.wish.is_none() {
-            self.settle(serializable).await?;
-            if serializable || self.is_for_probe {
-                return Ok(None);
-            }
+        if self.wish.is_none() && (serializable || self.is_for_probe) {
+            return Ok(None);
         }
         let Some(layer) = self.site_layer()? else { return Ok(None) };
         self.permitted(wanted)?;

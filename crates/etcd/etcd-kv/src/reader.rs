@@ -79,6 +79,16 @@ impl Reader {
         self.raised.standby.refusal
     }
 
+    /// As [`Reader::standby_refusal`], for a member that was given a source. An unused key space is
+    /// about to become a standby, and a used one never will.
+    pub fn refusal_with_source(&self) -> Option<crate::standby::StandbyRefusal> {
+        use crate::standby::StandbyRefusal::{Loading, NotEmpty};
+        if self.raised.standby.has_record {
+            return self.standby_refusal();
+        }
+        Some(if self.revision() == 1 && self.auth().revision() == 1 { Loading } else { NotEmpty })
+    }
+
     /// The record of a cluster that is or was a standby.
     ///
     /// # Errors

@@ -33,7 +33,7 @@ use quorate_etcd_api::{
     metrics::Metrics,
     standby::{SourceConfig, StandbyConfig},
 };
-use quorate_etcd_kv::standby::StandbyRecord;
+use quorate_etcd_kv::standby::{StandbyRecord, StandbyRefusal};
 use quorate_etcd_server::Handle;
 use tokio::runtime;
 
@@ -66,7 +66,7 @@ impl StandbyDriver {
     /// Starts the driver and its thread, which runs until the process ends.
     ///
     /// # Errors
-    /// The learner's address cannot be bound; the system gives no thread.
+    /// The member has a source and data of its own; the learner's address cannot be bound; the system gives no thread.
     pub fn start(
         handle: Handle,
         config: Option<&StandbyConfig>,
@@ -74,6 +74,9 @@ impl StandbyDriver {
         bcrypt_cost: u32,
         metrics: &Metrics,
     ) -> io::Result<Arc<Self>> {
+        if let Some(refusal @ StandbyRefusal::NotEmpty) = handle.standby_refusal() {
+            return Err(io::Error::other(refusal));
+        }
         let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
         let source = config.map(|config| open_source(config, runtime.handle())).transpose()?;
         let driver = Arc::new(Self {

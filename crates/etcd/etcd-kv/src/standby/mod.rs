@@ -51,7 +51,9 @@ pub enum StandbyRefusal {
     #[error("this cluster is not a standby")]
     NotStandby,
     /// Only an unused key space becomes a standby.
-    #[error("this cluster has data of its own: start a standby from empty data directories")]
+    #[error(
+        "this cluster has data of its own, and is no standby: to serve that data, remove the --standby-* flags; a standby starts from empty data directories"
+    )]
     NotEmpty,
     /// A batch or a step of a base does not continue at the record's position.
     #[error("the standby is not at the position that this change continues from")]

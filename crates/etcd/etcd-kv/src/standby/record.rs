@@ -203,6 +203,8 @@ pub(crate) struct StandbyGate {
     pub refusal: Option<StandbyRefusal>,
     /// It serves, and the next change is its first.
     pub is_unwritten: bool,
+    /// It is or was a standby.
+    pub has_record: bool,
 }
 
 impl StandbyGate {
@@ -216,7 +218,7 @@ impl StandbyGate {
             Phase::Following => Some(StandbyRefusal::Loading),
             Phase::Serving => None,
         };
-        Self { refusal, is_unwritten: refusal.is_none() && !record.is_written }
+        Self { refusal, is_unwritten: refusal.is_none() && !record.is_written, has_record: true }
     }
 }
 

@@ -133,7 +133,9 @@ fn alarm(action: AlarmAction, kind: pb::AlarmType, member_id: u64) -> Command {
 #[test]
 fn only_an_unused_key_space_becomes_a_standby() {
     let mut used = Standby::unused(None);
+    assert_eq!(used.store.reader().refusal_with_source(), Some(StandbyRefusal::Loading));
     used.apply(put("a")).unwrap();
+    assert_eq!(used.store.reader().refusal_with_source(), Some(StandbyRefusal::NotEmpty));
     let begun = used.apply(StandbyChange::Begin("etcd".into()));
     assert_eq!(begun, Err(StandbyRefusal::NotEmpty.into()));
 }

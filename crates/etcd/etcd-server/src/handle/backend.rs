@@ -227,6 +227,10 @@ impl Backend for Handle {
         Some(Duration::from_nanos(self.0.host.clock.now().since(since)))
     }
 
+    fn standby_refusal(&self) -> Option<quorate_etcd_kv::standby::StandbyRefusal> {
+        self.refusal_of(&self.0.state.reader.load())
+    }
+
     fn is_witness(&self) -> bool {
         self.0.host.identity.me.is_witness()
     }

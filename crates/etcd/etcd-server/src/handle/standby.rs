@@ -46,14 +46,10 @@ impl Handle {
         Ok(())
     }
 
-    /// The reason why `reader` takes no writes. A member with a source counts as loading until its
-    /// leader has made the unused key space a standby.
-    pub fn standby_refusal(&self, reader: &Reader) -> Option<StandbyRefusal> {
-        reader.standby_refusal().or_else(|| {
-            let is_unused = reader.revision() == 1 && reader.auth().revision() == 1;
-            let awaits = self.0.config.standby.is_some() && is_unused;
-            (awaits && matches!(reader.standby(), Ok(None))).then_some(StandbyRefusal::Loading)
-        })
+    /// The reason why `reader` takes no writes at this member.
+    pub(super) fn refusal_of(&self, reader: &Reader) -> Option<StandbyRefusal> {
+        let has_source = self.0.config.standby.is_some();
+        if has_source { reader.refusal_with_source() } else { reader.standby_refusal() }
     }
 
     /// The URLs at which this member listens once its standby has taken over.
@@ -63,7 +59,7 @@ impl Handle {
 
     /// The state machine refuses a write again; this keeps it out of the log.
     pub(super) fn refuse_if_standby(&self) -> Result<(), ServerError> {
-        let refusal = self.standby_refusal(&self.0.state.reader.load());
+        let refusal = self.refusal_of(&self.0.state.reader.load());
         refusal.map_or(Ok(()), |refusal| Err(ServerError::Request(refusal.into())))
     }
 
@@ -72,7 +68,7 @@ impl Handle {
     /// # Errors
     /// [`StandbyRefusal::Loading`].
     pub fn refuse_if_loading(&self, reader: &Reader) -> Result<(), ServerError> {
-        let refusal = self.standby_refusal(reader);
+        let refusal = self.refusal_of(reader);
         let refusal = refusal.filter(|refusal| *refusal == StandbyRefusal::Loading);
         refusal.map_or(Ok(()), |refusal| Err(ServerError::Request(refusal.into())))
     }

@@ -134,9 +134,11 @@ impl QuorateSource {
     async fn hash_of(&self, cluster_id: u64, listed: &pb::Member, revision: i64) -> Result<HashKv> {
         let member = self.connect_to(cluster_id, listed).await?;
         let request = pb::HashKvRequest { revision };
-        let pb::HashKvResponse { hash, compact_revision, .. } =
+        let pb::HashKvResponse { header, hash, compact_revision, .. } =
             member.call_within(HASH_TIMEOUT, "/etcdserverpb.Maintenance/HashKV", &request).await?;
-        Ok(HashKv { hash, compact_revision, hash_revision: revision })
+        let newest = header.unwrap_or_default().revision;
+        let hash_revision = if revision == 0 { newest } else { revision };
+        Ok(HashKv { hash, compact_revision, hash_revision })
     }
 }
 

@@ -315,7 +315,7 @@ impl Server {
         )?;
         let addresses = config.listen_takeover.clone();
         let takeover = takeover::TakeoverListener::start(handle.clone(), front.port(), addresses)
-            .context("start a thread")?;
+            .context("use --listen-takeover-urls")?;
         let tikv = tikv.map(|tikv| {
             let driven = tikv.clone();
             spawn(exit, "tikv", move || driven.drive(&directories)).map(|thread| (tikv, thread))

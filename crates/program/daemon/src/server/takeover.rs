@@ -12,7 +12,7 @@ use quorate_etcd_api::{
     backend::Backend,
     serve::{ClientPort, ListenAddress},
 };
-use quorate_etcd_kv::standby::Phase;
+use quorate_etcd_kv::standby::{Phase, StandbyRefusal};
 use quorate_etcd_server::Handle;
 
 /// The interval between looks at the phase. It adds to the pause of a take-over.
@@ -28,7 +28,8 @@ pub(super) struct TakeoverListener {
 }
 
 impl TakeoverListener {
-    /// Starts the thread, unless there are no `addresses`.
+    /// Starts the thread, unless there are no `addresses`. Refuses a member that would never open
+    /// them.
     pub(super) fn start(
         handle: Handle,
         port: ClientPort,
@@ -36,6 +37,11 @@ impl TakeoverListener {
     ) -> io::Result<Option<Self>> {
         if addresses.is_empty() {
             return Ok(None);
+        }
+        if handle.reader().refusal_with_source() == Some(StandbyRefusal::NotEmpty) {
+            return Err(io::Error::other(
+                "this cluster has data of its own and was never a standby, as after a restore: to serve at these URLs, move them to --listen-client-urls",
+            ));
         }
         let (alive, dropped) = mpsc::channel();
         let follow = move || {

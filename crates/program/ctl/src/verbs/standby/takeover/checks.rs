@@ -4,10 +4,11 @@ use std::time::Instant;
 
 use anyhow::{Context, bail, ensure};
 use quorate_etcd_kv::standby::{Comparison, SourceMember, StandbyRecord, Verdict};
+use quorate_etcd_proto::etcdserverpb::AlarmRequest;
 
 use super::{
     Command, FORCED_REVISIONS, addresses, look, say,
-    source::{Probe, Source},
+    source::{Probe, Source, failed},
     until,
 };
 
@@ -18,8 +19,14 @@ const COMPARISONS_MAX: usize = 5;
 impl Command<'_> {
     /// Checks all that can be checked before the fence, and notes the source's members.
     pub(super) async fn check(&mut self) -> anyhow::Result<()> {
+        let own = self.session.unary(&AlarmRequest::default()).await.map_err(failed)?;
+        ensure!(own.alarms.is_empty(), "the standby has an alarm: see `alarm list`, and clear it");
         let comparison = self.agreement().await?;
         let members = self.source.members(&compared_members(Some(&comparison))).await?;
+        // The hook would run for it, and a promoted standby would never stop listening.
+        if let Some(SourceMember { id, .. }) = members.iter().find(|it| it.name.is_empty()) {
+            bail!("the source's voter {id:x} has not started, or is a promoted standby: remove it");
+        }
         if !self.args.own_addresses {
             addresses::check(self.session, &members).await?;
         }
@@ -81,6 +88,16 @@ impl Command<'_> {
             known.saturating_sub(record.position)
         ));
         say(&format!("the revision will rise by {FORCED_REVISIONS}, and history is compacted"));
+        Ok(())
+    }
+
+    /// The standby may reach a source that this host does not, or that advertises other URLs.
+    pub(super) async fn check_lost_to_standby(&self) -> anyhow::Result<()> {
+        ensure!(
+            look(self.session, true, self.args.timeout).await.is_err(),
+            "the standby still reaches its source: stop every member there, or take over without \
+             --force from a host that reaches them"
+        );
         Ok(())
     }
 

@@ -139,15 +139,20 @@ impl<'a> Command<'a> {
         goal: Goal,
         args: TakeOverArgs,
     ) -> anyhow::Result<(Self, Plan)> {
-        let (record, _) = look(session, false, session.global.command_timeout).await?;
+        let (record, status) = look(session, false, session.global.command_timeout).await?;
         let mut takeover = record.takeover.clone().unwrap_or_default();
         let (phase, is_written) = (takeover.stage(), record.is_written);
-        let plan =
-            Plan::new(goal, Standby { phase, holds_fence: record.holds_fence(), is_written })?;
+        let source = Source::new(session, record.source_id);
+        let mut holds_fence = record.holds_fence();
+        // A standby that has ceased to follow does not learn that its fence was cleared.
+        if holds_fence && goal != Goal::GoBack && matches!(phase, Phase::Stopping | Phase::Drained)
+        {
+            holds_fence = !source.has_left_fence(&takeover, status.revision).await;
+        }
+        let plan = Plan::new(goal, Standby { phase, holds_fence, is_written })?;
         if phase == Phase::Following && goal != Goal::GoBack {
             takeover.members = checks::known_members(&record);
         }
-        let source = Source::new(session, record.source_id);
         let command = Self {
             session,
             source,
@@ -213,7 +218,10 @@ impl<'a> Command<'a> {
             Step::Check => self.check().await?,
             Step::CheckLost => self.check_lost().await?,
             Step::Enter(stage) => self.enter(stage, 0).await?,
-            Step::EnterForced => self.enter(Phase::Serving, FORCED_REVISIONS).await?,
+            Step::EnterForced => {
+                self.check_lost_to_standby().await?;
+                self.enter(Phase::Serving, FORCED_REVISIONS).await?;
+            }
             Step::Fence => {
                 self.source.alarm(&members, AlarmAction::Activate, fence).await?;
                 say("fenced the source's writes");

@@ -1,9 +1,9 @@
 //! A take-over's calls to the source, and its probes of the source's addresses.
 
-use std::io::ErrorKind;
+use std::{io::ErrorKind, time::Duration};
 
 use anyhow::{Context, anyhow, bail, ensure};
-use quorate_etcd_kv::standby::SourceMember;
+use quorate_etcd_kv::standby::{SourceMember, Takeover};
 use quorate_etcd_proto::etcdserverpb::{self as pb, AlarmType, alarm_request::AlarmAction};
 use tokio::net::TcpStream;
 use tonic::codegen::http::Uri;
@@ -12,6 +12,9 @@ use crate::client::{
     channel::Channel,
     session::{CallError, Session},
 };
+
+/// The longest wait for the alarms of a source that may have no quorum.
+const ALARMS_WAIT: Duration = Duration::from_secs(1);
 
 /// The result of connecting to an address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -157,6 +160,26 @@ impl Source {
             probes.push((url.as_str(), probe));
         }
         probes
+    }
+
+    /// Whether a member that runs has a revision beyond the standby's, or lacks the fence.
+    pub(super) async fn has_left_fence(&self, takeover: &Takeover, revision: i64) -> bool {
+        for member in &takeover.members {
+            if self.probe(member).await.iter().all(|(_, probe)| *probe != Probe::Accepts) {
+                continue;
+            }
+            let Ok((channel, status)) = self.reach(member).await else { continue };
+            if status.header.is_some_and(|header| header.revision > revision) {
+                return true;
+            }
+            if status.leader != 0 {
+                let listed = channel.unary_within(ALARMS_WAIT, &pb::AlarmRequest::default()).await;
+                if let Ok(pb::AlarmResponse { alarms, .. }) = listed {
+                    return alarms.iter().all(|alarm| alarm.member_id != takeover.fence);
+                }
+            }
+        }
+        false
     }
 
     /// Raises or clears the alarm `fence`.
