@@ -3,11 +3,17 @@
 mod status;
 mod takeover;
 
+use std::time::Duration;
+
 use clap::Subcommand;
 use quorate_cli_common::CliError;
-use quorate_etcd_kv::standby::{StandbyCall, StandbyRequest, StatusCall};
+use quorate_etcd_kv::standby::{StandbyCall, StandbyRequest, StandbyStatus, StatusCall};
 
-use crate::client::{rpc::NO_TIMEOUT, session::Session};
+use crate::client::{
+    cause::Cause,
+    rpc::NO_TIMEOUT,
+    session::{CallError, Session},
+};
 
 /// `standby`
 #[derive(Debug, Subcommand)]
@@ -30,12 +36,24 @@ pub(crate) async fn run(session: &Session, verb: StandbyVerb) -> Result<(), CliE
         StandbyVerb::TakeOver(args) => Box::pin(takeover::take_over(session, args)).await,
         StandbyVerb::GoBack(args) => Box::pin(takeover::go_back(session, args)).await,
         StandbyVerb::Status { compare } => {
-            let call = Some(StandbyCall::Status(StatusCall { compare }));
             // Hashing takes as long as the history is; the member limits the wait for its source.
             let timeout = if compare { NO_TIMEOUT } else { session.global.command_timeout };
-            let channel = session.connect().await?;
-            let status = channel.unary_within(timeout, &StandbyRequest { call }).await?;
-            status::show(session, status, compare)
+            status::show(session, ask(session, compare, timeout).await?, compare)
         }
     }
+}
+
+/// Asks for the status. The default endpoint is often the source's.
+async fn ask(
+    session: &Session,
+    compare: bool,
+    timeout: Duration,
+) -> Result<StandbyStatus, CallError> {
+    let request = StandbyRequest { call: Some(StandbyCall::Status(StatusCall { compare })) };
+    session.connect().await?.unary_within(timeout, &request).await.map_err(|mut error| {
+        if matches!(error.cause, Cause::Unimplemented) {
+            error.text.push_str(": --endpoints must name the standby, and not its source");
+        }
+        error
+    })
 }

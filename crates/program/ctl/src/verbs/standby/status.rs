@@ -92,6 +92,10 @@ impl Answer for Shown {
         out.line(format_args!("phase: {}", self.phase()));
         out.line(format_args!("source: {source_kind}, cluster {source_id:x}"));
         out.line(format_args!("position: entry {position}, revision {}", self.revision));
+        // The last reports of the source would look current.
+        if self.record.phase() == Phase::Serving {
+            return;
+        }
         if let Some(seen) = self.record.observation.as_ref().filter(|it| !it.version.is_empty()) {
             let (age, version) = (self.age(seen.time_ms), &seen.version);
             out.line(format_args!("version: {version}"));

@@ -18,8 +18,8 @@ use anyhow::{Context, ensure};
 use clap::Args;
 use quorate_cli_common::{CliError, flags, output};
 use quorate_etcd_kv::standby::{
-    Advance, SourceMember, StandbyCall, StandbyRecord, StandbyRequest, StandbyStatus, StatusCall,
-    Takeover, TakeoverStage as Phase,
+    Advance, SourceMember, StandbyCall, StandbyRecord, StandbyRequest, StandbyStatus, Takeover,
+    TakeoverStage as Phase,
 };
 use quorate_etcd_proto::etcdserverpb::alarm_request::AlarmAction;
 
@@ -332,9 +332,7 @@ async fn look(
     compare: bool,
     timeout: Duration,
 ) -> anyhow::Result<(StandbyRecord, StandbyStatus)> {
-    let request = StandbyRequest { call: Some(StandbyCall::Status(StatusCall { compare })) };
-    let channel = session.connect().await.map_err(failed)?;
-    let mut status = channel.unary_within(timeout, &request).await.map_err(failed)?;
+    let mut status = super::ask(session, compare, timeout).await.map_err(failed)?;
     Ok((status.record.take().context("--endpoints must name a standby")?, status))
 }
 
