@@ -295,7 +295,7 @@ impl Archiver {
             {
                 Err(Error::WouldExpose(cursor.history))
             }
-            found => Ok(found),
+            found @ (Found::End(_) | Found::Gap(_) | Found::Nothing) => Ok(found),
         }
     }
 
