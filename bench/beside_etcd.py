@@ -2,7 +2,7 @@
 
     python3 bench/beside_etcd.py target/release/quorate /path/to/etcd
 
-It wants a quiet machine for about seven minutes. It rewrites `docs/beside-etcd.jsonl`, the chart
+It wants a quiet machine for about five minutes. It rewrites `docs/beside-etcd.jsonl`, the chart
 `docs/beside-etcd.svg`, the marked tables of `docs/performance.md` and the README's lines on rate and failover.
 """
 import argparse
