@@ -16,12 +16,17 @@ pub struct RealVfs;
 struct RealFile(File);
 
 #[derive(Debug)]
-struct RealLock {
-    /// Closing this file releases the lock.
-    _file: File,
-}
+struct RealLock(File);
 
 impl VfsLock for RealLock {}
+
+impl Drop for RealLock {
+    /// Closing is not enough: a child process shares the descriptor, and so the lock, until `exec`.
+    fn drop(&mut self) {
+        // After an error, the last close still releases it.
+        let _ = self.0.unlock();
+    }
+}
 
 impl Vfs for RealVfs {
     fn open(&self, path: &Path, open: Open) -> io::Result<Box<dyn VfsFile>> {
@@ -72,7 +77,7 @@ impl Vfs for RealVfs {
         options.write(true).create(true).truncate(false);
         let file = options.open(path)?;
         match file.try_lock() {
-            Ok(()) => Ok(Box::new(RealLock { _file: file })),
+            Ok(()) => Ok(Box::new(RealLock(file))),
             Err(TryLockError::WouldBlock) => {
                 Err(io::Error::new(io::ErrorKind::WouldBlock, "in use by another process"))
             }
@@ -290,6 +295,17 @@ mod tests {
         let held = RealVfs.lock(&path).unwrap();
         let refused = RealVfs.lock(&path).unwrap_err();
         assert_eq!(refused.kind(), io::ErrorKind::WouldBlock);
+        drop(held);
+        RealVfs.lock(&path).unwrap();
+    }
+
+    #[test]
+    fn dropped_lock_is_free_while_a_child_has_its_descriptor() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("LOCK");
+        let held = RealLock(File::create(&path).unwrap());
+        held.0.try_lock().unwrap();
+        let _inherited = held.0.try_clone().unwrap();
         drop(held);
         RealVfs.lock(&path).unwrap();
     }

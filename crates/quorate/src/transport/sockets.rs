@@ -2,7 +2,6 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::TcpListener,
     sync::Arc,
     time::Duration,
 };
@@ -10,7 +9,7 @@ use std::{
 use anyhow::Context;
 use parking_lot::{Mutex, RwLock};
 use quorate_host::Peers;
-use quorate_net::{Damaged, Limits, PeerEvent, Tls, Transport};
+use quorate_net::{Damaged, Limits, PeerEvent, PeerListener, Tls, Transport};
 use quorate_node::PeerMessage;
 use quorate_raft::{GroupId, NodeId};
 
@@ -23,7 +22,7 @@ const TLS_SCHEME: &str = "https://";
 #[derive(Debug)]
 pub(super) struct Sockets {
     tls: Option<Arc<Tls>>,
-    listeners: Mutex<Vec<TcpListener>>,
+    listeners: Mutex<Vec<PeerListener>>,
     transport: RwLock<Option<Transport>>,
 }
 
@@ -72,7 +71,7 @@ impl Link for Sockets {
 
     fn listen(&self, config: &Config) -> anyhow::Result<()> {
         if let Some(address) = config.listen() {
-            let listener = TcpListener::bind(address);
+            let listener = PeerListener::bind_tcp(address);
             let listener = listener.with_context(|| format!("listen for peers on {address}"))?;
             self.listeners.lock().push(listener);
         }

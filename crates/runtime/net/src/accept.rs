@@ -40,12 +40,12 @@ use crate::{
 /// Accepts connections until the transport stops.
 pub(crate) fn listen(shared: &Arc<Shared>, listener: &PeerListener) {
     loop {
-        let accepted = listener.0.accept();
+        let accepted = listener.socket.accept();
         if shared.stopping.load(SeqCst) {
             return;
         }
         match accepted {
-            Ok((stream, _)) => take(shared, stream, listener.1),
+            Ok((stream, _)) => take(shared, stream, listener.security),
             Err(error) => {
                 warn!(%error, "could not accept a peer connection");
                 shared.pause();

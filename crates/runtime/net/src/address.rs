@@ -39,7 +39,12 @@ impl Security {
 
 /// A socket that listens for peers. Dropping it removes its socket file, if any.
 #[derive(Debug)]
-pub struct PeerListener(pub(crate) Socket, pub(crate) Security);
+pub struct PeerListener {
+    pub(crate) socket: Socket,
+    pub(crate) security: Security,
+    /// Whether its creator may still be using a duplicate of the socket.
+    is_shared: bool,
+}
 
 impl PeerListener {
     /// Listens on `address`, with TLS if the scheme asks for it. A stale socket file is replaced.
@@ -52,17 +57,26 @@ impl PeerListener {
             None => TcpListener::bind(place(address)).map(Socket::from),
         };
         bound
-            .map(|socket| Self(socket, Security::of(address)))
+            .map(|socket| Self { socket, security: Security::of(address), is_shared: false })
             .map_err(|source| Error::Listen { address: address.to_owned(), source })
+    }
+
+    /// Listens on `host:port`, with TLS if the transport has it.
+    ///
+    /// # Errors
+    /// The address cannot be bound.
+    pub fn bind_tcp(address: impl ToSocketAddrs) -> io::Result<Self> {
+        let socket = TcpListener::bind(address)?.into();
+        Ok(Self { socket, security: Security::Tls, is_shared: false })
     }
 
     /// Unblocks the accept thread.
     pub(crate) fn wake(&self) {
-        let Ok(local) = self.0.local_addr() else { return };
+        let Ok(local) = self.socket.local_addr() else { return };
         if let Some(local) = local.as_socket() {
             // Connect instead of shutting down: the listener's creator may still be using it.
             let _ = TcpStream::connect_timeout(&reachable(local), LOCAL_WAIT);
-        } else if self.0.shutdown(std::net::Shutdown::Both).is_err() {
+        } else if self.socket.shutdown(std::net::Shutdown::Both).is_err() {
             // Shutdown works even if the socket file is gone, but only on Linux.
             let _ = connect_unix(&local, LOCAL_WAIT);
         }
@@ -72,16 +86,21 @@ impl PeerListener {
 /// Such a listener uses TLS if the transport has it.
 impl From<TcpListener> for PeerListener {
     fn from(listener: TcpListener) -> Self {
-        Self(listener.into(), Security::Tls)
+        Self { socket: listener.into(), security: Security::Tls, is_shared: true }
     }
 }
 
 #[cfg(unix)]
 impl Drop for PeerListener {
     fn drop(&mut self) {
-        if let Some(path) = self.0.local_addr().ok().as_ref().and_then(SockAddr::as_pathname) {
+        if let Some(path) = self.socket.local_addr().ok().as_ref().and_then(SockAddr::as_pathname) {
             // A leftover file is replaced at the next start.
             let _ = std::fs::remove_file(path);
+        }
+        if !self.is_shared {
+            // A child process shares the descriptor until `exec`, and would keep the port taken.
+            // Only Linux shuts a listener down.
+            let _ = self.socket.shutdown(std::net::Shutdown::Both);
         }
     }
 }
@@ -164,4 +183,20 @@ fn reachable(address: SocketAddr) -> SocketAddr {
         ip @ (IpAddr::V4(_) | IpAddr::V6(_)) => ip,
     };
     SocketAddr::new(ip, address.port())
+}
+
+#[cfg(test)]
+#[cfg(target_os = "linux")]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dropped_listener_ends_while_a_child_has_its_descriptor() {
+        let listener = PeerListener::bind_tcp("127.0.0.1:0").unwrap();
+        let inherited = listener.socket.try_clone().unwrap();
+        inherited.set_nonblocking(true).unwrap();
+        assert_eq!(inherited.accept().unwrap_err().kind(), io::ErrorKind::WouldBlock);
+        drop(listener);
+        assert_eq!(inherited.accept().unwrap_err().kind(), io::ErrorKind::InvalidInput);
+    }
 }

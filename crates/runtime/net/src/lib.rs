@@ -174,7 +174,7 @@ impl Transport {
     ) -> Result<Self, Error> {
         let listeners: Vec<Arc<PeerListener>> =
             listeners.into_iter().map(|listener| Arc::new(listener.into())).collect();
-        let is_plain = listeners.iter().any(|listener| listener.1 == Security::Plain);
+        let is_plain = listeners.iter().any(|listener| listener.security == Security::Plain);
         let security = if is_plain { Security::Plain } else { Security::Tls };
         let peers = config.peers.clone();
         let shared = Arc::new(Shared::new(config, security, Box::new(door), Box::new(inbox)));
@@ -314,7 +314,7 @@ impl Transport {
 
     /// The bound TCP addresses, with the ports that the system chose for port 0.
     pub fn addresses(&self) -> Vec<SocketAddr> {
-        self.listeners.iter().filter_map(|it| it.0.local_addr().ok()?.as_socket()).collect()
+        self.listeners.iter().filter_map(|it| it.socket.local_addr().ok()?.as_socket()).collect()
     }
 
     /// Sets the removed members. A removed member that dials in is informed of its removal.
