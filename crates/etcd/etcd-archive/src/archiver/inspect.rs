@@ -12,7 +12,7 @@ impl Archiver {
     /// Lists the history from its newest base on. If that base or a later segment is lost, there is
     /// no [`base`](Self::base) afterwards. If another cluster has written, a new history begins.
     pub fn inspect(&mut self, origin: &dyn Origin, now_ms: u64) -> Result<(), Error> {
-        self.confirm()?;
+        self.confirm(origin)?;
         let (Some(cursor), usable) = (&self.cursor, self.base()) else { return Ok(()) };
         let from = usable.map_or(cursor.since_index, |it| it.index).min(cursor.inspected_index);
         let (target, history) = (&*self.target, cursor.history.clone());

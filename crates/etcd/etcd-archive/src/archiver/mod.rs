@@ -148,12 +148,20 @@ impl Archiver {
     }
 
     /// Forgets a history that the target has lost, as when its disk was replaced or unmounted.
-    pub fn confirm(&mut self) -> Result<(), Error> {
-        if let Some(history) = self.history()
-            && self.target.get(&names::marker(history))?.is_none()
-        {
+    ///
+    /// A history that still has a base gets its marker back, without which no restore finds it. The
+    /// marker is its oldest object, and so the first that a bucket's rule of expiry removes.
+    pub fn confirm(&mut self, origin: &dyn Origin) -> Result<(), Error> {
+        let Some(Cursor { history, position, .. }) = &self.cursor else { return Ok(()) };
+        if self.target.get(&names::marker(history))?.is_some() {
+            return Ok(());
+        }
+        if self.target.list(&names::bases(history), "")?.names.is_empty() {
             tracing::error!(history, "the archive's target has lost this cluster's history");
             self.forget();
+        } else {
+            self.put_marker(origin, history, *position)?;
+            tracing::warn!(history, "the history's marker was lost, and has been written again");
         }
         Ok(())
     }
@@ -338,11 +346,21 @@ impl Archiver {
     fn begin(&self, origin: &dyn Origin, now_ms: u64) -> Result<Cursor, Error> {
         origin.catch_up()?;
         let history = names::new_history(now_ms, origin.cluster_id(), origin.random());
-        let (last, directories) = (origin.head(), origin.directories()?);
-        let marker = Head { name: names::marker(&history), last, directories, ..Head::default() };
-        object::put(&*self.target, self.recipients.as_deref(), marker, &[])?;
+        let last = origin.head();
+        self.put_marker(origin, &history, last)?;
         tracing::info!(history, revision = last.revision, "began a new history in the archive");
         Ok(Cursor::at(history, last, None))
+    }
+
+    fn put_marker(
+        &self,
+        origin: &dyn Origin,
+        history: &str,
+        last: FeedPosition,
+    ) -> Result<(), Error> {
+        let (name, directories) = (names::marker(history), origin.directories()?);
+        let marker = Head { name, last, directories, ..Head::default() };
+        object::put(&*self.target, self.recipients.as_deref(), marker, &[]).map(drop)
     }
 }
 

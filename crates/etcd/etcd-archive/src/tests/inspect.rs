@@ -28,6 +28,19 @@ fn leader_notices_each_lost_object_that_the_newest_state_needs() {
 }
 
 #[test]
+fn history_that_loses_only_its_marker_stays_listed() {
+    let mut world = World::begun();
+    world.archive_put();
+    let markers = world.target.names("histories/");
+    world.target.objects().by_name.remove(&markers[0]);
+    assert_eq!(inspect(&mut world), (true, 0));
+    world.elect(1);
+    world.archive_put();
+    assert_eq!(world.target.names("histories/"), markers);
+    assert_eq!(world.stretches(), [(true, 1, 3)]);
+}
+
+#[test]
 fn inspections_spare_a_slow_base_and_the_segments_of_other_members() {
     let mut world = World::new(Arc::default(), None, 0);
     world.round().unwrap();

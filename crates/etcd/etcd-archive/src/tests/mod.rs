@@ -182,7 +182,8 @@ fn history_with_a_damaged_end_or_without_its_marker_is_begun_anew() {
     world.base().unwrap();
     assert_eq!(world.target.names("histories/").len(), 2);
     world.target.objects().by_name.clear();
-    world.members[1].1.confirm().unwrap();
+    let (member, archiver) = &mut world.members[1];
+    archiver.confirm(member).unwrap();
     world.base().unwrap();
     world.archive_put();
     assert_eq!(world.stretches(), [(true, 2, 3)]);

@@ -246,7 +246,7 @@ impl Segments {
             self.archiver.inspect(&self.member, now_ms())?;
             leading.inspected = Instant::now();
         } else if leading.is_failing {
-            self.archiver.confirm()?;
+            self.archiver.confirm(&self.member)?;
         }
         let may_skip = leading.since.elapsed() >= FILL_WAIT;
         self.archiver.lead(&self.member, now_ms(), milliseconds(self.shared.idle), may_skip)?;
