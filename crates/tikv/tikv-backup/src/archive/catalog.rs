@@ -78,18 +78,17 @@ impl RegionArchive {
         })
     }
 
-    /// Whether the target lists the base of the timestamp `base`, and all increments from there up
-    /// to `timestamp`.
-    ///
-    /// # Errors
-    /// The target's.
-    pub fn is_complete(&self, base: u64, timestamp: u64) -> Result<bool> {
+    /// The base of the timestamp `base`, if the target lists it and all increments from there up to
+    /// `timestamp`.
+    pub(super) fn base_leading_to(&self, base: u64, timestamp: u64) -> Result<Option<Entry>> {
         let (bases, increments) = (self.entries(BASES, base)?, self.entries(CHANGES, base)?);
         let catalog = RegionCatalog { bases, increments, is_expected: true };
-        let Some(first) = catalog.bases.first().filter(|it| it.timestamp == base) else {
-            return Ok(false);
-        };
-        Ok(catalog.chain(*first).last().map_or(base, |last| last.timestamp) >= timestamp)
+        let end = |first| catalog.chain(first).last().map_or(base, |last| last.timestamp);
+        Ok(catalog
+            .bases
+            .first()
+            .copied()
+            .filter(|it| it.timestamp == base && end(*it) >= timestamp))
     }
 
     /// The objects of a folder from `timestamp` on, ascending.
@@ -147,6 +146,17 @@ impl RegionCatalog {
         None
     }
 
+    /// The way to the newest state, if etcd's keys end at `timestamp`. Timestamps never fall, so
+    /// they stay ahead of a clock that was set back: an archive that goes on for more than
+    /// `lead_max` is restored to its own end.
+    pub fn latest(&self, timestamp: u64, slack: u64, lead_max: u64) -> Option<RegionMoment> {
+        if self.has_increment_after(timestamp.saturating_add(lead_max)) {
+            self.moment(u64::MAX, u64::MAX)
+        } else {
+            self.moment(timestamp, slack)
+        }
+    }
+
     /// The increments that follow a base without a gap. Those of two writers may overlap.
     fn chain(&self, base: Entry) -> impl Iterator<Item = Entry> {
         let mut covered = base.timestamp;
@@ -192,6 +202,15 @@ mod tests {
         let oldest = |bases, retention| oldest_needed(bases, retention, 10).map(|it| it.timestamp);
         assert_eq!([10, 25, 41].map(|age| oldest(&bases, age)), [Some(40), Some(20), None]);
         assert_eq!(oldest(&bases[..4], 5), Some(20), "a base counts from its completion");
+    }
+
+    #[test]
+    fn latest_regions_are_not_cut_at_a_clock_that_is_behind() {
+        let increments = [(10, 20), (20, 900), (900, 910), (920, 930)];
+        let whole = catalog(&[(12, 15)], &increments[..3]);
+        let found = [30, 907, 915, 916].map(|end| whole.latest(end, 5, 3).map(|it| it.timestamp));
+        assert_eq!(found, [Some(910), Some(907), Some(910), None]);
+        assert!(catalog(&[(12, 15)], &increments).latest(30, 5, 3).is_none(), "it ends in a gap");
     }
 
     #[test]

@@ -119,6 +119,14 @@ impl RegionArchive {
         self.delete_before(PARTS, first_stamp)
     }
 
+    /// The text of a failure for a finding, which any user may read. Errors of requests put keys
+    /// and the bounds of regions in quotes, so all from the first quote to the last is left out.
+    pub fn without_keys(failure: &str) -> String {
+        let Some((before, rest)) = failure.split_once('"') else { return failure.to_owned() };
+        let before = before.strip_suffix('b').unwrap_or(before);
+        format!("{before}(hidden){}", rest.rsplit_once('"').map_or("", |(_, after)| after))
+    }
+
     fn delete_before(&self, folder: &str, timestamp: u64) -> Result<()> {
         let (prefix, mut after) = (self.name(folder), String::new());
         loop {

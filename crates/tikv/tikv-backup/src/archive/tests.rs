@@ -189,10 +189,38 @@ fn lost_base_or_increment_of_regions_is_noticed() {
     for to in [20, 30, 40] {
         fixture.increment(to, &[]);
     }
-    let is_complete = |base, timestamp| fixture.archive.is_complete(base, timestamp).unwrap();
+    let mut writer = IncrementWriter::resume(fixture.archive.clone()).unwrap();
+    let mut is_complete = |base, timestamp| writer.is_complete(base, timestamp).unwrap();
     assert!(is_complete(15, 40) && is_complete(15, 10) && !is_complete(14, 40));
     fixture.archive.target.delete(&fixture.names(CHANGES)[1]).unwrap();
     assert!(is_complete(15, 20) && !is_complete(15, 40));
+}
+
+#[test]
+fn lost_part_or_damaged_manifest_of_the_regions_base_is_noticed() {
+    let fixture = Fixture::new();
+    let mut writer = IncrementWriter::resume(fixture.archive.clone()).unwrap();
+    let mut bundle = BundleWriter::new(&fixture.archive, 19);
+    bundle.write_all(&vec![1; BUNDLE_PART_BYTES + 1]).unwrap();
+    bundle.commit(&Entry { timestamp: 20, other: 20 }.name(BASES), Manifest::default()).unwrap();
+    assert!(writer.is_complete(20, 20).unwrap());
+    fixture.archive.target.delete(&fixture.names(PARTS)[0]).unwrap();
+    fixture.base(30, &Model::new());
+    fixture.base(40, &Model::new());
+    fixture.archive.target.put(&fixture.names(BASES)[2], "damaged".into()).unwrap();
+    assert_eq!([20, 30, 40].map(|it| writer.is_complete(it, it).unwrap()), [false, true, false]);
+}
+
+#[test]
+fn failure_for_a_finding_names_no_key() {
+    for (failure, shown) in [
+        (r#"PD knows no leader for b"bound\xff""#, "PD knows no leader for (hidden)"),
+        (r#"7 keeps the key "a\"b" locked"#, "7 keeps the key (hidden) locked"),
+        (r#"the key "cut"#, "the key (hidden)"),
+        ("the disk is full", "the disk is full"),
+    ] {
+        assert_eq!(RegionArchive::without_keys(failure), shown);
+    }
 }
 
 #[test]

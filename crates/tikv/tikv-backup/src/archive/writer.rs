@@ -27,7 +27,7 @@ use tokio::time::{sleep, timeout};
 use super::{
     RegionArchive,
     bundle::{BundleWriter, Manifest},
-    catalog::{CHANGES, Entry},
+    catalog::{BASES, CHANGES, Entry, PARTS},
     increment::{Item, ItemWriter},
 };
 use crate::{
@@ -59,6 +59,8 @@ pub struct IncrementWriter {
     /// As this writer has last archived them.
     keyspaces: Vec<KeyspaceMeta>,
     bytes_max: usize,
+    /// The base that was checked last, with its parts. Its manifest is too large to read each time.
+    checked: Option<(Entry, Vec<Entry>)>,
 }
 
 /// The end of a chain.
@@ -102,13 +104,39 @@ impl IncrementWriter {
                 Tip { chain_start, to, cursors }
             }),
         };
-        Ok(Self { archive, tip, keyspaces: Vec::new(), bytes_max: INCREMENT_BYTES_MAX })
+        Ok(Self {
+            archive,
+            tip,
+            keyspaces: Vec::new(),
+            bytes_max: INCREMENT_BYTES_MAX,
+            checked: None,
+        })
     }
 
     /// Lowers the size above which an increment is given up.
     #[doc(hidden)]
     pub fn limit_to(&mut self, bytes: usize) {
         self.bytes_max = bytes;
+    }
+
+    /// Whether the target lists the base of the timestamp `base` with its parts, and all increments
+    /// from there up to `timestamp`.
+    ///
+    /// # Errors
+    /// The target's.
+    pub fn is_complete(&mut self, base: u64, timestamp: u64) -> Result<bool> {
+        let Some(base) = self.archive.base_leading_to(base, timestamp)? else { return Ok(false) };
+        if self.checked.as_ref().is_none_or(|(checked, _)| *checked != base) {
+            let Manifest { stamp, parts, .. } = match self.archive.manifest(&base.name(BASES)) {
+                Err(Error::Object { .. }) => return Ok(false),
+                manifest => manifest?,
+            };
+            let parts = (0..parts.len() as u64).map(|other| Entry { timestamp: stamp, other });
+            self.checked = Some((base, parts.collect()));
+        }
+        let parts = self.checked.as_ref().map_or(&[][..], |(_, parts)| parts);
+        let Some(first) = parts.first() else { return Ok(true) };
+        Ok(self.archive.entries(PARTS, first.timestamp)?.starts_with(parts))
     }
 
     /// Archives the changes up to now, or begins a chain.

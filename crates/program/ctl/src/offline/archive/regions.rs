@@ -9,6 +9,7 @@ use quorate_cli_common::{
     datadir::PENDING_REGIONS,
     progress::{ProgressReporter, ProgressUnit},
 };
+use quorate_etcd_archive::{Catalog, Goal};
 use quorate_tikv_backup::{RegionArchive, RegionCatalog, RegionMoment};
 use quorate_tikv_client::physical_ms;
 use quorate_vfs::{RealVfs, Vfs};
@@ -19,6 +20,8 @@ use super::shown_time;
 const LOGICAL_BITS: u32 = 18;
 /// A restore without `--to-time` accepts regions whose archive ends this much before etcd's keys'.
 const REGIONS_SLACK_MS: u64 = 60_000;
+/// If the regions' archive ends more than this after etcd's keys', their clocks may differ.
+const REGIONS_LEAD_MS: u64 = 10_000;
 
 /// A range of Unix milliseconds, and whether it is restorable or a gap.
 pub(super) type RegionStretch = (bool, RangeInclusive<u64>);
@@ -47,6 +50,25 @@ fn stretches_of(catalog: &RegionCatalog) -> Vec<RegionStretch> {
     stretches
 }
 
+/// The last timestamp of a millisecond.
+fn timestamp_of(time_ms: u64) -> u64 {
+    time_ms.saturating_add(1).saturating_mul(1 << LOGICAL_BITS) - 1
+}
+
+/// Warns if the regions' archive ends so much later than the keys' that a time may mean another
+/// moment in each.
+fn warn_of_lead(keys: &Catalog, regions: &RegionCatalog) {
+    let Some((last, end)) = keys.stretches().pop().zip(regions.end()) else { return };
+    let lead_ms = physical_ms(end).saturating_sub(last.to.time_ms);
+    if lead_ms > REGIONS_LEAD_MS {
+        tracing::warn!(
+            "the regions' archive ends {} s after that of etcd's keys: if their timestamps were \
+             ahead of the clock at the chosen moment, the restored regions are older than the keys",
+            lead_ms / 1000
+        );
+    }
+}
+
 /// The regions of one restore.
 pub(super) struct RegionRestore {
     archive: RegionArchive,
@@ -54,21 +76,28 @@ pub(super) struct RegionRestore {
 }
 
 impl RegionRestore {
-    /// Finds the regions at `time_ms`; `None` if the history has none.
+    /// Finds the regions at `time_ms`, where `goal` lies in `keys`; `None` if the history has none.
     pub(super) fn plan(
         target: &Arc<dyn Target>,
-        history: &str,
+        keys: &Catalog,
         time_ms: u64,
-        is_exact: bool,
+        goal: Goal,
     ) -> anyhow::Result<Option<Self>> {
-        let archive = RegionArchive::new(Arc::clone(target), history, None);
+        let archive = RegionArchive::new(Arc::clone(target), keys.history(), None);
         let catalog = archive.catalog().context("list the archive of regions")?;
         if !catalog.has_regions() {
             return Ok(None);
         }
-        let timestamp = time_ms.saturating_add(1).saturating_mul(1 << LOGICAL_BITS) - 1;
-        let slack = if is_exact { 0 } else { REGIONS_SLACK_MS << LOGICAL_BITS };
-        let moment = catalog.moment(timestamp, slack).ok_or_else(|| {
+        if goal != Goal::Latest {
+            warn_of_lead(keys, &catalog);
+        }
+        let (timestamp, slack) = (timestamp_of(time_ms), REGIONS_SLACK_MS << LOGICAL_BITS);
+        let moment = match goal {
+            Goal::Time(_) => catalog.moment(timestamp, 0),
+            Goal::Revision(_) => catalog.moment(timestamp, slack),
+            Goal::Latest => catalog.latest(timestamp, slack, REGIONS_LEAD_MS << LOGICAL_BITS),
+        };
+        let moment = moment.ok_or_else(|| {
             let ranges =
                 stretches_of(&catalog).into_iter().filter(|(is_restorable, _)| *is_restorable);
             let shown = |(_, range): RegionStretch| {

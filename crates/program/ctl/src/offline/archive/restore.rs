@@ -51,14 +51,14 @@ pub(super) fn run(args: &ArchiveRestoreArgs) -> Result<(), CliError> {
     let (target, catalogs) = super::open(&url.to_string_lossy())?;
     let catalog = choose(&catalogs, args.history.as_deref())?;
     let goal = args.to_revision.map(Goal::Revision).or(args.to_time.map(Goal::Time));
-    let restore =
-        Restore::plan(&*target, identities.as_ref(), catalog, goal.unwrap_or(Goal::Latest));
+    let goal = goal.unwrap_or(Goal::Latest);
+    let restore = Restore::plan(&*target, identities.as_ref(), catalog, goal);
     let mut restore = restore.map_err(|error| explain(error, catalog))?;
     let moment = restore.moment().clone();
     let (history, revision, time) = (&moment.history, moment.revision, shown_time(moment.time_ms));
     tracing::info!(history, revision, time, "restoring from the archive");
     let data_dir = args.restore.member.data_dir();
-    let plan = || RegionRestore::plan(&target, history, moment.time_ms, args.to_time.is_some());
+    let plan = || RegionRestore::plan(&target, catalog, moment.time_ms, goal);
     let Some(regions) = (if args.skip_regions { None } else { plan()? }) else {
         return Ok(args
             .restore

@@ -149,6 +149,7 @@ impl Regions {
                         tracing::error!(error, "archiving the regions has failed");
                     }
                     self.shared.metrics.failures.increment();
+                    let error = RegionArchive::without_keys(&error);
                     self.health.note_round(begun, Some(error), is_after_gap);
                     pause = pause.max(ROUND_RETRY);
                     // A full target takes no base, after which the retention would run. The
@@ -185,14 +186,13 @@ impl Regions {
         session.newest_base = session.newest_base.max(bases.finished(history));
         let since = chain_start.max(session.lost_until);
         let mut usable = session.newest_base.filter(|base| *base >= since);
-        if let Some(base) = usable.filter(|_| session.rounds.is_multiple_of(CHECK_ROUNDS)) {
-            let archive = self.archive(&self.increments_target, history);
-            if !archive.is_complete(base, timestamp)? {
-                archive.expect_regions()?;
-                (session.lost_until, usable) = (timestamp, None);
-                self.shared.metrics.gaps.increment();
-                tracing::warn!("the target has lost objects of the regions' archive");
-            }
+        if let Some(base) = usable.filter(|_| session.rounds.is_multiple_of(CHECK_ROUNDS))
+            && !session.writer.is_complete(base, timestamp)?
+        {
+            self.archive(&self.increments_target, history).expect_regions()?;
+            (session.lost_until, usable) = (timestamp, None);
+            self.shared.metrics.gaps.increment();
+            tracing::warn!("the target has lost objects of the regions' archive");
         }
         session.rounds += 1;
         let age_ms = usable.map(|base| physical_ms(timestamp.saturating_sub(base)));
@@ -231,7 +231,7 @@ impl Regions {
         if let Some(error) = failure.as_ref().filter(|_| !was_failing) {
             tracing::error!(error, "archiving the regions has failed");
         }
-        self.health.note_base(failure);
+        self.health.note_base(failure.as_deref().map(RegionArchive::without_keys));
         written
     }
 
