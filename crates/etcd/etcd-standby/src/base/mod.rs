@@ -186,15 +186,19 @@ fn row(key: &[u8], value: &[u8]) -> BaseRow {
 }
 
 /// Whether the base reaches the standby's revision, and its last changes up to there are the
-/// standby's. A history that has branched differs in those first.
+/// standby's. A history that has branched differs in those first. A restore that skips revisions
+/// leaves no change that differs, but its mark, which a running source never writes.
 fn continues(database: &Database, reader: &Reader, is_whole: bool) -> Result<bool> {
     let (mut newest, mut last) = (database.compact_revision().unwrap_or(0), VecDeque::new());
+    let mut was_restored = false;
     database.rows(&[Bucket::Key], |_, key, value| {
         let (main, is_deletion) = parse_revision(key)?;
         newest = newest.max(main);
         if is_whole && main <= reader.revision() {
             last.truncate(COMPARED_CHANGES - 1);
             last.push_front((KeyValue::decode(value)?, is_deletion));
+        } else if is_whole {
+            was_restored |= KeyValue::decode(value)?.key.is_empty();
         }
         Ok(())
     })?;
@@ -206,7 +210,7 @@ fn continues(database: &Database, reader: &Reader, is_whole: bool) -> Result<boo
             return Ok(false);
         }
     }
-    Ok(newest >= reader.revision())
+    Ok(newest >= reader.revision() && !was_restored)
 }
 
 /// The standby's keys of which the base has no change up to its compacted revision. Holds 16 bytes

@@ -1,6 +1,6 @@
 use quorate_engine::{Durability, MemoryEngine};
 use quorate_etcd_disk::backup::{Export, Provenance};
-use quorate_etcd_kv::{Command, Committed, Store, auth::AuthChange};
+use quorate_etcd_kv::{Applied, Command, Committed, Store, auth::AuthChange, transfer::Loader};
 use quorate_etcd_proto::etcdserverpb as pb;
 use quorate_random::SplitMix64;
 
@@ -138,4 +138,25 @@ fn base_of_a_restored_source_is_refused() {
     restored.put("k3", "later");
     assert!(is_refused(&restored), "on another branch");
     assert!(!is_refused(&source));
+}
+
+#[test]
+fn restore_that_skips_revisions_is_refused_unless_the_standby_began_after_it() {
+    let (mut source, mut backup) = (KeySpace::new(), KeySpace::new());
+    let (mut earlier, mut later) = (KeySpace::standby(), KeySpace::standby());
+    backup.put("k1", "same");
+    source.put("k1", "same");
+    source.put("k2", "lost");
+    earlier.load(earlier.steps_from(&source).unwrap());
+
+    let mut loader = Loader::open(backup.0.into_engine()).unwrap();
+    loader.bump(1000.try_into().unwrap()).unwrap();
+    let mut restored = KeySpace(loader.finish(Applied { index: 9, term: 1 }).unwrap());
+    assert!(earlier.steps_from(&restored).is_err_and(|it| it.is::<OtherHistory>()));
+
+    for key in ["k3", "k4"] {
+        restored.put(key, "later");
+        later.load(later.steps_from(&restored).unwrap());
+        assert_eq!(later.content(), restored.content());
+    }
 }

@@ -103,7 +103,7 @@ impl Cluster {
         let own = self.members.iter().find(|member| member.peer_urls.contains(url));
         let own = own.ok_or_else(|| {
             not_member(format!(
-                "etcd has no member with the peer URL {url}: add it with `etcdctl member add quorate --learner --peer-urls URLS`"
+                "etcd has no member with the peer URL {url}: add it with `etcdctl member add quorate --learner --peer-urls URLS`. If etcd was restored since this standby followed it, save a snapshot here and start a new standby instead"
             ))
         })?;
         // Acknowledging in a real member's name could make etcd commit what no quorum has.

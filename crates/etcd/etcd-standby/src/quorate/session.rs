@@ -19,6 +19,9 @@ enum End {
     Gone(Box<Member>),
     /// No other member would help.
     Refused(SourceError),
+    /// The source has another history. The standby halts, since the proof leaves the source's
+    /// buffer in time, and a later base could then replace the only copy of the lost writes.
+    Diverged(String),
 }
 
 impl From<anyhow::Error> for End {
@@ -43,6 +46,7 @@ impl QuorateSource {
                 let Err(end) = self.read_at(&url, sink, &mut was_heard).await;
                 match end {
                     End::Refused(error) => return Err(error),
+                    End::Diverged(why) => return Err(sink.halt(why).await),
                     // It may only need a new token, and the others' answers are outdated.
                     End::Failed(_) | End::Gone(_) if was_heard => continue 'round,
                     End::Failed(error) => failures.push(format!("{url}: {error:#}")),
@@ -51,7 +55,13 @@ impl QuorateSource {
             }
             let text = || format!("no member of the source answers: {}", failures.join("; "));
             let giver = giver.ok_or_else(|| SourceError::new(Fault::Unreachable, text()))?;
-            let last = self.take_base(&giver, sink).await?;
+            let last = match self.take_base(&giver, sink).await {
+                // Only a whole state can prove that the base has another history.
+                Err(error) if error.fault == Fault::OtherSource && sink.record().is_loaded() => {
+                    return Err(sink.halt(error.text).await);
+                }
+                taken => taken?,
+            };
             let batch = FeedBatch { after: last, last, entries: Vec::new() };
             sink.apply(followed(giver.cluster_id, batch)).await?;
         }
@@ -90,8 +100,9 @@ fn position(record: &StandbyRecord) -> Option<FeedPosition> {
 }
 
 /// Refuses a reply that the standby must not continue from, not even with a base.
-fn check(record: &StandbyRecord, reply: &FeedReply, url: &str) -> Result<(), SourceError> {
-    let refuse = |fault, why: &str| Err(SourceError::new(fault, format_args!("{url} {why}")));
+fn check(record: &StandbyRecord, reply: &FeedReply, url: &str) -> Result<(), End> {
+    let refuse =
+        |fault, why: &str| Err(SourceError::new(fault, format_args!("{url} {why}")).into());
     if ![0, reply.cluster_id].contains(&record.source_id) {
         let why = "belongs to another cluster: correct --standby-of-quorate. If the source was restored, this standby may have writes that it has lost: save a snapshot here, then start a new standby";
         return refuse(Fault::OtherSource, why);
@@ -104,10 +115,11 @@ fn check(record: &StandbyRecord, reply: &FeedReply, url: &str) -> Result<(), Sou
         Ok(FeedOutcome::Changes | FeedOutcome::Gone) if reply.head.index >= record.position => {
             Ok(())
         }
-        Ok(FeedOutcome::Changes | FeedOutcome::Gone | FeedOutcome::Diverged) => refuse(
-            Fault::OtherSource,
-            "has another history, as after a restore. This standby may have writes that it has lost: save a snapshot here, then start a new standby",
-        ),
+        Ok(FeedOutcome::Changes | FeedOutcome::Gone | FeedOutcome::Diverged) => {
+            Err(End::Diverged(format!(
+                "{url} has another history, as after a restore. This standby may have writes that it has lost: save a snapshot here, then start a new standby"
+            )))
+        }
         Ok(FeedOutcome::Sites) => {
             refuse(Fault::Unsupported, "has sites, which a standby does not carry: use backups")
         }
@@ -155,17 +167,24 @@ mod tests {
 
     #[test]
     fn only_the_same_history_is_continued() {
-        let fault = |change: fn(&mut FeedReply)| {
+        let end = |change: fn(&mut FeedReply)| {
             let head = record().feed_position.unwrap();
             let mut reply = FeedReply { cluster_id: 7, head, ..FeedReply::default() };
             change(&mut reply);
-            check(&record(), &reply, "url").err().map(|error| error.fault)
+            check(&record(), &reply, "url").err()
         };
+        let fault = |change| {
+            end(change).map(|end| {
+                let End::Refused(error) = end else { panic!("{end:?}") };
+                error.fault
+            })
+        };
+        let halts = |change| matches!(end(change), Some(End::Diverged(_)));
         assert_eq!(fault(|_| ()), None);
         assert_eq!(fault(|it| it.set_outcome(FeedOutcome::Gone)), None);
         assert_eq!(fault(|it| it.cluster_id = 8), Some(Fault::OtherSource));
-        assert_eq!(fault(|it| it.head.index = 8), Some(Fault::OtherSource));
-        assert_eq!(fault(|it| it.set_outcome(FeedOutcome::Diverged)), Some(Fault::OtherSource));
+        assert!(halts(|it| it.head.index = 8));
+        assert!(halts(|it| it.set_outcome(FeedOutcome::Diverged)));
         assert_eq!(fault(|it| it.set_outcome(FeedOutcome::Sites)), Some(Fault::Unsupported));
         assert_eq!(fault(|it| it.has_stores = true), Some(Fault::Unsupported));
         assert_eq!(fault(|it| it.outcome = 99), Some(Fault::Unsupported));
