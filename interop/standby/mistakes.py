@@ -20,7 +20,7 @@ def mistakes(both: Clusters, _: Load) -> None:
     both.start([standby])
     learner = both.add_learner()
     await_agreement()
-    assert "still reaches its source" in take_over("--force")
+    assert "still reaches its source" in take_over("--force", "--timeout=5s")
     both.kill([0])
     both.start([0])
     both.must(0, "kv/put", key=encoded("k"))

@@ -48,9 +48,10 @@ impl StandbyDriver {
         let asked = if revision == reader.compact_revision() { 0 } else { revision };
         let own = tokio::task::spawn_blocking(move || reader.hash_kv(revision));
         sleep(APPLY_PAUSE).await;
-        let theirs = Arc::clone(source).hashes(asked).await;
+        // A forced take-over waits for this error, so it must not wait for the own hash too.
+        let theirs = Arc::clone(source).hashes(asked).await?;
         let own = own.await.map_err(|error| local(&error))?.map_err(|error| local(&error))?;
-        let members = theirs?.into_iter().map(|member| judge(own, member)).collect();
+        let members = theirs.into_iter().map(|member| judge(own, member)).collect();
         let new = Comparison { time_ms, revision, hash: own.hash, members };
         let comparison = keep_differences(new, record.comparison.as_ref());
         Ok(self.handle.propose_for_standby(StandbyChange::Compare(comparison)).await?)

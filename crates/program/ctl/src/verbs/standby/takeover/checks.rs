@@ -1,20 +1,28 @@
 //! The steps of a take-over that only look: at the standby, and at the source.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
-use quorate_etcd_kv::standby::{Comparison, SourceMember, StandbyRecord, Verdict};
+use quorate_etcd_kv::standby::{Comparison, Fault, SourceMember, StandbyRecord, Verdict};
 use quorate_etcd_proto::etcdserverpb::AlarmRequest;
+use tonic::Code;
 
 use super::{
     Command, FORCED_REVISIONS, addresses, look, say,
     source::{Probe, Source, failed},
     until,
 };
+use crate::{client::session::CallError, verbs::standby::ask};
 
 /// The comparisons that a check makes while a member's verdict is unknown. A member may lack the
 /// compared revision for a moment, or be compacting.
 const COMPARISONS_MAX: usize = 5;
+
+/// A leader with a source repeats its report every 10 s. One that stays for this long is left over.
+const REPORT_LIFE: Duration = Duration::from_secs(30);
+
+const STILL_REACHES: &str = "the standby still reaches its source: stop every member there, or take \
+                             over without --force from a host that reaches them";
 
 impl Command<'_> {
     /// Checks all that can be checked before the fence, and notes the source's members.
@@ -30,19 +38,22 @@ impl Command<'_> {
         if !self.args.own_addresses {
             addresses::check(self.session, &members).await?;
         }
-        let mut revision = 0;
+        let (mut revision, mut index) = (0, 0);
         for member in &members {
             let name = &member.name;
             let way_out = || format!("member {name:?} cannot be checked; start it or remove it");
-            revision = self.source.identify(member).await.with_context(way_out)?.max(revision);
+            let status = self.source.identify(member).await.with_context(way_out)?;
+            revision = status.header.unwrap_or_default().revision.max(revision);
+            index = status.raft_index.max(index);
         }
         let caught_up = async || {
-            let own = self.look().await?.1.revision;
+            let (record, status) = self.look().await?;
+            let own = status.revision;
             ensure!(
                 own >= revision,
                 "the standby lags by more than --max-lag: revision {own} of {revision}"
             );
-            Ok(())
+            check_position(&record, index)
         };
         until(self.args.max_lag, caught_up).await?;
         say(&format!("hashes agree with every voter at revision {}", comparison.revision));
@@ -75,8 +86,14 @@ impl Command<'_> {
             let serves = matches!(self.source.status(url).await, Ok((it, true)) if it.leader != 0);
             ensure!(!serves, "the source has a leader, says {url}: take over without --force");
         }
-        let (record, status) = self.look().await?;
+        let (record, _) = self.look().await?;
         ensure!(record.is_loaded(), "the standby has no whole state: restore a backup instead");
+        self.await_link_lost(&record).await?;
+        let (record, status) = self.look().await?;
+        let mut compared = record.comparison.iter().flat_map(|it| &it.members);
+        if compared.any(|member| member.verdict() == Verdict::Differs) {
+            say("the standby's hash differed from the source's, so earlier data may be wrong too");
+        }
         if self.takeover.members.is_empty() {
             say("no member of the source is known, so none is checked or stopped");
         }
@@ -91,14 +108,23 @@ impl Command<'_> {
         Ok(())
     }
 
-    /// The standby may reach a source that this host does not, or that advertises other URLs.
+    /// Waits until the standby's leader hears no leader of the source, which takes it some seconds
+    /// to notice. It may reach a source that this host does not, or that advertises other URLs.
+    async fn await_link_lost(&self, first: &StandbyRecord) -> anyhow::Result<()> {
+        if follows(first, first, Duration::ZERO) {
+            say("waiting up to --timeout for the standby to report its source as lost");
+        }
+        let began = Instant::now();
+        let is_lost = async || {
+            ensure!(!follows(&self.look().await?.0, first, began.elapsed()), STILL_REACHES);
+            Ok(())
+        };
+        until(self.args.timeout, is_lost).await
+    }
+
+    /// A standby that does not follow, as when it is full, may still reach its source's members.
     pub(super) async fn check_lost_to_standby(&self) -> anyhow::Result<()> {
-        ensure!(
-            look(self.session, true, self.args.timeout).await.is_err(),
-            "the standby still reaches its source: stop every member there, or take over without \
-             --force from a host that reaches them"
-        );
-        Ok(())
+        check_unreached(ask(self.session, true, self.args.timeout).await.map(drop))
     }
 
     /// Notes the source's leader and connects to it, if there is one. Returns whether there is.
@@ -171,6 +197,35 @@ impl Command<'_> {
     }
 }
 
+/// The revision of an idle source does not show that the standby has ceased to follow.
+fn check_position(record: &StandbyRecord, index: u64) -> anyhow::Result<()> {
+    let position = record.position;
+    ensure!(
+        position >= index,
+        "the standby lags by more than --max-lag: entry {position} of {index}; see `standby status`"
+    );
+    Ok(())
+}
+
+/// Whether `record`, read `waited` after `first`, has a current report without a fault. No wall
+/// clock decides that, since the members' may differ.
+fn follows(record: &StandbyRecord, first: &StandbyRecord, waited: Duration) -> bool {
+    let is_current = record.observation != first.observation || waited < REPORT_LIFE;
+    let has_fault = record.observation.as_ref().is_some_and(|it| it.fault() != Fault::None);
+    is_current && !has_fault && record.halt.is_empty()
+}
+
+/// Only the standby's own refusal to compare counts: a live source that hashes slowly times out.
+fn check_unreached(compared: Result<(), CallError>) -> anyhow::Result<()> {
+    let Err(error) = compared else { bail!(STILL_REACHES) };
+    ensure!(
+        error.status.is_some_and(|status| status.code() == Code::FailedPrecondition),
+        "the standby has not confirmed that its source is lost ({}): try a longer --timeout",
+        error.text
+    );
+    Ok(())
+}
+
 /// The source's voters, as of a comparison of hashes.
 fn compared_members(comparison: Option<&Comparison>) -> Vec<SourceMember> {
     let members = comparison.iter().flat_map(|it| &it.members).map(|it| SourceMember {
@@ -185,4 +240,46 @@ fn compared_members(comparison: Option<&Comparison>) -> Vec<SourceMember> {
 /// The source's voters, as far as a standby knows them without asking.
 pub(super) fn known_members(record: &StandbyRecord) -> Vec<SourceMember> {
     compared_members(record.comparison.as_ref())
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_etcd_kv::standby::Observation;
+    use tonic::Status;
+
+    use super::*;
+
+    fn reported(time_ms: u64, fault: Fault) -> StandbyRecord {
+        let seen = Observation { time_ms, fault: fault.into(), ..Observation::default() };
+        StandbyRecord { position: 8, observation: Some(seen), ..StandbyRecord::default() }
+    }
+
+    #[test]
+    fn standby_needs_the_entries_that_change_no_revision() {
+        let record = reported(1, Fault::None);
+        assert_eq!([8, 9].map(|index| check_position(&record, index).is_ok()), [true, false]);
+    }
+
+    #[test]
+    fn source_is_not_lost_while_the_standby_reports_no_fault() {
+        let first = reported(5, Fault::None);
+        assert!(follows(&first, &first, Duration::ZERO));
+        assert!(follows(&reported(1, Fault::None), &first, REPORT_LIFE));
+        assert!(!follows(&first, &first, REPORT_LIFE));
+        assert!(!follows(&reported(6, Fault::Unreachable), &first, Duration::ZERO));
+        let halted = StandbyRecord { halt: "why".into(), ..first.clone() };
+        assert!(!follows(&halted, &first, Duration::ZERO));
+    }
+
+    #[test]
+    fn unanswered_comparison_does_not_show_that_the_source_is_lost() {
+        let passes = |status| {
+            let error = CallError { status, ..CallError::unanswered(String::new()) };
+            check_unreached(Err(error)).is_ok()
+        };
+        assert!(passes(Some(Status::failed_precondition(""))));
+        assert!(!passes(Some(Status::deadline_exceeded(""))));
+        assert!(!passes(None));
+        assert!(check_unreached(Ok(())).is_err());
+    }
 }

@@ -131,16 +131,19 @@ impl Source {
     }
 
     /// Checks that `member` is at each of its URLs, so that a later refusal there proves its end.
-    /// Returns its revision; 0 for a witness.
-    pub(super) async fn identify(&self, member: &SourceMember) -> anyhow::Result<i64> {
+    /// Returns its status, which is empty for a witness.
+    pub(super) async fn identify(
+        &self,
+        member: &SourceMember,
+    ) -> anyhow::Result<pb::StatusResponse> {
         for (url, probe) in self.probe(member).await {
             ensure!(probe == Probe::Accepts, "{url} accepts no TCP connection from this host");
         }
-        let mut revision = 0;
+        let mut status = pb::StatusResponse::default();
         for url in &member.client_urls {
-            revision = self.reach_at(member, url).await?.1.header.unwrap_or_default().revision;
+            status = self.reach_at(member, url).await?.1;
         }
-        Ok(revision)
+        Ok(status)
     }
 
     /// Connects to each URL of `member`. A stopping etcd closes its client port first, and serves
