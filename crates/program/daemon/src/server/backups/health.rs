@@ -9,6 +9,7 @@ use quorate_duties::{
     Subsystem, UnsafeStep,
     codes::backups::{BACKUP_FAILED, BACKUP_OVERDUE},
 };
+use quorate_tikv_backup::RegionArchive;
 
 /// A backup is overdue after twice the sum of its interval and the last backup's duration, plus
 /// this.
@@ -78,7 +79,10 @@ impl BackupHealth {
 
     pub(super) fn failed(&self, part: BackupPart, why: String) {
         if let Some(series) = &mut *self.series(part).0.lock() {
-            series.failure = Some(why);
+            series.failure = Some(match part {
+                BackupPart::Keys => why,
+                BackupPart::Regions => RegionArchive::without_keys(&why),
+            });
         }
     }
 
@@ -141,6 +145,15 @@ impl Subsystem for BackupHealth {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn failed_backup_of_regions_names_no_key() {
+        let (health, mut report) = (BackupHealth::default(), HealthReport::default());
+        health.watch(BackupPart::Regions, Duration::from_hours(1), Duration::ZERO);
+        health.failed(BackupPart::Regions, r#"no leader for b"secret""#.into());
+        health.examine(&mut report);
+        assert!(report.findings[0].what.ends_with("no leader for (hidden)."));
+    }
 
     #[test]
     fn failed_and_overdue_backups_are_reported_until_one_succeeds() {

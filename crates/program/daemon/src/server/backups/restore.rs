@@ -100,6 +100,7 @@ impl PendingRestore {
     }
 
     fn report(&self, state: &str) {
+        let state = quorate_tikv_backup::RegionArchive::without_keys(state);
         let what = format!("The regions in {} are not restored yet: {state}.", self.path.display());
         let mut finding = RESTORE_UNFINISHED.finding(Severity::Critical, what);
         if self.path.with_file_name(STOPPED_RESTORE).exists() {
