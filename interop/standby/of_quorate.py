@@ -33,17 +33,22 @@ class QuorateClusters(Clusters):
 
 def mirror(both: Clusters, load: Load) -> None:
     """Either side is killed, the standby falls behind the feed, and at last the source is restored from an old backup."""
+    def compact() -> None:
+        both.must(0, "kv/compaction", revision=both.must(0, "kv/put", key=encoded("k"))["header"]["revision"])
+
     assert isinstance(both, QuorateClusters)
     credentials = both.home / "root.txt"
     credentials.write_text("root:wrong\n")
     both.start(both.sources)
+    # Else the load may compact at revision 0, whose stored hash is then given for the newest revision, as in etcd.
+    compact()
     load.run(load.entries // 4)
     both.start(both.standbys)
     until("the refusal", lambda: both.logged(both.standbys, "log in with --standby-credentials-file"))
     credentials.write_text("root:secret\n")
     agree(both)
     assert "is a standby" in both.ctl("put", "k", "v")
-    both.must(0, "kv/compaction", revision=both.must(0, "kv/put", key=encoded("k"))["header"]["revision"])
+    compact()
     until("agreement without a history", lambda: both.ctl("standby", "status", "--compare").count(": agrees") == len(both.sources))
     with load.running():
         for member in (0, both.leader(both.standbys)):
