@@ -1,4 +1,4 @@
-//! Servers of this build start on the directories that release 0.1.4 wrote in each mode, and its
+//! Servers of this build start on the directories that the releases wrote in each mode, and their
 //! backups are restored. `testdata/modes/write_modes.py` describes their content.
 
 use std::{
@@ -16,26 +16,39 @@ use crate::{
     promises::assert_metrics,
 };
 
+#[derive(Clone, Copy)]
+struct Release {
+    folder: &'static str,
+    feature_level: u8,
+}
+
+/// 0.1.4 is named by its commit.
+const RELEASES: [Release; 2] = [
+    Release { folder: "8b1d4e8c", feature_level: 4 },
+    Release { folder: "0.2.0", feature_level: 5 },
+];
+
 /// The unpacked archive of one mode, and the servers that run in it.
 struct ModeFixture {
     /// Each server's name and client address. They end before their directories are removed.
     servers: Vec<(String, String, Program)>,
     home: TempDir,
+    release: Release,
 }
 
 impl ModeFixture {
-    fn unpack(mode: &str) -> Self {
-        let archive = format!("testdata/modes/8b1d4e8c/{mode}.tar.gz");
+    fn unpack(release: Release, mode: &str) -> Self {
+        let archive = format!("testdata/modes/{}/{mode}.tar.gz", release.folder);
         let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join(archive);
         let home = tempfile::tempdir().unwrap();
         let status = Command::new("tar").arg("-xzf").arg(archive).current_dir(&home).status();
         assert!(status.unwrap().success());
-        Self { servers: Vec::new(), home }
+        Self { servers: Vec::new(), home, release }
     }
 
     /// Starts every server with the flags that it had.
-    fn serve(mode: &str) -> Self {
-        let mut fixture = Self::unpack(mode);
+    fn serve(release: Release, mode: &str) -> Self {
+        let mut fixture = Self::unpack(release, mode);
         for line in fixture.read("servers").lines() {
             let (name, flags) = line.split_once(' ').unwrap();
             fixture.start(name, flags);
@@ -106,7 +119,11 @@ impl ModeFixture {
     }
 
     fn finalize(&self, server: &str) {
-        self.ctl(server, "upgrade status", "feature level 4\n");
+        self.ctl(
+            server,
+            "upgrade status",
+            &format!("feature level {}\n", self.release.feature_level),
+        );
         self.ctl(server, "upgrade finalize 5", "feature level 5\n");
     }
 
@@ -141,103 +158,119 @@ fn lone_member_flags(name: &str) -> String {
 
 #[test]
 fn plain_member_keeps_its_keys_lease_users_and_history() {
-    let fixture = ModeFixture::serve("plain");
-    let hash = fixture.read("hashkv.txt");
-    fixture.ctl("m0", "endpoint hashkv", hash.split(',').next().unwrap());
-    fixture.finalize("m0");
-    fixture.assert_keys(&["m0"]);
-    fixture.ctl("m0", "lease list", "found 1 leases");
-    fixture.ctl("m0", "user list", "alice");
-    fixture.ctl("m0", "role list", "reader");
-    fixture.ctl("m0", "advice status", "");
-    fixture.assert_nothing_was_repaired();
+    for release in RELEASES {
+        let fixture = ModeFixture::serve(release, "plain");
+        let hash = fixture.read("hashkv.txt");
+        fixture.ctl("m0", "endpoint hashkv", hash.split(',').next().unwrap());
+        fixture.finalize("m0");
+        fixture.assert_keys(&["m0"]);
+        fixture.ctl("m0", "lease list", "found 1 leases");
+        fixture.ctl("m0", "user list", "alice");
+        fixture.ctl("m0", "role list", "reader");
+        fixture.ctl("m0", "advice status", "");
+        fixture.assert_nothing_was_repaired();
+    }
 }
 
 #[test]
 fn plain_and_encrypted_backups_are_restored() {
-    let mut fixture = ModeFixture::unpack("plain");
-    fixture.expect("hashkv backup.db", &fixture.read("hashkv.txt"));
-    for (name, file) in [("a", "backup.db"), ("b", "backup.db.age --decrypt-with=backup.key")] {
-        fixture.expect(&format!("snapshot restore {file} {}", lone_member_flags(name)), "");
-        fixture.start_alone(name, "");
-        fixture.assert_keys(&[name]);
-        fixture.ctl(name, "user list", "alice");
+    for release in RELEASES {
+        let mut fixture = ModeFixture::unpack(release, "plain");
+        fixture.expect("hashkv backup.db", &fixture.read("hashkv.txt"));
+        for (name, file) in [("a", "backup.db"), ("b", "backup.db.age --decrypt-with=backup.key")] {
+            fixture.expect(&format!("snapshot restore {file} {}", lone_member_flags(name)), "");
+            fixture.start_alone(name, "");
+            fixture.assert_keys(&[name]);
+            fixture.ctl(name, "user list", "alice");
+        }
     }
 }
 
 #[test]
 fn witness_still_votes() {
-    let mut fixture = ModeFixture::serve("witness");
-    fixture.assert_keys(&["m0", "m1"]);
-    fixture.finalize("m0");
-    fixture.assert_nothing_was_repaired();
-    // A follower might lack the leader's last entry, and then not get the witness's vote.
-    fixture.expect("ctl --endpoints=@m0,@m1 move-leader m1", "");
-    fixture.servers.remove(0);
-    fixture.assert_keys(&["m1"]);
+    for release in RELEASES {
+        let mut fixture = ModeFixture::serve(release, "witness");
+        fixture.assert_keys(&["m0", "m1"]);
+        fixture.finalize("m0");
+        fixture.assert_nothing_was_repaired();
+        // A follower might lack the leader's last entry, and then not get the witness's vote.
+        fixture.expect("ctl --endpoints=@m0,@m1 move-leader m1", "");
+        fixture.servers.remove(0);
+        fixture.assert_keys(&["m1"]);
+    }
 }
 
 #[test]
 fn stores_of_members_and_a_joined_store_keep_their_regions() {
-    let mut fixture = ModeFixture::serve("stores");
-    fixture.assert_keys(&["m0"]);
-    fixture.assert_regions("m0");
-    fixture.ctl("m0", "upgrade status", "store-4, a joined store");
-    fixture.finalize("m0");
-    fixture.ctl("s", "raw get late", "raw-1");
-    fixture.assert_nothing_was_repaired();
-    fixture.servers.remove(0);
-    fixture.assert_regions("s");
+    for release in RELEASES {
+        let mut fixture = ModeFixture::serve(release, "stores");
+        fixture.assert_keys(&["m0"]);
+        fixture.assert_regions("m0");
+        fixture.ctl("m0", "upgrade status", "store-4, a joined store");
+        fixture.finalize("m0");
+        fixture.ctl("s", "raw get late", "raw-1");
+        fixture.assert_nothing_was_repaired();
+        fixture.servers.remove(0);
+        fixture.assert_regions("s");
+    }
 }
 
 #[test]
 fn plain_and_encrypted_backups_of_regions_are_restored() {
-    let mut fixture = ModeFixture::unpack("stores");
-    let encrypted = "backup.regions.age --decrypt-with=backup.key";
-    for (name, file) in [("a", "backup.regions"), ("b", encrypted)] {
-        fixture.start_alone(name, "--tikv");
-        fixture.ctl(name, "raw get none", "");
-        fixture.ctl(name, &format!("region backup restore {file} --start-over"), "");
-        fixture.assert_regions(name);
+    for release in RELEASES {
+        let mut fixture = ModeFixture::unpack(release, "stores");
+        let encrypted = "backup.regions.age --decrypt-with=backup.key";
+        for (name, file) in [("a", "backup.regions"), ("b", encrypted)] {
+            fixture.start_alone(name, "--tikv");
+            fixture.ctl(name, "raw get none", "");
+            fixture.ctl(name, &format!("region backup restore {file} --start-over"), "");
+            fixture.assert_regions(name);
+        }
     }
 }
 
 #[test]
 fn accountable_members_keep_their_evidence_and_the_root_issues_keys() {
-    let root = "--trusted-root-file=pki/root.pub";
-    let fixture = ModeFixture::serve("accountable");
-    fixture.expect(&format!("audit verify signed.receipt {root}"), "");
-    fixture.assert_keys(&["m0", "m1", "m2"]);
-    fixture.finalize("m0");
-    fixture.ctl("m0", "audit certify-commits", "Certified commits: on");
-    fixture.ctl("m0", "audit put signed 4 --receipt=new.receipt", "");
-    fixture.expect(&format!("audit verify new.receipt {root}"), "");
-    fixture.ctl("m0", &format!("audit {root}"), "");
-    fixture.expect("pki issue pki --signing-key=m0", "");
-    assert!(fixture.path("pki/members/m0/signing-2.crt").exists());
-    fixture.assert_nothing_was_repaired();
+    for release in RELEASES {
+        let root = "--trusted-root-file=pki/root.pub";
+        let fixture = ModeFixture::serve(release, "accountable");
+        fixture.expect(&format!("audit verify signed.receipt {root}"), "");
+        fixture.assert_keys(&["m0", "m1", "m2"]);
+        fixture.finalize("m0");
+        fixture.ctl("m0", "audit certify-commits", "Certified commits: on");
+        fixture.ctl("m0", "audit put signed 4 --receipt=new.receipt", "");
+        fixture.expect(&format!("audit verify new.receipt {root}"), "");
+        fixture.ctl("m0", &format!("audit {root}"), "");
+        fixture.expect("pki issue pki --signing-key=m0", "");
+        assert!(fixture.path("pki/members/m0/signing-2.crt").exists());
+        fixture.assert_nothing_was_repaired();
+    }
 }
 
 #[test]
 fn byzantine_safe_members_keep_their_keys_and_metrics() {
-    let fixture = ModeFixture::serve("bft");
-    fixture.assert_keys(&["m0", "m3"]);
-    fixture.expect("ctl --endpoints=@m0,@m1,@m2,@m3 get /late --verify", "/late\n2\n");
-    let released = include_str!("../../testdata/released/bft-metrics.txt");
-    assert_metrics(&fixture.with_addresses("@m0"), released);
-    fixture.assert_nothing_was_repaired();
+    for release in RELEASES {
+        let fixture = ModeFixture::serve(release, "bft");
+        fixture.assert_keys(&["m0", "m3"]);
+        fixture.expect("ctl --endpoints=@m0,@m1,@m2,@m3 get /late --verify", "/late\n2\n");
+        let released = include_str!("../../testdata/released/bft-metrics.txt");
+        assert_metrics(&fixture.with_addresses("@m0"), released);
+        fixture.assert_nothing_was_repaired();
+    }
 }
 
 #[test]
 fn site_and_device_deliver_what_they_had_kept() {
-    let fixture = ModeFixture::serve("sites");
-    fixture.assert_keys(&["parent"]);
-    fixture.ctl("shop", "get /config/currency --consistency-level=local", "EUR");
-    fixture.ctl("parent", "get /shop/backlog --consistency=s", "/shop/backlog\n3\n");
-    fixture.ctl("shop", "device sync", "");
-    fixture.ctl("parent", "get /shop/till/total --consistency=s", "17.69");
-    fixture.finalize("parent");
-    fixture.finalize("shop");
-    fixture.ctl("shop", "put /shop/new 4 --consistency-level=global", "OK");
-    fixture.assert_nothing_was_repaired();
+    for release in RELEASES {
+        let fixture = ModeFixture::serve(release, "sites");
+        fixture.assert_keys(&["parent"]);
+        fixture.ctl("shop", "get /config/currency --consistency-level=local", "EUR");
+        fixture.ctl("parent", "get /shop/backlog --consistency=s", "/shop/backlog\n3\n");
+        fixture.ctl("shop", "device sync", "");
+        fixture.ctl("parent", "get /shop/till/total --consistency=s", "17.69");
+        fixture.finalize("parent");
+        fixture.finalize("shop");
+        fixture.ctl("shop", "put /shop/new 4 --consistency-level=global", "OK");
+        fixture.assert_nothing_was_repaired();
+    }
 }
