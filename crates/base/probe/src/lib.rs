@@ -33,7 +33,7 @@ macro_rules! injected {
         $crate::injected!(chosen == Some($bug))
     }};
     ($is_chosen:expr) => {
-        const { $crate::IS_ENABLED || cfg!(test) } && $is_chosen
+        (const { $crate::IS_ENABLED || cfg!(test) } && $is_chosen)
     };
 }
 
