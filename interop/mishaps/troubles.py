@@ -189,7 +189,6 @@ def restore(world: World) -> None:
     restore_from(world)
     if world.site:
         world.site.doctor_names("site-cut-off", "site-refused")
-        cluster.ctl("upgrade", "finalize", 5)
         world.link()
         machine.until("the site has delivered", lambda: "0 in backlog" in cluster.try_ctl("site", "list").stdout)
         cluster.doctor_names("writes-stranded")

@@ -326,6 +326,18 @@ impl Loader {
         Ok(raised.len())
     }
 
+    /// Raises the feature level of the loaded state.
+    ///
+    /// # Errors
+    /// [`Error::SchemaVersion`] for a level that this build lacks; [`Error::Engine`].
+    pub fn raise_level(&mut self, level: u8) -> Result<(), Error> {
+        if level > crate::COMMAND_VERSION {
+            let supported = crate::COMMAND_VERSION.into();
+            return Err(Error::SchemaVersion { found: level.into(), supported });
+        }
+        crate::feature_level::raise(&mut self.staged, level)
+    }
+
     /// The number of changes left out because the same transaction changed their key again, which
     /// etcd sometimes allows.
     pub fn merged(&self) -> u64 {

@@ -280,7 +280,7 @@ fn only_store_is_not_replaced_by_an_empty_one() {
 }
 
 #[test]
-fn restored_cluster_serves_etcd_alone_until_its_level_is_raised() {
+fn restored_cluster_has_the_newest_level_unless_a_lower_one_is_given() {
     let members = Members::new(1);
     let program = members.start(0, "");
     let (home, peer) = (text(members.home.path()), members.ports[0] + 1);
@@ -293,8 +293,18 @@ fn restored_cluster_serves_etcd_alone_until_its_level_is_raised() {
          --initial-cluster=m0=http://127.0.0.1:{peer} \
          --initial-advertise-peer-urls=http://127.0.0.1:{peer}"
     );
-    assert!(Program::start(&restore.split_whitespace().collect::<Vec<_>>()).ended().0.success());
+    let restore = |flags: &[&str]| {
+        let words: Vec<_> = restore.split_whitespace().chain(flags.iter().copied()).collect();
+        Program::start(&words).ended().0.success()
+    };
+    assert!(!restore(&["--feature-level=99"]));
+    assert!(restore(&[]));
+    let program = members.start(0, "");
+    assert!(members.ctl("upgrade status").contains("feature level 5\n"));
+    assert!(program.end(Signal::TERM).success());
+    fs::remove_dir_all(format!("{home}/m0")).unwrap();
 
+    assert!(restore(&["--feature-level=2"]));
     let _program = members.start(0, "--tikv");
     members.ctl("put key value");
     wait_logged(&members.log(0), "upgrade finalize 5");

@@ -107,7 +107,7 @@ impl EtcdMember {
         if !identity.members.contains_key(&me) {
             return Err(Error::NotAVoter(me.0));
         }
-        Ok(NewMember { identity, term: self.log.term, bump_revisions: 0 })
+        Ok(NewMember { term: self.log.term, ..NewMember::new(identity) })
     }
 
     /// Loads its data into an empty engine.

@@ -3,11 +3,16 @@
 //! Raft assumes that members that begin at the same entry have the same state. So the id of a
 //! multi-member cluster depends on the data: the others reject a member that was restored from
 //! another backup, or from none, whereas in etcd it would diverge forever.
+//!
+//! A backup holds no feature level. The restore stores one, so the level is in force from the first
+//! request on, even if some members never start.
 
 use std::{num::NonZeroU64, path::Path, sync::Arc};
 
 use quorate_engine::Engine;
-use quorate_etcd_kv::{Applied, HashKv, Store, transfer::Loader};
+use quorate_etcd_kv::{
+    Applied, COMMAND_VERSION, FEATURE_LEVEL_FIRST, HashKv, Store, transfer::Loader,
+};
 use quorate_host::{Bootstrap, Identity};
 use quorate_raft::{EntryId, Index, Term};
 use quorate_vfs::Vfs;
@@ -29,6 +34,15 @@ pub struct NewMember {
     pub term: u64,
     /// The number of revisions to skip, with all history before them compacted; 0 keeps both.
     pub bump_revisions: u64,
+    /// The feature level at which its cluster begins.
+    pub feature_level: u8,
+}
+
+impl NewMember {
+    /// A member at the newest feature level that keeps the revisions and their history.
+    pub fn new(identity: Identity) -> Self {
+        Self { identity, term: 1, bump_revisions: 0, feature_level: COMMAND_VERSION }
+    }
 }
 
 /// The result of a restore.
@@ -53,7 +67,7 @@ pub fn restore<E: Into<Cause>>(
     load: impl FnOnce(Box<dyn Engine>) -> Result<Store, E>,
     meter: Meter<'_>,
 ) -> Result<Restored> {
-    let NewMember { mut identity, term, bump_revisions } = member;
+    let NewMember { mut identity, term, bump_revisions, feature_level } = member;
     let (bootstrap, engine) = Bootstrap::begin(vfs, data_dir)?;
     let loaded = load(engine).map_err(|error| Error::Load(error.into()))?;
     let mut loader = Loader::open(loaded.into_engine())?;
@@ -64,12 +78,15 @@ pub fn restore<E: Into<Cause>>(
     if loader.clear_space_alarms()? > 0 {
         tracing::info!("cleared the NOSPACE alarm: a member that is out of quota raises it again");
     }
+    loader.raise_level(feature_level)?;
     let is_alone = identity.members.len() == 1;
     let first = Applied { index: 1, term: if is_alone { term.max(1) } else { 1 } };
     let store = loader.finish(first)?;
     if !is_alone {
         let tell = Stage::Fingerprint.begin(store.size()?.in_use, meter);
         identity.cluster_id ^= fingerprint(&store.reader(), tell)?;
+        // The level is part of the state. The first one leaves the id as earlier builds compute it.
+        identity.cluster_id ^= u64::from(store.feature_level() - FEATURE_LEVEL_FIRST);
     }
     if !store.reader().alarms()?.is_empty() {
         tracing::warn!("the data has alarms raised, which stay: see `quorate ctl alarm list`");

@@ -6,7 +6,7 @@ use quorate_engine::MemoryEngine;
 use quorate_etcd_api::backend::{Backend, MembersChange};
 use quorate_etcd_disk::backup::{Database, NewMember, Restored, Stage, StoppedMember, restore};
 use quorate_etcd_kv::{
-    Command, HashKv,
+    COMMAND_VERSION, Command, HashKv,
     auth::{Caller, ROOT},
 };
 use quorate_etcd_member::ServerConfig;
@@ -52,7 +52,7 @@ fn restored(
     backup: &Database,
     bump_revisions: u64,
 ) -> anyhow::Result<Restored> {
-    let member = NewMember { identity: identity(config)?, term: 1, bump_revisions };
+    let member = NewMember { bump_revisions, ..NewMember::new(identity(config)?) };
     let load = |engine| backup.load(engine);
     Ok(restore(&(Arc::new(disk.clone()) as _), &config.data_dir, member, load, &mut |_| {})?)
 }
@@ -70,6 +70,7 @@ fn three_are_restored_and_a_fourth_gets_the_data() {
         restored(&disk, &cluster.handle(number).0.config, &backup, 0).unwrap();
         cluster.put_back(number, disk);
         assert_eq!(hash(&cluster, number), expected);
+        assert_eq!(cluster.handle(number).reader().feature_level().unwrap(), COMMAND_VERSION);
     }
     put(&mut cluster, 2);
     let leader = cluster.leader();
@@ -90,6 +91,21 @@ fn members_with_other_data_are_of_other_clusters() {
     let [first, same, other, bumped] = [(1, 0), (1, 0), (2, 0), (1, 5)].map(id);
     assert_eq!(first, same);
     assert!(![other, bumped, identity(&config).unwrap().cluster_id].contains(&first));
+}
+
+#[test]
+fn members_restored_at_different_levels_are_of_different_clusters() {
+    let mut config = small();
+    config.initial_cluster.insert("other".into(), vec!["http://other:2380".into()]);
+    let (backup, _) = backup(1);
+    let id = |feature_level| {
+        let member = NewMember { feature_level, ..NewMember::new(identity(&config).unwrap()) };
+        let disk = Arc::new(MemoryVfs::new()) as _;
+        restore(&disk, &config.data_dir, member, |engine| backup.load(engine), &mut |_| {})
+            .map(|restored| restored.identity.cluster_id)
+    };
+    assert_ne!(id(COMMAND_VERSION).unwrap(), id(COMMAND_VERSION - 1).unwrap());
+    id(COMMAND_VERSION + 1).unwrap_err();
 }
 
 #[test]

@@ -242,7 +242,7 @@ fn a_backup_of_each_release_is_restored() {
         assert_eq!((status.revision, status.total_key), (19, 3), "{release}");
         let restored = |bump_revisions| {
             let (disk, identity) = (MemoryVfs::new(), identity(&config()).unwrap());
-            let member = NewMember { identity, term: 1, bump_revisions };
+            let member = NewMember { bump_revisions, ..NewMember::new(identity) };
             let load = |engine| backup.load(engine);
             restore(&shared(&disk), &config().data_dir, member, load, &mut |_| {}).unwrap();
             served(disk)

@@ -16,8 +16,8 @@ use std::{
 
 use anyhow::{Context, Result, bail};
 use quorate_engine::Engine;
-use quorate_etcd_disk::backup::{EtcdMember, Restored, restore};
-use quorate_etcd_kv::{Applied, Store};
+use quorate_etcd_disk::backup::{EtcdMember, NewMember, Restored, restore};
+use quorate_etcd_kv::{Applied, COMMAND_VERSION, Store};
 use quorate_host::Bootstrap;
 use quorate_vfs::{RealVfs, Vfs};
 
@@ -94,8 +94,13 @@ impl EtcdDir {
     ///
     /// # Errors
     /// Those of [`restore`].
-    pub fn replace(&self, load: impl FnOnce(Box<dyn Engine>) -> Result<Store>) -> Result<Restored> {
-        let (disk, member) = (Arc::new(RealVfs) as _, self.member.successor()?);
+    pub fn replace(
+        &self,
+        feature_level: u8,
+        load: impl FnOnce(Box<dyn Engine>) -> Result<Store>,
+    ) -> Result<Restored> {
+        let disk = Arc::new(RealVfs) as _;
+        let member = NewMember { feature_level, ..self.member.successor()? };
         // Nothing kept etcd from founding an empty cluster beside the files of release 0.1.3.
         let may_be_mistake = !self.member.is_restored() && !self.dir.join(SET_ASIDE).is_dir();
         if may_be_mistake && member_dir::is_flat_member(&self.dir) {
@@ -155,7 +160,7 @@ pub fn take_over(dir: &Path, wal_dir: Option<&Path>) -> Result<()> {
     }
     etcd.member.check_log()?;
     tracing::info!(data_dir = %shown, "importing the member of etcd that is in the data directory");
-    let Restored { hash, .. } = etcd.replace(|engine| etcd.load(engine))?;
+    let Restored { hash, .. } = etcd.replace(COMMAND_VERSION, |engine| etcd.load(engine))?;
     let (revision, kept) = (hash.hash_revision, dir.join(SET_ASIDE));
     tracing::info!(revision, hash_kv = hash.hash, etcd_files = %kept.display(), "imported etcd's data");
     Ok(())

@@ -140,7 +140,7 @@ fn import_files(path: &Path, wal_dir: Option<&Path>, member: &MemberArgs) -> Res
             data_dir.display()
         );
         source.check_covers(&etcd)?;
-        etcd.replace(load)?
+        etcd.replace(member.feature_level(), load)?
     } else {
         source.check_new_cluster(member)?;
         let member = member.new_member(0)?;

@@ -1,6 +1,9 @@
 //! `snapshot restore`, and the flags that describe the restored member.
 
-use std::path::{Path, PathBuf};
+use std::{
+    ops::RangeInclusive,
+    path::{Path, PathBuf},
+};
 
 use anyhow::{anyhow, ensure};
 use clap::Args;
@@ -12,13 +15,15 @@ use quorate_cli_common::{
 };
 use quorate_engine::Engine;
 use quorate_etcd_disk::backup::{Database, NewMember, Restored};
-use quorate_etcd_kv::Store;
+use quorate_etcd_kv::{COMMAND_VERSION, FEATURE_LEVEL_FIRST, FEATURE_LEVEL_STORES, Store};
 use quorate_etcd_server::{ServerConfig, identity};
 
 use crate::{args::bad_arguments, backup_keys::DecryptionArgs};
 
 /// More revisions than a cluster makes in a day at 10,000 writes a second.
 const BUMP_REVISIONS_DEFAULT: u64 = 1_000_000_000;
+/// The feature levels that this build runs.
+const FEATURE_LEVELS: RangeInclusive<i64> = FEATURE_LEVEL_FIRST as i64..=COMMAND_VERSION as i64;
 
 /// `snapshot restore`
 #[derive(Debug, Args)]
@@ -63,6 +68,10 @@ pub(super) struct MemberArgs {
     /// This member's peer URLs
     #[arg(long, default_value = "http://localhost:2380")]
     initial_advertise_peer_urls: String,
+    /// The new cluster's feature level, the same for all members; a lower one lets an earlier
+    /// release run it [default: the newest]
+    #[arg(long, value_parser = clap::value_parser!(u8).range(FEATURE_LEVELS))]
+    feature_level: Option<u8>,
     /// Accept a file whose hash is missing or wrong, such as a copy of etcd's member/snap/db
     #[arg(long)]
     skip_hash_check: bool,
@@ -84,10 +93,23 @@ impl RestoreArgs {
         if self.mark_compacted && self.bump_revision == 0 {
             return Err(bad_arguments("--mark-compacted needs --bump-revision above 0"));
         }
+        if self.is_for_bft() && self.member.feature_level.is_some() {
+            return Err(bad_arguments("--consensus bft has no levels: leave out --feature-level"));
+        }
         if !self.wal_dir.is_empty() {
             tracing::warn!("--wal-dir has no effect: the log is in --data-dir");
         }
         Ok(self.member.new_member(self.bump_revision)?)
+    }
+
+    /// Refuses a feature level at which the backup's regions cannot be loaded.
+    pub(super) fn check_level_for_regions(&self) -> Result<(), CliError> {
+        if self.member.feature_level() < FEATURE_LEVEL_STORES {
+            return Err(bad_arguments(format!(
+                "the backup has regions: give --feature-level {FEATURE_LEVEL_STORES} or more"
+            )));
+        }
+        Ok(())
     }
 
     pub(super) fn is_for_bft(&self) -> bool {
@@ -142,6 +164,10 @@ impl MemberArgs {
         self.data_dir.clone().unwrap_or_else(|| format!("{}.etcd", self.name).into())
     }
 
+    pub(super) fn feature_level(&self) -> u8 {
+        self.feature_level.unwrap_or(COMMAND_VERSION)
+    }
+
     pub(super) fn open(&self, file: &Path) -> anyhow::Result<Database> {
         let disk = self.decryption.disk_of_keys(file)?;
         let open = if self.skip_hash_check { Database::open } else { Database::open_backup };
@@ -164,6 +190,7 @@ impl MemberArgs {
             initial_cluster_token: self.initial_cluster_token.clone(),
             ..ServerConfig::default()
         };
-        Ok(NewMember { identity: identity(&config)?, term: 1, bump_revisions })
+        let feature_level = self.feature_level();
+        Ok(NewMember { bump_revisions, feature_level, ..NewMember::new(identity(&config)?) })
     }
 }

@@ -23,8 +23,14 @@ fn told(backup: &MemoryVfs) -> Vec<Reached> {
     let members = [NodeId(1), NodeId(2)].map(member).into();
     let identity = Identity { cluster_id: 1, me: NodeId(1), members };
     let load = |engine| Database::open(backup, Path::new(FILE))?.load(engine);
-    restore(&disk, dir, NewMember { identity, term: 1, bump_revisions: 1 << 30 }, load, meter)
-        .unwrap();
+    restore(
+        &disk,
+        dir,
+        NewMember { bump_revisions: 1 << 30, ..NewMember::new(identity) },
+        load,
+        meter,
+    )
+    .unwrap();
     let store = loaded(backup).unwrap();
     let mut export = Export::new(store.reader(), Provenance::default());
     export.measure(store.size().unwrap().in_use, meter).unwrap();

@@ -69,6 +69,7 @@ pub(super) fn run(args: &ArchiveRestoreArgs) -> Result<(), CliError> {
             "the archive has regions, which --consensus bft does not serve: add --skip-regions",
         ));
     }
+    args.restore.check_level_for_regions()?;
     let loader = member.identity.members.values().find(|it| !it.id.is_witness());
     let loader = loader.map(|it| (it.name.clone(), it.id == member.identity.me));
     let (loader, is_loader) = loader.context("--initial-cluster has no member with data")?;

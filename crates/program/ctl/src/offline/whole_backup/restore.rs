@@ -40,6 +40,9 @@ pub(super) fn run(args: &RestoreArgs) -> Result<(), CliError> {
              takes its file of etcd's keys alone",
         ));
     }
+    if regions.is_some() {
+        args.check_level_for_regions()?;
+    }
     let regions = regions.map(|file| regions::check(&file, &args.member.decryption)).transpose()?;
     let loader = member.identity.members.values().find(|it| !it.id.is_witness());
     let loader = loader.map(|it| (it.name.clone(), it.id == member.identity.me));

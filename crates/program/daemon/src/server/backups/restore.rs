@@ -1,8 +1,8 @@
 //! Loads the regions that `quorate backup restore` has left in this member's directory.
 //!
-//! The member raises the new cluster's feature level, and restores the file as a client of its own
-//! cluster. That writes only into a cluster without keys, or continues the same restore, so a
-//! restart is safe at any point. The file is a copy, and is deleted once all of it is verified.
+//! The member restores the file as a client of its own cluster. That writes only into a cluster
+//! without keys, or continues the same restore, so a restart is safe at any point. The file is a
+//! copy, and is deleted once all of it is verified.
 //!
 //! If the restore finds keys that are not from the backup, it stays stopped, even after a restart:
 //! clients use the cluster, and another run would overwrite their values.
@@ -114,7 +114,8 @@ impl PendingRestore {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let outcome = runtime.block_on(async {
             let handle = &self.cluster.handle;
-            if handle.reader().feature_level()? < self.level {
+            // The restore of release 0.2.0 leaves a directory at the first level.
+            if handle.reader().feature_level()? < FEATURE_LEVEL_STORES {
                 let raised = handle.raise_level_after_restore(self.level).await;
                 raised.map_err(|error| anyhow!("all members must run: {error}"))?;
             }
