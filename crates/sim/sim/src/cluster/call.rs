@@ -16,7 +16,7 @@ use quorate_etcd_api::{
     backend::ServerError,
     handle::{kv, lease, maintenance, upgrade},
 };
-use quorate_etcd_kv::{FEATURE_LEVEL_STORES, auth::AuthChange};
+use quorate_etcd_kv::{COMMAND_VERSION, auth::AuthChange};
 use quorate_etcd_proto::{etcdserverpb as pb, inspect::UpgradeFinalizeRequest};
 
 use super::{wire, workloads::warden};
@@ -30,7 +30,7 @@ pub(super) enum Ask {
     Compact(i64),
     /// Defragments the state's file. The client does not wait for the end, which has no time limit.
     Defragment,
-    /// Raises the feature level to 4, so that the members migrate their states.
+    /// Raises the feature level to the newest. Members on redb migrate their states.
     Finalize,
     /// Grants a lease with this id and TTL in seconds.
     Grant(i64, i64),
@@ -143,7 +143,7 @@ async fn serve(front: Arc<Front>, ask: Ask) -> Outcome {
             Ok(Answer::Done)
         }
         Ask::Finalize => {
-            let request = UpgradeFinalizeRequest { feature_level: FEATURE_LEVEL_STORES.into() };
+            let request = UpgradeFinalizeRequest { feature_level: COMMAND_VERSION.into() };
             upgrade::finalize(&front, request).await.map(|_| Answer::Done)
         }
         Ask::Grant(id, ttl) => {

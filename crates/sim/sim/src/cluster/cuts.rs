@@ -70,7 +70,9 @@ impl Plan {
             "warden" => self.load.has_warden = value > 0,
             "defragments" => self.load.defragments = value > 0,
             "migrates" => {
-                self.begins_migrated &= value > 0;
+                if value == 0 {
+                    self.initial_level = quorate_etcd_kv::FEATURE_LEVEL_FIRST;
+                }
                 self.load.finalizes &= value > 0;
             }
             "compacts" => self.load.compacts = value > 0,

@@ -211,7 +211,7 @@ impl Member {
                 defragment_step_bytes: Some(DEFRAGMENT_STEP_BYTES),
                 store_limits: plan.store_limits,
                 memtable_bytes: plan.memtable_bytes,
-                new_cluster_level: plan.new_cluster_level(),
+                new_cluster_level: plan.initial_level,
                 flight_recorder_bytes: FLIGHT_BYTES,
                 limits: plan.limits.clone(),
                 lease_checkpoint_interval: Duration::from_secs(plan.lease_checkpoint_seconds),

@@ -1,6 +1,6 @@
-//! The choice of the key space's engine, and power cuts during the migration between engines.
+//! The choice of feature levels, and power cuts during the migration between engines.
 
-use quorate_etcd_kv::{FEATURE_LEVEL_FIRST, FEATURE_LEVEL_STORES};
+use quorate_etcd_kv::{COMMAND_VERSION, FEATURE_LEVEL_FIRST, FEATURE_LEVEL_STORES};
 use quorate_vfs::Faults;
 
 use super::{plan::Plan, world::World};
@@ -10,23 +10,23 @@ use crate::rng::Rng;
 const MIGRATION_CALLS: u64 = 80;
 
 impl Plan {
-    /// A quarter of the seeds stay in redb. The others migrate: half when the cluster is founded,
-    /// half under load. With an injected bug, half stay.
-    pub(super) fn choose_engine(&mut self) {
-        let drawn = Rng::fork(self.seed, 0x15_3e46).below(8);
-        if drawn < if self.mutant == 0 { 2 } else { 4 } {
+    /// Half of the seeds found their cluster as users do. The others begin at an earlier level, and
+    /// most of those rise under load. With an injected bug they stay at the first level, in redb.
+    pub(super) fn choose_levels(&mut self) {
+        let rng = &mut Rng::fork(self.seed, 0x15_3e46);
+        // Few runs retain enough table files to reach the bound on old views.
+        if rng.below(8) >= 4 && self.mutant != super::bugs::OF_VIEWS {
             return;
         }
-        // Few runs retain enough table files to reach the bound.
-        if self.mutant == super::bugs::OF_VIEWS {
+        self.initial_level = FEATURE_LEVEL_FIRST;
+        if self.mutant != 0 {
             return;
         }
-        self.load.finalizes = drawn.is_multiple_of(2) && self.mutant == 0 && !self.is_far();
-        self.begins_migrated = !self.load.finalizes;
-    }
-
-    pub(super) fn new_cluster_level(&self) -> u8 {
-        if self.begins_migrated { FEATURE_LEVEL_STORES } else { FEATURE_LEVEL_FIRST }
+        if rng.chance(400_000) {
+            let earlier: Vec<u8> = (FEATURE_LEVEL_STORES..COMMAND_VERSION).collect();
+            self.initial_level = rng.pick(&earlier).copied().unwrap_or(FEATURE_LEVEL_FIRST);
+        }
+        self.load.finalizes = rng.chance(700_000) && !self.is_far();
     }
 }
 

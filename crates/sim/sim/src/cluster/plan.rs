@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use quorate_etcd_api::Limits;
-use quorate_etcd_kv::StoreLimits;
+use quorate_etcd_kv::{COMMAND_VERSION, StoreLimits};
 use quorate_etcd_server::LowerLimits;
 
 use super::{bugs, focus::Focus};
@@ -65,8 +65,8 @@ pub(super) struct Plan {
     pub(super) apply_bytes_max: u64,
     pub(super) store_limits: StoreLimits,
     pub(super) memtable_bytes: usize,
-    /// Whether the cluster rises to feature level 4 when it is founded.
-    pub(super) begins_migrated: bool,
+    /// The feature level to which the cluster rises when it is founded.
+    pub(super) initial_level: u8,
     /// The time it takes to install a received snapshot.
     pub(super) install_ns: u64,
     /// The longest time that a background job waits to run.
@@ -153,7 +153,7 @@ pub(super) struct Load {
     pub(super) compacts: bool,
     /// Whether members are asked to defragment now and then.
     pub(super) defragments: bool,
-    /// Whether each client asks once for feature level 4, at some time.
+    /// Whether each client asks once for the newest feature level, at some time.
     pub(super) finalizes: bool,
 }
 
@@ -312,7 +312,7 @@ impl Plan {
             read_leases: options.mutant == 0 && Rng::fork(seed, 0x1e_a5e5).chance(300_000),
             load,
             limits: Self::limits(&mut rng),
-            begins_migrated: false,
+            initial_level: COMMAND_VERSION,
             quota_bytes: 0,
             focus: None,
             mutant: options.mutant,
@@ -331,7 +331,7 @@ impl Plan {
         }
         plan.faults = bugs::faults(options.mutant).unwrap_or(plan.faults);
         plan.concentrate();
-        plan.choose_engine();
+        plan.choose_levels();
         if plan.is_far() {
             // Distant members can carry little load besides the key space.
             (plan.groups, plan.joins) = (0, 0);
