@@ -20,7 +20,8 @@ const LAYERS: &[&[&str]] = &[
     &["trust", "quorate"],
     &["etcd", "tikv", "quorate-testkit"],
     &["sites", "advice"],
-    &["program", "sim"],
+    &["program"],
+    &["sim"],
     &["quorate-cli"],
 ];
 

@@ -5,13 +5,18 @@ use std::time::Duration;
 use quorate_advice::ClusterAction;
 use quorate_etcd_api::backend::{Backend, MembersChange};
 use quorate_etcd_server::Handle;
+use quorate_tasks::Runtime;
 
 use crate::service::{PeerQuestion, ask};
 
 /// An action that takes longer counts as failed.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-pub(crate) async fn carry_out(handle: Handle, action: ClusterAction) -> Result<(), String> {
+pub(crate) async fn carry_out(
+    runtime: Runtime,
+    handle: Handle,
+    action: ClusterAction,
+) -> Result<(), String> {
     let change = |change| async { handle.change_members(change).await.map(drop) };
     let work = async {
         if !matches!(action, ClusterAction::MoveLeader { .. } | ClusterAction::Throttle { .. }) {
@@ -39,5 +44,5 @@ pub(crate) async fn carry_out(handle: Handle, action: ClusterAction) -> Result<(
         };
         outcome.map_err(|error| error.to_string())
     };
-    tokio::time::timeout(PATIENCE, work).await.unwrap_or_else(|_| Err("it timed out".into()))
+    runtime.timeout(PATIENCE, work).await.unwrap_or_else(|_| Err("it timed out".into()))
 }

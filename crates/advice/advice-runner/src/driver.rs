@@ -1,24 +1,15 @@
 //! The adviser's loop: ticks, the ends of actions, and questions, one at a time.
 
-use std::{
-    collections::BTreeMap,
-    io,
-    path::PathBuf,
-    sync::{Arc, mpsc::SyncSender},
-    thread::JoinHandle,
-    time::{Duration, Instant},
-};
+use std::{collections::BTreeMap, io, path::PathBuf, sync::Arc, time::Duration};
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use quorate_advice::{LatencyBuckets, MemberView, ObservedCluster, Vitals};
 use quorate_etcd_api::{backend::Backend, metrics::Metrics};
 use quorate_etcd_server::ServerConfig;
 use quorate_raft::NodeId;
-use tokio::{
-    sync::mpsc,
-    task::JoinSet,
-    time::{MissedTickBehavior, interval, timeout},
-};
+use quorate_tasks::{Job, Moment, Task, TaskThread};
+use quorate_vfs::Vfs;
+use tokio::sync::mpsc;
 
 use crate::{
     MemberAdviser, actions,
@@ -28,6 +19,10 @@ use crate::{
     service::{PeerQuestion, WaitingQuestion, ask, reply},
 };
 
+/// The interval between ticks.
+const TICK: Duration = Duration::from_secs(1);
+/// A tick that is later than this delays the following ones.
+const TICK_SLACK: Duration = Duration::from_millis(5);
 /// The age up to which vitals are valid.
 pub(crate) const VITALS_AGE: Duration = Duration::from_secs(3);
 /// The time that a tick waits for the peers' vitals. Late ones are used in the next tick.
@@ -38,6 +33,8 @@ const SAVE_EVERY: Duration = Duration::from_mins(1);
 
 pub(crate) struct Driver {
     this: Arc<MemberAdviser>,
+    thread: TaskThread,
+    vfs: Arc<dyn Vfs>,
     metrics: Arc<Metrics>,
     data_dir: PathBuf,
     quota_bytes: u64,
@@ -46,17 +43,19 @@ pub(crate) struct Driver {
     /// This member's vitals at the last tick.
     own: Vitals,
     /// The peers' vitals, with the times at which they came.
-    heard: BTreeMap<u64, (Instant, Vitals)>,
-    asked: FuturesUnordered<tokio::task::JoinHandle<Option<(u64, Instant, Vitals)>>>,
-    action: JoinSet<Result<(), String>>,
-    files: (SyncSender<FileWrite>, JoinHandle<()>),
+    heard: BTreeMap<u64, (Moment, Vitals)>,
+    asked: FuturesUnordered<Job<Option<(u64, Moment, Vitals)>>>,
+    action: FuturesUnordered<Job<Result<(), String>>>,
+    files: (mpsc::Sender<FileWrite>, Task),
     saved: Vec<u8>,
-    save_at: Instant,
+    save_at: Moment,
 }
 
 impl Driver {
     pub(crate) fn new(
         this: &Arc<MemberAdviser>,
+        thread: TaskThread,
+        vfs: Arc<dyn Vfs>,
         metrics: &Arc<Metrics>,
         config: &ServerConfig,
     ) -> io::Result<Self> {
@@ -70,27 +69,37 @@ impl Driver {
             own: Vitals::default(),
             heard: BTreeMap::new(),
             asked: FuturesUnordered::new(),
-            action: JoinSet::new(),
-            files: files::writer(config.data_dir.join("advice"), Arc::clone(&this.write_error))?,
+            action: FuturesUnordered::new(),
+            files: files::writer(
+                &this.runtime,
+                Arc::clone(&vfs),
+                config.data_dir.join("advice"),
+                Arc::clone(&this.write_error),
+            )?,
             saved: Vec::new(),
-            save_at: Instant::now() + SAVE_EVERY,
+            save_at: this.runtime.now() + SAVE_EVERY,
+            thread,
+            vfs,
         })
     }
 
     pub(crate) async fn run(mut self, mut inbox: mpsc::Receiver<WaitingQuestion>) {
         let this = Arc::clone(&self.this);
-        files::load(&self.data_dir.join("advice"), &mut this.adviser.lock());
+        files::load(&*self.vfs, &self.data_dir.join("advice"), &mut this.adviser.lock());
         self.saved = this.adviser.lock().save();
-        let mut ticks = interval(Duration::from_secs(1));
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut tick_at = this.runtime.now();
         loop {
             tokio::select! {
                 biased;
                 () = this.stopping.notified() => break,
-                Some(outcome) = self.action.join_next() => {
-                    self.finish(&outcome.unwrap_or_else(|error| Err(error.to_string())));
+                Some(outcome) = self.action.next() => {
+                    self.finish(&outcome.unwrap_or_else(|| Err("it panicked".into())));
                 }
-                _ = ticks.tick() => self.tick().await,
+                () = this.runtime.sleep_until(tick_at) => {
+                    let now = this.runtime.now();
+                    tick_at = if now.since(tick_at) > TICK_SLACK { now } else { tick_at } + TICK;
+                    self.tick().await;
+                }
                 Some((question, respond)) = inbox.recv() => {
                     self.look().await;
                     respond(reply(self.answer(question)));
@@ -100,7 +109,7 @@ impl Driver {
         self.save();
         drop(self.files.0);
         // A failure of that thread costs only the files.
-        let _ = self.files.1.join();
+        self.files.1.join().await;
     }
 
     async fn tick(&mut self) {
@@ -113,13 +122,14 @@ impl Driver {
         let output = adviser.tick(now_ms, self.observe(&own, write_latency));
         // Before the action begins, so that a next leader knows of it.
         adviser.complete(now_ms, &mut own);
-        *this.vitals.lock() = Some((Instant::now(), reply(Ok(own.encode()))));
+        *this.vitals.lock() = Some((self.this.runtime.now(), reply(Ok(own.encode()))));
         self.own = own;
         this.handle.keep_demoted(adviser.demoted().into_iter().map(NodeId).collect());
         if let Some(action) = output.action {
             let what = action.describe(adviser.cluster());
             tracing::warn!(action = what, "the adviser acts: see `quorate ctl advice status`");
-            self.action.spawn(actions::carry_out(this.handle.clone(), action));
+            let work = actions::carry_out(this.runtime.clone(), this.handle.clone(), action);
+            self.action.push(self.thread.spawn(work));
         }
         drop(adviser);
         this.handle.throttle_writes(Duration::from_millis(output.throttle_ms));
@@ -128,7 +138,7 @@ impl Driver {
             // A disk that hangs costs rows, and not the loop.
             let _ = self.files.0.try_send(FileWrite::Row(offset, row));
         }
-        if Instant::now() >= self.save_at {
+        if self.this.runtime.now() >= self.save_at {
             self.save();
         }
     }
@@ -147,22 +157,24 @@ impl Driver {
     async fn hear_peers(&mut self, own: &Vitals, is_wanted: impl Fn(&u64) -> bool) {
         let connected = own.links.iter().filter(|link| link.is_connected);
         for peer in connected.map(|link| link.peer).filter(is_wanted) {
-            let handle = self.this.handle.clone();
-            self.asked.push(tokio::spawn(async move {
-                let answer = ask(&handle, peer, &PeerQuestion::Vitals).await.ok()?;
-                Some((peer, Instant::now(), Vitals::decode(&answer)?))
+            let this = Arc::clone(&self.this);
+            self.asked.push(self.thread.spawn(async move {
+                let answer = ask(&this.handle, peer, &PeerQuestion::Vitals).await.ok()?;
+                Some((peer, this.runtime.now(), Vitals::decode(&answer)?))
             }));
         }
         let gather = async {
             while let Some(answer) = self.asked.next().await {
-                if let Ok(Some((peer, at, vitals))) = answer {
+                if let Some(Some((peer, at, vitals))) = answer {
                     self.heard.insert(peer, (at, vitals));
                 }
             }
         };
-        let _ = timeout(VITALS_WAIT, gather).await;
+        let _ = self.this.runtime.timeout(VITALS_WAIT, gather).await;
         let is_connected = |peer| own.links.iter().any(|it| it.peer == peer && it.is_connected);
-        self.heard.retain(|peer, (at, _)| at.elapsed() < VITALS_AGE && is_connected(*peer));
+        self.heard.retain(|peer, (at, _)| {
+            self.this.runtime.elapsed(*at) < VITALS_AGE && is_connected(*peer)
+        });
     }
 
     fn observe(&self, own: &Vitals, write_latency: LatencyBuckets) -> ObservedCluster {
@@ -200,7 +212,7 @@ impl Driver {
                 drop(adviser);
                 let is_status = matches!(call, quorate_advice::AdviceCall::Status(_));
                 if !is_status {
-                    self.save_at = Instant::now();
+                    self.save_at = self.this.runtime.now();
                 }
                 let mut answer = answer?;
                 if is_status {
@@ -227,7 +239,7 @@ impl Driver {
 
     fn save(&mut self) {
         let state = self.this.adviser.lock().save();
-        self.save_at = Instant::now() + SAVE_EVERY;
+        self.save_at = self.this.runtime.now() + SAVE_EVERY;
         if state != self.saved && self.files.0.try_send(FileWrite::State(state.clone())).is_ok() {
             self.saved = state;
         }

@@ -50,7 +50,8 @@ impl Subsystem for AdviserDuties {
         }
         report.check("symptoms and forecasts", self.found.lock().clone());
         let ticked = this.vitals.lock().as_ref().map_or(this.began.0, |(at, _)| *at);
-        let stopped = (ticked.elapsed() > STOPPED_AFTER).then(|| "has stopped".to_owned());
+        let stopped =
+            (this.runtime.elapsed(ticked) > STOPPED_AFTER).then(|| "has stopped".to_owned());
         let unwritten = this.write_error.lock().clone();
         let unwritten = unwritten.map(|error| format!("cannot write its files: {error}"));
         let failure = |it| ADVISER_FAILING.finding(Severity::Warning, format!("The adviser {it}."));

@@ -4,19 +4,16 @@
 //! each with a log line.
 
 use std::{
-    fs::{self, DirBuilder, File},
-    io::{self, Read},
-    os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt},
+    io,
     path::{Path, PathBuf},
-    sync::{
-        Arc,
-        mpsc::{self, SyncSender},
-    },
-    thread::{self, JoinHandle},
+    sync::Arc,
 };
 
 use parking_lot::Mutex;
 use quorate_advice::{Adviser, SeriesHistory};
+use quorate_tasks::{Runtime, Task};
+use quorate_vfs::{Open, Vfs};
+use tokio::sync::mpsc;
 
 /// The writes that wait for the disk. More are dropped.
 const WRITES_WAITING_MAX: usize = 64;
@@ -33,13 +30,13 @@ pub(crate) enum FileWrite {
 }
 
 /// Loads the files in `dir` into the adviser.
-pub(crate) fn load(dir: &Path, adviser: &mut Adviser) {
+pub(crate) fn load(vfs: &dyn Vfs, dir: &Path, adviser: &mut Adviser) {
     let drop_file = |name| {
         let path = dir.join(name);
         tracing::warn!(path = %path.display(), "a file of the adviser is damaged, and is dropped");
-        let _ = fs::remove_file(path);
+        let _ = vfs.remove(&path);
     };
-    if let Some(file) = read(&dir.join(HISTORY)) {
+    if let Some(file) = read(vfs, &dir.join(HISTORY)) {
         match SeriesHistory::decode(&file) {
             Some((history, damaged)) => {
                 *adviser.history_mut() = history;
@@ -50,68 +47,75 @@ pub(crate) fn load(dir: &Path, adviser: &mut Adviser) {
             None => drop_file(HISTORY),
         }
     }
-    if read(&dir.join(STATE)).is_some_and(|saved| !adviser.restore(&saved)) {
+    if read(vfs, &dir.join(STATE)).is_some_and(|saved| !adviser.restore(&saved)) {
         drop_file(STATE);
     }
 }
 
 /// `None`: there is no such file. One that can't be read is empty.
-fn read(path: &Path) -> Option<Vec<u8>> {
-    let mut bytes = Vec::new();
-    match File::open(path).and_then(|it| it.take(SeriesHistory::FILE_BYTES).read_to_end(&mut bytes))
-    {
-        Ok(_) => Some(bytes),
+fn read(vfs: &dyn Vfs, path: &Path) -> Option<Vec<u8>> {
+    let content = vfs.open(path, Open::Read).and_then(|file| {
+        let size_bytes = file.size_bytes()?.min(SeriesHistory::FILE_BYTES);
+        let mut bytes = vec![0; usize::try_from(size_bytes).unwrap_or_default()];
+        file.read_exact_at(&mut bytes, 0).map(|()| bytes)
+    });
+    match content {
+        Ok(bytes) => Some(bytes),
         Err(error) => (error.kind() != io::ErrorKind::NotFound).then(Vec::new),
     }
 }
 
 /// Starts the thread that writes. It ends with its sender, and keeps `failure` up to date.
 pub(crate) fn writer(
+    runtime: &Runtime,
+    vfs: Arc<dyn Vfs>,
     dir: PathBuf,
     failure: Arc<Mutex<Option<String>>>,
-) -> io::Result<(SyncSender<FileWrite>, JoinHandle<()>)> {
-    let (sender, writes) = mpsc::sync_channel(WRITES_WAITING_MAX);
-    let work = move || {
-        for one in writes {
-            let error = write(&dir, &one).err();
+) -> io::Result<(mpsc::Sender<FileWrite>, Task)> {
+    let (sender, mut writes) = mpsc::channel(WRITES_WAITING_MAX);
+    let work = async move {
+        while let Some(one) = writes.recv().await {
+            let error = write(&*vfs, &dir, &one).err();
             *failure.lock() = error.map(|error| format!("{}: {error}", dir.display()));
         }
     };
-    Ok((sender, thread::Builder::new().name("advice-files".into()).spawn(work)?))
+    Ok((sender, runtime.spawn("advice-files", work)?))
 }
 
-fn write(dir: &Path, write: &FileWrite) -> io::Result<()> {
-    // Not recursive: a data directory that was removed must not come back.
-    match DirBuilder::new().mode(0o700).create(dir) {
-        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
-        Ok(()) | Err(_) => {}
-    }
-    let open = |name, truncates| {
-        File::options()
-            .write(true)
-            .create(true)
-            .truncate(truncates)
-            .mode(0o600)
-            .open(dir.join(name))
+fn write(vfs: &dyn Vfs, dir: &Path, write: &FileWrite) -> io::Result<()> {
+    let open = |name| match vfs.open(&dir.join(name), Open::Create) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            // A data directory that was removed must not come back.
+            vfs.list(dir.parent().ok_or(error)?)?;
+            vfs.create_dir_all(dir)?;
+            vfs.open(&dir.join(name), Open::Create)
+        }
+        opened => opened,
     };
     match write {
         FileWrite::Row(offset, row) => {
-            let file = open(HISTORY, false)?;
-            if file.metadata()?.len() == 0 {
+            let file = open(HISTORY)?;
+            if file.size_bytes()? == 0 {
                 file.write_all_at(SeriesHistory::FILE_HEADER, 0)?;
             }
             file.write_all_at(row, *offset)
         }
         FileWrite::State(saved) => {
-            open("state.new", true)?.write_all_at(saved, 0)?;
-            fs::rename(dir.join("state.new"), dir.join(STATE))
+            let draft = open("state.new")?;
+            draft.set_len(0)?;
+            draft.write_all_at(saved, 0)?;
+            vfs.rename(&dir.join("state.new"), &dir.join(STATE))
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use quorate_advice::{Resolution, Series, SeriesSample};
+    use quorate_tasks::{SteppedTasks, block_on};
+    use quorate_vfs::{MemoryVfs, RealVfs};
 
     use super::*;
 
@@ -119,18 +123,19 @@ mod tests {
     fn history_survives_a_restart_and_damaged_files_are_dropped() {
         let home = tempfile::tempdir().unwrap();
         let dir = home.path().join("advice");
-        let (sender, thread) = writer(dir.clone(), Arc::default()).unwrap();
+        let (sender, task) =
+            writer(&Runtime::system(), Arc::new(RealVfs), dir.clone(), Arc::default()).unwrap();
         let (mut history, sample) =
             (SeriesHistory::default(), SeriesSample::default().with(Series::Writes, 7.0));
         for (offset, row) in (0..=10).flat_map(|second| history.record(second * 1000, &sample)) {
-            sender.send(FileWrite::Row(offset, row)).unwrap();
+            sender.blocking_send(FileWrite::Row(offset, row)).unwrap();
         }
-        sender.send(FileWrite::State(b"rubbish".to_vec())).unwrap();
+        sender.blocking_send(FileWrite::State(b"rubbish".to_vec())).unwrap();
         drop(sender);
-        thread.join().unwrap();
+        assert!(block_on(task.join()).unwrap());
         let loaded = || {
             let mut adviser = Adviser::new(Vec::new(), Vec::new());
-            load(&dir, &mut adviser);
+            load(&RealVfs, &dir, &mut adviser);
             format!(
                 "{:?}",
                 adviser.history().series(Series::Writes, Resolution::Seconds5, 0, 10_000)
@@ -142,15 +147,15 @@ mod tests {
         assert_eq!(fs::read_dir(&dir).unwrap().count(), 0);
     }
 
-    /// Opening a named pipe for writing waits for a reader, as a write waits for a hanging disk.
+    /// A task that is never stepped stands still, as one does that waits for a hanging disk.
     #[test]
     fn writes_for_a_hanging_disk_are_dropped() {
-        let home = tempfile::tempdir().unwrap();
-        let made = std::process::Command::new("mkfifo").arg(home.path().join(HISTORY)).status();
-        assert!(made.unwrap().success());
-        let (sender, _) = writer(home.path().to_owned(), Arc::default()).unwrap();
+        let tasks = SteppedTasks::default();
+        let runtime = tasks.runtime(Arc::default(), 0, 0);
+        let (sender, _task) =
+            writer(&runtime, Arc::new(MemoryVfs::new()), "advice".into(), Arc::default()).unwrap();
         let taken =
             (0..1000).filter(|_| sender.try_send(FileWrite::Row(0, vec![])).is_ok()).count();
-        assert!((WRITES_WAITING_MAX..=WRITES_WAITING_MAX + 1).contains(&taken), "{taken}");
+        assert_eq!(taken, WRITES_WAITING_MAX);
     }
 }

@@ -6,7 +6,7 @@
     reason = "counts become statistics"
 )]
 
-use std::{collections::BTreeMap, path::Path, time::Instant};
+use std::{collections::BTreeMap, path::Path};
 
 use quorate_advice::{LatencyBuckets, LinkVitals, Series, SeriesSample, Vitals};
 use quorate_etcd_api::{
@@ -14,6 +14,7 @@ use quorate_etcd_api::{
     metrics::{Histogram, Metrics, process_cpu_seconds, process_resident_bytes},
 };
 use quorate_etcd_server::RaftMetrics;
+use quorate_tasks::Moment;
 
 use crate::MemberAdviser;
 
@@ -49,7 +50,7 @@ impl Observations {
 /// The counters at one moment.
 #[derive(Debug)]
 pub(crate) struct Counters {
-    at: Instant,
+    at: Moment,
     reads: Observations,
     writes: Observations,
     fsyncs: Observations,
@@ -78,7 +79,7 @@ impl Counters {
         let totals = [
             (Series::SentBytes, sent.values().sum::<u64>() as f64),
             (Series::Errors, metrics.calls_failed() as f64),
-            (Series::CpuShare, process_cpu_seconds().unwrap_or(f64::NAN)),
+            (Series::CpuShare, of_process(adviser, process_cpu_seconds).unwrap_or(f64::NAN)),
             // The first election since the start is no change.
             (Series::Elections, metrics.leader_changes_seen.get().saturating_sub(1) as f64),
             // Entries that a member applies while it catches up are not current load.
@@ -88,7 +89,7 @@ impl Counters {
             ),
             (Series::RegionRequests, adviser.region_requests.get().map_or(0, |it| it()) as f64),
         ];
-        Self { at: Instant::now(), reads, writes, fsyncs, batches, totals, sent }
+        Self { at: adviser.runtime.now(), reads, writes, fsyncs, batches, totals, sent }
     }
 
     /// The vitals since these counters were read, and the writes of that time. Reads them again.
@@ -101,7 +102,7 @@ impl Counters {
     ) -> (Vitals, LatencyBuckets) {
         let handle = &adviser.handle;
         let earlier = std::mem::replace(self, Self::read(adviser, metrics));
-        let seconds = self.at.duration_since(earlier.at).as_secs_f64().max(1e-3);
+        let seconds = self.at.since(earlier.at).as_secs_f64().max(1e-3);
         let (reads, writes) =
             (self.reads.since(&earlier.reads), self.writes.since(&earlier.writes));
         let (fsyncs, batches) =
@@ -126,7 +127,7 @@ impl Counters {
             (Series::FsyncMean, fsyncs.mean().max(hangs_for.unwrap_or(f64::NAN))),
             (Series::Batches, batches.buckets.count() / seconds),
             (Series::BatchEntries, batches.mean()),
-            (Series::MemoryBytes, amount(process_resident_bytes())),
+            (Series::MemoryBytes, amount(of_process(adviser, process_resident_bytes))),
             (Series::DataBytes, status.db_size_bytes as f64),
             (Series::QuotaShare, status.db_size_bytes as f64 / quota_bytes as f64),
             (Series::Connections, metrics.transport.connections.get() as f64),
@@ -155,6 +156,11 @@ impl Counters {
         };
         (vitals, writes.buckets)
     }
+}
+
+/// A figure of the operating system's process, which a simulated member does not have.
+fn of_process<T>(adviser: &MemberAdviser, read: fn() -> Option<T>) -> Option<T> {
+    if adviser.runtime.is_simulated() { None } else { read() }
 }
 
 /// A total may fall: a peer that is removed takes its counts along.

@@ -6,8 +6,7 @@
 use std::{
     fmt, io,
     sync::{Arc, OnceLock},
-    thread::{self, JoinHandle},
-    time::{Duration, Instant, UNIX_EPOCH},
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -19,6 +18,8 @@ use quorate_etcd_api::{
 use quorate_etcd_proto::inspect::AdviceRequest;
 use quorate_etcd_server::{Handle, Respond, Respondent, ServerConfig};
 use quorate_raft::NodeId;
+use quorate_tasks::{Job, Moment, Runtime};
+use quorate_vfs::Vfs;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, mpsc};
 use tonic::Status;
@@ -55,10 +56,11 @@ pub(crate) type WaitingQuestion = (PeerQuestion, Respond);
 
 /// The adviser of this member.
 pub struct MemberAdviser {
+    pub(crate) runtime: Runtime,
     pub(crate) handle: Handle,
     pub(crate) adviser: Mutex<Adviser>,
     /// The answer to [`PeerQuestion::Vitals`], and when it was made.
-    pub(crate) vitals: Mutex<Option<(Instant, Bytes)>>,
+    pub(crate) vitals: Mutex<Option<(Moment, Bytes)>>,
     /// The error of the last failed file write.
     pub(crate) write_error: Arc<Mutex<Option<String>>>,
     pub(crate) rebuild: RebuildHook,
@@ -66,8 +68,8 @@ pub struct MemberAdviser {
     pub(crate) stopping: Notify,
     questions: mpsc::Sender<WaitingQuestion>,
     /// The system's clock is read once, so that time never goes back.
-    pub(crate) began: (Instant, Duration),
-    thread: Mutex<Option<JoinHandle<()>>>,
+    pub(crate) began: (Moment, Duration),
+    running: Mutex<Option<Job<()>>>,
 }
 
 impl MemberAdviser {
@@ -76,6 +78,8 @@ impl MemberAdviser {
     /// # Errors
     /// The settings are wrong, or there is no thread.
     pub fn start(
+        runtime: &Runtime,
+        vfs: Arc<dyn Vfs>,
         handle: &Handle,
         metrics: &Arc<Metrics>,
         config: &ServerConfig,
@@ -87,6 +91,7 @@ impl MemberAdviser {
         let adviser = settings.adviser(config, handle.identity().member_id);
         let (questions, inbox) = mpsc::channel(ADVICE_CALLS_WAITING_MAX);
         let this = Arc::new(Self {
+            runtime: runtime.clone(),
             handle: handle.clone(),
             adviser: Mutex::new(adviser.map_err(io::Error::other)?),
             vitals: Mutex::default(),
@@ -95,13 +100,12 @@ impl MemberAdviser {
             region_requests: OnceLock::new(),
             stopping: Notify::new(),
             questions,
-            began: (Instant::now(), UNIX_EPOCH.elapsed().unwrap_or_default()),
-            thread: Mutex::default(),
+            began: (runtime.now(), Duration::from_millis(runtime.wall_ms())),
+            running: Mutex::default(),
         });
-        let driver = Driver::new(&this, metrics, config)?;
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
-        let work = move || runtime.block_on(driver.run(inbox));
-        *this.thread.lock() = Some(thread::Builder::new().name("advice".into()).spawn(work)?);
+        let thread = runtime.thread("advice")?;
+        let driver = Driver::new(&this, thread.clone(), vfs, metrics, config)?;
+        *this.running.lock() = Some(thread.spawn(driver.run(inbox)));
         handle.set_adviser(Arc::<Self>::downgrade(&this));
         metrics.subsystems.register(AdviserDuties::new(&this));
         Ok(Some(this))
@@ -113,10 +117,12 @@ impl MemberAdviser {
     }
 
     /// Saves the families' state, and ends the threads.
-    pub fn stop(&self) {
+    pub async fn stop(&self) {
         self.stopping.notify_one();
-        let thread = self.thread.lock().take();
-        if thread.is_some_and(|thread| thread.join().is_err()) {
+        let running = self.running.lock().take();
+        if let Some(running) = running
+            && running.await.is_none()
+        {
             tracing::warn!("the adviser had failed");
         }
     }
@@ -136,7 +142,10 @@ impl MemberAdviser {
     }
 
     pub(crate) fn now_ms(&self) -> u64 {
-        (self.began.1 + self.began.0.elapsed()).as_millis().try_into().unwrap_or(u64::MAX)
+        (self.began.1 + self.runtime.elapsed(self.began.0))
+            .as_millis()
+            .try_into()
+            .unwrap_or(u64::MAX)
     }
 }
 
@@ -153,7 +162,11 @@ impl Respondent for MemberAdviser {
                 respond(reply(Err(format!("it does not understand the request: {error}"))));
             }
             Ok(PeerQuestion::Vitals) => {
-                let fresh = self.vitals.lock().clone().filter(|(at, _)| at.elapsed() < VITALS_AGE);
+                let fresh = self
+                    .vitals
+                    .lock()
+                    .clone()
+                    .filter(|(at, _)| self.runtime.elapsed(*at) < VITALS_AGE);
                 respond(fresh.map_or_else(|| reply(Err("no vitals".into())), |(_, reply)| reply));
             }
             Ok(question) => enqueue(&self.questions, (question, respond)),

@@ -1,6 +1,10 @@
 //! A member's [feed](quorate_etcd_kv::feed): the buffer that its threads share, and the RPC.
 
-use std::time::{Duration, SystemTime};
+use std::{
+    fmt::Debug,
+    sync::OnceLock,
+    time::{Duration, SystemTime},
+};
 
 use parking_lot::{Mutex, MutexGuard};
 use quorate_etcd_kv::{
@@ -25,12 +29,28 @@ const WAIT_MAX: Duration = Duration::from_secs(30);
 pub struct Feed {
     buffer: Mutex<FeedBuffer>,
     advanced: Notify,
+    clock: OnceLock<Box<dyn FeedClock>>,
+}
+
+/// The wall clock that dates the changes.
+pub trait FeedClock: Debug + Send + Sync {
+    /// The time in Unix milliseconds.
+    fn wall_ms(&self) -> u64;
 }
 
 impl Feed {
     /// The feed of a state at `head`, which keeps nothing until its buffer is started.
     pub fn new(head: FeedPosition, bytes_max: usize) -> Self {
-        Self { buffer: Mutex::new(FeedBuffer::new(head, bytes_max)), advanced: Notify::new() }
+        Self {
+            buffer: Mutex::new(FeedBuffer::new(head, bytes_max)),
+            advanced: Notify::new(),
+            clock: OnceLock::new(),
+        }
+    }
+
+    /// Replaces the system's clock. Call it before the apply side is driven.
+    pub fn date_by(&self, clock: Box<dyn FeedClock>) {
+        self.clock.get_or_init(|| clock);
     }
 
     /// Locks the buffer. The apply thread waits meanwhile.
@@ -49,8 +69,11 @@ impl Feed {
         if !buffer.is_started() {
             return buffer.skip_to(head);
         }
-        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-        buffer.record(run, output, u64::try_from(now.as_millis()).unwrap_or(u64::MAX));
+        let system_ms = || {
+            let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+            u64::try_from(now.as_millis()).unwrap_or(u64::MAX)
+        };
+        buffer.record(run, output, self.clock.get().map_or_else(system_ms, |it| it.wall_ms()));
         drop(buffer);
         self.advanced.notify_waiters();
     }
@@ -69,12 +92,12 @@ impl Feed {
 }
 
 /// Returns the changes after a position. A reply without news is confirmed by a quorum.
-pub(crate) async fn read(front: &Front, request: FeedRequest) -> Result<FeedReply, Status> {
+pub async fn read(front: &Front, request: FeedRequest) -> Result<FeedReply, Status> {
     let other_mode = || Status::failed_precondition("the feed needs --consensus raft");
     let feed = front.backend.feed().ok_or_else(other_mode)?;
     feed.buffer().start();
     let index = request.after.map_or(u64::MAX, |after| after.index);
-    if request.after.is_some() {
+    if request.after.is_some() && request.wait_ms > 0 {
         feed.wait(index, Duration::from_millis(request.wait_ms.into()).min(WAIT_MAX)).await;
     }
     let has_news = feed.buffer().head().index > index;

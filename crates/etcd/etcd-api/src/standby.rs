@@ -59,10 +59,7 @@ pub struct LearnerConfig {
 }
 
 /// Serves the call of an operator with the `root` role.
-pub(crate) async fn call(
-    front: &Front,
-    request: StandbyRequest,
-) -> Result<StandbyStatus, ServerError> {
+pub async fn call(front: &Front, request: StandbyRequest) -> Result<StandbyStatus, ServerError> {
     let refused = |why: &str| ServerError::Refused(why.to_owned());
     let layer = front.settings.standby.clone();
     let layer = layer.ok_or_else(|| refused("a standby needs --consensus raft"))?;

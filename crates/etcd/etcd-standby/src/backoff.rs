@@ -2,25 +2,26 @@
 
 use std::time::Duration;
 
-use tokio::time::Instant;
+use quorate_tasks::{Moment, Runtime};
 
 /// A pause that doubles with each failure in a row.
 #[derive(Debug)]
 pub(crate) struct Backoff {
+    runtime: Runtime,
     first: Duration,
     longest: Duration,
     next: Duration,
-    until: Instant,
+    until: Moment,
 }
 
 impl Backoff {
-    pub(crate) fn new(first: Duration, longest: Duration) -> Self {
-        Self { first, longest, next: first, until: Instant::now() }
+    pub(crate) fn new(runtime: &Runtime, first: Duration, longest: Duration) -> Self {
+        Self { runtime: runtime.clone(), first, longest, next: first, until: runtime.now() }
     }
 
     /// Begins a pause.
     pub(crate) fn fail(&mut self) {
-        self.until = Instant::now() + self.next;
+        self.until = self.runtime.now() + self.next;
         self.next = (self.next * 2).min(self.longest);
     }
 
@@ -31,7 +32,7 @@ impl Backoff {
 
     /// The rest of the current pause.
     pub(crate) fn left(&self) -> Duration {
-        self.until.saturating_duration_since(Instant::now())
+        self.until.since(self.runtime.now())
     }
 }
 
@@ -39,9 +40,10 @@ impl Backoff {
 mod tests {
     use super::*;
 
-    #[tokio::test(start_paused = true)]
-    async fn pauses_double_up_to_the_longest() {
-        let mut backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(5));
+    #[test]
+    fn pauses_double_up_to_the_longest() {
+        let runtime = quorate_tasks::SteppedTasks::default().runtime(<_>::default(), 0, 0);
+        let mut backoff = Backoff::new(&runtime, Duration::from_secs(2), Duration::from_secs(5));
         assert!(backoff.left().is_zero());
         let pauses = [false, false, false, true].map(|has_succeeded| {
             if has_succeeded {

@@ -7,9 +7,8 @@ use quorate_etcd_kv::{
     HashKv,
     standby::{Comparison, Fault, MemberHash, Phase, StandbyChange, Verdict},
 };
-use tokio::time::sleep;
 
-use crate::{SourceError, SourceHash, StandbyDriver, follower::shortened, now_ms};
+use crate::{SourceError, SourceHash, StandbyDriver, follower::shortened};
 
 /// How often the leader looks whether a comparison is due.
 const POLL: Duration = Duration::from_secs(1);
@@ -21,14 +20,17 @@ const APPLY_PAUSE: Duration = Duration::from_millis(50);
 impl StandbyDriver {
     pub(crate) async fn keep_comparing(self: Arc<Self>) {
         loop {
-            sleep(POLL).await;
+            self.runtime.sleep(POLL).await;
             let Some(record) = self.record().filter(|_| self.leads()) else { continue };
-            let age_ms = now_ms().abs_diff(record.comparison.as_ref().map_or(0, |it| it.time_ms));
+            let age_ms = self
+                .runtime
+                .wall_ms()
+                .abs_diff(record.comparison.as_ref().map_or(0, |it| it.time_ms));
             let is_due = Duration::from_millis(age_ms) >= self.compare_interval;
             // A source that is followed badly may be another cluster by now.
             let follows = record.phase() == Phase::Following && self.link.lock().fault.is_none();
             if is_due && follows && record.is_loaded() && self.compare().await.is_err() {
-                sleep(RETRY_PAUSE).await;
+                self.runtime.sleep(RETRY_PAUSE).await;
             }
         }
     }
@@ -39,18 +41,22 @@ impl StandbyDriver {
         let source =
             self.source.as_ref().ok_or_else(|| local(&"this member runs without a source"))?;
         let _alone = self.comparing.lock().await;
-        let (reader, time_ms) = (self.handle.reader(), now_ms());
+        let (reader, time_ms) = (self.handle.reader(), self.runtime.wall_ms());
         let record = reader.standby().map_err(|error| local(&error))?;
         let record = record.filter(|it| it.is_loaded() && !it.is_written);
         let record = record.ok_or_else(|| local(&"the standby holds no state of its source"))?;
         let revision = reader.revision();
         // Asked for its compacted revision, etcd refuses, or gives the hash from before.
         let asked = if revision == reader.compact_revision() { 0 } else { revision };
-        let own = tokio::task::spawn_blocking(move || reader.hash_kv(revision));
-        sleep(APPLY_PAUSE).await;
+        let own = self.runtime.spawn_blocking("standby-hash", move || reader.hash_kv(revision));
+        let own = own.map_err(|error| local(&error))?;
+        self.runtime.sleep(APPLY_PAUSE).await;
         // A forced take-over waits for this error, so it must not wait for the own hash too.
         let theirs = Arc::clone(source).hashes(asked).await?;
-        let own = own.await.map_err(|error| local(&error))?.map_err(|error| local(&error))?;
+        let own = own
+            .await
+            .ok_or_else(|| local(&"the hash has panicked"))?
+            .map_err(|error| local(&error))?;
         let members = theirs.into_iter().map(|member| judge(own, member)).collect();
         let new = Comparison { time_ms, revision, hash: own.hash, members };
         let comparison = keep_differences(new, record.comparison.as_ref());

@@ -11,8 +11,9 @@ use quorate_duties::{
 };
 use quorate_etcd_api::metrics::{Gauge, families};
 use quorate_etcd_kv::standby::{Fault, Phase, StandbyRecord, Verdict};
+use quorate_vfs::Open;
 
-use crate::{BASE_FILE, StandbyDriver, follower::OBSERVATION_REPEAT_MS, now_ms};
+use crate::{BASE_FILE, StandbyDriver, follower::OBSERVATION_REPEAT_MS};
 
 /// How often the findings are made anew.
 const EXAMINATION_INTERVAL: Duration = Duration::from_secs(1);
@@ -56,20 +57,23 @@ impl StandbyDriver {
     /// Keeps the findings current, so that an examination reads no disk.
     pub(crate) async fn keep_report(self: Arc<Self>, metrics: Arc<StandbyMetrics>) {
         loop {
-            tokio::time::sleep(EXAMINATION_INTERVAL).await;
+            self.runtime.sleep(EXAMINATION_INTERVAL).await;
             let record = self.record();
             if let Some(record) = &record {
                 metrics.set(record);
             }
             let findings = match record {
                 Some(record) if record.phase() == Phase::Serving => None,
-                Some(record) => Some(findings(&record, now_ms(), self.compare_interval)),
+                Some(record) => {
+                    Some(findings(&record, self.runtime.wall_ms(), self.compare_interval))
+                }
                 // Without a record, only the leader knows the obstacle.
                 None => self.link.lock().fault.as_ref().map(|it| vec![not_following(&it.text)]),
             };
             let stands_by = findings.is_some();
-            let base = stands_by.then(|| self.base_path.metadata().ok()).flatten();
-            *self.report.lock() = Report { findings, base_bytes: base.map_or(0, |it| it.len()) };
+            let base = stands_by.then(|| self.vfs.open(&self.base_path, Open::Read).ok()).flatten();
+            let base_bytes = base.and_then(|it| it.size_bytes().ok()).unwrap_or(0);
+            *self.report.lock() = Report { findings, base_bytes };
         }
     }
 }

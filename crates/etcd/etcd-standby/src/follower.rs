@@ -7,9 +7,8 @@ use quorate_etcd_kv::{
     FEATURE_LEVEL_RECOVERY,
     standby::{Fault, Observation, Phase, StandbyChange, StandbyRecord},
 };
-use tokio::time::{sleep, timeout};
 
-use crate::{Sink, Source, SourceError, StandbyDriver, backoff::Backoff, now_ms};
+use crate::{Sink, Source, SourceError, StandbyDriver, backoff::Backoff};
 
 /// How often a member looks at its role and the standby's phase.
 const POLL: Duration = Duration::from_millis(25);
@@ -35,22 +34,23 @@ pub(crate) struct Link {
 
 impl StandbyDriver {
     pub(crate) async fn follow(self: Arc<Self>, source: Arc<dyn Source>) {
-        let mut backoff = Backoff::new(RETRY_PAUSE, RETRY_PAUSE_MAX);
+        let mut backoff = Backoff::new(&self.runtime, RETRY_PAUSE, RETRY_PAUSE_MAX);
         let position = || self.record().map(|record| record.position);
         loop {
             if !self.should_follow() {
                 backoff.reset();
                 *self.link.lock() = Link::default();
-                sleep(POLL).await;
+                self.runtime.sleep(POLL).await;
                 continue;
             }
             let ended = async || {
                 while self.should_follow() {
-                    sleep(POLL).await;
+                    self.runtime.sleep(POLL).await;
                 }
             };
             let before = position();
             let failed = tokio::select! {
+                biased;
                 Err(error) = self.attempt(&source) => Some(error),
                 () = ended() => None,
             };
@@ -63,7 +63,7 @@ impl StandbyDriver {
             backoff.fail();
             self.link.lock().fault = Some(error);
             // A member that no longer leads need not wait.
-            let _ = timeout(backoff.left(), ended()).await;
+            let _ = self.runtime.timeout(backoff.left(), ended()).await;
         }
     }
 
@@ -115,7 +115,7 @@ impl StandbyDriver {
     /// Records the state of the link when it has changed.
     pub(crate) async fn keep_observation(self: Arc<Self>) {
         loop {
-            sleep(OBSERVATION_PAUSE).await;
+            self.runtime.sleep(OBSERVATION_PAUSE).await;
             let Some(record) = self.record().filter(|_| self.should_follow()) else { continue };
             let link = self.link.lock().clone();
             if link.version.is_empty() && link.fault.is_none() {
@@ -127,7 +127,7 @@ impl StandbyDriver {
             if new.fault != old.fault {
                 log_fault(&new);
             }
-            new.time_ms = now_ms();
+            new.time_ms = self.runtime.wall_ms();
             if is_news || new.time_ms.abs_diff(old.time_ms) >= OBSERVATION_REPEAT_MS {
                 // A failed one is made anew.
                 let _ = self.handle.propose_for_standby(StandbyChange::Observe(new)).await;

@@ -19,13 +19,7 @@ mod quorate;
 mod service;
 mod source;
 
-use std::{
-    io,
-    path::{Path, PathBuf},
-    sync::Arc,
-    thread,
-    time::{Duration, SystemTime},
-};
+use std::{io, path::PathBuf, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use quorate_etcd_api::{
@@ -34,12 +28,14 @@ use quorate_etcd_api::{
     standby::{SourceConfig, StandbyConfig},
 };
 use quorate_etcd_kv::standby::{StandbyRecord, StandbyRefusal};
-use quorate_etcd_server::Handle;
-use tokio::runtime;
+use quorate_etcd_server::{Handle, ServerConfig};
+use quorate_tasks::{Runtime, TaskThread};
+use quorate_vfs::Vfs;
 
 use crate::{duties::Report, etcd::EtcdSource, follower::Link, quorate::QuorateSource};
 pub use crate::{
     duties::StandbyMetrics,
+    quorate::{GrpcDialer, SourceCall, SourceChannel, SourceDialer},
     source::{BoxFuture, Sink, Source, SourceError, SourceHash},
 };
 
@@ -55,7 +51,10 @@ pub struct StandbyDriver {
     /// For the passwords that etcd 3.4 logs in the clear.
     bcrypt_cost: u32,
     base_path: PathBuf,
-    runtime: runtime::Handle,
+    vfs: Arc<dyn Vfs>,
+    /// Reports carry its wall clock from one member to the others.
+    runtime: Runtime,
+    thread: TaskThread,
     link: Mutex<Link>,
     /// Held by the comparison that runs.
     comparing: tokio::sync::Mutex<()>,
@@ -68,39 +67,51 @@ impl StandbyDriver {
     /// # Errors
     /// The member has a source and data of its own; the learner's address cannot be bound; the system gives no thread.
     pub fn start(
+        runtime: &Runtime,
+        vfs: Arc<dyn Vfs>,
+        dialer: impl FnOnce(&StandbyConfig) -> Arc<dyn SourceDialer>,
         handle: Handle,
-        config: Option<&StandbyConfig>,
-        data_dir: &Path,
-        bcrypt_cost: u32,
+        server: &ServerConfig,
         metrics: &Metrics,
     ) -> io::Result<Arc<Self>> {
         if let Some(refusal @ StandbyRefusal::NotEmpty) = handle.standby_refusal() {
             return Err(io::Error::other(refusal));
         }
-        let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
-        let source = config.map(|config| open_source(config, runtime.handle())).transpose()?;
+        let thread = runtime.network_thread("standby")?;
+        let config = server.standby.as_ref();
+        let open_source = |config: &StandbyConfig| -> io::Result<Arc<dyn Source>> {
+            let _entered = thread.enter();
+            Ok(match &config.source {
+                SourceConfig::Etcd(learner) => {
+                    EtcdSource::open(runtime, learner.clone(), config.tls.clone())?
+                }
+                SourceConfig::Quorate(feed) => {
+                    QuorateSource::new(runtime, feed.clone(), dialer(config))
+                }
+            })
+        };
+        let source = config.map(open_source).transpose()?;
         let driver = Arc::new(Self {
             handle,
             source,
             compare_interval: config.map_or(Duration::MAX, |config| config.compare_interval),
-            bcrypt_cost,
-            base_path: data_dir.join(BASE_FILE),
-            runtime: runtime.handle().clone(),
+            bcrypt_cost: server.auth.bcrypt_cost,
+            base_path: server.data_dir.join(BASE_FILE),
+            vfs,
+            runtime: runtime.clone(),
+            thread: thread.clone(),
             link: Mutex::default(),
             comparing: tokio::sync::Mutex::default(),
             report: Mutex::default(),
         });
         driver.remove_base();
         if let Some(source) = &driver.source {
-            runtime.spawn(Arc::clone(&driver).follow(Arc::clone(source)));
-            runtime.spawn(Arc::clone(&driver).keep_observation());
-            runtime.spawn(Arc::clone(&driver).keep_comparing());
+            thread.spawn(Arc::clone(&driver).follow(Arc::clone(source)));
+            thread.spawn(Arc::clone(&driver).keep_observation());
+            thread.spawn(Arc::clone(&driver).keep_comparing());
         }
-        runtime.spawn(Arc::clone(&driver).keep_report(metrics.registry.group()));
+        thread.spawn(Arc::clone(&driver).keep_report(metrics.registry.group()));
         metrics.subsystems.register(driver.subsystem());
-        thread::Builder::new()
-            .name("standby".into())
-            .spawn(move || runtime.block_on(std::future::pending::<()>()))?;
         Ok(driver)
     }
 
@@ -116,24 +127,10 @@ impl StandbyDriver {
 
     /// The source sends a base again whenever one is needed.
     fn remove_base(&self) {
-        if let Err(error) = std::fs::remove_file(&self.base_path)
+        if let Err(error) = self.vfs.remove(&self.base_path)
             && error.kind() != io::ErrorKind::NotFound
         {
             tracing::warn!(%error, path = %self.base_path.display(), "failed to remove a base");
         }
     }
-}
-
-fn open_source(config: &StandbyConfig, runtime: &runtime::Handle) -> io::Result<Arc<dyn Source>> {
-    let _entered = runtime.enter();
-    match &config.source {
-        SourceConfig::Etcd(learner) => Ok(EtcdSource::open(learner.clone(), config.tls.clone())?),
-        SourceConfig::Quorate(feed) => Ok(QuorateSource::new(feed.clone(), config.tls.clone())),
-    }
-}
-
-/// The wall clock, which reports carry from one member to the others.
-fn now_ms() -> u64 {
-    let since_epoch = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-    u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX)
 }

@@ -8,12 +8,12 @@ use quorate_etcd_api::{
 };
 use quorate_etcd_kv::standby::{StandbyCall, StandbyChange, StandbyStatus, StatusCall};
 
-use crate::{StandbyDriver, now_ms};
+use crate::StandbyDriver;
 
 impl StandbyLayer for StandbyDriver {
     /// The call runs on the driver's thread, which owns the connections to the source.
     fn answer(self: Arc<Self>, call: StandbyCall) -> StandbyAnswer {
-        let answering = self.runtime.clone().spawn(async move { self.serve(call).await });
+        let answering = self.thread.clone().spawn(async move { self.serve(call).await });
         Box::pin(async move { answering.await.unwrap_or(Err(ServerError::Stopped)) })
     }
 }
@@ -39,7 +39,7 @@ impl StandbyDriver {
             record: reader.standby()?,
             revision: reader.revision(),
             compact_revision: reader.compact_revision(),
-            now_ms: now_ms(),
+            now_ms: self.runtime.wall_ms(),
             takeover_urls: self.handle.takeover_urls(),
         })
     }

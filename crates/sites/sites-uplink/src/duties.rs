@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeMap,
     sync::{Arc, Weak},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use quorate_duties::{
@@ -14,8 +14,9 @@ use quorate_sites::{
     health::{self, LinkFailure, LinkFault, ParentObservations},
     parent::{self, SilenceWatch},
 };
+use quorate_tasks::Moment;
 
-use crate::{SiteDriver, now_ms};
+use crate::SiteDriver;
 
 /// How often the findings are made anew.
 const EXAMINATION_INTERVAL: Duration = Duration::from_secs(1);
@@ -30,38 +31,42 @@ pub(crate) struct Observed {
     /// At a site: why the last exchange or probe failed.
     pub(crate) failure: Option<LinkFailure>,
     /// When a certificate was last refused.
-    certificate_refused: Option<Instant>,
+    certificate_refused: Option<Moment>,
     /// At a parent: the sites' silence.
     pub(crate) watch: SilenceWatch,
     /// At a parent: the last refused call of each site.
-    refusals: BTreeMap<String, (LinkFailure, Instant)>,
+    refusals: BTreeMap<String, (LinkFailure, Moment)>,
     report: HealthReport,
 }
 
 impl Observed {
     /// Notes how a call to the parent ended.
-    pub(crate) fn note_exchange(&mut self, failure: Option<LinkFailure>) {
-        let is_recent = |at: Instant| at.elapsed() < REFUSAL_MEMORY;
+    pub(crate) fn note_exchange(&mut self, now: Moment, failure: Option<LinkFailure>) {
+        let is_recent = |at| now.since(at) < REFUSAL_MEMORY;
         match failure.as_ref().map(|failure| failure.fault) {
             // A parent that refuses a certificate may close the connection before its alert is read.
             Some(LinkFault::Unreachable) if self.certificate_refused.is_some_and(is_recent) => {
                 return;
             }
             fault => {
-                self.certificate_refused =
-                    (fault == Some(LinkFault::Certificate)).then(Instant::now);
+                self.certificate_refused = (fault == Some(LinkFault::Certificate)).then_some(now);
             }
         }
         self.failure = failure;
     }
 
     /// Notes how a call of a site ended.
-    pub(crate) fn note_call(&mut self, site: &str, refusal: Option<(LinkFault, String)>) {
+    pub(crate) fn note_call(
+        &mut self,
+        now: Moment,
+        site: &str,
+        refusal: Option<(LinkFault, String)>,
+    ) {
         let refusals = &mut self.refusals;
         match refusal {
             Some(_) if refusals.len() >= REFUSED_SITES_MAX && !refusals.contains_key(site) => None,
             Some((fault, text)) => {
-                refusals.insert(site.to_owned(), (LinkFailure { fault, text }, Instant::now()))
+                refusals.insert(site.to_owned(), (LinkFailure { fault, text }, now))
             }
             None => refusals.remove(site),
         };
@@ -77,11 +82,11 @@ impl SiteDriver {
     /// Keeps the findings current, so that an examination reads no disk.
     pub(crate) async fn keep_report(self: Arc<Self>) {
         loop {
-            tokio::time::sleep(EXAMINATION_INTERVAL).await;
+            self.runtime.sleep(EXAMINATION_INTERVAL).await;
             // A restored parent has no sites, and learns of them only from their calls.
             let is_called = {
                 let refusals = &mut self.observed.lock().refusals;
-                refusals.retain(|_, (_, at)| at.elapsed() < REFUSAL_MEMORY);
+                refusals.retain(|_, (_, at)| self.runtime.elapsed(*at) < REFUSAL_MEMORY);
                 !refusals.is_empty()
             };
             let is_concerned = is_called || self.parent.is_some() || self.handle.has_sites();
@@ -90,7 +95,9 @@ impl SiteDriver {
                 continue;
             }
             // A state that cannot be read is damage, which its own subsystem reports.
-            let Ok(status) = self.look(|view| parent::status(view, now_ms())) else { continue };
+            let Ok(status) = self.look(|view| parent::status(view, self.runtime.wall_ms())) else {
+                continue;
+            };
             let is_full = self.handle.reader().is_out_of_space();
             let (mut observed, mut report) = (self.observed.lock(), HealthReport::default());
             if self.parent.is_some() {
@@ -159,7 +166,10 @@ mod tests {
     fn closed_connection_does_not_hide_a_refused_certificate() {
         let mut observed = Observed::default();
         let mut report_after = |fault: Option<LinkFault>| {
-            observed.note_exchange(fault.map(|fault| LinkFailure { fault, text: String::new() }));
+            observed.note_exchange(
+                Moment::default(),
+                fault.map(|fault| LinkFailure { fault, text: String::new() }),
+            );
             observed.failure.as_ref().map(|failure| failure.fault)
         };
         let (certificate, unreachable) =
@@ -175,13 +185,13 @@ mod tests {
         let mut observed = Observed::default();
         let refusal = |text: &str| Some((LinkFault::Refused, text.to_owned()));
         for site in 0..=REFUSED_SITES_MAX {
-            observed.note_call(&site.to_string(), refusal("first"));
+            observed.note_call(Moment::default(), &site.to_string(), refusal("first"));
         }
         assert_eq!(observed.refusals.len(), REFUSED_SITES_MAX);
-        observed.note_call("0", refusal("second"));
+        observed.note_call(Moment::default(), "0", refusal("second"));
         assert_eq!(observed.refusals["0"].0.text, "second");
-        observed.note_call("0", None);
-        observed.note_call("new", refusal("third"));
+        observed.note_call(Moment::default(), "0", None);
+        observed.note_call(Moment::default(), "new", refusal("third"));
         assert!(observed.refusals.contains_key("new") && !observed.refusals.contains_key("0"));
     }
 }

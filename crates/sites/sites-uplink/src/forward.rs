@@ -12,7 +12,6 @@ use quorate_etcd_proto::etcdserverpb::{self as pb, request_op::Request, response
 use quorate_sites::{
     Forwarded, KeyWrite, PrefixHolding, SiteRefusal, SiteSpan, SiteView, shown, site,
 };
-use tokio::time::timeout;
 use tonic::Code;
 
 use crate::{SiteDriver, parent_client::ParentClient, refused, unavailable};
@@ -79,7 +78,7 @@ impl SiteDriver {
             let caught_up = self.wait_for(|view| {
                 position_in(view).filter(|at| *at >= outcome.position).map(|_| view.revision())
             });
-            let Ok(revision) = timeout(CACHE_TIMEOUT, caught_up).await else {
+            let Ok(revision) = self.runtime.timeout(CACHE_TIMEOUT, caught_up).await else {
                 let what = if outcome.is_overtaken {
                     "nothing was done"
                 } else {

@@ -13,12 +13,8 @@ use quorate_sites::{
     Receipt, SessionToken, SiteChange, SiteRefusal, SiteSpan, SiteView, locate, parent, shown,
     site,
 };
-use tokio::time::{sleep, timeout};
 
-use crate::{
-    POLL, SiteDriver, accepted, now_ms, random, refused, service::LINK_MESSAGE_BYTES_MAX,
-    unavailable,
-};
+use crate::{POLL, SiteDriver, accepted, refused, service::LINK_MESSAGE_BYTES_MAX, unavailable};
 
 /// How long a request waits for its last level, and half of it for each one before.
 const LEVEL_TIMEOUT: Duration = Duration::from_secs(4);
@@ -100,7 +96,7 @@ impl SiteDriver {
             let gate =
                 ReadGate { spans: &ticket.spans, level, session, has_barrier, position: None };
             let patience = if has_fallback { LEVEL_TIMEOUT / 2 } else { LEVEL_TIMEOUT };
-            match timeout(patience, self.pass(gate, has_fallback)).await {
+            match self.runtime.timeout(patience, self.pass(gate, has_fallback)).await {
                 Ok(Ok((receipt, home))) => {
                     (ticket.level, ticket.receipt, ticket.home) = (level, receipt, home);
                     return Ok(ticket);
@@ -121,7 +117,7 @@ impl SiteDriver {
         has_fallback: bool,
     ) -> Result<(Receipt, Option<KeyHome>), ServerError> {
         loop {
-            match self.look(|view| gate.next(view, now_ms()))?? {
+            match self.look(|view| gate.next(view, self.runtime.wall_ms()))?? {
                 ReadStep::Barrier => {
                     self.handle.read_barrier().await?;
                     gate.has_barrier = true;
@@ -144,7 +140,7 @@ impl SiteDriver {
                     };
                     gate.position = Some((feed, self.parent()?.forward(question).await?.position));
                 }
-                ReadStep::Wait => sleep(POLL).await,
+                ReadStep::Wait => self.runtime.sleep(POLL).await,
                 ReadStep::Serve(receipt, home) => {
                     if gate.level == Consistency::Global && receipt.level == Consistency::Site {
                         self.check_uplink()?;
@@ -168,7 +164,7 @@ impl SiteDriver {
         if self.parent.is_some() && command.record_len() > LINK_MESSAGE_BYTES_MAX / 2 {
             return Err(ServerError::RequestTooLarge);
         }
-        let find = || self.look(|view| locate(view, &spans, Some(now_ms())));
+        let find = || self.look(|view| locate(view, &spans, Some(self.runtime.wall_ms())));
         let mut home = find()?;
         if matches!(home, Err(_) | Ok(KeyHome::Granted { .. })) {
             // This member may be behind.
@@ -244,8 +240,10 @@ impl SiteDriver {
     }
 
     fn check_uplink(&self) -> Result<(), ServerError> {
-        let silent_ms =
-            now_ms().saturating_sub(self.look(site::link)?.unwrap_or_default().heard_ms);
+        let silent_ms = self
+            .runtime
+            .wall_ms()
+            .saturating_sub(self.look(site::link)?.unwrap_or_default().heard_ms);
         if silent_ms <= SILENCE_MS {
             return Ok(());
         }
@@ -257,15 +255,17 @@ impl SiteDriver {
         let Some(then @ (KeyHome::Site(_) | KeyHome::Cache(_))) = &ticket.home else {
             return Ok(());
         };
-        let is_kept =
-            |view: &dyn SiteView| match (locate(view, &ticket.spans, Some(now_ms())), then) {
-                (Ok(now), _) => then.is_kept(&now),
-                // A release came behind the request, and hands its write over too.
-                (Err(SiteRefusal::Moving), KeyHome::Site(epochs)) if ticket.is_write => {
-                    site::link(view).is_some_and(|link| holds_all(&link, epochs))
-                }
-                (Err(_), _) => false,
-            };
+        let is_kept = |view: &dyn SiteView| match (
+            locate(view, &ticket.spans, Some(self.runtime.wall_ms())),
+            then,
+        ) {
+            (Ok(now), _) => then.is_kept(&now),
+            // A release came behind the request, and hands its write over too.
+            (Err(SiteRefusal::Moving), KeyHome::Site(epochs)) if ticket.is_write => {
+                site::link(view).is_some_and(|link| holds_all(&link, epochs))
+            }
+            (Err(_), _) => false,
+        };
         match (self.look(is_kept)?, ticket.is_write) {
             (true, _) => Ok(()),
             (false, false) => Err(RequestError::Site(SiteRefusal::Moving).into()),
@@ -295,7 +295,7 @@ impl SiteDriver {
                 .map(|link| holds_all(&link, epochs))
         });
         let patience = if has_fallback { LEVEL_TIMEOUT / 2 } else { LEVEL_TIMEOUT };
-        match timeout(patience, delivered).await.ok().transpose()? {
+        match self.runtime.timeout(patience, delivered).await.ok().transpose()? {
             Some(true) => Ok(Consistency::Global),
             None if has_fallback => Ok(Consistency::Site),
             Some(false) => Err(unavailable("the grant ended, and the last writes may be stranded")),
@@ -318,12 +318,12 @@ impl SiteDriver {
         caller: Option<Caller>,
         request: AdminRequest,
     ) -> Result<AdminReply, ServerError> {
-        let mut reply = AdminReply { now_ms: now_ms(), ..AdminReply::default() };
+        let mut reply = AdminReply { now_ms: self.runtime.wall_ms(), ..AdminReply::default() };
         if let Some(command) = request.command {
             let change = command.change.filter(SiteChange::is_order);
             let mut change = change.ok_or_else(|| refused("not an operator's order"))?;
             if let SiteChange::Add(enrolment) = &mut change {
-                enrolment.nonce = random();
+                enrolment.nonce = self.runtime.random();
             }
             if self.parent.is_some() {
                 return Err(refused("this cluster is a site: give the order to its parent"));
@@ -337,8 +337,10 @@ impl SiteDriver {
             None => {
                 let failure = self.observed.lock().failure.clone();
                 let link_error = failure.map(|failure| failure.text).unwrap_or_default();
-                return self
-                    .look(|view| AdminReply { link_error, ..parent::status(view, now_ms()) });
+                return self.look(|view| AdminReply {
+                    link_error,
+                    ..parent::status(view, self.runtime.wall_ms())
+                });
             }
             Some(listing) if listing.site.is_empty() => {
                 self.look(|view| site::backlog(view, &listing))?

@@ -2,6 +2,7 @@
 //!
 //! - `gate`: the steps around each request of etcd's API; `forward`: writes to a cached prefix;
 //! - `service`: what a parent answers its sites; `parent_client`: how a site calls it;
+//! - `grpc_link`: those calls over a socket;
 //! - `tasks`: a site's exchange, the end of terms, and the reports of counts;
 //! - `duties`: what the member reports of all this.
 //!
@@ -10,18 +11,12 @@
 mod duties;
 mod forward;
 mod gate;
+mod grpc_link;
 mod parent_client;
 mod service;
 mod tasks;
 
-use std::{
-    collections::BTreeMap,
-    hash::{BuildHasher, RandomState},
-    io,
-    sync::Arc,
-    thread,
-    time::{Duration, SystemTime, UNIX_EPOCH},
-};
+use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -32,10 +27,15 @@ use quorate_etcd_api::{
 use quorate_etcd_kv::{Command, FEATURE_LEVEL_STORES, Reply, auth::Caller};
 use quorate_etcd_server::Handle;
 use quorate_sites::{SiteChange, SiteCommand, SiteOutcome, SiteView};
+use quorate_tasks::{Runtime, TaskThread};
 use tokio::sync::watch;
 use tonic::Code;
 
 use crate::{duties::Observed, parent_client::ParentClient};
+pub use crate::{
+    grpc_link::GrpcLink,
+    parent_client::{CallError, ParentLink},
+};
 
 /// How often a request that waits for the state looks at it.
 const POLL: Duration = Duration::from_millis(2);
@@ -44,6 +44,8 @@ const POLL: Duration = Duration::from_millis(2);
 /// and the [`Service`](quorate_rpc::Service) that sites call.
 #[derive(Debug)]
 pub struct SiteDriver {
+    /// Terms go by its wall clock, since they must outlast a restart and a change of leader.
+    runtime: Runtime,
     handle: Handle,
     /// `None`: this member was not told of a parent.
     parent: Option<ParentClient>,
@@ -52,6 +54,7 @@ pub struct SiteDriver {
     /// A parent's [version](quorate_sites::parent::version), which sites' calls wait on.
     version: watch::Sender<u64>,
     observed: Mutex<Observed>,
+    _thread: TaskThread,
 }
 
 impl SiteDriver {
@@ -59,23 +62,26 @@ impl SiteDriver {
     ///
     /// # Errors
     /// The system gives no thread.
-    pub fn start(handle: Handle, uplink: Option<UplinkConfig>) -> io::Result<Arc<Self>> {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    pub fn start(
+        runtime: &Runtime,
+        handle: Handle,
+        uplink: Option<(UplinkConfig, Arc<dyn ParentLink>)>,
+    ) -> io::Result<Arc<Self>> {
+        let thread = runtime.network_thread("sites")?;
         let driver = Arc::new(Self {
+            runtime: runtime.clone(),
             handle,
-            parent: uplink.map(|config| ParentClient::new(config, runtime.handle().clone())),
+            parent: uplink.map(|(config, link)| ParentClient::new(config, link, runtime, &thread)),
+            _thread: thread.clone(),
             counts: Mutex::default(),
             version: watch::Sender::new(0),
             observed: Mutex::default(),
         });
-        runtime.spawn(Arc::clone(&driver).exchange());
-        runtime.spawn(Arc::clone(&driver).probe());
-        runtime.spawn(Arc::clone(&driver).keep_terms());
-        runtime.spawn(Arc::clone(&driver).report_counts());
-        runtime.spawn(Arc::clone(&driver).keep_report());
-        thread::Builder::new()
-            .name("sites".into())
-            .spawn(move || runtime.block_on(std::future::pending::<()>()))?;
+        thread.spawn(Arc::clone(&driver).exchange());
+        thread.spawn(Arc::clone(&driver).probe());
+        thread.spawn(Arc::clone(&driver).keep_terms());
+        thread.spawn(Arc::clone(&driver).report_counts());
+        thread.spawn(Arc::clone(&driver).keep_report());
         Ok(driver)
     }
 
@@ -93,7 +99,7 @@ impl SiteDriver {
             if let Some(found) = self.look(&look)? {
                 return Ok(found);
             }
-            tokio::time::sleep(POLL).await;
+            self.runtime.sleep(POLL).await;
         }
     }
 
@@ -108,7 +114,7 @@ impl SiteDriver {
                 "sites need feature level {FEATURE_LEVEL_STORES}: see `quorate ctl upgrade status`"
             )));
         }
-        let command = Command::Sites(Box::new(SiteCommand::new(now_ms(), change)));
+        let command = Command::Sites(Box::new(SiteCommand::new(self.runtime.wall_ms(), change)));
         let command = match caller {
             Some(caller) => Command::By(caller, Box::new(command)),
             None => command,
@@ -123,17 +129,6 @@ impl SiteDriver {
         self.handle.serves()
             && self.handle.status().leader == Some(self.handle.identity().member_id)
     }
-}
-
-/// The wall clock. A site's term must outlast a restart and a change of leader, which no
-/// monotonic clock does.
-fn now_ms() -> u64 {
-    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX)
-}
-
-fn random() -> u64 {
-    RandomState::new().hash_one(now_ms())
 }
 
 /// Nothing was done, and asking again does not help.

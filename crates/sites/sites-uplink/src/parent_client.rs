@@ -1,65 +1,54 @@
 //! A member's connection to the parent. After a failure the next call dials the next URL.
 
-use std::{error::Error, time::Duration};
+use std::{
+    fmt::Debug,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
-use parking_lot::Mutex;
-use quorate_dial::{Connector, Greeting, Target};
 use quorate_etcd_api::{backend::ServerError, sites::UplinkConfig};
 use quorate_sites::{
-    Forwarded, LINK_PATH, LinkCall, LinkReply, LinkRequest, SiteOutcome,
+    Forwarded, LinkCall, LinkReply, LinkRequest, SiteOutcome,
     health::{LinkFailure, LinkFault},
 };
-use tokio::runtime;
-use tonic::{
-    Code, Request, Status, client::Grpc, codegen::http::uri::PathAndQuery, transport::Channel,
-};
-use tonic_prost::ProstCodec;
+use quorate_tasks::{BoxFuture, Runtime, TaskThread};
+use tonic::Code;
 
 use crate::{accepted, unavailable};
 
 /// How long a client's request waits for the parent.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(4);
 
+/// Carries a site's calls to its parent.
+pub trait ParentLink: Debug + Send + Sync {
+    /// Begins a call. `turn` counts the failures so far: each turn has a connection of its own, to
+    /// the next of the parent's URLs.
+    fn call(&self, turn: usize, request: LinkRequest) -> BoxFuture<Result<LinkReply, CallError>>;
+}
+
 #[derive(Debug)]
 pub(crate) struct ParentClient {
     pub(crate) config: UplinkConfig,
     /// Runs the connections, which outlive the calls that open them.
-    runtime: runtime::Handle,
-    /// How many connections have failed, and the present one.
-    connection: Mutex<(usize, Option<Connection>)>,
-}
-
-#[derive(Clone, Debug)]
-struct Connection {
-    channel: Channel,
-    /// Keeps a TLS error, which reaches the channel's calls only as text.
-    greeting: Greeting,
+    thread: TaskThread,
+    runtime: Runtime,
+    link: Arc<dyn ParentLink>,
+    /// How many connections have failed.
+    turn: AtomicUsize,
 }
 
 /// The reason why a call to the parent fails.
 #[derive(Debug)]
-pub(crate) enum CallError {
+pub enum CallError {
     /// The parent does not accept this member as the site, by the name in its certificate.
     Denied(String),
     /// TLS has failed, because one side does not accept the other's certificate.
     Certificate(String),
     /// Any other failure.
     Unreachable(String),
-}
-
-impl CallError {
-    fn new(status: &Status, greeting: &Greeting) -> Self {
-        // A status with a cause comes from the connection, and not from the parent.
-        let cause = std::iter::successors(status.source(), |&error| error.source()).last();
-        let text = cause.map_or_else(|| status.message().to_owned(), ToString::to_string);
-        if greeting.get().is_some_and(|reply| reply.is_certificate_error()) {
-            Self::Certificate(text)
-        } else if cause.is_none() && status.code() == Code::PermissionDenied {
-            Self::Denied(text)
-        } else {
-            Self::Unreachable(text)
-        }
-    }
 }
 
 impl From<CallError> for LinkFailure {
@@ -74,8 +63,13 @@ impl From<CallError> for LinkFailure {
 }
 
 impl ParentClient {
-    pub(crate) fn new(config: UplinkConfig, runtime: runtime::Handle) -> Self {
-        Self { config, runtime, connection: Mutex::default() }
+    pub(crate) fn new(
+        config: UplinkConfig,
+        link: Arc<dyn ParentLink>,
+        runtime: &Runtime,
+        thread: &TaskThread,
+    ) -> Self {
+        Self { config, thread: thread.clone(), runtime: runtime.clone(), link, turn: 0.into() }
     }
 
     /// Makes one call. It is never sent again.
@@ -84,22 +78,19 @@ impl ParentClient {
         call: LinkCall,
         timeout: Duration,
     ) -> Result<LinkReply, CallError> {
-        let (turn, Connection { channel, greeting }) = self.connection()?;
+        let turn = self.turn.load(Relaxed);
         let request = LinkRequest { site: self.config.name.clone(), call: Some(call) };
-        let send = async {
-            let mut grpc = Grpc::new(channel).max_decoding_message_size(usize::MAX);
-            grpc.ready().await.map_err(|error| Status::from_error(error.into()))?;
-            let path = PathAndQuery::from_static(LINK_PATH);
-            Ok(grpc.unary(Request::new(request), path, ProstCodec::default()).await?.into_inner())
+        let send = {
+            let _entered = self.thread.enter();
+            self.link.call(turn, request)
         };
-        let late = |_| Err(Status::unavailable(format!("no answer within {timeout:?}")));
-        tokio::time::timeout(timeout, send).await.unwrap_or_else(late).map_err(|status: Status| {
-            let mut connection = self.connection.lock();
-            if connection.0 == turn {
-                *connection = (turn.wrapping_add(1), None);
-            }
-            CallError::new(&status, &greeting)
-        })
+        let late = |_| Err(CallError::Unreachable(format!("no answer within {timeout:?}")));
+        let reply = self.runtime.timeout(timeout, send).await.unwrap_or_else(late);
+        if reply.is_err() {
+            // The calls that shared the connection fail together, and count once.
+            self.turn.fetch_max(turn.saturating_add(1), Relaxed);
+        }
+        reply
     }
 
     /// Asks for nothing, to learn why the parent does not answer.
@@ -122,21 +113,5 @@ impl ParentClient {
                 ServerError::Sites(code, text)
             })?;
         accepted(reply.outcome.ok_or_else(|| unavailable("the parent's reply is empty"))?)
-    }
-
-    fn connection(&self) -> Result<(usize, Connection), CallError> {
-        let mut current = self.connection.lock();
-        let (turn, urls) = (current.0, &self.config.urls);
-        if let Some(connection) = &current.1 {
-            return Ok((turn, connection.clone()));
-        }
-        let url = urls.get(turn % urls.len().max(1));
-        let url = url.ok_or_else(|| CallError::Unreachable("the parent has no URL".into()))?;
-        let target = Target::parse(url, self.config.tls.as_ref())
-            .map_err(|error| CallError::Unreachable(format!("{url}: {error}")))?;
-        let (connector, _context) = (Connector::new(&target), self.runtime.enter());
-        let greeting = connector.greeting();
-        let channel = target.endpoint().connect_with_connector_lazy(connector);
-        Ok((turn, current.1.insert(Connection { channel, greeting }).clone()))
     }
 }

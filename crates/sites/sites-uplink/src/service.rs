@@ -14,10 +14,9 @@ use quorate_sites::{
     parent,
     room::{self, QuotaUse},
 };
-use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 
-use crate::{SiteDriver, now_ms};
+use crate::SiteDriver;
 
 /// The largest request of a site. Half of it is room for one value, the rest for the batches.
 pub(crate) const LINK_MESSAGE_BYTES_MAX: usize = 16 << 20;
@@ -47,7 +46,8 @@ impl Service for SiteDriver {
 }
 
 impl SiteDriver {
-    async fn answer_site(
+    /// Answers one call of a site.
+    pub async fn answer_site(
         &self,
         client: &ClientInfo,
         request: LinkRequest,
@@ -63,7 +63,11 @@ impl SiteDriver {
             // A site that was removed must hear of it, so that it gives up what it holds.
             let refusal = format!("the parent has no site {site}: add it with `ctl site add`");
             if client.common_name.as_deref() == Some(&site) || !self.handle.has_auth() {
-                self.observed.lock().note_call(&site, Some((LinkFault::Refused, refusal.clone())));
+                self.observed.lock().note_call(
+                    self.runtime.now(),
+                    &site,
+                    Some((LinkFault::Refused, refusal.clone())),
+                );
             }
             let outcome = Some(SiteOutcome { refusal: refusal.clone(), ..Default::default() });
             return Ok(LinkReply {
@@ -108,12 +112,16 @@ impl SiteDriver {
         };
         let text =
             format!("site {name} needs a client certificate with the common name {name}{why}");
-        self.observed.lock().note_call(name, Some((LinkFault::Certificate, text.clone())));
+        self.observed.lock().note_call(
+            self.runtime.now(),
+            name,
+            Some((LinkFault::Certificate, text.clone())),
+        );
         Err(Status::permission_denied(text))
     }
 
     async fn sync(&self, mut request: SyncRequest) -> Result<SyncReply, ServerError> {
-        let deadline = Instant::now() + NEWS_WAIT;
+        let deadline = self.runtime.now() + NEWS_WAIT;
         let mut version = self.version.subscribe();
         if let Some(reply) = self.look(|view| parent::answer_if_rolled_back(view, &request))? {
             tracing::warn!(site = request.site, "a site has seen a newer state of this cluster");
@@ -127,13 +135,17 @@ impl SiteDriver {
             self.commit(None, SiteChange::Sync(request.clone())).await?;
         }
         loop {
-            let now_ms = now_ms();
+            let now_ms = self.runtime.wall_ms();
             let reply =
                 self.look(|view| parent::answer(view, &request, now_ms, LINK_BATCH_BYTES))?;
             if request.changes_parent()
                 || is_held_back
                 || reply.has_news(&request)
-                || timeout_at(deadline, version.changed()).await.is_err()
+                || self
+                    .runtime
+                    .timeout(deadline.since(self.runtime.now()), version.changed())
+                    .await
+                    .is_err()
             {
                 let refusal = if reply.refusal.is_empty() {
                     let used = || format!("{used_bytes} of {quota_bytes} bytes are used");
@@ -141,7 +153,7 @@ impl SiteDriver {
                 } else {
                     Some((LinkFault::Refused, reply.refusal.clone()))
                 };
-                self.observed.lock().note_call(&request.site, refusal);
+                self.observed.lock().note_call(self.runtime.now(), &request.site, refusal);
                 return Ok(reply);
             }
         }

@@ -11,9 +11,9 @@ use quorate_sites::{
     parent, room, site,
     term::RENEWAL_MS,
 };
-use tokio::time::{Instant, sleep};
+use quorate_tasks::Moment;
 
-use crate::{SiteDriver, now_ms, parent_client::ParentClient, random};
+use crate::{SiteDriver, parent_client::ParentClient};
 
 /// How soon a leader notices a write that its parent or its sites wait for.
 const TICK: Duration = Duration::from_millis(10);
@@ -36,13 +36,13 @@ const SLOWEST_BYTES_PER_SECOND: usize = 32 << 10;
 /// What the leader remembers between two exchanges. A new leader does without it.
 #[derive(Default)]
 struct Exchange {
-    renewed: Option<Instant>,
+    renewed: Option<Moment>,
     /// What the last renewal told the parent; see [`progress`].
     told: Vec<(u64, bool, bool)>,
     /// Exchanges that failed in a row.
     failures: u32,
     /// Since the parent first held the backlog back: its effect, and when that is computed anew.
-    effect: Option<(Option<BacklogEffect>, Instant)>,
+    effect: Option<(Option<BacklogEffect>, Moment)>,
 }
 
 fn failure(fault: LinkFault, text: impl Into<String>) -> LinkFailure {
@@ -74,17 +74,18 @@ impl SiteDriver {
     /// At a site's leader, repeats the exchange with the parent.
     pub(crate) async fn exchange(self: Arc<Self>) {
         let Some(parent) = &self.parent else { return };
-        let (mut exchange, mut logged) = (Exchange::default(), (None, Instant::now()));
+        let (mut exchange, mut logged) = (Exchange::default(), (None, self.runtime.now()));
         loop {
             if !self.leads() {
-                sleep(TICK * 5).await;
+                self.runtime.sleep(TICK * 5).await;
                 continue;
             }
             let failure = self.exchange_once(parent, &mut exchange).await.err();
             let problem = failure.as_ref().map(|failure| failure.text.clone());
-            self.observed.lock().note_exchange(failure);
+            self.observed.lock().note_exchange(self.runtime.now(), failure);
             let has_turned = problem.is_some() != logged.0.is_some();
-            let is_news = has_turned || (problem != logged.0 && logged.1.elapsed() >= LOG_INTERVAL);
+            let is_news = has_turned
+                || (problem != logged.0 && self.runtime.elapsed(logged.1) >= LOG_INTERVAL);
             match &problem {
                 _ if !is_news => {}
                 Some(error) => tracing::warn!(error, "the site is not in step with its parent"),
@@ -93,10 +94,10 @@ impl SiteDriver {
             exchange.failures =
                 if problem.is_some() { exchange.failures.wrapping_add(1) } else { 0 };
             if problem.is_some() {
-                sleep(PAUSE).await;
+                self.runtime.sleep(PAUSE).await;
             }
             if is_news {
-                logged = (problem, Instant::now());
+                logged = (problem, self.runtime.now());
             }
         }
     }
@@ -105,15 +106,16 @@ impl SiteDriver {
     pub(crate) async fn probe(self: Arc<Self>) {
         let Some(parent) = &self.parent else { return };
         loop {
-            sleep(PROBE_INTERVAL).await;
+            self.runtime.sleep(PROBE_INTERVAL).await;
             if self.leads() {
                 continue;
             }
             let link = self.look(site::link).ok().flatten();
-            let is_silent = link.is_some_and(|it| now_ms().abs_diff(it.heard_ms) >= CUT_OFF_MS / 4);
+            let is_silent = link
+                .is_some_and(|it| self.runtime.wall_ms().abs_diff(it.heard_ms) >= CUT_OFF_MS / 4);
             let failure = if is_silent { parent.probe().await } else { None };
             if !self.leads() {
-                self.observed.lock().note_exchange(failure);
+                self.observed.lock().note_exchange(self.runtime.now(), failure);
             }
         }
     }
@@ -124,10 +126,14 @@ impl SiteDriver {
         exchange: &mut Exchange,
     ) -> Result<(), LinkFailure> {
         let (name, reader) = (&parent.config.name, self.handle.reader());
-        let next = reader.sites(|view| site::request(view, now_ms(), false, LINK_BATCH_BYTES));
+        let next = reader
+            .sites(|view| site::request(view, self.runtime.wall_ms(), false, LINK_BATCH_BYTES));
         let Some(mut request) = next.map_err(|error| own_failure(error.into()))? else {
-            let enrolment =
-                SiteEnrolment { name: name.clone(), nonce: random(), ..Default::default() };
+            let enrolment = SiteEnrolment {
+                name: name.clone(),
+                nonce: self.runtime.random(),
+                ..Default::default()
+            };
             return match self.commit(None, SiteChange::Join(enrolment)).await {
                 // The feature level is too low, as after a restore.
                 Err(error @ ServerError::Sites(..)) if self.handle.serves() => {
@@ -147,16 +153,18 @@ impl SiteDriver {
         }
         if let Some((effect, due)) = &mut exchange.effect {
             effect.take_if(|effect| effect.through <= request.acked.seq);
-            if exchange.failures > 0 && *due <= Instant::now() {
-                let begun = Instant::now();
+            if exchange.failures > 0 && *due <= self.runtime.now() {
+                let begun = self.runtime.now();
                 *effect = self.look(room::backlog_effect).map_err(own_failure)?;
-                *due = begun + begun.elapsed() * EFFECT_TIME_PART;
+                *due = begun + self.runtime.elapsed(begun) * EFFECT_TIME_PART;
             }
             request.effect.clone_from(effect);
         }
-        let (begun, told) = (Instant::now(), progress(&request));
+        let (begun, told) = (self.runtime.now(), progress(&request));
         request.renews = told != exchange.told
-            || exchange.renewed.is_none_or(|at| at.elapsed() >= Duration::from_millis(RENEWAL_MS));
+            || exchange
+                .renewed
+                .is_none_or(|at| self.runtime.elapsed(at) >= Duration::from_millis(RENEWAL_MS));
         // The size of a reply is unknown, so some attempts allow for a full one.
         let is_loading = request.holdings.iter().any(|held| held.load_from.is_some());
         let reply_bytes =
@@ -165,10 +173,11 @@ impl SiteDriver {
         let timeout = SYNC_TIMEOUT + Duration::from_secs(seconds as u64);
         let written = async {
             while self.handle.reader().revision() == revision {
-                sleep(TICK).await;
+                self.runtime.sleep(TICK).await;
             }
         };
         let reply = tokio::select! {
+            biased;
             reply = parent.call(LinkCall::Sync(request.clone()), timeout) => reply,
             // The call only waits for news, and a new write should not wait for it.
             () = written, if !request.changes_parent() => return Ok(()),
@@ -200,12 +209,12 @@ impl SiteDriver {
 
     /// At a parent, wakes the sites' calls when there is news; its leader ends expired grants.
     pub(crate) async fn keep_terms(self: Arc<Self>) {
-        let started = Instant::now();
+        let started = self.runtime.now();
         let (mut checked, mut leads_since) = (started, started);
         while self.parent.is_none() {
-            sleep(if self.handle.has_sites() { TICK } else { PAUSE * 4 }).await;
+            self.runtime.sleep(if self.handle.has_sites() { TICK } else { PAUSE * 4 }).await;
             if !self.leads() {
-                leads_since = Instant::now();
+                leads_since = self.runtime.now();
             }
             if !self.handle.has_sites() {
                 continue;
@@ -213,19 +222,20 @@ impl SiteDriver {
             let version = self.look(parent::version).unwrap_or_default();
             self.version.send_if_modified(|known| std::mem::replace(known, version) != version);
             // Followers watch too, so that a change of leader does not begin the terms anew.
-            if checked.elapsed() < if self.leads() { PAUSE } else { PAUSE * 4 } {
+            if self.runtime.elapsed(checked) < if self.leads() { PAUSE } else { PAUSE * 4 } {
                 continue;
             }
-            checked = Instant::now();
+            checked = self.runtime.now();
             // A state that was read with an error may seem to lack a renewal, so it ends nothing.
             let ending = self.look(|view| {
-                let steady_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
+                let steady_ms =
+                    u64::try_from(self.runtime.elapsed(started).as_millis()).unwrap_or(u64::MAX);
                 let watch = &mut self.observed.lock().watch;
                 watch.observe(view, steady_ms);
-                watch.ending(view, now_ms())
+                watch.ending(view, self.runtime.wall_ms())
             });
             if let Ok(Some(ending)) = ending
-                && leads_since.elapsed() >= RENEWAL_GRACE
+                && self.runtime.elapsed(leads_since) >= RENEWAL_GRACE
             {
                 let error = self.commit(None, ending).await.err();
                 let error = error.map(|error| error.to_string());
@@ -238,7 +248,7 @@ impl SiteDriver {
     /// count twice.
     pub(crate) async fn report_counts(self: Arc<Self>) {
         loop {
-            sleep(REPORT_INTERVAL).await;
+            self.runtime.sleep(REPORT_INTERVAL).await;
             let taken = std::mem::take(&mut *self.counts.lock());
             if taken.is_empty() {
                 continue;

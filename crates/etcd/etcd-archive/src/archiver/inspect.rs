@@ -11,19 +11,19 @@ use crate::{Catalog, Error, base};
 impl Archiver {
     /// Lists the history from its newest base on. If that base or a later segment is lost, there is
     /// no [`base`](Self::base) afterwards. If another cluster has written, a new history begins.
-    pub fn inspect(&mut self, origin: &dyn Origin, now_ms: u64) -> Result<(), Error> {
+    pub async fn inspect(&mut self, origin: &impl Origin, now_ms: u64) -> Result<(), Error> {
         self.confirm(origin)?;
         let (Some(cursor), usable) = (&self.cursor, self.base()) else { return Ok(()) };
         let from = usable.map_or(cursor.since_index, |it| it.index).min(cursor.inspected_index);
         let (target, history) = (&*self.target, cursor.history.clone());
         let catalog = Catalog::read_from(target, &history, from)?;
-        if self.is_shared(cursor, &catalog, origin)? {
+        if self.is_shared(cursor, &catalog, origin).await? {
             tracing::error!(
                 history,
                 "a copy of this cluster writes to its history, which is given up: \
                  give the copy another --archive-to"
             );
-            self.cursor = Some(self.begin(origin, now_ms)?);
+            self.cursor = Some(self.begin(origin, now_ms).await?);
             self.progress.gaps += 1;
             return Ok(());
         }
@@ -45,11 +45,11 @@ impl Archiver {
     }
 
     /// Whether a new segment of another writer ends at a position that this cluster never had.
-    fn is_shared(
+    async fn is_shared(
         &self,
         cursor: &Cursor,
         catalog: &Catalog,
-        origin: &dyn Origin,
+        origin: &impl Origin,
     ) -> Result<bool, Error> {
         for segment in &catalog.segments {
             let is_new = segment.last > cursor.inspected_index.max(segment.after);
@@ -57,7 +57,7 @@ impl Archiver {
                 continue;
             }
             let Some(head) = self.head_of(&segment.object(&cursor.history))? else { continue };
-            origin.catch_up()?;
+            origin.catch_up().await?;
             if matches!(origin.read(head.last, 0), Err(FeedMiss::Ahead | FeedMiss::Diverged)) {
                 return Ok(true);
             }

@@ -32,7 +32,7 @@ pub trait Origin {
     fn directories(&self) -> Result<Vec<u64>, Error>;
 
     /// Returns once it has applied all that was committed before the call.
-    fn catch_up(&self) -> Result<(), Error>;
+    fn catch_up(&self) -> impl Future<Output = Result<(), Error>> + Send;
 
     /// Its newest position.
     fn head(&self) -> FeedPosition;
@@ -151,7 +151,7 @@ impl Archiver {
     ///
     /// A history that still has a base gets its marker back, without which no restore finds it. The
     /// marker is its oldest object, and so the first that a bucket's rule of expiry removes.
-    pub fn confirm(&mut self, origin: &dyn Origin) -> Result<(), Error> {
+    pub fn confirm(&mut self, origin: &impl Origin) -> Result<(), Error> {
         let Some(Cursor { history, position, .. }) = &self.cursor else { return Ok(()) };
         if self.target.get(&names::marker(history))?.is_some() {
             return Ok(());
@@ -171,18 +171,18 @@ impl Archiver {
     ///
     /// Unless it `may_skip`, it writes nothing after a gap, which another member may yet
     /// [fill](Self::fill).
-    pub fn lead(
+    pub async fn lead(
         &mut self,
-        origin: &dyn Origin,
+        origin: &impl Origin,
         now_ms: u64,
         idle_ms: u64,
         may_skip: bool,
     ) -> Result<(), Error> {
         if self.cursor.is_none() {
-            self.cursor = match self.find(origin, true)? {
+            self.cursor = match self.find(origin, true).await? {
                 Found::End(cursor) => Some(cursor),
                 Found::Gap(cursor) => may_skip.then(|| self.skip(cursor, origin.head())),
-                Found::Nothing => Some(self.begin(origin, now_ms)?),
+                Found::Nothing => Some(self.begin(origin, now_ms).await?),
             };
         }
         let Some(cursor) = &self.cursor else { return Ok(()) };
@@ -190,16 +190,16 @@ impl Archiver {
         if is_idle && now_ms.abs_diff(cursor.until_ms) < idle_ms {
             return Ok(());
         }
-        let caught_up = origin.catch_up();
+        let caught_up = origin.catch_up().await;
         self.append(origin, caught_up.is_ok().then_some(now_ms))?;
         caught_up
     }
 
     /// Any member's contribution after a change of leader and before it stops: archives what it has
     /// applied, if that continues the history. It needs no quorum.
-    pub fn fill(&mut self, origin: &dyn Origin) -> Result<(), Error> {
+    pub async fn fill(&mut self, origin: &impl Origin) -> Result<(), Error> {
         if self.cursor.is_none()
-            && let Found::End(cursor) = self.find(origin, false)?
+            && let Found::End(cursor) = self.find(origin, false).await?
         {
             self.cursor = Some(cursor);
         }
@@ -210,13 +210,13 @@ impl Archiver {
 
     /// Archives what the leader has applied since its round, so that no base is ahead of the
     /// segments.
-    pub fn flush(&mut self, origin: &dyn Origin) -> Result<(), Error> {
+    pub fn flush(&mut self, origin: &impl Origin) -> Result<(), Error> {
         self.append(origin, None)
     }
 
     /// The last segment of each history that the member may belong to. A follower sees by them
     /// whether its leader writes to the same target. If it encrypts, plain ones do not count.
-    pub fn ends(&self, origin: &dyn Origin) -> Result<Vec<String>, Error> {
+    pub fn ends(&self, origin: &impl Origin) -> Result<Vec<String>, Error> {
         let mut ends = Vec::new();
         for history in self.candidates(origin)? {
             let segments = Catalog::read_end(&*self.target, &history)?.segments;
@@ -229,7 +229,7 @@ impl Archiver {
     }
 
     /// The newest histories with the member's cluster id, newest first.
-    fn candidates(&self, origin: &dyn Origin) -> Result<Vec<String>, Error> {
+    fn candidates(&self, origin: &impl Origin) -> Result<Vec<String>, Error> {
         let is_alike = |history: &String| names::cluster_of(history) == Some(origin.cluster_id());
         let newest_first = histories(&*self.target)?.into_iter().rev();
         Ok(newest_first.filter(is_alike).take(HISTORIES_EXAMINED_MAX).collect())
@@ -237,7 +237,7 @@ impl Archiver {
 
     /// Writes segments up to the member's present position. With `confirmed_ms`, up to which that
     /// position is complete, it writes at least one.
-    fn append(&mut self, origin: &dyn Origin, mut confirmed_ms: Option<u64>) -> Result<(), Error> {
+    fn append(&mut self, origin: &impl Origin, mut confirmed_ms: Option<u64>) -> Result<(), Error> {
         let (goal, directories) = (origin.head().index, origin.directories()?);
         while let Some(cursor) = &mut self.cursor
             && (cursor.position.index < goal || confirmed_ms.is_some())
@@ -274,12 +274,12 @@ impl Archiver {
 
     /// Only a member that `catches_up` after it has read a history's end can conclude that the
     /// history is ahead because it is another's.
-    fn find(&self, origin: &dyn Origin, catches_up: bool) -> Result<Found, Error> {
+    async fn find(&self, origin: &impl Origin, catches_up: bool) -> Result<Found, Error> {
         let (mut found, mut is_encrypted) = (Found::Nothing, false);
         for history in self.candidates(origin)? {
             let Some((cursor, theirs)) = self.end_of(history)? else { continue };
             if catches_up {
-                origin.catch_up()?;
+                origin.catch_up().await?;
             }
             if !origin.directories()?.iter().any(|own| theirs.directories.contains(own)) {
                 continue;
@@ -343,8 +343,8 @@ impl Archiver {
         Cursor::at(cursor.history, head, cursor.base)
     }
 
-    fn begin(&self, origin: &dyn Origin, now_ms: u64) -> Result<Cursor, Error> {
-        origin.catch_up()?;
+    async fn begin(&self, origin: &impl Origin, now_ms: u64) -> Result<Cursor, Error> {
+        origin.catch_up().await?;
         let history = names::new_history(now_ms, origin.cluster_id(), origin.random());
         let last = origin.head();
         self.put_marker(origin, &history, last)?;
@@ -354,7 +354,7 @@ impl Archiver {
 
     fn put_marker(
         &self,
-        origin: &dyn Origin,
+        origin: &impl Origin,
         history: &str,
         last: FeedPosition,
     ) -> Result<(), Error> {

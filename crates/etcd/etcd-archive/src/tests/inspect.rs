@@ -8,7 +8,7 @@ use crate::{BaseName, Goal};
 /// Returns whether the leader still has a base, and the gaps that it has counted.
 fn inspect(world: &mut World) -> (bool, u64) {
     let (member, archiver) = &mut world.members[world.leader];
-    archiver.inspect(member, world.now_ms).unwrap();
+    super::world::at_once(archiver.inspect(member, world.now_ms)).unwrap();
     (archiver.base().is_some(), archiver.progress().gaps)
 }
 
@@ -48,7 +48,7 @@ fn inspections_spare_a_slow_base_and_the_segments_of_other_members() {
     for _ in 0..3 {
         world.put("value");
         let (member, archiver) = &mut world.members[1];
-        archiver.fill(member).unwrap();
+        super::world::at_once(archiver.fill(member)).unwrap();
         world.archive_put();
         assert_eq!(inspect(&mut world), (false, 0));
     }

@@ -329,7 +329,7 @@ fn member_without_the_public_key_adds_nothing_to_an_encrypted_history() {
     world.members[1].1 = Archiver::new(Arc::clone(&world.target) as _, None);
     world.put("a secret");
     let (before, (member, plain)) = (world.target.names(""), &mut world.members[1]);
-    assert!(matches!(plain.fill(member), Err(Error::WouldExpose(_))));
+    assert!(matches!(world::at_once(plain.fill(member)), Err(Error::WouldExpose(_))));
     assert!(matches!(world.lead(1), Err(Error::WouldExpose(_))));
     world.members[1].0.restart();
     assert!(matches!(world.lead(1), Err(Error::WouldExpose(_))));

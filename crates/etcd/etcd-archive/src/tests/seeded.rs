@@ -73,7 +73,7 @@ fn run(world: &mut World, dice: &mut SplitMix64, has_restarts: bool) -> usize {
             22 | 23 => {
                 let (member, archiver) = &mut world.members[world.leader];
                 let gaps = archiver.progress().gaps;
-                archiver.inspect(member, world.now_ms).unwrap();
+                super::world::at_once(archiver.inspect(member, world.now_ms)).unwrap();
                 assert_eq!(archiver.progress().gaps, gaps, "nothing was lost");
             }
             _ => {

@@ -121,6 +121,15 @@ impl Member {
     }
 }
 
+/// The output of an archiver's call, which never waits for a [`Member`].
+pub(super) fn at_once<T>(call: impl Future<Output = T>) -> T {
+    use std::task::{Context, Poll, Waker};
+    match std::pin::pin!(call).poll(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(output) => output,
+        Poll::Pending => panic!("the archiver waits"),
+    }
+}
+
 impl Origin for Member {
     fn cluster_id(&self) -> u64 {
         self.cluster_id
@@ -130,9 +139,13 @@ impl Origin for Member {
         Ok(vec![self.directory])
     }
 
-    fn catch_up(&self) -> Result<(), Error> {
+    fn catch_up(&self) -> impl Future<Output = Result<(), Error>> + Send {
         self.follow();
-        if self.is_cut_off { Err(Error::Origin("no quorum".to_owned())) } else { Ok(()) }
+        std::future::ready(if self.is_cut_off {
+            Err(Error::Origin("no quorum".to_owned()))
+        } else {
+            Ok(())
+        })
     }
 
     fn head(&self) -> FeedPosition {
@@ -231,7 +244,7 @@ impl World {
     pub(super) fn lead(&mut self, number: usize) -> Result<(), Error> {
         self.now_ms += 100;
         let (member, archiver) = &mut self.members[number];
-        archiver.lead(member, self.now_ms, IDLE_MS, true)
+        at_once(archiver.lead(member, self.now_ms, IDLE_MS, true))
     }
 
     pub(super) fn round(&mut self) -> Result<(), Error> {
@@ -273,7 +286,7 @@ impl World {
             if number == leader {
                 archiver.forget();
             } else if !member.is_cut_off {
-                let _ = archiver.fill(member);
+                let _ = at_once(archiver.fill(member));
             }
         }
     }

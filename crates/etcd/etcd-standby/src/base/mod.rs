@@ -25,8 +25,7 @@ use quorate_etcd_kv::{
     transfer::{Bucket, deletion_bytes, parse_revision},
 };
 use quorate_etcd_proto::{etcdserverpb::RangeRequest, mvccpb::KeyValue};
-use quorate_vfs::RealVfs;
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, mpsc};
 
 use crate::{SourceError, StandbyDriver};
 
@@ -58,20 +57,25 @@ impl StandbyDriver {
         // A step of an abandoned attempt may still be on its way.
         self.handle.read_barrier().await?;
         let (path, reader) = (self.base_path.clone(), self.handle.reader());
-        let (sender, mut steps) = mpsc::channel(1);
-        let reading = tokio::task::spawn_blocking(move || {
-            let database = Database::open(&RealVfs, &path)?;
+        let vfs = Arc::clone(&self.vfs);
+        let attempt = self.runtime.random();
+        // A simulator runs the whole job before the first step is taken.
+        let steps_ahead = if self.runtime.is_simulated() { Semaphore::MAX_PERMITS } else { 1 };
+        let (sender, mut steps) = mpsc::channel(steps_ahead);
+        let reading = self.runtime.spawn_blocking("standby-base", move || {
+            let database = Database::open(&*vfs, &path)?;
             let index = database.last().index.max(index.unwrap_or(0));
-            let first = BaseStep { source_id, index, ..BaseStep::default() };
+            let first = BaseStep { source_id, index, attempt, ..BaseStep::default() };
             let mut send = |step| sender.blocking_send(step).ok().context("it was abandoned");
             Steps::new(first, &database, &mut send).merge(&database, reader)?;
             anyhow::Ok(index)
         });
+        let reading = reading.map_err(|error| SourceError::new(Fault::Local, error))?;
         tracing::info!("loading a base of the source");
         while let Some(step) = steps.recv().await {
             self.commit(StandbyChange::Load(step)).await?;
         }
-        let read = reading.await.map_err(anyhow::Error::from).flatten().context("load a base");
+        let read = reading.await.context("it has panicked").flatten().context("load a base");
         let index = read.map_err(|error| {
             let fault = if error.is::<OtherHistory>() { Fault::OtherSource } else { Fault::Local };
             SourceError::new(fault, error)
@@ -94,9 +98,8 @@ impl<'a> Steps<'a> {
         database: &Database,
         send: &'a mut dyn FnMut(BaseStep) -> Result<()>,
     ) -> Self {
-        let attempt = RandomState::new().hash_one(first.index);
         let compact_revision = database.compact_revision().unwrap_or(0);
-        Self { next: BaseStep { attempt, compact_revision, ..first }, bytes: 0, send }
+        Self { next: BaseStep { compact_revision, ..first }, bytes: 0, send }
     }
 
     fn merge(mut self, database: &Database, reader: Reader) -> Result<()> {

@@ -3,6 +3,7 @@ use quorate_etcd_disk::backup::{Export, Provenance};
 use quorate_etcd_kv::{Applied, Command, Committed, Store, auth::AuthChange, transfer::Loader};
 use quorate_etcd_proto::etcdserverpb as pb;
 use quorate_random::SplitMix64;
+use quorate_vfs::RealVfs;
 
 use super::*;
 
@@ -67,6 +68,7 @@ impl KeySpace {
             steps.push(BaseStep { is_last, ..blank });
             Ok(())
         };
+        let first = BaseStep { attempt: quorate_tasks::Runtime::system().random(), ..first };
         Steps::new(first, &database, &mut send).merge(&database, self.0.reader())?;
         Ok((0..).zip(steps).map(|(step, it)| BaseStep { step, ..it }).collect())
     }

@@ -217,7 +217,7 @@ mod tests {
             listens_securely: false,
             advertised_url: "http://standby".into(),
         };
-        EtcdSource::open(config, None).unwrap()
+        EtcdSource::open(&quorate_tasks::Runtime::system(), config, None).unwrap()
     }
 
     #[tokio::test]

@@ -21,6 +21,7 @@ use std::{
 
 use parking_lot::Mutex;
 use quorate_etcd_api::standby::LearnerConfig;
+use quorate_tasks::Runtime;
 use quorate_tls::Tls;
 
 use self::{cluster::Cluster, listener::SessionSlot, session::Session};
@@ -46,11 +47,15 @@ pub(crate) struct EtcdSource {
 
 impl EtcdSource {
     /// Opens the port, on the current runtime.
-    pub(crate) fn open(config: LearnerConfig, tls: Option<Arc<Tls>>) -> io::Result<Arc<Self>> {
+    pub(crate) fn open(
+        runtime: &Runtime,
+        config: LearnerConfig,
+        tls: Option<Arc<Tls>>,
+    ) -> io::Result<Arc<Self>> {
         let session: Arc<SessionSlot> = Arc::new(Mutex::new(Weak::<Session>::new()));
         let own_tls = tls.clone().filter(|_| config.listens_securely);
         listener::open(&config.listen_address, own_tls, Arc::clone(&session))?;
-        let silence = Mutex::new(Backoff::new(SNAPSHOT_PAUSE, SNAPSHOT_PAUSE_MAX));
+        let silence = Mutex::new(Backoff::new(runtime, SNAPSHOT_PAUSE, SNAPSHOT_PAUSE_MAX));
         let (known_urls, snapshot_failure) = <_>::default();
         Ok(Arc::new(Self { config, tls, known_urls, session, silence, snapshot_failure }))
     }

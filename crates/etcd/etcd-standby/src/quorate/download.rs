@@ -1,21 +1,17 @@
 //! Fetches a base, which is the snapshot of a member of the source.
 
-use std::{fs::File, io::Write, os::unix::fs::OpenOptionsExt, path::Path, time::Duration};
+use std::{path::Path, sync::Arc, time::Duration};
 
 use anyhow::{Context, Result, ensure};
 use quorate_dial::grpc::CallError;
 use quorate_etcd_api::backend::Backend;
 use quorate_etcd_disk::backup::Database;
 use quorate_etcd_kv::{Applied, feed::FeedPosition, standby::Fault};
-use quorate_etcd_proto::etcdserverpb::{SnapshotRequest, SnapshotResponse};
-use quorate_vfs::{RealVfs, Vfs};
-use tokio::{
-    task::spawn_blocking,
-    time::{Instant, sleep_until, timeout},
-};
+use quorate_tasks::Moment;
+use quorate_vfs::{Open, Vfs, VfsFile};
 
 use super::{QuorateSource, member::Member};
-use crate::{Sink, SourceError};
+use crate::{Sink, SourceError, StandbyDriver};
 
 /// The longest silence of a member within its snapshot.
 const STALL_MAX: Duration = Duration::from_secs(30);
@@ -31,7 +27,7 @@ const BASE_PAUSE_MAX: Duration = Duration::from_mins(5);
 #[derive(Debug, Default)]
 pub(super) struct Pacing {
     pause: Duration,
-    not_before: Option<Instant>,
+    not_before: Option<Moment>,
 }
 
 impl Pacing {
@@ -40,9 +36,9 @@ impl Pacing {
         *self = Self::default();
     }
 
-    fn note_attempt(&mut self) {
+    fn note_attempt(&mut self, now: Moment) {
         self.pause = (self.pause * 2).clamp(BASE_PAUSE_MIN, BASE_PAUSE_MAX);
-        self.not_before = Some(Instant::now() + self.pause);
+        self.not_before = Some(now + self.pause);
     }
 }
 
@@ -54,58 +50,63 @@ impl QuorateSource {
         sink: &Sink,
     ) -> Result<FeedPosition, SourceError> {
         let not_before = self.pacing.lock().not_before;
-        sleep_until(not_before.unwrap_or_else(Instant::now)).await;
+        self.runtime.sleep_until(not_before.unwrap_or_default()).await;
         let taken = async {
-            let Applied { index, term } =
-                download(member, &sink.base_path()).await.map_err(|it| {
-                    SourceError::new(
-                        Fault::Local,
-                        it.context(format!("fetch a base of {}", member.url)),
-                    )
-                })?;
+            let Applied { index, term } = download(member, &sink.0).await.map_err(|it| {
+                SourceError::new(
+                    Fault::Local,
+                    it.context(format!("fetch a base of {}", member.url)),
+                )
+            })?;
             sink.observe(index, &member.version, 0);
             sink.load_base(member.cluster_id, None).await?;
             Ok(FeedPosition { index, term, revision: sink.0.handle.reader().revision(), mark: 0 })
         };
         let taken = taken.await;
-        self.pacing.lock().note_attempt();
+        self.pacing.lock().note_attempt(self.runtime.now());
         taken
     }
 }
 
-/// Writes the snapshot to `path`, checks its hash, and returns its last entry.
-async fn download(member: &Member, path: &Path) -> Result<Applied> {
-    let begin = member.channel.request("/etcdserverpb.Maintenance/Snapshot", &SnapshotRequest {});
-    let mut call = timeout(STALL_MAX, begin).await.context("timed out")??;
+/// Writes the snapshot to the base's file, checks its hash, and returns its last entry.
+async fn download(member: &Member, driver: &StandbyDriver) -> Result<Applied> {
+    let StandbyDriver { runtime, vfs, base_path: path, .. } = driver;
+    let begin = member.channel.snapshot();
+    let mut call = runtime.timeout(STALL_MAX, begin).await.context("timed out")??;
     // A new file, since an abandoned load may still read the old one.
-    let _ = std::fs::remove_file(path);
-    let mut file = File::options().write(true).create_new(true).mode(0o600).open(path)?;
+    let _ = vfs.remove(path);
+    let mut file = vfs.open(path, Open::CreateNew)?;
     let mut is_whole = false;
     while !is_whole {
         let mut bytes = Vec::new();
         while !is_whole && bytes.len() < WRITE_BYTES {
-            match timeout(STALL_MAX, call.next::<SnapshotResponse>()).await.context("timed out")? {
-                Ok(piece) => bytes.extend_from_slice(&piece.blob),
+            match runtime.timeout(STALL_MAX, call.next_piece()).await.context("timed out")? {
+                Ok(piece) => bytes.extend_from_slice(&piece),
                 // The hash tells whether the stream has ended early.
                 Err(CallError::Incomplete(_)) => is_whole = true,
                 Err(error) => return Err(error.into()),
             }
         }
-        let path = path.to_owned();
-        file = spawn_blocking(move || append(file, &path, &bytes)).await??;
+        let path = path.clone();
+        let vfs = Arc::clone(vfs);
+        let write = move || append(&*vfs, &*file, &path, &bytes).map(|()| file);
+        file =
+            runtime.spawn_blocking("standby-base", write)?.await.context("it has panicked")??;
     }
-    let path = path.to_owned();
-    Ok(spawn_blocking(move || Database::open_backup(&RealVfs, &path).map(|it| it.last())).await??)
+    let path = path.clone();
+    let vfs = Arc::clone(vfs);
+    let check = move || Database::open_backup(&*vfs, &path).map(|it| it.last());
+    Ok(runtime.spawn_blocking("standby-base", check)?.await.context("it has panicked")??)
 }
 
-fn append(mut file: File, path: &Path, bytes: &[u8]) -> Result<File> {
-    let free_bytes = path.parent().and_then(|directory| RealVfs.free_bytes(directory));
+fn append(vfs: &dyn Vfs, file: &dyn VfsFile, path: &Path, bytes: &[u8]) -> Result<()> {
+    let free_bytes = path.parent().and_then(|directory| vfs.free_bytes(directory));
     ensure!(
         free_bytes.is_none_or(|free| free >= FREE_BYTES_MIN),
         "the standby's disk has no room for it: free some space"
     );
-    file.write_all(bytes).with_context(|| format!("write {}", path.display()))?;
-    Ok(file)
+    file.write_all_at(bytes, file.size_bytes()?)
+        .with_context(|| format!("write {}", path.display()))
 }
 
 #[cfg(test)]
@@ -116,7 +117,7 @@ mod tests {
     fn bases_that_do_not_help_become_rare() {
         let mut pacing = Pacing::default();
         let pauses = [(); 12].map(|()| {
-            pacing.note_attempt();
+            pacing.note_attempt(Moment::default());
             pacing.pause
         });
         assert_eq!(pauses[..2], [BASE_PAUSE_MIN, BASE_PAUSE_MIN * 2]);

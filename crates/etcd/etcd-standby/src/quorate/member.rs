@@ -11,18 +11,15 @@ use std::{
 
 use anyhow::{Context, Result, bail, ensure};
 use prost::Message;
-use quorate_dial::{
-    Target,
-    grpc::{CallError, Channel, Code},
-};
+use quorate_dial::grpc::{CallError, Code, decode, frame};
 use quorate_etcd_kv::{
     feed::{FEED_READ_PATH, FeedPosition, FeedReply, FeedRequest},
     standby::{Phase, STANDBY_PATH, StandbyCall, StandbyRequest, StandbyStatus, StatusCall},
 };
 use quorate_etcd_proto::etcdserverpb as pb;
-use tokio::time::timeout;
+use quorate_tasks::Runtime;
 
-use super::QuorateSource;
+use super::{QuorateSource, SourceChannel};
 
 /// The time that a member gets to accept a connection, or to answer a simple call.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -30,14 +27,13 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 const FEED_WAIT_MS: u32 = 1000;
 /// The time that a member gets to send a batch.
 const FEED_TIMEOUT: Duration = Duration::from_secs(10);
-/// The largest reply. A batch is below 1 MiB, or one request of any size that the source allows.
-const REPLY_BYTES_MAX: usize = 256 << 20;
 
 /// A connection with the `root` role, which is closed when it is dropped.
 #[derive(Clone, Debug)]
 pub(super) struct Member {
     pub(super) url: String,
-    pub(super) channel: Channel,
+    pub(super) channel: Arc<dyn SourceChannel>,
+    runtime: Runtime,
     pub(super) id: u64,
     pub(super) cluster_id: u64,
     pub(super) version: String,
@@ -47,12 +43,11 @@ pub(super) struct Member {
 
 impl Member {
     pub(super) async fn connect(source: &QuorateSource, url: &str) -> Result<Self> {
-        let target = Target::parse(url, source.tls.as_ref())?;
-        let channel = timeout(ANSWER_TIMEOUT, Channel::connect_untrusted(&target)).await;
-        let channel = channel.context("timed out")??.with_response_bytes_max(REPLY_BYTES_MAX);
+        let channel = source.runtime.timeout(ANSWER_TIMEOUT, source.dialer.connect(url)).await;
         let mut member = Self {
             url: url.to_owned(),
-            channel,
+            channel: channel.context("timed out")??,
+            runtime: source.runtime.clone(),
             id: 0,
             cluster_id: 0,
             version: String::new(),
@@ -82,7 +77,7 @@ impl Member {
         let request = credentials(&std::fs::read_to_string(path)?)?;
         match self.call("/etcdserverpb.Auth/Authenticate", &request).await {
             Ok(pb::AuthenticateResponse { token, .. }) => {
-                self.channel = self.channel.clone().with_token(Some(token.try_into()?));
+                self.channel = self.channel.with_token(token)?;
                 Ok(())
             }
             // Authentication is off.
@@ -105,8 +100,11 @@ impl Member {
         path: &'static str,
         request: &impl Message,
     ) -> Result<A> {
-        let answer = timeout(patience, self.channel.unary(path, request)).await;
-        let answer = answer.context("timed out").and_then(|answer| answer.map_err(explained));
+        let answer =
+            self.runtime.timeout(patience, self.channel.unary(path, frame(request)?)).await;
+        let answer = answer
+            .context("timed out")
+            .and_then(|answer| answer.and_then(decode).map_err(explained));
         answer.inspect_err(|_| self.has_failed.store(true, Relaxed))
     }
 

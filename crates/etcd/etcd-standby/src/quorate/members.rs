@@ -3,10 +3,10 @@
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use anyhow::{Context, Result, anyhow, ensure};
+use futures_util::future::join_all;
 use quorate_etcd_kv::{HashKv, standby::Fault};
 use quorate_etcd_proto::etcdserverpb as pb;
 use quorate_raft::NodeId;
-use tokio::{task::JoinSet, time::sleep};
 
 use super::{QuorateSource, member::Member};
 use crate::{Sink, SourceError, SourceHash};
@@ -90,22 +90,22 @@ impl QuorateSource {
             if let Ok((cluster_id, members)) = self.list().await
                 && [0, cluster_id].contains(&sink.record().source_id)
             {
-                let mut asked = JoinSet::new();
+                let mut asked = Vec::new();
                 for listed in members {
                     let source = Arc::clone(self);
-                    asked.spawn(async move {
+                    asked.push(async move {
                         let member = source.connect_to(cluster_id, &listed).await.ok()?;
                         member.read(None).await.ok().map(|_| member.url)
                     });
                 }
-                let urls: Vec<_> = asked.join_all().await.into_iter().flatten().collect();
+                let urls: Vec<_> = join_all(asked).await.into_iter().flatten().collect();
                 if !urls.is_empty() {
                     *self.known_urls.lock() = urls;
                 }
                 let urls = self.urls();
                 self.connections.lock().retain(|url, _| urls.contains(url));
             }
-            sleep(LISTING_INTERVAL).await;
+            self.runtime.sleep(LISTING_INTERVAL).await;
         }
     }
 
@@ -117,16 +117,16 @@ impl QuorateSource {
         let listed = self.list().await.context("no member of the source lists its members");
         let (cluster_id, members) =
             listed.map_err(|it| SourceError::new(Fault::Unreachable, it))?;
-        let mut asked = JoinSet::new();
+        let mut asked = Vec::new();
         for listed in members.into_iter().filter(|member| !member.is_learner) {
             let source = Arc::clone(self);
-            asked.spawn(async move {
+            asked.push(async move {
                 let hash = source.hash_of(cluster_id, &listed, revision).await;
                 let pb::Member { id, name, client_ur_ls: client_urls, .. } = listed;
                 SourceHash { id, name, client_urls, hash: hash.map_err(|it| format!("{it:#}")) }
             });
         }
-        let mut hashes = asked.join_all().await;
+        let mut hashes = join_all(asked).await;
         hashes.sort_by(|one, other| one.name.cmp(&other.name));
         Ok(hashes)
     }
@@ -152,7 +152,11 @@ mod tests {
     fn listed_urls_never_lower_the_security_of_the_given_ones() {
         let allowed = |given: &str| {
             let config = FeedConfig { urls: vec![given.to_owned()], credentials_file: None };
-            let source = QuorateSource::new(config, None);
+            let source = QuorateSource::new(
+                &quorate_tasks::Runtime::system(),
+                config,
+                Arc::new(crate::GrpcDialer(None)),
+            );
             ["https://b:1", "http://b:1", "unix://b"].map(|url| source.allows(url))
         };
         assert_eq!(allowed("https://a:1"), [true, false, false]);

@@ -2,9 +2,10 @@
 //!
 //! The standby is a client with the `root` role, and no member, so the source never waits for it.
 //!
-//! - `member`: calls to one member; `members`: finding and asking all of them;
+//! - `dialer`: connections; `member`: calls to one member; `members`: finding and asking all of them;
 //! - `session`: reading the feed; `download`: fetching a base.
 
+mod dialer;
 mod download;
 mod member;
 mod members;
@@ -14,8 +15,9 @@ use std::{collections::HashMap, convert::Infallible, sync::Arc};
 
 use parking_lot::Mutex;
 use quorate_etcd_api::standby::FeedConfig;
-use quorate_tls::Tls;
+use quorate_tasks::Runtime;
 
+pub use self::dialer::{GrpcDialer, SourceCall, SourceChannel, SourceDialer};
 use self::{download::Pacing, member::Member};
 use crate::{BoxFuture, Sink, Source, SourceError, SourceHash};
 
@@ -23,7 +25,8 @@ use crate::{BoxFuture, Sink, Source, SourceError, SourceHash};
 #[derive(Debug)]
 pub(crate) struct QuorateSource {
     config: FeedConfig,
-    tls: Option<Arc<Tls>>,
+    runtime: Runtime,
+    dialer: Arc<dyn SourceDialer>,
     /// The client URLs of the members that were last listed.
     known_urls: Mutex<Vec<String>>,
     /// The connections by URL, kept so that a change of member needs no login.
@@ -32,10 +35,15 @@ pub(crate) struct QuorateSource {
 }
 
 impl QuorateSource {
-    pub(crate) fn new(config: FeedConfig, tls: Option<Arc<Tls>>) -> Arc<Self> {
+    pub(crate) fn new(
+        runtime: &Runtime,
+        config: FeedConfig,
+        dialer: Arc<dyn SourceDialer>,
+    ) -> Arc<Self> {
         Arc::new(Self {
             config,
-            tls,
+            runtime: runtime.clone(),
+            dialer,
             known_urls: Mutex::default(),
             connections: Mutex::default(),
             pacing: Mutex::default(),
@@ -51,8 +59,9 @@ impl Source for QuorateSource {
     fn follow(self: Arc<Self>, sink: Sink) -> BoxFuture<Result<Infallible, SourceError>> {
         Box::pin(async move {
             tokio::select! {
-                failed = self.read_feed(&sink) => failed,
+                biased;
                 never = self.keep_feeds_started(&sink) => match never {},
+                failed = self.read_feed(&sink) => failed,
             }
         })
     }

@@ -29,8 +29,8 @@ pub(super) fn of_member(config: &ServerConfig) -> Arc<Metrics> {
     build.breakable.set(cfg!(feature = "mutants").into());
     build.build.feed([&config.build], |gauge| gauge.set(1));
     registry.group::<AccountMetrics>();
-    registry.group::<super::archive::ArchiveMetrics>();
-    registry.group::<super::archive::RegionArchiveMetrics>();
+    registry.group::<quorate_assembly::ArchiveMetrics>();
+    registry.group::<quorate_assembly::RegionArchiveMetrics>();
     registry.group::<BackupMetrics>();
     registry.group::<quorate_etcd_standby::StandbyMetrics>();
     registry.group::<TraceMetrics>();

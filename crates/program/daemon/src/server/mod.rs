@@ -1,4 +1,6 @@
-//! One server process: the threads that drive a `quorate-etcd-server`, and its sockets.
+//! One server process: its signals, its sockets, and the threads that drive its consensus.
+//!
+//! `quorate-assembly` wires the features together, and lists their tasks, which get a thread each.
 //!
 //! | Thread | Owns | Waits for |
 //! |---|---|---|
@@ -8,44 +10,33 @@
 //! | `client-N` | connections of clients | requests, answers |
 //! | `peer-*` | connections of members | messages |
 //! | `tasks` | the leader's timers | time |
-//! | `tikv`, `store*` | with `--tikv`: placement's and TiKV's timers; the store | time; peers, clients, the disk |
 //! | `accountant` | in accountable mode: the signing key, the journal | votes, statements, time, the disk |
-//! | `names` | the log's names of members | time, the disk |
-//! | `directories` | the data that is set aside | time, the disk |
-//! | `advice`, `advice-files` | the adviser; its files | time, peers; the disk |
-//! | `health`, `clocks` | the log of findings; the comparison of clocks | time; peers |
-//! | `disk` | the measurements of free space, and their alarm | time, the disk |
-//! | `scrub` | its position in the table files | time, the disk |
+//! | `clocks` | the comparison of clocks | time, peers |
 //! | `backups` | backups on a schedule | time, the disk |
-//! | `archive*` | the continuous backup | time, its target |
-//! | `sites` | a site's connection to its parent; a parent's terms | time, the parent |
-//! | `standby` | a standby's connections to its source | time, the source |
 //! | `takeover` | the listeners of `--listen-takeover-urls` | time |
 //! | `traces` | the connection to a collector | time, the collector |
 //! | `hash`, `count`, `snapshot`, `chunks`, `discard`, `beside` | one background job | the disk, locks |
 
 pub(crate) mod accountable;
 mod announce;
-mod archive;
 mod backups;
 pub(crate) mod bft;
 pub(crate) mod bootstrap;
 pub(crate) mod descriptors;
+mod dialer;
 mod directories;
 mod engines;
+mod joined;
 mod metrics;
 mod peers;
 mod rebuild;
 pub(crate) mod sd_notify;
 mod shutdown;
-mod space;
+mod system;
 mod takeover;
-mod tikv;
 mod vfs;
 
 use std::{
-    collections::hash_map::RandomState,
-    hash::{BuildHasher, Hasher},
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
@@ -56,24 +47,23 @@ use std::{
 };
 
 use anyhow::{Context, ensure};
-use quorate_advice_runner::MemberAdviser;
+use quorate_assembly::Member;
 use quorate_cli_common::{
     datadir::{JOINED_STORE_DIR, etcd_dir},
     logging,
 };
 use quorate_console::{Console, SettingInForce};
 use quorate_etcd_api::{
-    Settings,
     metrics::Metrics,
-    serve::{self, Running, ServeConfig},
+    serve::{self, Running},
 };
 use quorate_etcd_server::{
-    ApplyLoop, Handle, LeaderTasks, Removed, ServerConfig, Started, TICK, identity, start,
+    ApplyLoop, Handle, LeaderTasks, Removed, ServerConfig, Started, TICK, identity,
 };
-use quorate_etcd_standby::StandbyDriver;
-use quorate_host::{Clock, Env, JobThreads, NeverYield, RaftThreads, RecoveredIdentity, is_damage};
+use quorate_host::{JobThreads, NeverYield, RaftThreads, RecoveredIdentity, is_damage};
 use quorate_net::PeerListener;
-use quorate_vfs::{RealVfs, Vfs};
+use quorate_tasks::{Task, block_on};
+use quorate_vfs::RealVfs;
 use signal_hook::{
     consts::{SIGINT, SIGTERM, SIGUSR1},
     iterator::Signals,
@@ -83,17 +73,13 @@ use self::{
     accountable::Accounting,
     announce::{log_ready, log_settings, warn_if_breakable, warn_if_open_to_others},
     bootstrap::{join, replace},
-    directories::Directories,
-    peers::{member_names, peer_counts::PeerCounts, peer_hints, sockets::PeerSockets},
-    tikv::{StoreAdmission, Tikv},
-    vfs::no_fsync::UnsyncedVfs,
+    peers::{peer_counts::PeerCounts, sockets::PeerSockets},
 };
 use crate::{
     consensus::AccountKeys,
     demo,
     flags::TlsPlans,
     health,
-    tls::TlsPlan,
     traces::{ExportOptions, Traces},
 };
 
@@ -132,14 +118,10 @@ pub(crate) fn run(
     log_settings(config);
     let (sender, events) = mpsc::channel();
     listen_for_signals(sender.clone())?;
-    let open = |plan: &Option<TlsPlan>| plan.as_ref().map_or(Ok(None), TlsPlan::open);
-    let client_tls = open(&tls.client).context("set up TLS for clients")?;
-    let peer_tls = open(&tls.peer).context("set up TLS between members")?;
-    let engine = engines::provide(&config.engine);
-    let config = &ServerConfig { engine, client_tls, peer_tls, ..config.clone() };
+    let config = &system::provide(config, tls)?;
     if !join_urls.is_empty() {
         warn_if_open_to_others(data_dir);
-        return tikv::joined::run(config, join_urls, &sender, &events);
+        return joined::run(config, join_urls, export, &sender, &events);
     }
     ensure!(
         !data_dir.join(JOINED_STORE_DIR).exists(),
@@ -150,7 +132,8 @@ pub(crate) fn run(
     warn_if_open_to_others(data_dir);
     let home = directories::arrange(data_dir, config.joins && config.tikv.is_enabled)?;
     let config = &ServerConfig { data_dir: home, ..config.clone() };
-    tikv::check_directory(config)?;
+    // Before a join or a replacement asks the cluster for anything.
+    quorate_assembly::check_directory(&(Arc::new(RealVfs) as _), config)?;
     let Ok(known_damage) = replace::resume_replacement(config, &events) else { return Ok(()) };
     let config = &ServerConfig { known_damage, ..config.clone() };
     let server = match Server::begin(config, keys, console, export, &sender) {
@@ -207,20 +190,14 @@ struct Server {
     handle: Handle,
     front: Running,
     takeover: Option<takeover::TakeoverListener>,
-    adviser: Option<Arc<MemberAdviser>>,
+    member: Member,
     raft: [JoinHandle<()>; 2],
     accounting: Option<(Arc<Accounting>, JoinHandle<()>)>,
     apply: JoinHandle<()>,
     tasks: JoinHandle<()>,
     tasks_stop: Arc<AtomicBool>,
-    /// Threads that end when their sender is dropped.
-    followers: [mpsc::Sender<()>; 2],
-    health: [health::HealthThread; 2],
-    tikv: Option<(Tikv, JoinHandle<()>)>,
+    clocks: Task,
     traces: Option<Traces>,
-    archive: Option<archive::ArchiveThread>,
-    _disk: space::DiskWatch,
-    _scrub: engines::ScrubThread,
 }
 
 impl Server {
@@ -231,7 +208,6 @@ impl Server {
         export: &ExportOptions,
         exit: &mpsc::Sender<ProcessEvent>,
     ) -> anyhow::Result<Self> {
-        let config = &space::fit_keys(config);
         let identity = if config.joins { join::identity(config)? } else { identity(config)? };
         // After the first start, the directory determines the identity, regardless of the flags.
         let kept = RecoveredIdentity::find(&(Arc::new(RealVfs) as _), &config.data_dir);
@@ -240,19 +216,15 @@ impl Server {
         keys.map_or(Ok(()), |_| accountable::verify_journal(&config.data_dir))?;
         let (metrics, peers) = (metrics::of_member(config), Arc::new(PeerSockets::default()));
         warn_if_breakable(config);
-        let findings = health::watch(&metrics, config)?;
-        let env = Env {
-            vfs: disk(config),
-            clock: Clock::start(),
-            peers: Arc::clone(&peers) as _,
-            jobs: Arc::new(JobThreads),
-            turns: Arc::new(NeverYield),
-            random: Box::new(random),
-        };
-        let Started { handle, raft, log, apply, tasks } =
-            start(config.clone(), identity, env, Arc::clone(&metrics))?;
-        let health = [findings, health::compare_clocks(handle.clone(), &metrics)?];
-        handle.wait_out_pauses();
+        let (process, traces) = system::start(config, Arc::clone(&metrics), &peers, export, exit)?;
+        let (Started { handle, raft, log, apply, tasks }, ()) = process.open_member(
+            identity,
+            Arc::clone(&peers) as _,
+            Arc::new(JobThreads),
+            Arc::new(NeverYield),
+            |_| Ok(()),
+        )?;
+        let clocks = health::compare_clocks(&process.ports.runtime, handle.clone(), &metrics)?;
         handle.declare_accountant(keys.is_some())?;
         let accounting = keys.map(|keys| Accounting::open(&handle, &metrics, keys)).transpose()?;
         let accounting = accounting.map(|accounting| {
@@ -270,96 +242,58 @@ impl Server {
         ];
         let console = console.map(|settings| Console::open(&handle, &metrics, config, settings));
         let rebuild = rebuild::hook(config, exit.clone());
-        let adviser = MemberAdviser::start(&handle, &metrics, config, rebuild);
-        let adviser = adviser.context("start the adviser")?;
-        if let Some((console, adviser)) = console.as_ref().zip(adviser.as_ref()) {
-            console.attach_adviser(Arc::clone(adviser));
-        }
+        let mut member = Member::start(process, &handle, console.clone(), rebuild)?;
         if let Some((console, (accounting, _))) = console.as_ref().zip(accounting.as_ref()) {
             console.attach_consensus(Arc::clone(accounting) as _);
         }
-        let sampled = console.clone();
         let tasks_stop = Arc::new(AtomicBool::new(false));
         let stop = Arc::clone(&tasks_stop);
         let (sockets, counters) = (Arc::clone(&peers), Arc::clone(&metrics));
         let tasks = spawn(exit, "tasks", move || {
-            drive_tasks(tasks, &stop, &sockets, &counters, sampled.as_deref())
+            drive_tasks(tasks, &stop, &sockets, &counters, console.as_deref())
                 .map_or(Ok(()), |removed| Err(removed.into()))
         })?;
-        let hints = peer_hints::PeerHints::open(Arc::clone(&handle.host().vfs), &config.data_dir);
-        let names = member_names::follow(handle.clone(), hints, config.peer_tls.clone())
-            .context("start a thread")?;
-        let directories = Directories::register(&config.data_dir, &metrics.subsystems);
-        let aside = Arc::clone(&directories).follow(handle.clone()).context("start a thread")?;
-        let followers = [names, aside];
-        let tikv = Tikv::new(config, &handle, &peers);
-        let admission = StoreAdmission::new(handle.clone(), tikv.as_ref());
-        let answers = move |question: &[u8]| admission.answer(question);
-        peers
-            .open(config, &handle, tikv.as_ref().map(Tikv::inbox), answers)
-            .context("listen for peers")?;
+        let admission = Arc::clone(member.admission());
+        let answers =
+            move |question: &[u8]| block_on(admission.answer(question)).unwrap_or_default();
+        let store = member.regions().map(quorate_assembly::Regions::inbox);
+        peers.open(config, &handle, store, answers).context("listen for peers")?;
         backups::begin(config, &handle, &metrics).context("use --backup-dir")?;
-        let archive = archive::begin(config, &handle, &metrics).context("use --archive-to")?;
-        let scrub = engines::watch(config, &metrics)?;
-        let disk = space::DiskWatch::of_member(config, &metrics, &handle)?;
-        let traces =
-            Traces::begin(config, export, &metrics).context("set up distributed tracing")?;
-        let front = open_front(
-            config,
-            &handle,
-            metrics,
-            console,
-            adviser.clone(),
-            traces.as_ref(),
-            tikv.as_ref(),
-        )?;
+        let front = open_front(&member, traces.as_ref())?;
         let addresses = config.listen_takeover.clone();
         let takeover = takeover::TakeoverListener::start(handle.clone(), front.port(), addresses)
             .context("use --listen-takeover-urls")?;
-        let tikv = tikv.map(|tikv| {
-            let driven = tikv.clone();
-            spawn(exit, "tikv", move || driven.drive(&directories)).map(|thread| (tikv, thread))
-        });
-        let tikv = tikv.transpose()?;
+        member.open_store()?;
         // Readiness is announced only once the client listeners are open, which may be later.
-        let (member, cluster) = (handle.membership().me.0, handle.membership().cluster_id);
-        handle.announce_when_ready(move || log_ready(member, cluster));
+        let me = handle.membership().me.0;
+        let cluster = handle.membership().cluster_id;
+        handle.announce_when_ready(move || log_ready(me, cluster));
         Ok(Self {
             handle,
             front,
             takeover,
-            adviser,
+            member,
             raft,
             accounting,
             apply,
             tasks,
             tasks_stop,
-            followers,
-            health,
-            tikv,
+            clocks,
             traces,
-            archive,
-            _disk: disk,
-            _scrub: scrub,
         })
     }
 
     /// Stops the clients first, so that their calls can finish; then leadership; then the disk.
     /// Calls `step` with a description before each step.
-    fn stop(self, step: &dyn Fn(&'static str)) {
-        drop((self.followers, self.health));
+    fn stop(mut self, step: &dyn Fn(&'static str)) {
+        drop(self.clocks);
+        self.member.stop_observing();
         step("answer the clients' open calls");
         if let Some(takeover) = self.takeover {
             takeover.stop();
         }
         self.front.stop();
-        step("save the adviser's state");
-        self.adviser.inspect(|adviser| adviser.stop());
-        step("close the store of regions");
-        let mut clean = self.tikv.is_none_or(|(tikv, thread)| {
-            tikv.stop();
-            thread.join().is_ok()
-        });
+        let mut clean = block_on(self.member.stop_features(step)).unwrap_or(false);
         self.tasks_stop.store(true, Relaxed);
         step("transfer leadership and close the log");
         self.handle.stop_raft();
@@ -371,12 +305,8 @@ impl Server {
         step("make the state durable, which the log can replay");
         self.handle.stop_apply();
         clean &= self.apply.join().is_ok() && self.tasks.join().is_ok();
-        self.handle.answer_all();
-        self.archive.into_iter().for_each(archive::ArchiveThread::stop);
-        if let Some(traces) = self.traces {
-            traces.flush();
-        }
-        tracing::info!(clean, "stopped");
+        clean &= block_on(self.member.finish()).is_ok();
+        system::finish(clean, self.traces);
     }
 }
 
@@ -393,14 +323,6 @@ fn try_addresses(config: &ServerConfig) -> anyhow::Result<()> {
         &config.listen_metrics,
     ])
     .context("listen for clients")
-}
-
-fn disk(config: &ServerConfig) -> Arc<dyn Vfs> {
-    #[cfg(feature = "mutants")]
-    if config.breaks.power_cut || config.breaks.no_fsync {
-        return Arc::new(vfs::power_cut::PowerCutVfs::new(!config.breaks.no_fsync));
-    }
-    if config.unsafe_no_fsync { Arc::new(UnsyncedVfs) } else { Arc::new(RealVfs) }
 }
 
 fn drive_apply(mut apply: ApplyLoop) -> anyhow::Result<()> {
@@ -435,85 +357,16 @@ fn drive_tasks(
     None
 }
 
-fn open_front(
-    config: &ServerConfig,
-    handle: &Handle,
-    metrics: Arc<Metrics>,
-    console: Option<Arc<Console>>,
-    adviser: Option<Arc<MemberAdviser>>,
-    traces: Option<&Traces>,
-    tikv: Option<&Tikv>,
-) -> anyhow::Result<Running> {
-    if let Some(tikv) = tikv {
-        tikv.register(&metrics.subsystems);
-    }
-    if let Some((tikv, console)) = tikv.zip(console.as_ref()) {
-        tikv.show_in(console);
-    }
-    if let Some((tikv, adviser)) = tikv.zip(adviser.as_ref()) {
-        tikv.report_to(adviser);
-    }
-    let mut serve_config = ServeConfig {
-        listen: config.listen_client.clone(),
-        listen_http: config.listen_client_http.clone(),
-        listen_metrics: config.listen_metrics.clone(),
-        threads: config.client_threads,
-        tls: config.client_tls.clone(),
-        settings: Settings {
-            tikv: tikv.map(Tikv::side),
-            advice: adviser.map(|adviser| adviser as _),
-            ..settings(config, console, traces)
-        },
-        services: tikv.map(Tikv::services).unwrap_or_default(),
-        metrics,
-        ..ServeConfig::default()
-    };
-    let sites = quorate_sites_uplink::SiteDriver::start(handle.clone(), config.uplink.clone())
-        .context("start a thread")?;
-    serve_config.metrics.subsystems.register(sites.subsystem());
-    serve_config.settings.sites = Some(Arc::clone(&sites) as _);
-    serve_config.services.push(sites);
-    let (source, metrics) = (config.standby.as_ref(), &serve_config.metrics);
-    let cost = serve_config.settings.auth.bcrypt_cost;
-    let standby = StandbyDriver::start(handle.clone(), source, &config.data_dir, cost, metrics);
-    serve_config.settings.standby = Some(standby.context("start the standby's follower")?);
-    let running = quorate_etcd_server::serve_clients(handle.clone(), &serve_config)
+fn open_front(member: &Member, traces: Option<&Traces>) -> anyhow::Result<Running> {
+    let mut config = system::client_port(member.process(), member.settings(), traces);
+    config.services = member.services();
+    let running = quorate_etcd_server::serve_clients(member.handle().clone(), &config)
         .context("listen for clients")?;
     demo::notify_parent();
-    for address in &config.listen_client {
+    for address in &config.listen {
         tracing::info!(%address, "serving client traffic");
     }
     Ok(running)
-}
-
-/// The settings of the client API.
-fn settings(
-    config: &ServerConfig,
-    console: Option<Arc<Console>>,
-    traces: Option<&Traces>,
-) -> Settings {
-    Settings {
-        version: config.reported_version.clone(),
-        max_request_bytes: config.max_request_bytes as usize,
-        http: config.http.clone(),
-        console: console.map(|console| console as _),
-        advice: None,
-        tikv: None,
-        max_txn_ops: config.max_txn_ops,
-        sites: None,
-        standby: None,
-        reporting: config.reporting.clone(),
-        tracer: traces.map(|traces| Arc::clone(&traces.tracer)),
-        quota_backend_bytes: config.quota_bytes(),
-        election_timeout: config.election_timeout,
-        watch_progress_notify_interval: config.watch_progress_notify_interval,
-        auth: config.auth.clone(),
-        serializable_age_max: config.serializable_age_max,
-        limits: quorate_etcd_api::Limits {
-            connections_max: descriptors::connections_max(config),
-            ..config.limits.clone()
-        },
-    }
 }
 
 /// Runs `work` on a thread of its own; its error or panic ends the server.
@@ -545,9 +398,4 @@ fn listen_for_signals(exit: mpsc::Sender<ProcessEvent>) -> anyhow::Result<()> {
     };
     thread::Builder::new().name("signals".into()).spawn(wait).context("start a thread")?;
     Ok(())
-}
-
-/// An unpredictable number, seeded by the system.
-fn random() -> u64 {
-    RandomState::new().build_hasher().finish()
 }

@@ -34,7 +34,6 @@ use quorate_host::RecoveredIdentity;
 use quorate_tikv_backup::RegionBackupSeries;
 use quorate_vfs::{RealVfs, Vfs};
 
-pub(super) use self::regions::OwnCluster;
 use self::{cipher::AgeCipher, health::BackupHealth};
 
 /// The longest delay before a failed backup is retried.

@@ -8,18 +8,15 @@ use std::{
 };
 
 use anyhow::Context;
+use quorate_assembly::OwnCluster;
 use quorate_duties::BackupPart;
-use quorate_etcd_api::backend::Backend;
-use quorate_etcd_server::{Handle, ServerConfig};
-use quorate_tikv_backup::{ClusterClient, Error, RegionBackupSeries};
-use quorate_tikv_client::DirectDialer;
+use quorate_etcd_server::ServerConfig;
+use quorate_tikv_backup::RegionBackupSeries;
 
 use super::Freshness;
 
 /// The polling interval while the cluster has no stores.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The time that a backup waits for TiKV's API, which opens some time after the member starts.
-const START_WAIT_MAX: Duration = Duration::from_secs(30);
 
 pub(super) fn begin(
     config: &ServerConfig,
@@ -64,33 +61,5 @@ impl RegionBackups {
             "saved and verified a backup of regions"
         );
         Ok(())
-    }
-}
-
-/// A member's connection settings for its own cluster's TiKV API.
-pub(in crate::server) struct OwnCluster {
-    pub(super) handle: Handle,
-    dialer: DirectDialer,
-    own_urls: Vec<String>,
-}
-
-impl OwnCluster {
-    pub(in crate::server) fn new(config: &ServerConfig, handle: &Handle) -> Self {
-        let (dialer, own_urls) =
-            (DirectDialer(config.client_tls.clone()), config.advertise_client_urls.clone());
-        Self { handle: handle.clone(), dialer, own_urls }
-    }
-
-    pub(in crate::server) async fn connect(&self) -> Result<ClusterClient, Error> {
-        ClusterClient::connect(Arc::new(self.dialer.clone()), &self.endpoints(), START_WAIT_MAX)
-            .await
-    }
-
-    /// This member's URLs first; the others are for a member without a store.
-    fn endpoints(&self) -> Vec<String> {
-        let members = self.handle.members();
-        let urls = members.into_iter().flat_map(|member| member.client_ur_ls);
-        let others = urls.filter(|url| !self.own_urls.contains(url));
-        self.own_urls.iter().cloned().chain(others).collect()
     }
 }

@@ -18,6 +18,7 @@ use std::{
 };
 
 use anyhow::{Context, anyhow, ensure};
+use quorate_assembly::OwnCluster;
 use quorate_cli_common::datadir::PENDING_REGIONS;
 use quorate_duties::{Severity, codes::backups::RESTORE_UNFINISHED};
 use quorate_etcd_api::backend::Backend;
@@ -26,7 +27,7 @@ use quorate_etcd_server::{Handle, ServerConfig};
 use quorate_tikv_backup::{CheckedBackup, Error};
 use quorate_vfs::{RealVfs, Vfs};
 
-use super::{health::BackupHealth, regions::OwnCluster};
+use super::health::BackupHealth;
 
 /// The pause before another try.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);

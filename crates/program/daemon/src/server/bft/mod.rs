@@ -19,22 +19,23 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail, ensure};
+use quorate_assembly::Process;
 use quorate_cli_common::{
     datadir::{JOINED_STORE_DIR, holds_member},
     logging::names,
 };
 use quorate_console::BftConsole;
-use quorate_etcd_api::{backend::Backend, serve::ServeConfig};
+use quorate_etcd_api::backend::Backend;
 use quorate_etcd_bft_server::{
     BftDirectory, BftHandle, BftNode, BftOrigin, BftStop, serve_bft_clients,
 };
-use quorate_etcd_server::{Removed, ServerConfig, TICK};
+use quorate_etcd_server::{Removed, TICK};
 use quorate_keys::signing::MemberKeys;
 use signal_hook::consts::SIGUSR1;
 
 use self::peers::BftSockets;
-use super::{ProcessEvent, STOP_STEP_MAX, peers::peer_counts::PeerCounts, shutdown};
-use crate::{demo, flags::Settings, tls::TlsPlan, traces::Traces};
+use super::{ProcessEvent, STOP_STEP_MAX, peers::peer_counts::PeerCounts, shutdown, system};
+use crate::{demo, flags::Settings};
 
 const NO_ADVISER: &str = "--consensus bft has no adviser, since advisers trust their peers: look at \
                           `quorate ctl doctor` and at the console";
@@ -59,12 +60,12 @@ pub(crate) fn run(settings: &Settings, keys: &MemberKeys, is_signed: bool) -> Re
     tracing::warn!("--consensus bft has not been audited");
     let (exit, events) = mpsc::channel();
     super::listen_for_signals(exit.clone())?;
-    let open = |plan: &Option<TlsPlan>| plan.as_ref().map_or(Ok(None), TlsPlan::open);
-    let client_tls = open(&settings.tls.client).context("set up TLS for clients")?;
-    let peer_tls = open(&settings.tls.peer).context("set up TLS between members")?;
-    let engine = super::engines::provide(&settings.server.engine);
-    let config =
-        &ServerConfig { engine, client_tls, peer_tls, ..super::space::fit_keys(&settings.server) };
+    let config = system::provide(&settings.server, &settings.tls)?;
+    let metrics = super::metrics::of_member(&config);
+    let no_stores = Arc::default();
+    let (mut process, traces) =
+        system::start(&config, Arc::clone(&metrics), &no_stores, &settings.traces, &exit)?;
+    let config = &process.config.clone();
     super::warn_if_open_to_others(&config.data_dir);
     if !config.peer_tls.as_ref().is_some_and(|tls| tls.requires_binding()) {
         tracing::warn!(
@@ -72,7 +73,7 @@ pub(crate) fn run(settings: &Settings, keys: &MemberKeys, is_signed: bool) -> Re
              by connecting under the others' ids"
         );
     }
-    let Some((directory, origin)) = open_directory(config, keys, is_signed, &events)? else {
+    let Some((directory, origin)) = open_directory(&process, keys, is_signed, &events)? else {
         return Ok(());
     };
     ensure!(
@@ -82,9 +83,8 @@ pub(crate) fn run(settings: &Settings, keys: &MemberKeys, is_signed: bool) -> Re
     );
     founding::forget_nonce(&config.data_dir)?;
 
-    let (metrics, sockets) = (super::metrics::of_member(config), Arc::new(BftSockets::new(config)));
+    let sockets = Arc::new(BftSockets::new(config));
     super::warn_if_breakable(config);
-    let _findings = crate::health::watch(&metrics, config)?;
     let (peers, counted) = (Arc::clone(&sockets), Arc::clone(&metrics));
     #[cfg(feature = "mutants")]
     let peers = Arc::new(quorate_etcd_bft_server::BftLiar::new(peers));
@@ -96,30 +96,19 @@ pub(crate) fn run(settings: &Settings, keys: &MemberKeys, is_signed: bool) -> Re
         peers.begin(&handle);
     }
     let identity = handle.identity();
-    let _clocks = crate::health::compare_clocks(handle.clone(), &metrics)?;
+    let _clocks = crate::health::compare_clocks(&process.ports.runtime, handle.clone(), &metrics)?;
     sockets.open(config, &handle).context("listen for peers")?;
     let _removal = watch_for_removal(&handle, &exit)?;
     super::backups::begin_bft(config, &handle, &metrics).context("use --backup-dir")?;
-    let _scrub = super::engines::watch(config, &metrics)?;
-    let _disk = super::space::DiskWatch::of_bft_member(config, &metrics, &handle)?;
-    let traces = Traces::begin(config, &settings.traces, &metrics).context("set up tracing")?;
+    process.watch_bft_disk(&handle)?;
     let open = |shown| BftConsole::open(&handle, &metrics, config, shown);
     let console = settings.console.as_deref().map(open);
-    let site = console.clone().map(|console| console as _);
-    let serve_config = ServeConfig {
-        listen: config.listen_client.clone(),
-        listen_http: config.listen_client_http.clone(),
-        listen_metrics: config.listen_metrics.clone(),
-        threads: config.client_threads,
-        tls: config.client_tls.clone(),
-        settings: quorate_etcd_api::Settings {
-            console: site,
-            advice: Some(Arc::new(quorate_advice_runner::AbsentAdviser(NO_ADVISER))),
-            ..super::settings(config, None, traces.as_ref())
-        },
-        metrics: Arc::clone(&metrics),
-        ..ServeConfig::default()
+    let api = quorate_etcd_api::Settings {
+        console: console.clone().map(|console| console as _),
+        advice: Some(Arc::new(quorate_advice_runner::AbsentAdviser(NO_ADVISER))),
+        ..process.settings()
     };
+    let serve_config = system::client_port(&process, api, traces.as_ref());
     let front = serve_bft_clients(handle.clone(), &serve_config).context("listen for clients")?;
     demo::notify_parent();
     let thread = super::spawn(&exit, "bft", move || match node.run()? {
@@ -155,11 +144,7 @@ pub(crate) fn run(settings: &Settings, keys: &MemberKeys, is_signed: bool) -> Re
         front.stop();
         step("end the log");
         handle.stop();
-        let clean = thread.join().is_ok();
-        if let Some(traces) = traces {
-            traces.flush();
-        }
-        tracing::info!(clean, "stopped");
+        system::finish(thread.join().is_ok(), traces);
     })
 }
 
@@ -198,20 +183,13 @@ fn check(settings: &Settings) -> Result<()> {
 
 /// Returns `None` if the server is stopped while it waits for the other members.
 fn open_directory(
-    config: &ServerConfig,
+    process: &Process,
     keys: &MemberKeys,
     is_signed: bool,
     events: &mpsc::Receiver<ProcessEvent>,
 ) -> Result<Option<(BftDirectory, BftOrigin)>> {
-    let factor = super::space::shrink_factor(config, &config.data_dir);
-    let open = || {
-        BftDirectory::open_shrunk(
-            super::disk(config),
-            &config.data_dir,
-            factor,
-            &config.engine.keys,
-        )
-    };
+    let config = &process.config;
+    let open = || process.open_bft_directory();
     let mut found = None;
     if config.data_dir.join(BftDirectory::FOLDER).exists() {
         let directory = open()?;

@@ -18,6 +18,7 @@ use std::{
 };
 
 use anyhow::{Context, bail, ensure};
+use quorate_assembly::{REPLACED_FILE, peer_hints};
 use quorate_cli_common::{flags::peer_urls::are_equivalent, logging::names};
 use quorate_etcd_server::{ReplacementStatus, ServerConfig, fate_by};
 use quorate_host::{Identity, RecoveredIdentity, address};
@@ -28,10 +29,9 @@ use quorate_tls::Tls;
 use quorate_vfs::{RealVfs, Vfs, is_readable_again};
 use signal_hook::consts::{SIGINT, SIGTERM};
 
-use crate::server::{ProcessEvent, directories::keep_replaced_files, peers::peer_hints};
+use crate::server::{ProcessEvent, directories::keep_replaced_files};
 
 const DAMAGED_FILE: &str = "damaged";
-pub(crate) const REPLACED_FILE: &str = "replaced";
 /// The timeout for one member's reply.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 /// The retry time while the others report that they cannot replace the member.

@@ -5,6 +5,7 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
+use quorate_assembly::{StoreInbox, StorePeers};
 use quorate_etcd_api::metrics::Metrics;
 use quorate_etcd_server::{Handle, ServerConfig};
 use quorate_host::Peers;
@@ -13,25 +14,9 @@ use quorate_net::{
 };
 use quorate_node::{Admission, PeerInfo, PeerMessage};
 use quorate_raft::{GroupId, NodeId};
-use quorate_tikv_store::LinkEvent;
 
 use super::peer_counts::PeerCounts;
 use crate::server::accountable::AccountInbox;
-
-/// The receiver of the transport's events for a store.
-pub(crate) trait StoreInbox: Send + Sync {
-    /// Whether the joined store that presents `info` may connect.
-    fn admits(&self, store: NodeId, info: PeerInfo) -> Admission;
-
-    /// Delivers a packet from the store of member `from`.
-    fn packet(&self, from: NodeId, packet: StorePacket);
-
-    /// Reports a change of the connection to `member`.
-    fn link(&self, member: NodeId, event: LinkEvent);
-
-    /// Runs `deliver`, then one round of the store for the delivered packets.
-    fn deliver_within(&self, deliver: &mut dyn FnMut());
-}
 
 /// The connections to the other members, opened once the server can process their messages.
 #[derive(Debug, Default)]
@@ -63,6 +48,26 @@ impl Peers for PeerSockets {
             tracing::error!(%error, "can't connect to some members");
         }
         true
+    }
+}
+
+impl StorePeers for PeerSockets {
+    fn meet_stores(&self, stores: &BTreeMap<NodeId, String>) {
+        if let Some(Err(error)) =
+            self.transport.get().map(|transport| transport.meet_stores(stores))
+        {
+            tracing::error!(%error, "can't connect to some stores");
+        }
+    }
+
+    fn send_packet(&self, to: NodeId, lane: Lane, packet: StorePacket) -> bool {
+        self.transport
+            .get()
+            .is_some_and(|transport| transport.send_packet(to, lane, packet).is_ok())
+    }
+
+    fn meet_members(&self, members: &BTreeMap<NodeId, String>) {
+        self.meet(members, &BTreeSet::new());
     }
 }
 
@@ -139,22 +144,6 @@ impl PeerSockets {
         self.transport.get_or_init(|| transport);
     }
 
-    /// Replaces the set of joined stores.
-    pub(crate) fn meet_stores(&self, stores: &BTreeMap<NodeId, String>) {
-        if let Some(Err(error)) =
-            self.transport.get().map(|transport| transport.meet_stores(stores))
-        {
-            tracing::error!(%error, "can't connect to some stores");
-        }
-    }
-
-    /// Sends a packet to the store of member `to`. Returns whether the transport accepted it.
-    pub(crate) fn send_packet(&self, to: NodeId, lane: Lane, packet: StorePacket) -> bool {
-        self.transport
-            .get()
-            .is_some_and(|transport| transport.send_packet(to, lane, packet).is_ok())
-    }
-
     /// Copies the transport's counters to the metrics.
     pub(crate) fn count(&self, counts: &mut PeerCounts, metrics: &Metrics) {
         if let Some(transport) = self.transport.get() {
@@ -179,20 +168,6 @@ pub(crate) fn limits(config: &ServerConfig) -> Limits {
         limits.compressed_bytes_min = usize::MAX;
     }
     limits
-}
-
-/// Forwards the events that concern a store.
-pub(crate) fn pass_to_store(store: &dyn StoreInbox, from: NodeId, event: PeerEvent) {
-    match event {
-        PeerEvent::Store(packet) => store.packet(from, packet),
-        PeerEvent::Connected(_) => store.link(from, LinkEvent::Up),
-        PeerEvent::Disconnected(_) => store.link(from, LinkEvent::Down),
-        PeerEvent::Gone => store.link(from, LinkEvent::Gone),
-        PeerEvent::Message(_)
-        | PeerEvent::KnowsOtherDirectory
-        | PeerEvent::Removed
-        | PeerEvent::FoundAt(_) => {}
-    }
 }
 
 fn take_in(server: &Handle, store: Option<&dyn StoreInbox>, from: NodeId, event: PeerEvent) {
@@ -222,7 +197,7 @@ fn take_in(server: &Handle, store: Option<&dyn StoreInbox>, from: NodeId, event:
         }
     }
     if let Some(store) = store {
-        pass_to_store(store, from, event);
+        store.take(from, event);
     }
 }
 

@@ -1,0 +1,129 @@
+//! Writes a base when one is due, and then applies the retention, in a job of its own.
+
+use std::{sync::Arc, time::Duration};
+
+use anyhow::{Context, ensure};
+use quorate_archive_target::Target;
+use quorate_etcd_api::backend::Backend;
+use quorate_etcd_archive::{Archiver, BaseName, expire, write_base};
+use quorate_etcd_kv::{Reader, feed::FeedPosition};
+use quorate_tasks::{Job, Moment};
+
+use super::{Archiving, CALL_TIME_MAX, Member, milliseconds};
+
+/// A base is given up after this time, since it keeps the state's replaced files on the disk.
+const BASE_TIME_MAX: Duration = Duration::from_hours(1);
+/// The delay after a failed base, and between two retentions on a failing target.
+const RETRY: Duration = Duration::from_secs(30);
+
+/// Writes a base, and returns its history and name.
+type BaseJob = Job<Option<(String, BaseName)>>;
+
+/// The schedule of bases. At most one is written at a time.
+pub(super) struct Bases {
+    shared: Arc<Archiving>,
+    target: Arc<dyn Target>,
+    running: Option<(Moment, BaseJob)>,
+    not_before: Moment,
+    /// The last retention that followed a failed round.
+    expiring: Option<(Moment, Job<()>)>,
+}
+
+impl Bases {
+    pub(super) fn new(shared: Arc<Archiving>) -> Self {
+        let target = shared.bounded_target();
+        Self { shared, target, running: None, not_before: Moment::default(), expiring: None }
+    }
+
+    /// Applies the retention after a failed round, since a full target takes no further base.
+    pub(super) fn make_room(&mut self) {
+        let last = self.expiring.as_ref();
+        let may_begin = last.is_none_or(|(begun, it)| {
+            it.is_finished() && self.shared.runtime.elapsed(*begun) >= RETRY
+        });
+        let Some(history) = self.shared.history().filter(|_| may_begin) else { return };
+        let (shared, target) = (Arc::clone(&self.shared), Arc::clone(&self.target));
+        // The round's failure is reported, and this one has the same cause.
+        let work = move || drop(retain(&shared, &*target, &history));
+        let job = self.shared.runtime.spawn_blocking("archive-expire", work);
+        self.expiring = job.ok().map(|job| (self.shared.runtime.now(), job));
+    }
+
+    /// Takes note of a finished base, and begins one if it is due. The pause after a base is at
+    /// least as long as that base took, so that repeated gaps do not occupy the leader.
+    pub(super) fn tend(&mut self, archiver: &mut Archiver, member: &Member) -> anyhow::Result<()> {
+        if let Some((begun, job)) = self.running.take_if(|(_, job)| job.is_finished()) {
+            let mut pause = self.shared.runtime.elapsed(begun).min(BASE_TIME_MAX);
+            match job.into_output().flatten() {
+                Some((history, base)) => archiver.note_base(&history, base),
+                None => pause = pause.max(RETRY),
+            }
+            self.not_before = self.shared.runtime.now() + pause;
+        }
+        let interval_ms = milliseconds(self.shared.settings.base_interval);
+        // A time far in the future says nothing of a base's age.
+        let is_due = archiver
+            .base()
+            .is_none_or(|it| self.shared.runtime.wall_ms().abs_diff(it.time_ms) >= interval_ms);
+        let may_begin = self.running.is_none() && self.shared.runtime.now() >= self.not_before;
+        let Some(history) = self.shared.history().filter(|_| is_due && may_begin) else {
+            return Ok(());
+        };
+        // The round has caught up with the cluster, so this state is not older than the segments'
+        // beginning.
+        let state = (self.shared.handle.reader(), self.shared.runtime.wall_ms());
+        archiver.flush(member)?;
+        let (shared, target) = (Arc::clone(&self.shared), Arc::clone(&self.target));
+        let work = move || run(&shared, &*target, &history, state).map(|base| (history, base));
+        let job = self.shared.runtime.spawn_blocking("archive-base", work);
+        self.running = Some((self.shared.runtime.now(), job.context("start a thread")?));
+        Ok(())
+    }
+}
+
+fn run(
+    shared: &Archiving,
+    target: &dyn Target,
+    history: &str,
+    state: (Reader, u64),
+) -> Option<BaseName> {
+    let base = write(shared, target, history, state).context("write a full copy");
+    let (written, retained) = (base.as_ref().ok().copied(), retain(shared, target, history));
+    let failure = base.and(retained).err().map(|error| format!("{error:#}"));
+    if let Some(error) = &failure {
+        shared.metrics.failures.increment();
+        tracing::error!(error, "archiving has failed");
+    }
+    shared.health.note_base(failure);
+    written
+}
+
+fn retain(shared: &Archiving, target: &dyn Target, history: &str) -> anyhow::Result<usize> {
+    let step_max = shared.idle.saturating_mul(2).saturating_add(CALL_TIME_MAX);
+    expire(target, history, milliseconds(shared.settings.retention), milliseconds(step_max))
+        .context("remove expired objects")
+}
+
+fn write(
+    shared: &Archiving,
+    target: &dyn Target,
+    history: &str,
+    (reader, time_ms): (Reader, u64),
+) -> anyhow::Result<BaseName> {
+    let (begun, handle) = (shared.runtime.now(), &shared.handle);
+    ensure!(!reader.is_corrupt(), "the alarm CORRUPT is raised");
+    let own = handle.feed().and_then(|it| it.buffer().read(FeedPosition::of(&reader), 0).ok());
+    let mark = own.map_or(0, |own| own.after.mark);
+    let go_on = || {
+        let is_late = shared.runtime.elapsed(begun) > BASE_TIME_MAX;
+        if is_late { Err(format!("it takes more than {BASE_TIME_MAX:?}")) } else { Ok(()) }
+    };
+    let (state, recipients) = ((reader, handle.provenance()), shared.recipients.as_deref());
+    let (base, size_bytes) =
+        write_base((target, history), recipients, state, (mark, time_ms), &go_on)?;
+    shared.metrics.bases.increment();
+    shared.metrics.bytes.add(size_bytes);
+    let (revision, took) = (base.revision, shared.runtime.elapsed(begun));
+    tracing::info!(history, revision, size_bytes, ?took, "archived a full copy");
+    Ok(base)
+}

@@ -1,0 +1,199 @@
+//! The findings and metrics of the continuous backup.
+
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use quorate_duties::{
+    BackupPart, ClusterSetting, HealthFinding, HealthReport, OwnedFile, Severity, SpaceUse,
+    Subsystem, UnsafeStep,
+    codes::backups::{ARCHIVE_FAILING, ARCHIVE_GAP},
+};
+use quorate_etcd_api::metrics::{Counter, Gauge, families};
+use quorate_etcd_archive::Progress;
+use quorate_tasks::{Moment, Runtime};
+
+/// The archive lags if the newest complete round began longer ago than twice the interval and this.
+const LAG_GRACE: Duration = Duration::from_secs(15);
+
+families! {
+    /// The continuous backup. The leader writes it, so take the sum or maximum over all members.
+    pub struct ArchiveMetrics {
+        /// Segments of changes that this member has archived.
+        "quorate_archive_segments_total" segments: Counter;
+        /// Full copies that this member has archived.
+        "quorate_archive_bases_total" bases: Counter;
+        /// Bytes of those segments and copies.
+        "quorate_archive_written_bytes_total" bytes: Counter;
+        /// Failed attempts to write to the archive.
+        "quorate_archive_failures_total" failures: Counter;
+        /// Times that this member went on archiving after a gap.
+        "quorate_archive_gaps_total" gaps: Counter;
+        /// The last revision that this member has archived.
+        "quorate_archive_revision" revision: Gauge;
+        /// Unix time up to which this member has archived the changes; 0 if it has archived none.
+        "quorate_archive_last_success_timestamp_seconds" until_seconds: Gauge;
+        /// Memory that holds the newest changes for the archive.
+        "quorate_archive_buffer_bytes" buffer_bytes: Gauge;
+    }
+}
+
+impl ArchiveMetrics {
+    pub(super) fn count(&self, before: Progress, after: Progress) {
+        self.segments.add(after.segments - before.segments);
+        self.bytes.add(after.bytes - before.bytes);
+        self.gaps.add(after.gaps - before.gaps);
+        self.revision.set(after.position.revision);
+        self.until_seconds.set((after.until_ms / 1000).cast_signed());
+    }
+
+    pub(super) fn note_buffer(&self, bytes: usize) {
+        self.buffer_bytes.set((bytes as u64).cast_signed());
+    }
+}
+
+/// The subsystem of a member with `--archive-to`.
+#[derive(Debug)]
+pub(super) struct ArchiveHealth {
+    runtime: Runtime,
+    /// The subsystem's name, and its subject in findings.
+    names: (&'static str, &'static str),
+    /// The presumed cause of a lag without an error.
+    slow: &'static str,
+    lag_max: Duration,
+    leader: Mutex<Option<Leader>>,
+    /// The finding of a member that does not write.
+    passive: Mutex<Option<HealthFinding>>,
+}
+
+#[derive(Debug)]
+struct Leader {
+    /// When the newest successful round began, or else the leadership.
+    archived: Moment,
+    failure: Option<String>,
+    base_failure: Option<String>,
+    is_after_gap: bool,
+}
+
+impl ArchiveHealth {
+    pub(super) fn new(runtime: &Runtime, interval: Duration) -> Self {
+        let lag_max = interval.saturating_mul(2).saturating_add(LAG_GRACE);
+        Self {
+            runtime: runtime.clone(),
+            names: ("archive", "archive"),
+            slow: "the target is slow",
+            lag_max,
+            leader: Mutex::default(),
+            passive: Mutex::default(),
+        }
+    }
+
+    pub(super) fn of_regions(runtime: &Runtime, interval: Duration) -> Self {
+        let slow = "the target is slow, a region is unavailable, or a transaction keeps its locks";
+        Self {
+            names: ("archive-regions", "archive of regions"),
+            slow,
+            ..Self::new(runtime, interval)
+        }
+    }
+
+    pub(super) fn change_role(&self, leads: bool) {
+        let archived = self.runtime.now();
+        let leader = Leader { archived, failure: None, base_failure: None, is_after_gap: false };
+        *self.leader.lock() = leads.then_some(leader);
+        *self.passive.lock() = None;
+    }
+
+    pub(super) fn lag_max(&self) -> Duration {
+        self.lag_max
+    }
+
+    pub(super) fn note_passive(&self, finding: Option<HealthFinding>) {
+        *self.passive.lock() = finding;
+    }
+
+    pub(super) fn note_round(&self, begun: Moment, failure: Option<String>, is_after_gap: bool) {
+        if let Some(leader) = &mut *self.leader.lock() {
+            leader.archived = if failure.is_none() { begun } else { leader.archived };
+            (leader.failure, leader.is_after_gap) = (failure, is_after_gap);
+        }
+    }
+
+    pub(super) fn note_base(&self, failure: Option<String>) {
+        if let Some(leader) = &mut *self.leader.lock() {
+            leader.base_failure = failure;
+        }
+    }
+
+    fn findings(&self, now: Moment) -> Vec<HealthFinding> {
+        let Some(leader) = &*self.leader.lock() else {
+            return self.passive.lock().iter().cloned().collect();
+        };
+        let lag = now.since(leader.archived);
+        let (subject, slow) = (self.names.1, (lag > self.lag_max).then_some(self.slow));
+        let failing = match (leader.failure.as_deref().or(slow), &leader.base_failure) {
+            (Some(why), _) => Some(format!("The {subject} is {} s behind: {why}.", lag.as_secs())),
+            (None, why) => why.as_ref().map(|why| format!("The {subject} failed to {why}.")),
+        };
+        let gap = format!("The {subject} has a gap, and no full copy after it yet.");
+        let gap = leader.is_after_gap.then(|| ARCHIVE_GAP.finding(Severity::Warning, gap));
+        let failing = failing.map(|what| ARCHIVE_FAILING.finding(Severity::Warning, what));
+        failing.into_iter().chain(gap).collect()
+    }
+}
+
+impl Subsystem for ArchiveHealth {
+    fn name(&self) -> &'static str {
+        self.names.0
+    }
+
+    fn examine(&self, report: &mut HealthReport) {
+        report.check(&format!("the {}", self.names.1), self.findings(self.runtime.now()));
+    }
+
+    /// Every member has the same changes.
+    fn check_member_loss(&self, _: u64) -> Result<(), UnsafeStep> {
+        Ok(())
+    }
+
+    fn space(&self) -> Option<SpaceUse> {
+        None
+    }
+
+    fn files(&self) -> &'static [OwnedFile] {
+        &[]
+    }
+
+    fn backup(&self) -> Option<BackupPart> {
+        None
+    }
+
+    fn settings(&self) -> Vec<ClusterSetting> {
+        Vec::new()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn leader_reports_a_failing_or_slow_target_and_an_open_gap() {
+        let runtime = quorate_tasks::SteppedTasks::default().runtime(<_>::default(), 0, 0);
+        let health = ArchiveHealth::new(&runtime, Duration::from_secs(2));
+        let minute = Duration::from_mins(1);
+        let codes = |later| {
+            let findings = health.findings(runtime.now() + later);
+            findings.into_iter().map(|finding| finding.code).collect::<Vec<_>>().join(" ")
+        };
+        health.change_role(true);
+        health.note_round(runtime.now() + minute, None, false);
+        assert_eq!([codes(minute), codes(2 * minute)], ["", "archive-failing"]);
+        health.note_round(runtime.now(), Some("disk full".into()), true);
+        assert_eq!(codes(Duration::ZERO), "archive-failing archive-gap");
+        health.note_round(runtime.now(), None, false);
+        health.note_base(Some("write a full copy".into()));
+        assert_eq!(codes(Duration::ZERO), "archive-failing");
+        health.change_role(false);
+        assert_eq!(codes(2 * minute), "");
+    }
+}

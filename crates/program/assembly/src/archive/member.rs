@@ -1,0 +1,66 @@
+//! This member, as the archiver sees it.
+
+use std::sync::Arc;
+
+use anyhow::Context;
+use quorate_etcd_api::backend::Backend;
+use quorate_etcd_archive::{Error, Origin};
+use quorate_etcd_kv::feed::{FeedMiss, FeedPosition, FeedSlice};
+use quorate_etcd_server::Handle;
+use quorate_host::RecoveredIdentity;
+use quorate_tasks::Runtime;
+
+use crate::Process;
+
+pub(super) struct Member {
+    handle: Handle,
+    directory: u64,
+    runtime: Runtime,
+}
+
+impl Member {
+    pub(super) fn new(process: &Process, handle: Handle) -> anyhow::Result<Self> {
+        let vfs = Arc::clone(&process.ports.volumes) as _;
+        let own = RecoveredIdentity::find(&vfs, &process.config.data_dir);
+        let directory = own.context("read the data directory's id")?.directory.0;
+        let runtime = process.ports.runtime.clone();
+        Ok(Self { handle, directory, runtime })
+    }
+
+    pub(super) fn bytes_after(&self, index: u64) -> usize {
+        self.handle.feed().map_or(0, |feed| feed.buffer().bytes_after(index))
+    }
+
+    pub(super) fn buffer_bytes(&self) -> usize {
+        self.handle.feed().map_or(0, |feed| feed.buffer().capacity_bytes())
+    }
+}
+
+impl Origin for Member {
+    fn cluster_id(&self) -> u64 {
+        self.handle.identity().cluster_id
+    }
+
+    fn directories(&self) -> Result<Vec<u64>, Error> {
+        let recorded = self.handle.reader().member_directories()?;
+        let others = recorded.iter().map(|it| it.directory).filter(|it| *it != self.directory);
+        Ok(others.chain([self.directory]).collect())
+    }
+
+    async fn catch_up(&self) -> Result<(), Error> {
+        let confirmed = self.handle.read_barrier().await;
+        confirmed.map_err(|error| Error::Origin(format!("catch up with the cluster: {error}")))
+    }
+
+    fn head(&self) -> FeedPosition {
+        self.handle.feed().map(|feed| feed.buffer().head()).unwrap_or_default()
+    }
+
+    fn read(&self, after: FeedPosition, bytes: usize) -> Result<FeedSlice, FeedMiss> {
+        self.handle.feed().ok_or(FeedMiss::Gone)?.buffer().read(after, bytes)
+    }
+
+    fn random(&self) -> u32 {
+        u32::try_from(self.runtime.random() >> 32).unwrap_or_default()
+    }
+}

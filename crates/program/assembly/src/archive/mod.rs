@@ -1,0 +1,262 @@
+//! The continuous backup: the task that appends the feed to the archive, and the one that writes
+//! a [`base`] meanwhile. Neither holds a lock that the member needs while it calls the target.
+
+mod audit;
+mod base;
+mod health;
+mod member;
+mod own_cluster;
+mod regions;
+
+use std::{sync::Arc, time::Duration};
+
+use anyhow::{Context, ensure};
+use parking_lot::Mutex;
+use quorate_age::BackupRecipients;
+use quorate_archive_target::{Bounded, Target};
+use quorate_etcd_api::backend::{Backend, Status};
+use quorate_etcd_archive::{Archiver, SEGMENT_BYTES};
+use quorate_etcd_member::ArchiveSettings;
+use quorate_etcd_server::Handle;
+use quorate_tasks::{Moment, Runtime, Task};
+use tokio::sync::oneshot;
+
+use self::{audit::Audit, base::Bases, health::ArchiveHealth, member::Member};
+pub use self::{health::ArchiveMetrics, own_cluster::OwnCluster, regions::RegionArchiveMetrics};
+use crate::Process;
+
+/// How often the task looks at the member's role and at its feed.
+const TICK: Duration = Duration::from_millis(100);
+/// The deadline of one call of the target.
+const CALL_TIME_MAX: Duration = Duration::from_mins(1);
+/// How long a new leader waits for another member to fill a gap.
+const FILL_WAIT: Duration = Duration::from_secs(3);
+/// The leader inspects its history after this many intervals, or after this time if that is less.
+const INSPECT_INTERVALS: u32 = 30;
+const INSPECT_PAUSE_MAX: Duration = Duration::from_mins(1);
+/// An idle cluster writes an empty segment after this many intervals.
+const IDLE_INTERVALS: u32 = 5;
+/// How long a stopping member waits for its last segment.
+const STOP_WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// What the archive's tasks share.
+struct Archiving {
+    runtime: Runtime,
+    handle: Handle,
+    settings: ArchiveSettings,
+    /// The longest time between two segments of a healthy archive.
+    idle: Duration,
+    /// Without deadlines: each task calls [`Self::bounded_target`].
+    target: Arc<dyn Target>,
+    recipients: Option<Arc<BackupRecipients>>,
+    metrics: Arc<ArchiveMetrics>,
+    health: Arc<ArchiveHealth>,
+    history: Mutex<Option<String>>,
+}
+
+impl Archiving {
+    /// The target, with a deadline for one call at a time.
+    fn bounded_target(&self) -> Arc<dyn Target> {
+        let target = Arc::clone(&self.target);
+        // No simulated time passes within a call.
+        if self.runtime.is_simulated() {
+            target
+        } else {
+            Arc::new(Bounded::new(target, CALL_TIME_MAX))
+        }
+    }
+
+    /// The cluster's history, while this member leads and knows it.
+    fn history(&self) -> Option<String> {
+        self.history.lock().clone()
+    }
+}
+
+/// The running task.
+#[derive(Debug)]
+pub(super) struct ArchiveTask {
+    stop: oneshot::Sender<()>,
+    task: Task,
+}
+
+impl ArchiveTask {
+    /// Archives what the stopped member has applied, so that a restart leaves no gap.
+    pub(super) async fn stop(self, runtime: &Runtime) {
+        drop(self.stop);
+        if runtime.timeout(STOP_WAIT_MAX, self.task.join()).await.is_err() {
+            tracing::warn!("the archive's target is slow: the last changes may not be archived");
+        }
+    }
+}
+
+/// Starts archiving, if `config` asks for it. An unusable target does not stop the member.
+pub(super) fn begin(process: &Process, handle: &Handle) -> anyhow::Result<Option<ArchiveTask>> {
+    let Process { config, metrics, ports, .. } = process;
+    let settings = config.backups.archive.clone();
+    let Some(url) = settings.to.as_ref().filter(|_| !handle.is_witness()) else { return Ok(None) };
+    let target = ports.dialer.archive(url)?;
+    let recipients = config.backups.encrypt_to.as_deref().map(BackupRecipients::read);
+    let health = Arc::new(ArchiveHealth::new(&ports.runtime, settings.interval));
+    metrics.subsystems.register(Arc::clone(&health) as _);
+    // Regions are restored to a time that the keys' archive covers, so it must not lag when idle.
+    let idle =
+        settings.interval.saturating_mul(if config.tikv.is_enabled { 1 } else { IDLE_INTERVALS });
+    let shared = Arc::new(Archiving {
+        runtime: ports.runtime.clone(),
+        handle: handle.clone(),
+        settings,
+        idle,
+        target,
+        recipients: recipients.transpose()?.map(Arc::new),
+        metrics: metrics.registry.group(),
+        health,
+        history: Mutex::default(),
+    });
+    regions::begin(config, &shared, metrics)?;
+    let segments = Segments {
+        archiver: Archiver::new(shared.bounded_target(), shared.recipients.clone()),
+        member: Member::new(process, handle.clone())?,
+        bases: Bases::new(Arc::clone(&shared)),
+        early_bytes: SEGMENT_BYTES.min(config.feed_buffer_bytes / 4),
+        shared,
+    };
+    let (stop, stopping) = oneshot::channel();
+    let task = ports.runtime.spawn("archive", segments.run(stopping)).context("start a thread")?;
+    Ok(Some(ArchiveTask { stop, task }))
+}
+
+/// The task that writes segments. A standby archives nothing until it has taken over, since its
+/// feed does not carry its source's changes.
+struct Segments {
+    shared: Arc<Archiving>,
+    archiver: Archiver,
+    member: Member,
+    bases: Bases,
+    /// With this much in the feed, a round begins before its interval has passed.
+    early_bytes: usize,
+}
+
+/// The times of one term as the leader.
+struct Leading {
+    since: Moment,
+    round: Option<Moment>,
+    inspected: Moment,
+    is_failing: bool,
+}
+
+impl Segments {
+    async fn run(mut self, mut stopping: oneshot::Receiver<()>) {
+        let runtime = self.shared.runtime.clone();
+        let (handle, interval) = (self.shared.handle.clone(), self.shared.settings.interval);
+        let (mut known, mut leading, mut audit) = (None, None, None);
+        while runtime.timeout(TICK.min(interval), &mut stopping).await.is_err() {
+            let Status { leader, raft_term, .. } = handle.status();
+            let is_standby = handle.reader().standby_refusal().is_some();
+            self.shared.metrics.note_buffer(self.member.buffer_bytes());
+            let role = (raft_term, leader, is_standby);
+            if known.replace(role) != Some(role) {
+                (leading, audit) = self.change_role(leader, is_standby).await;
+            }
+            if let Some(leading) = leading.as_mut().filter(|it| self.is_due(it)) {
+                self.lead(leading).await;
+            }
+            if let Some(audit) = audit.as_mut().filter(|it| it.is_due(runtime.now())) {
+                let ends = self.archiver.ends(&self.member).map_err(anyhow::Error::new);
+                self.shared.health.note_passive(audit.note(ends, runtime.now()));
+            }
+        }
+        self.fill().await;
+    }
+
+    async fn change_role(
+        &mut self,
+        leader: Option<u64>,
+        is_standby: bool,
+    ) -> (Option<Leading>, Option<Audit>) {
+        let leads = !is_standby && leader == Some(self.shared.handle.identity().member_id);
+        self.shared.health.change_role(leads);
+        *self.shared.history.lock() = None;
+        if leads || is_standby {
+            self.archiver.forget();
+        } else {
+            self.fill().await;
+        }
+        if is_standby {
+            tracing::info!("--archive-to has no effect until this standby has taken over");
+            return (None, None);
+        }
+        let since = self.shared.runtime.now();
+        let leading = Leading { since, round: None, inspected: since, is_failing: false };
+        let period = self.shared.idle.saturating_add(self.shared.health.lag_max());
+        let audit = (leader.is_some() && !leads).then(|| Audit::new(since + FILL_WAIT, period));
+        (leads.then_some(leading), audit)
+    }
+
+    fn is_due(&self, leading: &Leading) -> bool {
+        let index = self.archiver.progress().position.index;
+        let is_filling = || {
+            self.archiver.history().is_some() && self.member.bytes_after(index) >= self.early_bytes
+        };
+        // A long interval must not delay the recovery from a failure or a gap.
+        let is_recovering = leading.is_failing || self.archiver.base().is_none();
+        let interval = self.shared.settings.interval;
+        let pause = if is_recovering { interval.min(FILL_WAIT) } else { interval };
+        leading.round.is_none_or(|round| self.shared.runtime.elapsed(round) >= pause)
+            || (!leading.is_failing && is_filling())
+    }
+
+    async fn fill(&mut self) {
+        if self.shared.handle.reader().has_sites() {
+            return;
+        }
+        let before = self.archiver.progress();
+        if let Err(error) = self.archiver.fill(&self.member).await {
+            let error = format!("{:#}", anyhow::Error::new(error));
+            tracing::warn!(error, "this member's newest changes were not archived");
+        }
+        self.shared.metrics.count(before, self.archiver.progress());
+    }
+
+    async fn lead(&mut self, leading: &mut Leading) {
+        let (begun, before) = (self.shared.runtime.now(), self.archiver.progress());
+        leading.round = Some(begun);
+        let outcome = self.round(leading).await;
+        self.shared.metrics.count(before, self.archiver.progress());
+        *self.shared.history.lock() = self.archiver.history().map(str::to_owned);
+        let failure = outcome.err().map(|error| format!("{error:#}"));
+        match &failure {
+            Some(error) if !leading.is_failing => tracing::error!(error, "archiving has failed"),
+            None if leading.is_failing => tracing::info!("archiving has resumed"),
+            _ => {}
+        }
+        leading.is_failing = failure.is_some();
+        if leading.is_failing {
+            self.bases.make_room();
+        }
+        self.shared.metrics.failures.add(leading.is_failing.into());
+        self.shared.health.note_round(begun, failure, self.archiver.is_after_gap());
+    }
+
+    async fn round(&mut self, leading: &mut Leading) -> anyhow::Result<()> {
+        ensure!(
+            !self.shared.handle.reader().has_sites(),
+            "--archive-to is not supported in a cluster with sites: use --backup-dir"
+        );
+        let pause = self.shared.settings.interval.saturating_mul(INSPECT_INTERVALS);
+        if self.shared.runtime.elapsed(leading.inspected) >= pause.min(INSPECT_PAUSE_MAX) {
+            self.archiver.inspect(&self.member, self.shared.runtime.wall_ms()).await?;
+            leading.inspected = self.shared.runtime.now();
+        } else if leading.is_failing {
+            self.archiver.confirm(&self.member)?;
+        }
+        let may_skip = self.shared.runtime.elapsed(leading.since) >= FILL_WAIT;
+        let now_ms = self.shared.runtime.wall_ms();
+        self.archiver.lead(&self.member, now_ms, milliseconds(self.shared.idle), may_skip).await?;
+        *self.shared.history.lock() = self.archiver.history().map(str::to_owned);
+        self.bases.tend(&mut self.archiver, &self.member)
+    }
+}
+
+fn milliseconds(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}

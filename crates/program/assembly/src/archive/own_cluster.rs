@@ -1,0 +1,43 @@
+//! A member as a client of its own cluster's regions, with the certificates of its client port.
+
+use std::{sync::Arc, time::Duration};
+
+use quorate_etcd_api::backend::Backend;
+use quorate_etcd_server::{Handle, ServerConfig};
+use quorate_tikv_backup::{ClusterClient, Error};
+use quorate_tikv_client::DirectDialer;
+
+/// The time that a backup waits for TiKV's API, which opens some time after the member starts.
+const START_WAIT_MAX: Duration = Duration::from_secs(30);
+
+/// A member's connection settings for its own cluster's TiKV API.
+#[derive(Debug)]
+pub struct OwnCluster {
+    /// The member.
+    pub handle: Handle,
+    dialer: DirectDialer,
+    own_urls: Vec<String>,
+}
+
+impl OwnCluster {
+    /// Dials nothing yet.
+    pub fn new(config: &ServerConfig, handle: &Handle) -> Self {
+        let (dialer, own_urls) =
+            (DirectDialer(config.client_tls.clone()), config.advertise_client_urls.clone());
+        Self { handle: handle.clone(), dialer, own_urls }
+    }
+
+    /// Connects over sockets, so a simulator cannot call it.
+    pub async fn connect(&self) -> Result<ClusterClient, Error> {
+        ClusterClient::connect(Arc::new(self.dialer.clone()), &self.endpoints(), START_WAIT_MAX)
+            .await
+    }
+
+    /// This member's URLs first; the others are for a member without a store.
+    fn endpoints(&self) -> Vec<String> {
+        let members = self.handle.members();
+        let urls = members.into_iter().flat_map(|member| member.client_ur_ls);
+        let others = urls.filter(|url| !self.own_urls.contains(url));
+        self.own_urls.iter().cloned().chain(others).collect()
+    }
+}

@@ -1,0 +1,191 @@
+//! Ports in memory, for simulators: a dialler, archives, and folders on a `MemoryVfs`.
+
+mod bucket;
+mod disk;
+mod source;
+
+use std::{
+    collections::BTreeMap,
+    fmt,
+    sync::{Arc, Weak},
+    time::Duration,
+};
+
+use anyhow::Context;
+use parking_lot::Mutex;
+use quorate_archive_target::Target;
+use quorate_etcd_api::backend::Backend;
+use quorate_etcd_api::{Front, sites::UplinkConfig, standby::StandbyConfig};
+use quorate_etcd_server::Handle;
+use quorate_host::dial_address;
+use quorate_rpc::{ClientInfo, Code};
+use quorate_sites::{LinkReply, LinkRequest};
+use quorate_tasks::TaskThread;
+
+use self::bucket::Bucket;
+use crate::{
+    BoxFuture, CallError, Dialer, JoinedPeer, Member, ParentLink, Runtime, SiteDriver,
+    SourceDialer, StoreAdmission,
+};
+
+const REFUSED: &str = "the connection was refused or has broken";
+
+/// Carries the calls between simulated processes, and keeps their archives. A call runs as a task of
+/// the process that serves it, so it waits while that is paused, and breaks when that crashes.
+#[derive(Debug, Default)]
+pub struct MemoryNetwork(Arc<Mutex<Routes>>);
+
+#[derive(Default)]
+struct Routes {
+    /// By the addresses of their client and peer URLs.
+    members: BTreeMap<String, Arc<Served>>,
+    stores: BTreeMap<String, JoinedPeer>,
+    archives: BTreeMap<String, Arc<Bucket>>,
+}
+
+/// The ports of a member.
+struct Served {
+    runtime: Runtime,
+    thread: TaskThread,
+    handle: Handle,
+    front: Arc<Front>,
+    sites: Arc<SiteDriver>,
+    admission: Arc<StoreAdmission>,
+}
+
+impl MemoryNetwork {
+    /// The dialler of a process on this network.
+    pub fn dialer(&self) -> Arc<dyn Dialer> {
+        Arc::new(MemoryDialer(Arc::downgrade(&self.0)))
+    }
+
+    /// The archive with this URL.
+    pub fn archive(&self, url: &str) -> Arc<dyn Target> {
+        Arc::clone(self.0.lock().archives.entry(url.to_owned()).or_default()) as _
+    }
+
+    /// Opens the ports of `member` at its advertised URLs. A standby calls as the caller of `front`.
+    pub fn attach(&self, member: &Member, front: &Arc<Front>) -> anyhow::Result<()> {
+        let runtime = member.process().ports.runtime.clone();
+        let served = Arc::new(Served {
+            thread: runtime.thread("client")?,
+            runtime,
+            handle: member.handle().clone(),
+            front: Arc::clone(front),
+            sites: Arc::clone(member.sites()),
+            admission: Arc::clone(member.admission()),
+        });
+        let urls = member.process().config.advertise_client_urls.iter();
+        let addresses =
+            urls.map(|url| dial_address(url).to_owned()).chain([member.handle().own_address()]);
+        self.0.lock().members.extend(addresses.map(|address| (address, Arc::clone(&served))));
+        Ok(())
+    }
+
+    /// Closes them. Until then, the network keeps the member in memory.
+    pub fn detach(&self, member: &Member) {
+        self.0.lock().members.retain(|_, served| !Arc::ptr_eq(&served.sites, member.sites()));
+    }
+
+    /// Opens the peer port of a joined store.
+    pub fn attach_store(&self, store: &JoinedPeer) {
+        self.0.lock().stores.insert(store.address.clone(), store.clone());
+    }
+
+    /// Closes it.
+    pub fn detach_store(&self, store: &JoinedPeer) {
+        self.0.lock().stores.remove(&store.address);
+    }
+}
+
+impl fmt::Debug for Routes {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_set().entries(self.members.keys()).entries(self.stores.keys()).finish()
+    }
+}
+
+/// Weak, since the network holds the processes that dial.
+#[derive(Clone, Debug)]
+struct MemoryDialer(Weak<Mutex<Routes>>);
+
+impl MemoryDialer {
+    fn member(&self, address: &str) -> Weak<Served> {
+        let find = || self.0.upgrade()?.lock().members.get(address).map(Arc::downgrade);
+        find().unwrap_or_default()
+    }
+}
+
+/// Runs `call` in the member's process. `None`: the member is not attached, or has crashed.
+fn serve<F>(
+    member: &Weak<Served>,
+    call: impl FnOnce(Arc<Served>) -> F,
+) -> BoxFuture<Option<F::Output>>
+where
+    F: Future<Output: Send> + Send + 'static,
+{
+    let job = member.upgrade().map(|member| member.thread.clone().spawn(call(member)));
+    Box::pin(async { job?.await })
+}
+
+impl Dialer for MemoryDialer {
+    fn ask_store(
+        &self,
+        address: &str,
+        question: Vec<u8>,
+        _: Duration,
+    ) -> BoxFuture<anyhow::Result<Vec<u8>>> {
+        if let Some(store) = self.0.upgrade().and_then(|it| it.lock().stores.get(address).cloned())
+        {
+            return Box::pin(std::future::ready(Ok(store.answer(&question))));
+        }
+        let answer = serve(&self.member(address), |member| async move {
+            member.admission.answer(&question).await
+        });
+        Box::pin(async { answer.await.context(REFUSED) })
+    }
+
+    fn archive(&self, url: &str) -> anyhow::Result<Arc<dyn Target>> {
+        Ok(MemoryNetwork(self.0.upgrade().context(REFUSED)?).archive(url))
+    }
+
+    fn parent(&self, config: &UplinkConfig) -> Arc<dyn ParentLink> {
+        Arc::new(MemoryLink { dialer: self.clone(), urls: config.urls.clone() })
+    }
+
+    fn source(&self, _: &StandbyConfig) -> Arc<dyn SourceDialer> {
+        Arc::new(self.clone())
+    }
+}
+
+/// The link of a site whose certificate has its name.
+#[derive(Debug)]
+struct MemoryLink {
+    dialer: MemoryDialer,
+    urls: Vec<String>,
+}
+
+impl ParentLink for MemoryLink {
+    fn call(&self, turn: usize, request: LinkRequest) -> BoxFuture<Result<LinkReply, CallError>> {
+        let url = self.urls.get(turn % self.urls.len().max(1));
+        let parent = url.map(|url| self.dialer.member(dial_address(url))).unwrap_or_default();
+        let reply = serve(&parent, |parent| async move {
+            let common_name = Some(request.site.as_str().into());
+            parent.handle.ready().await?;
+            parent
+                .sites
+                .answer_site(&ClientInfo { common_name, ..ClientInfo::default() }, request)
+                .await
+        });
+        Box::pin(async {
+            let reply = reply.await.ok_or_else(|| CallError::Unreachable(REFUSED.to_owned()))?;
+            reply.map_err(|status| {
+                let text = status.message().to_owned();
+                if status.code() == Code::PermissionDenied {
+                    CallError::Denied(text)
+                } else {
+                    CallError::Unreachable(text)
+                }
+            })
+        })
+    }
+}

@@ -1,0 +1,118 @@
+//! The part of the assembly that every kind of process has.
+
+use std::sync::Arc;
+
+use anyhow::Context;
+use quorate_duties::DiskUser;
+use quorate_etcd_api::{Settings, backend::Backend, feed::FeedClock, metrics::Metrics};
+use quorate_etcd_bft_server::{BftDirectory, BftHandle};
+use quorate_etcd_server::{ServerConfig, Started, start_with};
+use quorate_host::{Env, HostBuilder, Identity, Jobs, Peers, Turns};
+use quorate_tasks::{Runtime, Task};
+
+use crate::{Ports, engines, health, regions, space};
+
+/// A server process, with its log of findings and its scrub. Its tasks end when it is dropped.
+#[derive(Debug)]
+pub struct Process {
+    /// Its settings, with the files sized for its disk.
+    pub config: ServerConfig,
+    /// Its metrics and its registry of subsystems.
+    pub metrics: Arc<Metrics>,
+    /// Its environment.
+    pub ports: Ports,
+    /// The tasks that end as soon as a stop begins, which they would report as a fault.
+    pub(crate) observers: Vec<Task>,
+    pub(crate) tasks: Vec<Task>,
+}
+
+impl Process {
+    /// Starts the tasks that need neither a member nor a store. Writes no file.
+    pub fn start(
+        config: &ServerConfig,
+        metrics: Arc<Metrics>,
+        ports: Ports,
+    ) -> anyhow::Result<Self> {
+        let config = space::fit_keys(&*ports.volumes, config);
+        let findings = health::watch(&ports.runtime, &metrics).context("start a thread")?;
+        let scrub = engines::watch(&ports.runtime, &config, &metrics)?;
+        Ok(Self { config, metrics, ports, observers: vec![findings], tasks: Vec::from_iter(scrub) })
+    }
+
+    /// Opens the log and the state of a member that runs Raft; `open` may add further groups. The
+    /// caller drives the loops, and then starts the [`Member`](crate::Member).
+    pub fn open_member<T>(
+        &self,
+        identity: Identity,
+        peers: Arc<dyn Peers>,
+        jobs: Arc<dyn Jobs>,
+        turns: Arc<dyn Turns>,
+        open: impl FnOnce(&mut HostBuilder) -> anyhow::Result<T>,
+    ) -> anyhow::Result<(Started, T)> {
+        regions::check_directory(&self.ports.volumes, &self.config)?;
+        let runtime = self.ports.runtime.clone();
+        let env = Env {
+            vfs: Arc::clone(&self.ports.data_vfs),
+            clock: runtime.clock().clone(),
+            peers,
+            jobs,
+            turns,
+            random: Box::new(move || runtime.random()),
+        };
+        let metrics = Arc::clone(&self.metrics);
+        let (started, groups) = start_with(self.config.clone(), identity, env, metrics, open)?;
+        started.handle.wait_out_pauses();
+        if let Some(feed) = Backend::feed(&started.handle) {
+            feed.date_by(Box::new(WallClock(self.ports.runtime.clone())));
+        }
+        Ok((started, groups))
+    }
+
+    /// Opens the directory of a Byzantine-safe member.
+    pub fn open_bft_directory(&self) -> anyhow::Result<BftDirectory> {
+        let config = &self.config;
+        let factor = space::shrink_factor(&*self.ports.volumes, config, &config.data_dir);
+        let vfs = Arc::clone(&self.ports.data_vfs);
+        BftDirectory::open_shrunk(vfs, &config.data_dir, factor, &config.engine.keys)
+    }
+
+    /// Keeps the reserve of a Byzantine-safe member's disk.
+    pub fn watch_bft_disk(&mut self, handle: &BftHandle) -> anyhow::Result<()> {
+        let dir = self.config.data_dir.join(BftDirectory::FOLDER);
+        self.tasks.push(space::watch(self, &dir, DiskUser::BftKeys, handle.clone())?);
+        Ok(())
+    }
+
+    /// The settings of etcd's API, without any optional layer.
+    pub fn settings(&self) -> Settings {
+        let config = &self.config;
+        Settings {
+            version: config.reported_version.clone(),
+            max_request_bytes: config.max_request_bytes as usize,
+            http: config.http.clone(),
+            console: None,
+            advice: None,
+            tikv: None,
+            max_txn_ops: config.max_txn_ops,
+            sites: None,
+            standby: None,
+            reporting: config.reporting.clone(),
+            tracer: None,
+            quota_backend_bytes: config.quota_bytes(),
+            election_timeout: config.election_timeout,
+            watch_progress_notify_interval: config.watch_progress_notify_interval,
+            auth: config.auth.clone(),
+            serializable_age_max: config.serializable_age_max,
+            limits: config.limits.clone(),
+        }
+    }
+}
+
+#[derive(Debug)]
+struct WallClock(Runtime);
+
+impl FeedClock for WallClock {
+    fn wall_ms(&self) -> u64 {
+        self.0.wall_ms()
+    }
+}

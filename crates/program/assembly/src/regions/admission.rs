@@ -1,0 +1,145 @@
+//! A member's replies to stores that are not members: it admits them and describes the cluster.
+//!
+//! The peer port's TLS has authorised the caller. Every member answers, with or without `--tikv`.
+
+use std::{sync::Arc, time::Duration};
+
+use anyhow::Context;
+use prost::Message;
+use quorate_cli_common::flags::values;
+use quorate_etcd_api::backend::Backend;
+use quorate_etcd_kv::{JOINED_STORES_MAX, StoreTable};
+use quorate_etcd_server::Handle;
+use quorate_tasks::Runtime;
+use quorate_tikv_lifecycle::{JoinDecision, JoinRequest, decide_join};
+use tokio::sync::{Semaphore, oneshot};
+
+use super::{
+    Regions,
+    gate::Gate,
+    need,
+    questions::{ClusterView, StoreAnswer, StoreAnswerFrame, StoreQuestion},
+};
+
+/// The time that a request waits for etcd's Raft group. The store's own timeout is longer.
+const ANSWER_TIMEOUT: Duration = Duration::from_millis(1500);
+/// The longest peer URL of a joined store.
+const PEER_URL_BYTES_MAX: usize = 512;
+
+/// Answers the questions about stores that reach a member's peer port.
+#[derive(Debug)]
+pub struct StoreAdmission {
+    runtime: Runtime,
+    handle: Handle,
+    /// The gate of this member's own store.
+    gate: Option<Arc<Gate>>,
+    /// Each store has at most one request in flight.
+    slots: Semaphore,
+}
+
+impl StoreAdmission {
+    pub(crate) fn new(runtime: &Runtime, handle: Handle, regions: Option<&Regions>) -> Self {
+        let gate = regions.map(|regions| Arc::clone(&regions.0.gate));
+        Self { runtime: runtime.clone(), handle, gate, slots: Semaphore::new(JOINED_STORES_MAX) }
+    }
+
+    /// The encoded answer to an encoded question. It takes a bounded time.
+    pub async fn answer(&self, question: &[u8]) -> Vec<u8> {
+        let answer = self.answer_in_time(question).await;
+        let answer = answer.unwrap_or_else(|error| StoreAnswer::Later(format!("{error:#}")));
+        StoreAnswerFrame { answer: Some(answer) }.encode_to_vec()
+    }
+
+    async fn answer_in_time(&self, question: &[u8]) -> anyhow::Result<StoreAnswer> {
+        let question = StoreQuestion::decode(question)?;
+        let _slot = self.slots.try_acquire().context("too many stores are asking")?;
+        anyhow::ensure!(!self.handle.is_witness(), "a witness has no store table");
+        anyhow::ensure!(self.handle.serves(), "the member is catching up");
+        if question.about != 0 {
+            let nonce = self.handle.reader().store_table()?.unwrap_or_default().nonce;
+            return Ok(need::answer(self.gate.as_deref(), nonce, &question));
+        }
+        let settled = self.runtime.timeout(ANSWER_TIMEOUT, self.settle(&question)).await;
+        settled.ok().context("a majority of the members does not answer")?
+    }
+
+    async fn settle(&self, question: &StoreQuestion) -> anyhow::Result<StoreAnswer> {
+        let (handle, cluster_id) = (&self.handle, self.handle.membership().cluster_id);
+        loop {
+            handle.read_barrier().await?;
+            let table = match handle.reader().store_table()? {
+                Some(table) => table,
+                None if question.store != 0 => return Ok(StoreAnswer::Foreign(cluster_id)),
+                None => anyhow::bail!("the cluster has no stores yet: start members with --tikv"),
+            };
+            if let Some(reason) = too_old(question, handle.reader().feature_level()?) {
+                return Ok(StoreAnswer::Refused(reason));
+            }
+            match decide(&table, question) {
+                JoinDecision::Change(change) => {
+                    let (done, outcome) = oneshot::channel();
+                    handle.change_stores(change, move || _ = done.send(()));
+                    outcome.await?;
+                }
+                JoinDecision::Admit => {
+                    let (members, is_auth_off) = (handle.members(), !handle.has_auth());
+                    let feature_level = handle.reader().feature_level()?.into();
+                    let view =
+                        ClusterView { cluster_id, table, members, is_auth_off, feature_level };
+                    return Ok(StoreAnswer::View(view));
+                }
+                JoinDecision::Refuse(reason) => return Ok(StoreAnswer::Refused(reason)),
+                JoinDecision::Retired => return Ok(StoreAnswer::Retired(question.store)),
+                JoinDecision::Foreign => return Ok(StoreAnswer::Foreign(cluster_id)),
+            }
+        }
+    }
+}
+
+/// The refusal of a store whose build could not read what the others send at this `level`.
+fn too_old(question: &StoreQuestion, level: u8) -> Option<String> {
+    let most = question.feature_level_max.max(quorate_etcd_kv::FEATURE_LEVEL_STORES.into());
+    (most < level.into()).then(|| {
+        format!(
+            "it supports level {most} at most: start a build that supports feature level {level}"
+        )
+    })
+}
+
+fn decide(table: &StoreTable, question: &StoreQuestion) -> JoinDecision {
+    let StoreQuestion { directory, nonce, store, is_starting, is_created, start, .. } = *question;
+    let peer_url = &question.peer_url;
+    let is_url = values::urls(peer_url).is_ok_and(|urls| urls.len() == 1);
+    if !is_url || peer_url.len() > PEER_URL_BYTES_MAX {
+        return JoinDecision::Refuse(format!(
+            "its peer URL is not a URL of at most {PEER_URL_BYTES_MAX} bytes"
+        ));
+    }
+    let request = JoinRequest { directory, nonce, store, peer_url, is_starting, is_created, start };
+    decide_join(table, &request)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn store_of_an_earlier_build_is_refused_once_the_level_has_risen() {
+        let earlier = StoreQuestion::default();
+        assert_eq!(too_old(&earlier, 4), None);
+        assert!(too_old(&earlier, 5).unwrap().contains("supports feature level 5"));
+        assert_eq!(too_old(&StoreQuestion { feature_level_max: 5, ..earlier }, 5), None);
+    }
+
+    #[test]
+    fn peer_url_of_a_joined_store_is_limited() {
+        let long = format!("unix://{}", "a".repeat(PEER_URL_BYTES_MAX));
+        for peer_url in [long, "http://a\n:1".into(), String::new()] {
+            let question = StoreQuestion { peer_url, ..StoreQuestion::default() };
+            let decision = decide(&StoreTable::default(), &question);
+            assert!(
+                matches!(decision, JoinDecision::Refuse(reason) if reason.contains("not a URL"))
+            );
+        }
+    }
+}

@@ -1,0 +1,161 @@
+//! A store of regions, and TiKV's and PD's APIs in front of it: `--tikv` and `--tikv-join`.
+//!
+//! | File | Job |
+//! |---|---|
+//! | `directory` | the store's directory, and which store it holds |
+//! | `member` | on a member, the steps towards an open store that `quorate-tikv-lifecycle` decides |
+//! | `need` | asks the running stores whether the regions need a store, and answers that |
+//! | `forced` | the mark of a member that was forced into a new cluster without its store |
+//! | `joined` | the process of a store that is not a member |
+//! | `questions`, `admission` | the requests of such a store, and a member's replies |
+//! | `cluster` | the state of etcd's group that both kinds of store need |
+//! | `driver` | the task that opens the files, and then runs the timers |
+//! | `runner` | the store's rounds and jobs, on threads or in a simulator's steps |
+//! | `placement` | the store's labels and disk, for the scheduler |
+//! | `links` | packets between stores, over the peer connections |
+//! | `gate` | access control, and the errors while the store is not open |
+//! | `duties` | the store as a subsystem: findings, safe removals, space, settings |
+//! | `metrics` | the store's part of `/metrics` |
+
+mod admission;
+mod checked_file;
+mod cluster;
+mod directory;
+mod driver;
+mod duties;
+mod forced;
+mod gate;
+pub(super) mod joined;
+mod links;
+mod member;
+mod metrics;
+mod need;
+mod placement;
+mod questions;
+mod runner;
+
+use std::{path::Path, sync::Arc};
+
+use anyhow::ensure;
+use quorate_etcd_api::TikvSide;
+use quorate_etcd_server::{Handle, ServerConfig};
+use quorate_rpc::Service;
+use quorate_tasks::Task;
+
+pub use self::{admission::StoreAdmission, gate::Backends};
+use self::{
+    cluster::StoreCluster,
+    directory::StoreDirectory,
+    driver::{Driver, Wakeups},
+    gate::Gate,
+    links::Links,
+    member::{AppliedState, MemberStore},
+};
+use crate::{Process, StoreInbox, Volumes, directories::Directories};
+
+/// Rejects settings that would abandon the regions in the member's directory.
+///
+/// # Errors
+/// The directory has a store, and `--tikv` is off.
+pub fn check_directory(volumes: &Arc<dyn Volumes>, config: &ServerConfig) -> anyhow::Result<()> {
+    let directory = StoreDirectory::of(volumes, &config.data_dir);
+    if !directory.is_used()? {
+        return forced::note_start_without_store(&**volumes, config);
+    }
+    let path = directory.path().display();
+    ensure!(
+        config.tikv.is_enabled,
+        "{path} holds a store of regions, which would lack their replicas here: start this member \
+         with --tikv"
+    );
+    Ok(())
+}
+
+/// The store of a member or of a joined store, from before it opens.
+#[derive(Clone, Debug)]
+pub struct Regions(Arc<Driver>);
+
+impl Regions {
+    /// `None` for a member that has no store.
+    pub(super) fn of_member(process: &Process, handle: &Handle) -> Option<Self> {
+        let config = &process.config;
+        if !config.tikv.is_enabled {
+            return None;
+        }
+        if handle.membership().me.is_witness() {
+            tracing::warn!("--tikv has no effect: a witness keeps no data");
+            return None;
+        }
+        let cluster = AppliedState::new(handle.clone(), Arc::clone(&process.ports.stores));
+        Some(Self::register(process, Arc::new(cluster), &config.data_dir))
+    }
+
+    /// Registers the store below `home` as a subsystem.
+    fn register(process: &Process, cluster: Arc<dyn StoreCluster>, home: &Path) -> Self {
+        let Process { config, metrics, ports, .. } = process;
+        let driver = Arc::new(Driver {
+            config: config.clone(),
+            ports: ports.clone(),
+            cluster: Arc::clone(&cluster),
+            directory: StoreDirectory::of(&ports.volumes, home),
+            links: Arc::new(Links::new(Arc::clone(&ports.stores))),
+            gate: Arc::new(Gate::new(&ports.runtime, cluster, config)),
+            wakeups: Wakeups::new(&ports.runtime),
+        });
+        duties::register(&metrics.subsystems, &driver);
+        Self(driver)
+    }
+
+    /// The running store, without access control.
+    pub fn backends(&self) -> Option<&Backends> {
+        self.0.gate.opened()
+    }
+
+    /// The receiver of the peer transport's store events.
+    pub fn inbox(&self) -> Arc<dyn StoreInbox> {
+        Arc::clone(&self.0.links) as _
+    }
+
+    /// The store's interface to etcd's API.
+    pub(super) fn side(&self) -> Arc<dyn TikvSide> {
+        Arc::clone(&self.0.gate) as _
+    }
+
+    /// Lets the console show the store.
+    pub(super) fn show_in(&self, console: &quorate_console::Console) {
+        console.attach_store(Arc::clone(&self.0.gate) as _);
+    }
+
+    /// Lets the adviser count the store's requests as load.
+    pub(super) fn report_to(&self, adviser: &quorate_advice_runner::MemberAdviser) {
+        let gate = Arc::downgrade(&self.0.gate);
+        let total = move || Some(gate.upgrade()?.agent()?.requests_served());
+        adviser.count_region_requests(move || total().unwrap_or(0));
+    }
+
+    /// PD's and TiKV's services, behind the gate.
+    pub(super) fn services(&self) -> Vec<Arc<dyn Service>> {
+        self.0.gate.services()
+    }
+
+    /// Opens the store when the cluster allows it, and runs its timers until [`Self::stop`].
+    ///
+    /// # Errors
+    /// The directory is another cluster's or member's, or the open store has failed.
+    pub(super) async fn drive(
+        self,
+        handle: Handle,
+        directories: Arc<Directories>,
+    ) -> anyhow::Result<()> {
+        let store = MemberStore { driver: &self.0, handle: &handle, directories: &directories };
+        // Flattened to text, so that damage in the store is not mistaken for damage in the member's
+        // files.
+        store.run().await.map_err(|error| anyhow::anyhow!("the store of regions: {error:#}"))
+    }
+
+    /// Closes the store that `task` runs. Returns `false` if that has panicked.
+    pub(super) async fn stop(&self, task: Task) -> bool {
+        self.0.wakeups.stop();
+        task.join().await
+    }
+}

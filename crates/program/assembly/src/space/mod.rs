@@ -1,0 +1,88 @@
+//! The reserve of the process's disks, in every mode. `quorate_duties::DiskRoom` decides.
+//!
+//! | File | Job |
+//! |---|---|
+//! | `gauge` | measuring the disks below a directory |
+//! | `alarm` | etcd's alarm NOSPACE, which makes the other members refuse growth too |
+//! | `report` | the subsystem "disk" |
+
+mod alarm;
+mod gauge;
+mod report;
+
+use std::{path::Path, sync::Arc, time::Duration};
+
+use anyhow::Context;
+use quorate_duties::DiskUser;
+use quorate_etcd_server::ServerConfig;
+use quorate_storage::WalConfig;
+use quorate_tasks::Task;
+use quorate_tikv_store::StoreConfig;
+
+use self::alarm::{AlarmPort, DiskAlarm};
+pub(super) use self::{gauge::DiskMeter, report::register};
+use crate::{Process, Volumes};
+
+/// The measuring interval while a disk is far from its reserve.
+const SLOW_INTERVAL: Duration = Duration::from_millis(200);
+/// The interval otherwise. A follower notices its leader's writes only by measuring.
+const FAST_INTERVAL: Duration = Duration::from_millis(10);
+/// A disk is far from its reserve with this many times the reserve to spare.
+const FAR_RESERVES: u64 = 8;
+
+/// The factor by which the files in `dir` are smaller than usual, for a small disk.
+pub(super) fn shrink_factor(volumes: &dyn Volumes, config: &ServerConfig, dir: &Path) -> u64 {
+    let disk = volumes.measure(dir).filter(|_| config.disk.reserve_bytes != Some(0));
+    disk.map_or(1, |disk| quorate_duties::shrink_factor(disk.total_bytes))
+}
+
+/// `config` with the key space's files sized for its disk.
+pub(super) fn fit_keys(volumes: &dyn Volumes, config: &ServerConfig) -> ServerConfig {
+    let (factor, mut config) = (shrink_factor(volumes, config, &config.data_dir), config.clone());
+    if factor > 1 {
+        config.wal_segment_bytes.get_or_insert(WalConfig::default().segment_bytes / factor);
+        config.memtable_bytes =
+            config.memtable_bytes.min(shrunk(ServerConfig::default().memtable_bytes, factor));
+    }
+    config
+}
+
+/// A store's usual settings, with its files sized for the disk of `dir`.
+pub(super) fn fit_store(volumes: &dyn Volumes, config: &ServerConfig, dir: &Path) -> StoreConfig {
+    let (factor, mut store) = (shrink_factor(volumes, config, dir), StoreConfig::default());
+    store.wal.segment_bytes /= factor;
+    store.log_bytes_max /= factor;
+    store.engine = store.engine.with(&config.engine.regions);
+    store.engine.file_bytes /= factor;
+    store.engine.memtable_bytes = shrunk(store.engine.memtable_bytes, factor);
+    store
+}
+
+fn shrunk(bytes: usize, factor: u64) -> usize {
+    bytes / usize::try_from(factor).unwrap_or(1)
+}
+
+/// Starts the task `disk` of a member whose log and state are in `dir`.
+pub(super) fn watch(
+    process: &Process,
+    dir: &Path,
+    user: DiskUser,
+    member: impl AlarmPort,
+) -> anyhow::Result<Task> {
+    let Process { config, metrics, ports, .. } = process;
+    register(config, metrics);
+    let meter = DiskMeter::new(&ports.volumes, config, user, dir);
+    let room = Arc::clone(&config.disk.keys);
+    let mut alarm = DiskAlarm::new(member, Arc::clone(&ports.volumes), &config.data_dir);
+    let runtime = ports.runtime.clone();
+    meter.measure();
+    let watch = async move {
+        loop {
+            let is_far = room.spare_bytes() / FAR_RESERVES >= room.reserve_bytes();
+            runtime.sleep(if is_far { SLOW_INTERVAL } else { FAST_INTERVAL }).await;
+            meter.measure();
+            alarm.tend(runtime.now(), &room);
+        }
+    };
+    ports.runtime.spawn("disk", watch).context("start a thread")
+}

@@ -1,0 +1,92 @@
+//! Puts the assembly on this machine. Every kind of process starts and ends here.
+
+use std::sync::{Arc, mpsc};
+
+use anyhow::Context;
+use quorate_assembly::{Ports, Process};
+use quorate_etcd_api::{Settings, metrics::Metrics, serve::ServeConfig};
+use quorate_etcd_server::ServerConfig;
+use quorate_tasks::Runtime;
+use quorate_vfs::{RealVfs, Vfs};
+
+use super::{
+    ProcessEvent, descriptors, dialer::SocketDialer, engines, peers::sockets::PeerSockets,
+    vfs::no_fsync::UnsyncedVfs,
+};
+use crate::{
+    flags::TlsPlans,
+    health,
+    tls::TlsPlan,
+    traces::{ExportOptions, Traces},
+};
+
+/// `config` with its certificates and the engines' resources.
+pub(super) fn provide(config: &ServerConfig, tls: &TlsPlans) -> anyhow::Result<ServerConfig> {
+    let open = |plan: &Option<TlsPlan>| plan.as_ref().map_or(Ok(None), TlsPlan::open);
+    let client_tls = open(&tls.client).context("set up TLS for clients")?;
+    let peer_tls = open(&tls.peer).context("set up TLS between members")?;
+    let engine = engines::provide(&config.engine);
+    Ok(ServerConfig { engine, client_tls, peer_tls, ..config.clone() })
+}
+
+/// Starts a process on the system's clock, threads, disk and sockets, and the export of its traces.
+pub(super) fn start(
+    config: &ServerConfig,
+    metrics: Arc<Metrics>,
+    stores: &Arc<PeerSockets>,
+    export: &ExportOptions,
+    exit: &mpsc::Sender<ProcessEvent>,
+) -> anyhow::Result<(Process, Option<Traces>)> {
+    health::watch(&metrics, config);
+    let runtime = Runtime::system();
+    let exit = exit.clone();
+    let ports = Ports {
+        runtime: runtime.clone(),
+        data_vfs: disk(config),
+        volumes: Arc::new(RealVfs),
+        dialer: Arc::new(SocketDialer { runtime, peer_tls: config.peer_tls.clone() }),
+        stores: Arc::clone(stores) as _,
+        // The receiver is gone only if the process is already exiting.
+        on_failure: Arc::new(move |error| _ = exit.send(ProcessEvent::Failed(error))),
+    };
+    let process = Process::start(config, metrics, ports)?;
+    let traces = Traces::begin(config, export, &process.metrics);
+    Ok((process, traces.context("set up distributed tracing")?))
+}
+
+/// The listeners of a member that serves etcd's API with `settings`.
+pub(super) fn client_port(
+    process: &Process,
+    mut settings: Settings,
+    traces: Option<&Traces>,
+) -> ServeConfig {
+    let config = &process.config;
+    settings.tracer = traces.map(|traces| Arc::clone(&traces.tracer));
+    settings.limits.connections_max = descriptors::connections_max(config);
+    ServeConfig {
+        listen: config.listen_client.clone(),
+        listen_http: config.listen_client_http.clone(),
+        listen_metrics: config.listen_metrics.clone(),
+        threads: config.client_threads,
+        tls: config.client_tls.clone(),
+        settings,
+        metrics: Arc::clone(&process.metrics),
+        ..ServeConfig::default()
+    }
+}
+
+/// The last step of a stop.
+pub(super) fn finish(clean: bool, traces: Option<Traces>) {
+    if let Some(traces) = traces {
+        traces.flush();
+    }
+    tracing::info!(clean, "stopped");
+}
+
+fn disk(config: &ServerConfig) -> Arc<dyn Vfs> {
+    #[cfg(feature = "mutants")]
+    if config.breaks.power_cut || config.breaks.no_fsync {
+        return Arc::new(super::vfs::power_cut::PowerCutVfs::new(!config.breaks.no_fsync));
+    }
+    if config.unsafe_no_fsync { Arc::new(UnsyncedVfs) } else { Arc::new(RealVfs) }
+}

@@ -1,0 +1,61 @@
+//! Tasks on threads and in steps.
+
+use std::{
+    future::pending,
+    sync::atomic::{AtomicU64, Ordering::SeqCst},
+    time::Duration,
+};
+
+use tokio::sync::oneshot;
+
+use super::*;
+
+#[test]
+fn stepped_task_follows_its_clock_until_it_is_dropped() {
+    let mut tasks = SteppedTasks::default();
+    let clock = Arc::new(AtomicU64::new(0));
+    let runtime = tasks.runtime(Arc::clone(&clock), 7000, 1);
+    let (sender, times) = std::sync::mpsc::channel();
+    let own = runtime.clone();
+    let report = move || sender.send(own.wall_ms()).unwrap();
+    let mut task = runtime.repeat("report", Duration::from_millis(2), report).ok();
+    for ms in 0..10 {
+        task = task.filter(|_| ms < 6);
+        clock.store(ms * 1_000_000, SeqCst);
+        tasks.step();
+    }
+    assert_eq!(times.try_iter().collect::<Vec<_>>(), [7002, 7004]);
+}
+
+#[test]
+fn crash_frees_tasks_that_hold_their_runtime() {
+    let tasks = SteppedTasks::default();
+    let clock = Arc::default();
+    let runtime = tasks.runtime(Arc::clone(&clock), 0, 1);
+    let _task = runtime.repeat("idle", Duration::MAX, || {}).unwrap();
+    drop((tasks, runtime));
+    assert_eq!(Arc::strong_count(&clock), 1);
+}
+
+#[test]
+fn task_runs_on_a_named_thread_until_it_is_dropped() {
+    let (named, name) = oneshot::channel();
+    let (held, released) = oneshot::channel::<()>();
+    let task = Runtime::system().spawn("sample", async move {
+        named.send(std::thread::current().name().map(str::to_owned)).unwrap();
+        pending::<()>().await;
+        drop(held);
+    });
+    assert_eq!(name.blocking_recv().unwrap().unwrap(), "sample");
+    drop(task);
+    assert!(released.blocking_recv().is_err());
+}
+
+#[test]
+fn panic_and_timeout_are_reported() {
+    let runtime = Runtime::system();
+    let task = runtime.spawn("broken", async { panic!("on purpose") }).unwrap();
+    assert!(!block_on(task.join()).unwrap());
+    let late = runtime.timeout(Duration::from_millis(1), pending::<()>());
+    assert_eq!(block_on(late).unwrap(), Err(TimedOut));
+}

@@ -1,0 +1,86 @@
+//! The clocks and timers of a [`Runtime`].
+
+use std::{
+    ops::Add,
+    time::{Duration, SystemTime},
+};
+
+use quorate_host::{Clock, nanoseconds};
+use quorate_raft::Mono;
+
+use crate::Runtime;
+
+/// A reading of a runtime's monotonic clock. Unlike an `Instant`, it cannot be compared with the
+/// system's clock by mistake. The default is the clock's zero.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Moment(u64);
+
+impl Moment {
+    /// The time from `earlier` to this moment; zero if that is later.
+    pub fn since(self, earlier: Self) -> Duration {
+        Duration::from_nanos(self.0.saturating_sub(earlier.0))
+    }
+}
+
+/// Saturates, since flags may give any duration.
+impl Add<Duration> for Moment {
+    type Output = Self;
+
+    fn add(self, duration: Duration) -> Self {
+        Self(self.0.saturating_add(nanoseconds(duration)))
+    }
+}
+
+/// The error of [`Runtime::timeout`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("deadline has elapsed")]
+pub struct TimedOut;
+
+impl Runtime {
+    /// The monotonic clock, for the Raft host of the same process.
+    pub fn clock(&self) -> &Clock {
+        &self.clock
+    }
+
+    /// Reads the monotonic clock.
+    pub fn now(&self) -> Moment {
+        Moment(self.clock.now().0)
+    }
+
+    /// The time since `earlier`.
+    pub fn elapsed(&self, earlier: Moment) -> Duration {
+        self.now().since(earlier)
+    }
+
+    /// The wall clock, in Unix milliseconds. It may jump.
+    pub fn wall_ms(&self) -> u64 {
+        if let Some(simulation) = &self.simulation {
+            return simulation.wall_zero_ms.saturating_add(self.now().0 / 1_000_000);
+        }
+        let since_epoch = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+        u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX)
+    }
+
+    /// Returns after `pause`.
+    pub async fn sleep(&self, pause: Duration) {
+        // Simulated time stands still within a step, so a loop with no pause would never yield.
+        self.sleep_until(self.now() + pause.max(Duration::from_nanos(1))).await;
+    }
+
+    /// Returns at `moment`.
+    pub async fn sleep_until(&self, moment: Moment) {
+        self.clock.sleep_until(Mono(moment.0)).await;
+    }
+
+    /// The output of `work`, unless it takes longer than `limit`.
+    pub fn timeout<T>(
+        &self,
+        limit: Duration,
+        work: impl Future<Output = T>,
+    ) -> impl Future<Output = Result<T, TimedOut>> {
+        let deadline = Mono((self.now() + limit).0);
+        // Each async layer would otherwise hold a copy of `work`.
+        let work = Box::pin(work);
+        async move { self.clock.before(deadline, work).await.ok_or(TimedOut) }
+    }
+}
