@@ -23,7 +23,8 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
-from members import scratch, until
+from harness.processes import listen_flags, until
+from members import scratch
 
 Json = dict[str, Any]
 RESTORES = 100
@@ -82,7 +83,7 @@ class Member:
         self.scene, self.name, self.port, self.flags, self.token = scene, name, port, flags, ""
         self.identity = [f"--name={name}", f"--data-dir={name}", f"--initial-cluster={initial}", f"--initial-advertise-peer-urls=http://127.0.0.1:{port + 1}"]
         client = f"http://127.0.0.1:{port}"
-        self.line = ["server", *self.identity, f"--listen-client-urls={client}", f"--advertise-client-urls={client}", f"--listen-peer-urls=http://127.0.0.1:{port + 1}"]
+        self.line = ["server", *self.identity, *listen_flags(client, f"http://127.0.0.1:{port + 1}")]
 
     def start(self, *flags: str) -> None:
         with open(self.scene.home / f"{self.name}.log", "ab") as log:

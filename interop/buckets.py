@@ -12,13 +12,13 @@ import os
 import subprocess
 import sys
 import tempfile
-import time
 import urllib.request
 from collections.abc import Callable, Iterator, Sequence
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
+from harness.processes import listen_flags, until
 from sites import Proxy
 
 PATIENCE_SECONDS = 60
@@ -29,16 +29,6 @@ KEY_ID, READER_ID, SECRET = "archiver", "reader", "a-secret-of-this-test"
 OLD_OBJECTS = 1050
 # More than the 8 MiB of a part.
 LARGE_VALUES, LARGE = 75, os.urandom(60_000).hex()
-
-
-def wait_until(what: str, is_so: Callable[[], object]) -> None:
-    deadline = time.monotonic() + PATIENCE_SECONDS
-    while True:
-        with contextlib.suppress(OSError):
-            if is_so():
-                return
-        assert time.monotonic() < deadline, f"not within {PATIENCE_SECONDS} s: {what}"
-        time.sleep(0.1)
 
 
 @contextlib.contextmanager
@@ -73,7 +63,7 @@ def seaweed() -> Iterator[None]:
             "-master.raftHashicorp", "-master.electionTimeout=500ms", "-master.heartbeatInterval=100ms", "-s3.port.iceberg=0", "-s3", "-s3.config=s3.json",
             f"-s3.port={S3}", f"-s3.port.https={S3_TLS}", "-s3.cert.file=s3.crt", "-s3.key.file=s3.key"]
     with running(line, "weed.log"):
-        wait_until("SeaweedFS stores a file", lambda: filer("PUT", "backups/first", b"1"))
+        until(lambda: filer("PUT", "backups/first", b"1"), "SeaweedFS stores a file")
         yield
 
 
@@ -97,8 +87,7 @@ class Quorate:
     @contextlib.contextmanager
     def member(self, port: int, *flags: str) -> Iterator[None]:
         client = f"http://127.0.0.1:{port}"
-        line = [self.binary, "server", "--tikv", *identity(port), f"--listen-client-urls={client}", f"--advertise-client-urls={client}",
-                f"--listen-peer-urls=http://127.0.0.1:{port + 1}", *flags]
+        line = [self.binary, "server", "--tikv", *identity(port), *listen_flags(client, f"http://127.0.0.1:{port + 1}"), *flags]
         with running(line, f"{port}.log"):
             yield
 
@@ -123,7 +112,7 @@ def identity(port: int) -> list[str]:
 def check_refusals(quorate: Quorate) -> None:
     plain = f"s3://backups/prod?endpoint=http://127.0.0.1:{S3}"
     keys = {"AWS_ACCESS_KEY_ID": KEY_ID, "AWS_SECRET_ACCESS_KEY": SECRET}
-    wait_until("S3 is served", lambda: "holds no archive" in quorate.attempt("archive", "list", plain, **keys).stderr)
+    until(lambda: "holds no archive" in quorate.attempt("archive", "list", plain, **keys).stderr, "S3 is served")
     for target, wrong, cause in [
         (plain, {"AWS_SECRET_ACCESS_KEY": "wrong"}, "the secret key is wrong"),
         (plain, {"AWS_ACCESS_KEY_ID": "stranger"}, "does not know the access key id"),
@@ -143,10 +132,10 @@ def check_outages(quorate: Quorate, proxy: Proxy, is_silent: bool) -> None:
     """The cluster serves through each, and the archive catches up without a gap."""
     def recovers(cause: str, repair: Callable[[], object]) -> None:
         assert quorate.ctl(SOURCE, "put", "key", "then") == "OK\n"
-        wait_until(f"the doctor reports {cause!r} of the keys and of the regions", lambda: quorate.ctl(SOURCE, "doctor").count(cause) >= 2)
+        until(lambda: quorate.ctl(SOURCE, "doctor").count(cause) >= 2, f"the doctor reports {cause!r} of the keys and of the regions")
         repair()
         resumed = datetime.now(UTC)
-        wait_until("the archive catches up", lambda: quorate.has_archived(TARGET, resumed))
+        until(lambda: quorate.has_archived(TARGET, resumed), "the archive catches up")
 
     proxy.is_cut = True
     for number in range(LARGE_VALUES):
@@ -164,14 +153,14 @@ def check_archive(quorate: Quorate, is_silent: bool) -> datetime:
     write_keys(KEY_ID)
     proxy = Proxy(PROXY, S3_TLS)
     with quorate.member(SOURCE, f"--archive-to={TARGET.replace(str(S3_TLS), str(PROXY))}", "--archive-interval=200ms"):
-        wait_until("the archive begins", lambda: quorate.has_archived(TARGET, datetime.fromtimestamp(0, UTC)))
+        until(lambda: quorate.has_archived(TARGET, datetime.fromtimestamp(0, UTC)), "the archive begins")
         check_outages(quorate, proxy, is_silent)
         moment = datetime.now(UTC)
         quorate.ok("ctl", f"--endpoints=127.0.0.1:{SOURCE}", "put", "key", "later")
         quorate.ok("ctl", f"--endpoints=127.0.0.1:{SOURCE}", "raw", "delete", "large0")
         deleted = datetime.now(UTC)
-        wait_until("the deletion is archived", lambda: quorate.has_archived(TARGET, deleted))
-        wait_until("the doctor is content", lambda: "archive-failing" not in quorate.ctl(SOURCE, "doctor"))
+        until(lambda: quorate.has_archived(TARGET, deleted), "the deletion is archived")
+        until(lambda: "archive-failing" not in quorate.ctl(SOURCE, "doctor"), "the doctor is content")
     proxy.close()
     log = Path(f"{SOURCE}.log").read_text()
     assert SECRET not in log and "X-Amz" not in log
@@ -187,10 +176,10 @@ def check_restore(quorate: Quorate, moment: datetime) -> None:
     write_keys(READER_ID)
     quorate.ok("archive", "restore", TARGET, "--to-time", moment.isoformat(), *identity(RESTORED))
     with quorate.member(RESTORED, "--archive-to=again", "--archive-interval=200ms"):
-        wait_until("the regions are loaded", lambda: not Path(f"m{RESTORED}/member/quorate/restore.regions").exists())
+        until(lambda: not Path(f"m{RESTORED}/member/quorate/restore.regions").exists(), "the regions are loaded")
         assert quorate.ctl(RESTORED, "get", "key") == "key\nthen\n"
         assert all(LARGE in quorate.ctl(RESTORED, "raw", "get", f"large{number}") for number in (0, LARGE_VALUES - 1))
-        wait_until("the restored cluster is archived", lambda: quorate.history("again").get("regions"))
+        until(lambda: quorate.history("again").get("regions"), "the restored cluster is archived")
     assert "goes on after a gap" not in Path(f"{RESTORED}.log").read_text(), "the regions were archived before they were loaded"
 
 
@@ -204,7 +193,7 @@ def check_retention(quorate: Quorate) -> None:
         return len(starts) > 1
 
     with quorate.member(BRIEF, f"--archive-to={target}", "--archive-interval=200ms", "--archive-base-interval=1s", "--archive-retention=1s"):
-        wait_until("the oldest copy of the regions is removed", has_moved)
+        until(has_moved, "the oldest copy of the regions is removed")
     quorate.ok("archive", "restore", target, "--to-latest", "--data-dir=latest")
 
 

@@ -8,6 +8,8 @@ import tempfile
 import time
 from pathlib import Path
 
+from harness.processes import member_flags
+
 KEYS = 300
 READY_SECONDS = 10
 # Longer than a member waits before it makes its state durable, so that two batches are in the state and one only in the log.
@@ -43,8 +45,7 @@ class Server:
     def start(self, directory):
         client, peer = f"http://127.0.0.1:{self.port}", f"http://127.0.0.1:{self.port + 1}"
         return subprocess.Popen(
-            [self.binary, "server", "--name", "one", "--data-dir", directory, "--listen-client-urls", client, "--advertise-client-urls", client,
-             "--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer, "--initial-cluster", f"one={peer}"],
+            [self.binary, "server", *member_flags("one", directory, client, peer), "--initial-cluster", f"one={peer}"],
             stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
 
     def ask(self, *arguments, **options):

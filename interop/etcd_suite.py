@@ -18,7 +18,7 @@ LISTS = Path(__file__).resolve().parent / "suite"
 TIMEOUT = "8m"
 # Each leaf of these has a cluster of its own and waits for seconds: they are run one by one.
 BY_LEAF = re.compile("Test(Member(Add|Remove|Promote)|RuntimeReconfig.*|CtlV3MemberAddAsLearnerWithOneMemberDown|ForceNewCluster.*)/")
-# These load the machine or measure time. They run with nothing beside them, and are in no share.
+# These load the machine or measure time. They run after the others, one at a time.
 HEAVY = re.compile("TestWatchDelay|TestCurlV3_MaxStreams|TestEtcdHealthyWithTiny|TestCtlV3AuthCertCNWithWithConcurrent"
                    "|TestCtlV3ConsistentMemberList|TestTxnRangeConsistency|TestAuthority")
 
@@ -34,7 +34,7 @@ class Suite:
 
     def run_share(self, only, parts, seed, jobs):
         """Whether one of so many parts of the listed tests passes. Successive seeds take the parts in turn."""
-        listed = [leaf for leaf in self.listed() if re.search(only, leaf) and not (parts > 1 and HEAVY.match(leaf))]
+        listed = [leaf for leaf in self.listed() if re.search(only, leaf)]
         units = sorted({unit_of(leaf) for leaf in listed})[seed % parts::parts]
         results = self.run_units(units, jobs)
         return self.tell({leaf: results.get(leaf, "not run") for leaf in listed if unit_of(leaf) in units})

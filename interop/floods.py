@@ -19,6 +19,8 @@ import urllib.request
 from multiprocessing import Process
 from pathlib import Path
 
+from harness.processes import member_flags
+
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 SETTINGS, PING, HEADERS, DATA, RESET, WINDOW_UPDATE = 4, 6, 1, 0, 3, 8
 GET_SECONDS_MAX = 5
@@ -276,8 +278,7 @@ def usage(pid):
 
 def start(binary, port, home):
     client, peer = f"http://127.0.0.1:{port}", f"http://127.0.0.1:{port + 1}"
-    line = [str(binary), "--name", "n", "--data-dir", f"{home}/d", "--listen-client-urls", client, "--advertise-client-urls", client,
-            "--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer, "--initial-cluster", f"n={peer}"]
+    line = [str(binary), *member_flags("n", f"{home}/d", client, peer), "--initial-cluster", f"n={peer}"]
     if "quorate" in binary.name:
         line.insert(1, "server")
     with open(f"{home}/log", "wb") as log:

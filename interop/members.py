@@ -10,6 +10,8 @@ import time
 import urllib.request
 from pathlib import Path
 
+from harness.processes import member_flags, spawn, until
+
 WAIT_SECONDS = 20
 
 
@@ -22,12 +24,9 @@ class Member:
         self.process, self.is_witness = None, False
 
     def start(self, binary, cluster, state, *more):
-        urls = ["--listen-client-urls", f"http://{self.client}", "--advertise-client-urls", f"http://{self.client}",
-                "--listen-peer-urls", self.peer, "--initial-advertise-peer-urls", self.peer]
-        line = [binary, "server", "--name", self.name, "--data-dir", self.dir, *urls,
+        line = [binary, "server", *member_flags(self.name, self.dir, f"http://{self.client}", self.peer),
                 "--initial-cluster", cluster, "--initial-cluster-state", state, *more]
-        with open(self.log, "ab") as log:
-            self.process = subprocess.Popen([str(part) for part in line], stdout=log, stderr=log)
+        self.process = spawn(line, self.log)
 
     def stop(self, how=signal.SIGTERM):
         if self.process and self.process.poll() is None:
@@ -104,13 +103,6 @@ def scratch(prefix):
     """A temporary directory for tests that are not about syncs: in memory, where that has 4 GiB of room."""
     memory = Path("/dev/shm")
     return tempfile.TemporaryDirectory(prefix=prefix, dir=memory if memory.is_dir() and shutil.disk_usage(memory).free > 4 << 30 else None)
-
-
-def until(is_so, complaint):
-    deadline = time.monotonic() + WAIT_SECONDS
-    while not is_so():
-        assert time.monotonic() < deadline, complaint
-        time.sleep(0.1)
 
 
 class Writer(threading.Thread):

@@ -11,7 +11,8 @@ import subprocess
 import urllib.request
 from pathlib import Path
 
-from members import WAIT_SECONDS, Member, scratch, until
+from harness.processes import listen_flags, spawn, until
+from members import WAIT_SECONDS, Member, scratch
 
 ROOT = ("--user", "root:secret")
 
@@ -50,8 +51,7 @@ class Site:
 
     def flags(self, member):
         client = f"http://{member.client}"
-        return [*self.who(member), "--listen-client-urls", client, "--advertise-client-urls", client, "--listen-peer-urls", member.peer,
-                "--bcrypt-cost", 4]
+        return [*self.who(member), *listen_flags(client, member.peer), "--bcrypt-cost", 4]
 
     def start(self, program, *more):
         for member in self.members:
@@ -320,8 +320,7 @@ def members_after_every_change(site: Site, *flags: object) -> None:
     def start(member: Member, state: str) -> None:
         cluster = ",".join(f"{one.name}={one.peer}" for one in site.members if one.name in listed or one is member)
         line = [site.etcd, *site.flags(member), "--initial-cluster", cluster, "--initial-cluster-state", state, *flags]
-        with open(member.log, "ab") as log:
-            member.process = subprocess.Popen([str(part) for part in line], stdout=log, stderr=log)
+        member.process = spawn(line, member.log)
 
     def change(*line: object) -> None:
         until(lambda: call(site.etcdctl, "--endpoints", first.client, *line).returncode == 0, f"etcd refuses {line}")

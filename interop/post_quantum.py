@@ -3,7 +3,6 @@
 Run by itself, it prints crates/trust/keys/testdata/openssl.txt: keys and signatures that OpenSSL makes by docs/formats/signing.md.
 """
 import base64
-import contextlib
 import hmac
 import json
 import os
@@ -11,11 +10,11 @@ import re
 import shutil
 import subprocess
 import tempfile
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 import etcdctl_script
+from harness.processes import member_flags, until
 
 NAMES = ("a", "b", "c")
 WAIT_SECONDS = 60
@@ -30,16 +29,6 @@ def run(*line: object, fails: bool = False, stdin: bytes = b"") -> bytes:
     done = subprocess.run([str(word) for word in line], input=stdin, capture_output=True, timeout=WAIT_SECONDS, check=False)
     assert (done.returncode != 0) == fails, f"{line}: exit {done.returncode}: {done.stderr.decode()}"
     return done.stderr if fails else done.stdout
-
-
-def eventually(what: str, holds: Callable[[], object]) -> None:
-    deadline = time.monotonic() + WAIT_SECONDS
-    while True:
-        with contextlib.suppress(AssertionError):
-            if holds():
-                return
-        assert time.monotonic() < deadline, f"not within {WAIT_SECONDS} s: {what}"
-        time.sleep(0.05)
 
 
 def recent_openssl() -> str:
@@ -122,9 +111,8 @@ class Cluster:
         client, peer = (f"https://127.0.0.1:{self.ports[name] + step}" for step in (0, 1))
         initial = ",".join(f"{member}=https://127.0.0.1:{port + 1}" for member, port in self.ports.items())
         files = {"cert-file": f"{name}.pem", "key-file": f"{name}.pem", "trusted-ca-file": "trusted.crt"}
-        return [str(self.binary), "server", f"--name={name}", f"--data-dir={self.home / name}", f"--initial-cluster={initial}",
-                f"--listen-client-urls={client}", f"--advertise-client-urls={client}", f"--listen-peer-urls={peer}",
-                f"--initial-advertise-peer-urls={peer}", f"--trusted-root-file={self.home}/new/root.pub", "--peer-require-bound-cert",
+        return [str(self.binary), "server", *member_flags(name, self.home / name, client, peer),
+                f"--initial-cluster={initial}", f"--trusted-root-file={self.home}/new/root.pub", "--peer-require-bound-cert",
                 *(f"--{side}{flag}={self.home / file}" for side in ("", "peer-") for flag, file in files.items()), *more]
 
     def start(self, name: str, *more: str) -> None:
@@ -153,7 +141,7 @@ class Cluster:
 
     def await_links(self, moved: int) -> None:
         expected = ["ecdsa"] * (6 - 2 * moved) + ["ml-dsa-65"] * (2 * moved)
-        eventually(f"links with {expected}", lambda: self.certificates() == expected)
+        until(lambda: self.certificates() == expected, f"links with {expected}", ignoring=(AssertionError,))
 
     def s_client(self, *more: str, pki: str = "new") -> str:
         """What OpenSSL says of its handshake with the first member, and that member's metrics."""
@@ -181,14 +169,14 @@ def moves_member_by_member(cluster: Cluster) -> None:
     cluster.await_links(0)
     for moved, name in enumerate(NAMES, 1):
         cluster.stop(name)
-        eventually("a write without that member", lambda name=name: cluster.ctl("put", f"moved/{name}", "1", pki="old"))
+        until(lambda name=name: cluster.ctl("put", f"moved/{name}", "1", pki="old"), "a write without that member", ignoring=(AssertionError,))
         cluster.install(name, f"new/members/{name}")
         cluster.start(name)
         cluster.await_links(moved)
     for name in NAMES:
         cluster.start(name, "--require-post-quantum=all")
         cluster.await_links(len(NAMES))
-    eventually("all writes", lambda: cluster.ctl("get", "moved/", "--prefix", "--keys-only").split() == [f"moved/{name}" for name in NAMES])
+    until(lambda: cluster.ctl("get", "moved/", "--prefix", "--keys-only").split() == [f"moved/{name}" for name in NAMES], "all writes", ignoring=(AssertionError,))
 
 
 def keys_and_watches_pass(cluster: Cluster) -> None:
@@ -211,7 +199,7 @@ def classical_clients_are_refused(cluster: Cluster) -> None:
     """Their authority is still trusted: the policy refuses them."""
     said = cluster.ctl("get", "x", pki="old", at="a", fails=True)
     assert "refuses classical certificates" in said, said
-    eventually("the refusal in the log", lambda: "certificate refused: it is classical" in (cluster.home / "a.log").read_text())
+    until(lambda: "certificate refused: it is classical" in (cluster.home / "a.log").read_text(), "the refusal in the log", ignoring=(AssertionError,))
     answers: list[str] = []
 
     def is_alerted(*more: str, pki: str = "new") -> bool:
@@ -219,8 +207,8 @@ def classical_clients_are_refused(cluster: Cluster) -> None:
         answers.append(cluster.s_client(*more, pki=pki))
         return "alert" in answers[-1] or "200 OK" in answers[-1]
 
-    eventually("an alert for a classical key exchange", lambda: is_alerted("-groups", "X25519"))
-    eventually("an alert for a classical certificate", lambda: is_alerted(pki="old"))
+    until(lambda: is_alerted("-groups", "X25519"), "an alert for a classical key exchange", ignoring=(AssertionError,))
+    until(lambda: is_alerted(pki="old"), "an alert for a classical certificate", ignoring=(AssertionError,))
     assert not any("200 OK" in answer for answer in answers), [answer[:1000] for answer in answers]
 
 
@@ -242,11 +230,11 @@ def a_member_cannot_speak_as_another(cluster: Cluster) -> None:
     cluster.install("c", "new/members/b")
     cluster.start("c")
     refusal = re.compile(r'quorate_peer_refusals_total\{kind="impersonation",peer="[0-9a-f]+"\} [1-9]')
-    eventually("a counted refusal", lambda: refusal.search(cluster.s_client()))
-    eventually("a write by the other two", lambda: cluster.ctl("put", "unseen", "1", at="a"))
+    until(lambda: refusal.search(cluster.s_client()), "a counted refusal", ignoring=(AssertionError,))
+    until(lambda: cluster.ctl("put", "unseen", "1", at="a"), "a write by the other two", ignoring=(AssertionError,))
     cluster.ctl("get", "unseen", "--command-timeout=300ms", at="c", fails=True)
     cluster.install("c", "new/members/c")
-    eventually("its return, without a restart", lambda: cluster.ctl("get", "unseen", "--command-timeout=1s", at="c") == "unseen\n1\n")
+    until(lambda: cluster.ctl("get", "unseen", "--command-timeout=1s", at="c") == "unseen\n1\n", "its return, without a restart", ignoring=(AssertionError,))
 
 
 STEPS = (openssl_verifies_our_signatures, moves_member_by_member, keys_and_watches_pass, openssl_shakes_hands,

@@ -7,7 +7,6 @@ import ssl
 import subprocess
 import sys
 import tempfile
-import time
 import traceback
 import urllib.error
 import urllib.request
@@ -16,6 +15,7 @@ from pathlib import Path
 
 import etcd_suite
 import secured
+from harness.processes import until
 
 WAIT_SECONDS = 60
 # etcd's tests of keys, transactions, compaction, watches, leases and locks, in tests/common and tests/e2e.
@@ -25,13 +25,6 @@ TESTS = {"common": "^Test(KV|Txn|Compact|Watch|Lease)", "e2e": "^TestCtlV3(Put|D
 QUICK = ("TestKVPut", "TestTxnSucc", "TestWatch", "TestLeaseGrantRevoke", "TestTxnFail", "TestCompact")
 
 Suites = Callable[[argparse.Namespace, Path, list[str]], Iterator[etcd_suite.Suite]]
-
-
-def await_true(what: str, is_so: Callable[[], object]) -> None:
-    deadline = time.monotonic() + WAIT_SECONDS
-    while not is_so():
-        assert time.monotonic() < deadline, f"timed out: {what}"
-        time.sleep(0.05)
 
 
 class World:
@@ -60,7 +53,7 @@ class World:
         return (self.home / f"{name}.out").read_text()
 
     def await_printed(self, name: str, text: str) -> None:
-        await_true(f"{name} prints {text!r}", lambda: text in self.printed(name))
+        until(lambda: text in self.printed(name), f"{name} prints {text!r}")
 
     def client(self, name: str, *words: str, ready: str = "") -> subprocess.Popen[bytes]:
         return self.start(name, [self.etcdctl, "--endpoints", self.plain, *words], ready)
@@ -69,7 +62,7 @@ class World:
         """Returns when the watch is open, with a feed of its own or merged."""
         before = self.metric("quorate_proxy_watchers")
         process = self.client(name, "watch", *words)
-        await_true(f"{name} watches", lambda: self.metric("quorate_proxy_watchers") > before)
+        until(lambda: self.metric("quorate_proxy_watchers") > before, f"{name} watches")
         return process
 
     def call(self, *words: str, at: str = "", stdin: str = "") -> subprocess.CompletedProcess[str]:
@@ -100,12 +93,12 @@ class World:
         return next(int(member["name"][1:]) for member in members if member["ID"] == member_id)
 
     def await_healthy(self) -> None:
-        await_true("the proxy is healthy", lambda: '"health":"true"' in self.page(f"http://{self.plain}/proxy/health"))
+        until(lambda: '"health":"true"' in self.page(f"http://{self.plain}/proxy/health"), "the proxy is healthy")
 
     def end(self, *clients: subprocess.Popen[bytes]) -> None:
         for client in clients:
             client.kill()
-        await_true("all watches end", lambda: self.metric("quorate_proxy_watchers") == self.metric("quorate_proxy_upstream_watches") == 0)
+        until(lambda: self.metric("quorate_proxy_watchers") == self.metric("quorate_proxy_upstream_watches") == 0, "all watches end")
 
 
 def namespace(world: World) -> None:
@@ -147,7 +140,7 @@ def locks(world: World) -> None:
 def slow_watcher(world: World) -> None:
     start = world.next_revision()
     slow, quick = (world.watch(name, "big", start) for name in ("slow", "quick"))
-    await_true("the watches merge", lambda: world.metric("quorate_proxy_upstream_watches") == 1)
+    until(lambda: world.metric("quorate_proxy_upstream_watches") == 1, "the watches merge")
     slow.send_signal(signal.SIGSTOP)
     count = 0
     while not world.metric("quorate_proxy_watcher_pauses_total"):
@@ -175,7 +168,7 @@ def failover(world: World) -> None:
         world.cluster.processes[member] = world.cluster.start(member)
         world.cluster.await_serving([member])
     renewals = world.printed("keeper").count("keepalived")
-    await_true("the lease is renewed", lambda: world.printed("keeper").count("keepalived") > renewals)
+    until(lambda: world.printed("keeper").count("keepalived") > renewals, "the lease is renewed")
     assert world.printed("watcher").split() == ["PUT", "step", "0", "PUT", "step", "1"]
     assert world.ctl("lease", "timetolive", lease, "--keys")[-1] == "keys([step])"
     world.end(watcher, keeper)

@@ -19,17 +19,11 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from harness.processes import until
 from members import Member, scratch
 
 SLOW_SYNC_MILLIS = 200
 FAMILIES = ["timing", "tuning", "forecast", "prediction", "recovery", "placement"]
-
-
-def wait(is_so: Callable[[], object], complaint: str, seconds: float = 60) -> None:
-    deadline = time.monotonic() + seconds
-    while not is_so():
-        assert time.monotonic() < deadline, complaint
-        time.sleep(0.5)
 
 
 def post(member: Member, path: str, body: object) -> Any:
@@ -69,7 +63,7 @@ class Site:
         return self.serving()
 
     def serving(self) -> Member:
-        wait(lambda: all(self.attempt("ctl", "put", "k", "v", at=[one]).returncode == 0 for one in self.members), "no cluster")
+        until(lambda: all(self.attempt("ctl", "put", "k", "v", at=[one]).returncode == 0 for one in self.members), "no cluster")
         leader = self.leader()
         assert leader, "no member leads"
         return leader
@@ -93,7 +87,7 @@ class Site:
         return done.stdout
 
     def wait_told(self, text: str, *words: str) -> None:
-        wait(lambda: (done := self.attempt("ctl", *words)).returncode == 0 and text in done.stdout, f"{words} does not say {text!r}")
+        until(lambda: (done := self.attempt("ctl", *words)).returncode == 0 and text in done.stdout, f"{words} does not say {text!r}")
 
     def leader(self) -> Member | None:
         for member in self.members:
@@ -143,8 +137,8 @@ def slow_leader(programs: tuple[Path, Path], port: int) -> None:
     """Leadership leaves a slow disk by itself. The record and the history survive a restart, and damaged files stop nothing."""
     with cluster(programs, port, 3) as (site, slow):
         site.switch(slow).touch()
-        wait(lambda: [row[2:5] for row in site.log() if row[5] in ("running", "helped")] == [[slow.name, "slow-disk", "move-leader"]], "no move")
-        wait(lambda: site.leader() not in (None, slow), "the slow member leads on")
+        until(lambda: [row[2:5] for row in site.log() if row[5] in ("running", "helped")] == [[slow.name, "slow-disk", "move-leader"]], "no move")
+        until(lambda: site.leader() not in (None, slow), "the slow member leads on")
         # The new leader judges by its own ticks, and hears of the record at the next one.
         site.wait_told(f"{slow.name} has a slow disk", "doctor")
         site.wait_told("a sync takes", "recovery", "why", "1")
@@ -158,9 +152,9 @@ def slow_leader(programs: tuple[Path, Path], port: int) -> None:
         stopped = time.monotonic()
         for member in site.members:
             site.start(member, "existing")
-        wait(site.log, "the record is lost")
-        wait(lambda: damaged.log.read_text().count("a file of the adviser is damaged") == 2, "no word of the damage")
-        wait(lambda: site.attempt("ctl", "put", "k", "v", at=[slow]).returncode == 0, "the member does not serve")
+        until(site.log, "the record is lost")
+        until(lambda: damaged.log.read_text().count("a file of the adviser is damaged") == 2, "no word of the damage")
+        until(lambda: site.attempt("ctl", "put", "k", "v", at=[slow]).returncode == 0, "the member does not serve")
 
         def plots_slow_syncs() -> bool:
             """The plot leaves the archive out while the adviser is busy, and its newest 5 s until the process has a sample."""
@@ -168,7 +162,7 @@ def slow_leader(programs: tuple[Path, Path], port: int) -> None:
             plotted = post(slow, "ui/api", {"ask": {"member": f"{site.voters()[slow.name]:x}", "question": {"history": {"seconds": 600}}}})
             return any(age > since and (took or 0) > 0.1 for age, took in zip(plotted["ages"], plotted["fsync_p99"], strict=True))
 
-        wait(plots_slow_syncs, "the slow syncs from before the restart are not plotted")
+        until(plots_slow_syncs, "the slow syncs from before the restart are not plotted")
         shown = post(slow, "ui/api", {"ask": {"member": f"{site.voters()[slow.name]:x}", "question": "advice"}})
         assert [family["name"] for family in shown["families"]] == FAMILIES, shown
 
@@ -182,8 +176,8 @@ def remedies(programs: tuple[Path, Path], port: int) -> None:
             def is_approved() -> bool:
                 proposed = [row[0] for row in site.log() if row[5] == "proposed"]
                 return bool(proposed) and site.attempt("ctl", "recovery", "approve", proposed[0], "--action", action).returncode == 0
-            wait(is_approved, f"{action} can't be approved", 120)
-            wait(lambda: any(row[4] == action and row[5] in ("helped", "did not help") for row in site.log()), f"{action} does not end", 120)
+            until(is_approved, f"{action} can't be approved", 120)
+            until(lambda: any(row[4] == action and row[5] in ("helped", "did not help") for row in site.log()), f"{action} does not end", 120)
             told = site.ctl("recovery", "why", next(row[0] for row in site.log() if row[4] == action and "help" in row[5]))
             print(told, flush=True)
             return told
@@ -196,7 +190,7 @@ def remedies(programs: tuple[Path, Path], port: int) -> None:
         approve("demote")
         assert slow.name not in site.voters(), "a rebuilt member gets a vote for catching up, unless it was demoted"
         site.switch(slow).unlink()
-        wait(lambda: slow.name in site.voters(), "no vote comes back", 120)
+        until(lambda: slow.name in site.voters(), "no vote comes back", 120)
         spare = site.new()
         site.ctl("member", "add", spare.name, "--learner", "--peer-urls", spare.peer)
         site.start(spare, "existing")
@@ -270,8 +264,8 @@ class Work:
         site.variables["QUAKE_CLOCK_SHIFT_SECONDS"] = 3600 * (self.hour + 1) - self.hour_ends
         self.leader = site.restart("--tikv", "--advice=forecast=act", "--auto-compaction-retention=5s", f"--backup-dir={site.home}/backups",
                                    "--backup-interval=40s", "--backup-regions-keep=0", meanwhile=prepare)
-        wait(lambda: all("trough-in" in site.in_force(one, "forecast") for one in site.members), "no trough is forecast")
-        wait(lambda: site.attempt("ctl", "region", "split", *"abcdefghijkl").returncode == 0, "no split")
+        until(lambda: all("trough-in" in site.in_force(one, "forecast") for one in site.members), "no trough is forecast")
+        until(lambda: site.attempt("ctl", "region", "split", *"abcdefghijkl").returncode == 0, "no split")
         self.seen: dict[str, float] = {}
 
     def has_run(self, *kinds: str) -> bool:
@@ -291,17 +285,17 @@ def troughs(programs: tuple[Path, Path], port: int) -> None:
             work = Work(site, hours)
             said = site.ctl("doctor")
             assert "fills its quota in 7 days" in said and "the CPU is 85 % busy" in said, said
-            wait(partial(work.has_run, *kinds), "work is put off", 120)
+            until(partial(work.has_run, *kinds), "work is put off", 120)
             print(f"the trough begins {hours - 1} h after the hour's end; work ran at {work.seen} s", flush=True)
             assert all(map(is_expected, work.seen.values())), work.seen
     with cluster(programs, port, 3, "--tikv") as (site, _):
         work = Work(site, 1)
-        wait(lambda: "a backup waits" in work.leader.log.read_text(), "no backup waits")
+        until(lambda: "a backup waits" in work.leader.log.read_text(), "no backup waits")
         site.ctl("advice", "run", "forecast", "adopt", str(work.hour), ",".join(["900,900,900"] * 2 + ["9,9,9"] * 22))
-        wait(partial(work.has_run, "backup"), "a backup waits beyond its bound")
+        until(partial(work.has_run, "backup"), "a backup waits beyond its bound")
         assert work.seen["backup"] > 5 and "compaction" not in work.seen, work.seen
         site.ctl("advice", "mode", "forecast", "advise")
-        wait(partial(work.has_run, *kinds), "work waits although the forecast may not act")
+        until(partial(work.has_run, *kinds), "work waits although the forecast may not act")
         print(f"the trough recedes by an hour, and after the backup the mode is advise; work ran at {work.seen} s", flush=True)
 
 
@@ -365,10 +359,10 @@ def tuning(programs: tuple[Path, Path], port: int) -> None:
         print(done.stdout, flush=True)
         assert done.stdout.startswith("significant gain"), done.stderr
         site.restart()
-        wait(lambda: all(are_tuned()), "the winner is not in force on all members after a restart")
+        until(lambda: all(are_tuned()), "the winner is not in force on all members after a restart")
         tuned = p99()
         site.ctl("tune", "reset")
-        wait(lambda: not any(are_tuned()), "the winner stays after a reset")
+        until(lambda: not any(are_tuned()), "the winner stays after a reset")
         reverted = p99()
         print(f"p99: {before:.1f} ms as configured, {tuned:.1f} ms tuned, {reverted:.1f} ms after the reset", flush=True)
         assert tuned < min(before, reverted), (before, tuned, reverted)

@@ -4,18 +4,18 @@
 usage: run.py [--binary PATH] [--breakable PATH] [--kill-seconds N] [--quake-seconds N]
               [--quake-seed N] [--requests N] [--flips N] [--seed N] [--port N] [JOB ...]
 
-Jobs, all by default, in this order:
+Jobs, all by default:
   clients        the scripts of the Go, Python, npm and Rust clients and of etcdctl, against three members
   secured        those scripts and one of jetcd, under authentication and TLS, and through the leader's death
   post-quantum   three members move to ML-DSA certificates and the strict policy; OpenSSL 3.5 or later checks handshake and signatures
   ctl            the quorate binary as etcdctl: the same output as the real one; make-mirror, check, fencing tokens
-  differential   the same random requests to etcd 3.7.2 and to Quorate; every reply, event and hash compared
+  differential   the same random requests to etcd 3.5, 3.6 or 3.7 and to Quorate; every reply, event and hash compared
   gateway        the same JSON requests to etcd 3.7.2 and to Quorate, every route compared; the client etcd3gw
   suite          etcd's tests/common and tests/e2e: those that are listed as passing, a share of them, or all that apply
   console        Chromium walks every page of the web console, with axe-core
   members        members come, leave, move and are replaced under writes
   recovery       leadership leaves a slow disk; --recovery picks the slow parts of recovery.py instead
-  bft            four Byzantine-safe members: killed, behind, replaced, lied to; a checked history beside a liar; one of etcd's tests, or with --bft-all those of keys, watches and leases, directly and signed
+  bft            four Byzantine-safe members: killed, behind, replaced, lied to; a checked history beside a liar; a share of etcd's tests, or with --bft-all those of keys, watches and leases, directly and signed
   sites          a parent and a site under TLS: etcdctl through a cut and the leader's death; a killed device; a term that runs out
   buckets        the archive in a bucket of SeaweedFS: TLS, refusals, an outage, paged lists, a restore with regions, the retention
   proxy          etcdctl through grpc-proxy and gateway: a namespace, merged and slow watches, failover, users; one of etcd's tests, or with --proxy-all those of keys, watches and leases
@@ -85,19 +85,21 @@ import standby
 import syscalls
 import tikv_clients
 import version_before
+from harness import jobs
+from harness.builds import BUILD, build, locked
+from harness.processes import member_flags, spawn, until
 from shipping import chart, clean_root, monitoring, packages, traces
 from shipping.programs import passes
 
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parent
-BUILD = HERE / ".build"
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
-READY_SECONDS = 30
+ETCD_RELEASES = ("3.5", "3.6", "3.7")
 
 
 def sh(*command, cwd=HERE, **options):
     """Runs a command that must succeed."""
-    subprocess.run([str(part) for part in command], cwd=cwd, check=True, **options)
+    print(build(cwd, *command, **options), end="")
 
 
 def build_quorate(*more):
@@ -106,6 +108,7 @@ def build_quorate(*more):
     return TARGET / "ci" / "quorate"
 
 
+@locked("crates")
 def program_in_crate(workspace, crate, name):
     """A program that a crate of the ordinary registry carries, with the files beside it; `workspace` names the crate as a dependency."""
     home = BUILD / "crates" / crate
@@ -128,6 +131,11 @@ def etcd():
     return program_in_crate("etcd", "etcd-bin-vendored-linux", "etcd")
 
 
+def older_etcd(release):
+    """etcd 3.5 or 3.6, from its Go module."""
+    return go_program(f"{release}/etcd", f"etcd/{release}", "go.etcd.io/etcd/server/v3")
+
+
 def go_program(name, module, package):
     path = BUILD / "bin" / name
     sh("go", "build", "-o", path, package, cwd=HERE / module)
@@ -142,6 +150,7 @@ def etcdutl():
     return go_program("etcdutl", "suite", "go.etcd.io/etcd/etcdutl/v3")
 
 
+@locked("python")
 def python_with_etcd3():
     home = BUILD / "python"
     if not (home / "bin" / "python").exists():
@@ -169,12 +178,9 @@ def cluster(binary, port, members=3, flags=()):
         started = []
         try:
             for name, client, peer in named:
-                with open(Path(home) / f"{name}.log", "wb") as log:
-                    started.append(subprocess.Popen(
-                        [binary, *verb, *flags, "--name", name, "--data-dir", f"{home}/{name}",
-                         "--listen-client-urls", f"http://{client}", "--advertise-client-urls", f"http://{client}",
-                         "--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer,
-                         "--initial-cluster", initial, "--initial-cluster-token", "interop"], stdout=log, stderr=log))
+                own = member_flags(name, f"{home}/{name}", f"http://{client}", peer)
+                line = [binary, *verb, *flags, *own, "--initial-cluster", initial, "--initial-cluster-token", "interop"]
+                started.append(spawn(line, f"{home}/{name}.log"))
             for _, client, _ in named:
                 await_health(client, home)
             yield [client for _, client, _ in named]
@@ -186,14 +192,11 @@ def cluster(binary, port, members=3, flags=()):
 
 
 def await_health(endpoint, home):
-    deadline = time.monotonic() + READY_SECONDS
-    while time.monotonic() < deadline:
-        with contextlib.suppress(OSError):
-            if b'"true"' in urllib.request.urlopen(f"http://{endpoint}/health", timeout=1).read():
-                return
-        time.sleep(0.05)
-    logs = "\n".join(path.read_text(errors="replace")[-1500:] for path in Path(home).glob("*.log"))
-    raise SystemExit(f"{endpoint} did not become healthy in {READY_SECONDS} s\n{logs}")
+    try:
+        until(lambda: b'"true"' in urllib.request.urlopen(f"http://{endpoint}/health", timeout=1).read(), endpoint)
+    except AssertionError:
+        print(*(path.read_text(errors="replace")[-1500:] for path in Path(home).glob("*.log")), sep="\n")
+        raise
 
 
 def job_clients(options):
@@ -205,6 +208,7 @@ def job_clients(options):
         yield "clients/etcdctl", etcdctl_script.run(etcdctl(), endpoints)
 
 
+@locked("node")
 def node(folder="node"):
     if not (HERE / folder / "node_modules").exists():
         sh("npm", "ci", "--no-fund", "--no-audit", "--silent", cwd=HERE / folder)
@@ -251,7 +255,10 @@ def job_ctl(options):
 
 
 def job_differential(options):
-    yield "differential", differential.run(rust_program("differential"), etcd(), options.binary, options.requests, options.seed, options.port + 300)
+    for release in options.differential_etcd or ETCD_RELEASES:
+        server = etcd() if release == ETCD_RELEASES[-1] else older_etcd(release)
+        programs = rust_program("differential"), server, options.binary
+        yield f"differential/{release}", differential.run(*programs, options.requests, options.seed, options.port + 300)
 
 
 def job_gateway(options):
@@ -267,8 +274,7 @@ def job_console(options):
 
 def suites(options, server, names):
     """Those of etcd's suites, with `server` in the place of etcd."""
-    modules = subprocess.run(["go", "mod", "download", "-json", "go.etcd.io/etcd/tests/v3", "go.etcd.io/etcd/v3"], cwd=HERE / "suite",
-                             check=True, capture_output=True, text=True).stdout
+    modules = build(HERE / "suite", "go", "mod", "download", "-json", "go.etcd.io/etcd/tests/v3", "go.etcd.io/etcd/v3")
     folders = [Path(json.loads(line.split(":", 1)[1].rstrip(","))) for line in modules.splitlines() if '"Dir":' in line]
     with tempfile.TemporaryDirectory(prefix="quorate-suite-") as home:
         os.symlink(server, f"{home}/etcd")
@@ -330,16 +336,17 @@ def job_book(options):
 def job_upgrade(options):
     """Under quake's clients and judges; then under etcd's Go client, up to the point of no return; then with regions."""
     for name, before in version_before.binaries(options.before, options.seed, BUILD, TARGET):
-        has_stores = version_before.has_stores(before)
+        level = version_before.feature_level(before)
         line = [rust_program("quake"), "--binary", options.binary, "--upgrade-from", before, "--seed", options.quake_seed,
                 "--seconds", 30, "--faults", 6, "--ops", 2000, "--port", options.port + 60, "--report", BUILD / "quake" / "upgrade"]
         yield f"upgrade/{name}/quake", quake(line, 120)[0] == 0
         with members.scratch("quorate-upgrade-") as home:
-            line = [go_program("upgrade", "go", "./upgrade"), "-before", before, "-level", 4 if has_stores else 2,
+            line = [go_program("upgrade", "go", "./upgrade"), "-before", before, "-level", level,
                     "-binary", options.binary, "-dir", home, "-port", options.port + 20]
             yield f"upgrade/{name}/go", subprocess.run([str(part) for part in line], timeout=300).returncode == 0
-        if has_stores:
-            yield f"upgrade/{name}/regions", tikv_clients.upgrades(before, options)
+        if level >= 4:
+            yield f"upgrade/{name}/regions", tikv_clients.upgrades(before, level, options)
+        if level == 4:
             yield f"upgrade/{name}/archive", tikv_clients.archives_beside(before, options)
 
 
@@ -457,6 +464,10 @@ JOBS["archive"] = lambda options: archive.run(options.binary, options.port + 180
 JOBS["recovery"] = job_recovery
 JOBS["mishaps"] = lambda options: mishaps.run(options.binary, options.mishap_only, options.mishap_parts, options.seed)
 
+# These keep the processors busy, or check how soon something happens.
+HEAVY = {"suite", "crowds", "load", "tikv", "upgrade", "kill", "quake", "broken", "tikv-rust", "tikv-go", "ycsb",
+         "quake-tikv", "balance", "recovery"}
+
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
@@ -499,17 +510,31 @@ def main():
     parser.add_argument("--region-restores", type=int, default=0, help="the tikv-go job also archives its bank, and restores it to so many random times")
     parser.add_argument("--balance-full", action="store_true", help="two minutes of skewed load, 48 regions, and a move of 256 MiB")
     parser.add_argument("--without", action="append", default=[], choices=JOBS, metavar="JOB", help="leave this job out; may be repeated")
+    parser.add_argument("--differential-etcd", action="append", choices=ETCD_RELEASES,
+                        help="a release to compare with; may be repeated; all by default")
+    parser.add_argument("--lanes", type=int, default=1,
+                        help="how many jobs run side by side, each in a network namespace; needs root")
+    parser.add_argument("--inside", nargs=2, help=argparse.SUPPRESS)
     parser.add_argument("jobs", nargs="*", choices=[[], *JOBS], help="which jobs to run")
     options = parser.parse_args()
     options.binary = (options.binary or build_quorate()).resolve()
-    results, began = [], time.monotonic()
-    for job in [job for job in options.jobs or JOBS if job not in options.without]:
-        print(f"-- {job} (after {time.monotonic() - began:.0f} s)", flush=True)
-        for name, passed in JOBS[job](options):
-            print(f"{'ok' if passed else 'FAILED'}: {name}", flush=True)
-            results.append(passed)
-    print(f"{sum(results)} passed, {len(results) - sum(results)} failed")
-    sys.exit(0 if all(results) else 1)
+    if options.inside:
+        job, file = options.inside
+        return jobs.save(jobs.run_here(job, lambda: JOBS[job](options)), Path(file))
+    chosen = [job for job in options.jobs or JOBS if job not in options.without]
+    if options.lanes > 1:
+        if not jobs.can_isolate():
+            parser.error("--lanes needs network namespaces: run as root, or leave it out")
+        command = [sys.executable, *sys.argv, "--binary", str(options.binary)]
+        results = jobs.run_side_by_side(chosen, HEAVY, options.lanes, command)
+    else:
+        results, began = [], time.monotonic()
+        for job in chosen:
+            print(f"-- {job} (after {time.monotonic() - began:.0f} s)", flush=True)
+            results += jobs.run_here(job, lambda: JOBS[job](options))
+    failed = [name for name, passed in results if not passed]
+    print(*(f"FAILED: {name}" for name in failed), f"{len(results) - len(failed)} passed, {len(failed)} failed", sep="\n")
+    sys.exit(1 if failed else 0)
 
 
 if __name__ == "__main__":

@@ -10,6 +10,8 @@ import tempfile
 import threading
 import time
 
+from harness.processes import member_flags
+
 PASSWORD = "secret"
 WAIT_SECONDS = 60
 SCRIPT_SECONDS = 240
@@ -30,9 +32,8 @@ class Cluster:
         initial = ",".join(f"n{i}={peer}" for i, peer in enumerate(self.peers))
         with open(f"{self.home}/n{member}.log", "ab") as log:
             return subprocess.Popen(
-                [self.binary, *verb, *tls, "--name", f"n{member}", "--data-dir", f"{self.home}/n{member}", "--bcrypt-cost", "4",
-                 "--listen-client-urls", url, "--advertise-client-urls", url, "--initial-cluster", initial, "--strict-reconfig-check=false",
-                 "--listen-peer-urls", self.peers[member], "--initial-advertise-peer-urls", self.peers[member]], stdout=log, stderr=log)
+                [self.binary, *verb, *tls, *member_flags(f"n{member}", f"{self.home}/n{member}", url, self.peers[member]),
+                 "--bcrypt-cost", "4", "--initial-cluster", initial, "--strict-reconfig-check=false"], stdout=log, stderr=log)
 
     def ctl(self, member, *arguments, check=True):
         tls = ["--cacert", self.ca]

@@ -13,10 +13,11 @@ import subprocess
 import sys
 import tempfile
 import threading
-import time
 import traceback
 from collections.abc import Callable, Iterator
 from pathlib import Path
+
+from harness.processes import member_flags, spawn, until
 
 PATIENCE_SECONDS = 60
 Result = subprocess.CompletedProcess[str]
@@ -64,13 +65,6 @@ class Proxy:
             one.close()
 
 
-def until(what: str, holds: Callable[[], object]) -> None:
-    deadline = time.monotonic() + PATIENCE_SECONDS
-    while not holds():
-        assert time.monotonic() < deadline, f"in time: {what}"
-        time.sleep(0.05)
-
-
 def call(*line: object, stdin: str = "") -> Result:
     return subprocess.run([str(part) for part in line], check=False, input=stdin, capture_output=True, text=True, timeout=PATIENCE_SECONDS)
 
@@ -103,11 +97,9 @@ class World:
 
     def start(self, name: str, port: int, *flags: object) -> None:
         client, peer = f"http://127.0.0.1:{port}", f"http://127.0.0.1:{port + 1}"
-        line = [self.binary, "server", "--name", name, "--data-dir", self.home / name, "--listen-client-urls", client,
-                "--advertise-client-urls", client, "--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer,
+        line = [self.binary, "server", *member_flags(name, self.home / name, client, peer),
                 "--initial-cluster", f"{name}={peer}", *flags]
-        with open(self.home / f"{name}.log", "ab") as log:
-            self.running[name] = subprocess.Popen([str(part) for part in line], stdout=log, stderr=log)
+        self.running[name] = spawn(line, self.home / f"{name}.log")
 
     def start_parent(self) -> None:
         self.start("hq", self.port, "--listen-client-urls", f"http://127.0.0.1:{self.port},https://127.0.0.1:{self.port + 2}",
@@ -147,7 +139,7 @@ class World:
         raise AssertionError("the site has no leader")
 
     def drain(self) -> None:
-        until("the backlog is delivered", lambda: '"backlog_writes":0' in self.shop_ctl("site", "status", "-w", "json").stdout)
+        until(lambda: '"backlog_writes":0' in self.shop_ctl("site", "status", "-w", "json").stdout, "the backlog is delivered")
 
     def copy(self, prefix: str) -> dict[str, tuple[str, int]]:
         """The parent's keys with value and version, in the order of their last changes."""
@@ -161,12 +153,12 @@ def linked(world: World, _: int) -> None:
     world.start_parent()
     for name in world.members:
         world.start_member(name)
-    until("the parent serves", lambda: world.hq("site", "add", "shop").returncode == 0)
+    until(lambda: world.hq("site", "add", "shop").returncode == 0, "the parent serves")
     said(world.hq("put", "/shop/old", "from hq"))
     said(world.hq("site", "share", "/config/", "shop"))
     said(world.hq("site", "grant", "/shop/", "shop"))
     assert said(world.shop("get", "/shop/old", "--print-value-only")) == "from hq\n"
-    until("the third member serves too", lambda: world.shop("endpoint", "health").returncode == 0)
+    until(lambda: world.shop("endpoint", "health").returncode == 0, "the third member serves too")
     refused(world.hq("put", "/shop/x", "1"), "owned by site shop")
     refused(world.hq("get", "/shop/x"), "owned by site shop")
     refused(world.hq("del", "--prefix", "/"), "crosses owners")
@@ -177,7 +169,7 @@ def linked(world: World, _: int) -> None:
 def impostor(world: World, _: int) -> None:
     said(world.hq("site", "add", "ship"))
     world.start("ship", world.port + 10, *world.link("ship"))
-    until("the parent refuses", lambda: "common name ship" in (world.home / "ship.log").read_text())
+    until(lambda: "common name ship" in (world.home / "ship.log").read_text(), "the parent refuses")
     world.kill("ship")
 
 
@@ -223,7 +215,7 @@ def cut_and_kill(world: World, writes: int) -> None:
 
     # The member that delivers has the end of the backlog from a snapshot.
     world.start_member(killed)
-    until("the killed member leads", lambda: world.shop_ctl("move-leader", killed).returncode == 0)
+    until(lambda: world.shop_ctl("move-leader", killed).returncode == 0, "the killed member leads")
     world.uplink.is_cut = False
     world.drain()
     sales = world.copy("/shop/sale/")
@@ -247,7 +239,7 @@ def device(world: World, _: int) -> None:
     proxy.passes = lambda: total() < 3
     with contextlib.closing(proxy), subprocess.Popen([*line, "sync", f"--endpoints=127.0.0.1:{world.port + 12}", "--command-timeout=60s"]) as syncing:
         try:
-            until("the third write is applied", lambda: total() == 3)
+            until(lambda: total() == 3, "the third write is applied")
         finally:
             syncing.kill()
     assert "2 delivered, 3 in the outbox" in said(call(*line, "status"))
@@ -262,8 +254,8 @@ def endings(world: World, _: int) -> None:
     said(world.hq("site", "revoke", "/shop/"))
     assert said(world.hq("get", "/shop/last", "--print-value-only")) == "1\n"
     said(world.hq("site", "grant", "/shop/", "shop", "--term=5s"))
-    until("a write is made in a cut", lambda: write_in_cut(world))
-    until("the parent owns the prefix", lambda: world.hq("put", "/shop/both", "hq").returncode == 0)
+    until(lambda: write_in_cut(world), "a write is made in a cut")
+    until(lambda: world.hq("put", "/shop/both", "hq").returncode == 0, "the parent owns the prefix")
     refused(world.shop_ctl("put", "/shop/late", "1"), "term of the grant is over")
     world.uplink.is_cut = False
     world.drain()
@@ -272,7 +264,7 @@ def endings(world: World, _: int) -> None:
     assert [world.copy(key)[key][0] for key in ("/shop/both", "/shop/only")] == ["hq", "shop"]
     # Counts are reported every two seconds, and a killed member's are lost.
     said(world.shop("put", "/config/price", "4"))
-    until("the parent has the site's counts", lambda: "owned by the parent, at shop" in said(world.hq("site", "accesses")))
+    until(lambda: "owned by the parent, at shop" in said(world.hq("site", "accesses")), "the parent has the site's counts")
 
 
 def write_in_cut(world: World) -> bool:

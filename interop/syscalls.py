@@ -9,13 +9,14 @@ import os
 import re
 import signal
 import subprocess
-import time
 import urllib.request
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from tempfile import TemporaryDirectory
+
+from harness.processes import until
 
 WRITES = ("pwrite64", "write", "writev", "ftruncate", "fallocate", "sendto", "copy_file_range")
 SYNCS = ("fsync", "fdatasync")
@@ -149,13 +150,6 @@ def check(calls: list[Call], home: Path) -> Disk:
     assert not disk.dirty, f"not synced at the end: {sorted(disk.dirty)}"
     assert not disk.new_names, f"their directory is not synced at the end: {sorted(disk.new_names)}"
     return disk
-
-
-def until(is_so: Callable[[], object], complaint: str) -> None:
-    deadline = time.monotonic() + WAIT_SECONDS
-    while not is_so():
-        assert time.monotonic() < deadline, complaint
-        time.sleep(0.1)
 
 
 class Scene:

@@ -12,7 +12,7 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-from bft.faults import until
+from harness.processes import member_flags, until
 
 
 def start(stack: contextlib.ExitStack, line: list[str], log: Path) -> None:
@@ -38,8 +38,8 @@ def cluster(stack: contextlib.ExitStack, binary: str, server: list[str], home: P
     initial = ",".join(f"{name}=http://127.0.0.1:{own + 1}" for name, own in ports.items())
     for name, own in ports.items():
         client, peer, keys = f"http://127.0.0.1:{own}", f"http://127.0.0.1:{own + 1}", home / "pki" / "members" / name
-        line = [*server, f"--name={name}", f"--data-dir={home / name}", f"--initial-cluster={initial}", f"--quota-backend-bytes={8 << 30}",
-                f"--listen-client-urls={client}", f"--advertise-client-urls={client}", f"--listen-peer-urls={peer}", f"--initial-advertise-peer-urls={peer}"]
+        line = [*server, *member_flags(name, home / name, client, peer), f"--initial-cluster={initial}",
+                f"--quota-backend-bytes={8 << 30}"]
         if consensus:
             line += [f"--consensus={consensus}", f"--trusted-root-file={home}/pki/root.pub",
                      f"--signing-key-file={keys}/signing.key", f"--signing-cert-file={keys}/signing.crt"]

@@ -4,8 +4,12 @@ import shutil
 import subprocess
 from pathlib import Path
 
+from harness import builds
+
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parent
+# A release never changes, so its build outlives the checkout.
+CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "quorate" / "releases"
 
 
 def binaries(wanted, seed, home, shared):
@@ -18,28 +22,33 @@ def binaries(wanted, seed, home, shared):
         yield Path(name).name, (build(commit, home, shared) if commit else Path(name)).resolve()
 
 
-def has_stores(binary):
-    return "--tikv" in subprocess.run([binary, "server", "--help"], capture_output=True, text=True).stdout
+def feature_level(binary):
+    """The level of the clusters that a release founds."""
+    flags = subprocess.run([binary, "server", "--help"], capture_output=True, text=True).stdout
+    return 5 if "--archive-to" in flags else 4 if "--tikv" in flags else 2
 
 
 def build(commit, home, shared):
-    """Its `quorate`, below `home`.
+    """Its `quorate`, from the cache or built below `home`.
 
     Compiled dependencies are shared with this tree's, in the target directory `shared`. Its own crates are not optimised: that is quick, and gives their
     files other names than those of this tree's crates.
     """
     tree = home / f"before-{commit[:12]}"
-    binary = tree / "target" / "ci" / "quorate"
+    binary = CACHE / commit / "quorate"
     if binary.exists():
         return binary
     unpack(commit, tree)
     # The release's own profile would win over this tree's, and its dependencies would be built again.
     settings = [f"--config={ROOT / '.cargo' / 'config.toml'}"]
     settings += [f"--config=profile.ci.package.{name}.opt-level=0" for name in packages(tree)]
+    settings.append("--config=profile.ci.debug-assertions=false")
     environment = {**os.environ, "CARGO_BUILD_BUILD_DIR": str(shared), "CARGO_TARGET_DIR": str(tree / "target")}
     # With an example, dependencies have the features that they have in run.py's build.
     targets = ["--workspace", "--bin", "quorate", "--example", "judge"]
-    subprocess.run(["cargo", "build", "--profile", "ci", "--locked", *targets, *settings], cwd=tree, env=environment, check=True)
+    builds.build(tree, "cargo", "build", "--profile", "ci", "--locked", *targets, *settings, env=environment)
+    binary.parent.mkdir(parents=True, exist_ok=True)
+    os.replace(shutil.copy(tree / "target" / "ci" / "quorate", binary.with_suffix(f".{os.getpid()}")), binary)
     return binary
 
 

@@ -22,8 +22,8 @@ SIGNED_TESTS = {
     "common": "^Test(?!KVGetNoQuorum/Serializable)(KV|Txn|Compact|Watch|Lease)",
     "e2e": "^TestCtlV3(Put|Del|Watch|LeaseKeepAlive|Get(?!RevokedCRLGRPCOnly|Format|AuthStatus)|Lock|Elect)",
 }
-# Without --bft-all, the seed picks one of these.
-QUICK = ("TestKVPut", "TestTxnSucc", "TestWatch", "TestLeaseGrantRevoke", "TestTxnFail", "TestLeaseGrantKeepAliveOnce")
+# Without --bft-all, the seed picks one of so many shares.
+PARTS = 24
 
 Suites = Callable[[argparse.Namespace, Path, list[str]], Iterator[etcd_suite.Suite]]
 
@@ -52,6 +52,6 @@ def etcd_tests(options: argparse.Namespace, suites: Suites, way: str, tests: dic
         os.symlink(options.binary, real)
         shim.write_text(f'#!/bin/sh\nexec {sys.executable} {Path(__file__).with_name("four_members.py")} {way} {real} "$@"\n')
         shim.chmod(0o755)
-        for suite in suites(options, shim, list(tests) if options.bft_all else ["common"]):
-            only = tests[suite.name] if options.bft_all else f"^{QUICK[options.seed % len(QUICK)]}/"
-            yield f"bft/{way}/{suite.name}", suite.run_share(only, 1, 0, options.suite_jobs)
+        for suite in suites(options, shim, list(tests)):
+            parts = 1 if options.bft_all else PARTS
+            yield f"bft/{way}/{suite.name}", suite.run_share(tests[suite.name], parts, options.seed, options.suite_jobs)

@@ -3,23 +3,14 @@ import contextlib
 import json
 import re
 import subprocess
-import time
 import urllib.request
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
-from typing import TypeVar
+
+from harness.processes import until
 
 WAIT_SECONDS = 60
 
-Found = TypeVar("Found")
-
-
-def until(holds: Callable[[], Found], what: str) -> Found:
-    deadline = time.monotonic() + WAIT_SECONDS
-    while not (found := holds()):
-        assert time.monotonic() < deadline, what
-        time.sleep(0.05)
-    return found
 
 
 class Cluster:

@@ -6,7 +6,9 @@ import subprocess
 import time
 from pathlib import Path
 
-from .faults import WAIT_SECONDS, Cluster, until
+from harness.processes import until
+
+from .faults import WAIT_SECONDS, Cluster
 from .liar import refusals
 from .signed import call, output
 

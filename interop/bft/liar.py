@@ -7,7 +7,9 @@ import time
 import urllib.request
 from pathlib import Path
 
-from .faults import WAIT_SECONDS, Cluster, until
+from harness.processes import until
+
+from .faults import WAIT_SECONDS, Cluster
 
 REFUSALS = ("bad_signature", "truncated", "wrong_cluster", "replayed", "request", "cost", "deferred")
 MEMORY_MB_MAX = 1500

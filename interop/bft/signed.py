@@ -5,7 +5,9 @@ import json
 import subprocess
 from pathlib import Path
 
-from .faults import WAIT_SECONDS, Cluster, until
+from harness.processes import until
+
+from .faults import WAIT_SECONDS, Cluster
 from .liar import refusals
 
 CLIENTS, INCREMENTS = 3, 4

@@ -9,11 +9,12 @@ from pathlib import Path
 from urllib.error import HTTPError
 
 from book import blocks_of_job
+from harness.processes import until
 from members import scratch
 
 from .control_plane import NAMESPACE, control_plane
 from .node import Node
-from .programs import PACKAGING, awaited, need, run, run_block, show_end
+from .programs import PACKAGING, need, run, run_block, show_end
 
 CHART = PACKAGING / "helm/quorate"
 PLAIN = "image.repository=quorate"
@@ -64,7 +65,7 @@ class Release:
         run_block(self.scale_block, self.node.home, KUBECONFIG=self.api.kubeconfig, MEMBERS=str(count))
 
     def pod(self, ordinal):
-        return awaited(lambda: [pod for pod in list(self.node.pods.values()) if pod.name == f"db-{ordinal}"], f"db-{ordinal}")[0]
+        return until(lambda: [pod for pod in list(self.node.pods.values()) if pod.name == f"db-{ordinal}"], f"db-{ordinal}")[0]
 
     def ctl(self, *arguments, ordinal=0, check=True):
         """Run in a pod, against its own member."""
@@ -86,7 +87,7 @@ class Release:
 
     def settles(self, count, step):
         """Writes a key for this step, and finds those of all steps on every member."""
-        ids = awaited(lambda: self.voters(count), f"{count} members: {step}")
+        ids = until(lambda: self.voters(count), f"{count} members: {step}")
         self.ctl("put", step, "")
         self.written.add(step)
         for ordinal in range(count):
@@ -103,7 +104,7 @@ class Release:
                 self.api(f"persistentvolumeclaims/data-db-{ordinal}", method="DELETE")
             for ordinal in pods:
                 self.api(f"pods/db-{ordinal}", {"gracePeriodSeconds": 0}, "DELETE")
-        awaited(lambda: not lost & set(self.node.pods), "the end of the pods")
+        until(lambda: not lost & set(self.node.pods), "the end of the pods")
 
     def evicts(self, name):
         try:
@@ -144,7 +145,7 @@ class Release:
         assert self.settles(3, "installed again, over one old volume")[0] == before[0]
 
     def restarts(self):
-        before = awaited(lambda: self.voters(3), "three members")
+        before = until(lambda: self.voters(3), "three members")
         self.helm("upgrade", "db", CHART, "--reuse-values", "--set", "extraArgs={--metrics=extensive}")
         assert self.settles(3, "rolled") == before
         self.lose(pods=[0, 1, 2])
@@ -155,9 +156,9 @@ class Release:
     def keeps_budget(self):
         evicted = self.pod(1)
         with self.node.turn:
-            awaited(lambda: self.evicts("db-1"), "an eviction")
+            until(lambda: self.evicts("db-1"), "an eviction")
             assert not self.evicts("db-2"), "two of three were evicted"
-        awaited(lambda: self.pod(1) is not evicted, "a new pod")
+        until(lambda: self.pod(1) is not evicted, "a new pod")
         self.settles(3, "one evicted")
 
     def never_founds_again(self):
@@ -166,7 +167,7 @@ class Release:
             self.pod(ordinal).log.unlink()
         self.lose(pods=[0, 1, 2], volumes=[0, 1])
         for ordinal in (0, 1):
-            awaited(lambda: "waiting for a majority" in self.pod(ordinal).log.read_text(), "an empty pod that waits")
+            until(lambda: "waiting for a majority" in self.pod(ordinal).log.read_text(), "an empty pod that waits")
             assert not any(self.pod(ordinal).volumes["data"].iterdir()), "a second cluster was founded"
         self.helm("uninstall", "db")
         assert not self.api("configmaps")["items"], "a hook has outlived the release"
@@ -189,7 +190,7 @@ class Release:
             is_settled = sorted(pod for pod, _, _ in found.values()) == pods == sorted(pod.name for pod in list(self.node.pods.values()) if pod.is_ready)
             return is_settled and all(state == "Up" and regions for _, state, regions in found.values()) and {row[0]: id for id, row in found.items()}
 
-        ids = awaited(settled, f"{count} further stores: {step}")
+        ids = until(settled, f"{count} further stores: {step}")
         self.ctl("raw", "put", step, "kept")
         self.written.add(step)
         assert self.written <= set(self.ctl("raw", "scan").splitlines())
@@ -205,7 +206,7 @@ class Release:
         first = self.scale_stores(2, "grown")
         old = self.pod("store-1")
         self.api("pods/db-store-1", method="DELETE")
-        awaited(lambda: self.pod("store-1") is not old, "a new pod")
+        until(lambda: self.pod("store-1") is not old, "a new pod")
         assert self.stores_settle(2, "a pod restarted") == first, "a restart has retired a store"
         run_block(self.stores_block, self.node.home, KUBECONFIG=self.api.kubeconfig, STORES="0")
         assert not [row for row in self.stores().values() if "store" in row[0] and row[2]], "pods went before their regions"

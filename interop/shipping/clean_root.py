@@ -6,8 +6,11 @@ import re
 import shutil
 from pathlib import Path
 
+from harness.builds import build
+from harness.processes import until
+
 from .packages import block, release
-from .programs import awaited, need, run, run_block, running
+from .programs import need, run, run_block, running
 
 CONFIGURATION = "/etc/quorate/quorate.yaml"
 
@@ -24,7 +27,7 @@ def bootstrap(base):
     unfinished = base.with_name(f"{base.name}.unfinished")
     shutil.rmtree(unfinished, ignore_errors=True)
     unfinished.mkdir(parents=True)
-    run("unshare", "--mount", "mmdebstrap", "--variant=essential", "--include=systemd,passwd", suite, unfinished, mirrors[0], timeout=900)
+    build(base.parent, "unshare", "--mount", "mmdebstrap", "--variant=essential", "--include=systemd,passwd", suite, unfinished, mirrors[0])
     unfinished.rename(base)
 
 
@@ -50,18 +53,18 @@ class Machine:
         status = self.sh(f"cat /proc/{self.unit('MainPID')}/status").splitlines()
         assert {"Seccomp:\t2", "NoNewPrivs:\t1", "CapEff:\t0000000000000000"} <= set(status), status
         assert self.sh("stat --format '%U %a' /var/lib/quorate") == "quorate 700"
-        awaited(lambda: "ready to serve" in self.sh("journalctl --unit quorate"), "the journal")
+        until(lambda: "ready to serve" in self.sh("journalctl --unit quorate"), "the journal")
         self.sh("quorate ctl snapshot save /srv/backup.db; chown quorate /srv/backup.db; quorate ctl defrag")
         print(self.sh("systemd-analyze security quorate").splitlines()[-1], flush=True)
 
     def survives_kill(self):
         self.sh(f"kill -KILL {self.unit('MainPID')}")
-        awaited(lambda: self.unit("NRestarts") == "1" and self.unit("ActiveState") == "active", "a restart")
+        until(lambda: self.unit("NRestarts") == "1" and self.unit("ActiveState") == "active", "a restart")
         self.assert_key_is_served()
 
     def rotates_log(self):
         self.sh("systemctl stop quorate; truncate --size 20M /var/log/quorate/quorate.log; systemctl start quorate")
-        awaited(lambda: self.sh("find /var/log/quorate -name 'quorate-*.log.gz'"), "a rotated log")
+        until(lambda: self.sh("find /var/log/quorate -name 'quorate-*.log.gz'"), "a rotated log")
 
     def assert_refuses_to_found(self):
         self.sh("systemctl start quorate", check=False)
@@ -75,7 +78,7 @@ class Machine:
     def founds_again_when_told(self):
         self.loses_directory()
         # The journal may not learn the unit of a process that ends this soon.
-        advice = awaited(lambda: re.search(r"what you want: (.*)", self.sh("journalctl --identifier quorate")), "advice in the journal")
+        advice = until(lambda: re.search(r"what you want: (.*)", self.sh("journalctl --identifier quorate")), "advice in the journal")
         assert self.sh(f"{advice[1]}; systemctl start quorate; quorate ctl get greeting") == ""
 
     def is_restored(self):
@@ -95,10 +98,10 @@ class Machine:
     def grows(self, number):
         """By a member outside the package, in the same machine."""
         client, peer = f"http://127.0.0.1:{number}2379", f"http://127.0.0.1:{number}2380"
-        awaited(lambda: "added" in self.sh(f"quorate ctl member add n{number} --peer-urls {peer} | tee /root/added", check=False), "a new member")
+        until(lambda: "added" in self.sh(f"quorate ctl member add n{number} --peer-urls {peer} | tee /root/added", check=False), "a new member")
         self.sh(f"systemd-run --property EnvironmentFile=/root/added quorate server --data-dir /root/n{number} "
                 f"--listen-peer-urls {peer} --listen-client-urls {client} --advertise-client-urls {client}")
-        awaited(lambda: re.search(f"n{number},.*false", self.sh("quorate ctl member list")), "a new voter")
+        until(lambda: re.search(f"n{number},.*false", self.sh("quorate ctl member list")), "a new voter")
 
     def rejoins(self):
         """A founder whose cluster has grown, and goes on without it."""
@@ -107,7 +110,7 @@ class Machine:
         member = re.search(r"(\w+), started, default,", self.sh("quorate ctl member list"))[1]
         self.loses_directory()
         replace = f"quorate ctl --endpoints 127.0.0.1:12379 member replace {member}"
-        for name, value in awaited(lambda: re.findall(r'^ETCD_(\w+)="(.*)"', self.sh(replace, check=False), re.MULTILINE), "the replacement"):
+        for name, value in until(lambda: re.findall(r'^ETCD_(\w+)="(.*)"', self.sh(replace, check=False), re.MULTILINE), "the replacement"):
             setting = name.lower().replace("_", "-")
             self.sh(f"sed -i 's|^{setting}: .*|{setting}: {value}|' {CONFIGURATION}")
         self.sh("systemctl start quorate")
@@ -137,9 +140,9 @@ class Machine:
         self.sh("systemctl stop quorate; rm -r /var/lib/quorate; systemctl reset-failed")
         self.sh(f"sed -i -e '/^initial-cluster/d' -e 's|^# tikv-join: .*|tikv-join: {peer}|' -e 's|^# tikv-labels|tikv-labels|' {CONFIGURATION}")
         self.sh(f"echo 'tikv-replicas: 1' >>{CONFIGURATION}; systemctl start quorate; quorate ctl raw put greeting hello; systemctl restart quorate")
-        awaited(lambda: re.search(r"^2, address 127.0.0.1:2379, .*state Up", self.sh("quorate ctl store list"), re.MULTILINE), "the same store")
+        until(lambda: re.search(r"^2, address 127.0.0.1:2379, .*state Up", self.sh("quorate ctl store list"), re.MULTILINE), "the same store")
         self.sh(f"quorate ctl --endpoints {client} store drain 2")
-        awaited(lambda: self.unit("ActiveState") == "inactive", "the end of the drained store")
+        until(lambda: self.unit("ActiveState") == "inactive", "the end of the drained store")
         assert self.sh(f"quorate ctl --endpoints {client} raw get greeting").split() == ["greeting", "hello"]
 
     def stays_down_when_misconfigured(self):
@@ -179,8 +182,8 @@ def check_package(binary, base, home):
     shutil.copytree(home / "packages", root / "root/1")
     release(binary, root / "root/2", "--revision", "2")
     with running(home / "boot.log", "unshare", "--mount", "sh", Path(__file__).with_name("boot.sh"), root) as boot:
-        machine = Machine(awaited(lambda: descendant(boot.pid, "unshare", "systemd-nspawn", "systemd"), "systemd"))
-        awaited(lambda: machine.sh("systemctl is-active multi-user.target", check=False) == "active", "the boot")
+        machine = Machine(until(lambda: descendant(boot.pid, "unshare", "systemd-nspawn", "systemd"), "systemd"))
+        until(lambda: machine.sh("systemctl is-active multi-user.target", check=False) == "active", "the boot")
         machine.lives()
 
 
@@ -199,7 +202,7 @@ def check_image(binary, base, home):
     image = json.loads(run(*buildah, "inspect", "--type", "image", "quorate"))["OCIv1"]["config"]
     apart = ["unshare", "--net", "--pid", "--mount-proc", "--kill-child"]
     with running(home / "member.log", *apart, *buildah, "run", "member", *image["Entrypoint"], *image["Cmd"]) as member:
-        awaited(lambda: "ready to serve" in (home / "member.log").read_text(), "the container")
+        until(lambda: "ready to serve" in (home / "member.log").read_text(), "the container")
         beside = ["nsenter", "--net", "--target", member.pid]
         run(*beside, "ip", "link", "set", "lo", "up")
         run(*beside, binary, "ctl", "put", "greeting", "hello")

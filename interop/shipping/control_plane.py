@@ -6,7 +6,9 @@ import ssl
 
 from secured import certificate
 
-from .programs import awaited, fetch, running
+from harness.processes import until
+
+from .programs import fetch, running
 
 SERVER = "https://127.0.0.1:6443"
 NAMESPACE = "store"
@@ -62,7 +64,7 @@ def control_plane(binary, home):
     with contextlib.ExitStack() as stack:
         stack.enter_context(running(home / "store.log", binary, "server", "--data-dir", home / "store"))
         stack.callback(stack.enter_context(running(home / "apiserver.log", *server)).kill)
-        awaited(lambda: api("/api/v1/namespaces/default/services/kubernetes"), "the API server")
+        until(lambda: api("/api/v1/namespaces/default/services/kubernetes"), "the API server")
         api("/api/v1/namespaces", {"metadata": {"name": NAMESPACE, "labels": {"pod-security.kubernetes.io/enforce": "restricted"}}})
         stack.enter_context(running(home / "controllers.log", *controllers))
         yield api

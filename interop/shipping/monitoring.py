@@ -7,9 +7,10 @@ import signal
 from pathlib import Path
 from urllib.parse import urlencode
 
+from harness.processes import until
 from members import scratch
 
-from .programs import PACKAGING, awaited, fetch, key, need, run, running
+from .programs import PACKAGING, fetch, key, need, run, running
 
 RULES = PACKAGING / "monitoring/alerts.yaml"
 BOARD = json.loads(RULES.with_name("dashboard.json").read_text())
@@ -61,7 +62,7 @@ class Scraped:
         return [fetch(f"http://{member}/v3/kv/{verb}", key("scraped")) for member in self.members for verb in ("put", "range")]
 
     def await_alert(self, name):
-        awaited(lambda: self.has_data(f'ALERTS{{alertname="{name}"}}'), name)
+        until(lambda: self.has_data(f'ALERTS{{alertname="{name}"}}'), name)
 
     def dashboard_has_data(self):
         """With the labels that its legends and variables name."""
@@ -69,7 +70,7 @@ class Scraped:
         queries = [(target["expr"], *re.findall(r"\{\{(\w+)\}\}", target["legendFormat"])) for target in targets]
         for query, *labels in queries + re.findall(r"label_values\((\w+), (\w+)\)", json.dumps(BOARD)):
             filled = query.replace("$job", "quorate").replace("$__rate_interval", "1m")
-            awaited(lambda: self.use() and self.has_data(filled, labels), f"data of {filled} with {labels}")
+            until(lambda: self.use() and self.has_data(filled, labels), f"data of {filled} with {labels}")
         print(f"all {len(queries)} queries of the dashboard have data", flush=True)
 
     def metrics_are_well_formed(self):
@@ -88,7 +89,7 @@ class Scraped:
         for selector in re.findall(r"\w+\{job=.*?\}", RULES.read_text()):
             # The demo has neither quantum keys nor an entropy source.
             if not selector.startswith(("quorate_qkd_", "quorate_entropy_")):
-                awaited(lambda: self.has_data(selector), f"data of {selector}")
+                until(lambda: self.has_data(selector), f"data of {selector}")
 
     def lost_majority_alerts(self, demo):
         paused = [int(pid) for pid in run("pgrep", "--parent", demo.pid).split()[:2]]

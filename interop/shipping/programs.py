@@ -5,7 +5,6 @@ import json
 import os
 import shutil
 import subprocess
-import time
 import traceback
 import urllib.request
 from pathlib import Path
@@ -62,17 +61,6 @@ def running(log, *command, **options):
 
 def show_end(log):
     print(f"--- {log.name}", *(line[:300] for line in log.read_text(errors="replace").splitlines()[-10:]), sep="\n", flush=True)
-
-
-def awaited(find, what):
-    """The first true result of `find`, which may ask a server that is not up yet."""
-    deadline = time.monotonic() + WAIT_SECONDS
-    while True:
-        with contextlib.suppress(OSError):
-            if found := find():
-                return found
-        assert time.monotonic() < deadline, f"waited {WAIT_SECONDS} s for {what}"
-        time.sleep(0.25)
 
 
 def fetch(url, body=None, headers=None, method=None, timeout=30, **options):

@@ -7,9 +7,10 @@ import secrets
 import time
 from pathlib import Path
 
+from harness.processes import member_flags, until
 from members import scratch
 
-from .programs import awaited, fetch, key, run, running
+from .programs import fetch, key, run, running
 
 CALLER = "00f067aa0ba902b7"
 PUT, RANGE = "etcdserverpb.KV/Put", "etcdserverpb.KV/Range"
@@ -47,9 +48,8 @@ class Traced:
     def member(self, i, freezer):
         own = ["--distributed-tracing-sampling-rate=1000000", "--log-format=console"] if i == 0 else []
         return running(
-            self.home / f"n{i}.log", self.binary, "server", "--name", f"n{i}", "--data-dir", self.home / f"n{i}",
-            "--listen-client-urls", self.clients[i], "--advertise-client-urls", self.clients[i],
-            "--listen-peer-urls", self.peers[i], "--initial-advertise-peer-urls", self.peers[i],
+            self.home / f"n{i}.log", self.binary, "server",
+            *member_flags(f"n{i}", self.home / f"n{i}", self.clients[i], self.peers[i]),
             "--initial-cluster", ",".join(f"n{n}={peer}" for n, peer in enumerate(self.peers)),
             "--adaptive-election-timeout=false", "--enable-distributed-tracing", "--distributed-tracing-address", self.collector, *own,
             env=os.environ | {"LD_PRELOAD": str(freezer), "QUAKE_FREEZE": str(self.home / "frozen")})
@@ -70,17 +70,17 @@ class Traced:
         return {span["name"]: span for span in spans if all(span.get(field) == value for field, value in wanted.items())}
 
     def received(self, trace, root=PUT):
-        awaited(lambda: self.spans(traceId=trace, name=root), f"the span {root}")
+        until(lambda: self.spans(traceId=trace, name=root), f"the span {root}")
         return self.spans(traceId=trace)
 
     def serves_without_collector(self):
         for client in self.clients:
-            awaited(lambda: fetch(f"{client}/readyz"), "a member")
+            until(lambda: fetch(f"{client}/readyz"), "a member")
         self.call(1, "put")
-        awaited(lambda: self.counted(1, "dropped") == 7, "dropped spans")
+        until(lambda: self.counted(1, "dropped") == 7, "dropped spans")
 
     def follows_callers(self):
-        awaited(lambda: self.call(0, "range") and self.counted(0, "exported"), "the collector")
+        until(lambda: self.call(0, "range") and self.counted(0, "exported"), "the collector")
         unsampled = self.call(0, "put", flags="00")
         for i in range(3):
             before, trace, after = time.time_ns(), self.call(i, "put"), time.time_ns()
@@ -98,7 +98,7 @@ class Traced:
         self.received(self.call(1, "put"))
         assert not self.spans(parentSpanId=None), "a call was sampled at the rate 0"
         run(self.binary, "ctl", "--endpoints", self.clients[0], "put", "secret", "")
-        root = awaited(lambda: self.spans(parentSpanId=None, name=PUT), "a sampled call")[PUT]
+        root = until(lambda: self.spans(parentSpanId=None, name=PUT), "a sampled call")[PUT]
         assert_shape(self.received(root["traceId"]), WRITE)
 
     def shows_hung_disk(self):
@@ -147,7 +147,7 @@ def check(binary, collector, freezer, port, otelcol):
         traced.follows_callers()
         traced.samples_by_rate()
         traced.shows_hung_disk()
-        last = awaited(lambda: traced.call(1, "put"), "a put after the disks are back")
+        last = until(lambda: traced.call(1, "put"), "a put after the disks are back")
         members[1].terminate()
         members[1].wait()
         traced.received(last)

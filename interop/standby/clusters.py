@@ -4,11 +4,12 @@ import contextlib
 import http.client
 import json
 import subprocess
-import time
 import urllib.request
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Any, Self
+
+from harness.processes import listen_flags, spawn, until
 
 WAIT_SECONDS = 60
 # The entries that etcd 3.4 keeps behind a snapshot; later releases have a flag.
@@ -19,13 +20,6 @@ Json = dict[str, Any]
 
 def encoded(text: str) -> str:
     return base64.b64encode(text.encode()).decode()
-
-
-def until(what: str, holds: Callable[[], object]) -> None:
-    deadline = time.monotonic() + WAIT_SECONDS
-    while not holds():
-        assert time.monotonic() < deadline, f"timed out: {what}"
-        time.sleep(0.2)
 
 
 class Clusters:
@@ -73,11 +67,10 @@ class Clusters:
                 side, tls = self.standbys, "standby"
             line = [*own, f"--name=n{member}", f"--data-dir=n{member}", "--bcrypt-cost=4", "--strict-reconfig-check=false",
                     f"--{tls}-cert-file=peer.pem", f"--{tls}-key-file=peer.key", f"--{tls}-trusted-ca-file=ca.pem",
-                    f"--listen-client-urls={self.url(member)}", f"--advertise-client-urls={self.url(member)}",
-                    f"--listen-peer-urls={self.peer_url(member)}", f"--initial-advertise-peer-urls={self.peer_url(member)}",
+                    *listen_flags(self.url(member), self.peer_url(member)),
+                    f"--initial-advertise-peer-urls={self.peer_url(member)}",
                     "--initial-cluster=" + ",".join(f"n{other}={self.peer_url(other)}" for other in side), *flags]
-            with open(self.home / f"n{member}.log", "ab") as log:
-                self.running[member] = subprocess.Popen(line, cwd=self.home, stdout=log, stderr=log)
+            self.running[member] = spawn(line, self.home / f"n{member}.log", cwd=self.home)
 
     def kill(self, members: Iterable[int]) -> None:
         for member in members:
@@ -113,7 +106,7 @@ class Clusters:
             return "code" not in answers[-1]
 
         try:
-            until(f"{path} at n{member}", succeeds)
+            until(succeeds, f"{path} at n{member}")
         except AssertionError as error:
             raise AssertionError(error, answers[-1]) from None
         return answers[-1]
@@ -139,7 +132,7 @@ class Clusters:
             found.extend(member for member in side if self.metric(member, "etcd_server_is_leader"))
             return bool(found)
 
-        until("a leader", is_found)
+        until(is_found, "a leader")
         return found[0]
 
     def source_index(self) -> int:

@@ -2,7 +2,9 @@
 import shutil
 import subprocess
 
-from .clusters import WAIT_SECONDS, Clusters, encoded, until
+from harness.processes import listen_flags, until
+
+from .clusters import WAIT_SECONDS, Clusters, encoded
 from .stories import Load
 
 
@@ -13,7 +15,7 @@ def mistakes(both: Clusters, _: Load) -> None:
         return both.ctl("standby", "take-over", "--own-addresses", *flags)
 
     def await_agreement() -> None:
-        until("agreement", lambda: ": agrees" in both.ctl("standby", "status", "--compare"))
+        until(lambda: ": agrees" in both.ctl("standby", "status", "--compare"), "agreement")
 
     # The command finds nothing at the URL that etcd advertises, but the standby still follows.
     both.start([0], f"--advertise-client-urls=http://127.0.0.1:{both.ports[0] + 2}")
@@ -32,7 +34,7 @@ def mistakes(both: Clusters, _: Load) -> None:
     both.must(standby, "maintenance/alarm", action="DEACTIVATE", **alarm)
 
     # etcd is unfenced by hand, where the standby does not see it.
-    until("the last stage", lambda: "--stop-hook failed" in take_over("--stop-hook=false"))
+    until(lambda: "--stop-hook failed" in take_over("--stop-hook=false"), "the last stage")
     both.kill([standby])
     both.must(0, "cluster/member/remove", ID=learner)
     (fence,) = both.must(0, "maintenance/alarm")["alarms"]
@@ -40,7 +42,7 @@ def mistakes(both: Clusters, _: Load) -> None:
     both.must(0, "kv/put", key=encoded("later"))
     both.start([standby])
     both.leader([standby])
-    until("the refusal", lambda: "fence was cleared" in take_over("--stop-hook=false"))
+    until(lambda: "fence was cleared" in take_over("--stop-hook=false"), "the refusal")
 
     # A backup has no record of the standby, so what is restored from it would be an ordinary cluster.
     assert "Snapshot saved" in both.ctl("snapshot", "save", str(both.home / "standby.db"))
@@ -51,6 +53,6 @@ def mistakes(both: Clusters, _: Load) -> None:
     both.start([standby])
     assert both.running[standby].wait(WAIT_SECONDS) != 0 and both.logged([standby], "remove the --standby-* flags")
     del both.running[standby]
-    urls = [f"--listen-client-urls={both.url(standby)}", f"--advertise-client-urls={both.url(standby)}", f"--listen-peer-urls={both.peer_url(standby)}"]
+    urls = listen_flags(both.url(standby), both.peer_url(standby))
     line = [str(both.quorate), "server", *identity, *urls, f"--listen-takeover-urls={both.url(0)}"]
     assert b"move them to --listen-client-urls" in subprocess.run(line, cwd=both.home, check=False, capture_output=True, timeout=WAIT_SECONDS).stderr

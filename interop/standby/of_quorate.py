@@ -3,7 +3,9 @@ import shutil
 import subprocess
 from collections.abc import Iterable
 
-from .clusters import Clusters, encoded, until
+from harness.processes import listen_flags, spawn, until
+
+from .clusters import Clusters, encoded
 from .stories import Load, agree
 
 FEED_BUFFER_BYTES = 1 << 20
@@ -25,10 +27,9 @@ class QuorateClusters(Clusters):
             own = [f"--standby-of-quorate={self.url(0)}", "--standby-credentials-file=root.txt"]
             if member in self.sources:
                 own = [f"--feed-buffer-bytes={FEED_BUFFER_BYTES}"]
-            line = [str(self.quorate), "server", *own, *flags, *self.identity(member), "--bcrypt-cost=4", f"--listen-peer-urls={self.peer_url(member)}",
-                    f"--listen-client-urls={self.url(member)}", f"--advertise-client-urls={self.url(member)}"]
-            with open(self.home / f"n{member}.log", "ab") as log:
-                self.running[member] = subprocess.Popen(line, cwd=self.home, stdout=log, stderr=log)
+            line = [str(self.quorate), "server", *own, *flags, *self.identity(member), "--bcrypt-cost=4",
+                    *listen_flags(self.url(member), self.peer_url(member))]
+            self.running[member] = spawn(line, self.home / f"n{member}.log", cwd=self.home)
 
 
 def mirror(both: Clusters, load: Load) -> None:
@@ -44,12 +45,12 @@ def mirror(both: Clusters, load: Load) -> None:
     compact()
     load.run(load.entries // 4)
     both.start(both.standbys)
-    until("the refusal", lambda: both.logged(both.standbys, "log in with --standby-credentials-file"))
+    until(lambda: both.logged(both.standbys, "log in with --standby-credentials-file"), "the refusal")
     credentials.write_text("root:secret\n")
     agree(both)
     assert "is a standby" in both.ctl("put", "k", "v")
     compact()
-    until("agreement without a history", lambda: both.ctl("standby", "status", "--compare").count(": agrees") == len(both.sources))
+    until(lambda: both.ctl("standby", "status", "--compare").count(": agrees") == len(both.sources), "agreement without a history")
     with load.running():
         for member in (0, both.leader(both.standbys)):
             load.await_entries(load.entries // 4)
@@ -78,5 +79,5 @@ def mirror(both: Clusters, load: Load) -> None:
     for _ in range(20):
         both.must(0, "kv/put", key=encoded("lost"), value=encoded("another history"))
     both.start(both.standbys)
-    until("the refusal", lambda: "new standby" in both.ctl("standby", "status"))
+    until(lambda: "new standby" in both.ctl("standby", "status"), "the refusal")
     assert "the last copy" in both.ctl("get", "lost", "--consistency=s")

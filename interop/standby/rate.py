@@ -4,7 +4,9 @@ import tempfile
 import time
 from pathlib import Path
 
-from .clusters import Clusters, until
+from harness.processes import until
+
+from .clusters import Clusters
 
 # It keeps up if it needs no snapshot, and has everything this long after the load.
 CATCH_UP_SECONDS_MAX = 1
@@ -24,14 +26,14 @@ def keeps_up(quorate: Path, etcd: Path, port: int, seconds: int) -> bool:
         both.etcd_flags = []
         both.start(both.sources + both.standbys)
         both.add_learner()
-        until("the standby", lambda: revision(both, both.standbys[0]) == revision(both, 0))
+        until(lambda: revision(both, both.standbys[0]) == revision(both, 0), "the standby")
         source, standby, lags = both.leader(both.sources), both.leader(both.standbys), []
         with bench(both, seconds) as load:
             while load.poll() is None:
                 lags.append(max(0, revision(both, source) - revision(both, standby)))
                 time.sleep(0.1)
         ended, last = time.monotonic(), revision(both, source)
-        until("the standby", lambda: revision(both, standby) == last)
+        until(lambda: revision(both, standby) == last, "the standby")
         took, snapshots = time.monotonic() - ended, both.logged(both.standbys, "loaded a base")
         agreeing = both.ctl("standby", "status", "--compare").count(": agrees")
         print(f"revisions={last} lag_revisions_median={sorted(lags)[len(lags) // 2]} lag_revisions_max={max(lags)} caught_up_seconds={took:.2f} {snapshots=} {agreeing=}")

@@ -5,7 +5,9 @@ import subprocess
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from .clusters import WAIT_SECONDS, Clusters, encoded, until
+from harness.processes import until
+
+from .clusters import WAIT_SECONDS, Clusters, encoded
 
 
 class Load:
@@ -30,7 +32,7 @@ class Load:
     def await_entries(self, count: int) -> None:
         end = self.both.source_index() + count
         for step in [*range(end - count, end, 1000), end]:
-            until("entries in etcd's log", lambda step=step: self.both.source_index() >= step)
+            until(lambda step=step: self.both.source_index() >= step, "entries in etcd's log")
 
     def run(self, entries: int) -> None:
         with self.running():
@@ -49,7 +51,7 @@ def until_same(what: str, read: Callable[[int], object], members: list[int]) -> 
         return found.count(found[0]) == len(found)
 
     try:
-        until(what, are_same)
+        until(are_same, what)
     except AssertionError as error:
         raise AssertionError(error, found) from None
 
@@ -72,7 +74,7 @@ def agree(both: Clusters) -> None:
     members = both.sources + both.standbys
     last = both.must(0, "kv/put", key=encoded("last"))["header"]["revision"]
     until_same("revision", state, members)
-    until("agreement", lambda: both.ctl("standby", "status", "--compare").count(": agrees") == len(both.sources))
+    until(lambda: both.ctl("standby", "status", "--compare").count(": agrees") == len(both.sources), "agreement")
     until_same("hash", hash_of, members)
     until_same("users, roles and leases", others, [0, both.standbys[-1]])
 
@@ -110,18 +112,18 @@ def kills(both: Clusters, load: Load) -> None:
     both.start(both.standbys)
     agree(both)
     assert both.logged(both.standbys, "loaded a base") >= 2
-    until("the metric", lambda: both.metric(both.standbys[0], "quorate_standby_members_agreeing") == 3)
+    until(lambda: both.metric(both.standbys[0], "quorate_standby_members_agreeing") == 3, "the metric")
     both.must(both.leader(both.sources), "cluster/member/promote", ID=learner)
-    until("the finding", lambda: "as a voter" in both.ctl("doctor") and both.logged(both.standbys, "was promoted"))
-    until("the refusal", lambda: "promoted standby" in both.ctl("standby", "take-over", "--own-addresses", "--dry-run"))
+    until(lambda: "as a voter" in both.ctl("doctor") and both.logged(both.standbys, "was promoted"), "the finding")
+    until(lambda: "promoted standby" in both.ctl("standby", "take-over", "--own-addresses", "--dry-run"), "the refusal")
     both.must(0, "cluster/member/remove", ID=learner)
-    until("the removal", lambda: "etcd has no member" in both.ctl("standby", "status"))
+    until(lambda: "etcd has no member" in both.ctl("standby", "status"), "the removal")
 
 
 def mishaps(both: Clusters, load: Load) -> None:
     """One member follows one: it has no room, is wiped, cannot write a snapshot, and at last meets an etcd that has started over."""
     def reports(text: str) -> None:
-        until(text, lambda: both.logged(both.standbys, text))
+        until(lambda: both.logged(both.standbys, text), text)
 
     (standby,) = both.standbys
     both.start([0])
@@ -156,5 +158,5 @@ def mishaps(both: Clusters, load: Load) -> None:
     shutil.rmtree(both.home / "n0")
     both.start([0])
     both.add_learner()
-    until("the halt", lambda: "phase: halted" in both.ctl("standby", "status"))
+    until(lambda: "phase: halted" in both.ctl("standby", "status"), "the halt")
     assert both.ctl("get", "last", "--consistency=s").startswith("last")

@@ -4,29 +4,23 @@ import json
 import os
 import re
 import shutil
-import subprocess
 import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
+from harness.builds import BUILD, build
+from harness.processes import until
 from shipping.programs import passes, run
 
 from . import archive, balance, bench, faults, fields, followers, sharing, upgrade, ycsb
-from .cluster import RAW, TXN, Cluster, stores, until
+from .cluster import RAW, TXN, Cluster, stores
 
 HERE = Path(__file__).resolve().parent
-BUILD = HERE.parent / ".build"
 WITHOUT_SHUTDOWN = ("-u", HERE / "python" / "without_shutdown.py")
-BUILD_SECONDS = 1800
 # From `--port`.
 PORT_OFFSET = 200
 
 Results = Iterator[tuple[str, bool]]
-
-
-def build(folder: Path, *command: str | Path) -> str:
-    """Its standard output."""
-    return subprocess.run(command, cwd=folder, check=True, stdout=subprocess.PIPE, text=True, timeout=BUILD_SECONDS).stdout
 
 
 def rust_programs() -> dict[str, Path]:
@@ -130,8 +124,8 @@ def job_go(options: argparse.Namespace) -> Results:
         yield "tikv-go/archive", passes(archive.check_bank, options.binary, [program, "bank"], port, options.region_restores, options.seed)
 
 
-def upgrades(before: Path, options: argparse.Namespace) -> bool:
-    return passes(upgrade.check, before, options.binary, [go_program(), "bank"], options.port + PORT_OFFSET)
+def upgrades(before: Path, level: int, options: argparse.Namespace) -> bool:
+    return passes(upgrade.check, before, level, options.binary, [go_program(), "bank"], options.port + PORT_OFFSET)
 
 
 def archives_beside(before: Path, options: argparse.Namespace) -> bool:

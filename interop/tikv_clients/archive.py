@@ -6,10 +6,11 @@ import time
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
+from harness.processes import until
 from members import scratch
 
 from . import faults
-from .cluster import RAW, WAIT_SECONDS, Cluster, stores, until
+from .cluster import RAW, WAIT_SECONDS, Cluster, stores
 from .upgrade import ctl
 
 EPOCH, MILLISECOND = datetime.fromtimestamp(0, UTC), timedelta(milliseconds=1)

@@ -11,7 +11,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-from shipping.programs import awaited, run
+from harness.processes import until
+from shipping.programs import run
 
 from .cluster import RAW, Cluster, memcomparable, stores
 
@@ -66,7 +67,7 @@ def loaded(client: Path, cluster: Cluster, *flags: str) -> Iterator[Load]:
     line = [client, "load", *flags, cluster.address]
     with open(load.output, "wb") as file, subprocess.Popen(line, stdin=subprocess.PIPE, stdout=file) as process:
         try:
-            awaited(lambda: "done" in load.output.read_text() or process.poll() is not None, "the first operation")
+            until(lambda: "done" in load.output.read_text() or process.poll() is not None, "the first operation")
             yield load
             process.communicate(timeout=120)
         finally:
@@ -119,7 +120,7 @@ def check_growth(binary: Path, client: Path, port: int, scale: Scale) -> None:
                 cluster.split(key(KEYS * part // scale.regions))
             began = time.time()
             joined = cluster.add_stores(3)
-            awaited(lambda: len(counts := replicas_by_store(cluster)) == 6 and max(counts.values()) <= 2 * min(counts.values()),
+            until(lambda: len(counts := replicas_by_store(cluster)) == 6 and max(counts.values()) <= 2 * min(counts.values()),
                     "a share of the replicas on each store")
             grown = time.time()
             print(f"3 to 6 stores in {grown - began:.1f} s, with {sorted(replicas_by_store(cluster).values())} replicas:",

@@ -11,9 +11,10 @@ from pathlib import Path
 from typing import Any
 
 from book import blocks_of_job
+from harness.processes import until
 from shipping.programs import run, run_block
 
-from .cluster import RAW, TXN, Cluster, running, stores, until
+from .cluster import RAW, TXN, Cluster, running, stores
 
 PREFIX = "/quorate-bench/"
 SCHEMES = {"tikv://": RAW, "tikv+txn://": TXN, "tikv+1pc://": TXN}

@@ -5,12 +5,11 @@ import os
 import re
 import subprocess
 import tempfile
-import time
-import urllib.error
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
+from harness.processes import member_flags, spawn, until
 from members import scratch
 from shipping.programs import fetch, show_end
 
@@ -25,21 +24,6 @@ def memcomparable(key: bytes) -> bytes:
     """A key as regions' bounds have it: groups of eight bytes, each followed by 255 less its padding."""
     groups = [key[start:start + 8] for start in range(0, len(key) + 1, 8)]
     return b"".join(group.ljust(8, b"\0") + bytes([247 + len(group)]) for group in groups)
-
-
-def until(is_so: Callable[[], object], what: str) -> None:
-    """Requests that fail count as "not yet": members may be starting, and regions changing."""
-    deadline, last = time.monotonic() + WAIT_SECONDS, ""
-    while True:
-        try:
-            if is_so():
-                return
-        except urllib.error.HTTPError as error:
-            last = f"; the last error: {error.code} {error.read().decode()}"
-        except OSError as error:
-            last = f"; the last error: {error}"
-        assert time.monotonic() < deadline, f"waited {WAIT_SECONDS} s for {what}{last}"
-        time.sleep(0.05)
 
 
 class Cluster:
@@ -63,11 +47,8 @@ class Cluster:
         founders = ",".join(f"n{number}={url}" for number, url in enumerate(self.peers))
         role = ["--initial-cluster", founders] if peer in self.peers else ["--tikv-join", ",".join(self.peers)]
         command = [str(word).replace("{member}", str(member)) for word in self.command]
-        line: list[str | Path] = [*command, "--name", f"n{member}", "--data-dir", self.home / f"n{member}",
-                "--listen-client-urls", client, "--advertise-client-urls", client,
-                "--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer, *role]
-        with open(self.home / f"n{member}.log", "ab") as log:
-            self.processes[member] = subprocess.Popen(line, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+        line = [*command, *member_flags(f"n{member}", self.home / f"n{member}", client, peer), *role]
+        self.processes[member] = spawn(line, self.home / f"n{member}.log")
 
     def add_stores(self, count: int) -> range:
         """Stores that are not etcd members. Answers their numbers."""

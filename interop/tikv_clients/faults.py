@@ -5,7 +5,9 @@ import subprocess
 import time
 from pathlib import Path
 
-from .cluster import TXN, Cluster, stores, until
+from harness.processes import until
+
+from .cluster import TXN, Cluster, stores
 
 # No transaction may take longer, nor may all commits pause for longer. The times are printed; the
 # bound leaves room for a busy machine.

@@ -1,9 +1,10 @@
 """Replica reads and stale reads, on three stores in three zones."""
 from pathlib import Path
 
+from harness.processes import until
 from shipping.programs import run
 
-from .cluster import stores, until
+from .cluster import stores
 
 # The clients read a key on each side of this one.
 BOUNDARY = b"f/2"

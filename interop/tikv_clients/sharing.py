@@ -9,9 +9,10 @@ import subprocess
 from collections.abc import Sequence
 from pathlib import Path
 
+from harness.processes import until
 from shipping.programs import fetch, run
 
-from .cluster import Cluster, stores, until
+from .cluster import Cluster, stores
 
 PREFIX = b"chunks/0/"
 ROUND_SECONDS = 120

@@ -6,7 +6,9 @@ import threading
 from collections.abc import Iterable
 from pathlib import Path
 
-from .cluster import WAIT_SECONDS, Cluster, stores, until
+from harness.processes import until
+
+from .cluster import WAIT_SECONDS, Cluster, stores
 from .faults import account
 
 JOINED = 3
@@ -93,17 +95,20 @@ class Upgrade:
         self.cluster.split(account(number))
         self.cluster.move_leader_replica(account(number))
 
-    def run(self) -> None:
+    def run(self, level: int) -> None:
         self.await_writes("before the upgrade")
         self.roll(self.binary, [0, JOINED])
         self.reshape(100)
         self.roll(self.binary, [1, 2])
         self.reshape(50)
-        self.expect("feature level 4\n", "upgrade", "status")
+        self.expect(f"feature level {level}\n", "upgrade", "status")
         self.roll(self.before, [JOINED, 0])
         self.cluster.merge(account(50), account(100))
         self.roll(self.before, [1, 2])
         self.roll(self.binary, [0, 1, 2])
+        if level == 5:
+            self.roll(self.binary, [JOINED])
+            return
         self.expect("supports level 4 at most", "upgrade", "finalize", "5")
         self.roll(self.binary, [JOINED])
         self.expect("feature level 5\n", "upgrade", "finalize", "5")
@@ -116,7 +121,7 @@ class Upgrade:
         self.roll(self.binary, [0])
 
 
-def check(before: Path, binary: Path, bank: list[str | Path], port: int) -> None:
+def check(before: Path, level: int, binary: Path, bank: list[str | Path], port: int) -> None:
     with stores(before, port) as cluster:
         cluster.add_stores(1)
         upgrade = Upgrade(cluster, before, binary)
@@ -124,7 +129,7 @@ def check(before: Path, binary: Path, bank: list[str | Path], port: int) -> None
         with open(upgrade.bank_output, "wb") as file, subprocess.Popen([*bank, cluster.address], stdin=subprocess.PIPE, stdout=file) as process:
             try:
                 upgrade.raw.start()
-                upgrade.run()
+                upgrade.run(level)
                 process.communicate(timeout=90)
             finally:
                 upgrade.raw.is_over.set()
