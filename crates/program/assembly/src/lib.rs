@@ -29,6 +29,8 @@ mod ports;
 mod process;
 mod regions;
 mod space;
+#[cfg(test)]
+mod tests;
 mod volumes;
 
 pub use quorate_advice_runner::RebuildHook;
