@@ -84,17 +84,17 @@ pub(super) struct Rewriter {
 
 #[derive(Debug)]
 enum State {
-    /// So much of the first words is to come.
+    /// This many bytes of the preface remain.
     Preface(usize),
     /// A frame begins.
     Frame,
-    /// This many bytes of the preface remain.
+    /// This many bytes of a frame pass unchanged.
     Pass(usize),
     /// A header block that continues in the next frame.
     Block { head: Head, block: BytesMut },
 }
 
-/// This many bytes of a frame pass unchanged.
+/// The head of a frame.
 #[derive(Clone, Copy, Debug)]
 struct Head {
     len: usize,
@@ -238,6 +238,7 @@ impl Rewriter {
                 let start = if head.flags & PRIORITY != 0 { PRIORITY_BYTES } else { 0 };
                 let fields = block.get(start..).unwrap_or_default();
                 if ends && header_block::without_authority(fields).is_none() {
+                    log_authority(fields);
                     output.put_slice(frame);
                     return Ok(());
                 }
@@ -307,16 +308,21 @@ fn unpadded(head: Head, payload: &[u8]) -> Option<&[u8]> {
     (block.len() >= least).then_some(block)
 }
 
+/// Logs the authority as Go's HTTP/2 server does under `GODEBUG=http2debug=2`.
+fn log_authority(fields: &[u8]) {
+    if tracing::enabled!(target: HTTP2_DEBUG, Level::TRACE)
+        && let Some(authority) = header_block::authority(fields)
+    {
+        tracing::trace!(target: HTTP2_DEBUG, "http2: decoded hpack field header field \":authority\" = {authority:?}");
+    }
+}
+
 /// Writes a header block in as many frames as it needs. `block` begins with the priority, if there
 /// is one.
 fn put_block(head: Head, block: &[u8], output: &mut BytesMut) {
     let start = if head.flags & PRIORITY != 0 { PRIORITY_BYTES } else { 0 };
     let (priority, fields) = block.split_at_checked(start).unwrap_or((block, &[]));
-    if tracing::enabled!(target: HTTP2_DEBUG, Level::TRACE)
-        && let Some(said) = header_block::authority(fields)
-    {
-        tracing::trace!(target: HTTP2_DEBUG, "http2: decoded hpack field header field \":authority\" = {said:?}");
-    }
+    log_authority(fields);
     let replaced = header_block::without_authority(fields);
     let fields = replaced.as_deref().unwrap_or(fields);
     let mut rest = Buf::chain(priority, fields);
