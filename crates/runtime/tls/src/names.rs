@@ -54,23 +54,33 @@ pub(crate) fn check_address(
     let (_, parsed) = X509Certificate::from_der(certificate).map_err(|_| unreadable())?;
     let names = parsed.subject_alternative_name().map_err(|_| unreadable())?;
     let Some(names) = names else { return Ok(()) };
-    let remote = remote.to_canonical();
+    check_hosts(&names.value.general_names, remote.to_canonical(), is_found_at)
+}
+
+fn check_hosts(
+    names: &[GeneralName<'_>],
+    remote: IpAddr,
+    resolves_to: impl Fn(&str, IpAddr) -> bool,
+) -> Result<(), TlsError> {
     let mut known = Vec::new();
-    for name in &names.value.general_names {
-        let (is_good, name) = if let GeneralName::IPAddress(bytes) = name {
-            let address = address(bytes);
-            (address == Some(remote), address.map(|it| it.to_string()).unwrap_or_default())
-        } else if let GeneralName::DNSName(name) = name {
-            (name.starts_with("*.") || is_found_at(name, remote), (*name).to_owned())
-        } else {
-            continue;
-        };
-        if is_good {
-            return Ok(());
+    let mut hosts = Vec::new();
+    for name in names {
+        if let GeneralName::IPAddress(bytes) = name {
+            let address = address(bytes).map(|it| it.to_canonical());
+            if address == Some(remote) {
+                return Ok(());
+            }
+            known.push(address.map(|it| it.to_string()).unwrap_or_default());
+        } else if let GeneralName::DNSName(host) = name {
+            if host.starts_with("*.") {
+                return Ok(());
+            }
+            known.push((*host).to_owned());
+            hosts.push(*host);
         }
-        known.push(name);
     }
-    if known.is_empty() {
+    // The resolver comes last: a silent name server outlasts the caller's handshake.
+    if known.is_empty() || hosts.into_iter().any(|host| resolves_to(host, remote)) {
         return Ok(());
     }
     Err(TlsError::Elsewhere { good_for: known.join(", "), remote })
@@ -119,4 +129,22 @@ pub fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
     let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
     let name = parsed.subject().iter_common_name().last()?;
     name.as_str().ok().map(str::to_owned)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn resolver_is_asked_only_if_no_address_matches() {
+        let remote = IpAddr::from([10, 0, 0, 1]);
+        let after_a_host = |name| [GeneralName::DNSName("node1"), name];
+        for name in [GeneralName::IPAddress(&[10, 0, 0, 1]), GeneralName::DNSName("*.nodes")] {
+            check_hosts(&after_a_host(name), remote, |host, _| panic!("{host} is resolved"))
+                .unwrap();
+        }
+        let elsewhere = after_a_host(GeneralName::IPAddress(&[10, 0, 0, 2]));
+        check_hosts(&elsewhere, remote, |host, _| host == "node1").unwrap();
+        check_hosts(&elsewhere, remote, |_, _| false).unwrap_err();
+    }
 }
