@@ -9,7 +9,7 @@ use std::{
 
 use socket2::{Domain, SockAddr, Socket, Type};
 
-use crate::{Error, stream::Tls};
+use crate::{Error, canonical_address, listen_tcp, stream::Tls};
 
 /// The timeout for connecting to a local listener.
 const LOCAL_WAIT: Duration = Duration::from_secs(1);
@@ -54,7 +54,7 @@ impl PeerListener {
     pub fn bind(address: &str) -> Result<Self, Error> {
         let bound = match socket_path(address) {
             Some(path) => bind_unix(path),
-            None => TcpListener::bind(place(address)).map(Socket::from),
+            None => listen_tcp(place(address)).map(Socket::from),
         };
         bound
             .map(|socket| Self { socket, security: Security::of(address), is_shared: false })
@@ -66,7 +66,7 @@ impl PeerListener {
     /// # Errors
     /// The address cannot be bound.
     pub fn bind_tcp(address: impl ToSocketAddrs) -> io::Result<Self> {
-        let socket = TcpListener::bind(address)?.into();
+        let socket = listen_tcp(address)?.into();
         Ok(Self { socket, security: Security::Tls, is_shared: false })
     }
 
@@ -75,7 +75,13 @@ impl PeerListener {
         let Ok(local) = self.socket.local_addr() else { return };
         if let Some(local) = local.as_socket() {
             // Connect instead of shutting down: the listener's creator may still be using it.
-            let _ = TcpStream::connect_timeout(&reachable(local), LOCAL_WAIT);
+            if TcpStream::connect_timeout(&reachable(local), LOCAL_WAIT).is_err()
+                && local.ip().is_unspecified()
+            {
+                // Containers often have IPv6 sockets, but no IPv6 loopback address.
+                let ipv4 = (Ipv4Addr::LOCALHOST, local.port()).into();
+                let _ = TcpStream::connect_timeout(&ipv4, LOCAL_WAIT);
+            }
         } else if self.socket.shutdown(std::net::Shutdown::Both).is_err() {
             // Shutdown works even if the socket file is gone, but only on Linux.
             let _ = connect_unix(&local, LOCAL_WAIT);
@@ -141,7 +147,7 @@ pub(crate) fn connect(address: &str, patience: Duration) -> io::Result<Socket> {
 
 /// The remote address of a TCP connection.
 pub(crate) fn remote(socket: &Socket) -> io::Result<Option<SocketAddr>> {
-    Ok(socket.peer_addr()?.as_socket())
+    Ok(socket.peer_addr()?.as_socket().map(canonical_address))
 }
 
 fn connect_unix(address: &SockAddr, patience: Duration) -> io::Result<Socket> {

@@ -61,6 +61,7 @@ mod stats;
 mod store_packet;
 #[cfg_attr(not(feature = "tls"), path = "plain_stream.rs")]
 mod stream;
+mod tcp_listener;
 mod unauthenticated;
 pub mod wire;
 
@@ -83,6 +84,7 @@ pub use refusals::RefusalCount;
 pub use stats::PeerStats;
 pub use store_packet::StorePacket;
 pub use stream::Tls;
+pub use tcp_listener::{canonical_address, listen_tcp};
 
 use crate::{
     address::Security,

@@ -433,5 +433,12 @@ fn addresses<T>(
     let address = |url: &String| {
         read(url).map_err(|problem| format!("invalid value {url:?} for {flag}: {problem}"))
     };
-    urls.iter().map(address).collect()
+    // A wildcard takes IPv6 too, unless an IPv6 listener has its port already.
+    let shares_ipv6_port = |url: &str| {
+        let wildcard = url.split_once("//0.0.0.0:").or_else(|| url.split_once("//:"));
+        wildcard.is_some_and(|(_, port)| urls.iter().any(|it| it.ends_with(&format!("]:{port}"))))
+    };
+    let mut in_binding_order: Vec<_> = urls.iter().collect();
+    in_binding_order.sort_by_key(|url| shares_ipv6_port(url));
+    in_binding_order.into_iter().map(address).collect()
 }

@@ -58,7 +58,7 @@ fn a_member_of_three_as_scripts_start_it() {
     );
     let server = &settings.server;
     let clients: Vec<String> = server.listen_client.iter().map(ToString::to_string).collect();
-    assert_eq!(clients, ["http://0.0.0.0:2479", "http://[::1]:2479", "unix:///run/b.sock"]);
+    assert_eq!(clients, ["http://[::1]:2479", "unix:///run/b.sock", "http://0.0.0.0:2479"]);
     assert_eq!(server.advertise_client_urls, ["http://b.example:2479"]);
     assert_eq!(server.initial_cluster["a"], ["http://a.example:2380"]);
     assert_eq!(server.heartbeat_interval, Duration::from_millis(50));

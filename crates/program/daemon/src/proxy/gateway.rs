@@ -13,7 +13,7 @@ use quorate_dial::Target;
 use quorate_etcd_proxy::gateway::Gateway;
 use quorate_rpc::TransportLimits;
 use quorate_tls::{Tls, TlsConfig};
-use tokio::{net::TcpListener, time::timeout};
+use tokio::time::timeout;
 
 use super::{Addresses, check_no_loop, runtime, stop_signal, without_scheme};
 use crate::server::{descriptors, sd_notify};
@@ -51,7 +51,7 @@ pub(super) fn run(flags: &Flags) -> Result<(), CliError> {
             tracing::warn!(warning, "a setting has no effect");
         }
         let stop = stop_signal()?;
-        let listener = TcpListener::bind(listen).await;
+        let listener = quorate_rpc::server::tcp_listener(listen);
         let listener = listener.with_context(|| format!("cannot listen on {listen}"))?;
         let addresses: Vec<_> = endpoints.iter().map(|it| without_scheme(it).to_owned()).collect();
         let address = listener.local_addr()?;

@@ -146,7 +146,7 @@ fn simulate(arguments: Simulate) -> anyhow::Result<()> {
     let filled = kme.clone();
     thread::Builder::new().name("bb84".into()).spawn(move || filled.keep_filled(link))?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let listener = runtime.block_on(tokio::net::TcpListener::bind(listen));
+    let listener = runtime.block_on(async { quorate_rpc::server::tcp_listener(listen) });
     let listener = listener.with_context(|| format!("listen on {listen}"))?;
     let address = listener.local_addr()?;
     output::line(format_args!(

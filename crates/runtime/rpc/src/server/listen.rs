@@ -14,7 +14,8 @@ use std::{
     time::Duration,
 };
 
-use socket2::{Domain, Protocol, Socket, TcpKeepalive, Type};
+use quorate_net::{canonical_address, listen_tcp};
+use socket2::TcpKeepalive;
 use tokio::{
     net::{TcpListener, UnixListener},
     sync::{mpsc, watch},
@@ -28,9 +29,6 @@ use super::{
     stopped,
 };
 use crate::ListenerRole;
-
-/// The listen backlog.
-const BACKLOG: i32 = 4096;
 
 /// The pause after an accept fails for lack of system resources.
 const NO_ROOM_PAUSE: Duration = Duration::from_millis(50);
@@ -196,7 +194,7 @@ impl Listener {
         let (mut failures, mut refusals) = (LogThrottle::default(), LogThrottle::default());
         while let Some(mut slot) = slots.take().await {
             match listener.next().await {
-                Ok(AcceptedStream::Tcp(_, remote)) if !slot.assign(remote.ip().to_canonical()) => {
+                Ok(AcceptedStream::Tcp(_, remote)) if !slot.assign(remote.ip()) => {
                     if let Some(count) = refusals.due_count(Instant::now()) {
                         tracing::warn!(%remote, count, "connections beyond --max-connections-per-address were closed");
                     }
@@ -238,17 +236,25 @@ impl LogThrottle {
     }
 }
 
+/// Opens a listener on the current runtime, for a server of another protocol.
+///
+/// # Errors
+/// The address cannot be bound.
+pub fn tcp_listener(address: SocketAddr) -> IoResult<TcpListener> {
+    let listener = listen_tcp(address)?;
+    listener.set_nonblocking(true)?;
+    TcpListener::from_std(listener)
+}
+
 fn bind_tcp(
     address: SocketAddr,
     kind: fn(SocketAddr) -> ListenAddress,
 ) -> IoResult<(Bound, ListenAddress)> {
-    let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
-    socket.set_reuse_address(true)?;
-    socket.set_nonblocking(true)?;
-    socket.bind(&address.into())?;
-    socket.listen(BACKLOG)?;
-    let listener: StdTcpListener = socket.into();
-    let bound = listener.local_addr()?;
+    let listener = listen_tcp(address)?;
+    listener.set_nonblocking(true)?;
+    // A dual-stack socket would report `0.0.0.0` as `[::]`.
+    let mut bound = address;
+    bound.set_port(listener.local_addr()?.port());
     Ok((Bound::Tcp(listener), kind(bound)))
 }
 
@@ -280,7 +286,7 @@ impl Accepting {
                 let stream = stream.into_std()?;
                 let keepalive = TcpKeepalive::new().with_time(KEEPALIVE_AFTER);
                 socket2::SockRef::from(&stream).set_tcp_keepalive(&keepalive)?;
-                Ok(AcceptedStream::Tcp(stream, remote))
+                Ok(AcceptedStream::Tcp(stream, canonical_address(remote)))
             }
             Self::Unix(listener) => {
                 Ok(AcceptedStream::Unix(listener.accept().await?.0.into_std()?))

@@ -38,7 +38,7 @@ use self::{
     connection::Server, listen::Listener, router::Router, slots::ConnectionSlots, worker::Worker,
 };
 pub use self::{
-    listen::{ListenAddress, LogThrottle, ParseAddressError},
+    listen::{ListenAddress, LogThrottle, ParseAddressError, tcp_listener},
     tls::ClientSocket,
 };
 use crate::{ClientInfo, ClientTransport, ListenerRole, Service};

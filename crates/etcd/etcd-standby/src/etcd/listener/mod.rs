@@ -85,7 +85,7 @@ pub(super) fn open(
     session: Arc<SessionSlot>,
 ) -> io::Result<()> {
     let named = |error: io::Error| io::Error::new(error.kind(), format!("bind {address}: {error}"));
-    let listener = std::net::TcpListener::bind(address).map_err(named)?;
+    let listener = quorate_net::listen_tcp(address).map_err(named)?;
     listener.set_nonblocking(true)?;
     let listener = TcpListener::from_std(listener)?;
     tokio::spawn(accept(listener, LEARNER_CONNECTIONS_MAX, tls, Routes::new(session)));
