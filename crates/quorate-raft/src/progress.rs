@@ -84,6 +84,12 @@ impl Progress {
         self.missed < MISSED_MAX
     }
 
+    /// Whether the peer keeps up, or lags but replies. A peer that is gone has missed every
+    /// heartbeat, though it may have replied since the last quorum check.
+    pub(crate) fn seems_up(&self) -> bool {
+        self.keeps_up() || (self.recent_active && self.missed < u8::MAX)
+    }
+
     /// Updates `missed` at a heartbeat. `ends` holds the last log index at recent heartbeats. The
     /// peer is compared with the log of one round trip ago, or a little earlier, so a slow link
     /// does not count as lag.

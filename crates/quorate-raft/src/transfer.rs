@@ -8,7 +8,7 @@
 use crate::election::State;
 use crate::machine::{Core, StepContext};
 use crate::progress::Progress;
-use crate::{Message, Mono, Mutant, NodeId, Reject, Role, Verdict};
+use crate::{Message, Mono, Mutant, NodeId, PeerView, Reject, Role, Verdict};
 
 /// A transfer in progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,7 +69,7 @@ impl Core {
         let may_lead =
             |peer: &&Progress| self.quorum.contains(peer.node) && !peer.node.is_witness();
         let voters = lead.peers.iter().filter(may_lead);
-        if let Some(best) = voters.max_by_key(|peer| (peer.recent_active, peer.match_index)) {
+        if let Some(best) = voters.max_by_key(|peer| PeerView::of(peer).successor_rank()) {
             self.send(best.node, Message::TimeoutNow { term: self.term }, ctx);
         }
     }

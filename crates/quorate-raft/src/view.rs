@@ -59,16 +59,47 @@ pub struct PeerView {
     pub recent_active: bool,
 }
 
-impl<'a> View<'a> {
-    /// The progress of a leader's peers, in order of ids. Empty unless this member leads.
-    pub fn peers(&self) -> impl ExactSizeIterator<Item = PeerView> + use<'a> {
-        self.peers.iter().map(|peer| PeerView {
+impl PeerView {
+    pub(crate) fn of(peer: &Progress) -> Self {
+        Self {
             node: peer.node,
             state: peer.state,
             match_index: peer.match_index,
             next_index: peer.next_index,
             recent_active: peer.recent_active,
-        })
+        }
+    }
+
+    /// Whether entries are streamed to the peer. That ends when it is reported unreachable, while
+    /// [`Self::recent_active`] stays set until the next quorum check, which clears it for all peers.
+    pub fn is_replicating(&self) -> bool {
+        self.state == ProgressState::Replicate
+    }
+
+    /// Orders the targets of a leadership transfer: the greatest is the likeliest to take over.
+    pub fn successor_rank(&self) -> impl Ord + use<> {
+        (self.is_replicating(), self.recent_active, self.match_index)
+    }
+}
+
+impl<'a> View<'a> {
+    /// The progress of a leader's peers, in order of ids. Empty unless this member leads.
+    pub fn peers(&self) -> impl ExactSizeIterator<Item = PeerView> + use<'a> {
+        self.peers.iter().map(PeerView::of)
+    }
+
+    /// The voter to which this leader should hand over, if any seems to be up. The target of a
+    /// transfer in progress remains the choice until it is unreachable or misses heartbeats.
+    pub fn successor(&self) -> Option<NodeId> {
+        let may_lead = |node: NodeId| self.membership.voters.contains(&node) && !node.is_witness();
+        let able = self.peers.iter().filter(|peer| may_lead(peer.node) && peer.seems_up());
+        let best = able.max_by_key(|peer| {
+            let view = PeerView::of(peer);
+            let is_sound = view.is_replicating() && peer.keeps_up();
+            let is_chosen = self.transferee == Some(peer.node);
+            (is_sound, is_sound && is_chosen, peer.missed == 0, view.successor_rank())
+        });
+        best.map(|peer| peer.node)
     }
 }
 

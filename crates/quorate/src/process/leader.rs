@@ -141,7 +141,9 @@ fn plan(process: Arc<Process>, group: Arc<Group>, from: Membership, targets: Vec
             let id = group.replica.group;
             let may_lead = |node: &NodeId| {
                 let is_open = id == SYSTEM_GROUP || process.may_have_open(*node, id);
-                is_open && ready.contains(node) && !node.is_witness()
+                let is_reachable =
+                    seen.peers.iter().any(|it| it.node == *node && it.is_replicating());
+                is_open && is_reachable && ready.contains(node) && !node.is_witness()
             };
             if !group.is_open() {
                 // This leader would soon refuse all proposals.

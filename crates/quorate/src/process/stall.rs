@@ -59,10 +59,11 @@ pub(super) fn tend(group: &Arc<Group>) {
     let (replica, me) = (Arc::clone(&group.replica), host.identity.me);
     let hand_over = move |seen: Result<Inspection, _>| {
         let Ok(Inspection { peers, voters, .. }) = seen else { return };
-        let active = peers.iter().filter(|peer| peer.recent_active).map(|peer| peer.node);
-        let able = active.filter(|node| *node != me && voters.contains(node) && !node.is_witness());
+        let may_lead = |node| node != me && voters.contains(&node) && !node.is_witness();
+        let able = peers.iter().filter(|peer| peer.is_replicating() && may_lead(peer.node));
         // The next voter in a ring, so that two hung members do not take turns.
-        if let Some(to) = able.min_by_key(|node| node.0.wrapping_sub(me.0)) {
+        let next = able.min_by_key(|peer| (!peer.recent_active, peer.node.0.wrapping_sub(me.0)));
+        if let Some(to) = next.map(|peer| peer.node) {
             tracing::warn!(group = replica.group.0, "the state machine hangs: handing over");
             replica.transfer_leader(to);
         }

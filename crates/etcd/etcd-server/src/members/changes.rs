@@ -252,11 +252,12 @@ impl Learners {
     }
 }
 
-/// The voter that was heard recently and has the longest log.
+/// The voter that is the likeliest to take over.
 pub(crate) fn successor(seen: &Inspection) -> Option<NodeId> {
     let may_lead = |node: NodeId| seen.voters.contains(&node) && !node.is_witness();
-    let able = |peer: &&PeerView| peer.recent_active && may_lead(peer.node);
-    Some(seen.peers.iter().filter(able).max_by_key(|peer| peer.match_index)?.node)
+    let able =
+        |peer: &&PeerView| (peer.is_replicating() || peer.recent_active) && may_lead(peer.node);
+    Some(seen.peers.iter().filter(able).max_by_key(|peer| peer.successor_rank())?.node)
 }
 
 fn plan(

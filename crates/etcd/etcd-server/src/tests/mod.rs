@@ -5,6 +5,7 @@ mod backups;
 mod callers;
 mod directories;
 mod flight;
+mod hand_over;
 mod held;
 mod install;
 mod install_crashes;

@@ -275,6 +275,9 @@ impl RaftLoop {
         if self.node.next_deadline().is_some_and(|deadline| deadline <= now) {
             self.step(now, NodeEvent::Wake);
         }
+        if self.end_at.is_some() {
+            self.transfer_leaderships(now);
+        }
         self.node.finish(now, &mut self.log, &mut self.effects);
         Ok(())
     }

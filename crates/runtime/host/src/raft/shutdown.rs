@@ -7,7 +7,7 @@ use std::{
 };
 
 use quorate_node::NodeEvent;
-use quorate_raft::{Broken, GroupId, Mono, NodeId, Role};
+use quorate_raft::{Broken, GroupId, Mono, Role};
 
 use super::RaftLoop;
 use crate::{
@@ -27,27 +27,36 @@ impl RaftLoop {
     /// timeout.
     pub(super) fn begin_to_stop(&mut self, now: Mono) {
         let wait_ns = nanoseconds(self.host.config.election_timeout);
-        self.end_at = Some(now.after(wait_ns));
-        let successor = |group: &GroupId| {
-            let leads = self.node.role(*group) == Some(Role::Leader);
-            let view = leads.then(|| self.node.view(*group)).flatten()?;
-            let may_lead = |node: NodeId| view.membership.is_voter(node) && !node.is_witness();
-            let up = view.peers().filter(|peer| peer.recent_active && may_lead(peer.node));
-            Some((*group, up.max_by_key(|peer| peer.match_index)?.node))
-        };
-        let successors: Vec<_> = self.replicas.keys().filter_map(successor).collect();
-        if successors.is_empty() {
+        self.end_at = Some(if self.leads_any_group() { now.after(wait_ns) } else { now });
+    }
+
+    /// Transfers the leadership of each group. It runs in every round of a stop, since the first
+    /// choice may have stopped too. Without a successor there is nothing to wait for.
+    pub(super) fn transfer_leaderships(&mut self, now: Mono) {
+        let leads = |group: &&GroupId| self.node.role(**group) == Some(Role::Leader);
+        let led: Vec<_> = self.replicas.keys().filter(leads).copied().collect();
+        let mut has_successor = false;
+        for &group in &led {
+            let Some(view) = self.node.view(group) else { continue };
+            let Some(to) = view.successor() else { continue };
+            has_successor = true;
+            if view.transferee != Some(to) {
+                self.step(now, NodeEvent::TransferLeader { group, to });
+            }
+        }
+        // A former leader stays until its vote for the successor is durable, and so is sent.
+        if !has_successor && !led.is_empty() {
             self.end_at = Some(now);
         }
-        for (group, to) in successors {
-            self.step(now, NodeEvent::TransferLeader { group, to });
-        }
+    }
+
+    fn leads_any_group(&self) -> bool {
+        self.replicas.keys().any(|group| self.node.role(*group) == Some(Role::Leader))
     }
 
     /// Whether this node leads no group and all its records are durable.
     pub(super) fn can_stop_now(&self) -> bool {
-        let leads = |group: &GroupId| self.node.role(*group) == Some(Role::Leader);
-        self.log.is_idle() && !self.replicas.keys().any(leads)
+        self.log.is_idle() && !self.leads_any_group()
     }
 
     /// Ends the loop after a failure. Proposals fail too, since nothing would time them out. All
