@@ -322,11 +322,11 @@ def check_modes(scene: Scene) -> None:
     line = [*members[0].line, *members[0].flags]
     keys = ["--trusted-root-file=pki/root.pub", "--signing-key-file=pki/members/m0/signing.key", "--signing-cert-file=pki/members/m0/signing.crt"]
     for mode in ("accountable", "bft"):
-        scene.refuses(f"--archive-to is not supported with --consensus {mode}", *line, f"--consensus={mode}", *keys)
-    scene.refuses("--archive-to is not supported on a site", *line, f"--site-parent=edge=http://127.0.0.1:{members[1].port}")
+        scene.refuses(f"--archive-to does not work with --consensus {mode}", *line, f"--consensus={mode}", *keys)
+    scene.refuses("--archive-to does not work with --site-parent", *line, f"--site-parent=edge=http://127.0.0.1:{members[1].port}")
     [parent] = serve(scene.cluster("p", 1, "--archive-to=modes", OFTEN))
-    until(lambda: parent.ctl("site", "add", "edge", "--insecure"), "no site is added")
-    parent.await_finding("not supported in a cluster with sites")
+    add = ["ctl", f"--endpoints=127.0.0.1:{parent.port}", "site", "add", "edge", "--insecure"]
+    until(lambda: "--archive-to does not work with" in scene.attempt(*add).stderr, "the site is not refused")
     parent.kill()
 
 

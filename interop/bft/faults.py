@@ -114,7 +114,7 @@ def crashes(cluster: Cluster) -> None:
     cluster.write(50)
     cluster.refuses_start(cluster.line(leader, signs=False), "holds a member of --consensus bft")
     cluster.refuses_start(cluster.line(leader, directory="empty"), "this member has served before")
-    cluster.refuses_start([*cluster.line(leader), "--tikv"], "--tikv is not served with --consensus bft")
+    cluster.refuses_start([*cluster.line(leader), "--tikv"], "--tikv does not work with --consensus bft")
     cluster.ctl(f"snapshot save {cluster.home}/backup.db", next(iter(cluster.running)))
     restore = [str(cluster.binary), "snapshot", "restore", f"{cluster.home}/backup.db", f"--data-dir={cluster.home}/raft"]
     subprocess.run(restore, check=True, capture_output=True)

@@ -43,6 +43,9 @@ mod error_codes;
 #[path = "programs/fake_etcd.rs"]
 mod fake_etcd;
 #[cfg(test)]
+#[path = "programs/features.rs"]
+mod features;
+#[cfg(test)]
 #[path = "programs/invariants.rs"]
 mod invariants;
 #[cfg(test)]

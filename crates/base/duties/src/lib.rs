@@ -14,6 +14,7 @@
 //! | `changes` | which findings are new, for the log |
 //! | `task` | [`BackgroundTask`], the subsystem of work that keeps no data |
 //! | [`codes`] | every code, by topic |
+//! | `features` | the optional features, and which of them do not combine |
 //! | `disk` | the reserve of a disk, and when growth stops |
 //! | `safety` | [`check_step`], which decides whether a replica may be added, removed or lost |
 //!
@@ -23,6 +24,7 @@ mod changes;
 mod clocks;
 pub mod codes;
 mod disk;
+mod features;
 mod finding;
 mod process;
 mod quorum;
@@ -34,6 +36,7 @@ mod task;
 pub use changes::{FindingChange, FindingChanges};
 pub use clocks::{ClockJumps, ClockOffset, clock_skew};
 pub use disk::{DiskLevel, DiskRoom, DiskUser, shrink_factor};
+pub use features::{FEATURE_CONFLICTS, Feature, FeatureConflict, Features};
 pub use finding::{FindingCode, HealthFinding, HealthReport, Severity, span_text};
 pub use process::{HEALTH_CALL, HEALTH_CODES_CALL, ListedMember, ProcessHealth};
 pub use quorum::{QuorumMember, QuorumView};

@@ -2,13 +2,17 @@
 
 use std::{
     fmt::Debug,
-    sync::OnceLock,
+    sync::{
+        OnceLock,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::{Duration, SystemTime},
 };
 
 use parking_lot::{Mutex, MutexGuard};
+use quorate_duties::{Feature, Features};
 use quorate_etcd_kv::{
-    ApplyOutput, Committed,
+    ApplyOutput, Committed, ReadError, Reader,
     feed::{FeedBuffer, FeedMiss, FeedOutcome, FeedPosition, FeedReply, FeedRequest, FeedSlice},
 };
 use tokio::{
@@ -29,6 +33,7 @@ const WAIT_MAX: Duration = Duration::from_secs(30);
 pub struct Feed {
     buffer: Mutex<FeedBuffer>,
     advanced: Notify,
+    has_served_standby: AtomicBool,
     clock: OnceLock<Box<dyn FeedClock>>,
 }
 
@@ -45,7 +50,18 @@ impl Feed {
             buffer: Mutex::new(FeedBuffer::new(head, bytes_max)),
             advanced: Notify::new(),
             clock: OnceLock::new(),
+            has_served_standby: AtomicBool::new(false),
         }
+    }
+
+    /// Notes that a standby was served.
+    pub fn note_standby(&self) {
+        self.has_served_standby.store(true, Relaxed);
+    }
+
+    /// Whether a standby was served since the last call.
+    pub fn take_standby_note(&self) -> bool {
+        self.has_served_standby.swap(false, Relaxed)
     }
 
     /// Replaces the system's clock. Call it before the apply side is driven.
@@ -91,6 +107,18 @@ impl Feed {
     }
 }
 
+/// The features that a cluster's state records, whatever the flags of its members.
+///
+/// # Errors
+/// The state cannot be read.
+pub fn stored_features(reader: &Reader) -> Result<Features, ReadError> {
+    Ok(Features::default()
+        .set(Feature::Site, reader.is_site()?)
+        .set(Feature::Parent, reader.is_parent()?)
+        .set(Feature::Standby, reader.standby_refusal().is_some())
+        .set(Feature::Regions, reader.store_table()?.is_some()))
+}
+
 /// Returns the changes after a position. A reply without news is confirmed by a quorum.
 pub async fn read(front: &Front, request: FeedRequest) -> Result<FeedReply, Status> {
     let other_mode = || Status::failed_precondition("the feed needs --consensus raft");
@@ -114,8 +142,14 @@ pub async fn read(front: &Front, request: FeedRequest) -> Result<FeedReply, Stat
     }
     front.check_token()?;
     let reader = front.permitted(|access| access.root()).map_err(ServerError::from)?;
+    let features = stored_features(&reader).map_err(ServerError::from)?;
+    if features.admit(Feature::StandbySource).is_ok() {
+        feed.note_standby();
+    }
     let (outcome, slice) = match slice {
-        _ if reader.has_sites() => (FeedOutcome::Sites, None),
+        _ if features.has(Feature::Site) || features.has(Feature::Parent) => {
+            (FeedOutcome::Sites, None)
+        }
         Ok(slice) => (FeedOutcome::Changes, slice),
         Err(FeedMiss::Gone) => (FeedOutcome::Gone, None),
         Err(FeedMiss::Ahead | FeedMiss::Diverged) => (FeedOutcome::Diverged, None),
@@ -123,6 +157,6 @@ pub async fn read(front: &Front, request: FeedRequest) -> Result<FeedReply, Stat
     let batch = slice.map(FeedSlice::into_batch).transpose();
     let batch = batch.map_err(|error| Status::internal(error.to_string()))?;
     let cluster_id = front.backend.identity().cluster_id;
-    let has_stores = reader.store_table().map_err(ServerError::from)?.is_some();
+    let has_stores = features.has(Feature::Regions);
     Ok(FeedReply { cluster_id, outcome: outcome.into(), head, batch, has_stores })
 }

@@ -49,6 +49,7 @@ mod read_view;
 mod reader;
 mod run;
 mod schema;
+mod site_role;
 mod sites;
 pub mod standby;
 mod state_check;

@@ -21,7 +21,7 @@ use crate::maintenance::{
     CorruptionMonitor, SpaceMonitor, TroughWait, file_compaction, space_alarm,
 };
 use crate::members::{MembersMonitor, Removed, changes, health_check};
-use crate::shared::Shared;
+use crate::shared::{Shared, standby_seen};
 use crate::{leases, members, new_cluster, readiness};
 
 /// The disk space held for old views, in quotas, above which clients lose them. One whole state
@@ -101,6 +101,7 @@ impl LeaderTasks {
         self.tell_directories();
         self.members_monitor.tick(&self.shared);
         health_check::tick(&self.shared);
+        standby_seen::tick(&self.shared);
         let leads = self.shared.replica.status.leads();
         if let Some(term) = leads {
             self.hand_over_if_damaged();

@@ -73,6 +73,12 @@ pub enum ServerStartError {
     /// A parent or a site was started in accountable mode.
     #[error("{}", crate::shared::account::HAS_SITES)]
     HasSites,
+    /// A flag conflicts with a feature that the cluster uses.
+    #[error("this member's flags do not fit its cluster, so start it as before: {0}")]
+    Conflict(quorate_duties::FeatureConflict),
+    /// The cluster's features cannot be read.
+    #[error("read the cluster's features")]
+    ReadFeatures(#[source] quorate_etcd_kv::ReadError),
     /// The leases cannot be read.
     #[error("read the leases")]
     ReadLeases(#[source] quorate_etcd_kv::ReadError),
@@ -149,6 +155,7 @@ pub fn start_with<T, E: From<ServerStartError>>(
     }
     let mut chain = Chain::load(&store.reader()).map_err(ServerStartError::ReadChain)?;
     chain.publish(&shared);
+    check_features(&shared)?;
     let machine = KvMachine::new(Arc::clone(&shared), store, dir, chain);
     opening.add(&replica, machine.applied(), installed, group);
     let further = open(&mut opening)?;
@@ -164,6 +171,16 @@ pub fn start_with<T, E: From<ServerStartError>>(
     };
     started.handle.register_duties();
     Ok((started, further))
+}
+
+/// Refuses flags that would have no effect in this cluster, or would end one of its features.
+fn check_features(shared: &Shared) -> Result<(), ServerStartError> {
+    // A cluster that is accountable already has no other mode to go back to.
+    if shared.account.registry.lock().is_some() {
+        return Ok(());
+    }
+    let in_use = shared.cluster_features().map_err(ServerStartError::ReadFeatures)?;
+    shared.configured_features().check_beside(in_use).map_err(ServerStartError::Conflict)
 }
 
 fn host_config(config: &ServerConfig) -> HostConfig {
@@ -258,6 +275,7 @@ fn share(
     }
     Ok(Shared {
         feed,
+        standby_seen: crate::shared::standby_seen::StandbySeen::load(&host),
         host,
         replica: Arc::clone(replica),
         pending,

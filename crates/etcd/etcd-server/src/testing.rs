@@ -315,6 +315,11 @@ impl Cluster {
         self.members[number] = self.start(number);
     }
 
+    /// The settings of a member's next start.
+    pub(crate) fn config_mut(&mut self, number: usize) -> &mut ServerConfig {
+        &mut self.configs[number]
+    }
+
     /// Kills a process and restarts it on its directory as the member that replaced it.
     pub(crate) fn go_on_as(&mut self, number: usize, successor: Identity) {
         self.disks[number].crash(CrashStyle::KeepAll, 0);
@@ -408,6 +413,11 @@ impl Cluster {
     /// How much time has passed.
     pub(crate) fn now_ms(&self) -> u64 {
         self.now.load(SeqCst) / MS
+    }
+
+    /// Moves the clock ahead while no member runs.
+    pub(crate) fn skip(&self, time: std::time::Duration) {
+        self.now.fetch_add(quorate_host::nanoseconds(time), SeqCst);
     }
 
     /// Lets time pass.

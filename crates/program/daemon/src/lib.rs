@@ -61,7 +61,7 @@ fn run_mode(settings: &flags::Settings) -> anyhow::Result<()> {
     let flags::Settings { server, join_urls, tls, console, traces, .. } = settings;
     match &settings.consensus {
         Consensus::Accountable(keys) => {
-            server::accountable::check_settings(server, join_urls)?;
+            server::accountable::check_settings(server)?;
             let server =
                 &quorate_etcd_server::ServerConfig { is_accountable: true, ..server.clone() };
             server::run(server, join_urls, tls, Some(keys), console.as_deref(), traces)

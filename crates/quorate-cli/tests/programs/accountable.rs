@@ -153,9 +153,9 @@ fn accountable_member_is_refused_by_a_plain_cluster_and_refuses_regions() {
     let keys = "--signing-key-file pki/members/c/signing.key --signing-cert-file pki/members/c/signing.crt";
     let third =
         format!("{} --consensus accountable {keys} --trusted-root-file pki/root.pub", line(2, "c"));
-    check(home, &format!("{third} --tikv"), 1, "regions are not signed");
+    check(home, &format!("{third} --tikv"), 2, "regions are not signed");
     let site = format!("{third} --site-parent s=http://127.0.0.1:1");
-    check(home, &site, 1, "--site-parent does not work with --consensus accountable");
+    check(home, &site, 2, "--site-parent does not work with --consensus accountable");
     check(home, &format!("{third} --max-request-bytes 16777217"), 1, "at most 16777216");
     check(home, &third, 1, "this cluster runs --consensus raft");
     wait_for(&url(0, 0), &["audit", "status"], "Mode: raft");

@@ -5,7 +5,7 @@ use std::{fs, path::Path};
 use rustix::process::Signal;
 use serde_json::{Map, Value};
 
-use crate::process::{Program, ctl_at_last, free_ports, text, wait_logged};
+use crate::process::{Program, ctl_at_last, free_ports, quorate, text, wait_logged};
 
 /// Checks the lines of one log. `members` are hexadecimal ids, each with all its valid names.
 pub(crate) fn check_lines(log: &str, members: &[(String, Vec<String>)]) {
@@ -143,4 +143,22 @@ fn through_elections_and_changes_of_members_no_line_has_rust_or_a_bare_id() {
     for wanted in ["lost connection to peer", "member promote", "was removed from its", &removed] {
         assert!(logs.concat().contains(wanted), "no {wanted:?}");
     }
+}
+
+/// etcd's `TestAuthority` waits for this line.
+#[test]
+fn http2_debugging_logs_a_valid_authority() {
+    let home = tempfile::tempdir().unwrap();
+    let port = free_ports();
+    let line = format!(
+        "server --log-outputs=log --listen-client-urls=http://127.0.0.1:{port} \
+         --advertise-client-urls=http://127.0.0.1:{port} --listen-peer-urls=http://127.0.0.1:{}",
+        port + 1
+    );
+    let mut server = quorate();
+    server.current_dir(&home).env("GODEBUG", "http2debug=2").args(line.split(' '));
+    let _server = Program::spawn(&mut server);
+    ctl_at_last(&format!("127.0.0.1:{port}"), &["get", "key"]);
+    let wanted = format!(r#"header field ":authority" = "127.0.0.1:{port}""#);
+    wait_logged(&home.path().join("log"), &wanted);
 }

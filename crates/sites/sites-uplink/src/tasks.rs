@@ -135,8 +135,10 @@ impl SiteDriver {
                 ..Default::default()
             };
             return match self.commit(None, SiteChange::Join(enrolment)).await {
-                // The feature level is too low, as after a restore.
-                Err(error @ ServerError::Sites(..)) if self.handle.serves() => {
+                // The feature level is too low, as after a restore, or another feature is in the way.
+                Err(error @ (ServerError::Sites(..) | ServerError::Refused(_)))
+                    if self.handle.serves() =>
+                {
                     Err(failure(LinkFault::Refused, error.to_string()))
                 }
                 result => outcome_of(result, LinkFault::Refused),

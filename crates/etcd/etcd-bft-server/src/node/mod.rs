@@ -116,17 +116,7 @@ impl BftNode {
     /// # Errors
     /// The first such flag, by name.
     pub fn check(config: &ServerConfig) -> Result<()> {
-        let checks = config.corruption_checks;
-        for (is_set, flag) in [
-            (config.tikv.is_enabled, "--tikv"),
-            (config.forces_new_cluster, "--force-new-cluster"),
-            (config.uplink.is_some(), "--site-parent"),
-            (config.read_leases, "--read-leases"),
-            (!matches!(config.advice.as_str(), "" | "off"), "--advice"),
-            (!checks.history_interval.is_zero(), "--corrupt-check-time"),
-        ] {
-            ensure!(!is_set, "{flag} is not served with --consensus bft");
-        }
+        config.features().admit(quorate_duties::Feature::Bft)?;
         let most = REQUEST_BYTES_MAX - REQUEST_OVERHEAD_BYTES;
         let fits = config.max_request_bytes as usize <= most;
         ensure!(fits, "with --consensus bft, --max-request-bytes is at most {most}");

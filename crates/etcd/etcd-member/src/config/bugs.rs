@@ -18,6 +18,8 @@ pub enum Bug {
     RevocationUnbound,
     /// Leases are not read again from a snapshot that was installed.
     LeasesNotReloaded,
+    /// A cluster gets its first site whatever other features it has.
+    FeaturesUnchecked,
     /// A request is refused at once while there is no leader.
     RefusedWithoutLeader,
     /// A member that considers itself leader answers linearizable reads without confirming its

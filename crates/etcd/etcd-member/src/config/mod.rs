@@ -9,6 +9,7 @@ mod breaks;
 mod bugs;
 mod disk;
 mod engine;
+mod features;
 mod lower_limits;
 mod settings;
 

@@ -20,9 +20,6 @@ use crate::screen::commands::{Guarded, REWRITTEN_BYTES_MAX, SCREENED_OPERATIONS_
 use crate::shared::account::{ChainObserver, RUNS_ACCOUNTABLE};
 use crate::shared::{certified, server_error};
 
-pub(super) const NO_WITNESS: &str =
-    "a witness does not work with --consensus accountable: it has no entries to sign";
-
 impl Handle {
     /// Refuses by name a client's command that is too large for the log of this mode.
     pub(super) fn check_operations(&self, command: &Command) -> Result<(), ServerError> {

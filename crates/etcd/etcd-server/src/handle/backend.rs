@@ -33,8 +33,8 @@ use quorate_host::{
 };
 use quorate_raft::NodeId;
 
+use super::Handle;
 use super::forwarding::ASK_AGAIN_AFTER;
-use super::{Handle, account::NO_WITNESS};
 use crate::maintenance::{defragment, file_compaction, space_alarm};
 use crate::members::{health_check, require_root, strict_reconfig};
 use crate::messages::{Answer, Call, ChangeOutcome, ForwardedChange, Requester, TimeLeft};
@@ -253,10 +253,8 @@ impl Backend for Handle {
         change: MembersChange,
         relies_on: Vec<u64>,
     ) -> Result<u64, ServerError> {
-        if self.0.config.is_accountable
-            && matches!(change, MembersChange::Add { is_witness: true, .. })
-        {
-            return Err(ServerError::Refused(NO_WITNESS.to_owned()));
+        if matches!(change, MembersChange::Add { is_witness: true, .. }) {
+            self.check_feature(quorate_duties::Feature::Witness)?;
         }
         strict_reconfig::check(&self.0, &change)?;
         let level = || self.reader().feature_level();

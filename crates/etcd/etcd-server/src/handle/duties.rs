@@ -40,6 +40,7 @@ const FILES: &[OwnedFile] = &[
     OwnedFile { path: "token", when_damaged: "The error at startup names the mismatch." },
     OwnedFile { path: "restoring", when_damaged: "It is empty. Restore the backup again." },
     OwnedFile { path: "peers", when_damaged: NOTE },
+    OwnedFile { path: crate::shared::standby_seen::FILE, when_damaged: NOTE },
     OwnedFile { path: "damaged", when_damaged: NOTE },
     OwnedFile { path: "replaced", when_damaged: NOTE },
 ];

@@ -10,6 +10,7 @@
 //! | `advice` | the adviser |
 //! | `sites` | the layer of sites |
 //! | `standby` | the follower of a standby |
+//! | `features` | the commands and drivers that enable a feature |
 //! | `space` | the watcher of the disk |
 //! | `console` | the web console |
 //! | `duties` | the registry of subsystems |
@@ -22,6 +23,7 @@ mod backend;
 mod backlog;
 mod console;
 mod duties;
+mod features;
 mod forwarding;
 mod peers;
 mod sites;

@@ -2,8 +2,10 @@
 
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 
+use quorate_duties::Feature;
 use quorate_etcd_api::backend::ServerError;
 use quorate_etcd_kv::{Command, Reply};
+use quorate_etcd_member::Bug;
 use quorate_host::{
     Waiter,
     oneshot::{Slot, Wait},
@@ -11,6 +13,7 @@ use quorate_host::{
 use quorate_node::Scope;
 
 use super::Handle;
+use crate::members::require_root;
 use crate::shared::reply;
 
 impl Handle {
@@ -27,12 +30,15 @@ impl Handle {
     /// Proposes a command of the layer of sites: as `root`, unless it names its caller.
     ///
     /// # Errors
-    /// Those of a proposal, and a refusal in accountable mode.
+    /// Those of a proposal, and a refusal if sites would conflict with a feature in use.
     pub async fn propose_for_sites(&self, command: &Command) -> Result<Reply, ServerError> {
-        if self.0.config.is_accountable {
-            let why =
-                "sites do not work with --consensus accountable: their records are not screened";
-            return Err(ServerError::Refused(why.to_owned()));
+        let role = if self.0.config.uplink.is_some() { Feature::Site } else { Feature::Parent };
+        if !self.0.cluster_features()?.has(role) && !self.0.makes(Bug::FeaturesUnchecked) {
+            // The refusal reveals the members' settings.
+            if let Command::By(caller, _) = command {
+                require_root(&self.0.state.reader.load(), Some(caller))?;
+            }
+            self.check_feature_everywhere(role).await?;
         }
         // This only raises the alarm: renewals and releases must go on in a full cluster.
         let _ = self.check_room(command, 0);

@@ -2,6 +2,7 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::Message as _;
+use quorate_duties::Features;
 use quorate_etcd_kv::{HashKv, auth::AuthError};
 
 use super::member_change::ChangeOutcome;
@@ -141,11 +142,16 @@ fn denial_of(code: u8) -> AuthError {
 pub(crate) struct Capabilities {
     #[prost(bool, tag = "1000")]
     checks_callers: bool,
+    /// The features that the member's flags enable. Releases up to 0.2.0 report none.
+    #[prost(uint32, tag = "1001")]
+    pub(crate) features: u32,
 }
 
 impl Capabilities {
-    /// The capabilities of this build.
-    pub(crate) const OWN: Self = Self { checks_callers: true };
+    /// The capabilities of this build, in a member with these features.
+    pub(crate) fn own(features: Features) -> Self {
+        Self { checks_callers: true, features: features.0 }
+    }
 }
 
 /// Whether the member that gave this answer to `Call::Inspect` understands a change with a caller.

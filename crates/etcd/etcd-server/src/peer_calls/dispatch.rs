@@ -30,7 +30,7 @@ use super::inspection;
 use crate::leases::{renew, time_to_live, with_free_lessor};
 use crate::maintenance::corruption;
 use crate::messages::{Answer, Call};
-use crate::shared::{CallGuard, Shared, send};
+use crate::shared::{CallGuard, Shared, send, standby_seen};
 
 /// The most times that a call waits for the lessor. After that the caller retries.
 const WAITS_MAX: u32 = 4;
@@ -182,6 +182,10 @@ pub(crate) fn take_reply(shared: &Shared, from: NodeId, id: u64, body: Bytes) {
 }
 
 fn respond(shared: &Shared, question: &[u8], done: impl FnOnce(Answer) + Send + 'static) {
+    if question == standby_seen::NOTICE {
+        standby_seen::note(shared);
+        return done(Answer::Inspected(Bytes::new()));
+    }
     let respondent = match question.first() {
         Some(0) => &shared.advice.respondent,
         Some(1) => &shared.health,

@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use prost::Message as _;
+use quorate_duties::Features;
 use quorate_etcd_api::backend::{MembersError, ServerError};
 use quorate_etcd_kv::COMMAND_VERSION;
 use quorate_etcd_proto::inspect::{self, RaftResponse};
@@ -37,11 +38,19 @@ pub(crate) async fn ask(
     RaftResponse::decode(encoded).ok()
 }
 
+/// Asks a member for the features that its flags enable.
+pub(crate) async fn ask_features(shared: &Arc<Shared>, member: NodeId) -> Option<Features> {
+    let answer = call_once(shared, member, Call::Inspect, shared.config.election_timeout).await;
+    let Some(Answer::Inspected(encoded)) = answer else { return None };
+    Some(Features(Capabilities::decode(encoded).ok()?.features))
+}
+
 /// Answers `Call::Inspect`.
 pub(crate) fn tell(shared: &Shared, done: impl FnOnce(Answer) + Send + 'static) {
     let build = shared.config.build.clone();
-    let answer = |found| {
-        let parts = [response(found, build).encode_to_vec(), Capabilities::OWN.encode_to_vec()];
+    let capabilities = Capabilities::own(shared.configured_features());
+    let answer = move |found| {
+        let parts = [response(found, build).encode_to_vec(), capabilities.encode_to_vec()];
         Answer::Inspected(parts.concat().into())
     };
     let then = move |found: Result<_, _>| done(found.map_or(Answer::TryAgain, answer));

@@ -12,6 +12,7 @@ mod calls;
 pub(crate) mod certified;
 pub(crate) mod connections;
 mod errors;
+mod features;
 mod founding;
 pub(crate) mod hashes;
 mod health_checks;
@@ -19,6 +20,7 @@ pub(crate) mod key_count;
 mod maintenance;
 mod proposal_trace;
 mod readiness_gate;
+pub(crate) mod standby_seen;
 
 pub(crate) use auth_index::AuthIndex;
 pub(crate) use calls::{CallGuard, Calls, send};
@@ -95,6 +97,7 @@ pub(crate) struct Shared {
     pub(crate) watches: Arc<Watches>,
     pub(crate) views: Arc<OpenViews>,
     pub(crate) feed: quorate_etcd_api::feed::Feed,
+    pub(crate) standby_seen: standby_seen::StandbySeen,
     pub(crate) lessor: Mutex<Lessor>,
     pub(crate) readiness: Readiness,
     pub(crate) founding: Mutex<Founding>,

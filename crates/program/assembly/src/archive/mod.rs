@@ -10,7 +10,7 @@ mod regions;
 
 use std::{sync::Arc, time::Duration};
 
-use anyhow::{Context, ensure};
+use anyhow::Context;
 use parking_lot::Mutex;
 use quorate_age::BackupRecipients;
 use quorate_archive_target::{Bounded, Target};
@@ -206,7 +206,7 @@ impl Segments {
     }
 
     async fn fill(&mut self) {
-        if self.shared.handle.reader().has_sites() {
+        if self.shared.handle.check_feature(quorate_duties::Feature::Archive).is_err() {
             return;
         }
         let before = self.archiver.progress();
@@ -238,10 +238,7 @@ impl Segments {
     }
 
     async fn round(&mut self, leading: &mut Leading) -> anyhow::Result<()> {
-        ensure!(
-            !self.shared.handle.reader().has_sites(),
-            "--archive-to is not supported in a cluster with sites: use --backup-dir"
-        );
+        self.shared.handle.check_feature(quorate_duties::Feature::Archive)?;
         let pause = self.shared.settings.interval.saturating_mul(INSPECT_INTERVALS);
         if self.shared.runtime.elapsed(leading.inspected) >= pause.min(INSPECT_PAUSE_MAX) {
             self.archiver.inspect(&self.member, self.shared.runtime.wall_ms()).await?;

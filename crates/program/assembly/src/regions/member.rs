@@ -198,7 +198,10 @@ impl MemberStore<'_> {
     ) -> anyhow::Result<Duration> {
         let directory = &self.driver.directory;
         match step {
-            StartStep::Found => self.propose(StoreChange::Found(self.founding()?)),
+            StartStep::Found => {
+                self.handle.check_feature(quorate_duties::Feature::Regions)?;
+                self.propose(StoreChange::Found(self.founding()?));
+            }
             StartStep::Propose(change) => {
                 if let StoreChange::Lost(store) = change {
                     tracing::warn!(store, "the store's directory is lost; a new store begins");

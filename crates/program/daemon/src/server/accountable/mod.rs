@@ -55,20 +55,8 @@ const UNFIXED_TICKS_MAX: u64 = 100;
 /// The batch intervals under a leader after which a missing certificate is reported.
 const UNCERTIFIED_TICKS: u64 = 50;
 
-/// Rejects the settings that this mode does not support.
-pub(crate) fn check_settings(config: &ServerConfig, join_urls: &[String]) -> anyhow::Result<()> {
-    for (is_set, flag, why) in [
-        (config.tikv.is_enabled || !join_urls.is_empty(), "--tikv", "regions are not signed"),
-        (config.uplink.is_some(), "--site-parent", "the records of sites are not screened"),
-        (config.unsafe_no_fsync, "--unsafe-no-fsync", "a member must remember what it has signed"),
-        (
-            config.forces_new_cluster,
-            "--force-new-cluster",
-            "it rewrites the log; restore a backup instead",
-        ),
-    ] {
-        ensure!(!is_set, "{flag} does not work with --consensus accountable: {why}");
-    }
+/// Rejects a request size that this mode does not support.
+pub(crate) fn check_settings(config: &ServerConfig) -> anyhow::Result<()> {
     ensure!(
         config.max_request_bytes <= ACCOUNTABLE_REQUEST_BYTES_MAX,
         "--max-request-bytes is at most {ACCOUNTABLE_REQUEST_BYTES_MAX} with --consensus accountable"
@@ -170,10 +158,9 @@ impl Accounting {
         keys: &AccountKeys,
     ) -> anyhow::Result<Arc<Self>> {
         let identity = handle.membership();
-        ensure!(
-            !identity.me.is_witness(),
-            "a witness does not work with --consensus accountable: it has no entries to sign"
-        );
+        if identity.me.is_witness() {
+            handle.check_feature(quorate_duties::Feature::Witness)?;
+        }
         let directory = handle.peer_info().directory.0;
         let me = Signatory { cluster: identity.cluster_id, member: identity.me.0, directory };
         let dir = &handle.host().config.data_dir;

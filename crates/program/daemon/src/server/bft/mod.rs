@@ -168,7 +168,6 @@ fn watch_for_removal(
 
 fn check(settings: &Settings) -> Result<()> {
     let data_dir = &settings.server.data_dir;
-    ensure!(settings.join_urls.is_empty(), "--tikv-join is not served with --consensus bft");
     BftNode::check(&settings.server)?;
     let others = ["member", JOINED_STORE_DIR];
     if holds_member(data_dir) || others.iter().any(|name| data_dir.join(name).exists()) {
