@@ -24,11 +24,8 @@ impl Draft {
     ///
     /// # Errors
     /// A message that names the flag and the file.
-    pub(super) fn consensus(&mut self) -> Result<Consensus, String> {
+    pub(super) fn consensus(&self) -> Result<Consensus, String> {
         let draft = &self.consensus;
-        if draft.requires_signatures && draft.mode != ConsensusMode::Bft {
-            return Err("--require-signed-requests needs --consensus bft".to_owned());
-        }
         match draft.mode {
             ConsensusMode::Accountable => Ok(Consensus::Accountable(AccountKeys {
                 keys: self.member_keys()?,
@@ -38,17 +35,7 @@ impl Draft {
             ConsensusMode::Bft => {
                 Ok(Consensus::Bft(self.member_keys()?, draft.requires_signatures))
             }
-            ConsensusMode::Raft if draft.requires_post_quantum => {
-                Err("--require-post-quantum-evidence needs --consensus accountable or bft"
-                    .to_owned())
-            }
-            ConsensusMode::Raft => {
-                if !draft.key_file.is_empty() || !draft.cert_file.is_empty() {
-                    let warning = "--signing-key-file and --signing-cert-file: nothing is signed under --consensus raft";
-                    self.warnings.push(warning.to_owned());
-                }
-                Ok(Consensus::Raft)
-            }
+            ConsensusMode::Raft => Ok(Consensus::Raft),
         }
     }
 

@@ -19,6 +19,13 @@ impl Origins {
         self.0.insert(name, (value.to_owned(), place.to_owned()));
     }
 
+    /// Each flag that was given, with its value and origin.
+    pub(super) fn given(&self) -> impl Iterator<Item = (&'static Flag, &str, &str)> {
+        self.0
+            .iter()
+            .filter_map(|(name, (value, place))| Some((table::find(name)?, &**value, &**place)))
+    }
+
     /// Every flag that has an effect or was given.
     pub(super) fn in_force(&self, server: &ServerConfig) -> Vec<SettingInForce> {
         let flags = table::flags().filter(|flag| flag.current_name() == flag.name);

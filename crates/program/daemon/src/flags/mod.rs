@@ -6,6 +6,8 @@
 //! file and key) and the value, unless that is secret. Sources: `etcd --help` of 3.7.2 and its
 //! behaviour.
 //!
+//! Each row also declares its [`modes`] and what it protects, which [`unused`] enforces.
+//!
 //! This module turns text into [`Settings`]; it starts nothing.
 
 mod command_line;
@@ -13,6 +15,7 @@ mod config_file;
 mod consensus;
 mod effective;
 mod help;
+mod modes;
 mod post_quantum;
 mod quantum;
 mod settings;
@@ -44,9 +47,8 @@ use command_line::Given;
 use config_file::Setting;
 pub use help::grammar;
 use settings::Draft;
-use table::{Effect, Flag};
+use table::{Effect, Flag, Protects};
 pub(crate) use tls::TlsPlans;
-use unused::Loss;
 
 /// The action that the command line requests.
 #[derive(Debug)]
@@ -188,7 +190,7 @@ fn apply_file(
             let Some(value) = value else { continue };
             let text =
                 format!("{place}={}: not used, only {} counts", shown(flag, value), path.display());
-            draft.unused(Loss::of_value(flag, value, in_force), text)?;
+            draft.unused(Protects::of_value(flag, value, in_force), text)?;
         }
     }
     Ok(())
@@ -196,7 +198,7 @@ fn apply_file(
 
 /// Warns about an unknown variable, or rejects it if it resembles a critical setting.
 fn unknown_variable(draft: &mut Draft, name: &str) -> Result<(), String> {
-    let loss = Loss::of_name(name.trim_start_matches("ETCD_"));
+    let loss = Protects::of_name(name.trim_start_matches("ETCD_"));
     let hint = table::suggestion(name, variable);
     draft.unused(loss, format!("{}: no such setting{hint}", secrets::name_only(name)))
 }
@@ -215,7 +217,7 @@ fn apply_given(
             apply_spelt_as_in_go(draft, flag, value, name)?;
             continue;
         };
-        let loss = Loss::of_value(flag.name, value, Some(stronger));
+        let loss = Protects::of_value(flag.name, value, Some(stronger));
         let (value, stronger) = (shown(flag.name, value), shown(flag.name, stronger));
         draft.unused(
             loss,

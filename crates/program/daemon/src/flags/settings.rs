@@ -194,7 +194,9 @@ impl Draft {
         self.check_times()?;
         self.check_sizes()?;
         self.log.check()?;
-        self.check_join()?;
+        self.prepare_join();
+        let mode = self.mode();
+        let process_features = self.process_features();
         self.discovery.check(!self.initial_cluster.is_empty())?;
         if self.given.contains("listen-client-urls")
             && !self.given.contains("advertise-client-urls")
@@ -214,13 +216,8 @@ impl Draft {
         let entropy = self.entropy()?;
         self.check_backup_keys()?;
         self.note_tikv_flags();
-        let is_member =
-            self.join_urls.is_empty() && !matches!(consensus, crate::consensus::Consensus::Bft(..));
-        let uplink = self.site.open(is_member, self.tls_policy.clone())?;
-        let is_plain =
-            is_member && uplink.is_none() && matches!(consensus, crate::consensus::Consensus::Raft);
-        let standby = self.standby.open(is_plain, self.tls_policy.clone())?;
-        self.check_archive(uplink.is_some())?;
+        let uplink = self.site.open(self.tls_policy.clone())?;
+        let standby = self.standby.open(self.tls_policy.clone())?;
         self.tikv.requires_certificates =
             tls.client.as_ref().is_some_and(|plan| plan.config.requires_client_cert);
         let was_used = holds_member(&data_dir);
@@ -326,6 +323,8 @@ impl Draft {
             breaks: self.breaks,
             name: self.name,
         };
+        server.features().union(process_features).check().map_err(|it| it.to_string())?;
+        self.warnings.extend(mode.check_flags(&self.origins)?);
         Ok(Settings {
             console: self.has_console.then(|| self.origins.in_force(&server)),
             server,

@@ -1,118 +1,86 @@
 //! Settings that are given but ignored: misspelt, misplaced, or overridden by another source.
 //!
-//! Most get a warning. The start is refused if the operator would otherwise rely on a restriction
-//! that is not in force, or bootstrap the wrong cluster.
+//! Most get a warning. The start is refused if the operator would otherwise rely on a protection
+//! that is not in force, or bootstrap the wrong cluster. Each flag declares what it [`Protects`].
 
 use std::collections::BTreeSet;
 
 use quorate_cli_common::flags::values;
 
-use super::{settings::Draft, table};
+use super::{
+    config_file::keys,
+    settings::Draft,
+    table::{self, Flag, Protects},
+};
 
-/// Flags that restrict access.
-const ACCESS: &[&str] = &[
-    "auth-password-min-length",
-    "cipher-suites",
-    "client-cert-allowed-cn",
-    "client-cert-allowed-hostname",
-    "client-cert-auth",
-    "client-crl-file",
-    "consensus",
-    "cors",
-    "enable-console",
-    "enable-grpc-gateway",
-    "host-whitelist",
-    "peer-cert-allowed-cn",
-    "peer-cert-allowed-hostname",
-    "peer-client-cert-auth",
-    "peer-crl-file",
-    "peer-require-bound-cert",
-    "peer-trusted-ca-file",
-    "require-post-quantum",
-    "require-post-quantum-evidence",
-    "tls-key-exchanges",
-    "tls-min-version",
-    "tls-require-post-quantum",
-    "trusted-ca-file",
-    "trusted-root-file",
-];
-/// Configuration file keys that restrict access and are not flags.
-const ACCESS_KEYS: &[&str] = &[
-    "allowed-cn",
-    "allowed-hostname",
-    "client-transport-security",
-    "crl-file",
-    "peer-transport-security",
-];
-/// Flags and keys that decide which cluster a member belongs to.
-const CLUSTER: &[&str] = &[
-    "discovery",
-    "discovery-config",
-    "discovery-endpoints",
-    "discovery-srv",
-    "discovery-srv-name",
-    "discovery-token",
-    "initial-cluster",
-    "initial-cluster-state",
-    "initial-cluster-token",
-    "tikv-join",
-];
+/// The letters from which a name may have one typo, and two. A shorter name is too often that
+/// close to an unrelated word.
+const TYPO_CHARS_MIN: [usize; 2] = [8, 15];
 
-/// A shorter name is too often one letter away from an unrelated word.
-const MISSPELT_CHARS_MIN: usize = 8;
-
-/// The consequence of ignoring a setting.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Loss {
-    /// Worth a warning.
-    Harmless,
-    /// The choice of the cluster. It matters at a first start only.
-    Cluster,
-    /// A restriction of access.
-    Access,
-}
-
-impl Loss {
-    /// The loss when `flag` is given as `value`, but `in_force` (or the default) applies.
+impl Protects {
+    /// The stake when `flag` is given as `value`, but `in_force` (or the default) applies.
     pub(super) fn of_value(flag: &str, value: &str, in_force: Option<&str>) -> Self {
-        let default = table::find(flag).map_or("", |flag| flag.default.trim_matches('\''));
-        let says_nothing_new =
-            ["", default].into_iter().chain(in_force).any(|other| means_the_same(value, other));
-        if says_nothing_new { Self::Harmless } else { Self::by(|name| name == flag) }
+        let flag = table::find(flag).filter(|flag| !changes_nothing(flag, value, in_force));
+        flag.map_or(Self::Nothing, |flag| flag.protects)
     }
 
-    /// The loss for the unknown name `wrong`: that of the setting that it spells in another style,
-    /// or with one typo.
+    /// The stake of the unknown name `wrong`: that of the setting that it resembles.
     pub(super) fn of_name(wrong: &str) -> Self {
+        let flags = table::flags().map(|flag| (flag.name, flag.protects));
+        Self::of_similar(wrong, flags.chain(keys::protecting()))
+    }
+
+    /// The same for a value of false, which matters only to a switch that is on by default.
+    pub(super) fn of_disabled(wrong: &str) -> Self {
+        let switches = table::flags().filter(|flag| flag.default == "'true'");
+        Self::of_similar(wrong, switches.map(|flag| (flag.name, flag.protects)))
+    }
+
+    /// The highest stake among the names that `wrong` spells in another style, or with typos.
+    fn of_similar(wrong: &str, known: impl Iterator<Item = (&'static str, Self)>) -> Self {
         let letters = |name: &str| -> String {
             name.chars().filter(|c| c.is_alphanumeric()).flat_map(char::to_lowercase).collect()
         };
         let words: Vec<_> = wrong.split(['.', ':', '=']).chain([wrong]).map(letters).collect();
-        Self::by(|name| {
+        let is_meant = |name: &str| {
             let name = letters(name);
-            let typos_max = usize::from(name.len() >= MISSPELT_CHARS_MIN);
+            let typos_max = TYPO_CHARS_MIN.iter().filter(|least| name.len() >= **least).count();
             words.iter().any(|word| {
                 word.len().abs_diff(name.len()) <= typos_max
                     && strsim::osa_distance(word, &name) <= typos_max
             })
-        })
-    }
-
-    fn by(is_meant: impl Fn(&str) -> bool) -> Self {
-        if ACCESS.iter().chain(ACCESS_KEYS).any(|name| is_meant(name)) {
-            Self::Access
-        } else if CLUSTER.iter().any(|name| is_meant(name)) {
-            Self::Cluster
-        } else {
-            Self::Harmless
-        }
+        };
+        let meant = known.filter(|(name, protects)| *protects != Self::Nothing && is_meant(name));
+        meant.map(|(_, protects)| protects).max().unwrap_or(Self::Nothing)
     }
 }
 
-/// Whether two values differ at most in the spelling of a boolean or the order of a list.
+/// Whether `value` is empty, the default, or the value in force.
+pub(super) fn changes_nothing(flag: &Flag, value: &str, in_force: Option<&str>) -> bool {
+    let default = flag.default.trim_matches('\'');
+    ["", default].into_iter().chain(in_force).any(|other| means_the_same(value, other))
+}
+
+/// Stops the start for an ignored setting that protects access or data; `text` names it.
+pub(super) fn refuse_if_protecting(protects: Protects, text: &str) -> Result<(), String> {
+    let purpose = match protects {
+        Protects::Nothing | Protects::Cluster => return Ok(()),
+        Protects::Data => "protects data",
+        Protects::Access => "restricts access",
+    };
+    Err(format!(
+        "{text}\n  This setting {purpose}, and would not be in force: correct or remove it."
+    ))
+}
+
+/// Whether two values differ at most in the spelling of a boolean or a duration, or in the order
+/// of a list.
 fn means_the_same(one: &str, other: &str) -> bool {
     fn items(list: &str) -> BTreeSet<&str> {
         list.split(',').map(str::trim).collect()
+    }
+    if let (Ok(one), Ok(other)) = (values::duration(one), values::duration(other)) {
+        return one == other;
     }
     match (values::boolean(one), values::boolean(other)) {
         (Ok(one), Ok(other)) => one == other,
@@ -124,18 +92,15 @@ impl Draft {
     /// Reports an ignored setting; `text` names it and gives the reason.
     ///
     /// # Errors
-    /// The setting restricts access.
-    pub(super) fn unused(&mut self, loss: Loss, text: String) -> Result<(), String> {
-        match loss {
-            Loss::Harmless => self.warnings.push(text),
-            Loss::Cluster => self.first_start_errors.push(format!(
+    /// The setting protects access or data.
+    pub(super) fn unused(&mut self, protects: Protects, text: String) -> Result<(), String> {
+        refuse_if_protecting(protects, &text)?;
+        if protects == Protects::Cluster {
+            self.first_start_errors.push(format!(
                 "{text}\n  This setting decides which cluster the member belongs to: correct or remove it."
-            )),
-            Loss::Access => {
-                return Err(format!(
-                    "{text}\n  This setting restricts access, and would not be in force: correct or remove it."
-                ));
-            }
+            ));
+        } else {
+            self.warnings.push(text);
         }
         Ok(())
     }
@@ -146,16 +111,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn guarded_names_are_flags() {
-        for name in ACCESS.iter().chain(CLUSTER).filter(|name| **name != "discovery-config") {
-            assert!(table::find(name).is_some(), "{name}");
+    fn flags_that_sound_protective_are_declared_so() {
+        let words = ["require", "trusted", "encrypt", "allowed", "crl", "policy", "cacert"];
+        for flag in table::flags().filter(|flag| words.iter().any(|it| flag.name.contains(it))) {
+            assert_eq!(flag.protects, Protects::Access, "{}", flag.name);
+        }
+    }
+
+    #[test]
+    fn older_names_are_declared_like_their_flags() {
+        for flag in table::flags() {
+            let current = table::find(flag.current_name()).unwrap();
+            assert_eq!(
+                (flag.modes, flag.protects),
+                (current.modes, current.protects),
+                "{}",
+                flag.name
+            );
         }
     }
 
     #[test]
     fn variables_of_kubernetes_services_are_no_typos() {
         for name in ["PORT", "CERTS", "SERVICE_HOST", "INITIAL_CLUSTER_SIZE", "DISCOVERY_URL"] {
-            assert_eq!(Loss::of_name(name), Loss::Harmless, "{name}");
+            assert_eq!(Protects::of_name(name), Protects::Nothing, "{name}");
         }
     }
 }

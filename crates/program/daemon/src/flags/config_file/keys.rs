@@ -3,7 +3,7 @@
 //! Source: the JSON names of `Config`, `configJSON` and `securityConfig` in etcd 3.7
 //! `server/embed/config.go`, and of the types that they hold.
 
-use crate::flags::table::{self, Flag};
+use crate::flags::table::{self, Flag, Protects};
 
 const CLIENT_TLS: &str = "client-transport-security";
 const PEER_TLS: &str = "peer-transport-security";
@@ -119,6 +119,20 @@ pub(super) fn of_block(block: &str) -> impl Iterator<Item = String> {
     let own = KEYS.iter().filter(move |row| row.0 == block).map(|row| row.1);
     let flags = table::flags().filter(move |_| block.is_empty()).map(|flag| flag.name);
     own.chain(flags).map(str::to_owned)
+}
+
+/// The stakes of the top-level blocks and of the keys in the TLS blocks: those of their flags.
+pub(in crate::flags) fn protecting() -> impl Iterator<Item = (&'static str, Protects)> {
+    let of_flag = |meaning| {
+        let Meaning::Flag(name) = meaning else { return None };
+        table::find(name).map(|flag| flag.protects)
+    };
+    let rows = KEYS.iter().filter(|row| row.0.is_empty() || is_tls(row.0));
+    let keys = rows.filter_map(move |&(_, key, meaning)| {
+        let within = KEYS.iter().filter(|row| row.0 == key).filter_map(|row| of_flag(row.2));
+        Some((key, within.chain(of_flag(meaning)).max()?))
+    });
+    keys.chain(flag_by_name(CLIENT_TLS, "crl-file").map(|flag| ("crl-file", flag.protects)))
 }
 
 /// Whether `block` holds TLS settings.

@@ -4,17 +4,14 @@
 //! wins, and an empty value keeps the default. Text is used verbatim. YAML's alternative spellings
 //! apply only to numbers, durations (in nanoseconds) and booleans.
 
-mod keys;
+pub(super) mod keys;
 mod yaml;
 
 use std::{collections::BTreeMap, fs, io::Read, path::Path};
 
 use quorate_cli_common::flags::{secrets, suggestion, values};
 
-use super::{
-    table::{self, Flag, Kind},
-    unused::Loss,
-};
+use super::table::{self, Flag, Kind, Protects};
 use keys::Meaning;
 use yaml::{Entry, Node, Value};
 
@@ -36,7 +33,7 @@ pub(super) struct File {
     /// Keyed by flag name.
     pub(super) settings: BTreeMap<&'static str, Setting>,
     /// The ignored keys, each with the reason.
-    pub(super) unused: Vec<(Loss, String)>,
+    pub(super) unused: Vec<(Protects, String)>,
 }
 
 impl File {
@@ -96,14 +93,20 @@ fn parse(text: &str, name: &str) -> Result<File, String> {
     let mut walk = Walk::new(name);
     match documents.first().map(|first| &first.value) {
         Some(Value::Map(entries)) => walk.block("", entries)?,
-        None | Some(Value::Null) => walk.note(Loss::Harmless, format!("{name}: it sets nothing")),
+        None | Some(Value::Null) => {
+            walk.note(Protects::Nothing, format!("{name}: it sets nothing"))
+        }
         Some(_) => {
             return Err(format!(
                 "{name}:1: not a list of settings; each is written \"name: value\""
             ));
         }
     }
-    for later in documents.iter().skip(1).filter(|later| !later.is_zero()) {
+    for later in documents
+        .iter()
+        .skip(1)
+        .filter(|later| !later.is_zero() || loss_within(later) != Protects::Nothing)
+    {
         let text = format!("{name}: only the first YAML document is read, up to its --- or ...");
         walk.note(loss_within(later), text);
     }
@@ -153,7 +156,7 @@ impl<'n> Walk<'n> {
             }
             Some(Meaning::NoEffect(_) | Meaning::Refused(_)) if is_unset(node) => return Ok(()),
             Some(Meaning::NoEffect(reason)) => {
-                self.note(Loss::Harmless, format!("{place}: {reason}"));
+                self.note(Protects::Nothing, format!("{place}: {reason}"));
                 return Ok(());
             }
             Some(Meaning::Refused(reason)) => {
@@ -173,7 +176,7 @@ impl<'n> Walk<'n> {
             && flag.is_number()
             && typed.parse::<u64>().is_ok_and(|decimal| decimal.to_string() != value)
         {
-            self.note(Loss::Harmless, format!("{place}: {typed} is octal, as in etcd: {value}"));
+            self.note(Protects::Nothing, format!("{place}: {typed} is octal, as in etcd: {value}"));
         }
         self.set(Setting { flag, value, items, place, rank });
         Ok(())
@@ -193,7 +196,7 @@ impl<'n> Walk<'n> {
         }
     }
 
-    fn note(&mut self, loss: Loss, text: String) {
+    fn note(&mut self, loss: Protects, text: String) {
         self.file.unused.push((loss, text));
     }
 
@@ -201,12 +204,12 @@ impl<'n> Walk<'n> {
         for lost in std::mem::take(&mut self.overridden) {
             let (name, place) = (lost.flag.name, &lost.place);
             let winner = self.file.settings.get(name);
-            let loss = Loss::of_value(name, &lost.value, winner.map(|winner| &*winner.value));
+            let loss = Protects::of_value(name, &lost.value, winner.map(|winner| &*winner.value));
             let (loss, text) = match winner {
                 Some(winner) if winner.value == lost.value => continue,
                 // A key that is given again is overridden on purpose.
                 Some(winner) => (
-                    if winner.rank == lost.rank { Loss::Harmless } else { loss },
+                    if winner.rank == lost.rank { Protects::Nothing } else { loss },
                     format!("{place}: not used, {} overrides it", winner.place),
                 ),
                 None => (loss, format!("{place}: not used, its key or block is given again")),
@@ -300,7 +303,7 @@ fn is_unset(node: &Node) -> bool {
     node.is_zero() && !matches!(&node.value, Value::Map(entries) if entries.iter().any(is_block))
 }
 
-fn loss_of_unknown(block: &str, entry: &Entry, siblings: &[Entry]) -> Loss {
+fn loss_of_unknown(block: &str, entry: &Entry, siblings: &[Entry]) -> Protects {
     let text = |entry: &Entry| match &entry.node.value {
         Value::Plain(text) | Value::Text(text) => Some(text.clone()),
         Value::Null | Value::List(_) | Value::Map(_) => None,
@@ -309,25 +312,29 @@ fn loss_of_unknown(block: &str, entry: &Entry, siblings: &[Entry]) -> Loss {
     let repeats_authority = &*entry.key == "ca-file"
         && siblings.iter().any(|it| &*it.key == "trusted-ca-file" && text(it) == text(entry));
     match block {
-        _ if entry.node.is_zero() || repeats_authority => Loss::Harmless,
+        _ if repeats_authority => Protects::Nothing,
+        _ if entry.node.is_zero() => loss_of_entry(entry),
         "" => loss_of_entry(entry),
-        "socket-options" => Loss::of_name(&entry.key),
-        _ if keys::is_tls(block) => Loss::Access,
-        _ => Loss::Cluster,
+        "socket-options" => Protects::of_name(&entry.key),
+        _ if keys::is_tls(block) => Protects::Access,
+        _ => Protects::Cluster,
     }
 }
 
-fn loss_of_entry(entry: &Entry) -> Loss {
+fn loss_of_entry(entry: &Entry) -> Protects {
     match &entry.node {
-        node if node.is_zero() => Loss::Harmless,
         // It exists only to be referenced by aliases.
-        node if node.is_anchored => Loss::Harmless,
-        node => Loss::of_name(&entry.key).max(loss_within(node)),
+        node if node.is_anchored => Protects::Nothing,
+        node if node.is_zero() && matches!(node.value, Value::Plain(_)) => {
+            Protects::of_disabled(&entry.key)
+        }
+        node if node.is_zero() => loss_within(node),
+        node => Protects::of_name(&entry.key).max(loss_within(node)),
     }
 }
 
 /// The most serious loss among the keys inside an ignored value.
-fn loss_within(node: &Node) -> Loss {
+fn loss_within(node: &Node) -> Protects {
     let gravest = match &node.value {
         Value::Map(entries) => entries.iter().map(loss_of_entry).max(),
         Value::List(items) => {
@@ -335,7 +342,7 @@ fn loss_within(node: &Node) -> Loss {
         }
         Value::Null | Value::Plain(_) | Value::Text(_) => None,
     };
-    gravest.unwrap_or(Loss::Harmless)
+    gravest.unwrap_or(Protects::Nothing)
 }
 
 #[cfg(test)]

@@ -48,7 +48,7 @@ fn every_key_of_etcd_is_honoured_or_refused() {
         let file = parse(&text, "f").unwrap();
         if outcome == "no effect" {
             assert!(
-                matches!(&file.unused[..], [(Loss::Harmless, why)] if !why.contains("no such"))
+                matches!(&file.unused[..], [(Protects::Nothing, why)] if !why.contains("no such"))
             );
             continue;
         }
@@ -58,7 +58,7 @@ fn every_key_of_etcd_is_honoured_or_refused() {
         assert_eq!(setting.value, value, "{row}");
         flags::apply(&mut flags::Draft::default(), setting.flag, value, "f").unwrap();
         let is_ignored = matches!(setting.flag.effect, table::Effect::Ignored(_));
-        assert!(!is_ignored || Loss::of_name(flag) == Loss::Harmless, "{row}");
+        assert!(!is_ignored || Protects::of_name(flag) == Protects::Nothing, "{row}");
     }
 }
 
@@ -180,6 +180,29 @@ fn ignored_access_restriction_stops_the_start() {
     settings(
         "x-tls: &x {trusted-ca-file: ca}\npeer-transport-security: {<<: *x, ca-file: ca, odd: ''}",
     );
+}
+
+#[test]
+fn no_protecting_flag_is_dropped_beside_a_file_or_misspelt_in_it() {
+    use crate::flags::{
+        table::{self, Protects},
+        variable,
+    };
+
+    for flag in table::flags().filter(|flag| flag.protects >= Protects::Data) {
+        let name = flag.name;
+        let value = if flag.default == "'true'" { "false" } else { "true" };
+        for problem in [
+            started(b"name: a", &format!("--{name}={value}"), &[]).unwrap_err(),
+            started(b"name: a", "", &[(&variable(name), value)]).unwrap_err(),
+            problem(&format!("{name}_: {value}")),
+        ] {
+            assert!(problem.contains("would not be in force"), "{name}: {problem}");
+        }
+    }
+    for text in ["backup-encrypt: keys", "require-signed-request: true", "enable-consol: false"] {
+        assert!(problem(text).contains("restricts access"), "{text}");
+    }
 }
 
 #[test]

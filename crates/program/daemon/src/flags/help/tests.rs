@@ -5,7 +5,7 @@
 use std::{env, fs};
 
 use super::*;
-use crate::flags::{Action, read};
+use crate::flags::{Action, modes::Modes, read, table::Protects};
 
 const REFERENCE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/book/flags.md");
 
@@ -95,7 +95,9 @@ fn reference() -> String {
         "These are all flags of the `server` command, as its `--help` lists them; `-h` shows the \
          ones for a first start. Flags marked † are not in etcd. [Running members](running.md) \
          explains the configuration file, whose keys are these names, and [Limits](../limits.md) \
-         says what happens at each limit.\n"
+         says what happens at each limit. A flag that protects something or decides the cluster is \
+         [never dropped](running.md#settings-that-do-not-count), and some \
+         [features do not combine](#features-that-do-not-combine).\n"
             .to_owned(),
         markdown(SYNTAX),
     ];
@@ -106,7 +108,11 @@ fn reference() -> String {
             let default =
                 default(flag).map(|it| format!("{quote}{it}{quote} ")).unwrap_or_default();
             let (mark, help) = (if flag.is_own { " †" } else { "" }, markdown(&flag.help()));
-            lines.push(format!("| `{}`{mark} | {default}| {help} |", synopsis(flag)));
+            lines.push(format!(
+                "| `{}`{mark} | {default}| {help}{} |",
+                synopsis(flag),
+                declarations(flag)
+            ));
         }
     }
     lines.push(format!("\n## {OLD_NAMES}\n\n{}", markdown(&names(old_names()))));
@@ -114,7 +120,36 @@ fn reference() -> String {
     for (reason, flags) in ignored_by_reason() {
         lines.push(format!("| {} | {} |", markdown(&names(flags)), markdown(&reason)));
     }
+    lines.push(
+        "\n## Features that do not combine\n\nThe later of the two is \
+         [refused](running.md#features-that-conflict).\n\n\
+         | Feature | Does not work with | Reason | Way out |\n|---|---|---|---|"
+            .to_owned(),
+    );
+    for conflict in quorate_duties::FEATURE_CONFLICTS {
+        let [one, other] = conflict.pair.map(quorate_duties::Feature::name);
+        lines.push(markdown(&format!(
+            "| {one} | {other} | {} | {} |",
+            conflict.reason, conflict.remedy
+        )));
+    }
     lines.join("\n") + "\n"
+}
+
+/// A flag's modes and what it protects, as sentences.
+fn declarations(flag: &Flag) -> String {
+    let modes = match flag.modes {
+        Modes::ALL | Modes::JOINED_STORE => String::new(),
+        Modes::MEMBERS => " Members only.".to_owned(),
+        modes => markdown(&format!(" Only with {}.", modes.selectors())),
+    };
+    let protects = match flag.protects {
+        Protects::Nothing => "",
+        Protects::Cluster => " *Decides the cluster.*",
+        Protects::Data => " *Protects data.*",
+        Protects::Access => " *Restricts access.*",
+    };
+    modes + protects
 }
 
 /// Puts the flags and URLs in `text` in backticks.

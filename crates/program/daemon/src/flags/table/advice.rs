@@ -4,7 +4,7 @@ use quorate_advice_runner::AdviserSettings;
 use quorate_cli_common::flags::values::ValueError;
 use quorate_etcd_server::ServerConfig;
 
-use super::{Flag, duration, text};
+use super::{Flag, Modes, Protects, duration, text};
 use crate::flags::settings::Draft;
 
 pub(super) const FLAGS: &[Flag] = &[
@@ -12,6 +12,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "advice",
         "FAMILY=MODE,...",
         "''",
+        Modes::ALL,
+        Protects::Nothing,
         advice,
         "The mode of each family of advice: off, shadow, advise or act. A bare mode applies to \
          all families; 'off' alone runs no adviser and keeps no history.",
@@ -21,6 +23,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "recovery-auto",
         "ACTIONS",
         "'slow-disk:move-leader'",
+        Modes::RAFT_MEMBERS,
+        Protects::Nothing,
         recovery_auto,
         "Recovery actions that run without approval: move-leader, throttle, demote, rebuild, \
          replace; or all, or none. SYMPTOM:ACTION allows one for that symptom only.",
@@ -30,6 +34,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "leader-preference",
         "PREFERENCE",
         "'allow'",
+        Modes::RAFT_MEMBERS,
+        Protects::Nothing,
         leader_preference,
         "Whether this member should lead: prefer, allow or avoid. Overrides the measured round \
          trips.",
@@ -38,6 +44,8 @@ pub(super) const FLAGS: &[Flag] = &[
     duration(
         "leader-hold-time",
         "'5m0s'",
+        Modes::RAFT_MEMBERS,
+        Protects::Nothing,
         leader_hold_time,
         "Move leadership to a member once it has offered 15 % lower latency for this long. At \
          least 1s.",

@@ -5,8 +5,8 @@ use std::time::Duration;
 use quorate_archive_target::TargetUrl;
 use quorate_cli_common::flags::values::{self, ValueError};
 
-use super::{Flag, duration, switch, text, tls::set_bool};
-use crate::{consensus::ConsensusMode, flags::settings::Draft};
+use super::{Flag, Modes, Protects, duration, switch, text, tls::set_bool};
+use crate::flags::settings::Draft;
 
 const INTERVAL_MIN: Duration = Duration::from_millis(10);
 const PERIOD_MIN: Duration = Duration::from_secs(1);
@@ -17,35 +17,35 @@ pub(super) const FLAGS: &[Flag] = &[
         "archive-to",
         "TARGET",
         "''",
-        to,
+        Modes::RAFT, Protects::Data, to,
         "Archive every change to this target, which all members share. Without it, nothing is archived.",
     )
     .own(),
     duration(
         "archive-interval",
         "'2s'",
-        |draft, text| at_least(INTERVAL_MIN, text).map(|it| draft.backups.archive.interval = it),
+        Modes::RAFT, Protects::Data, |draft, text| at_least(INTERVAL_MIN, text).map(|it| draft.backups.archive.interval = it),
         "Interval at which new changes are archived. At least 10ms.",
     )
     .own(),
     duration(
         "archive-base-interval",
         "'6h'",
-        |draft, text| at_least(PERIOD_MIN, text).map(|it| draft.backups.archive.base_interval = it),
+        Modes::RAFT, Protects::Nothing, |draft, text| at_least(PERIOD_MIN, text).map(|it| draft.backups.archive.base_interval = it),
         "Interval between the archive's full copies, from which a restore replays. At least 1s.",
     )
     .own(),
     duration(
         "archive-retention",
         "'168h'",
-        |draft, text| at_least(PERIOD_MIN, text).map(|it| draft.backups.archive.retention = it),
+        Modes::RAFT, Protects::Data, |draft, text| at_least(PERIOD_MIN, text).map(|it| draft.backups.archive.retention = it),
         "How far back every archived moment stays restorable, not counting outages. At least 1s.",
     )
     .own(),
     switch(
         "archive-regions",
         "'true'",
-        |draft, value| set_bool(&mut draft.backups.archive.has_regions, value),
+        Modes::RAFT, Protects::Nothing, |draft, value| set_bool(&mut draft.backups.archive.has_regions, value),
         "Also archive the regions, if the cluster has stores.",
     )
     .own(),
@@ -53,7 +53,7 @@ pub(super) const FLAGS: &[Flag] = &[
         "feed-buffer-bytes",
         "BYTES",
         "'67108864'",
-        feed_buffer_bytes,
+        Modes::RAFT, Protects::Nothing, feed_buffer_bytes,
         "Memory for changes that the archive or a standby has yet to take; unused without either. At least 1 MiB.",
     )
     .own(),
@@ -76,23 +76,4 @@ fn feed_buffer_bytes(draft: &mut Draft, text: &str) -> Result<(), ValueError> {
         return Err(format!("less than {FEED_BUFFER_BYTES_MIN}"));
     }
     Ok(())
-}
-
-impl Draft {
-    /// Refuses an archive in the modes that have no feed.
-    pub(in crate::flags) fn check_archive(&self, is_site: bool) -> Result<(), String> {
-        if self.backups.archive.to.is_none() {
-            return Ok(());
-        }
-        let other = if self.consensus.mode != ConsensusMode::Raft {
-            format!("with --consensus {}: use --backup-dir", self.consensus.mode.name())
-        } else if is_site {
-            "on a site: use --backup-dir".to_owned()
-        } else if !self.join_urls.is_empty() {
-            "with --tikv-join: give it to the members".to_owned()
-        } else {
-            return Ok(());
-        };
-        Err(format!("--archive-to is not supported {other}"))
-    }
 }

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc, time::Duration}
 use quorate_cli_common::flags::values::{self, ValueError};
 use quorate_etcd_api::auth::{AuthSettings, Jwt, PASSWORD_BYTES_MAX};
 
-use super::{Flag, limits, text};
+use super::{Flag, Modes, Protects, limits, text};
 use crate::flags::settings::Draft;
 
 const BCRYPT_COSTS: RangeInclusive<u32> = 4..=31;
@@ -15,6 +15,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "auth-token",
         "TYPE",
         "'simple'",
+        Modes::MEMBERS,
+        Protects::Nothing,
         token,
         "The token type: 'simple', or 'jwt,sign-method=RS256,pub-key=FILE,priv-key=FILE,ttl=5m'.",
     ),
@@ -22,6 +24,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "auth-token-ttl",
         "SECONDS",
         "'300'",
+        Modes::MEMBERS,
+        Protects::Access,
         token_ttl,
         "Time after which an unused simple token expires.",
     ),
@@ -29,6 +33,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "bcrypt-cost",
         "N",
         "'10'",
+        Modes::MEMBERS,
+        Protects::Access,
         bcrypt_cost,
         "The bcrypt cost for hashing new passwords, from 4 to 31.",
     ),
@@ -36,6 +42,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "auth-password-min-length",
         "N",
         "'0'",
+        Modes::MEMBERS,
+        Protects::Access,
         password_min_length,
         "Minimum length of a new password, in characters.",
     )
@@ -44,6 +52,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "max-failed-logins",
         "N",
         "no limit",
+        Modes::MEMBERS,
+        Protects::Access,
         |draft, value| limits::set(&mut draft.limits.failed_logins_max, value),
         "Maximum wrong passwords per minute, for one user from one address.",
     )
@@ -52,6 +62,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "max-password-threads",
         "N",
         "half of the cores",
+        Modes::MEMBERS,
+        Protects::Nothing,
         |draft, value| limits::set(&mut draft.limits.passwords_max, value),
         "Maximum number of passwords hashed concurrently.",
     )

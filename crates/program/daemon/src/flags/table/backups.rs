@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate_age::BackupRecipients;
 use quorate_cli_common::flags::values::{self, ValueError};
 
-use super::{Flag, duration, text};
+use super::{Flag, Modes, Protects, duration, text};
 use crate::flags::settings::Draft;
 
 /// Backup names have a resolution of one second.
@@ -16,16 +16,37 @@ pub(super) const FLAGS: &[Flag] = &[
         "backup-dir",
         "DIR",
         "''",
+        Modes::MEMBERS,
+        Protects::Data,
         dir,
         "Write verified backups to this directory. Without it, no backups are scheduled.",
     )
     .own(),
-    duration("backup-interval", "'1h'", interval, "Interval between backups. At least 1s.").own(),
-    text("backup-keep", "N", "'24'", keep, "Number of this member's backups to keep.").own(),
+    duration(
+        "backup-interval",
+        "'1h'",
+        Modes::MEMBERS,
+        Protects::Data,
+        interval,
+        "Interval between backups. At least 1s.",
+    )
+    .own(),
+    text(
+        "backup-keep",
+        "N",
+        "'24'",
+        Modes::MEMBERS,
+        Protects::Data,
+        keep,
+        "Number of this member's backups to keep.",
+    )
+    .own(),
     text(
         "backup-regions-keep",
         "N",
         "''",
+        Modes::MEMBERS,
+        Protects::Data,
         regions_keep,
         "Number of region backups to keep; by default --backup-keep. 0 disables them.",
     )
@@ -34,6 +55,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "backup-encrypt-to",
         "FILE",
         "''",
+        Modes::MEMBERS,
+        Protects::Access,
         encrypt_to,
         "Encrypt scheduled backups and the archive to the public keys in this file.",
     )

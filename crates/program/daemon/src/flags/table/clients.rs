@@ -3,7 +3,7 @@
 use quorate_cli_common::flags::values::{self, ValueError};
 
 use super::{
-    Flag, OLD_NAME, duration, switch, text,
+    Flag, Modes, OLD_NAME, Protects, duration, switch, text,
     tls::{set_bool, set_list},
 };
 use crate::flags::settings::Draft;
@@ -12,12 +12,16 @@ pub(super) const FLAGS: &[Flag] = &[
     switch(
         "enable-grpc-gateway",
         "'true'",
+        Modes::ALL,
+        Protects::Access,
         |draft, value| set_bool(&mut draft.http.has_gateway, value),
         "Serve the API as JSON under /v3/.",
     ),
     switch(
         "enable-console",
         "'true'",
+        Modes::ALL,
+        Protects::Access,
         |draft, value| set_bool(&mut draft.has_console, value),
         "Serve the web console under /ui, wherever the JSON gateway is served.",
     )
@@ -26,6 +30,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "cors",
         "ORIGINS",
         "'*'",
+        Modes::ALL,
+        Protects::Access,
         |draft, value| set_list(&mut draft.http.origins, value),
         "Origins whose web pages may use the HTTP endpoints.",
     ),
@@ -33,28 +39,50 @@ pub(super) const FLAGS: &[Flag] = &[
         "host-whitelist",
         "HOSTS",
         "'*'",
+        Modes::ALL,
+        Protects::Access,
         |draft, value| set_list(&mut draft.http.hosts, value),
         "Host names that are accepted in HTTP requests without TLS.",
     ),
     duration(
         "watch-progress-notify-interval",
         "'10m'",
+        Modes::MEMBERS,
+        Protects::Nothing,
         progress_interval,
         "Interval between progress notifications to idle watches that request them.",
     ),
-    duration("experimental-watch-progress-notify-interval", "'10m'", progress_interval, OLD_NAME),
+    duration(
+        "experimental-watch-progress-notify-interval",
+        "'10m'",
+        Modes::MEMBERS,
+        Protects::Nothing,
+        progress_interval,
+        OLD_NAME,
+    ),
     duration(
         "wait-cluster-ready-timeout",
         "'5s'",
+        Modes::ALL,
+        Protects::Nothing,
         cluster_ready_wait,
         "How long a request waits at a member that is catching up before it is refused.",
     )
     .own(),
-    duration("experimental-wait-cluster-ready-timeout", "'5s'", cluster_ready_wait, OLD_NAME),
+    duration(
+        "experimental-wait-cluster-ready-timeout",
+        "'5s'",
+        Modes::ALL,
+        Protects::Nothing,
+        cluster_ready_wait,
+        OLD_NAME,
+    ),
     text(
         "client-threads",
         "N",
         "'0'",
+        Modes::ALL,
+        Protects::Nothing,
         client_threads,
         "Number of threads that serve clients; 0 means one per core.",
     )
@@ -63,6 +91,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "reported-version",
         "VERSION",
         "'3.7.1'",
+        Modes::MEMBERS,
+        Protects::Nothing,
         reported_version,
         "The etcd version that is reported to clients.",
     )

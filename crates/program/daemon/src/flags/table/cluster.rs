@@ -2,7 +2,7 @@
 
 use quorate_cli_common::flags::values::{self, ValueError};
 
-use super::{Flag, OLD_NAME, switch, text};
+use super::{Flag, Modes, OLD_NAME, Protects, switch, text};
 use crate::flags::settings::Draft;
 
 pub(super) const FLAGS: &[Flag] = &[
@@ -10,6 +10,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "initial-cluster",
         "NAME=URL,...",
         "'default=http://localhost:2380'",
+        Modes::MEMBERS,
+        Protects::Cluster,
         initial_cluster,
         "The name and peer URL of every initial member.",
     ),
@@ -17,6 +19,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "initial-cluster-state",
         "STATE",
         "'new'",
+        Modes::MEMBERS,
+        Protects::Cluster,
         cluster_state,
         "'new' to bootstrap a cluster, or 'existing' to join or rejoin one.",
     ),
@@ -24,6 +28,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "initial-cluster-token",
         "TOKEN",
         "'etcd-cluster'",
+        Modes::ALL,
+        Protects::Cluster,
         cluster_token,
         "Distinguishes clusters that are bootstrapped with the same peer URLs.",
     ),
@@ -31,13 +37,25 @@ pub(super) const FLAGS: &[Flag] = &[
         "max-learners",
         "N",
         "'1'",
+        Modes::RAFT_MEMBERS,
+        Protects::Nothing,
         max_learners,
         "Maximum number of learners (non-voting members).",
     ),
-    text("experimental-max-learners", "N", "'1'", max_learners, OLD_NAME),
+    text(
+        "experimental-max-learners",
+        "N",
+        "'1'",
+        Modes::RAFT_MEMBERS,
+        Protects::Nothing,
+        max_learners,
+        OLD_NAME,
+    ),
     switch(
         "strict-reconfig-check",
         "'true' under the name etcd, else 'false'",
+        Modes::RAFT_MEMBERS,
+        Protects::Nothing,
         strict_reconfig,
         "Allow membership changes only while a majority has been connected for 4.5 s. A change \
          that would lose the majority is always refused.",
@@ -45,6 +63,8 @@ pub(super) const FLAGS: &[Flag] = &[
     switch(
         "replace-damaged",
         "'true'",
+        Modes::ALL,
+        Protects::Data,
         replace_damaged,
         "If this member's files are damaged, ask the others to replace it, and rejoin as the new \
          member.",
@@ -53,6 +73,8 @@ pub(super) const FLAGS: &[Flag] = &[
     switch(
         "force-new-cluster",
         "'false'",
+        Modes::RAFT,
+        Protects::Nothing,
         force_new_cluster,
         "After a majority is permanently lost, form a one-member cluster from this member's \
          data. Use it for one start only.",

@@ -3,7 +3,7 @@
 use clap::ValueEnum;
 
 use super::{
-    Flag, switch, text,
+    Flag, Modes, Protects, switch, text,
     tls::{set_bool, set_text},
 };
 use crate::consensus::ConsensusMode;
@@ -13,6 +13,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "consensus",
         "MODE",
         "'raft'",
+        Modes::ALL,
+        Protects::Access,
         |draft, value| {
             let mode = ConsensusMode::from_str(value, false);
             draft.consensus.mode = mode.map_err(|_| "not raft, accountable or bft".to_owned())?;
@@ -26,6 +28,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "signing-key-file",
         "FILE",
         "''",
+        Modes::SIGNING,
+        Protects::Nothing,
         |draft, value| set_text(&mut draft.consensus.key_file, value),
         "This member's signing key for the accountable and bft modes: signing.key from 'quorate \
          pki'.",
@@ -35,6 +39,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "signing-cert-file",
         "FILE",
         "''",
+        Modes::SIGNING,
+        Protects::Nothing,
         |draft, value| set_text(&mut draft.consensus.cert_file, value),
         "The root's certificate for the signing key: signing.crt.",
     )
@@ -43,6 +49,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "trusted-root-file",
         "FILE",
         "''",
+        Modes::ALL,
+        Protects::Access,
         |draft, value| set_text(&mut draft.consensus.root_file, value),
         "The root public key that certifies signing keys: root.pub. An SLH-DSA root must also \
          endorse every trusted ML-DSA CA.",
@@ -51,6 +59,8 @@ pub(super) const FLAGS: &[Flag] = &[
     switch(
         "require-post-quantum-evidence",
         "'false'",
+        Modes::SIGNING,
+        Protects::Access,
         |draft, value| set_bool(&mut draft.consensus.requires_post_quantum, value),
         "Require every member to sign with both Ed25519 and ML-DSA-65.",
     )
@@ -58,6 +68,8 @@ pub(super) const FLAGS: &[Flag] = &[
     switch(
         "require-signed-requests",
         "'false'",
+        Modes::BFT,
+        Protects::Access,
         |draft, value| set_bool(&mut draft.consensus.requires_signatures, value),
         "Found a bft cluster that takes only changes that a user has signed. All founders need it.",
     )

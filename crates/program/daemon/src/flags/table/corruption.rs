@@ -2,7 +2,7 @@
 
 use quorate_cli_common::flags::values::{self, ValueError};
 
-use super::{Flag, OLD_NAME, duration, switch, text};
+use super::{Flag, Modes, OLD_NAME, Protects, duration, switch, text};
 use crate::flags::{
     settings::Draft,
     upkeep::{COMPACTION_CHECK, INITIAL_CHECK},
@@ -12,22 +12,42 @@ pub(super) const FLAGS: &[Flag] = &[
     duration(
         "corrupt-check-time",
         "'0s'",
+        Modes::RAFT_MEMBERS,
+        Protects::Nothing,
         history_interval,
         "Interval at which the leader compares the members' history hashes; 0 disables it.",
     ),
-    duration("experimental-corrupt-check-time", "'0s'", history_interval, OLD_NAME),
+    duration(
+        "experimental-corrupt-check-time",
+        "'0s'",
+        Modes::RAFT_MEMBERS,
+        Protects::Nothing,
+        history_interval,
+        OLD_NAME,
+    ),
     duration(
         "compact-hash-check-time",
         "'1m'",
+        Modes::RAFT_MEMBERS,
+        Protects::Nothing,
         compaction_interval,
         "Interval at which the leader compares the hashes of the members' last compaction. Needs \
          the feature gate CompactHashCheck.",
     ),
-    duration("experimental-compact-hash-check-time", "'1m'", compaction_interval, OLD_NAME),
+    duration(
+        "experimental-compact-hash-check-time",
+        "'1m'",
+        Modes::RAFT_MEMBERS,
+        Protects::Nothing,
+        compaction_interval,
+        OLD_NAME,
+    ),
     text(
         "feature-gates",
         "NAME=BOOL,...",
         "''",
+        Modes::RAFT_MEMBERS,
+        Protects::Nothing,
         feature_gates,
         "Feature gates. InitialCorruptCheck and CompactHashCheck take effect; etcd's others are \
          accepted.",
@@ -35,12 +55,16 @@ pub(super) const FLAGS: &[Flag] = &[
     switch(
         "experimental-initial-corrupt-check",
         "'false'",
+        Modes::RAFT_MEMBERS,
+        Protects::Nothing,
         initial_check,
         "Sets the feature gate InitialCorruptCheck, as before etcd 3.6.",
     ),
     switch(
         "experimental-compact-hash-check-enabled",
         "'false'",
+        Modes::RAFT_MEMBERS,
+        Protects::Nothing,
         compaction_check,
         "Sets the feature gate CompactHashCheck, as before etcd 3.6.",
     ),

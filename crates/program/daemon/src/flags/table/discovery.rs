@@ -2,17 +2,19 @@
 
 use quorate_cli_common::flags::values::{self, ValueError};
 
-use super::{Effect, Flag, Kind, text};
+use super::{Effect, Flag, Kind, Modes, Protects, text};
 use crate::flags::settings::Draft;
 
 /// A flag that is forwarded to the discovery client under its `quorate ctl` name.
 macro_rules! of_client {
-    ($name:literal, $kind:ident, $value_name:literal, $default:literal, $as_ctl:literal) => {
+    ($name:literal, $kind:ident, $value_name:literal, $default:literal, $protects:ident, $as_ctl:literal) => {
         Flag::new(
             $name,
             Kind::$kind,
             $value_name,
             $default,
+            Modes::MEMBERS,
+            Protects::$protects,
             Effect::Set(
                 |draft, value| forward(draft, Kind::$kind, $as_ctl, value),
                 concat!("Like etcdctl's --", $as_ctl, ", for --discovery-endpoints."),
@@ -26,6 +28,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "discovery-srv",
         "DOMAIN",
         "''",
+        Modes::MEMBERS,
+        Protects::Cluster,
         |draft, value| set(&mut draft.discovery.domain, value),
         "Discover the initial members from the SRV records of this DNS domain.",
     ),
@@ -33,6 +37,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "discovery-srv-name",
         "SUFFIX",
         "''",
+        Modes::MEMBERS,
+        Protects::Cluster,
         |draft, value| set(&mut draft.discovery.service_suffix, value),
         "A suffix for the service name in the SRV records.",
     ),
@@ -40,6 +46,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "discovery-endpoints",
         "URLS",
         "''",
+        Modes::MEMBERS,
+        Protects::Cluster,
         |draft, value| set(&mut draft.discovery.endpoints, value),
         "Discover the initial members by registering with the cluster at these endpoints.",
     ),
@@ -47,29 +55,53 @@ pub(super) const FLAGS: &[Flag] = &[
         "discovery-token",
         "TOKEN",
         "''",
+        Modes::MEMBERS,
+        Protects::Cluster,
         |draft, value| set(&mut draft.discovery.token, value),
         "The name under which this cluster's members register at --discovery-endpoints.",
     ),
-    of_client!("discovery-dial-timeout", Duration, "DURATION", "'2s'", "dial-timeout"),
-    of_client!("discovery-request-timeout", Duration, "DURATION", "'5s'", "command-timeout"),
-    of_client!("discovery-keepalive-time", Duration, "DURATION", "'2s'", "keepalive-time"),
-    of_client!("discovery-keepalive-timeout", Duration, "DURATION", "'6s'", "keepalive-timeout"),
-    of_client!("discovery-insecure-transport", Bool, "BOOL", "'true'", "insecure-transport"),
+    of_client!("discovery-dial-timeout", Duration, "DURATION", "'2s'", Nothing, "dial-timeout"),
+    of_client!(
+        "discovery-request-timeout",
+        Duration,
+        "DURATION",
+        "'5s'",
+        Nothing,
+        "command-timeout"
+    ),
+    of_client!("discovery-keepalive-time", Duration, "DURATION", "'2s'", Nothing, "keepalive-time"),
+    of_client!(
+        "discovery-keepalive-timeout",
+        Duration,
+        "DURATION",
+        "'6s'",
+        Nothing,
+        "keepalive-timeout"
+    ),
+    of_client!(
+        "discovery-insecure-transport",
+        Bool,
+        "BOOL",
+        "'true'",
+        Access,
+        "insecure-transport"
+    ),
     of_client!(
         "discovery-insecure-skip-tls-verify",
         Bool,
         "BOOL",
         "'false'",
+        Nothing,
         "insecure-skip-tls-verify"
     ),
-    of_client!("discovery-cert", Text, "FILE", "''", "cert"),
-    of_client!("discovery-key", Text, "FILE", "''", "key"),
-    of_client!("discovery-cacert", Text, "FILE", "''", "cacert"),
-    of_client!("discovery-user", Text, "USER", "''", "user"),
-    of_client!("discovery-password", Text, "PASSWORD", "''", "password"),
-    of_client!("discovery-auth-jwt-token", Text, "TOKEN", "''", "auth-jwt-token"),
-    of_client!("discovery-max-request-bytes", Text, "BYTES", "'0'", "max-request-bytes"),
-    of_client!("discovery-max-recv-bytes", Text, "BYTES", "'0'", "max-recv-bytes"),
+    of_client!("discovery-cert", Text, "FILE", "''", Nothing, "cert"),
+    of_client!("discovery-key", Text, "FILE", "''", Nothing, "key"),
+    of_client!("discovery-cacert", Text, "FILE", "''", Access, "cacert"),
+    of_client!("discovery-user", Text, "USER", "''", Nothing, "user"),
+    of_client!("discovery-password", Text, "PASSWORD", "''", Nothing, "password"),
+    of_client!("discovery-auth-jwt-token", Text, "TOKEN", "''", Nothing, "auth-jwt-token"),
+    of_client!("discovery-max-request-bytes", Text, "BYTES", "'0'", Nothing, "max-request-bytes"),
+    of_client!("discovery-max-recv-bytes", Text, "BYTES", "'0'", Nothing, "max-recv-bytes"),
 ];
 
 fn set(setting: &mut String, value: &str) -> Result<(), ValueError> {

@@ -1,6 +1,6 @@
 //! etcd's flags that have no effect here, each with the reason.
 
-use super::{Effect, Flag, Kind};
+use super::{Effect, Flag, Kind, Modes, Protects};
 
 const OTHER_STORAGE: &str = "Quorate's storage has no such setting";
 const V2: &str = "etcd's v2 API and store are not implemented";
@@ -17,17 +17,34 @@ const fn ignored(
     default: &'static str,
     reason: &'static str,
 ) -> Flag {
-    Flag::new(name, kind, kind.value_name(), default, Effect::Ignored(reason))
+    Flag::new(
+        name,
+        kind,
+        kind.value_name(),
+        default,
+        Modes::ALL,
+        Protects::Nothing,
+        Effect::Ignored(reason),
+    )
 }
 
 const fn refused(
     name: &'static str,
     kind: Kind,
     default: &'static str,
+    protects: Protects,
     harmless: &'static [&'static str],
     reason: &'static str,
 ) -> Flag {
-    Flag::new(name, kind, kind.value_name(), default, Effect::Refused(harmless, reason))
+    Flag::new(
+        name,
+        kind,
+        kind.value_name(),
+        default,
+        Modes::ALL,
+        protects,
+        Effect::Refused(harmless, reason),
+    )
 }
 
 /// Flags with the same reason are adjacent, so that the help lists them together.
@@ -55,7 +72,7 @@ pub(super) const FLAGS: &[Flag] = &[
     ignored("initial-election-tick-advance", Kind::Bool, "'true'", ALWAYS_ON),
     ignored("pre-vote", Kind::Bool, "'true'", ALWAYS_ON),
     // Bootstrap by discovery.
-    refused("discovery", Kind::Text, "''", &[""], NO_DISCOVERY),
+    refused("discovery", Kind::Text, "''", Protects::Cluster, &[""], NO_DISCOVERY),
     ignored("discovery-fallback", Kind::Text, "''", NO_DISCOVERY),
     ignored("discovery-proxy", Kind::Text, "''", NO_DISCOVERY),
     // Diagnostics.

@@ -5,7 +5,7 @@ use std::{num::ParseIntError, str::FromStr, time::Duration};
 use quorate_cli_common::flags::values::{self, ValueError};
 use quorate_etcd_api::Limits;
 
-use super::{Flag, text};
+use super::{Flag, Modes, Protects, text};
 use crate::flags::settings::Draft;
 
 /// Limits on requests, watches and leases.
@@ -14,6 +14,8 @@ pub(super) const REQUEST_FLAGS: &[Flag] = &[
         "max-request-bytes",
         "BYTES",
         "'1572864'",
+        Modes::MEMBERS,
+        Protects::Nothing,
         |draft, value| values::number(value).map(|bytes| draft.max_request_bytes = bytes),
         "Maximum size of a client request.",
     ),
@@ -21,6 +23,8 @@ pub(super) const REQUEST_FLAGS: &[Flag] = &[
         "max-txn-ops",
         "N",
         "'128'",
+        Modes::MEMBERS,
+        Protects::Nothing,
         |draft, value| values::number(value).map(|count| draft.max_txn_ops = count),
         "Maximum number of operations in a transaction.",
     ),
@@ -28,6 +32,8 @@ pub(super) const REQUEST_FLAGS: &[Flag] = &[
         "max-txn-depth",
         "N",
         "'40'",
+        Modes::MEMBERS,
+        Protects::Nothing,
         |draft, value| set(&mut draft.limits.txn_depth_max, value),
         "Maximum nesting depth of a transaction, up to 40; 1 forbids nesting.",
     )
@@ -36,6 +42,8 @@ pub(super) const REQUEST_FLAGS: &[Flag] = &[
         "max-txn-keys",
         "N",
         "'1000000'",
+        Modes::MEMBERS,
+        Protects::Nothing,
         |draft, value| set(&mut draft.limits.txn_keys_max, value),
         "Maximum number of keys that a writing transaction may scan.",
     )
@@ -44,6 +52,8 @@ pub(super) const REQUEST_FLAGS: &[Flag] = &[
         "max-read-bytes",
         "BYTES",
         "'1073741824'",
+        Modes::MEMBERS,
+        Protects::Nothing,
         |draft, value| set(&mut draft.limits.read_bytes_max, value),
         "Maximum memory for one sorted range or read-only transaction.",
     )
@@ -52,6 +62,8 @@ pub(super) const REQUEST_FLAGS: &[Flag] = &[
         "max-range-buffer-bytes",
         "BYTES",
         "'4194304'",
+        Modes::MEMBERS,
+        Protects::Nothing,
         |draft, value| set(&mut draft.limits.range_kept_bytes_max, value),
         "Buffer for one range in key order; the rest is read as the client receives it.",
     )
@@ -60,6 +72,8 @@ pub(super) const REQUEST_FLAGS: &[Flag] = &[
         "max-answer-bytes",
         "BYTES",
         "'67108864'",
+        Modes::MEMBERS,
+        Protects::Nothing,
         |draft, value| set(&mut draft.limits.answer_bytes_max, value),
         "Maximum total size of large responses that are not sent yet; further ones wait.",
     )
@@ -68,6 +82,8 @@ pub(super) const REQUEST_FLAGS: &[Flag] = &[
         "max-waiting-proposal-bytes",
         "BYTES",
         "'268435456'",
+        Modes::MEMBERS,
+        Protects::Nothing,
         |draft, value| set(&mut draft.limits.proposal_bytes_waiting_max, value),
         "Maximum total size of queued writes; further ones are refused.",
     )
@@ -76,6 +92,8 @@ pub(super) const REQUEST_FLAGS: &[Flag] = &[
         "max-apply-lag",
         "N",
         "'5000'",
+        Modes::RAFT_MEMBERS,
+        Protects::Nothing,
         |draft, value| set(&mut draft.limits.apply_lag_max, value),
         "Refuse writes when this many committed entries are not applied yet.",
     )
@@ -84,6 +102,8 @@ pub(super) const REQUEST_FLAGS: &[Flag] = &[
         "max-watchers",
         "N",
         "'2097152'",
+        Modes::MEMBERS,
+        Protects::Nothing,
         |draft, value| set(&mut draft.limits.watchers_max, value),
         "Maximum number of watchers on this member.",
     )
@@ -92,6 +112,8 @@ pub(super) const REQUEST_FLAGS: &[Flag] = &[
         "max-watchers-per-stream",
         "N",
         "'1048576'",
+        Modes::MEMBERS,
+        Protects::Nothing,
         |draft, value| set(&mut draft.limits.stream_watchers_max, value),
         "Maximum number of watchers on one watch stream.",
     )
@@ -100,6 +122,8 @@ pub(super) const REQUEST_FLAGS: &[Flag] = &[
         "max-leases",
         "N",
         "'4194304'",
+        Modes::MEMBERS,
+        Protects::Nothing,
         |draft, value| set(&mut draft.limits.leases_max, value),
         "This member grants no lease once the cluster has this many.",
     )
@@ -108,6 +132,8 @@ pub(super) const REQUEST_FLAGS: &[Flag] = &[
         "max-leases-per-connection",
         "N",
         "'1048576'",
+        Modes::MEMBERS,
+        Protects::Nothing,
         |draft, value| set(&mut draft.limits.leases_of_client_max, value),
         "Maximum number of live leases granted over one connection.",
     )
@@ -120,6 +146,8 @@ pub(super) const CONNECTION_FLAGS: &[Flag] = &[
         "max-connections",
         "N",
         "'100000'",
+        Modes::ALL,
+        Protects::Nothing,
         |draft, value| set(&mut draft.limits.connections_max, value),
         "Maximum number of client connections; further ones wait in the listen backlog.",
     )
@@ -128,6 +156,8 @@ pub(super) const CONNECTION_FLAGS: &[Flag] = &[
         "max-connections-per-address",
         "N",
         "'16384'",
+        Modes::ALL,
+        Protects::Nothing,
         |draft, value| {
             values::number(value).map(|count| draft.limits.connections_of_address_max = count)
         },
@@ -139,6 +169,8 @@ pub(super) const CONNECTION_FLAGS: &[Flag] = &[
         "max-concurrent-streams",
         "N",
         "'1048576'",
+        Modes::ALL,
+        Protects::Nothing,
         streams,
         "Maximum concurrent calls per connection, and in the whole JSON gateway; further ones \
          wait.",
@@ -147,6 +179,8 @@ pub(super) const CONNECTION_FLAGS: &[Flag] = &[
         "max-client-bytes",
         "BYTES",
         "'2147483648'",
+        Modes::ALL,
+        Protects::Nothing,
         |draft, value| set(&mut draft.limits.client_bytes_max, value),
         "Memory budget of all client connections; beyond it, the largest connection is closed.",
     )
@@ -155,6 +189,8 @@ pub(super) const CONNECTION_FLAGS: &[Flag] = &[
         "max-partial-request-bytes",
         "BYTES",
         "'1073741824'",
+        Modes::ALL,
+        Protects::Nothing,
         |draft, value| set(&mut draft.limits.partial_bytes_max, value),
         "Maximum total size of partly received requests; one connection may use half.",
     )
@@ -163,6 +199,8 @@ pub(super) const CONNECTION_FLAGS: &[Flag] = &[
         "max-pending-resets",
         "N",
         "'4'",
+        Modes::ALL,
+        Protects::Nothing,
         |draft, value| set(&mut draft.limits.pending_resets_max, value),
         "HTTP/2 stream resets that are read from one connection before others get their turn.",
     )
@@ -171,6 +209,8 @@ pub(super) const CONNECTION_FLAGS: &[Flag] = &[
         "client-handshake-timeout",
         "DURATION",
         "'5s'",
+        Modes::ALL,
+        Protects::Nothing,
         |draft, value| set_time(&mut draft.limits.handshake_wait, value),
         "Timeout for a client's TLS handshake.",
     )
@@ -179,6 +219,8 @@ pub(super) const CONNECTION_FLAGS: &[Flag] = &[
         "client-header-timeout",
         "DURATION",
         "'10s'",
+        Modes::ALL,
+        Protects::Nothing,
         |draft, value| set_time(&mut draft.limits.header_wait, value),
         "Timeout for the HTTP/2 connection preface, and for the headers of a request.",
     )
@@ -187,6 +229,8 @@ pub(super) const CONNECTION_FLAGS: &[Flag] = &[
         "client-idle-timeout",
         "DURATION",
         "'5m'",
+        Modes::ALL,
+        Protects::Nothing,
         |draft, value| set_time(&mut draft.limits.idle_wait, value),
         "Close an HTTP/1.1 connection that is idle for this long.",
     )
@@ -195,6 +239,8 @@ pub(super) const CONNECTION_FLAGS: &[Flag] = &[
         "client-stall-timeout",
         "DURATION",
         "'30s'",
+        Modes::MEMBERS,
+        Protects::Nothing,
         |draft, value| set_time(&mut draft.limits.stall_max, value),
         "Timeout for a client to send a JSON request, or to read more of a large response.",
     )

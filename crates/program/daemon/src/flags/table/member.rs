@@ -2,7 +2,7 @@
 
 use quorate_cli_common::flags::values::{self, ValueError};
 
-use super::{Flag, text};
+use super::{Flag, Modes, Protects, text};
 use crate::flags::settings::Draft;
 
 pub(super) const FLAGS: &[Flag] = &[
@@ -10,14 +10,26 @@ pub(super) const FLAGS: &[Flag] = &[
         "name",
         "NAME",
         "'default'",
+        Modes::ALL,
+        Protects::Nothing,
         name,
         "The name of this member; it must match an entry of --initial-cluster.",
     ),
-    text("data-dir", "DIR", "'${name}.etcd'", data_dir, "The directory for all durable data."),
+    text(
+        "data-dir",
+        "DIR",
+        "'${name}.etcd'",
+        Modes::ALL,
+        Protects::Nothing,
+        data_dir,
+        "The directory for all durable data.",
+    ),
     text(
         "config-file",
         "FILE",
         "''",
+        Modes::ALL,
+        Protects::Nothing,
         config_file,
         "A YAML or JSON configuration file. With it, other flags and variables are ignored.",
     ),
@@ -25,6 +37,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "listen-client-urls",
         "URLS",
         "'http://localhost:2379'",
+        Modes::ALL,
+        Protects::Nothing,
         listen_client,
         "URLs to listen on for clients (gRPC and HTTP).",
     ),
@@ -32,6 +46,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "advertise-client-urls",
         "URLS",
         "'http://localhost:2379'",
+        Modes::ALL,
+        Protects::Nothing,
         advertise_client,
         "Client URLs that this member publishes. Required with --listen-client-urls.",
     ),
@@ -39,6 +55,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "listen-peer-urls",
         "URLS",
         "'http://localhost:2380'",
+        Modes::ALL,
+        Protects::Nothing,
         listen_peer,
         "URLs to listen on for other members.",
     ),
@@ -46,6 +64,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "initial-advertise-peer-urls",
         "URLS",
         "'http://localhost:2380'",
+        Modes::ALL,
+        Protects::Nothing,
         advertise_peer,
         "URLs at which other members reach this one.",
     ),
@@ -53,6 +73,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "listen-client-http-urls",
         "URLS",
         "''",
+        Modes::ALL,
+        Protects::Nothing,
         listen_http,
         "URLs to listen on for HTTP clients; --listen-client-urls then serves only gRPC.",
     ),
@@ -60,6 +82,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "listen-takeover-urls",
         "URLS",
         "''",
+        Modes::RAFT,
+        Protects::Nothing,
         listen_takeover,
         "URLs to listen on for clients once this standby has taken over: those of its source.",
     )

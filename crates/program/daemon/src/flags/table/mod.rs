@@ -30,7 +30,7 @@ mod traces;
 
 use quorate_cli_common::flags::{self, values::ValueError};
 
-use super::settings::Draft;
+use super::{modes::Modes, settings::Draft};
 
 /// The flags that have an effect, under their headings, in the order of the help.
 pub(super) const TOPICS: &[(&str, &[Flag])] = &[
@@ -78,6 +78,9 @@ pub(super) struct Flag {
     pub(super) value_name: &'static str,
     /// The default: a literal value in single quotes, as in etcd's help, or else a description.
     pub(super) default: &'static str,
+    /// The kinds of process in which it holds.
+    pub(super) modes: Modes,
+    pub(super) protects: Protects,
     pub(super) effect: Effect,
     /// Whether etcd lacks it.
     pub(super) is_own: bool,
@@ -89,9 +92,11 @@ impl Flag {
         kind: Kind,
         value_name: &'static str,
         default: &'static str,
+        modes: Modes,
+        protects: Protects,
         effect: Effect,
     ) -> Self {
-        Self { name, kind, value_name, default, effect, is_own: false }
+        Self { name, kind, value_name, default, modes, protects, effect, is_own: false }
     }
 
     /// Marks a flag that etcd lacks.
@@ -119,6 +124,19 @@ impl Flag {
             Effect::Refused(_, reason) => format!("Refused unless empty: {reason}."),
         }
     }
+}
+
+/// What is at stake if a setting is given but not used, in rising order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Protects {
+    /// Nothing: a warning suffices.
+    Nothing,
+    /// The choice of the cluster. It matters at a first start only.
+    Cluster,
+    /// A copy of the data.
+    Data,
+    /// A restriction of access, by authentication or encryption.
+    Access,
 }
 
 /// The syntax of a flag's value.
@@ -160,28 +178,50 @@ const fn text(
     name: &'static str,
     value_name: &'static str,
     default: &'static str,
+    modes: Modes,
+    protects: Protects,
     set: Setter,
     help: &'static str,
 ) -> Flag {
-    Flag::new(name, Kind::Text, value_name, default, Effect::Set(set, help))
+    Flag::new(name, Kind::Text, value_name, default, modes, protects, Effect::Set(set, help))
 }
 
 const fn switch(
     name: &'static str,
     default: &'static str,
+    modes: Modes,
+    protects: Protects,
     set: Setter,
     help: &'static str,
 ) -> Flag {
-    Flag::new(name, Kind::Bool, Kind::Bool.value_name(), default, Effect::Set(set, help))
+    Flag::new(
+        name,
+        Kind::Bool,
+        Kind::Bool.value_name(),
+        default,
+        modes,
+        protects,
+        Effect::Set(set, help),
+    )
 }
 
 const fn duration(
     name: &'static str,
     default: &'static str,
+    modes: Modes,
+    protects: Protects,
     set: Setter,
     help: &'static str,
 ) -> Flag {
-    Flag::new(name, Kind::Duration, Kind::Duration.value_name(), default, Effect::Set(set, help))
+    Flag::new(
+        name,
+        Kind::Duration,
+        Kind::Duration.value_name(),
+        default,
+        modes,
+        protects,
+        Effect::Set(set, help),
+    )
 }
 
 /// All flags.

@@ -2,7 +2,7 @@
 
 use quorate_cli_common::flags::values::{self, ValueError};
 
-use super::{Flag, text};
+use super::{Flag, Modes, Protects, text};
 use crate::flags::settings::Draft;
 
 pub(super) const FLAGS: &[Flag] = &[
@@ -10,6 +10,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "break",
         "BUG",
         "''",
+        Modes::ALL,
+        Protects::Nothing,
         inject_bug,
         "Inject a bug, to test the checkers: 'no-fsync', 'stale-reads', 'vote-not-persisted' or, \
          with --consensus bft, 'lies'.",
@@ -19,6 +21,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "power-cut",
         "BOOL",
         "'false'",
+        Modes::ALL,
+        Protects::Nothing,
         power_cut,
         "Simulate a power failure, to test the checkers: unsynced writes are lost with the \
          process.",

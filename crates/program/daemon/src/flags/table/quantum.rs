@@ -5,7 +5,7 @@ use std::{str::FromStr, time::Duration};
 use quorate_cli_common::flags::values::{self, ValueError};
 use quorate_qkd::SaeId;
 
-use super::{Flag, duration, text};
+use super::{Flag, Modes, Protects, duration, text};
 use crate::flags::settings::Draft;
 
 /// Pings carry the rekeying steps, and are sent once a second.
@@ -16,6 +16,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "qkd-kme-url",
         "URL",
         "''",
+        Modes::ALL,
+        Protects::Access,
         |draft, text| optional(text).map(|it| draft.quantum.kme_url = it),
         "This member's key manager (KME, ETSI GS QKD 014), whose keys are mixed into peer links. \
          Needs https peer URLs and --peer-trusted-ca-file.",
@@ -25,6 +27,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "qkd-kme-id",
         "ID",
         "''",
+        Modes::ALL,
+        Protects::Access,
         |draft, text| optional(text).map(|it| draft.quantum.kme_id = it),
         "The key manager's id, which its certificate must name; by default the certificate must \
          name the URL's host.",
@@ -34,6 +38,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "qkd-sae-id",
         "ID",
         "''",
+        Modes::ALL,
+        Protects::Nothing,
         |draft, text| optional(text).map(|it| draft.quantum.sae_id = it),
         "This member's SAE id at its key manager; by default --name.",
     )
@@ -42,6 +48,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "qkd-peers",
         "IDS",
         "''",
+        Modes::ALL,
+        Protects::Access,
         peers,
         "The SAE ids of all members and joined stores; it may include this member's own.",
     )
@@ -50,6 +58,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "qkd-policy",
         "POLICY",
         "'degrade'",
+        Modes::ALL,
+        Protects::Access,
         |draft, text| text.parse().map(|it| draft.quantum.policy = it),
         "If a link has no fresh quantum key, 'degrade' keeps it open with an alarm, and 'refuse' \
          closes it.",
@@ -58,6 +68,8 @@ pub(super) const FLAGS: &[Flag] = &[
     duration(
         "qkd-rekey-interval",
         "'1m'",
+        Modes::ALL,
+        Protects::Access,
         rekey_interval,
         "Interval at which each peer link takes a new quantum key. At least 1s; use the same on \
          all members.",
@@ -67,6 +79,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "qkd-cert-file",
         "FILE",
         "''",
+        Modes::ALL,
+        Protects::Nothing,
         |draft, text| optional(text).map(|it| draft.quantum.cert_file = it),
         "The client certificate for the key manager.",
     )
@@ -75,6 +89,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "qkd-key-file",
         "FILE",
         "''",
+        Modes::ALL,
+        Protects::Nothing,
         |draft, text| optional(text).map(|it| draft.quantum.key_file = it),
         "The private key of --qkd-cert-file.",
     )
@@ -83,6 +99,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "qkd-trusted-ca-file",
         "FILE",
         "''",
+        Modes::ALL,
+        Protects::Access,
         |draft, text| optional(text).map(|it| draft.quantum.trusted_ca_file = it),
         "CAs that verify the key manager's certificate.",
     )
@@ -91,6 +109,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "entropy-source",
         "SOURCE",
         "''",
+        Modes::ALL,
+        Protects::Access,
         |draft, text| optional(text).map(|it| draft.quantum.entropy_source = it),
         "Mix this source into the system's randomness: a device, a file, unix://PATH or \
          tcp://HOST:PORT.",
@@ -100,6 +120,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "entropy-bits-per-byte",
         "BITS",
         "'4.0'",
+        Modes::ALL,
+        Protects::Nothing,
         |draft, text| text.parse().map(|it| draft.quantum.min_entropy = it),
         "The min-entropy that --entropy-source is claimed to have, from 1 to 8.",
     )

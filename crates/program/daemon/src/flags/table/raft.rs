@@ -2,7 +2,7 @@
 
 use quorate_cli_common::flags::values::{self, ValueError};
 
-use super::{Flag, OLD_NAME, duration, switch, text};
+use super::{Flag, Modes, OLD_NAME, Protects, duration, switch, text};
 use crate::flags::settings::Draft;
 
 pub(super) const FLAGS: &[Flag] = &[
@@ -10,6 +10,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "heartbeat-interval",
         "MS",
         "'100'",
+        Modes::ALL,
+        Protects::Nothing,
         heartbeat,
         "Interval between the leader's heartbeats, in milliseconds.",
     ),
@@ -17,12 +19,16 @@ pub(super) const FLAGS: &[Flag] = &[
         "election-timeout",
         "MS",
         "'1000'",
+        Modes::ALL,
+        Protects::Nothing,
         election,
         "Election timeout, in milliseconds: at least 5 heartbeat intervals, and at most 50000.",
     ),
     switch(
         "adaptive-election-timeout",
         "'true'",
+        Modes::RAFT_MEMBERS,
+        Protects::Nothing,
         adaptive_election_timeout,
         "Start an election as soon as the leader's process exits, with followers campaigning in \
          turn. With --advice timing=act, also shorten the timeout for a silent leader.",
@@ -32,6 +38,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "snapshot-count",
         "N",
         "'10000'",
+        Modes::MEMBERS,
+        Protects::Nothing,
         snapshot_count,
         "Applied entries between compactions of the Raft log.",
     ),
@@ -39,14 +47,26 @@ pub(super) const FLAGS: &[Flag] = &[
         "snapshot-catchup-entries",
         "N",
         "'5000'",
+        Modes::RAFT_MEMBERS,
+        Protects::Nothing,
         snapshot_catchup,
         "Entries kept after a log compaction, so that slow followers need no snapshot.",
     ),
-    text("experimental-snapshot-catchup-entries", "N", "'5000'", snapshot_catchup, OLD_NAME),
+    text(
+        "experimental-snapshot-catchup-entries",
+        "N",
+        "'5000'",
+        Modes::RAFT_MEMBERS,
+        Protects::Nothing,
+        snapshot_catchup,
+        OLD_NAME,
+    ),
     text(
         "max-snapshot-bytes-per-second",
         "BYTES",
         "'134217728'",
+        Modes::RAFT_MEMBERS,
+        Protects::Nothing,
         |draft, value| values::number(value).map(|rate| draft.snapshot_bytes_per_second = rate),
         "Rate limit for sending snapshots to other members; 0 means no limit.",
     )
@@ -54,6 +74,8 @@ pub(super) const FLAGS: &[Flag] = &[
     switch(
         "read-leases",
         "'false'",
+        Modes::RAFT_MEMBERS,
+        Protects::Nothing,
         read_leases,
         "Let the leader serve linearizable reads under a lease, without a quorum round trip. \
          Assumes clock drift below 12.5 %.",
@@ -62,6 +84,8 @@ pub(super) const FLAGS: &[Flag] = &[
     duration(
         "serializable-age-max",
         "'0s'",
+        Modes::MEMBERS,
+        Protects::Nothing,
         serializable_age_max,
         "Maximum staleness of serializable reads; 0 means no limit, as in etcd.",
     )
@@ -69,6 +93,8 @@ pub(super) const FLAGS: &[Flag] = &[
     switch(
         "peer-compression",
         "'true'",
+        Modes::ALL,
+        Protects::Nothing,
         peer_compression,
         "Compress peer traffic where that reduces its size.",
     )
@@ -77,6 +103,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "peer-compression-round-trip",
         "DURATION",
         "'10ms'",
+        Modes::ALL,
+        Protects::Nothing,
         compressed_round_trip,
         "Compress only peer connections whose round-trip time is at least this; 0s means all.",
     )
@@ -84,6 +112,8 @@ pub(super) const FLAGS: &[Flag] = &[
     switch(
         "peer-http-json",
         "'false'",
+        Modes::ALL,
+        Protects::Nothing,
         peer_http_json,
         "Send peer messages as HTTP requests with JSON bodies, so that people can read them.",
     )

@@ -8,7 +8,7 @@ use quorate_cli_common::flags::values::{self, ValueError};
 use quorate_etcd_api::sites::UplinkConfig;
 use quorate_tls::{CertificateFiles, Tls, TlsConfig};
 
-use super::{Flag, text};
+use super::{Flag, Modes, Protects, text};
 use crate::flags::settings::Draft;
 
 pub(super) const FLAGS: &[Flag] = &[
@@ -16,6 +16,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "site-parent",
         "NAME=URL,...",
         "''",
+        Modes::RAFT,
+        Protects::Cluster,
         parent,
         "Run this cluster as the site NAME of the parent cluster at these client URLs.",
     )
@@ -24,6 +26,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "site-cert-file",
         "FILE",
         "''",
+        Modes::RAFT,
+        Protects::Nothing,
         |draft, text| file(&mut draft.site.cert_file, text),
         "The client certificate for the parent; its common name is the site's name.",
     )
@@ -32,6 +36,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "site-key-file",
         "FILE",
         "''",
+        Modes::RAFT,
+        Protects::Nothing,
         |draft, text| file(&mut draft.site.key_file, text),
         "The private key of --site-cert-file.",
     )
@@ -40,6 +46,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "site-trusted-ca-file",
         "FILE",
         "''",
+        Modes::RAFT,
+        Protects::Access,
         |draft, text| file(&mut draft.site.trusted_ca_file, text),
         "CAs that verify the parent's certificate; by default the system's.",
     )
@@ -57,8 +65,8 @@ pub(in crate::flags) struct SiteFlags {
 }
 
 impl SiteFlags {
-    /// Rejects TLS files that would be unused, and a site that is not a Raft cluster member.
-    fn check(&self, is_member: bool) -> Result<(), String> {
+    /// Rejects TLS files that would be unused.
+    fn check(&self) -> Result<(), String> {
         let has_files =
             [&self.cert_file, &self.key_file, &self.trusted_ca_file].iter().any(|it| it.is_some());
         let is_plain = self.urls.is_empty() || self.urls.iter().any(|url| url.starts_with("http:"));
@@ -66,8 +74,6 @@ impl SiteFlags {
             "--site-cert-file and --site-key-file go together"
         } else if has_files && is_plain {
             "a site's TLS files need --site-parent with https URLs only"
-        } else if !self.urls.is_empty() && !is_member {
-            "--site-parent cannot be combined with --tikv-join or --consensus bft"
         } else {
             return Ok(());
         };
@@ -77,10 +83,9 @@ impl SiteFlags {
     /// Checks the flags, and reads their files.
     pub(in crate::flags) fn open(
         &self,
-        is_member: bool,
         policy: quorate_tls::Policy,
     ) -> Result<Option<UplinkConfig>, String> {
-        self.check(is_member)?;
+        self.check()?;
         if self.urls.is_empty() {
             return Ok(None);
         }

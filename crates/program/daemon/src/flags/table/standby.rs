@@ -8,7 +8,7 @@ use quorate_cli_common::flags::values::{self, ValueError, is_secure};
 use quorate_etcd_api::standby::{FeedConfig, LearnerConfig, SourceConfig, StandbyConfig};
 use quorate_tls::{CertificateFiles, Policy, Tls, TlsConfig};
 
-use super::{Flag, text};
+use super::{Flag, Modes, Protects, text};
 use crate::flags::settings::Draft;
 
 /// Each comparison makes every member of the source read its whole history.
@@ -19,7 +19,7 @@ pub(super) const FLAGS: &[Flag] = &[
         "standby-of-etcd",
         "URLS",
         "''",
-        |draft, text| urls(&mut draft.standby.etcd_urls, text),
+        Modes::RAFT, Protects::Cluster, |draft, text| urls(&mut draft.standby.etcd_urls, text),
         "Run this new cluster as a standby of the etcd cluster at these peer URLs.",
     )
     .own(),
@@ -27,7 +27,7 @@ pub(super) const FLAGS: &[Flag] = &[
         "standby-of-quorate",
         "URLS",
         "''",
-        |draft, text| urls(&mut draft.standby.quorate_urls, text),
+        Modes::RAFT, Protects::Cluster, |draft, text| urls(&mut draft.standby.quorate_urls, text),
         "Run this new cluster as a standby of the Quorate cluster at these client URLs.",
     )
     .own(),
@@ -35,7 +35,7 @@ pub(super) const FLAGS: &[Flag] = &[
         "standby-credentials-file",
         "FILE",
         "''",
-        |draft, text| file(&mut draft.standby.credentials_file, text),
+        Modes::RAFT, Protects::Nothing, |draft, text| file(&mut draft.standby.credentials_file, text),
         "A file with USER:PASSWORD of a user with the root role, for --standby-of-quorate.",
     )
     .own(),
@@ -43,7 +43,7 @@ pub(super) const FLAGS: &[Flag] = &[
         "standby-listen-peer-url",
         "URL",
         "''",
-        |draft, text| url(&mut draft.standby.listen_url, text),
+        Modes::RAFT, Protects::Nothing, |draft, text| url(&mut draft.standby.listen_url, text),
         "The URL at which this member listens for etcd's members.",
     )
     .own(),
@@ -51,7 +51,7 @@ pub(super) const FLAGS: &[Flag] = &[
         "standby-advertise-peer-url",
         "URL",
         "''",
-        |draft, text| url(&mut draft.standby.advertised_url, text),
+        Modes::RAFT, Protects::Nothing, |draft, text| url(&mut draft.standby.advertised_url, text),
         "This member's URL among the learner's peer URLs in etcd; by default the one it listens at.",
     )
     .own(),
@@ -59,7 +59,7 @@ pub(super) const FLAGS: &[Flag] = &[
         "standby-cert-file",
         "FILE",
         "''",
-        |draft, text| file(&mut draft.standby.cert_file, text),
+        Modes::RAFT, Protects::Nothing, |draft, text| file(&mut draft.standby.cert_file, text),
         "The certificate towards the source; for etcd, a peer certificate.",
     )
     .own(),
@@ -67,7 +67,7 @@ pub(super) const FLAGS: &[Flag] = &[
         "standby-key-file",
         "FILE",
         "''",
-        |draft, text| file(&mut draft.standby.key_file, text),
+        Modes::RAFT, Protects::Nothing, |draft, text| file(&mut draft.standby.key_file, text),
         "The private key of --standby-cert-file.",
     )
     .own(),
@@ -75,7 +75,7 @@ pub(super) const FLAGS: &[Flag] = &[
         "standby-trusted-ca-file",
         "FILE",
         "''",
-        |draft, text| file(&mut draft.standby.trusted_ca_file, text),
+        Modes::RAFT, Protects::Access, |draft, text| file(&mut draft.standby.trusted_ca_file, text),
         "CAs that verify the source's members, also when they call this member.",
     )
     .own(),
@@ -83,7 +83,7 @@ pub(super) const FLAGS: &[Flag] = &[
         "standby-compare-interval",
         "DURATION",
         "5m",
-        compare_interval,
+        Modes::RAFT, Protects::Nothing, compare_interval,
         "The time between comparisons of HashKV with the source's members.",
     )
     .own(),
@@ -104,13 +104,8 @@ pub(in crate::flags) struct StandbyFlags {
 }
 
 impl StandbyFlags {
-    /// Checks the flags, and reads their files. `is_plain_member`: this process is a member with
-    /// `--consensus raft`, and not of a site.
-    pub(in crate::flags) fn open(
-        &self,
-        is_plain_member: bool,
-        policy: Policy,
-    ) -> Result<Option<StandbyConfig>, String> {
+    /// Checks the flags, and reads their files.
+    pub(in crate::flags) fn open(&self, policy: Policy) -> Result<Option<StandbyConfig>, String> {
         let tls_files = [&self.cert_file, &self.key_file, &self.trusted_ca_file];
         let has_files = tls_files.iter().any(|it| it.is_some());
         if self.credentials_file.is_some() && self.quorate_urls.is_empty() {
@@ -123,11 +118,6 @@ impl StandbyFlags {
             } else {
                 Ok(None)
             };
-        }
-        if !is_plain_member {
-            return Err(
-                "a standby needs --consensus raft, without --tikv-join or --site-parent".to_owned()
-            );
         }
         let compare_interval = self.compare_interval.unwrap_or(COMPARE_INTERVAL_DEFAULT);
         if !self.quorate_urls.is_empty() {

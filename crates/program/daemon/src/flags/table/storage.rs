@@ -2,7 +2,7 @@
 
 use quorate_cli_common::flags::values::{self, ValueError};
 
-use super::{Flag, OLD_NAME, switch, text};
+use super::{Flag, Modes, OLD_NAME, Protects, switch, text};
 use crate::flags::settings::{CompactionMode, Draft};
 
 pub(super) const FLAGS: &[Flag] = &[
@@ -10,6 +10,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "quota-backend-bytes",
         "BYTES",
         "'0'",
+        Modes::MEMBERS,
+        Protects::Nothing,
         quota,
         "Raise the NOSPACE alarm when keys, values and history exceed this size. 0 means 2 GiB, \
          and a negative value means no limit.",
@@ -18,6 +20,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "disk-reserve-bytes",
         "BYTES",
         "depends on the disk's size",
+        Modes::ALL,
+        Protects::Nothing,
         |draft, value| values::number(value).map(|bytes| draft.disk_reserve_bytes = Some(bytes)),
         "Refuse writes that add data when less disk space than this is free; 0 disables the \
          reserve.",
@@ -27,6 +31,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "auto-compaction-mode",
         "MODE",
         "'periodic'",
+        Modes::MEMBERS,
+        Protects::Nothing,
         compaction_mode,
         "'periodic' keeps history by age, 'revision' by number of revisions.",
     ),
@@ -34,6 +40,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "auto-compaction-retention",
         "VALUE",
         "'0'",
+        Modes::MEMBERS,
+        Protects::Nothing,
         compaction_retention,
         "History that automatic compaction keeps: hours or a duration in periodic mode, \
          revisions in revision mode. 0 disables it.",
@@ -41,6 +49,8 @@ pub(super) const FLAGS: &[Flag] = &[
     switch(
         "auto-defrag",
         "'true'",
+        Modes::RAFT_MEMBERS,
+        Protects::Nothing,
         auto_defragment,
         "Defragment automatically, to return free space to the file system.",
     )
@@ -49,6 +59,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "bootstrap-defrag-threshold-megabytes",
         "MIB",
         "'0'",
+        Modes::RAFT_MEMBERS,
+        Protects::Nothing,
         start_defragment,
         "Defragment after startup if this many MiB of the state file are free; 0 disables it.",
     ),
@@ -56,6 +68,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "experimental-bootstrap-defrag-threshold-megabytes",
         "MIB",
         "'0'",
+        Modes::RAFT_MEMBERS,
+        Protects::Nothing,
         start_defragment,
         OLD_NAME,
     ),
@@ -63,6 +77,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "memtable-bytes",
         "BYTES",
         "'4194304'",
+        Modes::RAFT_MEMBERS,
+        Protects::Nothing,
         memtable,
         "Applied writes that are buffered in memory before a flush. Bounds the log replay at \
          startup.",
@@ -72,6 +88,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "block-cache-bytes",
         "BYTES",
         "'0'",
+        Modes::ALL,
+        Protects::Nothing,
         block_cache,
         "Memory for blocks of table files, for etcd's keys and for regions each; 0 lets it grow \
          with the data, up to 384 MiB.",
@@ -81,6 +99,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "file-compaction-bytes-per-second",
         "BYTES",
         "'134217728'",
+        Modes::ALL,
+        Protects::Nothing,
         file_compaction_rate,
         "Write rate of the compaction of table files, unless it falls behind; 0 disables the \
          limit.",
@@ -90,6 +110,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "scrub-interval",
         "DURATION",
         "'24h0m0s'",
+        Modes::ALL,
+        Protects::Nothing,
         scrub_interval,
         "Time in which the checksums of all table files are verified once; 0 disables the \
          scrub.",
@@ -99,6 +121,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "wal-dir",
         "DIR",
         "''",
+        Modes::RAFT_MEMBERS,
+        Protects::Nothing,
         wal_dir,
         "The location of etcd's WAL, read only to import etcd's data directory. Quorate's own \
          log is always in --data-dir.",
@@ -106,6 +130,8 @@ pub(super) const FLAGS: &[Flag] = &[
     switch(
         "unsafe-no-fsync",
         "'false'",
+        Modes::STORES.and(Modes::BFT),
+        Protects::Nothing,
         no_fsync,
         "Disable fsync. Unsafe: a power failure loses acknowledged writes.",
     ),

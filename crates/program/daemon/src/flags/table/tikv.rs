@@ -4,7 +4,7 @@ use std::{ops::RangeInclusive, time::Duration};
 
 use quorate_cli_common::flags::values::{self, ValueError};
 
-use super::{Flag, duration, switch, text, tls::set_bool};
+use super::{Flag, Modes, Protects, duration, switch, text, tls::set_bool};
 use crate::flags::settings::Draft;
 
 /// A smaller region would be split at nearly every write.
@@ -21,6 +21,8 @@ pub(super) const FLAGS: &[Flag] = &[
     switch(
         "tikv",
         "'false'",
+        Modes::STORES,
+        Protects::Nothing,
         |draft, value| set_bool(&mut draft.tikv.is_enabled, value),
         "Run a region store, and serve TiKV's and PD's APIs on the client port.",
     )
@@ -29,6 +31,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "tikv-join",
         "URLS",
         "''",
+        Modes::JOINED_STORE,
+        Protects::Cluster,
         join,
         "Run only a region store, without an etcd member, and join the cluster at these peer URLs.",
     )
@@ -37,6 +41,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "tikv-replicas",
         "N",
         "'3'",
+        Modes::STORES,
+        Protects::Nothing,
         replicas,
         "Replicas per region, from 1 to 7, if there are enough stores.",
     )
@@ -45,6 +51,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "tikv-region-split-size",
         "BYTES",
         "'100663296'",
+        Modes::STORES,
+        Protects::Nothing,
         split_size,
         "Split a region when it grows beyond this size.",
     )
@@ -52,6 +60,8 @@ pub(super) const FLAGS: &[Flag] = &[
     duration(
         "tikv-gc-life-time",
         "'10m'",
+        Modes::STORES,
+        Protects::Nothing,
         gc_life_time,
         "How long old versions stay readable for transactions. At least 1s.",
     )
@@ -59,6 +69,8 @@ pub(super) const FLAGS: &[Flag] = &[
     duration(
         "tikv-store-down-time",
         "'30m'",
+        Modes::STORES,
+        Protects::Nothing,
         store_down_time,
         "How long a store may be down before its replicas are rebuilt elsewhere. At least 5s.",
     )
@@ -67,6 +79,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "tikv-labels",
         "KEY=VALUE,...",
         "''",
+        Modes::STORES,
+        Protects::Nothing,
         |draft, text| labels(text).map(|labels| draft.tikv.labels = labels),
         "This store's labels, such as zone=a,rack=b. Replicas are spread by zone, rack and host.",
     )
@@ -75,6 +89,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "tikv-capacity",
         "BYTES",
         "'0'",
+        Modes::STORES,
+        Protects::Nothing,
         capacity,
         "Disk space that this store may use; 0 means all free space.",
     )
@@ -82,6 +98,8 @@ pub(super) const FLAGS: &[Flag] = &[
     switch(
         "tikv-without-auth",
         "'false'",
+        Modes::STORES,
+        Protects::Nothing,
         |draft, value| set_bool(&mut draft.tikv.ignores_auth, value),
         "Serve TiKV's API to every client, even while etcd's authentication is enabled.",
     )
@@ -89,27 +107,12 @@ pub(super) const FLAGS: &[Flag] = &[
 ];
 
 impl Draft {
-    /// Enables the store for `--tikv-join`, and rejects flags that apply only to members.
-    pub(in crate::flags) fn check_join(&mut self) -> Result<(), String> {
-        if self.join_urls.is_empty() {
-            return Ok(());
-        }
-        self.tikv.is_enabled = true;
-        // Packaged configuration files have this key.
-        if !std::mem::take(&mut self.initial_cluster).is_empty() {
-            self.warnings.push("--initial-cluster: not used with --tikv-join".to_owned());
-        }
-        let of_members = [
-            ("force-new-cluster", self.forces_new_cluster),
-            ("discovery-srv", !self.discovery.domain.is_empty()),
-            ("discovery-endpoints", !self.discovery.endpoints.is_empty()),
-            ("backup-dir", self.backups.dir.is_some()),
-        ];
-        match of_members.into_iter().find(|(_, is_given)| *is_given) {
-            Some((flag, _)) => {
-                Err(format!("--{flag} is for members, and cannot be combined with --tikv-join"))
-            }
-            None => Ok(()),
+    /// Enables the store for `--tikv-join`.
+    pub(in crate::flags) fn prepare_join(&mut self) {
+        if !self.join_urls.is_empty() {
+            self.tikv.is_enabled = true;
+            // Packaged configuration files have this key.
+            self.initial_cluster.clear();
         }
     }
 

@@ -2,7 +2,7 @@
 
 use quorate_cli_common::flags::values::{self, ValueError};
 
-use super::{Flag, OLD_NAME, switch, text};
+use super::{Flag, Modes, OLD_NAME, Protects, switch, text};
 use crate::flags::post_quantum;
 
 /// TLS on the client ports.
@@ -11,6 +11,8 @@ pub(super) const CLIENT_FLAGS: &[Flag] = &[
         "cert-file",
         "FILE",
         "''",
+        Modes::ALL,
+        Protects::Access,
         |draft, value| set_text(&mut draft.client_tls.cert_file, value),
         "The server certificate for https:// client URLs. Reloaded when it changes.",
     ),
@@ -18,6 +20,8 @@ pub(super) const CLIENT_FLAGS: &[Flag] = &[
         "key-file",
         "FILE",
         "''",
+        Modes::ALL,
+        Protects::Access,
         |draft, value| set_text(&mut draft.client_tls.key_file, value),
         "The private key of --cert-file.",
     ),
@@ -25,6 +29,8 @@ pub(super) const CLIENT_FLAGS: &[Flag] = &[
         "trusted-ca-file",
         "FILE",
         "''",
+        Modes::ALL,
+        Protects::Access,
         |draft, value| set_text(&mut draft.client_tls.trusted_ca_file, value),
         "CAs that verify client certificates. Setting it requires a certificate from every \
          client, regardless of --client-cert-auth.",
@@ -32,6 +38,8 @@ pub(super) const CLIENT_FLAGS: &[Flag] = &[
     switch(
         "client-cert-auth",
         "'false'",
+        Modes::ALL,
+        Protects::Access,
         |draft, value| set_bool(&mut draft.client_tls.requires_client_cert, value),
         "Require client certificates signed by a CA in --trusted-ca-file.",
     ),
@@ -39,6 +47,8 @@ pub(super) const CLIENT_FLAGS: &[Flag] = &[
         "client-crl-file",
         "FILE",
         "''",
+        Modes::ALL,
+        Protects::Access,
         |draft, value| set_text(&mut draft.client_tls.crl_file, value),
         "Revocation lists for client certificates, in PEM or DER. While the file is unreadable, \
          all certificates are rejected.",
@@ -47,6 +57,8 @@ pub(super) const CLIENT_FLAGS: &[Flag] = &[
         "client-cert-allowed-cn",
         "NAMES",
         "''",
+        Modes::ALL,
+        Protects::Access,
         |draft, value| set_list(&mut draft.client_tls.allowed_cns, value),
         "Accept only client certificates with one of these common names.",
     )
@@ -55,12 +67,16 @@ pub(super) const CLIENT_FLAGS: &[Flag] = &[
         "client-cert-allowed-hostname",
         "HOSTS",
         "''",
+        Modes::ALL,
+        Protects::Access,
         |draft, value| set_list(&mut draft.client_tls.allowed_hostnames, value),
         "Accept only client certificates that are valid for one of these host names.",
     ),
     switch(
         "auto-tls",
         "'false'",
+        Modes::ALL,
+        Protects::Access,
         |draft, value| set_bool(&mut draft.client_tls.is_self_signed, value),
         "Generate a self-signed certificate if --cert-file is not set. Clients cannot verify it.",
     ),
@@ -68,6 +84,8 @@ pub(super) const CLIENT_FLAGS: &[Flag] = &[
         "client-cert-file",
         "FILE",
         "''",
+        Modes::ALL,
+        Protects::Nothing,
         |draft, value| set_text(&mut draft.client_tls.client_cert_file, value),
         "The certificate for region backups and restores, if it differs from --cert-file.",
     ),
@@ -75,6 +93,8 @@ pub(super) const CLIENT_FLAGS: &[Flag] = &[
         "client-key-file",
         "FILE",
         "''",
+        Modes::ALL,
+        Protects::Nothing,
         |draft, value| set_text(&mut draft.client_tls.client_key_file, value),
         "The private key of --client-cert-file.",
     ),
@@ -86,6 +106,8 @@ pub(super) const PEER_FLAGS: &[Flag] = &[
         "peer-cert-file",
         "FILE",
         "''",
+        Modes::ALL,
+        Protects::Access,
         |draft, value| set_text(&mut draft.peer_tls.cert_file, value),
         "The certificate for incoming and outgoing https:// peer connections. Reloaded when it \
          changes.",
@@ -94,6 +116,8 @@ pub(super) const PEER_FLAGS: &[Flag] = &[
         "peer-key-file",
         "FILE",
         "''",
+        Modes::ALL,
+        Protects::Access,
         |draft, value| set_text(&mut draft.peer_tls.key_file, value),
         "The private key of --peer-cert-file.",
     ),
@@ -101,12 +125,16 @@ pub(super) const PEER_FLAGS: &[Flag] = &[
         "peer-trusted-ca-file",
         "FILE",
         "''",
+        Modes::ALL,
+        Protects::Access,
         |draft, value| set_text(&mut draft.peer_tls.trusted_ca_file, value),
         "CAs that verify the certificates of peers, on incoming and outgoing connections.",
     ),
     switch(
         "peer-client-cert-auth",
         "'false'",
+        Modes::ALL,
+        Protects::Access,
         |draft, value| set_bool(&mut draft.peer_tls.requires_client_cert, value),
         "Require peer certificates signed by a CA in --peer-trusted-ca-file.",
     ),
@@ -114,6 +142,8 @@ pub(super) const PEER_FLAGS: &[Flag] = &[
         "peer-client-cert-file",
         "FILE",
         "''",
+        Modes::ALL,
+        Protects::Nothing,
         |draft, value| set_text(&mut draft.peer_tls.client_cert_file, value),
         "The certificate for outgoing peer connections, if it differs from --peer-cert-file.",
     ),
@@ -121,6 +151,8 @@ pub(super) const PEER_FLAGS: &[Flag] = &[
         "peer-client-key-file",
         "FILE",
         "''",
+        Modes::ALL,
+        Protects::Nothing,
         |draft, value| set_text(&mut draft.peer_tls.client_key_file, value),
         "The private key of --peer-client-cert-file.",
     ),
@@ -128,6 +160,8 @@ pub(super) const PEER_FLAGS: &[Flag] = &[
         "peer-crl-file",
         "FILE",
         "''",
+        Modes::ALL,
+        Protects::Access,
         |draft, value| set_text(&mut draft.peer_tls.crl_file, value),
         "Revocation lists for peer certificates, in PEM or DER. While the file is unreadable, \
          all certificates are rejected.",
@@ -136,6 +170,8 @@ pub(super) const PEER_FLAGS: &[Flag] = &[
         "peer-cert-allowed-cn",
         "NAMES",
         "''",
+        Modes::ALL,
+        Protects::Access,
         |draft, value| set_list(&mut draft.peer_tls.allowed_cns, value),
         "Accept only peer certificates with one of these common names.",
     ),
@@ -143,24 +179,32 @@ pub(super) const PEER_FLAGS: &[Flag] = &[
         "peer-cert-allowed-hostname",
         "HOSTS",
         "''",
+        Modes::ALL,
+        Protects::Access,
         |draft, value| set_list(&mut draft.peer_tls.allowed_hostnames, value),
         "Accept only peer certificates that are valid for one of these host names.",
     ),
     switch(
         "peer-skip-client-san-verification",
         "'false'",
+        Modes::ALL,
+        Protects::Nothing,
         |draft, value| set_bool(&mut draft.peer_tls.skips_address, value),
         "Accept peers that connect from an address that is not in their certificate.",
     ),
     switch(
         "experimental-peer-skip-client-san-verification",
         "'false'",
+        Modes::ALL,
+        Protects::Nothing,
         |draft, value| set_bool(&mut draft.peer_tls.skips_address, value),
         OLD_NAME,
     ),
     switch(
         "peer-require-bound-cert",
         "'false'",
+        Modes::ALL,
+        Protects::Access,
         |draft, value| set_bool(&mut draft.peer_tls.requires_binding, value),
         "Require every peer's certificate to name that peer and its cluster, as those from \
          'quorate pki' do.",
@@ -169,6 +213,8 @@ pub(super) const PEER_FLAGS: &[Flag] = &[
     switch(
         "peer-auto-tls",
         "'false'",
+        Modes::ALL,
+        Protects::Access,
         |draft, value| set_bool(&mut draft.peer_tls.is_self_signed, value),
         "Encrypt peer traffic with self-signed certificates if --peer-cert-file is not set. \
          Peers are not authenticated.",
@@ -181,6 +227,8 @@ pub(super) const SHARED_FLAGS: &[Flag] = &[
         "tls-min-version",
         "VERSION",
         "'TLS1.2'",
+        Modes::ALL,
+        Protects::Access,
         |draft, value| version(&mut draft.tls_policy.version_min, value),
         "Minimum TLS version: TLS1.2 or TLS1.3.",
     ),
@@ -188,6 +236,8 @@ pub(super) const SHARED_FLAGS: &[Flag] = &[
         "tls-max-version",
         "VERSION",
         "''",
+        Modes::ALL,
+        Protects::Nothing,
         |draft, value| version(&mut draft.tls_policy.version_max, value),
         "Maximum TLS version: TLS1.2 or TLS1.3.",
     ),
@@ -195,6 +245,8 @@ pub(super) const SHARED_FLAGS: &[Flag] = &[
         "cipher-suites",
         "NAMES",
         "''",
+        Modes::ALL,
+        Protects::Access,
         |draft, value| algorithms(&mut draft.tls_policy.cipher_suites, value),
         "Cipher suites to allow with TLS 1.2; by default all secure ones.",
     ),
@@ -202,6 +254,8 @@ pub(super) const SHARED_FLAGS: &[Flag] = &[
         "tls-key-exchanges",
         "NAMES",
         "''",
+        Modes::ALL,
+        Protects::Access,
         |draft, value| algorithms(&mut draft.tls_policy.key_exchanges, value),
         "Key exchange groups to allow: X25519MLKEM768, X25519, secp256r1, secp384r1; by default \
          all.",
@@ -210,6 +264,8 @@ pub(super) const SHARED_FLAGS: &[Flag] = &[
     switch(
         "tls-require-post-quantum",
         "'false'",
+        Modes::ALL,
+        Protects::Access,
         |draft, value| set_bool(&mut draft.tls_policy.requires_post_quantum, value),
         "Reject TLS connections that cannot use the X25519MLKEM768 key exchange.",
     )
@@ -218,6 +274,8 @@ pub(super) const SHARED_FLAGS: &[Flag] = &[
         "require-post-quantum",
         "PORTS",
         "'off'",
+        Modes::ALL,
+        Protects::Access,
         |draft, value| {
             [draft.client_tls.post_quantum, draft.peer_tls.post_quantum] =
                 post_quantum::parts(value)?;
@@ -231,6 +289,8 @@ pub(super) const SHARED_FLAGS: &[Flag] = &[
         "self-signed-cert-validity",
         "YEARS",
         "'1'",
+        Modes::ALL,
+        Protects::Nothing,
         |draft, value| {
             draft.self_signed_years = values::number(value)?;
             let is_sensible = (1..=100).contains(&draft.self_signed_years);

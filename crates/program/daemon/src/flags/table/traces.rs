@@ -4,21 +4,32 @@ use quorate_cli_common::flags::values::{self, ValueError};
 use quorate_etcd_api::trace::SAMPLING_RATE_MAX;
 use tonic::codegen::http::uri::Authority;
 
-use super::{Flag, OLD_NAME, switch, text};
+use super::{Flag, Modes, OLD_NAME, Protects, switch, text};
 use crate::flags::settings::Draft;
 
 pub(super) const FLAGS: &[Flag] = &[
     switch(
         "enable-distributed-tracing",
         "'false'",
+        Modes::ALL,
+        Protects::Nothing,
         enable,
         "Export traces of calls to an OpenTelemetry collector.",
     ),
-    switch("experimental-enable-distributed-tracing", "'false'", enable, OLD_NAME),
+    switch(
+        "experimental-enable-distributed-tracing",
+        "'false'",
+        Modes::ALL,
+        Protects::Nothing,
+        enable,
+        OLD_NAME,
+    ),
     text(
         "distributed-tracing-address",
         "ADDRESS",
         "'localhost:4317'",
+        Modes::ALL,
+        Protects::Nothing,
         address,
         "The collector's host:port, for OTLP over gRPC without TLS.",
     ),
@@ -26,6 +37,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "experimental-distributed-tracing-address",
         "ADDRESS",
         "'localhost:4317'",
+        Modes::ALL,
+        Protects::Nothing,
         address,
         OLD_NAME,
     ),
@@ -33,26 +46,56 @@ pub(super) const FLAGS: &[Flag] = &[
         "distributed-tracing-service-name",
         "NAME",
         "'etcd'",
+        Modes::ALL,
+        Protects::Nothing,
         service_name,
         "The service.name of the spans; use the same on all members.",
     ),
-    text("experimental-distributed-tracing-service-name", "NAME", "'etcd'", service_name, OLD_NAME),
+    text(
+        "experimental-distributed-tracing-service-name",
+        "NAME",
+        "'etcd'",
+        Modes::ALL,
+        Protects::Nothing,
+        service_name,
+        OLD_NAME,
+    ),
     text(
         "distributed-tracing-instance-id",
         "ID",
         "''",
+        Modes::ALL,
+        Protects::Nothing,
         instance_id,
         "The service.instance.id of the spans; by default --name.",
     ),
-    text("experimental-distributed-tracing-instance-id", "ID", "''", instance_id, OLD_NAME),
+    text(
+        "experimental-distributed-tracing-instance-id",
+        "ID",
+        "''",
+        Modes::ALL,
+        Protects::Nothing,
+        instance_id,
+        OLD_NAME,
+    ),
     text(
         "distributed-tracing-sampling-rate",
         "N",
         "'0'",
+        Modes::ALL,
+        Protects::Nothing,
         sampling_rate,
         "Calls traced per million. A call is also traced if its traceparent header requests it.",
     ),
-    text("experimental-distributed-tracing-sampling-rate", "N", "'0'", sampling_rate, OLD_NAME),
+    text(
+        "experimental-distributed-tracing-sampling-rate",
+        "N",
+        "'0'",
+        Modes::ALL,
+        Protects::Nothing,
+        sampling_rate,
+        OLD_NAME,
+    ),
 ];
 
 fn enable(draft: &mut Draft, text: &str) -> Result<(), ValueError> {
