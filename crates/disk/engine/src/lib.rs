@@ -14,6 +14,7 @@
 
 mod batch;
 mod memory;
+mod replicated;
 mod sorted_run;
 mod staged;
 
@@ -27,6 +28,9 @@ use std::{
 pub use batch::Batch;
 use bytes::Bytes;
 pub use memory::{MemoryEngine, is_empty_range};
+pub use replicated::{
+    Carry, PROTECTION_PREFIX, ReplicatedRows, RowMap, assert_carried, protection_key, protections,
+};
 pub use sorted_run::Write;
 pub use staged::Staged;
 
