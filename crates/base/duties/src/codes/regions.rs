@@ -49,6 +49,10 @@ codes! {
         "A store does not answer.",
         "Start it. If it is lost for good, `quorate ctl store drain ID` rebuilds its replicas on the other stores.";
 
+    SETTING_OVERRIDDEN = "setting-overridden",
+        "The behaviour of a client has changed a setting of the cluster, or has ended its effect.",
+        "If that is not intended, correct the client that the finding describes, and check `quorate ctl settings`.";
+
     SAFE_POINT_HELD = "safe-point-held",
         "A service safe point has stopped garbage collection.",
         "Let that service finish, or end its claim with `quorate ctl region safe-point release SERVICE`.";

@@ -15,7 +15,7 @@ use quorate_duties::{
     codes::{damage, process, regions as codes},
 };
 use quorate_tikv_placement::{
-    GC_WORKER, LOGICAL_BITS, STEP_PROBATION, StoreProfile, StoreStage, duration_text,
+    GC_WORKER, LOGICAL_BITS, STEP_PROBATION, SettingName, StoreProfile, StoreStage, duration_text,
 };
 use quorate_tikv_region::{PLACEMENT_REGION, RegionDescriptor, RegionId, ReplicaId, StoreId};
 
@@ -78,6 +78,36 @@ impl State {
             let entry = table.get(*region);
             entry.is_some_and(|it| replicas.iter().all(|replica| !it.descriptor.excludes(*replica)))
         });
+    }
+
+    /// They are notes, since the operator may have chosen the same, and the state does not tell.
+    fn overridden_settings(&self) -> Vec<HealthFinding> {
+        let overridden = |name: SettingName| {
+            let (what, remedy) = match name {
+                SettingName::RawSplits if self.settings.values.get(&name) == Some(&0) => (
+                    "is 0, so raw keys with the same first eight bytes stay in one region, however \
+                     large. A store sets this when raw and transactional clients share a \
+                     connection to PD.",
+                    "Give raw clients a connection of their own, then run `quorate ctl settings \
+                     set tikv-raw-splits 1`. Behind a pooling proxy, leave it at 0.",
+                ),
+                SettingName::GcLifeTime if self.catalog.gc.is_managed => (
+                    "has no effect, since a client has taken over the safe point.",
+                    "Keep that client's garbage collection running, and set the life time there: \
+                     old versions go only when it advances the safe point.",
+                ),
+                SettingName::RawSplits
+                | SettingName::GcLifeTime
+                | SettingName::Replicas
+                | SettingName::SplitSize
+                | SettingName::StoreDownTime
+                | SettingName::MoveRate
+                | SettingName::SnapshotRate => return None,
+            };
+            let what = format!("The setting {} {what}", name.flag());
+            Some(codes::SETTING_OVERRIDDEN.finding(Note, what).with_remedy(remedy))
+        };
+        SettingName::ALL.into_iter().filter_map(overridden).collect()
     }
 
     pub(super) fn note_divergence(&mut self, region: RegionId, stores: [StoreId; 2]) {
@@ -147,6 +177,7 @@ impl PdAgent {
         report.check("copies of regions", core.bad_copies(&state, &stores));
         report.check("plans and drains", core.stuck_moves(&state, &stores));
         report.check("garbage collection", core.held_garbage(&state));
+        report.check("settings that clients change", state.overridden_settings());
         report.check("clocks of stores", core.clock_skews(&state));
         let is_settled = stores.values().all(|it| age(it) >= REPAIR_GRACE)
             && now >= state.watch.settings_since + REPAIR_GRACE;

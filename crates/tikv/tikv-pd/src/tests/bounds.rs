@@ -98,6 +98,8 @@ fn shared_connection_stops_raw_splits_until_they_are_asked_for() {
             cluster.run(cluster.core(1).cluster_settings(on)).unwrap();
         }
         assert_eq!(splits_plainly(&mut cluster), is_asked);
+        let (_, text) = super::duties::examine(&cluster, 3);
+        assert_eq!(text.contains("tikv-raw-splits is 0"), !is_asked, "{text}");
     }
 }
 

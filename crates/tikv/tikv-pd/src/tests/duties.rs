@@ -18,7 +18,7 @@ const LEFT: RegionId = RegionId(2);
 const DAY_MS: i64 = 86_400_000;
 
 /// The codes of a store's findings, and their texts.
-fn examine(cluster: &Cluster, id: u32) -> (Vec<String>, String) {
+pub(super) fn examine(cluster: &Cluster, id: u32) -> (Vec<String>, String) {
     let mut report = HealthReport::default();
     cluster.running[&id].agent.examine(&mut report);
     report.findings.into_iter().map(|it| (it.code, it.what)).unzip()
@@ -284,4 +284,14 @@ fn eviction_is_reported_once_it_lasts() {
         let (codes, text) = examine(&cluster, 1);
         assert_eq!(codes.iter().any(|code| code == "store-evicted"), is_reported, "{text}");
     }
+}
+
+#[test]
+fn client_that_takes_over_the_safe_point_is_reported() {
+    let mut cluster = Cluster::new(1, 1);
+    let now = cluster.timestamp(1);
+    assert_eq!(examine(&cluster, 1).1, "");
+    cluster.run(cluster.core(1).hold_safe_point("gc_worker".into(), now, u64::MAX)).unwrap();
+    let (codes, text) = examine(&cluster, 1);
+    assert!(codes == ["setting-overridden"] && text.contains("tikv-gc-life-time"), "{text}");
 }
