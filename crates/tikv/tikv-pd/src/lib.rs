@@ -20,6 +20,7 @@ mod service;
 #[cfg(test)]
 mod tests;
 
+pub use agent::floors::{HIGHEST_GIVEN, PdBug};
 pub use agent::overview::{RegionCensus, RegionHealth, RegionOverview, StoreOverview};
 pub use agent::{PdAgent, PdListener};
 pub use config::{DiskGauge, PdClock, PdConfig, SystemPdClock};

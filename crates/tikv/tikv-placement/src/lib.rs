@@ -47,11 +47,14 @@ pub use scheduler::{
     StoreProfile, ids_for_split,
 };
 pub use state::{
+    DataFloors, KEYSPACES_MAX, PlacementFloors, REPLICATED, check_keyspace_name, lost_keyspaces,
+    recovered_rows,
+};
+pub use state::{
     GC_WORKER, KeyspaceRecord, KeyspaceStatus, PlacementCatalog, PlacementCommand, PlacementQuery,
     PlacementReply, ReplicatedSettings, SafePoints, SchedulerChange, SchedulerMode,
     SchedulerSettings, ServiceSafePoint, SettingName, SettingSeed, StoreInfo, StoreMark,
     StoreRecord, StoreStage, TABLES, ZoneRule, apply, duration_millis, duration_text, query,
     timestamp_bound,
 };
-pub use state::{PlacementFloors, recovered_rows};
 pub use table::{LeaderReport, RegionEntry, RegionReport, RegionTable, StoreCounts};

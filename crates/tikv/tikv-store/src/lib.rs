@@ -58,6 +58,7 @@ pub use api::{
     StoreNetwork, StoreObserver, StoreStats, StoreWaker,
 };
 pub use coordinator::{RegionStore, ReplicaSummary};
+pub use disk::records::{REPLICATED, last_region};
 pub use journal::{JournalFilter, WriteJournal};
 pub use stopped::{ReplayedStore, StoppedStore};
 pub use threads::{StoreThreads, ThreadExecutor};

@@ -65,6 +65,7 @@ mod cleanup;
 mod command;
 mod crc64;
 mod failure;
+mod highest;
 mod latest;
 mod leader;
 pub mod memcomparable;
@@ -82,6 +83,7 @@ pub use changes::{ChangeReader, ChangedKeys, is_change_row};
 pub use check::{COMMAND_BYTES_MAX, CheckedRequest, KEY_BYTES_MAX, check};
 pub use cleanup::garbage::{GarbageReport, find_garbage, oldest_lock};
 pub use command::{CommandDecodeError, Growth, TxnCommand, TxnReply, apply, apply_with};
+pub use highest::HighestUsed;
 pub use latest::{FinalState, LockOutcomes, PairVisitor};
 pub use leader::{
     concurrency::{ConcurrencyManager, MemoryLockId},
@@ -91,5 +93,6 @@ pub use leader::{
 pub use methods::{KvMethod, KvRequest, KvResponse};
 pub use query::{Query, QueryReply, read, read_with};
 pub use tables::{
-    KeySpan, PARTLY_VERSIONED, TABLES, bootstrap_boundaries, boundary, keyspace_boundaries,
+    KeySpan, PARTLY_VERSIONED, REPLICATED, TABLES, bootstrap_boundaries, boundary,
+    keyspace_boundaries,
 };

@@ -10,30 +10,67 @@ use quorate_engine::{Direction, Error, KeyBounds, Table, View, is_empty_range};
 
 use crate::memcomparable;
 
-pub(crate) const LOCK: Table = Table("txn_lock");
-pub(crate) const WRITE: Table = Table("txn_write");
-pub(crate) const DEFAULT: Table = Table("txn_default");
-pub(crate) const GARBAGE: Table = Table("txn_garbage");
-pub(crate) const RAW_V2: Table = Table("raw2_default");
-pub(crate) const RAW_V2_EXPIRY: Table = Table("raw2_expiry");
-pub(crate) const RAW_V1: Table = Table("raw1_default");
-pub(crate) const RAW_V1_EXPIRY: Table = Table("raw1_expiry");
-pub(crate) const RAW_V1_LOCK: Table = Table("raw1_lock");
-pub(crate) const RAW_V1_WRITE: Table = Table("raw1_write");
+quorate_engine::replicated_tables! {
+    const REGION_TABLES;
+    /// The declarations of a region's rows.
+    pub const REPLICATED;
+
+    pub(crate) const LOCK = "txn_lock" {
+        /// A backup resolves them, and has their outcomes.
+        LOCKS = b"" =>
+            backup: Dropped, archive: Dropped, standby: Dropped, recovery: Copied;
+    }
+
+    pub(crate) const WRITE = "txn_write" {
+        /// A restore commits each key's value again, without its older versions.
+        VERSIONS = b"" =>
+            backup: Rebuilt, archive: Rebuilt, standby: Dropped, recovery: Copied;
+    }
+
+    pub(crate) const DEFAULT = "txn_default" {
+        LONG_VALUES = b"" =>
+            backup: Rebuilt, archive: Rebuilt, standby: Dropped, recovery: Copied;
+    }
+
+    pub(crate) const GARBAGE = "txn_garbage" {
+        GARBAGE_KEYS = b"" =>
+            backup: Dropped, archive: Dropped, standby: Dropped, recovery: Copied;
+    }
+
+    pub(crate) const RAW_V2 = "raw2_default" {
+        /// A restore puts raw keys again, with their remaining TTLs.
+        RAW_V2_PAIRS = b"" =>
+            backup: Rebuilt, archive: Rebuilt, standby: Dropped, recovery: Copied;
+    }
+
+    pub(crate) const RAW_V2_EXPIRY = "raw2_expiry" {
+        RAW_V2_EXPIRIES = b"" =>
+            backup: Rebuilt, archive: Rebuilt, standby: Dropped, recovery: Copied;
+    }
+
+    pub(crate) const RAW_V1 = "raw1_default" {
+        RAW_V1_PAIRS = b"" =>
+            backup: Rebuilt, archive: Rebuilt, standby: Dropped, recovery: Copied;
+    }
+
+    pub(crate) const RAW_V1_EXPIRY = "raw1_expiry" {
+        RAW_V1_EXPIRIES = b"" =>
+            backup: Rebuilt, archive: Rebuilt, standby: Dropped, recovery: Copied;
+    }
+
+    pub(crate) const RAW_V1_LOCK = "raw1_lock" {
+        RAW_V1_LOCK_PAIRS = b"" =>
+            backup: Copied, archive: Copied, standby: Dropped, recovery: Copied;
+    }
+
+    pub(crate) const RAW_V1_WRITE = "raw1_write" {
+        RAW_V1_WRITE_PAIRS = b"" =>
+            backup: Copied, archive: Copied, standby: Dropped, recovery: Copied;
+    }
+}
 
 /// All tables that hold a region's data.
-pub const TABLES: &[Table] = &[
-    LOCK,
-    WRITE,
-    DEFAULT,
-    GARBAGE,
-    RAW_V2,
-    RAW_V2_EXPIRY,
-    RAW_V1,
-    RAW_V1_EXPIRY,
-    RAW_V1_LOCK,
-    RAW_V1_WRITE,
-];
+pub const TABLES: &[Table] = &REGION_TABLES;
 
 /// The tables in which a key's versions are scanned, each with the unit of length of its keys
 /// without a timestamp. All other rows are looked up by their whole keys.

@@ -45,6 +45,9 @@ pub(super) trait StoreCluster: Debug + Send + Sync {
     /// Permanently removes a drained or lost store from the table, if this process can.
     fn remove(&self, _store: StoreId) {}
 
+    /// Keeps the ids up to `last_used` from being given out again, if this process can.
+    fn skip_used_ids(&self, _table: &StoreTable, _last_used: u32) {}
+
     /// Whether balancing waits for a period of low load. Runs at every tick.
     fn holds_balancing(&self, _wait: &mut quorate_etcd_server::TroughWait) -> bool {
         false

@@ -221,7 +221,13 @@ impl Driver {
                 joined.filter(|it| retired.contains(it)).for_each(|it| self.cluster.remove(it));
                 (retired, looked_at) = (agent.retired_stores(), runtime.now());
             }
-            agent.take_lost_stores().into_iter().for_each(|store| self.cluster.remove(store));
+            let lost = agent.take_lost_stores();
+            // Without either sign of a recovery, an unknown id means only that this member lags.
+            let recovers = self.config.forces_new_cluster || !lost.is_empty();
+            self.cluster.skip_used_ids(&table, if recovers { agent.last_store() } else { 0 });
+            for store in lost {
+                self.cluster.remove(store);
+            }
             handle.set_feature_level(self.cluster.feature_level());
             let holds = self.cluster.holds_balancing(&mut trough);
             match (std::mem::replace(&mut held, holds), holds) {

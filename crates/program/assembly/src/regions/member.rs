@@ -311,6 +311,12 @@ impl StoreCluster for AppliedState {
         self.handle.change_stores(StoreChange::Started(StoreStart::written_off(store.0)), || {});
     }
 
+    fn skip_used_ids(&self, table: &StoreTable, last_used: u32) {
+        if let Some(change) = quorate_tikv_lifecycle::skip_used_id(table, last_used) {
+            self.handle.change_stores(change, || {});
+        }
+    }
+
     fn current_table(&self) -> anyhow::Result<Option<StoreTable>> {
         Ok(self.handle.reader().store_table()?)
     }

@@ -18,11 +18,12 @@ use std::{
 use bytes::Bytes;
 use quorate_engine::{Direction, Error, Table, View};
 use quorate_raft::{EntryId, NodeId};
-use quorate_tikv_placement::{PlacementQuery, PlacementReply};
+use quorate_tikv_pd::HIGHEST_GIVEN;
+use quorate_tikv_placement::{PlacementQuery, PlacementReply, lost_keyspaces};
 use quorate_tikv_proto::keyspacepb::KeyspaceMeta;
 use quorate_tikv_region::{RegionDescriptor, ReplicaId, StoreId};
 use quorate_tikv_store::ReplayedStore;
-use quorate_tikv_txn::{FinalState, KeySpan};
+use quorate_tikv_txn::{FinalState, HighestUsed, KeySpan};
 
 use self::view::{EqualReplicas, JoinedRanges};
 use crate::machine::span_of;
@@ -194,18 +195,36 @@ impl StoppedRegions {
         read(&FinalState { view: &self.ranges, covers: &|key| self.ranges.holder(key).is_some() })
     }
 
-    /// No timestamp above this one was given out; 0 without placement's data.
-    pub fn timestamp_bound(&self) -> Result<u64, Error> {
-        self.placement.as_ref().map_or(Ok(0), |view| quorate_tikv_placement::timestamp_bound(view))
+    /// The highest numbers in the data, if placement's own may be missing or outdated.
+    pub fn highest_used(&self) -> Result<HighestUsed, Error> {
+        let mut highest = HighestUsed::default();
+        if self.reports.iter().any(|report| report.span.is_none()) {
+            for (span, replicas) in &self.ranges.0 {
+                highest.note_boundary(&span.start, HIGHEST_GIVEN);
+                highest.note_boundary(&span.end, HIGHEST_GIVEN);
+                highest.note_rows(replicas, span, HIGHEST_GIVEN, usize::MAX)?;
+            }
+        }
+        Ok(highest)
     }
 
-    /// The keyspaces, by ascending id.
-    pub fn keyspaces(&self) -> Result<Vec<KeyspaceMeta>, Error> {
-        let Some(view) = &self.placement else { return Ok(Vec::new()) };
-        let reply =
-            quorate_tikv_placement::query(&PlacementQuery::Keyspaces { start: 0, limit: 0 }, view);
-        let PlacementReply::Keyspaces(keyspaces) = reply? else { return Ok(Vec::new()) };
-        Ok(keyspaces.into_iter().map(quorate_tikv_pd::keyspace_meta).collect())
+    /// No timestamp above this one is known to have been given out.
+    pub fn timestamp_bound(&self, used: HighestUsed) -> Result<u64, Error> {
+        let stored = self.placement.as_ref().map(|it| quorate_tikv_placement::timestamp_bound(it));
+        Ok(stored.transpose()?.unwrap_or(0).max(used.timestamp))
+    }
+
+    /// The keyspaces, by ascending id, with a record for each `used` id that placement lacks.
+    pub fn keyspaces(&self, used: HighestUsed) -> Result<Vec<KeyspaceMeta>, Error> {
+        let all = PlacementQuery::Keyspaces { start: 0, limit: 0 };
+        let reply = self.placement.as_ref().map(|it| quorate_tikv_placement::query(&all, it));
+        let known = if let Some(PlacementReply::Keyspaces(it)) = reply.transpose()? {
+            it
+        } else {
+            Vec::new()
+        };
+        let lost = lost_keyspaces(&known, used.keyspace, &BTreeMap::new(), 0);
+        Ok(known.into_iter().chain(lost).map(quorate_tikv_pd::keyspace_meta).collect())
     }
 }
 

@@ -111,3 +111,21 @@ fn missing_damaged_outdated_and_unconfirmed_ranges_are_named() {
         "{reports:?}"
     );
 }
+
+#[test]
+fn keyspaces_with_keys_keep_their_ids_without_placement() {
+    let region = RegionDescriptor::founding(&[StoreId(1)].into(), &[]).remove(1);
+    let mut rows = quorate_engine::Staged::new(MemoryEngine::new().view().unwrap());
+    rows.put(Table("raw2_default"), quorate_tikv_txn::memcomparable::encode(b"r\0\0\x02k"), [0]);
+    let view: Arc<dyn View> = Arc::new(rows);
+    let regions = StoppedRegions::of(vec![Candidate {
+        store: StoreId(1),
+        has_log: true,
+        region: &region,
+        applied: EntryId { term: Term(1), index: Index(1) },
+        view: Some(&view),
+    }]);
+    let keyspaces = regions.keyspaces(regions.highest_used().unwrap()).unwrap();
+    let names: Vec<_> = keyspaces.iter().map(|it| (it.id, it.name.as_str())).collect();
+    assert_eq!(names, [(1, "recovered-1"), (2, "recovered-2")]);
+}

@@ -6,6 +6,7 @@
 mod balance;
 mod calls;
 mod fields;
+pub(crate) mod floors;
 mod gc;
 mod health;
 mod leader;
@@ -253,6 +254,8 @@ struct State {
     /// The regions that were hurried since the last pass.
     hurried: BTreeSet<RegionId>,
     lost_stores: recovery::LostStores,
+    floor_search: Option<floors::FloorSearch>,
+    bug: Option<floors::PdBug>,
     timestamps: Timestamps,
     resolved: Resolved,
     duties: Duties,
@@ -280,6 +283,8 @@ impl State {
             waiters: Vec::new(),
             hurried: BTreeSet::new(),
             lost_stores: recovery::LostStores::default(),
+            floor_search: None,
+            bug: None,
             timestamps: Timestamps::default(),
             resolved: Resolved::default(),
             duties: Duties::default(),

@@ -1,14 +1,19 @@
 //! Recovery from a lost majority, driven by whichever store an operator asks.
 //!
-//! It needs no leader of placement, and keeps no state: each call surveys all surviving stores,
+//! It needs no leader of placement, and keeps no plan: each call surveys all surviving stores,
 //! plans anew, and takes steps for a bounded time. No step is taken before every survivor has seen
 //! the lost stores leave the store table, which ends all packets from and to them, and before the
 //! table has written them off, which keeps them from returning.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
+use bytes::Bytes;
 use quorate_raft::Term;
-use quorate_tikv_placement::{PlacementFloors, StoreStage, recovered_rows};
+use quorate_tikv_placement::{DataFloors, PlacementFloors, StoreStage, recovered_rows};
 use quorate_tikv_region::{
     PLACEMENT_REGION, RecoveryFacts, RecoveryPlan, RecoveryStep, RegionEpoch, RegionId, StoreId,
     SurvivingReplica, plan_recovery,
@@ -28,7 +33,7 @@ const LOST_AFTER: Duration = Duration::from_secs(5);
 /// The timeout for a store's reply.
 const ANSWER_WAIT: Duration = Duration::from_secs(10);
 /// For how long one call takes steps.
-const WORK_TIME: Duration = Duration::from_secs(10);
+pub(super) const WORK_TIME: Duration = Duration::from_secs(10);
 
 /// A request to one store, whether it leads anything or not.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -38,8 +43,12 @@ pub(super) enum RecoveryCall {
     Survey(RegionId),
     /// A member's store has these stores taken out of the store table.
     Retire(BTreeSet<StoreId>),
-    /// The floors come with a step of the placement region.
+    /// Only 0.2.0 sends floors with it.
     Step(Box<(RecoveryStep, Option<PlacementFloors>)>),
+    /// The highest numbers in the first rows between these keys.
+    Floors(Bytes, Bytes),
+    /// The step with which the placement region begins again.
+    PlacementStep(Box<(RecoveryStep, PlacementFloors, DataFloors)>),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -47,6 +56,8 @@ pub(super) enum RecoveryAnswer {
     Outlook(Box<StoreOutlook>),
     Survey(Vec<SurvivingReplica>),
     Done,
+    /// With the key at which the next page begins, if there is one.
+    Floors(DataFloors, Option<Bytes>),
 }
 
 /// A store's view of the cluster.
@@ -73,13 +84,15 @@ pub(super) struct LostStores {
 }
 
 /// An operator's request for a recovery.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct RecoveryRequest {
     /// The lost stores. If there are none, all that do not answer are taken.
     pub(crate) lost: BTreeSet<StoreId>,
     pub(crate) gives_up_damage: bool,
     /// Whether steps are taken, or only planned.
     pub(crate) acts: bool,
+    /// Names for the keyspaces whose records are lost, by id.
+    pub(crate) keyspace_names: BTreeMap<u32, String>,
 }
 
 /// The state of a recovery before a call's steps.
@@ -158,7 +171,7 @@ impl Core {
             all.floors.last_region = ids.fold(all.floors.last_region, u64::max);
             let spare_id = facts.first_free_id + u64::from(plan.new_ids);
             let steps = cut_empty_regions(plan_recovery(&facts).steps, &boundaries, spare_id);
-            self.take_steps(steps, &all.floors).await?;
+            self.take_steps(steps, &facts, &all.floors, request).await?;
         }
         Ok(RecoveryOutcome { survivors: facts.stores, retires, plan })
     }
@@ -195,13 +208,21 @@ impl Core {
     async fn take_steps(
         self: &Arc<Self>,
         steps: Vec<(StoreId, RecoveryStep)>,
+        facts: &RecoveryFacts,
         floors: &PlacementFloors,
+        request: &RecoveryRequest,
     ) -> Result<(), PdError> {
         let deadline = self.now() + WORK_TIME;
         for (store, step) in steps {
             let begins = matches!(step, RecoveryStep::Refound { .. } | RecoveryStep::Create { .. });
-            let floors = (begins && step.region() == PLACEMENT_REGION).then(|| floors.clone());
-            self.ask(store, RecoveryCall::Step(Box::new((step, floors)))).await?;
+            let call = if begins && step.region() == PLACEMENT_REGION {
+                let keyspace_names = request.keyspace_names.clone();
+                let data = DataFloors { keyspace_names, ..self.data_floors(facts).await? };
+                RecoveryCall::PlacementStep(Box::new((step, floors.clone(), data)))
+            } else {
+                RecoveryCall::Step(Box::new((step, None)))
+            };
+            self.ask(store, call).await?;
             if self.now() >= deadline {
                 break;
             }
@@ -226,7 +247,7 @@ impl Core {
         Ok(replicas)
     }
 
-    async fn ask(
+    pub(super) async fn ask(
         self: &Arc<Self>,
         store: StoreId,
         call: RecoveryCall,
@@ -255,13 +276,26 @@ impl Core {
             }
             RecoveryCall::Step(step) => {
                 let (step, floors) = *step;
-                let ask = |store: &StoreHandle, done| {
-                    store.recover(step, move |view| recovered_rows(floors, view), done);
-                };
-                self.request(ask).await?;
-                RecoveryAnswer::Done
+                self.take_step(step, floors, DataFloors::default()).await?
+            }
+            RecoveryCall::Floors(start, end) => self.floors_page(start, end).await?,
+            RecoveryCall::PlacementStep(step) => {
+                let (step, floors, data) = *step;
+                self.take_step(step, Some(floors), data).await?
             }
         })
+    }
+
+    async fn take_step(
+        &self,
+        step: RecoveryStep,
+        floors: Option<PlacementFloors>,
+        data: DataFloors,
+    ) -> Result<RecoveryAnswer, PdError> {
+        let ask = |store: &StoreHandle, done| {
+            store.recover(step, move |view| recovered_rows(floors, &data, view), done);
+        };
+        self.request(ask).await.map(|()| RecoveryAnswer::Done)
     }
 
     fn outlook(&self) -> Result<StoreOutlook, PdError> {

@@ -161,6 +161,7 @@ async fn route(core: &Arc<Core>, head: &Parts, body: RequestBody) -> Result<Stri
                 lost: lost.map(|id| parse(id).map(StoreId)).collect::<Result<_, _>>()?,
                 gives_up_damage: chosen(head, "damaged", &["true", "false"])? == ["true"],
                 acts: route == R::Recover,
+                keyspace_names: recovery::keyspace_names(parameter(head, "keyspaces"))?,
             };
             recovery::recover(core, &request).await?
         }

@@ -1,7 +1,8 @@
 //! The route of `quorate ctl store recover`: `GET` plans, and `POST` also takes steps.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
+use quorate_tikv_placement::{KEYSPACES_MAX, check_keyspace_name};
 use quorate_tikv_region::{PLACEMENT_REGION, RecoveredRange, RecoverySource};
 use serde_json::{Value, json};
 
@@ -29,6 +30,23 @@ pub(super) async fn recover(core: &Arc<Core>, request: &RecoveryRequest) -> Resu
     }))
 }
 
+/// Parses a list such as `1:payroll,2:guests`.
+pub(super) fn keyspace_names(list: Option<&str>) -> Result<BTreeMap<u32, String>, PdError> {
+    let mut names = BTreeMap::new();
+    for item in list.unwrap_or_default().split_terminator(',') {
+        let invalid = |why: &str| PdError::Invalid(format!("the keyspace {item:?}: {why}"));
+        let (id, name) = item.split_once(':').ok_or_else(|| invalid("write ID:NAME"))?;
+        let id = id.parse().ok().filter(|id| (1..=KEYSPACES_MAX).contains(id));
+        let id = id.ok_or_else(|| invalid(&format!("an id is from 1 to {KEYSPACES_MAX}")))?;
+        check_keyspace_name(name).map_err(|why| invalid(&why))?;
+        if names.values().any(|other| other == name) || names.insert(id, name.to_owned()).is_some()
+        {
+            return Err(invalid("give each id and each name once"));
+        }
+    }
+    Ok(names)
+}
+
 fn range(range: &RecoveredRange) -> Value {
     let is_placement = range.region == Some(PLACEMENT_REGION);
     let (source, loss) = match range.source {
@@ -40,10 +58,9 @@ fn range(range: &RecoveredRange) -> Value {
             ("damaged", "writes that this replica lacks, and keys that it cannot read")
         }
         RecoverySource::Outdated => ("outdated", "all writes since a split or a merge"),
-        RecoverySource::Nothing if is_placement => (
-            "nothing",
-            "the list of keyspaces, whose data stays: create them again in their old order",
-        ),
+        RecoverySource::Nothing if is_placement => {
+            ("nothing", "the names and settings of keyspaces, whose data stays")
+        }
         RecoverySource::Nothing => ("nothing", "all its data, which only a restore brings back"),
     };
     json!({

@@ -31,7 +31,9 @@ use crate::{
 
 pub(super) const CLUSTER_ID: u64 = 77;
 const STEP_MS: u64 = 5;
-const DATA: Table = Table("data");
+const DATA: Table = Table("raw1_default");
+/// Begins a command that is a table's number, a key and a value.
+pub(super) const ANY_ROW: &[u8] = b"\xFErow";
 
 pub(super) fn boundary(key: &str) -> Bytes {
     memcomparable::encode(key.as_bytes()).into()
@@ -43,7 +45,11 @@ struct Machine;
 
 impl RegionMachine for Machine {
     fn tables(&self, region: RegionId) -> &'static [Table] {
-        if region == PLACEMENT_REGION { quorate_tikv_placement::TABLES } else { &[DATA] }
+        if region == PLACEMENT_REGION {
+            quorate_tikv_placement::TABLES
+        } else {
+            quorate_tikv_txn::TABLES
+        }
     }
 
     fn apply(
@@ -55,7 +61,13 @@ impl RegionMachine for Machine {
         if !region.has_range() {
             return Ok(Box::new(quorate_tikv_placement::apply(command, state)?));
         }
-        state.put(DATA, command, [7; 1_024]);
+        if let Some(row) = command.strip_prefix(ANY_ROW) {
+            let (table, key, value): (usize, &[u8], &[u8]) =
+                quorate_tikv_region::codec::decode(row).unwrap();
+            state.put(quorate_tikv_txn::TABLES[table], key, value);
+        } else {
+            state.put(DATA, command, [7; 1_024]);
+        }
         Ok(Box::new(()))
     }
 

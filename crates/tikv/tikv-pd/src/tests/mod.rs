@@ -6,5 +6,6 @@ mod cluster;
 mod duties;
 mod newer_calls;
 mod plans;
+mod recovery;
 mod service;
 mod tools;

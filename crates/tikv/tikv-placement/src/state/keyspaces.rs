@@ -1,6 +1,6 @@
 //! Keyspaces of API V2: names for three-byte key prefixes. `DEFAULT` is 0 and needs no row.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_engine::{Error, Staged, View};
 use quorate_tikv_region::codec;
@@ -9,10 +9,10 @@ use serde::{Deserialize, Serialize};
 use super::{PlacementReply, get, put};
 
 const DEFAULT_NAME: &str = "DEFAULT";
-const LAST_KEYSPACE: &[u8] = b"last_keyspace";
+const LAST_KEYSPACE: &[u8] = super::LAST_KEYSPACE_ROW.prefix;
 
 /// The most keyspaces of a cluster, not counting the default one.
-const KEYSPACES_MAX: u32 = 4_096;
+pub const KEYSPACES_MAX: u32 = 4_096;
 /// The length of a keyspace's name.
 const KEYSPACE_NAME_BYTES_MAX: usize = 64;
 /// The size of a keyspace's encoded settings.
@@ -56,11 +56,11 @@ impl KeyspaceRecord {
 }
 
 fn id_key(id: u32) -> Vec<u8> {
-    [b"keyspace/".as_slice(), &id.to_be_bytes()].concat()
+    [super::KEYSPACE_ROWS.prefix, &id.to_be_bytes()].concat()
 }
 
 fn name_key(name: &str) -> Vec<u8> {
-    [b"keyspace_name/", name.as_bytes()].concat()
+    [super::KEYSPACE_NAME_ROWS.prefix, name.as_bytes()].concat()
 }
 
 fn last_id(view: &dyn View) -> Result<u32, Error> {
@@ -88,6 +88,47 @@ pub(super) fn list(view: &dyn View, start: u32, limit: u32) -> Result<Vec<Keyspa
     (start..=last_id(view)?).take(limit).filter_map(|id| by_id(view, id).transpose()).collect()
 }
 
+/// Refuses a name that no keyspace can have.
+pub fn check_keyspace_name(name: &str) -> Result<(), String> {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
+    if (1..=KEYSPACE_NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(is_allowed) {
+        return Ok(());
+    }
+    Err(format!("a keyspace's name has 1 to {KEYSPACE_NAME_BYTES_MAX} letters, digits, - or _"))
+}
+
+/// Records for the ids behind the `known` keyspaces up to `last_used`, so that no new keyspace gets
+/// their keys. Each is disabled and called `recovered-ID`, unless `names` has a free name for it.
+pub fn lost_keyspaces(
+    known: &[KeyspaceRecord],
+    last_used: u32,
+    names: &BTreeMap<u32, String>,
+    now_s: u64,
+) -> Vec<KeyspaceRecord> {
+    let mut taken: BTreeSet<_> = known.iter().map(|it| it.name.clone()).collect();
+    let first = known.last().map_or(1, |last| last.id + 1);
+    let last = names.keys().copied().fold(last_used, u32::max).min(KEYSPACES_MAX);
+    let record = |id| {
+        let given = names.get(&id).filter(|name| !taken.contains(*name));
+        let status = given.map_or(KeyspaceStatus::Disabled, |_| KeyspaceStatus::Enabled);
+        let mut name = given.cloned().unwrap_or_else(|| format!("recovered-{id}"));
+        let mut attempt = 1;
+        while !taken.insert(name.clone()) {
+            attempt += 1;
+            name = format!("recovered-{id}-{attempt}");
+        }
+        KeyspaceRecord { status, ..KeyspaceRecord::new(id, name, BTreeMap::new(), now_s) }
+    };
+    (first..=last).map(record).collect()
+}
+
+/// Stores the keyspace with the next id.
+pub(super) fn append(state: &mut Staged, keyspace: &KeyspaceRecord) {
+    put(state, LAST_KEYSPACE, &keyspace.id);
+    put(state, &name_key(&keyspace.name), &keyspace.id);
+    put(state, &id_key(keyspace.id), keyspace);
+}
+
 pub(super) fn create(
     state: &mut Staged,
     name: String,
@@ -95,23 +136,19 @@ pub(super) fn create(
     now_s: u64,
 ) -> Result<PlacementReply, Error> {
     let id = last_id(state)? + 1;
-    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
-    let why =
-        if !(1..=KEYSPACE_NAME_BYTES_MAX).contains(&name.len()) || !name.bytes().all(is_allowed) {
-            format!("a keyspace's name has 1 to {KEYSPACE_NAME_BYTES_MAX} letters, digits, - or _")
-        } else if codec::encode(&config).len() > KEYSPACE_CONFIG_BYTES_MAX {
-            format!("a keyspace's config has at most {KEYSPACE_CONFIG_BYTES_MAX} bytes")
-        } else if by_name(state, &name)?.is_some() {
-            "keyspace already exists".into()
-        } else if id > KEYSPACES_MAX {
-            format!("a cluster has at most {KEYSPACES_MAX} keyspaces")
-        } else {
-            let keyspace = KeyspaceRecord::new(id, name, config, now_s);
-            put(state, LAST_KEYSPACE, &id);
-            put(state, &name_key(&keyspace.name), &id);
-            put(state, &id_key(id), &keyspace);
-            return Ok(PlacementReply::Keyspaces(vec![keyspace]));
-        };
+    let why = if let Err(why) = check_keyspace_name(&name) {
+        why
+    } else if codec::encode(&config).len() > KEYSPACE_CONFIG_BYTES_MAX {
+        format!("a keyspace's config has at most {KEYSPACE_CONFIG_BYTES_MAX} bytes")
+    } else if by_name(state, &name)?.is_some() {
+        "keyspace already exists".into()
+    } else if id > KEYSPACES_MAX {
+        format!("a cluster has at most {KEYSPACES_MAX} keyspaces")
+    } else {
+        let keyspace = KeyspaceRecord::new(id, name, config, now_s);
+        append(state, &keyspace);
+        return Ok(PlacementReply::Keyspaces(vec![keyspace]));
+    };
     Ok(PlacementReply::Refused(why))
 }
 

@@ -23,17 +23,49 @@ pub use self::{
     cluster_settings::{
         ReplicatedSettings, SettingName, SettingSeed, StoreMark, duration_millis, duration_text,
     },
-    keyspaces::{KeyspaceRecord, KeyspaceStatus},
-    recovery::{PlacementFloors, recovered_rows},
+    keyspaces::{
+        KEYSPACES_MAX, KeyspaceRecord, KeyspaceStatus, check_keyspace_name, lost_keyspaces,
+    },
+    recovery::{DataFloors, PlacementFloors, recovered_rows},
     rules::ZoneRule,
     settings::{SchedulerChange, SchedulerMode, SchedulerSettings},
 };
 use crate::{PlanChange, RegionPlan};
 
-const PLACEMENT: Table = Table("placement");
+quorate_engine::replicated_tables! {
+    const PLACEMENT_TABLES;
+    /// The declarations of placement's rows.
+    pub const REPLICATED;
+
+    const PLACEMENT = "placement" {
+        /// A restored cluster has its own regions and stores.
+        ID_ROW = NEXT_ID =>
+            backup: Rebuilt, archive: Rebuilt, standby: Dropped, recovery: Raised;
+        BOUND_ROW = TIMESTAMP_BOUND =>
+            backup: Raised, archive: Raised, standby: Dropped, recovery: Raised;
+        /// A client's statement about its progress, which a higher value would make false.
+        EXTERNAL_ROW = EXTERNAL_TIMESTAMP =>
+            backup: Dropped, archive: Dropped, standby: Dropped, recovery: Copied;
+        CATALOG_ROW = CATALOG =>
+            backup: Dropped, archive: Dropped, standby: Dropped, recovery: Raised;
+        SETTINGS_ROW = SETTINGS =>
+            backup: Dropped, archive: Dropped, standby: Dropped, recovery: Raised;
+        PLAN_INDEX_ROW = b"plans" =>
+            backup: Dropped, archive: Dropped, standby: Dropped, recovery: Raised;
+        PLAN_ROWS = b"plan/" =>
+            backup: Dropped, archive: Dropped, standby: Dropped, recovery: Copied;
+        LAST_KEYSPACE_ROW = b"last_keyspace" =>
+            backup: Copied, archive: Copied, standby: Dropped, recovery: Raised;
+        /// A restore creates them again, with their ids, states and settings.
+        KEYSPACE_ROWS = b"keyspace/" =>
+            backup: Rebuilt, archive: Rebuilt, standby: Dropped, recovery: Copied;
+        KEYSPACE_NAME_ROWS = b"keyspace_name/" =>
+            backup: Copied, archive: Copied, standby: Dropped, recovery: Copied;
+    }
+}
 
 /// The tables of the placement region.
-pub const TABLES: &[Table] = &[PLACEMENT];
+pub const TABLES: &[Table] = &PLACEMENT_TABLES;
 
 const NEXT_ID: &[u8] = b"next_id";
 const TIMESTAMP_BOUND: &[u8] = b"timestamp_bound";
@@ -320,5 +352,6 @@ fn get<T: DeserializeOwned>(view: &dyn View, key: &[u8]) -> Result<Option<T>, Er
 }
 
 fn put(state: &mut Staged, key: &[u8], value: &impl Serialize) {
+    debug_assert!(REPLICATED.iter().any(|it| it.covers(PLACEMENT, key)), "an undeclared row");
     state.put(PLACEMENT, key, codec::encode(value));
 }

@@ -13,7 +13,7 @@ const OPEN_PLANS_MAX: usize = 256;
 /// The most ended plans that are kept.
 const ENDED_PLANS_MAX: usize = 64;
 
-const PLAN_INDEX: &[u8] = b"plans";
+const PLAN_INDEX: &[u8] = super::PLAN_INDEX_ROW.prefix;
 
 #[derive(Default, Serialize, Deserialize)]
 struct PlanIndex {
@@ -24,11 +24,19 @@ struct PlanIndex {
 }
 
 fn row(id: u64) -> Vec<u8> {
-    [b"plan/".as_slice(), &id.to_be_bytes()].concat()
+    [super::PLAN_ROWS.prefix, &id.to_be_bytes()].concat()
 }
 
 pub(super) fn by_id(view: &dyn View, id: u64) -> Result<Option<RegionPlan>, Error> {
     get(view, &row(id))
+}
+
+/// Replaces the last id of a plan with `jump` of it.
+pub(super) fn skip_ids(state: &mut Staged, jump: impl FnOnce(u64) -> u64) -> Result<(), Error> {
+    let mut index: PlanIndex = get(state, PLAN_INDEX)?.unwrap_or_default();
+    index.last_id = jump(index.last_id);
+    put(state, PLAN_INDEX, &index);
+    Ok(())
 }
 
 /// All plans on record, newest first.

@@ -2,14 +2,17 @@
 //!
 //! The lost replicas may have allocated timestamps and ids that no survivor knows, so both jump.
 //! The surviving stores' copies of the catalog and the settings may be newer than the replica's.
+//! Keyspace ids are too few to jump, so they continue behind the last that the data shows.
 
-use quorate_engine::{Batch, Error, View};
-use quorate_tikv_region::codec;
+use std::{collections::BTreeMap, sync::Arc};
+
+use quorate_engine::{Batch, Carry, Error, Staged, View};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    CATALOG, NEXT_ID, PLACEMENT, PlacementCatalog, ReplicatedSettings, SETTINGS, TIMESTAMP_BOUND,
-    catalog, get, number,
+    BOUND_ROW, CATALOG, CATALOG_ROW, EXTERNAL_TIMESTAMP, ID_ROW, LAST_KEYSPACE_ROW, NEXT_ID,
+    PLAN_INDEX_ROW, PlacementCatalog, REPLICATED, ReplicatedSettings, SETTINGS, SETTINGS_ROW,
+    TIMESTAMP_BOUND, catalog, get, keyspaces, number, plans, put,
 };
 use crate::{LOGICAL_BITS, oracle::LATEST_MS};
 
@@ -44,49 +47,127 @@ impl PlacementFloors {
     }
 }
 
-/// The rows with which the replica in `view`, which may be empty, begins again. Without `floors`,
-/// as for a region with a range, there are none.
-pub fn recovered_rows(floors: Option<PlacementFloors>, view: &dyn View) -> Result<Batch, Error> {
-    let mut rows = Batch::new();
-    let Some(mut floors) = floors else { return Ok(rows) };
-    let settings = get(view, SETTINGS)?.unwrap_or_default();
+/// The highest values in the surviving stores' files.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DataFloors {
+    /// The highest timestamp of a commit or a lock.
+    pub timestamp: u64,
+    /// The highest id of a region, also of one that no longer exists.
+    pub last_region: u64,
+    /// The highest id of a keyspace that has keys or regions.
+    pub last_keyspace: u32,
+    /// The operator's names for keyspaces whose records are lost, by id.
+    pub keyspace_names: BTreeMap<u32, String>,
+}
+
+impl DataFloors {
+    /// Merges in the numbers of other data.
+    pub fn raise(&mut self, other: &Self) {
+        self.timestamp = self.timestamp.max(other.timestamp);
+        self.last_region = self.last_region.max(other.last_region);
+        self.last_keyspace = self.last_keyspace.max(other.last_keyspace);
+    }
+}
+
+/// The rows with which the replica in `view`, which may be empty, begins again: one for each that
+/// is declared as raised. Without `floors`, as for a region with a range, there are none.
+pub fn recovered_rows(
+    floors: Option<PlacementFloors>,
+    data: &DataFloors,
+    view: Arc<dyn View>,
+) -> Result<Batch, Error> {
+    let Some(mut floors) = floors else { return Ok(Batch::new()) };
+    let mut state = Staged::new(view);
     floors.raise(PlacementFloors {
-        catalog: catalog(view)?,
-        settings,
-        ..PlacementFloors::default()
+        catalog: catalog(&state)?,
+        settings: get(&state, SETTINGS)?.unwrap_or_default(),
+        last_region: data.last_region,
+        unix_ms: 0,
     });
     let PlacementFloors { mut catalog, unix_ms, last_region, mut settings } = floors;
-    catalog.revision += ID_JUMP;
-    let known = [number(view, TIMESTAMP_BOUND)?, catalog.gc.announced];
-    let bound = known.into_iter().fold(unix_ms.min(LATEST_MS) << LOGICAL_BITS, u64::max);
-    let bound = bound.saturating_add(TIMESTAMP_JUMP_MS << LOGICAL_BITS);
-    let next_id = number(view, NEXT_ID)?.max(last_region).saturating_add(ID_JUMP);
-    rows.put(PLACEMENT, TIMESTAMP_BOUND, codec::encode(&bound));
-    rows.put(PLACEMENT, NEXT_ID, codec::encode(&next_id));
-    rows.put(PLACEMENT, CATALOG, codec::encode(&catalog));
-    // Revision 0 stays, so that the flags still seed them.
-    if settings.revision > 0 {
-        settings.revision += ID_JUMP;
-        rows.put(PLACEMENT, SETTINGS, codec::encode(&settings));
+    // A replica that is gone, or has missed an earlier recovery, lacks that one's jump.
+    let earlier_jumps = catalog.revision.max(last_region) / ID_JUMP * ID_JUMP;
+    let jump = |id: u64| id.max(earlier_jumps).saturating_add(ID_JUMP);
+    for rows in REPLICATED.iter().filter(|rows| rows.recovery == Carry::Raised) {
+        match *rows {
+            ID_ROW => {
+                let next_id = jump(number(&state, NEXT_ID)?.max(last_region));
+                put(&mut state, NEXT_ID, &next_id);
+            }
+            BOUND_ROW => {
+                let known = [
+                    number(&state, TIMESTAMP_BOUND)?,
+                    number(&state, EXTERNAL_TIMESTAMP)?,
+                    catalog.gc.announced,
+                    data.timestamp,
+                ];
+                let bound =
+                    known.into_iter().fold(unix_ms.min(LATEST_MS) << LOGICAL_BITS, u64::max);
+                let bound = bound.saturating_add(TIMESTAMP_JUMP_MS << LOGICAL_BITS);
+                put(&mut state, TIMESTAMP_BOUND, &bound);
+            }
+            CATALOG_ROW => {
+                catalog.revision = jump(catalog.revision);
+                put(&mut state, CATALOG, &catalog);
+            }
+            // Revision 0 stays, so that the flags still seed them.
+            SETTINGS_ROW if settings.revision == 0 => {}
+            SETTINGS_ROW => {
+                settings.revision = jump(settings.revision);
+                put(&mut state, SETTINGS, &settings);
+            }
+            PLAN_INDEX_ROW => plans::skip_ids(&mut state, jump)?,
+            LAST_KEYSPACE_ROW => {
+                let known = keyspaces::list(&state, 0, 0)?;
+                let names = &data.keyspace_names;
+                for lost in
+                    keyspaces::lost_keyspaces(&known, data.last_keyspace, names, unix_ms / 1_000)
+                {
+                    keyspaces::append(&mut state, &lost);
+                }
+            }
+            _ => unreachable!("{} is declared as raised, and has no floor", rows.name),
+        }
     }
-    Ok(rows)
+    Ok(state.into_batch())
 }
 
 #[cfg(test)]
 mod tests {
-    use quorate_engine::{Engine, MemoryEngine, Staged};
+    use quorate_engine::{Durability, Engine, MemoryEngine};
 
     use super::*;
 
+    fn recovered(engine: &mut MemoryEngine, floors: PlacementFloors) -> Staged {
+        let rows = recovered_rows(Some(floors), &DataFloors::default(), engine.view().unwrap());
+        engine.commit(rows.unwrap(), Durability::Durable).unwrap();
+        Staged::new(engine.view().unwrap())
+    }
+
+    #[test]
+    fn second_recovery_without_a_replica_passes_the_ids_of_the_first() {
+        let first = recovered(&mut MemoryEngine::new(), PlacementFloors::default());
+        let floors = PlacementFloors { catalog: catalog(&first).unwrap(), ..Default::default() };
+        let second = recovered(&mut MemoryEngine::new(), floors);
+        assert_eq!([first, second].map(|it| number(&it, NEXT_ID).unwrap()), [ID_JUMP, 2 * ID_JUMP]);
+    }
+
+    #[test]
+    fn lost_keyspace_never_takes_a_name_that_is_in_use() {
+        let known = keyspaces::lost_keyspaces(&[], 0, &[(1, "recovered-2".into())].into(), 0);
+        let lost = keyspaces::lost_keyspaces(&known, 2, &[(3, "recovered-2".into())].into(), 0);
+        let names: Vec<_> = lost.iter().map(|it| it.name.as_str()).collect();
+        assert_eq!(names, ["recovered-2-2", "recovered-3"]);
+    }
+
     #[test]
     fn timestamps_ids_and_the_catalog_pass_all_that_is_known() {
-        let mut state = Staged::new(MemoryEngine::new().view().unwrap());
+        let mut engine = MemoryEngine::new();
         let mut floors =
             PlacementFloors { unix_ms: 9_000_000, last_region: 70, ..Default::default() };
         (floors.catalog.revision, floors.catalog.gc.announced) = (4, 5);
         let mut recover = |floors| {
-            let rows = recovered_rows(Some(floors), &state).unwrap();
-            state.append(rows);
+            let state = recovered(&mut engine, floors);
             let [bound, id] = [TIMESTAMP_BOUND, NEXT_ID].map(|key| number(&state, key).unwrap());
             let catalog = catalog(&state).unwrap();
             (bound >> LOGICAL_BITS, id, catalog.revision, catalog.gc.announced)
@@ -98,13 +179,11 @@ mod tests {
 
     #[test]
     fn settings_come_back_from_any_store_that_knows_them() {
-        let mut state = Staged::new(MemoryEngine::new().view().unwrap());
         let values = [(crate::SettingName::GcLifeTime, 86_400_000)].into();
         let settings = ReplicatedSettings { revision: 3, values, ..Default::default() };
         let mut floors = PlacementFloors::default();
         floors.raise(PlacementFloors { settings: settings.clone(), ..Default::default() });
-        let rows = recovered_rows(Some(floors), &state).unwrap();
-        state.append(rows);
+        let state = recovered(&mut MemoryEngine::new(), floors);
         let expected = ReplicatedSettings { revision: 3 + ID_JUMP, ..settings };
         assert_eq!(get(&state, SETTINGS).unwrap(), Some(expected));
     }

@@ -250,13 +250,29 @@ impl StoreHandle {
         self.in_round(done, move |store| store.survey(after).map(Ok));
     }
 
+    /// Runs `read` on the engine as it is now, outside the store's rounds. It needs no leader.
+    pub fn inspect<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(Arc<dyn View>) -> T + Send + 'static,
+        done: impl FnOnce(Result<T, RegionError>) + Send + 'static,
+    ) {
+        let Some(permit) = self.inbox.permit(0) else { return done(Err(RegionError::Overloaded)) };
+        let responder = Responder::new(Box::new(done), permit);
+        self.inbox.push(Input::Completed(Box::new(move |store| {
+            let view = Arc::clone(&store.engine.view);
+            let job = move || responder.respond(Ok(read(view)));
+            store.spawn(super::JobKind::Snapshot, job, |_, ()| Ok(()));
+            Ok(())
+        })));
+    }
+
     /// Takes a step of a recovery, which overrules Raft: every store that the plan counts as lost
     /// must be cut off for good. `rows` sees the engine, and its writes are durable together with
     /// the region's new members. A step that no longer fits is refused as `Changing`.
     pub fn recover(
         &self,
         step: RecoveryStep,
-        rows: impl FnOnce(&dyn View) -> Result<Batch, quorate_engine::Error> + Send + 'static,
+        rows: impl FnOnce(Arc<dyn View>) -> Result<Batch, quorate_engine::Error> + Send + 'static,
         done: impl FnOnce(Result<(), RegionError>) + Send + 'static,
     ) {
         self.in_round(done, move |store| store.recover(step, Box::new(rows)));

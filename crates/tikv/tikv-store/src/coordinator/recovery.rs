@@ -5,6 +5,8 @@
 //! data is in place already, gives it new members. So the files change only in ways that every
 //! start understands.
 
+use std::sync::Arc;
+
 use quorate_engine::{Batch, Error, View};
 use quorate_lsm::TableRange;
 use quorate_node::{NodeEvent, PeerMessage};
@@ -30,7 +32,7 @@ const SURVEY_REPLICAS_MAX: usize = 1_024;
 const SURVEY_KEY_BYTES_MAX: usize = 1 << 20;
 
 /// Makes the rows that are committed together with a region's new members.
-pub(crate) type RecoveredRows = Box<dyn FnOnce(&dyn View) -> Result<Batch, Error> + Send>;
+pub(crate) type RecoveredRows = Box<dyn FnOnce(Arc<dyn View>) -> Result<Batch, Error> + Send>;
 
 /// The leader that the store impersonates. No replica has generation 0.
 fn stand_in() -> ReplicaId {
@@ -88,7 +90,9 @@ impl RegionStore {
         if !self.fits(&step)? {
             return Ok(Err(RegionError::Changing));
         }
-        let Ok(batch) = rows(&*self.engine.view) else { return Ok(Err(RegionError::Damaged)) };
+        let Ok(batch) = rows(Arc::clone(&self.engine.view)) else {
+            return Ok(Err(RegionError::Damaged));
+        };
         match step {
             RecoveryStep::ApplyLog(..) => self.commit_log(region),
             RecoveryStep::Salvage(..) => self.begin_salvage(region),

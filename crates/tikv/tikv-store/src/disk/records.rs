@@ -9,17 +9,36 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{StoreError, StoreIdentity};
 
-/// One row: the [`StoreIdentity`].
-const IDENTITY: Table = Table("store.identity");
-/// A [`ReplicaRecord`] for each replica, by region id, big endian.
-const REPLICAS: Table = Table("store.replicas");
-/// Each replica's last applied entry. Apart from its record, since it changes with every batch.
-const APPLIED: Table = Table("store.applied");
-/// A [`Tombstone`] for each region that has left the store.
-const TOMBSTONES: Table = Table("store.tombstones");
+quorate_engine::replicated_tables! {
+    /// The store's own tables. Damage in them costs the whole store.
+    pub(crate) const TABLES;
+    /// The declarations of a store's own rows.
+    pub const REPLICATED;
 
-/// The tables above. Damage in them costs the whole store.
-pub(crate) const TABLES: [Table; 4] = [IDENTITY, REPLICAS, APPLIED, TOMBSTONES];
+    const IDENTITY = "store.identity" {
+        /// One row: the [`StoreIdentity`].
+        OWN_IDENTITY = b"" =>
+            backup: Rebuilt, archive: Rebuilt, standby: Dropped, recovery: Copied;
+    }
+
+    const REPLICAS = "store.replicas" {
+        /// A [`ReplicaRecord`] for each replica, by region id, big endian.
+        REPLICA_RECORDS = b"" =>
+            backup: Rebuilt, archive: Rebuilt, standby: Dropped, recovery: Raised;
+    }
+
+    const APPLIED = "store.applied" {
+        /// Each replica's last applied entry. Unlike its record, it changes with every batch.
+        APPLIED_ENTRIES = b"" =>
+            backup: Rebuilt, archive: Rebuilt, standby: Dropped, recovery: Raised;
+    }
+
+    const TOMBSTONES = "store.tombstones" {
+        /// A [`Tombstone`] for each region that has left the store.
+        DEPARTED_REGIONS = b"" =>
+            backup: Dropped, archive: Dropped, standby: Dropped, recovery: Copied;
+    }
+}
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct ReplicaRecord {
@@ -77,6 +96,18 @@ pub(crate) fn tombstone(
     region: RegionId,
 ) -> Result<Option<Tombstone>, StoreError> {
     get(view, TOMBSTONES, region)
+}
+
+/// The highest id of a region that a store has, or has ever had.
+pub fn last_region(view: &dyn View) -> Result<u64, quorate_engine::Error> {
+    let mut last = 0;
+    for table in [REPLICAS, TOMBSTONES] {
+        view.scan(table, ALL_KEYS, Direction::Reverse, &mut |key, _| {
+            last = key.first_chunk().copied().map_or(0, u64::from_be_bytes).max(last);
+            ControlFlow::Break(())
+        })?;
+    }
+    Ok(last)
 }
 
 /// All replicas with their last applied entries.

@@ -44,7 +44,7 @@ fn recover(rig: &mut Rig, gives_up_damage: bool, crashes: bool) -> Vec<RecoveryS
         sources = plan.ranges.iter().map(|range| range.source).collect();
         for (store, step) in plan.steps {
             let (done, answer) = mpsc::channel();
-            let rows = |_: &dyn View| Ok(Batch::new());
+            let rows = |_: std::sync::Arc<dyn View>| Ok(Batch::new());
             rig.handle(store.0).recover(step, rows, move |it| done.send(it).unwrap());
             if rig.until(|_| answer.try_recv().ok()).is_err() || crashes {
                 break;
@@ -177,7 +177,9 @@ fn frozen_source_is_not_dropped_before_its_lagging_target_has_absorbed_it() {
 
     let (done, answer) = mpsc::channel();
     let (step, rows) =
-        (RecoveryStep::Carve { from, parts: Vec::new() }, |_: &dyn View| Ok(Batch::new()));
+        (RecoveryStep::Carve { from, parts: Vec::new() }, |_: std::sync::Arc<dyn View>| {
+            Ok(Batch::new())
+        });
     rig.handle(3).recover(step, rows, move |it| done.send(it).unwrap());
     rig.until(|_| answer.try_recv().ok()).unwrap();
     assert_eq!(rig.regions_on(3), [1, 2, 3]);

@@ -162,7 +162,8 @@ fn write_regions(
 ) -> Result<()> {
     let draft = draft_of(path)?;
     let mut sink = BackupSink::begin(draft.as_file(), recipients)?;
-    let timestamp = regions.timestamp_bound()?;
+    let used = regions.highest_used()?;
+    let timestamp = regions.timestamp_bound(used)?;
     let mut writer =
         RegionBackupWriter::begin(&mut sink, timestamp, cluster_id, &regions.boundaries)?;
     let progress = ProgressReporter::begin("save regions", ProgressUnit::Bytes, None);
@@ -198,7 +199,7 @@ fn write_regions(
             "{undecided} locked keys keep their earlier values: the outcome is in a missing range"
         ));
     }
-    writer.finish(regions.keyspaces()?)?;
+    writer.finish(regions.keyspaces(used)?)?;
     check_written(draft.path(), sink.finish()?.as_ref())?;
     publish(draft, path)
 }

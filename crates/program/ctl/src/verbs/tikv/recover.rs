@@ -1,6 +1,9 @@
 //! `store recover`: shows the recovery plan, and with `--yes` makes a store execute it.
 
-use std::time::{Duration, Instant};
+use std::{
+    collections::BTreeSet,
+    time::{Duration, Instant},
+};
 
 use anyhow::{Context, bail};
 use clap::Args;
@@ -25,6 +28,9 @@ const HOW_TO_KEEP_A_STORE: &str = "A store counts as lost if it does not answer,
 const HOW_TO_KEEP_REPLICAS: &str = "The survivors' other replicas of these keys are overwritten or deleted. To keep a \
      store's data, first stop it and run `quorate backup save DIR --data-dir ITS_DIR \
      --allow-incomplete`.";
+const HOW_TO_KEEP_NAMES: &str = "A keyspace whose name is lost keeps its id and its data, and comes back disabled, as \
+     recovered-ID. To keep its name, add --keyspace ID=NAME: ids count from 1, in the order of \
+     creation.";
 
 /// `store recover`
 #[derive(Debug, Args)]
@@ -34,9 +40,21 @@ pub(crate) struct RecoverArgs {
     /// Also abandon keys that no replica of a damaged region can read
     #[arg(long)]
     damaged: bool,
+    /// The name of a keyspace, in case placement has lost it; can be repeated
+    #[arg(long, value_name = "ID=NAME", value_parser = keyspace_parameter)]
+    keyspace: Vec<String>,
     /// Execute the plan, which retires the lost stores permanently
     #[arg(long)]
     yes: bool,
+}
+
+/// `ID=NAME` in the form that the route takes.
+fn keyspace_parameter(text: &str) -> Result<String, &'static str> {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
+    text.split_once('=')
+        .filter(|(id, name)| id.parse::<u32>().is_ok() && name.bytes().all(is_plain))
+        .map(|(id, name)| format!("{id}:{name}"))
+        .ok_or("write ID=NAME, with a name of letters, digits, - or _")
 }
 
 #[derive(Default, PartialEq, Deserialize, Serialize)]
@@ -69,8 +87,13 @@ pub(super) async fn run(
     lost: &[u64],
 ) -> Result<(), CliError> {
     let pd = pd.with_timeout_min(RECOVERY_PATIENCE);
+    // A store of an earlier release refuses the parameter, even if it is empty.
+    let names = match args.keyspace.as_slice() {
+        [] => String::new(),
+        names => format!("&keyspaces={}", names.join(",")),
+    };
     let path = |lost: &[u64]| {
-        format!("quorate/recovery?lost={}&damaged={}", list(lost, ","), args.damaged)
+        format!("quorate/recovery?lost={}&damaged={}{names}", list(lost, ","), args.damaged)
     };
     let plan = next(&pd, &path(lost), false).await?;
     session.show(&plan)?;
@@ -114,14 +137,18 @@ pub(super) async fn run(
 
 /// Polls until the state is not `waiting`.
 async fn next(pd: &PdHttp, path: &str, acts: bool) -> anyhow::Result<Recovery> {
-    let began = Instant::now();
+    let mut progressed_at = Instant::now();
+    let mut reasons = BTreeSet::new();
     loop {
         let json = if acts { pd.post(path, &Value::Null).await? } else { pd.get(path).await? };
         let answer = Recovery::deserialize(&json).context("read the state of the recovery")?;
         if answer.state != "waiting" {
             return Ok(answer);
         }
-        if began.elapsed() >= RECOVERY_PATIENCE {
+        // A long search of the data reports its progress as ever new reasons.
+        if reasons.insert(answer.why.clone()) {
+            progressed_at = Instant::now();
+        } else if progressed_at.elapsed() >= RECOVERY_PATIENCE {
             bail!("{}", answer.why);
         }
         tokio::time::sleep(RECOVERY_POLL).await;
@@ -161,6 +188,9 @@ impl Recovery {
             lines.push(HOW_TO_KEEP_A_STORE.to_owned());
         }
         lines.extend(self.ranges.iter().map(Range::text));
+        if self.ranges.iter().any(|range| range.is_placement) {
+            lines.push(HOW_TO_KEEP_NAMES.to_owned());
+        }
         lines.push(HOW_TO_KEEP_REPLICAS.to_owned());
         lines
     }

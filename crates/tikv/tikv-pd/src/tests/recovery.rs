@@ -1,0 +1,166 @@
+//! Placement's ids and timestamps after a recovery, and the declarations of the stores' rows.
+
+use std::sync::Arc;
+
+use futures_channel::oneshot;
+use quorate_engine::{Engine, MemoryEngine, Staged, Table, View, assert_carried};
+use quorate_tikv_placement::{LOGICAL_BITS, Operator, PlacementCommand};
+use quorate_tikv_region::{PLACEMENT_REGION, StoreId, codec};
+use quorate_tikv_store::RegionRoute;
+use quorate_tikv_txn::{HighestUsed, KeySpan, TABLES};
+use serde_json::{Value, json};
+
+use super::{
+    cluster::{ANY_ROW, Cluster, boundary},
+    service::{get, http},
+};
+use crate::{HIGHEST_GIVEN, PdBug};
+
+const WRITE: Table = Table("txn_write");
+const LOCK: Table = Table("txn_lock");
+const RAW_V2: Table = Table("raw2_default");
+/// The store that `http` asks.
+const ASKED: u32 = 2;
+
+/// A row with this timestamp as a lock's start, or as a commit's.
+fn stamped(table: Table, timestamp: u64) -> Vec<u8> {
+    let field = if table == WRITE { 3 } else { 2 };
+    [&[field << 3 | 1], &timestamp.to_le_bytes()[..]].concat()
+}
+
+fn write(cluster: &mut Cluster, table: Table, key: &str, timestamp: u64) {
+    let key = boundary(key);
+    let agent = Arc::clone(&cluster.running[&ASKED].agent);
+    let (region, _) = cluster.run(agent.locate(&key)).unwrap();
+    cluster.lead(region.id, ASKED);
+    let number = TABLES.iter().position(|it| *it == table).unwrap();
+    let command = [ANY_ROW, &codec::encode(&(number, key, stamped(table, timestamp)))].concat();
+    let route = RegionRoute { region: region.id, version: region.epoch.version, term: None };
+    let (sender, written) = oneshot::channel();
+    cluster.running[&ASKED].store.handle().write(route, &command, |it| _ = sender.send(it.is_ok()));
+    assert!(cluster.run(written).unwrap());
+}
+
+fn create(cluster: &mut Cluster, name: &str) -> Value {
+    http(cluster, "POST", "v2/keyspaces", &json!({ "name": name })).1["id"].take()
+}
+
+/// Store 2 has the regions with store 1. Placement is on stores 3 to 5, of which 3 is down.
+fn with_lagging_placement() -> Cluster {
+    let mut cluster = Cluster::new(2, 1);
+    (3..=5).for_each(|id| cluster.start(id));
+    cluster.pass(2);
+    let elsewhere = Operator::Place(PLACEMENT_REGION, [3, 4, 5].map(StoreId).into());
+    cluster.run(cluster.core(ASKED).operate(elsewhere)).unwrap();
+    cluster.lead(PLACEMENT_REGION, 4);
+    cluster.pass(2);
+    cluster.kill(3);
+    cluster
+}
+
+fn lose(cluster: &mut Cluster, lost: &[u32]) {
+    for id in lost {
+        cluster.kill(*id);
+        cluster.remove(*id);
+    }
+    for process in cluster.running.values() {
+        process.agent.set_written_off(lost.iter().copied().map(StoreId).collect());
+    }
+}
+
+fn recover(cluster: &mut Cluster, query: &str) {
+    let path = format!("v1/quorate/recovery?{query}");
+    let mut answer = Value::Null;
+    for _ in 0..30 {
+        cluster.pass(1);
+        answer = http(cluster, "POST", &path, &Value::Null).1;
+        if answer["state"] == "whole" {
+            return cluster.pass(2);
+        }
+    }
+    panic!("the recovery has not ended: {answer}");
+}
+
+#[test]
+fn keyspace_ids_and_timestamps_pass_the_surviving_data() {
+    for (lost, has_bug) in [(&[4, 5][..], false), (&[3, 4, 5], false), (&[4, 5], true)] {
+        let mut cluster = with_lagging_placement();
+        assert_eq!(create(&mut cluster, "payroll"), 1);
+        // Only its regions show this keyspace.
+        assert_eq!(create(&mut cluster, "empty"), 2);
+        let ahead = cluster.timestamp(ASKED) + (3_600_000 << LOGICAL_BITS);
+        write(&mut cluster, WRITE, "x\0\0\x01key", ahead);
+        cluster.start(3);
+        lose(&mut cluster, lost);
+        if has_bug {
+            cluster.running[&ASKED].agent.inject(PdBug::RecoveryIgnoresData);
+        }
+        recover(&mut cluster, "keyspaces=1:payroll");
+        assert_eq!(cluster.timestamp(ASKED) > ahead, !has_bug);
+        assert_eq!(create(&mut cluster, "guests"), if has_bug { 2 } else { 3 });
+        assert_eq!(get(&mut cluster, "v2/keyspaces/payroll")["state"], "ENABLED");
+        if !has_bug {
+            assert_eq!(get(&mut cluster, "v2/keyspaces/recovered-2")["state"], "DISABLED");
+        }
+    }
+}
+
+#[test]
+fn bad_names_for_lost_keyspaces_are_refused() {
+    let mut cluster = Cluster::new(2, 1);
+    for names in ["a", "0:a", "4097:a", "1:", "1:a,1:b", "1:a,2:a"] {
+        let path = format!("v1/quorate/recovery?keyspaces={names}");
+        assert_eq!(http(&mut cluster, "GET", &path, &Value::Null).0, 400, "{names}");
+    }
+}
+
+#[test]
+fn search_in_pages_finds_the_highest_row_in_any_place() {
+    for (table, key) in [(WRITE, "a"), (WRITE, "c"), (WRITE, "e"), (LOCK, "b"), (LOCK, "f")] {
+        let mut rows = Staged::new(MemoryEngine::new().view().unwrap());
+        for other in ["a", "b", "c", "d", "x\0\0\x07"] {
+            rows.put(WRITE, boundary(other), stamped(WRITE, 5));
+        }
+        // Placement gives out neither this keyspace nor this timestamp.
+        rows.put(LOCK, boundary("xylophone"), stamped(LOCK, u64::MAX));
+        rows.put(table, boundary(key), stamped(table, 9));
+        let mut highest = HighestUsed::default();
+        let mut rest = KeySpan::default();
+        while let Some(next) = highest.note_rows(&rows, &rest, HIGHEST_GIVEN, 2).unwrap() {
+            rest.start = next;
+        }
+        assert!(!rest.start.is_empty());
+        assert_eq!(highest, HighestUsed { timestamp: 9, keyspace: 7 });
+    }
+}
+
+fn view(cluster: &mut Cluster) -> Arc<dyn View> {
+    let (sender, view) = oneshot::channel();
+    cluster.running[&ASKED].store.handle().inspect(|view| view, |view| drop(sender.send(view)));
+    cluster.run(view).unwrap().unwrap()
+}
+
+#[test]
+fn recovery_carries_each_kind_of_row_as_declared() {
+    let mut cluster = Cluster::new(3, 1);
+    let now = cluster.timestamp(ASKED);
+    cluster.run(cluster.core(ASKED).write(PlacementCommand::SetExternalTimestamp(now))).unwrap();
+    create(&mut cluster, "first");
+    for table in TABLES {
+        write(&mut cluster, *table, "key", now);
+    }
+    write(&mut cluster, RAW_V2, "r\0\0\x05key", 0);
+    cluster.pass(3);
+    lose(&mut cluster, &[1, 3]);
+    let before = view(&mut cluster);
+    recover(&mut cluster, "");
+    let after = view(&mut cluster);
+    let declared = [
+        quorate_tikv_placement::REPLICATED,
+        quorate_tikv_txn::REPLICATED,
+        quorate_tikv_store::REPLICATED,
+    ];
+    let unchecked = assert_carried(&declared.concat(), |it| it.recovery, &*before, &*after);
+    assert_eq!(unchecked.unwrap(), ["PLAN_INDEX_ROW", "PLAN_ROWS", "DEPARTED_REGIONS"]);
+    assert_eq!(create(&mut cluster, "next"), 6);
+}
