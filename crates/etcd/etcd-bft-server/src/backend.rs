@@ -18,7 +18,7 @@ use quorate_etcd_api::{
     open_views::OpenViews,
     watches::Watches,
 };
-use quorate_etcd_disk::backup::{Export, Provenance};
+use quorate_etcd_disk::backup::Export;
 use quorate_etcd_kv::{Command, HashKv, Reader, Reply, auth::Caller};
 use quorate_etcd_proto::{etcdserverpb::Member, inspect::RaftResponse};
 use quorate_rpc::metrics::MetricsPage;
@@ -247,9 +247,7 @@ impl Backend for BftHandle {
     }
 
     fn snapshot(&self) -> Result<SnapshotStream, ServerError> {
-        let version = self.0.config.reported_version.clone();
-        let mut export =
-            Export::new(self.reader(), Provenance { members: self.members(), version });
+        let mut export = Export::new(self.reader(), self.provenance().map_err(internal)?);
         let next =
             move || Some(export.next()?.map_err(internal).map(|it| (it, export.size_bytes())));
         Ok(SnapshotStream { chunks: Box::new(std::iter::from_fn(next)) })

@@ -11,12 +11,18 @@ use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use prost::Message;
 use quorate_bft as bft;
-use quorate_keys::signing::{KeyCertificate, KeyClaims, KeyRevocation, MemberKeys, RevokedKey};
+use quorate_engine::{RowMap, Table, protection_key};
+use quorate_etcd_kv::Reader;
+use quorate_keys::signing::{
+    KeyCertificate, KeyClaims, KeyRevocation, MemberKeys, RevokedKey, sha256,
+};
 
 use crate::members::Listing;
 
 /// The most revocations that a member keeps.
 pub(crate) const REVOCATIONS_MAX: usize = 1_024;
+/// They are in no replicated table, and a backup lists them under this name.
+const IN_BACKUP: Table = Table("bft_revocation");
 
 #[derive(Clone, PartialEq, Message)]
 struct RevocationsRecord {
@@ -33,15 +39,32 @@ pub(crate) struct Revocations {
 }
 
 impl Revocations {
-    /// Reads the output of [`Self::encode`].
+    /// Reads the output of [`Self::encode`], and adds those that `state` was restored with.
     ///
     /// # Errors
     /// It is malformed, or revokes this member's key.
-    pub(crate) fn load(stored: &[u8], keys: &MemberKeys) -> Result<Self> {
+    pub(crate) fn load(stored: &[u8], state: &Reader, keys: &MemberKeys) -> Result<Self> {
+        let mut loaded = Self::decode(stored)?;
+        for bytes in state.inherited_rows(IN_BACKUP)?.values() {
+            let revocation = KeyRevocation::from_bytes(bytes).context("read the revocations")?;
+            // Under a new root or cluster name, the same name and serial number are another key's.
+            if revocation.verify(&keys.root).is_ok_and(|it| it.cluster == keys.claims().cluster) {
+                loaded.add(revocation, keys)?;
+            }
+        }
+        loaded.check_own(keys).map(|()| loaded)
+    }
+
+    pub(crate) fn decode(stored: &[u8]) -> Result<Self> {
         let stored = RevocationsRecord::decode(stored)?.revocations;
         let list: Result<_, _> = stored.iter().map(|it| KeyRevocation::from_bytes(it)).collect();
-        let loaded = Self { list: list.context("read the revocations")?, ..Self::default() };
-        loaded.check_own(keys).map(|()| loaded)
+        Ok(Self { list: list.context("read the revocations")?, ..Self::default() })
+    }
+
+    /// Their rows in a backup.
+    pub(crate) fn protections(&self) -> RowMap {
+        let all = self.list.iter().map(KeyRevocation::as_bytes);
+        all.map(|it| (protection_key(IN_BACKUP, &sha256(&[it])), it.to_vec())).collect()
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {

@@ -1,12 +1,15 @@
-//! The operator's call that revokes a key.
+//! The operator's calls that revoke a key, and that list and save the revoked ones.
 
 use anyhow::{Context, Result, ensure};
+use quorate_etcd_api::backend::Backend;
+use quorate_etcd_disk::backup::Provenance;
 use quorate_keys::signing::{KeyRevocation, RevokedKey};
 use tokio::sync::oneshot;
 
 use crate::{
     members::{Listing, faulty},
     shared::BftHandle,
+    state::REPLICATED,
 };
 
 impl BftHandle {
@@ -36,6 +39,17 @@ impl BftHandle {
         );
         *revocations = next;
         Ok(())
+    }
+
+    /// A backup's record of this cluster, with its revocations and its other protections.
+    ///
+    /// # Errors
+    /// The state cannot be read.
+    pub fn provenance(&self) -> Result<Provenance, quorate_engine::Error> {
+        let mut protections = quorate_engine::protections(REPLICATED, &**self.reader().view())?;
+        protections.extend(self.0.revocations.lock().protections());
+        let version = self.0.config.reported_version.clone();
+        Ok(Provenance { members: self.members(), version, protections })
     }
 
     /// The revoked keys that this member knows of.

@@ -7,6 +7,7 @@ use std::{path::Path, sync::Arc};
 
 use anyhow::{Context, Result};
 use quorate_bft as bft;
+use quorate_etcd_disk::backup::Provenance;
 use quorate_etcd_kv::Store;
 use quorate_storage::WalConfig;
 use quorate_vfs::{Open, OverlayVfs, Vfs};
@@ -16,7 +17,8 @@ use crate::{
     founding::BftOrigin,
     log::RecordLog,
     members::faulty,
-    state::{BftDirectory, Layers, Machine},
+    revocations::Revocations,
+    state::{BftDirectory, Layers, Machine, REPLICATED},
 };
 
 /// The newest data of a stopped member, whose directory is locked and unchanged.
@@ -29,7 +31,7 @@ pub struct StoppedBftMember {
     /// The epoch and the round of the latter.
     position: (u64, u64),
     members: Vec<u64>,
-    _directory: BftDirectory,
+    directory: BftDirectory,
 }
 
 impl StoppedBftMember {
@@ -85,13 +87,28 @@ impl StoppedBftMember {
             heights: (status.height, height),
             position,
             members: members.iter().map(|member| member.id).collect(),
-            _directory: directory,
+            directory,
         })
     }
 
     /// The key space after its last certified block.
     pub fn store(&self) -> &Store {
         &self.store
+    }
+
+    /// The protections for a backup of that key space. Revocations of members' keys need no
+    /// consensus, so `others` of the cluster may know more.
+    ///
+    /// # Errors
+    /// The files cannot be read.
+    pub fn provenance(&self, others: &[Self]) -> Result<Provenance> {
+        let mut protections =
+            quorate_engine::protections(REPLICATED, &**self.store.reader().view())?;
+        for member in others.iter().chain([self]) {
+            let revocations = Revocations::decode(&member.directory.stored_revocations()?)?;
+            protections.extend(revocations.protections());
+        }
+        Ok(Provenance { protections, ..Provenance::default() })
     }
 
     /// The height of that block.

@@ -5,8 +5,8 @@ use quorate_engine::{Batch, View};
 
 use crate::{Error, schema::META};
 
-const CHAIN_KEY: &[u8] = b"chain";
-const KEYS_KEY: &[u8] = b"signing_keys";
+const CHAIN_KEY: &[u8] = crate::schema::CHAIN_ROW.prefix;
+const KEYS_KEY: &[u8] = crate::schema::REGISTRY_ROW.prefix;
 
 /// The records of accountable mode. A state in another mode has neither.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -43,6 +43,7 @@ mod member_info;
 mod output;
 mod pair_batch;
 mod prefetch;
+mod protections;
 mod purge;
 mod range;
 mod read_view;
@@ -82,7 +83,7 @@ pub use output::{
 };
 pub use purge::PURGE_CHANGE_STEPS;
 pub use reader::Reader;
-pub use schema::{INSERT_ONLY_TABLES, TABLES, VERSIONED_TABLES, WITNESS_TABLES};
+pub use schema::{INSERT_ONLY_TABLES, REPLICATED, TABLES, VERSIONED_TABLES, WITNESS_TABLES};
 pub use sites::txn_spans;
 pub use state_check::StateCheck;
 pub use store::{Rewritten, Store, StoreLimits};

@@ -36,36 +36,121 @@ use quorate_etcd_proto::mvccpb::KeyValue;
 
 use crate::{Applied, Error};
 
-pub(crate) const META: Table = Table("meta");
-pub(crate) const REV: Table = Table("rev");
-pub(crate) const IDX: Table = Table("idx");
-pub(crate) const LEASE: Table = Table("lease");
-pub(crate) const LEASE_KEY: Table = Table("lease_key");
-pub(crate) const ALARM: Table = Table("alarm");
-pub(crate) const MEMBER: Table = Table("member");
-pub(crate) const MEMBER_INFO: Table = Table("member_info");
-pub(crate) const SITE: Table = Table("site");
-pub(crate) const AUTH: Table = Table("auth");
-pub(crate) const AUTH_USER: Table = Table("auth_user");
-pub(crate) const AUTH_ROLE: Table = Table("auth_role");
-pub(crate) const AUTH_TOKEN: Table = Table("auth_token");
+quorate_engine::replicated_tables! {
+    /// Every table of the key space, as a snapshot must carry them.
+    pub const TABLES;
+    /// The declarations of the key space's rows. Its recovery is `--force-new-cluster`.
+    pub const REPLICATED;
 
-/// Every table of the key space, as a snapshot must carry them.
-pub const TABLES: [Table; 13] = [
-    META,
-    REV,
-    IDX,
-    LEASE,
-    LEASE_KEY,
-    ALARM,
-    MEMBER,
-    MEMBER_INFO,
-    AUTH,
-    AUTH_USER,
-    AUTH_ROLE,
-    AUTH_TOKEN,
-    SITE,
-];
+    pub(crate) const META = "meta" {
+        LEVEL_ROW = SCHEMA_KEY =>
+            backup: Dropped, archive: Dropped, standby: Dropped, recovery: Copied;
+        /// A recovery keeps the revision, as in etcd.
+        STATE_ROW = STATE_KEY =>
+            backup: Raised, archive: Raised, standby: Raised, recovery: Raised;
+        /// A recovery retires the other members' stores, and skips ids that the regions know.
+        STORES_ROW = b"stores" =>
+            backup: Dropped, archive: Dropped, standby: Dropped, recovery: Rebuilt;
+        STANDBY_ROW = b"standby" =>
+            backup: Dropped, archive: Dropped, standby: Dropped, recovery: Copied;
+        CHAIN_ROW = b"chain" =>
+            backup: Dropped, archive: Dropped, standby: Dropped, recovery: Unsupported;
+        /// It has the revoked keys, and says whether commits are certified.
+        REGISTRY_ROW = b"signing_keys" =>
+            backup: Protection, archive: Protection, standby: Dropped, recovery: Unsupported;
+        /// The protections in the backup that this cluster was restored from.
+        INHERITED_ROWS = quorate_engine::PROTECTION_PREFIX =>
+            backup: Copied, archive: Copied, standby: Dropped, recovery: Copied;
+    }
+
+    pub(crate) const REV = "rev" {
+        HISTORY_ROWS = b"" =>
+            backup: Copied, archive: Copied, standby: Copied, recovery: Copied;
+    }
+
+    pub(crate) const IDX = "idx" {
+        INDEX_ROWS = b"" =>
+            backup: Rebuilt, archive: Rebuilt, standby: Rebuilt, recovery: Copied;
+    }
+
+    pub(crate) const LEASE = "lease" {
+        /// A restored lease has its whole TTL again.
+        LEASE_ROWS = b"" =>
+            backup: Copied, archive: Copied, standby: Copied, recovery: Copied;
+    }
+
+    pub(crate) const LEASE_KEY = "lease_key" {
+        ATTACHMENT_ROWS = b"" =>
+            backup: Rebuilt, archive: Rebuilt, standby: Rebuilt, recovery: Copied;
+    }
+
+    pub(crate) const ALARM = "alarm" {
+        /// A restore clears NOSPACE. A standby keeps its source's alarms in its own record.
+        ALARM_ROWS = b"" =>
+            backup: Copied, archive: Copied, standby: Dropped, recovery: Copied;
+    }
+
+    pub(crate) const MEMBER = "member" {
+        DIRECTORY_ROWS = b"" =>
+            backup: Dropped, archive: Dropped, standby: Dropped, recovery: Rebuilt;
+    }
+
+    pub(crate) const MEMBER_INFO = "member_info" {
+        MEMBER_ROWS = b"" =>
+            backup: Dropped, archive: Dropped, standby: Dropped, recovery: Rebuilt;
+    }
+
+    pub(crate) const AUTH = "auth" {
+        AUTH_ENABLED_ROW = b"authEnabled" =>
+            backup: Copied, archive: Copied, standby: Copied, recovery: Copied;
+        AUTH_REVISION_ROW = b"authRevision" =>
+            backup: Raised, archive: Raised, standby: Raised, recovery: Copied;
+    }
+
+    pub(crate) const AUTH_USER = "auth_user" {
+        USER_ROWS = b"" =>
+            backup: Copied, archive: Copied, standby: Copied, recovery: Copied;
+    }
+
+    pub(crate) const AUTH_ROLE = "auth_role" {
+        ROLE_ROWS = b"" =>
+            backup: Copied, archive: Copied, standby: Copied, recovery: Copied;
+    }
+
+    pub(crate) const AUTH_TOKEN = "auth_token" {
+        /// The raised revision ends all earlier tokens.
+        TOKEN_ROWS = b"" =>
+            backup: Rebuilt, archive: Rebuilt, standby: Rebuilt, recovery: Copied;
+    }
+
+    pub(crate) const SITE = "site" {
+        /// A restored parent is linked to its sites again.
+        SITE_ROWS = b"" =>
+            backup: Dropped, archive: Unsupported, standby: Unsupported, recovery: Copied;
+    }
+}
+
+/// The rows that the command with this [name](crate::Command::name) is for. `None`: it can write
+/// rows of any kind.
+pub(crate) fn written_by(command: &str) -> Option<&'static quorate_engine::ReplicatedRows> {
+    Some(match command {
+        "Put" | "DeleteRange" | "Txn" | "Compaction" => &HISTORY_ROWS,
+        "LeaseGrant" | "LeaseRevoke" | "LeaseCheckpoint" => &LEASE_ROWS,
+        "Alarm" => &ALARM_ROWS,
+        "Auth" => &USER_ROWS,
+        "MemberDirectories" => &DIRECTORY_ROWS,
+        "MemberInfo" => &MEMBER_ROWS,
+        "Accountable" => &REGISTRY_ROW,
+        "RaiseLevel" => &LEVEL_ROW,
+        "Stores" => &STORES_ROW,
+        "Sites" => &SITE_ROWS,
+        _ => {
+            debug_assert_eq!(command, "Standby", "a command does not declare its rows");
+            return None;
+        }
+    })
+}
+
 /// The tables that a witness has: its progress and the member records.
 pub const WITNESS_TABLES: [Table; 3] = [META, MEMBER, MEMBER_INFO];
 /// The tables in which applying a command never overwrites a key.

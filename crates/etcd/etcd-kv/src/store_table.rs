@@ -13,7 +13,7 @@ use crate::{
     schema::{self, META},
 };
 
-const KEY: &[u8] = b"stores";
+const KEY: &[u8] = schema::STORES_ROW.prefix;
 
 /// The maximum number of stores that are not members. Every store has connections and threads for
 /// every other.

@@ -71,6 +71,18 @@ impl Bucket {
         }
     }
 
+    /// The buckets of the tables that are declared as part of a backup.
+    fn carried() -> impl Iterator<Item = Self> {
+        let tables = || {
+            let kinds = schema::REPLICATED.iter().filter(|it| it.backup.is_transferred());
+            kinds.map(|it| it.table)
+        };
+        // The rows of `meta` go into the buckets that describe the cluster.
+        let has_bucket = |table| table == META || Self::ALL.iter().any(|it| it.table() == table);
+        assert!(tables().all(has_bucket), "a backup has no bucket for a table that it must carry");
+        Self::ALL.into_iter().filter(move |bucket| tables().any(|it| it == bucket.table()))
+    }
+
     const fn table(self) -> Table {
         match self {
             Self::Alarm => schema::ALARM,
@@ -145,7 +157,7 @@ impl Dump {
     /// Begins with the first row.
     pub fn new(reader: Reader) -> Self {
         let whole = |bucket| Stretch { bucket, low: Bound::Unbounded, high: Bound::Unbounded };
-        let others = Bucket::ALL.into_iter().filter(|bucket| *bucket != Bucket::Lease).map(whole);
+        let others = Bucket::carried().filter(|bucket| *bucket != Bucket::Lease).map(whole);
         // etcd orders ids as unsigned numbers.
         let zero = schema::lease_key(0).to_vec();
         let leases = [
@@ -287,6 +299,28 @@ impl Loader {
             }
         }
         if self.staged.bytes() >= LOADER_BYTES_MAX { self.commit() } else { Ok(()) }
+    }
+
+    /// Loads a row of the bucket `meta` if it is one of [`Reader::protections`].
+    ///
+    /// # Errors
+    /// [`Error::Engine`].
+    pub fn inherit(&mut self, key: &[u8], value: &[u8]) -> Result<(), Error> {
+        if schema::INHERITED_ROWS.covers(META, key) {
+            self.staged.put(META, key, value);
+        }
+        if self.staged.bytes() >= LOADER_BYTES_MAX { self.commit() } else { Ok(()) }
+    }
+
+    /// Removes all inherited protections.
+    ///
+    /// # Errors
+    /// [`Error::Engine`].
+    pub fn drop_protections(&mut self) -> Result<(), Error> {
+        for key in schema::INHERITED_ROWS.read(&self.staged)?.into_keys() {
+            self.staged.delete(META, key);
+        }
+        Ok(())
     }
 
     /// Marks history below `revision` as compacted. The current revision becomes at least this one,

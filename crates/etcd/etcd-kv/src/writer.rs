@@ -60,6 +60,7 @@ impl Writer {
     ) -> Result<(), Error> {
         let (mut changes_level, mut records, mut old_state_bytes) = (false, 0, None);
         for (key, value) in batch.writes(META) {
+            debug_assert!(crate::REPLICATED.iter().any(|it| it.covers(META, key)), "undeclared");
             records += 1;
             changes_level |= key == SCHEMA_KEY;
             if key == STATE_KEY {

@@ -143,12 +143,13 @@ impl BftNode {
         let wal = WalConfig { segment_bytes, on_sync, ..WalConfig::default() };
         let mut log =
             RecordLog::open(Arc::clone(&directory.vfs), &directory.path.join("wal"), wal)?;
-        let revocations = Revocations::load(&directory.stored_revocations()?, &keys)?;
+        let revocations = directory.stored_revocations()?;
         origin.note_root(&keys, &mut directory)?;
         let (files, certified) = StateFiles::start(directory)?;
         let mut machine = machine_at(&certified, &metrics)?;
         origin.prepare(&mut machine);
         let reader = machine.reader()?;
+        let revocations = Revocations::load(&revocations, &reader, &keys)?;
         let published = Published {
             report: BftReport::default(),
             members: Vec::new(),

@@ -122,14 +122,15 @@ impl Machine {
         let view = layers.view()?;
         let mut totals = view.get(TOTALS, TOTALS_KEY)?.unwrap_or_else(|| vec![0; 24].into());
         let (clock_ms, agreed_ms) = (totals.try_get_u64()?, totals.try_get_u64()?);
+        let store = Store::open(Box::new(layers.clone()))?;
         Ok(Self {
-            store: Store::open(Box::new(layers.clone()))?,
             leases: Leases::load(&*view, clock_ms, agreed_ms)?,
             announced: announcements(&*view)?,
             keys: totals.try_get_i64()?,
             allowances: Allowances::load(&totals)?,
             signers: Signers::load(&*view)?,
-            verification: Verification::default(),
+            verification: Verification::of(&store.reader())?,
+            store,
             layers,
             own_writes: Batch::new(),
             run: Vec::new(),

@@ -35,16 +35,44 @@ pub(crate) use self::{
     signers::{Certificates, has_run, is_revoked},
 };
 
-/// The lease clock, the number of keys, and the members' debts of work.
-const TOTALS: Table = Table("bft_totals");
-/// Each lease's time to live and deadline.
-const DEADLINES: Table = Table("bft_lease");
-/// Each member's announcement.
-const ANNOUNCED: Table = Table("bft_member");
-/// Empty until the cluster requires signatures.
-const SIGNERS: Table = Table("bft_signer");
+quorate_engine::replicated_tables! {
+    const OWN_TABLES;
+    /// The declarations of the rows beside the key space.
+    pub(crate) const REPLICATED;
+
+    const TOTALS = "bft_totals" {
+        /// The lease clock, the number of keys, and the members' debts of work.
+        TOTALS_ROWS = b"" =>
+            backup: Rebuilt, archive: Unsupported, standby: Unsupported, recovery: Unsupported;
+    }
+
+    const DEADLINES = "bft_lease" {
+        /// Each lease's time to live and deadline.
+        DEADLINE_ROWS = b"" =>
+            backup: Rebuilt, archive: Unsupported, standby: Unsupported, recovery: Unsupported;
+    }
+
+    const ANNOUNCED = "bft_member" {
+        /// Each member's announcement.
+        ANNOUNCEMENT_ROWS = b"" =>
+            backup: Dropped, archive: Unsupported, standby: Unsupported, recovery: Unsupported;
+    }
+
+    const SIGNERS = "bft_signer" {
+        /// Present once the cluster requires signatures.
+        ADOPTED_ROOT = &[signers::ROOT_ROW] =>
+            backup: Protection, archive: Unsupported, standby: Unsupported, recovery: Unsupported;
+        REVOKED_KEYS = &[signers::REVOKED_ROW] =>
+            backup: Protection, archive: Unsupported, standby: Unsupported, recovery: Unsupported;
+        /// A statement names its genesis, so none can run again in a restored cluster.
+        SESSIONS = &[signers::SESSION_ROW] =>
+            backup: Dropped, archive: Unsupported, standby: Unsupported, recovery: Unsupported;
+        COMPACTION_VOTES = &[signers::COMPACTION_ROW] =>
+            backup: Dropped, archive: Unsupported, standby: Unsupported, recovery: Unsupported;
+    }
+}
 
 /// Every table of the replicated state, in the order of a snapshot.
 pub(crate) fn tables() -> impl Iterator<Item = Table> {
-    quorate_etcd_kv::TABLES.into_iter().chain([TOTALS, DEADLINES, ANNOUNCED, SIGNERS])
+    quorate_etcd_kv::TABLES.into_iter().chain(OWN_TABLES)
 }

@@ -10,7 +10,10 @@ use quorate_engine::{ALL_KEYS, Batch, Direction, Staged, View};
 use quorate_etcd_kv::{Applied, Reader, Store, transfer::Loader};
 use quorate_etcd_proto::etcdserverpb::RangeRequest;
 
-use super::{BftDirectory, StateDigest, TOTALS, leases::Leases, machine::TOTALS_KEY, tables};
+use super::{
+    ADOPTED_ROOT, BftDirectory, OWN_TABLES, StateDigest, TOTALS, leases::Leases,
+    machine::TOTALS_KEY, tables,
+};
 
 impl BftDirectory {
     /// Makes the data that `load` returns this member's first state, and returns its revision. It
@@ -68,6 +71,14 @@ fn own_rows(reader: &Reader) -> Result<Batch> {
         leases.grant(id, lease.ttl);
     }
     leases.write(&mut batch);
+    for table in OWN_TABLES {
+        for (key, value) in reader.inherited_rows(table)? {
+            // The founders adopt their own root instead, since a restore is the way to a new one.
+            if !ADOPTED_ROOT.covers(table, &key) {
+                batch.put(table, key, value);
+            }
+        }
+    }
     let (key, range_end) = ("\0".into(), "\0".into());
     let all = RangeRequest { key, range_end, count_only: true, ..RangeRequest::default() };
     batch.put(TOTALS, TOTALS_KEY, [0, 0, reader.range(&all)?.count].map(i64::to_be_bytes).concat());

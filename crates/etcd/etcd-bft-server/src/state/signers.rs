@@ -28,10 +28,10 @@ pub(crate) const REVOKED_KEYS_MAX: usize = 65_536;
 const CERTIFICATES_KEPT: usize = 1_024;
 
 /// The first byte of a row's key.
-const ROOT_ROW: u8 = b'r';
-const SESSION_ROW: u8 = b's';
-const REVOKED_ROW: u8 = b'k';
-const COMPACTION_ROW: u8 = b'c';
+pub(super) const ROOT_ROW: u8 = b'r';
+pub(super) const SESSION_ROW: u8 = b's';
+pub(super) const REVOKED_ROW: u8 = b'k';
+pub(super) const COMPACTION_ROW: u8 = b'c';
 
 type Hash = [u8; 32];
 /// The hash of a certificate, and the session's id.

@@ -31,6 +31,15 @@ fn directory(disk: &Disk) -> BftDirectory {
     BftDirectory::open(Arc::clone(disk), Path::new("/member")).unwrap()
 }
 
+pub(super) fn restored(disk: &Disk, export: Export) -> BftDirectory {
+    let path = Path::new("/backup");
+    export.save(&**disk, path).unwrap();
+    let load = || Ok(Database::open_backup(&**disk, path)?.load(Box::new(MemoryEngine::new()))?);
+    let mut directory = directory(disk);
+    directory.restore(100, load).unwrap();
+    directory
+}
+
 fn founding(name: &str, nonce: u8, restored: Option<[u8; 32]>) -> BftFounding {
     BftFounding::new(&config(name), &keys(name), [nonce; 32], restored).unwrap()
 }
@@ -205,6 +214,30 @@ async fn revocation_spreads_survives_a_restart_and_stops_its_member() {
     let alone = start(1, &disks[1], &network);
     assert_eq!(alone.0.revoked_keys().len(), 1);
     alone.stop(&network);
+}
+
+#[tokio::test]
+async fn restored_cluster_refuses_the_members_that_its_own_root_has_revoked() {
+    let network = Network::default();
+    let old = disks();
+    found(&old);
+    let member = start(0, &old[0], &network);
+    member.0.revoke_key(&revocation(0, "d", 1).to_pem()).await.unwrap();
+    let mut provenance = member.0.provenance().unwrap();
+    member.stop(&network);
+    let stopped = StoppedBftMember::open(Arc::clone(&old[0]), Path::new("/member")).unwrap();
+    assert_eq!(stopped.provenance(&[]).unwrap().protections, provenance.protections);
+    let mut of_another_root = Revocations::default();
+    of_another_root.list.push(revocation(9, "c", 1));
+    provenance.protections.extend(of_another_root.protections());
+
+    let new = disks();
+    for disk in &new {
+        restored(disk, Export::new(stopped.store().reader(), provenance.clone()));
+    }
+    found(&new);
+    assert_eq!(node(2, &new[2], &network).unwrap().handle().revoked_keys().len(), 1);
+    assert!(node(3, &new[3], &network).unwrap_err().to_string().contains("key is revoked"));
 }
 
 #[test]

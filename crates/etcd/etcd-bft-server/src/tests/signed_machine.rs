@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::Message;
+use quorate_engine::{Carry, ReplicatedRows, assert_carried, protections};
+use quorate_etcd_disk::backup::{Export, Provenance};
 use quorate_etcd_kv::{
     Command,
     auth::{AuthChange, ROOT},
@@ -15,13 +17,17 @@ use quorate_etcd_signed::wire::{
 };
 use quorate_keys::signing::UserKeys;
 use quorate_random::SplitMix64;
+use quorate_vfs::MemoryVfs;
 
 use super::{apply, cluster::keys, empty_machine, put, request};
 use crate::{
     fuzz::signed_messages,
     outcomes::{AWAITED_MAX, BlockState, ORIGIN_RESULTS_MAX, Outcomes},
     request::{Announcement, Request},
-    state::{BLOCK_FORGERIES_MAX, Certificates, Executed, Machine, Outcome, Step, Trust},
+    state::{
+        BLOCK_FORGERIES_MAX, Certificates, Executed, Layers, Machine, Outcome, REPLICATED, Step,
+        Trust,
+    },
 };
 
 const GENESIS: [u8; 32] = [7; 32];
@@ -204,4 +210,34 @@ fn results_and_their_waiters_are_bounded_and_a_liar_displaces_only_its_own() {
     assert!(outcomes.wait([0; 32]).is_err());
     outcomes.expire();
     assert!(outcomes.wait([0; 32]).is_ok());
+}
+
+#[test]
+fn restore_keeps_the_protections_and_carries_each_kind_of_row_as_declared() {
+    let mut source = adopted();
+    let lost = Bytes::copy_from_slice(&user("ann").key.public_key().fingerprint());
+    let grant = Command::LeaseGrant(pb::LeaseGrantRequest { id: 7, ttl: 60 });
+    let changes = signed(&user("admin"), 2, 0, vec![Action::RevokeKey(lost), action(grant)]);
+    let vote = Command::Compaction(pb::CompactionRequest { revision: 1, physical: false });
+    apply(&mut source, HONEST, 0, &[changes, request(&vote)]);
+    source.checkpoint(1).unwrap();
+    let source = source.reader().unwrap();
+
+    let protections = protections(REPLICATED, &**source.view()).unwrap();
+    let export = Export::new(source.clone(), Provenance { protections, ..Provenance::default() });
+    let disk = Arc::new(MemoryVfs::new()) as _;
+    let first = super::recovery::restored(&disk, export).certified().unwrap();
+    let declared = [REPLICATED, quorate_etcd_kv::REPLICATED].concat();
+    // The feature level is not raised in this mode, so its row is the same in every cluster.
+    let way =
+        |rows: &ReplicatedRows| if rows.name == "LEVEL_ROW" { Carry::Rebuilt } else { rows.backup };
+    let unchecked = assert_carried(&declared, way, &**source.view(), &*first.view).unwrap();
+    assert!(REPLICATED.iter().all(|rows| !unchecked.contains(&rows.name)), "{unchecked:?}");
+
+    let layers = Layers::new(first.view, first.digest);
+    let mut machine = trusting(Machine::open(layers, Arc::default()).unwrap());
+    let put_by = |name| signed(&user(name), 3, 0, vec![action(put_of(name))]);
+    let output = apply(&mut machine, HONEST, 0, &[put("k", "", 0), put_by("ann"), put_by("admin")]);
+    assert_eq!(output.skipped, [((HONEST, "forged"), 1), ((HONEST, "unsigned"), 1)].into());
+    assert_eq!(machine.keys, 1);
 }

@@ -143,7 +143,7 @@ impl Database {
     /// The cluster that it comes from.
     pub fn provenance(&self) -> Provenance {
         let members = self.head.members.iter().cloned().map(Into::into).collect();
-        Provenance { members, version: self.head.version.clone() }
+        Provenance { members, version: self.head.version.clone(), ..Provenance::default() }
     }
 
     /// Reads all of it. Holds 32 bytes for each key that is alive.
@@ -195,6 +195,7 @@ impl Database {
             let Item::Pair { bucket, key, value } = item else { return Ok(()) };
             match Bucket::ALL.into_iter().find(|known| known.name().as_bytes() == bucket) {
                 Some(bucket) => Ok(loader.put(bucket, key, value)?),
+                None if bucket == META.as_bytes() => Ok(loader.inherit(key, value)?),
                 None if CLUSTER_BUCKETS.map(str::as_bytes).contains(&bucket) => Ok(()),
                 None => bail!("etcd 3.7 has no such bucket, and what it holds would be lost"),
             }

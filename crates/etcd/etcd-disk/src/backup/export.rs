@@ -37,6 +37,8 @@ pub struct Provenance {
     pub members: Vec<Member>,
     /// The version of etcd that it claims; the newest known one, if this is invalid or later.
     pub version: String,
+    /// The protections that its mode keeps outside the key space.
+    pub protections: quorate_engine::RowMap,
 }
 
 /// The database of one state, without the trailing hash. Chunks are empty during the measuring
@@ -48,16 +50,23 @@ pub struct Export {
     /// `None` after the end.
     pass: Option<(Dump, BoltWriter)>,
     layout: Option<Layout>,
+    /// The protections could not be read, so the first chunk is this error.
+    failure: Option<Error>,
 }
 
 /// Values by bucket and key.
 type Rows = BTreeMap<(&'static str, Vec<u8>), Vec<u8>>;
 
 impl Export {
-    /// Reads nothing yet.
-    pub fn new(reader: Reader, provenance: Provenance) -> Self {
+    /// Reads only the protections yet.
+    pub fn new(reader: Reader, mut provenance: Provenance) -> Self {
+        let protections = reader.protections().map(|mut all| {
+            all.append(&mut provenance.protections);
+            provenance.protections = all;
+        });
         let cluster_rows = cluster_rows(&reader, provenance);
-        let mut export = Self { reader, cluster_rows, pass: None, layout: None };
+        let mut export =
+            Self { reader, cluster_rows, pass: None, layout: None, failure: protections.err() };
         export.begin_pass();
         export
     }
@@ -127,15 +136,19 @@ impl Iterator for Export {
 
     fn next(&mut self) -> Option<Self::Item> {
         let (dump, writer) = self.pass.take()?;
-        Some(self.advance(dump, writer))
+        Some(self.failure.take().map_or_else(|| self.advance(dump, writer), Err))
     }
 }
 
-fn cluster_rows(reader: &Reader, Provenance { members, version }: Provenance) -> Rows {
+fn cluster_rows(reader: &Reader, Provenance { members, version, protections }: Provenance) -> Rows {
     let mut rows = Rows::new();
     let mut put = |bucket, key: &[u8], value: &[u8]| {
         rows.insert((bucket, key.to_vec()), value.to_vec());
     };
+    // etcd and earlier releases pass over unknown keys of this bucket.
+    for (key, value) in &protections {
+        put(META, key, value);
+    }
     let known = schema::minor_version(&version).filter(|it| *it <= schema::VERSION_NEWEST);
     let (major, minor) = known.unwrap_or(schema::VERSION_NEWEST);
     let version = format!("{major}.{minor}.0");

@@ -79,6 +79,9 @@ pub(crate) fn fingerprint(reader: &Reader, mut tell: impl FnMut(u64)) -> Result<
             hash.update(part);
         }
     };
+    for (key, value) in reader.protections()? {
+        add(Bucket::Auth, &key, &value);
+    }
     let mut dump = Dump::new(reader.clone());
     let mut is_whole = false;
     while !is_whole {

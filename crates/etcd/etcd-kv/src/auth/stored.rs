@@ -14,8 +14,8 @@ use crate::{
     schema::{self, AUTH, AUTH_ROLE, AUTH_TOKEN, AUTH_USER},
 };
 
-const ENABLED: &[u8] = b"authEnabled";
-const REVISION: &[u8] = b"authRevision";
+const ENABLED: &[u8] = schema::AUTH_ENABLED_ROW.prefix;
+const REVISION: &[u8] = schema::AUTH_REVISION_ROW.prefix;
 const TOKEN_KEY: &[u8] = b"key";
 const TOKENS_FROM: &[u8] = b"from";
 

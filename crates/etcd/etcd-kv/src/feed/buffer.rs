@@ -140,19 +140,13 @@ impl FeedBuffer {
                 continue;
             };
             let is_same = revision == unchanged.revision;
-            match *name {
+            match crate::schema::written_by(name) {
                 _ if reply.is_err() && is_same => self.push(unchanged, None),
-                "Put" | "DeleteRange" | "Txn" | "Compaction" | "LeaseGrant" | "LeaseRevoke"
-                | "LeaseCheckpoint" | "Alarm" | "Auth" => {
+                Some(rows) if rows.archive.is_transferred() => {
                     let mark = u32::try_from(id % u64::from(u32::MAX)).unwrap_or(0) + 1;
                     self.push(FeedPosition { index, term, revision, mark }, Some(command));
                 }
-                "MemberDirectories" | "MemberInfo" | "Accountable" | "RaiseLevel" | "Stores"
-                | "Sites"
-                    if is_same =>
-                {
-                    self.push(unchanged, None);
-                }
+                Some(_) if is_same => self.push(unchanged, None),
                 // A base lacks the records on which the effect of any other command depends.
                 _ => self.skip_to(FeedPosition { index, term, revision, mark: 0 }),
             }

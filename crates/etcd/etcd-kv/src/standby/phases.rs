@@ -12,25 +12,15 @@ impl Command {
     /// Whether a standby refuses it: it changes what the source's log determines. A standby has
     /// members, alarms and a key for tokens of its own.
     pub fn is_refused_by_standby(&self) -> bool {
-        match self {
-            Self::By(_, inner) => inner.is_refused_by_standby(),
-            Self::Auth(AuthCommand { change }) => !matches!(change, Some(AuthChange::TokenKey(_))),
-            Self::Put(_)
-            | Self::DeleteRange(_)
-            | Self::Txn(_)
-            | Self::Compaction(_)
-            | Self::LeaseGrant(_)
-            | Self::LeaseRevoke(_)
-            | Self::LeaseCheckpoint(_)
-            | Self::Sites(_) => true,
-            Self::Alarm(_)
-            | Self::MemberDirectories(_)
-            | Self::MemberInfo(_)
-            | Self::Accountable(_)
-            | Self::RaiseLevel(_)
-            | Self::Stores(_)
-            | Self::Standby(_) => false,
+        if let Self::By(_, inner) = self {
+            return inner.is_refused_by_standby();
         }
+        let is_token_key =
+            matches!(self, Self::Auth(AuthCommand { change: Some(AuthChange::TokenKey(_)) }));
+        let rows = crate::schema::written_by(self.name()).filter(|_| !is_token_key);
+        rows.is_some_and(|it| {
+            it.standby.is_transferred() || it.standby == quorate_engine::Carry::Unsupported
+        })
     }
 }
 

@@ -10,7 +10,7 @@ use crate::{
     schema::{self, META},
 };
 
-const STANDBY_KEY: &[u8] = b"standby";
+const STANDBY_KEY: &[u8] = schema::STANDBY_ROW.prefix;
 
 /// Whether a standby follows or serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Enumeration)]

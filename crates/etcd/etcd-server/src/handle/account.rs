@@ -123,6 +123,19 @@ impl Handle {
         self.0.propose(&Command::Accountable(change.encode().into()), Scope::Anywhere, None);
     }
 
+    /// Proposes certified commits if the backup that this cluster was restored from had them, once
+    /// the mode is fixed and the feature level allows them.
+    pub fn resume_certified_commits(&self) {
+        let reader = self.0.state.reader.load_full();
+        let is_due = self.key_registry().is_some_and(|it| it.certifies_from.is_none())
+            && reader.feature_level().is_ok_and(|it| it >= quorate_etcd_kv::FEATURE_LEVEL_RECOVERY)
+            && crate::shared::account::inherited_registry(&reader)
+                .is_ok_and(|it| it.certifies_from.is_some());
+        if is_due {
+            self.change_key_registry(&RegistryChange::CertifyCommits);
+        }
+    }
+
     /// Replaces the accountant's alarms among the errors of this member's status.
     pub fn set_account_alarms(&self, alarms: Vec<String>) {
         *self.0.account.alarms.lock() = alarms;

@@ -49,7 +49,11 @@ pub struct Handle(pub(crate) Arc<Shared>);
 impl Handle {
     /// The cluster's description for a backup.
     pub fn provenance(&self) -> Provenance {
-        Provenance { members: self.members(), version: self.0.config.reported_version.clone() }
+        Provenance {
+            members: self.members(),
+            version: self.0.config.reported_version.clone(),
+            ..Provenance::default()
+        }
     }
 
     /// The process, which may have further groups.

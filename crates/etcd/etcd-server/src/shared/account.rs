@@ -68,3 +68,11 @@ impl Anomalies {
         std::mem::take(&mut self.0.lock())
     }
 }
+
+/// The key registry in the backup that this state was restored from; empty if there was none.
+pub(crate) fn inherited_registry(reader: &quorate_etcd_kv::Reader) -> anyhow::Result<KeyRegistry> {
+    let Some(stored) = reader.inherited_registry()? else { return Ok(KeyRegistry::default()) };
+    KeyRegistry::decode(&stored).map_err(|error| {
+        anyhow::anyhow!("{error}: restore another backup, or this one with --drop-protections")
+    })
+}

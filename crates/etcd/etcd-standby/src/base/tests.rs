@@ -1,3 +1,5 @@
+mod declarations;
+
 use quorate_engine::{Durability, MemoryEngine};
 use quorate_etcd_disk::backup::{Export, Provenance};
 use quorate_etcd_kv::{Applied, Command, Committed, Store, auth::AuthChange, transfer::Loader};

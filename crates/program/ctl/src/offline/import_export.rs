@@ -219,7 +219,8 @@ pub(super) fn export(
     if StoppedBftMember::is_in(&data_dir) {
         let member = super::bft::open(&data_dir)?;
         let version = etcd_version.unwrap_or_default();
-        let (store, provenance) = (member.store(), Provenance { version, ..Provenance::default() });
+        let store = member.store();
+        let provenance = Provenance { version, ..member.provenance(&[])? };
         write_backup(store, provenance, &file, recipients.as_ref())?;
         let hash = stages::follow(|meter| hash_kv(store, 0, meter))?;
         return print_summary(&format!("Exported height {} to", member.height()), &file, hash);

@@ -15,7 +15,9 @@ use quorate_cli_common::{
 };
 use quorate_engine::Engine;
 use quorate_etcd_disk::backup::{Database, NewMember, Restored};
-use quorate_etcd_kv::{COMMAND_VERSION, FEATURE_LEVEL_FIRST, FEATURE_LEVEL_STORES, Store};
+use quorate_etcd_kv::{
+    COMMAND_VERSION, FEATURE_LEVEL_FIRST, FEATURE_LEVEL_STORES, Store, transfer::Loader,
+};
 use quorate_etcd_server::{ServerConfig, identity};
 
 use crate::{args::bad_arguments, backup_keys::DecryptionArgs};
@@ -39,6 +41,9 @@ pub(super) struct RestoreArgs {
     /// The --consensus of the new cluster; only bft needs a directory of its own kind
     #[arg(long, default_value = "raft", value_parser = ["raft", "accountable", "bft"])]
     consensus: String,
+    /// Forget the backup's revoked keys, and that it required signatures or certified commits
+    #[arg(long)]
+    drop_protections: bool,
     /// Implied whenever --bump-revision is above 0
     #[arg(long)]
     mark_compacted: bool,
@@ -116,6 +121,23 @@ impl RestoreArgs {
         self.consensus == "bft"
     }
 
+    fn with_chosen_protections(&self, loaded: Store) -> anyhow::Result<Store> {
+        if loaded.reader().protections()?.is_empty() {
+            return Ok(loaded);
+        }
+        if !self.drop_protections {
+            tracing::warn!(
+                "the backup's revoked keys, required signatures and certified commits are kept, \
+                 but are enforced only under the --consensus of the cluster that set them"
+            );
+            return Ok(loaded);
+        }
+        let applied = loaded.applied();
+        let mut loader = Loader::open(loaded.into_engine())?;
+        loader.drop_protections()?;
+        Ok(loader.finish(applied)?)
+    }
+
     /// Creates the directory of `member`, with the data that `load` reads from the backup at
     /// `path`.
     pub(super) fn make_member(
@@ -125,6 +147,7 @@ impl RestoreArgs {
         load: impl FnOnce(Box<dyn Engine>) -> anyhow::Result<Store>,
     ) -> anyhow::Result<()> {
         let data_dir = self.member.data_dir();
+        let load = |engine| self.with_chosen_protections(load(engine)?);
         if self.is_for_bft() {
             let revision = super::bft::restore(&data_dir, self.bump_revision, load)?;
             tracing::info!(path = %path.display(), "data-dir" = %data_dir.display(), revision, "restored snapshot");

@@ -28,7 +28,7 @@ use crate::{
     mutant::SignedBug,
     request::{PUT_KEY_BYTES_MAX, Traits},
     state::{
-        BLOCK_OPERATIONS_MAX,
+        ADOPTED_ROOT, BLOCK_OPERATIONS_MAX,
         signers::{Certificates, REVOKED_KEYS_MAX, session_of},
     },
 };
@@ -75,6 +75,15 @@ pub(super) struct Verification {
     /// By origin, in this block.
     forgeries: BTreeMap<u64, usize>,
     bug: Option<SignedBug>,
+    /// The state was restored from a cluster that required signatures.
+    is_inherited: bool,
+}
+
+impl Verification {
+    pub(super) fn of(state: &quorate_etcd_kv::Reader) -> Result<Self> {
+        let root = state.inherited_row(ADOPTED_ROOT.table, ADOPTED_ROOT.prefix)?;
+        Ok(Self { is_inherited: root.is_some(), ..Self::default() })
+    }
 }
 
 /// The result of one operation.
@@ -116,7 +125,7 @@ pub(super) struct Slot {
 impl Machine {
     /// Lets it verify statements. `from_genesis`: the cluster was founded to require them.
     pub(crate) fn trust(&mut self, trust: Trust, from_genesis: bool) {
-        if from_genesis {
+        if from_genesis || self.verification.is_inherited {
             self.signers.adopt(&trust.certificates, &mut self.own_writes);
         }
         self.verification.trust = Some(trust);

@@ -53,8 +53,11 @@ fn snapshot_file() -> Vec<u8> {
 fn disk(version: &str, bucket: &[u64], records: &[Record]) -> MemoryVfs {
     let row =
         |id: &u64| pb::Member { id: *id, peer_ur_ls: vec!["row".into()], ..Default::default() };
-    let provenance =
-        Provenance { members: bucket.iter().map(row).collect(), version: version.into() };
+    let provenance = Provenance {
+        members: bucket.iter().map(row).collect(),
+        version: version.into(),
+        ..Provenance::default()
+    };
     let vfs = MemoryVfs::new();
     vfs.put(Path::new("snap/db"), &[]);
     Export::new(sample().reader(), provenance).save(&vfs, Path::new("snap/db")).unwrap();

@@ -59,7 +59,8 @@ pub(super) fn run(args: &StoppedSaveArgs) -> Result<WholeBackup> {
         }
         check_gaps(&draft.manifest, args.allow_incomplete, true)?;
         let path = draft.path_of(BackupPart::Keys);
-        write_backup(newest.store(), Provenance::default(), &path, recipients.as_ref())?;
+        let provenance = newest.provenance(&cluster.bft_members)?;
+        write_backup(newest.store(), provenance, &path, recipients.as_ref())?;
         return draft.publish();
     }
     let has_table = write_keys(cluster.members, is_damaged, recipients.as_ref(), &mut draft);

@@ -311,6 +311,9 @@ impl Accounting {
             let certificate = state.keys.keys.certificate.as_bytes().to_vec();
             self.handle.change_key_registry(&RegistryChange::Register(certificate));
         }
+        if is_upkeep && cluster.leadership().1.is_some() {
+            self.handle.resume_certified_commits();
+        }
         if is_upkeep
             && cluster.leadership().1.is_some()
             && let Some(registry) = &state.registry

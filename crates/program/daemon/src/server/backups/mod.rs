@@ -48,6 +48,9 @@ const BACKUP_WAIT: Duration = Duration::from_hours(18);
 
 /// A member whose keys are saved, in any mode of consensus.
 trait SavedMember: Backend {
+    /// The backup's record of the cluster.
+    fn provenance(&self) -> anyhow::Result<Provenance>;
+
     /// Delays a due backup until a period of low load, if the member can predict one.
     fn await_trough(&self, _interval: Duration) {}
 
@@ -60,9 +63,17 @@ trait SavedMember: Backend {
     }
 }
 
-impl SavedMember for BftHandle {}
+impl SavedMember for BftHandle {
+    fn provenance(&self) -> anyhow::Result<Provenance> {
+        Ok(Self::provenance(self)?)
+    }
+}
 
 impl SavedMember for Handle {
+    fn provenance(&self) -> anyhow::Result<Provenance> {
+        Ok(Self::provenance(self))
+    }
+
     fn await_trough(&self, interval: Duration) {
         await_trough(self, interval);
     }
@@ -149,9 +160,9 @@ fn begin_keys(
     freshness: Arc<Freshness<impl SavedMember>>,
 ) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
-    let (version, interval) = (config.reported_version.clone(), config.backups.interval);
+    let interval = config.backups.interval;
     let cipher = recipients.map(|recipients| AgeCipher::new(recipients, &config.data_dir));
-    let backups = Backups { dir, cipher, runtime, version, freshness };
+    let backups = Backups { dir, cipher, runtime, freshness };
     let work = move || backups.run(interval);
     thread::Builder::new().name("backups".into()).spawn(work).context("start a thread")?;
     Ok(())
@@ -236,8 +247,6 @@ struct Backups<M> {
     dir: BackupDir,
     cipher: Option<AgeCipher>,
     runtime: tokio::runtime::Runtime,
-    /// The version of etcd that a backup claims.
-    version: String,
     freshness: Arc<Freshness<M>>,
 }
 
@@ -272,8 +281,7 @@ impl<M: SavedMember> Backups<M> {
             handle.warn_of_regions();
         }
         let revision = reader.revision();
-        let provenance = Provenance { members: handle.members(), version: self.version.clone() };
-        let source = &BackupSource::new(reader, provenance)?;
+        let source = &BackupSource::new(reader, handle.provenance()?)?;
         let (path, size_bytes) = thread::scope(|scope| {
             let (_running, ended) = mpsc::channel();
             thread::Builder::new()
