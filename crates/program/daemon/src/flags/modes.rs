@@ -152,7 +152,7 @@ mod tests {
         let store = |flag| warnings(&format!("--tikv-join=http://127.0.0.1:1 {flag}"));
         assert!(store("--max-failed-logins=3").unwrap_err().contains("restricts access"));
         assert!(store("--archive-retention=900h").unwrap_err().contains("protects data"));
-        assert_eq!(store("--bcrypt-cost=10 --enable-console=false"), Ok(Vec::new()));
+        assert_eq!(store("--bcrypt-cost=12 --backup-keep=24 --enable-console=false"), Ok(Vec::new()));
         for flag in ["--experimental-max-learners=2", "--initial-cluster=a=http://127.0.0.1:2"] {
             let warning = format!("{flag}: not used with --tikv-join, it is for members");
             assert_eq!(store(flag), Ok(vec![warning]));

@@ -24,7 +24,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "auth-token-ttl",
         "SECONDS",
         "'300'",
-        Modes::MEMBERS,
+        // This and the cost hold in a joined store, which makes no token and no hash.
+        Modes::ALL,
         Protects::Access,
         token_ttl,
         "Time after which an unused simple token expires.",
@@ -33,7 +34,7 @@ pub(super) const FLAGS: &[Flag] = &[
         "bcrypt-cost",
         "N",
         "'10'",
-        Modes::MEMBERS,
+        Modes::ALL,
         Protects::Access,
         bcrypt_cost,
         "The bcrypt cost for hashing new passwords, from 4 to 31.",
