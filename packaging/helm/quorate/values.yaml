@@ -28,7 +28,7 @@ rootPasswordSecret: ""
 # Further flags of `quorate server`, such as --auto-compaction-retention=1h.
 extraArgs: []
 
-# "[::]" where pods have IPv6 addresses.
+# The wildcard takes IPv4 and IPv6.
 listenAddress: 0.0.0.0
 
 storage:
