@@ -382,8 +382,7 @@ pub(crate) fn found_pair(
     Ok(kv)
 }
 
-/// The pair of a key. Without values it comes from the index, and without the lease, as in etcd
-/// (etcd-semantics#keys-only-lease).
+/// The pair of a key. Without values it comes from the index (etcd-semantics#keys-only-lease).
 fn pair(
     read_view: &ReadView<'_>,
     keys_only: bool,
@@ -398,6 +397,7 @@ fn pair(
         create_revision: meta.create_revision,
         mod_revision: meta.rev.main,
         version: meta.version,
-        ..KeyValue::default()
+        lease: meta.lease,
+        value: Bytes::new(),
     })
 }

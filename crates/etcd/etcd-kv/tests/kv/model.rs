@@ -346,7 +346,6 @@ fn select(request: &pb::RangeRequest, kvs: &mut Vec<KeyValue>) -> bool {
     if request.keys_only {
         for kv in kvs {
             kv.value = Bytes::new();
-            kv.lease = if request.sort_target == 4 { kv.lease } else { 0 };
         }
     }
     more

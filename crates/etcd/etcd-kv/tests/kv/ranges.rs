@@ -109,11 +109,15 @@ fn every_sort_target_sorts() {
     assert_eq!(order(SortTarget::Key, SortOrder::Descend), "cba");
 }
 
-/// etcd-semantics#keys-only-lease; the answers of etcd 3.7.2.
+/// etcd-semantics#keys-only-lease.
 #[test]
-fn keys_only_drops_the_lease_unless_values_decide_the_order() {
+fn keys_only_keeps_the_lease() {
     let world = falling();
-    for (target, lease) in [(SortTarget::Key, 0), (SortTarget::Mod, 0), (SortTarget::Value, 7)] {
+    for in_order in [list("c", ""), list("c", "d")] {
+        let reply = world.range(&pb::RangeRequest { keys_only: true, ..in_order }).unwrap();
+        assert_eq!(reply.kvs[0].lease, 7);
+    }
+    for target in [SortTarget::Key, SortTarget::Mod, SortTarget::Value] {
         let request = pb::RangeRequest {
             keys_only: true,
             sort_order: SortOrder::Descend.into(),
@@ -122,7 +126,7 @@ fn keys_only_drops_the_lease_unless_values_decide_the_order() {
         };
         let reply = world.range(&request).unwrap();
         let kv = reply.kvs.iter().find(|kv| kv.key == "c").unwrap();
-        assert_eq!((kv.lease, kv.value.len(), kv.version, kv.mod_revision), (lease, 0, 1, 4));
+        assert_eq!((kv.lease, kv.value.len(), kv.version, kv.mod_revision), (7, 0, 1, 4));
     }
 }
 
