@@ -147,6 +147,11 @@ impl Command {
         self.version().saturating_sub(matches!(self, Self::RaiseLevel(_)).into())
     }
 
+    /// The command itself, whether or not it names a caller.
+    pub fn without_caller(&self) -> &Self {
+        if let Self::By(_, inner) = self { inner } else { self }
+    }
+
     /// Whether it is a client's kind of command and names no caller.
     pub fn needs_caller(&self) -> bool {
         !matches!(

@@ -7,12 +7,13 @@
 //! compaction has removed yet. A small command may also name large values, to be compared, returned
 //! in the reply, or rewritten (`ignore_value`), so their bytes are counted too. Counting runs over
 //! the newest state, in slices, and stops at a bound. The estimate can become stale, so it is used
-//! only at admission, never when the command is applied. It omits what a transaction reads of its
-//! own puts.
+//! only at admission, never when the command is applied.
 //!
 //! Deleting each key once is unavoidable work. So is one scan over tombstones: a lock asks for the
 //! oldest key of its prefix, where thousands may have been created and deleted. These count only as
 //! [steps](Cost::steps), which never cause a refusal.
+
+mod own_puts;
 
 use std::ops::{AddAssign, ControlFlow};
 
@@ -24,17 +25,16 @@ use quorate_etcd_proto::etcdserverpb::{
 use crate::{
     Budget, Command, KeyRange, ReadError, Reader,
     budget::BYTES_PER_STEP,
+    coverage::{Coverage, Edge, Segment, Side},
     index::{IndexRange, Pause, Scan},
     range::RangeWork,
+    schema,
 };
 
 /// The cost of reading a pair, on top of visiting its key.
 const READ_KEYS: u64 = 8;
 /// The number of earlier reads that are searched for an identical one.
 const SAME_READS: usize = 8;
-/// The number of earlier ranges that are searched for an overlap. Beyond this many, every range
-/// counts as overlapping.
-const PASSED_RANGES: usize = 8;
 
 /// The cost of a command, on top of its own size.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -44,10 +44,11 @@ pub struct Cost {
     /// times, and 512 compared bytes count as a key. Otherwise a single-key operation counts
     /// nothing.
     pub keys: u64,
-    /// Steps of a [`Budget`] for scanning each of its ranges once, including deletions. The bound
-    /// on steps stops only the counting of deletions.
+    /// Steps of a [`Budget`] for one scan of the keys in its ranges, including deletions. The
+    /// bound on steps stops only the counting of deletions.
     pub steps: u64,
-    /// Bytes of the pairs in the reply.
+    /// Bytes of the pairs in the reply: the stored ones, or those that the command puts itself if
+    /// they are more. A sum would count an overwritten pair twice.
     pub reply_bytes: u64,
     /// Bytes of the pairs that are written again with their old value.
     pub kept_bytes: u64,
@@ -70,31 +71,28 @@ impl Cost {
 #[derive(Debug)]
 pub struct LongCost {
     reader: Reader,
-    named: Named,
+    ranges: Vec<Counted>,
+    reads: Vec<Read>,
+    /// Bytes that the reply has of the command's own puts.
+    own_bytes: u64,
     scan: Option<Scan>,
     read: Option<RangeWork>,
     cost: Cost,
     most: Cost,
 }
 
-/// The keys that a command names. Both branches of a transaction count, since it is not yet known
+/// The pairs that a command reads. Both branches of a transaction count, since it is not yet known
 /// which one runs.
 #[derive(Debug, Default)]
 struct Named {
-    ranges: Vec<Counted>,
     reads: Vec<Read>,
-    /// The first few ranges that are scanned before the current operation.
-    passed: Vec<(Pass, IndexRange)>,
     /// Keys whose deleted or replaced pairs are returned; a range counts as two.
     gone: usize,
 }
 
-/// The kind of operation that scans many keys.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Pass {
-    Look,
-    Deletion,
-}
+/// For each key: the comparisons and ranges over many keys that scan it, their cost for it, and the
+/// deletions of ranges that scan it.
+type Scans<'a> = Coverage<&'a [u8], 3>;
 
 /// A range of keys that is scanned.
 #[derive(Debug)]
@@ -104,6 +102,23 @@ struct Counted {
     again: u64,
     /// The cost per key, summed over all operations that scan it.
     each: u64,
+}
+
+impl Counted {
+    fn of(segment: &Segment<&[u8], 3>) -> Option<Self> {
+        let index_key = |edge| match edge {
+            Edge::At(key, Side::Before) => Some(schema::index_prefix(key)),
+            Edge::At(key, Side::After) => Some(schema::behind(schema::index_prefix(key))),
+            Edge::End => None,
+        };
+        let [reads, read_cost, deletions] = segment.weights.map(i64::unsigned_abs);
+        let repeated_deletions = deletions.saturating_sub(1);
+        Some(Self {
+            index_range: IndexRange { low: index_key(segment.from)?, high: index_key(segment.to) },
+            again: reads.saturating_sub(1) + repeated_deletions,
+            each: read_cost + repeated_deletions,
+        })
+    }
 }
 
 /// Pairs that are read.
@@ -144,14 +159,15 @@ impl LongCost {
     /// [`ReadError::Store`] only.
     pub fn advance(&mut self, budget: &mut Budget) -> Result<Option<Cost>, ReadError> {
         loop {
-            if !self.named.ranges.is_empty() {
+            if !self.ranges.is_empty() {
                 self.count_keys(budget)?;
-            } else if !self.named.reads.is_empty() {
+            } else if !self.reads.is_empty() {
                 self.count_bytes(budget)?;
             }
-            let is_whole = self.named.ranges.is_empty() && self.named.reads.is_empty();
+            let is_whole = self.ranges.is_empty() && self.reads.is_empty();
             if is_whole || self.cost.exceeds(&self.most) {
-                return Ok(Some(self.cost));
+                let reply_bytes = self.cost.reply_bytes.max(self.own_bytes);
+                return Ok(Some(Cost { reply_bytes, ..self.cost }));
             }
             if budget.is_spent() {
                 return Ok(None);
@@ -166,7 +182,7 @@ impl LongCost {
 
     /// Continues counting the keys of one range.
     fn count_keys(&mut self, budget: &mut Budget) -> Result<(), ReadError> {
-        let Some(counted) = self.named.ranges.last() else { return Ok(()) };
+        let Some(counted) = self.ranges.last() else { return Ok(()) };
         let revision = self.reader.revision();
         let scan = self.scan.get_or_insert_with(|| Scan::new(&counted.index_range, revision));
         let (mut found, steps) = (0, budget.left());
@@ -179,7 +195,7 @@ impl LongCost {
         self.cost.keys += found * counted.each + steps.saturating_sub(found) * counted.again;
         if pause == Pause::Ended || (counted.each == 0 && self.cost.steps >= self.most.steps) {
             self.scan = None;
-            self.named.ranges.pop();
+            self.ranges.pop();
             // A range without keys takes no step, and there may be thousands.
             budget.spend_lookup(0);
         }
@@ -188,13 +204,13 @@ impl LongCost {
 
     /// Continues measuring the pairs of one read, without keeping them.
     fn count_bytes(&mut self, budget: &mut Budget) -> Result<(), ReadError> {
-        let Some(Read { range, uses }) = self.named.reads.last() else { return Ok(()) };
+        let Some(Read { range, uses }) = self.reads.last() else { return Ok(()) };
         let read_view = self.reader.read_view();
         let work = match self.read.take().map_or_else(|| RangeWork::new(&read_view, range), Ok) {
             Ok(work) => self.read.insert(work),
             // It will be refused.
             Err(ReadError::Request(_)) => {
-                self.named.reads.pop();
+                self.reads.pop();
                 return Ok(());
             }
             Err(error) => return Err(error),
@@ -207,7 +223,7 @@ impl LongCost {
         self.cost.keys += bytes * uses.compared / BYTES_PER_STEP as u64;
         if is_done {
             self.read = None;
-            self.named.reads.pop();
+            self.reads.pop();
             budget.spend_lookup(0);
         }
         Ok(())
@@ -217,85 +233,80 @@ impl LongCost {
 impl Reader {
     /// Starts computing a command's cost, up to `most`.
     pub fn long_cost(self, command: &Command, most: Cost) -> LongCost {
-        let named = Named::by(command);
+        let (named, scans) = Named::by(command);
+        let own = own_puts::read_by(command);
         let kept_pairs = named.reads.iter().map(|read| read.uses.kept).sum();
-        let cost = Cost { kept_pairs, tells_gone: named.gone > 1, ..Cost::default() };
-        LongCost { reader: self, named, scan: None, read: None, cost, most }
+        let cost =
+            Cost { keys: own.keys, kept_pairs, tells_gone: named.gone > 1, ..Cost::default() };
+        LongCost {
+            reader: self,
+            ranges: scans.into_segments().filter_map(|it| Counted::of(&it)).collect(),
+            reads: named.reads,
+            own_bytes: own.bytes,
+            scan: None,
+            read: None,
+            cost,
+            most,
+        }
     }
 }
 
 /// Whether a command may cost more than its own size, one pair in its reply and one that is
 /// compared.
 pub fn is_costly(command: &Command) -> bool {
-    let Named { ranges, reads, .. } = Named::by(command);
+    let (Named { reads, .. }, scans) = Named::by(command);
     let mut all = Uses::default();
     for read in &reads {
         all += read.uses;
     }
     let reads_one = |read: &Read| read.range.range_end.is_empty();
     let is_light = all.told <= 1 && all.kept == 0 && all.compared <= 1;
-    !ranges.is_empty() || !is_light || !reads.iter().all(reads_one)
+    !scans.is_empty() || !is_light || !reads.iter().all(reads_one)
 }
 
 impl Named {
-    fn by(command: &Command) -> Self {
+    fn by(command: &Command) -> (Self, Scans<'_>) {
         let mut named = Self::default();
-        match command {
-            Command::Put(put) => named.put(put),
-            Command::DeleteRange(delete) => named.delete(delete),
-            Command::Txn(txn) => named.txn(txn),
-            Command::By(_, inner) => return Self::by(inner),
-            Command::Compaction(_)
-            | Command::Auth(_)
-            | Command::LeaseGrant(_)
-            | Command::LeaseRevoke(_)
-            | Command::LeaseCheckpoint(_)
-            | Command::Alarm(_)
-            | Command::RaiseLevel(_)
-            | Command::Sites(_)
-            | Command::Standby(_)
-            | Command::Stores(_)
-            | Command::MemberDirectories(_)
-            | Command::Accountable(_)
-            | Command::MemberInfo(_) => {}
+        let mut scans = Scans::new();
+        let command = command.without_caller();
+        if let Command::Put(put) = command {
+            named.put(put);
+        } else if let Command::DeleteRange(delete) = command {
+            named.delete(delete, &mut scans);
+        } else if let Command::Txn(txn) = command {
+            named.txn(txn, &mut scans);
         }
-        named
+        (named, scans)
     }
 
-    fn txn(&mut self, request: &pb::TxnRequest) {
+    fn txn<'a>(&mut self, request: &'a pb::TxnRequest, scans: &mut Scans<'a>) {
         for compare in &request.compare {
             let by_value = compare.target == CompareTarget::Value as i32;
             let each = if by_value { READ_KEYS } else { 1 };
-            self.count(&compare.key, &compare.range_end, each);
+            add_scan(scans, &compare.key, &compare.range_end, [1, each.cast_signed(), 0]);
             if by_value {
                 self.read(all_in(&compare.key, &compare.range_end), Uses::COMPARED);
             }
         }
-        // Only one of the branches runs.
-        let before = self.passed.len();
-        self.branch(&request.success);
-        let passed = self.passed.split_off(before);
-        self.branch(&request.failure);
-        self.passed.extend(passed);
-        self.passed.truncate(PASSED_RANGES);
+        scans.add_either(self.branch(&request.success), self.branch(&request.failure));
     }
 
-    fn branch(&mut self, ops: &[RequestOp]) {
+    fn branch<'a>(&mut self, ops: &'a [RequestOp]) -> Scans<'a> {
+        let mut scans = Scans::new();
         for RequestOp { request } in ops {
             match request {
-                Some(Request::RequestRange(range)) => self.range(range),
-                Some(Request::RequestTxn(nested)) => self.txn(nested),
+                Some(Request::RequestRange(range)) => self.range(range, &mut scans),
+                Some(Request::RequestTxn(nested)) => self.txn(nested, &mut scans),
                 Some(Request::RequestPut(put)) => self.put(put),
-                Some(Request::RequestDeleteRange(delete)) => self.delete(delete),
+                Some(Request::RequestDeleteRange(delete)) => self.delete(delete, &mut scans),
                 None => {}
             }
         }
+        scans
     }
 
-    fn range(&mut self, range: &pb::RangeRequest) {
-        let light = range.count_only || range.keys_only || range.limit > 0;
-        let each = if light { 1 } else { READ_KEYS };
-        self.count(&range.key, &range.range_end, each);
+    fn range<'a>(&mut self, range: &'a pb::RangeRequest, scans: &mut Scans<'a>) {
+        add_scan(scans, &range.key, &range.range_end, [1, cost_per_key(range).cast_signed(), 0]);
         if !range.count_only {
             self.read(range.clone(), Uses::TOLD);
         }
@@ -309,43 +320,11 @@ impl Named {
         }
     }
 
-    fn delete(&mut self, delete: &pb::DeleteRangeRequest) {
-        if let Some(index_range) = many(&delete.key, &delete.range_end) {
-            let again = self.passes_again(Pass::Deletion, &index_range).into();
-            self.look(Counted { index_range, again, each: again });
-        }
+    fn delete<'a>(&mut self, delete: &'a pb::DeleteRangeRequest, scans: &mut Scans<'a>) {
+        add_scan(scans, &delete.key, &delete.range_end, [0, 0, 1]);
         if delete.prev_kv {
             self.gone += if delete.range_end.is_empty() { 1 } else { 2 };
             self.read(all_in(&delete.key, &delete.range_end), Uses::TOLD);
-        }
-    }
-
-    fn count(&mut self, key: &[u8], range_end: &[u8], each: u64) {
-        if let Some(index_range) = many(key, range_end) {
-            let again = self.passes_again(Pass::Look, &index_range).into();
-            self.look(Counted { index_range, again, each });
-        }
-    }
-
-    /// Records the scan, and returns whether some of these keys were scanned the same way before.
-    fn passes_again(&mut self, pass: Pass, index_range: &IndexRange) -> bool {
-        let mut before = self.passed.iter().filter(|(same, _)| *same == pass);
-        let is_again = before.any(|(_, passed)| passed.overlaps(index_range));
-        if self.passed.len() >= PASSED_RANGES {
-            return true;
-        }
-        self.passed.push((pass, index_range.clone()));
-        is_again
-    }
-
-    fn look(&mut self, counted: Counted) {
-        // Consecutive operations usually scan the same range.
-        match self.ranges.last_mut().filter(|last| last.index_range == counted.index_range) {
-            Some(last) => {
-                last.again += counted.again;
-                last.each += counted.each;
-            }
-            None => self.ranges.push(counted),
         }
     }
 
@@ -358,10 +337,15 @@ impl Named {
     }
 }
 
-/// The index range of `key` and `range_end`; `None` for a single key.
-fn many(key: &[u8], range_end: &[u8]) -> Option<IndexRange> {
-    let key_range = KeyRange::new(key, range_end);
-    key_range.single().is_none().then(|| IndexRange::new(key_range))
+/// Records a scan. A single key needs none.
+fn add_scan<'a>(scans: &mut Scans<'a>, key: &'a [u8], range_end: &'a [u8], weights: [i64; 3]) {
+    if !range_end.is_empty() {
+        scans.add(KeyRange::new(key, range_end), weights);
+    }
+}
+
+fn cost_per_key(range: &pb::RangeRequest) -> u64 {
+    if range.count_only || range.keys_only || range.limit > 0 { 1 } else { READ_KEYS }
 }
 
 /// A range request for every pair between two keys.

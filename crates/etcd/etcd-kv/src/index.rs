@@ -50,12 +50,6 @@ impl IndexRange {
         Self { low, high }
     }
 
-    /// Whether a key may lie in both.
-    pub(crate) fn overlaps(&self, other: &Self) -> bool {
-        let ends_behind = |range: &Self, low| range.high.as_ref().is_none_or(|high| high > low);
-        ends_behind(self, &other.low) && ends_behind(other, &self.low)
-    }
-
     /// Whether it holds the versions of exactly one key.
     fn is_single(&self) -> bool {
         let stem = self.high.as_ref().and_then(|high| high.strip_suffix(&[0, 1]));

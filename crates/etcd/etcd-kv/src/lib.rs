@@ -27,6 +27,7 @@ mod change_search;
 mod command;
 mod compare;
 mod cost;
+mod coverage;
 mod deletion;
 mod error;
 mod feature_level;

@@ -193,7 +193,8 @@ fn each_part<'a>(command: &'a Command, visit: &mut dyn FnMut(Part<'a>)) {
     }
 }
 
-/// The check for keys that are written twice compares each deletion with each other write.
+/// Release 0.2.0 compares each deletion with each other write, and charges for that. Members must
+/// agree on the charge, so it stays although the check takes less.
 #[derive(Default)]
 struct Shape {
     deletions: u64,

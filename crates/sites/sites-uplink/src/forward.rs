@@ -29,6 +29,7 @@ struct Evaluation {
     succeeded: bool,
     responses: Vec<Response>,
     writes: Vec<KeyWrite>,
+    deleted: BTreeSet<bytes::Bytes>,
 }
 
 impl SiteDriver {
@@ -183,8 +184,8 @@ impl Evaluation {
         let mut gone =
             read(reader, &pb::RangeRequest { key, range_end, keys_only, ..Default::default() })?
                 .kvs;
-        let written: BTreeSet<_> = self.writes.iter().map(|write| &write.key).collect();
-        gone.retain(|pair| !written.contains(&pair.key));
+        // Deletions may overlap each other, but no put.
+        gone.retain(|pair| self.deleted.insert(pair.key.clone()));
         self.writes.extend(gone.iter().map(|pair| KeyWrite::delete(pair.key.clone())));
         let deleted = i64::try_from(gone.len()).unwrap_or(i64::MAX);
         let prev_kvs = if delete.prev_kv { gone } else { Vec::new() };

@@ -10,69 +10,113 @@
 //!
 //! Source: etcd `server/etcdserver/api/v3rpc/key.go`, `checkIntervals`.
 
-use std::{collections::BTreeSet, ops::Bound};
-
 use quorate_etcd_proto::etcdserverpb::{self as pb, request_op::Request};
 
-use crate::{RequestError, key_range::KeyRange};
+use crate::{
+    KeyRange, RequestError,
+    coverage::{Coverage, Segment},
+};
 
-/// The keys that one list of operations writes.
-#[derive(Default)]
-struct Writes<'a> {
-    puts: BTreeSet<&'a [u8]>,
-    deletes: Vec<KeyRange<'a>>,
-}
+/// For each key, the operations that put it and those that write it in any way.
+type Writes<K> = Coverage<K, 2>;
 
 pub(super) fn check(request: &pb::TxnRequest) -> Result<(), RequestError> {
-    collect(&request.success)?;
-    collect(&request.failure)?;
+    collect::<&[u8]>(&request.success)?;
+    collect::<&[u8]>(&request.failure)?;
     Ok(())
 }
 
-fn collect(ops: &[pb::RequestOp]) -> Result<Writes<'_>, RequestError> {
-    let mut writes = Writes::default();
+/// Checks a list, and returns its writes as those of one operation.
+fn collect<'a, K: Copy + Ord + From<&'a [u8]>>(
+    ops: &'a [pb::RequestOp],
+) -> Result<Writes<K>, RequestError> {
+    let mut all = Writes::new();
     for op in ops {
         match &op.request {
-            Some(Request::RequestPut(put)) => {
-                writes
-                    .join(Writes { puts: BTreeSet::from([&put.key[..]]), deletes: Vec::new() })?;
-            }
+            Some(Request::RequestPut(put)) => all.add(KeyRange::new(&put.key, &[]), [1, 1]),
             Some(Request::RequestDeleteRange(delete)) => {
-                let key_range = KeyRange::new(&delete.key, &delete.range_end);
-                writes.join(Writes { puts: BTreeSet::new(), deletes: vec![key_range] })?;
+                all.add(KeyRange::new(&delete.key, &delete.range_end), [0, 1]);
             }
             Some(Request::RequestTxn(txn)) => {
-                let mut either = collect(&txn.success)?;
-                let failure = collect(&txn.failure)?;
-                either.puts.extend(failure.puts);
-                either.deletes.extend(failure.deletes);
-                writes.join(either)?;
+                all.add_either(collect(&txn.success)?, collect(&txn.failure)?);
             }
             Some(Request::RequestRange(_)) | None => {}
         }
     }
-    Ok(writes)
-}
-
-impl Writes<'_> {
-    /// Merges in writes that run together with those collected so far.
-    fn join(&mut self, other: Self) -> Result<(), RequestError> {
-        let meet = |puts: &BTreeSet<&[u8]>, deletes: &[KeyRange<'_>]| {
-            deletes.iter().any(|key_range| range_meets(key_range, puts))
-        };
-        if !self.puts.is_disjoint(&other.puts)
-            || meet(&self.puts, &other.deletes)
-            || meet(&other.puts, &self.deletes)
-        {
+    if ops.len() <= 1 {
+        return Ok(all);
+    }
+    let mut merged = Writes::new();
+    for segment in all.into_segments() {
+        let [puts, writes] = segment.weights;
+        if puts > 0 && writes > 1 {
             return Err(RequestError::DuplicateKey);
         }
-        self.puts.extend(other.puts);
-        self.deletes.extend(other.deletes);
-        Ok(())
+        merged.add_segment(&Segment { weights: [puts, 1], ..segment });
     }
+    Ok(merged)
 }
 
-fn range_meets(key_range: &KeyRange<'_>, puts: &BTreeSet<&[u8]>) -> bool {
-    let from: (Bound<&[u8]>, Bound<&[u8]>) = (Bound::Included(key_range.start()), Bound::Unbounded);
-    puts.range::<[u8], _>(from).next().is_some_and(|key| key_range.contains(key))
+#[cfg(test)]
+mod tests {
+    use std::{
+        cmp::Ordering,
+        sync::atomic::{AtomicUsize, Ordering::Relaxed},
+    };
+
+    use super::*;
+
+    static COMPARISONS: AtomicUsize = AtomicUsize::new(0);
+
+    #[derive(Clone, Copy, PartialEq, Eq)]
+    struct CountedKey<'a>(&'a [u8]);
+
+    impl<'a> From<&'a [u8]> for CountedKey<'a> {
+        fn from(key: &'a [u8]) -> Self {
+            Self(key)
+        }
+    }
+
+    impl Ord for CountedKey<'_> {
+        fn cmp(&self, other: &Self) -> Ordering {
+            COMPARISONS.fetch_add(1, Relaxed);
+            self.0.cmp(other.0)
+        }
+    }
+
+    impl PartialOrd for CountedKey<'_> {
+        fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+            Some(self.cmp(other))
+        }
+    }
+
+    #[test]
+    fn wide_transaction_takes_few_comparisons_for_each_operation() {
+        const COUNT: usize = 2_000;
+        let op = |request| pb::RequestOp { request: Some(request) };
+        let key = |prefix, number: usize| format!("{prefix}{:04}", number * 7_919 % COUNT).into();
+        let put = |number| {
+            op(Request::RequestPut(pb::PutRequest { key: key("p", number), ..Default::default() }))
+        };
+        let delete = |number, end: &'static str| {
+            let key = key("d", number);
+            let request = pb::DeleteRangeRequest { key, range_end: end.into(), prev_kv: false };
+            op(Request::RequestDeleteRange(request))
+        };
+        let nested = |number| {
+            let success = vec![delete(number, "e")];
+            let failure = vec![put(number)];
+            op(Request::RequestTxn(pb::TxnRequest { compare: vec![], success, failure }))
+        };
+        let lists: [Vec<_>; 3] = [
+            (0..COUNT).map(|it| delete(it, "")).chain((0..COUNT).map(put)).collect(),
+            (0..COUNT).flat_map(|it| [put(it), delete(it, "e")]).collect(),
+            (0..COUNT).map(nested).collect(),
+        ];
+        for ops in lists {
+            assert!(collect::<CountedKey<'_>>(&ops).is_ok());
+            let each = COMPARISONS.swap(0, Relaxed) / (2 * COUNT);
+            assert!((1..50).contains(&each), "{each}");
+        }
+    }
 }

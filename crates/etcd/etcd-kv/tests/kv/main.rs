@@ -27,5 +27,6 @@ mod ranges;
 mod slices;
 mod streams;
 mod takeover;
+mod txn_ranges;
 mod txns;
 mod world;

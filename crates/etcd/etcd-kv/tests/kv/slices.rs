@@ -204,7 +204,7 @@ fn a_sorted_range_with_a_limit_keeps_few_keys_and_long_ones_spend_its_slices() {
     assert!(kvs.iter().map(|kv| kv.mod_revision).eq([51, 50, 49]));
 }
 
-const ANY_COST: Cost = Cost {
+pub(crate) const ANY_COST: Cost = Cost {
     keys: u64::MAX,
     steps: u64::MAX,
     kept_pairs: u64::MAX,
@@ -213,7 +213,7 @@ const ANY_COST: Cost = Cost {
     tells_gone: true,
 };
 
-fn cost(reader: &Reader, command: &Command, most: Cost, budget: usize) -> Cost {
+pub(crate) fn cost(reader: &Reader, command: &Command, most: Cost, budget: usize) -> Cost {
     let mut cost = reader.clone().long_cost(command, most);
     loop {
         if let Some(cost) = cost.advance(&mut Budget::new(budget)).unwrap() {
@@ -278,7 +278,7 @@ fn what_a_transaction_looks_at_is_counted_up_to_a_bound() {
         (txn(vec![over("k")], vec![], vec![]), live),
         (txn(vec![over("k"), over("k50")], vec![], vec![count(0)]), 2 * live + 10),
         (txn(vec![], vec![op_get(list("k", "l")), op_delete("k", "l")], vec![]), 8 * live),
-        (txn(vec![], vec![nested], vec![]), 3 * live),
+        (txn(vec![], vec![nested], vec![]), 2 * live),
         (txn(vec![], vec![op_delete("k", "l"), op_delete("k", "k20")], vec![]), 10),
         (txn(vec![], vec![op_delete("k10", ""), op_delete("k", "l")], vec![]), 0),
         (txn(vec![], vec![op_delete("k", "l")], vec![op_delete("k", "l")]), 0),
@@ -315,9 +315,9 @@ fn what_a_transaction_passes_is_counted_alive_or_not() {
     let behind_many = (0..8).map(many).chain([op_put("a", "1"), count.clone()]).collect();
     let cases = [
         (txn(vec![over("k"); 20], vec![op_put("a", "1")], vec![]), 19 * passed),
-        (lock, 0),
+        (lock, 1),
         (txn(vec![over("k")], vec![op_put("a", "1")], vec![count]), passed),
-        (txn(vec![], behind_many, vec![]), passed),
+        (txn(vec![], behind_many, vec![]), 0),
         (txn(vec![], vec![delete()], vec![delete()]), 0),
         (txn(vec![], parts(), vec![]), 0),
         (txn(vec![], vec![delete(), delete(), delete()], vec![]), 2 * passed),
