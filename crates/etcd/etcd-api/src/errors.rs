@@ -190,10 +190,11 @@ pub fn status_of(error: &ServerError) -> Status {
         | ServerError::ReadsTooMuch(_)
         | ServerError::ReadTooLarge(_)
         | ServerError::TooManyAlarms
-        | ServerError::TooManyLeases
-        | ServerError::AnswerTooLarge => {
+        | ServerError::TooManyLeases => {
             return Status::new(Code::ResourceExhausted, format!("etcdserver: {error}"));
         }
+        // Clients neither retry after `Unknown` nor take it for a refusal.
+        ServerError::Applied(_) => return Status::unknown(format!("etcdserver: {error}")),
         // Clients of etcd retry after `Unavailable`.
         ServerError::ViewTakenBack
         | ServerError::PermissionsChanged

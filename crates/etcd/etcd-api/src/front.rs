@@ -355,11 +355,13 @@ impl Front {
         };
         let timer = self.metrics.time_request(command.name());
         let answer = timer.end(self.backend.propose(&command, pin!(admit)).await)?;
-        self.confirm(ticket).await?;
-        if matches!(answer, Reply::Cut) {
-            return Err(ServerError::AnswerTooLarge);
-        }
-        Ok(Roomy { answer, room })
+        self.confirm(ticket).await.map_err(ServerError::after_apply)?;
+        let Reply::Cut(cut) = answer else { return Ok(Roomy { answer, room }) };
+        // The ranges have outgrown the estimate, and wait for memory as a large read does.
+        drop(room);
+        let completed = Box::pin(self.short_or_long(|| Ok(cut.complete()))).await;
+        let Roomy { answer, room } = completed.map_err(ServerError::after_apply)?;
+        Ok(Roomy { answer: Reply::Txn(answer), room })
     }
 
     async fn admit(
@@ -370,8 +372,8 @@ impl Front {
     ) -> Result<Admitted, ServerError> {
         let weight = PROPOSAL_BYTES + bytes as u64 + cost.kept_bytes;
         let room = self.admission.proposals.acquire(self.client, weight)?.await;
-        // The pairs that it reads may have grown a little by the time it is applied, or be written
-        // by the command itself.
+        // The pairs that it reads may have grown a little by the time it is applied. Beyond this
+        // they are read afterwards.
         let told = usize::try_from(cost.reply_bytes).unwrap_or(usize::MAX);
         let reply_bytes_max = told.saturating_add(self.settings.max_request_bytes);
         Ok(Admitted {

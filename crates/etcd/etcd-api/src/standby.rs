@@ -65,7 +65,9 @@ pub async fn call(front: &Front, request: StandbyRequest) -> Result<StandbyStatu
     let layer = layer.ok_or_else(|| refused("a standby needs --consensus raft"))?;
     let call = request.call.ok_or_else(|| refused("this call of a standby is not known"))?;
     front.confirm_root().await?;
+    let is_read = matches!(call, StandbyCall::Status(_));
     let status = layer.answer(call).await?;
-    front.permitted(|access| access.root())?;
+    let permitted = front.permitted(|access| access.root()).map_err(ServerError::from);
+    permitted.map_err(|error| if is_read { error } else { error.after_apply() })?;
     Ok(status)
 }

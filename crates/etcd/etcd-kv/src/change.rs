@@ -13,6 +13,7 @@ use quorate_etcd_proto::{
 use crate::{
     Budget, Deletions, Error, KeyRange, ReadError, RequestError, RevisionEvents, StoreLimits,
     cache::StampCache,
+    cut_reply::PlacedRange,
     deletion, history,
     index::{self, IndexRange, Scan},
     key_counts::KeyCounts,
@@ -29,25 +30,31 @@ const REPLY_SLICE_STEPS: usize = 2_000;
 const SLICES_PER_PART: usize = 8;
 
 /// Accounts for the pairs that are read only for a command's reply.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Debug, Default)]
 pub(crate) struct ReplyRoom {
     /// Bytes of pairs that were read.
     pub(crate) bytes: usize,
     /// Bytes of the pairs that this command has deleted or replaced. Only this reply returns them,
     /// so all such replies together hold no more than clients have written. They do not count
     /// against the limit and never truncate a reply by themselves, since no other request could
-    /// return them. If a transaction also reads surviving pairs and those exceed the limit, its
-    /// whole reply is cut.
+    /// return them.
     gone_bytes: usize,
     /// 0: no client waits for the reply, and nothing is read for it.
     bytes_max: usize,
     /// There was more to read.
-    pub(crate) is_cut: bool,
+    is_cut: bool,
+    /// The ranges of an awaited transaction, in order.
+    ranges: Vec<PlacedRange>,
 }
 
 impl ReplyRoom {
     pub(crate) fn new(bytes_max: usize) -> Self {
         Self { bytes_max, ..Self::default() }
+    }
+
+    /// The ranges to read again, if a client waits and they exceeded the limit.
+    pub(crate) fn take_cut(&mut self) -> Option<Vec<PlacedRange>> {
+        (self.is_cut && self.is_awaited()).then(|| std::mem::take(&mut self.ranges))
     }
 
     /// Whether another surviving pair may be read. If not, the reply is marked as cut.
@@ -62,11 +69,11 @@ impl ReplyRoom {
         self.bytes_max > 0
     }
 
-    /// Counts a pair that was read, and whether this command deletes or replaces it.
-    fn tell(&mut self, pair: &KeyValue, is_gone: bool) {
+    /// Counts a pair that this command deletes or replaces it.
+    fn tell(&mut self, pair: &KeyValue) {
         let bytes = range::pair_bytes(pair);
         self.bytes += bytes;
-        self.gone_bytes += if is_gone { bytes } else { 0 };
+        self.gone_bytes += bytes;
     }
 }
 
@@ -170,16 +177,13 @@ impl<'r> Change<'r> {
     /// Applies a put. The request has been checked.
     pub(crate) fn put(&mut self, request: pb::PutRequest) -> Result<pb::PutResponse, Error> {
         let old = self.live(&request.key)?;
-        // A surviving value can be returned any number of times, so it counts against the limit.
-        let is_gone = !request.ignore_value;
-        let mut may_tell = || if is_gone { self.reply.is_awaited() } else { self.reply.has_room() };
-        let is_told = request.prev_kv && may_tell();
+        let is_told = request.prev_kv && self.reply.is_awaited();
         let old_pair = match old {
             Some(meta) if is_told || request.ignore_value => Some(self.read_view().load(meta)?),
             Some(_) | None => None,
         };
         if let Some(old) = old_pair.as_ref().filter(|_| is_told) {
-            self.reply.tell(old, is_gone);
+            self.reply.tell(old);
         }
         let value = match &old_pair {
             Some(old) if request.ignore_value => old.value.clone(),
@@ -254,9 +258,13 @@ impl<'r> Change<'r> {
     /// whatever the limit is, because members must not diverge.
     pub(crate) fn range(
         &mut self,
-        request: &pb::RangeRequest,
+        request: pb::RangeRequest,
     ) -> Result<pb::RangeResponse, ReadError> {
-        let mut work = RangeWork::new(&self.read_view(), request)?;
+        let mut work = RangeWork::new(&self.read_view(), &request)?;
+        if self.reply.is_awaited() {
+            let range = PlacedRange { request, revision: self.revision(), next: self.next_rev() };
+            self.reply.ranges.push(range);
+        }
         let (mut kvs, before) = (Vec::new(), self.reply.bytes);
         let mut read = before;
         while self.reply.has_room() {
@@ -294,7 +302,7 @@ impl<'r> Change<'r> {
             Ok(ControlFlow::Continue(()))
         })?;
         for pair in &pairs {
-            self.reply.tell(pair, true);
+            self.reply.tell(pair);
         }
         Ok(pairs)
     }

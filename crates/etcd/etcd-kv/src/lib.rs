@@ -28,6 +28,7 @@ mod command;
 mod compare;
 mod cost;
 mod coverage;
+mod cut_reply;
 mod deletion;
 mod error;
 mod feature_level;
@@ -69,6 +70,7 @@ pub use budget::Budget;
 pub use change_search::{ChangeSearch, LargeRevision, TakeEvent};
 pub use command::{COMMAND_VERSION, COMMAND_VERSION_FIRST, Command};
 pub use cost::{Cost, LongCost, is_costly};
+pub use cut_reply::{CutReply, LongReply};
 pub use deletion::Deletions;
 pub use error::{Error, ReadError, RequestError};
 pub use feature_level::{

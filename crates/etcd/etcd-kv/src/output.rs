@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use quorate_etcd_proto::{etcdserverpb as pb, mvccpb};
 
-use crate::{Deletions, RequestError};
+use crate::{CutReply, Deletions, RequestError};
 
 /// The last applied log entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -58,8 +58,8 @@ pub enum Reply {
     Sites(quorate_sites::SiteOutcome),
     /// To a change of users and roles.
     Auth,
-    /// The command was applied, but its ranges exceed the reply's size limit.
-    Cut,
+    /// To a transaction that was applied, and whose ranges are still to be read.
+    Cut(Box<CutReply>),
 }
 
 /// All changes of one main revision, in the order in which they were made.

@@ -11,7 +11,9 @@ use crate::{
     alarm::{self, Raised},
     auth::{Access, AuthStore, Caller},
     change::{Change, Known, ReplyRoom},
-    check, feature_level, lease, member, member_info,
+    check,
+    cut_reply::PlacedRange,
+    feature_level, lease, member, member_info,
     read_view::{self, ReadView},
     schema::{META, STATE_KEY, State},
     sites, store_table, txn,
@@ -31,6 +33,7 @@ pub(crate) struct Run<'s> {
     pub(crate) reply: ReplyRoom,
     /// Bytes read for all earlier replies.
     replies_bytes: usize,
+    cuts: Vec<(usize, Vec<PlacedRange>)>,
 }
 
 /// The result of a run, to be committed.
@@ -39,6 +42,8 @@ pub(crate) struct Finished {
     pub state: State,
     pub raised: Raised,
     pub output: ApplyOutput,
+    /// The position of each reply that was cut, with its ranges.
+    pub cuts: Vec<(usize, Vec<PlacedRange>)>,
 }
 
 impl<'s> Run<'s> {
@@ -60,6 +65,7 @@ impl<'s> Run<'s> {
             output,
             reply: ReplyRoom::default(),
             replies_bytes: 0,
+            cuts: Vec::new(),
         }
     }
 
@@ -74,8 +80,8 @@ impl<'s> Run<'s> {
             self.output.names.push(command.name());
             self.reply = ReplyRoom::new(entry.reply_bytes_max);
             let reply = read_view::split(self.command(None, command))?;
-            let is_cut = self.reply.is_cut && entry.reply_bytes_max > 0;
-            self.output.replies.push(reply.map(|whole| if is_cut { Reply::Cut } else { whole }));
+            self.cuts.extend(self.reply.take_cut().map(|it| (self.output.replies.len(), it)));
+            self.output.replies.push(reply);
             self.replies_bytes += self.reply.bytes;
             self.output.reached.push(self.state.revision);
         }
@@ -102,6 +108,7 @@ impl<'s> Run<'s> {
             state: self.state,
             raised: self.raised,
             output: self.output,
+            cuts: self.cuts,
         }
     }
 

@@ -7,7 +7,8 @@ use quorate_engine::{
 };
 
 use crate::{
-    AccountRecords, Applied, ApplyOutput, Budget, Committed, Error, Reader, TABLES,
+    AccountRecords, Applied, ApplyOutput, Budget, Committed, CutReply, Error, Reader, Reply,
+    TABLES,
     alarm::Raised,
     auth::AuthStore,
     change::Known,
@@ -175,7 +176,7 @@ impl Store {
             }
             applying.entry(entry)?;
         }
-        let Finished { mut batch, state, raised, output } = applying.finish();
+        let Finished { mut batch, state, raised, mut output, cuts } = applying.finish();
         account(state.applied, &output).write(&mut batch);
         // A member that starts without a quorum serves its last durable state, so an auth change
         // must be durable: revoked access must not return.
@@ -186,6 +187,14 @@ impl Store {
             if is_same { durability } else { Durability::Durable },
         )?;
         (self.state, self.raised) = (state, raised);
+        for (position, ranges) in cuts {
+            if let Some(Ok(reply)) = output.replies.get_mut(position)
+                && let Reply::Txn(response) = reply
+            {
+                let view = Arc::clone(&self.writer.view);
+                *reply = Reply::Cut(CutReply::new(std::mem::take(response), ranges, view).into());
+            }
+        }
         Ok(output)
     }
 

@@ -194,7 +194,7 @@ fn run_op(
     path: &mut dyn Iterator<Item = bool>,
 ) -> Result<pb::ResponseOp, ReadError> {
     Ok(respond(match op.request {
-        Some(Request::RequestRange(request)) => Response::ResponseRange(change.range(&request)?),
+        Some(Request::RequestRange(request)) => Response::ResponseRange(change.range(request)?),
         Some(Request::RequestPut(request)) => Response::ResponsePut(change.put(request)?),
         Some(Request::RequestDeleteRange(request)) => {
             Response::ResponseDeleteRange(change.delete_range(&request)?)

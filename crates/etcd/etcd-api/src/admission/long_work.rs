@@ -22,7 +22,7 @@ use std::{
     task::{Context, Poll},
 };
 
-use quorate_etcd_kv::{Budget, Cost, LongCost, LongHash, LongRange, LongTxn, ReadError};
+use quorate_etcd_kv::{Budget, Cost, LongCost, LongHash, LongRange, LongReply, LongTxn, ReadError};
 use quorate_etcd_proto::{
     etcdserverpb::{RangeResponse, TxnResponse},
     mvccpb::KeyValue,
@@ -118,6 +118,18 @@ impl<P: Pairs> Slices for RangeInto<P> {
 }
 
 impl Slices for LongTxn {
+    type Answer = TxnResponse;
+
+    fn advance(&mut self, budget: &mut Budget) -> Result<Option<TxnResponse>, ReadError> {
+        self.advance(budget)
+    }
+
+    fn held_bytes(&self) -> usize {
+        self.held_bytes()
+    }
+}
+
+impl Slices for LongReply<'_> {
     type Answer = TxnResponse;
 
     fn advance(&mut self, budget: &mut Budget) -> Result<Option<TxnResponse>, ReadError> {

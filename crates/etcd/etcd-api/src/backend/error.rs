@@ -75,10 +75,10 @@ pub enum ServerError {
     /// A read would hold more than this many bytes before its response can be sent.
     #[error("the read needs more than {0} bytes of memory (--max-read-bytes): ask for fewer keys")]
     ReadTooLarge(usize),
-    /// The write was applied, but the result of its ranges has grown since admission and is not
-    /// returned.
-    #[error("request was applied, but its response is too large")]
-    AnswerTooLarge,
+    /// The request has taken effect, and then its response failed for this reason. It is no
+    /// refusal: a retry would apply the request again.
+    #[error("request was applied, but its response cannot be returned: {0}")]
+    Applied(String),
     /// More alarms are raised than a cluster can have; the new one was not raised.
     #[error("too many alarms are raised")]
     TooManyAlarms,
@@ -151,6 +151,24 @@ pub enum ServerError {
     /// The server failed: a bug or its environment. The text is for the operator.
     #[error("{0}")]
     Internal(String),
+}
+
+impl ServerError {
+    /// The error for a request that has already taken effect. Only errors that leave the outcome
+    /// open stay as they are.
+    #[must_use]
+    pub fn after_apply(self) -> Self {
+        let is_open = matches!(
+            self,
+            Self::Timeout
+                | Self::TimeoutDueToLeaderFail
+                | Self::Stopped
+                | Self::Applied(_)
+                | Self::Internal(_)
+                | Self::Sites(tonic::Code::Unavailable, _)
+        );
+        if is_open { self } else { Self::Applied(self.to_string()) }
+    }
 }
 
 impl From<AuthError> for ServerError {

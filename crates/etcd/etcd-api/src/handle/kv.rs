@@ -123,7 +123,7 @@ pub async fn compact(
     front.audit(format_args!("compact {}", request.revision));
     let response = proposed!(front, Compaction, request);
     if request.physical {
-        front.backend.purged(request.revision).await?;
+        front.backend.purged(request.revision).await.map_err(ServerError::after_apply)?;
     }
     Ok(response)
 }

@@ -28,5 +28,5 @@ pub async fn finalize(
 ) -> Result<UpgradeResponse, ServerError> {
     front.audit(format_args!("feature level {}", request.feature_level));
     front.backend.raise_level(front.caller.as_ref(), request.feature_level).await?;
-    status(front, UpgradeStatusRequest {}).await
+    status(front, UpgradeStatusRequest {}).await.map_err(ServerError::after_apply)
 }

@@ -319,8 +319,8 @@ fn what_a_write_tells_and_keeps_is_weighed_before_it_is_proposed() {
 
 /// The pairs that a write returns may have grown since it was admitted.
 #[test]
-fn an_answer_that_has_grown_too_large_is_not_told() {
-    let (front, server) = with_server(limits());
+fn applied_write_whose_response_has_grown_is_not_refused() {
+    let (front, server) = with_server(Limits { read_bytes_max: 4 << 20, ..limits() });
     let value = |bytes| {
         let (key, value) = ("large".into(), vec![7; bytes].into());
         Command::Put(PutRequest { key, value, ..PutRequest::default() })
@@ -330,10 +330,16 @@ fn an_answer_that_has_grown_too_large_is_not_told() {
     let gets = std::iter::repeat_with(|| op(Request::RequestRange(get.clone()))).take(3);
     let success = gets.chain([op(Request::RequestPut(put()))]).collect();
     let txn = TxnRequest { success, ..TxnRequest::default() };
-    server.apply(&value(10)).unwrap();
-    server.apply_before_next_write(value(1 << 20));
-    let asked = ask(&front, async move |front| kv::txn(&front, txn).await);
-    assert!(matches!(done(asked), Err(ServerError::AnswerTooLarge)));
+    let grown_to = |bytes| {
+        server.apply(&value(10)).unwrap();
+        server.apply_before_next_write(value(bytes));
+        let txn = txn.clone();
+        done(ask(&front, async move |front| kv::txn(&front, txn).await))
+    };
+    assert_eq!(prost::Message::encoded_len(&grown_to(1 << 20).unwrap()) >> 20, 3);
+    let beyond_any_read = tonic::Status::from(grown_to(3 << 20).unwrap_err());
+    assert_eq!(beyond_any_read.code(), tonic::Code::Unknown);
+    assert!(beyond_any_read.message().contains("was applied"), "{beyond_any_read}");
     let put = server.reader().range(&RangeRequest { key: "p".into(), ..RangeRequest::default() });
     assert_eq!(put.unwrap().count, 1, "it was carried out");
 

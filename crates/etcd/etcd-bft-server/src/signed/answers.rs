@@ -10,7 +10,7 @@ use quorate_etcd_api::{
     errors::status_of,
 };
 use quorate_etcd_kv::{
-    Budget, Reply,
+    Budget, CutReply, Reply,
     auth::{Access, AuthError, Caller, Right},
 };
 use quorate_etcd_proto::etcdserverpb as pb;
@@ -65,7 +65,7 @@ pub(crate) async fn body(
                 list.push(refusal(error));
                 continue;
             }
-            Step::Done(Ok(outcome)) => replier.written(outcome),
+            Step::Done(Ok(outcome)) => replier.written(outcome).await,
             Step::Renewed(id, ttl) => {
                 let (header, id, ttl) = (replier.header(), *id, ttl.unwrap_or(0));
                 Ok(pb::LeaseKeepAliveResponse { header, id, ttl }.encode_to_vec())
@@ -142,7 +142,7 @@ impl Replier<'_> {
         )))
     }
 
-    fn written(&self, outcome: &Outcome) -> Response {
+    async fn written(&self, outcome: &Outcome) -> Response {
         macro_rules! completed {
             ($response:expr) => {{
                 let mut response = $response.to_owned();
@@ -162,12 +162,28 @@ impl Replier<'_> {
             Reply::Auth | Reply::LeaseCheckpoint(_) | Reply::Members | Reply::Sites(_) => {
                 self.bare()
             }
-            Reply::Cut => return Err(ServerError::AnswerTooLarge),
+            Reply::Cut(cut) => completed!(self.read_cut(cut).await?),
         };
-        if response.len() > self.room {
-            return Err(ServerError::AnswerTooLarge);
+        self.check_room_after_apply(response.len()).map(|()| response)
+    }
+
+    async fn read_cut(&self, cut: &CutReply) -> Result<pb::TxnResponse, ServerError> {
+        let mut reply = cut.complete();
+        loop {
+            let end = reply.advance(&mut Budget::new(SLICE_STEPS))?;
+            // Also after the last slice: members end their slices at different pairs.
+            self.check_room_after_apply(reply.held_bytes())?;
+            if let Some(response) = end {
+                return Ok(response);
+            }
+            yield_now().await;
         }
-        self.check_room(response.len()).map(|()| response)
+    }
+
+    fn check_room_after_apply(&self, bytes: usize) -> Result<(), ServerError> {
+        // Within `room`, only this member lacks memory, and it tries again with more.
+        let checked = self.check_room(bytes);
+        if bytes > self.room { checked.map_err(ServerError::after_apply) } else { checked }
     }
 
     async fn read(&self, action: &Action) -> Response {

@@ -276,7 +276,7 @@ fn a_reply_holds_no_more_than_it_may_and_the_change_is_the_same() {
         world.store.apply(&[entry], Durability::Relaxed).unwrap()
     };
     let (cut, whole) = (apply(10_000), apply(200_000));
-    assert_eq!(cut.replies, [Ok(Reply::Cut)]);
+    assert!(matches!(cut.replies[..], [Ok(Reply::Cut(_))]));
     assert!((10_000..20_000).contains(&cut.made_bytes), "{}", cut.made_bytes);
     assert!(matches!(&whole.replies[..], [Ok(Reply::Txn(reply))] if reply.responses.len() == 101));
     assert_eq!((cut.revisions.len(), whole.revisions.len()), (1, 1));

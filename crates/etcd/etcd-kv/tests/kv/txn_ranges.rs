@@ -1,7 +1,8 @@
 //! The checks and the cost of a transaction's ranges, against a model that tries every path.
 
 use proptest::{collection::vec, prelude::*, sample::select};
-use quorate_etcd_kv::{Command, KeyRange, check};
+use quorate_engine::Durability;
+use quorate_etcd_kv::{Budget, Command, Committed, KeyRange, Reply, check};
 use quorate_etcd_proto::etcdserverpb::{self as pb, RequestOp, request_op::Request};
 
 use crate::{
@@ -80,6 +81,33 @@ fn cost_of(world: &World, ops: Vec<RequestOp>) -> quorate_etcd_kv::Cost {
 }
 
 proptest! {
+    #[test]
+    fn cut_reply_completes_to_the_whole_one(
+        ops in nested(prop_oneof![puts(), deletions(), counts()]),
+        steps in 1..40_usize,
+    ) {
+        let all = |revision| op_get(pb::RangeRequest { revision, ..list("a", "z") });
+        let ops = ops.into_iter().flat_map(|op| [all(0), op, op_get(get("b")), all(2), all(0)]);
+        let request = txn(vec![], ops.collect(), vec![]);
+        let Ok(whole) = filled().txn(request.clone()) else { return Ok(()) };
+        // Later entries of the run overwrite and compact what the ranges saw.
+        let overwrite = txn(vec![], vec![op_put("a", "later"), op_delete("b", "z")], vec![]);
+        let revision = whole.header.unwrap().revision + 1;
+        let compaction = Command::Compaction(pb::CompactionRequest { revision, physical: false });
+        let log = [Command::Txn(request), Command::Txn(overwrite), compaction].map(|it| it.encode());
+        let run: Vec<_> = (2..)
+            .zip(&log)
+            .map(|(index, it)| Committed { index, term: 1, command: Some(it), reply_bytes_max: 1 })
+            .collect();
+        let mut world = filled();
+        let output = world.store.apply(&run, Durability::Relaxed).unwrap();
+        world.purge_all();
+        let Ok(Reply::Cut(cut)) = &output.replies[0] else { panic!("{output:?}") };
+        let mut reply = cut.complete();
+        let completed = (0..10_000).find_map(|_| reply.advance(&mut Budget::new(steps)).unwrap());
+        prop_assert_eq!(completed, Some(whole));
+    }
+
     #[test]
     fn duplicate_is_a_put_and_another_write_on_one_path(
         ops in nested(prop_oneof![puts(), deletions()]),
