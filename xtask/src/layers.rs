@@ -28,8 +28,6 @@ const LAYERS: &[&[&str]] = &[
 /// Dependencies against the order of the layers, each with its reason.
 const EXCEPTIONS: &[(&str, &str, &str)] = &[
     ("quorate-storage", "quorate-node", "the write-ahead log implements the node's log port"),
-    ("quorate-etcd-kv", "quorate-sites", "ownership is enforced where commands are applied"),
-    ("quorate-etcd-api", "quorate-sites", "a request names its consistency level"),
     ("quorate-tikv-lifecycle", "quorate-etcd-kv", "the table of stores is in etcd's key space"),
     ("quorate-testkit", "quorate-sim-kit", "it is a simulator, and the kit uses no other crate"),
 ];

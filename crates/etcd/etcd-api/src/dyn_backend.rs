@@ -70,13 +70,12 @@ dyn_backend! {
     fn status() -> Status;
     fn leaderless_for() -> Option<Duration>;
     fn is_witness() -> bool;
-    fn standby_refusal() -> Option<quorate_etcd_kv::standby::StandbyRefusal>;
     fn members() -> Vec<Member>;
     fn lease_count() -> usize;
     fn key_count() -> Option<i64>;
     fn watches() -> &Arc<Watches>;
     fn views() -> &Arc<OpenViews>;
-    fn feed() -> Option<&crate::feed::Feed>;
+    fn layers() -> Option<&dyn crate::layers::BackendLayers>;
     fn compaction_hash(revision: i64) -> Option<HashKv>;
     fn write_metrics(page: &mut MetricsPage) -> ();
     fn snapshot() -> Result<SnapshotStream, ServerError>;

@@ -12,7 +12,6 @@
 //! for the mapping.
 
 use quorate_etcd_kv::{RequestError, auth::AuthError};
-use quorate_sites::SiteRefusal;
 use tonic::{Code, Status};
 
 use crate::backend::{MembersError, ServerError};
@@ -141,21 +140,8 @@ pub fn status_of(error: &ServerError) -> Status {
         |text: &dyn std::fmt::Display| Status::new(Code::Internal, format!("etcdserver: {text}"));
     let named = match error {
         ServerError::Request(RequestError::Auth(error)) => return auth_refusal(*error),
-        ServerError::Request(RequestError::Site(refusal)) => {
-            let code = match refusal {
-                SiteRefusal::NotOwner | SiteRefusal::NotGiven | SiteRefusal::CrossesOwners => {
-                    Code::FailedPrecondition
-                }
-                SiteRefusal::Moving | SiteRefusal::TermOver => Code::Unavailable,
-                SiteRefusal::BacklogFull => Code::ResourceExhausted,
-            };
-            return Status::new(code, format!("etcdserver: {refusal}"));
-        }
-        ServerError::Request(RequestError::Standby(refusal)) => {
-            let code =
-                if refusal.is_transient() { Code::Unavailable } else { Code::FailedPrecondition };
-            return Status::new(code, format!("etcdserver: {refusal}"));
-        }
+        ServerError::Request(RequestError::Site(it)) => return crate::sites::status_of(*it),
+        ServerError::Request(RequestError::Standby(it)) => return crate::standby::status_of(*it),
         ServerError::Sites(code, text) => return Status::new(*code, format!("etcdserver: {text}")),
         ServerError::Request(request) => match named_request(*request) {
             Some(named) => named,

@@ -21,7 +21,7 @@ use tokio::{
 };
 use tonic::Status;
 
-use crate::{backend::ServerError, front::Front};
+use crate::{backend::ServerError, front::Front, layers::BackendLayers};
 
 /// The entries of one reply, which one chunk of the buffer may exceed.
 const REPLY_BYTES: usize = 900 << 10;
@@ -122,7 +122,7 @@ pub fn stored_features(reader: &Reader) -> Result<Features, ReadError> {
 /// Returns the changes after a position. A reply without news is confirmed by a quorum.
 pub async fn read(front: &Front, request: FeedRequest) -> Result<FeedReply, Status> {
     let other_mode = || Status::failed_precondition("the feed needs --consensus raft");
-    let feed = front.backend.feed().ok_or_else(other_mode)?;
+    let feed = front.backend.layers().and_then(BackendLayers::feed).ok_or_else(other_mode)?;
     feed.buffer().start();
     let index = request.after.map_or(u64::MAX, |after| after.index);
     if request.after.is_some() && request.wait_ms > 0 {

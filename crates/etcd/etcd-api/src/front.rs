@@ -30,8 +30,9 @@ use crate::{
     errors::EtcdError,
     handle::{advice::AdviceService, freshness::Freshness, tikv_clients::TikvSide},
     http::{HttpAccess, Site},
+    layers::{self, LevelMetadata, WriteRoute},
     metrics::{Metrics, Reporting},
-    sites::{ConsistencyWish, SiteLayer, WriteRoute},
+    sites::SiteLayer,
     trace::{SpanParent, Tracer},
 };
 
@@ -154,7 +155,7 @@ pub struct Front {
     /// The span of the call, if this is the front of one that is sampled.
     pub(crate) trace: Option<Arc<SpanParent>>,
     /// The consistency levels that the call asks for, if it does.
-    pub(crate) wish: Option<Arc<ConsistencyWish>>,
+    pub(crate) levels: Option<Arc<LevelMetadata>>,
     numbers: Arc<Numbers>,
     /// `None`: serializable reads see the local state, however old it is.
     freshness: Option<Arc<Freshness>>,
@@ -218,7 +219,7 @@ impl Front {
             reuses_token: false,
             subject: Subject::new(),
             trace: None,
-            wish: None,
+            levels: None,
             numbers: Arc::new(Numbers { lease_ids, streams: AtomicU32::new(0) }),
             is_for_probe: false,
             freshness: (!age_max.is_zero()).then(|| Arc::new(Freshness::new(age_max))),
@@ -258,7 +259,7 @@ impl Front {
             reuses_token: false,
             subject: Subject::new(),
             trace: self.trace.clone(),
-            wish: self.wish.clone(),
+            levels: self.levels.clone(),
             numbers: Arc::clone(&self.numbers),
             freshness: self.freshness.clone(),
             is_for_probe: self.is_for_probe,
@@ -330,18 +331,10 @@ impl Front {
         // The state machine decides. But checking here keeps an unauthorized caller from using log
         // space, and from learning anything from a command's cost.
         self.permit(|access| access.command(&command)).await?;
-        let mut ticket = None;
-        if let Some(layer) = self.site_layer()?
-            && let Some(spans) = command.spans()
-        {
-            match layer
-                .admit_write(self.caller.as_ref(), &command, spans, self.wish.as_deref())
-                .await?
-            {
-                WriteRoute::Here(admitted) => ticket = Some(Box::new(admitted)),
-                WriteRoute::Forwarded(reply) => return Ok(Roomy { answer: *reply, room: None }),
-            }
-        }
+        let ticket = match self.route(&command).await? {
+            WriteRoute::Here(ticket) => ticket,
+            WriteRoute::Forwarded(reply) => return Ok(Roomy { answer: *reply, room: None }),
+        };
         let command = match &self.caller {
             Some(caller) => Command::By(caller.clone(), Box::new(command)),
             None => command,
@@ -355,7 +348,7 @@ impl Front {
         };
         let timer = self.metrics.time_request(command.name());
         let answer = timer.end(self.backend.propose(&command, pin!(admit)).await)?;
-        self.confirm(ticket).await.map_err(ServerError::after_apply)?;
+        layers::confirm(ticket).await.map_err(ServerError::after_apply)?;
         let Reply::Cut(cut) = answer else { return Ok(Roomy { answer, room }) };
         // The ranges have outgrown the estimate, and wait for memory as a large read does.
         drop(room);

@@ -9,7 +9,7 @@
 //! - [`handle`]: the request handlers, message to message;
 //! - [`auth`]: the caller and its permissions;
 //! - `admission`: [`Limits`], long reads in slices, and [`open_views`] that a server can end;
-//! - [`sites`]: the interface to the layer of sites, and consistency levels as metadata;
+//! - [`layers`]: the optional features around a request, which are [`sites`], [`standby`] and [`feed`];
 //! - [`watches`]: the hub that all watch streams share;
 //! - [`examination`]: a member's findings and its report of health;
 //! - [`errors`]: the table of codes and texts; [`metrics`] and [`trace`]: monitoring.
@@ -27,6 +27,7 @@ mod grpc;
 pub mod handle;
 mod http;
 pub mod json;
+pub mod layers;
 pub mod metrics;
 pub mod serve;
 pub mod sites;

@@ -2,8 +2,9 @@
 
 use std::{fmt::Debug, path::PathBuf, pin::Pin, sync::Arc, time::Duration};
 
-use quorate_etcd_kv::standby::{StandbyCall, StandbyRequest, StandbyStatus};
+use quorate_etcd_kv::standby::{StandbyCall, StandbyRefusal, StandbyRequest, StandbyStatus};
 use quorate_tls::Tls;
+use tonic::{Code, Status};
 
 use crate::{backend::ServerError, front::Front};
 
@@ -56,6 +57,11 @@ pub struct LearnerConfig {
     pub listens_securely: bool,
     /// The peer URL under which etcd lists this member.
     pub advertised_url: String,
+}
+
+pub(crate) fn status_of(refusal: StandbyRefusal) -> Status {
+    let code = if refusal.is_transient() { Code::Unavailable } else { Code::FailedPrecondition };
+    Status::new(code, format!("etcdserver: {refusal}"))
 }
 
 /// Serves the call of an operator with the `root` role.

@@ -14,39 +14,9 @@ use quorate_etcd_proto::etcdserverpb::{
 };
 
 use crate::{
-    Error, RequestError, lease,
+    Error, lease,
     schema::{self, ALARM},
-    standby::{self, StandbyGate},
 };
-
-/// The conditions that can block a change: the kinds of alarm raised by any member, sites, and
-/// being a standby.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Raised {
-    pub nospace: bool,
-    pub corrupt: bool,
-    pub has_sites: bool,
-    pub standby: StandbyGate,
-}
-
-impl Raised {
-    pub(crate) fn load(view: &dyn View) -> Result<Self, Error> {
-        let alarms = all(view)?;
-        let any = |kind: AlarmType| alarms.iter().any(|alarm| alarm.alarm == kind as i32);
-        let has_sites = crate::sites::exist(view)?;
-        let standby = StandbyGate::of(standby::read(view)?.as_ref());
-        let (nospace, corrupt) = (any(AlarmType::Nospace), any(AlarmType::Corrupt));
-        Ok(Self { nospace, corrupt, has_sites, standby })
-    }
-
-    pub(crate) fn refuse_if_corrupt(self) -> Result<(), RequestError> {
-        if self.corrupt { Err(RequestError::Corrupt) } else { Ok(()) }
-    }
-
-    pub(crate) fn refuse_if_full(self) -> Result<(), RequestError> {
-        if self.nospace { Err(RequestError::NoSpace) } else { Ok(()) }
-    }
-}
 
 /// Reads, raises or clears alarms, and returns the alarms for the response. Raising an alarm twice,
 /// or clearing one that is not raised, changes nothing. Unknown kinds and actions do nothing.

@@ -10,7 +10,19 @@ mod overlap;
 
 use quorate_etcd_proto::etcdserverpb::{self as pb, range_request, request_op::Request};
 
-use crate::{LEASE_TTL_MAX_SECONDS, RequestError};
+use crate::{Command, LEASE_TTL_MAX_SECONDS, RequestError};
+
+/// Validates the request in a command of the log, whose number of operations has no limit.
+#[expect(clippy::wildcard_enum_match_arm, reason = "etcd validates no other request")]
+pub(crate) fn command(command: &Command) -> Result<(), RequestError> {
+    match command {
+        Command::Put(request) => put(request),
+        Command::DeleteRange(request) => delete_range(request),
+        Command::Txn(request) => txn(request, usize::MAX),
+        Command::LeaseGrant(request) => lease_grant(request),
+        _ => Ok(()),
+    }
+}
 
 /// Validates a range request.
 ///

@@ -11,7 +11,6 @@ use prost::{
     encoding::{message, uint32},
 };
 use quorate_etcd_proto::etcdserverpb as pb;
-use quorate_sites::SiteCommand;
 
 use crate::{
     Error, FEATURE_LEVEL_FIRST, FEATURE_LEVEL_RECOVERY, FEATURE_LEVEL_STORES, MemberDirectories,
@@ -57,8 +56,9 @@ pub enum Command {
     RaiseLevel(u8),
     /// Changes the store table. From version 4 on.
     Stores(StoreCommand),
-    /// Changes a parent's records of its sites, or a site's of its parent. From version 4 on.
-    Sites(Box<SiteCommand>),
+    /// Changes a parent's records of its sites, or a site's of its parent. Only the
+    /// [rules](crate::sites::SiteRules) decode it. From version 4 on.
+    Sites(Bytes),
     /// Changes a standby. From version 5 on.
     Standby(Box<StandbyCommand>),
     /// Changes users and roles.
@@ -112,8 +112,8 @@ enum Kind {
     Stores(StoreCommand),
     #[prost(message, tag = "100010")]
     Auth(AuthCommand),
-    #[prost(message, boxed, tag = "100020")]
-    Sites(Box<SiteCommand>),
+    #[prost(bytes = "bytes", tag = "100020")]
+    Sites(Bytes),
     #[prost(message, boxed, tag = "100030")]
     Standby(Box<StandbyCommand>),
 }
@@ -167,6 +167,36 @@ impl Command {
         )
     }
 
+    /// Whether it may change keys, their history or the set of leases.
+    pub(crate) fn changes_data(&self) -> bool {
+        match self {
+            Self::Put(_)
+            | Self::DeleteRange(_)
+            | Self::Txn(_)
+            | Self::Compaction(_)
+            | Self::LeaseGrant(_)
+            | Self::LeaseRevoke(_)
+            | Self::Sites(_) => true,
+            Self::LeaseCheckpoint(_)
+            | Self::Alarm(_)
+            | Self::Auth(_)
+            | Self::RaiseLevel(_)
+            | Self::Stores(_)
+            | Self::Standby(_)
+            | Self::MemberDirectories(_)
+            | Self::Accountable(_)
+            | Self::MemberInfo(_) => false,
+            Self::By(_, inner) => inner.changes_data(),
+        }
+    }
+
+    /// Whether it is a client's request that may put a key or grant a lease.
+    pub fn takes_space(&self) -> bool {
+        let command = self.without_caller();
+        matches!(command, Self::Put(_) | Self::LeaseGrant(_))
+            || matches!(command, Self::Txn(txn) if crate::check::takes_space(txn))
+    }
+
     /// The command's kind, as etcd's metrics name it.
     pub fn name(&self) -> &'static str {
         match self {
@@ -191,11 +221,19 @@ impl Command {
     }
 
     /// The version that a member must support to apply an encoded command. If it is later than
-    /// [`COMMAND_VERSION`], the rest is not read. `None`: the bytes are not a command.
+    /// [`COMMAND_VERSION`], the rest is not read. `None`: the bytes are not a command that a store
+    /// without the rules of sites can apply.
     pub fn version_of(bytes: &Bytes) -> Option<u8> {
+        Self::version_with_sites(bytes, |_| false)
+    }
+
+    /// The same for a store with those rules; `is_valid` checks the content of their commands.
+    pub fn version_with_sites(bytes: &Bytes, is_valid: fn(&Bytes) -> bool) -> Option<u8> {
+        let applies =
+            |command: &Self| !matches!(command.without_caller(), Self::Sites(it) if !is_valid(it));
         match bytes.first() {
             Some(version) if *version > COMMAND_VERSION => Some(*version),
-            _ => Self::decode_shared(bytes).ok().map(|command| command.version()),
+            _ => Self::decode_shared(bytes).ok().filter(applies).map(|command| command.version()),
         }
     }
 
@@ -235,7 +273,7 @@ impl Command {
             Self::RaiseLevel(level) => uint32::encode(100_002, &(*level).into(), out),
             Self::Stores(command) => message::encode(100_003, command, out),
             Self::Auth(change) => message::encode(100_010, change, out),
-            Self::Sites(command) => message::encode(100_020, command, out),
+            Self::Sites(command) => prost::encoding::bytes::encode(100_020, command, out),
             Self::Standby(command) => message::encode(100_030, command, out),
             Self::By(caller, inner) => {
                 inner.encode_record(out);
@@ -289,7 +327,7 @@ impl Command {
             Self::RaiseLevel(level) => uint32::encoded_len(100_002, &(*level).into()),
             Self::Stores(command) => message::encoded_len(100_003, command),
             Self::Auth(change) => message::encoded_len(100_010, change),
-            Self::Sites(command) => message::encoded_len(100_020, command),
+            Self::Sites(command) => prost::encoding::bytes::encoded_len(100_020, command),
             Self::Standby(command) => message::encoded_len(100_030, command),
             Self::By(caller, inner) => inner.record_len() + message::encoded_len(100, caller),
         }
@@ -324,7 +362,7 @@ impl Command {
                     what: format!("no raise leads to level {level}"),
                 }),
             },
-            Some(Kind::Sites(command)) if command.change.is_some() => Ok(Self::Sites(command)),
+            Some(Kind::Sites(command)) if !command.is_empty() => Ok(Self::Sites(command)),
             Some(Kind::Auth(command)) if command.change.is_some() => Ok(Self::Auth(command)),
             Some(Kind::Stores(command)) if command.change.is_some() => Ok(Self::Stores(command)),
             Some(Kind::Standby(command)) if command.change.is_some() => Ok(Self::Standby(command)),

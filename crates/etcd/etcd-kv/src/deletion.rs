@@ -35,7 +35,8 @@ impl Deletions {
         self.lacks_keys
     }
 
-    pub(crate) fn keys(&self) -> impl Iterator<Item = &[u8]> {
+    /// The keys, unless they were only counted.
+    pub fn keys(&self) -> impl Iterator<Item = &[u8]> {
         let mut rest = &self.keys[..];
         std::iter::from_fn(move || {
             let length = decode_varint(&mut rest).ok()?.try_into().ok()?;

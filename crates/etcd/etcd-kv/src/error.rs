@@ -68,7 +68,7 @@ pub enum RequestError {
     Auth(#[from] AuthError),
     /// Another cluster owns the keys, or this site can't serve them now.
     #[error(transparent)]
-    Site(#[from] quorate_sites::SiteRefusal),
+    Site(#[from] crate::sites::SiteRefusal),
     /// The cluster is a standby, or a change of a standby does not fit.
     #[error(transparent)]
     Standby(#[from] crate::standby::StandbyRefusal),
@@ -147,6 +147,9 @@ pub enum Error {
         /// The decoder's message.
         what: String,
     },
+    /// The state or the command needs a layer that the store was opened without.
+    #[error("the data needs the layer {0}, which this program lacks: use `quorate server`")]
+    LayerMissing(&'static str),
     /// The entry does not follow the last applied one.
     #[error("entry {found} does not follow the applied entry {applied}")]
     Gap {
@@ -165,6 +168,7 @@ impl Error {
             Self::Engine(_)
             | Self::Malformed { .. }
             | Self::SchemaVersion { .. }
+            | Self::LayerMissing(_)
             | Self::Gap { .. } => false,
         }
     }

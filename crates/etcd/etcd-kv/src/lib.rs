@@ -7,7 +7,9 @@
 //! engine behind the traits of `quorate-engine`; the format is in `src/schema.rs` and
 //! `docs/formats/kv.md`.
 //!
-//! Invariants:
+//! `run.rs` applies the plain key space. Each optional feature is a layer around it, in `layers/`.
+//!
+//! Invariants, of which `invariants.rs` asserts those of apply:
 //! - one command is one atomic change, checked whole before anything is written;
 //! - the applied index is committed with the data, so replaying a log from [`Store::applied`] is
 //!   exact;
@@ -35,8 +37,10 @@ mod feature_level;
 mod hash;
 mod history;
 mod index;
+mod invariants;
 mod key_counts;
 mod key_range;
+mod layers;
 mod lease;
 pub mod lessor;
 mod long_read;
@@ -52,8 +56,6 @@ mod read_view;
 mod reader;
 mod run;
 mod schema;
-mod site_role;
-mod sites;
 pub mod standby;
 mod state_check;
 mod store;
@@ -77,6 +79,7 @@ pub use feature_level::{
     FEATURE_LEVEL_FIRST, FEATURE_LEVEL_RECOVERY, FEATURE_LEVEL_STORES, stored_feature_level,
 };
 pub use key_range::KeyRange;
+pub use layers::sites;
 pub use lessor::Lessor;
 pub use long_read::{LongHash, LongRange, LongTxn};
 pub use member::{MemberDirectories, MemberDirectory};
@@ -87,7 +90,6 @@ pub use output::{
 pub use purge::PURGE_CHANGE_STEPS;
 pub use reader::Reader;
 pub use schema::{INSERT_ONLY_TABLES, REPLICATED, TABLES, VERSIONED_TABLES, WITNESS_TABLES};
-pub use sites::txn_spans;
 pub use state_check::StateCheck;
 pub use store::{Rewritten, Store, StoreLimits};
 pub use store_table::{

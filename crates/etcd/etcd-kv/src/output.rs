@@ -54,8 +54,8 @@ pub enum Reply {
     Alarm(pb::AlarmResponse),
     /// To a change of the member records, or of a standby.
     Members,
-    /// To a command about sites.
-    Sites(quorate_sites::SiteOutcome),
+    /// To a command about sites: its encoded outcome.
+    Sites(bytes::Bytes),
     /// To a change of users and roles.
     Auth,
     /// To a transaction that was applied, and whose ranges are still to be read.

@@ -7,15 +7,8 @@ use quorate_engine::View;
 use quorate_etcd_proto::{etcdserverpb as pb, mvccpb::KeyValue};
 
 use crate::{
-    Applied, Budget, LeaseRecord, MemberDirectory, MemberInfo, RangeStream, ReadError,
-    RevisionEvents,
-    alarm::{self, Raised},
-    auth::{Access, AuthStore, Caller},
-    feature_level, history,
-    key_counts::KeyCounts,
-    lease, member, member_info, range,
-    read_view::ReadView,
-    schema::State,
+    Applied, Budget, LeaseRecord, RangeStream, ReadError, RevisionEvents, history,
+    key_counts::KeyCounts, layers::LayerState, lease, range, read_view::ReadView, schema::State,
     txn,
 };
 
@@ -28,8 +21,7 @@ use crate::{
 pub struct Reader {
     view: Arc<dyn View>,
     state: State,
-    raised: Raised,
-    auth: Arc<AuthStore>,
+    pub(crate) layers: LayerState,
     counts: Arc<KeyCounts>,
 }
 
@@ -37,11 +29,10 @@ impl Reader {
     pub(crate) fn new(
         view: Arc<dyn View>,
         state: State,
-        raised: Raised,
-        auth: Arc<AuthStore>,
+        layers: LayerState,
         counts: Arc<KeyCounts>,
     ) -> Self {
-        Self { view, state, raised, auth, counts }
+        Self { view, state, layers, counts }
     }
 
     /// The newest revision; 1 in an empty store.
@@ -57,65 +48,6 @@ impl Reader {
     /// The last entry applied to this state.
     pub fn applied(&self) -> Applied {
         self.state.applied
-    }
-
-    /// Whether the space alarm is raised by any member.
-    pub fn is_out_of_space(&self) -> bool {
-        self.raised.nospace
-    }
-
-    /// Whether the corruption alarm is raised by any member.
-    pub fn is_corrupt(&self) -> bool {
-        self.raised.corrupt
-    }
-
-    /// Whether this cluster is a parent of sites, or a site.
-    pub fn has_sites(&self) -> bool {
-        self.raised.has_sites
-    }
-
-    /// The reason why this state takes no writes of clients, if it is a standby's.
-    pub fn standby_refusal(&self) -> Option<crate::standby::StandbyRefusal> {
-        self.raised.standby.refusal
-    }
-
-    /// As [`Reader::standby_refusal`], for a member that was given a source. An unused key space is
-    /// about to become a standby, and a used one never will.
-    pub fn refusal_with_source(&self) -> Option<crate::standby::StandbyRefusal> {
-        use crate::standby::StandbyRefusal::{Loading, NotEmpty};
-        if self.raised.standby.has_record {
-            return self.standby_refusal();
-        }
-        Some(if self.revision() == 1 && self.auth().revision() == 1 { Loading } else { NotEmpty })
-    }
-
-    /// The record of a cluster that is or was a standby.
-    ///
-    /// # Errors
-    /// [`ReadError::Store`] only.
-    pub fn standby(&self) -> Result<Option<crate::standby::StandbyRecord>, ReadError> {
-        Ok(crate::standby::read(&*self.view)?)
-    }
-
-    /// The tables that a snapshot of this state lists. Earlier builds do not know the table for
-    /// sites.
-    pub fn tables(&self) -> Vec<quorate_engine::Table> {
-        let is_used = |table: &_| *table != crate::schema::SITE || self.has_sites();
-        crate::TABLES.into_iter().filter(is_used).collect()
-    }
-
-    /// Users and roles.
-    pub fn auth(&self) -> &Arc<AuthStore> {
-        &self.auth
-    }
-
-    /// The permissions of `caller` in this state. A reader's methods do not check them: the code
-    /// that serves a client must, first.
-    ///
-    /// # Errors
-    /// With authentication on: there is no caller, or its token is invalid.
-    pub fn access(&self, caller: Option<&Caller>) -> Result<Access<'_>, ReadError> {
-        Ok(Access::new(&self.auth, &*self.view, caller)?)
     }
 
     /// Answers a range. The header holds only `revision`.
@@ -229,55 +161,6 @@ impl Reader {
         budget: &mut Budget,
     ) -> Result<bool, ReadError> {
         Ok(lease::more_ids(&*self.view, ids, budget)?)
-    }
-
-    /// The raised alarms, by kind and member.
-    ///
-    /// # Errors
-    /// [`ReadError::Store`] only.
-    pub fn alarms(&self) -> Result<Vec<pb::AlarmMember>, ReadError> {
-        Ok(alarm::all(&*self.view)?)
-    }
-
-    /// The data directories of members, as the group agreed on them, by ascending member.
-    ///
-    /// # Errors
-    /// [`ReadError::Store`] only.
-    pub fn member_directories(&self) -> Result<Vec<MemberDirectory>, ReadError> {
-        Ok(member::all(&*self.view)?)
-    }
-
-    /// The members' addresses, by ascending member. The log defines membership: this list may
-    /// include non-members.
-    ///
-    /// # Errors
-    /// [`ReadError::Store`] only.
-    pub fn member_infos(&self) -> Result<Vec<MemberInfo>, ReadError> {
-        Ok(member_info::all(&*self.view)?)
-    }
-
-    /// The newest version of commands that the group has agreed to write.
-    ///
-    /// # Errors
-    /// [`ReadError::Store`] only.
-    pub fn feature_level(&self) -> Result<u8, ReadError> {
-        Ok(feature_level::read(&*self.view)?)
-    }
-
-    /// The stores of regions, once they are founded.
-    ///
-    /// # Errors
-    /// [`ReadError::Store`] only.
-    pub fn store_table(&self) -> Result<Option<crate::StoreTable>, ReadError> {
-        Ok(crate::store_table::read(&*self.view)?)
-    }
-
-    /// The records of accountable mode.
-    ///
-    /// # Errors
-    /// [`ReadError::Store`] only.
-    pub fn account_records(&self) -> Result<crate::AccountRecords, ReadError> {
-        Ok(crate::AccountRecords::read(&*self.view)?)
     }
 
     /// The first corruption that any reader or writer has found in the state's file.

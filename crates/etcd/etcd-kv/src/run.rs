@@ -1,4 +1,5 @@
-//! A run of entries, applied over one view and committed as one batch.
+//! A run of entries, applied over one view and committed as one batch, and the commands of the
+//! plain key space: keys, compaction and leases.
 
 use std::sync::Arc;
 
@@ -8,15 +9,13 @@ use quorate_etcd_proto::etcdserverpb as pb;
 use crate::{
     Applied, ApplyOutput, Command, Committed, Error, LeaseChange, ReadError, Reply, RequestError,
     RevisionEvents,
-    alarm::{self, Raised},
-    auth::{Access, AuthStore, Caller},
     change::{Change, Known, ReplyRoom},
-    check,
     cut_reply::PlacedRange,
-    feature_level, lease, member, member_info,
+    invariants::{self, Progress},
+    lease,
     read_view::{self, ReadView},
     schema::{META, STATE_KEY, State},
-    sites, store_table, txn,
+    txn,
     writer::Writer,
 };
 
@@ -26,8 +25,8 @@ pub(crate) struct Run<'s> {
     pub(crate) writer: &'s mut Writer,
     pub(crate) known: &'s mut Known,
     pub(crate) state: State,
-    pub(crate) raised: Raised,
-    pub(crate) auth: &'s mut Arc<AuthStore>,
+    /// The output names every deleted key, however many there are.
+    pub(crate) keeps_deleted_keys: bool,
     pub(crate) output: ApplyOutput,
     /// Accounts for the reads for the current entry's reply.
     pub(crate) reply: ReplyRoom,
@@ -40,37 +39,32 @@ pub(crate) struct Run<'s> {
 pub(crate) struct Finished {
     pub batch: Batch,
     pub state: State,
-    pub raised: Raised,
     pub output: ApplyOutput,
     /// The position of each reply that was cut, with its ranges.
     pub cuts: Vec<(usize, Vec<PlacedRange>)>,
 }
 
 impl<'s> Run<'s> {
-    pub(crate) fn new(
-        writer: &'s mut Writer,
-        known: &'s mut Known,
-        state: State,
-        raised: Raised,
-        auth: &'s mut Arc<AuthStore>,
-    ) -> Self {
-        let (staged, output) = (Staged::new(Arc::clone(&writer.view)), ApplyOutput::default());
+    pub(crate) fn new(writer: &'s mut Writer, known: &'s mut Known, state: State) -> Self {
         Self {
-            staged,
+            staged: Staged::new(Arc::clone(&writer.view)),
             writer,
             known,
             state,
-            raised,
-            auth,
-            output,
+            keeps_deleted_keys: false,
+            output: ApplyOutput::default(),
             reply: ReplyRoom::default(),
             replies_bytes: 0,
             cuts: Vec::new(),
         }
     }
 
-    /// Applies the next entry.
-    pub(crate) fn entry(&mut self, entry: &Committed<'_>) -> Result<(), Error> {
+    /// Applies the next entry. `apply` takes its command through the layers to [`Run::execute`].
+    pub(crate) fn entry(
+        &mut self,
+        entry: &Committed<'_>,
+        apply: impl FnOnce(&mut Self, Command) -> Result<Reply, ReadError>,
+    ) -> Result<(), Error> {
         let applied = self.state.applied.index;
         if Some(entry.index) != applied.checked_add(1) {
             return Err(Error::Gap { applied, found: entry.index });
@@ -79,7 +73,9 @@ impl<'s> Run<'s> {
             let command = Command::decode(command)?;
             self.output.names.push(command.name());
             self.reply = ReplyRoom::new(entry.reply_bytes_max);
-            let reply = read_view::split(self.command(None, command))?;
+            let before = Progress::of(self);
+            let reply = read_view::split(apply(self, command))?;
+            invariants::check_entry(self, before, reply.as_ref().err());
             self.cuts.extend(self.reply.take_cut().map(|it| (self.output.replies.len(), it)));
             self.output.replies.push(reply);
             self.replies_bytes += self.reply.bytes;
@@ -106,58 +102,25 @@ impl<'s> Run<'s> {
         Finished {
             batch: self.staged.into_batch(),
             state: self.state,
-            raised: self.raised,
+
             output: self.output,
             cuts: self.cuts,
         }
     }
 
-    fn command(&mut self, caller: Option<&Caller>, command: Command) -> Result<Reply, ReadError> {
-        if command.needs_caller() {
-            Access::new(self.auth, &self.staged, caller)?.command(&command)?;
-        }
-        if let Some(refusal) = self.raised.standby.refusal
-            && command.is_refused_by_standby()
-        {
-            return Err(refusal.into());
-        }
-        admit(self.raised, &command)?;
-        if self.raised.has_sites
-            && let Some(spans) = command.spans()
-        {
-            self.sites(|space| quorate_sites::check_write(space, &spans, command.may_put()))?
-                .map_err(RequestError::Site)?;
-        }
-        let is_first_write = self.raised.standby.is_unwritten
-            && command.is_refused_by_standby()
-            && !matches!(command, Command::LeaseCheckpoint(_) | Command::By(..));
-        let (revision, is_txn) = (self.state.revision, matches!(command, Command::Txn(_)));
-        let reply = self.execute(command)?;
-        if is_first_write && (!is_txn || self.state.revision > revision) {
-            self.note_written()?;
+    /// Carries out a command that has been validated and admitted.
+    pub(crate) fn execute(&mut self, command: Command) -> Result<Reply, ReadError> {
+        let before = Progress::of(self);
+        let reply = self.dispatch(command)?;
+        if cfg!(debug_assertions) {
+            invariants::check_command(self, before)?;
         }
         Ok(reply)
     }
 
-    /// Carries out a command that has been admitted.
-    pub(crate) fn execute(&mut self, command: Command) -> Result<Reply, ReadError> {
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the layers take all other commands")]
+    fn dispatch(&mut self, command: Command) -> Result<Reply, ReadError> {
         match command {
-            Command::By(caller, inner) => self.command(Some(&caller), *inner),
-            Command::Standby(command) => {
-                command.change.map_or(Ok(()), |change| self.standby(change))?;
-                Ok(Reply::Members)
-            }
-            Command::Auth(command) => {
-                if let Some(change) = command.change {
-                    Arc::make_mut(self.auth).apply(&mut self.staged, change)?;
-                }
-                Ok(Reply::Auth)
-            }
-            Command::Sites(command) => {
-                let outcome = self.sites(|space| quorate_sites::apply(space, &command))?;
-                self.raised.has_sites = self.raised.has_sites || sites::exist(&self.staged)?;
-                Ok(Reply::Sites(outcome))
-            }
             Command::Put(request) => self.put(request).map(Reply::Put),
             Command::DeleteRange(request) => {
                 self.change(|change| Ok(change.delete_range(&request)?)).map(Reply::DeleteRange)
@@ -175,54 +138,8 @@ impl<'s> Run<'s> {
                     header: Some(self.header()),
                 }))
             }
-            Command::Alarm(request) => self.alarm(request).map(Reply::Alarm),
-            Command::MemberDirectories(known) => {
-                self.output.members_changed |= member::note(&mut self.staged, &known)?;
-                Ok(Reply::Members)
-            }
-            Command::Accountable(change) => {
-                self.output.accountable.push((self.state.applied.index + 1, change));
-                Ok(Reply::Members)
-            }
-            Command::RaiseLevel(level) => {
-                feature_level::raise(&mut self.staged, level)?;
-                Arc::make_mut(self.auth).note_level(level);
-                Ok(Reply::Members)
-            }
-            Command::MemberInfo(said) => {
-                self.output.members_changed |= member_info::note(&mut self.staged, &said)?;
-                if said.is_gone {
-                    store_table::retire(&mut self.staged, said.id)?;
-                }
-                Ok(Reply::Members)
-            }
-            Command::Stores(command) => {
-                if let Some(change) = &command.change {
-                    store_table::apply(&mut self.staged, change)?;
-                }
-                Ok(Reply::Members)
-            }
+            other => Err(Error::LayerMissing(other.name()).into()),
         }
-    }
-
-    /// Makes a change, and records it for a site's parent or for the caches of a parent's sites.
-    fn change<T>(
-        &mut self,
-        make: impl FnOnce(&mut Change<'_>) -> Result<T, ReadError>,
-    ) -> Result<T, ReadError> {
-        let before = self.state.revision;
-        let value = self.change_uncaptured(make)?;
-        if self.raised.has_sites
-            && let Some(made) = self.output.revisions.last().filter(|made| made.revision > before)
-        {
-            let writes = sites::writes(made);
-            self.sites(|space| quorate_sites::capture(space, writes))?;
-        }
-        Ok(value)
-    }
-
-    pub(crate) fn staged(&mut self) -> &mut Staged {
-        &mut self.staged
     }
 
     pub(crate) fn read_view(&self) -> ReadView<'_> {
@@ -230,17 +147,13 @@ impl<'s> Run<'s> {
         ReadView { view: &self.staged, revision, compact_revision, counts: None }
     }
 
-    pub(crate) fn is_out_of_space(&self) -> bool {
-        self.raised.nospace
-    }
-
     /// Makes a change, and bumps the revision if it changed a key.
-    pub(crate) fn change_uncaptured<T>(
+    pub(crate) fn change<T>(
         &mut self,
         make: impl FnOnce(&mut Change<'_>) -> Result<T, ReadError>,
     ) -> Result<T, ReadError> {
-        let Self { staged, writer, known, state, raised, reply, .. } = self;
-        let mut change = Change::new(staged, writer, known, state, raised.has_sites, reply);
+        let Self { staged, writer, known, state, keeps_deleted_keys, reply, .. } = self;
+        let mut change = Change::new(staged, writer, known, state, *keeps_deleted_keys, reply);
         let value = make(&mut change)?;
         let events = change.into_events();
         self.record(events);
@@ -303,50 +216,7 @@ impl<'s> Run<'s> {
         Ok(pb::LeaseRevokeResponse { header: Some(self.header()) })
     }
 
-    fn alarm(&mut self, request: pb::AlarmRequest) -> Result<pb::AlarmResponse, ReadError> {
-        let alarms = alarm::apply(&mut self.staged, request)?;
-        self.raised = Raised::load(&self.staged)?;
-        Ok(pb::AlarmResponse { header: Some(self.header()), alarms })
-    }
-
-    fn header(&self) -> pb::ResponseHeader {
+    pub(crate) fn header(&self) -> pb::ResponseHeader {
         read_view::header(self.state.revision)
-    }
-}
-
-/// Checks that a command is well formed and that no alarm blocks it.
-pub(crate) fn admit(raised: Raised, command: &Command) -> Result<(), RequestError> {
-    match command {
-        Command::Put(request) => {
-            check::put(request)?;
-            raised.refuse_if_corrupt()?;
-            raised.refuse_if_full()
-        }
-        Command::DeleteRange(request) => {
-            check::delete_range(request)?;
-            raised.refuse_if_corrupt()
-        }
-        Command::Txn(request) => {
-            check::txn(request, usize::MAX)?;
-            raised.refuse_if_corrupt()?;
-            if check::takes_space(request) { raised.refuse_if_full() } else { Ok(()) }
-        }
-        Command::Compaction(_) | Command::LeaseRevoke(_) => raised.refuse_if_corrupt(),
-        Command::Sites(_) => raised.refuse_if_corrupt(),
-        Command::LeaseGrant(request) => {
-            check::lease_grant(request)?;
-            raised.refuse_if_corrupt()?;
-            raised.refuse_if_full()
-        }
-        Command::LeaseCheckpoint(_)
-        | Command::Alarm(_)
-        | Command::Auth(_)
-        | Command::By(..)
-        | Command::RaiseLevel(_)
-        | Command::Stores(_)
-        | Command::Standby(_)
-        | Command::MemberDirectories(_)
-        | Command::Accountable(_)
-        | Command::MemberInfo(_) => Ok(()),
     }
 }

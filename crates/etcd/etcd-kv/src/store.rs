@@ -9,9 +9,9 @@ use quorate_engine::{
 use crate::{
     AccountRecords, Applied, ApplyOutput, Budget, Committed, CutReply, Error, Reader, Reply,
     TABLES,
-    alarm::Raised,
-    auth::AuthStore,
     change::Known,
+    invariants,
+    layers::{Applier, Applying, LayerState, Stack},
     prefetch::{self, PREFETCHED_ENTRIES},
     purge::{self, Purge, Removals},
     run::{Finished, Run},
@@ -59,8 +59,7 @@ impl Default for StoreLimits {
 pub struct Store {
     writer: Writer,
     state: State,
-    raised: Raised,
-    auth: Arc<AuthStore>,
+    pub(crate) layers: LayerState,
     known: Known,
     purge: Purge,
     /// The number of key versions purged since the store was opened.
@@ -94,8 +93,7 @@ impl Store {
         let state = stored.map(|bytes| State::decode(&bytes)).transpose()?.unwrap_or_default();
         Ok(Self {
             state,
-            raised: Raised::load(&*writer.view)?,
-            auth: Arc::new(AuthStore::load(&*writer.view)?),
+            layers: LayerState::load(&*writer.view)?,
             known: Known::new(state.revision, StoreLimits::default()),
             purge: Purge::default(),
             purged_versions: 0,
@@ -126,8 +124,8 @@ impl Store {
 
     /// The state after the last call that changed it.
     pub fn reader(&self) -> Reader {
-        let (auth, counts) = (Arc::clone(&self.auth), Arc::clone(&self.known.counts));
-        Reader::new(Arc::clone(&self.writer.view), self.state, self.raised, auth, counts)
+        let counts = Arc::clone(&self.known.counts);
+        Reader::new(Arc::clone(&self.writer.view), self.state, self.layers.clone(), counts)
     }
 
     /// Applies a run of entries as one engine commit that holds the applied entry as well. A large
@@ -140,7 +138,7 @@ impl Store {
     /// # Errors
     /// Any is fatal; the store must not be used any more. [`Error::Gap`] when an entry does not
     /// follow the applied one, [`Error::CommandVersion`] and [`Error::CommandMalformed`] for an
-    /// entry that can't be read.
+    /// entry that can't be read, [`Error::LayerMissing`].
     pub fn apply(
         &mut self,
         run: &[Committed<'_>],
@@ -160,12 +158,11 @@ impl Store {
         durability: Durability,
         account: impl FnOnce(Applied, &ApplyOutput) -> AccountRecords,
     ) -> Result<ApplyOutput, Error> {
-        let auth_before = (self.auth.is_enabled(), self.auth.revision());
+        let durable_before = self.layers.durable_part();
         let run_bytes_max = self.known.limits.run_bytes_max.max(1);
         let commands = run.iter().filter_map(|entry| entry.command);
         self.known.coming_bytes = commands.map(|it| it.len() + ROW_OVERHEAD_BYTES).sum();
-        let mut applying =
-            Run::new(&mut self.writer, &mut self.known, self.state, self.raised, &mut self.auth);
+        let mut applying = Run::new(&mut self.writer, &mut self.known, self.state);
         for (nth, entry) in run.iter().enumerate() {
             if applying.made_bytes() >= run_bytes_max {
                 break;
@@ -174,19 +171,21 @@ impl Store {
                 let next = run.get(nth..run.len().min(nth + PREFETCHED_ENTRIES));
                 prefetch::index_of(applying.stored(), next.unwrap_or_default());
             }
-            applying.entry(entry)?;
+            let layers = &mut self.layers;
+            applying.entry(entry, |run, command| {
+                Stack::apply(&mut Applying { run, layers }, command)
+            })?;
         }
-        let Finished { mut batch, state, raised, mut output, cuts } = applying.finish();
+        let Finished { mut batch, state, mut output, cuts } = applying.finish();
+        invariants::check_run(run, &state, &output);
         account(state.applied, &output).write(&mut batch);
-        // A member that starts without a quorum serves its last durable state, so an auth change
-        // must be durable: revoked access must not return.
-        let is_same = auth_before == (self.auth.is_enabled(), self.auth.revision());
+        let is_same = durable_before == self.layers.durable_part();
         self.writer.commit(
             batch,
             Vec::new(),
             if is_same { durability } else { Durability::Durable },
         )?;
-        (self.state, self.raised) = (state, raised);
+        self.state = state;
         for (position, ranges) in cuts {
             if let Some(Ok(reply)) = output.replies.get_mut(position)
                 && let Reply::Txn(response) = reply
@@ -241,6 +240,7 @@ impl Store {
         let (mut state, mut batch) = (self.state, Batch::new());
         let (versions, removed) =
             step(&mut self.purge, &*self.writer.view, &mut state)?.write(&mut batch);
+        invariants::check_purge(&self.state, &state);
         if versions > 0 || state != self.state {
             batch.put(META, STATE_KEY, state.encode());
             self.writer.commit(batch, removed.to_vec(), Durability::Relaxed)?;
@@ -385,7 +385,9 @@ impl Store {
     ) -> Result<(), E> {
         self.writer.rewrite = None;
         let old = std::mem::replace(&mut self.writer.engine, Box::new(MemoryEngine::new()));
-        *self = Self::open(install(old)?)?.with_limits(self.known.limits);
+        let mut restored = Self::open(install(old)?)?.with_limits(self.known.limits);
+        restored.layers.configure_as(&self.layers);
+        *self = restored;
         Ok(())
     }
 

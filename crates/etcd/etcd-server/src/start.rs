@@ -127,6 +127,7 @@ pub fn start_with<T, E: From<ServerStartError>>(
         limits.run_bytes_max = usize::MAX;
     }
     let store = Store::open(engine).map_err(ServerStartError::OpenState)?.with_limits(limits);
+    let store = store.with_sites(config.site_rules);
     if config.is_accountable && store.reader().has_sites() {
         return Err(ServerStartError::HasSites.into());
     }
@@ -235,8 +236,11 @@ fn commands(config: &ServerConfig) -> CommandPort {
     if config.makes(Bug::CommandsUnexamined) {
         return CommandPort::default();
     }
-    let version_of =
-        if config.is_accountable { screen::commands::version_of } else { Command::version_of };
+    let version_of = match config.site_rules {
+        _ if config.is_accountable => screen::commands::version_of,
+        Some(rules) => rules.version_of,
+        None => Command::version_of,
+    };
     let is_for_witnesses = Command::is_for_witnesses;
     CommandPort { newest: COMMAND_VERSION, version_of, is_for_witnesses }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use quorate_duties::DiskUser;
-use quorate_etcd_api::{Settings, backend::Backend, feed::FeedClock, metrics::Metrics};
+use quorate_etcd_api::{Settings, feed::FeedClock, metrics::Metrics};
 use quorate_etcd_bft_server::{BftDirectory, BftHandle};
 use quorate_etcd_server::{ServerConfig, Started, start_with};
 use quorate_host::{Env, HostBuilder, Identity, Jobs, Peers, Turns};
@@ -60,9 +60,10 @@ impl Process {
             random: Box::new(move || runtime.random()),
         };
         let metrics = Arc::clone(&self.metrics);
-        let (started, groups) = start_with(self.config.clone(), identity, env, metrics, open)?;
+        let config = ServerConfig { site_rules: Some(quorate_sites::RULES), ..self.config.clone() };
+        let (started, groups) = start_with(config, identity, env, metrics, open)?;
         started.handle.wait_out_pauses();
-        if let Some(feed) = Backend::feed(&started.handle) {
+        if let Some(feed) = started.handle.feed() {
             feed.date_by(Box::new(WallClock(self.ports.runtime.clone())));
         }
         Ok((started, groups))

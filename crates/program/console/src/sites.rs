@@ -3,7 +3,7 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use quorate_etcd_api::backend::{Backend, ServerError};
-use quorate_sites::{LinkState, PrefixGrant, PrefixHolding, SiteRecord, parent};
+use quorate_sites::{LinkState, PrefixGrant, PrefixHolding, ReadSites, SiteRecord, parent};
 use serde_json::{Value, json};
 use tonic::Status;
 

@@ -3,12 +3,12 @@
 
 use quorate_engine::{Durability, MemoryEngine};
 use quorate_etcd_kv::{
-    Command, Committed, FEATURE_LEVEL_RECOVERY, Reply, RequestError, Store, StoreLimits,
+    Command, Committed, Error, FEATURE_LEVEL_RECOVERY, Reply, RequestError, Store, StoreLimits,
 };
 use quorate_etcd_proto::etcdserverpb::{self as pb, request_op::Request};
 use quorate_sites::{
-    Absorption, LINK_BATCH_BYTES, SiteChange, SiteCommand, SiteEnrolment, SiteOutcome, SiteRefusal,
-    TRACKED_DELETIONS_MAX, parent, site,
+    Absorption, LINK_BATCH_BYTES, RULES, ReadSites, SiteChange, SiteCommand, SiteEnrolment,
+    SiteOutcome, SiteRefusal, TRACKED_DELETIONS_MAX, parent, site,
 };
 
 use crate::cluster::{about, grant, revoke};
@@ -18,7 +18,12 @@ struct Member(Store);
 impl Member {
     fn new() -> Self {
         let limits = StoreLimits { listed_deletions_max: 1, ..StoreLimits::default() };
-        Self(Store::open(Box::new(MemoryEngine::new())).unwrap().with_limits(limits))
+        Self(
+            Store::open(Box::new(MemoryEngine::new()))
+                .unwrap()
+                .with_limits(limits)
+                .with_sites(Some(RULES)),
+        )
     }
 
     fn run(&mut self, command: &Command) -> Result<Reply, RequestError> {
@@ -28,9 +33,7 @@ impl Member {
     }
 
     fn order(&mut self, change: SiteChange) -> SiteOutcome {
-        let reply = self.run(&Command::Sites(Box::new(SiteCommand::new(1, change))));
-        let Ok(Reply::Sites(outcome)) = reply else { panic!("{reply:?}") };
-        outcome
+        SiteOutcome::of(&self.run(&SiteCommand::new(1, change).into()).unwrap()).unwrap()
     }
 
     fn sync(&mut self, parent: &mut Self) {
@@ -96,7 +99,7 @@ fn writes_behind_a_change_of_owner_are_refused_in_the_log() {
 
     parent.order(revoke("p/", false));
     site.sync(&mut parent);
-    let mut site = Member(Store::open(site.0.into_engine()).unwrap());
+    let mut site = Member(Store::open(site.0.into_engine()).unwrap().with_sites(Some(RULES)));
     assert_eq!(site.run(&txn), refusal(SiteRefusal::Moving));
     site.sync(&mut parent);
     assert_eq!(site.run(&txn), refusal(SiteRefusal::NotGiven));
@@ -173,4 +176,33 @@ fn only_a_cluster_with_sites_names_their_table() {
     let enrolment = SiteEnrolment { name: "a".into(), ..Default::default() };
     assert!(plain.order(SiteChange::Join(enrolment)).refusal.contains("without keys"));
     assert!(!names_it(&plain) && names_it(&parent));
+}
+
+#[test]
+fn store_without_the_rules_applies_nothing_of_sites() {
+    let order = SiteCommand::new(1, grant("q/", "a", 0)).into();
+    for (member, command) in [(pair().0, put("p/1", 0)), (Member::new(), order)] {
+        let mut store = Store::open(member.0.into_engine()).unwrap();
+        let index = store.applied().index + 1;
+        let command = command.encode();
+        let entry = Committed { index, term: 1, command: Some(&command), reply_bytes_max: 0 };
+        assert!(matches!(store.apply(&[entry], Durability::Relaxed), Err(Error::LayerMissing(_))));
+        assert!(Store::open(store.into_engine()).unwrap().applied().index < index);
+    }
+}
+
+#[test]
+fn rules_outlast_the_installation_of_a_snapshot() {
+    let mut member = Member::new();
+    member.0.restore(|_| Ok::<_, Error>(pair().0.0.into_engine())).unwrap();
+    assert_eq!(member.run(&put("p/1", 0)), Err(SiteRefusal::NotOwner.into()));
+}
+
+#[test]
+fn only_a_command_that_the_rules_decode_enters_the_log() {
+    let order = Command::from(SiteCommand::new(1, grant("q/", "a", 0))).encode();
+    assert_eq!(((RULES.version_of)(&order), Command::version_of(&order)), (Some(4), None));
+    for content in [&[0xff][..], &[0x08, 1]] {
+        assert_eq!((RULES.version_of)(&Command::Sites(content.into()).encode()), None);
+    }
 }

@@ -10,7 +10,7 @@ use quorate_etcd_api::backend::{Backend, ServerError};
 use quorate_etcd_kv::{Command, Reader, Reply, RequestError};
 use quorate_etcd_proto::etcdserverpb::{self as pb, request_op::Request, response_op::Response};
 use quorate_sites::{
-    Forwarded, KeyWrite, PrefixHolding, SiteRefusal, SiteSpan, SiteView, shown, site,
+    Forwarded, KeyWrite, PrefixHolding, ReadSites, SiteRefusal, SiteSpan, SiteView, shown, site,
 };
 use tonic::Code;
 

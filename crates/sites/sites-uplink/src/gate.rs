@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_etcd_api::{
     backend::{Backend, ServerError},
-    sites::{ConsistencyWish, LayerFuture, SiteLayer, SiteTicket, WriteRoute},
+    sites::{Confirmation, WriteRoute},
 };
 use quorate_etcd_kv::{Command, RequestError, auth::Caller};
 use quorate_sites::{
@@ -14,56 +14,37 @@ use quorate_sites::{
     site,
 };
 
-use crate::{POLL, SiteDriver, accepted, refused, service::LINK_MESSAGE_BYTES_MAX, unavailable};
+use crate::{
+    POLL, SiteDriver, accepted, refused,
+    service::LINK_MESSAGE_BYTES_MAX,
+    unavailable,
+    wish::{ConsistencyWish, unmet},
+};
 
 /// How long a request waits for its last level, and half of it for each one before.
 const LEVEL_TIMEOUT: Duration = Duration::from_secs(4);
 /// A site that has not heard from its parent for so long does not begin a `global` request.
 const SILENCE_MS: u64 = 3_000;
 
-impl SiteLayer for SiteDriver {
-    fn is_active(&self) -> bool {
-        self.parent.is_some() || self.handle.has_sites()
-    }
-
-    fn admit_read<'a>(
-        &'a self,
-        spans: Vec<SiteSpan>,
-        wish: Option<&'a ConsistencyWish>,
-    ) -> LayerFuture<'a, SiteTicket> {
-        Box::pin(self.read(spans, wish))
-    }
-
-    fn admit_write<'a>(
-        &'a self,
-        caller: Option<&'a Caller>,
-        command: &'a Command,
-        spans: Vec<SiteSpan>,
-        wish: Option<&'a ConsistencyWish>,
-    ) -> LayerFuture<'a, WriteRoute> {
-        Box::pin(self.write(caller, command, spans, wish))
-    }
-
-    fn confirm<'a>(
-        &'a self,
-        ticket: SiteTicket,
-        wish: Option<&'a ConsistencyWish>,
-    ) -> LayerFuture<'a, ()> {
-        Box::pin(async move {
-            self.check_home(&ticket)?;
-            let Some(wish) = wish else { return Ok(()) };
-            let level = self.await_parent(&ticket, wish).await?;
-            self.answer(wish, Receipt { level, ..ticket.receipt })
-        })
-    }
-
-    fn admin(&self, caller: Option<Caller>, request: AdminRequest) -> LayerFuture<'_, AdminReply> {
-        Box::pin(self.administer(caller, request))
-    }
+/// The terms on which a request was admitted.
+#[derive(Debug)]
+pub(crate) struct SiteTicket {
+    /// Its keys.
+    spans: Vec<SiteSpan>,
+    /// Their home at admission, if it must stay the same.
+    home: Option<KeyHome>,
+    /// The level that was asked for, of those listed.
+    level: Consistency,
+    /// The guarantees achieved so far.
+    receipt: Receipt,
+    /// Whether it changes keys.
+    is_write: bool,
 }
 
 /// The levels to try, each with whether another follows.
-fn levels(wish: Option<&ConsistencyWish>) -> impl Iterator<Item = (Consistency, bool)> + use<'_> {
+fn levels<'a>(
+    wish: Option<&'a ConsistencyWish<'_>>,
+) -> impl Iterator<Item = (Consistency, bool)> + use<'a> {
     let levels = wish.map_or(&[Consistency::Site][..], |wish| &wish.levels);
     levels.iter().zip(1..).map(|(level, count)| (*level, count < levels.len()))
 }
@@ -73,10 +54,23 @@ fn holds_all(link: &LinkState, epochs: &[u64]) -> bool {
 }
 
 impl SiteDriver {
-    async fn read(
+    pub(crate) fn confirm<'a>(
+        &'a self,
+        ticket: SiteTicket,
+        wish: Option<ConsistencyWish<'a>>,
+    ) -> Confirmation<'a> {
+        Box::pin(async move {
+            self.check_home(&ticket)?;
+            let Some(wish) = &wish else { return Ok(()) };
+            let level = self.await_parent(&ticket, wish).await?;
+            self.answer(wish, Receipt { level, ..ticket.receipt })
+        })
+    }
+
+    pub(crate) async fn read(
         &self,
         spans: Vec<SiteSpan>,
-        wish: Option<&ConsistencyWish>,
+        wish: Option<&ConsistencyWish<'_>>,
     ) -> Result<SiteTicket, ServerError> {
         let (level, receipt) = (Consistency::Local, Receipt::current(&KeyHome::Parent));
         let mut ticket = SiteTicket { spans, home: None, level, receipt, is_write: false };
@@ -117,7 +111,8 @@ impl SiteDriver {
         has_fallback: bool,
     ) -> Result<(Receipt, Option<KeyHome>), ServerError> {
         loop {
-            match self.look(|view| gate.next(view, self.runtime.wall_ms()))?? {
+            let step = self.look(|view| gate.next(view, self.runtime.wall_ms()))?;
+            match step.map_err(|it| unmet(&it))? {
                 ReadStep::Barrier => {
                     self.handle.read_barrier().await?;
                     gate.has_barrier = true;
@@ -151,13 +146,13 @@ impl SiteDriver {
         }
     }
 
-    async fn write(
-        &self,
+    pub(crate) async fn write<'a>(
+        &'a self,
         caller: Option<&Caller>,
         command: &Command,
         spans: Vec<SiteSpan>,
-        wish: Option<&ConsistencyWish>,
-    ) -> Result<WriteRoute, ServerError> {
+        wish: Option<ConsistencyWish<'a>>,
+    ) -> Result<WriteRoute<'a>, ServerError> {
         self.begin()?;
         self.count(&spans, true)?;
         // Whatever `--max-request-bytes` allows, the backlog must fit the link.
@@ -189,13 +184,13 @@ impl SiteDriver {
                 self.handle.read_barrier().await?;
                 self.handle.reader().access(caller)?.command(command)?;
                 let reply = self.forward(command, &spans, held).await?;
-                wish.map(|wish| self.answer(wish, receipt)).transpose()?;
+                wish.map(|wish| self.answer(&wish, receipt)).transpose()?;
                 return Ok(WriteRoute::Forwarded(Box::new(reply)));
             }
             KeyHome::Parent | KeyHome::Site(_) => {}
         }
         let mut level = Consistency::Site;
-        for (asked, has_fallback) in levels(wish) {
+        for (asked, has_fallback) in levels(wish.as_ref()) {
             let needs_parent = asked == Consistency::Global && receipt.level == Consistency::Site;
             level = asked;
             match if needs_parent { self.check_uplink() } else { Ok(()) } {
@@ -204,7 +199,8 @@ impl SiteDriver {
                 Err(error) => return Err(error),
             }
         }
-        Ok(WriteRoute::Here(SiteTicket { spans, home: Some(home), level, receipt, is_write: true }))
+        let ticket = SiteTicket { spans, home: Some(home), level, receipt, is_write: true };
+        Ok(WriteRoute::Here(Some(self.confirm(ticket, wish))))
     }
 
     /// Refuses a request in a cluster that is to be a site and is none yet.
@@ -280,7 +276,7 @@ impl SiteDriver {
     async fn await_parent(
         &self,
         ticket: &SiteTicket,
-        wish: &ConsistencyWish,
+        wish: &ConsistencyWish<'_>,
     ) -> Result<Consistency, ServerError> {
         let (Consistency::Global, Some(KeyHome::Site(epochs))) = (ticket.level, &ticket.home)
         else {
@@ -306,14 +302,15 @@ impl SiteDriver {
         }
     }
 
-    fn answer(&self, wish: &ConsistencyWish, receipt: Receipt) -> Result<(), ServerError> {
+    fn answer(&self, wish: &ConsistencyWish<'_>, receipt: Receipt) -> Result<(), ServerError> {
         let mut session = wish.session.clone();
         self.look(|view| session.observe(view))?;
         wish.answer(receipt, &session);
         Ok(())
     }
 
-    async fn administer(
+    /// Serves an operator's request. The caller has checked the role `root` for a question.
+    pub async fn administer(
         &self,
         caller: Option<Caller>,
         request: AdminRequest,

@@ -12,9 +12,11 @@ mod duties;
 mod forward;
 mod gate;
 mod grpc_link;
+mod layer;
 mod parent_client;
 mod service;
 mod tasks;
+mod wish;
 
 use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 
@@ -24,9 +26,9 @@ use quorate_etcd_api::{
     backend::{Backend, ServerError},
     sites::UplinkConfig,
 };
-use quorate_etcd_kv::{Command, FEATURE_LEVEL_STORES, Reply, auth::Caller};
+use quorate_etcd_kv::{Command, FEATURE_LEVEL_STORES, auth::Caller};
 use quorate_etcd_server::Handle;
-use quorate_sites::{SiteChange, SiteCommand, SiteOutcome, SiteView};
+use quorate_sites::{ReadSites, SiteChange, SiteCommand, SiteOutcome, SiteView};
 use quorate_tasks::{Runtime, TaskThread};
 use tokio::sync::watch;
 use tonic::Code;
@@ -114,12 +116,12 @@ impl SiteDriver {
                 "sites need feature level {FEATURE_LEVEL_STORES}: see `quorate ctl upgrade status`"
             )));
         }
-        let command = Command::Sites(Box::new(SiteCommand::new(self.runtime.wall_ms(), change)));
+        let command = Command::from(SiteCommand::new(self.runtime.wall_ms(), change));
         let command = match caller {
             Some(caller) => Command::By(caller, Box::new(command)),
             None => command,
         };
-        if let Reply::Sites(outcome) = self.handle.propose_for_sites(&command).await? {
+        if let Some(outcome) = SiteOutcome::of(&self.handle.propose_for_sites(&command).await?) {
             return Ok(outcome);
         }
         Err(ServerError::Internal("a command was answered with a reply of another kind".into()))

@@ -5,8 +5,8 @@ use std::{sync::Arc, time::Duration};
 use prost::Message;
 use quorate_etcd_api::backend::{Backend, ServerError};
 use quorate_sites::{
-    Absorption, AccessCount, AccessReport, BacklogEffect, LINK_BATCH_BYTES, LinkCall, SiteChange,
-    SiteEnrolment, SiteOutcome, SyncRequest,
+    Absorption, AccessCount, AccessReport, BacklogEffect, LINK_BATCH_BYTES, LinkCall, ReadSites,
+    SiteChange, SiteEnrolment, SiteOutcome, SyncRequest,
     health::{CUT_OFF_MS, LinkFailure, LinkFault},
     parent, room, site,
     term::RENEWAL_MS,

@@ -23,12 +23,13 @@
 //! Rules that release 0.1.4 lacks ask [`SiteView::has_recovery_rules`].
 //!
 //! This crate knows no Raft, clock, socket or revision history. Its state lies behind
-//! [`SiteSpace`], which the key space implements. Format: `docs/formats/sites.md`.
+//! [`SiteSpace`], which [`RULES`] connects to etcd's key space. Format: `docs/formats/sites.md`.
 
 mod command;
 mod consistency;
 pub mod health;
 mod kept;
+mod key_space;
 mod message;
 mod ownership;
 pub mod parent;
@@ -44,12 +45,14 @@ pub use consistency::{
     Consistency, ConsistencyError, LEVEL_HEADER, ReadGate, ReadStep, Receipt, SESSION_HEADER,
     SESSION_PLACES_MAX, STALENESS_HEADER, SessionToken,
 };
+pub use key_space::{RULES, ReadSites, command_spans, txn_spans};
 pub use message::{
     ADMIN_PATH, Absorption, AccessReport, AdminReply, AdminRequest, BacklogEffect, Forwarded,
     GrantOrder, LINK_PATH, LapsedGrants, LinkCall, LinkReply, LinkRequest, ListedWrites, LoadPage,
     PrefixOffer, PrefixOrder, SilentGrant, SiteEnrolment, SyncReply, SyncRequest, WriteListing,
 };
-pub use ownership::{KeyHome, SiteRefusal, capture, check_write, has_sites, locate};
+pub use ownership::{KeyHome, capture, check_write, has_sites, locate};
+pub use quorate_etcd_kv::sites::SiteRefusal;
 pub use record::{
     AccessCount, ChangeBatch, EndedGrant, KeptSpan, KeyWrite, LinkState, PrefixGrant,
     PrefixHolding, PrefixShare, RenewalMark, SiteRecord, StreamMark,

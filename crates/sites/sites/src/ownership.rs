@@ -4,33 +4,11 @@
 use bytes::Bytes;
 
 use crate::{
-    KeyWrite, LinkState, PrefixHolding, SiteBug, SiteSpace, SiteSpan, SiteView, parent,
+    KeyWrite, LinkState, PrefixHolding, SiteBug, SiteRefusal, SiteSpace, SiteSpan, SiteView,
+    parent,
     record::{HEAD, LINK},
     site, term,
 };
-
-/// The reason why this cluster does not serve a request. The request had no effect.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
-pub enum SiteRefusal {
-    /// At a parent, a site owns the key; at a site, it is only cached.
-    #[error("key is owned by another cluster")]
-    NotOwner,
-    /// The site neither owns nor caches the key.
-    #[error("key was not given to this site")]
-    NotGiven,
-    /// The keys have several owners.
-    #[error("request crosses owners")]
-    CrossesOwners,
-    /// The prefix is being loaded or handed over.
-    #[error("prefix is being handed over")]
-    Moving,
-    /// The site has not reached its parent for the grant's term.
-    #[error("term of the grant is over")]
-    TermOver,
-    /// The parent has not taken the site's writes for too long.
-    #[error("backlog of the site is full")]
-    BacklogFull,
-}
 
 /// The owner of a request's keys.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -158,11 +158,6 @@ pub trait Backend: Clone + Send + Sync + 'static {
         false
     }
 
-    /// The reason why this member takes no writes, if it is a standby's or was given a source.
-    fn standby_refusal(&self) -> Option<quorate_etcd_kv::standby::StandbyRefusal> {
-        None
-    }
-
     /// The cluster's members, as last applied here.
     fn members(&self) -> Vec<Member>;
 
@@ -262,8 +257,8 @@ pub trait Backend: Clone + Send + Sync + 'static {
     /// The registry of streams that pin an old state, so that the member can revoke them.
     fn views(&self) -> &Arc<OpenViews>;
 
-    /// The member's newest changes, if its mode of consensus offers them.
-    fn feed(&self) -> Option<&crate::feed::Feed> {
+    /// The optional features, if this kind of server has any.
+    fn layers(&self) -> Option<&dyn crate::layers::BackendLayers> {
         None
     }
 

@@ -38,7 +38,7 @@ use crate::{
         snapshot, tikv_clients, upgrade,
         watch::WatchSession,
     },
-    sites::{self, ConsistencyWish},
+    sites::{self, LevelMetadata},
 };
 
 /// Serves a call that did not come over a socket: one of the gateway or of the simulator.
@@ -86,17 +86,17 @@ pub(crate) fn start(
         call.metadata.clone_from(&metadata);
     }
     let credentials = Credentials::of(&metadata, common_name);
-    let wish = match ConsistencyWish::of(&metadata, method) {
+    let levels = match LevelMetadata::of(metadata, method) {
         Ok(None) => {
             return Box::pin(answer(front, method, needs_leader, is_direct, credentials, call));
         }
-        Ok(Some(wish)) => Arc::new(wish),
+        Ok(Some(levels)) => Arc::new(levels),
         Err(status) => return Box::pin(async { Err(status) }),
     };
     let mut front = front.for_caller(front.caller.clone());
-    front.wish = Some(Arc::clone(&wish));
+    front.levels = Some(Arc::clone(&levels));
     let reply = answer(Arc::new(front), method, needs_leader, is_direct, credentials, call);
-    Box::pin(async move { Ok(reply.await?.with_metadata(wish.take_reply())) })
+    Box::pin(async move { Ok(reply.await?.with_metadata(levels.take_reply())) })
 }
 
 /// Waits until the member serves, finds the caller, and runs the method.
@@ -245,7 +245,7 @@ impl EtcdCall<'_, '_> {
                 done(&upgrade::finalize(front, self.message().await?).await?)
             }
             Method::StandbyCall => done(&crate::standby::call(front, self.message().await?).await?),
-            Method::SitesAdmin => done(&sites::admin(front, self.message().await?).await?),
+            Method::SitesAdmin => sites::admin(front, self.message().await?).await?,
             Method::Downgrade => done(&maintenance::downgrade(front, &self.message().await?)?),
             Method::MoveLeader => {
                 done(&maintenance::move_leader(front, self.message().await?).await?)

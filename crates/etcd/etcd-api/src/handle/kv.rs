@@ -4,18 +4,18 @@ use std::time::Instant;
 
 use quorate_etcd_kv::{
     auth::{Access, Right},
-    check, txn_spans,
+    check,
 };
 use quorate_etcd_proto::etcdserverpb::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest,
     PutResponse, RangeRequest, RangeResponse, TxnRequest, TxnResponse,
 };
-use quorate_sites::SiteSpan;
 
 use crate::{
     admission::long_work::{Pairs, RangeInto, RangeParts, Roomy},
     backend::ServerError,
     front::{Front, proposed, proposed_with_room},
+    layers::{self, KeyRead},
     metrics::success,
 };
 
@@ -38,8 +38,7 @@ pub(crate) async fn range_into<P: Pairs>(
     check::range(&request)?;
     let timer = front.metrics.time_request("Range");
     let wanted = |access: Access<'_>| access.keys(Right::Read, &request.key, &request.range_end);
-    let spans = || vec![SiteSpan::new(&request.key, &request.range_end)];
-    let ticket = front.settle_keys(request.serializable, spans, wanted).await?;
+    let ticket = front.settle_keys(request.serializable, KeyRead::Range(&request), wanted).await?;
     let settled = Instant::now();
     let _span = front.span("kv.read");
     let begin = || {
@@ -49,7 +48,7 @@ pub(crate) async fn range_into<P: Pairs>(
     let found = front.short_or_long(begin).await;
     front.metrics.range_seconds.feed([success(&found)], |it| it.observe(settled.elapsed()));
     let mut found = timer.end(found)?;
-    front.confirm(ticket).await?;
+    layers::confirm(ticket).await?;
     front.complete(&mut found.answer.end.header);
     Ok(found)
 }
@@ -99,12 +98,14 @@ pub(crate) async fn txn_with_room(
     check::txn(&request, front.settings.max_txn_ops)?;
     if check::is_read_only(&request) {
         let timer = front.metrics.time_request("ReadonlyTxn");
-        let (spans, wanted) = (|| txn_spans(&request), |access: Access<'_>| access.txn(&request));
-        let ticket = front.settle_keys(check::is_serializable(&request), spans, wanted).await?;
+        let wanted = |access: Access<'_>| access.txn(&request);
+        let ticket = front
+            .settle_keys(check::is_serializable(&request), KeyRead::Txn(&request), wanted)
+            .await?;
         let _span = front.span("kv.read");
         let begin = || front.permitted(wanted)?.long_txn(&request);
         let mut found = timer.end(front.short_or_long(begin).await)?;
-        front.confirm(ticket).await?;
+        layers::confirm(ticket).await?;
         front.complete(&mut found.answer.header);
         return Ok(found);
     }

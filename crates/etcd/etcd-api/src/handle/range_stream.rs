@@ -14,7 +14,6 @@ use quorate_etcd_kv::{
 };
 use quorate_etcd_proto::etcdserverpb::{RangeRequest, RangeStreamResponse};
 use quorate_rpc::admission::{Charge, Permit};
-use quorate_sites::SiteSpan;
 use tokio_stream::Stream;
 
 use super::stall::StallGuard;
@@ -22,6 +21,7 @@ use crate::{
     admission::long_work::{Paced, Turns},
     backend::ServerError,
     front::Front,
+    layers::{self, KeyRead},
 };
 
 /// The target size of a chunk. Large enough that framing is negligible, small enough for many
@@ -41,12 +41,11 @@ pub async fn range_stream(
     refuse_unsupported(&request)?;
     let open = front.admission.range_streams.acquire(front.client, 1)?.await;
     let wanted = |access: Access<'_>| access.keys(Right::Read, &request.key, &request.range_end);
-    let spans = || vec![SiteSpan::new(&request.key, &request.range_end)];
-    let ticket = front.settle_keys(request.serializable, spans, wanted).await?;
+    let ticket = front.settle_keys(request.serializable, KeyRead::Range(&request), wanted).await?;
     front.check_token()?;
     let file_bytes = front.backend.status().view_bytes;
     let reader = front.permitted(wanted)?;
-    front.confirm(ticket).await?;
+    layers::confirm(ticket).await?;
     let pieces = reader.range_stream(&request, CHUNK_BYTES)?;
     let chunks = RangeChunks {
         front: Arc::clone(front),

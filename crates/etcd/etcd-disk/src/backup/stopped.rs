@@ -12,7 +12,7 @@ use std::{
 };
 
 use quorate_engine::{Batch, Direction, Durability, Engine, SizeBytes, View};
-use quorate_etcd_kv::{Committed, Reader, Rewritten, Store, TABLES};
+use quorate_etcd_kv::{Committed, Reader, Rewritten, Store, TABLES, sites::SiteRules};
 use quorate_host::{Bootstrap, SYSTEM_GROUP, log_unopened, owner};
 use quorate_node::{Envelope, GroupLog, LogStore};
 use quorate_raft::{EntryId, EntryKind, EntryMeta, EntryRange, Index, Membership, Term};
@@ -35,6 +35,7 @@ pub struct StoppedMember {
     last: EntryId,
     /// The voters after `last`.
     membership: Option<Membership>,
+    site_rules: Option<&'static SiteRules>,
 }
 
 impl StoppedMember {
@@ -78,7 +79,7 @@ impl StoppedMember {
             let initial = || quorate_host::RecoveredIdentity::find(vfs, data_dir);
             let membership = last_membership(&mut log, &entries)?
                 .or_else(|| Some(initial()?.identity.membership()));
-            return Ok(Self { log, store, last: entries.last(), membership });
+            return Ok(Self { log, store, last: entries.last(), membership, site_rules: None });
         }
         // A crash came before the log recorded an installed snapshot.
         let is_ahead = installed.is_some_and(|head| head.index == index.0)
@@ -86,7 +87,19 @@ impl StoppedMember {
         if !is_ahead {
             return Err(Error::StateAndLogDiffer(data_dir.to_owned()));
         }
-        Ok(Self { log, store, last: EntryId { term: Term(applied.term), index }, membership: None })
+        Ok(Self {
+            log,
+            store,
+            last: EntryId { term: Term(applied.term), index },
+            membership: None,
+            site_rules: None,
+        })
+    }
+
+    /// Returns the member with the rules that replay the log of a parent or a site.
+    #[must_use]
+    pub fn with_sites(self, rules: &'static SiteRules) -> Self {
+        Self { site_rules: Some(rules), ..self }
     }
 
     /// The last entry of its log. The member with the highest term, and then index, is the newest.
@@ -145,13 +158,13 @@ impl StoppedMember {
     /// # Errors
     /// An entry can't be applied; those of the disk.
     pub fn newest(self, mut scratch: Box<dyn Engine>, meter: Meter<'_>) -> Result<Store> {
-        let Self { mut log, store, last: EntryId { index: last, .. }, .. } = self;
+        let Self { mut log, store, last: EntryId { index: last, .. }, site_rules, .. } = self;
         if store.applied().index == last.0 {
             return Ok(store);
         }
         let tell = Stage::Copy.begin(store.size()?.in_use, meter);
         copy(&**store.reader().view(), &mut *scratch, tell)?;
-        let mut store = Store::open(scratch)?;
+        let mut store = Store::open(scratch)?.with_sites(site_rules);
         let before = store.applied().index;
         let mut tell = Stage::Replay.begin(last.0 - before, meter);
         while store.applied().index < last.0 {

@@ -129,6 +129,7 @@ impl<'a> Access<'a> {
     }
 
     /// Checks a log command.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "any other command needs the role root")]
     pub fn command(&self, command: &Command) -> Result<(), ReadError> {
         match command {
             Command::Put(put) => self.put(put),
@@ -138,17 +139,7 @@ impl<'a> Access<'a> {
             Command::LeaseRevoke(revoke) => self.lease(Right::Write, revoke.id),
             Command::Alarm(alarm) if alarm.action == i32::from(AlarmAction::Get) => Ok(()),
             Command::By(_, inner) => self.command(inner),
-            Command::Alarm(_)
-            | Command::Auth(_)
-            | Command::Sites(_)
-            | Command::Standby(_)
-            | Command::Compaction(_)
-            | Command::LeaseCheckpoint(_)
-            | Command::RaiseLevel(_)
-            | Command::Stores(_)
-            | Command::MemberDirectories(_)
-            | Command::Accountable(_)
-            | Command::MemberInfo(_) => self.root(),
+            _ => self.root(),
         }
     }
 

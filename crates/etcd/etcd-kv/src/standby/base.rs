@@ -13,13 +13,13 @@ use super::{BaseRow, BaseStep, Loading, StandbyRecord, StandbyRefusal::OutOfOrde
 use crate::{
     Error, ReadError,
     change::Known,
+    layers::Applying,
     lease,
-    run::Run,
     schema::{AUTH, AUTH_ROLE, AUTH_USER, LEASE, Rev},
     transfer::{self, LOADED_REVISION_MAX},
 };
 
-impl Run<'_> {
+impl Applying<'_, '_> {
     /// Applies one step. A row that etcd never writes halts the standby.
     pub(super) fn load(
         &mut self,
@@ -35,7 +35,7 @@ impl Run<'_> {
         require(continues && step.compact_revision <= LOADED_REVISION_MAX, OutOfOrder)?;
         record.source_id = step.source_id;
         let sub = record.loading.map_or(u32::MAX, |begun| begun.last_sub);
-        let mut last = Rev { main: self.state.revision, sub };
+        let mut last = Rev { main: self.run.state.revision, sub };
         match self.load_rows(record, step, &mut last) {
             Ok(()) => {}
             Err(error @ Error::Malformed { .. }) => {
@@ -47,16 +47,17 @@ impl Run<'_> {
         record.loading = Some(Loading { index, attempt, steps: step.step + 1, last_sub: last.sub });
         // The purge must not pass a revision that may still get changes.
         let mut compacted = compact_revision.min(last.main - 1);
-        self.state.revision = last.main;
+        self.run.state.revision = last.main;
         if step.is_last && record.halt.is_empty() {
             (record.position, record.loading) = (index, None);
-            (self.state.revision, compacted) = (last.main.max(compact_revision), compact_revision);
-            (self.output.is_rebased, self.output.reloads_leases) = (true, true);
+            (self.run.state.revision, compacted) =
+                (last.main.max(compact_revision), compact_revision);
+            (self.run.output.is_rebased, self.run.output.reloads_leases) = (true, true);
         }
-        if compacted > self.state.compact_revision.max(0) {
-            self.state.compact_revision = compacted;
+        if compacted > self.run.state.compact_revision.max(0) {
+            self.run.state.compact_revision = compacted;
         }
-        *self.known = Known::new(self.state.revision, self.known.limits);
+        *self.run.known = Known::new(self.run.state.revision, self.run.known.limits);
         Ok(())
     }
 
@@ -68,18 +69,18 @@ impl Run<'_> {
     ) -> Result<(), Error> {
         if step.step == 0 {
             self.replace_auth(step)?;
-            replace(&mut self.staged, LEASE, &[])?;
+            replace(&mut self.run.staged, LEASE, &[])?;
             record.source_alarms.clear();
             record.lifted_alarms.clear();
             step.alarms.iter().for_each(|alarm| record.raise_source_alarm(*alarm));
         }
         for BaseRow { key, value } in &step.leases {
-            transfer::load_lease(&mut self.staged, key, value)?;
+            transfer::load_lease(&mut self.run.staged, key, value)?;
         }
         for BaseRow { key, value } in &step.changes {
             let (rev, _) = transfer::parse_etcd_key(key)?;
             if rev > *last {
-                transfer::load_change(&mut self.staged, key, value)?;
+                transfer::load_change(&mut self.run.staged, key, value)?;
                 *last = rev;
             }
         }
@@ -93,16 +94,16 @@ impl Run<'_> {
             replace(staged, AUTH_USER, &step.users)?;
             replace(staged, AUTH_ROLE, &step.roles)
         };
-        let mut trial = Staged::new(Arc::clone(&self.writer.view));
+        let mut trial = Staged::new(Arc::clone(&self.run.writer.view));
         write(&mut trial)?;
         crate::auth::AuthStore::load(&trial)?;
-        write(&mut self.staged)?;
-        let mut loaded = crate::auth::AuthStore::load(&self.staged)?;
-        if loaded.revision() != self.auth.revision() {
+        write(&mut self.run.staged)?;
+        let mut loaded = crate::auth::AuthStore::load(&self.run.staged)?;
+        if loaded.revision() != self.layers.auth.revision() {
             // Any password may have changed, so every token ends.
-            loaded.skip_revisions(&mut self.staged, 0);
+            loaded.skip_revisions(&mut self.run.staged, 0);
         }
-        *self.auth = Arc::new(loaded);
+        self.layers.auth = Arc::new(loaded);
         Ok(())
     }
 }

@@ -11,11 +11,11 @@ use super::{
 };
 use crate::{
     Command, Error, ReadError, RequestError,
-    alarm::Raised,
     auth::{AuthChange, AuthCommand, AuthError, EtcdAccess},
     change::ReplyRoom,
+    check,
+    layers::{Admitted, Applier, Applying, alarms::Raised},
     read_view,
-    run::{self, Run},
 };
 
 impl StandbyRecord {
@@ -27,7 +27,7 @@ impl StandbyRecord {
     }
 }
 
-impl Run<'_> {
+impl Applying<'_, '_> {
     /// Applies a batch. An entry whose result may differ from the source's halts the standby.
     pub(super) fn follow(
         &mut self,
@@ -39,7 +39,7 @@ impl Run<'_> {
         require(continues && record.loading.is_none(), OutOfOrder)?;
         record.source_id = batch.source_id;
         // No client waits for the replies.
-        self.reply = ReplyRoom::new(0);
+        self.run.reply = ReplyRoom::new(0);
         for entry in &batch.entries {
             if let Some(why) = self.follow_entry(record, batch.etcd_rules, entry)? {
                 record.halt = format!("entry {} of the source {why}", entry.index);
@@ -74,7 +74,7 @@ impl Run<'_> {
         }
         let mut raised = Raised::default();
         if let Some(rules) = rules {
-            let access = EtcdAccess::new(self.auth, &self.staged, &caller, rules);
+            let access = EtcdAccess::new(&self.layers.auth, &self.run.staged, &caller, rules);
             if read_view::split(access.command(&command))?.is_err() {
                 return Ok(None);
             }
@@ -82,9 +82,10 @@ impl Run<'_> {
                 && !(rules.overlooks_nested_puts && is_txn_without_direct_put(&command));
             raised.corrupt = record.has_source_alarm(AlarmType::Corrupt);
         }
-        let admitted = run::admit(raised, &command).map_err(ReadError::from);
+        let admitted = check::command(&command).and_then(|()| raised.admit(&command));
+        let admitted = admitted.map_err(ReadError::from);
         let outcome = read_view::split(admitted.and_then(|()| self.execute_by(rules, command)))?;
-        let revision = self.state.revision;
+        let revision = self.run.state.revision;
         Ok(match outcome {
             Err(error) if rules.is_none() || is_stricter_than_etcd(error) => {
                 Some(format!("is refused here: {error}"))
@@ -101,9 +102,13 @@ impl Run<'_> {
             &command
             && let Some(rules) = rules
         {
-            return Ok(Arc::make_mut(self.auth).grant_as_etcd(&mut self.staged, grant, rules)?);
+            return Ok(Arc::make_mut(&mut self.layers.auth).grant_as_etcd(
+                &mut self.run.staged,
+                grant,
+                rules,
+            )?);
         }
-        self.execute(command).map(drop)
+        Admitted::apply(self, command).map(drop)
     }
 }
 

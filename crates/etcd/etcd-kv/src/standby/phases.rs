@@ -4,8 +4,8 @@ use super::{StandbyChange, StandbyGate, StandbyRecord, StandbyRefusal, read, req
 use crate::{
     Command, Error, ReadError,
     auth::{AuthChange, AuthCommand},
+    layers::Applying,
     lease,
-    run::Run,
 };
 
 impl Command {
@@ -24,10 +24,10 @@ impl Command {
     }
 }
 
-impl Run<'_> {
+impl Applying<'_, '_> {
     /// Applies a change of the standby. A refused one writes nothing.
     pub(crate) fn standby(&mut self, change: StandbyChange) -> Result<(), ReadError> {
-        let mut record = match (read(&self.staged)?, &change) {
+        let mut record = match (read(&self.run.staged)?, &change) {
             (Some(record), _) => record,
             (None, StandbyChange::Begin(kind)) => self.begin(kind)?,
             (None, _) => return Err(StandbyRefusal::NotStandby.into()),
@@ -50,24 +50,24 @@ impl Run<'_> {
 
     /// Records the first change after a take-over.
     pub(crate) fn note_written(&mut self) -> Result<(), Error> {
-        if let Some(record) = read(&self.staged)? {
+        if let Some(record) = read(&self.run.staged)? {
             self.store_record(&StandbyRecord { is_written: true, ..record });
         }
         Ok(())
     }
 
     fn store_record(&mut self, record: &StandbyRecord) {
-        record.write(&mut self.staged);
-        self.raised.standby = StandbyGate::of(Some(record));
+        record.write(&mut self.run.staged);
+        self.layers.standby = StandbyGate::of(Some(record));
     }
 
     fn begin(&mut self, kind: &str) -> Result<StandbyRecord, ReadError> {
-        let is_unused = self.state.revision == 1
-            && self.auth.revision() == 1
-            && !self.raised.has_sites
-            && lease::all(&self.staged)?.is_empty();
+        let is_unused = self.run.state.revision == 1
+            && self.layers.auth.revision() == 1
+            && !self.layers.sites.exist
+            && lease::all(&self.run.staged)?.is_empty();
         require(is_unused, StandbyRefusal::NotEmpty)?;
-        self.output.reloads_leases = true;
+        self.run.output.reloads_leases = true;
         Ok(StandbyRecord { source_kind: kind.to_owned(), ..StandbyRecord::default() })
     }
 }

@@ -13,8 +13,8 @@ use super::{
 use crate::{
     Error, ReadError,
     change::Known,
+    layers::Applying,
     lease,
-    run::Run,
     transfer::{self, LOADED_REVISION_MAX},
 };
 
@@ -112,7 +112,7 @@ impl StandbyRecord {
     }
 }
 
-impl Run<'_> {
+impl Applying<'_, '_> {
     pub(super) fn advance(
         &mut self,
         record: &mut StandbyRecord,
@@ -161,23 +161,25 @@ impl Run<'_> {
         phase: Phase,
         carried: Vec<LeaseCheckpoint>,
     ) -> Result<(), Error> {
-        let stale = lease::all(&self.staged)?.into_iter().filter(|(_, it)| it.remaining_ttl != 0);
+        let stale =
+            lease::all(&self.run.staged)?.into_iter().filter(|(_, it)| it.remaining_ttl != 0);
         let resets = stale.map(|(id, _)| LeaseCheckpoint { id, remaining_ttl: 0 });
         let checkpoints = resets.chain(carried).collect();
-        lease::checkpoint(&mut self.staged, &LeaseCheckpointRequest { checkpoints })?;
+        lease::checkpoint(&mut self.run.staged, &LeaseCheckpointRequest { checkpoints })?;
         record.set_phase(phase);
-        self.output.reloads_leases = true;
+        self.run.output.reloads_leases = true;
         Ok(())
     }
 
     /// As `Loader::bump`.
     fn skip_revisions(&mut self, count: u64) -> Result<(), ReadError> {
-        let revision = self.state.revision.saturating_add_unsigned(count).min(LOADED_REVISION_MAX);
-        transfer::load_change(&mut self.staged, &transfer::revision_bytes(revision), &[])?;
-        (self.state.revision, self.state.compact_revision) = (revision, revision);
-        Arc::make_mut(self.auth).skip_revisions(&mut self.staged, count);
-        *self.known = Known::new(revision, self.known.limits);
-        (self.output.compacted, self.output.is_rebased) = (Some(revision), true);
+        let revision =
+            self.run.state.revision.saturating_add_unsigned(count).min(LOADED_REVISION_MAX);
+        transfer::load_change(&mut self.run.staged, &transfer::revision_bytes(revision), &[])?;
+        (self.run.state.revision, self.run.state.compact_revision) = (revision, revision);
+        Arc::make_mut(&mut self.layers.auth).skip_revisions(&mut self.run.staged, count);
+        *self.run.known = Known::new(revision, self.run.known.limits);
+        (self.run.output.compacted, self.run.output.is_rebased) = (Some(revision), true);
         Ok(())
     }
 }

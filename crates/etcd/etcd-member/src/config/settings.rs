@@ -80,6 +80,9 @@ pub struct ServerConfig {
     pub feed_buffer_bytes: usize,
     /// The parent, if this cluster is a site. Read by the program.
     pub uplink: Option<quorate_etcd_api::sites::UplinkConfig>,
+    /// The protocol of sites, without which the member can be neither a parent nor a site.
+    /// The assembly sets it.
+    pub site_rules: Option<&'static quorate_etcd_kv::sites::SiteRules>,
     /// The source, if this cluster is a standby. Read by the program.
     pub standby: Option<quorate_etcd_api::standby::StandbyConfig>,
     /// The store of regions and TiKV's API. Read by the program.
@@ -347,6 +350,7 @@ impl Default for ServerConfig {
             wal_segment_bytes: None,
             apply_bytes_max: None,
             store_limits: quorate_etcd_kv::StoreLimits::default(),
+            site_rules: None,
             memtable_bytes: quorate_storage::EngineConfig::default().memtable_bytes,
             engine: super::EngineSettings::default(),
             lower_limits: None,

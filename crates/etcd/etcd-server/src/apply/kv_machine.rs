@@ -5,6 +5,8 @@
 //! a round may end. The machine also purges compacted revisions in small steps: when idle, and for
 //! a share of its time when busy.
 
+mod layers;
+
 use std::{
     fmt,
     sync::{Arc, atomic::Ordering::Relaxed},
@@ -14,9 +16,7 @@ use anyhow::Context;
 use quorate_duties::DiskLevel;
 use quorate_engine::{Durability, Engine};
 use quorate_etcd_api::backend::Admitted;
-use quorate_etcd_kv::{
-    Applied, ApplyOutput, Budget, Committed, PURGE_CHANGE_STEPS, Reader, Store, feed::FeedPosition,
-};
+use quorate_etcd_kv::{Budget, Committed, PURGE_CHANGE_STEPS, Reader, Store};
 use quorate_etcd_member::Bug;
 use quorate_host::{Install, Job, Run, StateMachine, Waiter, oneshot::WakeBatch};
 use quorate_node::{DirectoryId, Entry, Envelope, RoleChange};
@@ -28,7 +28,7 @@ use super::{Chain, log_size};
 use crate::maintenance::{Defragmenter, Migrator, file_compaction};
 use crate::metrics;
 use crate::screen::commands::REFUSED;
-use crate::shared::{MachineInput, Shared, account::HAS_SITES, hashes, key_count};
+use crate::shared::{MachineInput, Shared, hashes, key_count};
 
 /// The log retained for the receiver of a snapshot is one part in this many of the live bytes.
 const HELD_LOG_PART: u64 = 2;
@@ -41,7 +41,7 @@ const PURGE_SHARE: usize = 2;
 /// The largest budget of one step of purging between two runs: 32 MiB.
 const PURGE_BUSY_STEPS_MAX: usize = 65_536;
 
-/// The advice for an entry that this version cannot apply.
+/// The remedy for an entry that this version cannot apply.
 const LATER_VERSION: &str =
     "the log was written by a later version of this program: start this member with that version";
 
@@ -134,14 +134,8 @@ impl StateMachine for KvMachine {
             let what = if is_later { LATER_VERSION } else { "the state machine can't apply" };
             anyhow::Error::new(error).context(what)
         })?;
-        self.chain.check_mode(&self.shared)?;
-        // After a crash, the sites of a plain cluster may be only in its log.
-        if self.shared.config.is_accountable && self.store.reader().has_sites() {
-            anyhow::bail!(HAS_SITES);
-        }
-        self.chain.publish(&self.shared);
+        self.layers_applied(&run, &committed, &output)?;
         let applied = self.store.applied();
-        self.feed(&run, &committed, &output);
         let rest = run.split_off(run.partition_point(|(index, _)| index.0 <= applied.index));
         let took = self.shared.host.clock.elapsed(begun);
         let slow_apply = self.shared.config.reporting.slow_apply;
@@ -166,7 +160,7 @@ impl StateMachine for KvMachine {
         }
         self.publish_state()?;
         let promotion = self.elected.take_if(|elected| applied.term >= elected.0);
-        let output = self.publish_standby(output)?;
+        let output = self.publish_rebase(output)?;
         self.publications.push_run(output, mine, promotion, applied.index);
         Ok(rest)
     }
@@ -223,11 +217,8 @@ impl StateMachine for KvMachine {
         (self.checkpointing, self.purged_durably) = (None, 0);
         self.shared.keys.forget();
         let reader = self.store.reader();
-        self.chain = Chain::load(&reader).context("read the hash chain")?;
-        self.chain.check_mode(&self.shared)?;
-        self.chain.publish(&self.shared);
+        self.layers_restored(&reader)?;
         let revision = reader.revision();
-        self.shared.feed.buffer().skip_to(FeedPosition::of(&reader));
         self.learn_directories()?;
         if !self.shared.makes(Bug::LeasesNotReloaded) {
             let leases = reader.leases().context("read the leases")?;
@@ -385,48 +376,6 @@ impl KvMachine {
     /// The number of clients that wait for a purge.
     pub(crate) fn purges_waiting(&self) -> usize {
         self.purge_waiters.len()
-    }
-
-    /// Queues what a standby's commands have changed without events, in place of the run's own.
-    fn publish_standby(&mut self, mut output: ApplyOutput) -> anyhow::Result<ApplyOutput> {
-        if output.is_rebased {
-            output.revisions.clear();
-            self.purging = true;
-            self.shared.keys.forget();
-            self.publications.push(Publication::Restored(self.store.reader().revision()));
-        }
-        if output.reloads_leases {
-            output.leases.clear();
-            let leases = self.store.reader().leases().context("read the leases")?;
-            self.publications.push(Publication::AllLeases(leases));
-            if let Some(term) = self.leads.filter(|term| self.store.applied().term >= term.0) {
-                self.publications.push(Publication::Promotion(term));
-            }
-        }
-        Ok(output)
-    }
-
-    /// Passes the applied part of a run to the feed.
-    fn feed(&self, run: &Run, committed: &[Committed<'_>], output: &ApplyOutput) {
-        let (Applied { index, term }, revision) = (self.store.applied(), self.store.revision());
-        let applied = committed.iter().zip(run).take_while(|(it, _)| it.index <= index);
-        let id = |entry: &Entry| Envelope::open(&entry.payload).map_or(0, |it| it.sequence);
-        let entries = applied.map(|(it, (_, entry))| (*it, id(entry)));
-        self.shared.feed.record(entries, output, FeedPosition { index, term, revision, mark: 0 });
-    }
-
-    /// Passes the members' committed directories to the host.
-    fn learn_directories(&self) -> anyhow::Result<()> {
-        // A liar could record a false directory of an honest member, which would then stop. The
-        // members sign their own directories instead.
-        if self.shared.config.is_accountable {
-            return Ok(());
-        }
-        let agreed = self.store.reader().member_directories().context("read the members")?;
-        if let Err(known) = self.shared.host.learn_directories(agreed.iter().map(directory)) {
-            self.shared.host.end(known.into());
-        }
-        Ok(())
     }
 
     /// Hashes one compaction at a time. A compaction gets no stored hash if another is being

@@ -13,6 +13,7 @@ use quorate_etcd_api::{
         Admitted, Backend, Identity, LeaseTimeToLive, MembersChange, MembersError, ServerError,
         SnapshotStream, Status,
     },
+    layers::BackendLayers,
     metrics::Gauge,
     open_views::OpenViews,
     watches::Watches,
@@ -24,7 +25,7 @@ use quorate_etcd_kv::{
 };
 use quorate_etcd_member::{Bug, later_member_id};
 use quorate_etcd_proto::{
-    etcdserverpb::{Member, TxnRequest, request_op::Request},
+    etcdserverpb::Member,
     inspect::{MemberBuild, RaftResponse},
 };
 use quorate_host::{
@@ -33,9 +34,9 @@ use quorate_host::{
 };
 use quorate_raft::NodeId;
 
-use super::Handle;
 use super::forwarding::ASK_AGAIN_AFTER;
-use crate::maintenance::{defragment, file_compaction, space_alarm};
+use super::{Handle, layers::grows};
+use crate::maintenance::{defragment, space_alarm};
 use crate::members::{health_check, require_root, strict_reconfig};
 use crate::messages::{Answer, Call, ChangeOutcome, ForwardedChange, Requester, TimeLeft};
 use crate::peer_calls::inspection;
@@ -96,15 +97,11 @@ impl Backend for Handle {
         if self.is_witness() {
             return Err(ServerError::Witness);
         }
-        if command.is_refused_by_standby() {
-            self.refuse_if_standby()?;
-        }
-        self.check_operations(command)?;
+        self.admit_command(command)?;
         self.check_room(command, 0)?;
         let _counted = GaugeGuard::new(&self.0.metrics.proposals_pending);
         let deadline = self.0.host.clock.now().after(nanoseconds(self.0.request_timeout()));
-        if let Some(delay) = file_compaction::write_delay(&self.0).max(self.0.advice.write_delay())
-        {
+        if let Some(delay) = self.write_delay() {
             let clock = &self.0.host.clock;
             Box::pin(clock.sleep_until(clock.now().after(nanoseconds(delay)))).await;
         }
@@ -227,10 +224,6 @@ impl Backend for Handle {
         Some(Duration::from_nanos(self.0.host.clock.now().since(since)))
     }
 
-    fn standby_refusal(&self) -> Option<quorate_etcd_kv::standby::StandbyRefusal> {
-        self.refusal_of(&self.0.state.reader.load())
-    }
-
     fn is_witness(&self) -> bool {
         self.0.host.identity.me.is_witness()
     }
@@ -253,9 +246,7 @@ impl Backend for Handle {
         change: MembersChange,
         relies_on: Vec<u64>,
     ) -> Result<u64, ServerError> {
-        if matches!(change, MembersChange::Add { is_witness: true, .. }) {
-            self.check_feature(quorate_duties::Feature::Witness)?;
-        }
+        self.admit_member_change(&change)?;
         strict_reconfig::check(&self.0, &change)?;
         let level = || self.reader().feature_level();
         if matches!(change, MembersChange::Demote(_))
@@ -323,7 +314,7 @@ impl Backend for Handle {
     }
 
     async fn leases_renew(&self, ids: Vec<i64>) -> Result<Vec<Option<i64>>, ServerError> {
-        self.refuse_if_standby()?;
+        self.admit_lease_call()?;
         let count = ids.len();
         match self.ask_leader(&Call::Renew { ids: ids.into() }).await? {
             Answer::Renewed(ttls) if ttls.len() == count => Ok(ttls),
@@ -339,7 +330,7 @@ impl Backend for Handle {
     }
 
     async fn lease_time_to_live(&self, id: i64) -> Result<Option<LeaseTimeToLive>, ServerError> {
-        self.refuse_if_standby()?;
+        self.admit_lease_call()?;
         let left = match self.ask_leader(&Call::TimeToLive { id }).await? {
             Answer::TimeToLive(left) => left,
             Answer::Failed(words) => return Err(ServerError::Internal(words)),
@@ -383,9 +374,8 @@ impl Backend for Handle {
         &self.0.views
     }
 
-    /// An accountable member applies entries before they are certified.
-    fn feed(&self) -> Option<&quorate_etcd_api::feed::Feed> {
-        (!self.0.config.is_accountable).then_some(&self.0.feed)
+    fn layers(&self) -> Option<&dyn BackendLayers> {
+        Some(self)
     }
 
     fn compaction_hash(&self, revision: i64) -> Option<HashKv> {
@@ -425,37 +415,6 @@ impl Drop for GaugeGuard<'_> {
     fn drop(&mut self) {
         self.0.add(-1);
     }
-}
-
-/// Whether a command can make the state larger.
-fn grows(command: &Command) -> bool {
-    match command {
-        Command::Put(_) | Command::LeaseGrant(_) => true,
-        Command::Txn(txn) => puts(txn),
-        Command::Sites(_) => true,
-        Command::By(_, inner) => grows(inner),
-        Command::DeleteRange(_)
-        | Command::Compaction(_)
-        | Command::LeaseRevoke(_)
-        | Command::LeaseCheckpoint(_)
-        | Command::Alarm(_)
-        | Command::Auth(_)
-        | Command::RaiseLevel(_)
-        | Command::Stores(_)
-        | Command::Standby(_)
-        | Command::MemberDirectories(_)
-        | Command::Accountable(_)
-        | Command::MemberInfo(_) => false,
-    }
-}
-
-/// Whether a transaction, or one inside it, has a put.
-fn puts(txn: &TxnRequest) -> bool {
-    txn.success.iter().chain(&txn.failure).any(|operation| match &operation.request {
-        Some(Request::RequestPut(_)) => true,
-        Some(Request::RequestTxn(inner)) => puts(inner),
-        Some(Request::RequestRange(_) | Request::RequestDeleteRange(_)) | None => false,
-    })
 }
 
 impl Handle {

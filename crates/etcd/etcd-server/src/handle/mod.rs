@@ -3,6 +3,7 @@
 //! | File | Caller |
 //! |---|---|
 //! | `backend` | etcd's services: proposals, reads, leases, members, maintenance |
+//! | `layers` | `backend`, for the checks of optional features |
 //! | `account` | the accountant of accountable mode |
 //! | `forwarding` | the same, for calls that only the leader can answer |
 //! | `peers` | the peer transport |
@@ -25,6 +26,7 @@ mod console;
 mod duties;
 mod features;
 mod forwarding;
+mod layers;
 mod peers;
 mod sites;
 mod space;

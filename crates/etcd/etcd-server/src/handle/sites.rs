@@ -40,6 +40,9 @@ impl Handle {
             }
             self.check_feature_everywhere(role).await?;
         }
+        if self.0.config.site_rules.is_none() {
+            return Err(ServerError::Unimplemented("this server lacks the rules of sites"));
+        }
         // This only raises the alarm: renewals and releases must go on in a full cluster.
         let _ = self.check_room(command, 0);
         let slot = Slot::here();

@@ -46,8 +46,13 @@ impl Handle {
         Ok(())
     }
 
+    /// The reason why this member takes no writes, if it is a standby's or was given a source.
+    pub fn standby_refusal(&self) -> Option<StandbyRefusal> {
+        self.refusal_of(&self.0.state.reader.load())
+    }
+
     /// The reason why `reader` takes no writes at this member.
-    pub(super) fn refusal_of(&self, reader: &Reader) -> Option<StandbyRefusal> {
+    fn refusal_of(&self, reader: &Reader) -> Option<StandbyRefusal> {
         let has_source = self.0.config.standby.is_some();
         if has_source { reader.refusal_with_source() } else { reader.standby_refusal() }
     }
@@ -59,7 +64,7 @@ impl Handle {
 
     /// The state machine refuses a write again; this keeps it out of the log.
     pub(super) fn refuse_if_standby(&self) -> Result<(), ServerError> {
-        let refusal = self.refusal_of(&self.0.state.reader.load());
+        let refusal = self.standby_refusal();
         refusal.map_or(Ok(()), |refusal| Err(ServerError::Request(refusal.into())))
     }
 

@@ -57,8 +57,11 @@ pub(crate) fn request(command: &Command) -> Value {
             let words = command.change.as_ref().map(|change| format!("{change:?}"));
             ("stores", Fields::default().set("change", words, false))
         }
-        Command::Sites(command) => {
-            let words = command.change.as_ref().map(|change| format!("{change:?}"));
+        Command::Sites(content) => {
+            let words = match Message::decode(content.clone()) {
+                Ok(quorate_sites::SiteCommand { change, .. }) => change.map(|it| format!("{it:?}")),
+                Err(error) => Some(error.to_string()),
+            };
             ("sites", Fields::default().set("change", words, false))
         }
         Command::Standby(command) => {

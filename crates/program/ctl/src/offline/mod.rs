@@ -188,7 +188,8 @@ fn open_by(
 ) -> anyhow::Result<StoppedMember> {
     let data_dir = &member_dir::locate(data_dir)?;
     let open = || open(&(Arc::new(Metered(RealVfs)) as _), data_dir);
-    Ok(files::measure("read log", files::directory_bytes(&data_dir.join("wal")), open)?)
+    let member = files::measure("read log", files::directory_bytes(&data_dir.join("wal")), open)?;
+    Ok(member.with_sites(quorate_sites::RULES))
 }
 
 fn disk() -> Arc<dyn Vfs> {

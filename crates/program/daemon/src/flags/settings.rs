@@ -314,6 +314,7 @@ impl Draft {
             apply_bytes_max: None,
             defragment_step_bytes: None,
             store_limits: quorate_etcd_kv::StoreLimits::default(),
+            site_rules: None,
             memtable_bytes: self.memtable_bytes,
             engine: self.engine.clone(),
             lower_limits: None,

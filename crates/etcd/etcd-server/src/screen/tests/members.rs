@@ -184,15 +184,29 @@ fn commands_of_sites_stay_out_of_the_log() {
     assert!(error.to_string().contains("--consensus accountable"), "{error}");
 }
 
+/// A member whose rules store each command of sites as a row.
+fn with_sites() -> ServerConfig {
+    const RULES: &quorate_etcd_kv::sites::SiteRules = &quorate_etcd_kv::sites::SiteRules {
+        version_of: |command| Command::version_with_sites(command, |_| true),
+        apply: |mut writer, content| {
+            writer.put_row(b"site", content);
+            Ok("".into())
+        },
+        admit: |_, _| Ok(()),
+        capture: |_, _| Ok(()),
+    };
+    ServerConfig { site_rules: Some(RULES), ..ServerConfig::default() }
+}
+
 #[test]
 fn cluster_whose_sites_are_only_in_its_log_is_not_converted() {
-    let mut cluster = Cluster::new(1, &ServerConfig::default());
+    let mut cluster = Cluster::new(1, &with_sites());
     let leader = cluster.leader();
     for command in [Command::RaiseLevel(3), Command::RaiseLevel(4), add_site()] {
         cluster.propose(leader, &command).unwrap();
     }
     let (disk, now) = (Arc::new(cluster.copy_disk(leader)), Arc::new(AtomicU64::new(1)));
-    let config = ServerConfig { is_accountable: true, ..ServerConfig::default() };
+    let config = ServerConfig { is_accountable: true, ..with_sites() };
     let mut server = testing::started(&disk, &now, config);
     server.handle.declare_accountant(true).unwrap();
     for _ in 0..3_000 {
@@ -207,7 +221,7 @@ fn cluster_whose_sites_are_only_in_its_log_is_not_converted() {
     assert!(format!("{error:#}").contains("a parent of sites"), "{error:#}");
     drop(server);
     // The attempt has not fixed the mode.
-    let mut server = testing::started(&disk, &now, ServerConfig::default());
+    let mut server = testing::started(&disk, &now, with_sites());
     for _ in 0..3_000 {
         now.fetch_add(MS, SeqCst);
         server.turn().unwrap();

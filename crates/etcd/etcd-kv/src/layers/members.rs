@@ -1,0 +1,84 @@
+//! The layer of the cluster's own records: members, stores, signing keys and the feature level.
+
+use std::marker::PhantomData;
+
+use super::{Applier, Applying};
+use crate::{
+    Command, MemberDirectory, MemberInfo, ReadError, Reader, Reply, feature_level, member,
+    member_info, run::Run, store_table,
+};
+
+/// Applies the commands that only members propose. None is ever refused.
+pub(crate) struct Members<Next>(PhantomData<Next>);
+
+impl<Next: Applier> Applier for Members<Next> {
+    fn apply(cx: &mut Applying<'_, '_>, command: Command) -> Result<Reply, ReadError> {
+        let Run { staged, output, state, .. } = &mut *cx.run;
+        #[expect(clippy::wildcard_enum_match_arm, reason = "a layer knows only its own commands")]
+        match command {
+            Command::MemberDirectories(known) => {
+                output.members_changed |= member::note(staged, &known)?
+            }
+            Command::MemberInfo(info) => {
+                output.members_changed |= member_info::note(staged, &info)?;
+                if info.is_gone {
+                    store_table::retire(staged, info.id)?;
+                }
+            }
+            Command::Stores(command) => {
+                if let Some(change) = &command.change {
+                    store_table::apply(staged, change)?;
+                }
+            }
+            Command::Accountable(change) => {
+                output.accountable.push((state.applied.index + 1, change))
+            }
+            Command::RaiseLevel(level) => feature_level::raise(staged, level)?,
+            other => return Next::apply(cx, other),
+        }
+        Ok(Reply::Members)
+    }
+}
+
+impl Reader {
+    /// The data directories of members, as the group agreed on them, by ascending member.
+    ///
+    /// # Errors
+    /// [`ReadError::Store`] only.
+    pub fn member_directories(&self) -> Result<Vec<MemberDirectory>, ReadError> {
+        Ok(member::all(&**self.view())?)
+    }
+
+    /// The members' addresses, by ascending member. The log defines membership: this list may
+    /// include non-members.
+    ///
+    /// # Errors
+    /// [`ReadError::Store`] only.
+    pub fn member_infos(&self) -> Result<Vec<MemberInfo>, ReadError> {
+        Ok(member_info::all(&**self.view())?)
+    }
+
+    /// The newest version of commands that the group has agreed to write.
+    ///
+    /// # Errors
+    /// [`ReadError::Store`] only.
+    pub fn feature_level(&self) -> Result<u8, ReadError> {
+        Ok(feature_level::read(&**self.view())?)
+    }
+
+    /// The stores of regions, once they are founded.
+    ///
+    /// # Errors
+    /// [`ReadError::Store`] only.
+    pub fn store_table(&self) -> Result<Option<crate::StoreTable>, ReadError> {
+        Ok(store_table::read(&**self.view())?)
+    }
+
+    /// The records of accountable mode.
+    ///
+    /// # Errors
+    /// [`ReadError::Store`] only.
+    pub fn account_records(&self) -> Result<crate::AccountRecords, ReadError> {
+        Ok(crate::AccountRecords::read(&**self.view())?)
+    }
+}

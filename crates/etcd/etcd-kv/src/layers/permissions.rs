@@ -1,0 +1,58 @@
+//! The layers of authentication: the check of each command's caller, and changes of users and roles.
+
+use std::{marker::PhantomData, sync::Arc};
+
+use super::{Applier, Applying};
+use crate::{
+    Command, ReadError, Reader, Reply,
+    auth::{Access, AuthStore, Caller},
+};
+
+/// Checks the caller, and passes the command on without it.
+pub(crate) struct Permissions<Next>(PhantomData<Next>);
+
+impl<Next: Applier> Applier for Permissions<Next> {
+    fn apply(cx: &mut Applying<'_, '_>, command: Command) -> Result<Reply, ReadError> {
+        let (caller, command) = if let Command::By(caller, inner) = command {
+            (Some(caller), *inner)
+        } else {
+            (None, command)
+        };
+        if command.needs_caller() {
+            Access::new(&cx.layers.auth, &cx.run.staged, caller.as_ref())?.command(&command)?;
+        }
+        Next::apply(cx, command)
+    }
+}
+
+/// Changes users and roles.
+pub(crate) struct Users<Next>(PhantomData<Next>);
+
+impl<Next: Applier> Applier for Users<Next> {
+    fn apply(cx: &mut Applying<'_, '_>, command: Command) -> Result<Reply, ReadError> {
+        if let Command::RaiseLevel(level) = command {
+            Arc::make_mut(&mut cx.layers.auth).note_level(level);
+        }
+        let Command::Auth(command) = command else { return Next::apply(cx, command) };
+        if let Some(change) = command.change {
+            Arc::make_mut(&mut cx.layers.auth).apply(&mut cx.run.staged, change)?;
+        }
+        Ok(Reply::Auth)
+    }
+}
+
+impl Reader {
+    /// Users and roles.
+    pub fn auth(&self) -> &Arc<AuthStore> {
+        &self.layers.auth
+    }
+
+    /// The permissions of `caller` in this state. A reader's methods do not check them: the code
+    /// that serves a client must, first.
+    ///
+    /// # Errors
+    /// With authentication on: there is no caller, or its token is invalid.
+    pub fn access(&self, caller: Option<&Caller>) -> Result<Access<'_>, ReadError> {
+        Ok(Access::new(&self.layers.auth, &**self.view(), caller)?)
+    }
+}

@@ -1,0 +1,84 @@
+//! The steps that optional features add after a run or a snapshot: accountable mode's hash chain,
+//! the feed of archives and standbys, and a standby's new base.
+
+use anyhow::Context;
+use quorate_etcd_kv::{Applied, ApplyOutput, Committed, Reader, feed::FeedPosition};
+use quorate_host::Run;
+use quorate_node::{Entry, Envelope};
+
+use super::{KvMachine, directory};
+use crate::apply::{Chain, publication::Publication};
+use crate::shared::account::HAS_SITES;
+
+impl KvMachine {
+    /// Follows the commit of a run, before any of it is visible.
+    pub(super) fn layers_applied(
+        &mut self,
+        run: &Run,
+        committed: &[Committed<'_>],
+        output: &ApplyOutput,
+    ) -> anyhow::Result<()> {
+        self.chain.check_mode(&self.shared)?;
+        // After a crash, the sites of a plain cluster may be only in its log.
+        if self.shared.config.is_accountable && self.store.reader().has_sites() {
+            anyhow::bail!(HAS_SITES);
+        }
+        self.chain.publish(&self.shared);
+        self.feed(run, committed, output);
+        Ok(())
+    }
+
+    /// Follows the installation of a snapshot, before it is visible.
+    pub(super) fn layers_restored(&mut self, reader: &Reader) -> anyhow::Result<()> {
+        self.chain = Chain::load(reader).context("read the hash chain")?;
+        self.chain.check_mode(&self.shared)?;
+        self.chain.publish(&self.shared);
+        self.shared.feed.buffer().skip_to(FeedPosition::of(reader));
+        Ok(())
+    }
+
+    /// Queues what a standby's commands have changed without events, in place of the run's own.
+    pub(super) fn publish_rebase(
+        &mut self,
+        mut output: ApplyOutput,
+    ) -> anyhow::Result<ApplyOutput> {
+        if output.is_rebased {
+            output.revisions.clear();
+            self.purging = true;
+            self.shared.keys.forget();
+            self.publications.push(Publication::Restored(self.store.reader().revision()));
+        }
+        if output.reloads_leases {
+            output.leases.clear();
+            let leases = self.store.reader().leases().context("read the leases")?;
+            self.publications.push(Publication::AllLeases(leases));
+            if let Some(term) = self.leads.filter(|term| self.store.applied().term >= term.0) {
+                self.publications.push(Publication::Promotion(term));
+            }
+        }
+        Ok(output)
+    }
+
+    /// Passes the applied part of a run to the feed.
+    fn feed(&self, run: &Run, committed: &[Committed<'_>], output: &ApplyOutput) {
+        let (Applied { index, term }, revision) = (self.store.applied(), self.store.revision());
+        let applied = committed.iter().zip(run).take_while(|(it, _)| it.index <= index);
+        let id = |entry: &Entry| Envelope::open(&entry.payload).map_or(0, |it| it.sequence);
+        let entries = applied.map(|(it, (_, entry))| (*it, id(entry)));
+        self.shared.feed.record(entries, output, FeedPosition { index, term, revision, mark: 0 });
+    }
+
+    /// Passes the members' committed directories to the host.
+    pub(super) fn learn_directories(&self) -> anyhow::Result<()> {
+        // A liar could record a false directory of an honest member, which would then stop. The
+        // members sign their own directories instead.
+        if self.shared.config.is_accountable {
+            return Ok(());
+        }
+        let agreed = self.store.reader().member_directories().context("read the members")?;
+        if let Err(known) = self.shared.host.learn_directories(agreed.iter().map(directory)) {
+            self.shared.host.end(known.into());
+        }
+        Ok(())
+    }
+}
