@@ -280,3 +280,18 @@ fn stores_run_from_configuration_files_and_join_only_with_a_peer_certificate() {
     assert!(stranger.get("/readyz").starts_with("HTTP/1.1 503"));
     assert_eq!(certified(member_port, "store list").lines().count(), 2);
 }
+
+#[test]
+fn joined_store_sends_its_spans_to_the_collector() {
+    let [member, store, collector] = [(); 3].map(|()| Machine::new());
+    let _member = member.serve("--tikv");
+    let _store = store.serve(&format!(
+        "{} --enable-distributed-tracing --distributed-tracing-sampling-rate=1000000 \
+         --distributed-tracing-address={}",
+        member.join_flag(),
+        collector.endpoint()
+    ));
+    store.ctl("raw put key value");
+    // The collector does not run, so an attempt to export shows in the log.
+    wait_logged(&store.log(), "spans are dropped");
+}
