@@ -48,10 +48,12 @@ impl Batch {
         self.insert(table, (key.as_ref(), None));
     }
 
-    /// Adds all writes of `later`. Copies 256 KiB for each table at most, however large either is.
+    /// Adds all writes of `later`. Copies 512 KiB for each table at most, however large either is.
     pub fn append(&mut self, later: Self) {
         for (table, later) in later.tables {
             let runs = self.tables.entry(table).or_default();
+            // The newest run may have grown by single writes, and a smaller one would bury it.
+            merge_newest(runs);
             runs.extend(later);
             merge_newest(runs);
         }
@@ -169,6 +171,17 @@ mod tests {
         }
         assert!(all.runs().all(|run| run.held_bytes() <= SORTED_RUN_BYTES_MAX));
         assert_eq!((all.writes(T).count(), all.put_bytes()), (10_000, 4_040_000));
+    }
+
+    /// A transaction that alternates deletions of ranges with puts searches every run for each.
+    #[test]
+    fn appends_between_puts_leave_few_runs() {
+        let mut all = Batch::new();
+        for number in 0..1_000 {
+            all.append(one_put(number, 1));
+            all.put(T, number.to_be_bytes(), [0; 50]);
+            assert!(all.runs().count() <= 16, "{number}");
+        }
     }
 
     #[test]
