@@ -187,3 +187,88 @@ fn a_bump_ends_the_tokens_from_after_the_backup() {
     assert!(!holds(cluster.handle(0).reader().auth().revision() + 5));
     assert!(holds(reader.auth().revision()));
 }
+
+fn finalize(cluster: &mut Cluster, leader: usize) {
+    cluster.pass_ms(1_000);
+    let handle = cluster.handle(leader);
+    cluster.wait(handle.raise_level(None, quorate_etcd_kv::COMMAND_VERSION.into())).unwrap();
+}
+
+#[test]
+fn restored_accountable_cluster_keeps_its_revocations_and_certifies_again() {
+    use quorate_accountable::RegistryChange::{CertifyCommits, Register, Revoke};
+
+    let fix_mode = |cluster: &mut Cluster| {
+        cluster.leader();
+        cluster.handle(0).declare_accountant(true).unwrap();
+        finalize(cluster, 0);
+        cluster.propose(0, &Command::Accountable(Register(Vec::new()).encode().into())).unwrap();
+        cluster.handle(0)
+    };
+    let certifies = |cluster: &Cluster| cluster.handle(0).0.certified.is_required();
+    let mut cluster = Cluster::new(1, &ServerConfig { is_accountable: true, ..small() });
+    let old = fix_mode(&mut cluster);
+    old.change_key_registry(&Revoke(vec![7]));
+    old.change_key_registry(&CertifyCommits);
+    cluster.run_until(certifies);
+    // No accountant runs here, so the member would serve only the state before the switch.
+    let state = quorate_etcd_kv::Reader::clone(&old.0.state.reader.load());
+    let disk = MemoryVfs::new();
+    let path = Path::new("backup");
+    quorate_etcd_disk::backup::Export::new(state, old.provenance()).save(&disk, path).unwrap();
+    restored(&disk, &old.0.config, &Database::open(&disk, path).unwrap(), 0).unwrap();
+    cluster.put_back(0, disk);
+
+    let new = fix_mode(&mut cluster);
+    assert_eq!(new.key_registry().unwrap().revocations, [[7]]);
+    assert!(!certifies(&cluster));
+    new.resume_certified_commits();
+    cluster.run_until(certifies);
+}
+
+#[test]
+fn forced_cluster_carries_each_kind_of_row_as_declared() {
+    use quorate_etcd_kv::{REPLICATED, auth::AuthChange};
+    use quorate_etcd_proto::{authpb::User, etcdserverpb::LeaseGrantRequest};
+
+    let mut cluster = Cluster::new(3, &small());
+    let leader = cluster.leader();
+    for other in [1, 2].map(|offset| cluster.handle((leader + offset) % 3)) {
+        cluster.handle(leader).admits(other.membership().me, other.peer_info());
+    }
+    finalize(&mut cluster, leader);
+    let action = AlarmAction::Activate.into();
+    for command in [
+        Command::LeaseGrant(LeaseGrantRequest { id: 7, ttl: 600 }),
+        Command::Put(PutRequest { key: "k".into(), lease: 7, ..PutRequest::default() }),
+        AuthChange::RoleAdd("role".into()).into(),
+        AuthChange::UserAdd(User { name: "user".into(), ..User::default() }).into(),
+        Command::Alarm(AlarmRequest { action, member_id: 0, alarm: AlarmType::Corrupt.into() }),
+    ] {
+        cluster.propose(leader, &command).unwrap();
+    }
+    let survivor = cluster.handle(leader);
+    let before = survivor.reader();
+    let config =
+        ServerConfig { forces_new_cluster: true, ..ServerConfig::clone(&survivor.0.config) };
+    let now = Arc::default();
+    let mut forced = try_start(Arc::new(cluster.copy_disk(leader)), &now, config).unwrap();
+    let handle = forced.handle.clone();
+    while !handle.serves() {
+        let now_ns = now.fetch_add(1_000_000, std::sync::atomic::Ordering::SeqCst);
+        assert!(now_ns < 10_000_000_000, "the forced member does not serve");
+        forced.turn().unwrap();
+        forced.apply.round().unwrap();
+    }
+    assert_eq!(handle.members().len(), 1);
+    let after = handle.reader();
+    let unchecked = quorate_engine::assert_carried(
+        REPLICATED,
+        |it| it.recovery,
+        &**before.view(),
+        &**after.view(),
+    );
+    let of_features =
+        ["STORES_ROW", "STANDBY_ROW", "CHAIN_ROW", "REGISTRY_ROW", "INHERITED_ROWS", "SITE_ROWS"];
+    assert_eq!(unchecked.unwrap(), of_features);
+}

@@ -24,13 +24,13 @@ fn snapshot(client: &Client, timestamp: Option<u64>) -> Vec<(Bytes, Bytes)> {
     client.runtime.block_on(read).unwrap()
 }
 
-fn shown(time_ms: u64) -> String {
+pub(super) fn shown(time_ms: u64) -> String {
     let time = OffsetDateTime::from_unix_timestamp_nanos(i128::from(time_ms) * 1_000_000);
     time.unwrap().format(&Rfc3339).unwrap()
 }
 
 /// The end of the first restorable range of etcd's keys, or of the regions, in Unix milliseconds.
-fn archived_until(home: &Path, part: &str) -> Option<u64> {
+pub(super) fn archived_until(home: &Path, part: &str) -> Option<u64> {
     let listing = super::json(&run(home, "archive list archive -w json").ok()?);
     let end = listing["histories"][0][part][0]["toTime"].as_str()?;
     u64::try_from(OffsetDateTime::parse(end, &Rfc3339).ok()?.unix_timestamp_nanos() / 1_000_000)

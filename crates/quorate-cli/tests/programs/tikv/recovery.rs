@@ -76,3 +76,43 @@ fn member_that_is_forced_without_its_store_begins_empty_once() {
         stop(forced);
     }
 }
+
+#[test]
+fn forced_member_skips_the_store_ids_that_only_its_regions_know() {
+    let members = Members::new(1);
+    let dir = members.home.path().join("m0");
+    let old = members.home.path().join("old");
+    let join = |name: &str| {
+        let port = crate::process::free_ports();
+        let line = format!(
+            "server --name={name} --data-dir={0}/{name} --log-outputs={0}/{name}.log \
+             --listen-client-urls={1} --advertise-client-urls={1} --listen-peer-urls={2} \
+             --initial-advertise-peer-urls={2} --tikv-join=http://127.0.0.1:{3}",
+            members.home.path().display(),
+            format_args!("http://127.0.0.1:{port}"),
+            format_args!("http://127.0.0.1:{}", port + 1),
+            members.ports[0] + 1,
+        );
+        Program::start(&line.split_whitespace().collect::<Vec<_>>())
+    };
+    let first = members.start(0, "--tikv");
+    members.ctl("raw put kept value");
+    stop(first);
+    assert!(
+        std::process::Command::new("cp").arg("-R").args([&dir, &old]).status().unwrap().success()
+    );
+    let both = [members.start(0, "--tikv"), join("lost")];
+    members.ctl("region move 1 1 2");
+    both.into_iter().for_each(stop);
+
+    // etcd's state is from before the join, as on a member that lagged.
+    let old_store = old.join("member/quorate/store");
+    fs::remove_dir_all(&old_store).unwrap();
+    fs::rename(members.store_dir(0), old_store).unwrap();
+    fs::remove_dir_all(&dir).unwrap();
+    fs::rename(old, dir).unwrap();
+    let _forced = members.start(0, "--tikv --force-new-cluster");
+    members.ctl("store recover --yes");
+    let _new = join("new");
+    wait_until("the new store has id 3", || members.ctl("store list").contains("\n3, "));
+}
