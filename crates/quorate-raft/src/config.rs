@@ -77,16 +77,8 @@ impl Default for Config {
 
 impl Config {
     /// Whether this mutant is enabled.
-    #[cfg(feature = "mutants")]
     pub(crate) fn has(&self, mutant: crate::Mutant) -> bool {
-        self.mutant == Some(mutant)
-    }
-
-    /// Always `false` without the feature `mutants`.
-    #[cfg(not(feature = "mutants"))]
-    #[allow(clippy::unused_self, reason = "the same call as in a build with mutants")]
-    pub(crate) const fn has(&self, _: crate::Mutant) -> bool {
-        false
+        quorate_probe::injected!(gated self.mutant, mutant)
     }
 
     /// The first invalid setting, if any.

@@ -1,4 +1,4 @@
-//! Injected bugs. They exist only in this crate's tests.
+//! Injected bugs. Only this crate's tests switch them on.
 
 /// A check that a test switches off.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -15,18 +15,11 @@ pub(crate) enum ClientBug {
     SmallFirstQuorum,
 }
 
-#[cfg(test)]
 thread_local! {
     pub(crate) static INJECTED: std::cell::Cell<Option<ClientBug>> =
         const { std::cell::Cell::new(None) };
 }
 
-#[cfg(test)]
 pub(crate) fn has(bug: ClientBug) -> bool {
-    INJECTED.get() == Some(bug)
-}
-
-#[cfg(not(test))]
-pub(crate) fn has(_: ClientBug) -> bool {
-    false
+    quorate_probe::injected!(INJECTED.get() == Some(bug))
 }

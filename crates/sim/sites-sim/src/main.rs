@@ -117,6 +117,10 @@ fn explore(more: u32) -> Result<(), String> {
         let scope = explorer::Scope { requests: scope.requests.saturating_add(more), ..scope };
         println!("{scope:?}: {} states", explorer::explore(scope, None)?);
     }
+    if !quorate_probe::IS_ENABLED {
+        println!("the injected bugs are tried only with --features mutants");
+        return Ok(());
+    }
     for bug in explorer::BUGS {
         let found = explorer::detect(bug).ok_or_else(|| format!("{bug:?} is not detected"))?;
         println!("{bug:?}: {found}");

@@ -39,6 +39,9 @@ impl Plan {
     pub(crate) fn parse(words: &[impl AsRef<str>]) -> Result<Self, String> {
         let arguments = Arguments::parse(words, &Self::options(&["seed", "mutant"]))?;
         let bug = arguments.choice("mutant", &BUGS)?;
+        if bug.is_some() && !quorate_probe::IS_ENABLED {
+            return Err("--mutant needs a build with --features mutants".to_owned());
+        }
         Self::new(arguments.number_or("seed", 0)?, bug).resized(&arguments)
     }
 }

@@ -31,7 +31,7 @@ pub(crate) fn has_keys(view: &dyn SiteView, span: &SiteSpan) -> bool {
 
 /// Whether a part of `span` is kept.
 pub(crate) fn meets(view: &dyn SiteView, span: &SiteSpan) -> bool {
-    all(view).iter().any(|kept| kept.span.meets(span)) && !view.makes(SiteBug::OverwritesKeptKeys)
+    all(view).iter().any(|kept| kept.span.meets(span)) && !SiteBug::OverwritesKeptKeys.is_in(view)
 }
 
 fn keep(space: &mut dyn SiteSpace, kept: &KeptSpan) {

@@ -87,8 +87,8 @@ fn locate_at_site(
         return Err(SiteRefusal::CrossesOwners);
     }
     for held in &found {
-        if (held.load_from.is_some() && !view.makes(SiteBug::ServesBeforeLoad))
-            || (held.released_at.is_some() && !view.makes(SiteBug::WritesAfterRelease))
+        if (held.load_from.is_some() && !SiteBug::ServesBeforeLoad.is_in(view))
+            || (held.released_at.is_some() && !SiteBug::WritesAfterRelease.is_in(view))
         {
             return Err(SiteRefusal::Moving);
         }
@@ -96,7 +96,7 @@ fn locate_at_site(
             return Ok(KeyHome::Cache((*held).clone()));
         }
         let margin_ms =
-            if view.makes(SiteBug::NoDriftMargin) { 0 } else { term::margin_ms(held.term_ms) };
+            if SiteBug::NoDriftMargin.is_in(view) { 0 } else { term::margin_ms(held.term_ms) };
         if now_ms
             .is_some_and(|now| !term::is_running(held.term_ms, margin_ms, link.renewed_ms, now))
         {
@@ -121,7 +121,7 @@ pub fn check_write(
     let parts = || if !grows && view.has_recovery_rules() { 2 } else { 1 };
     match locate(view, spans, None)? {
         KeyHome::Parent => Ok(()),
-        KeyHome::Granted { .. } if view.makes(SiteBug::ParentWritesGranted) => Ok(()),
+        KeyHome::Granted { .. } if SiteBug::ParentWritesGranted.is_in(view) => Ok(()),
         KeyHome::Granted { is_one_owner: false, .. } => Err(SiteRefusal::CrossesOwners),
         KeyHome::Granted { .. } | KeyHome::Cache(_) => Err(SiteRefusal::NotOwner),
         KeyHome::Site(_) => match site::link(view) {

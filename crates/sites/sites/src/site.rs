@@ -135,7 +135,7 @@ pub fn withhold_overwrites(view: &dyn SiteView, reply: &mut SyncReply) -> Option
 pub(crate) fn absorb(space: &mut dyn SiteSpace, absorption: &Absorption) -> Result<(), String> {
     let Absorption { round, sent_ms, renews, reply } = absorption;
     let mut link = link(space).ok_or("this cluster is no site")?;
-    if link.round != *round && !space.makes(SiteBug::TakesOldReply) {
+    if link.round != *round && !SiteBug::TakesOldReply.is_in(space) {
         return Err("the reply was overtaken".to_owned());
     }
     let keeps_keys = space.has_recovery_rules();

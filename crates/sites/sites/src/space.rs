@@ -94,6 +94,13 @@ pub enum SiteBug {
     MissesRollback,
 }
 
+impl SiteBug {
+    /// Whether `view` has this bug, in a build that has the bugs.
+    pub(crate) fn is_in(self, view: &dyn SiteView) -> bool {
+        quorate_probe::injected!(view.makes(self))
+    }
+}
+
 /// A row's key: its kind, then the parts.
 pub(crate) fn row_key(kind: u8, parts: &[&[u8]]) -> Vec<u8> {
     let mut key = vec![kind];

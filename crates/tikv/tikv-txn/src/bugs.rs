@@ -79,6 +79,6 @@ impl Injection {
 
     /// Whether this mistake is to be made.
     pub fn makes(self, bug: TxnBug) -> bool {
-        cfg!(any(test, feature = "mutants")) && self.bug == Some(bug)
+        quorate_probe::injected!(self.bug == Some(bug))
     }
 }

@@ -16,3 +16,10 @@ pub enum AccountBug {
     /// It promises that a snapshot continues its earlier log.
     ForgetsSnapshot,
 }
+
+impl AccountBug {
+    /// Whether this is the chosen bug, in a build that has the bugs.
+    pub(crate) fn is(self, chosen: Option<Self>) -> bool {
+        quorate_probe::injected!(chosen == Some(self))
+    }
+}

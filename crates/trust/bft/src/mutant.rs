@@ -45,6 +45,6 @@ impl Mutant {
 
     /// Whether this is the chosen bug, in a build that has the bugs.
     pub(crate) fn is(self, chosen: Option<Self>) -> bool {
-        cfg!(feature = "mutants") && chosen == Some(self)
+        quorate_probe::injected!(chosen == Some(self))
     }
 }

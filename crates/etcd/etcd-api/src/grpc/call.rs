@@ -6,6 +6,7 @@ use http::{Request, Response};
 use prost::Message;
 use quorate_etcd_kv::auth::AuthChange;
 use quorate_etcd_proto::etcdserverpb as pb;
+use quorate_probe::injected;
 use quorate_rpc::{
     CallFuture, ReplyBody, RequestBody,
     admission::Permit,
@@ -373,7 +374,7 @@ impl EtcdCall<'_, '_> {
         if let Some(timed) = timed {
             sampled::describe(timed, &message);
         }
-        has_waited &= !front.backend.makes(HandlerBug::CheckedAtHeadersOnly);
+        has_waited &= !injected!(front.backend.makes(HandlerBug::CheckedAtHeadersOnly));
         if has_waited && front.backend.reader().auth().is_enabled() {
             Box::pin(front.enter_again(method)).await?;
         }

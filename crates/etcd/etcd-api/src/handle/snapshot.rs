@@ -19,6 +19,7 @@ use std::{
 
 use bytes::{Bytes, BytesMut};
 use quorate_etcd_proto::etcdserverpb::{SnapshotRequest, SnapshotResponse};
+use quorate_probe::injected;
 use quorate_rpc::admission::Permit;
 use sha2::{Digest, Sha256};
 use tokio_stream::Stream;
@@ -47,7 +48,7 @@ pub async fn snapshot(
     _: SnapshotRequest,
 ) -> Result<StallGuard<SnapshotPieces>, ServerError> {
     let open = front.admission.snapshots.acquire(front.client, 1)?.await;
-    if !front.backend.makes(HandlerBug::BackupUnconfirmed) {
+    if !injected!(front.backend.makes(HandlerBug::BackupUnconfirmed)) {
         front.backend.read_barrier().await?;
     }
     let file_bytes = front.backend.status().view_bytes;

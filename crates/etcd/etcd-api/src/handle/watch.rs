@@ -27,6 +27,7 @@ use quorate_etcd_proto::etcdserverpb::{
     WatchCreateRequest, WatchRequest, WatchResponse, watch_request::RequestUnion,
 };
 use quorate_etcd_proto::mvccpb::Event;
+use quorate_probe::injected;
 use quorate_rpc::admission::{Charge, MemoryAccount, SHARED_BYTES_MIN, yield_to_io};
 use tokio::time::Sleep;
 use tokio_stream::Stream;
@@ -273,11 +274,12 @@ where
         let Some(stream) = &mut self.stream else { return Ok(()) };
         let watches = self.front.backend.watches();
         let backend = &self.front.backend;
-        let early = backend.makes(HandlerBug::WatchViewBeforePull).then(|| backend.reader());
+        let early =
+            injected!(backend.makes(HandlerBug::WatchViewBeforePull)).then(|| backend.reader());
         watches.with_hub(|hub| stream.pull(hub));
         let reader = early.unwrap_or_else(|| backend.reader());
-        let is_checked =
-            reader.auth().is_enabled() && !backend.makes(HandlerBug::WatchOutlivesPermission);
+        let is_checked = reader.auth().is_enabled()
+            && !injected!(backend.makes(HandlerBug::WatchOutlivesPermission));
         if is_checked && self.permitted_at != reader.auth().revision() {
             still_permitted(&self.front, &reader, stream)
                 .map_err(|_| ServerError::PermissionsChanged)?;

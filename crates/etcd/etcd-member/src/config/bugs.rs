@@ -62,17 +62,9 @@ pub enum Bug {
 }
 
 impl ServerConfig {
-    /// Whether this bug is injected: never without the feature `mutants`.
-    #[cfg(not(feature = "mutants"))]
-    #[allow(clippy::unused_self, reason = "the same call as in a build that makes mistakes")]
-    pub const fn makes(&self, _: Bug) -> bool {
-        false
-    }
-
     /// Whether this bug is injected.
-    #[cfg(feature = "mutants")]
     pub fn makes(&self, bug: Bug) -> bool {
-        self.breaks.bug == Some(bug)
+        quorate_probe::injected!(gated self.breaks.bug, bug)
     }
 
     /// The switch of the Raft core that is on.

@@ -31,16 +31,8 @@ pub struct HostConfig {
 }
 
 impl HostConfig {
-    /// Whether this injected bug is switched on: never in this build.
-    #[cfg(not(feature = "mutants"))]
-    #[allow(clippy::unused_self, reason = "the same call as in a build with injected bugs")]
-    pub(crate) const fn makes(&self, _: Bug) -> bool {
-        false
-    }
-
     /// Whether this injected bug is switched on.
-    #[cfg(feature = "mutants")]
     pub(crate) fn makes(&self, bug: Bug) -> bool {
-        self.breaks.bug == Some(bug)
+        quorate_probe::injected!(gated self.breaks.bug, bug)
     }
 }

@@ -41,7 +41,7 @@ pub(crate) fn grant(
             return Err(format!("{prefix} overlaps {other}, which site {} owns", old.site));
         }
         Some(old) if old.site == *site && old.term_ms == *term_ms && !old.is_releasing => {}
-        Some(old) if space.makes(SiteBug::GrantsOverOwner) => {
+        Some(old) if SiteBug::GrantsOverOwner.is_in(space) => {
             end(space, &old.prefix, true, now_ms);
             issue(space, order, now_ms);
         }
@@ -91,7 +91,7 @@ pub(crate) fn lapse(space: &mut dyn SiteSpace, lapsed: &LapsedGrants, now_ms: u6
 pub(super) fn expired(view: &dyn SiteView, now_ms: u64) -> Vec<PrefixGrant> {
     let mut grants: Vec<PrefixGrant> = load_all(view, &[GRANT]);
     grants.retain(|grant| {
-        let owner = site(view, &grant.site).filter(|_| !view.makes(SiteBug::IgnoresRenewals));
+        let owner = site(view, &grant.site).filter(|_| !SiteBug::IgnoresRenewals.is_in(view));
         let since_ms = owner.map_or(0, |site| site.renewed_ms).max(grant.granted_ms);
         grant.term_ms > 0 && now_ms.saturating_sub(since_ms) >= grant.term_ms
     });

@@ -29,7 +29,7 @@ pub(crate) fn take(space: &mut dyn SiteSpace, request: &SyncRequest, now_ms: u64
     let mut left = (request.backlog_writes, request.backlog_bytes);
     for batch in &request.batches {
         let is_next = site.delivered.behind(&batch.writes) == batch.mark
-            || space.makes(SiteBug::AppliesDuplicates);
+            || SiteBug::AppliesDuplicates.is_in(space);
         let is_taken = is_next && take_batch(space, &mut site, batch, request.may_exceed_quota);
         if !is_taken && batch.mark.seq > site.delivered.seq {
             left.0 = left.0.saturating_add(batch.writes.len() as u64);
@@ -71,7 +71,7 @@ fn take_batch(
         grant.is_some_and(|grant| grant.site == site.name && grant.epoch == write.epoch)
     };
     let (live, ended): (Vec<_>, Vec<_>) = batch.writes.iter().cloned().partition(|write| {
-        (!is_orphan && is_granted(write)) || space.makes(SiteBug::AppliesOldEpoch)
+        (!is_orphan && is_granted(write)) || SiteBug::AppliesOldEpoch.is_in(space)
     });
     let keys: BTreeSet<_> = batch.writes.iter().map(|write| &write.key).collect();
     let is_well_formed = keys.len() == batch.writes.len() && !keys.contains(&Bytes::new());
@@ -81,7 +81,7 @@ fn take_batch(
         return false;
     }
     feeds::write(space, live);
-    if !space.makes(SiteBug::DropsStranded) {
+    if !SiteBug::DropsStranded.is_in(space) {
         for write in ended {
             // A key that the site sets aside may have come in its backlog already.
             let is_set_aside = write.epoch == 0 && space.has_recovery_rules();
@@ -101,7 +101,7 @@ fn take_holding(space: &mut dyn SiteSpace, site: &SiteRecord, held: &PrefixHoldi
     if grant.epoch != held.id || grant.site != site.name {
         return;
     }
-    let has_all = |seq| site.delivered.seq >= seq || space.makes(SiteBug::ReleaseBeforeDelivery);
+    let has_all = |seq| site.delivered.seq >= seq || SiteBug::ReleaseBeforeDelivery.is_in(space);
     if grant.is_releasing && held.released_at.is_some_and(has_all) {
         grants::end(space, &grant.prefix, true, now_ms);
     } else if held.load_from.is_none() && !grant.is_loaded {
@@ -114,7 +114,7 @@ fn take_holding(space: &mut dyn SiteSpace, site: &SiteRecord, held: &PrefixHoldi
 /// its directory. The request must then not be committed, which would hide that. `view` shows all
 /// that was committed before the request arrived.
 pub fn answer_if_rolled_back(view: &dyn SiteView, request: &SyncRequest) -> Option<SyncReply> {
-    let site = site(view, &request.site).filter(|_| !view.makes(SiteBug::MissesRollback))?;
+    let site = site(view, &request.site).filter(|_| !SiteBug::MissesRollback.is_in(view))?;
     let told = request.followed.filter(|mark| mark.nonce == site.nonce);
     // A site is given nothing before it is bound.
     let was_bound = request.nonce == site.nonce && !request.holdings.is_empty();

@@ -114,7 +114,7 @@ impl Default for StoreConfig {
 impl StoreConfig {
     /// Whether `bug` is switched on.
     pub(crate) fn has(&self, bug: StoreBug) -> bool {
-        cfg!(feature = "mutants") && self.bug == Some(bug)
+        quorate_probe::injected!(self.bug == Some(bug))
     }
 }
 

@@ -161,7 +161,7 @@ impl Accountant {
             return;
         }
         let voters = cluster.voters();
-        let majority = voters.len() / 2 + usize::from(self.bug != Some(AccountBug::CountsMinority));
+        let majority = voters.len() / 2 + usize::from(!AccountBug::CountsMinority.is(self.bug));
         let quorum = self.open.iter().rev().find_map(|batch| {
             let mut names = BTreeSet::new();
             let statement = |voter| {

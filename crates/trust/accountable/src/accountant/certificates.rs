@@ -31,7 +31,7 @@ impl Accountant {
 
     /// Announces a snapshot. The records must be durable before the snapshot is.
     pub fn await_snapshot(&mut self, out: &mut AccountantEffects) {
-        if self.bug != Some(AccountBug::ForgetsSnapshot) {
+        if !AccountBug::ForgetsSnapshot.is(self.bug) {
             let end = self.window.head.last.index.max(self.last_signed().index);
             self.update_continuity(out, |continuity, _| continuity.await_snapshot(end));
         }
@@ -53,7 +53,7 @@ impl Accountant {
     }
 
     pub(super) fn review_chain(&mut self, has_restarted: bool, out: &mut AccountantEffects) {
-        if self.bug == Some(AccountBug::SignsReplacedLog) {
+        if AccountBug::SignsReplacedLog.is(self.bug) {
             return;
         }
         let signed = self.guard.attestation.and_then(|it| it.attests());
@@ -87,7 +87,7 @@ impl Accountant {
     /// Whether a matching attestation counts towards a certificate of a commit.
     pub(super) fn binds_its_signer(&self, body: &StatementBody) -> bool {
         let Some(continuity) = self.continuity else { return true };
-        let is_exempt = body.by == self.me || self.bug == Some(AccountBug::CountsAnyPromise);
+        let is_exempt = body.by == self.me || AccountBug::CountsAnyPromise.is(self.bug);
         body.claim.since().is_some_and(|since| since <= continuity.floor || is_exempt)
     }
 
@@ -114,7 +114,7 @@ impl Accountant {
         let head = self.window.head;
         let is_checked = self.certifies()
             && self.window.steady_term == Some(head.last.term)
-            && self.bug != Some(AccountBug::SkipsElection);
+            && !AccountBug::SkipsElection.is(self.bug);
         // A sole voter asks for no votes.
         if !is_checked || voters.iter().eq([&leader]) {
             return true;

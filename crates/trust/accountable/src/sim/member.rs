@@ -242,7 +242,7 @@ impl Member {
         let _ = self.accountant.acknowledge(&view, &mut self.effects);
         let _ = self.accountant.sign_next_batch(&view, &mut self.effects);
         self.carry_out();
-        let serves_all = self.setup.bug == Some(AccountBug::ServesUncertified);
+        let serves_all = AccountBug::ServesUncertified.is(self.setup.bug);
         let end = if serves_all { u64::MAX } else { self.accountant.attested_index() };
         self.served.extend(self.unserved.extract_if(.., |(index, _)| *index <= end));
     }

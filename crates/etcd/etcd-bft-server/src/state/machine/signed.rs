@@ -141,7 +141,7 @@ impl Machine {
 
     /// Whether this bug is injected, in a build that has the bugs.
     pub(crate) fn has(&self, bug: SignedBug) -> bool {
-        cfg!(feature = "mutants") && self.verification.bug == Some(bug)
+        quorate_probe::injected!(self.verification.bug == Some(bug))
     }
 
     pub(super) fn begin_signed(&mut self) {
