@@ -297,6 +297,10 @@ impl Lsm {
     }
 
     fn push(&mut self, layer: Layer) {
+        debug_assert!(
+            layer.ingested.values().all(|run| crate::segment::is_sorted(run)),
+            "ingested files overlap"
+        );
         let older = self.content.layers.iter().cloned();
         self.content.layers = [Arc::new(layer)].into_iter().chain(older).collect();
     }
@@ -324,6 +328,7 @@ impl Lsm {
     fn freeze(&mut self) -> Result<(), Error> {
         self.finish_flush()?;
         if !self.content.memtable.is_empty() || self.replacements() > 0 || self.parts.last_frozen {
+            debug_assert_eq!(self.frozen, 0, "two flushes are under way");
             let empty = Memtable::new(self.memtable_bytes);
             let memtable = std::mem::replace(&mut self.content.memtable, empty);
             self.push(Layer { memtable, clear: Ranges::new(), ingested: BTreeMap::new() });

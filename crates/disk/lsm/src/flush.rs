@@ -97,6 +97,7 @@ pub(crate) fn install(
     run: Run,
     may_sink: impl Fn(&Segment) -> bool,
 ) {
+    debug_assert!(tree.runs.keys().all(|older| place < *older), "a flush is not the newest run");
     let bottom = RunPosition::level(BOTTOM);
     for layer in layers.iter().rev() {
         for new in &run {
@@ -106,6 +107,10 @@ pub(crate) fn install(
         }
         for keys in layer.cleared(table) {
             tree.cut(keys.span(), |_, _| true);
+            debug_assert!(
+                tree.runs.values().all(|run| overlapping(run, keys.span()).is_empty()),
+                "a cleared range keeps a segment"
+            );
         }
         tree.add(bottom, layer.ingested.get(&table).cloned().unwrap_or_default());
     }

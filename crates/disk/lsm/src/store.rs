@@ -171,6 +171,8 @@ impl Store {
     /// Hands over layers for [`Self::flush`]. Those before must be flushed.
     pub(crate) fn freeze(&self, layers: Layers, ends_with_part: bool) {
         let mut frozen = lock(&self.frozen);
+        debug_assert!(frozen.is_none(), "layers that were never flushed are replaced");
+        debug_assert!(!layers.is_empty(), "a flush has no layer");
         lock(&self.published).is_flushing = true;
         *frozen = Some((layers, ends_with_part));
     }
@@ -237,6 +239,7 @@ impl Store {
         if !trees.values().flat_map(|tree| tree.runs.values()).all(|run| segment::is_sorted(run)) {
             return Err(self.directory.refuse("an edit would make segments of a run overlap"));
         }
+        trees.values().for_each(Tree::assert_invariants);
         if manifest.is_deferred {
             manifest.durable.get_or_insert_with(|| old.trees.clone());
             self.publish(trees);
@@ -251,6 +254,10 @@ impl Store {
         let durable = manifest.durable.take();
         for (number, file) in tree::files(durable.as_ref().unwrap_or(&old.trees)) {
             if !listed.contains_key(&number) {
+                debug_assert!(
+                    file.is_listed.load(Relaxed),
+                    "durable file {number} was unprotected"
+                );
                 self.directory.retain(number, file.size_bytes);
                 file.is_listed.store(false, Relaxed);
             }

@@ -158,6 +158,18 @@ impl Tree {
         })
     }
 
+    /// Asserts the shape that reads and compactions rely on.
+    pub(crate) fn assert_invariants(&self) {
+        for (place, run) in &self.runs {
+            debug_assert!(!run.is_empty(), "the run at {place:?} is empty");
+            debug_assert!(place.level <= QUARANTINE, "{place:?} is below the quarantine");
+            debug_assert!(
+                matches!(place.level, 0 | QUARANTINE) || place.number.0 == 0,
+                "{place:?} is a second run of its level"
+            );
+        }
+    }
+
     pub(crate) fn has_quarantine(&self) -> bool {
         self.runs_in(QUARANTINE).next().is_some()
     }

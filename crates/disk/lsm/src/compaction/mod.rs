@@ -32,6 +32,12 @@ impl Step {
         directory: &Arc<Directory>,
         purpose: Purpose,
     ) -> Result<Run, Error> {
+        // Of two entries for a key, the merge keeps that of the earlier input.
+        debug_assert!(self.inputs.is_sorted_by_key(|it| it.place), "inputs are not newest first");
+        debug_assert!(
+            self.inputs.iter().all(|it| it.place.level <= self.output.level),
+            "a step moves old data above newer data"
+        );
         if self.is_move {
             let mut moved: Run = self.inputs.iter().flat_map(|it| it.segments.clone()).collect();
             moved.sort_by(|one, other| one.start.cmp(&other.start));
@@ -52,6 +58,11 @@ impl Step {
     /// Puts `output` in the place of the inputs. Since the step was planned, flushes may have added
     /// runs to `tree`, and the ranges `cleared` may have been replaced by other files.
     pub(crate) fn install(&self, tree: &mut Tree, mut output: Run, cleared: &[SpanBuf]) {
+        // The claim keeps other steps out of these keys only.
+        debug_assert!(
+            output.iter().all(|it| it.span().intersect(self.keys()) == it.span()),
+            "a step writes outside its claim"
+        );
         for input in &self.inputs {
             let files: BTreeSet<_> = input.segments.iter().map(|it| it.file.number).collect();
             tree.cut(input.keys.span(), |place, segment| {

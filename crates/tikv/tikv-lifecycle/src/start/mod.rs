@@ -76,7 +76,51 @@ pub enum StartRefusal {
 
 impl MemberStart<'_> {
     /// The next step. `need` gives the running stores' verdict on a store.
-    pub fn next(&self, mut need: impl FnMut(u32) -> StoreNeed) -> Result<StartStep, StartRefusal> {
+    pub fn next(&self, need: impl FnMut(u32) -> StoreNeed) -> Result<StartStep, StartRefusal> {
+        let step = self.decide(need)?;
+        debug_assert!(self.allows(&step), "{step:?} breaks the life cycle of {self:?}");
+        Ok(step)
+    }
+
+    /// The invariants of the life cycle, which hold whatever the running stores say.
+    fn allows(&self, step: &StartStep) -> bool {
+        let Some(table) = self.table else {
+            return *step == StartStep::Found && self.found.is_none();
+        };
+        let here = self.found.map(|found| found.claim.store);
+        let is_old_copy = self.found.is_some_and(|found| found.is_old_copy(table));
+        let is_own = |store, is_created| {
+            table
+                .store(store)
+                .is_some_and(|row| row.member == self.member && row.is_created == is_created)
+        };
+        match step {
+            StartStep::Found => false,
+            // A store that may have voted never begins empty again, or from older files.
+            StartStep::Create(claim) => is_own(claim.store, false),
+            StartStep::Open(claim) => {
+                here == Some(claim.store)
+                    && is_own(claim.store, true)
+                    && (!is_old_copy || self.counted.is_some())
+            }
+            StartStep::Count(number) => here.is_some_and(|it| *number > table.last_start(it)),
+            // The current files of the member's own store stay in place, and in the table.
+            StartStep::SetAside(store) => {
+                here == Some(*store) && (is_old_copy || !is_own(*store, true))
+            }
+            StartStep::Propose(StoreChange::Lost(store)) => {
+                here != Some(*store) && is_own(*store, true) && table.has_data_beside(*store)
+            }
+            StartStep::Propose(StoreChange::Adopt(adoption)) => {
+                here == Some(adoption.store)
+                    && self.level >= FEATURE_LEVEL_RECOVERY
+                    && !self.members.contains(&adoption.from)
+            }
+            StartStep::Propose(_) | StartStep::Wait | StartStep::Hold(_) => true,
+        }
+    }
+
+    fn decide(&self, mut need: impl FnMut(u32) -> StoreNeed) -> Result<StartStep, StartRefusal> {
         let Some(found) = self.found else {
             return Ok(self.table.map_or(StartStep::Found, |it| self.without_store(it, need)));
         };

@@ -161,6 +161,21 @@ impl RegionStore {
             self.forget(source);
         }
         let Some(mut replica) = self.replicas.remove(region) else { return Ok(()) };
+        debug_assert!(
+            applied.index == replica.applied.index.next(),
+            "region {region} skips an entry"
+        );
+        debug_assert!(
+            state.descriptor.epoch >= replica.descriptor.epoch,
+            "region {region}'s epoch falls"
+        );
+        // Requests are checked against the version alone.
+        debug_assert!(
+            state.descriptor.epoch.version > replica.descriptor.epoch.version
+                || (state.descriptor.start == replica.descriptor.start
+                    && state.descriptor.end == replica.descriptor.end),
+            "region {region} changes its range within a version"
+        );
         let (children, orphaned) = self.children_of(&replica, born, &mut batch)?;
         let record = ReplicaRecord { replica: replica.id, state, installed: replica.installed };
         records::put_replica(&mut batch, &record, applied);

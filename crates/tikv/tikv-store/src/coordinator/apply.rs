@@ -318,6 +318,7 @@ impl RegionStore {
     /// The engine's last commit has the region up to `applied`.
     pub(crate) fn note_applied(&mut self, region: RegionId, applied: EntryId) {
         let Some(replica) = self.replicas.get_mut(region) else { return };
+        debug_assert!(replica.applied.index <= applied.index, "region {region} applies backwards");
         replica.applied = applied;
         // A new leader may be settled now, or a follower's read may have its index.
         self.requests.retry(region);

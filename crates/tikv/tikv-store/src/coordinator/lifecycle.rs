@@ -13,7 +13,7 @@ use quorate_tikv_region::{MergeState, RegionDescriptor, RegionId, ReplicaId};
 
 use super::{Phase, RegionReplica, RegionStore, nanos, push_bounded};
 use crate::{
-    StoreError,
+    StoreBug, StoreError,
     disk::{
         LogWrite, ranges_of,
         records::{self, Tombstone},
@@ -117,6 +117,11 @@ impl RegionStore {
             Phase::Running => return Ok(()),
             Phase::Dormant(start) => *start,
             Phase::Unborn { .. } => {
+                debug_assert!(
+                    replica.recorded_at <= self.engine.durable
+                        || self.config.has(StoreBug::ChildStartsEarly),
+                    "region {region} votes before its record is durable"
+                );
                 let (start, begin) = group_start(replica, GroupLog::default())?;
                 if let Some(begin) = begin {
                     self.log.stage(begin);
@@ -125,6 +130,7 @@ impl RegionStore {
             }
         };
         let id = replica.id;
+        debug_assert_eq!(id.store(), self.id, "region {region} starts another store's replica");
         let waited_ns = if campaigns { 2 * nanos(self.config.election_timeout) } else { 0 };
         let since = Mono(self.now.0.saturating_sub(waited_ns));
         let added = self.node.add_member(start, id.member(), since, self.seed);

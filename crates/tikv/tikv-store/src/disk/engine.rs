@@ -135,6 +135,7 @@ impl SharedEngine {
             && self.lsm.end_flush()?
             && let Some((commits, mut applied)) = self.flushing.take()
         {
+            debug_assert!(commits <= self.commits, "a flush covers commits that were never made");
             self.durable = self.durable.max(commits);
             self.checkpoints.append(&mut applied);
         }

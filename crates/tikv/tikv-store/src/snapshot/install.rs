@@ -115,6 +115,8 @@ impl RegionStore {
         }
         let mut new = RegionReplica::new(record, applied, Phase::Unborn { campaigns: false });
         if let Some(old) = self.replicas.remove(region) {
+            debug_assert_eq!(old.id, new.id, "a snapshot inherits another replica's votes");
+            debug_assert!(old.applied.index < applied.index, "a snapshot undoes applied entries");
             (new.phase, new.term, new.leader, new.removal) =
                 (old.phase, old.term, old.leader, old.removal);
         }
