@@ -8,10 +8,12 @@ use std::{
 };
 
 use bytes::Bytes;
+use quorate_random::SplitMix64;
 use quorate_sites::{
-    Absorption, GrantOrder, KeyHome, KeyWrite, LINK_BATCH_BYTES, PrefixOrder, RowVisitor, SiteBug,
-    SiteChange, SiteCommand, SiteEnrolment, SiteOutcome, SiteRefusal, SiteSpace, SiteSpan,
-    SiteView, SyncReply, SyncRequest, apply, capture, check_write, locate, parent, site,
+    Absorption, GrantOrder, KeyHome, KeyWrite, LINK_BATCH_BYTES, ListedWrites, PrefixOrder,
+    RowVisitor, SiteBug, SiteChange, SiteCommand, SiteEnrolment, SiteLimits, SiteOutcome,
+    SiteRefusal, SiteSpace, SiteSpan, SiteView, SyncReply, SyncRequest, WriteListing, apply,
+    capture, check_write, locate, parent, site,
 };
 
 #[derive(Clone, Debug, Default)]
@@ -23,6 +25,9 @@ pub(crate) struct Cluster {
     /// Every value that was put, in order.
     pub(crate) puts: Vec<Bytes>,
     pub(crate) bug: Option<SiteBug>,
+    pub(crate) limits: SiteLimits,
+    /// Deletions up to this revision look like keys that never existed.
+    pub(crate) compacted: i64,
     /// Whether the cluster is below feature level 5.
     pub(crate) has_old_rules: bool,
     /// Whether the NOSPACE alarm is raised.
@@ -38,10 +43,23 @@ impl Hash for Cluster {
 }
 
 impl Cluster {
+    /// An empty cluster with the limits of `seed`, most of them tiny.
+    pub(crate) fn with_limits_of(seed: u64) -> Self {
+        let random = &mut SplitMix64::mixed(!seed);
+        let shipped = SiteLimits::default();
+        let limits = SiteLimits {
+            batch_bytes: random.one_of([1, 20, 100, shipped.batch_bytes]),
+            feed_bytes: random.one_of([100, 1_000, shipped.feed_bytes]),
+            tracked_deletions: random.one_of([1, 2, shipped.tracked_deletions]),
+            ended_grants: random.one_of([1, shipped.ended_grants]),
+        };
+        Self { limits, ..Self::default() }
+    }
+
     /// A site that has joined `parent` and is in sync with it.
     pub(crate) fn site_of(parent: &mut Self, name: &str, now_ms: u64) -> Self {
         let enrolment = SiteEnrolment { name: name.to_owned(), nonce: 7, ..Default::default() };
-        let mut site = Self { bug: parent.bug, ..Self::default() };
+        let mut site = Self { bug: parent.bug, limits: parent.limits, ..Self::default() };
         parent.apply(now_ms, SiteChange::Add(enrolment.clone()));
         site.apply(now_ms, SiteChange::Join(enrolment));
         site.sync(parent, now_ms);
@@ -86,11 +104,20 @@ impl Cluster {
 
     /// A client's write.
     pub(crate) fn change(&mut self, write: KeyWrite, now_ms: u64) -> Result<(), SiteRefusal> {
-        let spans = [SiteSpan::key(&write.key)];
+        self.change_all(vec![write], now_ms)
+    }
+
+    /// A client's transaction on distinct keys.
+    pub(crate) fn change_all(
+        &mut self,
+        writes: Vec<KeyWrite>,
+        now_ms: u64,
+    ) -> Result<(), SiteRefusal> {
+        let spans: Vec<_> = writes.iter().map(|write| SiteSpan::key(&write.key)).collect();
         locate(self, &spans, Some(now_ms))?;
-        check_write(self, &spans, !write.is_delete)?;
-        self.write(std::slice::from_ref(&write));
-        capture(self, vec![write]);
+        check_write(self, &spans, writes.iter().any(|write| !write.is_delete))?;
+        self.write(&writes);
+        capture(self, writes);
         Ok(())
     }
 
@@ -103,8 +130,34 @@ impl Cluster {
         self.keys.get(key)?.0.clone()
     }
 
+    /// The revision of the key's last change, whatever was compacted.
+    pub(crate) fn changed_at(&self, key: &[u8]) -> i64 {
+        self.keys.get(key).map_or(0, |(_, revision)| *revision)
+    }
+
+    /// A site's whole backlog.
+    pub(crate) fn backlog(&self) -> Vec<KeyWrite> {
+        all_pages("", |listing| site::backlog(self, listing))
+    }
+
+    /// All stranded writes of a site, at its parent.
+    pub(crate) fn stranded(&self, site: &str) -> Vec<KeyWrite> {
+        all_pages(site, |listing| parent::stranded_writes(self, listing).unwrap_or_default())
+    }
+
     fn touch(&self) {
         self.touched.set(self.touched.get() + 1);
+    }
+}
+
+fn all_pages(site: &str, list: impl Fn(&WriteListing) -> ListedWrites) -> Vec<KeyWrite> {
+    let mut listing = WriteListing { site: site.to_owned(), ..WriteListing::default() };
+    let mut writes = Vec::new();
+    loop {
+        let page = list(&listing);
+        writes.extend(page.writes);
+        let Some(next) = page.next else { return writes };
+        listing.from = next;
     }
 }
 
@@ -171,6 +224,10 @@ impl SiteView for Cluster {
         panic!("row {} does not decode", key.escape_ascii());
     }
 
+    fn limits(&self) -> SiteLimits {
+        self.limits
+    }
+
     fn makes(&self, bug: SiteBug) -> bool {
         self.bug == Some(bug)
     }
@@ -206,7 +263,7 @@ impl SiteSpace for Cluster {
     }
 
     fn may_have_changed(&self, key: &[u8], revision: i64) -> bool {
-        self.keys.get(key).is_some_and(|(_, changed)| *changed > revision)
+        self.changed_at(key) > revision || (self.compacted > revision && self.get(key).is_none())
     }
 
     fn is_full(&self) -> bool {

@@ -164,7 +164,7 @@ struct World {
 
 /// Runs and checks one history.
 pub(crate) fn run(plan: Plan) -> Result<Tally, Failure> {
-    let mut parent = Cluster::default();
+    let mut parent = Cluster::with_limits_of(plan.seed);
     let [a, b] = ["a", "b"].map(|name| Cluster::site_of(&mut parent, name, 1));
     for (prefix, name) in [("m/", "a"), ("m/", "b"), ("c/", "a"), ("c/", "b")] {
         parent.apply(1, SiteChange::Share(about(prefix, name)));

@@ -4,7 +4,9 @@
 //!   requests, and the injected bugs;
 //! - `histories [SEEDS]`: clients at every consistency level, with cuts and handovers;
 //! - `restores [SEEDS]`: a parent that is restored or rolled back, and any orders afterwards;
-//! - `replay`, `shrink`: run or shrink one seed of `histories` or `restores`;
+//! - `deliveries [SEEDS]`: every write's way to the parent, with late messages and full limits;
+//! - `campaign [SEEDS]`: those three, and the rare branches that none of them reached;
+//! - `replay`, `shrink`: run or shrink one seed of one of the three;
 //! - `scale [SITES]`: one parent with many sites.
 //!
 //! A cluster is a single state here, since Raft is simulated elsewhere. A lagging member is an
@@ -13,7 +15,10 @@
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "a program that reports")]
 
 mod cluster;
+mod deliveries;
 mod explorer;
+#[cfg(test)]
+mod guards;
 mod histories;
 #[cfg(test)]
 mod key_space;
@@ -33,12 +38,15 @@ const USAGE: &str = "Usage: quorate-sites-sim <command>
   explore [MORE]     Visit every state of the grant protocol, with MORE requests in each scope
   histories [SEEDS]  Check clients at every consistency level
   restores [SEEDS]   Check that a restored parent loses no value
-                     Both take --seeds N --first-seed N --threads N --also FILE
+  deliveries [SEEDS] Check that each write is delivered or stranded once
+  campaign [SEEDS]   Run those three, and list the rare branches that none reached
+                     All take --seeds N --first-seed N --threads N --also FILE
   replay histories   Run one seed: --seed N --downgrade LEVEL
                      Sizes: --steps N --cuts N --orders N --clients N
   replay restores    Run one seed: --seed N --mutant NAME
                      Sizes: --steps-before N --steps-after N --writes N
-  shrink histories|restores
+  replay deliveries  Run one seed: --seed N --steps N
+  shrink histories|restores|deliveries
                      Lower the sizes of a failing run, and print its replay command.
                      Options as for replay
   scale [SITES]      Measure one parent with many sites";
@@ -55,6 +63,10 @@ fn dispatch(words: &[&str]) -> Result<(), String> {
         ["explore", rest @ ..] => explore(count(rest.first(), 0)?),
         ["histories", rest @ ..] => check_histories(&seeds(rest, 100)?),
         ["restores", rest @ ..] => check_restores(&seeds(rest, 10_000)?),
+        ["deliveries", rest @ ..] => check_deliveries(&seeds(rest, 1_000)?),
+        ["campaign", rest @ ..] => campaign(&seeds(rest, 300)?),
+        ["replay", "deliveries", rest @ ..] => replay(&deliveries::Plan::parse(rest)?),
+        ["shrink", "deliveries", rest @ ..] => shrink(deliveries::Plan::parse(rest)?),
         ["replay", "histories", rest @ ..] => replay(&histories::Plan::parse(rest)?),
         ["replay", "restores", rest @ ..] => replay(&restores::Plan::parse(rest)?),
         ["shrink", "histories", rest @ ..] => shrink(histories::Plan::parse(rest)?),
@@ -144,6 +156,21 @@ fn check_restores(seeds: &Seeds) -> Result<(), String> {
     check(seeds, plan, restores::run, |count| only_copies += count)?;
     let seeds = seeds.all().count();
     println!("{seeds} restores hold: {only_copies} values that only the site had are kept");
+    Ok(())
+}
+
+fn check_deliveries(seeds: &Seeds) -> Result<(), String> {
+    let mut puts = 0;
+    check(seeds, deliveries::Plan::new, deliveries::run, |count| puts += count)?;
+    println!("{} runs of deliveries hold: {puts} puts are accounted for", seeds.all().count());
+    Ok(())
+}
+
+fn campaign(seeds: &Seeds) -> Result<(), String> {
+    check_histories(seeds)?;
+    check_restores(seeds)?;
+    check_deliveries(seeds)?;
+    println!("{}", quorate_sim_marks::report(&["sites/sites"]));
     Ok(())
 }
 

@@ -18,7 +18,7 @@ use crate::{
 
 const DAY_MS: u64 = 86_400_000;
 
-fn settle(site: &mut Cluster, parent: &mut Cluster) {
+pub(crate) fn settle(site: &mut Cluster, parent: &mut Cluster) {
     (0..8).for_each(|_| site.sync(parent, 1));
 }
 

@@ -8,8 +8,7 @@ use bytes::Bytes;
 use quorate_random::SplitMix64;
 use quorate_sim_kit::{Arguments, Case, Dimension, Failure, Quota};
 use quorate_sites::{
-    Absorption, KeyWrite, PrefixOrder, SiteBug, SiteChange, SiteEnrolment, SiteSpan, SiteView,
-    WriteListing, parent, site,
+    Absorption, KeyWrite, PrefixOrder, SiteBug, SiteChange, SiteEnrolment, SiteSpan, SiteView, site,
 };
 
 use crate::cluster::{Cluster, about, grant, revoke};
@@ -86,7 +85,7 @@ struct World {
 
 /// Returns the number of values of which the site had the only copy.
 pub(crate) fn run(mut plan: Plan) -> Result<usize, Failure> {
-    let mut parent = Cluster::default();
+    let mut parent = Cluster::with_limits_of(plan.seed);
     parent.bug = plan.bug;
     let site = Cluster::site_of(&mut parent, "a", 1);
     let mut world = World { random: SplitMix64::new(plan.seed), parent, site };
@@ -102,7 +101,7 @@ pub(crate) fn run(mut plan: Plan) -> Result<usize, Failure> {
         world.step();
     }
     world.parent = match world.random.below(5) {
-        0 => Cluster::default(),
+        0 => Cluster::with_limits_of(plan.seed),
         1 | 2 => copy.restored(),
         _ => copy,
     };
@@ -160,9 +159,7 @@ impl World {
     }
 
     fn kept(&self) -> Vec<Bytes> {
-        let listing = WriteListing { site: "a".to_owned(), ..WriteListing::default() };
-        let stranded = parent::stranded_writes(&self.parent, &listing).unwrap_or_default().writes;
-        let aside = stranded.into_iter().chain(site::backlog(&self.site, &listing).writes);
+        let aside = self.parent.stranded("a").into_iter().chain(self.site.backlog());
         aside.map(|it| it.value).chain(values(&self.site)).chain(self.parent.puts.clone()).collect()
     }
 }

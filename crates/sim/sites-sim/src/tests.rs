@@ -8,7 +8,7 @@ use quorate_sites::{
 
 use crate::{
     cluster::{Cluster, about, grant, revoke},
-    dispatch, explorer, histories, restores, scale,
+    deliveries, dispatch, explorer, histories, restores, scale,
 };
 
 #[test]
@@ -31,6 +31,15 @@ fn histories_keep_every_level() {
         let tally = histories::run(histories::Plan::new(seed, None)).unwrap();
         assert!(tally.len() == 6 && tally.values().all(|count| *count > 20), "{tally:?}");
     }
+}
+
+#[test]
+fn each_write_is_delivered_or_stranded_once() {
+    let run = |seed| {
+        deliveries::run(deliveries::Plan::new(seed)).unwrap_or_else(|it| panic!("{seed}: {it}"))
+    };
+    let puts: usize = (0..40).map(run).sum();
+    assert!(puts > 2_000, "{puts}");
 }
 
 #[test]

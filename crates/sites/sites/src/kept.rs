@@ -8,10 +8,11 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use quorate_probe::rare;
 
 use crate::{
-    KeptSpan, KeyWrite, LINK_BATCH_BYTES, LinkState, LoadPage, PrefixHolding, RenewalMark, SiteBug,
-    SiteSpace, SiteSpan, SiteView, SyncReply,
+    KeptSpan, KeyWrite, LinkState, LoadPage, PrefixHolding, RenewalMark, SiteBug, SiteSpace,
+    SiteSpan, SiteView, SyncReply,
     record::KEPT,
     space::{load_all, row_key, save},
 };
@@ -92,6 +93,7 @@ pub(crate) fn settle(
     link.followed = Some(RenewalMark { nonce: reply.nonce, renewals: reply.renewals });
     for kept in all(space).into_iter().filter(|kept| kept.nonce != 0) {
         if kept.nonce != reply.nonce {
+            rare!("site returns under another enrolment");
             // The mark that would show a rollback of that enrolment is gone now.
             keep(space, &KeptSpan { nonce: 0, ..kept });
             continue;
@@ -99,6 +101,7 @@ pub(crate) fn settle(
         // The site had dialled another cluster, and is back at the parent that has these keys.
         forget(space, &kept);
         for span in kept.span.without(&spans_of(&link.holdings)) {
+            rare!("site returns to a parent that took a prefix back");
             space.clear(&span);
         }
     }
@@ -112,7 +115,7 @@ pub(crate) fn set_aside(
     span: &mut SiteSpan,
     page: &LoadPage,
 ) -> (Vec<KeyWrite>, Option<Bytes>) {
-    let (own, has_more) = space.pairs(span, LINK_BATCH_BYTES);
+    let (own, has_more) = space.pairs(span, space.limits().batch_bytes);
     let cut = own.last().filter(|_| has_more).and_then(|last| SiteSpan::key(&last.key).end);
     let cut = cut.filter(|cut| span.ends_after(cut));
     span.end = cut.clone().or_else(|| span.end.clone());

@@ -57,7 +57,7 @@ pub use record::{
     AccessCount, ChangeBatch, EndedGrant, KeptSpan, KeyWrite, LinkState, PrefixGrant,
     PrefixHolding, PrefixShare, RenewalMark, SiteRecord, StreamMark,
 };
-pub use space::{RowVisitor, SiteBug, SiteSpace, SiteView};
+pub use space::{RowVisitor, SiteBug, SiteLimits, SiteSpace, SiteView};
 pub use span::{SiteSpan, prefix_end, shown};
 
 /// The most sites of one parent.

@@ -2,6 +2,7 @@
 //! applied.
 
 use bytes::Bytes;
+use quorate_probe::rare;
 
 use crate::{
     KeyWrite, LinkState, PrefixHolding, SiteBug, SiteRefusal, SiteSpace, SiteSpan, SiteView,
@@ -126,6 +127,7 @@ pub fn check_write(
         KeyHome::Granted { .. } | KeyHome::Cache(_) => Err(SiteRefusal::NotOwner),
         KeyHome::Site(_) => match site::link(view) {
             Some(link) if link.backlog_bytes / parts() >= link.backlog_bytes_max => {
+                rare!("backlog is full");
                 Err(SiteRefusal::BacklogFull)
             }
             _ => Ok(()),

@@ -2,6 +2,7 @@
 //! kind.
 
 use bytes::Bytes;
+use quorate_probe::rare;
 
 use crate::SiteSpan;
 
@@ -386,13 +387,14 @@ impl KeyWrite {
 impl ChangeBatch {
     /// Cuts a revision's writes into batches. Only one beyond the default limit of a request is
     /// cut.
-    pub(crate) fn split(writes: Vec<KeyWrite>) -> Vec<Self> {
+    pub(crate) fn split(writes: Vec<KeyWrite>, message_bytes: usize) -> Vec<Self> {
         let (mut batches, mut bytes) = (Vec::<Self>::new(), 0);
         for write in writes {
             bytes += write.bytes();
             match batches.last_mut() {
-                Some(last) if bytes <= 4 * crate::LINK_BATCH_BYTES => last.writes.push(write),
+                Some(last) if bytes <= 4 * message_bytes => last.writes.push(write),
                 _ => {
+                    rare!("revision travels in parts", !batches.is_empty());
                     bytes = write.bytes();
                     batches.push(Self { writes: vec![write], ..Self::default() });
                 }

@@ -8,8 +8,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
-    BacklogEffect, ChangeBatch, LINK_BATCH_BYTES, SiteRecord, SiteSpan, SiteView, SyncRequest,
-    parent, record::BACKLOG, site, space::decode,
+    BacklogEffect, ChangeBatch, SiteRecord, SiteSpan, SiteView, SyncRequest, parent,
+    record::BACKLOG, site, space::decode,
 };
 
 /// One part in this many of a parent's quota is closed to its sites' puts.
@@ -48,7 +48,7 @@ pub fn backlog_effect(view: &dyn SiteView) -> Option<BacklogEffect> {
     let (put_bytes, mut key_bytes) = (sizes.values().sum(), 0);
     let keys = sizes.into_keys().take_while(|key| {
         key_bytes += key.len();
-        key_bytes <= LINK_BATCH_BYTES
+        key_bytes <= view.limits().batch_bytes
     });
     Some(BacklogEffect { through: through?, put_bytes, keys: keys.map(Into::into).collect() })
 }

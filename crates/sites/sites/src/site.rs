@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use quorate_probe::rare;
 
 use crate::{
-    Absorption, ChangeBatch, KeyWrite, LINK_BATCH_BYTES, LinkState, ListedWrites, LoadPage,
-    PrefixHolding, PrefixOffer, RenewalMark, SiteBug, SiteEnrolment, SiteSpace, SiteSpan, SiteView,
-    StreamMark, SyncReply, SyncRequest, WriteListing, check_site_name, kept, prefix_end,
+    Absorption, ChangeBatch, KeyWrite, LinkState, ListedWrites, LoadPage, PrefixHolding,
+    PrefixOffer, RenewalMark, SiteBug, SiteEnrolment, SiteSpace, SiteSpan, SiteView, StreamMark,
+    SyncReply, SyncRequest, WriteListing, check_site_name, kept, prefix_end,
     record::{BACKLOG, HEAD, LINK},
     shown,
     space::{load, load_from, row_key, save},
@@ -54,7 +55,8 @@ pub fn request(
 /// A part of the backlog, oldest first.
 pub fn backlog(view: &dyn SiteView, listing: &WriteListing) -> ListedWrites {
     let from = (&listing.from[..]).max(&[BACKLOG]);
-    let (rows, has_more) = load_from::<ChangeBatch>(view, &[BACKLOG], from, LINK_BATCH_BYTES);
+    let (rows, has_more) =
+        load_from::<ChangeBatch>(view, &[BACKLOG], from, view.limits().batch_bytes);
     let next = rows.last().filter(|_| has_more).map(|(row, _)| [row, &[0][..]].concat().into());
     let writes = rows.into_iter().flat_map(|(_, batch)| batch.writes);
     ListedWrites { writes: writes.filter(|it| it.key.starts_with(&listing.prefix)).collect(), next }
@@ -99,7 +101,7 @@ pub(crate) fn append(space: &mut dyn SiteSpace, mut link: LinkState, writes: Vec
 }
 
 fn enqueue(space: &mut dyn SiteSpace, link: &mut LinkState, writes: Vec<KeyWrite>) {
-    for mut batch in ChangeBatch::split(writes) {
+    for mut batch in ChangeBatch::split(writes, space.limits().batch_bytes) {
         link.last = link.last.behind(&batch.writes);
         batch.mark = link.last;
         link.backlog_writes += batch.writes.len() as u64;
@@ -116,7 +118,7 @@ pub fn withhold_overwrites(view: &dyn SiteView, reply: &mut SyncReply) -> Option
     let overwrites = |offer: &mut PrefixOffer| {
         let span = SiteSpan::prefix(&offer.prefix);
         let is_same = |page: &LoadPage| {
-            let (pairs, has_more) = view.pairs(&span, LINK_BATCH_BYTES);
+            let (pairs, has_more) = view.pairs(&span, view.limits().batch_bytes);
             !has_more && page.next.is_none() && pairs == page.pairs
         };
         span.without(&held).iter().any(|part| kept::has_keys(view, part))
@@ -136,6 +138,7 @@ pub(crate) fn absorb(space: &mut dyn SiteSpace, absorption: &Absorption) -> Resu
     let Absorption { round, sent_ms, renews, reply } = absorption;
     let mut link = link(space).ok_or("this cluster is no site")?;
     if link.round != *round && !SiteBug::TakesOldReply.is_in(space) {
+        rare!("reply is overtaken");
         return Err("the reply was overtaken".to_owned());
     }
     let keeps_keys = space.has_recovery_rules();
@@ -149,6 +152,7 @@ pub(crate) fn absorb(space: &mut dyn SiteSpace, absorption: &Absorption) -> Resu
     link.refusal.clone_from(&reply.refusal);
     let is_diverged = reply.is_bound && !acknowledge(space, &mut link, reply.delivered);
     if is_diverged {
+        rare!("site's stream has diverged");
         // One side was rolled back. The parent refuses the new incarnation until it is added again.
         link.incarnation = link.incarnation.wrapping_add(1).max(1);
         link.nonce = 0;
@@ -189,6 +193,7 @@ pub(crate) fn absorb(space: &mut dyn SiteSpace, absorption: &Absorption) -> Resu
         // After a reply from the wrong cluster, running grants are loaded again. The parent's keys
         // must have the site's writes by then.
         let is_early = held.is_owned && link.acked.seq < link.unfollowed_at;
+        rare!("load waits for the backlog", is_early && offer.page.is_some());
         let page = offer.page.as_ref().filter(|_| !is_early);
         take_offer(space, &mut link, held, offer, page, *sent_ms);
         held.is_asked_back = offer.is_releasing;
@@ -231,6 +236,7 @@ fn take_offer(
         (offer.is_writable, offer.term_ms, offer.position);
     let is_loaded = |write: &&KeyWrite| held.load_from.as_ref().is_none_or(|it| write.key < it);
     for batch in &offer.batches {
+        rare!("feed runs during a load", held.load_from.is_some());
         space.write(&batch.writes.iter().filter(is_loaded).cloned().collect::<Vec<_>>());
     }
     if let Some((page, from)) = page.zip(held.load_from.clone()) {
@@ -242,6 +248,7 @@ fn take_offer(
         } else if link.backlog_bytes < link.backlog_bytes_max {
             // The parent strands these writes, since they have no epoch.
             let (replaced, cut) = kept::set_aside(space, &mut span, page);
+            rare!("kept keys exceed a message", cut.is_some());
             enqueue(space, link, replaced);
             take_page(space, span, page, &held.prefix);
             held.load_from = cut.or_else(|| page.next.clone());
@@ -260,7 +267,8 @@ fn take_page(space: &mut dyn SiteSpace, mut span: SiteSpan, page: &LoadPage, pre
     let mut missing: BTreeMap<_, _> = wanted.map(|pair| (&pair.key, pair)).collect();
     let mut writes = Vec::new();
     loop {
-        let (pairs, has_more) = space.pairs(&span, LINK_BATCH_BYTES);
+        let (pairs, has_more) = space.pairs(&span, space.limits().batch_bytes);
+        rare!("page replaces more keys than a message", has_more);
         for pair in &pairs {
             match missing.get(&pair.key) {
                 None => writes.push(KeyWrite::delete(pair.key.clone())),

@@ -6,10 +6,36 @@
 use bytes::Bytes;
 use prost::Message;
 
-use crate::{KeyWrite, SiteSpan};
+use crate::{
+    FEED_BYTES_MAX, KeyWrite, LINK_BATCH_BYTES, SITE_PREFIXES_MAX, SiteSpan, TRACKED_DELETIONS_MAX,
+};
 
 /// Receives a row's key and value, and returns whether to continue.
 pub type RowVisitor<'a> = dyn FnMut(&[u8], &[u8]) -> bool + 'a;
+
+/// The sizes at which work is cut into parts, or old rows are dropped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SiteLimits {
+    /// [`LINK_BATCH_BYTES`].
+    pub batch_bytes: usize,
+    /// [`FEED_BYTES_MAX`].
+    pub feed_bytes: u64,
+    /// [`TRACKED_DELETIONS_MAX`].
+    pub tracked_deletions: u64,
+    /// The most grants of a site whose end without a handover is remembered.
+    pub ended_grants: usize,
+}
+
+impl Default for SiteLimits {
+    fn default() -> Self {
+        Self {
+            batch_bytes: LINK_BATCH_BYTES,
+            feed_bytes: FEED_BYTES_MAX,
+            tracked_deletions: TRACKED_DELETIONS_MAX,
+            ended_grants: SITE_PREFIXES_MAX,
+        }
+    }
+}
 
 /// One applied state.
 pub trait SiteView {
@@ -32,6 +58,11 @@ pub trait SiteView {
 
     /// Reports a row that does not decode.
     fn report_damage(&self, key: &[u8]);
+
+    /// The limits. They decide what commands do, so only a simulator has others.
+    fn limits(&self) -> SiteLimits {
+        SiteLimits::default()
+    }
 
     /// Whether this bug is injected: never, but in the explorer.
     fn makes(&self, _: SiteBug) -> bool {

@@ -5,9 +5,10 @@
 //! is dropped, and a recovery then keeps the writes that it cannot decide on.
 
 use bytes::Bytes;
+use quorate_probe::rare;
 
 use crate::{
-    KeyWrite, SiteSpace, SiteSpan, SiteView, TRACKED_DELETIONS_MAX,
+    KeyWrite, SiteSpace, SiteSpan, SiteView,
     record::{DELETION, DELETION_LOG, DeletionLog},
     space::{load, load_from, overlapping, row_key, save},
 };
@@ -31,6 +32,7 @@ pub(super) fn track(space: &mut dyn SiteSpace, prefix: &Bytes) {
         if prefix.starts_with(&log.prefix) {
             return;
         }
+        rare!("log of deletions gives way to a wider one");
         forget(space, &log);
     }
     let log = DeletionLog { prefix: prefix.clone(), since: space.revision(), rows: 0 };
@@ -43,7 +45,8 @@ pub(super) fn note(space: &mut dyn SiteSpace, writes: &[KeyWrite]) {
         let Some(mut log) = log_of(space, &write.key) else { continue };
         let (row, revision) = (row_of(&log, &write.key), space.revision());
         log.rows += u64::from(space.row(&row).is_none());
-        if log.rows > TRACKED_DELETIONS_MAX {
+        if log.rows > space.limits().tracked_deletions {
+            rare!("log of deletions is full");
             forget(space, &log);
         } else {
             save(space, &row, &revision);

@@ -7,8 +7,8 @@ use bytes::Bytes;
 
 use super::{announce, deletions, grants_in, known_site, next_id, roster, save_site};
 use crate::{
-    ChangeBatch, FEED_BYTES_MAX, Forwarded, KeyWrite, PrefixOrder, PrefixShare, SiteOutcome,
-    SiteSpace, SiteSpan, SiteView,
+    ChangeBatch, Forwarded, KeyWrite, PrefixOrder, PrefixShare, SiteOutcome, SiteSpace, SiteSpan,
+    SiteView,
     record::{FEED, FEED_BATCH, Feed},
     shown,
     space::{load, load_from, overlapping, row_key, save},
@@ -97,11 +97,12 @@ pub(crate) fn append(space: &mut dyn SiteSpace, writes: Vec<KeyWrite>) {
         }
     }
     for (mut feed, writes) in touched.into_values() {
-        for batch in ChangeBatch::split(writes) {
+        for batch in ChangeBatch::split(writes, space.limits().batch_bytes) {
             (feed.last, feed.bytes) = (feed.last + 1, feed.bytes + batch.bytes());
             save(space, &batch_key(&feed, feed.last), &batch);
         }
-        trim(space, &mut feed, FEED_BYTES_MAX);
+        let bytes_max = space.limits().feed_bytes;
+        trim(space, &mut feed, bytes_max);
         put(space, &feed);
         announce(space, |_| ());
     }

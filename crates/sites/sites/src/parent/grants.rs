@@ -1,11 +1,12 @@
 //! Prefix ownership: how a grant begins, and the three ways in which it ends.
 
 use bytes::Bytes;
+use quorate_probe::rare;
 
 use super::{announce, change_site, deletions, grants_in, known_site, next_id, roster, site};
 use crate::{
-    EndedGrant, GrantOrder, LapsedGrants, PrefixGrant, PrefixOrder, SITE_PREFIXES_MAX, SiteBug,
-    SiteSpace, SiteSpan, SiteView,
+    EndedGrant, GrantOrder, LapsedGrants, PrefixGrant, PrefixOrder, SiteBug, SiteSpace, SiteSpan,
+    SiteView,
     record::GRANT,
     shown,
     space::{load, load_all, row_key, save},
@@ -123,11 +124,13 @@ pub(super) fn end(space: &mut dyn SiteSpace, prefix: &Bytes, is_handed_over: boo
     if !is_handed_over && space.has_recovery_rules() {
         deletions::track(space, prefix);
     }
+    let ended_max = space.limits().ended_grants;
     change_site(space, &grant.site, |site| {
         site.granted.retain(|it| it != prefix);
         if !is_handed_over {
             site.ended.insert(0, ended);
-            site.ended.truncate(SITE_PREFIXES_MAX);
+            rare!("ended grant is forgotten", site.ended.len() > ended_max);
+            site.ended.truncate(ended_max);
         }
     });
     announce(space, |_| ());

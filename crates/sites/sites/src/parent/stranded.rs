@@ -4,11 +4,12 @@
 //! lie together, so that a recovery can apply the last one.
 
 use bytes::Bytes;
+use quorate_probe::rare;
 
 use super::{deletions, feeds, grants_in, known_site, save_site};
 use crate::{
-    KeyWrite, LINK_BATCH_BYTES, ListedWrites, PrefixOrder, SiteOutcome, SiteRecord, SiteSpace,
-    SiteSpan, SiteView, WriteListing,
+    KeyWrite, ListedWrites, PrefixOrder, SiteOutcome, SiteRecord, SiteSpace, SiteSpan, SiteView,
+    WriteListing,
     record::STRANDED,
     space::{decode, load_from, row_key, save},
 };
@@ -58,7 +59,7 @@ fn part(
     from: &[u8],
 ) -> (Vec<(Vec<u8>, KeyWrite)>, bool) {
     let rows = rows_of(site, prefix);
-    load_from(view, &rows, from.max(&rows), LINK_BATCH_BYTES)
+    load_from(view, &rows, from.max(&rows), view.limits().batch_bytes)
 }
 
 /// A part of a site's stranded writes, by key and then in the order in which they were made.
@@ -88,12 +89,14 @@ pub(crate) fn resolve(
         && site.stranded_bytes < site.backlog_bytes_max
         && now_ms.saturating_sub(site.renewed_ms) < DELIVERY_SILENCE_MS;
     if recovers && is_delivering {
+        rare!("recovery meets a delivery");
         return Err(format!("site {} is still delivering its backlog: try again", site.name));
     }
     if recovers && space.is_full() {
         return Err("the parent is out of space: compact it, or raise its quota".to_owned());
     }
     let (rows, has_more) = part(space, &site.name, &order.prefix, &order.from);
+    rare!("recovery takes several parts", has_more);
     let mut keys: Vec<Bytes> = rows.into_iter().map(|(_, write)| write.key).collect();
     keys.dedup();
     let (mut outcome, mut recovered) = (SiteOutcome::default(), Vec::new());
@@ -104,6 +107,7 @@ pub(crate) fn resolve(
         let (writes, _) = load_from::<KeyWrite>(space, &first, &first, usize::MAX);
         let Some((_, last)) = writes.last() else { continue };
         if recovers && !may_recover(space, &site, last, order.is_forced) {
+            rare!("recovery spares a key");
             outcome.kept += 1;
             continue;
         }

@@ -4,18 +4,19 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use quorate_probe::rare;
 
 use super::{feeds, grants, grants_in, lag_ms, roster, save_site, site, stranded};
 use crate::{
-    ChangeBatch, KeyWrite, LINK_BATCH_BYTES, LoadPage, PrefixHolding, PrefixOffer, SiteBug,
-    SiteRecord, SiteSpace, SiteSpan, SiteView, SyncReply, SyncRequest, prefix_end,
-    term::CLOCK_SKEW_MS,
+    ChangeBatch, KeyWrite, LoadPage, PrefixHolding, PrefixOffer, SiteBug, SiteRecord, SiteSpace,
+    SiteSpan, SiteView, SyncReply, SyncRequest, prefix_end, term::CLOCK_SKEW_MS,
 };
 
 /// Takes the batches that follow the delivered ones, the renewal, and the releases.
 pub(crate) fn take(space: &mut dyn SiteSpace, request: &SyncRequest, now_ms: u64) {
     let Some(mut site) = site(space, &request.site) else { return };
     if site.nonce != request.nonce {
+        rare!("request lacks the enrolment's nonce");
         return;
     }
     // A site that has just learnt the nonce holds nothing, so its stream can't grow meanwhile.
@@ -24,6 +25,7 @@ pub(crate) fn take(space: &mut dyn SiteSpace, request: &SyncRequest, now_ms: u64
         site.orphans_until = request.last.seq;
     }
     if site.incarnation != request.incarnation {
+        rare!("request is of another incarnation");
         return;
     }
     let mut left = (request.backlog_writes, request.backlog_bytes);
@@ -77,6 +79,8 @@ fn take_batch(
     let is_well_formed = keys.len() == batch.writes.len() && !keys.contains(&Bytes::new());
     let has_room = ended.is_empty() || site.stranded_bytes < site.backlog_bytes_max;
     let is_exempt = (may_exceed_quota || batch.is_deletion()) && space.has_recovery_rules();
+    rare!("stranded writes fill their limit", !has_room);
+    rare!("batch meets a full parent", space.is_full());
     if (space.is_full() && !is_exempt) || !has_room || !is_well_formed {
         return false;
     }
@@ -86,6 +90,7 @@ fn take_batch(
             // A key that the site sets aside may have come in its backlog already.
             let is_set_aside = write.epoch == 0 && space.has_recovery_rules();
             if is_set_aside && stranded::is_repeated(space, &site.name, &write) {
+                rare!("kept key is stranded already");
                 continue;
             }
             let epoch = if is_orphan { 0 } else { write.epoch };
@@ -99,9 +104,11 @@ fn take_batch(
 fn take_holding(space: &mut dyn SiteSpace, site: &SiteRecord, held: &PrefixHolding, now_ms: u64) {
     let Some(mut grant) = grants::get(space, &held.prefix) else { return };
     if grant.epoch != held.id || grant.site != site.name {
+        rare!("late holding names an earlier grant");
         return;
     }
     let has_all = |seq| site.delivered.seq >= seq || SiteBug::ReleaseBeforeDelivery.is_in(space);
+    rare!("release arrives before its writes", held.released_at.is_some_and(|seq| !has_all(seq)));
     if grant.is_releasing && held.released_at.is_some_and(has_all) {
         grants::end(space, &grant.prefix, true, now_ms);
     } else if held.load_from.is_none() && !grant.is_loaded {
@@ -154,7 +161,7 @@ pub fn answer(
         ..SyncReply::default()
     };
     if reply.is_bound {
-        let mut room = Some(bytes_max.min(LINK_BATCH_BYTES));
+        let mut room = Some(bytes_max.min(view.limits().batch_bytes));
         for prefix in roster::prefixes(&site) {
             let held = request.holdings.iter().find(|held| held.prefix == prefix);
             reply.offers.extend(offer(view, &site, prefix, held, now_ms, &mut room));
@@ -183,6 +190,10 @@ fn offer(
         offer.is_writable = site.shares.iter().find(|share| share.prefix == prefix)?.is_writable;
         let feed = feeds::get(view, prefix)?;
         let is_kept = |position| (feed.trimmed..=feed.last).contains(&position);
+        rare!(
+            "cache is behind its feed",
+            resumed.is_some_and(|held| held.id == feed.id && !is_kept(held.position))
+        );
         resumed = resumed.filter(|held| held.id == feed.id && is_kept(held.position));
         (offer.id, offer.position) = (feed.id, resumed.map_or(feed.last, |held| held.position));
         if let Some(bytes_max) = room.filter(|_| offer.position < feed.last) {
