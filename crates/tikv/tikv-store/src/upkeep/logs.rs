@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use quorate_node::NodeEvent;
+use quorate_probe::rare;
 use quorate_raft::{Index, Mono};
 use quorate_tikv_region::{RegionId, ReplicaId};
 
@@ -67,10 +68,15 @@ impl RegionStore {
                 !is_idle && !is_over && !self.down.contains(&ReplicaId::from(peer.node).store())
             });
             let index = reachable.map(|peer| peer.match_index).fold(*durable, Index::min);
+            rare!("log is cut under a transfer or a move", is_needed);
             let log_bytes_max = if is_idle { 0 } else { share };
             let group = region.group();
             self.step(NodeEvent::Checkpointed { group, index, log_bytes_max, log_hold_bytes: 0 });
-            !is_idle
+            // The node keeps the entries that a snapshot's receiver lacks. An idle region has no
+            // later flush that would list it again, so it stays listed until they are gone.
+            let is_held = self.node.view(group).is_some_and(|view| view.compacted.index < index);
+            rare!("idle log is held for a snapshot's receiver", is_idle && is_held);
+            !is_idle || is_held
         });
         self.upkeep.logs.durable = uncut;
     }

@@ -7,7 +7,7 @@ use quorate_tikv_store::{LinkEvent, RegionError, RegionOrder, describe_packet};
 
 use crate::rig::{Rig, STEP, place, put_command, route};
 
-fn led_by_store_1(mut rig: Rig) -> Rig {
+pub(crate) fn led_by_store_1(mut rig: Rig) -> Rig {
     rig.order(2, RegionOrder::TransferLeader(StoreId(1))).unwrap();
     rig.run(500);
     assert_eq!(rig.leader(2).1.replica.store(), StoreId(1));

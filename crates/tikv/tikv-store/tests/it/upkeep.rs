@@ -6,7 +6,7 @@ use quorate_engine::{ALL_KEYS, Direction, Table};
 use quorate_tikv_region::{RegionId, StoreId};
 use quorate_tikv_store::RegionOrder;
 
-use crate::rig::Rig;
+use crate::{crossings::led_by_store_1, rig::Rig};
 
 #[test]
 fn log_with_only_empty_entries_is_cut() {
@@ -119,4 +119,20 @@ fn region_with_a_request_elects_before_idle_ones() {
     rig.put(42, "z", "1");
     let replicas = rig.running[&1].store.replicas();
     assert!(replicas.filter(|it| it.status.leader.is_some()).count() < 10);
+}
+
+#[test]
+fn idle_log_that_was_held_for_a_snapshots_receiver_is_cut_once_that_catches_up() {
+    let mut rig = led_by_store_1(Rig::new(3, &[]).started(3));
+    rig.muted = Some(3);
+    rig.put(2, "a", "1");
+    rig.run(4_000);
+    rig.muted = None;
+    rig.until(|rig| (rig.handle(1).stats().snapshots_sent > 0).then_some(()));
+    rig.muted = Some(3);
+    rig.put(2, "a", "2");
+    rig.run(4_000);
+    assert_eq!([1, 2].map(|id| rig.handle(id).stats().log_bytes > 0), [true, false]);
+    rig.muted = None;
+    rig.until(|rig| (rig.handle(1).stats().log_bytes == 0).then_some(()));
 }
