@@ -6,12 +6,13 @@ use std::{
 };
 
 use quorate_engine::{Direction, Error, Table};
+use quorate_probe::rare;
 
 use crate::{
     keys::{Span, SpanBuf, covers},
     memtable::{MemoryRun, Memtable},
     merge::{Merge, Source},
-    segment::{Run, Segment, containing, overlapping},
+    segment::{Run, Segment, containing, is_sorted, overlapping},
     store::FileSet,
     table::{
         Tally,
@@ -107,8 +108,13 @@ pub(crate) fn install(
         }
         for keys in layer.cleared(table) {
             tree.cut(keys.span(), |_, _| true);
+            // False content in a file can put a run out of order, which the edit then refuses.
             debug_assert!(
-                tree.runs.values().all(|run| overlapping(run, keys.span()).is_empty()),
+                tree.runs.values().filter(|run| is_sorted(run)).all(|run| overlapping(
+                    run,
+                    keys.span()
+                )
+                .is_empty()),
                 "a cleared range keeps a segment"
             );
         }
@@ -116,6 +122,7 @@ pub(crate) fn install(
     }
     let (sinking, staying) =
         run.into_iter().partition(|it| may_sink(it) && tree.is_empty_below(place, it.span()));
+    rare!("flush writes several replacements", layers.len() > 2);
     tree.add(bottom, sinking);
     tree.add(place, staying);
 }

@@ -7,12 +7,18 @@ use quorate_lsm::LsmConfig;
 use quorate_random::SplitMix64;
 use quorate_sim_kit::Quota;
 use quorate_storage::wal::WalConfig;
+use quorate_tikv_region::StoreId;
 use quorate_tikv_store::StoreConfig;
 
 use crate::world::{Fault, Order};
 
 /// A millisecond of simulated time, which counts nanoseconds.
 pub(crate) const MS: u64 = 1_000_000;
+
+/// The first feature level that has stores.
+const FIRST_LEVEL: u8 = 4;
+/// Each store hears of a new level this much later than the one before.
+const LEVEL_LAG_NS: u64 = 60 * MS;
 
 /// The focus of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,6 +91,8 @@ pub struct StorePlan {
     pub(crate) delay_odds: u64,
     /// One in this many rounds that input triggers is a brief round.
     pub(crate) brief_odds: u64,
+    /// The time at which the cluster rises from [`FIRST_LEVEL`] to the newest. 0: it is new.
+    pub(crate) level_rise: u64,
 }
 
 impl StorePlan {
@@ -121,9 +129,27 @@ impl StorePlan {
             repeat_odds: rng.one_of([0, 100, 12]),
             delay_odds: rng.one_of([0, 300, 40]),
             brief_odds: seed % 3,
+            level_rise: 0,
         };
         plan.aim(rng);
+        // A stream of their own, so that a new limit changes none of the choices above.
+        let rng = &mut SplitMix64::mixed(seed ^ 0x6c69_6d69_7473);
+        if rng.one_in(3) {
+            plan.level_rise =
+                if rng.one_in(3) { u64::MAX } else { rng.between(1, plan.faults_end) };
+        }
+        // Hundreds of regions would not settle in time behind such limits.
+        if scenario != Scenario::Crowd && rng.one_in(2) {
+            draw_inner_limits(&mut plan.config, rng);
+        }
         plan
+    }
+
+    /// The feature level that `store` knows of at `now`. No release has the greatest, which
+    /// switches on all that a store can do.
+    pub(crate) fn level(&self, store: StoreId, now: u64) -> u8 {
+        let heard_at = self.level_rise.saturating_add(u64::from(store.0) * LEVEL_LAG_NS);
+        if self.level_rise > 0 && now < heard_at { FIRST_LEVEL } else { u8::MAX }
     }
 
     pub(crate) fn gives(&self, order: Order) -> bool {
@@ -211,6 +237,25 @@ fn config(rng: &mut SplitMix64) -> StoreConfig {
         move_timeout: ms(3_000),
         checksum_interval: rng.one_in(8).then_some(ms(500)),
         flight_bytes_max: 256 << 10,
-        bug: None,
+        ..StoreConfig::default()
     }
+}
+
+/// The limits of batches, caches and files, down to one item each.
+fn draw_inner_limits(config: &mut StoreConfig, rng: &mut SplitMix64) {
+    config.log_batch_bytes_max = rng.one_of([1, 256, config.log_batch_bytes_max]);
+    config.entry_cache_bytes_max = rng.one_of([1, 512, config.entry_cache_bytes_max]);
+    config.early_votes_max = rng.one_of([1, config.early_votes_max]);
+    config.sweep_regions_max = rng.one_of([8, config.sweep_regions_max]);
+    config.apply_step_bytes = rng.one_of([1, 64, 8 << 20]);
+    config.move_timeout = Duration::from_millis(rng.one_of([400, 3_000, 3_000]));
+    config.wal.segment_bytes = rng.one_of([16 << 10, 32 << 10]);
+    config.wal.spare_segments_max = rng.index(3);
+    let engine = &mut config.engine;
+    engine.memtable_bytes = rng.one_of([1 << 10, 2 << 10, 64 << 10]);
+    engine.block_bytes = rng.one_of([32, 128, 1 << 10]);
+    engine.file_bytes = rng.one_of([512, 2 << 10]);
+    engine.open_files_max = rng.one_of([1, 4, 64]);
+    engine.level0_runs = rng.one_of([2, 4]);
+    engine.compactions_max = 1 + rng.index(2);
 }

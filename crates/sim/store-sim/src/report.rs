@@ -23,6 +23,8 @@ pub enum StoreCheck {
     Reports,
     /// A store failed, panicked or reported damage without an injected fault.
     Failure,
+    /// A store sends a message that the cluster's feature level does not allow.
+    Level,
     /// The healed cluster does not settle, serve or hibernate.
     Liveness,
 }

@@ -64,17 +64,30 @@ pub enum TxnBug {
     SharedLockNotKept,
 }
 
-/// The mistake to make; by default none.
+/// The mistake to make, and the limit to lower; by default none.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Injection {
     bug: Option<TxnBug>,
+    part_rows: Option<u8>,
 }
 
 impl Injection {
     /// Makes this mistake.
     #[cfg(any(test, feature = "mutants"))]
     pub fn of(bug: TxnBug) -> Self {
-        Self { bug: Some(bug) }
+        Self { bug: Some(bug), part_rows: None }
+    }
+
+    /// Ends each part of a command over a range after `rows`, which is at least 2.
+    #[cfg(any(test, feature = "mutants"))]
+    #[must_use]
+    pub fn with_part_rows(self, rows: u8) -> Self {
+        Self { part_rows: Some(rows.max(2)), ..self }
+    }
+
+    /// The lowered number of rows in a part.
+    pub(crate) fn part_rows(self) -> Option<usize> {
+        self.part_rows.filter(|_| quorate_probe::injected!(true)).map(usize::from)
     }
 
     /// Whether this mistake is to be made.

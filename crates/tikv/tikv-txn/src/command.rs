@@ -22,7 +22,7 @@ const LEVEL_5_FORMAT_VERSION: u8 = 2;
 
 /// The rows that one part of a command over a range visits in a table. Only live rows count:
 /// tombstones differ between replicas.
-pub(crate) const PART_ROWS_MAX: usize = 1024;
+const PART_ROWS_MAX: usize = 1024;
 
 /// A part ends with the value or lock that takes its reads over this size.
 const SMALL_PART_BYTES: usize = 4 << 20;
@@ -361,6 +361,11 @@ impl Changes {
 }
 
 impl Evaluation<'_> {
+    /// The most rows that this part visits in a table.
+    pub(crate) fn rows_max(&self) -> usize {
+        self.bugs.part_rows().unwrap_or(PART_ROWS_MAX)
+    }
+
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others are reads")]
     fn evaluate(&mut self, request: &KvRequest) -> Fallible<KvResponse> {
         match request {

@@ -4,7 +4,10 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use crate::{Error, FIELD_BYTES_MAX, MEMBERS_MAX, MEMBERS_MIN, Mutant};
+use crate::{
+    BATCH_REQUESTS_MAX, Error, FETCHES_MAX, FIELD_BYTES_MAX, MEMBERS_MAX, MEMBERS_MIN, Mutant,
+    limits::CHUNK_BLOCKS,
+};
 
 /// A collision-resistant hash.
 pub type Hash = [u8; 32];
@@ -81,6 +84,12 @@ pub struct Config {
     /// The most batches that a member sends before it has seen them in a block. Each costs a
     /// signature.
     pub batches_ahead: usize,
+    /// The most requests in a batch of this member, up to [`BATCH_REQUESTS_MAX`].
+    pub batch_requests_max: usize,
+    /// The most blocks in an answer of this member. It may only be lowered.
+    pub chunk_blocks: usize,
+    /// The most requests for blocks that it answers for one peer in a heartbeat.
+    pub fetches_max: usize,
     /// A random number, drawn for each start. It keeps a member on an old copy of its log from
     /// repeating the batch numbers of a start that the copy lacks.
     pub entropy: u32,
@@ -97,6 +106,9 @@ impl Config {
             heartbeat_ms: 500,
             timeout_ms: 2000,
             batches_ahead: 2,
+            batch_requests_max: BATCH_REQUESTS_MAX,
+            chunk_blocks: CHUNK_BLOCKS,
+            fetches_max: FETCHES_MAX,
             entropy: 0,
             mutant: None,
         }
@@ -111,6 +123,11 @@ impl Config {
             "the timeout is more than an hour"
         } else if self.batches_ahead == 0 {
             "batches_ahead is 0"
+        } else if !(1..=BATCH_REQUESTS_MAX).contains(&self.batch_requests_max)
+            || !(1..=CHUNK_BLOCKS).contains(&self.chunk_blocks)
+            || self.fetches_max == 0
+        {
+            "a limit of batches or answers is 0, or above what peers accept"
         } else if self.genesis.checkpoint_blocks == 0 || self.genesis.checkpoint_bytes == 0 {
             "the distance between checkpoints is 0"
         } else {

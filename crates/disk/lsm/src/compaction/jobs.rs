@@ -10,6 +10,7 @@ use std::{
 };
 
 use quorate_engine::Error;
+use quorate_probe::rare;
 
 use super::{
     Step,
@@ -174,6 +175,7 @@ impl Store {
                 let is_paced = lock(&self.full).is_none();
                 return Ok(Some((table.clone(), step, Purpose::Compaction { is_paced })));
             }
+            rare!("compaction waits for another");
             waiting.push(claim);
         }
         files.is_claimed.store(true, Relaxed);
@@ -191,6 +193,7 @@ impl Store {
                 self.edit(manifest, |trees| step.install(tree_of(trees, &table), output, &cleared))
             }
             Err(damage @ Error::Corrupt { .. }) => {
+                rare!("compaction meets damage");
                 let mut moved = Vec::new();
                 self.edit(manifest, |trees| {
                     moved = tree_of(trees, &table).quarantine(|| self.directory.next_number());

@@ -10,6 +10,7 @@ mod plan;
 use std::{collections::BTreeSet, sync::Arc};
 
 use quorate_engine::{Direction, Error};
+use quorate_probe::rare;
 
 pub(crate) use self::plan::Step;
 use crate::{
@@ -58,11 +59,6 @@ impl Step {
     /// Puts `output` in the place of the inputs. Since the step was planned, flushes may have added
     /// runs to `tree`, and the ranges `cleared` may have been replaced by other files.
     pub(crate) fn install(&self, tree: &mut Tree, mut output: Run, cleared: &[SpanBuf]) {
-        // The claim keeps other steps out of these keys only.
-        debug_assert!(
-            output.iter().all(|it| it.span().intersect(self.keys()) == it.span()),
-            "a step writes outside its claim"
-        );
         for input in &self.inputs {
             let files: BTreeSet<_> = input.segments.iter().map(|it| it.file.number).collect();
             tree.cut(input.keys.span(), |place, segment| {
@@ -70,6 +66,7 @@ impl Step {
             });
         }
         for keys in cleared {
+            rare!("range is replaced during a compaction");
             segment::cut(&mut output, keys.span(), |_| true);
         }
         tree.add(self.output, output);

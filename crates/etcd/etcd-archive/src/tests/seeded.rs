@@ -87,6 +87,14 @@ fn run(world: &mut World, dice: &mut SplitMix64, has_restarts: bool) -> usize {
     removed
 }
 
+fn draw_limits(world: &mut World, seed: u64) {
+    let dice = &mut SplitMix64::mixed(!seed);
+    world.target.objects().page_names = Some(dice.one_of([3, 20, 1_000]));
+    for (member, _) in &mut world.members {
+        member.segment_bytes = dice.one_of([1, 200, usize::MAX]);
+    }
+}
+
 fn check_revisions(world: &World, dice: &mut SplitMix64) {
     let (stretches, log) = (world.catalog().stretches(), world.log.borrow());
     for revision in (0..=world.revision() + 1).filter(|_| dice.one_in(4)) {
@@ -129,6 +137,7 @@ fn every_listed_moment_is_restored_exactly_and_no_other() {
         println!("seed {seed}");
         let (mut world, dice, has_restarts) =
             (World::begun(), &mut SplitMix64::mixed(seed), seed % 2 == 1);
+        draw_limits(&mut world, seed);
         removed += run(&mut world, dice, has_restarts);
         assert_eq!(world.target.names("histories/").len(), 1);
         let stretches = world.stretches();

@@ -34,6 +34,8 @@ pub(super) struct Objects {
     pub(super) by_name: BTreeMap<String, Bytes>,
     /// The changes that succeed before all fail. The first that fails takes effect nevertheless.
     pub(super) changes_left: Option<i64>,
+    /// The names in one page of a listing, if not 20.
+    pub(super) page_names: Option<usize>,
 }
 
 impl MemoryTarget {
@@ -70,7 +72,7 @@ impl Target for MemoryTarget {
     fn list(&self, prefix: &str, after: &str) -> Result<Page, target::Error> {
         let objects = self.objects();
         let mut all = objects.by_name.keys().filter(|it| it.starts_with(prefix) && ***it > *after);
-        let names = all.by_ref().take(20).cloned().collect();
+        let names = all.by_ref().take(objects.page_names.unwrap_or(20)).cloned().collect();
         Ok(Page { names, is_truncated: all.next().is_some() })
     }
 
@@ -93,6 +95,8 @@ pub(super) struct Member {
     pub(super) cluster_id: u64,
     pub(super) directory: u64,
     pub(super) is_cut_off: bool,
+    /// The most bytes that one read of the feed gives, and so the size of a segment.
+    pub(super) segment_bytes: usize,
     random: Cell<u32>,
 }
 
@@ -153,7 +157,7 @@ impl Origin for Member {
     }
 
     fn read(&self, after: FeedPosition, bytes: usize) -> Result<FeedSlice, FeedMiss> {
-        self.feed.borrow().read(after, bytes)
+        self.feed.borrow().read(after, bytes.min(self.segment_bytes))
     }
 
     fn random(&self) -> u32 {
@@ -196,8 +200,15 @@ impl World {
         let member = |number: u32| {
             let (log, feed) = (Rc::clone(&log), RefCell::new(FeedBuffer::new(head, 1 << 20)));
             let random = Cell::new(twin * 1000 + number * 100);
-            let member =
-                Member { log, feed, cluster_id: 7, directory: 1, is_cut_off: false, random };
+            let member = Member {
+                log,
+                feed,
+                cluster_id: 7,
+                directory: 1,
+                is_cut_off: false,
+                segment_bytes: usize::MAX,
+                random,
+            };
             (member, Archiver::new(Arc::clone(&target) as _, recipients.clone()))
         };
         let (members, first_id) = ((0..3).map(member).collect(), u64::from(twin) << 20);

@@ -168,6 +168,7 @@ impl World {
             let mut config = bft::Config::new(id, genesis.clone());
             (config.heartbeat_ms, config.timeout_ms) = (HEARTBEAT_MS, TIMEOUT_MS);
             config.mutant = mutant;
+            plan.draw_limits(&mut config);
             let ahead_ms = u64::from(is_liar && lies.contains(&Lie::Clock)) * 86_400_000;
             for _ in 0..=u8::from(is_liar && lies.contains(&Lie::Twins)) {
                 let wall_ms = WALL_MS + rng.below(SKEW_MS) + ahead_ms;

@@ -1,6 +1,7 @@
 //! The seed and the sizes of one run, as a case for the shrinker.
 
 use quorate_bft as bft;
+use quorate_random::SplitMix64;
 use quorate_sim_kit::{Arguments, Case, Dimension, Failure, Quota};
 
 use super::{HEAL_MS, SERVER_HEAL_MS, ServerBug};
@@ -63,6 +64,18 @@ impl RunPlan {
     #[must_use]
     pub fn seeded(self, seed: u64) -> Self {
         Self { seed, ..self }
+    }
+
+    /// Lowers a member's limits in half of the seeds, each member's in its own way.
+    pub(super) fn draw_limits(&self, config: &mut bft::Config) {
+        if SplitMix64::mixed(self.seed).one_in(2) {
+            return;
+        }
+        let rng = &mut SplitMix64::mixed(self.seed ^ config.id.rotate_right(8));
+        config.batches_ahead = rng.one_of([1, config.batches_ahead, 32]);
+        config.batch_requests_max = rng.one_of([1, 3, config.batch_requests_max]);
+        config.chunk_blocks = rng.one_of([2, 5, config.chunk_blocks]);
+        config.fetches_max = rng.one_of([4, config.fetches_max]);
     }
 
     /// The plan that the options of `trace` or `shrink` describe.

@@ -215,6 +215,7 @@ impl<'a> World<'a> {
         self.hash = quorate_random::mix(self.hash ^ now);
         let may_be_brief = self.cluster.rng.one_in(self.plan.brief_odds);
         let Some(process) = self.cluster.process(store) else { return Ok(()) };
+        process.store.handle().set_feature_level(self.plan.level(store, now));
         let elapsed = Duration::from_nanos(now - process.started);
         // As on threads: input triggers a brief round, and a deadline a full one.
         let outcome = if may_be_brief && elapsed < process.store.next_deadline() {
@@ -227,6 +228,9 @@ impl<'a> World<'a> {
         process.is_called = false;
         let output = process.take_output();
         for (to, packet) in output.packets {
+            if now < self.plan.level_rise {
+                network::check_first_level(&packet)?;
+            }
             self.send(store, to, packet);
         }
         for (kind, job) in output.jobs {

@@ -7,7 +7,7 @@ use quorate_tikv_region::StoreId;
 use quorate_tikv_store::LinkEvent;
 
 use super::{Event, World};
-use crate::plan::MS;
+use crate::{Breach, StoreCheck, plan::MS};
 
 #[derive(Debug, Default)]
 pub(super) struct Network {
@@ -15,6 +15,13 @@ pub(super) struct Network {
     pub(super) cut_until: BTreeMap<(StoreId, StoreId), u64>,
     /// The first store has been notified that the second is down.
     told_down: BTreeSet<(StoreId, StoreId)>,
+}
+
+/// Before the level rises, the receiver may run a release that refuses the later kinds of message.
+pub(super) fn check_first_level(packet: &Bytes) -> Result<(), Breach> {
+    let text = quorate_tikv_store::describe_packet(packet);
+    let is_newer = ["Patch(", "PatchWanted(", "Pressure("].iter().any(|kind| text.contains(kind));
+    StoreCheck::Level.require(!is_newer, || text)
 }
 
 impl World<'_> {

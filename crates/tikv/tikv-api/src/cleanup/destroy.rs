@@ -4,6 +4,7 @@
 //! each region's log, so that replicas stay equal. Every store covers the whole range: covering
 //! only the regions that it leads would miss one whose leadership moves meanwhile.
 
+use quorate_probe::rare;
 use quorate_tikv_proto::kvrpcpb::{Context, UnsafeDestroyRangeRequest, UnsafeDestroyRangeResponse};
 use quorate_tikv_txn::{CheckedRequest, KvMethod, KvResponse};
 
@@ -41,6 +42,7 @@ impl TikvStore {
                 }
                 Some(_) | None if attempts < ATTEMPTS_MAX => attempts += 1,
                 Some(_) | None => {
+                    rare!("range destruction gives up at a region");
                     return METHOD.refusal(
                         "a region of the range is unavailable; those before it are deleted",
                     );

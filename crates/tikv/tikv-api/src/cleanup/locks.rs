@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use quorate_probe::rare;
 use quorate_tikv_proto::kvrpcpb::{
     CheckSecondaryLocksRequest, CheckSecondaryLocksResponse, CheckTxnStatusRequest,
     CheckTxnStatusResponse, LockInfo, Op, PessimisticRollbackRequest, ResolveLockRequest,
@@ -19,7 +20,7 @@ use crate::{TikvStore, peers::context_of};
 const LOCKS_PER_SCAN: u32 = 256;
 
 impl TikvStore {
-    pub(super) async fn resolve_locks(
+    pub(crate) async fn resolve_locks(
         &self,
         region: &RegionDescriptor,
         safe_point: u64,
@@ -36,6 +37,10 @@ impl TikvStore {
                 return None;
             };
             scan.start_key = [&found.locks.last()?.key[..], &[0]].concat().into();
+            rare!(
+                "region has more old locks than a scan",
+                found.locks.len() >= LOCKS_PER_SCAN as usize
+            );
             let mut transactions: BTreeMap<(u64, bool), Vec<LockInfo>> = BTreeMap::new();
             for lock in found.locks {
                 let is_pessimistic = lock.lock_type() == Op::PessimisticLock;
@@ -57,6 +62,7 @@ impl TikvStore {
                     ResolveLockRequest { context, start_version, commit_version, txn_infos, keys }
                         .into()
                 } else {
+                    rare!("old lock's outcome is unknown");
                     continue;
                 };
                 self.run(request).await?;
@@ -91,6 +97,7 @@ impl TikvStore {
                     )
                     .await?;
                 if found.region_error.is_some() || found.error.is_some() {
+                    rare!("secondary's region refuses the collector");
                     return None;
                 }
                 let Some(secondary) = found.locks.first() else { return Some(found.commit_ts) };
@@ -100,6 +107,7 @@ impl TikvStore {
             if is_async {
                 return Some(commit_ts);
             }
+            rare!("collector meets an async commit that fell back");
             // A prewrite fell back to two phases, so the primary decides after all.
             status = self.check_primary(lock, true).await?;
         }
@@ -123,6 +131,7 @@ impl TikvStore {
         let key = memcomparable::encode(&lock.primary_lock);
         let (_, status): (_, CheckTxnStatusResponse) =
             self.call_leader(&key, KvMethod::CheckTxnStatus, request).await?;
+        rare!("primary's region refuses the collector", status.region_error.is_some());
         (status.region_error.is_none() && status.error.is_none()).then_some(status)
     }
 }

@@ -21,6 +21,7 @@ use std::{
 
 use futures_util::{StreamExt, future::BoxFuture, stream};
 use parking_lot::Mutex;
+use quorate_probe::rare;
 use quorate_tikv_pd::PdError;
 use quorate_tikv_proto::kvrpcpb::GcResponse;
 use quorate_tikv_region::RegionId;
@@ -140,6 +141,7 @@ impl TikvStore {
     ) -> Option<(RegionStatus, Findings)> {
         let (region, version) = (status.descriptor.id, status.descriptor.epoch.version);
         let route = RegionRoute { region, version, term: Some(status.term) };
+        rare!("region has changed since the last pass", known.is_some_and(|it| it.route != route));
         let known = known.filter(|known| known.route == route);
         let now_ms = self.agent.ttl_purge_ms();
         let has_old_lock = |oldest: Option<u64>| oldest.is_some_and(|it| it < points.announced);
@@ -156,6 +158,7 @@ impl TikvStore {
         if has_old_lock(oldest_lock) {
             Box::pin(self.resolve_locks(&status.descriptor, points.announced)).await;
             oldest_lock = self.oldest_lock(route).await.ok()?;
+            rare!("old lock outlasts a pass", has_old_lock(oldest_lock));
         }
         // New versions are due after those that are known, but a new TTL may be shorter.
         let has_nothing_due = |known: &Findings| {

@@ -17,16 +17,16 @@ use super::{
 };
 use crate::{TikvStore, UnknownOutcome, peers::context_of};
 
-fn short_life() -> Settings {
+pub(super) fn short_life() -> Settings {
     Settings { gc_life_time_ms: 500, ..Settings::default() }
 }
 
-fn safe_point(client: &Client) -> u64 {
+pub(super) fn safe_point(client: &Client) -> u64 {
     client.cluster.tikv(STORES[2]).unwrap().agent.gc_safe_point()
 }
 
 /// Waits until the versions that exist now are collected.
-async fn collect(client: &Client) {
+pub(super) async fn collect(client: &Client) {
     let now = client.timestamp().await;
     while safe_point(client) <= now {
         client.cluster.wait(100).await;
@@ -34,12 +34,12 @@ async fn collect(client: &Client) {
     client.cluster.wait(1_000).await;
 }
 
-async fn stored(client: &Client, name: &str) -> MvccInfo {
+pub(super) async fn stored(client: &Client, name: &str) -> MvccInfo {
     let request = |context| MvccGetByKeyRequest { context, key: key(name) };
     client.send::<_, MvccGetByKeyResponse>(&key(name), request).await.unwrap().info.unwrap()
 }
 
-async fn assert_only_version(client: &Client, name: &str, value: &str) {
+pub(super) async fn assert_only_version(client: &Client, name: &str, value: &str) {
     let MvccInfo { lock, writes, .. } = stored(client, name).await;
     assert_eq!(lock, None, "{name}");
     assert_eq!(

@@ -7,9 +7,10 @@
 //! | `transaction` | a client's locks, prewrites and commit |
 //! | `simulation` | seeded runs of bank and list-append transactions under faults |
 //! | `history` | the checks of such a run |
-//! | `leader`, `follower`, `cleanup`, `features`, `ranges`, `limits`, `space` | directed tests |
+//! | `leader`, `follower`, `cleanup`, `cleanup_guards`, `features`, `ranges`, `limits`, `space` | directed tests |
 
 mod cleanup;
+mod cleanup_guards;
 mod client;
 mod cluster;
 mod features;

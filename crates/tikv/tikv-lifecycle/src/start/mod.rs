@@ -103,7 +103,9 @@ impl MemberStart<'_> {
                     && is_own(claim.store, true)
                     && (!is_old_copy || self.counted.is_some())
             }
-            StartStep::Count(number) => here.is_some_and(|it| *number > table.last_start(it)),
+            StartStep::Count(number) => {
+                here.is_some_and(|it| *number >= table.last_start(it).saturating_add(1))
+            }
             // The current files of the member's own store stay in place, and in the table.
             StartStep::SetAside(store) => {
                 here == Some(*store) && (is_old_copy || !is_own(*store, true))

@@ -91,9 +91,10 @@ pub(crate) struct World {
 }
 
 impl World {
-    /// Two to five members, whose stores are open.
+    /// Two to five members, whose stores are open. One to three of them found the regions.
     pub(crate) fn found(seed: u64, bug: Option<Bug>) -> Result<Self, Violation> {
-        let members = founders(1, (1..=2 + seed % 4).collect(), 3);
+        let replicas = SplitMix64::mixed(!seed).one_of([1, 2, 3, 3]);
+        let members = founders(1, (1..=2 + seed % 4).collect(), replicas);
         let founding = StoreChange::Found(StoreFounding { cluster_id: 1, nonce: 1, members });
         let Ok(table) = StoreTable::changed(None, &founding, |_| Ok::<_, Infallible>(false));
         let table = table.unwrap();

@@ -18,6 +18,7 @@ fn scheduler_converges_as_stores_come_and_go() {
     for seed in 0..10 {
         let mut random = fastrand::Rng::with_seed(seed);
         let mut world = World::new(random.u32(1..=5), random.u16(1..30), None);
+        world.draw_limits(seed);
         for new in 6..11 {
             if random.u8(..3) == 0 && world.stores.len() > 1 {
                 world.stores.pop_first();
@@ -151,6 +152,7 @@ fn replicas_spread_over_zones_and_racks_and_balancing_keeps_them_so() {
         let mut random = fastrand::Rng::with_seed(seed);
         let (zones, count) = (random.u32(2..=4), random.u32(7..=10));
         let mut world = World::new(3, random.u16(1..30), None);
+        world.draw_limits(seed);
         // The founders share a zone, and no two stores a rack.
         let zone = |store: u32| store.saturating_sub(3) % zones;
         for store in 1..=count {

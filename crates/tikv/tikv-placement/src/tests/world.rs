@@ -76,6 +76,12 @@ impl World {
         self.settings = self.state.catalog(&PlacementCommand::SetScheduler(change)).scheduler;
     }
 
+    /// Lets the seed choose how many plans run at a time.
+    pub(super) fn draw_limits(&mut self, seed: u64) {
+        let moves = fastrand::Rng::with_seed(!seed).choice([1, 2, self.settings.moves, 32]);
+        self.configure(SchedulerChange { moves, ..SchedulerChange::default() });
+    }
+
     pub(super) fn set_rules(&mut self, rules: Vec<ZoneRule>) {
         self.rules = self.state.catalog(&PlacementCommand::SetRules(rules)).rules;
     }

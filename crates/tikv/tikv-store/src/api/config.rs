@@ -43,6 +43,14 @@ pub struct StoreConfig {
     /// The budget of all regions' log entries. From half of it on, active regions' logs are cut
     /// too.
     pub log_bytes_max: u64,
+    /// The largest payload of one write to the log. A larger record is written alone.
+    pub log_batch_bytes_max: u64,
+    /// The memory for recent entries. Older ones are read from the log.
+    pub entry_cache_bytes_max: u64,
+    /// The most vote requests that wait for their region's split.
+    pub early_votes_max: usize,
+    /// The most regions that one sweep examines.
+    pub sweep_regions_max: usize,
     /// The time for which an idle store keeps applied entries only in memory and the log.
     pub idle_flush_delay: Duration,
     /// The number of threads that step a round's regions and evaluate its committed entries, the
@@ -92,6 +100,10 @@ impl Default for StoreConfig {
             request_bytes_max: 128 << 20,
             packet_backlog_bytes_max: 64 << 20,
             log_bytes_max: 128 << 20,
+            log_batch_bytes_max: 16 << 20,
+            entry_cache_bytes_max: 16 << 20,
+            early_votes_max: 1_024,
+            sweep_regions_max: 128,
             idle_flush_delay: Duration::from_secs(5),
             apply_workers: 2,
             parallel_steps_min: 512,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use quorate_engine::Batch;
 use quorate_lsm::{IngestFiles, TableRange};
 use quorate_node::Entry;
+use quorate_probe::rare;
 use quorate_raft::{EntryId, EntryKind, Membership};
 use quorate_tikv_region::{
     AdminCommand, AdminRefusal, MergeIntent, MergeState, RegionDescriptor, RegionId, RegionState,
@@ -57,6 +58,7 @@ impl RegionStore {
         let unchanged = Transition { state, born: Vec::new(), absorbed: None };
         let transition = outcome.clone().unwrap_or(unchanged);
         if transition.absorbed.as_ref().is_some_and(|intent| !self.holds_frozen(intent)) {
+            rare!("merge commits without its source");
             self.note_damage(
                 region,
                 Health::Stalled,
@@ -109,6 +111,7 @@ impl RegionStore {
             let is_outdated = clear.version != replica.descriptor.epoch.version;
             is_outdated.then(|| self.epoch_changed(&replica.descriptor))
         };
+        rare!("range deletion is applied after its region has changed", refusal.is_some());
         if refusal.is_none() {
             let ranges = clear.ranges(&*self.env.machine, &replica.descriptor);
             self.engine.replace(&ranges, IngestFiles::default(), batch)?;
@@ -228,6 +231,7 @@ impl RegionStore {
             let was_here = self.replicas.get(child.id).is_some()
                 || records::tombstone(&*self.engine.view, child.id)?.is_some();
             if was_here {
+                rare!("split is applied after its child was on the store");
                 orphaned.extend(ranges_of(&*self.env.machine, &child));
                 continue;
             }

@@ -8,10 +8,11 @@ use std::collections::{BTreeSet, VecDeque};
 use quorate_engine::Batch;
 use quorate_lsm::IngestFiles;
 use quorate_node::{CommandPort, GroupConfig, GroupLog, GroupStart, NodeEvent, PeerMessage};
+use quorate_probe::rare;
 use quorate_raft::{EntryId, EntryMeta, Index, Mono, Term};
 use quorate_tikv_region::{MergeState, RegionDescriptor, RegionId, ReplicaId};
 
-use super::{Phase, RegionReplica, RegionStore, nanos, push_bounded};
+use super::{Health, Phase, RegionReplica, RegionStore, nanos, push_bounded};
 use crate::{
     StoreBug, StoreError,
     disk::{
@@ -24,9 +25,6 @@ use crate::{
 /// The entry behind which a new region's log begins. Not 0, so a new replica always needs a
 /// snapshot.
 pub(crate) const BIRTH: EntryId = EntryId { term: Term(1), index: Index(1) };
-
-/// The most vote requests that wait for their region's split.
-const EARLY_VOTES_MAX: usize = 1024;
 
 /// The reason why a replica is removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,22 +45,25 @@ pub(crate) struct Lifecycle {
     pub(crate) unborn: VecDeque<(u64, RegionId)>,
     /// The first campaign of a new region often arrives before its split is durable here.
     early_votes: VecDeque<(RegionId, ReplicaId, NodeEvent)>,
+    early_votes_max: usize,
 }
 
 impl Lifecycle {
-    pub(super) fn new(dormant: VecDeque<RegionId>) -> Self {
+    pub(super) fn new(dormant: VecDeque<RegionId>, early_votes_max: usize) -> Self {
         Self {
             dormant,
             leaving: BTreeSet::new(),
             unborn: VecDeque::new(),
             early_votes: VecDeque::new(),
+            early_votes_max,
         }
     }
 
     pub(super) fn keep_vote(&mut self, from: ReplicaId, to: ReplicaId, message: PeerMessage) {
         if let Some(group) = message.group() {
             let event = NodeEvent::Peer { from: from.member(), message };
-            push_bounded(&mut self.early_votes, (group.into(), to, event), EARLY_VOTES_MAX);
+            rare!("vote request waits for its region's split");
+            push_bounded(&mut self.early_votes, (group.into(), to, event), self.early_votes_max);
         }
     }
 }
@@ -117,8 +118,10 @@ impl RegionStore {
             Phase::Running => return Ok(()),
             Phase::Dormant(start) => *start,
             Phase::Unborn { .. } => {
+                // A patch of a damaged replica moves `recorded_at` too.
                 debug_assert!(
                     replica.recorded_at <= self.engine.durable
+                        || replica.health != Health::Sound
                         || self.config.has(StoreBug::ChildStartsEarly),
                     "region {region} votes before its record is durable"
                 );
@@ -163,6 +166,7 @@ impl RegionStore {
     /// A descriptor from placement may prove that this store's replica is removed.
     pub(super) fn learn(&mut self, region: &RegionDescriptor) -> Result<(), StoreError> {
         if self.replicas.get(region.id).is_some_and(|replica| region.excludes(replica.id)) {
+            rare!("placement's descriptor removes a replica");
             self.remove(region.id, Removal::Excluded)?;
         }
         Ok(())
@@ -185,6 +189,7 @@ impl RegionStore {
             return Ok(());
         };
         if self.pinned_by(replica).is_some() {
+            rare!("removal of a frozen source waits for its target");
             if let Some(replica) = self.replicas.get_mut(region) {
                 replica.removal = Some(why);
             }

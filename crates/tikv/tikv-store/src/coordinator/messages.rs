@@ -2,6 +2,7 @@
 //! here.
 
 use quorate_node::{Entry, NodeEvent, PeerMessage};
+use quorate_probe::rare;
 use quorate_raft::{Message, NodeId};
 use quorate_tikv_region::{MergeState, RegionId, ReplicaId, StoreId};
 
@@ -201,6 +202,10 @@ impl RegionStore {
                 self.refuse_message(from, &"it names a replica of another store");
             }
             StoreMessage::Removed { region, replica, is_merged } => {
+                rare!(
+                    "late removal names an earlier replica",
+                    self.replicas.get(region).is_some_and(|own| own.id > replica)
+                );
                 if self.replicas.get(region).is_some_and(|own| own.id == replica) {
                     self.remove(
                         region,
@@ -260,6 +265,8 @@ impl RegionStore {
         if (is_vote || own.is_none()) && self.tell_if_removed(region, from)? {
             return Ok(());
         }
+        rare!("late Raft message names an earlier replica", own.is_some_and(|(id, _)| id > to));
+        rare!("Raft message names a later replica", own.is_some_and(|(id, _)| id < to));
         match own {
             Some((id, true)) if id == to && is_acknowledgement => {
                 self.queue_acknowledgement(

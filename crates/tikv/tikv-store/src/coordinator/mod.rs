@@ -320,7 +320,7 @@ impl RegionStore {
     }
 
     fn write_log(&mut self) {
-        let Some(mut batch) = self.log.lend() else { return };
+        let Some(mut batch) = self.log.lend(self.config.log_batch_bytes_max) else { return };
         let inbox = Arc::clone(&self.inbox);
         let job = move || {
             if !inbox.is_closed() {

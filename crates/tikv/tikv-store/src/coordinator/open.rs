@@ -111,7 +111,10 @@ impl RegionStore {
             queued_steps: Vec::new(),
             log,
             outbox: Outbox::default(),
-            lifecycle: Lifecycle::new(replicas.iter().map(RegionReplica::region).collect()),
+            lifecycle: Lifecycle::new(
+                replicas.iter().map(RegionReplica::region).collect(),
+                config.early_votes_max,
+            ),
             transfers: Transfers::default(),
             events: Vec::new(),
             stats: StoreStats::default(),
@@ -151,7 +154,7 @@ fn node_config(config: &StoreConfig, identity: StoreIdentity, seed: u64) -> Node
         // The inbox bounds requests, and the throttle holds them back while the engine lags.
         apply_lag_max: u64::MAX,
         apply_bytes_max: 8 << 20,
-        cache_bytes_max: 16 << 20,
+        cache_bytes_max: config.entry_cache_bytes_max,
         node_of: |member| ReplicaId::from(member).store().node(),
         wakes_per_heartbeat: Some(config.wakes_per_heartbeat),
         shared_flight_bytes_max: config.flight_bytes_max,

@@ -4,11 +4,9 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use quorate_node::{Entry, LogError, LogRecord, LogStore, NodeIo};
+use quorate_probe::rare;
 use quorate_raft::{EntryRange, GroupId, HardState, IoToken, SnapshotMeta};
 use quorate_storage::Wal;
-
-/// The largest payload of one batch. A larger record is written alone.
-const LOG_BATCH_BYTES_MAX: u64 = 16 << 20;
 
 /// One record that waits to be written.
 #[derive(Debug)]
@@ -108,14 +106,15 @@ impl SharedLog {
     }
 
     /// The next batch, unless one is being written or nothing waits.
-    pub(crate) fn lend(&mut self) -> Option<LogBatch> {
+    pub(crate) fn lend(&mut self, bytes_max: u64) -> Option<LogBatch> {
         let wal = self.wal.take_if(|_| !self.staged.is_empty() && !self.is_wanted)?;
         let mut bytes = 0;
         let count = self.staged.iter().enumerate().take_while(|(nth, write)| {
             bytes += write.bytes();
-            *nth == 0 || bytes <= LOG_BATCH_BYTES_MAX
+            *nth == 0 || bytes <= bytes_max
         });
         let count = count.count();
+        rare!("log batch is full", count < self.staged.len());
         Some(LogBatch { wal, writes: self.staged.drain(..count).collect() })
     }
 

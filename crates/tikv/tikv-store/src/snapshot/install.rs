@@ -3,6 +3,7 @@
 use quorate_engine::Batch;
 use quorate_lsm::IngestFiles;
 use quorate_node::{NodeEvent, NodeIo};
+use quorate_probe::rare;
 use quorate_raft::SnapshotMeta;
 use quorate_tikv_region::RegionId;
 
@@ -37,6 +38,7 @@ impl RegionStore {
         self.wake(region, false)?;
         match self.replicas.get(region) {
             Some(own) if own.id < offer.to => {
+                rare!("snapshot names a later replica");
                 self.remove(region, Removal::Excluded)?;
                 return Ok(Admission::Later);
             }
@@ -46,6 +48,7 @@ impl RegionStore {
                 // An unborn replica has no group yet, and will get the log from its start.
                 let commit = self.node.view(region.group()).map(|view| view.commit);
                 let is_behind = commit.is_some_and(|commit| commit < offer.applied.index);
+                rare!("late snapshot names an earlier replica", own.id > offer.to);
                 if own.id > offer.to || offer.term.is_none() || !is_behind {
                     return Ok(Admission::Unneeded);
                 }
@@ -53,9 +56,11 @@ impl RegionStore {
             None => {
                 let tombstone = records::tombstone(&*self.engine.view, region)?;
                 if tombstone.is_some_and(|tombstone| tombstone.covers(offer.to)) {
+                    rare!("late snapshot meets a tombstone");
                     return Ok(Admission::Unneeded);
                 }
                 if self.lifecycle.leaving.contains(&region) {
+                    rare!("snapshot waits for a removal to be durable");
                     return Ok(Admission::Later);
                 }
             }
@@ -70,6 +75,7 @@ impl RegionStore {
         }
         // An overlap alone proves nothing: the other replica may only have a split left to apply.
         for other in blocking {
+            rare!("snapshot overlaps another replica");
             self.wake(other, false)?;
             self.query_members(other);
             self.query_any_store(other);
@@ -90,6 +96,7 @@ impl RegionStore {
         let region = offer.state.descriptor.id;
         let exists = self.replicas.get(region).is_some();
         if exists && !self.core_installs(&offer) {
+            rare!("core declines a received snapshot");
             return Ok(SnapshotReply::Done);
         }
         let machine = &*self.env.machine;
@@ -109,6 +116,7 @@ impl RegionStore {
         }
         self.engine.replace(&ranges, files, batch)?;
         for old in absorbed {
+            rare!("snapshot replaces a merge's source");
             self.stats.replicas_removed += 1;
             self.forget(old);
             self.end_group(old);

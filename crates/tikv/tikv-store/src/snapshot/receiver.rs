@@ -2,6 +2,7 @@
 
 use quorate_engine::Table;
 use quorate_lsm::{IngestFiles, IngestWriter};
+use quorate_probe::rare;
 use quorate_raft::Mono;
 use quorate_tikv_region::{RegionDescriptor, StoreId};
 
@@ -42,6 +43,7 @@ impl RegionStore {
             return Ok(());
         }
         if let Some(known) = self.transfers.incoming.get(&(from, transfer)) {
+            rare!("snapshot is offered twice");
             self.reply(from, transfer, SnapshotReply::Next(known.next));
             return Ok(());
         }
@@ -54,6 +56,7 @@ impl RegionStore {
             let other = &other.offer.state.descriptor;
             other.id == region.id || other.overlaps(region)
         });
+        rare!("snapshot overlaps one in transfer", is_reserved);
         let has_room = !is_reserved && self.transfers.incoming.len() < self.config.transfers_max;
         let has_room = has_room && self.has_room_for_snapshot(region.id) && !self.engine.is_full();
         let reply = match self.admit_snapshot(&offer)? {
@@ -89,6 +92,7 @@ impl RegionStore {
         };
         let next = incoming.next;
         if number != next {
+            rare!("chunk arrives out of turn");
             return self.reply(from, transfer, SnapshotReply::Next(next));
         }
         let Some(writer) = incoming.writer.take() else { return };
@@ -111,6 +115,7 @@ impl RegionStore {
         // A repeated offer may have reopened the transfer while the job ran. The job's files hold
         // the chunks up to `number`, so they fit only a transfer that waits for that chunk.
         if self.transfers.incoming.get(&(from, transfer)).is_some_and(|it| it.next != number) {
+            rare!("transfer is reopened during a chunk's job");
             return Ok(());
         }
         let Some(mut incoming) = self.transfers.incoming.remove(&(from, transfer)) else {

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use quorate_node::NodeEvent;
+use quorate_probe::rare;
 use quorate_raft::{Mono, SnapshotMeta};
 use quorate_tikv_region::{RegionId, ReplicaId, StoreId};
 
@@ -133,6 +134,7 @@ impl RegionStore {
                     match read {
                         Ok((reader, chunk)) => store.send_chunk(transfer, number, reader, chunk),
                         Err(error) => {
+                            rare!("snapshot's sender cannot read a chunk");
                             store.transfers.outgoing.remove(&transfer);
                             Self::note_read_error(region, error)?;
                         }

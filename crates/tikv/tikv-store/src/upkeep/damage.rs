@@ -13,6 +13,7 @@ use std::{collections::BTreeSet, fmt::Display};
 use quorate_engine::Batch;
 use quorate_lsm::IngestFiles;
 use quorate_node::NodeEvent;
+use quorate_probe::rare;
 use quorate_tikv_region::{PLACEMENT_REGION, RegionId, ReplicaId};
 
 use crate::{
@@ -77,6 +78,7 @@ impl RegionStore {
         }
         // A damaged block can span a gap between replicas, which no replacement clears.
         if !unowned.is_empty() {
+            rare!("damage lies between replicas");
             self.engine.replace(&unowned, IngestFiles::default(), Batch::new())?;
         }
         for region in self.upkeep.damaged.difference(&unreadable) {
@@ -112,6 +114,7 @@ impl RegionStore {
             && self.log.live_bytes > budget
             && replica.unapplied_bytes > share
         {
+            rare!("stalled replica fills the log");
             self.outbox.push(leader.store(), StoreMessage::LogFull { region, replica: replica.id });
         }
     }

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use quorate_probe::rare;
 use quorate_raft::Mono;
 use quorate_tikv_region::{
     AdminCommand, MergeAttempt, MergeIntent, MergeState, RegionDescriptor, RegionId, StoreId,
@@ -68,6 +69,7 @@ impl RegionStore {
                     self.outbox.push(store, StoreMessage::MergeRequest { intent, is_aborted });
                 }
                 if !is_aborted && !self.upkeep.merges.contains_key(&region) {
+                    rare!("new leader resumes a merge");
                     self.merge_begun(region, None);
                 }
                 self.decide_merge(region);
@@ -97,6 +99,10 @@ impl RegionStore {
     }
 
     pub(crate) fn source_frozen(&mut self, store: StoreId, attempt: MergeAttempt) {
+        rare!(
+            "late confirmation names an earlier merge",
+            self.upkeep.merges.get(&attempt.target).is_some_and(|it| it.attempt != attempt)
+        );
         if let Some(merge) =
             self.upkeep.merges.get_mut(&attempt.target).filter(|it| it.attempt == attempt)
         {
@@ -116,6 +122,7 @@ impl RegionStore {
                 AdminCommand::EndMerge(attempt)
             }
             MergeState::Absorbing(intent) if intent.attempt == attempt => {
+                rare!("source changes before it freezes");
                 AdminCommand::AbortMerge(attempt)
             }
             MergeState::Idle
@@ -138,6 +145,7 @@ impl RegionStore {
         let (region, epoch, attempt) = (intent.source.id, intent.source.epoch, intent.attempt);
         self.wake(region, true)?;
         let Some(source) = self.replicas.get(region) else {
+            rare!("merge request finds no source");
             // A late request of a committed merge is answered too; its target has moved on.
             let tombstone = records::tombstone(&*self.engine.view, region)?;
             if tombstone

@@ -29,8 +29,6 @@ use crate::{
 };
 
 const TICKS_PER_HEARTBEAT: u64 = 4;
-/// The most regions that one sweep examines.
-const SWEEP_REGIONS_MAX: usize = 128;
 
 #[derive(Debug)]
 pub(crate) struct Upkeep {
@@ -144,7 +142,8 @@ impl RegionStore {
         self.flush_if_idle();
         self.cut_logs();
         self.begin_checksum();
-        let slice = self.replicas.cycle_after(self.upkeep.swept).take(SWEEP_REGIONS_MAX);
+        let slice =
+            self.replicas.cycle_after(self.upkeep.swept).take(self.config.sweep_regions_max);
         for region in slice.map(RegionReplica::region).collect::<Vec<_>>() {
             self.upkeep.swept = region;
             self.look_at(region)?;

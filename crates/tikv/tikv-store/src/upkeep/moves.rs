@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use quorate_node::{MembershipChange, NodeEvent};
+use quorate_probe::rare;
 use quorate_raft::{Index, Membership, Mono};
 use quorate_tikv_region::{
     AdminCommand, MergeState, PlacingStep, RegionDescriptor, RegionId, ReplicaId, StoreId,
@@ -85,6 +86,7 @@ impl RegionStore {
                 }
             }
             _ if goal.deadline <= self.now => {
+                rare!("move times out");
                 tracing::warn!(%region, "a move did not finish in time");
                 self.upkeep.moves.remove(&region);
             }
@@ -114,6 +116,7 @@ impl RegionStore {
             let change = Box::new(MembershipChange { from, to });
             self.step(NodeEvent::ChangeMembership { group: region.group(), id: 0, change });
         } else if verifies {
+            rare!("move waits for a verified copy");
             self.propose_admin(region, &AdminCommand::Checksum, None);
         }
     }

@@ -14,6 +14,7 @@ use std::{
 use bytes::{Bytes, BytesMut};
 use quorate_engine::{Batch, Direction, Error, View};
 use quorate_lsm::{IngestFiles, TableRange};
+use quorate_probe::rare;
 use quorate_tikv_region::{RegionId, ReplicaId, StoreId};
 
 use crate::{
@@ -144,6 +145,7 @@ impl RegionStore {
                 && replica.descriptor.replica_on(from).is_some()
                 && self.unreadable_spans(replica).iter().any(is_inside)
         });
+        rare!("patch is outdated or unwanted", !is_wanted);
         let Some(range) = self.range_of(span).filter(|_| is_wanted) else { return Ok(()) };
         let (mut batch, mut pairs) = (Batch::new(), &*patch.pairs);
         while !pairs.is_empty() {
@@ -156,6 +158,7 @@ impl RegionStore {
             batch.put(range.table, key, value);
         }
         self.engine.replace(&[range], IngestFiles::default(), batch)?;
+        rare!("patch repairs a range");
         self.stats.ranges_patched += 1;
         tracing::info!(%region, store = %from, "repaired a damaged range from another replica");
         if let Some(replica) = self.replicas.get_mut(region) {

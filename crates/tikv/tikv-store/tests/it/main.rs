@@ -6,6 +6,7 @@ mod brief;
 mod crossings;
 mod damage;
 mod directories;
+mod late;
 mod limits;
 mod packets;
 mod pressure;

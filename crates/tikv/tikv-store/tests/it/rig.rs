@@ -15,6 +15,8 @@ use std::{
 use bytes::Bytes;
 use parking_lot::Mutex;
 use quorate_engine::Table;
+use quorate_lsm::LsmConfig;
+use quorate_storage::wal::WalConfig;
 use quorate_store_sim::{PairCommand, PairMachine, StorePlan};
 use quorate_tikv_region::{RegionDescriptor, RegionId, StoreId};
 use quorate_tikv_store::{
@@ -84,13 +86,17 @@ pub(crate) struct Rig {
     pub(crate) holds_jobs: bool,
     /// The packets of the last step.
     pub(crate) delivered: Vec<Bytes>,
+    /// While it is `Some`: every packet that is delivered, with its sender and its receiver.
+    pub(crate) recorded: Option<Vec<(u32, u32, Bytes)>>,
     founding: Vec<RegionDescriptor>,
     starts: u64,
 }
 
 /// The simulator's timeouts, with room for all requests and logs.
 pub(crate) fn config() -> StoreConfig {
-    let StoreConfig { engine, wal, heartbeat_interval, election_timeout, idle_flush_delay, .. } =
+    let engine = LsmConfig::tiny();
+    let wal = WalConfig { segment_bytes: 32 << 10, spare_segments_max: 1, on_sync: None };
+    let StoreConfig { heartbeat_interval, election_timeout, idle_flush_delay, .. } =
         StorePlan::new(0).config;
     let timeouts = StoreConfig { heartbeat_interval, election_timeout, ..StoreConfig::default() };
     StoreConfig { engine, wal, idle_flush_delay, checksum_interval: None, ..timeouts }
@@ -120,6 +126,7 @@ impl Rig {
             disks: BTreeMap::new(),
             running: BTreeMap::new(),
             delivered: Vec::new(),
+            recorded: None,
             founding: RegionDescriptor::founding(
                 &(1..=founders).map(StoreId).collect(),
                 &boundaries,
@@ -181,6 +188,9 @@ impl Rig {
                 let is_muted = [Some(*from), Some(to.0)].contains(&self.muted);
                 if let Some(receiver) = self.running.get(&to.0).filter(|_| !is_muted) {
                     self.delivered.push(packet.clone());
+                    if let Some(recorded) = &mut self.recorded {
+                        recorded.push((*from, to.0, packet.clone()));
+                    }
                     receiver.store.handle().receive(StoreId(*from), packet);
                 }
             }

@@ -3,10 +3,11 @@
 
 use bytes::Bytes;
 use quorate_engine::{Direction, Error, Table};
+use quorate_probe::rare;
 
 use crate::{
     KeySpan, KvRequest, TxnCommand,
-    command::{Evaluation, PART_ROWS_MAX},
+    command::Evaluation,
     failure::Fallible,
     mvcc::versions::Versions,
     raw::RawTable,
@@ -63,7 +64,7 @@ fn delete_part(step: &mut Evaluation<'_>, tables: &[Table], span: &KeySpan) -> R
     for &table in tables {
         let (mut count, mut bytes, mut cut) = (0, 0, None);
         scan_while(step.view, table, span.bounds(), Direction::Forward, |key, row| {
-            if count == PART_ROWS_MAX || bytes > PART_BYTES_MAX {
+            if count == step.rows_max() || bytes > PART_BYTES_MAX {
                 cut = Some(Bytes::copy_from_slice(row_key(table, key)));
             } else {
                 (count, bytes) = (count + 1, bytes + row.len());
@@ -72,11 +73,13 @@ fn delete_part(step: &mut Evaluation<'_>, tables: &[Table], span: &KeySpan) -> R
             Ok::<_, Error>(cut.is_none())
         })?;
         if let Some(cut) = cut {
+            rare!("range deletion has more rows than a part");
             step.changes.resume_key = Some(cut.clone());
             span.end = cut;
         }
     }
     if step.changes.resume_key.as_ref() == Some(&span.start) {
+        rare!("deleted key has more versions than a part");
         return delete_old_versions(step, span.start);
     }
     for (table, key) in rows.into_iter().filter(|(_, key)| span.contains(key)) {
@@ -95,6 +98,6 @@ fn delete_old_versions(step: &mut Evaluation<'_>, key: Bytes) -> Result<(), Erro
     versions.older(0, u64::MAX, Direction::Reverse, |record| {
         versions.remove_older(&record, &mut step.changes);
         count += 1;
-        Ok(count < PART_ROWS_MAX)
+        Ok(count < step.rows_max())
     })
 }

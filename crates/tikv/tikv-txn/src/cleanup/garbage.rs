@@ -6,11 +6,12 @@
 use bytes::Bytes;
 use prost::Message;
 use quorate_engine::{Direction, Error, Table, View};
+use quorate_probe::rare;
 use quorate_tikv_proto::kvrpcpb::GcRequest;
 
 use crate::{
     KeySpan, KvMethod, KvResponse, TxnBug, TxnCommand,
-    command::{Evaluation, PART_ROWS_MAX},
+    command::Evaluation,
     failure::Fallible,
     mvcc::{
         records::{LockRecord, WriteRecord},
@@ -98,7 +99,8 @@ fn due_keys(step: &mut Evaluation<'_>, table: Table, now: u64) -> Result<Vec<Byt
     let span = step.range.starting_at(&step.header.resume_key);
     let (mut keys, mut rows) = (Vec::new(), 0);
     scan_while(step.view, table, span.bounds(), Direction::Forward, |key, row| {
-        if rows == PART_ROWS_MAX {
+        if rows == step.rows_max() {
+            rare!("collection has more keys than a part");
             step.changes.resume_key = Some(Bytes::copy_from_slice(key));
             return Ok::<_, Error>(false);
         }
@@ -117,6 +119,7 @@ pub(crate) fn expire(step: &mut Evaluation<'_>) -> Fallible<()> {
     let mut bytes = 0;
     for key in due_keys(step, expiry, now_ms)? {
         if step.header.is_part_full(bytes) {
+            rare!("expiry has more bytes than a part");
             step.changes.resume_key = Some(key);
             break;
         }
@@ -133,7 +136,7 @@ pub(crate) fn expire(step: &mut Evaluation<'_>) -> Fallible<()> {
 
 pub(crate) fn collect(step: &mut Evaluation<'_>, safe_point: u64) -> Fallible<()> {
     let Some(horizon) = safe_point.checked_sub(1) else { return Ok(()) };
-    let mut removals_left = PART_ROWS_MAX;
+    let mut removals_left = step.rows_max();
     for key in due_keys(step, GARBAGE, safe_point)? {
         if !collect_key(step, &key, horizon, &mut removals_left)? {
             step.changes.resume_key = Some(key);
@@ -172,6 +175,7 @@ fn collect_key(
         Ok::<_, Error>(is_complete)
     })?;
     if !is_complete {
+        rare!("collection stops within a key");
         return Ok(false);
     }
     if let Some(head) = versions.newer_than(horizon) {
@@ -182,6 +186,7 @@ fn collect_key(
     match kept {
         Some(kept) => {
             if versions.newer_than(kept.commit_ts).is_some() {
+                rare!("kept version becomes its key's head");
                 step.changes.delete(WRITE, versioned(key, kept.commit_ts));
             }
             let head = WriteRecord { is_listed: false, ..kept };

@@ -27,7 +27,7 @@ use quorate_engine::{Direction, View};
 use self::{records::LockRecord, versions::Versions};
 use crate::{
     KeySpan,
-    command::{Evaluation, PART_ROWS_MAX},
+    command::Evaluation,
     failure::{Failure, Fallible, require_in},
     memcomparable,
     tables::{LOCK, decode_key, scan_while},
@@ -102,7 +102,7 @@ fn locks_of_part(
     let span = step.range.starting_at(&step.header.resume_key);
     let (mut locks, mut rows, mut bytes) = (Vec::new(), 0, 0);
     scan_while(step.view, LOCK, span.bounds(), Direction::Forward, |key, row| {
-        if rows == PART_ROWS_MAX || step.header.is_part_full(bytes) {
+        if rows == step.rows_max() || step.header.is_part_full(bytes) {
             step.changes.resume_key = Some(Bytes::copy_from_slice(key));
             return Ok::<_, Failure>(false);
         }

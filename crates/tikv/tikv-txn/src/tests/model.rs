@@ -395,6 +395,11 @@ impl World {
 
 /// Returns the number of commits and of checked reads.
 fn run(seed: u64, bugs: Injection) -> (usize, usize) {
+    let bugs = match seed % 3 {
+        0 => bugs,
+        1 => bugs.with_part_rows(2),
+        _ => bugs.with_part_rows(5),
+    };
     let mut world = World {
         rng: Rng::with_seed(seed),
         region: Region::with(bugs),

@@ -6,10 +6,12 @@
 
 use std::collections::BTreeMap;
 
+use quorate_probe::rare;
+
 use super::Engine;
 use crate::{
-    Crypto, Effect, FETCHES_MAX, Hash, Member, MemberId, Refusal,
-    limits::{CHUNK_BLOCKS, CHUNK_BYTES},
+    Crypto, Effect, Hash, Member, MemberId, Refusal,
+    limits::CHUNK_BYTES,
     protocol::{
         Block, CheckpointCert, Message, QuorumCert, TimeoutCert, checkpoint::verify_chain,
         codec::Checked,
@@ -125,10 +127,11 @@ impl<C: Crypto> Engine<C> {
         self.check_epoch(epoch)?;
         Refusal::Stranger.unless(self.ledger.has_member(from))?;
         let peer = self.catch_up.peers.entry(from).or_default();
-        Refusal::Flood.unless(peer.fetches < FETCHES_MAX)?;
+        rare!("peer asks for blocks too often", peer.fetches >= self.config.fetches_max);
+        Refusal::Flood.unless(peer.fetches < self.config.fetches_max)?;
         peer.fetches += 1;
         let (mut blocks, mut bytes) = (Vec::new(), 0);
-        for held in self.epoch.tree.chain_above(above).take(CHUNK_BLOCKS) {
+        for held in self.epoch.tree.chain_above(above).take(self.config.chunk_blocks) {
             let is_next = held.subject.height - 1 == above + blocks.len() as u64;
             let Some(cert) = held.cert.as_ref().filter(|_| is_next && bytes < CHUNK_BYTES) else {
                 break;
@@ -136,6 +139,7 @@ impl<C: Crypto> Engine<C> {
             let votes = cert.votes.iter().chain(&held.block.qc.votes);
             bytes += held.block.bytes() + votes.map(|vote| vote.signature.len()).sum::<usize>();
             blocks.push((held.block.clone(), cert.clone()));
+            rare!("answer with blocks is full", blocks.len() == self.config.chunk_blocks);
         }
         let Some((_, last)) = blocks.last() else { return Ok(()) };
         let (which, at_ms) = ((above, last.subject.hash), self.repeat_at_ms(bytes));

@@ -5,6 +5,8 @@
 
 use std::collections::BTreeMap;
 
+use quorate_probe::rare;
+
 use super::{Engine, Epoch};
 use crate::{
     Crypto, Effect, Error, Hash, MemberId, OPEN_CHECKPOINTS_MAX, Refusal, State,
@@ -156,6 +158,7 @@ impl<C: Crypto> Engine<C> {
         let kept = self.checkpoints.shares.entry(share.signer).or_default();
         kept.insert(height, (digest, share));
         if kept.len() > 2 * OPEN_CHECKPOINTS_MAX {
+            rare!("signer has too many checkpoint shares");
             kept.pop_first();
         }
     }

@@ -3,11 +3,12 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use quorate_probe::rare;
 
 use super::Engine;
 use crate::{
-    BATCH_REQUESTS_MAX, Crypto, Error, Member, MemberId, ORIGIN_BATCHES_MAX, QUEUE_BYTES_MAX,
-    REQUEST_BYTES_MAX, Refusal,
+    Crypto, Error, Member, MemberId, ORIGIN_BATCHES_MAX, QUEUE_BYTES_MAX, REQUEST_BYTES_MAX,
+    Refusal,
     config::sorted_members,
     ledger::withdrawal,
     limits::CHUNK_BYTES,
@@ -64,16 +65,17 @@ impl Outbox {
         self.sealed.iter().filter(|batch| batch.number > self.proposed)
     }
 
-    fn next_body(&mut self) -> Option<Body> {
+    fn next_body(&mut self, requests_max: usize) -> Option<Body> {
         if let Some((epoch, members)) = self.approval.take() {
             return Some(Body::Approval { epoch, members });
         }
         let (mut requests, mut bytes) = (Vec::new(), 0);
-        while bytes < CHUNK_BYTES - REQUEST_OVERHEAD_BYTES && requests.len() < BATCH_REQUESTS_MAX {
+        while bytes < CHUNK_BYTES - REQUEST_OVERHEAD_BYTES && requests.len() < requests_max {
             let Some(request) = self.queue.pop_front() else { break };
             bytes += charge(&request);
             requests.push(request);
         }
+        rare!("requests exceed a batch", !self.queue.is_empty());
         self.queued_bytes -= bytes;
         (!requests.is_empty()).then_some(Body::Requests(requests))
     }
@@ -136,9 +138,10 @@ impl<C: Crypto> Engine<C> {
     pub(super) fn seal_batch(&mut self) -> Option<SignedBatch> {
         // Half of the pool's room, so that a leader that has committed less still has some.
         if self.outbox.sealed.len() >= ORIGIN_BATCHES_MAX / 2 {
+            rare!("origin has too many open batches");
             return None;
         }
-        let body = self.outbox.next_body()?;
+        let body = self.outbox.next_body(self.config.batch_requests_max)?;
         self.outbox.last.sequence += 1;
         let batch = SignedBatch::new(&self.signer, self.config.id, self.outbox.last, &body);
         self.outbox.sealed.push_back(batch.clone());
