@@ -1,5 +1,4 @@
-//! Development tasks: `cargo xtask check | folders | fix | promise | outside | test | ci | mutate |
-//! codegen`.
+//! Development tasks: `cargo xtask check | folders | fix | promise | outside | test | ci | codegen`.
 //!
 //! `check` only reads; `fix` writes. Each check has a file: [`layers`] for the dependencies between
 //! crates, [`purity`] for the APIs that pure code may use, [`tidy`] for recurring review comments,
@@ -13,7 +12,6 @@ mod cargo;
 mod folders;
 mod layers;
 mod links;
-mod mutate;
 mod packages;
 mod pages;
 mod purity;
@@ -35,7 +33,6 @@ const USAGE: &str = "Usage: cargo xtask <task>
   outside [FROM..] Run an example outside the checkout, from the packages and from git; also install the program from `packages`, `git` or both
   test             All tests that need only Rust and a C compiler
   ci               All checks that must pass before a change lands: `.ci/run`; --all for every share of the deep checks
-  mutate           Plant faults in product code and report those that no test detects: --sample N --seed S --path PREFIX --seconds N
   codegen          Write quorate-etcd-proto's code from its protocol definitions";
 
 /// A check that reads only.
@@ -84,7 +81,6 @@ fn dispatch(arguments: &[String]) -> Result<()> {
         "outside" => packages::outside(rest),
         "test" => cargo::test(rest),
         "ci" => cargo::ci(rest),
-        "mutate" => mutate::run(rest),
         "codegen" => cargo::codegen(&[]),
         _ => bail!("{USAGE}"),
     }
