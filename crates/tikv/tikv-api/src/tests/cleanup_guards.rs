@@ -1,5 +1,6 @@
 //! Garbage collection and range destruction while a region is unavailable, or news of it is late.
 
+use futures_util::future::join;
 use quorate_tikv_proto::kvrpcpb::{
     CommitResponse, MvccInfo, UnsafeDestroyRangeRequest, UnsafeDestroyRangeResponse,
 };
@@ -177,5 +178,46 @@ fn range_destruction_that_misses_a_region_reports_it() {
         cluster.start(STORES[3]);
         assert_eq!(tikv.destroy_range(request).await, UnsafeDestroyRangeResponse::default().into());
         assert_eq!(stored(client, "m").await, MvccInfo::default());
+    });
+}
+
+/// Runs `work`. The region of "m" splits while the first call of another store waits at its leader.
+async fn overtaken_by_a_split<T>(client: &Client, work: impl Future<Output = T>) -> T {
+    client.cluster.faults.borrow_mut().unticked.insert(STORES[1]);
+    let split = async {
+        client.cluster.wait(200).await;
+        assert!(client.split(&key("p")).await);
+        client.cluster.wait(200).await;
+        client.cluster.faults.borrow_mut().unticked.clear();
+    };
+    join(work, split).await.0
+}
+
+#[test]
+fn collector_does_not_take_a_region_error_for_a_rollback() {
+    for (protocol, names) in [(Protocol::TwoPhase, ["m", "a"]), (Protocol::Async, ["a", "m"])] {
+        on_two_regions(Settings::default(), async |cluster, client| {
+            let dead = client.writing(protocol, &names, "new").await;
+            assert!(matches!(dead.decide().await.0, Ending::Committed(_)));
+            let (region, leader) = client.look_up(&key("a")).await;
+            let tikv = cluster.tikv(leader).unwrap();
+            overtaken_by_a_split(client, tikv.resolve_locks(&region, dead.start_ts + 1)).await;
+            assert!(stored(client, "a").await.lock.is_some(), "{protocol:?}");
+        });
+    }
+}
+
+#[test]
+fn range_destruction_returns_to_a_region_that_has_split() {
+    on_two_regions(Settings::default(), async |cluster, client| {
+        client.put("q", "old").await;
+        let tikv = cluster.tikv(STORES[0]).unwrap();
+        let request =
+            UnsafeDestroyRangeRequest { context: None, start_key: key("a"), end_key: key("qq") };
+        let response = overtaken_by_a_split(client, tikv.destroy_range(request)).await;
+        assert_eq!(response, UnsafeDestroyRangeResponse::default().into());
+        for name in ["a", "m", "q"] {
+            assert_eq!(stored(client, name).await, MvccInfo::default(), "{name}");
+        }
     });
 }
