@@ -24,6 +24,7 @@ mod overlay;
 mod platform;
 mod real;
 mod recording;
+mod small_file;
 mod unreadable;
 
 use std::{fmt, io, path::Path};
@@ -36,7 +37,8 @@ pub use self::{
     overlay::OverlayVfs,
     real::RealVfs,
     recording::{Recorded, RecordingVfs, Replay},
-    unreadable::{UNREADABLE_SECTOR, file_error, is_readable_again, unreadable_at},
+    small_file::{read_at_most, write_durably},
+    unreadable::{UNREADABLE_SECTOR, file_error, is_readable, unreadable_at},
 };
 
 /// The mode in which a file is opened.

@@ -7,7 +7,8 @@ use std::{io, path::Path, time::Duration};
 
 use super::{Open, Vfs, platform::MEDIUM_ERRORS};
 
-/// The reason that a `Corrupt` error gives for an unreadable sector.
+/// The `what` of a `Corrupt` error for an unreadable sector. The released variants cannot gain a
+/// field for the kind, so this constant is the kind: pass it on unchanged.
 pub const UNREADABLE_SECTOR: &str = "the disk cannot read it (I/O error)";
 
 /// The pauses before the retries of a failed read.
@@ -65,13 +66,9 @@ fn is_medium_error(error: &io::Error) -> bool {
     error.raw_os_error().is_some_and(|errno| MEDIUM_ERRORS.contains(&errno))
 }
 
-/// Whether `damage`, the text of an earlier error, names an unreadable sector of a file that can be
-/// read to its end now. The disk was then only temporarily unavailable, and the file's checksums
-/// decide as usual.
-pub fn is_readable_again(vfs: &dyn Vfs, damage: &str) -> bool {
-    let Some((before, after)) = damage.split_once(": corrupt at offset ") else { return false };
-    let path = before.rsplit_once(": ").map_or(before, |(_, path)| path);
-    after.contains(UNREADABLE_SECTOR) && read_through(vfs, Path::new(path)).is_ok()
+/// Whether every sector of the file at `path` can be read. No checksum is verified.
+pub fn is_readable(vfs: &dyn Vfs, path: &Path) -> bool {
+    read_through(vfs, path).is_ok()
 }
 
 fn read_through(vfs: &dyn Vfs, path: &Path) -> io::Result<()> {
@@ -89,7 +86,6 @@ mod tests {
     use rustix::io::Errno;
 
     use super::*;
-    use crate::MemoryVfs;
 
     fn read_failing(errno: Errno, times: usize) -> io::Result<usize> {
         let mut failures = std::iter::repeat_n(errno, times);
@@ -103,21 +99,5 @@ mod tests {
         assert_eq!(unreadable_at(&lasting), Some(7));
         assert_eq!(unreadable_at(&read_failing(Errno::NOMEM, 9).unwrap_err()), None);
         assert_eq!(unreadable_at(&Errno::IO.into()), None, "as from a write or a sync");
-    }
-
-    #[test]
-    fn damage_is_over_only_if_it_was_a_sector_that_reads_again() {
-        let (vfs, path) = (MemoryVfs::new(), Path::new("dir/file"));
-        vfs.create_dir_all(Path::new("dir")).unwrap();
-        vfs.open(path, Open::Create).unwrap().write_all_at(&[1; 100], 0).unwrap();
-        let text = |location: &str, what: &str| {
-            let (location, what) = (location.to_owned(), what.to_owned());
-            format!("read: {}", quorate_engine::Error::Corrupt { location, offset: 0, what })
-        };
-        assert!(is_readable_again(&vfs, &text("dir/file", UNREADABLE_SECTOR)));
-        assert!(!is_readable_again(&vfs, &text("dir/file", "the block fails its checksum")));
-        assert!(!is_readable_again(&vfs, &text("dir/gone", UNREADABLE_SECTOR)));
-        let spoilt = crate::BadSectorVfs::new(std::sync::Arc::new(vfs), path, 99);
-        assert!(!is_readable_again(&spoilt, &text("dir/file", UNREADABLE_SECTOR)));
     }
 }

@@ -11,7 +11,7 @@ use std::{
 use anyhow::{Context, anyhow, bail, ensure};
 use quorate_host::{Identity, RecoveredIdentity};
 use quorate_net::Damaged;
-use quorate_vfs::{RealVfs, Vfs};
+use quorate_vfs::{RealVfs, Vfs, write_durably};
 
 use super::{LocalFile, founding};
 use crate::{
@@ -204,6 +204,6 @@ pub(crate) fn replace_damaged(config: &Config, link: &dyn Link) -> anyhow::Resul
     };
     LocalFile { is_successor: true, hints: admitted.hints.clone(), ..local }.write(&*vfs, dir)?;
     remains.leave_to(admitted.identity.clone(), &vfs, dir)?;
-    fs::write(&note, "").with_context(|| format!("write {}", note.display()))?;
+    write_durably(&*vfs, &note, &[]).with_context(|| format!("write {}", note.display()))?;
     Ok(admitted)
 }

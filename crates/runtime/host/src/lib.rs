@@ -52,9 +52,9 @@ pub use apply::{ApplyLoop, Install, Run, StateMachine};
 pub use bugs::Breaks;
 pub use bugs::Bug;
 pub use datadir::{
-    Bootstrap, DataDirError, Identity, MemberConfig, OpenEngine, OpenState, RecoveredIdentity,
-    SYSTEM_GROUP, address, awaits_successor, dial_address, is_damage, log_unopened, open_wal,
-    owner,
+    Bootstrap, Damage, DataDirError, Identity, MemberConfig, OpenEngine, OpenState,
+    RecoveredIdentity, SYSTEM_GROUP, address, awaits_successor, dial_address, is_damage,
+    log_unopened, open_wal, owner,
 };
 pub use env::{
     Activity, Clock, Env, Job, Jobs, NeverYield, NoObserver, Observed, Observer, PeerFault,

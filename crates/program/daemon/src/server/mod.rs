@@ -138,7 +138,7 @@ pub(crate) fn run(
     let config = &ServerConfig { known_damage, ..config.clone() };
     let server = match Server::begin(config, keys, console, export, &sender) {
         Err(damage) if config.replaces_damaged && is_damage(&damage) => {
-            if let Err(error) = replace::replace(config, &format!("{damage:#}"), &events) {
+            if let Err(error) = replace::replace(config, &damage, &events) {
                 if error.is::<replace::Interrupted>() {
                     return Ok(());
                 }

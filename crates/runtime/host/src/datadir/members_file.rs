@@ -13,10 +13,7 @@
 //! a log and without this file has lost it. No peer is admitted before `identity` exists, so a
 //! directory that names peers and lacks `identity` was used.
 
-use std::{
-    io,
-    path::{Path, PathBuf},
-};
+use std::{io, path::Path};
 
 use quorate_node::{DirectoryId, PeerInfo, PeerRegistry};
 use quorate_raft::NodeId;
@@ -104,18 +101,9 @@ fn remove_draft(vfs: &dyn Vfs, path: &Path) -> io::Result<()> {
 
 /// Replaces the file atomically and durably.
 pub(crate) fn write(vfs: &dyn Vfs, dir: &Path, roster: &PeerRegistry) -> Result<(), DataDirError> {
-    replace(vfs, dir, roster).map_err(DataDirError::io("write", &dir.join(FILE)))
-}
-
-fn replace(vfs: &dyn Vfs, dir: &Path, roster: &PeerRegistry) -> io::Result<()> {
     let path = dir.join(FILE);
-    let draft: PathBuf = path.with_extension("new");
-    let file = vfs.open(&draft, Open::Create)?;
-    file.set_len(0)?;
-    file.write_all_at(text(roster).as_bytes(), 0)?;
-    file.sync_data()?;
-    vfs.rename(&draft, &path)?;
-    vfs.sync_dir(dir)
+    quorate_vfs::write_durably(vfs, &path, text(roster).as_bytes())
+        .map_err(DataDirError::io("write", &path))
 }
 
 fn text(roster: &PeerRegistry) -> String {
@@ -192,7 +180,7 @@ mod tests {
 
     fn meet(vfs: &MemoryVfs, roster: &mut PeerRegistry, peer_info: PeerInfo) -> io::Result<()> {
         roster.meet(TWO, peer_info);
-        replace(vfs, Path::new("data"), roster)
+        write(vfs, Path::new("data"), roster).map_err(io::Error::other)
     }
 
     #[test]

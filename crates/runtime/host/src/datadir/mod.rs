@@ -14,6 +14,7 @@
 //! `force_new_cluster` recovers from the loss of a quorum.
 
 mod bootstrap;
+mod damage;
 mod directory;
 mod error;
 pub(crate) mod flight_files;
@@ -28,10 +29,11 @@ mod wal;
 
 pub use self::{
     bootstrap::Bootstrap,
+    damage::{Damage, is_damage},
     error::DataDirError,
     group_files::SYSTEM_GROUP,
     identity::{Identity, MemberConfig, address, dial_address},
-    replacement::{RecoveredIdentity, awaits_successor, is_damage, log_unopened, owner},
+    replacement::{RecoveredIdentity, awaits_successor, log_unopened, owner},
     state::{OpenEngine, OpenState},
     wal::open_wal,
 };

@@ -8,23 +8,12 @@
 
 use std::{io, path::Path, sync::Arc};
 
-use quorate_engine::Error as EngineError;
 use quorate_node::{DirectoryId, LogError};
 use quorate_raft::NodeId;
-use quorate_storage::{StateDir, snapshot::SnapshotError};
+use quorate_storage::StateDir;
 use quorate_vfs::{Vfs, VfsLock};
 
 use super::{DataDir, DataDirError, Identity, members_file};
-
-/// Whether an error reports corrupt stored bytes. A missing part of the directory does not count:
-/// its disk may just not be mounted yet.
-pub fn is_damage(error: &anyhow::Error) -> bool {
-    error.chain().any(|cause| {
-        matches!(cause.downcast_ref(), Some(LogError::Corrupt { .. }))
-            || matches!(cause.downcast_ref(), Some(EngineError::Corrupt { .. }))
-            || matches!(cause.downcast_ref(), Some(SnapshotError::Corrupt { .. }))
-    })
-}
 
 /// The member that owns `data_dir`, written by any release; `None` if there is no `identity`.
 ///
@@ -157,6 +146,7 @@ mod tests {
     use quorate_vfs::{BadSectorVfs, CrashStyle, Faults, MemoryVfs};
 
     use super::*;
+    use crate::{Damage, is_damage};
     use crate::{
         SYSTEM_GROUP,
         testing::{ME, SteppedProcess, TWO},
@@ -230,7 +220,8 @@ mod tests {
         let first = names.iter().find(|name| name.contains(".wal")).unwrap();
         for name in [first.as_str(), "marks"] {
             let opened = Wal::open(spoilt(&wal.join(name)), &wal, WalConfig::default());
-            assert!(is_damage(&opened.map(drop).unwrap_err().into()), "{name}");
+            let damage = Damage::of(&opened.map(drop).unwrap_err().into());
+            assert_eq!(damage, Some(Damage::Unreadable(wal.join(name))));
         }
     }
 

@@ -4,6 +4,7 @@
 //! damaged files replaced by a new one. [`has_served`] refuses to found an empty cluster on a host
 //! that has lost its data directory.
 
+mod damage_note;
 pub(crate) mod has_served;
 pub(super) mod join;
 pub(super) mod replace;

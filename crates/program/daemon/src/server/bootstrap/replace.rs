@@ -11,7 +11,7 @@
 
 use std::{
     collections::BTreeSet,
-    fmt, fs, io,
+    fmt, fs,
     path::Path,
     sync::{Arc, mpsc::Receiver},
     time::{Duration, Instant},
@@ -26,12 +26,12 @@ use quorate_net::{Damaged, inquire};
 use quorate_raft::NodeId;
 use quorate_tikv_lifecycle::may_replace_again;
 use quorate_tls::Tls;
-use quorate_vfs::{RealVfs, Vfs, is_readable_again};
+use quorate_vfs::{RealVfs, Vfs, write_durably};
 use signal_hook::consts::{SIGINT, SIGTERM};
 
+use super::damage_note::DamageNote;
 use crate::server::{ProcessEvent, directories::keep_replaced_files};
 
-const DAMAGED_FILE: &str = "damaged";
 /// The timeout for one member's reply.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 /// The retry time while the others report that they cannot replace the member.
@@ -51,19 +51,10 @@ impl fmt::Display for Interrupted {
     }
 }
 
-/// Records that a file of `member` is damaged. The next start may not read the same bytes, and the
-/// others may already have replaced the member if this process dies.
-fn note(data_dir: &Path, member: NodeId, damage: &str) {
-    let path = data_dir.join(DAMAGED_FILE);
-    if let Err(error) = fs::write(&path, format!("{:x}\n{damage}\n", member.0)) {
-        tracing::warn!(%error, path = %path.display(), "can't note that a file is damaged");
-    }
-}
-
 /// Records that the process of `member` exits because of `damage`.
 pub(crate) fn note_end(config: &ServerConfig, member: NodeId, damage: &anyhow::Error) {
     if config.replaces_damaged {
-        note(&config.data_dir, member, &format!("{damage:#}"));
+        DamageNote::new(member, damage).write(&RealVfs, &config.data_dir);
     }
 }
 
@@ -73,21 +64,23 @@ pub(crate) fn resume_replacement(
     config: &ServerConfig,
     events: &Receiver<ProcessEvent>,
 ) -> Result<Option<String>, Interrupted> {
-    let Ok(noted) = fs::read_to_string(config.data_dir.join(DAMAGED_FILE)) else { return Ok(None) };
-    let (member, damage) = noted.split_once('\n').unwrap_or_default();
-    let remains = RecoveredIdentity::find(&disk(), &config.data_dir);
-    // The note may be about an earlier member that was already replaced.
-    let is_own = remains.is_some_and(|it| format!("{:x}", it.identity.me.0) == member);
-    if !config.replaces_damaged || !is_own || is_readable_again(&RealVfs, damage) {
-        forget(&config.data_dir);
+    let pending = DamageNote::read(&RealVfs, &config.data_dir).and_then(|note| {
+        let remains = RecoveredIdentity::find(&disk(), &config.data_dir)?;
+        // The note may be about an earlier member that was already replaced.
+        let is_own = remains.identity.me == note.member;
+        let counts = config.replaces_damaged && is_own && !note.damage.is_over(&RealVfs);
+        counts.then_some((remains, note))
+    });
+    let Some((remains, note)) = pending else {
+        DamageNote::remove(&RealVfs, &config.data_dir);
         return Ok(None);
-    }
-    let Err(error) = replace(config, damage.trim(), events) else { return Ok(None) };
+    };
+    let Err(error) = replace_noted(config, &remains, &note, events) else { return Ok(None) };
     if error.is::<Interrupted>() {
         return Err(Interrupted);
     }
     tracing::warn!(error = format!("{error:#}"), "continuing although a file was found damaged");
-    Ok(Some(damage.trim().to_owned()))
+    Ok(Some(note.text))
 }
 
 /// Asks the others to replace this member, whose files have `damage`. On success, the data
@@ -97,18 +90,29 @@ pub(crate) fn resume_replacement(
 /// The replacement fails or is not allowed, or a signal in `events` causes [`Interrupted`].
 pub(crate) fn replace(
     config: &ServerConfig,
-    damage: &str,
+    damage: &anyhow::Error,
+    events: &Receiver<ProcessEvent>,
+) -> anyhow::Result<()> {
+    let remains = RecoveredIdentity::find(&disk(), &config.data_dir)
+        .context("the owner of the files is unknown")?;
+    let note = DamageNote::new(remains.identity.me, damage);
+    note.write(&RealVfs, &config.data_dir);
+    replace_noted(config, &remains, &note, events)
+}
+
+/// Carries out the replacement that the stored `note` calls for.
+fn replace_noted(
+    config: &ServerConfig,
+    remains: &RecoveredIdentity,
+    note: &DamageNote,
     events: &Receiver<ProcessEvent>,
 ) -> anyhow::Result<()> {
     let data_dir = &config.data_dir;
-    let remains =
-        RecoveredIdentity::find(&disk(), data_dir).context("the owner of the files is unknown")?;
+    let damage = &note.text;
     names::learn_own(&remains.identity, &config.name);
-    let old = remains.identity.me;
-    let member = format!("{:x}", old.0);
+    let member = format!("{:x}", note.member.0);
     tracing::warn!(member, damage, "files of this member are damaged");
-    note(data_dir, old, damage);
-    let replaced = check_disk(data_dir).and_then(|()| ask(config, &remains, events));
+    let replaced = check_disk(data_dir).and_then(|()| ask(config, remains, events));
     if replaced.as_ref().is_err_and(anyhow::Error::is::<Interrupted>) {
         bail!(Interrupted);
     }
@@ -118,22 +122,11 @@ pub(crate) fn replace(
         keep_replaced_files(data_dir);
         remains.leave_to(new, &disk(), data_dir)?;
         tracing::warn!(member, new_member, "this member was replaced: its process goes on as the new one, and gets all data from the others");
-        let said = format!("member {member} by {new_member}: {damage}\n");
-        fs::write(data_dir.join(REPLACED_FILE), said).context("record the replacement")
+        let record = format!("member {member} by {new_member}: {damage}\n");
+        write_durably(&RealVfs, &data_dir.join(REPLACED_FILE), record.as_bytes()).context("record the replacement")
     });
-    forget(data_dir);
+    DamageNote::remove(&RealVfs, data_dir);
     given
-}
-
-/// Removes the note of damage.
-fn forget(data_dir: &Path) {
-    let path = data_dir.join(DAMAGED_FILE);
-    match fs::remove_file(&path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            tracing::warn!(%error, path = %path.display(), "can't remove the note of damage; the next start will have the member replaced");
-        }
-        Ok(()) | Err(_) => {}
-    }
 }
 
 fn disk() -> Arc<dyn Vfs> {
