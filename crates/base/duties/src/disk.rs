@@ -128,6 +128,11 @@ impl DiskRoom {
         self.reserve_bytes.load(Relaxed)
     }
 
+    /// The bytes that were free at the last measurement.
+    pub fn free_bytes(&self) -> u64 {
+        self.free_bytes.load(Relaxed)
+    }
+
     /// The bytes that were free above the reserve at the last measurement.
     pub fn spare_bytes(&self) -> u64 {
         self.free_bytes.load(Relaxed).saturating_sub(self.reserve_bytes())

@@ -72,6 +72,7 @@ dyn_backend! {
     fn is_witness() -> bool;
     fn members() -> Vec<Member>;
     fn lease_count() -> usize;
+    fn alarms() -> Result<Vec<quorate_etcd_proto::etcdserverpb::AlarmMember>, ServerError>;
     fn key_count() -> Option<i64>;
     fn watches() -> &Arc<Watches>;
     fn views() -> &Arc<OpenViews>;

@@ -91,7 +91,7 @@ pub fn examine_key_space(
         let kind = alarm.alarm().as_str_name();
         code.finding(Critical, format!("The alarm {kind} is raised for {name}."))
     };
-    report.check("alarms", backend.reader().alarms().unwrap_or_default().iter().map(alarm));
+    report.check("alarms", backend.alarms().unwrap_or_default().iter().map(alarm));
     report.check("quota", quota(status.db_size_bytes, quota_bytes));
 }
 

@@ -20,7 +20,10 @@ use quorate_etcd_api::{
 };
 use quorate_etcd_disk::backup::Export;
 use quorate_etcd_kv::{Command, HashKv, Reader, Reply, auth::Caller};
-use quorate_etcd_proto::{etcdserverpb::Member, inspect::RaftResponse};
+use quorate_etcd_proto::{
+    etcdserverpb::{AlarmMember, Member},
+    inspect::RaftResponse,
+};
 use quorate_rpc::metrics::MetricsPage;
 use tokio::{sync::oneshot, time::timeout};
 
@@ -30,8 +33,8 @@ use crate::{
     request::{HEAD_BYTES, PUT_KEY_BYTES_MAX, Request, longest_put_key},
     shared::{Approval, BftHandle, Shared, Submission},
     state::{
-        BLOCK_OPERATIONS_MAX, Outcome, announcements, needs_no_signature, remaining_seconds,
-        unsigned,
+        BLOCK_OPERATIONS_MAX, Outcome, announcements, merge_alarms, needs_no_signature,
+        remaining_seconds, unsigned,
     },
 };
 
@@ -97,7 +100,7 @@ impl Backend for BftHandle {
             )));
         }
         let grows = crate::request::Traits::of(command).is_some_and(|traits| traits.grows);
-        if grows && !self.0.config.disk.keys.admit(|| command.record_len()) {
+        if grows && !self.0.admits_growth(|| command.record_len()) {
             return Err(quorate_etcd_kv::RequestError::NoSpace.into());
         }
         let request = Request::Command(command.encode());
@@ -210,6 +213,12 @@ impl Backend for BftHandle {
 
     fn lease_count(&self) -> usize {
         self.0.metrics.leases.get().try_into().unwrap_or(0)
+    }
+
+    fn alarms(&self) -> Result<Vec<AlarmMember>, ServerError> {
+        let mut alarms = self.reader().alarms()?;
+        merge_alarms(&mut alarms, &self.0.published.lock().disk_alarms);
+        Ok(alarms)
     }
 
     fn key_count(&self) -> Option<i64> {

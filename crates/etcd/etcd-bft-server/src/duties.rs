@@ -26,6 +26,8 @@ const REPLACE: &str = "add a member with a new name and key, then remove the old
 const LOST_QUORUM: &str = "If they are lost for good, stop the others, run `quorate backup save DIR \
     --data-dir SURVIVORS`, and restore that with `--consensus bft`.";
 
+const FREE_THE_DISKS: &str = "That member's disk is full. Give it space, or delete keys and run \
+    `quorate ctl compaction REVISION`; the alarm then clears by itself.";
 const SIGN: &str = " Give these commands a user's key with --signing-key-file.";
 
 fn make_room(handle: &BftHandle) -> String {
@@ -84,6 +86,8 @@ impl Subsystem for BftKeySpace {
                 finding.remedy = format!("{} {LOST_QUORUM}", finding.remedy);
             } else if is_default(&QUOTA_LOW) {
                 finding.remedy = make_room(&handle);
+            } else if is_default(&QUOTA_ALARM) && !handle.reader().is_out_of_space() {
+                finding.remedy = format!("{FREE_THE_DISKS}{SIGN}");
             } else if is_default(&QUOTA_ALARM) {
                 finding.remedy = format!(
                     "If that member's disk is full, give it space. {} Then run `quorate ctl alarm \

@@ -21,6 +21,11 @@ const RENEW: u8 = 2;
 const ANNOUNCE: u8 = 3;
 const SIGNED: u8 = 16;
 const VIEW: u8 = 17;
+const PADDING: u8 = 18;
+/// The low bits of the quota that a member announces while its disk is full. Released members drop
+/// unknown fields before they store an announcement, so a field of its own would split the state.
+const DISK_FULL_MARK: u64 = 0xf011;
+const MARK_MASK: u64 = 0xffff;
 /// The kind and the waiter's number.
 pub(crate) const HEAD_BYTES: usize = 9;
 /// The largest announcement, encoded.
@@ -32,13 +37,30 @@ pub(crate) const PASSWORD_HASH_BYTES_MAX: usize = 128;
 /// with keys of megabytes it would outgrow its limit, which stops a member, within the quota.
 pub(crate) const PUT_KEY_BYTES_MAX: usize = 32 << 10;
 
-/// The client URLs and the quota that a member announces at each start.
+/// The client URLs and the quota that a member announces at each start, and when its disk becomes
+/// full or has room again.
 #[derive(Clone, PartialEq, Message)]
 pub struct Announcement {
     #[prost(string, repeated, tag = "1")]
     pub(crate) client_urls: Vec<String>,
     #[prost(uint64, tag = "2")]
     pub(crate) quota_bytes: u64,
+}
+
+impl Announcement {
+    pub(crate) fn is_disk_full(&self) -> bool {
+        self.quota_bytes & MARK_MASK == DISK_FULL_MARK
+    }
+
+    pub(crate) fn with_disk_full(mut self, is_full: bool) -> Self {
+        if is_full {
+            self.quota_bytes = (self.quota_bytes & !MARK_MASK) | DISK_FULL_MARK;
+        } else if self.is_disk_full() {
+            // The operator's quota happens to end in the mark.
+            self.quota_bytes += 1;
+        }
+        self
+    }
 }
 
 /// An operation that a member submits for ordering.
@@ -56,6 +78,8 @@ pub enum Request {
     Signed(Bytes),
     /// Changes nothing. Every member confirms its view for the client with this nonce.
     View([u8; 32]),
+    /// Changes nothing. Its so many bytes bring the next checkpoint nearer.
+    Padding(usize),
 }
 
 impl Request {
@@ -67,6 +91,7 @@ impl Request {
             Self::Renew(ids) => (RENEW, ids.iter().flat_map(|id| id.to_be_bytes()).collect()),
             Self::Announce(announcement) => (ANNOUNCE, announcement.encode_to_vec().into()),
             Self::Signed(envelope) => (SIGNED, envelope.clone()),
+            Self::Padding(bytes) => (PADDING, vec![0; *bytes].into()),
             Self::View(nonce) => (VIEW, Bytes::copy_from_slice(nonce)),
         };
         let mut out = Vec::with_capacity(HEAD_BYTES + body.len());
@@ -79,12 +104,16 @@ impl Request {
     /// The operations that it counts against its origin's allowance in a block.
     pub(crate) fn operations(&self) -> usize {
         match self {
-            Self::Barrier | Self::Announce(_) => 1,
+            Self::Barrier | Self::Announce(_) | Self::Padding(_) => 1,
             // A statement's operations are counted once it is verified.
             Self::Signed(_) | Self::View(_) => 1,
             Self::Command(command) => Command::operations(command),
             Self::Renew(ids) => ids.len().max(1),
         }
+    }
+
+    pub(crate) fn is_padding(encoded: &[u8]) -> bool {
+        encoded.first() == Some(&PADDING)
     }
 
     /// The waiter's number, and the request if it is valid. A command is not decoded.
@@ -98,6 +127,7 @@ impl Request {
             (BARRIER, _) if bytes.is_empty() => Some(Self::Barrier),
             (COMMAND, _) => Some(Self::Command(bytes.clone())),
             (SIGNED, _) => Some(Self::Signed(bytes.clone())),
+            (PADDING, _) => Some(Self::Padding(bytes.len())),
             (VIEW, _) => (*bytes).try_into().ok().map(Self::View),
             (RENEW, (ids, [])) => {
                 Some(Self::Renew(ids.iter().copied().map(i64::from_be_bytes).collect()))

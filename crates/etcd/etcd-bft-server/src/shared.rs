@@ -24,6 +24,7 @@ use quorate_etcd_api::{
 };
 use quorate_etcd_kv::Reader;
 use quorate_etcd_member::{Respondent, ServerConfig};
+use quorate_etcd_proto::etcdserverpb::{AlarmMember, AlarmRequest};
 use quorate_keys::signing::MemberKeys;
 use tokio::sync::{oneshot, watch};
 
@@ -193,6 +194,8 @@ pub(crate) struct Published {
     pub(crate) live_bytes: u64,
     /// The quota that the members agree on.
     pub(crate) quota_bytes: u64,
+    /// The alarms for full disks that the announcements put in force.
+    pub(crate) disk_alarms: Vec<AlarmMember>,
     pub(crate) file_bytes: u64,
     pub(crate) is_purging: bool,
     pub(crate) receives_snapshot: bool,
@@ -234,6 +237,11 @@ impl Shared {
     /// How long the engine waits for a leader.
     pub(crate) fn view_timeout(config: &ServerConfig) -> Duration {
         2 * config.election_timeout
+    }
+
+    /// Whether this member may order a request that adds `bytes` to the state.
+    pub(crate) fn admits_growth(&self, bytes: impl FnOnce() -> usize) -> bool {
+        self.published.lock().disk_alarms.is_empty() && self.config.disk.keys.admit(bytes)
     }
 
     pub(crate) fn tell<T>(&self, act: impl FnOnce(&mut Inbox) -> T) -> T {
@@ -327,13 +335,10 @@ impl BftHandle {
 
     /// Proposes to raise or clear an alarm. The future tells whether that was applied, and needs no
     /// runtime.
-    pub fn propose_alarm(
-        &self,
-        alarm: quorate_etcd_proto::etcdserverpb::AlarmRequest,
-    ) -> impl Future<Output = bool> + use<> {
+    pub fn propose_alarm(&self, alarm: AlarmRequest) -> impl Future<Output = bool> + use<> {
         let request = Request::Command(quorate_etcd_kv::Command::Alarm(alarm).encode());
         let (answerer, answer) = oneshot::channel();
-        // With signed requests, one member cannot stop the cluster's writes.
+        // With signed requests, the loop announces a full disk instead: see `disk_alarm`.
         if !self.requires_signatures() {
             let submission = Submission { request, answerer, admitted: None };
             self.0.tell(|inbox| inbox.submissions.push(submission));

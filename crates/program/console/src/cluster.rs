@@ -95,7 +95,7 @@ where
         }));
     }
     let (identity, reader) = (handle.identity(), handle.reader());
-    let alarms = reader.alarms()?.into_iter().map(
+    let alarms = handle.alarms()?.into_iter().map(
         |alarm| json!({ "member": hex(alarm.member_id), "kind": alarm.alarm().as_str_name() }),
     );
     Ok(json!({

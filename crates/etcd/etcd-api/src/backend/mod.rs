@@ -231,6 +231,14 @@ pub trait Backend: Clone + Send + Sync + 'static {
     /// The number of leases.
     fn lease_count(&self) -> usize;
 
+    /// The alarms in force, as of the newest applied state.
+    ///
+    /// # Errors
+    /// The state cannot be read.
+    fn alarms(&self) -> Result<Vec<quorate_etcd_proto::etcdserverpb::AlarmMember>, ServerError> {
+        Ok(self.reader().alarms()?)
+    }
+
     /// The number of keys; `None` while they are being counted.
     fn key_count(&self) -> Option<i64> {
         None

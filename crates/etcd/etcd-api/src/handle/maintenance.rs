@@ -33,7 +33,7 @@ pub fn status(front: &Front, _: StatusRequest) -> Result<StatusResponse, ServerE
     if status.leader.is_none() {
         errors.push("etcdserver: no leader".to_owned());
     }
-    errors.extend(reader.alarms()?.iter().map(alarm_text));
+    errors.extend(front.backend.alarms()?.iter().map(alarm_text));
     errors.extend(status.errors);
     errors.extend(status.warnings);
     Ok(StatusResponse {

@@ -53,7 +53,7 @@ async fn fault(front: &Front, query: &Query<'_>) -> Option<String> {
 
 /// The kinds of the raised alarms.
 pub(super) fn alarms(front: &Front) -> Result<Vec<AlarmType>, ServerError> {
-    let alarms = front.backend.reader().alarms()?;
+    let alarms = front.backend.alarms()?;
     let kind = |raw| AlarmType::try_from(raw).unwrap_or(AlarmType::None);
     Ok(alarms.into_iter().map(|alarm| kind(alarm.alarm)).collect())
 }

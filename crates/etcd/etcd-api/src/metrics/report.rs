@@ -107,7 +107,7 @@ fn cluster(page: &mut MetricsPage, front: &Front, me: u64) {
     }
     let name = "etcd_debugging_server_alarms";
     page.family(name, "1 for each alarm that is raised.", "gauge");
-    for alarm in front.backend.reader().alarms().unwrap_or_default() {
+    for alarm in front.backend.alarms().unwrap_or_default() {
         let (kind, id) = (alarm.alarm().as_str_name(), alarm.member_id);
         page.sample(name, &format!("alarm_type=\"{kind}\",server_id=\"{id:x}\""), 1);
     }

@@ -132,6 +132,7 @@ impl BftNode {
         shared.origin.prepare(&mut self.machine);
         self.publish_state(height)?;
         shared.watches.restored(shared.reader.load().revision());
+        self.space.note_checkpoint(digest.bytes());
         self.waiters.abandon();
         self.catch_up.senders = Senders::default();
         self.own_events.clear();

@@ -4,12 +4,14 @@
 //! are sent, blocks are applied, the new state becomes visible, watches are notified, and then
 //! clients are answered. A block whose purge is large takes several rounds; meanwhile the member
 //! votes, and later blocks wait. `catch_up` fetches and serves snapshots; `waiters` holds this
-//! member's requests; `clock` gives the time of its votes; `keys` acts on revocations.
+//! member's requests; `clock` gives the time of its votes; `keys` acts on revocations, and `space`
+//! on a full disk.
 
 mod catch_up;
 mod clock;
 mod keys;
 mod signed;
+mod space;
 mod waiters;
 
 use std::{
@@ -40,7 +42,9 @@ use quorate_raft::Mono;
 use quorate_storage::{WalConfig, wal::SyncObserver};
 use tokio::sync::watch;
 
-use self::{catch_up::CatchUp, clock::VoteClock, keys::KeyGossip, waiters::Waiters};
+use self::{
+    catch_up::CatchUp, clock::VoteClock, keys::KeyGossip, space::SpaceUpkeep, waiters::Waiters,
+};
 use crate::{
     approvals::Approvals,
     crypto::{MemberCrypto, random},
@@ -90,6 +94,7 @@ pub struct BftNode {
     /// The members as of the last applied block.
     members: Vec<bft::Member>,
     waiters: Waiters,
+    space: SpaceUpkeep,
     catch_up: CatchUp,
     compactor: AutoCompactor,
     next_tick: Instant,
@@ -120,7 +125,7 @@ impl BftNode {
         let most = REQUEST_BYTES_MAX - REQUEST_OVERHEAD_BYTES;
         let fits = config.max_request_bytes as usize <= most;
         ensure!(fits, "with --consensus bft, --max-request-bytes is at most {most}");
-        let fits = announcement(config).encoded_len() <= ANNOUNCEMENT_BYTES_MAX;
+        let fits = announcement(config, true).encoded_len() <= ANNOUNCEMENT_BYTES_MAX;
         ensure!(fits, "--advertise-client-urls is longer than {ANNOUNCEMENT_BYTES_MAX} bytes");
         Ok(())
     }
@@ -158,6 +163,7 @@ impl BftNode {
             keys: 0,
             live_bytes: 0,
             quota_bytes: config.quota_bytes(),
+            disk_alarms: Vec::new(),
             file_bytes: 0,
             is_purging: false,
             receives_snapshot: false,
@@ -199,6 +205,7 @@ impl BftNode {
             own_events: Vec::new(),
             log,
             files,
+            space: SpaceUpkeep::new(certified.digest.bytes()),
             certified,
             machine,
             members: Vec::new(),
@@ -312,6 +319,7 @@ impl BftNode {
         self.step(bft::Event::Tick)?;
         self.catch_up.tick(faulty(self.members.len()));
         self.waiters.retry();
+        self.tend_space();
         self.spread_revocations();
         self.handle.0.outcomes.expire();
         self.note_withdrawals();
@@ -336,7 +344,7 @@ impl BftNode {
         // A snapshot shows only the last start that executed, so this one would hide a lost one.
         let follows = status.is_member && status.height > self.start_height;
         if follows && !*shared.is_ready.borrow() && self.waiters.announcement.is_none() {
-            let request = Request::Announce(announcement(&shared.config));
+            let request = Request::Announce(announcement(&shared.config, self.reports_full_disk()));
             self.waiters.announcement = Some(self.waiters.admit_own(request));
         }
         let mono = Mono(shared.started.elapsed().as_nanos().try_into().unwrap_or(u64::MAX));
@@ -387,10 +395,14 @@ impl BftNode {
             let height = self.handle.0.published.lock().report.height;
             self.publish_state(height)?;
         }
+        let had_work = !self.unapplied.is_empty();
         while (!self.machine.owes_purge() || self.unapplied.len() > UNAPPLIED_MAX)
             && let Some(effect) = self.unapplied.pop_front()
         {
             self.apply(effect)?;
+        }
+        if had_work {
+            self.tend_space();
         }
         Ok(())
     }
@@ -408,6 +420,7 @@ impl BftNode {
             bft::Effect::Commit(block) => self.commit(&block)?,
             bft::Effect::Checkpoint { height } => {
                 let state = self.machine.checkpoint(height)?;
+                self.space.note_checkpoint(state.bytes);
                 self.own_events.push(bft::Event::Checkpointed { height, state });
             }
             bft::Effect::Stable { height, anchor } => {
@@ -431,6 +444,7 @@ impl BftNode {
         if !block.batches.is_empty() {
             shared.metrics.backend_commit_seconds.observe(begun.elapsed());
         }
+        self.space.note_block(block, self.machine.layers.bytes());
         self.publish_state(block.height)?;
         shared.published.lock().committed_at = Some(begun);
         shared.watches.publish(&revisions);
@@ -484,6 +498,7 @@ impl BftNode {
         let mut published = shared.published.lock();
         (published.report.height, published.lease_clock_ms) = (height, lease_clock_ms);
         (published.keys, published.is_purging) = (self.machine.keys, self.machine.is_purging);
+        published.disk_alarms = self.machine.disk_alarms(self.members.len());
         published.live_bytes = self.machine.layers.bytes();
         Ok(())
     }
@@ -517,9 +532,9 @@ impl BftNode {
     }
 }
 
-fn announcement(config: &ServerConfig) -> Announcement {
+fn announcement(config: &ServerConfig, is_disk_full: bool) -> Announcement {
     let client_urls = config.advertise_client_urls.clone();
-    Announcement { client_urls, quota_bytes: config.quota_bytes() }
+    Announcement { client_urls, quota_bytes: config.quota_bytes() }.with_disk_full(is_disk_full)
 }
 
 fn machine_at(certified: &Certified, metrics: &Arc<Metrics>) -> Result<Machine> {

@@ -73,6 +73,13 @@ impl Waiters {
         self.hold(request, Clients::Reads(Vec::new()))
     }
 
+    /// Whether the request with this number has yet to be answered.
+    pub(super) fn is_pending(&self, number: u64) -> bool {
+        self.sent.contains_key(&number)
+            || self.deferred.contains_key(&number)
+            || self.held.iter().any(|(held, _)| *held == number)
+    }
+
     /// Takes the requests of clients.
     pub(super) fn admit(&mut self, submissions: Vec<Submission>) {
         let mut reads = Vec::new();

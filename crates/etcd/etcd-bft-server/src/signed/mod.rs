@@ -91,7 +91,7 @@ impl SignedService {
                 if HEAD_BYTES + encoded.len() > REQUEST_BYTES_MAX {
                     return Err(ServerError::RequestTooLarge);
                 }
-                if !self.handle.0.config.disk.keys.admit(|| encoded.len()) && grows(statement) {
+                if !self.handle.0.admits_growth(|| encoded.len()) && grows(statement) {
                     return Err(RequestError::NoSpace.into());
                 }
                 (id, Some(Request::Signed(encoded)))

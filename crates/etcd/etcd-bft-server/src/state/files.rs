@@ -9,6 +9,7 @@ use std::{
     path::{Path, PathBuf},
     sync::{Arc, Weak, mpsc},
     thread::{self, JoinHandle},
+    time::Duration,
 };
 
 use anyhow::{Context, Result, anyhow, ensure};
@@ -31,6 +32,8 @@ const HEIGHT_KEY: &[u8] = b"height";
 /// Present from the start of a restore until its end.
 const RESTORING_KEY: &[u8] = b"restoring";
 const REVOCATIONS_KEY: &[u8] = b"revocations";
+/// The pause of the compaction thread. Its jobs also remove the files that views have released.
+const COMPACTION_PAUSE: Duration = Duration::from_millis(500);
 
 /// A checkpoint's height, and the commit that stores it.
 type Job = (u64, Batch);
@@ -215,7 +218,15 @@ impl StateFiles {
         // A disk that is two checkpoints behind blocks the member.
         let ((jobs, waiting), (wake, woken)) = (mpsc::sync_channel(1), mpsc::sync_channel(1));
         let (own, weak) = (Arc::clone(&lsm), Arc::downgrade(&lsm));
-        let compacts = move |done: &Done| woken.iter().try_for_each(|()| compact(&weak, done));
+        let state_dir = directory.path.join("state");
+        let free_bytes = move || directory.vfs.free_bytes(&state_dir).unwrap_or(u64::MAX);
+        let compacts = move |done: &Done| {
+            while woken.recv_timeout(COMPACTION_PAUSE) != Err(mpsc::RecvTimeoutError::Disconnected)
+            {
+                compact(&weak, &free_bytes, done)?;
+            }
+            Ok(())
+        };
         let writes = move |done: &Done| {
             for job in waiting {
                 write(&own, job, done)?;
@@ -289,16 +300,22 @@ fn write(lsm: &Mutex<Lsm>, job: Job, done: &Done) -> Result<()> {
     Ok(())
 }
 
-/// Compacts until nothing is due, or the engine is gone.
-fn compact(lsm: &Weak<Mutex<Lsm>>, done: &Done) -> Result<()> {
+/// Compacts until nothing is due, the engine is gone, or views hold too many replaced files.
+fn compact(lsm: &Weak<Mutex<Lsm>>, free_bytes: impl Fn() -> u64, done: &Done) -> Result<()> {
+    let mut has_compacted = false;
     while let Some(lsm) = lsm.upgrade() {
         let mut locked = lsm.lock();
         let step = locked.next_compaction()?;
-        let _ = done.send(Ok(Certified::read(&locked)?));
+        if has_compacted {
+            let _ = done.send(Ok(Certified::read(&locked)?));
+        }
+        let retained_bytes = locked.compaction().map_or(0, |status| status.retained_bytes);
         drop(locked);
         drop(lsm);
-        let Some(step) = step else { break };
+        // A signed request's result holds its view for seconds. Meanwhile steps only take space.
+        let Some(step) = step.filter(|_| retained_bytes <= free_bytes()) else { break };
         step();
+        has_compacted = true;
     }
     Ok(())
 }

@@ -21,7 +21,7 @@ use quorate_etcd_kv::{
 };
 use quorate_etcd_member::QUOTA_BYTES_DEFAULT;
 use quorate_etcd_proto::etcdserverpb::{
-    AlarmRequest, AlarmType, LeaseRevokeRequest, alarm_request::AlarmAction,
+    AlarmMember, AlarmRequest, AlarmType, LeaseRevokeRequest, alarm_request::AlarmAction,
 };
 use quorate_etcd_signed::wire::view_id;
 
@@ -29,6 +29,7 @@ use self::signed::{Executed, Slot, Step, Verification, needs_no_signature, unsig
 use super::{
     ANNOUNCED, Layers, TOTALS,
     allowance::{Allowances, BLOCK_OPERATIONS_MAX, CHECKPOINT_KEPT_BYTES_MAX, COMMAND_STEPS_MAX},
+    disk_alarm::{self, merge_alarms},
     leases::Leases,
     signers::Signers,
 };
@@ -91,6 +92,8 @@ pub(crate) struct Machine {
     store: Store,
     leases: Leases,
     announced: BTreeMap<u64, Announcement>,
+    /// The size of the cluster, as of the block that is being applied.
+    members: usize,
     allowances: Allowances,
     signers: Signers,
     verification: Verification,
@@ -126,6 +129,7 @@ impl Machine {
         Ok(Self {
             leases: Leases::load(&*view, clock_ms, agreed_ms)?,
             announced: announcements(&*view)?,
+            members: 0,
             keys: totals.try_get_i64()?,
             allowances: Allowances::load(&totals)?,
             signers: Signers::load(&*view)?,
@@ -166,6 +170,7 @@ impl Machine {
         reply_room: impl Fn(u64) -> usize,
     ) -> Result<BlockOutput> {
         self.finish_purge()?;
+        self.members = members;
         self.leases.advance(block.time_ms);
         self.allowances.begin_block(self.leases.clock_ms);
         self.begin_signed();
@@ -241,7 +246,7 @@ impl Machine {
         let operations = request.as_ref().map_or(1, Request::operations);
         self.allowances.use_operations(origin, operations);
         let outcome = match request.filter(|_| operations <= BLOCK_OPERATIONS_MAX) {
-            Some(Request::Barrier) => Outcome::Done,
+            Some(Request::Barrier | Request::Padding(_)) => Outcome::Done,
             Some(Request::Signed(envelope)) => {
                 return self.signed(envelope, origin, members).map(Some);
             }
@@ -378,6 +383,15 @@ impl Machine {
         agreed.unwrap_or(QUOTA_BYTES_DEFAULT)
     }
 
+    /// Whether the last announcement of `member` says that its disk is full.
+    pub(crate) fn has_full_disk(&self, member: u64) -> bool {
+        self.announced.get(&member).is_some_and(Announcement::is_disk_full)
+    }
+
+    pub(crate) fn disk_alarms(&self, members: usize) -> Vec<AlarmMember> {
+        disk_alarm::in_force(&self.announced, members)
+    }
+
     fn expire(&mut self) -> Result<()> {
         let most = EXPIRY_STEP + self.allowances.operations();
         let expired: Vec<_> = self.leases.expired().take(most).collect();
@@ -426,8 +440,13 @@ impl Machine {
                 }
             }
             self.output.revisions.extend(output.revisions);
-            for (reply, Queued { waiter, slot, .. }) in output.replies.into_iter().zip(&mut waiters)
-            {
+            for (mut reply, queued) in output.replies.into_iter().zip(&mut waiters) {
+                let Queued { command, waiter, slot } = queued;
+                if let Ok(Reply::Alarm(listed)) = &mut reply
+                    && Command::decode(command).is_ok_and(|it| lists_nospace(&it))
+                {
+                    merge_alarms(&mut listed.alarms, &self.disk_alarms(self.members));
+                }
                 let answer = reply.map(Outcome::Reply).map_err(ServerError::Request);
                 match slot {
                     Some(slot) => self.set_step(*slot, Step::Done(answer)),
@@ -446,6 +465,13 @@ impl Machine {
         }
         Ok(())
     }
+}
+
+fn lists_nospace(whole: &Command) -> bool {
+    let command = if let Command::By(_, inner) = whole { &**inner } else { whole };
+    let Command::Alarm(request) = command else { return false };
+    let kinds = [AlarmType::None, AlarmType::Nospace].map(i32::from);
+    request.action == AlarmAction::Get as i32 && kinds.contains(&request.alarm)
 }
 
 fn raises_alarm(whole: &Command) -> bool {

@@ -1,13 +1,14 @@
 //! The replicated state: etcd's key space, the deadlines of leases, and what members announce.
 //!
 //! - `machine` applies blocks; `leases` keeps their time; `allowance` bounds each member's work;
-//! - `signers` has the sessions and keys of signed requests;
+//! - `signers` has the sessions and keys of signed requests; `disk_alarm` counts full disks;
 //! - `layers` holds in memory what is newer than the last certified checkpoint;
 //! - `digest` hashes the state incrementally, so a checkpoint costs the same at any size;
 //! - `files` stores certified checkpoints, and `restoring` a backup as the first state.
 
 mod allowance;
 mod digest;
+mod disk_alarm;
 mod files;
 mod layers;
 mod leases;
@@ -25,6 +26,7 @@ pub(crate) use self::machine::signed::BLOCK_FORGERIES_MAX;
 pub(crate) use self::{
     allowance::BLOCK_OPERATIONS_MAX,
     digest::StateDigest,
+    disk_alarm::merge_alarms,
     files::{Certified, StateFiles},
     layers::Layers,
     leases::remaining_seconds,

@@ -460,3 +460,34 @@ fn founders_that_all_ask_for_it_require_signatures_from_the_first_block() {
         [((1, "unsigned"), 1)].into()
     );
 }
+
+#[tokio::test]
+async fn two_full_disks_stop_growth_at_every_member_until_one_has_room() {
+    let cluster = Cluster::start().await;
+    let client = cluster.client("admin");
+    client.require_signatures(false).await.unwrap();
+    let measure = async |at: usize, free_bytes, alarms| {
+        cluster.members[at].0.0.config.disk.keys.observe(free_bytes, 1 << 20);
+        let wait = quorate_test_support::Wait::begin();
+        for (member, ..) in &cluster.members {
+            while member.alarms().unwrap().len() != alarms {
+                wait.pause_async("the alarms differ").await;
+            }
+        }
+    };
+    measure(0, 0, 0).await;
+    write(client.clone(), "k".into()).await.unwrap();
+
+    measure(1, 0, 2).await;
+    let refusal = write(client.clone(), "l".into()).await.unwrap_err();
+    assert!(refusal.message().contains("database space exceeded"), "{refusal}");
+    let list = call::<pb::AlarmResponse>(&client, "Maintenance/Alarm", pb::AlarmRequest::default());
+    assert_eq!(list.await.unwrap().alarms.len(), 2);
+    let delete = pb::DeleteRangeRequest { key: "k".into(), ..Default::default() };
+    let deleted = call::<pb::DeleteRangeResponse>(&client, "KV/DeleteRange", delete).await;
+    assert_eq!(deleted.unwrap().deleted, 1);
+
+    measure(1, 1 << 30, 0).await;
+    write(client, "l".into()).await.unwrap();
+    cluster.stop();
+}

@@ -107,6 +107,36 @@ fn signed_requests_change_nothing_before_the_adoption() {
 }
 
 #[test]
+fn disk_alarm_needs_more_full_disks_than_there_are_liars() {
+    let mut machine = adopted();
+    let mut announce = |member, is_full| {
+        let announcement = Announcement { client_urls: vec![], quota_bytes: 0x1000_f011 };
+        apply(&mut machine, member, 0, &[Request::Announce(announcement.with_disk_full(is_full))]);
+        machine.disk_alarms(4).iter().map(|alarm| alarm.member_id).collect::<Vec<_>>()
+    };
+    assert!(announce(LIAR, true).is_empty() && announce(LIAR, true).is_empty());
+    assert_eq!(announce(HONEST, true), [HONEST, LIAR]);
+    assert!(announce(HONEST, false).is_empty());
+}
+
+/// Members of 0.2.0 skip padding as unknown, and run the put.
+#[test]
+fn disk_alarm_and_padding_do_not_change_how_blocks_are_applied() {
+    let put = signed(&user("ann"), 2, 0, vec![action(put_of("k"))]);
+    let [padded, skipped] = [Request::Padding(9), Request::Command(Bytes::new())].map(|filler| {
+        let mut machine = adopted();
+        for member in 1..=4 {
+            let full = Announcement { client_urls: vec![], quota_bytes: 1 << 30 };
+            apply(&mut machine, member, 0, &[Request::Announce(full.with_disk_full(true))]);
+        }
+        apply(&mut machine, HONEST, 0, &[filler, put.clone()]);
+        assert_eq!(machine.keys, 1);
+        machine.checkpoint(1).unwrap()
+    });
+    assert_eq!(padded, skipped);
+}
+
+#[test]
 fn envelope_of_a_watchs_stream_takes_no_session() {
     let (mut machine, ann) = (adopted(), user("ann"));
     let watch = statement(&ann, 2, 0, vec![Action::Watch(WatchStart::default())]);

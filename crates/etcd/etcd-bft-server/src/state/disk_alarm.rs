@@ -1,0 +1,32 @@
+//! The NOSPACE alarm for full disks, in a cluster that requires signatures.
+//!
+//! There no member can raise an alarm alone, or a liar could stop all writes. Each announces
+//! whether its disk is full, and the alarm is in force while more than f do. It is derived from the
+//! stored announcements, and honest members then order nothing that grows the state. Applying a
+//! block never depends on it, so a member of 0.2.0 computes the same state.
+
+use std::collections::BTreeMap;
+
+use quorate_etcd_proto::etcdserverpb::{AlarmMember, AlarmType};
+
+use crate::{members::faulty, request::Announcement};
+
+/// An alarm for each full member of a cluster of size `members`, unless all of them may be lying.
+pub(super) fn in_force(
+    announced: &BTreeMap<u64, Announcement>,
+    members: usize,
+) -> Vec<AlarmMember> {
+    let full = announced.iter().filter(|(_, announcement)| announcement.is_disk_full());
+    if full.clone().count() <= faulty(members) {
+        return Vec::new();
+    }
+    full.map(|(&member_id, _)| AlarmMember { member_id, alarm: AlarmType::Nospace.into() })
+        .collect()
+}
+
+/// Adds `disk_alarms` to the key space's `alarms`, and keeps their order by kind and member.
+pub(crate) fn merge_alarms(alarms: &mut Vec<AlarmMember>, disk_alarms: &[AlarmMember]) {
+    alarms.extend(disk_alarms);
+    alarms.sort_unstable_by_key(|it| (it.alarm, it.member_id));
+    alarms.dedup();
+}
