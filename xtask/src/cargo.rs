@@ -56,18 +56,6 @@ pub(crate) fn fix() -> Result<()> {
     cargo(&["fmt", "--all"])
 }
 
-/// Tests, with the injected bugs compiled in, so that CI needs no other build; `more` goes to the
-/// test programs.
-pub(crate) fn test(more: &[String]) -> Result<()> {
-    let mut command =
-        command(&["test", "--workspace", "--profile=ci", "--features=mutants", "--locked"]);
-    if !more.is_empty() {
-        command.arg("--").args(more);
-    }
-    // Otherwise a test binary reports that there are more tests.
-    run(command.env("QUORATE_TEST_ALL", "1"))
-}
-
 /// Runs the checks that must pass before a change lands.
 pub(crate) fn ci(arguments: &[String]) -> Result<()> {
     run(Command::new(source::root().join(".ci/run")).args(arguments).current_dir(source::root()))

@@ -16,6 +16,7 @@ mod packages;
 mod pages;
 mod purity;
 mod source;
+mod test;
 mod tidy;
 mod uses;
 
@@ -31,7 +32,7 @@ const USAGE: &str = "Usage: cargo xtask <task>
   api              Only list the libraries' public API in docs/api
   promise          For a release: add the libraries' public API to docs/api/released.txt, which later commits must keep
   outside [FROM..] Run an example outside the checkout, from the packages and from git; also install the program from `packages`, `git` or both
-  test             All tests that need only Rust and a C compiler
+  test             All tests that need only Rust and a C compiler; --campaigns[=PART/PARTS] runs all cases of the seeded ones, or of a share of them
   ci               All checks that must pass before a change lands: `.ci/run`; --all for every share of the deep checks
   codegen          Write quorate-etcd-proto's code from its protocol definitions";
 
@@ -79,7 +80,7 @@ fn dispatch(arguments: &[String]) -> Result<()> {
         "api" => api::write(),
         "promise" => api::release(),
         "outside" => packages::outside(rest),
-        "test" => cargo::test(rest),
+        "test" => test::run(rest),
         "ci" => cargo::ci(rest),
         "codegen" => cargo::codegen(&[]),
         _ => bail!("{USAGE}"),
