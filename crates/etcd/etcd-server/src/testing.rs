@@ -151,7 +151,7 @@ fn start_among(
     Ok(start(config, identity, env, Arc::default())?)
 }
 
-/// Drives both sides, a millisecond at a time, until the condition holds.
+/// Drives all sides, a millisecond at a time, until the condition holds.
 ///
 /// # Panics
 /// It does not hold after ten seconds.
@@ -165,7 +165,7 @@ pub(crate) fn run_until(
             return;
         }
         now.fetch_add(1_000_000, SeqCst);
-        server.raft.round().unwrap();
+        server.turn().unwrap();
         server.apply.round().unwrap();
     }
     panic!("not so after ten seconds");
@@ -197,6 +197,15 @@ impl Peers for WireEnd {
     }
 }
 
+fn peer_url(number: usize) -> String {
+    format!("http://m{number}:2380")
+}
+
+/// The settings of a cluster that stays at an older feature level until a test raises it.
+pub(crate) fn at_level(new_cluster_level: u8) -> ServerConfig {
+    ServerConfig { new_cluster_level, ..ServerConfig::default() }
+}
+
 /// A few members with one clock.
 #[derive(Debug)]
 pub(crate) struct Cluster {
@@ -222,19 +231,41 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// `size` members with these settings, none of which leads yet.
+    /// `size` members with these settings. They have met, and none leads yet.
     pub(crate) fn new(size: usize, config: &ServerConfig) -> Self {
-        Self::at(size, |number| format!("http://m{number}:2380"), config)
+        Self::at(size, peer_url, config)
     }
 
     /// The same, with these peer URLs.
     pub(crate) fn at(size: usize, url: impl Fn(usize) -> String, config: &ServerConfig) -> Self {
+        let cluster = Self::unmet_at(size, url, config);
+        cluster.shake_hands();
+        cluster
+    }
+
+    /// Members that have had no handshake, so the feature level cannot rise yet.
+    pub(crate) fn unmet(size: usize, config: &ServerConfig) -> Self {
+        Self::unmet_at(size, peer_url, config)
+    }
+
+    /// Every member admits every other one, as at the start of a connection.
+    pub(crate) fn shake_hands(&self) {
+        for (me, one) in &self.numbers {
+            for (peer, other) in self.numbers.iter().filter(|(peer, _)| *peer != me) {
+                self.members[*one].handle.admits(*peer, self.members[*other].handle.peer_info());
+            }
+        }
+    }
+
+    fn unmet_at(size: usize, url: impl Fn(usize) -> String, config: &ServerConfig) -> Self {
         let name = |number: usize| format!("m{number}");
         let url = |number: usize| (name(number), vec![url(number)]);
         let initial_cluster: BTreeMap<_, _> = (0..size).map(url).collect();
         let of = |number: usize| ServerConfig {
             name: name(number),
             initial_cluster: initial_cluster.clone(),
+            // A disk in memory would hold every preallocated byte.
+            wal_segment_bytes: config.wal_segment_bytes.or(Some(1 << 20)),
             ..config.clone()
         };
         let configs: Vec<_> = (0..size).map(of).collect();
@@ -291,6 +322,7 @@ impl Cluster {
         self.jobs.push(Arc::default());
         let number = self.members.len();
         self.begin(number);
+        self.shake_hands();
         number
     }
 

@@ -298,7 +298,7 @@ impl Default for ServerConfig {
             )]),
             initial_cluster_token: "etcd-cluster".into(),
             joins: false,
-            new_cluster_level: quorate_etcd_kv::FEATURE_LEVEL_FIRST,
+            new_cluster_level: quorate_etcd_kv::COMMAND_VERSION,
             forces_new_cluster: false,
             is_accountable: false,
             replaces_damaged: true,

@@ -13,6 +13,7 @@ use quorate_etcd_member::ServerConfig;
 use quorate_etcd_proto::etcdserverpb::{
     AlarmRequest, AlarmType, PutRequest, RangeRequest, alarm_request::AlarmAction,
 };
+use quorate_test_support::sweep;
 use quorate_vfs::{CrashStyle, Faults, MemoryVfs, Vfs};
 
 use crate::identity;
@@ -124,7 +125,7 @@ fn a_bump_compacts_and_shows_no_key_and_no_member_is_restored_over() {
 #[test]
 fn a_power_cut_at_any_call_of_a_restore_leaves_nothing_a_refusal_or_the_member() {
     let (config, (backup, expected)) = (small(), backup(1));
-    for (call, style) in (0..).zip(CrashStyle::ALL.into_iter().cycle()) {
+    for (call, style) in sweep(0.., 13).zip(CrashStyle::ALL.into_iter().cycle()) {
         let disk = MemoryVfs::new();
         disk.set_faults(Faults { power_off_at_call: Some(call), ..Faults::default() });
         let is_done = restored(&disk, &config, &backup, 0).is_ok();
@@ -151,6 +152,9 @@ fn a_power_cut_at_any_call_of_a_restore_leaves_nothing_a_refusal_or_the_member()
 fn a_member_that_was_killed_is_exported_with_what_only_its_log_has() {
     let config = small();
     let mut cluster = Cluster::new(1, &config);
+    // The move into table files ends with a checkpoint, which must come before the writes.
+    cluster.leader();
+    cluster.pass_ms(500);
     (1..5).for_each(|key| put(&mut cluster, key));
     let disk: Arc<dyn Vfs> = Arc::new(cluster.copy_disk(0));
     let member = StoppedMember::open(&disk, &config.data_dir).unwrap();

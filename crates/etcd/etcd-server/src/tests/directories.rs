@@ -13,7 +13,7 @@ use quorate_etcd_proto::etcdserverpb::{
 };
 use quorate_vfs::MemoryVfs;
 
-use crate::testing::Cluster;
+use crate::testing::{Cluster, at_level};
 
 /// Each with its feature level; `docs/formats/README.md` says which formats they hold.
 const VERSIONS: [(&str, u8); 4] = [("v1", 2), ("v2", 2), ("v3", 3), ("v4", 4)];
@@ -25,7 +25,7 @@ fn fixture(version: &str) -> PathBuf {
 }
 
 fn config() -> ServerConfig {
-    ServerConfig { wal_segment_bytes: Some(16 << 10), ..ServerConfig::default() }
+    ServerConfig { wal_segment_bytes: Some(16 << 10), ..at_level(2) }
 }
 
 fn put(key: &'static str, value: &'static str, lease: i64) -> Command {

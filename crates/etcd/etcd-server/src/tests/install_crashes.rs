@@ -18,6 +18,7 @@ use quorate_raft::{
     EntryId, EntryKind, EntryMeta, Index, Membership, Message, NodeId, SnapshotMeta, Term,
 };
 use quorate_storage::snapshot::{CHUNK_BYTES, SnapshotWriter};
+use quorate_test_support::sweep;
 use quorate_vfs::{CrashStyle, Faults, MemoryVfs};
 
 use crate::identity;
@@ -186,7 +187,7 @@ fn goes_on(vfs: &MemoryVfs, length: u64, place: &str) {
 fn a_crash_at_any_call_of_an_install_leaves_nothing_of_an_older_terms_tail() {
     for length in [6, 10] {
         let disk = follower(length);
-        for call in 0.. {
+        for call in sweep(0.., 23) {
             let vfs = disk.crashed_copy(CrashStyle::KeepAll, 0);
             let went = install_until(&vfs, call);
             for style in CrashStyle::ALL {

@@ -78,13 +78,14 @@ fn clients_are_answered_in_time_while_a_write_hangs() {
 fn clients_are_answered_in_time_while_the_state_machine_hangs() {
     let (vfs, now) = (Arc::new(MemoryVfs::new()), Arc::new(AtomicU64::new(1)));
     let mut server = leader(&vfs, &now);
+    let before = server.handle.0.replica.status.commit();
     let puts = Answers::default();
     let put = PutRequest { key: "k".into(), ..PutRequest::default() };
     server.handle.0.propose(&Command::Put(put), Scope::Anywhere, Some(noting(&puts)));
     while server.log.is_ready() || server.raft.is_ready() {
         server.turn().unwrap();
     }
-    assert_eq!((server.handle.0.replica.status.commit(), puts.lock().len()), (3, 0));
+    assert_eq!((server.handle.0.replica.status.commit(), puts.lock().len()), (before + 1, 0));
     now.fetch_add(7_200 * MS, SeqCst);
     assert!(server.raft.is_ready(), "it is time");
     server.raft.round().unwrap();
@@ -98,6 +99,7 @@ fn clients_are_answered_in_time_while_the_state_machine_hangs() {
 fn what_gathers_during_a_write_is_the_next_one() {
     let (vfs, now) = (Arc::new(MemoryVfs::new()), Arc::new(AtomicU64::new(1)));
     let mut server = leader(&vfs, &now);
+    let before = server.handle.0.replica.status.commit();
     let syncs = vfs.counts().syncs;
     for key in 0..9_u8 {
         let put = PutRequest { key: vec![key].into(), ..PutRequest::default() };
@@ -107,7 +109,7 @@ fn what_gathers_during_a_write_is_the_next_one() {
     while server.log.is_ready() || server.raft.is_ready() {
         server.turn().unwrap();
     }
-    assert_eq!(server.handle.0.replica.status.commit(), 11);
+    assert_eq!(server.handle.0.replica.status.commit(), before + 9);
     assert_eq!(vfs.counts().syncs - syncs, 2, "one batch under way, and all the others");
 }
 

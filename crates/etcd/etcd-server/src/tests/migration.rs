@@ -15,7 +15,7 @@ use quorate_etcd_proto::etcdserverpb::{CompactionRequest, DeleteRangeRequest, Pu
 use quorate_vfs::{Faults, MemoryVfs, Vfs};
 
 use crate::maintenance::file_compaction::write_delay;
-use crate::testing::Cluster;
+use crate::testing::{Cluster, at_level};
 
 fn config() -> ServerConfig {
     ServerConfig {
@@ -24,7 +24,7 @@ fn config() -> ServerConfig {
         defragment_step_bytes: Some(500),
         snapshot_count: 10,
         snapshot_catchup_entries: 1,
-        ..ServerConfig::default()
+        ..at_level(2)
     }
 }
 
@@ -52,12 +52,6 @@ fn forget(cluster: &mut Cluster, first: u8, end: u8) {
 /// Members at feature level 3, with 20 keys.
 fn started(size: usize, config: &ServerConfig) -> Cluster {
     let mut cluster = Cluster::new(size, config);
-    for (one, other) in (0..size).flat_map(|one| (0..size).map(move |other| (one, other))) {
-        let peer = cluster.handle(other);
-        if one != other {
-            cluster.handle(one).admits(peer.membership().me, peer.peer_info());
-        }
-    }
     put(&mut cluster, 0..20, 1_000);
     raise(&mut cluster, 3);
     cluster

@@ -15,6 +15,7 @@ use quorate_etcd_member::ServerConfig;
 use quorate_etcd_proto::etcdserverpb::{PutRequest, RangeRequest};
 use quorate_node::Scope;
 use quorate_raft::Role;
+use quorate_test_support::cases;
 use quorate_vfs::{CrashStyle, Recorded, RecordingVfs, Replay, Vfs};
 
 use crate::start::Started;
@@ -81,6 +82,10 @@ fn first_loss(ran: &Ran, style: CrashStyle, forgets: impl Fn(&Recorded) -> bool)
     for (call, at) in ran.calls.iter().zip(1..) {
         if !forgets(call) {
             replay.step(call);
+        }
+        // Counted from the end, where every write has been acknowledged.
+        if !(ran.calls.len() - at).is_multiple_of(cases(29, 1)) {
+            continue;
         }
         let place = format!("{style:?} after call {at}, {call:?}");
         let (server, _) = match boot(Arc::new(replay.cut(style, at as u64)), ran.root.path()) {

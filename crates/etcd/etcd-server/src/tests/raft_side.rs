@@ -54,6 +54,7 @@ fn a_follower_catches_up_from_entries_that_only_the_log_has() {
     let leader = cluster.leader();
     let follower = (leader + 1) % 3;
     cluster.pass_ms(300);
+    let before = cluster.handle(leader).0.replica.status.applied();
     cluster.cut.insert(follower);
     (0..40).for_each(|key| put(&mut cluster, leader, key));
     cluster.cut.clear();
@@ -61,8 +62,7 @@ fn a_follower_catches_up_from_entries_that_only_the_log_has() {
     (40..60).for_each(|key| put(&mut cluster, leader, key));
     cluster.pass_ms(500);
     let applied = |member: usize| cluster.members[member].handle.0.replica.status.applied();
-    // The first entry of the leader, 60 puts, and what each member is called.
-    assert_eq!((applied(follower), applied(leader)), (applied(leader), 64));
+    assert_eq!((applied(follower), applied(leader)), (applied(leader), before + 60));
 }
 
 /// After a start, what is committed is in the log only, and in pieces as small as the apply side
@@ -160,6 +160,7 @@ fn room_in_a_full_apply_queue_is_heard_of_at_once() {
     let config = ServerConfig { apply_bytes_max: Some(1), ..ServerConfig::default() };
     let mut server = testing::started(&vfs, &now, config);
     pass_until(&mut server, &now, |server| server.handle.serves());
+    let last = server.handle.0.replica.status.commit() + 8;
     for key in 0..8_u8 {
         let request = PutRequest { key: vec![key].into(), ..PutRequest::default() };
         server.handle.0.propose(&Command::Put(request), Scope::Anywhere, None);
@@ -167,13 +168,9 @@ fn room_in_a_full_apply_queue_is_heard_of_at_once() {
             server.turn().unwrap();
         }
     }
-    assert_eq!(
-        server.handle.0.replica.status.commit(),
-        10,
-        "the first entry of a term, the client URLs, and eight more"
-    );
+    assert_eq!(server.handle.0.replica.status.commit(), last);
     let mut turns = 0;
-    while server.handle.0.replica.status.applied() < 10 {
+    while server.handle.0.replica.status.applied() < last {
         turns += 1;
         assert!(turns < 100, "applied {}", server.handle.0.replica.status.applied());
         let works = server.raft.is_ready() || server.log.is_ready();

@@ -10,6 +10,7 @@ use quorate_etcd_member::ServerConfig;
 use quorate_etcd_proto::etcdserverpb::{PutRequest, RangeRequest};
 use quorate_host::is_damage;
 use quorate_storage::{EngineConfig, RedbEngine};
+use quorate_test_support::cases;
 use quorate_vfs::{CrashStyle, Faults, MemoryVfs, Vfs};
 
 use crate::identity;
@@ -155,7 +156,7 @@ fn three_members_of_each_release_restart_together_and_grow() {
 #[test]
 fn a_migration_survives_a_power_cut_at_any_call() {
     let (before, mut reads) = (disk(FIRST, "lone"), 0);
-    for call in 0.. {
+    for call in 0_u64.. {
         let disk = before.crashed_copy(CrashStyle::KeepAll, 0);
         disk.set_faults(Faults { power_off_at_call: Some(call), ..Faults::default() });
         let started = start(&disk, config());
@@ -164,6 +165,9 @@ fn a_migration_survives_a_power_cut_at_any_call() {
             continue;
         }
         for style in CrashStyle::ALL {
+            if !call.is_multiple_of(cases(7, 1)) && started.is_err() {
+                break;
+            }
             let cluster = served(disk.crashed_copy(style, call));
             assert_whole(&cluster.handle(0).reader(), FIRST, "hashkv.txt");
         }

@@ -18,17 +18,27 @@ use quorate_etcd_proto::etcdserverpb::{
 };
 use tokio_stream::{Stream, StreamExt};
 
-use crate::testing::Cluster;
+use crate::testing::{Cluster, at_level};
 
 const QUOTA_BYTES: u64 = 1 << 20;
 const VALUE_BYTES: usize = 20_000;
+
+/// A value that table files cannot compress.
+fn noise(mut state: u64) -> Vec<u8> {
+    let mut value = Vec::with_capacity(VALUE_BYTES);
+    while value.len() < VALUE_BYTES {
+        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(7);
+        value.extend_from_slice(&state.to_le_bytes());
+    }
+    value
+}
 
 /// Writes ten keys anew so many times, and forgets what they were.
 fn overwrite(cluster: &mut Cluster, rounds: u64) {
     for round in 0..rounds * 10 {
         let request = PutRequest {
             key: vec![u8::try_from(round % 10).unwrap()].into(),
-            value: vec![7; VALUE_BYTES].into(),
+            value: noise(cluster.now_ms()).into(),
             ..PutRequest::default()
         };
         cluster.propose(0, &Command::Put(request)).unwrap();
@@ -54,7 +64,7 @@ fn next<S: Stream>(stream: S) -> Poll<Option<S::Item>> {
 /// quota of 40.
 #[test]
 fn a_client_that_stands_still_does_not_make_the_file_grow_for_ever() {
-    let config = ServerConfig { quota_backend_bytes: QUOTA_BYTES, ..ServerConfig::default() };
+    let config = ServerConfig { quota_backend_bytes: QUOTA_BYTES, ..at_level(3) };
     let mut cluster = Cluster::new(1, &config);
     cluster.leader();
     overwrite(&mut cluster, 10);
@@ -107,9 +117,6 @@ fn clients_that_stand_still_do_not_keep_memtables_without_bound() {
 fn in_tables(config: &ServerConfig) -> (Cluster, Arc<Front>) {
     let mut cluster = Cluster::new(1, config);
     cluster.leader();
-    for level in [3, 4] {
-        cluster.propose(0, &Command::RaiseLevel(level)).unwrap();
-    }
     cluster.pass_ms(1_000);
     let front = Arc::new(Front::new(cluster.handle(0), Settings::default(), Arc::default()));
     (cluster, front)

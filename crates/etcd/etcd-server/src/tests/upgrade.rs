@@ -10,29 +10,22 @@ use quorate_node::PeerInfo;
 
 use crate::members;
 use crate::members::MemberListing;
-use crate::testing::Cluster;
+use crate::testing::{Cluster, at_level};
 
 fn levels(cluster: &Cluster) -> [u8; 3] {
     [0, 1, 2].map(|number| cluster.handle(number).reader().feature_level().unwrap())
 }
 
-fn shake_hands(cluster: &Cluster) {
-    for (one, other) in [(0, 1), (0, 2), (1, 0), (1, 2), (2, 0), (2, 1)] {
-        let other = cluster.handle(other);
-        cluster.handle(one).admits(other.membership().me, other.peer_info());
-    }
-}
-
 #[test]
 fn the_level_rises_only_when_asked_and_stays() {
-    let mut cluster = Cluster::new(3, &ServerConfig::default());
+    let mut cluster = Cluster::unmet(3, &at_level(2));
     let follower = (cluster.leader() + 1) % 3;
     let asked = cluster.handle(follower);
     let told_to_new_members =
         || MemberListing::decode(&*members::roster(&asked.0)).unwrap().command_version;
     let unmet = cluster.wait(asked.raise_level(None, 3)).unwrap_err().to_string();
     assert!(unmet.contains("can't be read by all members"), "{unmet}");
-    shake_hands(&cluster);
+    cluster.shake_hands();
     cluster.pass_ms(1_000);
     assert_eq!((levels(&cluster), told_to_new_members()), ([2; 3], 2));
     for _ in 0..2 {
@@ -49,7 +42,7 @@ fn the_level_rises_only_when_asked_and_stays() {
 
 #[test]
 fn a_member_that_is_away_or_too_old_keeps_the_level_down() {
-    let mut cluster = Cluster::new(3, &ServerConfig::default());
+    let mut cluster = Cluster::unmet(3, &at_level(2));
     let leader = cluster.leader();
     let asked = cluster.handle(leader);
     let refusal = cluster.wait(asked.raise_level(None, 259)).unwrap_err().to_string();
@@ -61,7 +54,7 @@ fn a_member_that_is_away_or_too_old_keeps_the_level_down() {
 }
 
 fn new_cluster() -> Cluster {
-    Cluster::new(3, &ServerConfig { new_cluster_level: COMMAND_VERSION, ..ServerConfig::default() })
+    Cluster::unmet(3, &ServerConfig::default())
 }
 
 #[test]
@@ -70,7 +63,7 @@ fn new_cluster_rises_once_all_founders_have_met() {
     cluster.leader();
     cluster.pass_ms(1_000);
     assert_eq!(levels(&cluster), [2; 3]);
-    shake_hands(&cluster);
+    cluster.shake_hands();
     cluster.run_until(|cluster| levels(cluster) == [COMMAND_VERSION; 3]);
 }
 
@@ -84,7 +77,7 @@ fn cluster_founded_with_an_earlier_build_keeps_the_way_back() {
             let earlier = PeerInfo { command_version, ..other.peer_info() };
             cluster.handle(one).admits(other.membership().me, earlier);
         }
-        shake_hands(&cluster);
+        cluster.shake_hands();
         cluster.pass_ms(2_000);
         assert_eq!(levels(&cluster), [level; 3]);
     }
@@ -92,10 +85,10 @@ fn cluster_founded_with_an_earlier_build_keeps_the_way_back() {
 
 #[test]
 fn joined_store_that_is_away_or_too_old_keeps_the_level_down() {
-    let mut cluster = Cluster::new(3, &ServerConfig::default());
+    let mut cluster = Cluster::unmet(3, &at_level(2));
     let leader = cluster.leader();
     let asked = cluster.handle(leader);
-    shake_hands(&cluster);
+    cluster.shake_hands();
     cluster.wait(asked.raise_level(None, 4)).unwrap();
     let members = vec![asked.membership().me.0];
     for change in [
@@ -121,7 +114,7 @@ fn cluster_that_has_served_keeps_its_level_after_a_restart() {
     cluster.run_until(|cluster| (0..3).all(|number| cluster.handle(number).serves()));
     // No checkpoint was taken, so every member starts with an empty state again.
     cluster.crash_all();
-    shake_hands(&cluster);
+    cluster.shake_hands();
     cluster.run_until(|cluster| (0..3).all(|number| cluster.handle(number).serves()));
     cluster.pass_ms(2_000);
     assert_eq!(levels(&cluster), [2; 3]);

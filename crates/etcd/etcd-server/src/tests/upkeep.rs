@@ -11,7 +11,7 @@ use quorate_etcd_proto::etcdserverpb::{
 };
 use quorate_vfs::Faults;
 
-use crate::testing::Cluster;
+use crate::testing::{Cluster, at_level};
 
 fn put(key: u8, bytes: usize) -> Command {
     Command::Put(PutRequest {
@@ -70,7 +70,8 @@ fn the_space_alarm_goes_when_room_was_made_and_one_raised_by_hand_stays() {
 
 #[test]
 fn defragmenting_gives_space_back_under_writes_and_readers() {
-    let mut cluster = filled(2, &ServerConfig::default(), 200, 60_000);
+    // Table files shrink without it.
+    let mut cluster = filled(2, &at_level(3), 200, 60_000);
     make_room(&mut cluster, 20);
     let handle = cluster.handle(0);
     let (old, before) = (handle.reader(), handle.status().file_bytes);
@@ -87,7 +88,8 @@ fn defragmenting_gives_space_back_under_writes_and_readers() {
 
 #[test]
 fn metric_shows_defragmentation_progress() {
-    let config = ServerConfig { defragment_step_bytes: Some(1), ..ServerConfig::default() };
+    // Only the rewrite of a single file reports its progress.
+    let config = ServerConfig { defragment_step_bytes: Some(1), ..at_level(3) };
     let mut cluster = filled(1, &config, 200, 100);
     let (handle, mut told) = (cluster.handle(0), Vec::new());
     let copied_bytes = &handle.0.raft_metrics.defragment_copied_bytes;

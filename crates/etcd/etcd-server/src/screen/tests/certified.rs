@@ -17,7 +17,7 @@ use super::put;
 use crate::{
     Handle,
     shared::certified::{UNCERTIFIED_BYTES_MAX, UNCERTIFIED_RESULTS_MAX},
-    testing::Cluster,
+    testing::{Cluster, at_level},
 };
 
 fn change(change: &RegistryChange) -> Command {
@@ -26,7 +26,7 @@ fn change(change: &RegistryChange) -> Command {
 
 /// One member at feature level 4, whose mode is fixed.
 fn fixed() -> (Cluster, Handle) {
-    let config = ServerConfig { is_accountable: true, ..ServerConfig::default() };
+    let config = ServerConfig { is_accountable: true, ..at_level(2) };
     let mut cluster = Cluster::new(1, &config);
     let leader = cluster.leader();
     let handle = cluster.handle(leader);

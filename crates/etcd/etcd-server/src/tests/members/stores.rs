@@ -9,15 +9,13 @@ use quorate_etcd_api::handle::cluster::other_store_members;
 use quorate_etcd_kv::{StoreAdoption, StoreChange, StoreCommand, StoreFounding};
 
 use super::*;
+use crate::testing::at_level;
 
 /// Five members with stores 1 to 5 at this feature level: the leader, then the followers.
 fn five_with_stores(level: u8) -> (Cluster, [usize; 5]) {
-    let mut cluster = Cluster::new(5, &ServerConfig::default());
+    let mut cluster = Cluster::new(5, &at_level(2));
     let leader = cluster.leader();
     let (handle, order) = (cluster.handle(leader), [0, 1, 2, 3, 4].map(|it| (leader + it) % 5));
-    for other in order.map(|number| cluster.handle(number)).iter().skip(1) {
-        handle.admits(other.membership().me, other.peer_info());
-    }
     cluster.wait(handle.raise_level(None, level.into())).unwrap();
     let members = order.map(|number| id(&cluster, number)).into();
     let founding = StoreChange::Found(StoreFounding { cluster_id: 1, nonce: 1, members });
