@@ -65,18 +65,18 @@ def kill(name: str) -> None:
     servers[name][1].wait()
 
 
-def run(line: str) -> str:
-    """Repeats a command until it succeeds."""
+def run(line: str, wanted: str = "") -> str:
+    """Repeats a command until it succeeds and prints `wanted`."""
     for _ in range(100):
         done = subprocess.run([PROGRAM, *line.split()], capture_output=True, text=True, check=False)
-        if done.returncode == 0:
+        if done.returncode == 0 and wanted in done.stdout:
             return done.stdout
         time.sleep(0.3)
     sys.exit(f"{line}: {done.stderr}")
 
 
-def ctl(name: str, line: str) -> str:
-    return run(f"ctl --endpoints={endpoint(name)} {line}")
+def ctl(name: str, line: str, wanted: str = "") -> str:
+    return run(f"ctl --endpoints={endpoint(name)} {line}", wanted)
 
 
 def put_keys(name: str, prefix: str = "/") -> None:
@@ -95,9 +95,7 @@ def signed(mode: str, names: list[str]) -> None:
 
 def plain() -> None:
     start("m0", founders("m0"))
-    lease = ctl("m0", "lease grant 3600").split()[1]
-    for line in (f"put held 3 --lease={lease}", "role add reader", "user add alice --no-password"):
-        ctl("m0", line)
+    put_lease_and_user("m0")
     put_keys("m0")
     run("snapshot keygen backup")
     ctl("m0", "snapshot save backup.db")
@@ -162,6 +160,53 @@ def sites() -> None:
     ctl("shop", "device put /shop/till/total 17.69")
 
 
+def put_lease_and_user(name: str) -> None:
+    lease = ctl(name, "lease grant 3600").split()[1]
+    for line in (f"put held 3 --lease={lease}", "role add reader", "user add alice --no-password"):
+        ctl(name, line)
+
+
+def archived() -> None:
+    """An encrypted archive of keys and regions, its writer, and whole backups of the same state."""
+    run("snapshot keygen backup")
+    start("m0", f"{founders('m0')} --tikv --archive-to=archive --backup-encrypt-to=backup.pub")
+    ctl("m0", "region split m")
+    # All data comes after the first full copies, so it is in segments and increments.
+    run("archive list archive", "regions")
+    put_lease_and_user("m0")
+    for number, value in enumerate(("early", "late"), 1):
+        for version in (1, 2):
+            ctl("m0", f"raw --api-version={version} put {value} raw-{version}")
+        subprocess.run([sys.executable, "-c", TRANSACTIONS, endpoint("m0"), value], check=True)
+        ctl("m0", f"put /{value} {number}")
+        time.sleep(CHECKPOINT_SECONDS)
+    ctl("m0", "backup save whole")
+    ctl("m0", "backup save whole-encrypted --encrypt-to backup.pub")
+    Path("hashkv.txt").write_text(run("hashkv whole/keys.db"))
+    Path("regions.json").write_text(run("ctl region backup status whole/tikv.regions -w json"))
+
+
+def standby() -> None:
+    """The lease and the user reach the standby in a snapshot, and the keys as changes."""
+    start("source", founders("source"))
+    put_lease_and_user("source")
+    start("copy", f"{founders('copy')} --standby-of-quorate=http://@source")
+    ctl("copy", "standby status", "following")
+    put_keys("source")
+    ctl("copy", "get /late --consistency=s", "2")
+    Path("hashkv.txt").write_text(ctl("source", "endpoint hashkv").split(", ", 1)[1])
+
+
+def signatures() -> None:
+    """A cluster that requires signed requests, and has revoked the key of the user eve."""
+    signed("bft", ["m0", "m1", "m2", "m3"])
+    for holder in ("--administrator alice", "--user eve"):
+        run(f"pki issue pki {holder}")
+    keys = "--trusted-root-file=pki/root.pub --signing-key-file=pki/users/alice/signing.key"
+    for line in ("auth require-signatures", "put /early 1", "auth revoke-key pki/users/eve/signing.crt", "put /late 2"):
+        run(f"ctl --endpoints={','.join(map(endpoint, servers))} {keys} {line}")
+
+
 def pack(mode: str) -> None:
     Path("servers").write_text("".join(f"{name} {flags}\n" for name, (flags, _) in servers.items()))
     for path in [path for path in Path().rglob("*") if not path.is_symlink()]:
@@ -188,7 +233,7 @@ def scratch() -> Iterator[None]:
 
 
 TARGET.mkdir(parents=True, exist_ok=True)
-for write in (plain, witness, stores, accountable, bft, sites):
+for write in (plain, witness, stores, accountable, bft, sites, archived, standby, signatures):
     if write.__name__ in sys.argv[3:] or not sys.argv[3:]:
         with scratch():
             try:

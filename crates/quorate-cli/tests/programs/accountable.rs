@@ -1,6 +1,6 @@
 //! Accountable mode with real keys: receipts, keys, proofs, and members in the wrong mode.
 
-use std::{fs, path::Path, time::Instant};
+use std::{fs, path::Path};
 
 use quorate_accountable::{
     JOURNAL_MAGIC, JournalRecord, LogPosition, MisdeedProof, SignedStatement, StatementBody,
@@ -8,11 +8,15 @@ use quorate_accountable::{
 };
 use quorate_cli_common::evidence::MemberSigner;
 use quorate_keys::signing::{KeyCertificate, MemberKeys, RootPublicKey, SigningKey};
+use quorate_test_support::Wait;
 use rustix::process::Signal;
 
 use crate::{
     demo::Demo,
-    process::{PATIENCE, Program, ctl, ctl_at_last, free_ports, quorate, text},
+    process::{
+        Program, cluster_flag, ctl_at_last, free_ports, local_url, port_flags, quorate,
+        signing_flags, text,
+    },
 };
 
 /// Runs `quorate` in `home`. Returns its exit code and all its output.
@@ -30,9 +34,9 @@ fn check(home: &Path, line: &str, code: i32, wanted: &str) {
 
 #[track_caller]
 fn wait_for(endpoint: &str, arguments: &[&str], wanted: &str) {
-    let began = Instant::now();
+    let wait = Wait::begin();
     while !ctl_at_last(endpoint, arguments).contains(wanted) {
-        assert!(began.elapsed() < PATIENCE, "no {wanted:?} in {:?}", ctl(endpoint, arguments));
+        wait.pause(format_args!("no {wanted:?} from {arguments:?}"));
     }
 }
 
@@ -105,10 +109,7 @@ fn accountable_cluster_gives_receipts_and_removes_a_proved_liar() {
     check(home, &format!("{first} audit put k w --receipt r"), 0, "OK");
     assert!(demo.program.end(Signal::TERM).success());
 
-    let plain = format!(
-        "server --name node1 --data-dir node1 --listen-client-urls http://127.0.0.1:{port} --advertise-client-urls http://127.0.0.1:{port} --listen-peer-urls http://127.0.0.1:{}",
-        port + 1
-    );
+    let plain = format!("server --name node1 --data-dir node1 {}", port_flags(port));
     check(home, &plain, 1, "this cluster runs --consensus accountable");
 
     let [certificate, one, other] = double_vote(home);
@@ -137,28 +138,18 @@ fn accountable_member_is_refused_by_a_plain_cluster_and_refuses_regions() {
     let (home, port) = (tempfile::tempdir().unwrap(), free_ports());
     let home = home.path();
     check(home, "pki init pki --members a,b,c", 0, "");
-    let url = |node: u16, more: u16| format!("http://127.0.0.1:{}", port + 100 * node + more);
-    let line = |node: u16, name: &str| {
-        let (client, peer) = (url(node, 0), url(node, 1));
-        format!(
-            "server --name {name} --data-dir {name} --listen-client-urls {client} --advertise-client-urls {client} \
-             --listen-peer-urls {peer} --initial-advertise-peer-urls {peer} --initial-cluster a={},b={},c={}",
-            url(0, 1),
-            url(1, 1),
-            url(2, 1)
-        )
-    };
-    let spawn = |line: String| Program::spawn(quorate().current_dir(home).args(line.split(' ')));
-    let _plain = [spawn(line(0, "a")), spawn(line(1, "b"))];
-    let keys = "--signing-key-file pki/members/c/signing.key --signing-cert-file pki/members/c/signing.crt";
+    let all = cluster_flag([("a", port), ("b", port + 100), ("c", port + 200)]);
+    let _plain =
+        [Program::server(home, "a", port, &all), Program::server(home, "b", port + 100, &all)];
+    let urls = port_flags(port + 200);
     let third =
-        format!("{} --consensus accountable {keys} --trusted-root-file pki/root.pub", line(2, "c"));
+        format!("server --name c {urls} {all} --consensus accountable {}", signing_flags("c"));
     check(home, &format!("{third} --tikv"), 2, "regions are not signed");
     let site = format!("{third} --site-parent s=http://127.0.0.1:1");
     check(home, &site, 2, "--site-parent does not work with --consensus accountable");
     check(home, &format!("{third} --max-request-bytes 16777217"), 1, "at most 16777216");
     check(home, &third, 1, "this cluster runs --consensus raft");
-    wait_for(&url(0, 0), &["audit", "status"], "Mode: raft");
+    wait_for(&local_url(port), &["audit", "status"], "Mode: raft");
 }
 
 #[test]
@@ -166,17 +157,10 @@ fn parent_of_sites_is_not_converted() {
     let (home, port) = (tempfile::tempdir().unwrap(), free_ports());
     let home = home.path();
     check(home, "pki init pki --members a", 0, "");
-    let (client, peer) = (format!("http://127.0.0.1:{port}"), port + 1);
-    let line = format!(
-        "server --name a --log-outputs a.log --listen-client-urls {client} \
-         --advertise-client-urls {client} --listen-peer-urls http://127.0.0.1:{peer}"
-    );
-    let plain = Program::spawn(quorate().current_dir(home).args(line.split(' ')));
-    ctl_at_last(&client, &["site", "add", "s"]);
+    let plain = Program::server(home, "a", port, "");
+    ctl_at_last(&local_url(port), &["site", "add", "s"]);
     assert!(plain.end(Signal::TERM).success(), "the plain member did not stop cleanly");
-    let converted = format!(
-        "{line} --consensus accountable --trusted-root-file pki/root.pub \
-         --signing-key-file pki/members/a/signing.key --signing-cert-file pki/members/a/signing.crt"
-    );
-    check(home, &converted.replace("a.log", "stderr"), 1, "a parent of sites");
+    let keys = signing_flags("a");
+    let converted = format!("server --name a {} --consensus accountable {keys}", port_flags(port));
+    check(home, &converted, 1, "a parent of sites");
 }

@@ -1,19 +1,22 @@
 //! Accountable members that lose their directories or start on an earlier cluster's, and certified
 //! commits through crashes and snapshots.
 
-use std::{fs, path::PathBuf, time::Instant};
+use std::{fs, path::PathBuf};
 
+use quorate_test_support::Wait;
 use rustix::process::Signal;
 use tempfile::TempDir;
 
-use crate::process::{PATIENCE, Program, ctl, ctl_at_last, free_ports, quorate, text, wait_logged};
+use crate::process::{
+    Program, cluster_flag, ctl, ctl_at_last, free_ports, quorate, signing_flags, text, wait_logged,
+};
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 
 struct Members {
     running: [Option<Program>; 3],
     home: TempDir,
-    port: usize,
+    port: u16,
 }
 
 impl Members {
@@ -22,11 +25,11 @@ impl Members {
         let home = tempfile::tempdir().unwrap();
         let init = ["pki", "init", "pki", "--members", "a,b,c"];
         assert!(quorate().current_dir(&home).args(init).output().unwrap().status.success());
-        Self { running: [None, None, None], home, port: free_ports().into() }
+        Self { running: [None, None, None], home, port: free_ports() }
     }
 
     fn url(&self, member: usize, more: usize) -> String {
-        format!("http://127.0.0.1:{}", self.port + 100 * member + more)
+        format!("http://127.0.0.1:{}", usize::from(self.port) + 100 * member + more)
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -34,21 +37,17 @@ impl Members {
     }
 
     fn start(&mut self, members: &[usize]) {
-        let [a, b, c] = [0, 1, 2].map(|member| self.url(member, 1));
+        let ports = [0, 100, 200].map(|offset| self.port + offset);
+        let all = cluster_flag(NAMES.into_iter().zip(ports));
         for &member in members {
-            let (name, client, peer) = (NAMES[member], self.url(member, 0), self.url(member, 1));
-            fs::write(self.path(&format!("{name}.log")), "").unwrap();
-            let line = format!(
-                "server --name {name} --data-dir {name} --log-outputs {name}.log \
-                 --listen-client-urls {client} --advertise-client-urls {client} \
-                 --listen-peer-urls {peer} --initial-advertise-peer-urls {peer} \
-                 --initial-cluster a={a},b={b},c={c} --consensus accountable \
-                 --snapshot-count 4 --snapshot-catchup-entries 1 --trusted-root-file pki/root.pub \
-                 --signing-key-file pki/members/{name}/signing.key \
-                 --signing-cert-file pki/members/{name}/signing.crt"
+            let name = NAMES[member];
+            let flags = format!(
+                "--data-dir {name} {all} --consensus accountable {} --snapshot-count 4 \
+                 --snapshot-catchup-entries 1",
+                signing_flags(name)
             );
-            let program = Program::spawn(quorate().current_dir(&self.home).args(line.split(' ')));
-            self.running[member] = Some(program);
+            self.running[member] =
+                Some(Program::server(self.home.path(), name, ports[member], &flags));
         }
     }
 
@@ -60,13 +59,14 @@ impl Members {
 
     #[track_caller]
     fn expect(&self, member: usize, line: &str, wanted: &str) {
-        let (words, began) = (line.split(' ').collect::<Vec<_>>(), Instant::now());
+        let words = line.split(' ').collect::<Vec<_>>();
+        let wait = Wait::begin();
         loop {
             let printed = ctl_at_last(&self.url(member, 0), &words);
             if printed.contains(wanted) {
                 return;
             }
-            assert!(began.elapsed() < PATIENCE, "{line}: no {wanted:?} in {printed}");
+            wait.pause(format_args!("{line}: no {wanted:?} in {printed}"));
         }
     }
 

@@ -1,18 +1,19 @@
 //! The errors of the advice verbs.
 
-use std::time::Instant;
+use quorate_test_support::Wait;
 
-use crate::process::{PATIENCE, cluster, ctl, quorate};
+use crate::process::{cluster, ctl, quorate};
 
 /// Waits until the member answers, with this error.
 fn wait_refused(endpoint: &str, line: &str, error: &str) {
-    let (began, words) = (Instant::now(), line.split(' ').collect::<Vec<_>>());
+    let words = line.split(' ').collect::<Vec<_>>();
+    let wait = Wait::begin();
     loop {
         let said = ctl(endpoint, &words).unwrap_err();
         if said.contains(&format!("Error: {error}")) {
             return;
         }
-        assert!(began.elapsed() < PATIENCE, "{line}: {said}");
+        wait.pause(format_args!("{line}: {said}"));
     }
 }
 

@@ -4,18 +4,17 @@ use std::path::Path;
 
 use rustix::process::Signal;
 
-use crate::process::{Program, ctl, free_ports, lines_until, text};
-
-fn start(line: &str) -> Program {
-    Program::start(&line.split(' ').collect::<Vec<_>>())
-}
+use crate::process::{
+    Program, ctl, free_ports, lines_until, local_url, port_flags, text, url_flags,
+};
 
 #[test]
 fn a_bench_leaves_the_keys_of_a_running_cluster_as_they_were() {
     let (home, port) = (tempfile::tempdir().unwrap(), free_ports());
-    let (url, peers) = (format!("https://127.0.0.1:{port}"), port + 1);
-    let mut member = start(&format!(
-        "server --auto-tls --bcrypt-cost 4 --listen-client-urls {url} --advertise-client-urls {url} --listen-peer-urls http://127.0.0.1:{peers} --data-dir {}",
+    let url = format!("https://127.0.0.1:{port}");
+    let mut member = Program::start_line(&format!(
+        "server --auto-tls --bcrypt-cost 4 {} --data-dir {}",
+        url_flags(&url, &local_url(port + 1)),
         text(home.path())
     ));
     lines_until(&mut member.stderr, "ready to serve client requests");
@@ -24,7 +23,8 @@ fn a_bench_leaves_the_keys_of_a_running_cluster_as_they_were() {
     for line in ["user add root:secret", "auth enable", "put /mine/1 kept"] {
         ask(line);
     }
-    let bench = |line| start(&format!("bench {access} a={url} b={url} --rounds 1 {line}"));
+    let bench =
+        |line| Program::start_line(&format!("bench {access} a={url} b={url} --rounds 1 {line}"));
     let keys = || ask("get / --prefix");
 
     let (status, said) = bench("--prefix /mine/").ended();
@@ -35,8 +35,9 @@ fn a_bench_leaves_the_keys_of_a_running_cluster_as_they_were() {
     assert!(whole.ended().0.success());
     assert_eq!(keys(), "/mine/1\nkept\n");
 
-    let mut changes =
-        start(&format!("ctl --endpoints {url} {access} watch --rev 1 --hex --prefix /long/"));
+    let mut changes = Program::start_line(&format!(
+        "ctl --endpoints {url} {access} watch --rev 1 --hex --prefix /long/"
+    ));
     let interrupted = bench("--seconds 600 --prefix /long/ --load get,clients=1,keys=5,rate=10");
     lines_until(&mut changes.stdout, "PUT");
     assert!(!interrupted.end(Signal::INT).success());
@@ -46,13 +47,13 @@ fn a_bench_leaves_the_keys_of_a_running_cluster_as_they_were() {
 /// A member whose quota is 8 MB, and its URL.
 fn small_member(home: &Path) -> (Program, String) {
     let port = free_ports();
-    let (url, peers) = (format!("http://127.0.0.1:{port}"), port + 1);
-    let mut member = start(&format!(
-        "server --quota-backend-bytes 8000000 --listen-client-urls {url} --advertise-client-urls {url} --listen-peer-urls http://127.0.0.1:{peers} --data-dir {}",
+    let mut member = Program::start_line(&format!(
+        "server --quota-backend-bytes 8000000 {} --data-dir {}",
+        port_flags(port),
         text(home)
     ));
     lines_until(&mut member.stderr, "ready to serve client requests");
-    (member, url)
+    (member, local_url(port))
 }
 
 #[test]
@@ -61,7 +62,7 @@ fn a_bench_stops_short_of_the_quota() {
     let (_member, url) = small_member(home.path());
     for load in ["put,keys=1", "swap,keys=1", "watch,keys=1", "get,keys=1000"] {
         let line = format!("bench a={url} --seconds 600 --load {load},clients=2,value=65536");
-        let (status, said) = start(&line).ended();
+        let (status, said) = Program::start_line(&line).ended();
         assert!(!status.success() && said.contains("75% of its quota"), "{load}: {said}");
     }
     assert_eq!(ctl(&url, &["put", "mine", "1"]).unwrap(), "OK\n");
@@ -71,8 +72,9 @@ fn a_bench_stops_short_of_the_quota() {
 fn a_bench_reports_no_more_than_the_rate_it_was_given() {
     let home = tempfile::tempdir().unwrap();
     let (_member, url) = small_member(home.path());
-    let mut bench =
-        start(&format!("bench a={url} --rounds 1 --seconds 1 --load get,keys=1,rate=1"));
+    let mut bench = Program::start_line(&format!(
+        "bench a={url} --rounds 1 --seconds 1 --load get,keys=1,rate=1"
+    ));
     let table = lines_until(&mut bench.stdout, "operations / s").concat();
     let rate: f64 = table.rsplit('|').nth(1).unwrap().trim().parse().unwrap();
     assert!(rate <= 1.0, "{table}");
@@ -83,7 +85,7 @@ fn a_bench_clears_its_keys_away_in_pieces() {
     let home = tempfile::tempdir().unwrap();
     let (_member, url) = small_member(home.path());
     let line = format!("bench a={url} --rounds 1 --seconds 1 --load get,keys=5001,value=16,rate=1");
-    assert!(start(&line).ended().0.success());
+    assert!(Program::start_line(&line).ended().0.success());
     // The first revision, 51 transactions that fill, and two deletions.
     let found = ctl(&url, &["get", "/", "--prefix", "-w", "json"]).unwrap();
     assert!(found.contains(r#""revision":54,"#) && !found.contains("kvs"), "{found}");

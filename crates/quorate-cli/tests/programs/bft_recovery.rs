@@ -2,7 +2,10 @@
 
 use std::{fs, path::Path, process::Output};
 
-use crate::process::{Program, ctl, ctl_at_last, free_ports, quorate, wait_logged};
+use crate::process::{
+    Program, cluster_flag, ctl, ctl_at_last, free_ports, port_flags, quorate, signing_flags,
+    wait_logged,
+};
 
 const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
 
@@ -31,17 +34,14 @@ impl Site<'_> {
 
     /// Starts a member on the directory `{kind}-{name}`.
     fn start(&self, at: usize, kind: &str, flags: &str) -> Program {
-        let (name, client, peer) = (NAMES[at], self.endpoints(&[at]), self.peer(at));
-        let all = (0..=at.max(3)).map(|at| format!("{}={}", NAMES[at], self.peer(at)));
-        let all = all.collect::<Vec<_>>().join(",");
-        let line = format!(
-            "server --name={name} --data-dir={kind}-{name} --log-outputs={kind}-{name}.log \
-             --initial-cluster={all} --listen-client-urls={client} --advertise-client-urls={client} \
-             --listen-peer-urls={peer} --initial-advertise-peer-urls={peer} --consensus=bft \
-             --trusted-root-file=pki/root.pub --signing-key-file=pki/members/{name}/signing.key \
-             --signing-cert-file=pki/members/{name}/signing.crt {flags}"
-        );
-        Program::spawn(quorate().current_dir(self.home).args(line.split_whitespace()))
+        let name = NAMES[at];
+        let all = cluster_flag(NAMES.into_iter().zip(self.ports).take(at.max(3) + 1));
+        let files = format!("--data-dir={kind}-{name} --log-outputs={kind}-{name}.log");
+        let urls = port_flags(self.ports[at]);
+        let keys = signing_flags(name);
+        let line =
+            format!("server --name={name} {files} {urls} {all} --consensus=bft {keys} {flags}");
+        Program::start_in(self.home, &line)
     }
 }
 

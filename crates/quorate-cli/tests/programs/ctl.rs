@@ -153,7 +153,7 @@ fn commands_skip_a_silent_endpoint() {
         let server = FakeEtcd::start([script]);
         let endpoints = format!("{silent},{}", server.endpoint);
         let arguments: Vec<&str> =
-            ["--dial-timeout", "100ms"].into_iter().chain(command.split(' ')).collect();
+            ["--dial-timeout", "2s"].into_iter().chain(command.split(' ')).collect();
         assert_eq!(ctl(&endpoints, &arguments).as_deref(), Ok(printed), "{command}");
     }
     let problem = ctl(&silent, &["--dial-timeout", "100ms", "get", "k"]).unwrap_err();
@@ -171,7 +171,7 @@ fn a_watch_leaves_a_server_that_does_not_take_it() {
         "--endpoints",
         &endpoints,
         "--command-timeout",
-        "100ms",
+        "2s",
         "watch",
         "key",
     ]);

@@ -4,20 +4,10 @@ use std::path::Path;
 
 use rustix::process::Signal;
 
-use crate::process::{Program, ctl, ctl_at_last, free_ports, text, wait_logged};
+use crate::process::{Program, ctl, ctl_at_last, free_ports, wait_logged};
 
 fn start(home: &Path, port: u16, reserve_bytes: u64) -> Program {
-    let (client, peer) =
-        (format!("http://127.0.0.1:{port}"), format!("http://127.0.0.1:{}", port + 1));
-    let line = format!(
-        "server --name=m --data-dir={home}/m --listen-client-urls={client} \
-         --advertise-client-urls={client} --listen-peer-urls={peer} \
-         --initial-advertise-peer-urls={peer} --initial-cluster=m={peer} \
-         --log-outputs={home}/log --disk-reserve-bytes={reserve_bytes}",
-        home = text(home),
-    );
-    std::fs::write(home.join("log"), "").unwrap();
-    Program::start(&line.split_whitespace().collect::<Vec<_>>())
+    Program::server(home, "m", port, &format!("--data-dir=m --disk-reserve-bytes={reserve_bytes}"))
 }
 
 #[test]
@@ -32,7 +22,7 @@ fn member_at_its_reserve_refuses_puts_serves_the_rest_and_resumes_by_itself() {
 
     let member = start(home.path(), port, 1 << 60);
     wait_logged(
-        &home.path().join("log"),
+        &home.path().join("m.log"),
         "changing the NOSPACE alarm to match the free disk space",
     );
     assert!(ctl_at_last(&endpoint, &["get", "kept"]).contains("value"));

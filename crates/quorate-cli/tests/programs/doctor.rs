@@ -1,20 +1,17 @@
 //! `ctl doctor` against real processes in several modes.
 
-use std::{
-    fs,
-    path::Path,
-    time::{Duration, Instant},
-};
+use std::{fs, path::Path};
 
+use quorate_test_support::Wait;
 use serde_json::Value;
 
 use crate::process::{
-    PATIENCE, Program, cluster, ctl, ctl_at_last, free_ports, quorate, wait_logged,
+    Program, cluster, cluster_flag, ctl, ctl_at_last, free_ports, local_url, quorate, wait_logged,
 };
 
 /// Waits for a diagnosis that `is_wanted` accepts, and returns it with the exit code.
 fn diagnosis(endpoint: &str, flags: &[&str], is_wanted: impl Fn(&Value) -> bool) -> (Value, i32) {
-    let began = Instant::now();
+    let wait = Wait::begin();
     loop {
         let words = ["ctl", "--endpoints", endpoint, "doctor", "--full", "-w", "json"];
         let output = quorate().args(words).args(flags).output().unwrap();
@@ -22,8 +19,7 @@ fn diagnosis(endpoint: &str, flags: &[&str], is_wanted: impl Fn(&Value) -> bool)
         if !found.is_null() && is_wanted(&found) {
             return (found, output.status.code().unwrap());
         }
-        assert!(began.elapsed() < PATIENCE, "{found} {}", String::from_utf8_lossy(&output.stderr));
-        std::thread::park_timeout(Duration::from_millis(100));
+        wait.pause(format_args!("{found} {}", String::from_utf8_lossy(&output.stderr)));
     }
 }
 
@@ -75,15 +71,9 @@ fn lost_majority_is_found_without_an_adviser() {
 #[test]
 fn member_that_is_catching_up_tells_only_codes() {
     let (home, port) = (tempfile::tempdir().unwrap(), free_ports());
-    let url = |offset: u16| format!("http://127.0.0.1:{}", port + offset);
-    let (client, peer, absent) = (url(0), url(1), url(101));
-    let line = format!(
-        "server --name=a --log-outputs=a.log --initial-cluster=a={peer},absent={absent} \
-         --listen-client-urls={client} --advertise-client-urls={client} \
-         --listen-peer-urls={peer} --initial-advertise-peer-urls={peer}"
-    );
-    let _member = Program::spawn(quorate().current_dir(home.path()).args(line.split_whitespace()));
-    let (found, exit) = diagnosis(&client, &[], |it| has(it, "no-majority"));
+    let all = cluster_flag([("a", port), ("absent", port + 100)]);
+    let _member = Program::server(home.path(), "a", port, &all);
+    let (found, exit) = diagnosis(&local_url(port), &[], |it| has(it, "no-majority"));
     assert!(has(&found, "catching-up") && !found.to_string().contains("absent"), "{found}");
     assert_eq!((exit, whole_reports(&found)), (1, 0));
 }
@@ -109,16 +99,11 @@ fn joined_store_is_examined_and_every_file_has_an_owner() {
     let listed: Value =
         serde_json::from_str(&ctl_at_last(&endpoint, &["member", "list", "-w", "json"])).unwrap();
     let seed = listed["members"][0]["peerURLs"][0].as_str().unwrap();
-    let [client, peer] = [port, port + 1].map(|port| format!("http://127.0.0.1:{port}"));
-    let line = format!(
-        "server --name=s --data-dir=s --log-outputs=s.log --tikv-join={seed} \
-         --listen-client-urls={client} --advertise-client-urls={client} \
-         --listen-peer-urls={peer} --initial-advertise-peer-urls={peer}"
-    );
-    let _store = Program::spawn(quorate().current_dir(home.path()).args(line.split_whitespace()));
+    let _store =
+        Program::server(home.path(), "s", port, &format!("--data-dir=s --tikv-join={seed}"));
     let (found, _) = diagnosis(&endpoint, &[], |it| whole_reports(it) == 2);
     assert_owned(&home.path().join("a/member/quorate"), &found["processes"]["a"]);
-    diagnosis(&client, &[], |it| whole_reports(it) == 2);
+    diagnosis(&local_url(port), &[], |it| whole_reports(it) == 2);
 }
 
 #[test]

@@ -16,7 +16,7 @@ use rustix::process::Signal;
 use crate::{
     command_line::called,
     process::{Program, ctl, free_ports, lines_until, quorate, text},
-    server::start_with,
+    server::{lone_member, start_with},
 };
 
 /// Texts that are too costly to provoke, although others of their codes are provoked; each with the
@@ -215,9 +215,9 @@ fn tls(all: &Provoked) {
 /// One member of two.
 fn no_majority(all: &Provoked) {
     let (home, port) = (tempfile::tempdir().unwrap(), free_ports());
-    let line = server(home.path(), port);
+    let line = lone_member(home.path(), port);
     let line = format!("{line},other=http://127.0.0.1:1 --wait-cluster-ready-timeout=1s");
-    let mut member = Program::start(&line.split(' ').collect::<Vec<_>>());
+    let mut member = Program::start_line(&line);
     lines_until(&mut member.stderr, "serving client traffic");
     all.check(&at(port, "put a b --command-timeout 100ms"), "deadline", "timed-out");
     all.check(&at(port, "move-leader 0000000000000007"), &port.to_string(), "not-the-leader");
@@ -225,22 +225,12 @@ fn no_majority(all: &Provoked) {
     all.check(&at(port, "watch a"), "no leader", "no-leader");
 }
 
-/// The line that [`start_with`] runs, with `--initial-cluster` at its end.
-fn server(dir: &Path, port: u16) -> String {
-    let [client, peer] = [port, port + 1].map(|port| format!("http://127.0.0.1:{port}"));
-    format!(
-        "server --data-dir {} --listen-client-urls {client} --advertise-client-urls {client} --listen-peer-urls {peer} \
-         --initial-advertise-peer-urls {peer} --initial-cluster default={peer}",
-        text(dir)
-    )
-}
-
 fn directories(all: &Provoked) {
     let (home, port) = (tempfile::tempdir().unwrap(), free_ports());
     let (dir, other, backup) =
         (home.path().join("d"), home.path().join("e"), home.path().join("b"));
     let (member, _) = start_with(&dir, port, &[]);
-    let (start, shown) = (server(&dir, port), text(&dir));
+    let (start, shown) = (lone_member(&dir, port), text(&dir));
     let save = ["--dial-timeout=1m", "snapshot", "save", text(&backup)];
     ctl(&format!("127.0.0.1:{port}"), &save).unwrap();
     let restore =
@@ -250,9 +240,9 @@ fn directories(all: &Provoked) {
     for line in [format!("defrag --data-dir {shown}"), restore(&dir)] {
         all.check(&line, &format!("Error: {in_use}\n"), "directory-in-use");
     }
-    all.check(&server(&other, port), &(port + 1).to_string(), "address-unusable");
+    all.check(&lone_member(&other, port), &(port + 1).to_string(), "address-unusable");
     // The address is reserved for documentation (RFC 5737).
-    let foreign = format!("{} --listen-peer-urls http://192.0.2.1:1", server(&other, port));
+    let foreign = format!("{} --listen-peer-urls http://192.0.2.1:1", lone_member(&other, port));
     all.check(&foreign, "192.0.2.1", "address-unusable");
     assert!(member.end(Signal::TERM).success());
 
@@ -265,7 +255,7 @@ fn directories(all: &Provoked) {
     fs::create_dir_all(other.join("member/snap")).unwrap();
     let held = fs::File::create(other.join("member/snap/db")).unwrap();
     held.lock().unwrap();
-    all.check(&server(&other, port), "stop it first", "directory-in-use");
+    all.check(&lone_member(&other, port), "stop it first", "directory-in-use");
     changed_files(all, &dir, &start);
 }
 

@@ -24,10 +24,9 @@ use hyper::{
 };
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use prost::Message;
+use quorate_test_support::PATIENCE;
 use tokio::{net::TcpListener, runtime::Builder};
 use tonic::Status;
-
-use crate::process::PATIENCE;
 
 /// gRPC's `UNAVAILABLE`, which every call without a script gets.
 const UNAVAILABLE: u8 = 14;

@@ -1,10 +1,12 @@
 //! `quorate ctl endpoint invariants` against three real members.
 
-use std::time::Instant;
-
+use quorate_test_support::Wait;
 use rustix::process::Signal;
 
-use crate::process::{PATIENCE, Program, ctl, ctl_at_last, free_ports, lines_until, quorate, text};
+use crate::process::{
+    Program, cluster_flag, ctl, ctl_at_last, free_ports, lines_until, port_flags, quorate,
+    url_flags,
+};
 
 /// Three members on loopback.
 struct Members {
@@ -33,24 +35,11 @@ impl Members {
 
     /// The same, with one more flag.
     fn start_with(&self, node: u16, more: &str) -> Program {
-        let client = format!("http://{}", self.endpoint(node));
-        let peer = |node| format!("http://127.0.0.1:{}", self.port + 100 * node + 1);
-        let all = [0, 1, 2].map(|node| format!("node{node}={}", peer(node))).join(",");
-        let home = self.home.path().join(format!("node{node}"));
-        let arguments = [
-            ("name", format!("node{node}")),
-            ("data-dir", text(&home).to_owned()),
-            ("listen-client-urls", client.clone()),
-            ("advertise-client-urls", client),
-            ("listen-peer-urls", peer(node)),
-            ("initial-advertise-peer-urls", peer(node)),
-            ("initial-cluster", all),
-        ]
-        .map(|(flag, value)| format!("--{flag}={value}"));
-        let more = format!("--{more}");
-        let arguments = arguments.iter().chain([&more]).map(String::as_str);
-        let arguments: Vec<&str> = std::iter::once("server").chain(arguments).collect();
-        Program::start(&arguments)
+        let port = |node| self.port + 100 * node;
+        let all = cluster_flag([0, 1, 2].map(|node| (format!("node{node}"), port(node))));
+        let urls = port_flags(port(node));
+        let line = format!("server --name=node{node} --data-dir=node{node} {urls} {all} --{more}");
+        Program::start_in(self.home.path(), &line)
     }
 
     fn start_all(&self) -> Vec<Program> {
@@ -155,13 +144,11 @@ fn divergent_histories_are_detected() {
         let home = members.home.path().join(half);
         std::fs::create_dir(&home).unwrap();
         let mut programs = [stays, 1].map(|node| {
-            let (client, peer) = (members.endpoint(node), peer(node));
-            let line = format!(
-                "server --name=node{node} --initial-cluster={all} \
-                 --listen-client-urls=http://{client} --advertise-client-urls=http://{client} \
-                 --listen-peer-urls={peer} --initial-advertise-peer-urls={peer}"
-            );
-            Program::spawn(quorate().current_dir(&home).args(line.split(' ')))
+            let urls = url_flags(&format!("http://{}", members.endpoint(node)), &peer(node));
+            Program::start_in(
+                &home,
+                &format!("server --name=node{node} --initial-cluster={all} {urls}"),
+            )
         });
         programs.iter_mut().for_each(wait_ready);
         ctl_at_last(&members.endpoint(stays), &["put", "key", value]);
@@ -219,9 +206,9 @@ fn each_way_between_two_members_is_measured() {
         let ways: Vec<&str> = printed.lines().collect();
         ways.len() == 6 && ways.iter().all(|way| way.contains(", true, ") && !way.contains(", -, "))
     };
-    let began = Instant::now();
+    let wait = Wait::begin();
     while !is_measured(&ctl_at_last(&members.endpoints(), &["endpoint", "network"])) {
-        assert!(began.elapsed() < PATIENCE, "no answer to a ping was measured");
+        wait.pause("no answer to a ping was measured");
     }
 }
 

@@ -1,14 +1,15 @@
 //! Stores that are not members (`--tikv-join`), and the removal of members that have stores.
 
-use std::{fs, path::PathBuf, time::Instant};
+use std::{fs, path::PathBuf};
 
+use quorate_test_support::wait_until;
 use rustix::process::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::{
     listeners::{Site, borrowed, connect, exchange},
-    process::{PATIENCE, Program, ctl, ctl_at_last, free_ports, lines_until, text, wait_logged},
+    process::{Program, ctl, ctl_at_last, free_ports, lines_until, text, wait_logged},
 };
 
 const SERVING: &str = "serving TiKV's API";
@@ -33,20 +34,13 @@ impl Machine {
     }
 
     fn log(&self) -> PathBuf {
-        self.home.path().join("log")
+        self.home.path().join(format!("p{}.log", self.port))
     }
 
     /// Starts a server with a new log.
     fn start(&self, flags: &str) -> Program {
-        fs::write(self.log(), "").unwrap();
-        let (home, client, peer) = (text(self.home.path()), self.endpoint(), self.peer_url());
-        let line = format!(
-            "server --name=p{} --data-dir={home}/data --log-outputs={home}/log --bcrypt-cost=4 \
-             --listen-client-urls=http://{client} --advertise-client-urls=http://{client} \
-             --listen-peer-urls={peer} --initial-advertise-peer-urls={peer} {flags}",
-            self.port
-        );
-        Program::start(&line.split_whitespace().collect::<Vec<_>>())
+        let flags = format!("--data-dir={}/data --bcrypt-cost=4 {flags}", text(self.home.path()));
+        Program::server(self.home.path(), &format!("p{}", self.port), self.port, &flags)
     }
 
     fn serve(&self, flags: &str) -> Program {
@@ -91,13 +85,6 @@ impl Machine {
         wait_until("replicas", || {
             self.json("region list")["regions"].as_array().unwrap().iter().all(is_done)
         });
-    }
-}
-
-fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
-    let began = Instant::now();
-    while !is_so() {
-        assert!(began.elapsed() < PATIENCE, "not within {PATIENCE:?}: {what}");
     }
 }
 

@@ -7,9 +7,9 @@ use std::{
     net::{Shutdown, TcpListener, TcpStream},
     os::unix::net::UnixStream,
     path::PathBuf,
-    time::Instant,
 };
 
+use quorate_test_support::{PATIENCE, Wait};
 use quorate_tls::{CertificateFiles, Policy, Tls, TlsConfig, TlsVersion};
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, DnType,
@@ -20,7 +20,7 @@ use rustix::process::Signal;
 use tempfile::TempDir;
 use tokio_rustls::rustls::{ClientConnection, StreamOwned};
 
-use crate::process::{PATIENCE, Program, ctl, ctl_at_last, free_ports, lines_until, text};
+use crate::process::{Program, ctl, ctl_at_last, free_ports, lines_until, text, url_flags};
 
 const READY: &str = "ready to serve client requests";
 const PEER: &str = "unixs://@/localhost:0";
@@ -94,9 +94,9 @@ impl Site {
     }
 
     fn start(&self, name: &str, clients: &str, peers: &str, more: &str) -> Program {
+        let urls = url_flags(clients, peers);
         let words = self.words(&format!(
-            "server --name {name} --data-dir @/{name} --listen-client-urls {clients} --advertise-client-urls {clients}
-             --listen-peer-urls {peers} --initial-advertise-peer-urls {peers} --client-cert-auth
+            "server --name {name} --data-dir @/{name} {urls} --client-cert-auth
              --cert-file @/member --key-file @/member --trusted-ca-file @/ca --client-crl-file @/crl
              --peer-cert-file @/member --peer-key-file @/member --peer-trusted-ca-file @/ca --peer-crl-file @/crl {more}"
         ));
@@ -167,11 +167,11 @@ fn members_and_ctl_speak_over_unix_sockets_under_ml_dsa_certificates() {
     let ann = site.issue("ann", &[], &[]);
     let get = site.words("--cacert @/ca --cert @/ann --key @/ann get key");
     assert_eq!(ctl_at_last(&endpoints[0], &borrowed(&get)), "key\nagain\n");
-    let began = Instant::now();
+    let wait = Wait::begin();
     for family in ["quorate_peer_tls_key_exchange", "quorate_client_tls_handshakes_total"] {
         let sample = format!("{family}{{group=\"X25519MLKEM768\"");
         while !site.ask(CLIENT, &ann, "GET /metrics", "").contains(&sample) {
-            assert!(began.elapsed() < PATIENCE, "no {sample}");
+            wait.pause(format_args!("no {sample}"));
         }
     }
     assert!(second.end(Signal::TERM).success());
@@ -227,12 +227,12 @@ fn unreadable_revocation_list_closes_both_ports_and_shows_in_the_metrics() {
     let list = fs::read(site.path("crl")).unwrap();
     for (file, is_unusable) in [(&b"garbage"[..], true), (&list, false)] {
         fs::write(site.path("crl"), file).unwrap();
-        let began = Instant::now();
+        let wait = Wait::begin();
         for port in ["client", "peer"] {
             let value = u8::from(is_unusable);
             let sample = format!("quorate_tls_crl_unusable{{port=\"{port}\"}} {value}");
             while !exchange(connect(&metrics), "GET /metrics", "").contains(&sample) {
-                assert!(began.elapsed() < PATIENCE, "no {sample}");
+                wait.pause(format_args!("no {sample}"));
             }
         }
         assert_eq!(site.ask(CLIENT, &good, "GET /livez", "").is_empty(), is_unusable);
@@ -326,9 +326,9 @@ fn cve_2020_7219_one_address_has_only_so_many_connections() {
     let metrics = site.ask(CLIENT, &site.issue("ann", &[], &[]), "GET /metrics", "");
     assert!(metrics.contains("quorate_client_connections_refused_total 1\n"));
     drop(held);
-    let began = Instant::now();
+    let wait = Wait::begin();
     while exchange(connect(&address), "GET /livez", "").is_empty() {
-        assert!(began.elapsed() < PATIENCE, "the places are not given back");
+        wait.pause("the places are not given back");
     }
 }
 

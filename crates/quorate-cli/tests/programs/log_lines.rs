@@ -5,7 +5,9 @@ use std::{fs, path::Path};
 use rustix::process::Signal;
 use serde_json::{Map, Value};
 
-use crate::process::{Program, ctl_at_last, free_ports, quorate, text, wait_logged};
+use crate::process::{
+    Program, cluster_flag, ctl_at_last, free_ports, port_flags, quorate, text, wait_logged,
+};
 
 /// Checks the lines of one log. `members` are hexadecimal ids, each with all its valid names.
 pub(crate) fn check_lines(log: &str, members: &[(String, Vec<String>)]) {
@@ -61,18 +63,15 @@ impl Member {
     }
 
     fn start(&self, cluster: &[Self], state: &str) -> Program {
-        let cluster: Vec<_> =
-            cluster.iter().map(|one| format!("{}={}", one.name, one.peer_url())).collect();
-        let (name, log, client, peer) =
-            (&self.name, text(&self.log), self.endpoint(), self.peer_url());
+        let all = cluster_flag(cluster.iter().map(|one| (&one.name, one.port)));
+        let log = text(&self.log);
         fs::File::options().create(true).append(true).open(log).unwrap();
-        let line = format!(
-            "server --name={name} --data-dir={log}.data --log-level=debug --log-outputs={log} --listen-client-urls=http://{client} \
-             --advertise-client-urls=http://{client} --listen-peer-urls={peer} --initial-advertise-peer-urls={peer} \
-             --initial-cluster={} --initial-cluster-state={state} --strict-reconfig-check=false",
-            cluster.join(",")
-        );
-        Program::start(&line.split(' ').collect::<Vec<_>>())
+        Program::start_line(&format!(
+            "server --name={} --data-dir={log}.data --log-level=debug --log-outputs={log} {} {all} \
+             --initial-cluster-state={state} --strict-reconfig-check=false",
+            self.name,
+            port_flags(self.port)
+        ))
     }
 
     fn ctl(&self, line: &str) -> String {

@@ -4,7 +4,9 @@ use std::{fs, os::unix::fs::FileExt, path::Path};
 
 use rustix::process::Signal;
 
-use crate::process::{Program, ctl_at_last, free_ports, lines_until, text, wait_logged};
+use crate::process::{
+    Program, ctl_at_last, free_ports, lines_until, port_flags, text, wait_logged,
+};
 
 fn peer_url(port: u16) -> String {
     format!("http://127.0.0.1:{}", port + 1)
@@ -16,16 +18,14 @@ fn start(home: &Path, ports: &[u16]) -> Program {
     let port = ports[ports.len() - 1];
     let cluster: Vec<_> =
         ports.iter().map(|port| format!("m{port}=http://localhost:{}", port + 1)).collect();
-    let (dir, peer) = (home.join(port.to_string()), peer_url(port));
     let line = format!(
-        "server --name=m{port} --data-dir={} --listen-client-urls=http://127.0.0.1:{port} \
-         --advertise-client-urls=http://127.0.0.1:{port} --listen-peer-urls={peer} \
-         --initial-advertise-peer-urls={peer} --initial-cluster={} --initial-cluster-state={}",
-        text(&dir),
+        "server --name=m{port} --data-dir={} {} --initial-cluster={} --initial-cluster-state={}",
+        text(&home.join(port.to_string())),
+        port_flags(port),
         cluster.join(","),
         if ports.len() == 1 { "new" } else { "existing" }
     );
-    let mut program = Program::start(&line.split(' ').collect::<Vec<_>>());
+    let mut program = Program::start_line(&line);
     lines_until(&mut program.stderr, "ready to serve client requests");
     program
 }

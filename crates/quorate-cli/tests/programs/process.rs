@@ -1,23 +1,26 @@
 //! Starts programs, reads their output, and stops them.
 
 use std::{
+    fmt::Display,
     io::{BufRead, BufReader, Read},
     net::{TcpListener, TcpStream},
     path::Path,
     process::{Child, ChildStderr, ChildStdout, Command, ExitStatus, Output, Stdio},
     sync::atomic::{AtomicU16, Ordering::SeqCst},
-    time::{Duration, Instant},
 };
 
+use quorate_test_support::{Wait, wait_for};
 use rustix::process::{Pid, Signal, kill_process};
-
-/// The timeout for everything that must happen.
-pub(crate) const PATIENCE: Duration = Duration::from_mins(1);
 
 /// The program that is tested.
 pub(crate) fn quorate() -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    // The defaults of a few seconds are too short on a busy machine. A flag overrides these.
+    for variable in ["ETCDCTL_DIAL_TIMEOUT", "ETCDCTL_COMMAND_TIMEOUT", "ETCDCTL_KEEPALIVE_TIMEOUT"]
+    {
+        command.env(variable, "30s");
+    }
     command
 }
 
@@ -32,6 +35,26 @@ impl Program {
     /// Starts `quorate` with these arguments.
     pub(crate) fn start(arguments: &[&str]) -> Self {
         Self::spawn(quorate().args(arguments))
+    }
+
+    /// Starts `quorate` with the words of `line`.
+    pub(crate) fn start_line(line: &str) -> Self {
+        Self::spawn(quorate().args(line.split_whitespace()))
+    }
+
+    /// The same, in the directory `home`.
+    pub(crate) fn start_in(home: &Path, line: &str) -> Self {
+        Self::spawn(quorate().current_dir(home).args(line.split_whitespace()))
+    }
+
+    /// Starts a server in `home`, with [`port_flags`] and an empty log `NAME.log`.
+    pub(crate) fn server(home: &Path, name: &str, port: u16, flags: &str) -> Self {
+        std::fs::write(home.join(format!("{name}.log")), "").unwrap();
+        let urls = port_flags(port);
+        Self::start_in(
+            home,
+            &format!("server --name={name} --log-outputs={name}.log {urls} {flags}"),
+        )
     }
 
     /// Starts a command made by [`quorate`].
@@ -113,29 +136,25 @@ pub(crate) fn ctl(endpoint: &str, arguments: &[&str]) -> Result<String, String> 
 }
 
 /// Repeats `quorate ctl` until it succeeds: a cluster that has lost its leader needs a moment.
+#[track_caller]
 pub(crate) fn ctl_at_last(endpoint: &str, arguments: &[&str]) -> String {
-    let began = Instant::now();
-    loop {
-        match ctl(endpoint, arguments) {
-            Ok(text) => return text,
-            Err(problem) => assert!(began.elapsed() < PATIENCE, "{arguments:?}: {problem}"),
-        }
-    }
+    wait_for(|| ctl(endpoint, arguments).map_err(|problem| format!("{arguments:?}: {problem}")))
 }
 
 /// Waits until the port is closed.
 pub(crate) fn wait_closed(port: u16) {
-    let began = Instant::now();
+    let wait = Wait::begin();
     while TcpStream::connect(("127.0.0.1", port)).is_ok() {
-        assert!(began.elapsed() < PATIENCE, "port {port} is still served");
+        wait.pause(format_args!("port {port} is still served"));
     }
 }
 
 /// Waits until a log holds `wanted`.
+#[track_caller]
 pub(crate) fn wait_logged(log: &Path, wanted: &str) {
-    let began = Instant::now();
+    let wait = Wait::begin();
     while !std::fs::read_to_string(log).unwrap().contains(wanted) {
-        assert!(began.elapsed() < PATIENCE, "no {wanted:?} in {}", log.display());
+        wait.pause(format_args!("no {wanted:?} in {}", log.display()));
     }
 }
 
@@ -155,6 +174,38 @@ pub(crate) fn free_ports() -> u16 {
     }
 }
 
+/// The URL of a loopback port.
+pub(crate) fn local_url(port: u16) -> String {
+    format!("http://127.0.0.1:{port}")
+}
+
+/// The flags of a server that listens at these URLs, and advertises them.
+pub(crate) fn url_flags(client: &str, peer: &str) -> String {
+    format!(
+        "--listen-client-urls={client} --advertise-client-urls={client} \
+         --listen-peer-urls={peer} --initial-advertise-peer-urls={peer}"
+    )
+}
+
+/// The flags of a server with clients at `port`, and peers at the next port.
+pub(crate) fn port_flags(port: u16) -> String {
+    url_flags(&local_url(port), &local_url(port + 1))
+}
+
+/// The flag that lists these members, each with its name and the port given to [`port_flags`].
+pub(crate) fn cluster_flag(members: impl IntoIterator<Item = (impl Display, u16)>) -> String {
+    let listed = members.into_iter().map(|(name, port)| format!("{name}={}", local_url(port + 1)));
+    format!("--initial-cluster={}", listed.collect::<Vec<_>>().join(","))
+}
+
+/// The flags for a member's signing key, as `quorate pki init pki` issues it.
+pub(crate) fn signing_flags(name: &str) -> String {
+    format!(
+        "--trusted-root-file=pki/root.pub --signing-key-file=pki/members/{name}/signing.key \
+         --signing-cert-file=pki/members/{name}/signing.crt"
+    )
+}
+
 /// Starts members with these names. Returns them and the last one's endpoint. `flags` gets each
 /// name.
 pub(crate) fn cluster(
@@ -163,19 +214,11 @@ pub(crate) fn cluster(
     flags: impl Fn(&str) -> String,
 ) -> (Vec<Program>, String) {
     let members: Vec<_> = names.iter().map(|name| (*name, free_ports())).collect();
-    let url = |port: u16| format!("http://127.0.0.1:{port}");
-    let all: Vec<_> =
-        members.iter().map(|(name, port)| format!("{name}={}", url(port + 1))).collect();
+    let all = cluster_flag(members.iter().copied());
     let start = |&(name, port): &(&str, u16)| {
-        let (client, peer, all, flags) = (url(port), url(port + 1), all.join(","), flags(name));
-        let line = format!(
-            "server --name={name} --log-outputs={name}.log --initial-cluster={all} \
-             --listen-client-urls={client} --advertise-client-urls={client} \
-             --listen-peer-urls={peer} --initial-advertise-peer-urls={peer} {flags}"
-        );
-        Program::spawn(quorate().current_dir(home).args(line.split_whitespace()))
+        Program::server(home, name, port, &format!("{all} {}", flags(name)))
     };
-    (members.iter().map(start).collect(), url(members.last().unwrap().1))
+    (members.iter().map(start).collect(), local_url(members.last().unwrap().1))
 }
 
 /// A path as text.

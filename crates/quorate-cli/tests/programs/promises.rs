@@ -4,11 +4,11 @@
 use std::{
     io::{BufRead, BufReader, Read, Write},
     net::TcpStream,
-    time::{Duration, Instant},
 };
 
 use bytes::Bytes;
 use http_body_util::Full;
+use quorate_test_support::{PATIENCE, Wait};
 use tonic::{
     Code, Status,
     body::Body,
@@ -18,7 +18,7 @@ use tonic::{
 
 use crate::{
     demo::Demo,
-    process::{PATIENCE, cluster, ctl_at_last, free_ports},
+    process::{cluster, ctl_at_last, free_ports},
 };
 
 /// Sends `METHOD PATH` with an invalid JSON body, so that nothing is executed.
@@ -48,14 +48,13 @@ async fn is_served(channel: &mut Channel, path: &str) -> bool {
 
 /// Waits until the member has each of these metric families, one on each line.
 pub(crate) fn assert_metrics(endpoint: &str, families: &str) {
-    let began = Instant::now();
+    let wait = Wait::begin();
     loop {
         let mut page = String::new();
         send(endpoint, "GET /metrics").read_to_string(&mut page).unwrap();
         let is_missing = |family: &&str| !page.contains(&format!("# TYPE {family}\n"));
         let Some(missing) = families.lines().find(is_missing) else { return };
-        assert!(began.elapsed() < PATIENCE, "{missing}");
-        std::thread::park_timeout(Duration::from_millis(50));
+        wait.pause(missing);
     }
 }
 
@@ -91,9 +90,9 @@ async fn released_routes_rpcs_and_metrics_of_stores_are_served() {
     ctl_at_last(&endpoint, &["raw", "put", "k", "v"]);
     // A route answers 404 for a region or a store that this member does not know yet.
     let routes = include_str!("../../testdata/released/tikv-routes.txt");
-    let began = Instant::now();
+    let wait = Wait::begin();
     while let Some(route) = routes.lines().find(|route| !is_routed(&endpoint, route)) {
-        assert!(began.elapsed() < PATIENCE, "{route}");
+        wait.pause(route);
     }
     assert_served(&endpoint, "", include_str!("../../testdata/released/tikv-rpcs.txt")).await;
     assert_metrics(&endpoint, include_str!("../../testdata/released/tikv-metrics.txt"));

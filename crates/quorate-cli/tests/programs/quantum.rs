@@ -1,26 +1,13 @@
 //! Members with quantum keys from the simulated key manager, and with an entropy source.
 
-use std::{
-    fs,
-    path::Path,
-    time::{Duration, Instant},
-};
+use std::fs;
+
+use quorate_test_support::Wait;
 
 use crate::{
     listeners::{connect, exchange},
-    process::{PATIENCE, Program, ctl_at_last, free_ports, lines_until, quorate},
+    process::{Program, ctl_at_last, free_ports, lines_until, local_url, url_flags},
 };
-
-fn start(home: &Path, line: &str) -> Program {
-    Program::spawn(quorate().current_dir(home).args(line.split_whitespace()))
-}
-
-fn serving(port: u16) -> String {
-    format!(
-        "server --data-dir={port} --log-outputs={port}.log --listen-client-urls=http://127.0.0.1:{port} \
-         --advertise-client-urls=http://127.0.0.1:{port}"
-    )
-}
 
 fn files(prefix: &str, name: &str) -> String {
     format!(
@@ -31,28 +18,26 @@ fn files(prefix: &str, name: &str) -> String {
 
 /// Waits until the member's sample of this name, with its labels, has a fitting value.
 fn await_metric(port: u16, sample: &str, fits: impl Fn(u64) -> bool) {
-    let began = Instant::now();
+    let wait = Wait::begin();
     loop {
         let page = exchange(connect(&format!("127.0.0.1:{port}")), "GET /metrics", "");
         let value = page.lines().find_map(|line| line.strip_prefix(sample)?.trim().parse().ok());
         if value.is_some_and(&fits) {
             return;
         }
-        assert!(began.elapsed() < PATIENCE, "{sample} is {value:?}");
-        std::thread::park_timeout(Duration::from_millis(50));
+        wait.pause(format_args!("{sample} is {value:?}"));
     }
 }
 
 /// Waits until `ctl doctor` prints `words`.
 fn await_finding(endpoint: &str, words: &str) {
-    let began = Instant::now();
+    let wait = Wait::begin();
     loop {
         let said = ctl_at_last(endpoint, &["doctor"]);
         if said.contains(words) {
             return;
         }
-        assert!(began.elapsed() < PATIENCE, "{said}");
-        std::thread::park_timeout(Duration::from_millis(50));
+        wait.pause(said);
     }
 }
 
@@ -60,10 +45,12 @@ fn await_finding(endpoint: &str, words: &str) {
 fn strict_members_replicate_under_changing_quantum_keys_and_refuse_one_without() {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();
-    assert!(start(home, "pki init pki --members kme,a,b,c").ended().0.success());
+    assert!(Program::start_in(home, "pki init pki --members kme,a,b,c").ended().0.success());
     let [kme_port, ports @ ..] = [(); 4].map(|()| free_ports());
-    let mut kme =
-        start(home, &format!("qkd simulate --listen=127.0.0.1:{kme_port} {}", files("", "kme")));
+    let mut kme = Program::start_in(
+        home,
+        &format!("qkd simulate --listen=127.0.0.1:{kme_port} {}", files("", "kme")),
+    );
     lines_until(&mut kme.stdout, "SIMULATED key manager");
     let url = |port: u16| format!("https://127.0.0.1:{}", port + 1);
     let all = format!("a={},b={},c={}", url(ports[0]), url(ports[1]), url(ports[2]));
@@ -73,11 +60,11 @@ fn strict_members_replicate_under_changing_quantum_keys_and_refuse_one_without()
              --qkd-kme-id=kme --qkd-rekey-interval=1s {}",
             files("qkd-", name)
         );
-        let (common, own, tls) = (serving(port), url(port), files("peer-", name));
+        let urls = url_flags(&local_url(port), &url(port));
+        let tls = files("peer-", name);
         let qkd = if name == "c" { "" } else { &qkd };
-        start(home, &format!(
-            "{common} --name={name} --listen-peer-urls={own} --initial-advertise-peer-urls={own} \
-             --initial-cluster={all} {tls} {qkd}"
+        Program::start_in(home, &format!(
+            "server --name={name} --log-outputs={port}.log {urls} --initial-cluster={all} {tls} {qkd}"
         ))
     }).collect();
     let value = "v".repeat(100_000);
@@ -97,15 +84,8 @@ fn entropy_source_goes_into_salts_and_a_stuck_one_is_dropped() {
     let home = home.path();
     for (source, is_stuck) in [("/dev/urandom", false), ("/dev/zero", true)] {
         let port = free_ports();
-        let peer = format!("http://127.0.0.1:{}", port + 1);
-        let _member = start(
-            home,
-            &format!(
-                "{} --listen-peer-urls={peer} --initial-advertise-peer-urls={peer} --bcrypt-cost=4 \
-             --entropy-source={source}",
-                serving(port)
-            ),
-        );
+        let flags = format!("--bcrypt-cost=4 --entropy-source={source}");
+        let _member = Program::server(home, &format!("m{port}"), port, &flags);
         let endpoint = format!("127.0.0.1:{port}");
         ctl_at_last(&endpoint, &["get", "any"]);
         let settled =
@@ -118,7 +98,8 @@ fn entropy_source_goes_into_salts_and_a_stuck_one_is_dropped() {
             await_finding(&endpoint, "entropy-failing");
         }
     }
-    let (status, said) = start(home, "snapshot keygen a --entropy-source /dev/zero").ended();
+    let (status, said) =
+        Program::start_in(home, "snapshot keygen a --entropy-source /dev/zero").ended();
     assert!(!status.success() && said.contains("it is stuck") && !home.join("a.key").exists());
 }
 
@@ -133,7 +114,7 @@ fn quantum_flags_that_would_not_count_stop_the_start() {
         ("--entropy-source=missing", "there is no device or file missing"),
         ("--backup-encrypt-to=missing", "key file missing"),
     ] {
-        let (status, said) = start(home.path(), &format!("server {flags}")).ended();
+        let (status, said) = Program::start_in(home.path(), &format!("server {flags}")).ended();
         assert!(status.code() == Some(2) && said.contains(cause), "{said}");
     }
 }

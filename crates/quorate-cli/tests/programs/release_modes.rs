@@ -5,14 +5,14 @@ use std::{
     fs,
     path::{Path, PathBuf},
     process::Command,
-    time::{Duration, Instant},
 };
 
+use quorate_test_support::{Wait, wait_for, wait_until};
 use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::{
-    process::{PATIENCE, Program, free_ports, quorate},
+    process::{Program, free_ports, local_url, quorate},
     promises::assert_metrics,
 };
 
@@ -23,10 +23,10 @@ struct Release {
 }
 
 /// 0.1.4 is named by its commit.
-const RELEASES: [Release; 2] = [
-    Release { folder: "8b1d4e8c", feature_level: 4 },
-    Release { folder: "0.2.0", feature_level: 5 },
-];
+const RELEASES: [Release; 2] = [Release { folder: "8b1d4e8c", feature_level: 4 }, RELEASE_0_2_0];
+
+/// The first release with archives, whole backups, standbys and signed requests.
+const RELEASE_0_2_0: Release = Release { folder: "0.2.0", feature_level: 5 };
 
 /// The unpacked archive of one mode, and the servers that run in it.
 struct ModeFixture {
@@ -92,7 +92,8 @@ impl ModeFixture {
 
     /// Runs a command until it succeeds and prints `wanted`, and returns all that it printed.
     fn expect(&self, line: &str, wanted: &str) -> String {
-        let (line, began) = (self.with_addresses(line), Instant::now());
+        let line = self.with_addresses(line);
+        let wait = Wait::begin();
         loop {
             let output = quorate().current_dir(&self.home).args(line.split(' ')).output().unwrap();
             let printed = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -100,8 +101,7 @@ impl ModeFixture {
                 return printed;
             }
             let errors = String::from_utf8_lossy(&output.stderr);
-            assert!(began.elapsed() < PATIENCE, "{line}: no {wanted:?} in {printed}{errors}");
-            std::thread::park_timeout(Duration::from_millis(50));
+            wait.pause(format_args!("{line}: no {wanted:?} in {printed}{errors}"));
         }
     }
 
@@ -116,6 +116,26 @@ impl ModeFixture {
             self.ctl(server, "get /late", "/late\n2\n");
             self.ctl(server, "put /new 3", "OK");
         }
+    }
+
+    /// The lease with its key, the user and the role are there.
+    fn assert_lease_and_user(&self, server: &str) {
+        self.ctl(server, "get held", "held\n3\n");
+        self.ctl(server, "lease list", "found 1 leases");
+        self.ctl(server, "user list", "alice");
+        self.ctl(server, "role list", "reader");
+    }
+
+    /// Restores a lone member with `command`, and waits until it has loaded its regions.
+    fn restore_with_regions(&mut self, name: &str, command: &str) {
+        self.expect(&format!("{command} {}", lone_member_flags(name)), "");
+        self.start_alone(name, "--tikv");
+        let pending = self.path(name).join("member/quorate/restore.regions");
+        wait_until("the regions are loaded", || !pending.exists());
+    }
+
+    fn assert_hash(&self, server: &str) {
+        self.ctl(server, "endpoint hashkv", self.read("hashkv.txt").split(',').next().unwrap());
     }
 
     fn finalize(&self, server: &str) {
@@ -160,13 +180,10 @@ fn lone_member_flags(name: &str) -> String {
 fn plain_member_keeps_its_keys_lease_users_and_history() {
     for release in RELEASES {
         let fixture = ModeFixture::serve(release, "plain");
-        let hash = fixture.read("hashkv.txt");
-        fixture.ctl("m0", "endpoint hashkv", hash.split(',').next().unwrap());
+        fixture.assert_hash("m0");
+        fixture.assert_lease_and_user("m0");
         fixture.finalize("m0");
         fixture.assert_keys(&["m0"]);
-        fixture.ctl("m0", "lease list", "found 1 leases");
-        fixture.ctl("m0", "user list", "alice");
-        fixture.ctl("m0", "role list", "reader");
         fixture.ctl("m0", "advice status", "");
         fixture.assert_nothing_was_repaired();
     }
@@ -273,4 +290,81 @@ fn site_and_device_deliver_what_they_had_kept() {
         fixture.ctl("shop", "put /shop/new 4 --consistency-level=global", "OK");
         fixture.assert_nothing_was_repaired();
     }
+}
+
+#[test]
+fn archive_and_whole_backups_are_restored_with_their_regions() {
+    let mut fixture = ModeFixture::unpack(RELEASE_0_2_0, "archived");
+    fixture.expect("hashkv whole/keys.db", &fixture.read("hashkv.txt"));
+    for (name, command) in [
+        ("a", "archive restore archive --to-latest --decrypt-with=backup.key"),
+        ("b", "backup restore whole"),
+        ("c", "backup restore whole-encrypted --decrypt-with=backup.key"),
+    ] {
+        fixture.restore_with_regions(name, command);
+        fixture.assert_lease_and_user(name);
+        fixture.assert_keys(&[name]);
+        fixture.assert_regions(name);
+        fixture.servers.clear();
+    }
+}
+
+#[test]
+fn archive_is_continued_and_keeps_its_past() {
+    let mut fixture = ModeFixture::serve(RELEASE_0_2_0, "archived");
+    fixture.assert_keys(&["m0"]);
+    fixture.assert_nothing_was_repaired();
+    for (name, revision, keys) in
+        [("a", 3, "/early\n1\n"), ("b", 5, "/early\n1\n/late\n2\n/new\n3\n")]
+    {
+        let restore = "archive restore archive --skip-regions --decrypt-with=backup.key";
+        fixture
+            .expect(&format!("{restore} --to-revision={revision} {}", lone_member_flags(name)), "");
+        fixture.start_alone(name, "");
+        assert_eq!(fixture.ctl(name, "get /e /o", ""), keys);
+    }
+}
+
+#[test]
+fn standby_follows_its_source_again() {
+    let fixture = ModeFixture::serve(RELEASE_0_2_0, "standby");
+    fixture.assert_hash("source");
+    fixture.assert_keys(&["source"]);
+    fixture.ctl("copy", "get /new --consistency=s", "/new\n3\n");
+    fixture.ctl("copy", "standby status --compare", "agrees");
+    fixture.assert_nothing_was_repaired();
+}
+
+/// The source never starts, so all data comes from the standby's own files.
+#[test]
+fn standby_takes_over_from_a_lost_source() {
+    let mut fixture = ModeFixture::unpack(RELEASE_0_2_0, "standby");
+    fixture.start_alone("copy", &format!("--standby-of-quorate={}", local_url(free_ports())));
+    fixture.ctl("copy", "standby take-over --force --own-addresses", "");
+    fixture.assert_lease_and_user("copy");
+    fixture.assert_keys(&["copy"]);
+    fixture.assert_nothing_was_repaired();
+}
+
+#[test]
+fn signed_cluster_still_refuses_unsigned_requests_and_a_revoked_key() {
+    let fixture = ModeFixture::serve(RELEASE_0_2_0, "signatures");
+    let unsigned = "ctl --endpoints=@m0,@m1,@m2,@m3";
+    let signed = |user: &str| {
+        let key = format!("--signing-key-file=pki/users/{user}/signing.key");
+        format!("{unsigned} --trusted-root-file=pki/root.pub {key}")
+    };
+    fixture.expect(&format!("{} put /new 3", signed("alice")), "OK");
+    for (client, cause) in [(unsigned.to_owned(), "only signed"), (signed("eve"), "revoked")] {
+        let line = fixture.with_addresses(&format!("{client} put /new forged"));
+        // A member that is still catching up refuses for that reason.
+        wait_for(|| {
+            let (status, error) = Program::start_in(fixture.home.path(), &line).ended();
+            assert!(!status.success(), "{line}");
+            if error.contains(cause) { Ok(()) } else { Err(error) }
+        });
+    }
+    fixture
+        .expect(&format!("{} get / --prefix", signed("alice")), "/early\n1\n/late\n2\n/new\n3\n");
+    fixture.assert_nothing_was_repaired();
 }

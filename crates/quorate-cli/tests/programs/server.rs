@@ -8,9 +8,23 @@ use std::{
     process::Stdio,
 };
 
+use quorate_test_support::{PATIENCE, Wait};
 use rustix::process::Signal;
 
-use crate::process::{PATIENCE, Program, ctl, free_ports, lines_until, quorate, text};
+use crate::process::{
+    Program, cluster_flag, ctl, free_ports, lines_until, local_url, port_flags, quorate, text,
+    url_flags,
+};
+
+/// The command line of a cluster's only member, with `--initial-cluster` at its end.
+pub(crate) fn lone_member(dir: &Path, port: u16) -> String {
+    format!(
+        "server --data-dir={} {} {}",
+        text(dir),
+        port_flags(port),
+        cluster_flag([("default", port)])
+    )
+}
 
 /// Starts a member, and waits until it is ready.
 fn start(home: &Path, port: u16) -> Program {
@@ -19,19 +33,7 @@ fn start(home: &Path, port: u16) -> Program {
 
 /// The same, with more flags. Also returns the lines that it logged until it was ready.
 pub(crate) fn start_with(home: &Path, port: u16, more: &[&str]) -> (Program, Vec<String>) {
-    let url = |more| format!("http://127.0.0.1:{}", port + more);
-    let arguments = [
-        ("data-dir", text(home).to_owned()),
-        ("listen-client-urls", url(0)),
-        ("advertise-client-urls", url(0)),
-        ("listen-peer-urls", url(1)),
-        ("initial-advertise-peer-urls", url(1)),
-        ("initial-cluster", format!("default={}", url(1))),
-    ]
-    .map(|(flag, value)| format!("--{flag}={value}"));
-    let arguments: Vec<&str> =
-        std::iter::once("server").chain(arguments.iter().map(String::as_str)).collect();
-    let mut program = Program::start(&[&arguments, more].concat());
+    let mut program = Program::spawn(quorate().args(lone_member(home, port).split(' ')).args(more));
     let lines = lines_until(&mut program.stderr, "ready to serve client requests");
     (program, lines)
 }
@@ -143,18 +145,9 @@ fn batches_are_counted_by_entries_and_bytes() {
 fn a_member_that_asks_to_be_replaced_stops_when_it_is_told_to() {
     let home = tempfile::tempdir().unwrap();
     let port = free_ports();
-    let [client, own, other] = [0, 1, 101].map(|more| format!("http://127.0.0.1:{}", port + more));
-    let arguments = [
-        "server".to_owned(),
-        format!("--data-dir={}", text(home.path())),
-        format!("--listen-client-urls={client}"),
-        format!("--advertise-client-urls={client}"),
-        format!("--listen-peer-urls={own}"),
-        format!("--initial-advertise-peer-urls={own}"),
-        format!("--initial-cluster=default={own},other={other}"),
-    ];
+    let command = format!("{},other={}", lone_member(home.path(), port), local_url(port + 101));
     let run_until = |line| {
-        let mut program = Program::start(&arguments.each_ref().map(String::as_str));
+        let mut program = Program::start_line(&command);
         lines_until(&mut program.stderr, line);
         program.tell_to_stop();
         program.ended()
@@ -292,24 +285,9 @@ fn a_second_process_on_a_data_directory_says_that_it_is_in_use() {
     let home = tempfile::tempdir().unwrap();
     let (port, other) = (free_ports(), free_ports());
     let _server = start(home.path(), port);
-    let peer = format!("http://127.0.0.1:{}", port + 1);
-    let client = format!("http://127.0.0.1:{other}");
-    let (status, log) = Program::start(&[
-        "server",
-        "--data-dir",
-        text(home.path()),
-        "--listen-client-urls",
-        &client,
-        "--advertise-client-urls",
-        &client,
-        "--listen-peer-urls",
-        &peer,
-        "--initial-advertise-peer-urls",
-        &peer,
-        "--initial-cluster",
-        &format!("default={peer}"),
-    ])
-    .ended();
+    let urls = url_flags(&local_url(other), &local_url(port + 1));
+    let (status, log) =
+        Program::start_line(&format!("server --data-dir={} {urls}", text(home.path()))).ended();
     assert_eq!(status.code(), Some(1), "{log}");
     assert!(log.contains("is in use by another process"), "{log}");
 }
@@ -428,9 +406,9 @@ fn a_member_that_is_listed_under_tls_is_not_asked_without_it() {
     let endpoint = format!("127.0.0.1:{port}");
     let _server =
         start_with(home.path(), port, &[&format!("--advertise-client-urls=https://{endpoint}")]);
-    let began = std::time::Instant::now();
+    let wait = Wait::begin();
     while !ctl(&endpoint, &["member", "list"]).unwrap().contains("https://") {
-        assert!(began.elapsed() < PATIENCE, "its URL is not in the list");
+        wait.pause("its URL is not in the list");
     }
     let refusal = ctl(&endpoint, &["endpoint", "status", "--cluster"]).unwrap_err();
     assert!(refusal.contains("--cacert"), "{refusal}");

@@ -1,8 +1,10 @@
 //! A parent and a site, one member each.
 
-use std::{fs, path::Path, time::Instant};
+use std::{fs, path::Path};
 
-use crate::process::{PATIENCE, Program, cluster, ctl, ctl_at_last, quorate};
+use quorate_test_support::Wait;
+
+use crate::process::{Program, cluster, ctl, ctl_at_last, quorate};
 
 /// A member, and its endpoint.
 fn member(home: &Path, name: &str, flags: &str) -> (Vec<Program>, String) {
@@ -56,9 +58,9 @@ fn site_refuses_what_would_not_fit_its_link() {
     }
     at_last(&hq, "put /c/last v");
     at_last(&hq, "site share /c/ shop");
-    let deadline = Instant::now() + PATIENCE;
+    let wait = Wait::begin();
     while !at_last(&shop, "site status").contains("/c/, cached") {
-        assert!(Instant::now() < deadline, "the site does not cache /c/");
+        wait.pause("the site does not cache /c/");
     }
     let said = fed(home, &shop, "del /c/ --prefix", b"").unwrap();
     assert!(said.contains("a forwarded range has at most 10000 keys"), "{said}");
@@ -68,7 +70,7 @@ fn site_refuses_what_would_not_fit_its_link() {
 
 /// Repeats a command until its output has `wanted`, whatever its exit status.
 fn until_said(endpoint: &str, line: &str, wanted: &str) {
-    let deadline = Instant::now() + PATIENCE;
+    let wait = Wait::begin();
     loop {
         let output =
             quorate().args(["ctl", "--endpoints", endpoint]).args(line.split(' ')).output();
@@ -76,7 +78,7 @@ fn until_said(endpoint: &str, line: &str, wanted: &str) {
         if said.contains(wanted) {
             return;
         }
-        assert!(Instant::now() < deadline, "{line}: {said}");
+        wait.pause(format_args!("{line}: {said}"));
     }
 }
 

@@ -15,15 +15,16 @@ use std::{
         atomic::{AtomicBool, Ordering::SeqCst},
     },
     thread,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
+use quorate_test_support::{PATIENCE, wait_until};
 use quorate_tikv_client::{DirectDialer, TikvClient};
 use rustix::process::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::process::{PATIENCE, Program, ctl, ctl_at_last, free_ports, text, wait_logged};
+use crate::process::{Program, cluster_flag, ctl, ctl_at_last, free_ports, text, wait_logged};
 
 /// A writer without a response for this long opens a new connection.
 const ANSWER_WAIT: Duration = Duration::from_secs(5);
@@ -56,20 +57,9 @@ impl Members {
 
     /// Starts a member with a new log.
     fn start(&self, number: usize, flags: &str) -> Program {
-        let peer = |number: usize| format!("http://127.0.0.1:{}", self.ports[number] + 1);
-        let cluster: Vec<_> =
-            (0..self.ports.len()).map(|it| format!("m{it}={}", peer(it))).collect();
-        let (client, peer, log) = (&self.endpoints()[number], peer(number), self.log(number));
-        fs::write(&log, "").unwrap();
-        let line = format!(
-            "server --name=m{number} --data-dir={}/m{number} --listen-client-urls=http://{client} \
-             --advertise-client-urls=http://{client} --listen-peer-urls={peer} \
-             --initial-advertise-peer-urls={peer} --initial-cluster={} --log-outputs={} {flags}",
-            text(self.home.path()),
-            cluster.join(","),
-            text(&log),
-        );
-        Program::start(&line.split_whitespace().collect::<Vec<_>>())
+        let all = cluster_flag((0..).map(|it| format!("m{it}")).zip(self.ports.iter().copied()));
+        let flags = format!("--data-dir={}/m{number} {all} {flags}", text(self.home.path()));
+        Program::server(self.home.path(), &format!("m{number}"), self.ports[number], &flags)
     }
 
     fn start_all(&self) -> Vec<Program> {
@@ -115,13 +105,6 @@ fn stores_of(region: &Value) -> Vec<u64> {
     let mut stores: Vec<_> = peers.map(|peer| peer["store_id"].as_u64().unwrap()).collect();
     stores.sort_unstable();
     stores
-}
-
-fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
-    let began = Instant::now();
-    while !is_so() {
-        assert!(began.elapsed() < PATIENCE, "not within {PATIENCE:?}: {what}");
-    }
 }
 
 /// Clients that write new keys under every letter, and read earlier ones back.

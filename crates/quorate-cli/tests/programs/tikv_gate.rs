@@ -4,6 +4,7 @@ use quorate_etcd_proto::{
     etcdserverpb::{MemberListRequest, RangeRequest},
     grpc::{cluster_client::ClusterClient, kv_client::KvClient},
 };
+use quorate_test_support::{PATIENCE, Wait};
 use quorate_tikv_proto::{changes, pdpb};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::{
@@ -16,7 +17,7 @@ use tonic_prost::ProstCodec;
 
 use crate::{
     listeners::{Site, borrowed, connect, exchange},
-    process::{PATIENCE, Program, ctl, ctl_at_last, free_ports, lines_until, text},
+    process::{Program, ctl, ctl_at_last, free_ports, lines_until, port_flags, text},
 };
 
 const SAFE_POINT_KEY: &str = "/tidb/store/gcworker/saved_safe_point";
@@ -25,12 +26,11 @@ const SAFE_POINT_KEY: &str = "/tidb/store/gcworker/saved_safe_point";
 fn start(home: &tempfile::TempDir, flags: &str) -> (Program, String) {
     let port = free_ports();
     let line = format!(
-        "server --tikv --bcrypt-cost=4 --data-dir={} --listen-client-urls=http://127.0.0.1:{port} \
-         --advertise-client-urls=http://127.0.0.1:{port} --listen-peer-urls=http://127.0.0.1:{} {flags}",
+        "server --tikv --bcrypt-cost=4 --data-dir={} {} {flags}",
         text(home.path()),
-        port + 1
+        port_flags(port)
     );
-    let mut member = Program::start(&line.split_whitespace().collect::<Vec<_>>());
+    let mut member = Program::start_line(&line);
     lines_until(&mut member.stderr, "serving TiKV's API");
     let endpoint = format!("127.0.0.1:{port}");
     ctl_at_last(&endpoint, &["raw", "put", "key", "value"]);
@@ -138,13 +138,13 @@ async fn opened_api_brings_two_calls_of_etcd_and_no_other() {
     let request = pdpb::UpdateGcSafePointRequest { header: header(&channel).await, safe_point: 77 };
     let updated: pdpb::UpdateGcSafePointResponse =
         pd(&channel, "/pdpb.PD/UpdateGCSafePoint", request).await.unwrap();
-    let began = std::time::Instant::now();
+    let wait = Wait::begin();
     while etcd_value(&channel, SAFE_POINT_KEY)
         .await
         .unwrap()
         .is_none_or(|shown| shown.parse::<u64>().unwrap() < updated.new_safe_point.max(77))
     {
-        assert!(began.elapsed() < PATIENCE, "the key does not show the safe point");
+        wait.pause_async("the key does not show the safe point").await;
     }
 }
 

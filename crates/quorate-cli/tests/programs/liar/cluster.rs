@@ -6,7 +6,7 @@ use std::{
     net::TcpStream,
     process::Child,
     sync::mpsc::{Receiver, channel},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use prost::Message as _;
@@ -15,9 +15,10 @@ use quorate_etcd_server::{SYSTEM_GROUP, ServerConfig, identity};
 use quorate_net::{Config, Limits, PeerEvent, Transport};
 use quorate_node::{Admission, DirectoryId, Entry, PeerInfo, PeerMessage};
 use quorate_raft::{EntryId, Index, Message, NodeId, Term};
+use quorate_test_support::Wait;
 use tempfile::TempDir;
 
-use crate::process::{PATIENCE, ctl, free_ports, quorate, wait_closed};
+use crate::process::{ctl, free_ports, quorate, signing_flags, url_flags, wait_closed};
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 pub(super) const QUOTA_BYTES: usize = 1 << 20;
@@ -78,15 +79,11 @@ impl Cluster {
         self.kill();
         let [a, b, c] = [0, 1, 2].map(|member| url(self.port, member, 1));
         for (member, name) in NAMES[..2].iter().enumerate() {
-            let (client, peer) = (url(self.port, member, 0), url(self.port, member, 1));
+            let urls = url_flags(&url(self.port, member, 0), &url(self.port, member, 1));
             let line = format!(
-                "server --name {name} --data-dir {name} --listen-client-urls {client} \
-                 --advertise-client-urls {client} --listen-peer-urls {peer} \
-                 --initial-advertise-peer-urls {peer} --initial-cluster a={a},b={b},c={c} \
-                 --quota-backend-bytes {QUOTA_BYTES} --consensus accountable \
-                 --trusted-root-file pki/root.pub \
-                 --signing-key-file pki/members/{name}/signing.key \
-                 --signing-cert-file pki/members/{name}/signing.crt"
+                "server --name {name} --data-dir {name} {urls} --initial-cluster a={a},b={b},c={c} \
+                 --quota-backend-bytes {QUOTA_BYTES} --consensus accountable {}",
+                signing_flags(name)
             );
             let log = File::create(self.home.path().join(format!("{name}.log"))).unwrap();
             let mut command = quorate();
@@ -210,7 +207,7 @@ impl Cluster {
     /// Repeats `attempt` until it succeeds. No honest member may end meanwhile.
     #[track_caller]
     pub(super) fn until(&mut self, what: &str, mut attempt: impl FnMut(&mut Self) -> bool) {
-        let began = Instant::now();
+        let wait = Wait::begin();
         loop {
             let is_done = attempt(self);
             let ended = self.servers.iter_mut().find_map(|server| server.try_wait().unwrap());
@@ -223,7 +220,7 @@ impl Cluster {
             if is_done {
                 return;
             }
-            assert!(began.elapsed() < PATIENCE, "{what}: not in time\n{}", logs());
+            wait.pause(format_args!("{what}: not in time\n{}", logs()));
         }
     }
 

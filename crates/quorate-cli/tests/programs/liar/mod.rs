@@ -20,6 +20,7 @@ use quorate_raft::{
 };
 use quorate_random::SplitMix64;
 use quorate_storage::snapshot::SnapshotWriter;
+use quorate_test_support::Wait;
 
 use self::{
     cluster::{Cluster, QUOTA_BYTES},
@@ -63,8 +64,14 @@ fn as_leader(
         let Some((term, last)) = cluster.usurp() else { return false };
         lie(cluster, term, last);
         let began = Instant::now();
-        let mut looks = std::iter::repeat(()).take_while(|()| began.elapsed() < REPEATED_AFTER);
-        looks.any(|()| cluster.counted(0, peer, kind) > before)
+        let wait = Wait::begin();
+        while cluster.counted(0, peer, kind) <= before {
+            if began.elapsed() > REPEATED_AFTER {
+                return false;
+            }
+            wait.pause(kind);
+        }
+        true
     });
 }
 

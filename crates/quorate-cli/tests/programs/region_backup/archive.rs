@@ -4,6 +4,7 @@ use std::{fs, ops::Range, path::Path, sync::Arc, thread};
 
 use bytes::Bytes;
 use quorate_archive_target::Directory;
+use quorate_test_support::wait_until;
 use quorate_tikv_backup::{DataSpace, IncrementWriter, RegionArchive, RoundOutcome, read_snapshot};
 use quorate_tikv_client::physical_ms;
 use quorate_tikv_proto::{kvrpcpb as pb, pdpb};
@@ -13,7 +14,7 @@ use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 use super::{
     assert_raw_v1, assert_v2,
     bank::{ACCOUNTS, BALANCE, Bank, Closes, account, advance_safe_point},
-    cluster::{Client, Cluster, wait_until},
+    cluster::{Client, Cluster},
     encrypted::run,
     populate,
 };

@@ -9,11 +9,12 @@ use std::{
     thread,
 };
 
+use quorate_test_support::{PATIENCE, wait_until};
 use quorate_tikv_proto::pdpb;
 use rustix::process::Signal;
 
-use super::cluster::{Client, Cluster, wait_until};
-use crate::process::{PATIENCE, text};
+use super::cluster::{Client, Cluster};
+use crate::process::text;
 
 pub(super) const ACCOUNTS: usize = 120;
 pub(super) const BALANCE: i64 = 100;

@@ -1,14 +1,10 @@
 //! Clusters with stores, and a blocking client of TiKV's API.
 
-use std::{
-    fs,
-    path::PathBuf,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{fs, path::PathBuf, sync::Arc};
 
 use bytes::Bytes;
 use prost::Message;
+use quorate_test_support::PATIENCE;
 use quorate_tikv_backup::{ClusterClient, DataSpace};
 use quorate_tikv_client::{DirectDialer, StoreRequest};
 use quorate_tikv_proto::kvrpcpb::{self as pb, Context, KeyError, Mutation};
@@ -16,7 +12,9 @@ use serde_json::Value;
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
-use crate::process::{PATIENCE, Program, ctl, ctl_at_last, free_ports, text};
+use crate::process::{
+    Program, cluster_flag, ctl, ctl_at_last, free_ports, local_url, port_flags, text,
+};
 
 pub(super) struct Cluster {
     pub(super) members: Vec<Program>,
@@ -36,24 +34,19 @@ impl Cluster {
     pub(super) fn start_on(size: usize, flags: &str, prepare: impl Fn(&str)) -> Self {
         let home = tempfile::tempdir().unwrap();
         let ports: Vec<_> = (0..size).map(|_| free_ports()).collect();
-        let peers = ports.iter().map(|port| format!("m{port}=http://127.0.0.1:{}", port + 1));
-        let peers = peers.collect::<Vec<_>>().join(",");
+        let all = cluster_flag(ports.iter().map(|port| (format!("m{port}"), *port)));
         let line = |port: &u16| {
-            let (client, peer) = (format!("http://127.0.0.1:{port}"), port + 1);
-            let member = format!(
-                "--name=m{port} --data-dir=@/m{port} --initial-cluster={peers} \
-                 --initial-advertise-peer-urls=http://127.0.0.1:{peer}"
-            );
-            prepare(&member.replace('@', text(home.path())));
-            let line = format!(
-                "server --tikv {member} --log-outputs=@/log --listen-client-urls={client} \
-                 --advertise-client-urls={client} --listen-peer-urls=http://127.0.0.1:{peer} {flags}"
-            );
+            let member = format!("--name=m{port} --data-dir=@/m{port} {all}");
+            let restored =
+                format!("{member} --initial-advertise-peer-urls={}", local_url(port + 1));
+            prepare(&restored.replace('@', text(home.path())));
+            let line =
+                format!("server --tikv {member} --log-outputs=@/log {} {flags}", port_flags(*port));
             line.replace('@', text(home.path()))
         };
         fs::write(home.path().join("log"), "").unwrap();
         let lines: Vec<_> = ports.iter().map(line).collect();
-        let members = lines.iter().map(|line| start(line)).collect();
+        let members = lines.iter().map(|line| Program::start_line(line)).collect();
         let endpoints = ports.iter().map(|port| format!("http://127.0.0.1:{port}")).collect();
         let cluster = Self { members, endpoints, lines, home };
         cluster.ctl_at_last("raw get any");
@@ -62,7 +55,7 @@ impl Cluster {
 
     /// Starts a member again that was removed from `members`.
     pub(super) fn restart(&mut self, nth: usize) {
-        self.members.insert(nth, start(&self.lines[nth]));
+        self.members.insert(nth, Program::start_line(&self.lines[nth]));
     }
 
     pub(super) fn path(&self, name: &str) -> PathBuf {
@@ -93,18 +86,6 @@ impl Cluster {
 
     pub(super) fn client(&self) -> Client {
         Client::new(&self.endpoints)
-    }
-}
-
-fn start(line: &str) -> Program {
-    Program::start(&line.split_whitespace().collect::<Vec<_>>())
-}
-
-pub(super) fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
-    let began = Instant::now();
-    while !is_so() {
-        assert!(began.elapsed() < PATIENCE, "not within {PATIENCE:?}: {what}");
-        std::thread::park_timeout(Duration::from_millis(5));
     }
 }
 

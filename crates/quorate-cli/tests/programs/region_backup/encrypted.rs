@@ -2,7 +2,9 @@
 
 use std::{fs, path::Path};
 
-use super::cluster::{Cluster, wait_until};
+use quorate_test_support::wait_until;
+
+use super::cluster::Cluster;
 use crate::process::{quorate, text};
 
 /// Standard output, or the error.

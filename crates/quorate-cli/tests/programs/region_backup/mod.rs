@@ -10,6 +10,7 @@ mod whole;
 
 use std::{fs, os::unix::fs::PermissionsExt, path::Path};
 
+use quorate_test_support::wait_until;
 use quorate_tikv_backup::{CheckedBackup, DataSpace};
 use quorate_tikv_proto::{
     keyspacepb::{GetAllKeyspacesRequest, GetAllKeyspacesResponse, KeyspaceState},
@@ -17,7 +18,7 @@ use quorate_tikv_proto::{
 };
 use serde_json::Value;
 
-use self::cluster::{Client, Cluster, wait_until};
+use self::cluster::{Client, Cluster};
 use crate::{
     listeners::{Site, borrowed, connect, exchange},
     process::{Program, ctl, ctl_at_last, free_ports, text, wait_logged},

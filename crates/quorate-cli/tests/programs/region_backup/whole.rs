@@ -7,13 +7,9 @@ use std::{
 };
 
 use base64::{Engine, engine::general_purpose::STANDARD};
+use quorate_test_support::wait_until;
 
-use super::{
-    assert_raw_v1, assert_v2,
-    cluster::{Cluster, wait_until},
-    encrypted::run,
-    populate,
-};
+use super::{assert_raw_v1, assert_v2, cluster::Cluster, encrypted::run, populate};
 use crate::process::text;
 
 fn files_below(dir: &Path) -> BTreeMap<PathBuf, (u64, std::time::SystemTime)> {

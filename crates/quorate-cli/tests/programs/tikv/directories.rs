@@ -2,9 +2,10 @@
 
 use std::{fs, os::unix::fs::FileExt, path::Path, process::Command};
 
+use quorate_test_support::wait_until;
 use rustix::process::Signal;
 
-use super::{Members, stores_of, wait_until};
+use super::{Members, stores_of};
 use crate::process::{Program, wait_logged};
 
 /// Three members with a key, and the ids of their stores.

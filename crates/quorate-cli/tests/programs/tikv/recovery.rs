@@ -2,9 +2,10 @@
 
 use std::fs;
 
+use quorate_test_support::wait_until;
 use rustix::process::Signal;
 
-use super::{Members, stores_of, wait_until};
+use super::{Members, stores_of};
 use crate::process::{Program, ctl, ctl_at_last, wait_logged};
 
 fn stop(program: Program) {

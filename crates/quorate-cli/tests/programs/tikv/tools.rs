@@ -2,10 +2,11 @@
 
 use std::fs;
 
+use quorate_test_support::wait_until;
 use rustix::process::Signal;
 use serde_json::Value;
 
-use super::{Members, wait_until};
+use super::Members;
 use crate::{
     listeners::{connect, exchange},
     process::quorate,
