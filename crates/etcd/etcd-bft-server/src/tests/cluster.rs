@@ -4,7 +4,6 @@ use std::{
     collections::BTreeMap,
     sync::Arc,
     thread::{self, JoinHandle},
-    time::Duration,
 };
 
 use anyhow::{Context, Result};
@@ -16,6 +15,7 @@ use quorate_etcd_member::ServerConfig;
 use quorate_etcd_proto::etcdserverpb as pb;
 use quorate_keys::signing::{MemberKeys, SignatureSuite};
 use quorate_storage::WalConfig;
+use quorate_test_support::PATIENCE;
 use quorate_vfs::MemoryVfs;
 
 use super::{apply, empty_machine, put, request};
@@ -62,8 +62,7 @@ pub(super) fn config(name: &str) -> ServerConfig {
         name: name.into(),
         initial_cluster: listed.into(),
         snapshot_count: 16,
-        election_timeout: Duration::from_millis(200),
-        cluster_ready_wait: Duration::from_mins(1),
+        cluster_ready_wait: PATIENCE,
         wal_segment_bytes: Some(1 << 16),
         ..ServerConfig::default()
     }
@@ -74,6 +73,12 @@ fn founding(name: &str) -> BftFounding {
 }
 
 fn origin(name: &str) -> BftOrigin {
+    origin_with(name, config)
+}
+
+fn origin_with(name: &str, config: fn(&str) -> ServerConfig) -> BftOrigin {
+    let founding =
+        |name: &str| BftFounding::new(&config(name), &keys(name), [1; 32], None).unwrap();
     let mut own = founding(name);
     for (other, _) in own.others() {
         assert!(own.origin().unwrap().is_none(), "founding needs every hello");
@@ -83,8 +88,18 @@ fn origin(name: &str) -> BftOrigin {
 }
 
 pub(super) fn node(name: &str, disk: &Arc<MemoryVfs>, network: &Network) -> BftNode {
+    node_with(name, config, disk, network)
+}
+
+/// A member of a cluster in which `config` gives each member's settings.
+pub(super) fn node_with(
+    name: &str,
+    config: fn(&str) -> ServerConfig,
+    disk: &Arc<MemoryVfs>,
+    network: &Network,
+) -> BftNode {
     let directory = BftDirectory::open(Arc::clone(disk) as _, "/member".as_ref()).unwrap();
-    let origin = origin(name);
+    let origin = origin_with(name, config);
     let link = Arc::new(Link(origin.member_id(), Arc::clone(network)));
     BftNode::start(&config(name), keys(name), origin, directory, link, Arc::default()).unwrap()
 }

@@ -13,6 +13,7 @@ use quorate_etcd_api::{
     serve::{ListenAddress, Running, ServeConfig},
 };
 use quorate_etcd_kv::auth::{AuthChange, Caller, ROOT};
+use quorate_etcd_member::ServerConfig;
 use quorate_etcd_proto::{
     authpb::User,
     etcdserverpb::{self as pb, watch_request::RequestUnion},
@@ -21,6 +22,7 @@ use quorate_etcd_proto::{
 use quorate_etcd_signed::{Client, wire::REVOKED_TEXT};
 use quorate_keys::signing::{RevokedKey, RootAlgorithm, RootKey, UserKeys};
 use quorate_rpc::{Code, Status};
+use quorate_test_support::{PATIENCE, Wait};
 use quorate_vfs::MemoryVfs;
 use tokio::{sync::mpsc, task::JoinSet, time::timeout};
 use tokio_stream::{
@@ -30,13 +32,24 @@ use tokio_stream::{
 
 use super::{
     apply,
-    cluster::{self, NAMES, Network, config, node},
+    cluster::{self, NAMES, Network, node_with},
     empty_machine, put, request,
 };
 use crate::{
     BftDirectory, BftFounding, BftHandle, BftOrigin, BftStop, StoppedBftMember, serve_bft_clients,
     shared::Approval,
 };
+
+/// Settings with which a member that gets little processor time still answers its requests.
+fn config(name: &str) -> ServerConfig {
+    ServerConfig {
+        // With frequent checkpoints it would catch up by a snapshot, which abandons its requests.
+        snapshot_count: ServerConfig::default().snapshot_count,
+        // The timeout of requests grows with this one.
+        election_timeout: Duration::from_secs(10),
+        ..cluster::config(name)
+    }
+}
 
 struct Cluster {
     members: Vec<(BftHandle, Running, JoinHandle<anyhow::Result<BftStop>>)>,
@@ -52,13 +65,13 @@ impl Cluster {
         let (mut members, mut endpoints) = (Vec::new(), Vec::new());
         let disks = NAMES.map(|_| Arc::new(MemoryVfs::new()));
         for (name, disk) in NAMES.into_iter().zip(&disks) {
-            let (node, socket) = (node(name, disk, &network), home.path().join(name));
+            let (node, socket) = (node_with(name, config, disk, &network), home.path().join(name));
             let (handle, url) = (node.handle(), format!("unix://{}", socket.display()));
             network.lock().insert(handle.identity().member_id, handle.clone());
             let listen = vec![ListenAddress::Unix(socket)];
-            let config =
+            let serving =
                 ServeConfig { listen, threads: 1, drain: Duration::ZERO, ..Default::default() };
-            let port = serve_bft_clients(handle.clone(), &config).unwrap();
+            let port = serve_bft_clients(handle.clone(), &serving).unwrap();
             members.push((handle, port, thread::spawn(move || node.run())));
             endpoints.push((name.to_owned(), Target::parse(&url, None).unwrap()));
         }
@@ -77,7 +90,7 @@ impl Cluster {
     }
 
     fn client(&self, user: &str) -> Client {
-        Client::new(keys(user), &self.endpoints, Duration::from_mins(1)).unwrap()
+        Client::new(keys(user), &self.endpoints, PATIENCE).unwrap()
     }
 
     /// The member `at` approves that the first member moves.
@@ -139,7 +152,7 @@ async fn watch_that_cannot_reopen_its_streams_fails() {
     let client = Client::new(keys("ann"), &cluster.endpoints, Duration::from_secs(3)).unwrap();
     let mut responses = watch(&client).await;
     cluster.stop();
-    let error = timeout(Duration::from_mins(1), responses.next()).await.unwrap();
+    let error = timeout(PATIENCE, responses.next()).await.unwrap();
     let error = error.unwrap().unwrap_err();
     assert!(error.message().contains("too few members confirm the watch (a"), "{error}");
 }
@@ -162,7 +175,7 @@ async fn watch_follows_a_members_revocation_and_ends_at_its_users() {
     for (member, ..) in &cluster.members[..3] {
         member.revoke_key(&revocation).await.unwrap();
     }
-    let end = timeout(Duration::from_mins(1), responses.next()).await.unwrap();
+    let end = timeout(PATIENCE, responses.next()).await.unwrap();
     assert_eq!(end.unwrap().unwrap().cancel_reason, REVOKED_TEXT);
     write(cluster.client("eve"), "k".into()).await.unwrap();
     cluster.stop();
@@ -312,8 +325,9 @@ async fn leases_locks_and_elections_work_beside_a_liar() {
         call::<election::CampaignResponse>(&client, "v3electionpb.Election/Campaign", request),
         async {
             let member = &cluster.members[1].0;
+            let wait = Wait::begin();
             while member.key_count() != Some(2) {
-                member.read_barrier().await.unwrap();
+                wait.pause_async("the candidate has no key").await;
             }
             let request = lock::UnlockRequest { key: held.key };
             call::<()>(&client, "v3lockpb.Lock/Unlock", request).await.unwrap();
@@ -412,7 +426,9 @@ async fn approval_of_a_signed_change_ends_at_its_deadline() {
         let deadline_ms = clock_ms() + 1_000;
         // On a slow machine it is refused as late, and then must not count either.
         drop(cluster.approve(at, Some(deadline_ms)).await);
+        let wait = Wait::begin();
         while clock_ms() < deadline_ms {
+            wait.pause_async("the agreed time stands still").await;
             member.read_barrier().await.unwrap();
         }
         member.read_barrier().await.unwrap();

@@ -13,6 +13,7 @@ use quorate_engine::{Batch, Engine};
 use quorate_etcd_kv::Command;
 use quorate_etcd_proto::etcdserverpb::CompactionRequest;
 use quorate_lsm::{LsmMonitor, LsmResources, RateLimiter};
+use quorate_test_support::wait_until;
 use quorate_vfs::MemoryVfs;
 
 use super::{apply, empty_machine, put, request};
@@ -111,9 +112,9 @@ fn checkpoints_are_stored_while_a_compaction_is_held_up() {
     let (files, _) = StateFiles::start(directory.unwrap()).unwrap();
     let store = |height| {
         files.store(height, b"anchor", (Batch::new(), StateDigest::default()));
-        while files.written().unwrap().is_none_or(|written| written.height < height) {
-            std::thread::yield_now();
-        }
+        wait_until("the checkpoint is written", || {
+            files.written().unwrap().is_some_and(|written| written.height >= height)
+        });
     };
     // Level 0 is due, and not so far behind that the pace is lifted.
     (1..=4).for_each(store);
