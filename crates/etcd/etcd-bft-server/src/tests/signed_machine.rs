@@ -146,6 +146,34 @@ fn envelope_of_a_watchs_stream_takes_no_session() {
     assert_eq!(output.skipped, [((LIAR, "request"), 1)].into());
 }
 
+/// The transactions of an envelope share the bytes that apply reads for replies.
+#[tokio::test]
+async fn transaction_beyond_its_share_of_the_reply_is_answered() {
+    use pb::request_op::Request::{RequestPut, RequestRange};
+    let txn = |value_bytes, reads| {
+        let value = vec![7; value_bytes].into();
+        let put = RequestPut(pb::PutRequest { key: "k".into(), value, ..Default::default() });
+        let get = RequestRange(pb::RangeRequest { key: "k".into(), ..Default::default() });
+        let requests = [vec![put], vec![get; reads]].concat().into_iter();
+        let success = requests.map(|it| pb::RequestOp { request: Some(it) }).collect();
+        action(Command::Txn(pb::TxnRequest { success, ..Default::default() }))
+    };
+    let actions = [vec![txn(100_000, 20)], vec![txn(1, 1); 63]].concat();
+    let mut machine = adopted();
+    let request = signed(&user("ann"), 2, 0, actions);
+    let executed = apply(&mut machine, HONEST, 0, &[request]).executed.remove(0);
+    let first = &executed.statement.as_ref().unwrap().1[0];
+    assert!(matches!(first, Step::Done(Ok(Outcome::Reply(quorate_etcd_kv::Reply::Cut(_))))));
+
+    let reader = machine.reader().unwrap();
+    let state = BlockState { reader, clock_ms: 0, members: vec![], requires_signatures: true };
+    let kept = Arc::new((executed, Arc::new(state)));
+    let member = super::cluster::node("a", &Arc::new(MemoryVfs::new()), &Arc::default());
+    let body = crate::signed::answers::body(&member.handle(), &kept, usize::MAX).await;
+    let answers = quorate_etcd_signed::wire::Answers::decode(body.unwrap().unwrap()).unwrap();
+    assert_eq!(answers.list[0].response.len() / 100_000, 20, "{}", answers.list[0].error);
+}
+
 #[test]
 fn automatic_compaction_needs_an_honest_member() {
     let mut machine = adopted();
