@@ -142,6 +142,7 @@ fn site_that_was_away_keeps_its_keys_from_a_parent_that_went_back() {
         }
         settle(&mut site, &mut copy);
         assert_eq!(site.get(b"c/k").unwrap(), "only copy");
+        assert_eq!(site::link(&site).unwrap().refusal, "");
     }
 }
 
@@ -239,4 +240,34 @@ fn quota_is_exceeded_only_up_to_the_last_deletion_and_within_a_bound() {
         assert!(room::admit_batches(&parent, &mut sent, quota));
         assert_eq!((sent.batches.len(), sent.may_exceed_quota), (admitted, admitted > 0));
     }
+}
+
+#[test]
+fn page_that_is_compared_in_parts_strands_no_equal_key() {
+    let (mut parent, mut site) = pair();
+    for key in ["p/1", "p/2", "p/3"] {
+        put(&mut site, key, "1");
+    }
+    site.sync(&mut parent, 1);
+    site.limits.batch_bytes = 0;
+    let mut restored = parent.restored();
+    restored.apply(1, enrolment("a".into(), 0));
+    restored.apply(1, grant("p/", "a", 0));
+    settle(&mut site, &mut restored);
+    assert!(site.admit(&"p/3".into(), 1).is_ok());
+    assert_eq!(restored.stranded("a"), []);
+}
+
+#[test]
+fn reload_deletes_more_stale_keys_than_fit_a_message() {
+    let (mut parent, mut site) = pair();
+    let keys = ["c/1", "c/2", "c/3"];
+    parent.change_all(keys.map(|key| KeyWrite::put(key, "1")).into(), 1).unwrap();
+    parent.apply(1, SiteChange::Share(about("c/", "a")));
+    site.sync(&mut parent, 1);
+    site.limits.batch_bytes = 0;
+    parent.limits.feed_bytes = 0;
+    parent.change_all(keys.map(KeyWrite::delete).into(), 1).unwrap();
+    site.sync(&mut parent, 1);
+    assert_eq!(keys.map(|key| site.get(key.as_bytes())), [None, None, None]);
 }
