@@ -1,6 +1,10 @@
 //! Finds a moment in a history, and replays the changes up to it onto a base.
 
-use std::{fmt, fs::File, io::Seek};
+use std::{
+    fmt,
+    fs::File,
+    io::{self, Seek, Write},
+};
 
 use prost::Message;
 use quorate_age::BackupIdentities;
@@ -117,11 +121,20 @@ impl<'a> Restore<'a> {
 
     /// Fills `file` with the newest intact base before the moment, as a plain backup.
     pub fn download(&mut self, mut file: &File) -> Result<BaseName, Error> {
+        self.download_into(&mut file, |file| file.set_len(0).and_then(|()| file.rewind()))
+    }
+
+    /// The same for any writer, which `clear` empties before each attempt.
+    pub fn download_into<W: Write>(
+        &mut self,
+        out: &mut W,
+        clear: impl Fn(&mut W) -> io::Result<()>,
+    ) -> Result<BaseName, Error> {
         loop {
             let base = self.bases.pop().ok_or(Error::NotCovered)?;
-            file.set_len(0).and_then(|()| file.rewind()).map_err(Error::Copy)?;
+            clear(out).map_err(Error::Copy)?;
             let Segments { target, identities, catalog } = self.archive;
-            match base::download((target, catalog.history()), identities, base, &mut file) {
+            match base::download((target, catalog.history()), identities, base, out) {
                 Err(error) if error.is_damage() && !self.bases.is_empty() => {
                     tracing::warn!(%error, "a full copy is unusable; replaying from the one before");
                 }

@@ -24,12 +24,12 @@ pub(crate) mod tso;
 
 use std::sync::Arc;
 
-use ::http::Request;
+use ::http::{Request, Response};
 use futures_util::TryStreamExt;
 use parking_lot::Mutex;
 use quorate_rpc::{
-    CallFuture, ClientConnection, HttpFuture, RequestBody, Service, ServiceLimits, ServiceSpec,
-    Status,
+    CallFuture, ClientConnection, HttpFuture, ReplyBody, RequestBody, Service, ServiceLimits,
+    ServiceSpec, Status,
     grpc::{CallReply, GrpcCall, MethodSpec, unknown_method},
 };
 use quorate_tikv_proto::pdpb::{self, ErrorType, RequestHeader, ResponseHeader};
@@ -56,6 +56,13 @@ pub fn pd_service_spec() -> ServiceSpec {
         methods: unary.chain(streams).collect(),
         http_prefixes: vec!["/pd/", "/status"],
         limits: ServiceLimits::default(),
+    }
+}
+
+impl PdAgent {
+    /// Answers a request to PD's HTTP routes. It needs no connection, so a simulator can call it.
+    pub async fn serve_http(&self, request: Request<RequestBody>) -> Response<ReplyBody> {
+        http::serve(&self.core, request).await
     }
 }
 
@@ -150,7 +157,7 @@ impl Service for PdService {
         _: Arc<ClientConnection>,
         request: Request<RequestBody>,
     ) -> HttpFuture {
-        Box::pin(async move { http::serve(&self.agent.core, request).await })
+        Box::pin(async move { self.agent.serve_http(request).await })
     }
 
     fn is_blocking_http(&self, path: &str) -> bool {
