@@ -161,6 +161,9 @@ const OUTSIDE_THE_CORE: &[KnownBug] = &[
     of(302, "a read lease counts from the acknowledgement", "thesis 6.4.1"),
     of(303, "a snapshot's difference is applied to a state that has moved", "Quorate"),
     of(304, "a member is removed just after others have died", "Quorate, 0.1.3"),
+    of(310, "a restore lowers the feature level", "Quorate, 0.2.0"),
+    of(311, "adding a site ends the archive and the standby", "Quorate, 0.2.0"),
+    of(312, "a recovery gives out a keyspace's id again", "Quorate, 0.2.0"),
 ];
 
 /// The detection of a mutant.

@@ -51,6 +51,10 @@ pub(super) fn fit_keys(volumes: &dyn Volumes, config: &ServerConfig) -> ServerCo
 pub(super) fn fit_store(volumes: &dyn Volumes, config: &ServerConfig, dir: &Path) -> StoreConfig {
     let (factor, mut store) = (shrink_factor(volumes, config, dir), StoreConfig::default());
     store.wal.segment_bytes /= factor;
+    // A size that `fit_keys` has chosen is meant for the key space's volume only.
+    if shrink_factor(volumes, config, &config.data_dir) == 1 {
+        store.wal.segment_bytes = config.wal_segment_bytes.unwrap_or(store.wal.segment_bytes);
+    }
     store.log_bytes_max /= factor;
     store.engine = store.engine.with(&config.engine.regions);
     store.engine.file_bytes /= factor;

@@ -49,6 +49,19 @@ pub(super) const OF_FORWARDS: u16 = 254;
 /// A bug that shows when a snapshot replaces a state that is still being read.
 pub(super) const OF_REPLACED_STATES: u16 = 243;
 
+/// A restore leaves the state at the first feature level.
+pub(super) const RESTORE_STORES_NO_LEVEL: u16 = 310;
+
+/// A command enables a feature that ends another.
+pub(super) const FEATURES_UNCHECKED: u16 = 311;
+
+/// A recovery takes no floors of ids from the surviving data.
+pub(super) const RECOVERY_IGNORES_DATA: u16 = 312;
+
+/// The bugs that only an operator's acts expose.
+pub(super) const OF_OPERATIONS: [u16; 3] =
+    [RESTORE_STORES_NO_LEVEL, FEATURES_UNCHECKED, RECOVERY_IGNORES_DATA];
+
 /// The focus that a bug needs.
 pub(super) fn focus(mutant: u16) -> Option<Focus> {
     match mutant {
@@ -131,6 +144,7 @@ const BUGS: &[(u16, Bug)] = &[
     (302, Bug::LeaseFromAcknowledgement),
     (303, Bug::Host(HostBug::MovedBasePatched)),
     (304, Bug::RemovalUnchecked),
+    (FEATURES_UNCHECKED, Bug::FeaturesUnchecked),
 ];
 
 /// Enables a bug, in a build with the `mutants` feature.

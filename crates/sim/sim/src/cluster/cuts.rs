@@ -13,7 +13,8 @@ pub const HEAD: &str = "quorate-sim full 1";
 
 /// The settings that can be simplified, with their simplest values. They are tried in this order,
 /// and the first value that still fails is kept.
-pub(super) const SIMPLER: [(&str, u64); 34] = [
+pub(super) const SIMPLER: [(&str, u64); 35] = [
+    ("operates", 0),
     ("seconds", 2),
     ("seconds", 5),
     ("seconds", 10),
@@ -59,6 +60,8 @@ impl Plan {
             "seconds" => self.safety_ns = value.checked_mul(SECOND)?,
             "members" => self.members = count.max(1),
             "focus" => self.focus = self.focus.filter(|_| value > 0),
+            "operates" => self.operates = value > 0,
+            "injects-faults" => self.injects_faults = value > 0,
             "joins" => self.joins = count,
             "witness" => self.has_witness = value > 0,
             "clients" => self.load.clients = count,
@@ -112,6 +115,12 @@ impl Cuts {
     /// A plan without simplifications.
     pub(super) fn none(seed: u64, options: &Options) -> Self {
         Self { seed, options: options.clone(), set: Vec::new(), skipped: Vec::new() }
+    }
+
+    /// A plan that has only the operator's acts.
+    pub(super) fn operations(seed: u64, options: &Options) -> Self {
+        let set = vec![("operates".to_owned(), 1), ("injects-faults".to_owned(), 0)];
+        Self { set, ..Self::none(seed, options) }
     }
 
     /// The simplified plan. `None` if a setting is unknown.

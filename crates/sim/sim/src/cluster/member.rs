@@ -9,16 +9,17 @@ use std::{
     time::Duration,
 };
 
-use quorate_etcd_api::{Front, PROPOSAL_BYTES, Settings, metrics::Metrics};
+use quorate_assembly::{MemoryNetwork, Process, SteppedTasks};
+use quorate_etcd_api::{Front, PROPOSAL_BYTES, metrics::Metrics};
 use quorate_etcd_kv::{
     Reader,
     auth::{Caller, ROOT},
 };
 use quorate_etcd_proto::etcdserverpb::Member as Listed;
 use quorate_etcd_server::{
-    ApplyLoop, Handle, LeaderTasks, LogLoop, RaftLoop, ServerConfig, Started, start_with,
+    ApplyLoop, Handle, LeaderTasks, LogLoop, RaftLoop, ServerConfig, Started,
 };
-use quorate_host::{Clock, Env, Identity};
+use quorate_host::Identity;
 use quorate_node::GroupConfig;
 use quorate_raft::{GroupId, Mono, NodeId};
 use quorate_vfs::MemoryVfs;
@@ -29,7 +30,7 @@ use super::{
     groups::{self, Further},
     operator::NOBODY,
     plan::Plan,
-    ports::{Backlog, Chances, Outbox, OwnBacklog},
+    ports::{Backlog, Chances, Outbox, OwnBacklog, WALL_ZERO_MS},
     tally::Ledger,
     workloads::COMMAND_BYTES_MAX,
     world::Side,
@@ -311,24 +312,21 @@ impl Member {
         let metrics = Arc::new(Metrics::default());
         let mut rng = Rng::new(self.rng.draw());
         let turns = Arc::new(Chances::new(Rng::new(rng.draw()), self.turn_ppm));
-        let env = Env {
-            vfs: Arc::new(disk.clone()),
-            clock: Clock::Simulated(Arc::clone(&self.clock.shown)),
-            peers: Arc::clone(&outbox) as _,
-            jobs: Arc::clone(&backlog) as _,
-            turns: Arc::clone(&turns) as _,
-            random: Box::new(move || rng.draw()),
-        };
-        let (started, groups) = start_with(
-            self.config.clone(),
+        // The tasks of optional features do not run here, but in `operations`.
+        let clock = Arc::clone(&self.clock.shown);
+        let runtime = SteppedTasks::default().runtime(clock, WALL_ZERO_MS, rng.draw());
+        let ports = outbox.ports(runtime, disk, &MemoryNetwork::default());
+        let process = Process::start(&self.config, Arc::clone(&metrics), ports)?;
+        let (started, groups) = process.open_member(
             self.identity.clone(),
-            env,
-            Arc::clone(&metrics),
+            Arc::clone(&outbox) as _,
+            Arc::clone(&backlog) as _,
+            Arc::clone(&turns) as _,
             |opening| groups::open(opening, *config, ledger),
         )?;
         let Started { handle, raft, log, apply, tasks } = started;
         let front = Arc::new(
-            Front::new(handle.clone(), self.settings(), metrics).for_caller(self.caller.clone()),
+            Front::new(handle.clone(), process.settings(), metrics).for_caller(self.caller.clone()),
         );
         let (planned, busy_until) = ([None; 4], 0);
         let proposals_max = (self.config.limits.proposal_bytes_max / PROPOSAL_BYTES).max(1);
@@ -353,15 +351,6 @@ impl Member {
             busy_until,
             backlog: OwnBacklog(backlog),
         })
-    }
-
-    fn settings(&self) -> Settings {
-        Settings {
-            election_timeout: self.config.election_timeout,
-            watch_progress_notify_interval: Duration::from_mins(10),
-            limits: self.config.limits.clone(),
-            ..Settings::default()
-        }
     }
 
     /// The process, if it serves clients. A witness does not, so its clients move on.

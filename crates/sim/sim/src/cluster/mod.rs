@@ -26,6 +26,7 @@
 //! | `shrink`, `cuts` | shrinking a failing run, and the result as text |
 //! | `handshakes` | peer admission; members whose disk is lost |
 //! | `operator` | membership changes |
+//! | `operations` | optional features, restores and recoveries, on clusters of their own |
 //! | `history`, `wire` | the clients' histories, for the checkers |
 //! | `judge`, `patience`, `conservation` | invariants, responsiveness and leak checks |
 //!
@@ -50,6 +51,7 @@ mod judge;
 mod member;
 mod migration;
 mod network;
+mod operations;
 mod operator;
 mod patience;
 mod plan;
@@ -67,7 +69,7 @@ mod workloads;
 mod world;
 
 pub use cuts::HEAD;
-pub use shrink::{shrink_seed, tell};
+pub use shrink::{script_operations, shrink_seed, tell};
 
 use chronicle::Chronicle;
 use judge::Look;
@@ -113,8 +115,21 @@ pub fn recordings(seed: u64, options: &Options) -> Vec<Vec<u8>> {
 
 /// Runs the world of a seed and records a trace of the whole run, whatever the window.
 pub fn chart_seed(seed: u64, options: &Options, _: Option<Window>) -> (Outcome, Trace) {
-    let plan = Plan::new(seed, options);
-    let title = format!("full world, seed {seed}");
+    chart(Plan::new(seed, options))
+}
+
+/// Runs only the operator's acts of a seed.
+pub fn run_operations(seed: u64, options: &Options) -> Outcome {
+    chart_operations(seed, options, None).0
+}
+
+/// The same, with a trace of the acts.
+pub fn chart_operations(seed: u64, options: &Options, _: Option<Window>) -> (Outcome, Trace) {
+    chart(Plan { operates: true, injects_faults: false, ..Plan::new(seed, options) })
+}
+
+fn chart(plan: Plan) -> (Outcome, Trace) {
+    let title = format!("full world, seed {}", plan.seed);
     let chronicle = Chronicle::writing(title, plan.everybody());
     let (outcome, world) = run(plan, chronicle);
     (outcome, world.chronicle.into_trace())
@@ -142,6 +157,12 @@ fn run(plan: Plan, chronicle: Chronicle) -> (Outcome, World) {
 }
 
 fn play(world: &mut World) -> Result<(), Violation> {
+    if world.plan.operates {
+        world.operate()?;
+    }
+    if !world.plan.injects_faults {
+        return Ok(());
+    }
     while world.healed_at.is_none() {
         world.step()?;
     }

@@ -35,6 +35,10 @@ const SECONDS: u64 = 60;
 #[derive(Clone, Debug)]
 pub(super) struct Plan {
     pub(super) seed: u64,
+    /// Whether the run has an [operator's acts](super::operations).
+    pub(super) operates: bool,
+    /// Whether it has the cluster under faults that the remaining fields describe.
+    pub(super) injects_faults: bool,
     /// The number of founding members.
     pub(super) members: usize,
     /// The number of members that join later, each replacing another.
@@ -276,6 +280,8 @@ impl Plan {
         let far = Far::draw(&mut Rng::fork(seed, 0xfa2));
         let mut plan = Self {
             seed,
+            operates: Self::operates(seed, options),
+            injects_faults: !bugs::OF_OPERATIONS.contains(&options.mutant),
             members,
             joins: Self::joins(&mut Rng::fork(seed, 0x10_1257), options.mutant),
             has_witness: members >= 3 && Rng::fork(seed, 0x717).chance(400_000),
@@ -348,6 +354,14 @@ impl Plan {
     /// The number of members over the whole run.
     pub(super) fn everybody(&self) -> usize {
         self.members + self.joins
+    }
+
+    /// A quarter of the seeds have an operator's acts, unless the run's duration is given.
+    fn operates(seed: u64, options: &Options) -> bool {
+        match options.mutant {
+            0 => options.seconds.is_none() && Rng::fork(seed, 0x09e7).chance(250_000),
+            mutant => bugs::OF_OPERATIONS.contains(&mutant),
+        }
     }
 
     /// Draws the number of joins: none in most seeds, and none with an injected bug.

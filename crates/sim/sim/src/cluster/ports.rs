@@ -7,22 +7,58 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
+use quorate_assembly::{MemoryNetwork, Ports, Runtime, StorePeers};
 use quorate_etcd_server::ApplyLoop;
 use quorate_host::{Job, Jobs, Peers, Turns};
-use quorate_net::handshake::CallerStanding;
+use quorate_net::{Lane, StorePacket, handshake::CallerStanding};
 use quorate_node::PeerMessage;
 use quorate_raft::NodeId;
+use quorate_vfs::MemoryVfs;
 
 use crate::rng::Rng;
+
+/// The wall clock at the start of a run, in Unix milliseconds.
+pub(super) const WALL_ZERO_MS: u64 = 1_800_000_000_000;
 
 /// The sent messages that the network has not taken yet, and the peers that the sender knows.
 #[derive(Debug, Default)]
 pub(super) struct Outbox {
     sent: Mutex<Vec<(NodeId, PeerMessage)>>,
+    packets: Mutex<Vec<(NodeId, StorePacket)>>,
+    /// The error of a task that the process cannot do without.
+    failure: Mutex<Option<anyhow::Error>>,
     known: Mutex<Option<(BTreeSet<NodeId>, BTreeSet<NodeId>)>>,
 }
 
 impl Outbox {
+    /// The environment of the process that sends here.
+    pub(super) fn ports(
+        self: &Arc<Self>,
+        runtime: Runtime,
+        disk: &MemoryVfs,
+        network: &MemoryNetwork,
+    ) -> Ports {
+        let outbox = Arc::clone(self);
+        Ports {
+            runtime,
+            data_vfs: Arc::new(disk.clone()),
+            volumes: Arc::new(disk.clone()),
+            dialer: network.dialer(),
+            stores: Arc::clone(self) as _,
+            on_failure: Arc::new(move |error| *lock(&outbox.failure) = Some(error)),
+        }
+    }
+
+    /// Takes the queued packets of the process's store.
+    pub(super) fn take_packets(&self) -> Vec<(NodeId, StorePacket)> {
+        std::mem::take(&mut *lock(&self.packets))
+    }
+
+    /// Takes the error for which the process must end.
+    pub(super) fn take_failure(&self) -> Option<anyhow::Error> {
+        lock(&self.failure).take()
+    }
+
     /// Takes all queued messages.
     pub(super) fn take(&self) -> Vec<(NodeId, PeerMessage)> {
         std::mem::take(&mut *lock(&self.sent))
@@ -53,6 +89,18 @@ impl Peers for Outbox {
         *lock(&self.known) = Some((members.keys().copied().collect(), removed.clone()));
         true
     }
+}
+
+/// Every simulated store is a member's, so there are no further peers to meet.
+impl StorePeers for Outbox {
+    fn send_packet(&self, to: NodeId, _: Lane, packet: StorePacket) -> bool {
+        lock(&self.packets).push((to, packet));
+        true
+    }
+
+    fn meet_stores(&self, _: &BTreeMap<NodeId, String>) {}
+
+    fn meet_members(&self, _: &BTreeMap<NodeId, String>) {}
 }
 
 /// The queues of short and of long background jobs, each oldest first.

@@ -20,11 +20,28 @@ const EVENTS_MAX: u64 = 12_000_000;
 /// # Errors
 /// What became of the seed, if it does not fail.
 pub fn shrink_seed(seed: u64, options: &Options, _: usize, _: usize) -> Result<Shrunk, Outcome> {
-    let whole = Cuts::none(seed, options);
+    shrink(Cuts::none(seed, options), EVENTS_MAX)
+}
+
+/// Runs the operator's acts of a seed; if they fail, gives their script. Acts are not cut down.
+///
+/// # Errors
+/// The outcome, if the seed does not fail.
+pub fn script_operations(
+    seed: u64,
+    options: &Options,
+    _: usize,
+    _: usize,
+) -> Result<Shrunk, Outcome> {
+    shrink(Cuts::operations(seed, options), 0)
+}
+
+fn shrink(whole: Cuts, events_max: u64) -> Result<Shrunk, Outcome> {
+    let seed = whole.seed;
     let (outcome, faults) = try_out(&whole);
     let Some(failure) = outcome.failure.clone() else { return Err(outcome) };
     let alike = Alike::new(failure.clone(), false);
-    let mut cutter = Cutter { alike, events: outcome.events, faults, left: EVENTS_MAX };
+    let mut cutter = Cutter { alike, events: outcome.events, faults, left: events_max };
     let mut cuts = whole;
     cutter.simplify(&mut cuts);
     cutter.drop_faults(&mut cuts);

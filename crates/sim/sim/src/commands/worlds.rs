@@ -25,7 +25,7 @@ pub(crate) struct World {
 }
 
 /// All worlds. The first is the default.
-const WORLDS: [World; 2] = [
+const WORLDS: [World; 3] = [
     World {
         name: "core",
         run_seed: core::run_seed,
@@ -39,6 +39,13 @@ const WORLDS: [World; 2] = [
         chart_seed: cluster::chart_seed,
         shrink: cluster::shrink_seed,
         recordings: cluster::recordings,
+    },
+    World {
+        name: "operations",
+        run_seed: cluster::run_operations,
+        chart_seed: cluster::chart_operations,
+        shrink: cluster::script_operations,
+        recordings: |_, _| Vec::new(),
     },
 ];
 
@@ -68,6 +75,12 @@ pub(crate) fn options(arguments: &Arguments) -> Result<Options, String> {
     let mutant = arguments.number("mutant")?.unwrap_or(0);
     if mutant != 0 && !(100..200).contains(&mutant) && !cfg!(feature = "mutants") {
         return Err("--mutant of a core or a server needs --features mutants".to_owned());
+    }
+    if arguments.text("world") == Some("operations") {
+        let mut given = WORLD_OPTIONS.iter().filter(|name| arguments.text(name).is_some());
+        if let Some(name) = given.find(|name| **name != "world") {
+            return Err(format!("--{name} has no effect on an operator's acts: use --world full"));
+        }
     }
     let is_full = arguments.text("world") == Some("full");
     if mutant != 0 && is_full != (mutant >= 200) {

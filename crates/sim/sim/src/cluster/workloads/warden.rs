@@ -103,7 +103,7 @@ impl Workload for Warden {
 }
 
 /// The changes that set up authentication. Each is safe to repeat.
-fn preparations() -> [AuthChange; 6] {
+pub(in crate::cluster) fn preparations() -> [AuthChange; 6] {
     let user =
         |name: &'static str| AuthChange::UserAdd(User { name: name.into(), ..User::default() });
     let grant = |name: &str| {

@@ -48,6 +48,10 @@ pub enum Judge {
     Conservation,
     /// Corrupt bytes are never accepted as valid.
     Corruption,
+    /// No level, revision, timestamp or id goes back, even over a restore or a recovery.
+    Monotonicity,
+    /// No accepted command ends a backup or a copy that was in force.
+    Protection,
 }
 
 /// A violated property, with the evidence.

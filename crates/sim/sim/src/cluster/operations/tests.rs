@@ -1,0 +1,60 @@
+//! Fixed sequences of acts: they pass on the shipped code, and expose the injected bugs.
+
+use anyhow::Result;
+use quorate_etcd_kv::COMMAND_VERSION;
+
+use super::{Act, Deployment};
+
+fn run(size: usize, mutant: u16, acts: &[Act]) -> Result<Deployment> {
+    let mut deployment = Deployment::new(0, mutant);
+    deployment.flags.size = size;
+    deployment.flags.level = COMMAND_VERSION;
+    deployment.flags.has_archive = false;
+    deployment.flags.has_regions = acts.contains(&Act::RecoverStores);
+    deployment.found()?;
+    acts.iter().try_for_each(|act| deployment.perform(*act))?;
+    Ok(deployment)
+}
+
+#[test]
+fn keys_and_auth_outlive_restore_and_takeover_and_the_run_repeats() {
+    let acts = [
+        Act::EnableAuth,
+        Act::ToggleArchive,
+        Act::RestoreArchive,
+        Act::StartStandby,
+        Act::TakeOver,
+    ];
+    let hash = || run(1, 0, &acts).unwrap().datacenter.hash.value();
+    assert_eq!(hash(), hash());
+}
+
+#[test]
+fn site_is_added_only_without_an_archive() {
+    let parent = run(1, 0, &[Act::AddSite]).unwrap();
+    assert!(parent.site.is_some());
+    let archived = run(1, 0, &[Act::ToggleArchive, Act::AddSite]).unwrap();
+    assert!(archived.site.is_none());
+}
+
+#[test]
+fn tenants_keep_their_ids_when_placement_is_lost() {
+    assert_eq!(run(3, 0, &[Act::RecoverStores]).unwrap().expected.keyspaces.len(), 3);
+}
+
+#[cfg(feature = "mutants")]
+#[test]
+fn each_injected_bug_violates_its_invariant() {
+    use crate::{
+        cluster::bugs,
+        core::world::{Judge, Violation},
+    };
+    for (size, mutant, acts, judge) in [
+        (1, bugs::RESTORE_STORES_NO_LEVEL, &[Act::RestoreSnapshot][..], Judge::Monotonicity),
+        (1, bugs::FEATURES_UNCHECKED, &[Act::ToggleArchive, Act::AddSite], Judge::Protection),
+        (3, bugs::RECOVERY_IGNORES_DATA, &[Act::RecoverStores], Judge::Monotonicity),
+    ] {
+        let violation: Violation = run(size, mutant, acts).err().unwrap().downcast().unwrap();
+        assert_eq!(violation.judge, judge, "{violation}");
+    }
+}
