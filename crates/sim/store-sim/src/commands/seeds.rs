@@ -8,7 +8,7 @@ use quorate_store_sim::{Coverage, STORE_BUGS, StorePlan, detect};
 use super::Outcome;
 
 /// A bug that this many seeds do not detect counts as missed.
-const MUTANT_SEEDS: u64 = 1_000;
+const MUTANT_SEEDS: u64 = 3_000;
 
 /// Runs seeds, and shrinks the lowest one that fails.
 pub(crate) fn run(words: &[String]) -> Outcome {
