@@ -1,4 +1,4 @@
-"""Every mode meets every mishap, on real processes.
+"""Every mode meets the mishaps that can befall it, on real processes.
 
 Each cell asserts that `ctl doctor` names the trouble, that the remedy of docs/book/remedies.md works, and that every acknowledged write is
 there afterwards. A cell runs in a mount and a network namespace of its own.
@@ -22,7 +22,7 @@ from .troubles import MISHAPS
 HERE = Path(__file__).resolve().parent
 CELL_SECONDS = 600
 SIDE_BY_SIDE = 4
-CELLS = [f"{mode}/{mishap}" for mode in MODES for mishap in MISHAPS]
+CELLS = [f"{mode}/{mishap}" for mode in MODES for mishap in MISHAPS if mode in MISHAPS[mishap].modes]
 
 
 def run_cell(binary: Path, clock_library: Path, cell: str) -> tuple[str, bool]:

@@ -6,7 +6,7 @@ import subprocess
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from .modes import World
+from .modes import MODES, World
 from .processes import Process
 
 DISK_MIB = 400
@@ -165,6 +165,48 @@ def majority_lost(world: World) -> None:
         recover(world)
 
 
+def survivor_lags(world: World) -> None:
+    """The majority is lost after writes that the survivor has missed."""
+    cluster = world.cluster
+    survivor, *others = cluster.processes
+    held = len(world.acknowledged)
+    world.machine.stop(survivor)
+    world.write()
+    if world.consensus == "bft":
+        # A second survivor has those writes, and the backup must prefer it.
+        world.machine.destroy(*others[1:])
+        cluster.doctor_names("no-majority")
+        world.machine.stop(others[0])
+        world.machine.must("backup", "save", "--data-dir", f"{survivor.dir},{others[0].dir}",
+                           world.machine.home / "backup")
+        restore_from(world)
+        return
+    world.machine.destroy(*others)
+    world.machine.start(survivor)
+    majority_lost(world)
+    if world.site:
+        world.site.doctor_names("site-refused")
+        cluster.ctl("site", "remove", "shop", "--force")
+        recover_from_site(world)
+    elif world.parent:
+        cluster.doctor_names("site-refused")
+        world.parent.ctl("site", "remove", "shop", "--force")
+        world.link()
+        # Writes that the survivor had delivered without recording it arrive again, as stranded ones.
+        world.standing_findings += ("writes-stranded",)
+    else:
+        del world.acknowledged[held:]
+
+
+def recover_from_site(world: World) -> None:
+    """Links the site again to a parent that lacks some of its writes."""
+    cluster = world.cluster
+    world.link()
+    world.machine.until("the site has delivered", lambda: "0 in backlog" in cluster.try_ctl("site", "list").stdout)
+    cluster.doctor_names("writes-stranded")
+    cluster.ctl("site", "recover", "shop", "--overwrite", "--regrant", "--command-timeout=60s")
+
+
 def restore_from(world: World) -> None:
     cluster, machine = world.cluster, world.machine
     machine.destroy(*cluster.processes)
@@ -189,10 +231,7 @@ def restore(world: World) -> None:
     restore_from(world)
     if world.site:
         world.site.doctor_names("site-cut-off", "site-refused")
-        world.link()
-        machine.until("the site has delivered", lambda: "0 in backlog" in cluster.try_ctl("site", "list").stdout)
-        cluster.doctor_names("writes-stranded")
-        cluster.ctl("site", "recover", "shop", "--overwrite", "--regrant", "--command-timeout=60s")
+        recover_from_site(world)
     elif world.parent:
         # The parent has all of a site's keys, so the site begins empty.
         cluster.doctor_names("site-refused")
@@ -230,6 +269,8 @@ class Mishap:
     strike: Callable[[World], None]
     needs_tls: bool = False
     prepare: Callable[[Process], None] = lambda _: None
+    # The modes that meet it.
+    modes: tuple[str, ...] = tuple(MODES)
 
 
 MISHAPS = {
@@ -241,6 +282,8 @@ MISHAPS = {
     "clock-ahead": Mishap(clock_step(2 * DAY_SECONDS)),
     "clock-behind": Mishap(clock_step(-2 * DAY_SECONDS)),
     "majority-lost": Mishap(majority_lost),
+    # With a witness or joined stores, regions take no write without the survivor.
+    "survivor-lags": Mishap(survivor_lags, modes=("plain", "tikv", "accountable", "bft", "parent", "site")),
     "certificate-expired": Mishap(certificate_expired, needs_tls=True),
     "restore": Mishap(restore),
 }
