@@ -181,7 +181,16 @@ fn check_features(shared: &Shared) -> Result<(), ServerStartError> {
         return Ok(());
     }
     let in_use = shared.cluster_features().map_err(ServerStartError::ReadFeatures)?;
-    shared.configured_features().check_beside(in_use).map_err(ServerStartError::Conflict)
+    let configured = shared.configured_features();
+    // Release 0.2.0 gave sites to clusters with an archive, and their members must still start.
+    // The archive ends no other feature: it pauses, and reports a finding.
+    let archive = quorate_duties::Feature::Archive;
+    if configured.has(archive)
+        && let Err(error) = in_use.admit(archive)
+    {
+        tracing::warn!(%error, "nothing is archived");
+    }
+    configured.set(archive, false).check_beside(in_use).map_err(ServerStartError::Conflict)
 }
 
 fn host_config(config: &ServerConfig) -> HostConfig {

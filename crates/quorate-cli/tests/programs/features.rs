@@ -1,4 +1,4 @@
-//! Features that do not combine are refused in either order, and a mistake can be undone.
+//! Features that do not combine are refused or reported, and a mistake can be undone.
 
 use rustix::process::Signal;
 
@@ -14,13 +14,14 @@ fn archive_and_standby_return_after_the_last_site_and_then_keep_sites_out() {
     let (parent, endpoint) = start("hq", "");
     ctl_at_last(&endpoint, &["site", "add", "typo"]);
     assert!(parent.end(Signal::TERM).success());
-    let (refused, _) = start("hq", "--archive-to=archive");
-    wait_logged(&home.path().join("hq.log"), "--archive-to does not work with a parent of sites");
-    assert!(!refused.ended().0.success());
 
-    let (parent, endpoint) = start("hq", "");
+    // A parent that was set up with 0.2.0 may have this flag.
+    let (parent, endpoint) = start("hq", "--archive-to=archive");
+    wait_logged(&home.path().join("hq.log"), "--archive-to does not work with a parent of sites");
+    wait_logged(&home.path().join("hq.log"), "archiving has failed");
     ctl_at_last(&endpoint, &["put", "key", "value"]);
     ctl(&endpoint, &["site", "remove", "typo", "--command-timeout=60s"]).unwrap();
+    wait_logged(&home.path().join("hq.log"), "archiving has resumed");
     assert!(parent.end(Signal::TERM).success());
     let (_source, endpoint) = start("hq", "--archive-to=archive");
     let (_standby, copy) = start("copy", &format!("--standby-of-quorate={endpoint}"));

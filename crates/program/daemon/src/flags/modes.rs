@@ -46,7 +46,7 @@ impl Modes {
     /// Returns a warning for each given flag that this kind of process ignores.
     ///
     /// # Errors
-    /// Such a flag protects access or data.
+    /// Such a flag asks for a protection that only a signed mode gives.
     pub(super) fn check_flags(self, origins: &Origins) -> Result<Vec<String>, String> {
         let mut warnings = Vec::new();
         for (flag, value, place) in origins.given() {
@@ -60,7 +60,11 @@ impl Modes {
             };
             let value = shown(flag.name, value);
             let text = format!("{place}={value}: not used with {}, it {needed}", self.selectors());
-            refuse_if_protecting(flag.protects, &text)?;
+            // A plain member's flag tunes something that this process lacks altogether, such as
+            // logins or an archive. The table of features refuses the flags that enable one.
+            if !flag.modes.contains(Self::RAFT) {
+                refuse_if_protecting(flag.protects, &text)?;
+            }
             warnings.push(text);
         }
         Ok(warnings)
@@ -148,12 +152,24 @@ mod tests {
     }
 
     #[test]
-    fn flag_of_another_mode_is_refused_if_it_protects() {
+    fn flag_of_another_mode_is_refused_only_if_a_protection_is_lost() {
         let store = |flag| warnings(&format!("--tikv-join=http://127.0.0.1:1 {flag}"));
-        assert!(store("--max-failed-logins=3").unwrap_err().contains("restricts access"));
-        assert!(store("--archive-retention=900h").unwrap_err().contains("protects data"));
-        assert_eq!(store("--bcrypt-cost=12 --backup-keep=24 --enable-console=false"), Ok(Vec::new()));
-        for flag in ["--experimental-max-learners=2", "--initial-cluster=a=http://127.0.0.1:2"] {
+        for flag in ["--require-signed-requests", "--require-post-quantum-evidence"] {
+            assert!(store(flag).unwrap_err().contains("restricts access"));
+            assert!(warnings(flag).unwrap_err().contains("restricts access"));
+        }
+        assert_eq!(
+            store("--bcrypt-cost=12 --backup-keep=24 --enable-console=false"),
+            Ok(Vec::new())
+        );
+        for flag in [
+            "--max-failed-logins=3",
+            "--auth-password-min-length=12",
+            "--backup-keep=3",
+            "--archive-retention=900h",
+            "--experimental-max-learners=2",
+            "--initial-cluster=a=http://127.0.0.1:2",
+        ] {
             let warning = format!("{flag}: not used with --tikv-join, it is for members");
             assert_eq!(store(flag), Ok(vec![warning]));
         }
