@@ -136,10 +136,42 @@ fn held_bytes(executed: &Executed) -> usize {
         Step::Done(Ok(Outcome::Reply(Reply::Put(it)))) => it.encoded_len(),
         Step::Done(Ok(Outcome::Reply(Reply::DeleteRange(it)))) => it.encoded_len(),
         Step::Done(Ok(Outcome::Reply(Reply::Txn(it)))) => it.encoded_len(),
+        Step::Done(Ok(Outcome::Reply(Reply::Cut(it)))) => it.held_bytes(),
         Step::Read(action) => action.encoded_len(),
         Step::ReadTxn(txn) => txn.encoded_len(),
         Step::Done(_) | Step::Renewed(..) | Step::ChangeMembers(_) | Step::Adopted => 0,
     };
     let steps = executed.statement.iter().flat_map(|(_, steps)| steps);
     steps.map(|step| size_of::<Step>() + beside(step)).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_engine::{Durability, MemoryEngine};
+    use quorate_etcd_kv::{Command, Committed, Store, auth::Caller};
+    use quorate_etcd_proto::etcdserverpb::{self as pb, request_op::Request};
+
+    use super::*;
+
+    #[test]
+    fn cut_reply_counts_with_its_previous_pairs() {
+        const VALUE_BYTES: usize = 10_000;
+        let value = vec![0; VALUE_BYTES].into();
+        let put = pb::PutRequest { key: "k".into(), value, prev_kv: true, ..Default::default() };
+        let range =
+            Request::RequestRange(pb::RangeRequest { key: "k".into(), ..Default::default() });
+        let requests = [Request::RequestPut(put), range.clone(), range];
+        let success = requests.map(|it| pb::RequestOp { request: Some(it) }).to_vec();
+        let command = Command::Txn(pb::TxnRequest { success, ..Default::default() }).encode();
+        let entry =
+            |index| Committed { index, term: 1, command: Some(&command), reply_bytes_max: 1 };
+        let mut store = Store::open(Box::new(MemoryEngine::new())).unwrap();
+        let mut output = store.apply(&[entry(1), entry(2)], Durability::Relaxed).unwrap();
+        let reply = output.replies.pop().unwrap().unwrap();
+        assert!(matches!(reply, Reply::Cut(_)));
+
+        let statement = Some((Caller::default(), vec![Step::Done(Ok(Outcome::Reply(reply)))]));
+        let executed = Executed { id: RequestId::default(), origin: 1, deadline_ms: 0, statement };
+        assert!(held_bytes(&executed) > VALUE_BYTES);
+    }
 }

@@ -7,6 +7,7 @@
 use std::{ops::ControlFlow, sync::Arc};
 
 use bytes::Bytes;
+use prost::Message;
 use quorate_engine::{Direction, Error, KeyBounds, Table, View, Visitor, WriteVisitor};
 use quorate_etcd_proto::{
     etcdserverpb::{self as pb, response_op::Response},
@@ -54,6 +55,12 @@ impl CutReply {
         // The reply may have to wait for memory, so it gives up the ranges that did fit.
         fill(&mut response, &mut std::iter::empty());
         Self { response, ranges, view }
+    }
+
+    /// The approximate size of the requests for ranges and of all other responses, in bytes.
+    pub fn held_bytes(&self) -> usize {
+        let bytes = |range: &PlacedRange| size_of::<PlacedRange>() + range.request.encoded_len();
+        self.response.encoded_len() + self.ranges.iter().map(bytes).sum::<usize>()
     }
 
     /// Begins to read the ranges.
