@@ -3,7 +3,7 @@
     python3 bench/beside_etcd.py target/release/quorate /path/to/etcd
 
 It wants a quiet machine for about five minutes. It rewrites `docs/beside-etcd.jsonl`, the chart
-`docs/beside-etcd.svg`, the marked tables of `docs/performance.md` and the README's lines on rate and failover.
+`docs/beside-etcd.svg`, the marked tables of `docs/performance.md` and the README's lines on rate, failover and memory.
 """
 import argparse
 import json
@@ -25,12 +25,13 @@ COLUMNS = (
     ("cpu_us", "CPU µs/operation"),
     ("p50_ms", "p50 ms"),
     ("p99_ms", "p99 ms"),
-    ("peak_memory_mb", "Memory MB"),
+    ("peak_anonymous_memory_mb", "Anonymous MB"),
     ("restart_ms", "Restart ms"),
 )
 TABLES = re.compile(r"(?<=<!-- written by bench/beside_etcd.py -->\n).*?(?=<!-- end -->)", re.DOTALL)
 RATE_LINE = re.compile(r"(?<=^- \*\*Rate:\*\* ).*?(?= By etcd's own)", re.MULTILINE)
 FAILOVER_LINE = re.compile(r"(?<=^- \*\*Failover:\*\* ).*", re.MULTILINE)
+MEMORY_LINE = re.compile(r"(?<=^- \*\*Memory:\*\* ).*?(?= Neither)", re.MULTILINE)
 # One line of `docs/beside-etcd.jsonl`.
 Result = dict[str, Any]
 
@@ -112,9 +113,9 @@ def tables(loads: list[Result], ends: list[Result], size: Size, version: str) ->
     for load in loads:
         cells = ("/".join(map(draw.digits, medians(load, key))) for key, _ in COLUMNS)
         lines.append(row([f"`{load['load']}`", f"{ratio(load):.2f}", *cells]))
-    lines += ["", row(["The leader", "Times", "Median ms until a write", "Slowest ms", "Failed writes"]), "|---" * 5 + "|"]
+    lines += ["", row(["The leader", "Times", "Median ms until a write", "Slowest ms"]), "|---" * 4 + "|"]
     for end in ends:
-        cells = ("/".join(f"{end['clusters'][name][key]:,.0f}" for name in NAMES) for key in ("median_ms", "slowest_ms", "errors"))
+        cells = ("/".join(f"{end['clusters'][name][key]:,.0f}" for name in NAMES) for key in ("median_ms", "slowest_ms"))
         lines.append(row([end["failover"], str(end["times"]), *cells]))
     return "\n".join(["", *lines, "", ""])
 
@@ -122,9 +123,10 @@ def tables(loads: list[Result], ends: list[Result], size: Size, version: str) ->
 def readme_lines(loads: list[Result], ends: list[Result]) -> tuple[str, str]:
     puts, gets, kubernetes = ratio(loads[0]), ratio(loads[1]), ratio(loads[-1])
     killed, silent = ({name: end["clusters"][name]["median_ms"] for name in NAMES} for end in ends)
-    rate = f"{puts:.1f} times the puts and {gets:.1f} times the gets from 100 clients, and {kubernetes:.1f} times under a load like Kubernetes'."
+    rate = f"{puts:.1f} times the puts and {gets:.1f} times the gets from 100 clients, and {kubernetes:.1f} times under a synthetic load like Kubernetes'."
     resumed = f"in the median, writes resume {killed['Quorate']:.0f} ms after the leader is killed, against {killed['etcd'] / 1000:.1f} s."
-    return rate, f"{resumed} A leader that only falls silent costs {silent['Quorate'] / 1000:.1f} s."
+    pauses = f"{silent['Quorate'] / 1000:.1f} s, against {silent['etcd'] / 1000:.1f}"
+    return rate, f"{resumed} A leader that only falls silent costs {pauses}."
 
 
 def substitute(place: re.Pattern[str], new: str, page: str) -> str:
@@ -136,8 +138,7 @@ def substitute(place: re.Pattern[str], new: str, page: str) -> str:
 
 def build_killer() -> Path:
     killer = ROOT / "interop/.build/bin/kill"
-    if not killer.exists():
-        subprocess.run(["go", "build", "-o", str(killer), "./kill"], cwd=ROOT / "interop/go", check=True)
+    subprocess.run(["go", "build", "-o", str(killer), "./kill"], cwd=ROOT / "interop/go", check=True)
     return killer
 
 
@@ -168,6 +169,9 @@ def main() -> None:
     table, (rate, resumed) = tables(loads, ends, size, version), readme_lines(loads, ends)
     print(table, rate, resumed, sep="\n")
     readme = substitute(RATE_LINE, rate, (ROOT / "README.md").read_text())
+    theirs, ours = medians(loads[-1], "peak_anonymous_memory_mb")
+    memory = f"{ours:.0f} MB for {size.kubernetes_megabytes} MB of that load's objects, against {theirs:.0f} MB."
+    readme = substitute(MEMORY_LINE, memory, readme)
     files = {
         "docs/beside-etcd.jsonl": "\n".join(lines) + "\n",
         "docs/beside-etcd.svg": "\n".join(draw.draw(draw.parse(lines))) + "\n",

@@ -17,8 +17,11 @@ import (
 // settleTime is how long the members run together between two ends of a leader.
 const settleTime = 2 * time.Second
 
-// failovers ends the leader so many times, by kill -9 or by a stop that nobody can see, and measures for each client of the other members
-// how long after that its first write is acknowledged that it began later.
+// probeInterval is the pause between the writes that a client begins once the leader has ended.
+const probeInterval = 5 * time.Millisecond
+
+// failovers ends the leader so many times, by SIGKILL or SIGSTOP. For a client of each other member, it measures the time
+// until any write that began afterwards is acknowledged.
 func failovers(c *cluster.Cluster, admin *clientv3.Client, count int, silent bool) error {
 	if err := awaitLeader(admin); err != nil {
 		return err
@@ -67,7 +70,9 @@ func awaitLeader(admin *clientv3.Client) error {
 func failover(c *cluster.Cluster, leader *cluster.Member, silent bool) (took []time.Duration, failed int, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), resumeLimit)
 	defer cancel()
-	var ended, errors atomic.Int64
+	var errors atomic.Int64
+	var endedAt time.Time
+	ended := make(chan struct{})
 	var writers sync.WaitGroup
 	var lock sync.Mutex
 	for _, m := range c.Members {
@@ -78,30 +83,55 @@ func failover(c *cluster.Cluster, leader *cluster.Member, silent bool) (took []t
 		if err != nil {
 			return nil, 0, err
 		}
-		writers.Add(1)
-		go func() {
-			defer writers.Done()
-			defer client.Close()
-			for ctx.Err() == nil {
-				begun := time.Now().UnixNano()
-				if _, err := client.Put(ctx, "failover/"+m.Name, "x"); err != nil {
-					errors.Add(1)
-				} else if at := ended.Load(); at > 0 && begun > at {
-					lock.Lock()
-					took = append(took, time.Duration(time.Now().UnixNano()-at))
-					lock.Unlock()
-					return
+		defer client.Close()
+		waiting, resumed := context.WithCancel(ctx)
+		put := func() bool {
+			_, err := client.Put(ctx, "failover/"+m.Name, "x")
+			if err != nil {
+				errors.Add(1)
+			}
+			return err == nil
+		}
+		writers.Go(func() {
+			for waiting.Err() == nil {
+				put()
+			}
+		})
+		// No probe waits for an earlier write. One that the old leader took can last for the server's whole request
+		// timeout, long after a new leader serves.
+		writers.Go(func() {
+			defer resumed()
+			select {
+			case <-ended:
+			case <-ctx.Done():
+				return
+			}
+			for waiting.Err() == nil {
+				writers.Go(func() {
+					if put() {
+						resumed()
+					}
+				})
+				select {
+				case <-waiting.Done():
+				case <-time.After(probeInterval):
 				}
 			}
-		}()
+			lock.Lock()
+			defer lock.Unlock()
+			took = append(took, time.Since(endedAt))
+		})
 	}
 	time.Sleep(200 * time.Millisecond)
-	ended.Store(time.Now().UnixNano())
+	endedAt = time.Now()
 	if silent {
 		err = leader.Process.Process.Signal(syscall.SIGSTOP)
 	} else {
 		leader.Strike()
 	}
+	// The signal takes a moment to reach every thread, and no probe may be answered by the old leader.
+	time.Sleep(time.Millisecond)
+	close(ended)
 	writers.Wait()
 	return took, int(errors.Load()), err
 }

@@ -184,6 +184,13 @@ impl Processes {
         })
     }
 
+    /// The most memory of any member that no file backs. Resident memory counts a file that a
+    /// server maps, as etcd does, but not one that it reads through the page cache.
+    pub(crate) fn anonymous_bytes(&self) -> Result<u64> {
+        self.ids()
+            .try_fold(0, |most: u64, id| Ok(most.max(number(id, "status", "RssAnon:")? << 10)))
+    }
+
     fn ids(&self) -> impl Iterator<Item = u32> {
         self.members.iter().map(|member| member.process.id())
     }

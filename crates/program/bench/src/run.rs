@@ -138,7 +138,8 @@ pub(crate) async fn measure(
     let (before, begun) = (processes.map(Processes::spent).transpose()?, Instant::now());
     let generator_cpu = || processes::cpu("self").ok();
     let generator_before = generator_cpu();
-    let latencies = tokio::time::timeout(lasts + ANSWER_WAIT_MAX, work).await;
+    let work = tokio::time::timeout(lasts + ANSWER_WAIT_MAX, work);
+    let (latencies, anonymous_bytes) = sampling_memory(processes, work).await;
     let latencies =
         latencies.context("the cluster does not answer, or is far too slow for the rate")??;
     // At a low rate the last request is answered long before the end.
@@ -160,11 +161,31 @@ pub(crate) async fn measure(
     let after = processes.spent()?;
     figures.insert(Figure::Cpu, after.cpu.saturating_sub(before.cpu).as_secs_f64() * 1e6 / count);
     figures.insert(Figure::Memory, processes.take_peak_bytes()? as f64 / 1e6);
+    let anonymous_bytes = anonymous_bytes.max(processes.anonymous_bytes()?);
+    figures.insert(Figure::AnonymousMemory, anonymous_bytes as f64 / 1e6);
     if load.kind == Kind::Put {
         let written_bytes = (after.written_bytes - before.written_bytes) as f64;
         figures.insert(Figure::Written, written_bytes / (count * replicated_pair_bytes(load)));
     }
     Ok(figures)
+}
+
+/// Runs `work`, and returns the peak of anonymous memory too, which the kernel does not record.
+async fn sampling_memory<T>(
+    processes: Option<&Processes>,
+    work: impl Future<Output = T>,
+) -> (T, u64) {
+    const INTERVAL: Duration = Duration::from_millis(100);
+    let mut work = Box::pin(work);
+    let mut peak_bytes = 0;
+    loop {
+        if let Ok(done) = tokio::time::timeout(INTERVAL, &mut work).await {
+            return (done, peak_bytes);
+        }
+        // A member that has ended fails the work, with a better message.
+        let sample = processes.and_then(|processes| processes.anonymous_bytes().ok());
+        peak_bytes = peak_bytes.max(sample.unwrap_or(0));
+    }
 }
 
 fn replicated_pair_bytes(load: &Workload) -> f64 {
