@@ -77,7 +77,7 @@ impl<'a> Access<'a> {
         let dice = &mut generator.dice;
         let mut caller = [ROOT, dice.one(&USERS), NOBODY, FORGER][dice.weighted(&[20, 70, 6, 4])];
         let call = match dice.weighted(&[55, 25, 6, 3, 8, 3]) {
-            0 => generator.call(),
+            0 => self.run.release.supported(generator.call()),
             1 => {
                 caller = dice.one(&[ROOT, ROOT, caller]);
                 Call::Auth(self.accounts.call(generator))

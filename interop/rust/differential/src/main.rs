@@ -4,7 +4,7 @@
 //!                     [--port N] [--auth-token simple|jwt,OPTIONS]
 //!
 //! Requests go to both sides at once and one by one, so every reply is determined: it is compared field by field, but
-//! for ids and terms and what `accepted.rs` lists. Watchers come and go meanwhile; at intervals everything they got is
+//! for ids and terms and what `accepted.rs` and `release.rs` list. Watchers come and go meanwhile; at intervals everything they got is
 //! compared, progress is asked for, and `HashKV` of all members. A difference is printed with its request; the same seed shows it again.
 //! Then come `--access-requests` of users with random permissions (`access.rs`).
 //! `--quorate` may be a second etcd (a file named `etcd`). `--plant N` alters the answer to request N on the right, to see that it is found.
@@ -20,6 +20,7 @@ mod dice;
 mod generate;
 mod load;
 mod overlap;
+mod release;
 mod server;
 mod services;
 mod watch;
@@ -35,6 +36,7 @@ use access::Access;
 use anyhow::{Context, Result, bail};
 use call::{Answer, Call, send};
 use generate::Generator;
+use release::Release;
 use server::{Cluster, Site};
 use watchers::{Members, Watchers, barrier};
 
@@ -106,6 +108,8 @@ impl Options {
 /// One run against both servers.
 struct Run {
     options: Options,
+    /// That of the left side.
+    release: Release,
     left: Cluster,
     right: Cluster,
     generator: Generator,
@@ -129,8 +133,18 @@ async fn main() -> Result<ExitCode> {
         Cluster::start("quorate", &options.quorate, options.nodes, site(options.port + 2)).await?;
     let generator = Generator::new(options.seed);
     let watchers = Watchers::default();
-    let mut run =
-        Run { options, left, right, generator, watchers, writer: 0, requests: 0, differences: 0 };
+    let release = Release::of(&options.etcd)?;
+    let mut run = Run {
+        options,
+        release,
+        left,
+        right,
+        generator,
+        watchers,
+        writer: 0,
+        requests: 0,
+        differences: 0,
+    };
     let started = Instant::now();
     let outcome = run.all().await;
     println!(
@@ -176,7 +190,7 @@ impl Run {
 
     /// One random request to both sides.
     async fn request(&mut self) -> Result<()> {
-        let call = self.generator.call();
+        let call = self.release.supported(self.generator.call());
         if matches!(call, Call::Compact(_)) {
             if let Err(difference) = self.watchers.settle(self.generator.compacted).await {
                 self.differs("before a compaction", &difference);
@@ -221,7 +235,9 @@ impl Run {
         if self.options.plant == Some(self.requests) {
             right = planted(right);
         }
-        if !accepted::agree(call, left, &right) {
+        let left = &self.release.comparable(call, left.clone());
+        let right = self.release.comparable(call, right);
+        if !accepted::agree(call, left, &right) && !self.release.is_superseded(call, left, &right) {
             self.differs(&format!("{call:?} {whence}"), &first_line_that_differs(left, &right));
         }
         self.generator.revision = self.generator.revision.max(left.revision());
@@ -247,10 +263,10 @@ impl Run {
             self.differs("watch", &difference);
         }
         let hash = Call::HashKv(self.generator.revision);
-        let left = send(&self.left.channels[0], hash.clone()).await;
+        let left = self.release.comparable(&hash, send(&self.left.channels[0], hash.clone()).await);
         for (member, channel) in self.right.channels.clone().iter().enumerate() {
             send(channel, Call::Range(barrier())).await;
-            let right = send(channel, hash.clone()).await;
+            let right = self.release.comparable(&hash, send(channel, hash.clone()).await);
             if left != right {
                 self.differs(
                     &format!("HashKV of member {member}"),
