@@ -89,6 +89,11 @@ pub(crate) fn run(arguments: &[String]) -> Result<ExitCode, String> {
     }
     draw(&arguments, &order, &sum)?;
     shrink(&arguments, &order, &sum)?;
+    match order.world.name {
+        "core" => println!("{}", quorate_sim_marks::report(&["quorate-raft"])),
+        "full" => println!("{}", quorate_sim_marks::report(&["disk", "runtime", "etcd"])),
+        _ => println!("{}", quorate_sim_marks::report(&["disk", "etcd", "tikv", "sites"])),
+    }
     Ok(report(&sum, cpu_s))
 }
 
