@@ -17,7 +17,7 @@ impl<Next: Applier> Applier for Members<Next> {
         #[expect(clippy::wildcard_enum_match_arm, reason = "a layer knows only its own commands")]
         match command {
             Command::MemberDirectories(known) => {
-                output.members_changed |= member::note(staged, &known)?
+                output.members_changed |= member::note(staged, &known)?;
             }
             Command::MemberInfo(info) => {
                 output.members_changed |= member_info::note(staged, &info)?;
@@ -31,7 +31,7 @@ impl<Next: Applier> Applier for Members<Next> {
                 }
             }
             Command::Accountable(change) => {
-                output.accountable.push((state.applied.index + 1, change))
+                output.accountable.push((state.applied.index + 1, change));
             }
             Command::RaiseLevel(level) => feature_level::raise(staged, level)?,
             other => return Next::apply(cx, other),

@@ -146,7 +146,7 @@ fn range_deletion_behind_an_inherited_split_is_refused() {
     rig.until(|rig| replica(rig, id, 2).status.leads().then_some(()));
     let (done, answer) = mpsc::channel();
     rig.handle(id).clear(route(&status), &[Table("left")], "a".into(), Bytes::new(), move |it| {
-        done.send(it).unwrap()
+        done.send(it).unwrap();
     });
     assert!(rig.until(|_| answer.try_recv().ok()).is_err());
     assert_eq!(rig.get(2, "x").unwrap(), "1");

@@ -94,7 +94,7 @@ fn parse(text: &str, name: &str) -> Result<File, String> {
     match documents.first().map(|first| &first.value) {
         Some(Value::Map(entries)) => walk.block("", entries)?,
         None | Some(Value::Null) => {
-            walk.note(Protects::Nothing, format!("{name}: it sets nothing"))
+            walk.note(Protects::Nothing, format!("{name}: it sets nothing"));
         }
         Some(_) => {
             return Err(format!(
