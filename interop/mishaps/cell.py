@@ -19,6 +19,7 @@ def main(binary: str, clock_library: str, home: str, cell: str) -> None:
     mishap, machine = MISHAPS[name], Machine(Path(binary), Path(home), Path(clock_library))
     try:
         world = MODES[mode](Founder(machine, mishap.needs_tls, mishap.prepare))
+        world.standing_findings += mishap.standing_findings
         world.await_replicas()
         world.write()
         world.cluster.doctor_is_content(*world.standing_findings)

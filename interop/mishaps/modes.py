@@ -157,6 +157,15 @@ def bft(founder: Founder) -> World:
     return World(founder, founder.cluster(4, "--consensus", "bft"), consensus="bft")
 
 
+def signed(founder: Founder) -> World:
+    """A Byzantine-safe cluster that takes only signed changes."""
+    cluster = founder.cluster(4, "--consensus", "bft", "--require-signed-requests")
+    pki = founder.machine.home / "pki"
+    founder.machine.must("pki", "issue", pki, "--administrator", "admin")
+    cluster.signing = ["--trusted-root-file", pki / "root.pub", "--signing-key-file", pki / "users/admin/signing.key"]
+    return World(founder, cluster, consensus="bft")
+
+
 def parent(founder: Founder) -> World:
     """A parent of three members, whose site is one member."""
     cluster = founder.cluster(3)
@@ -174,4 +183,4 @@ def site(founder: Founder) -> World:
     return world
 
 
-MODES = {mode.__name__: mode for mode in (plain, witness, tikv, joined, accountable, bft, parent, site)}
+MODES = {mode.__name__: mode for mode in (plain, witness, tikv, joined, accountable, bft, signed, parent, site)}

@@ -97,9 +97,9 @@ class Machine:
                 if process.running and process.running.poll():
                     self.start(process)
 
-    def call(self, *line: object, environment: dict[str, str] | None = None) -> Result:
+    def call(self, *line: object, environment: dict[str, str] | None = None, stdin: str = "") -> Result:
         done = subprocess.run([str(part) for part in (self.binary, *line)], check=False, capture_output=True, text=True,
-                              stdin=subprocess.DEVNULL, timeout=PATIENCE_SECONDS, env=environment)
+                              input=stdin, timeout=PATIENCE_SECONDS, env=environment)
         if done.returncode:
             self.last_failure = f"{' '.join(map(str, line))}: {done.stdout[-1500:]}{done.stderr[-1500:]}"
         return done
@@ -117,13 +117,17 @@ class Cluster:
     machine: Machine
     processes: list[Process]
     has_regions: bool = False
+    # The flags with which `ctl` signs a change, if the cluster requires that.
+    signing: list[object] = field(default_factory=list)
 
     def of_kind(self, *kinds: str) -> list[Process]:
         return [process for process in self.processes if process.kind in kinds]
 
-    def try_ctl(self, *line: object, at: Sequence[Process] = ()) -> Result:
+    def try_ctl(self, *line: object, at: Sequence[Process] = (), stdin: str = "") -> Result:
         asked = at or [member for member in self.of_kind("member") if member.running]
-        return self.machine.call("ctl", "--endpoints", ",".join(member.client for member in asked), *line)
+        endpoints = ",".join(member.client for member in asked)
+        signing = self.signing if line[0] in ("put", "del", "compaction") else []
+        return self.machine.call("ctl", "--endpoints", endpoints, *signing, *line, stdin=stdin)
 
     def ctl(self, *line: object, at: Sequence[Process] = ()) -> str:
         """Repeats a command until it succeeds, as an operator does while a cluster recovers."""

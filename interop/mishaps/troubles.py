@@ -1,5 +1,7 @@
 """The mishaps. Each strikes, waits until the doctor names it, and applies the remedy of docs/book/remedies.md."""
+import base64
 import contextlib
+import json
 import os
 import shutil
 import subprocess
@@ -12,15 +14,52 @@ from .processes import Process
 DISK_MIB = 400
 # Less than any mode's reserve.
 LEFT_MIB = 35
+# Smaller disks for more members than a cluster of three or four can do without.
+UNEVEN_MIB = {"m1": 130, "m2": 130}
+VALUE_BYTES = 1_000_000
 DAY_SECONDS = 86_400
 # In the first record of a log's first segment.
 FLIPPED_OFFSET = 4166
 DOWN = ("member-down", "store-down")
 
 
-def small_disk(process: Process) -> None:
+def small_disk(process: Process, mib: int = DISK_MIB) -> None:
     process.dir.mkdir()
-    subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={DISK_MIB}m,mode=700", "tmpfs", process.dir], check=True)
+    subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={mib}m,mode=700", "tmpfs", process.dir], check=True)
+
+
+def uneven_disk(process: Process) -> None:
+    small_disk(process, UNEVEN_MIB.get(process.name, DISK_MIB))
+
+
+def disks_fill(world: World) -> None:
+    """A client fills the smaller disks through a member that has room, and only a deletion frees them."""
+    cluster = world.cluster
+    started = [process.running for process in cluster.processes]
+    # A signing client needs every member, and turns to the next when one refuses.
+    roomy = [] if cluster.signing else cluster.processes[:1]
+    for number in range(DISK_MIB):
+        value = base64.b64encode(os.urandom(VALUE_BYTES // 4 * 3)).decode()
+        put = cluster.try_ctl("put", f"/bulk/{number:03}", at=roomy, stdin=value)
+        assert all(it and it.poll() is None for it in started), f"a process has ended at put {number}"
+        if "database space exceeded" in put.stderr and has_finding(world, "disk-full"):
+            break
+    else:
+        raise AssertionError("no put was refused for a full disk")
+    world.verify()
+    revision = json.loads(cluster.ctl("del", "/bulk/", "--prefix", "-w", "json"))["header"]["revision"]
+
+    def is_compacted() -> bool:
+        done = cluster.try_ctl("compaction", revision)
+        return done.returncode == 0 or "has been compacted" in done.stderr
+
+    world.machine.until("the history is compacted", is_compacted)
+    cluster.doctor_is_content(*world.standing_findings)
+    assert all(it and it.poll() is None for it in started), "a process has ended"
+
+
+def has_finding(world: World, code: str) -> bool:
+    return any(finding["code"] == code for finding in world.cluster.findings() or [])
 
 
 def disk_full(world: World) -> None:
@@ -269,12 +308,17 @@ class Mishap:
     strike: Callable[[World], None]
     needs_tls: bool = False
     prepare: Callable[[Process], None] = lambda _: None
+    # The warnings that its preparation causes.
+    standing_findings: tuple[str, ...] = ()
     # The modes that meet it.
-    modes: tuple[str, ...] = tuple(MODES)
+    modes: tuple[str, ...] = tuple(mode for mode in MODES if mode != "signed")
 
 
 MISHAPS = {
     "disk-full": Mishap(disk_full, prepare=small_disk),
+    # The adviser warns of any disk with less than 256 MiB free.
+    "disks-fill": Mishap(disks_fill, prepare=uneven_disk, standing_findings=("disk-filling",),
+                         modes=("signed",)),
     "file-damaged": Mishap(file_damaged),
     "wiped": Mishap(wiped),
     "unmounted": Mishap(unmounted),
