@@ -43,6 +43,7 @@ use std::{
 };
 
 use quorate::{Config, Member, StateMachine};
+use quorate_test_support::{PATIENCE, wait_for};
 use tempfile::TempDir;
 
 /// Remembers every command.
@@ -87,7 +88,7 @@ fn address(id: u64) -> String {
 fn start(root: &Path, id: u64, snapshot_count: u64) -> Member<Journal> {
     let members = (1..=3).map(|id| (id, address(id)));
     let config = Config::new(root.join(id.to_string()), id, members)
-        .election_timeout(Duration::from_millis(500))
+        .request_timeout(PATIENCE)
         .snapshot_count(snapshot_count);
     config.start(Journal::default()).unwrap()
 }
@@ -187,7 +188,7 @@ async fn a_directory_keeps_its_cluster_and_finds_it_at_other_addresses() {
             id,
             members.iter().map(|id| (*id, address(*id))),
         )
-        .election_timeout(Duration::from_millis(500))
+        .request_timeout(PATIENCE)
     };
     let start =
         |port| [1, 2, 3].map(|id| config(id, &[1, 2, 3], port).start(Journal::default()).unwrap());
@@ -432,10 +433,7 @@ fn a_member_whose_own_thread_drops_the_last_handle_ends() {
 /// Waits until another member can open the directory.
 fn is_free_soon(root: &TempDir) {
     let again = || Config::new(root.path(), 1, [(1, "127.0.0.1:0")]).start(Journal::default());
-    let since = Instant::now();
-    while let Err(in_use) = again() {
-        assert!(since.elapsed() < Duration::from_secs(20), "{in_use}");
-    }
+    drop(wait_for(again));
 }
 
 /// Counts commands. Its snapshots begin with its version, and it reads no other; version 0 cannot

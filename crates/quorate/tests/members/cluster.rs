@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use quorate::{MemberRole, Typed, TypedStateMachine};
+use quorate_test_support::{PATIENCE, Wait};
 use serde::{Deserialize, Serialize};
 
 use super::*;
@@ -49,7 +50,7 @@ impl Cluster {
         } else {
             Config::join(self.dir(id), id, self.address(id), [self.address(self.founders)])
         };
-        config.request_timeout(Duration::from_mins(1)).snapshot_count(4).wal_segment_bytes(1 << 20)
+        config.request_timeout(PATIENCE).snapshot_count(4).wal_segment_bytes(1 << 20)
     }
 
     pub(crate) fn start(&self, id: u64) -> Node {
@@ -103,7 +104,7 @@ pub(crate) async fn voters<M: StateMachine>(member: &Member<M>, ids: &[u64]) {
         }
         false
     };
-    let outcome = tokio::time::timeout(Duration::from_mins(1), wait).await;
+    let outcome = tokio::time::timeout(PATIENCE, wait).await;
     assert_eq!(outcome, Ok(true), "{:?}", member.members());
 }
 
@@ -118,16 +119,15 @@ pub(crate) async fn open(member: &Node, group: u64) -> Node {
 
 /// Waits until the member ends by itself, and returns why.
 pub(crate) async fn end_of<M: StateMachine>(member: &Member<M>) -> String {
-    tokio::time::timeout(Duration::from_mins(1), member.ended()).await.unwrap();
+    tokio::time::timeout(PATIENCE, member.ended()).await.unwrap();
     member.stop().unwrap_err().to_string()
 }
 
 /// Waits for a condition that no subscription announces.
 pub(crate) async fn until(mut holds: impl AsyncFnMut() -> bool) {
-    let (began, mut polls) = (Instant::now(), tokio::time::interval(Duration::from_millis(20)));
+    let wait = Wait::begin();
     while !holds().await {
-        assert!(began.elapsed() < Duration::from_mins(1), "the condition never held");
-        polls.tick().await;
+        wait.pause_async("the condition does not hold").await;
     }
 }
 

@@ -10,6 +10,7 @@ use quorate::{
     Async, AsyncStateMachine, BatchStateMachine, Batched, BoxError, Error, FatalKind, FrozenState,
     LogPosition, MemoryLog, MessagePack, Typed, TypedStateMachine,
 };
+use quorate_test_support::wait_until;
 use serde::{Deserialize, Serialize};
 
 use super::{cluster::*, *};
@@ -108,12 +109,9 @@ fn begin<F: Future>(future: F) -> Pin<Box<F>> {
     future
 }
 
-fn eventually(mut holds: impl FnMut() -> bool) {
-    let began = Instant::now();
-    while !holds() {
-        assert!(began.elapsed() < Duration::from_mins(1));
-        std::thread::yield_now();
-    }
+#[track_caller]
+fn eventually(holds: impl FnMut() -> bool) {
+    wait_until("the condition holds", holds);
 }
 
 fn commit(member: &Member<Batched<Counter>>) -> u64 {

@@ -5,8 +5,13 @@
 //!
 //! `testdata/8b1d4e8c` is the lone member 1 of `Numbers`. Its snapshot file holds the numbers 0 to
 //! 9, and the session of the request in the file `request`, which brought 0. 10 is in its log only.
+//!
+//! `testdata/710ba911` is the same, and also has group 7 with the numbers 0 to 2 in its snapshot
+//! file and 3 in the log. Its folder `backup` is a backup of both groups.
 
 use std::fs;
+
+use quorate_test_support::PATIENCE;
 
 use super::*;
 
@@ -52,12 +57,32 @@ async fn a_directory_of_a_release_takes_a_new_member() {
 
 #[tokio::test]
 async fn snapshot_file_and_session_of_a_release_are_served() {
+    for release in ["testdata/8b1d4e8c", "testdata/710ba911"] {
+        let home = tempfile::tempdir().unwrap();
+        unpack(&Path::new(env!("CARGO_MANIFEST_DIR")).join(release), home.path());
+        let request = fs::read_to_string(home.path().join("request")).unwrap();
+        let request: quorate::RequestId = request.parse().unwrap();
+        let member = cluster::started(Config::new(home.path().join("1"), 1, [(1, address(194))]));
+        assert_eq!(member.propose_typed_once(request, &0).await, Ok(1));
+        assert_eq!(member.propose_typed_once(request.next(), &11).await, Ok(12));
+        cluster::has(&member, 12).await;
+        member.stop().unwrap();
+    }
+}
+
+#[tokio::test]
+async fn groups_of_a_release_are_served_from_its_directory_and_its_backup() {
     let home = tempfile::tempdir().unwrap();
-    unpack(&Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/8b1d4e8c"), home.path());
-    let request = fs::read_to_string(home.path().join("request")).unwrap();
-    let request: quorate::RequestId = request.parse().unwrap();
-    let member = cluster::started(Config::new(home.path().join("1"), 1, [(1, address(194))]));
-    assert_eq!(member.propose_typed_once(request, &0).await, Ok(1));
-    assert_eq!(member.propose_typed_once(request.next(), &11).await, Ok(12));
-    cluster::has(&member, 12).await;
+    unpack(&Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/710ba911"), home.path());
+    let config = |dir: &str| Config::founder(home.path().join(dir), 1, [(1, address(195))]);
+    let backup = home.path().join("backup");
+    config("restored").restore(backup, quorate::RestoreOptions::default()).unwrap();
+    for dir in ["1", "restored"] {
+        let member = cluster::started(config(dir).request_timeout(PATIENCE));
+        cluster::has(&member, 11).await;
+        let group = cluster::open(&member, 7).await;
+        cluster::add(&group, 4..5).await;
+        cluster::has(&group, 5).await;
+        member.stop().unwrap();
+    }
 }

@@ -1,6 +1,7 @@
 //! Sessions, and typed commands.
 
 use quorate::{Error, RequestId, Typed, TypedStateMachine};
+use quorate_test_support::Wait;
 use serde::{Deserialize, Serialize};
 
 use super::{cluster::*, *};
@@ -36,9 +37,9 @@ async fn an_idle_session_expires() {
     let cluster = Cluster::new(28022, 1);
     let member = started(cluster.config(1).session_timeout(Duration::ZERO));
     let request = member.open_session().await.unwrap();
-    let began = Instant::now();
+    let wait = Wait::begin();
     while metric(&member, "quorate_sessions") > 0 {
-        assert!(began.elapsed() < Duration::from_mins(1));
+        wait.pause_async("the session has not expired").await;
         member.read(|_| ()).await.unwrap();
     }
     assert_eq!(member.propose_typed_once(request, &0).await, Err(Error::SessionExpired));

@@ -8,6 +8,7 @@ mod sqlite_log;
 use std::{cell::Cell, path::PathBuf};
 
 use quorate::{Batched, Codec, MessagePack};
+use quorate_test_support::cases;
 use quorate_testkit::{LogStorageTest, Model, Plan, Random, Test, crash_point};
 use rusqlite::Connection;
 use tempfile::TempDir;
@@ -97,7 +98,7 @@ impl LogStorageTest for Databases {
 
 #[test]
 fn journal_passes_the_simulation() {
-    let plan = Plan { seeds: 0..4, members: 3..=3, operations: 50, ..Plan::default() };
+    let plan = Plan { seeds: 0..cases(1, 4), members: 3..=3, operations: 50, ..Plan::default() };
     quorate_testkit::check(plan, Databases::new());
 }
 
