@@ -21,10 +21,13 @@ const NOWHERE: [(&str, &str); 5] = [
 ];
 
 /// Words that no test may hold, with the reason.
-const NOT_IN_TESTS: [(&str, &str); 2] = [
-    ("thread::sleep", "wait for a condition, not for a fixed time"),
-    ("time::sleep(", "wait for a condition, not for a fixed time"),
+const NOT_IN_TESTS: [(&str, &str); 4] = [
+    ("thread::sleep", USE_WAIT),
+    ("time::sleep(", USE_WAIT),
+    ("park_timeout", USE_WAIT),
+    ("thread::yield_now", USE_WAIT),
 ];
+const USE_WAIT: &str = "use simulated time, or wait for a condition with quorate_test_support";
 
 /// Examples that measure in real time, and that no test runs.
 const REAL_TIME_BENCHMARKS: [&str; 1] = ["crates/tikv/tikv-pd/examples/failover.rs"];

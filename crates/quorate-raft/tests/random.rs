@@ -5,6 +5,7 @@
 //! robustness page.
 
 use quorate_raft::{Config, EntryRange, Fault, Index, NodeId, Role};
+use quorate_test_support::cases;
 
 use crate::cluster::{Cluster, Dice, Input, MILLISECOND, Weather};
 
@@ -162,7 +163,7 @@ fn go_through(mut cluster: Cluster, dice: &mut Dice, steps: u64) -> Cluster {
 /// Three data members and one or two witnesses, with membership changes.
 #[test]
 fn witnesses_vote_and_never_lead() {
-    for seed in 0..400 {
+    for seed in 0..cases(10, 400) {
         let mut dice = Dice::new(seed);
         let config = config(&mut dice);
         let witnesses = (1..=1 + u32::from(dice.chance(50))).map(NodeId::witness);
@@ -178,7 +179,7 @@ fn witnesses_vote_and_never_lead() {
 /// entries, the other members could not get the witness's vote.
 #[test]
 fn the_others_go_on_without_a_leader_that_only_a_witness_hears() {
-    for seed in 0..50 {
+    for seed in 0..cases(3, 50) {
         let config = config(&mut Dice::new(seed));
         let timeout = config.election_timeout_ns;
         let voters = [NodeId(1), NodeId(2), NodeId(3), NodeId::witness(1)].into();
@@ -204,7 +205,7 @@ fn the_others_go_on_without_a_leader_that_only_a_witness_hears() {
 /// wait for it.
 #[test]
 fn nobody_waits_for_a_member_that_lags_where_a_witness_will_do() {
-    for seed in 0..50 {
+    for seed in 0..cases(3, 50) {
         let config = Config {
             append_entries_max: 1,
             inflight_appends_max: 1,
@@ -241,7 +242,7 @@ fn nobody_waits_for_a_member_that_lags_where_a_witness_will_do() {
 /// group survives the failure of any one.
 #[test]
 fn a_witness_is_never_the_only_one_that_knows_more() {
-    for seed in 0..50 {
+    for seed in 0..cases(3, 50) {
         let config = config(&mut Dice::new(seed));
         let timeout = config.election_timeout_ns;
         let witness = NodeId::witness(1);
@@ -280,7 +281,7 @@ fn a_witness_is_never_the_only_one_that_knows_more() {
 /// cockroach#15702, d-engine#352.
 #[test]
 fn a_slow_network_brings_no_storm_of_terms() {
-    for seed in 0..20 {
+    for seed in 0..cases(2, 20) {
         let config = config(&mut Dice::new(seed));
         let timeout = config.election_timeout_ns;
         let mut cluster = Cluster::new(&config, 3 + 2 * (seed % 2), 0, seed);
@@ -336,7 +337,10 @@ fn a_killed_leader_costs_one_election() {
 
 /// The number of seeds; `QUORATE_SEEDS=10000 cargo test -p quorate-raft random` runs more.
 fn seeds() -> u64 {
-    std::env::var("QUORATE_SEEDS").ok().and_then(|count| count.parse().ok()).unwrap_or(100)
+    std::env::var("QUORATE_SEEDS")
+        .ok()
+        .and_then(|count| count.parse().ok())
+        .unwrap_or(cases(10, 100))
 }
 
 #[test]
@@ -350,7 +354,7 @@ fn any_mix_of_faults_is_safe_and_ends_in_progress() {
         commits += cluster.judge.commit_index().0;
     }
     assert!(
-        elections > 300 && grants > 300 && commits > 3000,
+        elections > 3 * seeds() && grants > 3 * seeds() && commits > 30 * seeds(),
         "{elections} elections, {grants} reads, {commits} commits"
     );
 }

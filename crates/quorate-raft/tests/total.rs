@@ -6,6 +6,7 @@ use quorate_raft::{
     HardState, Index, Io, IoToken, Membership, Message, Mono, NodeId, Past, ReadContext,
     RecoverError, Recovered, Role, SnapshotMeta, Term, Verdict,
 };
+use quorate_test_support::cases;
 
 use crate::cluster::{Cluster, Dice};
 use crate::solo::{config, id, initial, metas, recovered};
@@ -189,10 +190,11 @@ fn torment(seed: u64, steps: u64, seen: &mut [u64; 4]) {
 #[test]
 fn no_event_panics_breaks_an_invariant_or_is_half_refused() {
     let mut seen = [0; 4];
-    for seed in 0..400 {
+    let (seeds, least) = cases((40, 0), (400, 100));
+    for seed in 0..seeds {
         torment(seed, 300, &mut seen);
     }
-    assert!(seen.iter().all(|count| *count > 100), "leader, commit, install, refused: {seen:?}");
+    assert!(seen.iter().all(|count| *count > least), "leader, commit, install, refused: {seen:?}");
 }
 
 /// A random tail whose terms have the given parity, so that it conflicts with a tail of the other

@@ -15,6 +15,7 @@ use std::{
 };
 
 use quorate::StateMachine;
+use quorate_test_support::cases;
 use quorate_testkit::{Failure, Model, Plan, Promise, Random, Test, judge};
 
 /// A bug planted in the store.
@@ -143,7 +144,7 @@ fn failure(bug: Bug) -> Failure {
 
 #[test]
 fn an_honest_machine_passes() {
-    let plan = Plan { seeds: 0..25, ..Plan::default() };
+    let plan = Plan { seeds: 0..cases(2, 25), ..Plan::default() };
     quorate_testkit::check(plan, Sets(Bug::None));
 }
 

@@ -178,13 +178,15 @@ fn exercise(vfs: &MemoryVfs) -> Result<(), Error> {
 
 #[cfg(test)]
 mod tests {
+    use quorate_test_support::sweep;
+
     #[test]
     fn random_changes_behind_valid_checksums_cause_no_panic() {
         let mut rng = fastrand::Rng::with_seed(1);
         let usual = (0..400).map(|round| [0, 1, 2, 2, 5, 3, 4, 4, 4, 4][round % 10]);
         let usual: Vec<u8> = usual.map(|way| way | rng.u8(..2) << 7).collect();
         // The last ones change a file with the largest keys and values, behind valid checksums.
-        for way in usual.into_iter().chain([0xfc; 4]) {
+        for way in sweep(usual.into_iter().chain([0xfc; 4]), 13) {
             let mut input = vec![way];
             input.extend((0..3 * rng.usize(1..12)).map(|_| rng.u8(..)));
             super::lsm_file(&input);

@@ -5,6 +5,7 @@ use quorate_check::{
     cycles::{self, Step},
     linear, register,
 };
+use quorate_test_support::cases;
 use register::{Operation, Reply, Request};
 
 /// A small generator, so that a history is the same everywhere.
@@ -96,7 +97,10 @@ fn one_key_and_thirty_clients() {
 
 /// `CHECK_OPERATIONS` sets another length, for measurements.
 fn operations(normal: u64) -> u64 {
-    std::env::var("CHECK_OPERATIONS").ok().and_then(|count| count.parse().ok()).unwrap_or(normal)
+    std::env::var("CHECK_OPERATIONS")
+        .ok()
+        .and_then(|count| count.parse().ok())
+        .unwrap_or(cases(normal / 10, normal))
 }
 
 /// Each transaction reads one list and appends to another; lists are cut before they grow long.

@@ -3,6 +3,7 @@
 use std::io::Read;
 
 use quorate::{BatchStateMachine, Batched, BoxError, FrozenState, LogPosition, RawBytes};
+use quorate_test_support::cases;
 use quorate_testkit::{Plan, Promise, Random, Test, crash_point, judge};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -92,7 +93,7 @@ impl Test for Bug {
 
 #[test]
 fn correct_batched_machine_passes() {
-    quorate_testkit::check(Plan { seeds: 0..8, ..Plan::default() }, Bug::None);
+    quorate_testkit::check(Plan { seeds: 0..cases(1, 8), ..Plan::default() }, Bug::None);
 }
 
 #[test]

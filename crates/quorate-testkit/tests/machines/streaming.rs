@@ -8,6 +8,7 @@ use std::{
 use quorate::{
     AnswerCodec, BoxError, FrozenState, OnDisk, OnDiskStateMachine, StreamingStateMachine,
 };
+use quorate_test_support::cases;
 use quorate_testkit::{Plan, Promise, Random, Test, judge};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -115,7 +116,7 @@ impl Test for Adding {
 
 #[test]
 fn an_honest_machine_on_disk_passes() {
-    quorate_testkit::check(Plan { seeds: 0..25, ..Plan::default() }, Adding(Bug::None));
+    quorate_testkit::check(Plan { seeds: 0..cases(2, 25), ..Plan::default() }, Adding(Bug::None));
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 use proptest::prelude::*;
 use quorate_flight::{FlightError, Problem, RING_BYTES_MIN, Recording, ReplayViolation, replay};
+use quorate_test_support::cases;
 
 use crate::world::World;
 
@@ -83,7 +84,7 @@ fn other_files_and_versions_are_named() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(2_000))]
+    #![proptest_config(ProptestConfig::with_cases(cases(200, 2_000)))]
 
     /// Arbitrary content with valid checksums is either replayed or reported as an error.
     #[test]

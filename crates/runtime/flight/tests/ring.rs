@@ -7,6 +7,7 @@ use quorate_raft::{
     Config, Core, Effects, EntryId, EntryKind, EntryMeta, Event, GroupId, HardState, Index,
     Membership, Mono, NodeId, Recovered, Role, SnapshotMeta, Term,
 };
+use quorate_test_support::cases;
 
 use crate::world::World;
 
@@ -38,7 +39,8 @@ fn agrees(seed: u64, ring_bytes_max: usize, events: u64) -> (World, u64, u64) {
 #[test]
 fn whole_runs_are_played_again_and_agree_in_every_step() {
     let (mut elections, mut commits, mut installs) = (0, 0, 0);
-    for seed in 0..12 {
+    let (seeds, least) = cases((2, [4, 400, 0]), (12, [50, 5_000, 5]));
+    for seed in 0..seeds {
         let (world, steps, images) = agrees(seed, 8 << 20, 8_000);
         assert_eq!(images, 3, "nothing was dropped");
         let taken: u64 = world.members.iter().map(|member| member.recorder.steps()).sum();
@@ -48,12 +50,12 @@ fn whole_runs_are_played_again_and_agree_in_every_step() {
         installs += world.installs;
     }
     let counts = [elections, commits, installs];
-    assert!(counts.iter().zip([50, 5_000, 5]).all(|(count, least)| *count > least), "{counts:?}");
+    assert!(counts.iter().zip(least).all(|(count, least)| *count > least), "{counts:?}");
 }
 
 #[test]
 fn the_end_of_a_run_is_played_again_when_its_beginning_is_dropped() {
-    for seed in 20..30 {
+    for seed in 20..cases(21, 30) {
         let (world, steps, images) = agrees(seed, 64 << 10, 20_000);
         assert!(images > 6, "several segments are left: {images}");
         let taken: u64 = world.members.iter().map(|member| member.recorder.steps()).sum();
@@ -224,12 +226,12 @@ fn a_core_that_went_back_is_noticed() {
 #[test]
 fn a_broken_core_is_noticed_while_it_runs() {
     for mutant in [Mutant::StepDownClearsVote, Mutant::TwoVotesInTerm, Mutant::OldRefusalRewinds] {
-        let noticed = (0..60).filter(|seed| {
-            let mut world = World::with_mutant(*seed, mutant);
+        let noticed = (0..60).any(|seed| {
+            let mut world = World::with_mutant(seed, mutant);
             world.run(4_000);
             world.broken.is_some()
         });
-        assert!(noticed.count() > 0, "{mutant:?}");
+        assert!(noticed, "{mutant:?}");
     }
 }
 
@@ -246,6 +248,9 @@ fn a_replay_without_the_bug_differs_in_the_very_step() {
     ] {
         let mut found = 0;
         for seed in 0..20 {
+            if found >= cases(1, u64::MAX) {
+                break;
+            }
             let mut world = World::with_mutant(seed, mutant);
             world.run(4_000);
             for at in 0..3 {

@@ -3,6 +3,7 @@
 
 use goldenscript::generate;
 use quorate_sim::explore::{Bound, Bug, Story, stroll};
+use quorate_test_support::{cases, sweep};
 
 use crate::script::Script;
 
@@ -17,6 +18,7 @@ fn assert_retold(story: &Story) {
 fn honest_runs_end_the_same_under_another_driver() {
     let (mut steps, mut seen) = (0, [0; 7]);
     let things = ["commit=2", "reboot", "\"Snapshot t", "sent ", "keep=yes", "number=", "members="];
+    let (seeds, least) = cases((10, 0), (200, 1));
     for (name, budgets) in [
         ("B", [4, 2, 2, 2, 3, 2, 2, 0, 0, 0]),
         ("D", [3, 2, 2, 2, 2, 1, 1, 0, 1, 3]),
@@ -24,7 +26,7 @@ fn honest_runs_end_the_same_under_another_driver() {
         ("F", [2, 4, 0, 3, 1, 2, 0, 0, 3, 0]),
     ] {
         let bound = Bound::named(name).expect("a bound").with_budgets(budgets);
-        for seed in 0..200 {
+        for seed in 0..seeds {
             let story = stroll(bound, Bug::None, seed).expect("a walk");
             assert_eq!(story.what, "no promise is broken", "{}", story.chart);
             assert_retold(&story);
@@ -34,7 +36,10 @@ fn honest_runs_end_the_same_under_another_driver() {
             }
         }
     }
-    assert!(steps > 10_000 && seen.iter().all(|count| *count > 0), "{steps} {seen:?}");
+    assert!(
+        steps as u64 > 50 * seeds && seen.iter().all(|count| *count >= least),
+        "{steps} {seen:?}"
+    );
 }
 
 /// With the feature `mutants`: the explorer's counterexamples reproduce under the other driver.
@@ -43,7 +48,8 @@ fn honest_runs_end_the_same_under_another_driver() {
 fn convicted_bugs_of_the_core_show_under_another_driver() {
     use quorate_sim::explore::{Limits, Search};
 
-    for (name, number) in [("E", 1), ("E", 5), ("E", 7), ("E", 9), ("E", 10), ("F", 22)] {
+    let bugs = [("E", 1), ("E", 5), ("E", 7), ("E", 9), ("E", 10), ("F", 22)];
+    for (name, number) in sweep(bugs, 3) {
         let bound = Bound::named(name).expect("a bound");
         let bug = Bug::Core(number);
         let search = Search::new(bound, bug).expect("a first world");

@@ -27,6 +27,7 @@ mod tests {
     use quorate_sim::core::world::Judge;
     use quorate_sim::core::{Options, chart_seed, run_seed, shrink_seed, tell};
     use quorate_sim::mutants::{catalogue, hunt};
+    use quorate_test_support::cases;
 
     fn with(mutant: u16) -> Options {
         Options { mutant, ..Options::default() }
@@ -35,7 +36,8 @@ mod tests {
     #[test]
     fn honest_runs_are_let_go_and_much_happens_in_them() {
         let (mut elections, mut commits, mut grants, mut installs, mut crashes) = (0, 0, 0, 0, 0);
-        for seed in 0..50 {
+        let (seeds, least) = cases((4, [1, 1, 0, 0, 0]), (50, [101, 3001, 1001, 6, 101]));
+        for seed in 0..seeds {
             let outcome = run_seed(seed, &Options { seconds: Some(20), ..Options::default() });
             assert_eq!(outcome.failure, None, "seed {seed}");
             elections += outcome.counts.elections;
@@ -45,10 +47,7 @@ mod tests {
             crashes += outcome.counts.crashes;
         }
         let counts = [elections, commits, grants, installs, crashes];
-        assert!(
-            counts.iter().zip([100, 3000, 1000, 5, 100]).all(|(count, least)| *count > least),
-            "{counts:?}"
-        );
+        assert!(counts.iter().zip(least).all(|(count, least)| *count >= least), "{counts:?}");
     }
 
     #[test]
@@ -62,7 +61,7 @@ mod tests {
     #[test]
     fn every_planted_bug_of_a_driver_is_convicted() {
         let drivers = catalogue().filter(|mutant| (100..200).contains(&mutant.number));
-        for mutant in drivers {
+        for mutant in drivers.take(cases(1, usize::MAX)) {
             let caught = hunt(mutant, 0, 200, &Options::default());
             assert!(caught.is_some(), "{mutant:?}");
         }
@@ -119,7 +118,7 @@ mod tests {
     #[test]
     fn bugs_of_the_core_are_convicted() {
         let often = catalogue().filter(|mutant| mutant.number < 17);
-        for mutant in often {
+        for mutant in often.take(cases(1, usize::MAX)) {
             assert!(hunt(mutant, 0, 100, &Options::default()).is_some(), "{mutant:?}");
         }
     }

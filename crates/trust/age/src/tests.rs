@@ -8,6 +8,7 @@ use std::{
 
 use aws_lc_rs::{digest, test::from_hex};
 use quorate_random::SplitMix64;
+use quorate_test_support::cases;
 
 use crate::{
     header::{AGE_HEADER_BYTES_MAX, AGE_STANZAS_MAX},
@@ -227,7 +228,7 @@ fn community_test_vectors_give_their_results() {
 
 #[test]
 fn fuzz_target_holds_for_seeded_inputs() {
-    for seed in 0..400 {
+    for seed in 0..cases(32, 400) {
         fuzz::encrypted_backup(&noise(seed, usize::try_from(seed % 16).unwrap()));
     }
 }

@@ -2,21 +2,16 @@
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "helpers of tests")]
 
-use std::{
-    collections::BTreeMap,
-    path::Path,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
 
 use quorate_keys::pki::{Applicant, HolderRole, PkiDirectory};
 use quorate_net::{Config, Damaged, Limits, Transport, inquire};
 use quorate_node::{Admission, DirectoryId, PeerInfo};
 use quorate_raft::NodeId;
+use quorate_test_support::{PATIENCE, wait_until};
 use quorate_tls::{BindingRules, CertificateFiles, Tls, TlsConfig};
 use tempfile::TempDir;
 
-const PATIENCE: Duration = Duration::from_secs(30);
 const A: NodeId = NodeId(1);
 const B: NodeId = NodeId(2);
 
@@ -75,14 +70,6 @@ fn introduce(one: &Transport, two: &Transport) {
     two.meet(&[(A, address(one))].into()).unwrap();
 }
 
-fn wait_until(holds: impl Fn() -> bool) {
-    let began = Instant::now();
-    while !holds() {
-        assert!(began.elapsed() < PATIENCE);
-        std::thread::yield_now();
-    }
-}
-
 fn has_refused(transport: &Transport, kind: &str, peer: Option<NodeId>) -> bool {
     transport.refusals().iter().any(|it| (it.kind, it.peer) == (kind, peer))
 }
@@ -94,7 +81,7 @@ fn members_with_their_own_certificates_connect_whoever_checks() {
         let one = start(A, "https://", Some(tls(home.path(), "members/a", Some(true))));
         let two = start(B, "https://", Some(tls(home.path(), "members/b", other)));
         introduce(&one, &two);
-        wait_until(|| one.stats()[0].active && two.stats()[0].active);
+        wait_until("the handshake has ended", || one.stats()[0].active && two.stats()[0].active);
         assert_eq!(one.stats()[0].certificate, Some("ecdsa"));
     }
 }
@@ -116,7 +103,7 @@ fn members_connect_before_and_after_they_trust_the_renewed_authority() {
     std::fs::copy(certificate.with_extension("key"), path("new/tls.key")).unwrap();
     let two = start(B, "https://", Some(tls(&path("new"), ".", Some(true))));
     introduce(&one, &two);
-    wait_until(|| one.stats()[0].active && two.stats()[0].active);
+    wait_until("the handshake has ended", || one.stats()[0].active && two.stats()[0].active);
     assert!(one.refusals().is_empty() && two.refusals().is_empty());
 }
 
@@ -130,13 +117,13 @@ fn anothers_certificate_is_refused_in_both_directions() {
         let honest = start(B, "https://", Some(tls(home.path(), "members/b", None)));
         introduce(&one, &honest);
         caller.meet(&[(A, format!("https://{}", address(&one)))].into()).unwrap();
-        wait_until(|| has_refused(&one, "impersonation", Some(B)));
+        wait_until("the handshake has ended", || has_refused(&one, "impersonation", Some(B)));
         assert_eq!(caller.stats()[0].connects, 0);
     }
     let one = start_one();
     let dialled = start(B, "https://", Some(tls(home.path(), "members/c", None)));
     one.meet(&[(B, address(&dialled))].into()).unwrap();
-    wait_until(|| has_refused(&one, "impersonation", Some(B)));
+    wait_until("the handshake has ended", || has_refused(&one, "impersonation", Some(B)));
     assert_eq!(one.stats()[0].connects, 0);
 }
 
@@ -146,7 +133,9 @@ fn a_required_binding_leaves_no_way_in_the_clear() {
     let one = start(A, "https://", Some(tls(home.path(), "members/a", Some(true))));
     let plain = start(B, "", None);
     introduce(&one, &plain);
-    wait_until(|| has_refused(&one, "no_tls", Some(B)) && has_refused(&one, "tls", None));
+    wait_until("the handshake has ended", || {
+        has_refused(&one, "no_tls", Some(B)) && has_refused(&one, "tls", None)
+    });
     assert_eq!(one.stats()[0].connects, 0);
 }
 
@@ -169,7 +158,9 @@ fn an_unbound_certificate_is_refused_only_on_demand() {
         );
         let two = start(B, "https://", open(None));
         introduce(&one, &two);
-        wait_until(|| two.stats()[0].active || has_refused(&one, "unbound_certificate", Some(B)));
+        wait_until("the handshake has ended", || {
+            two.stats()[0].active || has_refused(&one, "unbound_certificate", Some(B))
+        });
         assert_eq!(two.stats()[0].connects == 0, is_required);
     }
 }
@@ -198,7 +189,7 @@ fn ids_that_no_peer_has_share_one_count() {
         let total = || one.refusals().iter().map(|it| it.count).sum::<u64>();
         let before = total();
         caller.meet(&[(A, address(&one))].into()).unwrap();
-        wait_until(|| total() > before);
+        wait_until("the handshake has ended", || total() > before);
     }
     assert!(one.refusals().iter().all(|it| it.peer.is_none()));
     assert!(has_refused(&one, "impersonation", None));

@@ -14,6 +14,7 @@ use std::{
 
 use crate::bb84::{Bb84Link, OpticalChannel};
 use http::Method;
+use quorate_test_support::wait_until;
 use quorate_tls::{LinkCipher, LinkLayer};
 use serde_json::{Value, json};
 
@@ -116,12 +117,9 @@ fn connect(dialler: &QkdLinks, listener: &QkdLinks) -> io::Result<[Session; 2]> 
     Ok([a, b])
 }
 
-fn until(mut condition: impl FnMut() -> bool) {
-    let begun = Instant::now();
-    while !condition() {
-        assert!(begun.elapsed() < Duration::from_mins(1));
-        std::thread::yield_now();
-    }
+#[track_caller]
+fn until(condition: impl FnMut() -> bool) {
+    wait_until("the condition holds", condition);
 }
 
 fn filled(links: &QkdLinks) {

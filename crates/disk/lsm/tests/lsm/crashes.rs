@@ -1,6 +1,7 @@
 //! Power cuts and failing disks.
 
 use quorate_engine::{Batch, Durability, Engine, Error};
+use quorate_test_support::sweep;
 use quorate_vfs::{CrashStyle, Faults, MemoryVfs};
 
 use crate::workload::{Model, TABLES, Workload, content, dir, has_base, open, settle, table_bytes};
@@ -109,7 +110,8 @@ fn cut_everywhere(script: Script) -> MemoryVfs {
     let whole = MemoryVfs::new();
     run(&whole, script, Faults::default()).2.unwrap();
     let mut last_writes = None;
-    for call in 0..whole.counts().total {
+    let calls = whole.counts().total;
+    for call in sweep(0..calls, usize::try_from(calls / 5).unwrap() + 1) {
         let vfs = MemoryVfs::new();
         let (history, durable, _) =
             run(&vfs, script, Faults { power_off_at_call: Some(call), ..Faults::default() });
@@ -132,7 +134,7 @@ fn a_failed_write_or_sync_is_reported_and_loses_nothing_durable() {
     run(&vfs, mixed, Faults::default()).2.unwrap();
     let writes = (0..vfs.counts().writes).map(|n| Faults { fail_write: Some(n), ..<_>::default() });
     let syncs = (0..vfs.counts().syncs).map(|n| Faults { fail_sync: Some(n), ..<_>::default() });
-    for faults in writes.chain(syncs) {
+    for faults in sweep(writes.chain(syncs), 7) {
         let vfs = MemoryVfs::new();
         let (history, durable, outcome) = run(&vfs, mixed, faults);
         assert!(matches!(outcome, Err(Error::Io { .. })), "{faults:?}: {outcome:?}");

@@ -8,6 +8,7 @@ use std::{
 use fastrand::Rng;
 use quorate_engine::{Batch, Direction, Durability, Engine, Error};
 use quorate_lsm::{IngestFiles, Lsm, LsmConfig, TableRange};
+use quorate_test_support::cases;
 use quorate_vfs::{BadSectorVfs, CrashStyle, Faults, MemoryVfs, Vfs};
 
 use crate::workload::{
@@ -45,7 +46,8 @@ fn check_all_keys(engine: &Lsm, model: &Model) -> usize {
 fn flipped_bits_give_no_wrong_answer_and_replacing_the_range_heals() {
     let ((original, model), mut rng, mut noticed) = (filled(), Rng::with_seed(1), 0);
     let files = table_files(&original);
-    for _ in 0..300 {
+    let flips = cases(20, 300);
+    for _ in 0..flips {
         let vfs = original.crashed_copy(CrashStyle::KeepAll, 0);
         let (path, bytes) = rng.choice(&files).unwrap();
         vfs.flip(path, rng.u64(..bytes), 1 << rng.u8(..8));
@@ -73,7 +75,7 @@ fn flipped_bits_give_no_wrong_answer_and_replacing_the_range_heals() {
         assert_eq!(engine.damaged(), []);
         assert!(content(&*engine.view().unwrap()).unwrap() == model);
     }
-    assert!(noticed > 150, "{noticed}");
+    assert!(noticed > flips / 2, "{noticed}");
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use quorate_engine::{Batch, Durability, Engine};
+use quorate_test_support::cases;
 use quorate_vfs::MemoryVfs;
 
 use crate::workload::{
@@ -12,7 +13,7 @@ use crate::workload::{
 #[test]
 fn engine_and_held_views_match_the_model() {
     let mut deepest_tree = 0;
-    for seed in 0..8 {
+    for seed in 0..cases(1, 8) {
         let vfs = MemoryVfs::new();
         let (mut load, mut held) = (Workload::new(open(&vfs).unwrap(), seed), Vec::new());
         for step in 1..=1_500 {

@@ -5,6 +5,7 @@ use std::{ops::ControlFlow, sync::Arc};
 use fastrand::Rng;
 use quorate_engine::{ALL_KEYS, Batch, Direction, Durability, Engine};
 use quorate_lsm::{Lsm, LsmConfig};
+use quorate_test_support::cases;
 use quorate_vfs::{CrashStyle, Faults, MemoryVfs};
 
 use crate::{
@@ -52,7 +53,7 @@ fn a_history_is_not_rewritten_around_small_holes() {
     let (mut engine, mut live) = (medium(&vfs), (0..2_000).collect::<Vec<_>>());
     write(&mut engine, live.clone(), Some(&[7; 1_000]));
     let before = engine.written_bytes();
-    for round in 1..=150 {
+    for round in 1..=cases(30, 150) {
         let mut batch = Batch::new();
         for key in 2_000 + 40 * round..2_040 + 40 * round {
             batch.delete(DATA, number(std::mem::replace(&mut live[rng.usize(..2_000)], key)));

@@ -15,6 +15,7 @@ use std::{
 
 use quorate_engine::{Durability, Engine};
 use quorate_lsm::{Lsm, LsmConfig};
+use quorate_test_support::cases;
 use quorate_vfs::{MemoryVfs, Open, Vfs, VfsFile, VfsLock};
 
 use crate::workload::{Workload, content, dir, probe, settle, table_bytes};
@@ -70,7 +71,8 @@ impl Vfs for PausingVfs {
 #[test]
 fn flushes_replacements_and_other_steps_overtake_a_running_compaction() {
     let (mut overtaken, mut beside) = (0, 0);
-    for seed in 0..6 {
+    let (seeds, least) = cases((1, 0), (6, 50));
+    for seed in 0..seeds {
         let (inner, (paused, is_paused), (go_on, resume)) =
             (MemoryVfs::new(), channel(), channel());
         let vfs = Arc::new(PausingVfs {
@@ -121,7 +123,7 @@ fn flushes_replacements_and_other_steps_overtake_a_running_compaction() {
         settle(&mut load.engine);
         assert_eq!(table_bytes(&inner), load.engine.size_bytes().unwrap().total);
     }
-    assert!(overtaken > 50 && beside > 50, "{overtaken} {beside}");
+    assert!(overtaken > least && beside > least, "{overtaken} {beside}");
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, io, path::Path, sync::Arc};
 
 use proptest::prelude::*;
+use quorate_test_support::cases;
 use redb::StorageBackend;
 
 use super::{
@@ -387,7 +388,7 @@ impl Tenant {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, cases: 64, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { failure_persistence: None, cases: cases(8, 64), ..ProptestConfig::default() })]
 
     #[test]
     fn no_crash_costs_a_block_that_was_not_being_written(

@@ -19,6 +19,7 @@ use proptest::prelude::*;
 use quorate_engine::{
     Batch, Direction, Durability, Engine, Error, KeyBounds, MemoryEngine, Table, View,
 };
+use quorate_test_support::{cases, sweep};
 
 use super::{EngineConfig, RedbEngine};
 use quorate_vfs::{BadSectorVfs, CrashStyle, Faults, MemoryVfs, RealVfs, UNREADABLE_SECTOR};
@@ -245,7 +246,7 @@ fn a_crash_at_every_call_leaves_a_durable_commit() {
         vfs.counts().total
     };
     assert!(calls > 100, "the script does enough to be interrupted: {calls}");
-    for call in 0..calls {
+    for call in sweep(0..calls, 23) {
         let vfs = made.crashed_copy(CrashStyle::KeepAll, 0);
         vfs.set_faults(Faults { power_off_at_call: Some(call), ..Faults::default() });
         let may_be = run_script(&vfs);
@@ -334,8 +335,9 @@ fn a_flipped_bit_is_refused_or_harmless_and_never_wrong() {
     let mut refused = 0;
     // A prime step visits every part of a block; the header's blocks are visited more closely.
     let offsets = (0..size).step_by(1021).chain((0..16384).step_by(211));
-    let mut flips = 0_u64;
-    for offset in offsets {
+    let stride = cases(23, 1);
+    let mut flips = 0;
+    for offset in offsets.step_by(stride) {
         flips += 1;
         let flipped = vfs.crashed_copy(CrashStyle::KeepAll, 0);
         flipped.flip(&path(), offset, 1 << (offset % 8));
@@ -349,7 +351,10 @@ fn a_flipped_bit_is_refused_or_harmless_and_never_wrong() {
             Err(other) => panic!("offset {offset}: {other}"),
         }
     }
-    assert!(flips > 500 && refused > 100, "{refused} of {flips} flips were refused");
+    assert!(
+        flips > 500 / stride && refused > 100 / stride,
+        "{refused} of {flips} flips were refused"
+    );
 }
 
 #[test]
@@ -546,7 +551,7 @@ impl Pair {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, cases: 24, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { failure_persistence: None, cases: cases(3, 24), ..ProptestConfig::default() })]
 
     #[test]
     fn any_history_equals_the_model(steps in proptest::collection::vec(step(), 1..30)) {

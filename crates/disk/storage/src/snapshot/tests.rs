@@ -12,6 +12,7 @@ use std::{
 use bytes::Bytes;
 use proptest::prelude::*;
 use quorate_engine::{Batch, Direction, Durability, Engine, MemoryEngine, Table, View};
+use quorate_test_support::cases;
 
 use super::{
     CHUNK_BYTES, CHUNK_BYTES_MAX, Chunk, IncomingSnapshot, Progress, Record, SnapshotError,
@@ -254,7 +255,9 @@ fn a_crash_at_any_call_leaves_the_old_state_or_the_new_one() {
     attempt(&vfs).unwrap();
     let calls = vfs.counts().total;
     let mut found = [0, 0];
-    for call in 0..calls {
+    let stride = cases(29, 1);
+    // From the end, since only the last calls leave the new state.
+    for call in (0..calls).rev().step_by(stride) {
         let vfs = made.crashed_copy(CrashStyle::KeepAll, 0);
         vfs.set_faults(Faults { power_off_at_call: Some(call), ..Faults::default() });
         let done = attempt(&vfs).is_ok();
@@ -267,7 +270,7 @@ fn a_crash_at_any_call_leaves_the_old_state_or_the_new_one() {
             found[usize::from(is_new)] += 1;
         }
     }
-    assert!(found[0] > 100 && found[1] > 4, "{found:?}");
+    assert!(found[0] > 100 / stride && found[1] > 4 / stride, "{found:?}");
 }
 
 #[test]
@@ -354,7 +357,7 @@ fn a_reader_tells_what_a_file_holds() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, cases: 64, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { failure_persistence: None, cases: cases(16, 64), ..ProptestConfig::default() })]
 
     #[test]
     fn any_content_survives_the_way(

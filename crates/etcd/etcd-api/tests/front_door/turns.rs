@@ -10,11 +10,10 @@ use quorate_etcd_proto::{
     v3electionpb::{CampaignRequest, LeaderKey, LeaderRequest, ProclaimRequest, ResignRequest},
     v3lockpb::{LockRequest, UnlockRequest},
 };
+use quorate_test_support::Wait;
 use tonic::{Code, transport::Channel};
 
 use crate::server::{Home, assert_refused};
-
-const PATIENCE: Duration = Duration::from_secs(20);
 
 fn lock_with(lease: i64) -> LockRequest {
     LockRequest { name: "l".into(), lease }
@@ -27,8 +26,10 @@ async fn places(kv: &mut KvClient<Channel>) -> i64 {
 }
 
 async fn until(kv: &mut KvClient<Channel>, count: i64) {
-    let reached = async { while places(kv).await != count {} };
-    tokio::time::timeout(PATIENCE, reached).await.unwrap();
+    let wait = Wait::begin();
+    while places(kv).await != count {
+        wait.pause_async("the queue has another length").await;
+    }
 }
 
 #[tokio::test]

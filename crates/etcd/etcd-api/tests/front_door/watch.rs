@@ -13,6 +13,7 @@ use quorate_etcd_proto::{
     grpc::{kv_client::KvClient, watch_client::WatchClient},
     mvccpb::event::EventType,
 };
+use quorate_test_support::{PATIENCE, Wait};
 use tokio::sync::mpsc::Sender;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Status, Streaming, transport::Channel};
@@ -279,8 +280,9 @@ async fn a_stream_that_is_gone_is_forgotten() {
     assert_eq!((stats().streams, stats().watchers), (1, 1));
     drop(stream);
     // The server notices when the connection's reset arrives; the loop waits only for that.
+    let wait = Wait::begin();
     while stats().streams > 0 {
-        tokio::task::yield_now().await;
+        wait.pause_async("the stream is still open").await;
     }
     assert_eq!(stats().watchers, 0);
 }
@@ -342,7 +344,7 @@ async fn a_change_in_the_middle_of_a_fruitless_poll_is_told() {
     let delete = DeleteRangeRequest { key: "k".into(), ..DeleteRangeRequest::default() };
     home.server.apply_after_next_read(Command::DeleteRange(delete));
     home.server.apply(&Command::Put(put)).unwrap();
-    let told = tokio::time::timeout(Duration::from_secs(10), stream.next()).await;
+    let told = tokio::time::timeout(PATIENCE, stream.next()).await;
     let events = told.expect("the watch is silent").events;
     assert_eq!(events[0].r#type(), EventType::Delete);
 }

@@ -3,6 +3,7 @@
 use quorate_etcd_kv::{Command, auth::AuthChange};
 use quorate_etcd_proto::etcdserverpb as pb;
 use quorate_random::SplitMix64;
+use quorate_test_support::cases;
 
 use super::world::{IDLE_MS, START_MS, World};
 use crate::{Error, Goal, Restore, expire};
@@ -133,7 +134,7 @@ fn check_times(world: &World, dice: &mut SplitMix64) {
 #[test]
 fn every_listed_moment_is_restored_exactly_and_no_other() {
     let (mut gaps, mut removed) = (0, 0);
-    for seed in 0..24 {
+    for seed in 0..cases(8, 24) {
         println!("seed {seed}");
         let (mut world, dice, has_restarts) =
             (World::begun(), &mut SplitMix64::mixed(seed), seed % 2 == 1);

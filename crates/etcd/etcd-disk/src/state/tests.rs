@@ -11,6 +11,7 @@ use quorate_storage::{
     EngineConfig, RedbEngine,
     snapshot::{SnapshotHead, SnapshotWriter},
 };
+use quorate_test_support::sweep;
 use quorate_vfs::{CrashStyle, Faults, MemoryVfs, Vfs};
 
 use super::*;
@@ -123,7 +124,7 @@ fn has_tables(vfs: &MemoryVfs) -> bool {
 /// Cuts the power at each call of `change` in turn. Every crash must leave a whole state, and none
 /// an older one once `change` has returned its index.
 fn cut_everywhere(disk: &MemoryVfs, change: impl Fn(&StateDir, &mut Store) -> Outcome<u64>) {
-    for call in 0.. {
+    for call in sweep(0.., 19) {
         let vfs = disk.crashed_copy(CrashStyle::KeepAll, 0);
         let (dir, mut store) = start(&vfs).unwrap();
         let before = store.applied().index;
@@ -303,7 +304,7 @@ fn a_large_deletion_goes_to_the_files_in_parts_and_a_crash_keeps_all_or_none() {
         whole = model(index);
         fill.iter().chain([&command]).for_each(|command| apply(&mut whole, command).unwrap());
         let after = pairs(&whole);
-        for call in 0.. {
+        for call in sweep(0.., 19) {
             let vfs = disk.crashed_copy(CrashStyle::KeepAll, 0);
             let limits = StoreLimits { deletion_part_bytes: 2_000, ..StoreLimits::default() };
             let mut store = start(&vfs).unwrap().1.with_limits(limits);

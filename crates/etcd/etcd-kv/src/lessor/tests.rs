@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
+use quorate_test_support::cases;
 
 use super::*;
 
@@ -309,7 +310,7 @@ impl Pair {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 500, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: cases(50, 500), failure_persistence: None, ..ProptestConfig::default() })]
 
     /// etcd-semantics#lease-new-leader: a promise outlives any change of
     /// leader, and every lease ends at last.

@@ -3,6 +3,7 @@
 use proptest::{collection::vec, prelude::*};
 use quorate_etcd_kv::{Budget, LongRange, Reader, StoreLimits};
 use quorate_etcd_proto::etcdserverpb as pb;
+use quorate_test_support::cases;
 
 use crate::world::{World, list, op_put, txn};
 
@@ -46,7 +47,7 @@ fn more_spans_than_are_added_up_at_once_all_count() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 150, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: cases(30, 150), failure_persistence: None, ..ProptestConfig::default() })]
 
     /// Counts at several revisions interleave with each other, with the writer and with the purge.
     #[test]

@@ -14,6 +14,7 @@ use quorate_etcd_proto::{
     },
     mvccpb::event::EventType,
 };
+use quorate_test_support::cases;
 
 use crate::{
     model::Model,
@@ -221,7 +222,7 @@ fn check_history(world: &World, model: &Model) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 400, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: cases(40, 400), failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
     fn every_answer_is_the_models(

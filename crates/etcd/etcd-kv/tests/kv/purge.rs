@@ -15,6 +15,7 @@ use quorate_engine::{
     Staged, Table, View, Visitor, WriteVisitor,
 };
 use quorate_etcd_kv::{Budget, Store, TABLES};
+use quorate_test_support::cases;
 
 use crate::world::{World, list};
 
@@ -168,7 +169,7 @@ fn first_sweep_after_a_restart_gives_up_on_a_large_index() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 200, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: cases(20, 200), failure_persistence: None, ..ProptestConfig::default() })]
 
     /// Byzantine-safe members sign the rows after each block.
     #[test]

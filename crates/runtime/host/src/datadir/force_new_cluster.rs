@@ -48,6 +48,7 @@ pub(crate) fn make_sole_voter(
 mod tests {
     use std::panic::{AssertUnwindSafe, catch_unwind};
 
+    use quorate_test_support::sweep;
     use quorate_vfs::{CrashStyle, Faults, MemoryVfs};
 
     use crate::{
@@ -90,7 +91,7 @@ mod tests {
     /// A cluster of one under the old id would tell the other members that they were removed.
     #[test]
     fn a_power_cut_leaves_the_old_cluster_or_the_new_one() {
-        for cut in 0.. {
+        for cut in sweep(0.., 7) {
             let vfs = MemoryVfs::new();
             run(&vfs, false);
             vfs.crash(CrashStyle::KeepAll, 0);

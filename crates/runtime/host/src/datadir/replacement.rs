@@ -143,6 +143,7 @@ mod tests {
     use quorate_node::PeerInfo;
     use quorate_raft::Term;
     use quorate_storage::{Wal, WalConfig};
+    use quorate_test_support::sweep;
     use quorate_vfs::{BadSectorVfs, CrashStyle, Faults, MemoryVfs};
 
     use super::*;
@@ -230,7 +231,7 @@ mod tests {
     #[test]
     fn a_power_cut_leaves_the_old_member_or_the_new_one() {
         let data = Path::new("data");
-        for cut in 0.. {
+        for cut in sweep(0.., 7) {
             let (vfs, disk) = used();
             let recovered = RecoveredIdentity::find(&disk, data).unwrap();
             vfs.crash(CrashStyle::KeepAll, 0);

@@ -166,6 +166,7 @@ impl Jobs for JobThreads {
 
 #[cfg(test)]
 mod tests {
+    use quorate_test_support::Wait;
     use quorate_vfs::MemoryVfs;
 
     use super::*;
@@ -182,8 +183,9 @@ mod tests {
         let threads = RaftThreads::new(raft, log, Duration::from_secs(1));
         let first = thread::spawn(move || threads.drive());
         let offer = |input| assert!(host.raft.offer(Source::Client, input, 0).is_ok());
+        let wait = Wait::begin();
         while !host.raft.has_unseen_items() {
-            thread::yield_now();
+            wait.pause("the main thread is awake");
             if host.raft.is_empty() {
                 queue::quietly(|| offer(RaftInput::Applied));
             }

@@ -1,21 +1,15 @@
 //! Connections with TLS or dictionary compression.
 
-use std::{
-    collections::BTreeMap,
-    io::Read,
-    net::SocketAddr,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{collections::BTreeMap, io::Read, net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use quorate_net::{Config, Lane, PeerEvent, PeerListener, inquire};
 use quorate_raft::NodeId;
+use quorate_test_support::{PATIENCE, Wait};
 use quorate_tls::{Tls, TlsConfig};
 
 use crate::transport::{
-    CLUSTER, Member, ONE, PATIENCE, PEER_INFO, TWO, bulk, bulk_of, limits, listener, start,
-    start_with,
+    CLUSTER, Member, ONE, PEER_INFO, TWO, bulk, bulk_of, limits, listener, start, start_with,
 };
 
 #[test]
@@ -50,10 +44,9 @@ fn members_speak_under_tls_and_whoever_does_not_is_turned_away() {
     for number in 300..900 {
         assert_eq!(two.message(), bulk(number, 20_000));
     }
-    let began = Instant::now();
+    let wait = Wait::begin();
     while one.transport.stats().remove(0).round_trip.is_none() {
-        assert!(began.elapsed() < PATIENCE, "no ping was answered");
-        std::thread::yield_now();
+        wait.pause("no ping was answered");
     }
     let (third, _) = listener();
     let plain = start(NodeId(3), third, (ONE, at_first), None);
@@ -156,7 +149,7 @@ fn messages_shrink_more_once_their_like_is_known_also_on_new_connections() {
         let large = bulk(number, 100_000);
         one.transport.send(TWO, large.clone()).unwrap();
         assert_eq!(two.message(), large);
-        let began = Instant::now();
+        let wait = Wait::begin();
         loop {
             let before = one.transport.stats().remove(0);
             for number in number..number + 100 {
@@ -171,7 +164,7 @@ fn messages_shrink_more_once_their_like_is_known_also_on_new_connections() {
                 break;
             }
             assert!(!taught || saved > sent / 2, "the new connection begins with what is known");
-            assert!(began.elapsed() < PATIENCE, "{sent} bytes sent, {saved} saved");
+            wait.pause(format_args!("{sent} bytes sent, {saved} saved"));
         }
         taught = true;
         drop(two);

@@ -7,8 +7,9 @@ use quorate_net::{
     ask_member, store_node,
 };
 use quorate_node::{Admission, DirectoryId, PeerInfo, PeerMessage};
+use quorate_test_support::PATIENCE;
 
-use super::transport::{CLUSTER, ONE, PATIENCE, PEER_INFO, TWO, limits, listener, start};
+use super::transport::{CLUSTER, ONE, PEER_INFO, TWO, limits, listener, start};
 
 fn packet(number: u32, bytes: usize) -> StorePacket {
     StorePacket { from: number, to: 7, body: vec![3; bytes].into() }

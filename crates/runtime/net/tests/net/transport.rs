@@ -5,7 +5,7 @@ use std::{
     io::{Read, Write},
     net::{SocketAddr, TcpListener, TcpStream},
     sync::mpsc::{Receiver, channel},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -17,14 +17,13 @@ use quorate_net::{
 };
 use quorate_node::{Admission, DirectoryId, PeerInfo, PeerMessage};
 use quorate_raft::{GroupId, NodeId};
+use quorate_test_support::{PATIENCE, Wait, wait_until};
 
 pub(super) const CLUSTER: u64 = 0xc1a5;
 pub(super) const PEER_INFO: PeerInfo = PeerInfo { directory: DirectoryId(7), command_version: 1 };
 const OTHER: PeerInfo = PeerInfo { directory: DirectoryId(8), command_version: 1 };
 pub(super) const ONE: NodeId = NodeId(1);
 pub(super) const TWO: NodeId = NodeId(2);
-/// The timeout for anything that must happen.
-pub(super) const PATIENCE: Duration = Duration::from_secs(20);
 
 pub(super) struct Member {
     pub(super) transport: Transport,
@@ -185,10 +184,9 @@ fn members_understand_each_other_over_http() {
     for number in 0..100 {
         assert_eq!((one.message(), two.message()), (bulk(number, 2000), bulk(number, 2000)));
     }
-    let began = Instant::now();
+    let wait = Wait::begin();
     while one.transport.stats().remove(0).round_trip.is_none() {
-        assert!(began.elapsed() < PATIENCE, "no ping was answered");
-        std::thread::yield_now();
+        wait.pause("no ping was answered");
     }
 }
 
@@ -280,16 +278,11 @@ fn non_member_may_ask_for_the_member_list() {
         |damaged| String::from_utf8(inquire(&at_one, damaged, None, PATIENCE).unwrap()).unwrap();
     assert_eq!(ask(None), "None");
     let damaged = Damaged { cluster_id: CLUSTER, member: TWO, directory: PEER_INFO.directory };
-    while ask(Some(damaged)) != "None" {
-        // The member is alive and will connect soon.
-        std::thread::yield_now();
-    }
+    wait_until("the member has connected", || ask(Some(damaged)) == "None");
     let elsewhere = Damaged { cluster_id: CLUSTER + 1, member: NodeId(3), ..damaged };
     assert_eq!(ask(Some(elsewhere)), "None");
     drop(two);
-    while ask(Some(damaged)) != "Some(2)" {
-        std::thread::yield_now();
-    }
+    wait_until("the member is gone", || ask(Some(damaged)) == "Some(2)");
     drop(one);
     assert!(inquire(&at_one, None, None, PATIENCE).is_err());
 }
@@ -480,9 +473,7 @@ fn trickled_handshake_gets_no_extra_time() {
         sent += 1;
     }
     assert!(sent < 40, "{sent} bytes were dripped");
-    while one.transport.unauthenticated() > 0 {
-        std::thread::yield_now();
-    }
+    wait_until("the connection is closed", || one.transport.unauthenticated() == 0);
 }
 
 #[test]

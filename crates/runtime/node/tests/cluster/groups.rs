@@ -2,6 +2,7 @@
 
 use quorate_node::{GroupConfig, NodeConfig, NodeEvent, Scope};
 use quorate_raft::{GroupId, NodeId, ProgressState, Role};
+use quorate_test_support::cases;
 
 use crate::promises;
 use crate::scenarios::{bad_day, come_to_rest, small_limits, usual};
@@ -47,7 +48,7 @@ fn groups_come_and_go(seed: u64, tweak: fn(&mut NodeConfig, &mut GroupConfig)) {
 
 #[test]
 fn groups_come_and_go_under_load_loss_and_crashes_and_none_leaks_into_another() {
-    for seed in 300..306 {
+    for seed in 300..cases(301, 306) {
         groups_come_and_go(seed, usual);
         groups_come_and_go(seed, small_limits);
     }

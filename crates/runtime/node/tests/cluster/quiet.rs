@@ -2,6 +2,7 @@
 
 use quorate_node::{GroupConfig, NodeConfig, PeerMessage, Scope};
 use quorate_raft::{GroupId, NodeId, Role};
+use quorate_test_support::cases;
 
 use crate::promises;
 use crate::scenarios::{bad_day, come_to_rest, small_limits};
@@ -73,7 +74,7 @@ fn failed_quiet_leader_is_replaced_without_requests() {
 
 #[test]
 fn nothing_is_lost_where_groups_fall_silent_between_bad_days() {
-    for seed in 0..40 {
+    for seed in 0..cases(4, 40) {
         let tweak = if seed % 4 == 3 { sleepy_and_small } else { sleepy };
         let mut world = World::new(3, seed, tweak);
         world.loss = [0, 5, 30][usize::try_from(seed % 3).unwrap()];

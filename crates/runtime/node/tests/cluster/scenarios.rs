@@ -2,6 +2,7 @@
 
 use quorate_node::{GroupConfig, NodeConfig, NodeEvent, PeerMessage, ProposeError, Scope};
 use quorate_raft::{Config, Message, NodeId, Role, Term};
+use quorate_test_support::cases;
 
 use crate::promises;
 use crate::world::{Asked, ELECTION_NS, GROUP, MS, Outcome, World};
@@ -93,21 +94,21 @@ fn survives_bad_days(count: u64, seed: u64, tweak: fn(&mut NodeConfig, &mut Grou
 
 #[test]
 fn nothing_is_lost_or_doubled_under_loss_crashes_and_new_leaders() {
-    for seed in 0..24 {
+    for seed in 0..cases(2, 24) {
         survives_bad_days(3, seed, usual);
     }
 }
 
 #[test]
 fn the_same_holds_with_every_limit_small_and_snapshots_all_the_time() {
-    for seed in 100..124 {
+    for seed in 100..cases(102, 124) {
         survives_bad_days(3, seed, small_limits);
     }
 }
 
 #[test]
 fn the_same_holds_for_five_nodes_and_for_one() {
-    for seed in 200..204 {
+    for seed in 200..cases(201, 204) {
         survives_bad_days(5, seed, small_limits);
         survives_bad_days(1, seed, small_limits);
     }

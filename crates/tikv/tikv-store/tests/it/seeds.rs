@@ -2,11 +2,13 @@
 
 use quorate_sim_kit::Case;
 use quorate_store_sim::{Coverage, StorePlan, run};
+use quorate_test_support::cases;
 
 #[test]
 fn first_seeds_pass_and_reach_every_kind_of_change() {
     let mut coverage = Coverage::default();
-    for seed in 0..12 {
+    let (seeds, reaches_all) = cases((1, false), (12, true));
+    for seed in 0..seeds {
         let run = run(&StorePlan::new(seed));
         assert_eq!(run.breach, None, "seed {seed}");
         coverage.merge(&run.coverage);
@@ -21,7 +23,7 @@ fn first_seeds_pass_and_reach_every_kind_of_change() {
         "crashes",
         "parallel_rounds",
     ] {
-        assert!(coverage.get(name) > 0, "no {name} in {coverage}");
+        assert!(!reaches_all || coverage.get(name) > 0, "no {name} in {coverage}");
     }
 }
 

@@ -10,6 +10,7 @@ use std::{
 };
 
 use fastrand::Rng;
+use quorate_test_support::cases;
 
 use super::*;
 use crate::tables::{DEFAULT, WRITE};
@@ -426,12 +427,13 @@ const SEEDS: u64 = 240;
 #[test]
 fn histories_satisfy_snapshot_isolation() {
     let (mut commits, mut reads) = (0, 0);
-    for seed in 0..SEEDS {
+    let (seeds, least) = cases((20, [0, 0]), (SEEDS, [300, 5000]));
+    for seed in 0..seeds {
         let result = catch_unwind(|| run(seed, Injection::default()));
         let counts = result.unwrap_or_else(|_| panic!("seed {seed}"));
         (commits, reads) = (commits + counts.0, reads + counts.1);
     }
-    assert!(commits > 300 && reads > 5000, "{commits} commits, {reads} reads");
+    assert!(commits > least[0] && reads > least[1], "{commits} commits, {reads} reads");
 }
 
 #[test]
@@ -451,6 +453,7 @@ fn histories_detect_injected_bugs() {
     ];
     let is_detected =
         |bug| (0..SEEDS).any(|seed| catch_unwind(|| run(seed, Injection::of(bug))).is_err());
-    let missed: Vec<_> = bugs.into_iter().filter(|bug| !is_detected(*bug)).collect();
+    let missed: Vec<_> =
+        bugs.into_iter().take(cases(2, usize::MAX)).filter(|bug| !is_detected(*bug)).collect();
     assert_eq!(missed, []);
 }

@@ -1,5 +1,7 @@
 //! Certified commits against cheats, with and without injected bugs.
 
+use quorate_test_support::cases;
+
 use crate::{
     sim::{AccountBug, Cheat, SimKey, World, cheat_run},
     *,
@@ -33,13 +35,17 @@ fn leader_without_votes_is_not_acknowledged() {
 
 #[test]
 fn random_cheats_are_named_whenever_they_fork() {
-    let runs: Vec<_> = (0..150).map(|seed| cheat_run(Cheat::Random, None, seed)).collect();
+    let runs: Vec<_> =
+        (0..cases(15, 150)).map(|seed| cheat_run(Cheat::Random, None, seed)).collect();
     for (seed, run) in runs.iter().enumerate() {
         assert_eq!(run.violation(), None, "seed {seed}: {run:?}");
     }
     let forked = runs.iter().filter(|run| run.has_forked).count();
     let unserved = runs.iter().filter(|run| run.has_diverged && !run.has_forked).count();
-    assert!(forked >= 10 && unserved >= 10, "{forked} forks, {unserved} that were not served");
+    assert!(
+        forked.min(unserved) >= runs.len() / 15,
+        "{forked} forks, {unserved} that were not served"
+    );
 }
 
 #[test]

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use quorate_raft::{EntryKind, Message, Term};
 use quorate_random::SplitMix64;
+use quorate_test_support::cases;
 
 use crate::{
     chain::{ChainWindow, WINDOW_CONTENT_BYTES_MAX, WINDOW_LINKS_MAX},
@@ -113,11 +114,14 @@ fn twelve_misdeeds_are_each_attributed_to_the_liar() {
 
 #[test]
 fn honest_members_are_never_blamed() {
-    let runs: Vec<_> = (0..200).map(honest_run).collect();
+    let runs: Vec<_> = (0..cases(10, 200)).map(honest_run).collect();
     for (seed, run) in runs.iter().enumerate() {
         assert!(run.blamed.is_empty() && run.recovered, "seed {seed}: {run:?}");
     }
-    assert!(runs.iter().filter(|run| run.truncations > 0 && run.snapshots > 0).count() > 10);
+    assert!(
+        runs.iter().filter(|run| run.truncations > 0 && run.snapshots > 0).count()
+            > runs.len() / 20
+    );
 }
 
 #[test]

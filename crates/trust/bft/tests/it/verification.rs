@@ -7,6 +7,7 @@ use quorate_bft_sim::{
 };
 use quorate_random::SplitMix64;
 use quorate_sim_kit::Case;
+use quorate_test_support::cases;
 
 #[test]
 fn no_commits_conflict_in_three_views_of_two_rounds() {
@@ -27,25 +28,29 @@ fn explorer_finds_the_fork_that_a_missing_lock_rule_allows() {
 #[test]
 fn seeds_with_every_kind_of_liar_are_safe_and_live() {
     let mut counts = RunCounts::new();
-    for seed in 0..40 {
+    let (seeds, reaches_all) = cases((3, false), (40, true));
+    for seed in 0..seeds {
         let verdict = world::run(RunPlan::new(seed, None), &mut |_, _, _| {});
         assert_eq!(verdict.violation, None, "seed {seed}");
         counts.extend(verdict.counts);
     }
-    assert!(Lie::ALL.iter().all(|lie| counts.contains_key(&format!("runs with {lie:?}"))));
-    assert!(counts.contains_key("snapshots installed"));
+    if reaches_all {
+        assert!(Lie::ALL.iter().all(|lie| counts.contains_key(&format!("runs with {lie:?}"))));
+        assert!(counts.contains_key("snapshots installed"));
+    }
 }
 
 #[test]
 fn liars_neither_forge_nor_hide_what_clients_sign() {
     let mut counts = RunCounts::new();
-    for seed in 0..6 {
+    let (seeds, lies) = cases((1, &[][..]), (6, &ServerLie::ALL[..]));
+    for seed in 0..seeds {
         let verdict = world::run(RunPlan::with_server(seed, None), &mut |_, _, _| {});
         assert_eq!(verdict.violation, None, "seed {seed}");
         assert!(verdict.counts["statements confirmed"] >= 6, "seed {seed}");
         counts.extend(verdict.counts);
     }
-    assert!(ServerLie::ALL.iter().all(|lie| counts.contains_key(&format!("runs with {lie:?}"))));
+    assert!(lies.iter().all(|lie| counts.contains_key(&format!("runs with {lie:?}"))));
 }
 
 #[test]
@@ -119,7 +124,7 @@ fn mutated_conversations_cause_no_panic() {
     assert!(fuzz::feed(&corpus) > 10);
     let mut random = SplitMix64::new(1);
     let mut below = |bound: usize| random.index(bound);
-    for _ in 0..2000 {
+    for _ in 0..cases(100, 2000) {
         let mut input = corpus.clone();
         for _ in 0..=below(4) {
             let (at, byte) = (below(input.len() - 8), [0, 1, 0xff][below(3)]);

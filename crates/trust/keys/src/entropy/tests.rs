@@ -1,13 +1,12 @@
 //! Sources that are good, stuck, biased, short and silent.
 
-use std::{io::Write, net::TcpListener, os::unix::net::UnixListener, time::Duration};
+use std::{io::Write, net::TcpListener, os::unix::net::UnixListener};
 
 use quorate_random::SplitMix64;
+use quorate_test_support::PATIENCE;
 use tempfile::NamedTempFile;
 
 use crate::entropy::{EntropyPool, EntropyStatus, MinEntropy, pool::ENTROPY_BLOCKS_MAX};
-
-const PATIENCE: Duration = Duration::from_mins(1);
 
 fn noise(count: usize) -> Vec<u8> {
     let mut random = SplitMix64::new(1);

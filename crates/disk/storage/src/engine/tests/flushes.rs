@@ -1,5 +1,7 @@
 //! Flushes concurrent with commits, in every interleaving.
 
+use quorate_test_support::cases;
+
 use super::*;
 
 const MEMTABLE_BYTES: usize = 20_000;
@@ -78,7 +80,7 @@ fn what_only_old_views_keep_in_memory_is_told() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 40, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: cases(3, 40), failure_persistence: None, ..ProptestConfig::default() })]
 
     /// Ranges of keys, so that some fall into gaps of the file and some do not.
     #[test]

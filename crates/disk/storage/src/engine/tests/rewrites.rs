@@ -1,5 +1,7 @@
 //! A file is rewritten while it is written to, and the power fails.
 
+use quorate_test_support::sweep;
+
 use super::*;
 use crate::snapshot::SnapshotHead;
 
@@ -50,7 +52,7 @@ fn a_crash_at_every_call_of_a_rewrite_loses_nothing_durable() {
     engine.commit(numbered(0..30, 1, 300), Durability::Durable).unwrap();
     let first = all(&*engine.view().unwrap()).unwrap();
     drop(engine);
-    for call in 0.. {
+    for call in sweep(0.., 29) {
         let (vfs, mut may_be) = (made.crashed_copy(CrashStyle::KeepAll, 0), vec![first.clone()]);
         vfs.set_faults(Faults { power_off_at_call: Some(call), ..Faults::default() });
         let outcome = rewrite_under_writes(&vfs, &mut may_be);

@@ -1,5 +1,7 @@
 //! Snapshots for receivers that have an older state.
 
+use quorate_test_support::cases;
+
 use super::{
     super::{Base, Known, Pieces},
     *,
@@ -145,7 +147,8 @@ fn a_crash_at_any_call_leaves_the_old_state_or_the_changed_one() {
     let vfs = made.crashed_copy(CrashStyle::KeepAll, 0);
     attempt(&vfs).unwrap();
     let mut found = [0, 0];
-    for call in (0..vfs.counts().total).rev().take(60) {
+    let stride = cases(19, 1);
+    for call in (0..vfs.counts().total).rev().take(60).step_by(stride) {
         let vfs = made.crashed_copy(CrashStyle::KeepAll, 0);
         vfs.set_faults(Faults { power_off_at_call: Some(call), ..Faults::default() });
         let is_done = attempt(&vfs).is_ok();
@@ -158,7 +161,7 @@ fn a_crash_at_any_call_leaves_the_old_state_or_the_changed_one() {
             found[usize::from(is_new)] += 1;
         }
     }
-    assert!(found[0] > 10 && found[1] > 4, "{found:?}");
+    assert!(found[0] > 10 / stride && found[1] > 4 / stride, "{found:?}");
 }
 
 fn contents() -> impl Strategy<Value = Content> {
@@ -173,7 +176,7 @@ fn contents() -> impl Strategy<Value = Content> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, cases: 200, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { failure_persistence: None, cases: cases(12, 200), ..ProptestConfig::default() })]
 
     /// By a patch or by a new file: any state turns into any other.
     #[test]

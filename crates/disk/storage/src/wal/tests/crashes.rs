@@ -2,6 +2,7 @@
 //! and the log always opens.
 
 use super::*;
+use quorate_test_support::cases;
 use quorate_vfs::{CrashStyle, Faults};
 
 const GROUPS: u64 = 3;
@@ -85,14 +86,14 @@ fn a_crash_at_every_call_loses_nothing_acknowledged() {
         if ran.finished {
             break;
         }
-        cut += 1;
+        cut += cases(17, 1);
     }
     assert!(cut > 100, "the run was long enough: {cut}");
 }
 
 #[test]
 fn a_crash_at_every_call_of_a_recovery_loses_nothing_either() {
-    for cut in (0..150).step_by(7) {
+    for cut in (0..150).step_by(cases(77, 7)) {
         let vfs = MemoryVfs::new();
         vfs.set_faults(Faults { power_off_at_call: Some(cut), ..Faults::default() });
         let ran = run(&vfs);

@@ -2,6 +2,7 @@
 //! file and offset.
 
 use super::*;
+use quorate_test_support::cases;
 use quorate_vfs::{CrashStyle, Faults};
 
 const GROUPS: u64 = 3;
@@ -73,7 +74,8 @@ fn sweep(vfs: &MemoryVfs, stride: usize, mut check: impl FnMut(&MemoryVfs, &Path
 fn a_flipped_bit_anywhere_is_harmless_or_named() {
     let (vfs, acknowledged, _) = closed_log();
     let mut named = 0;
-    sweep(&vfs, 1, |vfs, path, offset| {
+    let stride = cases(37, 1);
+    sweep(&vfs, stride, |vfs, path, offset| {
         let what = format!("{} at {offset}", path.display());
         match open(&vfs.crashed_copy(CrashStyle::KeepAll, 0)) {
             Ok((_, groups)) => assert_eq!(without_empty(groups), acknowledged, "{what}"),
@@ -83,7 +85,7 @@ fn a_flipped_bit_anywhere_is_harmless_or_named() {
             }
         }
     });
-    assert!(named > 3000, "{named} flips were named");
+    assert!(named > 3000 / stride, "{named} flips were named");
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Random rounds against the log in memory.
 
 use proptest::prelude::*;
+use quorate_test_support::cases;
 
 use super::*;
 
@@ -123,7 +124,7 @@ fn any_record() -> impl Strategy<Value = Vec<u8>> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 64, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: cases(8, 64), failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
     fn random_rounds_agree_with_the_model(acts in prop::collection::vec(act(), 1..120)) {

@@ -3,6 +3,7 @@
 use prost::Message;
 use quorate_etcd_kv::transfer::revision_bytes;
 use quorate_etcd_proto::mvccpb::KeyValue;
+use quorate_test_support::cases;
 use quorate_vfs::{Open, Vfs};
 
 use super::*;
@@ -109,7 +110,9 @@ fn whatever_byte_is_changed_the_file_is_read_or_refused() {
         at % 4096 < 500 && content[*at..].iter().take(8).any(|it| ![0, 7].contains(it))
     };
     let mut outcomes = [0, 0];
-    for (at, mask) in (0..content.len()).filter(is_structure).flat_map(|at| [(at, 1), (at, 0xff)]) {
+    let stride = cases(23, 1);
+    let places = (0..content.len()).filter(is_structure).step_by(stride);
+    for (at, mask) in places.flat_map(|at| [(at, 1), (at, 0xff)]) {
         vfs.flip(path, at as u64, mask);
         let status = Database::open(&vfs, path).and_then(|database| database.status());
         let store = loaded(&vfs);
@@ -120,7 +123,7 @@ fn whatever_byte_is_changed_the_file_is_read_or_refused() {
         }
         vfs.flip(path, at as u64, mask);
     }
-    assert!(outcomes.iter().all(|count| *count > 500), "{outcomes:?}");
+    assert!(outcomes.iter().all(|count| *count > 500 / stride), "{outcomes:?}");
 }
 
 #[test]

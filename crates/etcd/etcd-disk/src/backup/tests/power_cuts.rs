@@ -3,6 +3,7 @@
 
 use std::{path::PathBuf, sync::Arc};
 
+use quorate_test_support::sweep;
 use quorate_vfs::{CrashStyle, Faults, Vfs};
 
 use super::*;
@@ -30,7 +31,7 @@ fn the_newest_of_each_series_are_kept_even_if_the_clock_goes_back() {
 fn a_power_cut_at_any_call_leaves_a_backup_and_none_that_is_not_whole() {
     let before = MemoryVfs::new();
     take(&before, 1, 1, 1).unwrap();
-    for (call, style) in (0..).zip(CrashStyle::ALL.into_iter().cycle()) {
+    for (call, style) in sweep(0.., 7).zip(CrashStyle::ALL.into_iter().cycle()) {
         let vfs = before.crashed_copy(CrashStyle::KeepAll, 0);
         vfs.set_faults(Faults { power_off_at_call: Some(call), ..Faults::default() });
         let taken = take(&vfs, 1, 1, 2);

@@ -7,6 +7,7 @@ use quorate_etcd_proto::{
     etcdserverpb::{WatchCreateRequest, WatchResponse, watch_create_request::FilterType},
     mvccpb::Event,
 };
+use quorate_test_support::cases;
 
 use super::{
     super::{
@@ -281,7 +282,7 @@ impl World {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 800, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: cases(40, 800), failure_persistence: None, ..ProptestConfig::default() })]
 
     /// The rules of watches (`docs/etcd-semantics.md`) hold for any order of steps.
     #[test]
