@@ -16,6 +16,15 @@ use super::{
 };
 
 impl BftDirectory {
+    /// Whether the state was restored from a cluster that required signatures.
+    ///
+    /// # Errors
+    /// The files are damaged.
+    pub fn inherits_signatures(&self) -> Result<bool> {
+        let key = quorate_engine::protection_key(ADOPTED_ROOT.table, ADOPTED_ROOT.prefix);
+        Ok(self.certified()?.view.get(quorate_engine::Table("meta"), &key)?.is_some())
+    }
+
     /// Makes the data that `load` returns this member's first state, and returns its revision. It
     /// skips `bump_revisions`, with all history before them compacted; 0 keeps both. After a crash
     /// or an error no member starts here, and the same call can be made again.

@@ -81,6 +81,11 @@ pub(crate) fn run(settings: &Settings, keys: &MemberKeys, is_signed: bool) -> Re
         "--require-signed-requests counts only at the founding, and this cluster was founded \
          without it: drop the flag, and run `quorate ctl auth require-signatures`"
     );
+    ensure!(
+        origin.requires_signatures() || !directory.inherits_signatures()?,
+        "0.2.0 founded this cluster without the signatures that its backup required: save a \
+         backup, then restore it and start all founders with this release"
+    );
     founding::forget_nonce(&config.data_dir)?;
 
     let sockets = Arc::new(BftSockets::new(config));
@@ -199,6 +204,9 @@ fn open_directory(
     }
     let restored = found.as_ref().map_or(Ok(None), BftDirectory::restored)?;
     super::try_addresses(config)?;
+    // Release 0.2.0 ignores inherited protections, but obeys the genesis.
+    let inherits = found.as_ref().map_or(Ok(false), BftDirectory::inherits_signatures)?;
+    let is_signed = is_signed || inherits;
     let Some(origin) = founding::find_origin(config, keys, restored, is_signed, events)? else {
         return Ok(None);
     };
