@@ -16,7 +16,7 @@ from html import escape
 FIGURES = (
     ("operations_per_second", "Operations a second", "more is better"),
     ("p99_ms", "p99 latency, ms", "less is better"),
-    ("peak_anonymous_memory_mb", "Anonymous memory, MB", "less is better"),
+    ("cpu_us", "CPU µs per operation", "less is better"),
 )
 # Other loads keep the names that the benchmark gives them.
 LABELS = {
