@@ -11,7 +11,7 @@ use quorate_etcd_api::{Front, Settings, handle::kv};
 use quorate_etcd_proto::etcdserverpb::PutRequest;
 use quorate_etcd_server::{ServerConfig, identity};
 use quorate_fuzz::by_hand::{Member, WorldClock};
-use quorate_node::PeerMessage;
+use quorate_node::{DirectoryId, PeerInfo, PeerMessage};
 use quorate_raft::NodeId;
 
 /// How far a turn moves time.
@@ -44,6 +44,9 @@ impl World {
                 let _ = member.handle().admits(peer, peer_info);
                 member.handle().peer_connected(peer);
             }
+            // A new cluster rises to the newest feature level only when all founders have met.
+            let third = PeerInfo { directory: DirectoryId(3), ..member.handle().peer_info() };
+            let _ = member.handle().admits(stranger, third);
         }
         world.connect(0, true);
         world.connect(1, true);

@@ -9,6 +9,7 @@ use quorate_sites::{
     room::{self, QuotaUse},
     site,
 };
+use quorate_test_support::cases;
 
 use crate::{
     cluster::{Cluster, about, grant, revoke},
@@ -28,9 +29,10 @@ fn keys(cluster: &Cluster) -> Vec<KeyWrite> {
 
 #[test]
 fn no_order_after_a_restore_loses_a_value() {
+    let (seeds, least) = cases((40, 0), (500, 200));
     let only_copies: usize =
-        (0..500).map(|seed| restores::run(restores::Plan::new(seed, None)).unwrap()).sum();
-    assert!(only_copies > 200, "{only_copies}");
+        (0..seeds).map(|seed| restores::run(restores::Plan::new(seed, None)).unwrap()).sum();
+    assert!(only_copies > least, "{only_copies}");
     for bug in restores::BUGS {
         assert!(
             (0..500).any(|seed| restores::run(restores::Plan::new(seed, Some(bug))).is_err()),

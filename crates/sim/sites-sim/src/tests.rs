@@ -5,6 +5,7 @@ use quorate_sites::{
     SITE_PREFIXES_MAX, SITES_MAX, SiteChange, SiteEnrolment, SiteRefusal, WriteListing, parent,
     site,
 };
+use quorate_test_support::cases;
 
 use crate::{
     cluster::{Cluster, about, grant, revoke},
@@ -13,14 +14,14 @@ use crate::{
 
 #[test]
 fn no_explored_state_has_two_owners() {
-    for scope in explorer::SCOPES {
+    for scope in explorer::SCOPES.into_iter().take(cases(1, usize::MAX)) {
         assert!(explorer::explore(scope, None).unwrap() > 500, "{scope:?}");
     }
 }
 
 #[test]
 fn explorer_detects_every_injected_bug() {
-    for bug in explorer::BUGS {
+    for bug in explorer::BUGS.into_iter().take(cases(2, usize::MAX)) {
         assert!(explorer::detect(bug).is_some(), "{bug:?}");
     }
 }
@@ -79,8 +80,9 @@ fn failing_restore_shrinks_to_a_command_that_replays_it() {
 
 #[test]
 fn cost_of_1000_sites_grows_in_proportion() {
-    let [few, many] = [10, 1_000].map(|sites| scale::rows_touched(sites).unwrap());
-    assert!(many <= few * 105, "{few} rows, then {many}");
+    let (sites, growth_max) = cases((100, 11), (1_000, 105));
+    let [few, many] = [10, sites].map(|sites| scale::rows_touched(sites).unwrap());
+    assert!(many <= few * growth_max, "{few} rows, then {many}");
 }
 
 /// A parent, and a site `a` that owns `p/`.

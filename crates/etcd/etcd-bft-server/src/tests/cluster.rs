@@ -108,7 +108,10 @@ pub(super) struct Running(pub(super) BftHandle, pub(super) JoinHandle<Result<Bft
 
 impl Running {
     fn start(name: &str, disk: &Arc<MemoryVfs>, network: &Network) -> Self {
-        let node = node(name, disk, network);
+        Self::run(node(name, disk, network), network)
+    }
+
+    fn run(node: BftNode, network: &Network) -> Self {
         network.lock().insert(node.handle().identity().member_id, node.handle());
         Self(node.handle(), thread::spawn(move || node.run()))
     }
@@ -147,7 +150,14 @@ async fn a_late_member_that_the_quorum_needs_catches_up_from_restarted_ones() {
 #[tokio::test]
 async fn blocks_and_checkpoints_wait_for_a_purge_of_several_rounds() {
     let network = Network::default();
-    let start = |at: usize| Running::start(NAMES[at], &Arc::new(MemoryVfs::new()), &network);
+    // Megabytes take seconds on a busy machine, and the timeout of requests grows with this one.
+    let patient = |name: &str| ServerConfig {
+        election_timeout: std::time::Duration::from_secs(10),
+        ..config(name)
+    };
+    let start = |at: usize| {
+        Running::run(node_with(NAMES[at], patient, &Arc::new(MemoryVfs::new()), &network), &network)
+    };
     let members = [0, 1, 2].map(start);
     let member = &members[0].0;
     member.ready().await.unwrap();

@@ -1,5 +1,7 @@
 //! Tests of the cluster world: correct runs pass, have plenty of activity, and are reproducible.
 
+use quorate_test_support::{cases, sweep};
+
 use super::{World, chronicle::Chronicle, focus::Focus, plan::Plan, run, run_seed};
 use crate::{core::Options, core::world::Counts};
 
@@ -10,7 +12,8 @@ fn short() -> Options {
 #[test]
 fn honest_runs_are_let_go_and_much_happens_in_them() {
     let (mut sum, mut group_answers, mut groups_refused) = (Counts::default(), 0, 0);
-    for seed in 0..24 {
+    let (seeds, least) = cases((1, [1, 1, 0, 0, 0, 0]), (24, [49, 1_201, 801, 25, 101, 1]));
+    for seed in 0..seeds {
         let (outcome, world) = run(Plan::new(seed, &short()), Chronicle::default());
         assert_eq!(outcome.failure, None, "seed {seed}");
         sum.elections += outcome.counts.elections;
@@ -22,13 +25,12 @@ fn honest_runs_are_let_go_and_much_happens_in_them() {
     }
     let counts =
         [sum.elections, sum.commits, sum.grants, sum.crashes, group_answers, groups_refused];
-    let least = [48, 1_200, 800, 24, 100, 0];
-    assert!(counts.iter().zip(least).all(|(count, least)| *count > least), "{counts:?}");
+    assert!(counts.iter().zip(least).all(|(count, least)| *count >= least), "{counts:?}");
 }
 
 #[test]
 fn absurd_adviser_changes_the_run_and_breaks_no_invariant() {
-    for seed in 0..3 {
+    for seed in 0..cases(1, 3) {
         let outcome = run_seed(seed, &Options { absurd_adviser: true, ..short() });
         assert_eq!(outcome.failure, None, "seed {seed}");
         assert_ne!(outcome.hash, run_seed(seed, &short()).hash, "seed {seed}");
@@ -39,14 +41,14 @@ fn absurd_adviser_changes_the_run_and_breaks_no_invariant() {
 fn a_witness_comes_to_vote_and_keeps_entries() {
     let options = Options { seconds: Some(30), ..Options::default() };
     let plans = (0..).map(|seed| Plan::new(seed, &options));
-    let with_witness = plans.filter(|plan| plan.joins > 0 && plan.has_witness).take(3);
-    let votes = with_witness.filter(|plan| {
+    let mut with_witness = plans.filter(|plan| plan.joins > 0 && plan.has_witness).take(3);
+    let votes = with_witness.any(|plan| {
         let (outcome, world) = run(plan.clone(), Chronicle::default());
         assert_eq!(outcome.failure, None, "seed {}", plan.seed);
         let is_kept = |number: usize| world.witness.told(number).durable > 100;
         world.members.iter().any(|one| one.id.is_witness() && is_kept(one.number))
     });
-    assert!(votes.count() > 0);
+    assert!(votes);
 }
 
 /// The first seeds with this focus, each of which must pass.
@@ -75,7 +77,7 @@ fn callers_are_served_and_refused_and_runs_repeat() {
 #[test]
 fn each_focus_reaches_its_boundary() {
     let all = [Focus::WatchSteps, Focus::MembershipRestarts, Focus::LateAnswers, Focus::MovingBase];
-    for focus in all {
+    for focus in sweep(all, 4) {
         assert!(focused(focus, 8).any(|world| world.boundaries.hits > 0), "{focus:?}");
     }
 }

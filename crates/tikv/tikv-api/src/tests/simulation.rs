@@ -16,6 +16,7 @@ use bytes::Bytes;
 use futures_util::future::{join, join_all};
 use parking_lot::Mutex;
 use quorate_check::cycles::Step;
+use quorate_test_support::cases;
 use quorate_tikv_store::RegionOrder;
 use quorate_tikv_txn::{Injection, memcomparable};
 use quorate_vfs::CrashStyle;
@@ -385,7 +386,7 @@ fn check_seed(seed: u64, groups: usize) -> [usize; 9] {
 #[test]
 fn seeds_show_no_anomaly() {
     let goal: Option<usize> = std::env::var("QUORATE_TXN_COUNT").ok().map(|it| it.parse().unwrap());
-    let usual = if goal.is_some() { "0..1000000000" } else { "0..6" };
+    let usual = if goal.is_some() { "0..1000000000" } else { cases("0..1", "0..6") };
     let range = std::env::var("QUORATE_TXN_SEEDS").unwrap_or_else(|_| usual.into());
     let (first, end) = range.split_once("..").expect("QUORATE_TXN_SEEDS is FIRST..END");
     let (seeds, sums) =
@@ -417,7 +418,7 @@ fn seed_decides_the_whole_history() {
 mod detects {
     use quorate_tikv_txn::TxnBug;
 
-    use super::{Injection, check, simulate};
+    use super::{Injection, cases, check, simulate};
 
     fn detect(bug: TxnBug) {
         let seed =
@@ -427,42 +428,18 @@ mod detects {
     }
 
     #[test]
-    fn read_that_leaves_max_ts() {
-        detect(TxnBug::ReadLeavesMaxTs);
-    }
-
-    #[test]
-    fn follower_that_reads_before_its_index() {
-        detect(TxnBug::FollowerReadsEarly);
-    }
-
-    #[test]
-    fn follower_read_that_leaves_max_ts() {
-        detect(TxnBug::FollowerReadLeavesMaxTs);
-    }
-
-    #[test]
-    fn ignored_write_conflict() {
-        detect(TxnBug::WriteConflictIgnored);
-    }
-
-    #[test]
-    fn rolled_back_async_primary() {
-        detect(TxnBug::AsyncPrimaryRolledBack);
-    }
-
-    #[test]
-    fn applied_stale_flush() {
-        detect(TxnBug::StaleFlushApplied);
-    }
-
-    #[test]
-    fn writer_that_passes_a_shared_lock() {
-        detect(TxnBug::SharedLockNotKept);
-    }
-
-    #[test]
-    fn missing_memory_lock() {
-        detect(TxnBug::NoMemoryLock);
+    fn injected_bugs() {
+        // Each search takes many seeds, so each is a campaign of its own.
+        let bugs = [
+            Some(TxnBug::WriteConflictIgnored),
+            cases(None, Some(TxnBug::ReadLeavesMaxTs)),
+            cases(None, Some(TxnBug::FollowerReadsEarly)),
+            cases(None, Some(TxnBug::FollowerReadLeavesMaxTs)),
+            cases(None, Some(TxnBug::AsyncPrimaryRolledBack)),
+            cases(None, Some(TxnBug::StaleFlushApplied)),
+            cases(None, Some(TxnBug::SharedLockNotKept)),
+            cases(None, Some(TxnBug::NoMemoryLock)),
+        ];
+        bugs.into_iter().flatten().for_each(detect);
     }
 }

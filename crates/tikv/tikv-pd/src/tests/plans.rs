@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
+use quorate_test_support::cases;
 use quorate_tikv_placement::{
     LoadRates, Operator, PlanCause, PlanChange, PlanState, RegionPlan, SchedulerChange,
     SchedulerMode,
@@ -88,7 +89,7 @@ fn strike_at_every_step(
         Blow::Restart(4),
         Blow::Cancel,
     ];
-    for (blow, seed) in blows.into_iter().zip(0..) {
+    for (blow, seed) in blows.into_iter().zip(0..).skip(cases(4, 0)) {
         for moment in 0.. {
             let mut cluster = four_stores(100 * seed + moment, new.len() == 1);
             let (old, core) = (layout(&cluster, 1).unwrap(), cluster.core(1));

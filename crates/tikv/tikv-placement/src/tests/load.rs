@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use quorate_test_support::cases;
 use quorate_tikv_region::{RegionId, StoreId};
 
 use super::{regions::key, world::World};
@@ -91,7 +92,7 @@ fn five_stores() -> World {
 
 #[test]
 fn zipf_load_is_even_within_a_minute_and_stays_so() {
-    for seed in 0..6 {
+    for seed in 0..cases(1, 6) {
         let (mut world, mut clients) = (five_stores(), Clients::zipf(seed));
         assert_eq!(clients.run(&mut world, 1), 500);
         clients.run(&mut world, 39);
