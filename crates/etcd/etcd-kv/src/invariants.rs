@@ -149,6 +149,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "differs from its index entry")]
+    #[allow(clippy::redundant_closure_for_method_calls, reason = "the method binds a lifetime")]
     fn missing_validation_is_detected() {
         apply(2, |run, command| run.execute(command));
     }

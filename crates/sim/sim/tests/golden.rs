@@ -3,7 +3,7 @@
 
 use goldenscript::generate;
 use quorate_sim::explore::{Bound, Bug, Story, stroll};
-use quorate_test_support::{cases, sweep};
+use quorate_test_support::cases;
 
 use crate::script::Script;
 
@@ -47,6 +47,7 @@ fn honest_runs_end_the_same_under_another_driver() {
 #[test]
 fn convicted_bugs_of_the_core_show_under_another_driver() {
     use quorate_sim::explore::{Limits, Search};
+    use quorate_test_support::sweep;
 
     let bugs = [("E", 1), ("E", 5), ("E", 7), ("E", 9), ("E", 10), ("F", 22)];
     for (name, number) in sweep(bugs, 3) {

@@ -484,7 +484,7 @@ async fn two_full_disks_stop_growth_at_every_member_until_one_has_room() {
     client.require_signatures(false).await.unwrap();
     let measure = async |at: usize, free_bytes, alarms| {
         cluster.members[at].0.0.config.disk.keys.observe(free_bytes, 1 << 20);
-        let wait = quorate_test_support::Wait::begin();
+        let wait = Wait::begin();
         for (member, ..) in &cluster.members {
             while member.alarms().unwrap().len() != alarms {
                 wait.pause_async("the alarms differ").await;

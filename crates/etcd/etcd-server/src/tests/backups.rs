@@ -195,7 +195,7 @@ fn a_bump_ends_the_tokens_from_after_the_backup() {
 fn finalize(cluster: &mut Cluster, leader: usize) {
     cluster.pass_ms(1_000);
     let handle = cluster.handle(leader);
-    cluster.wait(handle.raise_level(None, quorate_etcd_kv::COMMAND_VERSION.into())).unwrap();
+    cluster.wait(handle.raise_level(None, COMMAND_VERSION.into())).unwrap();
 }
 
 #[test]

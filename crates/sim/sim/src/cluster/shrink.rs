@@ -36,7 +36,7 @@ pub fn script_operations(
     shrink(Cuts::operations(seed, options), 0)
 }
 
-fn shrink(whole: Cuts, events_max: u64) -> Result<Shrunk, Outcome> {
+pub(super) fn shrink(whole: Cuts, events_max: u64) -> Result<Shrunk, Outcome> {
     let seed = whole.seed;
     let (outcome, faults) = try_out(&whole);
     let Some(failure) = outcome.failure.clone() else { return Err(outcome) };

@@ -94,7 +94,9 @@ fn the_same_seed_gives_the_same_run() {
 #[test]
 fn a_failing_seed_is_cut_down() {
     let options = Options { mutant: 205, ..Options::default() };
-    let shrunk = (0..20).find_map(|seed| super::shrink_seed(seed, &options, 0, 0).ok()).unwrap();
+    let events_max = cases(20_000, 500_000);
+    let shrink = |seed| super::shrink::shrink(super::cuts::Cuts::none(seed, &options), events_max);
+    let shrunk = (0..20).find_map(|seed| shrink(seed).ok()).unwrap();
     assert!(shrunk.faults.1 <= shrunk.faults.0, "{shrunk:?}");
     assert!(shrunk.events <= usize::try_from(shrunk.events_before).unwrap(), "{shrunk:?}");
     let told = super::tell(&shrunk.script).unwrap();

@@ -89,7 +89,7 @@ impl Deployment {
     pub(super) fn force_new_cluster(&mut self) -> Result<()> {
         let survivor = self.any_member()?;
         self.current_state(survivor)?;
-        self.lose_all_but(&Vec::from_iter(self.site.into_iter().chain([survivor])));
+        self.lose_all_but(&self.site.into_iter().chain([survivor]).collect::<Vec<_>>());
         let mut flags = self.flags.clone();
         flags.forces_new_cluster = true;
         self.restart(survivor, flags)?;

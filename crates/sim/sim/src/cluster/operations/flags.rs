@@ -80,7 +80,7 @@ impl Flags {
     /// A level below the newest at which these flags work.
     pub(super) fn draw_earlier_level(&self, rng: &mut Rng) -> u8 {
         let least = if self.has_regions { FEATURE_LEVEL_STORES } else { FEATURE_LEVEL_FIRST };
-        rng.pick(&Vec::from_iter(least..COMMAND_VERSION)).copied().unwrap_or(least)
+        rng.pick(&(least..COMMAND_VERSION).collect::<Vec<_>>()).copied().unwrap_or(least)
     }
 
     /// The flags of a new cluster of one member that depends on this one.

@@ -133,6 +133,7 @@ impl Deployment {
     }
 
     /// Calls a random member as root, until a call succeeds.
+    #[allow(clippy::needless_pass_by_value, reason = "closures are passed by value")]
     fn call<T>(&mut self, what: &str, call: impl AsyncFn(&Arc<Front>) -> Result<T>) -> Result<T> {
         self.eventually(Judge::Liveness, what, |this| {
             let front = Arc::clone(&this.any_process()?.front);
