@@ -19,8 +19,8 @@ impl Shared {
     pub(crate) fn cluster_features(&self) -> Result<Features, ReadError> {
         let stored = stored_features(&self.state.reader.load())?;
         // A standby that the feed refuses has nothing left to lose.
-        let is_followed = self.standby_seen.is_recent(self.host.clock.now())
-            && stored.admit(Feature::StandbySource).is_ok();
+        let is_followed =
+            super::standby_seen::is_recent(self) && stored.admit(Feature::StandbySource).is_ok();
         Ok(stored.set(Feature::StandbySource, is_followed))
     }
 }

@@ -13,10 +13,10 @@ use std::{
 };
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use quorate_duties::Feature;
 use quorate_host::{Host, nanoseconds};
 use quorate_node::PeerMessage;
-use quorate_raft::Mono;
 use quorate_vfs::Open;
 
 use super::Shared;
@@ -35,6 +35,8 @@ const NOTICE_ID: u64 = u64::MAX;
 #[derive(Debug)]
 pub(crate) struct StandbySeen {
     until_ns: AtomicU64,
+    /// This member has served a standby since it last notified its peers.
+    owes_notice: Mutex<bool>,
     has_file: AtomicBool,
     is_writing: AtomicBool,
 }
@@ -45,12 +47,22 @@ impl StandbySeen {
         let names = host.vfs.list(&host.config.data_dir);
         let has_file = names.is_ok_and(|names| names.iter().any(|name| name == FILE));
         let until_ns = if has_file { expiry_ns(host) } else { 0 };
-        Self { until_ns: until_ns.into(), has_file: has_file.into(), is_writing: false.into() }
+        Self {
+            until_ns: until_ns.into(),
+            owes_notice: false.into(),
+            has_file: has_file.into(),
+            is_writing: false.into(),
+        }
     }
+}
 
-    pub(crate) fn is_recent(&self, now: Mono) -> bool {
-        now.0 < self.until_ns.load(Relaxed)
-    }
+/// Whether a standby was served lately, which may have been since the last tick.
+pub(crate) fn is_recent(shared: &Shared) -> bool {
+    let seen = &shared.standby_seen;
+    // Under the lock, no other thread finds the note taken but not yet counted.
+    let mut owes_notice = seen.owes_notice.lock();
+    *owes_notice |= shared.feed.take_standby_note() && note(shared);
+    shared.host.clock.now().0 < seen.until_ns.load(Relaxed)
 }
 
 fn expiry_ns(host: &Host) -> u64 {
@@ -69,7 +81,9 @@ pub(crate) fn note(shared: &Shared) -> bool {
 
 /// Notifies the peers of a standby that this member has served, and keeps the file current.
 pub(crate) fn tick(shared: &Arc<Shared>) {
-    if shared.feed.take_standby_note() && note(shared) {
+    let seen = &shared.standby_seen;
+    let is_recent = is_recent(shared);
+    if std::mem::take(&mut *seen.owes_notice.lock()) {
         let members = shared.replica.members();
         let body = Call::Question(Bytes::from_static(NOTICE)).encode();
         let all = members.voters.iter().chain(&members.learners);
@@ -79,8 +93,6 @@ pub(crate) fn tick(shared: &Arc<Shared>) {
                 .send(peer, PeerMessage::ServiceRequest { id: NOTICE_ID, body: body.clone() });
         }
     }
-    let seen = &shared.standby_seen;
-    let is_recent = seen.is_recent(shared.host.clock.now());
     if is_recent == seen.has_file.load(Relaxed) || seen.is_writing.swap(true, Relaxed) {
         return;
     }

@@ -46,3 +46,13 @@ fn standby_of_another_member_counts_across_a_restart_until_it_is_gone() {
     cluster.handle(0).check_feature(Feature::Parent).unwrap();
     cluster.start_without(0, &[]).unwrap();
 }
+
+#[test]
+fn standby_counts_before_the_next_tick() {
+    for serving in 0..2 {
+        let mut cluster = Cluster::new(2, &ServerConfig::default());
+        cluster.leader();
+        cluster.handle(serving).0.feed.note_standby();
+        assert!(refusal_of_sites(&mut cluster).contains("the source of a standby"));
+    }
+}

@@ -89,10 +89,15 @@ impl Deployment {
     pub(super) fn force_new_cluster(&mut self) -> Result<()> {
         let survivor = self.any_member()?;
         self.current_state(survivor)?;
+        let had_standby = self.standby.is_some();
         self.lose_all_but(&self.site.into_iter().chain([survivor]).collect::<Vec<_>>());
         let mut flags = self.flags.clone();
         flags.forces_new_cluster = true;
         self.restart(survivor, flags)?;
+        if had_standby {
+            // The survivor refuses regions for a minute, in case its standby returns.
+            self.datacenter.pass(62_000_000_000)?;
+        }
         if self.flags.has_regions { self.recover_stores() } else { Ok(()) }
     }
 
