@@ -8,7 +8,7 @@ use quorate_etcd_proto::etcdserverpb::{self as pb, request_op::Request, response
 
 use crate::{
     call::{Answer, Call},
-    services::AuthCall,
+    services::{AdminCall, AuthCall},
 };
 
 /// The faults of a request that only the state shows. Releases check them in different orders.
@@ -48,12 +48,24 @@ impl Release {
         }
     }
 
-    /// Whether `theirs` is a refusal that etcd 3.7 has changed into `ours`.
+    /// Whether `theirs` is an answer that a later etcd has changed into `ours`.
     pub fn is_superseded(self, call: &Call, theirs: &Answer, ours: &Answer) -> bool {
+        if let (
+            Self::V3_5,
+            Call::Auth(AuthCall::RoleGet(get)),
+            Answer::Shown(_),
+            Answer::Shown(_),
+        ) = (self, call, theirs, ours)
+        {
+            return get.role == "root";
+        }
         let Answer::Failed { message: old, .. } = theirs else { return false };
         match (self, call, ours) {
             (Self::V3_7, ..) => false,
             (_, Call::Auth(AuthCall::Status), Answer::Shown(_)) => true,
+            (Self::V3_5, Call::Admin(AdminCall::CancelDowngrade), Answer::Shown(_)) => {
+                old == "etcdserver: no inflight downgrade job"
+            }
             (_, Call::Put(_) | Call::Txn(_), Answer::Failed { message, .. }) => {
                 [old, message].iter().all(|text| STATE_FAULTS.contains(&text.as_str()))
             }
