@@ -48,9 +48,9 @@ pub(crate) async fn ask_features(shared: &Arc<Shared>, member: NodeId) -> Option
 /// Answers `Call::Inspect`.
 pub(crate) fn tell(shared: &Shared, done: impl FnOnce(Answer) + Send + 'static) {
     let build = shared.config.build.clone();
-    // The notice of a standby may not have reached the caller yet.
+    // The notice of a standby may not have reached the caller yet. This thread may read no file.
     let source = quorate_duties::Feature::StandbySource;
-    let is_followed = shared.cluster_features().is_ok_and(|features| features.has(source));
+    let is_followed = crate::shared::standby_seen::is_recent(shared);
     let capabilities = Capabilities::own(shared.configured_features().set(source, is_followed));
     let answer = move |found| {
         let parts = [response(found, build).encode_to_vec(), capabilities.encode_to_vec()];
