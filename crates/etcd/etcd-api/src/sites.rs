@@ -96,13 +96,13 @@ pub enum WriteRoute<'a> {
 /// The metadata of a call that asks for consistency levels, and that of its reply.
 #[expect(missing_debug_implementations, reason = "it may hold the caller's token")]
 pub struct LevelMetadata {
-    request: HeaderMap,
+    request: Arc<HeaderMap>,
     reply: Mutex<HeaderMap>,
 }
 
 impl LevelMetadata {
     /// `None` if the call asks for no level.
-    pub(crate) fn of(request: HeaderMap, method: Method) -> Result<Option<Self>, Status> {
+    pub(crate) fn of(request: &Arc<HeaderMap>, method: Method) -> Result<Option<Self>, Status> {
         if !request.contains_key(LEVEL_HEADER) {
             return Ok(None);
         }
@@ -111,7 +111,7 @@ impl LevelMetadata {
                 "etcdserver: only Range, Put, DeleteRange and Txn have consistency levels",
             ));
         }
-        Ok(Some(Self { request, reply: Mutex::default() }))
+        Ok(Some(Self { request: Arc::clone(request), reply: Mutex::default() }))
     }
 
     /// A value of the request; empty if it has none.

@@ -20,7 +20,7 @@ pub type HttpFuture = Pin<Box<dyn Future<Output = Response<ReplyBody>> + Send>>;
 /// An API on the client port. The crate's documentation has an example.
 ///
 /// [`call`](Self::call) and [`http`](Self::http) run on the connection's task and should only build
-/// their future, which gets a task of its own.
+/// their future, which that task then polls along with the connection's other calls.
 pub trait Service: fmt::Debug + Send + Sync + 'static {
     /// The paths that it claims, and its limits. Read once, when the server starts.
     fn spec(&self) -> ServiceSpec;

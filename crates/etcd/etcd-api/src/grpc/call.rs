@@ -54,7 +54,7 @@ pub(crate) async fn serve(
         return grpc::refusal(&grpc::unknown_method(path, is_service));
     };
     let limits = front.settings.service_limits();
-    let (scope, call) = match CallScope::begin(method, limits, &front.connection, request) {
+    let (scope, call) = match CallScope::begin(method, limits, &front.connection, request.into()) {
         Ok(begun) => begun,
         Err(status) => return grpc::refusal(&status),
     };
@@ -75,18 +75,15 @@ pub(crate) fn start(
     let Some(&method) = Method::ALL.get(call.method_index()) else {
         return Box::pin(async { Err(Status::internal("the method is not one of etcd's")) });
     };
-    let metadata = std::mem::take(&mut call.metadata);
-    front.metrics.count_client_request(method, &metadata);
+    let metadata = &call.metadata;
+    front.metrics.count_client_request(method, metadata);
     if let Some(trace) = call.trace.take() {
         let mut traced = front.for_caller(front.caller.clone());
         traced.trace = Some(trace);
         front = Arc::new(traced);
     }
-    let needs_leader = leader::is_required(&metadata);
-    if method == Method::MemberRemove {
-        call.metadata.clone_from(&metadata);
-    }
-    let credentials = Credentials::of(&metadata, common_name);
+    let needs_leader = leader::is_required(metadata);
+    let credentials = Credentials::of(metadata, common_name);
     let levels = match LevelMetadata::of(metadata, method) {
         Ok(None) => {
             return Box::pin(answer(front, method, needs_leader, is_direct, credentials, call));

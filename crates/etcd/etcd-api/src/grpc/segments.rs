@@ -100,11 +100,13 @@ impl PushEtcd for Segments {
 
     fn begin_range(&mut self, end: &RangeResponse, more_bytes: usize) {
         let head = RangeResponse { header: end.header, ..RangeResponse::default() };
-        let mut front = Vec::with_capacity(PREFIX_BYTES + head.encoded_len());
-        put_prefix(&mut front, end.encoded_len() + self.len() + more_bytes);
-        // Encoding into a growable buffer cannot fail.
-        let _ = head.encode(&mut front);
-        self.prepend(front);
+        let mut front = [0; RANGE_FRAME_BYTES];
+        let mut room = front.as_mut_slice();
+        put_prefix(&mut room, end.encoded_len() + self.len() + more_bytes);
+        // A header is four integers, which take 46 bytes at most.
+        let _ = head.encode(&mut room);
+        let len = RANGE_FRAME_BYTES - room.len();
+        self.prepend(front.get(..len).unwrap_or_default());
     }
 
     fn end_range(&mut self, end: &RangeResponse) {

@@ -199,6 +199,8 @@ async fn a_client_that_reads_no_refusals_is_not_read_until_it_does() {
     let heard = member.metrics.transport.received_bytes.get();
     deaf.read_all().await;
     assert!(member.metrics.transport.received_bytes.get() > heard);
+    // An idle connection gives up the slots of its calls after a second.
+    timeout(Duration::from_secs(2), std::future::pending::<()>()).await.unwrap_err();
     assert_eq!(member.load("client_bytes"), Load::default());
 }
 

@@ -1,14 +1,19 @@
 //! One gRPC call: its handler's input, and the server's bookkeeping around the handler.
 
-use std::{sync::Arc, time::Instant};
+use std::{
+    future::poll_fn,
+    sync::Arc,
+    task::{Context, Poll, ready},
+    time::{Duration, Instant},
+};
 
 use http::{HeaderMap, Request, Response};
 use prost::Message;
 use tonic::{Code, Status};
 
 use super::{
-    CallReply, MethodSpec, RequestStream,
-    deadline::Deadline,
+    Answer, CallReply, MethodSpec, RequestStream,
+    deadline::{Deadline, Timer},
     deframe::{MessageCheck, MessageReader},
     encoding::Encoding,
     refusal,
@@ -24,8 +29,8 @@ use crate::{
 /// request's memory.
 #[derive(Debug)]
 pub struct GrpcCall {
-    /// The request's headers.
-    pub metadata: HeaderMap,
+    /// The request's headers, which calls with the same ones share. `grpc-timeout` may be missing.
+    pub metadata: Arc<HeaderMap>,
     /// The parent for spans of the call's steps, if the call is sampled.
     pub trace: Option<Arc<SpanParent>>,
     reader: MessageReader,
@@ -92,6 +97,44 @@ impl GrpcCall {
     }
 }
 
+/// The parts of a request from which a call is made.
+#[derive(Debug)]
+pub struct CallRequest {
+    pub(crate) metadata: Arc<HeaderMap>,
+    /// Its `grpc-timeout`, if that was taken out of the metadata.
+    pub(crate) timeout: Option<Duration>,
+    pub(crate) body: RequestBody,
+}
+
+impl From<Request<RequestBody>> for CallRequest {
+    fn from(request: Request<RequestBody>) -> Self {
+        let (head, body) = request.into_parts();
+        Self { metadata: Arc::new(head.headers), timeout: None, body }
+    }
+}
+
+/// A call with its handler.
+pub(crate) struct RunningCall {
+    /// `None` once it has replied. It is dropped before the scope, and so are the spans of its
+    /// steps before that of the call.
+    handler: Option<CallFuture>,
+    timer: Timer,
+    scope: CallScope,
+}
+
+impl RunningCall {
+    /// Polls the handler until it replies or the deadline passes.
+    pub(crate) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Answer> {
+        let Some(handler) = &mut self.handler else { return Poll::Pending };
+        let reply = match self.scope.unsupported.take() {
+            Some(status) => Err(status),
+            None => ready!(self.timer.poll(cx, |cx| handler.as_mut().poll(cx))).flatten(),
+        };
+        self.handler = None;
+        Poll::Ready(self.scope.finish(reply))
+    }
+}
+
 /// The deadline, span and counts of a call. The server makes one for each call from a socket; a
 /// gateway or a simulator makes its own.
 #[derive(Debug)]
@@ -114,11 +157,10 @@ impl CallScope {
         method: &Arc<MethodMetrics>,
         limits: ServiceLimits,
         connection: &Arc<ClientConnection>,
-        request: Request<RequestBody>,
+        request: CallRequest,
     ) -> Result<(Self, GrpcCall), Status> {
-        let (head, body) = request.into_parts();
-        let metadata = head.headers;
-        let deadline = Deadline::of(&metadata)?;
+        let CallRequest { metadata, timeout, body } = request;
+        let deadline = Deadline::of(&metadata, timeout)?;
         method.counts.started.increment();
         let begun = Instant::now();
         let tracer = connection.transport.reporting.tracer.as_ref();
@@ -142,17 +184,16 @@ impl CallScope {
     }
 
     /// Polls `handler` until it replies or the deadline passes, and makes the response.
-    pub async fn run(mut self, mut handler: CallFuture) -> Response<ReplyBody> {
-        let reply = match self.unsupported.take() {
-            Some(status) => Err(status),
-            None => self.deadline.limit(handler.as_mut()).await.and_then(|reply| reply),
-        };
-        // The spans of its steps end before that of the call.
-        drop(handler);
-        self.finish(reply)
+    pub async fn run(self, handler: CallFuture) -> Response<ReplyBody> {
+        let mut call = self.start(handler);
+        poll_fn(|cx| call.poll(cx)).await.into_response()
     }
 
-    fn finish(&mut self, reply: Result<CallReply, Status>) -> Response<ReplyBody> {
+    pub(crate) fn start(self, handler: CallFuture) -> RunningCall {
+        RunningCall { handler: Some(handler), timer: self.deadline.timer(), scope: self }
+    }
+
+    fn finish(&mut self, reply: Result<CallReply, Status>) -> Answer {
         self.time();
         if let Some(span) = self.span.take() {
             span.end_call(reply.as_ref().err());
@@ -163,18 +204,23 @@ impl CallScope {
                     self.method.count_handled(Code::Ok);
                 }
                 let metadata = reply.metadata.take();
-                let mut response =
-                    self.deadline.response(reply.into_body(&self.method, &self.connection));
+                let body = reply.into_body(&self.method, &self.connection);
+                if metadata.is_none()
+                    && let ReplyBody::Message(message) = body
+                {
+                    return Answer::Message(message);
+                }
+                let mut response = self.deadline.response(body);
                 if let Some(metadata) = metadata {
                     response.headers_mut().extend(*metadata);
                 }
-                response
+                response.into()
             }
             Err(status) => {
                 let method = self.method.spec;
                 tracing::debug!(method = %method.log_name(), error = status.message(), "refused a call");
                 self.method.count_handled(status.code());
-                refusal(&status)
+                refusal(&status).into()
             }
         }
     }

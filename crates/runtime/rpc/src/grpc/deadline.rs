@@ -8,7 +8,6 @@
 
 use std::{
     convert::Infallible,
-    future::poll_fn,
     pin::Pin,
     task::{Context, Poll},
     time::Duration,
@@ -33,26 +32,22 @@ const DIGITS_MAX: usize = 8;
 pub(crate) struct Deadline(Option<Instant>);
 
 impl Deadline {
-    /// The deadline of a call that begins now.
+    /// The deadline of a call that begins now. `timeout` is its header, if that was read already.
     ///
     /// # Errors
     /// The header is malformed.
-    pub(crate) fn of(headers: &HeaderMap) -> Result<Self, Status> {
-        let Some(value) = headers.get(TIMEOUT) else { return Ok(Self(None)) };
-        let text = value.as_bytes();
-        let timeout = parse(text).filter(|_| text.len() <= DIGITS_MAX + 1).ok_or_else(|| {
-            Status::internal(format!("malformed grpc-timeout: \"{}\"", text.escape_ascii()))
-        })?;
-        Ok(Self(Instant::now().checked_add(timeout)))
+    pub(crate) fn of(headers: &HeaderMap, timeout: Option<Duration>) -> Result<Self, Status> {
+        let in_headers = || {
+            let text = headers.get(TIMEOUT)?.as_bytes();
+            let malformed = || format!("malformed grpc-timeout: \"{}\"", text.escape_ascii());
+            Some(parse_header(text).ok_or_else(|| Status::internal(malformed())))
+        };
+        let timeout = timeout.map(Ok).or_else(in_headers).transpose()?;
+        Ok(Self(timeout.and_then(|timeout| Instant::now().checked_add(timeout))))
     }
 
-    /// Runs `work` until it ends or the deadline has passed.
-    pub(crate) fn limit<F: Future + ?Sized>(
-        self,
-        mut work: Pin<&mut F>,
-    ) -> impl Future<Output = Result<F::Output, Status>> {
-        let mut timer = Timer { deadline: self, sleep: None };
-        poll_fn(move |cx| timer.poll(cx, |cx| work.as_mut().poll(cx)))
+    pub(crate) fn timer(self) -> Timer {
+        Timer { deadline: self, sleep: None }
     }
 
     /// The response with `body`. A streamed one ends at the deadline, and has it among its
@@ -61,8 +56,7 @@ impl Deadline {
     pub(crate) fn response(self, body: ReplyBody) -> Response<ReplyBody> {
         match body {
             ReplyBody::Stream(body) if self.0.is_some() => {
-                let timer = Timer { deadline: self, sleep: None };
-                let limited = LimitedBody { body: Some(body), timer };
+                let limited = LimitedBody { body: Some(body), timer: self.timer() };
                 let mut response = reply::response(ReplyBody::Stream(Box::pin(limited)));
                 response.extensions_mut().insert(self);
                 response
@@ -74,6 +68,11 @@ impl Deadline {
             | ReplyBody::Plain(_)) => reply::response(body),
         }
     }
+}
+
+/// Reads the value of the header.
+pub(crate) fn parse_header(text: &[u8]) -> Option<Duration> {
+    parse(text).filter(|_| text.len() <= DIGITS_MAX + 1)
 }
 
 /// Reads digits and a unit, such as `250m`.
@@ -104,13 +103,16 @@ pub fn format(timeout: Duration) -> String {
     format!("{count}{unit}")
 }
 
-struct Timer {
+/// Ends work at a deadline.
+#[derive(Debug)]
+pub(crate) struct Timer {
     deadline: Deadline,
     sleep: Option<Pin<Box<Sleep>>>,
 }
 
 impl Timer {
-    fn poll<T>(
+    /// Polls `work`, unless the deadline has passed.
+    pub(crate) fn poll<T>(
         &mut self,
         cx: &mut Context<'_>,
         work: impl FnOnce(&mut Context<'_>) -> Poll<T>,
@@ -155,14 +157,17 @@ impl Body for LimitedBody {
 
 #[cfg(test)]
 mod tests {
-    use std::{pin::pin, task::Waker};
+    use std::{future::poll_fn, task::Waker};
 
     use tonic::Code;
 
     use super::*;
 
     fn deadline(text: &'static str) -> Result<Deadline, Status> {
-        Deadline::of(&HeaderMap::from_iter([(TIMEOUT.parse().unwrap(), text.parse().unwrap())]))
+        Deadline::of(
+            &HeaderMap::from_iter([(TIMEOUT.parse().unwrap(), text.parse().unwrap())]),
+            None,
+        )
     }
 
     #[test]
@@ -179,18 +184,16 @@ mod tests {
     /// Setting a timer outside a runtime would panic.
     #[test]
     fn call_that_does_not_wait_sets_no_timer() {
-        let work = pin!(async { 7 });
-        let limited = pin!(deadline("99999999H").unwrap().limit(work));
-        let polled = limited.poll(&mut Context::from_waker(Waker::noop()));
+        let mut timer = deadline("99999999H").unwrap().timer();
+        let polled = timer.poll(&mut Context::from_waker(Waker::noop()), |_| Poll::Ready(7));
         assert!(matches!(polled, Poll::Ready(Ok(7))));
     }
 
     #[tokio::test(start_paused = true)]
     async fn work_that_is_ready_only_at_the_deadline_does_not_run() {
-        let deadline = deadline("2S").unwrap();
-        let work = pin!(async {});
+        let mut timer = deadline("2S").unwrap().timer();
         tokio::time::advance(Duration::from_secs(2)).await;
-        let ended = deadline.limit(work).await;
+        let ended = poll_fn(|cx| timer.poll(cx, |_| Poll::Ready(()))).await;
         assert_eq!(ended.unwrap_err().code(), Code::DeadlineExceeded);
     }
 }

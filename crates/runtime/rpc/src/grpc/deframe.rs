@@ -49,6 +49,7 @@ impl Deframer {
             return;
         }
         if !self.whole.is_empty() {
+            self.partial.reserve(self.whole.len() + piece.len());
             self.partial.extend_from_slice(&std::mem::take(&mut self.whole));
         }
         self.partial.extend_from_slice(&piece);

@@ -17,8 +17,9 @@ mod method;
 mod reply;
 mod segments;
 
+pub(crate) use self::{call::RunningCall, reply::Answer};
 pub use self::{
-    call::{CallScope, GrpcCall},
+    call::{CallRequest, CallScope, GrpcCall},
     deframe::{PREFIX_BYTES, RequestStream},
     method::{MethodKind, MethodSpec, unknown_method},
     reply::{CallReply, ReplySource, refusal},

@@ -186,6 +186,28 @@ impl<S: Stream<Item = Result<Bytes, E>> + Unpin, E: Into<Status>> Body for Piece
     }
 }
 
+/// A response, in a form that spares the usual one its header map.
+pub(crate) enum Answer {
+    /// The message of a successful unary call without metadata.
+    Message(Segments),
+    Response(Box<Response<ReplyBody>>),
+}
+
+impl Answer {
+    pub(crate) fn into_response(self) -> Response<ReplyBody> {
+        match self {
+            Self::Message(message) => response(ReplyBody::Message(message)),
+            Self::Response(response) => *response,
+        }
+    }
+}
+
+impl From<Response<ReplyBody>> for Answer {
+    fn from(response: Response<ReplyBody>) -> Self {
+        Self::Response(Box::new(response))
+    }
+}
+
 /// A successful response's head around `body`.
 pub(super) fn response(body: ReplyBody) -> Response<ReplyBody> {
     let mut response = Response::new(body);

@@ -36,6 +36,11 @@ impl Segments {
         self.bytes == 0
     }
 
+    /// All bytes, if they were copied into one piece.
+    pub(crate) fn contiguous(&self) -> Option<&[u8]> {
+        self.done.is_empty().then_some(&self.tail)
+    }
+
     /// Charges every piece.
     pub(super) fn charge(&mut self, account: &Arc<MemoryAccount>) -> Vec<Charge> {
         self.cut();
@@ -114,12 +119,12 @@ impl Segments {
     }
 
     /// Puts `head` before everything else.
-    pub fn prepend(&mut self, head: Vec<u8>) {
+    pub fn prepend(&mut self, head: &[u8]) {
         self.bytes += head.len();
         if self.done.is_empty() {
-            self.tail.splice(..0, head);
+            self.tail.splice(..0, head.iter().copied());
         } else {
-            self.done.push_front(head.into());
+            self.done.push_front(Bytes::copy_from_slice(head));
         }
     }
 
@@ -141,7 +146,7 @@ impl Segments {
 
 /// Writes the prefix of an uncompressed message of `length` bytes.
 #[inline]
-pub fn put_prefix(out: &mut Vec<u8>, length: usize) {
+pub fn put_prefix(out: &mut impl BufMut, length: usize) {
     out.put_u8(0);
     out.put_u32(u32::try_from(length).unwrap_or(u32::MAX));
 }

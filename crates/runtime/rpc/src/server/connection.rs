@@ -3,7 +3,7 @@
 //! Pings are answered however often they come, unless they come in bursts: gRPC clients ping as
 //! often as they are configured to, and a server that answers `too_many_pings` would lose them.
 
-use std::{convert::Infallible, fmt::Display, pin::pin, sync::Arc};
+use std::{convert::Infallible, fmt::Display, future::poll_fn, pin::pin, sync::Arc};
 
 use http::Request;
 use hyper::{
@@ -40,7 +40,6 @@ pub(super) struct Server {
     pub(super) transport: Arc<ClientTransport>,
     router: Router,
     http1: http1::Builder,
-    http2: h2::server::Builder,
     pub(super) unanswered: Unanswered,
 }
 
@@ -52,9 +51,8 @@ impl Server {
             .header_read_timeout(transport.limits.idle_wait)
             .max_headers(HTTP1_HEADERS_MAX)
             .max_buf_size(HTTP1_BUFFER_BYTES);
-        let http2 = http2::settings(&transport.limits);
         let transport = Arc::clone(transport);
-        Self { transport, router, http1, http2, unanswered: Unanswered::default() }
+        Self { transport, router, http1, unanswered: Unanswered::default() }
     }
 
     /// Serves a connection until the client leaves or `stop`; then open calls are finished first.
@@ -116,8 +114,8 @@ impl Server {
                 }
             }
             Protocol::Http2 => {
-                let ended = http2::serve(io, &self.http2, dispatcher, stop).await;
-                if let Some(limit) = ended.as_ref().err().and_then(http2::limit_of) {
+                let ended = http2::serve(io, dispatcher, stop).await;
+                if let Some(limit) = ended.as_ref().err().and_then(http2::ConnectionError::limit) {
                     self.transport.metrics.hit(limit);
                 }
                 log_end(ended);
@@ -134,9 +132,9 @@ impl Server {
         let (asked, upgrade) = (Notify::new(), &Mutex::new(None));
         let service = service_fn(|request: Request<Incoming>| {
             asked.notify_one();
-            let dispatched = dispatcher.dispatch(request.map(RequestBody::new));
+            let mut dispatched = dispatcher.http(request.map(RequestBody::new));
             async move {
-                let mut response = dispatched.response().await;
+                let mut response = poll_fn(|cx| dispatched.poll(cx)).await.into_response();
                 *upgrade.lock() = response.extensions_mut().remove::<UpgradeTask>();
                 Ok::<_, Infallible>(response)
             }

@@ -49,6 +49,9 @@ pub const HTTP2_DEBUG: &str = "http2debug";
 
 /// Connections that wait for a serving thread, for each thread.
 const HANDOVER_MAX: usize = 256;
+/// A busy thread looks for ready sockets after this many tasks. The runtime's default is for short
+/// tasks, and a connection's turn may run hundreds of calls.
+const TURNS_BETWEEN_POLLS: u32 = 16;
 
 /// The addresses and the number of threads to serve on.
 #[derive(Clone, Debug)]
@@ -255,6 +258,7 @@ fn start(
 ) -> Result<JoinHandle<()>, ServeError> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
+        .event_interval(TURNS_BETWEEN_POLLS)
         .thread_name(format!("{name}-read"))
         .build()
         .map_err(ServeError::Thread)?;

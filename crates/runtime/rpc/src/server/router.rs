@@ -1,14 +1,20 @@
 //! Finds the service for a request: gRPC by its exact path, plain HTTP by the longest prefix.
 
-use std::{cmp::Reverse, collections::HashMap, sync::Arc};
+use std::{
+    cmp::Reverse,
+    collections::HashMap,
+    sync::Arc,
+    task::{Context, Poll},
+    time::Duration,
+};
 
-use http::{Request, Response, Version, header::CONTENT_TYPE};
+use http::{HeaderValue, Request, Response, Version, header::CONTENT_TYPE};
 
-use super::{ServeError, drain::Unanswered};
+use super::{ServeError, drain::Unanswered, http2::RequestHead};
 use crate::{
-    CallFuture, ClientConnection, ClientTransport, HttpFuture, ListenerRole, ReplyBody,
-    RequestBody, Service, ServiceLimits,
-    grpc::{self, CallScope},
+    ClientConnection, ClientTransport, HttpFuture, ListenerRole, ReplyBody, RequestBody, Service,
+    ServiceLimits,
+    grpc::{self, Answer, CallRequest, CallScope, RunningCall, deadline},
     metrics::MethodMetrics,
     service::not_found,
 };
@@ -74,44 +80,65 @@ pub(super) struct Dispatcher<'a> {
     unanswered: &'a Unanswered,
 }
 
-/// A request that has its handler. It is small, since it is moved into a task.
+/// A request that has its handler.
 pub(super) struct Dispatched {
     handler: Handler,
     _unanswered: Option<Unanswered>,
 }
 
 enum Handler {
-    Call(CallScope, CallFuture),
+    Call(RunningCall),
     Http(HttpFuture),
 }
 
 impl Dispatcher<'_> {
-    pub(super) fn dispatch(&self, request: Request<RequestBody>) -> Dispatched {
-        let content_type = request.headers().get(CONTENT_TYPE).map(http::HeaderValue::as_bytes);
-        let is_call = request.version() == Version::HTTP_2 && content_type.is_some_and(is_grpc);
-        let role = self.connection.info.role;
-        if is_call && matches!(role, ListenerRole::Clients | ListenerRole::Grpc) {
-            self.call(request).unwrap_or_else(|status| self.ready(grpc::refusal(&status)))
-        } else {
-            self.http(request)
+    /// Starts a request of HTTP/2, which may be a gRPC call. `timeout` is its `grpc-timeout`.
+    pub(super) fn dispatch_http2(
+        &self,
+        head: &RequestHead,
+        timeout: Option<Duration>,
+        body: RequestBody,
+    ) -> Dispatched {
+        let content_type = head.headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes);
+        let serves_calls =
+            matches!(self.connection.info.role, ListenerRole::Clients | ListenerRole::Grpc);
+        if serves_calls && content_type.is_some_and(is_grpc) {
+            let call = self.call(head, timeout, body);
+            return call.unwrap_or_else(|status| self.ready(grpc::refusal(&status)));
         }
+        let mut request = Request::new(body);
+        *request.version_mut() = Version::HTTP_2;
+        *request.method_mut() = head.method.clone();
+        *request.uri_mut() = head.uri.clone();
+        request.headers_mut().clone_from(&head.headers);
+        if let Some(Ok(timeout)) = timeout.map(|it| deadline::format(it).try_into()) {
+            request.headers_mut().insert(deadline::TIMEOUT, timeout);
+        }
+        self.http(request)
     }
 
-    fn call(&self, request: Request<RequestBody>) -> Result<Dispatched, tonic::Status> {
-        let (path, methods) = (request.uri().path(), &self.router.methods);
+    fn call(
+        &self,
+        head: &RequestHead,
+        timeout: Option<Duration>,
+        body: RequestBody,
+    ) -> Result<Dispatched, tonic::Status> {
+        let (path, methods) = (head.uri.path(), &self.router.methods);
         let found = methods.get(path).and_then(|it| Some((it, self.services.get(it.service)?)));
         let Some((route, service)) = found else {
             let is_service =
                 |name: &str| methods.values().any(|it| it.method.spec.service() == name);
             return Err(grpc::unknown_method(path, is_service));
         };
+        let request = CallRequest { metadata: Arc::clone(&head.headers), timeout, body };
         let (scope, call) =
             CallScope::begin(&route.method, route.limits, self.connection, request)?;
-        let handler = Handler::Call(scope, Arc::clone(service).call(call));
+        let handler = Handler::Call(scope.start(Arc::clone(service).call(call)));
         Ok(self.counted(handler, route.method.spec.is_blocking))
     }
 
-    fn http(&self, request: Request<RequestBody>) -> Dispatched {
+    /// Starts a plain HTTP request.
+    pub(super) fn http(&self, request: Request<RequestBody>) -> Dispatched {
         let (head, body) = request.into_parts();
         let role = self.connection.info.role;
         let serves_http = matches!(role, ListenerRole::Clients | ListenerRole::Http);
@@ -151,10 +178,10 @@ impl Dispatcher<'_> {
 
 impl Dispatched {
     /// Runs the handler until it has the head of the response.
-    pub(super) async fn response(self) -> Response<ReplyBody> {
-        match self.handler {
-            Handler::Call(scope, handler) => scope.run(handler).await,
-            Handler::Http(handler) => handler.await,
+    pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Answer> {
+        match &mut self.handler {
+            Handler::Call(call) => call.poll(cx),
+            Handler::Http(handler) => handler.as_mut().poll(cx).map(Answer::from),
         }
     }
 }

@@ -26,7 +26,7 @@ pub(super) fn attended<T>(store: &StoreHandle, poll: impl FnOnce() -> T) -> T {
     result
 }
 
-/// Drives a unary call, which is a task of its own.
+/// Drives a unary call.
 pub(super) async fn drive<F: Future>(store: &StoreHandle, mut call: Pin<&mut F>) -> F::Output {
     poll_fn(|cx| {
         let relayed = Relayed { mailbox: Mailbox::here(), task: cx.waker().clone() };

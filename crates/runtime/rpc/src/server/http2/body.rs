@@ -1,155 +1,163 @@
-//! The body of a call, as the handlers read it.
+//! The body of a request, between the connection and its handler.
 //!
-//! Data that lies unread in `h2` is charged to no account, and each frame there keeps its read
-//! buffer alive. So a call's task [drains](Inbox::collect) whatever its handler leaves. The client
-//! gets its window back only when the handler reads.
+//! Most requests arrive with their headers, and are handed over whole. The rest of any other goes
+//! through an [`Inbox`], which is charged to the connection. The client gets its window back only
+//! when the handler reads.
 
 use std::{
     mem,
     pin::Pin,
     sync::Arc,
-    task::{Context, Poll, Waker, ready},
+    task::{Context, Poll, Waker},
 };
 
 use bytes::{Bytes, BytesMut};
-use h2::{Error as H2Error, RecvStream};
 use hyper::body::{Body, Frame};
 use parking_lot::Mutex;
 
-use crate::admission::{Charge, MemoryAccount, SMALL_BYTES};
+use super::wakeups::Wakeups;
+use crate::admission::Charge;
 
-/// The request body of a call.
+/// The handler's end of a body.
 #[derive(Debug)]
 pub(crate) struct Http2Body {
     /// The data that came with the headers.
-    first: Option<Bytes>,
+    first: Bytes,
     /// `None`: `first` is the whole body.
-    rest: Option<Arc<Mutex<Inbox>>>,
+    rest: Option<Arc<Mutex<Unread>>>,
 }
 
-/// A body that is still coming.
+/// The connection's end of a body that is still coming. Dropping it breaks the body off.
 #[derive(Debug)]
-pub(super) struct Inbox {
-    stream: RecvStream,
-    unread: BytesMut,
+pub(super) struct Inbox(Arc<Mutex<Unread>>);
+
+/// The error of a body whose stream was reset, or whose connection has ended.
+#[derive(Debug, thiserror::Error)]
+#[error("the stream was closed before its request was complete")]
+pub(crate) struct BrokenOff;
+
+#[derive(Debug)]
+struct Unread {
+    bytes: BytesMut,
     charge: Charge,
+    state: State,
+    reader: Option<Waker>,
+    stream: u32,
+    wakeups: Arc<Wakeups>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum State {
+    Open,
+    Complete,
+    /// One of the two ends was dropped.
+    Closed,
 }
 
 impl Http2Body {
-    /// Data that has already arrived is charged to `call`.
-    pub(super) fn new(mut stream: RecvStream, call: &mut Charge) -> Self {
-        let first = match stream.poll_data(&mut Context::from_waker(Waker::noop())) {
-            Poll::Ready(Some(Ok(first))) => Some(release(&mut stream, first)),
-            // `h2` reports an error, or the end, again on the next poll.
-            Poll::Ready(_) | Poll::Pending => None,
-        };
-        call.add(first.as_ref().map_or(0, Bytes::len).saturating_sub(SMALL_BYTES));
-        let is_whole = first.is_some() && stream.is_end_stream();
-        Self { first, rest: (!is_whole).then(|| Inbox::new(stream, call.account())) }
+    pub(super) fn whole(bytes: Bytes) -> Self {
+        Self { first: bytes, rest: None }
     }
 
-    /// The buffer for the rest of the body. The call keeps it after the handler drops the body:
-    /// otherwise `h2` would store trailers that nothing can remove.
-    pub(super) fn inbox(&self) -> Option<Arc<Mutex<Inbox>>> {
-        self.rest.clone()
+    /// A body of `stream` that begins with `first`.
+    pub(super) fn open(
+        first: Bytes,
+        stream: u32,
+        charge: Charge,
+        wakeups: &Arc<Wakeups>,
+    ) -> (Self, Inbox) {
+        let wakeups = Arc::clone(wakeups);
+        let bytes = BytesMut::new();
+        let unread = Unread { bytes, charge, state: State::Open, reader: None, stream, wakeups };
+        let unread = Arc::new(Mutex::new(unread));
+        (Self { first, rest: Some(Arc::clone(&unread)) }, Inbox(unread))
     }
 }
 
 impl Inbox {
-    fn new(stream: RecvStream, account: &Arc<MemoryAccount>) -> Arc<Mutex<Self>> {
-        Arc::new(Mutex::new(Self { stream, unread: BytesMut::new(), charge: account.charge(0) }))
-    }
-
-    /// Drains received data from `h2`, and registers for a wake-up on more. Keeps the data only
-    /// while a handler has the body.
-    pub(super) fn collect(shared: &Arc<Mutex<Self>>, cx: &mut Context<'_>) {
-        let inbox = &mut *shared.lock();
-        while let Poll::Ready(Some(Ok(data))) = inbox.stream.poll_data(cx) {
-            inbox.unread.extend_from_slice(&data);
+    /// Adds data, and with `ends` completes the body. Returns whether the data was kept: it is not
+    /// once the handler has dropped the body.
+    pub(super) fn push(&self, data: &[u8], ends: bool) -> bool {
+        let mut unread = self.0.lock();
+        if unread.state != State::Open {
+            return false;
         }
-        if Arc::strong_count(shared) == 1 {
-            inbox.discard();
+        if ends {
+            unread.state = State::Complete;
         }
-        // Discard trailers: no handler reads them, and a call may stay open long after them.
-        drop(inbox.stream.poll_trailers(cx));
-        inbox.charge.set(inbox.unread.capacity());
-    }
-
-    fn discard(&mut self) {
-        if !self.unread.is_empty() {
-            release(&mut self.stream, mem::take(&mut self.unread).freeze());
+        unread.bytes.extend_from_slice(data);
+        let bytes = unread.bytes.capacity();
+        unread.charge.set(bytes);
+        let reader = unread.reader.take_if(|_| ends || !data.is_empty());
+        drop(unread);
+        if let Some(reader) = reader {
+            reader.wake();
         }
-    }
-
-    fn poll_data(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, H2Error>>> {
-        let next = if self.unread.is_empty() {
-            ready!(self.stream.poll_data(cx))
-        } else {
-            self.charge.set(0);
-            Some(Ok(mem::take(&mut self.unread).freeze()))
-        };
-        Poll::Ready(next).map_ok(|data| release(&mut self.stream, data))
+        true
     }
 }
 
-/// `h2` releases the window only for data that it still holds.
 impl Drop for Inbox {
     fn drop(&mut self) {
-        self.discard();
+        let mut unread = self.0.lock();
+        // A handler that has passed its body on must not take a part of it for the whole.
+        if !unread.take().is_empty() || unread.state == State::Open {
+            unread.state = State::Closed;
+        }
+        let reader = unread.reader.take();
+        drop(unread);
+        if let Some(reader) = reader {
+            reader.wake();
+        }
     }
 }
 
-/// Releases the flow-control window for `data`.
-fn release(stream: &mut RecvStream, data: Bytes) -> Bytes {
-    // Fails only for more than was received.
-    let _ = stream.flow_control().release_capacity(data.len());
-    data
+impl Unread {
+    /// Takes the data, and releases its window.
+    fn take(&mut self) -> Bytes {
+        if !self.bytes.is_empty() {
+            self.wakeups.consume(self.stream, self.bytes.len());
+        }
+        self.charge.set(0);
+        mem::take(&mut self.bytes).freeze()
+    }
+}
+
+impl Drop for Http2Body {
+    fn drop(&mut self) {
+        if let Some(rest) = &self.rest {
+            let mut unread = rest.lock();
+            unread.take();
+            unread.state = State::Closed;
+            unread.reader = None;
+        }
+    }
 }
 
 impl Body for Http2Body {
     type Data = Bytes;
-    type Error = H2Error;
+    type Error = BrokenOff;
 
-    /// Trailers are not read: gRPC's clients send none.
+    /// Trailers are not passed on: gRPC's clients send none.
     fn poll_frame(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, H2Error>>> {
-        match (self.first.take(), &self.rest) {
-            (None, Some(rest)) => rest.lock().poll_data(cx).map_ok(Frame::data),
-            (first, _) => Poll::Ready(first.map(|first| Ok(Frame::data(first)))),
+    ) -> Poll<Option<Result<Frame<Bytes>, BrokenOff>>> {
+        if !self.first.is_empty() {
+            return Poll::Ready(Some(Ok(Frame::data(mem::take(&mut self.first)))));
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use http::Request;
-    use tokio::{io::duplex, time::timeout};
-
-    use super::*;
-    use crate::admission::MemoryBudget;
-
-    #[tokio::test(start_paused = true)]
-    async fn what_comes_after_the_handler_has_its_request_is_not_kept() {
-        let (near, far) = duplex(1 << 16);
-        let (mut client, connection) = h2::client::handshake(near).await.unwrap();
-        tokio::spawn(connection);
-        let (_answer, mut call) =
-            client.send_request(Request::post("http://x/").body(()).unwrap(), false).unwrap();
-        let mut server = h2::server::handshake(far).await.unwrap();
-        let (request, _reply) = server.accept().await.unwrap().unwrap();
-        let mut charge = MemoryBudget::new(1 << 20).open(1).charge(0);
-        let inbox = Http2Body::new(request.into_body(), &mut charge).inbox().unwrap();
-
-        call.send_data("late".into(), false).unwrap();
-        call.send_trailers(crate::body::success()).unwrap();
-        timeout(Duration::from_secs(1), server.accept()).await.unwrap_err();
-        assert!(!inbox.lock().stream.is_end_stream(), "the library holds both");
-        Inbox::collect(&inbox, &mut Context::from_waker(Waker::noop()));
-        let inbox = inbox.lock();
-        assert!(inbox.stream.is_end_stream() && inbox.unread.capacity() == 0);
+        let Some(rest) = &self.rest else { return Poll::Ready(None) };
+        let mut unread = rest.lock();
+        if !unread.bytes.is_empty() {
+            return Poll::Ready(Some(Ok(Frame::data(unread.take()))));
+        }
+        match unread.state {
+            State::Complete => Poll::Ready(None),
+            State::Closed => Poll::Ready(Some(Err(BrokenOff))),
+            State::Open => {
+                unread.reader = Some(cx.waker().clone());
+                Poll::Pending
+            }
+        }
     }
 }

@@ -1,16 +1,13 @@
 //! Keepalive pings to a silent client.
 
-use std::{
-    pin::Pin,
-    sync::Arc,
-    task::{Context, Poll},
-    time::Duration,
-};
+use std::{pin::Pin, task::Context, time::Duration};
 
-use h2::{Ping, PingPong};
 use tokio::time::{Instant, Sleep};
 
-use super::frames::ReadQuota;
+use super::{
+    frame::{ConnectionError, PING},
+    output::Output,
+};
 
 /// The interval between pings. Source: etcd's `--grpc-keepalive-interval` and
 /// `--grpc-keepalive-timeout`.
@@ -20,46 +17,35 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The keepalive state of one client.
 pub(super) struct KeepAlive {
-    ping_pong: Option<PingPong>,
-    turn: Arc<ReadQuota>,
     timer: Pin<Box<Sleep>>,
-    /// The bytes received when the ping was sent; `None` when no ping is outstanding.
-    asked_at: Option<u64>,
+    is_asked: bool,
+    /// Whether anything was received since the last ping.
+    pub(super) is_heard: bool,
 }
 
 impl KeepAlive {
-    /// Pings over `ping_pong`; `turn` shows whether anything was received.
-    pub(super) fn new(ping_pong: Option<PingPong>, turn: Arc<ReadQuota>) -> Self {
-        Self { ping_pong, turn, timer: Box::pin(tokio::time::sleep(INTERVAL)), asked_at: None }
+    pub(super) fn new() -> Self {
+        Self { timer: Box::pin(tokio::time::sleep(INTERVAL)), is_asked: false, is_heard: false }
     }
 
-    /// Ready when the client has not answered in time.
-    pub(super) fn poll_lost(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+    /// Sends a ping when one is due, and fails when the client has not answered in time.
+    pub(super) fn check(
+        &mut self,
+        cx: &mut Context<'_>,
+        output: &mut Output,
+    ) -> Result<(), ConnectionError> {
         while self.timer.as_mut().poll(cx).is_ready() {
-            let heard = self.turn.heard_bytes();
-            let wait = match self.asked_at.take() {
-                Some(asked_at) if asked_at == heard => return Poll::Ready(()),
-                Some(_) => INTERVAL,
-                None => {
-                    self.ask();
-                    self.asked_at = Some(heard);
-                    TIMEOUT
-                }
-            };
+            if self.is_asked && !self.is_heard {
+                return Err(ConnectionError::Silent);
+            }
+            self.is_asked = !self.is_asked;
+            if self.is_asked {
+                self.is_heard = false;
+                output.frame(PING, 0, 0, &[&[0; 8]]);
+            }
+            let wait = if self.is_asked { TIMEOUT } else { INTERVAL };
             self.timer.as_mut().reset(Instant::now() + wait);
         }
-        if let Some(ping_pong) = &mut self.ping_pong {
-            // A pong counts as received bytes; it is consumed so that the next ping can be sent.
-            let _ = ping_pong.poll_pong(cx);
-        }
-        Poll::Pending
-    }
-
-    fn ask(&mut self) {
-        if let Some(ping_pong) = &mut self.ping_pong
-            && let Err(error) = ping_pong.send_ping(Ping::opaque())
-        {
-            tracing::debug!(%error, "failed to send a keepalive ping");
-        }
+        Ok(())
     }
 }

@@ -1,198 +1,259 @@
-//! HTTP/2, directly on the `h2` library: connections, and the calls on them.
+//! HTTP/2 for a server. One task drives a connection and all calls on it.
 //!
-//! hyper's wrapper around the same library hides the settings that legitimate clients need, so it
-//! serves HTTP/1.1 only. See `docs/decisions/0012-http2-without-a-wrapper.md`.
+//! Each poll of that task is a turn: it reads a bounded amount, polls the calls that can go on, and
+//! writes all their frames at once. A small call takes no task, no header map and no buffer of its
+//! own. See `docs/decisions/0012-http2.md`.
 //!
-//! A connection is driven by one task and each call by another, on the same thread. The connection
-//! reads a bounded amount, then the calls have their turn: what they do not read is bounded by the
-//! windows, and charged to the connection's account.
+//! | Module | Job |
+//! |---|---|
+//! | this one | the socket, and the order of a turn |
+//! | [`receive`], [`request`], [`body`] | a client's frames, heads and bodies |
+//! | [`session`], [`stream`], [`wakeups`] | the open calls, and when each is polled |
+//! | [`send`], [`output`] | responses within the client's windows, and their bytes |
+//!
+//! Left out: priorities, server push, `CONNECT`, and the upgrade from HTTP/1.1.
 
 mod body;
-mod coalesce;
-mod frames;
-mod header_block;
+mod buffer;
+mod frame;
+mod hpack;
 mod keepalive;
-mod response;
-mod rewriter;
+mod output;
+mod receive;
+mod request;
+mod send;
+mod session;
+mod stream;
+#[cfg(test)]
+mod tests;
+mod wakeups;
+mod window;
 
 use std::{
-    io::ErrorKind,
-    sync::Arc,
-    task::{Context, Poll},
+    future::poll_fn,
+    pin::{Pin, pin},
+    task::{Context, Poll, ready},
+    time::Duration,
 };
 
-use h2::{
-    Error as H2Error, RecvStream,
-    server::{Builder, Connection as H2Connection, SendResponse},
-};
-use http::{Request, request::Parts};
 use tokio::{
-    io::{AsyncRead, AsyncWrite},
+    io::{AsyncRead, AsyncReadExt, AsyncWrite},
     sync::watch,
+    task::coop::unconstrained,
+    time::{Sleep, sleep, timeout},
 };
 
 pub(crate) use self::body::Http2Body;
 use self::{
-    coalesce::{Coalesced, Coalescing},
-    frames::{Frames, ReadQuota},
+    buffer::BUFFER_BYTES,
+    frame::Reason,
     keepalive::KeepAlive,
-    response::{OpenCall, Piece},
+    receive::Turn,
+    send::OUTPUT_BYTES_MAX,
+    session::{Session, Stage},
 };
-use super::{router::Dispatcher, stopped};
-use crate::{
-    ClientConnection, RequestBody, TransportLimits,
-    admission::{Charge, yield_to_io},
-};
+pub(super) use self::{frame::ConnectionError, request::RequestHead};
+use super::{protocol_detect::PREFACE, router::Dispatcher, stopped};
+use crate::admission::{Charge, yield_to_io};
 
-/// The flow-control window of one call.
-const STREAM_WINDOW_BYTES: u32 = 1 << 20;
-/// The flow-control window of a connection.
-const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
-/// The send buffer of one call.
-const SEND_BUFFER_BYTES: usize = 256 * 1024;
-/// The number of calls that a client may reset before they are accepted: more than fit into one
-/// turn.
-const RESET_PENDING_MAX: usize = 8192;
-/// The charge for an open call, on top of its headers: its task, its state in `h2`, a small request
-/// and a small response.
-const CALL_BYTES: usize = 8 << 10;
-/// The overhead of a header, on top of its name and value.
-const HEADER_BYTES: usize = 128;
-/// The limit on the charges of calls that begin while the socket is not writable; beyond it the
-/// client is not read until it reads. Headers-only responses need no window, and would pile up in
-/// `h2`. Each byte written deducts one, since a busy socket may never drain completely.
-const BACKLOG_BYTES_MAX: usize = 32 << 20;
-/// Each unread frame of less than 256 bytes on a connection takes its shortfall from this budget,
-/// which allows about 32,000 of them. One turn reads a fifth of that, and calls leave nothing
-/// unread.
-const SMALL_FRAMES_BUDGET_BYTES: usize = 8 << 20;
-/// The maximum size of a call's headers.
-const HEADER_LIST_BYTES: u32 = 64 * 1024;
+/// The bytes that a connection reads before its calls, and other connections, get their turn.
+const TURN_BYTES: usize = BUFFER_BYTES;
+/// The number of times that a connection fills and writes its output in one turn.
+const TURN_WRITES: usize = 4;
+/// The client is not read while the output holds this much. Heads, resets and acknowledgements need
+/// no window, and would pile up for a client that does not read.
+const BACKLOG_BYTES_MAX: usize = OUTPUT_BYTES_MAX + (128 << 10);
+/// The delay before a connection without calls frees the room that many calls took.
+const SHRINK_AFTER: Duration = Duration::from_secs(1);
+/// The time for which the server tries to tell a client why its connection is closed.
+const GOAWAY_WAIT: Duration = Duration::from_secs(1);
 
-/// The settings of connections within `limits`.
-pub(super) fn settings(limits: &TransportLimits) -> Builder {
-    let mut settings = Builder::new();
-    settings
-        .initial_window_size(STREAM_WINDOW_BYTES)
-        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        .max_concurrent_streams(limits.concurrent_streams_max)
-        .max_send_buffer_size(SEND_BUFFER_BYTES)
-        .max_header_list_size(HEADER_LIST_BYTES)
-        .max_pending_accept_reset_streams(RESET_PENDING_MAX)
-        .max_local_error_reset_streams(Some(limits.resets_max))
-        .data_frame_budget(SMALL_FRAMES_BUDGET_BYTES);
-    settings
-}
-
-/// The name of the limit at which a connection was closed, if it was.
-pub(super) fn limit_of(error: &H2Error) -> Option<&'static str> {
-    let kind = error.get_io().map(std::io::Error::kind);
-    let is_flood = kind == Some(ErrorKind::QuotaExceeded)
-        || (error.is_library() && error.reason() == Some(h2::Reason::ENHANCE_YOUR_CALM));
-    if is_flood {
-        Some("frames")
-    } else {
-        (kind == Some(ErrorKind::TimedOut)).then_some("header_timeout")
-    }
-}
-
-/// Serves a connection until the client leaves or `stop`; then open calls are finished first.
+/// Serves a connection that begins with the [`PREFACE`], until the client leaves or `stop`; then
+/// open calls are finished first.
 ///
 /// # Errors
-/// A protocol error from `h2`, or an error of the socket.
+/// The client broke the protocol or a limit, or the socket failed.
 pub(super) async fn serve<T>(
-    stream: T,
-    settings: &Builder,
+    mut socket: T,
     dispatcher: &Dispatcher<'_>,
     mut stop: watch::Receiver<bool>,
-) -> Result<(), H2Error>
+) -> Result<(), ConnectionError>
 where
     T: AsyncRead + AsyncWrite + Unpin,
 {
-    let ClientConnection { transport, account, .. } = &**dispatcher.connection;
-    let limits = &transport.limits;
-    let frames = Frames::new(stream, HEADER_LIST_BYTES as usize, limits.header_wait)
-        .resetting(limits.pending_resets_max, transport.metrics.clone());
-    let turn = frames.turn();
-    turn.begin();
-    let (frames, coalescing) = Coalesced::new(frames, account.charge(0));
-    let mut connection = settings.handshake(frames).await?;
-    let pings = KeepAlive::new(connection.ping_pong(), Arc::clone(&turn));
-    let mut driver =
-        Driver { connection, turn, coalescing, pings, dispatcher, backlog: account.charge(0) };
-    let ended = tokio::select! {
-        ended = std::future::poll_fn(|cx| driver.poll(cx)) => Some(ended),
-        () = stopped(&mut stop) => None,
+    socket.read_exact(&mut [0; PREFACE.len()]).await?;
+    let mut driver = Driver {
+        socket,
+        session: Session::new(dispatcher),
+        input: Vec::new(),
+        charge: dispatcher.connection.account.charge(0),
+        pings: KeepAlive::new(),
+        header_deadline: None,
+        shrink_at: None,
     };
-    if let Some(ended) = ended {
-        return ended;
+    let mut stopped = pin!(stopped(&mut stop));
+    let ended = poll_fn(|cx| {
+        if driver.session.stage == Stage::Open && stopped.as_mut().poll(cx).is_ready() {
+            driver.session.leave();
+        }
+        driver.poll(cx)
+    })
+    .await;
+    match &ended {
+        Err(ConnectionError::Violation(it)) => driver.abort(it.reason, it.text).await,
+        Err(ConnectionError::Silent) => driver.abort(Reason::NoError, "").await,
+        Ok(()) | Err(ConnectionError::HeaderTimeout | ConnectionError::Io(_)) => {}
     }
-    driver.connection.graceful_shutdown();
-    std::future::poll_fn(|cx| driver.poll(cx)).await
+    ended
 }
 
-/// A connection after its preface.
+/// A connection with its socket.
 struct Driver<'a, T> {
-    connection: H2Connection<Coalesced<Frames<T>>, Piece>,
-    /// See [`BACKLOG_BYTES_MAX`].
-    backlog: Charge,
-    turn: Arc<ReadQuota>,
-    coalescing: Arc<Coalescing>,
+    socket: T,
+    session: Session<'a>,
+    /// Bytes that were read, from the start of a frame on.
+    input: Vec<u8>,
+    /// The charge for the buffers that the connection keeps between its turns.
+    charge: Charge,
     pings: KeepAlive,
-    dispatcher: &'a Dispatcher<'a>,
+    /// The end of the client's time for the preface or header block that it has begun, with the
+    /// number of those before it.
+    header_deadline: Option<(u64, Pin<Box<Sleep>>)>,
+    shrink_at: Option<Pin<Box<Sleep>>>,
 }
 
-impl<T> Driver<'_, T>
-where
-    T: AsyncRead + AsyncWrite + Unpin,
-{
-    /// Reads and writes until there is nothing to do; starts a task for each call.
-    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), H2Error>> {
-        if self.may_read() {
-            self.turn.begin();
+/// The reason why a turn stopped reading.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ReadEnd {
+    /// The socket wakes the task when it has more.
+    Drained,
+    TurnOver,
+    Backlog,
+    Closed,
+}
+
+impl<T: AsyncRead + AsyncWrite + Unpin> Driver<'_, T> {
+    /// Runs one turn.
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), ConnectionError>> {
+        self.session.streams.wakeups.begin_turn();
+        let read_end = self.read(cx)?;
+        if read_end == ReadEnd::Closed {
+            return Poll::Ready(Ok(()));
         }
-        if self.pings.poll_lost(cx).is_ready() {
-            self.connection.abrupt_shutdown(h2::Reason::NO_ERROR);
+        self.pings.check(cx, &mut self.session.sender.output)?;
+        self.session.run_calls();
+        let is_written = self.write(cx)?;
+        // The caller closes an evicted connection at once. Its client must not see calls end.
+        if self.session.connection.account.is_evicted() {
+            return Poll::Pending;
         }
-        self.coalescing.hold();
-        loop {
-            match self.connection.poll_accept(cx) {
-                Poll::Ready(Some(accepted)) => {
-                    let (request, reply) = accepted?;
-                    self.begin(request, reply);
-                }
-                Poll::Ready(None) => return Poll::Ready(Ok(())),
-                Poll::Pending if self.coalescing.release() => {}
-                Poll::Pending => break,
-            }
+        if is_written && self.session.is_closing() && self.session.streams.len() == 0 {
+            return Pin::new(&mut self.socket).poll_shutdown(cx).map_err(Into::into);
         }
-        let left = self.backlog.bytes().saturating_sub(self.turn.take_written_bytes());
-        self.backlog.set(if self.turn.is_write_blocked() { left } else { 0 });
-        if self.turn.is_used_up() && self.may_read() {
+        self.shrink_when_idle(cx);
+        buffer::give_back(&mut self.input);
+        self.charge.set(self.session.settle() + self.input.capacity());
+        let has_input = read_end != ReadEnd::Drained && !self.has_backlog();
+        if has_input || self.session.has_ready_calls() || (is_written && self.session.can_send()) {
             yield_to_io(cx);
+        } else {
+            self.session.streams.wakeups.wait(cx.waker());
         }
         Poll::Pending
     }
 
-    fn may_read(&self) -> bool {
-        self.backlog.bytes() < BACKLOG_BYTES_MAX
+    fn has_backlog(&self) -> bool {
+        self.session.sender.output.len() >= BACKLOG_BYTES_MAX
     }
 
-    fn begin(&mut self, request: Request<RecvStream>, reply: SendResponse<Piece>) {
-        let (head, stream) = request.into_parts();
-        let mut charge = self.backlog.account().charge(CALL_BYTES + head_bytes(&head));
-        if self.turn.is_write_blocked() {
-            self.backlog.add(charge.bytes());
+    /// Reads and takes frames, as far as a turn allows.
+    fn read(&mut self, cx: &mut Context<'_>) -> Result<ReadEnd, ConnectionError> {
+        if self.has_backlog() {
+            // The delay is no longer the client's.
+            self.header_deadline = None;
+            return Ok(ReadEnd::Backlog);
         }
-        let body = Http2Body::new(stream, &mut charge);
-        let call = OpenCall { charge, inbox: body.inbox() };
-        let request = self.dispatcher.dispatch(Request::from_parts(head, RequestBody::http2(body)));
-        tokio::spawn(call.carry(request, reply));
+        let mut turn = Turn::begin();
+        let mut read_bytes = 0;
+        let end = loop {
+            let mut rest = self.input.as_slice();
+            self.session.receive(&mut rest, &mut turn)?;
+            let taken = self.input.len() - rest.len();
+            self.input.drain(..taken);
+            if turn.is_over() || read_bytes >= TURN_BYTES {
+                break ReadEnd::TurnOver;
+            }
+            buffer::borrow(&mut self.input);
+            // Only the task's budget ends a read of TLS records that hold no data.
+            match pin!(self.socket.read_buf(&mut self.input)).poll(cx)? {
+                Poll::Pending => break ReadEnd::Drained,
+                Poll::Ready(0) => return Ok(ReadEnd::Closed),
+                Poll::Ready(count) => read_bytes += count,
+            }
+            self.pings.is_heard = true;
+        };
+        self.check_header_deadline(cx)?;
+        Ok(end)
     }
-}
 
-fn head_bytes(head: &Parts) -> usize {
-    let headers =
-        head.headers.iter().map(|(name, value)| HEADER_BYTES + name.as_str().len() + value.len());
-    headers.sum::<usize>() + head.uri.path_and_query().map_or(0, |path| path.as_str().len())
+    /// Fails if the client has left its preface or a header block unfinished for too long, even if
+    /// it keeps trickling bytes.
+    fn check_header_deadline(&mut self, cx: &mut Context<'_>) -> Result<(), ConnectionError> {
+        if !self.session.is_owed(&self.input) {
+            self.header_deadline = None;
+            return Ok(());
+        }
+        let completed = self.session.completed;
+        self.header_deadline.take_if(|(before, _)| *before != completed);
+        let wait = self.session.connection.transport.limits.header_wait;
+        let begin = || (completed, Box::pin(sleep(wait)));
+        let (_, deadline) = self.header_deadline.get_or_insert_with(begin);
+        if deadline.as_mut().poll(cx).is_ready() {
+            Err(ConnectionError::HeaderTimeout)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Fills the output and writes it, as far as a turn allows. Returns whether all is written;
+    /// otherwise the socket wakes the task.
+    fn write(&mut self, cx: &mut Context<'_>) -> Result<bool, ConnectionError> {
+        for _ in 0..TURN_WRITES {
+            self.session.run_queue();
+            self.session.release_consumed();
+            let write = poll_fn(|cx| self.session.sender.output.poll_write(cx, &mut self.socket));
+            // The calls may have used up the task's budget, and may do so in every turn.
+            if pin!(unconstrained(write)).poll(cx)?.is_pending() {
+                return Ok(false);
+            }
+            if !self.session.can_send() {
+                break;
+            }
+        }
+        Ok(true)
+    }
+
+    /// A busy connection is often without a call for a moment, and keeps its slots.
+    fn shrink_when_idle(&mut self, cx: &mut Context<'_>) {
+        if self.shrink_at.is_none() && self.session.streams.can_shrink() {
+            self.shrink_at = Some(Box::pin(sleep(SHRINK_AFTER)));
+        }
+        if self.shrink_at.take_if(|timer| timer.as_mut().poll(cx).is_ready()).is_some() {
+            self.session.shrink();
+        }
+    }
+
+    /// Ends the calls, and tells the client why.
+    async fn abort(self, reason: Reason, text: &str) {
+        let Self { mut socket, mut session, charge: _charge, .. } = self;
+        session.go_away(reason, text);
+        let mut output = std::mem::take(&mut session.sender.output);
+        drop(session);
+        let close = poll_fn(|cx| {
+            ready!(output.poll_write(cx, &mut socket))?;
+            Pin::new(&mut socket).poll_shutdown(cx)
+        });
+        // The client may have gone, or may not read.
+        let _ = timeout(GOAWAY_WAIT, close).await;
+    }
 }

@@ -1,0 +1,136 @@
+//! The open streams of a connection.
+
+use std::{collections::HashMap, sync::Arc, task::Waker, time::Duration};
+
+use bytes::BytesMut;
+
+use super::{
+    body::Inbox,
+    request::RequestHead,
+    send::Sending,
+    wakeups::{SlotWaker, Wakeups},
+    window::ReceiveWindow,
+};
+use crate::{admission::Charge, server::router::Dispatched};
+
+/// The slots that a connection keeps, uncharged, when it has no call.
+const KEPT_SLOTS_MAX: usize = 16;
+/// The memory of a slot, with its waker and its entries in the lists.
+const SLOT_BYTES: usize = 2 * size_of::<Slot>() + 256;
+
+/// One call.
+pub(super) struct Stream {
+    pub(super) id: u32,
+    pub(super) phase: Phase,
+    pub(super) charge: Charge,
+    /// Set once the handler has a body that is still coming.
+    pub(super) inbox: Option<Inbox>,
+    /// Whether the request is complete.
+    pub(super) has_ended: bool,
+    /// The part of the request's `content-length` that has not arrived.
+    pub(super) expected_bytes: Option<u64>,
+    pub(super) window: ReceiveWindow,
+    /// The client's window updates, less the data that was sent. Its initial window is not
+    /// included, so that a change of that setting touches no stream.
+    pub(super) credit: i64,
+}
+
+/// The progress of a call.
+pub(super) enum Phase {
+    /// The headers came in this turn. The handler starts at its end, with the data that followed.
+    Arriving {
+        head: Arc<RequestHead>,
+        timeout: Option<Duration>,
+        data: BytesMut,
+    },
+    Handling(Dispatched),
+    Sending(Sending),
+}
+
+/// The place of a stream, which later ones reuse.
+pub(super) struct Slot {
+    pub(super) stream: Option<Stream>,
+    pub(super) signal: Arc<SlotWaker>,
+    /// `signal` as a waker.
+    pub(super) waker: Waker,
+    /// Whether the slot is in the queue for room in the output.
+    pub(super) is_queued: bool,
+}
+
+/// The streams of a connection, by slot and by id.
+#[derive(Default)]
+pub(super) struct Streams {
+    slots: Vec<Slot>,
+    free: Vec<usize>,
+    by_id: HashMap<u32, usize>,
+    pub(super) wakeups: Arc<Wakeups>,
+}
+
+impl Streams {
+    pub(super) fn len(&self) -> usize {
+        self.by_id.len()
+    }
+
+    /// Adds a stream, and returns its slot.
+    pub(super) fn insert(&mut self, stream: Stream) -> usize {
+        let at = self.free.pop().unwrap_or_else(|| {
+            let signal = SlotWaker::new(self.slots.len(), &self.wakeups);
+            let waker = Arc::clone(&signal).into();
+            self.slots.push(Slot { stream: None, signal, waker, is_queued: false });
+            self.slots.len() - 1
+        });
+        self.by_id.insert(stream.id, at);
+        if let Some(slot) = self.slots.get_mut(at) {
+            slot.stream = Some(stream);
+        }
+        at
+    }
+
+    /// The slot with this number, which may be free or gone.
+    pub(super) fn slot(&mut self, at: usize) -> Option<&mut Slot> {
+        self.slots.get_mut(at)
+    }
+
+    /// The stream in a slot, and the news of all streams.
+    pub(super) fn with_wakeups(&mut self, at: usize) -> Option<(&mut Stream, &Arc<Wakeups>)> {
+        Some((self.slots.get_mut(at)?.stream.as_mut()?, &self.wakeups))
+    }
+
+    /// The open stream with this id, and its waker.
+    pub(super) fn get(&mut self, id: u32) -> Option<(&mut Stream, &Waker)> {
+        let slot = self.slots.get_mut(*self.by_id.get(&id)?)?;
+        Some((slot.stream.as_mut()?, &slot.waker))
+    }
+
+    pub(super) fn remove(&mut self, id: u32) -> Option<Stream> {
+        let at = self.by_id.remove(&id)?;
+        self.free.push(at);
+        self.slots.get_mut(at)?.stream.take()
+    }
+
+    /// Wakes the calls that have data to send.
+    pub(super) fn wake_senders(&self) {
+        for slot in &self.slots {
+            if let Some(Stream { phase: Phase::Sending(sending), .. }) = &slot.stream
+                && sending.has_data()
+            {
+                slot.waker.wake_by_ref();
+            }
+        }
+    }
+
+    /// The number of slots, in use or free.
+    pub(super) fn slot_count(&self) -> usize {
+        self.slots.len()
+    }
+
+    /// The memory of free slots. That of the others is part of their calls' charge.
+    pub(super) fn spare_bytes(&self) -> usize {
+        self.free.len().saturating_sub(KEPT_SLOTS_MAX) * SLOT_BYTES
+    }
+
+    /// Whether the connection has had many calls at a time, and has none.
+    pub(super) fn can_shrink(&self) -> bool {
+        self.by_id.is_empty() && self.slots.len() > KEPT_SLOTS_MAX
+    }
+}

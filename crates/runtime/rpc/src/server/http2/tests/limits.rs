@@ -1,0 +1,214 @@
+//! Clients that are slow, hostile or unusual.
+
+use std::{
+    io::Cursor,
+    pin::Pin,
+    task::{Context, Poll, ready},
+    time::Duration,
+};
+
+use tokio::{
+    io::{AsyncRead, AsyncReadExt, AsyncWriteExt, DuplexStream, ReadBuf},
+    time::Instant,
+};
+
+use super::{
+    Served, pass,
+    wire::{Heard, call, call_fields, field, frame, greeting},
+};
+use crate::{
+    TransportLimits,
+    server::{
+        http2::frame::{
+            ACK, CONTINUATION, DATA, END_HEADERS, END_STREAM, HEADERS, PING, RST_STREAM, Reason,
+            SETTINGS, U31_MAX,
+        },
+        protocol_detect::PREFACE,
+    },
+};
+
+async fn after(said: &[u8]) -> (Served, DuplexStream, Heard) {
+    let (served, mut pipe) = Served::start(TransportLimits::default(), 8 << 20);
+    let mut heard = Heard::default();
+    heard.after(&mut pipe, &[&greeting(), said].concat()).await;
+    (served, pipe, heard)
+}
+
+#[tokio::test(start_paused = true)]
+async fn dripping_client_is_cut_off() {
+    let block = frame(HEADERS, END_HEADERS, 1, &[0x83; 200]);
+    let continued = frame(CONTINUATION, 0, 1, &[]).repeat(9);
+    for (said, dripped) in [
+        (PREFACE.to_vec(), frame(SETTINGS, 0, 0, &[])),
+        ([&greeting(), &block[..9]].concat(), block[9..].to_vec()),
+        ([greeting(), frame(HEADERS, 0, 1, &[])].concat(), continued),
+    ] {
+        let (served, mut pipe) = Served::start(TransportLimits::default(), 1000);
+        pipe.write_all(&said).await.unwrap();
+        let began = Instant::now();
+        for byte in dripped {
+            pass(Duration::from_secs(3)).await;
+            if pipe.write_all(&[byte]).await.is_err() {
+                break;
+            }
+        }
+        assert_eq!((began.elapsed().as_secs(), served.hits("header_timeout")), (12, 1));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn silent_client_is_pinged_and_then_closed() {
+    let (served, mut pipe, mut heard) = after(&[]).await;
+    for answer in [frame(PING, ACK, 0, &[0; 8]), Vec::new()] {
+        pass(Duration::from_hours(2)).await;
+        assert!(!served.task.is_finished());
+        heard.after(&mut pipe, &answer).await;
+        assert_eq!(heard.others.pop().unwrap().0, PING);
+        pass(Duration::from_secs(21)).await;
+    }
+    assert!(served.task.is_finished());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_turn_ends_though_there_are_more_frames() {
+    let calls = (1..4000).step_by(2).flat_map(|stream| call(stream, "One")).collect();
+    let unknown = frame(0x55, 0, 0, &[0; 16_000]).repeat(100);
+    for said in [calls, unknown] {
+        let (served, mut pipe, _) = after(&[]).await;
+        pipe.write_all(&said).await.unwrap();
+        let metrics = &served.transport.metrics;
+        let before = metrics.received_bytes.get();
+        while metrics.received_bytes.get() == before {
+            tokio::task::yield_now().await;
+        }
+        // 2,000 responses have 68,000 bytes.
+        assert!(metrics.received_bytes.get() < 600_000 && metrics.sent_bytes.get() < 20_000);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_turn_ends_after_a_few_resets() {
+    let canceled = |stream| [call(stream, "Never"), frame(RST_STREAM, 0, stream, &[0; 4])].concat();
+    let said: Vec<_> = (1..200).step_by(2).flat_map(canceled).chain(call(201, "One")).collect();
+    let (served, _pipe, heard) = after(&said).await;
+    assert_eq!(served.hits("pending_resets"), 25);
+    assert_eq!(heard.streams.keys().collect::<Vec<_>>(), [&201]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn blocks_that_never_end_are_refused() {
+    let more = frame(CONTINUATION, 0, 1, &[0x83; 16_000]).repeat(5);
+    let (served, _pipe, heard) = after(&[frame(HEADERS, 0, 1, &[]), more].concat()).await;
+    assert_eq!(heard.goaways, [(0, Reason::EnhanceYourCalm as u32)]);
+    assert!(served.task.is_finished() && served.hits("frames") == 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn small_block_that_names_large_fields_is_refused() {
+    let fields = [call_fields("One"), field(0x40, "a", &"b".repeat(4000))].concat();
+    let bomb = frame(HEADERS, END_HEADERS | END_STREAM, 1, &[fields, vec![0xbe; 20]].concat());
+    let next = frame(HEADERS, END_HEADERS | END_STREAM, 3, &[0x82, 0x86, 0x84, 0xbe]);
+    let (served, mut pipe, mut heard) = after(&[bomb, next].concat()).await;
+    assert_eq!(heard.streams[&1].fields, [":status=431"]);
+    assert!(heard.streams[&3].body.starts_with(b"GET /\na: bbb"));
+    heard.after(&mut pipe, &frame(HEADERS, END_HEADERS, 1, &[0xbe; 10_000])).await;
+    assert!(served.task.is_finished() && served.hits("frames") == 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn calls_with_other_headers_do_not_share_a_head() {
+    let request = |stream: u32| {
+        let token = field(0, "token", &(stream % 22).to_string());
+        let timeout = field(0x40, "grpc-timeout", &format!("{stream}u"));
+        let block = [&[0x82, 0x86, 0x84][..], &token, &timeout].concat();
+        frame(HEADERS, END_HEADERS | END_STREAM, stream, &block)
+    };
+    let streams = (1..400).step_by(2).filter(|it| it % 22 < 12 || it % 3 == 0);
+    let (_served, _pipe, heard) =
+        after(&streams.clone().flat_map(request).collect::<Vec<_>>()).await;
+    for stream in streams {
+        let expected = format!("GET /\ntoken: {}\ngrpc-timeout: {stream}u\n", stream % 22);
+        assert_eq!(str::from_utf8(&heard.streams[&stream].body).unwrap(), expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn panic_of_a_handler_ends_only_its_call() {
+    let (_served, _pipe, heard) = after(&[call(1, "Panic"), call(3, "One")].concat()).await;
+    assert_eq!(heard.streams[&1].reset, Some(Reason::Internal as u32));
+    let fields = [":status=200", "content-type=application/grpc", "grpc-status=0"];
+    assert_eq!(heard.streams[&3].fields, fields);
+}
+
+#[tokio::test(start_paused = true)]
+async fn raised_initial_window_resumes_a_response() {
+    let window = |bytes| frame(SETTINGS, 0, 0, &[0, 4, 0, 0, 0, bytes]);
+    let (_served, mut pipe, mut heard) = after(&[window(2), call(1, "One")].concat()).await;
+    for (bytes, sent) in [(0, 2), (2, 2), (4, 4), (9, 5)] {
+        heard.after(&mut pipe, &window(bytes)).await;
+        assert_eq!((heard.streams[&1].body.len(), heard.streams[&1].has_ended), (sent, sent == 5));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn data_beyond_a_window_ends_its_stream_or_its_connection() {
+    let flood = |stream, frames| {
+        let data = frame(DATA, 0, stream, &[0; 16_384]).repeat(frames);
+        [frame(HEADERS, END_HEADERS, stream, &call_fields("Never")), data].concat()
+    };
+    let (_served, mut pipe, mut heard) = after(&flood(1, 65)).await;
+    let flow_control = Reason::FlowControl as u32;
+    assert_eq!((heard.streams[&1].reset, heard.goaways.len()), (Some(flow_control), 0));
+    heard.after(&mut pipe, &[3, 5, 7, 9, 11].map(|stream| flood(stream, 64)).concat()).await;
+    assert_eq!(heard.goaways, [(11, flow_control)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn stop_takes_calls_until_the_client_has_seen_it() {
+    let (served, mut pipe, mut heard) = after(&call(1, "Never")).await;
+    served.stop.send_replace(true);
+    heard.after(&mut pipe, &[]).await;
+    let pong = frame(PING, ACK, 0, &heard.others.pop().unwrap().2);
+    heard.after(&mut pipe, &[call(3, "One"), pong, call(5, "One")].concat()).await;
+    assert_eq!(heard.goaways, [(U31_MAX, 0), (3, 0)]);
+    assert!(heard.streams[&3].has_ended && !served.task.is_finished());
+    assert_eq!(heard.streams[&5].reset, Some(Reason::RefusedStream as u32));
+    heard.after(&mut pipe, &frame(PING, 0, 0, &[])).await;
+    assert_eq!(heard.goaways[2], (3, Reason::FrameSize as u32));
+}
+
+#[tokio::test(start_paused = true)]
+async fn remembered_heads_are_charged() {
+    let request = |stream: u32| {
+        let fields = (0..45).flat_map(|number| field(0, &format!("{stream}-{number}"), ""));
+        let block: Vec<_> = [0x82, 0x86, 0x84].into_iter().chain(fields).collect();
+        frame(HEADERS, END_HEADERS | END_STREAM, stream, &block)
+    };
+    let (served, _pipe, _) = after(&[1, 3, 5, 7, 9, 11, 13, 15].map(request).concat()).await;
+    assert!(served.transport.memory_load().used >= 48 << 10);
+}
+
+/// Stands for TLS, under which a client can send records without data for ever.
+#[tokio::test]
+async fn read_that_yields_no_data_lets_other_tasks_run() {
+    struct Discarding(tokio::io::Repeat);
+    impl AsyncRead for Discarding {
+        fn poll_read(
+            mut self: Pin<&mut Self>,
+            cx: &mut Context<'_>,
+            _: &mut ReadBuf<'_>,
+        ) -> Poll<std::io::Result<()>> {
+            for _ in 0..10_000 {
+                ready!(Pin::new(&mut self.0).poll_read(cx, &mut ReadBuf::new(&mut [0])))?;
+            }
+            Poll::Ready(Err(std::io::Error::other("the read was never interrupted")))
+        }
+    }
+    let input = Cursor::new(greeting()).chain(Discarding(tokio::io::repeat(0)));
+    let socket = tokio::io::join(input, tokio::io::sink());
+    let served = Served::over(TransportLimits::default(), socket);
+    for _ in 0..5 {
+        tokio::task::yield_now().await;
+    }
+    assert!(served.transport.metrics.sent_bytes.get() > 0 && !served.task.is_finished());
+}
