@@ -9,15 +9,9 @@ use crate::source;
 /// Workspaces beside the main one, each with a lock file of its own.
 const OTHER_WORKSPACES: [&str; 4] = ["bench", "fuzz", "interop/rust", "xtask/codegen"];
 
-/// Documents every library.
-pub(crate) const DOC: [&str; 6] = [
-    "doc",
-    "--workspace",
-    "--features=quorate/serde,quorate/tls",
-    "--no-deps",
-    "--locked",
-    "--quiet",
-];
+/// Documents the packages that further arguments select.
+pub(crate) const DOC: [&str; 5] =
+    ["doc", "--features=quorate/serde,quorate/tls", "--no-deps", "--locked", "--quiet"];
 
 /// Checks that the other workspaces' lock files are current: they depend on crates of the main one,
 /// whose dependencies change.
@@ -47,7 +41,7 @@ pub(crate) fn clippy() -> Result<()> {
 /// Checks that the documentation builds without a warning.
 pub(crate) fn doc() -> Result<()> {
     let mut command = command(&DOC);
-    run(command.env("RUSTDOCFLAGS", "-D warnings"))
+    run(command.arg("--workspace").env("RUSTDOCFLAGS", "-D warnings"))
 }
 
 /// Formats the code, and applies clippy's fixes.

@@ -19,7 +19,7 @@ use serde_json::Value;
 use super::rustdoc::Descriptions;
 
 /// The internal crates that the promised ones depend on.
-const INTERNAL: [&str; 8] = [
+pub(super) const INTERNAL: [&str; 8] = [
     "quorate-engine",
     "quorate-flight",
     "quorate-host",

@@ -1,4 +1,4 @@
-//! rustdoc's descriptions of the workspace's libraries, as JSON.
+//! rustdoc's descriptions of the promised libraries and of those that they expose, as JSON.
 //!
 //! That form is not stable, so rustdoc needs `RUSTC_BOOTSTRAP`. Build scripts watch that variable,
 //! and everything would be rebuilt if cargo saw it. So cargo is given this program as its rustdoc,
@@ -32,6 +32,9 @@ pub(super) struct Descriptions(PathBuf);
 impl Descriptions {
     pub(super) fn write() -> Result<Self> {
         let mut command = cargo::command(&cargo::DOC);
+        for library in super::LIBRARIES.into_iter().chain(super::promise::INTERNAL) {
+            command.args(["--package", library]);
+        }
         command.env("RUSTDOC", env::current_exe()?).env(STANDS_IN, "1");
         // `quorate_api` shows items that are promised but hidden from the manual.
         let flags = "-Z unstable-options --output-format json --cfg quorate_api";
