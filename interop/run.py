@@ -468,6 +468,19 @@ JOBS["mishaps"] = lambda options: mishaps.run(options.binary, options.mishap_onl
 HEAVY = {"suite", "crowds", "load", "tikv", "upgrade", "kill", "quake", "broken", "tikv-rust", "tikv-go", "ycsb",
          "quake-tikv", "balance", "recovery"}
 
+# Continuous integration runs these at every commit, and those of one turn. The jobs of a turn share their builds.
+EVERY_TURN = ["clients", "differential", "suite", "quake"]
+TURNS = {
+    "clients": ["secured", "ctl", "gateway", "crowds", "proxy", "load", "book", "kill", "syscalls"],
+    "failures": ["mishaps", "bft", "sites", "members", "damage", "recovery", "broken"],
+    "tikv": ["tikv", "tikv-go", "tikv-python", "tikv-java", "ycsb", "quake-tikv", "balance"],
+    "migration": ["upgrade", "moving", "standby", "takeover", "archive", "buckets"],
+    "shipping": ["packages", "chart", "monitoring", "console"],
+    "builds": ["tikv-rust", "post-quantum"],
+    "fuzz": [],
+}
+assert sorted(JOBS) == sorted(sum(TURNS.values(), EVERY_TURN)), "each job needs one turn"
+
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
@@ -510,6 +523,7 @@ def main():
     parser.add_argument("--region-restores", type=int, default=0, help="the tikv-go job also archives its bank, and restores it to so many random times")
     parser.add_argument("--balance-full", action="store_true", help="two minutes of skewed load, 48 regions, and a move of 256 MiB")
     parser.add_argument("--without", action="append", default=[], choices=JOBS, metavar="JOB", help="leave this job out; may be repeated")
+    parser.add_argument("--turn", action="append", default=[], choices=TURNS, help="the jobs of every turn of CI, and those of this one; may be repeated")
     parser.add_argument("--differential-etcd", action="append", choices=ETCD_RELEASES,
                         help="a release to compare with; may be repeated; all by default")
     parser.add_argument("--lanes", type=int, default=1,
@@ -521,6 +535,8 @@ def main():
     if options.inside:
         job, file = options.inside
         return jobs.save(jobs.run_here(job, lambda: JOBS[job](options)), Path(file))
+    if options.turn:
+        options.jobs = list(dict.fromkeys(sum((TURNS[turn] for turn in options.turn), EVERY_TURN) + options.jobs))
     chosen = [job for job in options.jobs or JOBS if job not in options.without]
     if options.lanes > 1:
         if not jobs.can_isolate():

@@ -33,7 +33,7 @@ const USAGE: &str = "Usage: cargo xtask <task>
   promise          For a release: add the libraries' public API to docs/api/released.txt, which later commits must keep
   outside [FROM..] Run an example outside the checkout, from the packages and from git; also install the program from `packages`, `git` or both
   test             All tests that need only Rust and a C compiler; --campaigns[=PART/PARTS] runs all cases of the seeded ones, or of a share of them
-  ci               All checks that must pass before a change lands: `.ci/run`; --all for every share of the deep checks
+  ci               All checks that must pass before a change lands: `.ci/run`; --turn NAME for another day's stages, --all for all
   codegen          Write quorate-etcd-proto's code from its protocol definitions";
 
 /// A check that reads only.
