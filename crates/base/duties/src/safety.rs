@@ -176,6 +176,7 @@ mod tests {
             ("WW-", Lose(1), "majority"),
             ("WWw", Remove(1), "majority"),
             ("wwW", Lose(1), "majority"),
+            ("WwE", Lose(3), "majority"),
             ("DWW", Remove(1), "safe"),
             ("DDD", Remove(1), "last copy"),
             ("WEE", Lose(1), "last copy"),
@@ -185,6 +186,14 @@ mod tests {
         ] {
             assert_eq!(verdict(&group(replicas), step), expected, "{replicas} {step:?}");
         }
+    }
+
+    #[test]
+    fn group_without_a_majority_keeps_its_learners_data() {
+        let mut group = group("WwwWE");
+        group.voters = vec![[1, 2, 3].into()];
+        assert!(!group.has_majority());
+        assert_eq!([verdict(&group, Remove(4)), verdict(&group, Remove(5))], ["majority", "safe"]);
     }
 
     #[test]

@@ -58,7 +58,23 @@ impl StoreNeed {
 
 #[cfg(test)]
 mod tests {
-    use super::StoreNeed::{self, Needed, Spare, Unused};
+    use quorate_duties::{CopyState, GroupCopies, ReplicaCopy};
+
+    use super::StoreNeed::{self, Needed, Spare, Unknown, Unused};
+
+    #[test]
+    fn store_is_not_given_up_while_the_region_table_has_a_hole() {
+        let copy = |holder| ReplicaCopy { holder, is_up: true, state: CopyState::Whole };
+        let healthy = [GroupCopies {
+            voters: vec![[1, 2, 3].into()],
+            replicas: (1..=3).map(copy).collect(),
+            ..GroupCopies::default()
+        }];
+        assert_eq!(StoreNeed::of(1, &[], true), Unused);
+        assert_eq!(StoreNeed::of(1, &healthy, true), Spare);
+        assert!(matches!(StoreNeed::of(1, &[], false), Unknown(_)));
+        assert!(matches!(StoreNeed::of(1, &healthy, false), Needed(_)));
+    }
 
     #[test]
     fn only_a_store_that_hears_majorities_outranks_a_need() {

@@ -193,8 +193,7 @@ impl MemberStart<'_> {
         mut need: impl FnMut(u32) -> StoreNeed,
     ) -> StartStep {
         let (store, own) = (found.claim.store, self.own_created(table));
-        let is_other = |row: &&StoreRow| row.is_created && row.id != store && Some(row.id) != own;
-        let is_alone = !table.stores.iter().any(|row| is_other(&row));
+        let is_alone = !table.stores.iter().any(|row| row.is_created);
         let verdict = need(store);
         let can_run = self.level >= FEATURE_LEVEL_RECOVERY && !found.is_old_copy(table);
         if let Some(own) = own {

@@ -107,7 +107,7 @@ fn retired_store_returns_while_a_region_lists_it() {
     let earlier = MemberStart { level: 4, ..back };
     assert_eq!(step(earlier, &StoreNeed::Spare), SetAside(4));
     assert_eq!(step(earlier, &needed()), Hold(StoreObstacle::ReturnNeedsLevel(4)));
-    table.stores.clear();
+    table.stores = vec![StoreRow { id: 1, member: 10, is_created: false }];
     assert_eq!(step(start(&table, 50, Some(found(4, 2))), &unknown()), adopt(4, 50, 0));
 }
 
@@ -132,6 +132,12 @@ fn store_of_another_founding_or_member_is_refused() {
     let other = start(&table, 10, Some(found(2, 2)));
     assert_eq!(refusal(other), StartRefusal::OtherMember(20));
     assert_eq!(refusal(MemberStart { table: None, ..other }), StartRefusal::Foreign);
+}
+
+#[test]
+fn remedy_for_an_old_copy_names_its_directory_and_the_override() {
+    let obstacle = StoreObstacle::OldCopy { store: 1, why: "region 2".into() };
+    assert!(obstacle.remedy("/data/store").contains("create the file /data/store/use-anyway"));
 }
 
 #[test]

@@ -92,6 +92,38 @@ fn replica_that_a_split_will_make_or_a_merge_has_ended_is_not_missed() {
 }
 
 #[test]
+fn only_a_pending_split_or_a_later_merge_explains_a_missing_replica() {
+    for (store, range, version, is_explained) in [
+        (2, "a-p", 1, true),
+        (2, "a-m", 1, true),
+        (2, "a-k", 1, false),
+        (2, "m-", 1, false),
+        (4, "a-p", 3, true),
+        (4, "a-p", 1, false),
+    ] {
+        // Store 2 survives, and lacks its replica of region 3.
+        let replicas = vec![replica(1, 3, "g-m", 2, 5), replica(store, 2, range, version, 5)];
+        let plan = plan_recovery(&with_placement(&[1, 2, 4], replicas));
+        let is_left_alone = plan.steps.iter().all(|(_, step)| step.region() != RegionId(3));
+        assert_eq!(is_left_alone, is_explained, "{range} of version {version} on store {store}");
+    }
+}
+
+#[test]
+fn half_of_the_new_or_of_the_outgoing_voters_is_no_majority() {
+    let lone = replica(1, 2, "-", 1, 5);
+    let on = |stores: &[u32]| -> BTreeSet<_> {
+        stores.iter().map(|it| ReplicaId::new(StoreId(*it), 1).member()).collect()
+    };
+    for (voters, voters_outgoing) in [(on(&[1, 2]), on(&[])), (on(&[1]), on(&[1, 2]))] {
+        let members = Membership { voters, voters_outgoing, ..lone.members.clone() };
+        let facts = with_placement(&[1], vec![SurvivingReplica { members, ..lone.clone() }]);
+        assert_eq!(steps(&facts), ["1: refound 2 -"]);
+        assert!(!plan_recovery(&facts).is_empty());
+    }
+}
+
+#[test]
 fn placement_comes_back_first() {
     let ranges = replica(1, 2, "-", 1, 5);
     let both = facts(&[1], vec![replica(1, 1, "-", 1, 5), ranges.clone()]);
@@ -139,6 +171,7 @@ fn newer_ranges_win_and_holes_begin_empty() {
 fn lagging_replica_of_a_live_region_is_waited_for() {
     let replicas = vec![replica(1, 2, "-", 1, 5), replica(2, 2, "m-", 2, 6)];
     let plan = plan_recovery(&with_placement(&[1, 2], replicas));
+    assert!(!plan.is_empty());
     assert_eq!((plan.steps, plan.waits_for), (Vec::new(), [RegionId(2)].into()));
 }
 
@@ -153,4 +186,18 @@ fn damage_is_given_up_only_on_request_and_without_a_whole_voter() {
     assert!(plan_recovery(&facts).is_empty());
     facts.replicas[0].is_stalled = true;
     assert_eq!(steps(&facts), ["1: refound 2 -"]);
+}
+
+#[test]
+fn damaged_last_survivor_is_announced_and_salvaged_only_on_request() {
+    let whole = replica(1, 2, "-", 1, 5);
+    let source = |survivor| plan_recovery(&with_placement(&[1], vec![survivor])).ranges[0].source;
+    let damaged = SurvivingReplica { is_damaged: true, ..whole.clone() };
+    let stalled = SurvivingReplica { is_stalled: true, ..whole.clone() };
+    assert_eq!(source(whole), RecoverySource::Survivor);
+    assert_eq!([source(damaged.clone()), source(stalled)], [RecoverySource::Damaged; 2]);
+    let mut facts = with_placement(&[1], vec![damaged]);
+    assert_eq!(steps(&facts), ["1: refound 2 -"]);
+    facts.gives_up_damage = true;
+    assert_eq!(steps(&facts), ["1: salvage 2"]);
 }
