@@ -1,8 +1,8 @@
 //! The guards of ownership and of stored writes that only a late or wrong message reaches.
 
 use quorate_sites::{
-    Forwarded, KeyWrite, LapsedGrants, PrefixOrder, SilentGrant, SiteChange, SiteEnrolment,
-    SiteRefusal, SiteView, SyncRequest, parent,
+    Forwarded, KeyHome, KeyWrite, LapsedGrants, PrefixOrder, SilentGrant, SiteChange,
+    SiteEnrolment, SiteRefusal, SiteSpan, SiteView, SyncRequest, locate, parent,
     room::{self, QuotaUse},
     site,
 };
@@ -131,7 +131,7 @@ fn cluster_with_keys_or_sites_does_not_become_a_site() {
 fn site_that_was_away_keeps_its_keys_from_a_parent_that_went_back() {
     for is_enrolled_again in [false, true] {
         let (mut parent, mut site) = pair();
-        let mut copy = parent.clone();
+        let (mut copy, mut first_enrolment) = (parent.clone(), parent.clone());
         put(&mut parent, "c/k", "only copy");
         parent.apply(1, SiteChange::Share(about("c/", "a")));
         site.sync(&mut parent, 1);
@@ -143,6 +143,8 @@ fn site_that_was_away_keeps_its_keys_from_a_parent_that_went_back() {
         settle(&mut site, &mut copy);
         assert_eq!(site.get(b"c/k").unwrap(), "only copy");
         assert_eq!(site::link(&site).unwrap().refusal, "");
+        settle(&mut site, &mut first_enrolment);
+        assert_eq!(site.get(b"c/k").unwrap(), "only copy");
     }
 }
 
@@ -183,6 +185,8 @@ fn forwarded_write_needs_a_current_writable_share_and_space() {
         parent.get(b"c/k").is_some()
     };
     assert!(is_made_after(|_| ()));
+    // The site waits until its cache has reached this position.
+    assert_eq!(parent.clone().apply(1, SiteChange::Forward(write.clone())).position, 1);
     assert!(!is_made_after(|parent| parent.is_full = true));
     assert!(!is_made_after(|parent| put(parent, "c/read", "changed")));
     assert!(!is_made_after(|parent| {
@@ -270,4 +274,79 @@ fn reload_deletes_more_stale_keys_than_fit_a_message() {
     parent.change_all(keys.map(KeyWrite::delete).into(), 1).unwrap();
     site.sync(&mut parent, 1);
     assert_eq!(keys.map(|key| site.get(key.as_bytes())), [None, None, None]);
+}
+
+#[test]
+fn site_deletes_its_copy_of_a_prefix_that_it_has_handed_back() {
+    let (mut parent, mut site) = pair();
+    put(&mut site, "p/k", "1");
+    parent.apply(1, revoke("p/", false));
+    settle(&mut site, &mut parent);
+    assert_eq!((parent.get(b"p/k"), site.get(b"p/k")), (Some("1".into()), None));
+}
+
+#[test]
+fn request_at_a_site_reads_one_cache_or_only_owned_prefixes() {
+    let (mut parent, mut site) = pair();
+    parent.apply(1, SiteChange::Share(about("c/", "a")));
+    parent.apply(1, grant("q/", "a", 0));
+    settle(&mut site, &mut parent);
+    let home = |keys: [&'static str; 2]| {
+        locate(&site, &keys.map(|key| SiteSpan::key(&key.into())), Some(1))
+    };
+    assert!(matches!(home(["c/1", "c/2"]), Ok(KeyHome::Cache(_))));
+    assert!(matches!(home(["p/1", "q/1"]), Ok(KeyHome::Site(epochs)) if epochs.len() == 2));
+    assert_eq!(home(["p/1", "c/1"]), Err(SiteRefusal::CrossesOwners));
+}
+
+#[test]
+fn repeated_join_leaves_the_site_as_it_is() {
+    let (_, mut site) = pair();
+    put(&mut site, "p/k", "1");
+    let before = site::link(&site);
+    let again = SiteEnrolment { name: "a".into(), nonce: 99, ..SiteEnrolment::default() };
+    assert_eq!(site.apply(1, SiteChange::Join(again)).refusal, "");
+    assert_eq!(site::link(&site), before);
+}
+
+#[test]
+fn compacted_deletion_of_another_key_does_not_hold_up_a_recovery() {
+    let mut parent = with_stranded_put();
+    put(&mut parent, "p/other", "1");
+    parent.change(KeyWrite::delete("p/other"), 1).unwrap();
+    parent.compacted = parent.revision();
+    assert_eq!(parent.apply(1, SiteChange::Recover(about("", "a"))).done, 1);
+    assert_eq!(parent.get(b"p/k").unwrap(), "1");
+}
+
+#[test]
+fn grant_expires_at_the_end_of_its_term() {
+    let (parent, _) = pair();
+    let has_expired = |now_ms| parent::has_expired_grants(&parent, now_ms);
+    assert_eq!([10_000, 10_001].map(has_expired), [false, true]);
+}
+
+#[test]
+fn old_copy_of_a_parent_names_the_cause_and_takes_no_write() {
+    let (mut parent, mut site) = pair();
+    let mut copy = parent.clone();
+    site.sync(&mut parent, 1);
+    put(&mut site, "p/k", "1");
+    let reply = copy.serve(&request(&site), 1, usize::MAX);
+    assert!(reply.is_rolled_back && reply.refusal.contains("older copy"), "{reply:?}");
+    assert_eq!(copy.get(b"p/k"), None);
+}
+
+#[test]
+fn site_that_reaches_level_5_does_not_mark_its_holdings_as_kept() {
+    let (mut parent, mut site) = (Cluster::default(), Cluster::default());
+    site.has_old_rules = true;
+    site.apply(1, SiteChange::Join(SiteEnrolment { name: "a".into(), ..Default::default() }));
+    parent.apply(1, enrolment("a".into(), 0));
+    parent.apply(1, grant("p/", "a", 0));
+    settle(&mut site, &mut parent);
+    put(&mut site, "p/k", "1");
+    site.has_old_rules = false;
+    settle(&mut site, &mut parent);
+    assert_eq!(parent::status(&site, 1).kept, []);
 }
