@@ -11,6 +11,7 @@
 )]
 
 mod away;
+mod compaction;
 mod groups;
 mod promises;
 mod quiet;

@@ -101,6 +101,8 @@ pub(crate) struct World {
     pub(crate) sends_checkpoints: bool,
     /// The log that state machines ask to retain for receivers of their snapshots.
     pub(crate) log_hold_bytes: u64,
+    /// Whether state machines take checkpoints now and then by themselves.
+    pub(crate) takes_checkpoints: bool,
     /// How many snapshots were ordered.
     pub(crate) ordered: usize,
     pub(crate) proposals: BTreeMap<u64, Asked>,
@@ -139,6 +141,7 @@ impl World {
             snapshot_ns: 50 * MS,
             sends_checkpoints: false,
             log_hold_bytes: 0,
+            takes_checkpoints: true,
             ordered: 0,
             proposals: BTreeMap::new(),
             reads: BTreeMap::new(),
@@ -527,7 +530,7 @@ impl World {
             *acknowledged = applied.max(*acknowledged);
             self.close(number, Outcome::Applied);
         }
-        if self.choices.one_in(10) {
+        if self.takes_checkpoints && self.choices.one_in(10) {
             self.durable.insert((id, group), self.running[&id].machines[&group].clone());
             self.checkpointed(id, group, index);
         }
