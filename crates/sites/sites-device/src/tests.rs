@@ -215,6 +215,74 @@ fn records_that_change_in_an_open_file_fail_their_checksums() {
 }
 
 #[test]
+fn late_answer_to_a_confirmed_delivery_changes_nothing() {
+    let (dir, mut server) = (tempfile::tempdir().unwrap(), Server::new());
+    let device = open(&dir, "a");
+    device.put(b"d/k", b"1").unwrap();
+    let first = device.next_delivery().unwrap().unwrap();
+    let late = server.send(&first);
+    device.put(b"d/k", b"2").unwrap();
+    server.drain(&device).unwrap();
+    device.confirm(&first, &late).unwrap();
+    assert_eq!(device.status().unwrap().delivered, 2);
+}
+
+/// Changes the row of the state within intact pages.
+fn change_state(path: &Path, change_row: impl FnOnce(&mut Vec<u8>)) {
+    let device = Device::open(path, None).unwrap();
+    let change = device.begin_write().unwrap();
+    let mut table = change.open_table(STATE).unwrap();
+    let mut row = table.get(()).unwrap().unwrap().value().to_vec();
+    change_row(&mut row);
+    table.insert((), &row[..]).unwrap();
+    drop(table);
+    change.commit().unwrap();
+}
+
+#[test]
+fn later_version_is_not_repaired() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("a");
+    present_file(&path);
+    let later = State { version: FORMAT_VERSION + 1, ..State::default() };
+    change_state(&path, |row| *row = later.encode_to_vec());
+    let error = Device::repair(&path).unwrap_err();
+    assert!(matches!(&error, Error::Storage(why) if why.contains("not supported")), "{error}");
+}
+
+#[test]
+fn damaged_state_is_repaired_and_no_earlier_damaged_file_is_overwritten() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("a");
+    present_file(&path);
+    std::fs::write(dir.path().join("a.damaged"), "earlier").unwrap();
+    change_state(&path, |row| *row.last_mut().unwrap() ^= 1);
+    let error = Device::open(&path, None).unwrap_err();
+    assert!(matches!(&error, Error::Damaged(why) if why.contains("its state")), "{error}");
+    let repair = Device::repair(&path).unwrap().unwrap();
+    assert_eq!((repair.saved, repair.lost), (3, 0));
+    assert_eq!(repair.damaged_file, dir.path().join("a.damaged2"));
+    assert_eq!(std::fs::read(dir.path().join("a.damaged")).unwrap(), b"earlier");
+}
+
+#[test]
+fn released_write_that_changed_in_an_intact_page_is_not_sealed() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("a");
+    released_file(&path);
+    let database = Database::create(&path).unwrap();
+    let change = database.begin_write().unwrap();
+    let mut outbox = change.open_table(OUTBOX).unwrap();
+    let third = outbox.get(3).unwrap().unwrap().value().to_vec();
+    outbox.insert(2, &third[..]).unwrap();
+    drop(outbox);
+    change.commit().unwrap();
+    drop(database);
+    let error = Device::open(&path, None).unwrap_err();
+    assert!(matches!(&error, Error::Damaged(why) if why.contains("write 2")), "{error}");
+}
+
+#[test]
 fn loss_of_any_sector_loses_only_the_writes_that_repair_reports() {
     let dir = tempfile::tempdir().unwrap();
     present_file(&dir.path().join("whole"));

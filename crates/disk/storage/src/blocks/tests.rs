@@ -132,6 +132,24 @@ fn a_torn_sum_block_condemns_no_neighbour() {
 }
 
 #[test]
+fn blocks_are_read_while_one_of_their_two_sum_blocks_is_valid() {
+    let (vfs, file) = made(3);
+    for number in [1, 2] {
+        file.write(number * BLOCK, &block(1)).unwrap();
+        file.sync_data().unwrap();
+    }
+    drop(file);
+    let first_block = || open(&vfs, Start::Existing).and_then(|file| read(&file, 1));
+    vfs.flip(Path::new(PATH), sum_offset(0, 0) + 100, 1);
+    let damaged = vfs.content(Path::new(PATH)).unwrap();
+    assert_eq!(first_block().unwrap(), 1);
+    vfs.put(Path::new(PATH), &damaged);
+    vfs.flip(Path::new(PATH), sum_offset(0, 1) + 100, 1);
+    let error = first_block().unwrap_err().to_string();
+    assert!(error.contains("no valid checksum block for group 0"), "{error}");
+}
+
+#[test]
 fn a_header_older_than_the_sums_is_a_lost_write() {
     let (vfs, file) = made(20);
     let old = vfs.content(Path::new(PATH)).unwrap()[..16384].to_vec();

@@ -427,6 +427,27 @@ fn a_block_in_anothers_place_is_refused() {
 }
 
 #[test]
+fn write_to_the_engines_own_table_ends_the_engine() {
+    let mut engine = open(&MemoryVfs::new()).unwrap();
+    let error = engine.commit(put(super::OWN_TABLE, &[("a", "1")]), Durability::Relaxed);
+    assert!(error.unwrap_err().to_string().contains("own table"));
+    assert!(engine.commit(put(T, &[("a", "1")]), Durability::Relaxed).is_err());
+}
+
+#[test]
+fn table_files_are_removed_only_while_they_are_not_the_state() {
+    let (vfs, manifest) = (MemoryVfs::new(), Path::new("/d/manifest"));
+    let (dir, _) = super::StateDir::open(Arc::new(vfs.clone()), Path::new("/d"), SMALL).unwrap();
+    vfs.put(manifest, b"of an interrupted migration");
+    dir.remove_tables().unwrap();
+    assert_eq!(vfs.content(manifest), None);
+    vfs.put(manifest, b"of the state");
+    dir.switch_to_tables().unwrap();
+    assert!(dir.remove_tables().unwrap_err().to_string().contains("are the state"));
+    assert!(vfs.content(manifest).is_some());
+}
+
+#[test]
 fn more_tables_than_the_limit_are_an_error() {
     const NAMES: &str = "abcdefghijklmnopqrstuvwxyz0123456";
     let engine = open(&MemoryVfs::new()).unwrap();

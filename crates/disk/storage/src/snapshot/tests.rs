@@ -1,6 +1,7 @@
 //! Snapshot round trips, over a network that corrupts and a disk that crashes.
 
 mod known;
+mod malformed;
 
 use std::{
     collections::BTreeMap,

@@ -4,6 +4,7 @@ mod crashes;
 mod damage;
 mod fixture;
 mod forged;
+mod misplaced;
 mod model;
 mod power_cuts;
 mod room;

@@ -28,6 +28,13 @@ fn leader_notices_each_lost_object_that_the_newest_state_needs() {
 }
 
 #[test]
+fn leader_notices_a_damaged_manifest() {
+    let mut world = World::begun();
+    super::damage(&world, &world.target.names("/bases/")[0], |_| Some(Vec::new()));
+    assert_eq!(inspect(&mut world), (false, 1));
+}
+
+#[test]
 fn history_that_loses_only_its_marker_stays_listed() {
     let mut world = World::begun();
     world.archive_put();

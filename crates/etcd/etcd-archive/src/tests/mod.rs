@@ -1,6 +1,7 @@
 //! Archives of a simulated cluster, and their restores.
 
 mod inspect;
+mod replay;
 mod seeded;
 mod world;
 

@@ -5,6 +5,7 @@ mod etcd_members;
 mod files;
 mod power_cuts;
 mod stages;
+mod stopped;
 mod streams;
 
 use std::path::Path;

@@ -25,6 +25,8 @@ mod identity;
 pub(crate) mod members_file;
 mod replacement;
 mod state;
+#[cfg(test)]
+mod tests;
 mod wal;
 
 pub use self::{

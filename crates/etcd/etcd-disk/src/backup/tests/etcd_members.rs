@@ -122,3 +122,16 @@ fn bucket_must_agree_with_raft_since_3_6() {
     assert_refused(open(&disk("3.6", &[1, 2, 3, 7], &log)), "not in Raft's configuration");
     assert_refused(open(&disk("3.6", &[1], &log)), "which its database lacks");
 }
+
+#[test]
+fn only_a_voter_among_usable_ids_gets_a_successor() {
+    // The log belongs to member 1.
+    let successor = |first: (i32, u64), second: (i32, u64)| {
+        let changes = vec![change(1, first.0, first.1, "a"), change(2, second.0, second.1, "b")];
+        open(&disk("3.5", &[], &[changes, empty_from(3)].concat())).unwrap().successor()
+    };
+    assert_eq!(successor((ADD, 1), (ADD_LEARNER, 2)).unwrap().identity.members.len(), 1);
+    assert_refused(successor((ADD, 2), (ADD_LEARNER, 1)), "not a voter");
+    let witness = quorate_raft::NodeId::witness(7).0;
+    assert_refused(successor((ADD, 1), (ADD, witness)), "no voter can have the id");
+}

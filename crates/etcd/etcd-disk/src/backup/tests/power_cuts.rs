@@ -1,13 +1,17 @@
 //! Backups on a disk that fails. Restores are cut short where a server can be started on them: in
 //! `quorate-etcd-server`.
 
-use std::{path::PathBuf, sync::Arc};
+use std::{
+    io::{self, Write},
+    path::PathBuf,
+    sync::Arc,
+};
 
 use quorate_test_support::sweep;
 use quorate_vfs::{CrashStyle, Faults, Vfs};
 
 use super::*;
-use crate::backup::{BackupDir, BackupSource};
+use crate::backup::{BackupCipher, BackupDir, BackupSource};
 
 fn take(vfs: &MemoryVfs, series: u64, keep: usize, seconds: u64) -> anyhow::Result<PathBuf> {
     let (vfs, keep) = (Arc::new(vfs.clone()), keep.try_into().unwrap());
@@ -47,6 +51,45 @@ fn a_power_cut_at_any_call_leaves_a_backup_and_none_that_is_not_whole() {
         }
         let next = take(&vfs, 1, 1, 3).unwrap();
         assert_eq!(paths(&vfs), [next], "call {call}");
+    }
+}
+
+/// A faulty cipher: every backup decrypts to this file.
+struct DecryptsTo(Vec<u8>);
+
+impl BackupCipher for DecryptsTo {
+    fn encrypt(
+        &self,
+        path: &Path,
+        out: &mut dyn Write,
+        fill: &mut dyn FnMut(&mut dyn Write) -> io::Result<()>,
+    ) -> io::Result<Box<dyn Vfs>> {
+        fill(out)?;
+        let plain = MemoryVfs::new();
+        plain.put(path, &self.0);
+        Ok(Box::new(plain))
+    }
+
+    fn scratch_dir(&self) -> &Path {
+        Path::new("scratch")
+    }
+}
+
+#[test]
+fn backup_that_restores_to_other_data_replaces_no_older_one() {
+    let vfs = MemoryVfs::new();
+    let old = take(&vfs, 1, 1, 1).unwrap();
+    let cipher = DecryptsTo(vfs.content(&old).unwrap());
+    let keep = 1.try_into().unwrap();
+    let dir = BackupDir { vfs: Arc::new(vfs.clone()), dir: "backups".into(), series: 1, keep };
+    let mut store = sample();
+    // A lease changes neither the revision nor the hash of the keys.
+    let grant = Command::LeaseGrant(pb::LeaseGrantRequest { ttl: 60, id: 6 });
+    for change in [grant, put("f", 1, 0)] {
+        apply(&mut store, &change);
+        let source = BackupSource::new(store.reader(), Provenance::default()).unwrap();
+        assert_refused(dir.take_with(Some(&cipher), &source, 2), "the backup restores to");
+        assert_eq!(paths(&vfs), std::slice::from_ref(&old));
     }
 }
 

@@ -1,0 +1,56 @@
+//! Objects that pass their checksums, but do not restore to the recorded state, as after a bug in
+//! their writer or a change in what a command does.
+
+use prost::Message;
+use quorate_etcd_kv::{Command, feed::FeedBatch};
+use quorate_etcd_proto::etcdserverpb as pb;
+
+use super::world::World;
+use crate::{
+    Error, Goal,
+    object::{self, Object},
+};
+
+/// The error of a restore after `change` was made to the last segment, which leads to revision 3.
+fn refusal(change: impl FnOnce(&mut FeedBatch)) -> Error {
+    let mut world = World::begun();
+    world.archive_puts(2);
+    let name = world.target.names("/changes/").pop().unwrap();
+    let segment = Object::get(&*world.target, &name).unwrap();
+    let mut batch = FeedBatch::decode(segment.plaintext(None).unwrap()).unwrap();
+    change(&mut batch);
+    object::put(&*world.target, None, segment.head, &batch.encode_to_vec()).unwrap();
+    world.restore(Goal::Latest).unwrap_err()
+}
+
+#[test]
+fn change_that_fails_or_leads_to_another_revision_stops_the_restore() {
+    let put = pb::PutRequest { key: "k".into(), lease: 404, ..Default::default() };
+    let delete = pb::DeleteRangeRequest { key: "absent".into(), ..Default::default() };
+    for (command, words) in
+        [(Command::Put(put), "a change fails"), (Command::DeleteRange(delete), "revision 2, not 3")]
+    {
+        let error = refusal(|batch| batch.entries[0].command = command.encode().into());
+        assert!(
+            matches!(&error, Error::Mismatch { revision: 2, what, .. } if what.contains(words)),
+            "{error}"
+        );
+    }
+}
+
+#[test]
+fn segment_without_its_change_stops_the_restore() {
+    let error = refusal(|batch| batch.entries.clear()).to_string();
+    assert!(error.contains("do not lead to the recorded revision"), "{error}");
+}
+
+#[test]
+fn base_with_another_hash_stops_the_restore() {
+    let world = World::begun();
+    let name = world.target.names("/bases/").pop().unwrap();
+    let mut head = Object::get(&*world.target, &name).unwrap().head;
+    head.hash ^= 1;
+    object::put(&*world.target, None, head, &[]).unwrap();
+    let error = world.restore(Goal::Latest).unwrap_err().to_string();
+    assert!(error.contains("does not restore to its recorded hash"), "{error}");
+}
