@@ -1,6 +1,6 @@
 //! Connections to etcd's API, and the time limit of all requests.
 
-use std::{net::SocketAddr, pin::Pin, sync::Arc, time::Duration};
+use std::{pin::Pin, sync::Arc, time::Duration};
 
 use anyhow::{Context, Result};
 use prost::Message;
@@ -35,9 +35,8 @@ pub(crate) struct Channel {
 
 impl Channel {
     /// Connects to a member that the benchmark has started.
-    pub(crate) async fn connect(address: SocketAddr) -> Result<Self> {
-        let target = Target::plain(format!("http://{address}").parse()?);
-        Ok(Self { grpc: grpc::Channel::connect(&target).await?, allowance: None })
+    pub(crate) async fn connect(target: &Target) -> Result<Self> {
+        Ok(Self { grpc: grpc::Channel::connect(target).await?, allowance: None })
     }
 
     /// Connects to a running cluster, as the user of `dial`.
@@ -67,6 +66,11 @@ impl Channel {
         request: &impl Message,
     ) -> Result<A> {
         Ok(self.grpc.unary(path, request).await?)
+    }
+
+    /// Begins a call with one request.
+    pub(crate) async fn request(&self, path: &'static str, request: &impl Message) -> Result<Call> {
+        Ok(self.grpc.request(path, request).await?)
     }
 
     pub(crate) async fn stream(&self, path: &'static str, first: &impl Message) -> Result<Call> {

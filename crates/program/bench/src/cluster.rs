@@ -10,7 +10,7 @@ use crate::{
     client::{Channel, Dial, patiently},
     kubernetes::Objects,
     load::Workload,
-    processes::{BFT_FLAG, Processes},
+    processes::{BFT_FLAG, Launch, Processes},
     requests,
 };
 
@@ -50,13 +50,14 @@ impl Cluster {
         Ok(cluster)
     }
 
-    pub(crate) fn start(program: &Path, dir: &Path, load: &Workload) -> Result<Self> {
-        let members = Members::Started(Processes::start(program, dir, load.members, &[])?);
-        Ok(Self { members, is_filled: false, objects: None })
+    pub(crate) fn start(program: &Path, launch: &Launch, load: &Workload) -> Result<Self> {
+        let processes = Processes::start(program, launch, load.members, load.has_tls(), &[])?;
+        Ok(Self { members: Members::Started(processes), is_filled: false, objects: None })
     }
 
-    pub(crate) fn start_bft(program: &Path, dir: &Path, load: &Workload) -> Result<Self> {
-        let processes = Processes::start(program, dir, load.members.max(4), &[BFT_FLAG])?;
+    pub(crate) fn start_bft(program: &Path, launch: &Launch, load: &Workload) -> Result<Self> {
+        let members = load.members.max(4);
+        let processes = Processes::start(program, launch, members, load.has_tls(), &[BFT_FLAG])?;
         Ok(Self { members: Members::Started(processes), is_filled: false, objects: None })
     }
 
@@ -99,8 +100,8 @@ impl Cluster {
                 }
             }
             Members::Started(processes) => {
-                for address in processes.addresses().cycle().take(count as usize) {
-                    channels.push(Channel::connect(address).await?);
+                for member in processes.targets().cycle().take(count as usize) {
+                    channels.push(Channel::connect(member).await?);
                 }
             }
         }

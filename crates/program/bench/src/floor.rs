@@ -12,6 +12,7 @@ use std::{
 
 use anyhow::{Context, Result};
 use http::{HeaderName, HeaderValue, Response, header::CONTENT_TYPE};
+use quorate_dial::Target;
 use tokio::task::JoinSet;
 
 use crate::{
@@ -92,7 +93,8 @@ async fn call_cpu_us() -> Result<f64> {
     let (listener, mut channels) = (TcpListener::bind("127.0.0.1:0")?, Vec::new());
     let mut sockets = Vec::new();
     for _ in 0..load.connections() {
-        channels.push(Channel::connect(listener.local_addr()?).await?);
+        let target = Target::parse(&listener.local_addr()?.to_string(), None)?;
+        channels.push(Channel::connect(&target).await?);
         sockets.push(listener.accept()?.0);
     }
     let server = tokio::task::spawn_blocking(move || {

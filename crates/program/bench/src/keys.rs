@@ -30,7 +30,10 @@ pub(crate) fn prefix(text: &str) -> Result<String> {
 impl Workload {
     /// The key with this number. Keys sort in the order of their numbers.
     pub(crate) fn key(&self, number: u32) -> Bytes {
-        let mut key = format!("{}{number:010}/", self.prefix).into_bytes();
+        let mut key = Vec::with_capacity(KEY_BYTES);
+        key.extend_from_slice(self.prefix.as_bytes());
+        key.extend((0..10).rev().map(|place| b'0' + (number / 10_u32.pow(place) % 10) as u8));
+        key.push(b'/');
         key.resize(KEY_BYTES, b'k');
         key.into()
     }
@@ -75,5 +78,19 @@ impl Workload {
             writes.spawn(writers.spawn(patiently(write(first..keys.min(first + batch)))));
         }
         all_succeed(writes).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::load::Scope;
+
+    #[test]
+    fn key_is_prefix_number_and_padding() {
+        let load = Workload::parse_all(&["put".into()], "p/", Scope::STARTED).unwrap().remove(0);
+        for number in [0, 1_203, u32::MAX] {
+            assert_eq!(load.key(number), format!("p/{number:010}/{}", "k".repeat(51)));
+        }
     }
 }

@@ -4,13 +4,14 @@
 //! The generator is one thread that uses HTTP/2 directly, so that it leaves most of a small machine
 //! to the servers. A cluster is either already running, or is started here on loopback with etcd's
 //! flags; then its resource use is read from `/proc`, which needs Linux. The caller supplies
-//! connections, with TLS and tokens: see [`Dial`].
+//! connections to running clusters, with TLS and tokens: see [`Dial`].
 
 #![allow(clippy::cast_precision_loss, reason = "measured figures have three digits")]
 
 mod allowance;
 mod client;
 mod cluster;
+mod costs;
 mod error;
 mod floor;
 mod keys;
@@ -19,20 +20,17 @@ mod load;
 mod pace;
 mod plot;
 mod processes;
+mod range_count;
 mod report;
 mod requests;
 mod run;
 mod subject;
 mod tikv;
+mod tls;
 mod watchers;
 mod writers;
 
-use std::{
-    path::{Path, PathBuf},
-    pin::Pin,
-    sync::Arc,
-    time::Duration,
-};
+use std::{path::PathBuf, pin::Pin, sync::Arc, time::Duration};
 
 use anyhow::{Context, Result, bail};
 
@@ -44,7 +42,10 @@ pub use crate::{
     report::Comparison,
     subject::Subject,
 };
-use crate::{cluster::Cluster, load::Scope, report::Figures, subject::Source, writers::Writers};
+use crate::{
+    cluster::Cluster, load::Scope, processes::Launch, report::Figures, subject::Source,
+    writers::Writers,
+};
 
 /// The clusters, the loads and the number of rounds.
 #[derive(Debug, clap::Args)]
@@ -76,6 +77,10 @@ pub struct Bench {
     /// Keep a started cluster for all rounds of a load, so that it is filled only once
     #[arg(long)]
     fill_once: bool,
+    /// Also count the system calls of started clusters (needs perf, and root), and Quorate's
+    /// allocations and copied bytes (needs cc). Counting takes CPU, so take times from another run
+    #[arg(long)]
+    count: bool,
 }
 
 impl Bench {
@@ -84,6 +89,10 @@ impl Bench {
     /// # Errors
     /// A load is invalid, or would harm a cluster that was not started for it.
     pub fn loads(&self) -> Result<Vec<Workload>, Error> {
+        if self.count && !self.subjects.iter().any(Subject::is_started) {
+            let refusal = "--count is only for clusters that are started: NAME=PROGRAM";
+            return Err(Error::Usage(refusal.into()));
+        }
         Workload::parse_all(&self.loads, &self.prefix, self.scope())
             .map_err(|error| Error::Usage(error.into()))
     }
@@ -173,6 +182,7 @@ impl Bench {
     ) -> Result<Comparison> {
         let mut comparison = Comparison::new(load, self.subjects.len());
         let lasts = Duration::from_secs(self.seconds.into());
+        let launch = Launch { parent: self.dir(), is_counted: self.count };
         // All clusters are checked before any is written to, because two subjects may be one
         // cluster.
         for (subject, kept) in self.subjects.iter().zip(&mut *clusters) {
@@ -184,7 +194,7 @@ impl Bench {
                 self.subjects.iter().zip(&mut *clusters).zip(&mut comparison.runs)
             {
                 if kept.is_none() {
-                    let started = Measured::start(&subject.source, &self.dir(), dial, load).await;
+                    let started = Measured::start(&subject.source, &launch, dial, load).await;
                     *kept = started.context(subject.name.clone())?;
                 }
                 let Some(cluster) = kept else { bail!("{} has no cluster", subject.name) };
@@ -234,17 +244,17 @@ impl Measured {
     /// Starts a cluster. Returns `None` for a cluster that is already running.
     async fn start(
         source: &Source,
-        dir: &Path,
+        launch: &Launch,
         dial: &Arc<dyn Dial>,
         load: &Workload,
     ) -> Result<Option<Self>> {
         Ok(match source {
-            Source::Program(program) => Some(Self::Etcd(Cluster::start(program, dir, load)?)),
+            Source::Program(program) => Some(Self::Etcd(Cluster::start(program, launch, load)?)),
             Source::BftProgram(program) => {
-                Some(Self::Etcd(Cluster::start_bft(program, dir, load)?))
+                Some(Self::Etcd(Cluster::start_bft(program, launch, load)?))
             }
             Source::TikvProgram(program, protocol) => {
-                let started = tikv::Cluster::start(program, dir, *protocol, dial, load);
+                let started = tikv::Cluster::start(program, launch, *protocol, dial, load);
                 Some(Self::Tikv(Box::pin(started).await?))
             }
             Source::Etcd(_) | Source::Tikv(..) => None,

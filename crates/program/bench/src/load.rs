@@ -29,6 +29,7 @@ Only on clusters that are started:
 
 Settings:
   members=3   of a cluster that is started
+  tls=0       1: that cluster requires certificates of clients and peers (mutual TLS)
   clients=100  connections=(a tenth of the clients, 1 to 100)
   keys=10000  written before the run; a key has 64 bytes
   value=256   bytes
@@ -109,6 +110,7 @@ pub struct Workload {
     pub(crate) prefix: String,
     pub(crate) kind: Kind,
     pub(crate) members: u32,
+    tls: u32,
     pub(crate) clients: u32,
     connections: Option<u32>,
     pub(crate) keys: u32,
@@ -144,6 +146,11 @@ impl Workload {
                 "--load {} is not for TiKV: put, get, mixed and swap are",
                 load.name
             );
+            ensure!(
+                !(scope.has_tikv && load.has_tls()),
+                "--load {}: TiKV's API is started without TLS; start the cluster yourself, and give --cacert",
+                load.name
+            );
         }
         Ok(loads)
     }
@@ -153,6 +160,12 @@ impl Workload {
             self.kind,
             Kind::Compact | Kind::Disk | Kind::Restart | Kind::IdleWatch | Kind::Kubernetes
         ) || self.name.contains("members=")
+            || self.name.contains("tls=")
+    }
+
+    /// Whether a started cluster uses mutual TLS.
+    pub(crate) fn has_tls(&self) -> bool {
+        self.tls == 1
     }
 
     pub(crate) fn connections(&self) -> u32 {
@@ -179,6 +192,7 @@ impl Workload {
             prefix: prefix.into(),
             kind,
             members: 3,
+            tls: 0,
             clients: 100,
             connections: None,
             keys: 10_000,
@@ -214,6 +228,7 @@ impl Workload {
             "size" => (&mut self.size_mb, 1..=250_000),
             "interval" => (&mut self.interval_seconds, 1..=3_600),
             "members" => (&mut self.members, 1..=9),
+            "tls" => (&mut self.tls, 0..=1),
             "clients" => (&mut self.clients, 1..=1_000_000),
             "connections" => (self.connections.insert(1), 1..=10_000),
             "keys" => (&mut self.keys, 1..=1_000_000_000),
@@ -259,9 +274,14 @@ mod tests {
     }
 
     #[test]
+    fn tls_setting_is_refused_for_a_running_cluster() {
+        assert!(Workload::parse_all(&["put,tls=0".into()], "p", RUNNING).is_err());
+    }
+
+    #[test]
     fn tikv_is_given_only_what_it_has_requests_for() {
         assert!(Workload::parse_all(&[], "p", TIKV).is_ok());
-        for text in ["watch", "keep-alive", "serializable", "compact"] {
+        for text in ["watch", "keep-alive", "serializable", "compact", "put,tls=1"] {
             assert!(Workload::parse_all(&[text.into()], "p", TIKV).is_err(), "{text}");
         }
     }
@@ -276,6 +296,7 @@ mod tests {
             "put,clients",
             "put,clients=0",
             "put,x=1",
+            "put,tls=2",
             "get,span=10001",
             "put,size=1",
             "kubernetes,keys=9",

@@ -5,18 +5,23 @@ use std::{
     fs::{self, File},
     net::{SocketAddr, TcpListener},
     os::unix::fs::MetadataExt,
-    path::Path,
+    path::{Path, PathBuf},
     process::{Child, Command},
     time::Duration,
 };
 
 use anyhow::{Context, Result, bail};
+use quorate_dial::Target;
 use tempfile::TempDir;
 
-use crate::requests;
+use crate::{
+    costs::{COUNTERS_DIR, preload_counters},
+    requests,
+    tls::{self, TLS_DIR},
+};
 
 /// The unit of CPU time in `/proc`, on every Linux that Rust runs on.
-const TICK: Duration = Duration::from_millis(10);
+pub(crate) const TICK: Duration = Duration::from_millis(10);
 /// The interval at which a starting member is polled.
 const READY_INTERVAL: Duration = Duration::from_millis(5);
 /// The time that a member has to start.
@@ -28,19 +33,30 @@ const QUOTA_BYTES: u64 = 512 << 30;
 /// Members that are started with this flag get signing keys.
 pub(crate) const BFT_FLAG: &str = "--consensus=bft";
 
+/// The settings that all started clusters share.
+#[derive(Debug)]
+pub(crate) struct Launch {
+    /// The directory in which each cluster gets its own.
+    pub(crate) parent: PathBuf,
+    /// Whether system calls, allocations and copies are counted.
+    pub(crate) is_counted: bool,
+}
+
 /// A started cluster. Dropping it kills the members and removes their data.
 #[derive(Debug)]
 pub(crate) struct Processes {
     /// The leader first, once it is ready.
     members: Vec<Member>,
     dir: TempDir,
+    is_counted: bool,
 }
 
 #[derive(Debug)]
 struct Member {
     command: Command,
     process: Child,
-    address: SocketAddr,
+    /// Its client URL, with the load generator's certificate if it needs one.
+    target: Target,
 }
 
 /// The resources that all members have used since their start.
@@ -55,22 +71,27 @@ impl Processes {
     /// Starts the members. Each gets `flags` in addition to its name and addresses.
     pub(crate) fn start(
         binary: &Path,
-        parent: &Path,
+        launch: &Launch,
         members: u32,
+        has_tls: bool,
         flags: &[&str],
     ) -> Result<Self> {
-        let dir = TempDir::with_prefix_in("quorate-load-", parent)?;
+        let dir = TempDir::with_prefix_in("quorate-load-", &launch.parent)?;
         // Under this name Quorate takes etcd's command line.
         let link = std::path::absolute(dir.path().join("etcd"))?;
         std::os::unix::fs::symlink(binary, &link)?;
         let (log, addresses) =
             (File::create(dir.path().join("log"))?, free_addresses(2 * members)?);
         let (pairs, _) = addresses.as_chunks();
+        let scheme = if has_tls { "https" } else { "http" };
+        let name = |peer: &SocketAddr| format!("m{}", peer.port());
+        let names: Vec<_> = pairs.iter().map(|[_, peer]| name(peer)).collect();
         let all: Vec<_> =
-            pairs.iter().map(|[_, peer]| format!("m{}=http://{peer}", peer.port())).collect();
+            pairs.iter().map(|[_, peer]| format!("{}={scheme}://{peer}", name(peer))).collect();
+        let client_tls = has_tls.then(|| tls::certify(dir.path(), &names)).transpose()?;
+        let preload = if launch.is_counted { preload_counters(dir.path())? } else { None };
         let signs = flags.contains(&BFT_FLAG);
         if signs {
-            let names: Vec<_> = pairs.iter().map(|[_, peer]| format!("m{}", peer.port())).collect();
             let mut init = Command::new(binary);
             init.current_dir(dir.path()).args([
                 "pki",
@@ -85,32 +106,38 @@ impl Processes {
             }
         }
         let start = |&[address, peer]: &[SocketAddr; 2]| {
+            let (name, url) = (name(&peer), format!("{scheme}://{address}"));
+            let target = Target::parse(&url, client_tls.as_ref())?;
             let mut command = Command::new(&link);
             // The caller's environment may name a data directory that is in use.
-            command.env_clear();
+            command.env_clear().envs(preload.iter().map(|library| ("LD_PRELOAD", library)));
             command.current_dir(dir.path()).stdout(log.try_clone()?).stderr(log.try_clone()?).args(
                 [
-                    format!("--name=m{}", peer.port()),
-                    format!("--listen-client-urls=http://{address}"),
-                    format!("--advertise-client-urls=http://{address}"),
-                    format!("--listen-peer-urls=http://{peer}"),
-                    format!("--initial-advertise-peer-urls=http://{peer}"),
+                    format!("--name={name}"),
+                    format!("--listen-client-urls={url}"),
+                    format!("--advertise-client-urls={url}"),
+                    format!("--listen-peer-urls={scheme}://{peer}"),
+                    format!("--initial-advertise-peer-urls={scheme}://{peer}"),
                     format!("--initial-cluster={}", all.join(",")),
                     format!("--quota-backend-bytes={QUOTA_BYTES}"),
                 ],
             );
             command.args(flags);
+            if has_tls {
+                command.args(tls::flags(&name));
+            }
             if signs {
                 command.args([
-                    format!("--signing-key-file=pki/members/m{}/signing.key", peer.port()),
-                    format!("--signing-cert-file=pki/members/m{}/signing.crt", peer.port()),
+                    format!("--signing-key-file=pki/members/{name}/signing.key"),
+                    format!("--signing-cert-file=pki/members/{name}/signing.crt"),
                     "--trusted-root-file=pki/root.pub".to_owned(),
                 ]);
             }
             let process = command.spawn().with_context(|| format!("start {}", binary.display()))?;
-            Ok(Member { command, process, address })
+            Ok(Member { command, process, target })
         };
-        Ok(Self { members: pairs.iter().map(start).collect::<Result<_>>()?, dir })
+        let members = pairs.iter().map(start).collect::<Result<_>>()?;
+        Ok(Self { members, dir, is_counted: launch.is_counted })
     }
 
     /// Waits until every member answers a linearizable read.
@@ -124,7 +151,7 @@ impl Processes {
         let mut leader = 0;
         for (number, member) in self.members.iter_mut().enumerate() {
             let leads = loop {
-                if let Ok(leads) = requests::leads(member.address).await {
+                if let Ok(leads) = requests::leads(&member.target).await {
                     break leads;
                 }
                 if let Some(status) = member.process.try_wait()? {
@@ -151,8 +178,17 @@ impl Processes {
         Ok(())
     }
 
-    pub(crate) fn addresses(&self) -> impl Iterator<Item = SocketAddr> + Clone {
-        self.members.iter().map(|member| member.address)
+    pub(crate) fn targets(&self) -> impl Iterator<Item = &Target> + Clone {
+        self.members.iter().map(|member| &member.target)
+    }
+
+    /// The members' working directory.
+    pub(crate) fn dir(&self) -> &Path {
+        self.dir.path()
+    }
+
+    pub(crate) fn is_counted(&self) -> bool {
+        self.is_counted
     }
 
     pub(crate) fn spent(&self) -> Result<Spent> {
@@ -191,7 +227,7 @@ impl Processes {
             .try_fold(0, |most: u64, id| Ok(most.max(number(id, "status", "RssAnon:")? << 10)))
     }
 
-    fn ids(&self) -> impl Iterator<Item = u32> {
+    pub(crate) fn ids(&self) -> impl Iterator<Item = u32> {
         self.members.iter().map(|member| member.process.id())
     }
 }
@@ -220,9 +256,9 @@ fn free_addresses(count: u32) -> Result<Vec<SocketAddr>> {
 }
 
 fn stored_bytes(dir: &Path) -> Result<u64> {
-    let entries = fs::read_dir(dir)?
-        .flatten()
-        .filter(|it| it.file_name() != "wal" && it.file_name() != "log");
+    let entries = fs::read_dir(dir)?.flatten().filter(|it| {
+        ["wal", "log", TLS_DIR, COUNTERS_DIR].iter().all(|name| it.file_name() != *name)
+    });
     let sizes = entries.map(|entry| match entry.metadata() {
         Ok(found) if found.is_dir() => stored_bytes(&entry.path()),
         // A running member has just removed it.

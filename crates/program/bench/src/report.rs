@@ -7,7 +7,12 @@ use std::{
 
 use serde_json::{Map, Value, json};
 
-use crate::load::Workload;
+use crate::{costs::ThreadName, load::Workload};
+
+/// The value of a figure that could not be measured.
+pub(crate) const UNKNOWN: f64 = f64::NAN;
+/// The table leaves out threads with less than this share of their cluster's CPU time.
+const THREAD_SHARE_MIN: f64 = 0.01;
 
 /// A measured quantity. An operation is a request, or an event at one watcher.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -30,11 +35,17 @@ pub(crate) enum Figure {
     StoredPeak,
     Defragmented,
     Generator,
+    GeneratorCpu,
+    Switches,
+    SystemCalls,
+    Allocations,
+    Copied,
+    ThreadCpu(ThreadName),
 }
 
 impl Figure {
-    pub(crate) fn label(self) -> &'static str {
-        match self {
+    pub(crate) fn label(self) -> String {
+        let label = match self {
             Self::Cpu => "CPU us / operation",
             Self::Rate => "operations / s",
             Self::P50 => "p50 ms",
@@ -53,12 +64,19 @@ impl Figure {
             Self::StoredPeak => "the same, at its peak",
             Self::Defragmented => "the same, defragmented",
             Self::Generator => "generator, % of a core",
-        }
+            Self::GeneratorCpu => "generator, CPU us / operation",
+            Self::Switches => "context switches / operation",
+            Self::SystemCalls => "system calls / operation",
+            Self::Allocations => "allocations / operation",
+            Self::Copied => "bytes copied / operation",
+            Self::ThreadCpu(name) => return format!("CPU us in threads `{name}`"),
+        };
+        label.to_owned()
     }
 
     /// Its name in JSON.
-    fn key(self) -> &'static str {
-        match self {
+    fn key(self) -> String {
+        let key = match self {
             Self::Cpu => "cpu_us",
             Self::Rate => "operations_per_second",
             Self::P50 => "p50_ms",
@@ -77,7 +95,25 @@ impl Figure {
             Self::StoredPeak => "peak_stored_per_byte",
             Self::Defragmented => "defragmented_per_byte",
             Self::Generator => "generator_percent",
-        }
+            Self::GeneratorCpu => "generator_cpu_us",
+            Self::Switches => "context_switches",
+            Self::SystemCalls => "system_calls",
+            Self::Allocations => "allocations",
+            Self::Copied => "copied_bytes",
+            Self::ThreadCpu(name) => return format!("thread_cpu_us:{name}"),
+        };
+        key.to_owned()
+    }
+
+    /// Whether less or more of it makes one server better than another.
+    fn has_ratio(self) -> bool {
+        !matches!(self, Self::Generator | Self::GeneratorCpu | Self::Retries | Self::ThreadCpu(_))
+    }
+
+    /// Whether this figure of `run` earns a row in the table.
+    fn is_shown(self, run: &Figures) -> bool {
+        let share = run.get(&self).zip(run.get(&Self::Cpu)).map(|(part, all)| part / all);
+        !matches!(self, Self::ThreadCpu(_)) || share.is_some_and(|it| it >= THREAD_SHARE_MIN)
     }
 }
 
@@ -103,7 +139,7 @@ impl Spread {
             let ratio = first.get(&figure)? / run.get(&figure)?;
             Some(if figure == Figure::Rate { ratio.recip() } else { ratio })
         });
-        Self::over(ratios.filter(|_| !matches!(figure, Figure::Generator | Figure::Retries)))
+        Self::over(ratios.filter(|_| figure.has_ratio()))
     }
 
     fn over(values: impl Iterator<Item = f64>) -> Option<Self> {
@@ -138,9 +174,12 @@ impl Comparison {
         let cluster = |(name, runs): (&&str, &Vec<Figures>)| {
             let figures = runs.iter().flat_map(Figures::keys).filter_map(|figure| {
                 let Spread { least, median, most } = Spread::of(runs, *figure)?;
-                Some((figure.key().into(), json!({"least": least, "median": median, "most": most})))
+                Some((figure.key(), json!({"least": least, "median": median, "most": most})))
             });
-            json!({"name": name, "figures": figures.collect::<Map<_, _>>()})
+            let all: BTreeSet<_> = runs.iter().flat_map(Figures::keys).copied().collect();
+            let unknown = all.into_iter().filter(|figure| Spread::of(runs, *figure).is_none());
+            let unknown: Vec<_> = unknown.map(Figure::key).collect();
+            json!({"name": name, "figures": figures.collect::<Map<_, _>>(), "unknown": unknown})
         };
         let clusters: Vec<_> = names.iter().zip(&self.runs).map(cluster).collect();
         json!({"load": self.load, "clusters": clusters})
@@ -151,11 +190,15 @@ impl fmt::Display for Comparison {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Some((first, others)) = self.runs.split_first() else { return Ok(()) };
         let mut load = format!("`{}`", self.load);
-        for figure in self.runs.iter().flatten().flat_map(Figures::keys).collect::<BTreeSet<_>>() {
+        let runs = self.runs.iter().flatten();
+        let shown = runs.flat_map(|run| run.keys().filter(|figure| figure.is_shown(run)));
+        for figure in shown.collect::<BTreeSet<_>>() {
             write!(f, "| {} | {} |", std::mem::take(&mut load), figure.label())?;
             for runs in &self.runs {
                 let median = Spread::of(runs, *figure).map(|it| digits(it.median));
-                write!(f, " {} |", median.unwrap_or_default())?;
+                let is_expected = runs.iter().any(|run| run.contains_key(figure));
+                let otherwise = if is_expected { "unknown" } else { "" };
+                write!(f, " {} |", median.as_deref().unwrap_or(otherwise))?;
             }
             for runs in others {
                 if let Some(Spread { least, median, most }) =
@@ -211,7 +254,24 @@ mod tests {
         let figures = json!({"p99_ms": {"least": 1.0, "median": 2.0, "most": 3.0}});
         assert_eq!(
             comparison.json(&["a"]),
-            json!({"load": "put", "clusters": [{"name": "a", "figures": figures}]})
+            json!({"load": "put", "clusters": [{"name": "a", "figures": figures, "unknown": ["cpu_us"]}]})
+        );
+    }
+
+    #[test]
+    fn table_marks_unknown_counts_and_omits_idle_threads() {
+        let thread = |name| Figure::ThreadCpu(ThreadName::new(name));
+        let first = Figures::from([(Figure::Cpu, 200.0), (Figure::Allocations, UNKNOWN)]);
+        let mut second = Figures::from([(Figure::Cpu, 100.0), (Figure::Allocations, 15.0)]);
+        second.extend([(thread("raft"), 99.5), (thread("idle"), 0.5)]);
+        let runs = vec![vec![first], vec![second]];
+        let rows = Comparison { load: "put".into(), series: String::new(), runs }.to_string();
+        assert!(
+            rows.lines().skip(1).eq([
+                "|  | allocations / operation | unknown | 15.0 | |",
+                "|  | CPU us in threads `raft` |  | 99.5 | |",
+            ]),
+            "{rows}"
         );
     }
 }

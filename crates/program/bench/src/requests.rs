@@ -1,16 +1,17 @@
 //! The requests of each kind of load to etcd's API. Every response is checked, so that a server
 //! that refuses requests does not look fast.
 
-use std::{net::SocketAddr, ops::Range};
+use std::ops::Range;
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
-use quorate_dial::grpc::Call;
+use quorate_dial::{Target, grpc::Call};
 use quorate_etcd_proto::etcdserverpb::{self as pb, compare::TargetUnion, request_op::Request};
 
 use crate::{
     client::{Channel, patiently},
     load::{Kind, Workload},
+    range_count::RangeCount,
     run::Asks,
     writers::Writers,
 };
@@ -28,11 +29,13 @@ const STATUS: &str = "/etcdserverpb.Maintenance/Status";
 /// The most keys that one request deletes in a clean-up, because other clients' writes wait for it.
 const CLEARED_KEYS_MAX: u32 = 5_000;
 
-/// The count of a `RangeResponse`, without the cost of decoding its pairs.
-#[derive(prost::Message)]
-struct RangeCount {
-    #[prost(uint32, tag = "4")]
-    count: u32,
+/// Reads a range, and returns its count without decoding or keeping its pairs.
+async fn range_count(channel: &Channel, request: &pb::RangeRequest) -> Result<u64> {
+    let (mut call, mut count) = (channel.request(RANGE, request).await?, RangeCount::default());
+    while let Some(part) = call.next_part().await? {
+        count.read(&part)?;
+    }
+    count.finish()
 }
 
 /// Refuses a cluster that has keys under the load's prefix. Returns the cluster's id.
@@ -53,7 +56,7 @@ pub(crate) async fn check_unused(channel: &Channel, load: &Workload) -> Result<u
 pub(crate) async fn check_not_pd(channel: &Channel) -> Result<()> {
     let request = pb::RangeRequest { key: "/pd/cluster_id".into(), ..Default::default() };
     // A user may be forbidden to read it; PD has no users.
-    let is_pd = matches!(channel.unary(RANGE, &request).await, Ok(RangeCount { count: 1.. }));
+    let is_pd = matches!(range_count(channel, &request).await, Ok(1..));
     ensure!(
         !is_pd,
         "this is the store of TiKV's placement driver: for TiKV, put tikv:// before its endpoints"
@@ -101,8 +104,8 @@ pub(crate) async fn caught_up(channel: &Channel, key: Bytes) -> Result<pb::Statu
 }
 
 /// Whether a member leads, once it has answered a linearizable read.
-pub(crate) async fn leads(address: SocketAddr) -> Result<bool> {
-    let status = caught_up(&Channel::connect(address).await?, "health".into()).await?;
+pub(crate) async fn leads(member: &Target) -> Result<bool> {
+    let status = caught_up(&Channel::connect(member).await?, "health".into()).await?;
     Ok(status.header.is_some_and(|header| header.member_id == status.leader))
 }
 
@@ -204,8 +207,8 @@ impl Asker {
             serializable,
             ..Default::default()
         };
-        let RangeCount { count } = self.channel.unary(RANGE, &request).await?;
-        ensure!(count == keys, "a range of {keys} keys has {count}");
+        let count = range_count(&self.channel, &request).await?;
+        ensure!(count == u64::from(keys), "a range of {keys} keys has {count}");
         Ok(())
     }
 

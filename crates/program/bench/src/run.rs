@@ -8,6 +8,7 @@ use tokio::task::JoinSet;
 use crate::{
     client::{ANSWER_WAIT_MAX, Channel, all_succeed, patiently},
     cluster::Cluster,
+    costs::Meter,
     keys::KEY_BYTES,
     kubernetes,
     load::{Kind, Workload},
@@ -135,6 +136,7 @@ pub(crate) async fn measure(
     work: impl Future<Output = Result<Latencies>>,
 ) -> Result<Figures> {
     processes.map(Processes::take_peak_bytes).transpose()?;
+    let meter = processes.map(Meter::begin);
     let (before, begun) = (processes.map(Processes::spent).transpose()?, Instant::now());
     let generator_cpu = || processes::cpu("self").ok();
     let generator_before = generator_cpu();
@@ -152,14 +154,15 @@ pub(crate) async fn measure(
         (Figure::Slowest, latencies.quantile_ms(1.0)),
     ]);
     if let Some((before, after)) = generator_before.zip(generator_cpu()) {
-        figures.insert(
-            Figure::Generator,
-            after.saturating_sub(before).as_secs_f64() * 100.0 / seconds,
-        );
+        let cpu_seconds = after.saturating_sub(before).as_secs_f64();
+        figures.insert(Figure::Generator, cpu_seconds * 100.0 / seconds);
+        figures.insert(Figure::GeneratorCpu, cpu_seconds * 1e6 / count);
     }
     let Some((processes, before)) = processes.zip(before) else { return Ok(figures) };
     let after = processes.spent()?;
-    figures.insert(Figure::Cpu, after.cpu.saturating_sub(before.cpu).as_secs_f64() * 1e6 / count);
+    let cpu = after.cpu.saturating_sub(before.cpu);
+    figures.insert(Figure::Cpu, cpu.as_secs_f64() * 1e6 / count);
+    figures.extend(meter.into_iter().flat_map(|meter| meter.end(cpu, count)));
     figures.insert(Figure::Memory, processes.take_peak_bytes()? as f64 / 1e6);
     let anonymous_bytes = anonymous_bytes.max(processes.anonymous_bytes()?);
     figures.insert(Figure::AnonymousMemory, anonymous_bytes as f64 / 1e6);
@@ -208,11 +211,11 @@ async fn idle_watchers(
 
 async fn disk(processes: &Processes, load: &Workload) -> Result<Figures> {
     let live_bytes = replicated_pair_bytes(load) * f64::from(load.keys);
-    let leader = processes.addresses().next().context("there is no member")?;
+    let leader = processes.targets().next().context("there is no member")?;
     requests::compact(&Channel::connect(leader).await?).await?;
     let compacted = processes.stored_bytes()? as f64 / live_bytes;
-    for address in processes.addresses() {
-        Channel::connect(address).await?.unary::<()>(requests::DEFRAGMENT, &()).await?;
+    for member in processes.targets() {
+        Channel::connect(member).await?.unary::<()>(requests::DEFRAGMENT, &()).await?;
     }
     let defragmented = processes.stored_bytes()? as f64 / live_bytes;
     Ok([(Figure::Stored, compacted), (Figure::Defragmented, defragmented)].into())

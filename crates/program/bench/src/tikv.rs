@@ -9,6 +9,7 @@ use std::{fmt, ops::Range, path::Path, sync::Arc, time::Duration};
 
 use anyhow::{Result, anyhow, bail, ensure};
 use bytes::Bytes;
+use quorate_dial::Target;
 use quorate_tikv_client::{
     ApiVersion, Dialer, Error, Keyspace, Mode, Operation, Pd, Policy, RegionCache, Router,
 };
@@ -17,7 +18,7 @@ use quorate_tikv_proto::kvrpcpb::KvPair;
 use crate::{
     client::{Dial, patiently},
     load::{Kind, Workload},
-    processes::Processes,
+    processes::{Launch, Processes},
     report::{Figure, Figures},
     run::{self, Asks},
     writers::Writers,
@@ -51,14 +52,15 @@ impl Cluster {
     /// Starts members with `--tikv`, and waits until their stores serve.
     pub(crate) async fn start(
         program: &Path,
-        dir: &Path,
+        launch: &Launch,
         protocol: Protocol,
         dial: &Arc<dyn Dial>,
         load: &Workload,
     ) -> Result<Self> {
-        let mut processes = Processes::start(program, dir, load.members, &["--tikv"])?;
+        let mut processes = Processes::start(program, launch, load.members, false, &["--tikv"])?;
         processes.ready().await?;
-        let endpoints: Vec<_> = processes.addresses().map(|at| format!("http://{at}")).collect();
+        let addresses = processes.targets().filter_map(Target::tcp_address);
+        let endpoints: Vec<_> = addresses.map(|at| format!("http://{at}")).collect();
         let cluster = retried(|| Self::join(&endpoints, protocol, dial, load)).await?;
         Ok(Self { processes: Some(processes), ..cluster })
     }

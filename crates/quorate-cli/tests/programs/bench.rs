@@ -1,4 +1,5 @@
-//! `quorate bench` on an existing cluster: with TLS, as a user, and leaving no keys behind.
+//! `quorate bench` on an existing cluster: with TLS, as a user, and leaving no keys behind. And on a
+//! cluster that it starts.
 
 use std::path::Path;
 
@@ -89,4 +90,21 @@ fn a_bench_clears_its_keys_away_in_pieces() {
     // The first revision, 51 transactions that fill, and two deletions.
     let found = ctl(&url, &["get", "/", "--prefix", "-w", "json"]).unwrap();
     assert!(found.contains(r#""revision":54,"#) && !found.contains("kvs"), "{found}");
+}
+
+#[cfg(all(target_os = "linux", target_arch = "x86_64", target_env = "gnu"))]
+#[test]
+fn a_bench_counts_the_work_of_a_started_cluster_with_mutual_tls() {
+    let mut bench = Program::start_line(&format!(
+        "bench a={} --count --rounds 1 --seconds 1 -w json --load put,tls=1,clients=1,keys=1",
+        env!("CARGO_BIN_EXE_quorate")
+    ));
+    let line = lines_until(&mut bench.stdout, "clusters").pop().unwrap();
+    assert!(bench.ended().0.success());
+    let result: serde_json::Value = serde_json::from_str(&line).unwrap();
+    let median = |key| result["clusters"][0]["figures"][key]["median"].as_f64().unwrap_or(0.0);
+    // Each of three members receives the value of 256 bytes.
+    assert!(median("allocations") >= 1.0 && median("copied_bytes") >= 3.0 * 256.0, "{line}");
+    // Counted or unknown, by what the kernel allows.
+    assert!(line.contains("system_calls") && line.contains("context_switches"), "{line}");
 }

@@ -257,6 +257,19 @@ impl Call {
         }
     }
 
+    /// Waits for more bytes of the responses, with their prefixes, and returns them uncopied as
+    /// HTTP/2 delivers them. Returns `None` once the call has ended successfully.
+    pub async fn next_part(&mut self) -> Result<Option<Bytes>, CallError> {
+        if !self.unread.is_empty() {
+            return Ok(Some(self.unread.split().freeze()));
+        }
+        let Some(data) = self.responses.data().await.transpose()? else {
+            return self.check_end().await.map(|()| None);
+        };
+        self.responses.flow_control().release_capacity(data.len())?;
+        Ok(Some(data))
+    }
+
     /// Waits for the call's status, and drops any further responses.
     pub async fn finish(&mut self) -> Result<(), CallError> {
         while self.responses.data().await.transpose()?.is_some() {}

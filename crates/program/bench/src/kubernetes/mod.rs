@@ -72,7 +72,7 @@ pub(crate) async fn run(
     let mut figures = run::measure(Some(processes), load, lasts, work).await?;
     come_to_rest(&leader, processes, load).await?;
 
-    let (after, members) = (processes.spent()?, processes.addresses().count() as f64);
+    let (after, members) = (processes.spent()?, processes.targets().count() as f64);
     let cpu_us = after.cpu.saturating_sub(before.cpu).as_secs_f64() * 1e6;
     let written_bytes = (after.written_bytes - before.written_bytes) as f64;
     let (stored_bytes, live_bytes) = (processes.stored_bytes()?, objects.bytes() as f64 * members);
