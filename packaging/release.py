@@ -2,9 +2,10 @@
 """Makes a release of this commit: an archive, a Debian package, the Helm chart, a bill of materials and SHA256SUMS.
 
 Times come from the commit, and no path, user or umask of the machine gets into a file.
-It needs git, cargo, strip, dpkg-deb and dpkg-shlibdeps.
+It needs git, cargo, strip, dpkg-deb and dpkg-shlibdeps; with --pgo also an llvm-profdata as new as rustc's LLVM.
 """
 import argparse
+import functools
 import gzip
 import hashlib
 import json
@@ -18,6 +19,7 @@ import tarfile
 import tempfile
 from pathlib import Path
 
+import pgo
 import sbom
 
 HERE = Path(__file__).resolve().parent
@@ -64,8 +66,8 @@ def fixed_names(crates):
     return [f"{directory}={name}" for directory, name in sorted(names.items())]
 
 
-def build(crates):
-    """The profile `dist`, from nothing: mimalloc holds the time of its compilation, and an object that was kept has another commit's."""
+def build(crates, *flags):
+    """The profile `release`, from nothing: mimalloc holds the time of its compilation, and an object that was kept has another commit's."""
     if changed := output("git", "status", "--porcelain"):
         sys.exit(f"a release is made of a commit, and these files differ from it:\n{changed}")
     target, names = ROOT / "target" / "reproducible", fixed_names(crates)
@@ -73,15 +75,14 @@ def build(crates):
         shutil.rmtree(target)
     inherited = {name: value for name, value in os.environ.items() if not FOREIGN_VARIABLE.fullmatch(name)}
     settings = {
-        "CARGO_ENCODED_RUSTFLAGS": "\x1f".join(f"--remap-path-prefix={name}" for name in names),
+        "CARGO_ENCODED_RUSTFLAGS": "\x1f".join([*(f"--remap-path-prefix={name}" for name in names), *flags]),
         "CFLAGS": shlex.join(f"-ffile-prefix-map={name}" for name in names),
         "CC_SHELL_ESCAPED_FLAGS": "1",
         "CARGO_INCREMENTAL": "0",
-        "CARGO_PROFILE_DIST_DEBUG": "0",
     }
-    command = ["cargo", "build", "--locked", "--profile", "dist", "--package", sbom.PROGRAM, "--target-dir", target]
+    command = ["cargo", "build", "--locked", "--release", "--package", sbom.PROGRAM, "--target-dir", target]
     subprocess.run(command, cwd=ROOT, env=inherited | settings, check=True)
-    return target / "dist" / "quorate"
+    return target / "release" / "quorate"
 
 
 def stage(binary, crates, prefix):
@@ -160,7 +161,8 @@ def release(options, home):
     os.environ.setdefault("SOURCE_DATE_EPOCH", output("git", "log", "-1", "--format=%ct"))
     crates, out, prefix = sbom.Crates(ROOT), options.out.resolve(), home / "prefix"
     _, version = crates.program
-    stage(options.binary or build(crates), crates, prefix)
+    flags = pgo.train(functools.partial(build, crates), home / "pgo") if options.pgo else []
+    stage(options.binary or build(crates, *flags), crates, prefix)
     out.mkdir(parents=True, exist_ok=True)
     maintainer = options.maintainer or output("git", "log", "-1", "--format=%cn <%ce>")
     shutil.copytree(prefix, home / "root/usr")
@@ -178,7 +180,9 @@ def release(options, home):
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("out", type=Path, help="an empty or new directory for the files")
-    parser.add_argument("--binary", type=Path, help="a binary of this commit to package, instead of building one")
+    source = parser.add_mutually_exclusive_group()
+    source.add_argument("--binary", type=Path, help="a binary of this commit to package, instead of building one")
+    source.add_argument("--pgo", action="store_true", help="build twice, the second time by a profile of `quorate bench`; not reproducible")
     parser.add_argument("--revision", default="1", help="the revision of the Debian package")
     parser.add_argument("--maintainer", help="'NAME <ADDRESS>' for the Debian package; by default the committer")
     options = parser.parse_args()

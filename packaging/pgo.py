@@ -1,0 +1,56 @@
+"""Records the profile for a build with profile-guided optimisation."""
+import re
+import shlex
+import shutil
+import subprocess
+import sys
+from collections.abc import Callable
+from pathlib import Path
+
+# By the scheme of `quorate bench`. Code that no load runs is optimised for size.
+LOADS = {
+    "": ("put,clients=1/100", "get,clients=1/100", "mixed,tls=1", "get,span=100", "swap", "watch", "keep-alive", "kubernetes,size=50"),
+    "tikv://": ("mixed",),
+    "tikv+txn://": ("mixed",),
+}
+# Value profiles are written only at exit, and llvm-profdata refuses a killed process's file that lacks them.
+COUNTERS_ONLY = "-Cllvm-args=-disable-vp"
+
+
+def output(*command: str | Path) -> str:
+    return subprocess.check_output(command, text=True).strip()
+
+
+def llvm_version(*command: str | Path) -> int:
+    found = re.search(r"LLVM version:? (\d+)", output(*command))
+    return int(found[1]) if found else 0
+
+
+def find_profdata() -> str:
+    """rustup's, or else the one in PATH. It is checked before the build, because an old one cannot read rustc's profiles."""
+    tools = Path(output("rustc", "--print", "target-libdir")).parent / "bin"
+    program = shutil.which("llvm-profdata", path=tools) or shutil.which("llvm-profdata")
+    needed = llvm_version("rustc", "--version", "--verbose")
+    if program is None or llvm_version(program, "merge", "--version") < needed:
+        sys.exit(f"--pgo needs llvm-profdata of LLVM {needed} or newer: run `rustup component add llvm-tools`")
+    return program
+
+
+def train(build: Callable[..., Path], home: Path) -> list[str]:
+    """Runs the loads on an instrumented binary from `build(*flags)`, and returns rustc's flags for the final build."""
+    profdata, recorded, merged, member = find_profdata(), home / "members", home / "merged.profdata", home / "member"
+    recorded.mkdir(parents=True)
+    # The profiles of build scripts and of the load generator go to a folder that is not read.
+    binary = build(f"-Cprofile-generate={home / 'others'}", "-Cllvm-args=-runtime-counter-relocation", COUNTERS_ONLY)
+    # The benchmark clears its members' environment, and kills them. With %c and relocation, the
+    # counters are a mapped file, so they survive that.
+    pattern = shlex.quote(str(recorded / "%p%c.profraw"))
+    member.write_text(f'#!/bin/sh\nexport LLVM_PROFILE_FILE={pattern}\nexec {shlex.quote(str(binary))} server "$@"\n')
+    member.chmod(0o755)
+    for scheme, loads in LOADS.items():
+        output(binary, "bench", f"training={scheme}{member}", "--rounds=1", "--seconds=3", *(f"--load={load}" for load in loads))
+    profiles = sorted(recorded.iterdir())
+    if not profiles:
+        sys.exit("the members recorded no profile; make the release without --pgo")
+    output(profdata, "merge", f"--output={merged}", *profiles)
+    return [f"-Cprofile-use={merged}", COUNTERS_ONLY]
