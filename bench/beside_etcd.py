@@ -2,16 +2,18 @@
 
     python3 bench/beside_etcd.py target/release/quorate /path/to/etcd
 
-It wants a quiet machine for about five minutes. It rewrites `docs/beside-etcd.jsonl`, the chart
-`docs/beside-etcd.svg`, the marked tables of `docs/performance.md` and the README's lines on rate, failover and memory.
+It wants a quiet machine for about five minutes, and Go. It counts system calls if it has `perf` and root.
+It rewrites `docs/beside-etcd.jsonl`, the chart `docs/beside-etcd.svg`, the marked tables of
+`docs/performance.md` and the README's lines on rate, failover and memory.
 """
 import argparse
 import json
+import os
 import re
-import statistics
 import subprocess
 import sys
 import tempfile
+import time
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
@@ -27,11 +29,19 @@ COLUMNS = (
     ("p99_ms", "p99 ms"),
     ("peak_anonymous_memory_mb", "Anonymous MB"),
     ("restart_ms", "Restart ms"),
+    ("generator_cpu_us", "Generator's CPU µs/operation"),
+)
+COUNTS = (
+    ("context_switches", "Context switches"),
+    ("system_calls", "System calls"),
+    ("allocations", "Allocations"),
+    ("copied_bytes", "Bytes copied"),
 )
 TABLES = re.compile(r"(?<=<!-- written by bench/beside_etcd.py -->\n).*?(?=<!-- end -->)", re.DOTALL)
 RATE_LINE = re.compile(r"(?<=^- \*\*Rate:\*\* ).*?(?= By etcd's own)", re.MULTILINE)
 FAILOVER_LINE = re.compile(r"(?<=^- \*\*Failover:\*\* ).*", re.MULTILINE)
-MEMORY_LINE = re.compile(r"(?<=^- \*\*Memory:\*\* ).*?(?= Neither)", re.MULTILINE)
+MEMORY_LINE = re.compile(r"(?<=^- \*\*Memory:\*\* ).*", re.MULTILINE)
+PLACES = {"docs/performance.md": (TABLES,), "README.md": (RATE_LINE, FAILOVER_LINE, MEMORY_LINE)}
 # One line of `docs/beside-etcd.jsonl`.
 Result = dict[str, Any]
 
@@ -40,21 +50,23 @@ Result = dict[str, Any]
 class Size:
     """How much is measured. The first two loads are those that the README quotes."""
 
-    loads: tuple[str, ...] = ("put,clients=100", "get", "put,clients=1", "put,clients=1000", "get,span=1000")
+    loads: tuple[str, ...] = ("put,clients=100", "get", "put,tls=1", "get,tls=1", "put,clients=1", "put,clients=1000", "get,span=1000")
+    counted_loads: tuple[str, ...] = ("put,clients=100", "get", "swap", "put,clients=1")
     rounds: int = 3
-    seconds: int = 3
+    seconds: int = 2
     kubernetes_megabytes: int = 200
     kubernetes_rounds: int = 2
     kubernetes_seconds: int = 10
-    kills_per_round: int = 2
+    kills: int = 3
+    silences: int = 3
 
 
-SMOKE = Size(("put,clients=100", "get"), 1, 1, 1, 1, 1, 1)
+SMOKE = Size(("put,keys=100", "get,keys=100,tls=1"), ("put,keys=100",), 1, 1, 1, 1, 1, 1, 1)
 
 
-def bench(servers: dict[str, Path], loads: tuple[str, ...], rounds: int, seconds: int) -> list[Result]:
+def bench(servers: dict[str, Path], loads: tuple[str, ...], rounds: int, seconds: int, *flags: str) -> list[Result]:
     command = [str(servers["Quorate"]), "bench", *(f"{name}={path}" for name, path in servers.items()), "--fill-once", "-w", "json"]
-    command += [f"--rounds={rounds}", f"--seconds={seconds}", *(f"--load={load}" for load in loads)]
+    command += [f"--rounds={rounds}", f"--seconds={seconds}", *(f"--load={load}" for load in loads), *flags]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     if done.returncode != 0:
         raise SystemExit(f"`{' '.join(command)}` failed:\n{done.stderr[-2000:]}")
@@ -75,17 +87,10 @@ def failover(killer: Path, server: Path, kills: int, is_silent: bool) -> dict[st
     return figures
 
 
-def failovers(killer: Path, servers: dict[str, Path], rounds: int, kills: int, is_silent: bool) -> Result:
-    runs = [{name: failover(killer, server, kills, is_silent) for name, server in servers.items()} for _ in range(rounds)]
-    clusters = {
-        name: {
-            "median_ms": statistics.median(run[name]["p50_ms"] for run in runs),
-            "slowest_ms": max(run[name]["max_ms"] for run in runs),
-            "errors": sum(run[name]["errors"] for run in runs),
-        }
-        for name in servers
-    }
-    return {"failover": "falls silent" if is_silent else "is killed", "times": rounds * kills, "clusters": clusters}
+def failovers(killer: Path, servers: dict[str, Path], times: int, is_silent: bool) -> Result:
+    runs = {name: failover(killer, server, times, is_silent) for name, server in servers.items()}
+    clusters = {name: {"median_ms": run["p50_ms"], "slowest_ms": run["max_ms"], "errors": run["errors"]} for name, run in runs.items()}
+    return {"failover": "falls silent" if is_silent else "is killed", "times": times, "clusters": clusters}
 
 
 def medians(result: Result, key: str) -> list[float]:
@@ -102,17 +107,36 @@ def row(cells: list[str]) -> str:
     return "| " + " | ".join(cells) + " |"
 
 
-def tables(loads: list[Result], ends: list[Result], size: Size, version: str) -> str:
+def cell(result: Result, key: str) -> str:
+    """Empty if the load lacks that figure, and `?` for a cluster where it could not be measured."""
+    clusters = result["clusters"]
+    if not any(key in cluster["figures"] or key in cluster["unknown"] for cluster in clusters):
+        return ""
+    return "/".join(draw.digits(cluster["figures"][key]["median"]) if key in cluster["figures"] else "?" for cluster in clusters)
+
+
+def machine() -> str:
+    model = re.search(r"^model name\s*: (.*)", Path("/proc/cpuinfo").read_text(), re.MULTILINE)
+    return f"{len(os.sched_getaffinity(0))} cores of {model[1] if model else os.uname().machine}"
+
+
+def tables(loads: list[Result], counts: list[Result], ends: list[Result], size: Size, version: str) -> str:
     rounds = f"{size.rounds} alternating rounds of {size.seconds} s, and for `kubernetes` of {size.kubernetes_rounds} of {size.kubernetes_seconds} s"
     lines = [
-        f"Cells are **etcd / Quorate** {version}: medians of {rounds}.",
+        f"Cells are **etcd / Quorate** ({version}), on {machine()}: medians of {rounds}.",
         "",
         row(["Load", "Ratio of rates", *(title for _, title in COLUMNS)]),
         "|---" * (len(COLUMNS) + 2) + "|",
     ]
-    for load in loads:
-        cells = ("/".join(map(draw.digits, medians(load, key))) for key, _ in COLUMNS)
-        lines.append(row([f"`{load['load']}`", f"{ratio(load):.2f}", *cells]))
+    lines += [row([f"`{load['load']}`", f"{ratio(load):.2f}", *(cell(load, key) for key, _ in COLUMNS)]) for load in loads]
+    lines += [
+        "",
+        "[Counts](book/bench.md#counts) for each operation, over all members, in a further run of 1 s; `?` is unknown.",
+        "",
+        row(["Load", *(title for _, title in COUNTS)]),
+        "|---" * (len(COUNTS) + 1) + "|",
+    ]
+    lines += [row([f"`{load['load']}`", *(cell(load, key) for key, _ in COUNTS)]) for load in counts]
     lines += ["", row(["The leader", "Times", "Median ms until a write", "Slowest ms"]), "|---" * 4 + "|"]
     for end in ends:
         cells = ("/".join(f"{end['clusters'][name][key]:,.0f}" for name in NAMES) for key in ("median_ms", "slowest_ms"))
@@ -120,20 +144,31 @@ def tables(loads: list[Result], ends: list[Result], size: Size, version: str) ->
     return "\n".join(["", *lines, "", ""])
 
 
-def readme_lines(loads: list[Result], ends: list[Result]) -> tuple[str, str]:
+def readme_lines(loads: list[Result], ends: list[Result], size: Size) -> dict[re.Pattern[str], str]:
     puts, gets, kubernetes = ratio(loads[0]), ratio(loads[1]), ratio(loads[-1])
     killed, silent = ({name: end["clusters"][name]["median_ms"] for name in NAMES} for end in ends)
     rate = f"{puts:.1f} times the puts and {gets:.1f} times the gets from 100 clients, and {kubernetes:.1f} times under a synthetic load like Kubernetes'."
     resumed = f"in the median, writes resume {killed['Quorate']:.0f} ms after the leader is killed, against {killed['etcd'] / 1000:.1f} s."
     pauses = f"{silent['Quorate'] / 1000:.1f} s, against {silent['etcd'] / 1000:.1f}"
-    return rate, f"{resumed} A leader that only falls silent costs {pauses}."
+    theirs, ours = medians(loads[-1], "peak_anonymous_memory_mb")
+    memory = f"{ours:.0f} MB for {size.kubernetes_megabytes} MB of that load's objects, against {theirs:.0f} MB."
+    return {
+        RATE_LINE: rate,
+        FAILOVER_LINE: f"{resumed} A leader that only falls silent costs {pauses}.",
+        MEMORY_LINE: f"{memory} Neither figure counts mapped files or the page cache.",
+    }
 
 
-def substitute(place: re.Pattern[str], new: str, page: str) -> str:
-    text, count = place.subn(lambda _: new, page)
-    if count != 1:
-        raise SystemExit(f"expected one place for figures that matches {place.pattern}, found {count}")
-    return text
+def rewritten_pages(texts: dict[re.Pattern[str], str]) -> dict[str, str]:
+    pages = {}
+    for path, places in PLACES.items():
+        page = (ROOT / path).read_text()
+        for place in places:
+            page, count = place.subn(texts.get(place, "").replace("\\", r"\\"), page)
+            if count != 1:
+                raise SystemExit(f"expected one place for figures in {path} that matches {place.pattern}, found {count}")
+        pages[path] = page
+    return pages
 
 
 def build_killer() -> Path:
@@ -155,28 +190,31 @@ def main() -> None:
             parser.error(f"there is no program {server}")
     size = SMOKE if options.smoke else replace(Size(), kubernetes_megabytes=options.megabytes)
     printed = subprocess.run([str(servers["Quorate"]), "--version"], capture_output=True, text=True, check=True).stdout
-    version, killer = printed.split()[1], build_killer()
+    commit = subprocess.run(["git", "rev-parse", "--short", "HEAD"], cwd=ROOT, capture_output=True, text=True, check=False).stdout.strip()
+    version, killer, begun = printed.split()[1].rstrip(",") + (f", commit {commit}" if commit else ""), build_killer(), time.monotonic()
+    # A page that has lost its marks fails now, and not after the measurements.
+    rewritten_pages({})
 
-    print("loads", file=sys.stderr)
+    def announce(step: str) -> None:
+        print(f"{time.monotonic() - begun:3.0f} s: {step}", file=sys.stderr)
+
+    announce("loads")
     results = bench(servers, size.loads, size.rounds, size.seconds)
-    print("Kubernetes' load", file=sys.stderr)
+    announce("Kubernetes' load")
     results += bench(servers, (f"kubernetes,size={size.kubernetes_megabytes}",), size.kubernetes_rounds, size.kubernetes_seconds)
-    print("failovers", file=sys.stderr)
-    ends = [failovers(killer, servers, size.rounds, size.kills_per_round, False), failovers(killer, servers, size.rounds, 1, True)]
+    announce("counts")
+    counts = [result | {"counted": True} for result in bench(servers, size.counted_loads, 1, 1, "--count") if "load" in result]
+    announce("failovers")
+    ends = [failovers(killer, servers, size.kills, False), failovers(killer, servers, size.silences, True)]
+    announce("done")
 
     loads = [result for result in results if "load" in result]
-    lines = [json.dumps(result, separators=(",", ":")) for result in results + ends]
-    table, (rate, resumed) = tables(loads, ends, size, version), readme_lines(loads, ends)
-    print(table, rate, resumed, sep="\n")
-    readme = substitute(RATE_LINE, rate, (ROOT / "README.md").read_text())
-    theirs, ours = medians(loads[-1], "peak_anonymous_memory_mb")
-    memory = f"{ours:.0f} MB for {size.kubernetes_megabytes} MB of that load's objects, against {theirs:.0f} MB."
-    readme = substitute(MEMORY_LINE, memory, readme)
-    files = {
+    lines = [json.dumps(result, separators=(",", ":")) for result in results + counts + ends]
+    texts = {TABLES: tables(loads, counts, ends, size, version)} | readme_lines(loads, ends, size)
+    print(*texts.values(), sep="\n")
+    files = rewritten_pages(texts) | {
         "docs/beside-etcd.jsonl": "\n".join(lines) + "\n",
         "docs/beside-etcd.svg": "\n".join(draw.draw(draw.parse(lines))) + "\n",
-        "docs/performance.md": substitute(TABLES, table, (ROOT / "docs/performance.md").read_text()),
-        "README.md": substitute(FAILOVER_LINE, resumed, readme),
     }
     if not options.smoke:
         for path, text in files.items():

@@ -24,6 +24,8 @@ LABELS = {
     "put,clients=100": "Puts, 100 clients",
     "put,clients=1000": "Puts, 1,000 clients",
     "get": "Linearizable gets",
+    "put,tls=1": "Puts, mutual TLS",
+    "get,tls=1": "Gets, mutual TLS",
     "get,span=1000": "Ranges of 1,000 keys",
     "kubernetes,size=200": "Like Kubernetes, 200 MB",
     "kubernetes,size=2000": "Like Kubernetes, 2 GB",
@@ -42,12 +44,12 @@ class Row:
 
 
 def parse(lines: Iterable[str]) -> list[Row]:
-    """One row for each load. The machine's floor and the failovers are left out."""
+    """One row for each load. The machine's floor, the counts and the failovers are left out."""
     rows = []
     for number, line in enumerate(lines, 1):
         try:
             result = json.loads(line)
-            if "floor" not in result and "failover" not in result:
+            if not any(key in result for key in ("floor", "counted", "failover")):
                 medians = {
                     cluster["name"]: {key: float(cluster["figures"][key]["median"]) for key, _, _ in FIGURES}
                     for cluster in result["clusters"]
