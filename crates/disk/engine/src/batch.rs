@@ -4,26 +4,37 @@
 //! (the logarithmic method of Bentley and Saxe). A run that is shared never changes, so a copy of a
 //! batch costs a pointer for each run and needs no lock.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, atomic::AtomicUsize},
-};
+use std::sync::{Arc, atomic::AtomicUsize};
 
 use crate::{
     ALL_KEYS, Direction, KeyBounds, Table,
-    sorted_run::{MergedWrites, Parts, SORTED_RUN_BYTES_MAX, SortedRun, Write, write_bytes},
+    sorted_run::{
+        FIRST_BYTES, MergedWrites, PackedRun, Parts, SORTED_RUN_BYTES_MAX, SortedRun, Write,
+        write_bytes,
+    },
 };
 
 /// A run is merged with the newer ones unless it is more than this many times their size. A larger
 /// factor means fewer runs to search, and more copying.
 const GROWTH: usize = 2;
 
+/// A table and its runs, oldest first.
+type TableRuns = (Table, Vec<Arc<SortedRun>>);
+
 /// Writes that become visible together. Later writes to a key win over earlier ones. Keys and
 /// values are below 2 GiB.
-#[derive(Clone, Debug, Default)]
+#[derive(Debug, Default)]
 pub struct Batch {
-    /// Oldest run first; none is empty.
-    tables: BTreeMap<Table, Vec<Arc<SortedRun>>>,
+    /// Ordered by table. Each has a run, and no run is empty.
+    tables: Vec<TableRuns>,
+    /// At most one empty run for each table, whose memory an earlier [drain](Self::drain) has left.
+    spare: Vec<TableRuns>,
+}
+
+impl Clone for Batch {
+    fn clone(&self) -> Self {
+        Self { tables: self.tables.clone(), spare: Vec::new() }
+    }
 }
 
 impl Batch {
@@ -51,11 +62,26 @@ impl Batch {
     /// Adds all writes of `later`. Copies 512 KiB for each table at most, however large either is.
     pub fn append(&mut self, later: Self) {
         for (table, later) in later.tables {
-            let runs = self.tables.entry(table).or_default();
+            let runs = self.runs_mut(table, |_| Vec::new());
             // The newest run may have grown by single writes, and a smaller one would bury it.
             merge_newest(runs);
             runs.extend(later);
             merge_newest(runs);
+        }
+    }
+
+    /// Removes all writes, and passes them to `visit` in sorted runs: by table, and oldest first.
+    /// The batch keeps the memory of one run for each table, for its next writes.
+    pub fn drain(&mut self, mut visit: impl FnMut(Table, PackedRun<'_>)) {
+        for (table, mut runs) in self.tables.drain(..) {
+            for run in &mut runs {
+                visit(table, PackedRun(run));
+            }
+            runs.truncate(1);
+            if runs.first_mut().and_then(Arc::get_mut).is_some_and(SortedRun::try_clear) {
+                self.spare.retain(|(other, _)| *other != table);
+                self.spare.push((table, runs));
+            }
         }
     }
 
@@ -66,7 +92,7 @@ impl Batch {
 
     /// The tables that it writes to, by name.
     pub fn tables(&self) -> impl Iterator<Item = Table> {
-        self.tables.keys().copied()
+        self.tables.iter().map(|(table, _)| *table)
     }
 
     /// The last write to each key of `table`, in key order.
@@ -92,7 +118,7 @@ impl Batch {
     }
 
     pub(crate) fn get(&self, table: Table, key: &[u8]) -> Option<Write<'_>> {
-        self.tables.get(&table)?.iter().rev().find_map(|run| run.get(key))
+        self.runs_of(table).iter().rev().find_map(|run| run.get(key))
     }
 
     pub(crate) fn writes_in(
@@ -101,11 +127,29 @@ impl Batch {
         range: KeyBounds<'_>,
         direction: Direction,
     ) -> MergedWrites<'_> {
-        MergedWrites::new(self.tables.get(&table).map_or(&[], Vec::as_slice), range, direction)
+        MergedWrites::new(self.runs_of(table), range, direction)
     }
 
     fn runs(&self) -> impl Iterator<Item = &Arc<SortedRun>> {
-        self.tables.values().flatten()
+        self.tables.iter().flat_map(|(_, runs)| runs)
+    }
+
+    fn runs_of(&self, table: Table) -> &[Arc<SortedRun>] {
+        self.tables.iter().find(|(other, _)| *other == table).map_or(&[], |(_, runs)| runs)
+    }
+
+    /// The runs of `table`. If there are none, `first` makes them, and may take a spare one.
+    fn runs_mut(
+        &mut self,
+        table: Table,
+        first: impl FnOnce(&mut Vec<TableRuns>) -> Vec<Arc<SortedRun>>,
+    ) -> &mut Vec<Arc<SortedRun>> {
+        let at = self.tables.iter().position(|(other, _)| *other == table).unwrap_or_else(|| {
+            let at = self.tables.partition_point(|(other, _)| *other < table);
+            self.tables.insert(at, (table, first(&mut self.spare)));
+            at
+        });
+        &mut self.tables.get_mut(at).expect("the table was found or inserted").1
     }
 
     fn insert(&mut self, table: Table, write: Write<'_>) {
@@ -113,7 +157,14 @@ impl Batch {
     }
 
     fn insert_parts(&mut self, table: Table, key: &[u8], value: Parts<'_>, more_bytes: usize) {
-        let runs = self.tables.entry(table).or_default();
+        let runs = self.runs_mut(table, |spare| {
+            let at = spare.iter().position(|(other, _)| *other == table);
+            let mut runs = at.map(|at| spare.swap_remove(at).1).unwrap_or_default();
+            if let Some(run) = runs.first_mut().and_then(Arc::get_mut) {
+                run.reserve(write_bytes(key, value), more_bytes, FIRST_BYTES);
+            }
+            runs
+        });
         while !runs.last_mut().and_then(Arc::get_mut).is_some_and(|run| run.try_insert(key, value))
         {
             merge_newest(runs);
@@ -148,7 +199,7 @@ fn merge_newest(runs: &mut Vec<Arc<SortedRun>>) {
 
 #[cfg(test)]
 mod tests {
-    use std::{ops::RangeBounds, sync::atomic::Ordering::Relaxed};
+    use std::{collections::BTreeMap, ops::RangeBounds, sync::atomic::Ordering::Relaxed};
 
     use proptest::{collection::vec, prelude::*};
 
@@ -195,6 +246,32 @@ mod tests {
         assert_eq!(ledger.load(Relaxed), copy.held_bytes());
         drop(copy);
         assert_eq!(ledger.load(Relaxed), 0);
+    }
+
+    #[test]
+    fn drained_batch_is_empty_and_leaves_its_copies_alone() {
+        let mut batch = Batch::new();
+        for (round, is_shared) in (0..).zip([false, true, false, false]) {
+            batch.put(T, [round], [round]);
+            let copy = is_shared.then(|| batch.clone());
+            let mut drained = Vec::new();
+            batch.drain(|_, mut run| {
+                drained.extend(run.writes().map(|(_, (key, _))| key.to_vec()));
+                assert_eq!(run.take_buffer().is_none(), is_shared);
+            });
+            assert_eq!(drained, [[round]]);
+            assert!(batch.is_empty() && batch.clone().writes(T).next().is_none());
+            assert!(copy.is_none_or(|it| it.get(T, &[round]).is_some()));
+        }
+    }
+
+    #[test]
+    fn drained_batch_keeps_no_large_buffer() {
+        for (value_bytes, spare) in [(1_000, 1), (100_000, 0)] {
+            let mut batch = one_put(1, value_bytes);
+            batch.drain(|_, _| {});
+            assert_eq!(batch.spare.len(), spare);
+        }
     }
 
     fn key() -> impl Strategy<Value = Vec<u8>> {

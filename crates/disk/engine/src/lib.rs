@@ -31,7 +31,7 @@ pub use memory::{MemoryEngine, is_empty_range};
 pub use replicated::{
     Carry, PROTECTION_PREFIX, ReplicatedRows, RowMap, assert_carried, protection_key, protections,
 };
-pub use sorted_run::Write;
+pub use sorted_run::{PackedRun, Write};
 pub use staged::Staged;
 
 /// A named ordered map inside an engine. The names are part of the on-disk format: never renamed,
@@ -230,17 +230,17 @@ pub trait Engine: Send + fmt::Debug {
 
     /// As [`Engine::commit`]. For some tables, `replaced` has the bytes of the stored keys and
     /// values that `batch` overwrites or removes, so that an engine that counts them need not read
-    /// them.
+    /// them. On success `batch` is empty, and may have kept memory for its next writes.
     ///
     /// # Errors
     /// As [`Engine::commit`].
     fn commit_replacing(
         &mut self,
-        batch: Batch,
+        batch: &mut Batch,
         _replaced: &[(Table, u64)],
         durability: Durability,
     ) -> Result<(), Error> {
-        self.commit(batch, durability)
+        self.commit(std::mem::take(batch), durability)
     }
 
     /// Makes the next commit, which must be relaxed, a *part* of a change that is too large for

@@ -27,7 +27,9 @@ pub(crate) fn write_bytes(key: &[u8], value: Parts<'_>) -> usize {
 /// The maximum size of a run, by writes or by merging. It bounds the longest copy.
 pub(crate) const SORTED_RUN_BYTES_MAX: usize = 256 << 10;
 /// A run's initial capacity, unless it follows a full run.
-const FIRST_BYTES: usize = 512;
+pub(crate) const FIRST_BYTES: usize = 512;
+/// The largest buffer that a drained run keeps for its next writes.
+const SPARE_BYTES_MAX: usize = 64 << 10;
 /// A run with more writes accepts new ones only at its end, since an insertion in the middle shifts
 /// the rest.
 const UNORDERED_WRITES_MAX: usize = 256;
@@ -63,10 +65,26 @@ impl SortedRun {
         let mut run = Self::default();
         let full = before.filter(|before| before.held_bytes() + first_bytes > SORTED_RUN_BYTES_MAX);
         let guess = full.filter(|_| more_bytes == 0).map_or(FIRST_BYTES, |_| SORTED_RUN_BYTES_MAX);
-        let expected = first_bytes.saturating_add(more_bytes).clamp(guess, SORTED_RUN_BYTES_MAX);
-        run.buffer.reserve_exact(expected.max(first_bytes));
+        run.reserve(first_bytes, more_bytes, guess);
         run.slots.reserve_exact(full.map_or(0, |full| full.slots.len()));
         run
+    }
+
+    /// Makes room in an empty run for a write of `first_bytes` and about `more_bytes` after it.
+    pub(crate) fn reserve(&mut self, first_bytes: usize, more_bytes: usize, least: usize) {
+        let expected = first_bytes.saturating_add(more_bytes).clamp(least, SORTED_RUN_BYTES_MAX);
+        self.buffer.reserve_exact(expected.max(first_bytes));
+    }
+
+    /// Empties it for reuse, if it is worth keeping. Returns whether it did.
+    pub(crate) fn try_clear(&mut self) -> bool {
+        let is_kept = self.ledger.get().is_none() && self.buffer.capacity() <= SPARE_BYTES_MAX;
+        if is_kept {
+            self.buffer.clear();
+            self.slots.clear();
+            self.put_bytes = 0;
+        }
+        is_kept
     }
 
     /// Merges runs, given oldest first.
@@ -201,8 +219,39 @@ impl fmt::Debug for SortedRun {
     }
 }
 
+/// A sorted run that is being [drained](crate::Batch::drain) from its batch. It has a write.
+#[derive(Debug)]
+pub struct PackedRun<'a>(pub(crate) &'a mut Arc<SortedRun>);
+
+impl PackedRun<'_> {
+    /// Its writes in key order, each with the offset of its key in the buffer. The value follows
+    /// the key.
+    pub fn writes(&self) -> impl DoubleEndedIterator<Item = (u32, Write<'_>)> + ExactSizeIterator {
+        self.0.slots.iter().map(|slot| (slot.start, self.0.write(slot)))
+    }
+
+    /// The keys and values, with those that were overwritten.
+    pub fn buffer(&self) -> &[u8] {
+        &self.0.buffer
+    }
+
+    /// The buffer's unused capacity, in bytes.
+    pub fn slack_bytes(&self) -> usize {
+        self.0.buffer.capacity() - self.0.buffer.len()
+    }
+
+    /// Takes the buffer and leaves no write, unless a copy of the batch shares the run.
+    pub fn take_buffer(&mut self) -> Option<Vec<u8>> {
+        let run = Arc::get_mut(self.0).filter(|run| run.ledger.get().is_none())?;
+        run.slots.clear();
+        Some(std::mem::take(&mut run.buffer))
+    }
+}
+
 /// The newest write to each key of several runs.
 pub(crate) struct MergedWrites<'a> {
+    /// The cursor of a single run, as most batches have. It needs no allocation.
+    only: Option<RunCursor<'a>>,
     /// Ordered so that the last has the next key, and of equal keys the newest write.
     cursors: Vec<RunCursor<'a>>,
     direction: Direction,
@@ -235,13 +284,16 @@ impl<'a> MergedWrites<'a> {
         range: KeyBounds<'_>,
         direction: Direction,
     ) -> Self {
-        let cursors = runs.iter().enumerate().filter_map(|(rank, run)| {
+        let mut cursors = runs.iter().enumerate().filter_map(|(rank, run)| {
             let mut rest = run.within(range).iter();
             Some(RunCursor { run, rank, head: run.write(direction.next(&mut rest)?), rest })
         });
+        if runs.len() == 1 {
+            return Self { only: cursors.next(), cursors: Vec::new(), direction };
+        }
         let mut cursors: Vec<_> = cursors.collect();
         cursors.sort_unstable_by(|one, other| one.urgency(other, direction));
-        Self { cursors, direction }
+        Self { only: None, cursors, direction }
     }
 
     /// Advances the last cursor and re-sorts it. Returns whether it is still the last.
@@ -265,6 +317,13 @@ impl<'a> Iterator for MergedWrites<'a> {
     type Item = Write<'a>;
 
     fn next(&mut self) -> Option<Write<'a>> {
+        if let Some(only) = &mut self.only {
+            let write = only.head;
+            if !only.advance(self.direction) {
+                self.only = None;
+            }
+            return Some(write);
+        }
         let write = self.cursors.last()?.head;
         while !self.step() && self.cursors.last().is_some_and(|older| older.head.0 == write.0) {}
         Some(write)

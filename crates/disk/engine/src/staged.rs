@@ -60,15 +60,16 @@ impl Staged {
         self.batch.held_bytes()
     }
 
-    /// Passes the writes so far to `commit`, and continues over the view that it returns.
+    /// Passes the writes so far to `commit`, which must take them all, and continues over the view
+    /// that it returns.
     ///
     /// # Errors
-    /// Those of `commit`. The writes are then lost.
+    /// Those of `commit`. The writes may then be lost.
     pub fn commit_with<E>(
         &mut self,
-        commit: impl FnOnce(Batch) -> Result<Arc<dyn View>, E>,
+        commit: impl FnOnce(&mut Batch) -> Result<Arc<dyn View>, E>,
     ) -> Result<(), E> {
-        self.base = commit(std::mem::take(&mut self.batch))?;
+        self.base = commit(&mut self.batch)?;
         Ok(())
     }
 

@@ -185,11 +185,10 @@ impl Lsm {
     ///
     /// # Errors
     /// As [`Engine::commit`].
-    #[expect(clippy::needless_pass_by_value, reason = "a commit consumes its batch")]
-    pub fn commit_nowait(&mut self, batch: Batch) -> Result<(), Error> {
+    pub fn commit_nowait(&mut self, mut batch: Batch) -> Result<(), Error> {
         self.refresh()?;
         self.check_batch(&batch)?;
-        self.apply(&batch);
+        self.apply(&mut batch);
         Ok(())
     }
 
@@ -198,12 +197,11 @@ impl Lsm {
     ///
     /// # Errors
     /// As [`Self::replace`].
-    #[expect(clippy::needless_pass_by_value, reason = "a commit consumes its batch")]
     pub fn replace_nowait(
         &mut self,
         clear: &[TableRange],
         files: IngestFiles,
-        batch: Batch,
+        mut batch: Batch,
     ) -> Result<(), Error> {
         let of_table = |table| clear.iter().filter(move |range| range.table == table);
         let tables: BTreeSet<_> = clear.iter().map(|range| range.table).collect();
@@ -215,7 +213,7 @@ impl Lsm {
         files.release();
         let memtable = self.content.memtable.take_writes();
         self.push(Layer { memtable, clear, ingested });
-        self.apply(&batch);
+        self.apply(&mut batch);
         self.changes += 1;
         Ok(())
     }
@@ -290,7 +288,7 @@ impl Lsm {
         self.content.layers.len() - self.frozen
     }
 
-    fn apply(&mut self, batch: &Batch) {
+    fn apply(&mut self, batch: &mut Batch) {
         self.changes += u64::from(!batch.is_empty());
         self.parts.last = std::mem::take(&mut self.parts.next);
         self.content.memtable.apply(batch, self.store.directory.config.versioned);
@@ -415,9 +413,18 @@ fn recover(directory: &Arc<Directory>) -> Result<(Manifest, Trees), Error> {
 }
 
 impl Engine for Lsm {
-    fn commit(&mut self, batch: Batch, durability: Durability) -> Result<(), Error> {
+    fn commit(&mut self, mut batch: Batch, durability: Durability) -> Result<(), Error> {
+        self.commit_replacing(&mut batch, &[], durability)
+    }
+
+    fn commit_replacing(
+        &mut self,
+        batch: &mut Batch,
+        _replaced: &[(Table, u64)],
+        durability: Durability,
+    ) -> Result<(), Error> {
         self.refresh()?;
-        self.check_batch(&batch)?;
+        self.check_batch(batch)?;
         if self.pressure() == FULL {
             self.store.directory.counters.stalls.fetch_add(1, Relaxed);
         }
@@ -429,7 +436,7 @@ impl Engine for Lsm {
             self.finish_flush()?;
         }
         self.wait_for_compaction()?;
-        self.apply(&batch);
+        self.apply(batch);
         if durability == Durability::Durable {
             self.freeze()?;
             self.finish_flush()?;

@@ -7,14 +7,17 @@
 
 use std::{
     cmp::Ordering,
-    iter, slice,
+    iter,
+    ops::Deref,
+    slice,
     sync::{
         Arc, Weak,
         atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
     },
 };
 
-use quorate_engine::{Batch, Direction, Table, Write};
+use bytes::Bytes;
+use quorate_engine::{Batch, Direction, PackedRun, Table, Write};
 
 use crate::{
     codec::narrow,
@@ -26,8 +29,8 @@ use crate::{
 const REPACK_BYTES: usize = 16 << 10;
 /// Chunks of this average size are not copied again, unless that drops overwritten data.
 const PACKED_CHUNK_BYTES: usize = 2 << 10;
-/// A large batch is split into chunks of about this size.
-const CHUNK_BYTES: usize = 1 << 20;
+/// A value of this size is shared with its reader, unless it would pin a much larger chunk.
+const SHARED_VALUE_BYTES_MIN: usize = 4 << 10;
 /// The filter has one word of 64 bits per this many bytes of the memtable.
 const BYTES_PER_FILTER_WORD: usize = 512;
 
@@ -49,14 +52,58 @@ pub(crate) struct Shared {
 }
 
 /// Writes to one table; the keys of `slots` ascend strictly, and there is at least one.
-#[derive(Default)]
 pub(crate) struct MemoryRun {
     slots: Vec<Slot>,
-    chunks: Vec<Arc<Vec<u8>>>,
+    chunks: Vec<Chunk>,
     chunk_bytes: usize,
-    /// The common prefix of all keys.
-    prefix: Vec<u8>,
+    /// The length of the common prefix of all keys.
+    prefix_bytes: usize,
     older: Option<Arc<Self>>,
+}
+
+/// Keys and values, shared by the runs that a merge has made of each other.
+#[derive(Clone)]
+enum Chunk {
+    /// A copy of a small batch's buffer, in one allocation.
+    Copied(Arc<[u8]>),
+    /// A buffer that was moved here.
+    Moved(Arc<Vec<u8>>),
+}
+
+impl Deref for Chunk {
+    type Target = [u8];
+
+    #[inline]
+    fn deref(&self) -> &[u8] {
+        match self {
+            Self::Copied(bytes) => bytes,
+            Self::Moved(bytes) => bytes,
+        }
+    }
+}
+
+impl AsRef<[u8]> for Chunk {
+    fn as_ref(&self) -> &[u8] {
+        self
+    }
+}
+
+/// The newest write to a key.
+pub(crate) struct Found<'a> {
+    run: &'a MemoryRun,
+    slot: &'a Slot,
+}
+
+impl Found<'_> {
+    /// `None` for a deletion.
+    pub(crate) fn value(&self) -> Option<Bytes> {
+        let (value, chunk) = (self.run.write(self.slot).1?, self.run.chunk(self.slot));
+        Some(if value.len() >= SHARED_VALUE_BYTES_MIN && value.len() > chunk.len() / 3 {
+            Bytes::from_owner(chunk.clone()).slice_ref(value)
+        } else {
+            Bytes::copy_from_slice(value)
+        })
+    }
 }
 
 #[derive(Clone, Copy)]
@@ -72,6 +119,14 @@ struct Slot {
 }
 
 const DELETION: u32 = u32::MAX;
+
+impl Slot {
+    /// The bytes of its key and value.
+    fn bytes(&self) -> usize {
+        let value_bytes = if self.value_bytes == DELETION { 0 } else { self.value_bytes };
+        self.key_bytes as usize + value_bytes as usize
+    }
+}
 
 #[inline]
 fn head(bytes: &[u8]) -> u64 {
@@ -139,33 +194,38 @@ impl Memtable {
         self.tables().flat_map(|table| self.runs(table)).map(|run| run.chunk_bytes).sum()
     }
 
-    pub(crate) fn apply(&mut self, batch: &Batch, versioned: &[Table]) {
-        for table in batch.tables() {
-            let writes: Vec<_> = batch.writes(table).collect();
-            if writes.is_empty() {
-                continue;
-            }
+    /// Takes all writes of `batch`.
+    pub(crate) fn apply(&mut self, batch: &mut Batch, versioned: &[Table]) {
+        batch.drain(|table, packed| {
             let is_versioned = versioned.contains(&table);
-            for (key, _) in &writes {
+            for (_, (key, _)) in packed.writes() {
                 let (word, bits) = self.shared.probe(filter_hash(key, is_versioned));
                 word.store(word.load(Relaxed) | bits, Relaxed);
             }
-            let position = self.tables.binary_search_by_key(&table, |(table, _)| *table);
-            let (Ok(at) | Err(at)) = position;
-            let mut older = position.is_ok().then(|| self.tables.remove(at).1);
-            let mut run = MemoryRun::pack(&writes);
-            // Sizes fall by at least a third from run to run, which bounds their number.
-            while let Some(next) = older.take_if(|next| 2 * next.slots.len() <= 3 * run.slots.len())
-            {
-                self.held_bytes -= next.held_bytes();
-                run = run.merge(&next);
-                older.clone_from(&next.older);
-            }
-            self.held_bytes += run.held_bytes();
-            run.older = older;
-            self.tables.insert(at, (table, Arc::new(run)));
-        }
+            self.push(table, MemoryRun::of(packed));
+        });
         self.shared.held_bytes.store(self.held_bytes, Relaxed);
+    }
+
+    fn push(&mut self, table: Table, mut run: MemoryRun) {
+        let position = self.tables.binary_search_by_key(&table, |(table, _)| *table);
+        let (Ok(at) | Err(at)) = position;
+        let mut older = position.is_ok().then(|| self.tables.remove(at).1);
+        // Sizes fall by at least a third from run to run, which bounds their number.
+        while let Some(next) = older.take_if(|next| 2 * next.slots.len() <= 3 * run.slots.len()) {
+            self.held_bytes -= next.held_bytes();
+            if !run.replaces(&next) {
+                if run.chunk_bytes + next.chunk_bytes > REPACK_BYTES {
+                    run.repack_if_small();
+                }
+                run.merge(&next);
+            }
+            older.clone_from(&next.older);
+        }
+        run.repack_if_small();
+        self.held_bytes += run.held_bytes();
+        run.older = older;
+        self.tables.insert(at, (table, Arc::new(run)));
     }
 
     /// False only if no key has this [`filter_hash`].
@@ -176,54 +236,80 @@ impl Memtable {
     }
 
     /// The newest write to `key`.
-    pub(crate) fn find(&self, table: Table, key: &[u8]) -> Option<Write<'_>> {
-        let next =
-            self.runs(table).filter_map(|run| Some((run, run.slots.get(run.count_below(key))?)));
-        next.map(|(run, slot)| run.write(slot)).find(|(found, _)| *found == key)
+    pub(crate) fn find(&self, table: Table, key: &[u8]) -> Option<Found<'_>> {
+        self.runs(table).find_map(|run| {
+            let slot = run.slots.get(run.count_below(key))?;
+            (run.key(slot) == key).then_some(Found { run, slot })
+        })
     }
 }
 
 impl MemoryRun {
-    /// A run with a copy of `writes`, which ascend.
-    fn pack(writes: &[Write<'_>]) -> Self {
-        let size = |(key, value): &Write<'_>| key.len() + value.map_or(0, <[u8]>::len);
-        let (Some((first, _)), Some((last, _))) = (writes.first(), writes.last()) else {
-            return Self::default();
+    /// A run with the writes of `packed`. A large buffer is moved, and any other is copied.
+    fn of(mut packed: PackedRun<'_>) -> Self {
+        let ends = packed.writes().next().zip(packed.writes().next_back());
+        let prefix_bytes = ends.map_or(0, |((_, first), (_, last))| shared_prefix(first.0, last.0));
+        let slot = |(offset, (key, value)): (u32, Write<'_>)| Slot {
+            head: head(key.split_at(prefix_bytes).1),
+            chunk: 0,
+            offset,
+            key_bytes: narrow(key.len()),
+            value_bytes: value.map_or(DELETION, |value| narrow(value.len())),
         };
-        let mut run = Self {
-            slots: Vec::with_capacity(writes.len()),
-            prefix: first.split_at(shared_prefix(first, last)).0.to_vec(),
-            ..Self::default()
+        let slots = packed.writes().map(slot).collect();
+        let chunk_bytes = packed.buffer().len();
+        // Unused capacity would be memory that nothing counts.
+        let moves = chunk_bytes > REPACK_BYTES && packed.slack_bytes() <= chunk_bytes / 3;
+        let chunk = match moves.then(|| packed.take_buffer()).flatten() {
+            Some(buffer) => Chunk::Moved(Arc::new(buffer)),
+            None => Chunk::Copied(packed.buffer().into()),
         };
-        let mut rest = writes;
-        while !rest.is_empty() {
-            let (mut count, mut bytes) = (0, 0);
-            while let Some(write) = rest.get(count).filter(|_| bytes < CHUNK_BYTES) {
-                (count, bytes) = (count + 1, bytes + size(write));
-            }
-            let (now, later) = rest.split_at(count);
-            let mut chunk = Vec::with_capacity(bytes);
-            for (key, value) in now {
-                run.slots.push(Slot {
-                    head: head(key.split_at(run.prefix.len()).1),
-                    chunk: narrow(run.chunks.len()),
-                    offset: narrow(chunk.len()),
-                    key_bytes: narrow(key.len()),
-                    value_bytes: value.map_or(DELETION, |value| narrow(value.len())),
-                });
-                chunk.extend_from_slice(key);
-                chunk.extend_from_slice(value.unwrap_or_default());
-            }
-            run.chunks.push(Arc::new(chunk));
-            run.chunk_bytes += bytes;
-            rest = later;
+        let mut run = Self { slots, chunks: vec![chunk], chunk_bytes, prefix_bytes, older: None };
+        let live_bytes = run.live_bytes();
+        if live_bytes < chunk_bytes / 2 {
+            run.repack(live_bytes);
         }
         run
     }
 
-    /// One run for this one and the next older one.
-    fn merge(mut self, older: &Self) -> Self {
-        let prefix = shared_prefix(&self.prefix, &older.prefix);
+    /// Whether both write the same single key, as each commit does with its applied index.
+    fn replaces(&self, older: &Self) -> bool {
+        matches!((&*self.slots, &*older.slots), ([new], [old]) if self.key(new) == older.key(old))
+    }
+
+    fn live_bytes(&self) -> usize {
+        self.slots.iter().map(Slot::bytes).sum()
+    }
+
+    fn repack_if_small(&mut self) {
+        if self.chunk_bytes > REPACK_BYTES {
+            return;
+        }
+        let (chunks, live_bytes) = (self.chunks.len(), self.live_bytes());
+        let is_scattered = chunks > 1 && self.chunk_bytes < chunks * PACKED_CHUNK_BYTES;
+        if is_scattered || live_bytes < self.chunk_bytes {
+            self.repack(live_bytes);
+        }
+    }
+
+    /// Copies the writes into one chunk.
+    fn repack(&mut self, live_bytes: usize) {
+        let (mut slots, mut chunk) =
+            (std::mem::take(&mut self.slots), Vec::with_capacity(live_bytes));
+        for slot in &mut slots {
+            let offset = narrow(chunk.len());
+            let rest = self.chunk(slot).split_at(slot.offset as usize).1;
+            chunk.extend_from_slice(rest.split_at(slot.bytes()).0);
+            (slot.chunk, slot.offset) = (0, offset);
+        }
+        self.chunks.clear();
+        self.chunks.push(Chunk::Moved(Arc::new(chunk)));
+        (self.slots, self.chunk_bytes) = (slots, live_bytes);
+    }
+
+    /// Adds the writes of the next older run.
+    fn merge(&mut self, older: &Self) {
+        let prefix = shared_prefix(self.prefix(), older.prefix());
         let (rebase_new, rebase_old) =
             (self.rebase(prefix, 0), older.rebase(prefix, self.chunks.len()));
         let mut slots = Vec::with_capacity(self.slots.len() + older.slots.len());
@@ -242,24 +328,22 @@ impl MemoryRun {
         }
         slots.extend(self.slots.split_at(at_new).1.iter().map(rebase_new));
         slots.extend(older.slots.split_at(at_old).1.iter().map(rebase_old));
-        let has_overwrites = slots.len() < self.slots.len() + older.slots.len();
-        self.slots = slots;
-        self.prefix.truncate(prefix);
+        (self.slots, self.prefix_bytes) = (slots, prefix);
         self.chunks.extend_from_slice(&older.chunks);
         self.chunk_bytes += older.chunk_bytes;
-        let is_scattered = self.chunk_bytes < self.chunks.len() * PACKED_CHUNK_BYTES;
-        if self.chunk_bytes <= REPACK_BYTES && (is_scattered || has_overwrites) {
-            return Self::pack(&self.slots.iter().map(|slot| self.write(slot)).collect::<Vec<_>>());
-        }
         if self.chunks.len() > 2 * self.slots.len() {
             self.drop_unused_chunks();
         }
-        self
+    }
+
+    #[inline]
+    fn prefix(&self) -> &[u8] {
+        self.slots.first().map_or(&[], |first| self.key(first).split_at(self.prefix_bytes).0)
     }
 
     /// Adapts slots to a run with only `prefix` bytes of prefix, and `chunks` chunks before these.
     fn rebase(&self, prefix: usize, chunks: usize) -> impl Fn(&Slot) -> Slot + use<> {
-        let lost = self.prefix.split_at(prefix).1;
+        let lost = self.prefix().split_at(prefix).1;
         let (front, chunks) = (head(lost), narrow(chunks));
         let (shift, mask) = if lost.len() < 8 { (8 * lost.len(), u64::MAX) } else { (0, 0) };
         move |slot| Slot {
@@ -276,7 +360,7 @@ impl MemoryRun {
         for slot in &mut self.slots {
             let (chunk, number) = all.get_mut(slot.chunk as usize).expect("a slot has a chunk");
             slot.chunk = *number.get_or_insert_with(|| {
-                self.chunks.push(Arc::clone(chunk));
+                self.chunks.push(chunk.clone());
                 narrow(self.chunks.len() - 1)
             });
         }
@@ -293,8 +377,13 @@ impl MemoryRun {
     }
 
     #[inline]
+    fn chunk(&self, slot: &Slot) -> &Chunk {
+        self.chunks.get(slot.chunk as usize).expect("a slot has a chunk")
+    }
+
+    #[inline]
     fn write(&self, slot: &Slot) -> Write<'_> {
-        let chunk = self.chunks.get(slot.chunk as usize).expect("a slot has a chunk");
+        let chunk = self.chunk(slot);
         let (key, rest) = chunk.split_at(slot.offset as usize).1.split_at(slot.key_bytes as usize);
         (key, (slot.value_bytes != DELETION).then(|| rest.split_at(slot.value_bytes as usize).0))
     }
@@ -306,8 +395,9 @@ impl MemoryRun {
     /// The number of `slots` below `key`, which is likely to be small if `is_near`.
     #[inline]
     fn count_among(&self, key: &[u8], slots: &[Slot], is_near: bool) -> usize {
-        let Some(rest) = key.strip_prefix(self.prefix.as_slice()) else {
-            return if key < self.prefix.as_slice() { 0 } else { slots.len() };
+        let prefix = self.prefix();
+        let Some(rest) = key.strip_prefix(prefix) else {
+            return if key < prefix { 0 } else { slots.len() };
         };
         let head = head(rest);
         let is_below = |slot: &Slot| match slot.head.cmp(&head) {
@@ -330,11 +420,10 @@ impl MemoryRun {
 
     /// The writes in `span`, from their slots alone.
     pub(crate) fn tally(&self, span: Span<'_>) -> Tally {
-        let tally = |slot: &Slot| {
-            let is_deletion = slot.value_bytes == DELETION;
-            let value_bytes = if is_deletion { 0 } else { slot.value_bytes };
-            let bytes = u64::from(slot.key_bytes) + u64::from(value_bytes);
-            Tally { bytes, entries: 1, deletions: is_deletion.into() }
+        let tally = |slot: &Slot| Tally {
+            bytes: slot.bytes() as u64,
+            entries: 1,
+            deletions: (slot.value_bytes == DELETION).into(),
         };
         self.within(span).iter().map(tally).sum()
     }
@@ -371,7 +460,7 @@ mod tests {
         let mut put = |key: &str, value: &[u8]| {
             let mut batch = Batch::new();
             batch.put(T, key, value);
-            memtable.apply(&batch, &[]);
+            memtable.apply(&mut batch, &[]);
         };
         put("large", &vec![1; 50_000]);
         for number in 0..5_000_u32 {
@@ -379,8 +468,17 @@ mod tests {
             put("warm", &number.to_be_bytes());
         }
         assert!(memtable.held_bytes() < 51_000, "{}", memtable.held_bytes());
-        let found = |key: &[u8]| memtable.find(T, key).unwrap().1.unwrap().to_vec();
+        let found = |key: &[u8]| memtable.find(T, key).unwrap().value().unwrap().to_vec();
         assert_eq!(found(b"large"), vec![1; 50_000]);
         assert_eq!(found(b"hot"), 4_999_u32.to_be_bytes()[..]);
+    }
+
+    #[test]
+    fn large_value_goes_from_its_batch_to_a_reader_without_a_copy() {
+        let (mut memtable, mut batch) = (Memtable::new(1 << 20), Batch::new());
+        batch.put(T, "large", vec![1; 100_000]);
+        let address = batch.writes(T).next().unwrap().1.unwrap().as_ptr();
+        memtable.apply(&mut batch, &[]);
+        assert_eq!(memtable.find(T, b"large").unwrap().value().unwrap().as_ptr(), address);
     }
 }

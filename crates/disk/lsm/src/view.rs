@@ -210,8 +210,8 @@ impl View for LsmView {
         let in_filter = if content.is_versioned(table) { hash(stem(key)) } else { key_hash };
         let depth = content.depth_of(table, key);
         let mut memtables = content.memtables().take(depth + 1).filter(|it| it.may_have(in_filter));
-        if let Some((_, value)) = memtables.find_map(|memtable| memtable.find(table, key)) {
-            return Ok(value.map(Bytes::copy_from_slice));
+        if let Some(write) = memtables.find_map(|memtable| memtable.find(table, key)) {
+            return Ok(write.value());
         }
         let found = if let Some(layer) = content.layers.get(depth) {
             let segment = layer.ingested.get(&table).and_then(|run| containing(run, key));
@@ -233,8 +233,8 @@ impl View for LsmView {
             let mut memtables = content.memtables().filter(|it| it.may_have(in_filter));
             if content.depth_of(table, key) < content.layers.len() {
                 *value = self.get(table, key)?;
-            } else if let Some((_, found)) = memtables.find_map(|it| it.find(table, key)) {
-                *value = found.map(Bytes::copy_from_slice);
+            } else if let Some(write) = memtables.find_map(|it| it.find(table, key)) {
+                *value = write.value();
             } else {
                 in_files.push((key, value));
             }

@@ -1,6 +1,6 @@
 //! One command's changes: everything in it gets the same main revision.
 
-use std::{ops::ControlFlow, sync::Arc};
+use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use prost::Message;
@@ -11,13 +11,14 @@ use quorate_etcd_proto::{
 };
 
 use crate::{
-    Budget, Deletions, Error, KeyRange, ReadError, RequestError, RevisionEvents, StoreLimits,
-    cache::StampCache,
+    Budget, Deletions, Error, KeyRange, ReadError, RequestError, RevisionEvents,
+    cache::Cached,
+    check,
     cut_reply::PlacedRange,
     deletion, history,
     index::{self, IndexRange, Scan},
-    key_counts::KeyCounts,
-    lease,
+    known::Known,
+    lease, point,
     range::{self, RangeWork},
     read_view::{self, ReadView},
     schema::{self, IDX, KeyMeta, LEASE_KEY, REV, Rev, State},
@@ -26,7 +27,8 @@ use crate::{
 
 /// The slice size when a range is read for a reply, in steps of a [`Budget`]: about a megabyte.
 const REPLY_SLICE_STEPS: usize = 2_000;
-/// A deletion works in slices of about this fraction of [`StoreLimits::deletion_part_bytes`].
+/// A deletion works in slices of about this fraction of
+/// [`deletion_part_bytes`](crate::StoreLimits::deletion_part_bytes).
 const SLICES_PER_PART: usize = 8;
 
 /// Accounts for the pairs that are read only for a command's reply.
@@ -41,6 +43,8 @@ pub(crate) struct ReplyRoom {
     gone_bytes: usize,
     /// 0: no client waits for the reply, and nothing is read for it.
     bytes_max: usize,
+    /// Another member answers the command, so a transaction's responses are not collected.
+    pub(crate) is_foreign: bool,
     /// There was more to read.
     is_cut: bool,
     /// The ranges of an awaited transaction, in order.
@@ -74,32 +78,6 @@ impl ReplyRoom {
         let bytes = range::pair_bytes(pair);
         self.bytes += bytes;
         self.gone_bytes += bytes;
-    }
-}
-
-/// A store's in-memory state beside its engine, which every change keeps up to date.
-#[derive(Debug)]
-pub(crate) struct Known {
-    stamps: StampCache,
-    pub(crate) counts: Arc<KeyCounts>,
-    pub(crate) limits: StoreLimits,
-    /// An estimate of the bytes that the rest of the run adds to the history.
-    pub(crate) coming_bytes: usize,
-    /// A buffer for encoding.
-    scratch: Vec<u8>,
-}
-
-impl Known {
-    /// Empty caches for a store at `revision`.
-    pub(crate) fn new(revision: i64, limits: StoreLimits) -> Self {
-        let counts = KeyCounts::new(revision, limits.count_span_steps, limits.count_bytes_max);
-        Self {
-            stamps: StampCache::new(),
-            counts: Arc::new(counts),
-            limits,
-            coming_bytes: 0,
-            scratch: Vec::new(),
-        }
     }
 }
 
@@ -153,7 +131,13 @@ impl<'r> Change<'r> {
             revision: self.revision(),
             compact_revision: self.compact_revision,
             counts: None,
+            resident: Some(self.known.caches.resident()),
         }
+    }
+
+    /// Whether the responses to a transaction's operations are collected.
+    pub(crate) fn collects_responses(&self) -> bool {
+        !self.reply.is_foreign
     }
 
     /// The current revision as this change sees it: its own as soon as it has changed something.
@@ -163,7 +147,7 @@ impl<'r> Change<'r> {
 
     /// Checks a put against the stored state: first that its lease exists, then that the key exists
     /// if a flag needs it.
-    pub(crate) fn check_put(&mut self, request: &pb::PutRequest) -> Result<(), ReadError> {
+    pub(crate) fn check_put(&self, request: &pb::PutRequest) -> Result<(), ReadError> {
         if request.lease != 0 && lease::get(&*self.staged, request.lease)?.is_none() {
             return Err(RequestError::LeaseNotFound.into());
         }
@@ -187,12 +171,13 @@ impl<'r> Change<'r> {
         }
         let value = match &old_pair {
             Some(old) if request.ignore_value => old.value.clone(),
-            Some(_) | None => request.value,
+            Some(_) | None => self.known.event_bytes.keep(request.value),
         };
         let old_lease = old.map_or(0, |old| old.lease);
         let lease = if request.ignore_lease { old_lease } else { request.lease };
         self.move_lease(&request.key, old_lease, lease);
-        self.set(request.key, value, lease, old);
+        let key = self.known.event_bytes.keep(request.key);
+        self.set(key, value, lease, old);
         Ok(pb::PutResponse {
             header: Some(read_view::header(self.revision())),
             prev_kv: old_pair.filter(|_| is_told),
@@ -210,7 +195,7 @@ impl<'r> Change<'r> {
             if is_told { self.tell_gone(&IndexRange::new(key_range))? } else { Vec::new() };
         let before = self.made.changes();
         match key_range.single() {
-            Some(key) => self.delete(Bytes::copy_from_slice(key))?,
+            Some(_) => self.delete(request.key.clone())?,
             None => self.delete_all(&IndexRange::new(key_range))?,
         }
         let deleted = i64::try_from(self.made.changes() - before).unwrap_or(i64::MAX);
@@ -225,7 +210,9 @@ impl<'r> Change<'r> {
     pub(crate) fn delete(&mut self, key: Bytes) -> Result<(), Error> {
         if let Some(old) = self.live(&key)? {
             let rev = self.next_rev();
-            let kv = self.remove(key, old.lease, rev);
+            let key = self.known.event_bytes.keep(key);
+            let kv = self.remove(key, old, rev);
+            self.made.events.reserve_exact(self.made.events.is_empty().into());
             self.made.events.push(history::event(rev, true, kv));
         }
         Ok(())
@@ -244,7 +231,7 @@ impl<'r> Change<'r> {
             has_ended = lease::more_keys(&*self.staged, id, &mut keys, &mut slice)?;
             for key in keys.iter().skip(done) {
                 if let Some(old) = self.live(key)? {
-                    self.remove(key.clone(), old.lease, behind(first, &deletions));
+                    self.remove(key.clone(), old, behind(first, &deletions));
                     deletions.push(key, &mut self.key_room);
                 }
             }
@@ -260,11 +247,14 @@ impl<'r> Change<'r> {
         &mut self,
         request: pb::RangeRequest,
     ) -> Result<pb::RangeResponse, ReadError> {
-        let mut work = RangeWork::new(&self.read_view(), &request)?;
-        if self.reply.is_awaited() {
-            let range = PlacedRange { request, revision: self.revision(), next: self.next_rev() };
-            self.reply.ranges.push(range);
+        if !self.reply.is_awaited() {
+            check::range(&request)?;
+            self.read_view().resolve(request.revision)?;
+            return Ok(pb::RangeResponse::default());
         }
+        let mut work = RangeWork::new(&self.read_view(), &request)?;
+        let range = PlacedRange { request, revision: self.revision(), next: self.next_rev() };
+        self.reply.ranges.push(range);
         let (mut kvs, before) = (Vec::new(), self.reply.bytes);
         let mut read = before;
         while self.reply.has_room() {
@@ -283,12 +273,17 @@ impl<'r> Change<'r> {
     }
 
     /// The newest version of `key`, if it is alive.
-    pub(crate) fn live(&mut self, key: &Bytes) -> Result<Option<KeyMeta>, Error> {
-        let newest = if let Some(newest) = self.known.stamps.get(key) {
-            newest
+    pub(crate) fn live(&self, key: &[u8]) -> Result<Option<KeyMeta>, Error> {
+        let cache = &self.known.caches.keys;
+        let newest = if let Some(meta) = cache.newest(key) {
+            if cfg!(debug_assertions) && self.known.limits.cross_checks {
+                let cached = Cached::Newest { meta, value: None, wants_value: false };
+                point::check(&*self.staged, key, i64::MAX, &cached);
+            }
+            meta
         } else {
-            let newest = index::newest(&*self.staged, key, i64::MAX)?.unwrap_or(KeyMeta::ABSENT);
-            self.known.stamps.set(key, newest);
+            let newest = self.read_view().stored_change(key, i64::MAX)?;
+            cache.set(key, newest, None);
             newest
         };
         Ok((!newest.tombstone).then_some(newest))
@@ -328,7 +323,7 @@ impl<'r> Change<'r> {
             self.writer.commit_part(self.staged, part_bytes)?;
         }
         if deletions.count() > 0 {
-            self.known.counts.emptied(range, self.made.revision);
+            self.known.caches.counts.emptied(range, self.made.revision);
         }
         self.report(deletions);
         Ok(())
@@ -337,12 +332,12 @@ impl<'r> Change<'r> {
     /// Adds deletions that were written to the changes made, as events unless they are too many.
     fn report(&mut self, deletions: Deletions) {
         if deletions.lacks_keys() || deletions.count() > self.known.limits.listed_deletions_max {
-            self.known.stamps.clear();
+            self.known.caches.keys.forget_all(self.made.revision);
             return self.made.unlisted.append(deletions);
         }
         for key in deletions.keys() {
             let rev = self.next_rev();
-            self.known.stamps.set(key, KeyMeta::deletion(rev));
+            self.known.caches.keys.set(key, KeyMeta::deletion(rev), None);
             let kv = KeyValue { key: Bytes::copy_from_slice(key), ..KeyValue::default() };
             self.made.events.push(history::event(rev, true, kv));
         }
@@ -366,7 +361,7 @@ impl<'r> Change<'r> {
             tombstone: false,
             pair_bytes: kv.encoded_len(),
         };
-        self.write(&kv, meta, old.is_none().into());
+        self.write(&kv, meta, old);
         // Most revisions have one event, and watches keep thousands of revisions in memory.
         self.made.events.reserve_exact(self.made.events.is_empty().into());
         self.made.events.push(Event { r#type: EventType::Put.into(), kv: Some(kv), prev_kv: None });
@@ -374,26 +369,30 @@ impl<'r> Change<'r> {
 
     /// Deletes a key that is alive. The next put of it starts at version 1
     /// (etcd-semantics#delete-resets-key).
-    fn remove(&mut self, key: Bytes, lease: i64, rev: Rev) -> KeyValue {
-        self.move_lease(&key, lease, 0);
+    fn remove(&mut self, key: Bytes, old: KeyMeta, rev: Rev) -> KeyValue {
+        self.move_lease(&key, old.lease, 0);
         let kv = KeyValue { key, ..KeyValue::default() };
-        self.write(&kv, KeyMeta::deletion(rev), -1);
+        self.write(&kv, KeyMeta::deletion(rev), Some(old));
         kv
     }
 
-    fn write(&mut self, pair: &KeyValue, meta: KeyMeta, more_keys: i64) {
-        let key = &pair.key;
-        let index_key = schema::index_key(schema::index_prefix(key), meta.rev.main);
-        let Known { scratch, coming_bytes, .. } = self.known;
+    /// Writes a change that replaces the live version `old`.
+    fn write(&mut self, pair: &KeyValue, meta: KeyMeta, old: Option<KeyMeta>) {
+        let Known { scratch, coming_bytes, caches, .. } = self.known;
         let parts = schema::pair_parts(pair, scratch);
         *coming_bytes = coming_bytes.saturating_sub(meta.pair_bytes);
         self.staged.put_parts(REV, &meta.rev_key(), &parts, *coming_bytes);
         scratch.clear();
+        schema::push_index_prefix(&pair.key, scratch);
+        scratch.extend_from_slice(&schema::index_suffix(meta.rev.main));
+        let key_bytes = scratch.len();
         meta.encode_into(scratch);
-        self.staged.put(IDX, &index_key, scratch);
-        self.known.stamps.set(key, meta);
+        let (index_key, entry) = scratch.split_at(key_bytes);
+        self.staged.put(IDX, index_key, entry);
+        caches.keys.set(&pair.key, meta, old.map(|old| old.rev));
+        let more_keys = i64::from(!meta.tombstone) - i64::from(old.is_some());
         if more_keys != 0 {
-            self.known.counts.changed(&index_key, meta.rev.main, more_keys);
+            caches.counts.changed(index_key, meta.rev.main, more_keys);
         }
     }
 

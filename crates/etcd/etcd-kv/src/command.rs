@@ -8,7 +8,7 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::{
     Message,
-    encoding::{message, uint32},
+    encoding::{WireType, decode_varint, message, uint32},
 };
 use quorate_etcd_proto::etcdserverpb as pb;
 
@@ -116,6 +116,37 @@ enum Kind {
     Sites(Bytes),
     #[prost(message, boxed, tag = "100030")]
     Standby(Box<StandbyCommand>),
+}
+
+/// The first byte of a record that begins with a put, a deletion or a transaction.
+const PUT_KEY: u8 = 4 << 3 | WireType::LengthDelimited as u8;
+const DELETE_RANGE_KEY: u8 = 5 << 3 | WireType::LengthDelimited as u8;
+const TXN_KEY: u8 = 6 << 3 | WireType::LengthDelimited as u8;
+
+/// A record with only a transaction. It decodes if and only if [`Record`] does, but merges the
+/// items of each list into one, so it allocates no list.
+#[derive(Clone, PartialEq, Message)]
+struct SkimmedRecord {
+    #[prost(message, optional, tag = "6")]
+    txn: Option<SkimmedTxn>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct SkimmedTxn {
+    #[prost(message, optional, tag = "1")]
+    compare: Option<pb::Compare>,
+    #[prost(message, optional, tag = "2")]
+    success: Option<pb::RequestOp>,
+    #[prost(message, optional, tag = "3")]
+    failure: Option<pb::RequestOp>,
+}
+
+/// Whether the encoded command has one field, a transaction of the first version.
+fn is_plain_txn(bytes: &[u8]) -> bool {
+    let Some(mut rest) = bytes.strip_prefix(&[COMMAND_VERSION_FIRST, TXN_KEY]) else {
+        return false;
+    };
+    decode_varint(&mut rest).is_ok_and(|length| length == rest.len() as u64)
 }
 
 impl Command {
@@ -233,6 +264,9 @@ impl Command {
             |command: &Self| !matches!(command.without_caller(), Self::Sites(it) if !is_valid(it));
         match bytes.first() {
             Some(version) if *version > COMMAND_VERSION => Some(*version),
+            _ if is_plain_txn(bytes) => {
+                SkimmedRecord::decode(bytes.slice(1..)).is_ok().then_some(COMMAND_VERSION_FIRST)
+            }
             _ => Self::decode_shared(bytes).ok().filter(applies).map(|command| command.version()),
         }
     }
@@ -288,18 +322,41 @@ impl Command {
     /// [`Error::CommandVersion`] for a version that is not known, [`Error::CommandMalformed`] for
     /// bytes that are no command.
     pub fn decode(bytes: &[u8]) -> Result<Self, Error> {
-        Self::decode_from(bytes.first().copied(), bytes.get(1..).unwrap_or_default())
+        Self::decode_from(bytes.first().copied(), bytes.get(1..).unwrap_or_default(), None)
     }
 
     /// As [`Command::decode`]; keys and values are slices of `bytes`.
     fn decode_shared(bytes: &Bytes) -> Result<Self, Error> {
-        Self::decode_from(bytes.first().copied(), bytes.slice(bytes.len().min(1)..))
+        Self::decode_from(bytes.first().copied(), bytes.slice(bytes.len().min(1)..), None)
     }
 
-    fn decode_from(version: Option<u8>, record: impl Buf) -> Result<Self, Error> {
+    /// Decodes a write of keys that lies in `buffer` into slices of that, and a transaction into
+    /// the lists of the empty `spare`. `None` for any other command: the store may keep its fields.
+    pub(crate) fn decode_in_place(
+        bytes: &[u8],
+        buffer: &Bytes,
+        spare: &mut pb::TxnRequest,
+    ) -> Option<Result<Self, Error>> {
+        let (version, record) = bytes.split_first()?;
+        let (outer, inner) = (buffer.as_ptr_range(), record.as_ptr_range());
+        let first = record.first().filter(|_| outer.start <= inner.start && inner.end <= outer.end);
+        let kind = match *first? {
+            PUT_KEY | DELETE_RANGE_KEY => None,
+            TXN_KEY => Some(Kind::Txn(std::mem::take(spare))),
+            _ => return None,
+        };
+        Some(Self::decode_from(Some(*version), buffer.slice_ref(record), kind))
+    }
+
+    /// `kind` is empty, and of the record's first field.
+    fn decode_from(
+        version: Option<u8>,
+        record: impl Buf,
+        kind: Option<Kind>,
+    ) -> Result<Self, Error> {
         match version {
             Some(version @ COMMAND_VERSION_FIRST..=COMMAND_VERSION) => {
-                Self::decode_record(record).and_then(|command| command.check_version(version))
+                Self::decode_record(record, kind).and_then(|command| command.check_version(version))
             }
             other => {
                 Err(Error::CommandVersion { found: other.unwrap_or(0), supported: COMMAND_VERSION })
@@ -341,9 +398,9 @@ impl Command {
         Err(Error::CommandMalformed { what: format!("version {version} has no such command") })
     }
 
-    fn decode_record(record: impl Buf) -> Result<Self, Error> {
-        let record = Record::decode(record)
-            .map_err(|error| Error::CommandMalformed { what: error.to_string() })?;
+    fn decode_record(bytes: impl Buf, kind: Option<Kind>) -> Result<Self, Error> {
+        let mut record = Record { kind, caller: None };
+        record.merge(bytes).map_err(|error| Error::CommandMalformed { what: error.to_string() })?;
         let command = match record.kind {
             Some(Kind::Put(request)) => Ok(Self::Put(request)),
             Some(Kind::DeleteRange(request)) => Ok(Self::DeleteRange(request)),
@@ -440,6 +497,31 @@ mod tests {
         for garbage in [&[][..], &[0], &[1], &[1, 0x22, 0xff]] {
             assert_eq!(of(garbage), None, "{garbage:?}");
         }
+    }
+
+    #[test]
+    fn shortcuts_agree_with_the_decoder_on_damaged_transactions() {
+        use pb::request_op::Request;
+        let op = |request| pb::RequestOp { request: Some(request) };
+        let put = op(Request::RequestPut(pb::PutRequest { key: "k".into(), ..<_>::default() }));
+        let inner = pb::TxnRequest { failure: vec![put.clone()], ..<_>::default() };
+        let whole = Command::Txn(pb::TxnRequest {
+            compare: vec![pb::Compare { key: "c".into(), ..<_>::default() }; 2],
+            success: vec![put.clone(), op(Request::RequestTxn(inner)), put],
+            failure: vec![op(Request::RequestRange(pb::RangeRequest::default()))],
+        })
+        .encode();
+        for (at, byte) in (0..whole.len()).flat_map(|at| (0..=255).map(move |byte| (at, byte))) {
+            let mut bytes = whole.to_vec();
+            bytes[at] = byte;
+            let (decoded, bytes) = (Command::decode(&bytes).ok(), Bytes::from(bytes));
+            if let Some(in_place) = Command::decode_in_place(&bytes, &bytes, &mut <_>::default()) {
+                assert_eq!(in_place.ok(), decoded);
+            }
+            assert!(at == 0 || Command::version_of(&bytes) == decoded.map(|it| it.version()));
+        }
+        let elsewhere = Bytes::copy_from_slice(&whole);
+        assert!(Command::decode_in_place(&whole, &elsewhere, &mut <_>::default()).is_none());
     }
 
     #[test]

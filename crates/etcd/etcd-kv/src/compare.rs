@@ -26,7 +26,7 @@ use crate::{
 };
 
 /// Whether all of `compares` hold before `change`, which has written nothing yet.
-pub(crate) fn all_hold(change: &mut Change<'_>, compares: &[pb::Compare]) -> Result<bool, Error> {
+pub(crate) fn all_hold(change: &Change<'_>, compares: &[pb::Compare]) -> Result<bool, Error> {
     for compare in compares {
         // The put that follows a comparison of its key then finds the key in the cache.
         let held = if compare.range_end.is_empty() && compare.target != CompareTarget::Value as i32
@@ -61,7 +61,12 @@ impl CompareWork {
         compares: &[pb::Compare],
         budget: &mut Budget,
     ) -> Result<Option<bool>, Error> {
+        let first = self.held;
         while let Some(compare) = compares.get(self.held) {
+            // A single key is compared at once, whatever is left.
+            if self.scan.is_none() && self.held > first && budget.is_spent() {
+                return Ok(None);
+            }
             match self.one(read_view, compare, budget)? {
                 Some(true) => self.held += 1,
                 other => return Ok(other),
@@ -77,11 +82,14 @@ impl CompareWork {
         compare: &pb::Compare,
         budget: &mut Budget,
     ) -> Result<Option<bool>, Error> {
+        let by_value = compare.target == CompareTarget::Value as i32;
+        if compare.range_end.is_empty() {
+            return holds_for_key(read_view, compare, by_value, budget).map(Some);
+        }
         let (scan, any) = self.scan.get_or_insert_with(|| {
             let index_range = IndexRange::new(KeyRange::new(&compare.key, &compare.range_end));
             (Scan::direct(index_range, read_view.revision), false)
         });
-        let by_value = compare.target == CompareTarget::Value as i32;
         let pause = scan.advance(read_view.view, budget, &mut |found, budget| {
             *any = true;
             let meta = found.meta()?;
@@ -98,6 +106,23 @@ impl CompareWork {
             Pause::Ended => Some(!by_value && holds(compare, &KeyMeta::ABSENT, &[])),
         })
     }
+}
+
+/// Evaluates the comparison of a single key.
+fn holds_for_key(
+    read_view: &ReadView<'_>,
+    compare: &pb::Compare,
+    by_value: bool,
+    budget: &mut Budget,
+) -> Result<bool, Error> {
+    let (key, revision) = (&compare.key, read_view.revision);
+    if !by_value {
+        budget.spend_lookup(key.len());
+        return Ok(holds(compare, &read_view.live(key, revision)?.unwrap_or(KeyMeta::ABSENT), &[]));
+    }
+    let value = read_view.get(key, Bytes::new, revision)?.map(|pair| pair.value);
+    budget.spend_lookup(key.len() + value.as_ref().map_or(0, Bytes::len));
+    Ok(value.is_some_and(|value| holds(compare, &KeyMeta::ABSENT, &value)))
 }
 
 /// Orders the pair against the target of `compare`; a missing target is 0 or empty.

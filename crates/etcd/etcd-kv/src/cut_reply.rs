@@ -92,8 +92,13 @@ impl LongReply<'_> {
             }
             let view = &Before { view: &*self.cut.view, next: range.next };
             // Apply has checked the range against the compacted revision of its time.
-            let read_view =
-                ReadView { view, revision: range.revision, compact_revision: -1, counts: None };
+            let read_view = ReadView {
+                view,
+                revision: range.revision,
+                compact_revision: -1,
+                counts: None,
+                resident: None,
+            };
             let (mut work, mut kvs) = match self.range.take() {
                 Some(begun) => begun,
                 None => (RangeWork::new(&read_view, &range.request)?, Vec::new()),

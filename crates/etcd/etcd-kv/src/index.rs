@@ -12,6 +12,8 @@ use crate::{
 
 /// After this many unwanted versions of one key, a seek is cheaper than the next step.
 const PASSED_MAX: usize = 8;
+/// The room on the stack for both bounds of one key's versions.
+const STACK_BOUNDS_BYTES: usize = 256;
 
 /// A key that is alive at the revision of the scan. The key and its metadata are decoded only when
 /// asked for.
@@ -75,10 +77,14 @@ pub(crate) fn newest_entry<T>(
     revision: i64,
     mut read: impl FnMut(&[u8], &[u8]) -> Result<T, Error>,
 ) -> Result<Option<T>, Error> {
-    let prefix = schema::index_prefix(key);
-    let high = schema::behind(prefix.clone());
-    let low = schema::index_key(prefix, revision);
-    let range = (Bound::Included(&low[..]), Bound::Excluded(&high[..]));
+    let (mut stack, heap) = ([0; STACK_BOUNDS_BYTES], std::cell::OnceCell::new());
+    let (low, high) = plain_bounds(key, revision, &mut stack).unwrap_or_else(|| {
+        let prefix = schema::index_prefix(key);
+        let bounds = || (schema::index_key(prefix.clone(), revision), schema::behind(prefix));
+        let (low, high) = heap.get_or_init(bounds);
+        (low, high)
+    });
+    let range = (Bound::Included(low), Bound::Excluded(high));
     let mut found = None;
     view.scan_versions(IDX, range, &mut |key, value| {
         let Some(value) = value else { return ControlFlow::Continue(()) };
@@ -86,6 +92,18 @@ pub(crate) fn newest_entry<T>(
         ControlFlow::Break(())
     })?;
     found.transpose()
+}
+
+/// Writes the bounds of the versions of `key` up to `revision` into `room`, if the key fits and
+/// needs no escaping.
+fn plain_bounds<'a>(key: &[u8], revision: i64, room: &'a mut [u8]) -> Option<(&'a [u8], &'a [u8])> {
+    let parts = [key, &[0, 0], &schema::index_suffix(revision), key, &[0, 1]];
+    let both = room.get_mut(..2 * key.len() + 12).filter(|_| !key.contains(&0))?;
+    let mut rest = &mut *both;
+    for part in parts {
+        rest.split_off_mut(..part.len())?.copy_from_slice(part);
+    }
+    Some(both.split_at(key.len() + 10))
 }
 
 /// Visits the keys of `index_range` that are alive at `revision`, in key order.
@@ -292,6 +310,14 @@ mod tests {
 
     fn entry(key: &[u8], main: i64) -> Vec<u8> {
         schema::index_key(schema::index_prefix(key), main)
+    }
+
+    #[test]
+    fn bounds_on_the_stack_are_those_of_the_schema() {
+        let (low, high) = (entry(b"key", 9), schema::behind(schema::index_prefix(b"key")));
+        assert_eq!(plain_bounds(b"key", 9, &mut [7; 18]), Some((&low[..], &high[..])));
+        assert_eq!(plain_bounds(b"key", 9, &mut [7; 17]), None);
+        assert_eq!(plain_bounds(b"k\0", 9, &mut [7; 18]), None);
     }
 
     #[test]

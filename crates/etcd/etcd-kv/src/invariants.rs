@@ -128,7 +128,9 @@ mod tests {
     use quorate_etcd_proto::etcdserverpb::{self as pb, request_op::Request};
 
     use super::*;
-    use crate::{Command, ReadError, Reply, StoreLimits, change::Known, writer::Writer};
+    use crate::{
+        Command, EntrySource, ReadError, Reply, StoreLimits, known::Known, writer::Writer,
+    };
 
     /// Applies a transaction of equal puts through one faulty layer.
     fn apply(puts: usize, layer: fn(&mut Run<'_>, Command) -> Result<Reply, ReadError>) {
@@ -138,7 +140,9 @@ mod tests {
         let entry = Committed { index: 1, term: 1, command: Some(&command), reply_bytes_max: 0 };
         let mut writer = Writer::open(Box::new(MemoryEngine::new())).unwrap();
         let mut known = Known::new(1, StoreLimits::default());
-        Run::new(&mut writer, &mut known, State::default()).entry(&entry, layer).unwrap();
+        Run::new(&mut writer, &mut known, State::default())
+            .entry(&entry, EntrySource::default(), layer)
+            .unwrap();
     }
 
     #[test]

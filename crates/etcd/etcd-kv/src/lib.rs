@@ -33,6 +33,7 @@ mod coverage;
 mod cut_reply;
 mod deletion;
 mod error;
+mod event_bytes;
 mod feature_level;
 mod hash;
 mod history;
@@ -40,6 +41,7 @@ mod index;
 mod invariants;
 mod key_counts;
 mod key_range;
+mod known;
 mod layers;
 mod lease;
 pub mod lessor;
@@ -48,6 +50,7 @@ mod member;
 mod member_info;
 mod output;
 mod pair_batch;
+mod point;
 mod prefetch;
 mod protections;
 mod purge;
@@ -85,7 +88,8 @@ pub use long_read::{LongHash, LongRange, LongTxn};
 pub use member::{MemberDirectories, MemberDirectory};
 pub use member_info::{MemberAttributes, MemberInfo};
 pub use output::{
-    Applied, ApplyOutput, Committed, HashKv, LeaseChange, LeaseRecord, Reply, RevisionEvents,
+    Applied, ApplyOutput, Committed, EntrySource, HashKv, LeaseChange, LeaseRecord, Reply,
+    RevisionEvents,
 };
 pub use purge::PURGE_CHANGE_STEPS;
 pub use reader::Reader;

@@ -32,6 +32,15 @@ pub struct Committed<'a> {
     pub reply_bytes_max: usize,
 }
 
+/// What a member knows about a [`Committed`] entry that lets the store do less for it.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct EntrySource<'a> {
+    /// A buffer that its command lies in. Keys and values are then decoded without a copy.
+    pub buffer: Option<&'a bytes::Bytes>,
+    /// Another member answers it. The reply to a transaction then has no responses.
+    pub is_foreign: bool,
+}
+
 /// The reply to a [`Command`](crate::Command). Headers hold only `revision`; the API layer fills in
 /// ids and term.
 #[derive(Clone, Debug, PartialEq)]

@@ -6,7 +6,8 @@ use quorate_engine::View;
 use quorate_etcd_proto::mvccpb::KeyValue;
 
 use crate::{
-    Committed, index,
+    Committed,
+    read_view::ReadView,
     schema::{self, IDX, REV},
 };
 
@@ -24,10 +25,16 @@ pub(crate) fn index_of(view: &dyn View, entries: &[Committed<'_>]) {
 }
 
 /// Names the values that these changes have replaced.
-pub(crate) fn values_before(view: &dyn View, changes: &mut dyn Iterator<Item = &KeyValue>) {
+pub(crate) fn values_before(
+    read_view: &ReadView<'_>,
+    changes: &mut dyn Iterator<Item = &KeyValue>,
+) {
     // The read that follows reports an error.
-    let before = |kv: &KeyValue| index::newest(view, &kv.key, kv.mod_revision - 1).ok()?;
-    view.prefetch(REV, &mut changes.filter_map(before).map(|meta| meta.rev_key().to_vec()));
+    let before = |kv: &KeyValue| {
+        let revision = Some(kv.mod_revision - 1).filter(|it| *it >= read_view.compact_revision)?;
+        read_view.row_of(&kv.key, revision).ok()?
+    };
+    read_view.view.prefetch(REV, &mut changes.filter_map(before).map(|key| key.to_vec()));
 }
 
 /// The keys of an encoded put or deletion, or of those in a transaction's first branch.

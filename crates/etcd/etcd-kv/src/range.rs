@@ -61,7 +61,9 @@ impl Hit {
 #[derive(Debug)]
 pub(crate) struct RangeWork {
     request: pb::RangeRequest,
-    scan: CountedScan,
+    revision: i64,
+    /// `None` for a single key, which is read at once.
+    scan: Option<CountedScan>,
     in_order: bool,
     limit: usize,
     /// Bytes of the pairs that were read.
@@ -95,7 +97,6 @@ impl RangeWork {
     ) -> Result<Self, ReadError> {
         check::range(request)?;
         let revision = read_view.resolve(request.revision)?;
-        let index_range = IndexRange::new(KeyRange::new(&request.key, &request.range_end));
         let limit = usize::try_from(request.limit).unwrap_or(0);
         let limit = if limit == 0 { usize::MAX } else { limit };
         let in_order = request.count_only || is_in_key_order(request);
@@ -104,8 +105,11 @@ impl RangeWork {
             (true, false) if !is_filtered(request) => limit,
             _ => hits_max(request),
         };
+        let is_single = request.range_end.is_empty() && in_order && !is_filtered(request);
+        let index_range = || IndexRange::new(KeyRange::new(&request.key, &request.range_end));
         Ok(Self {
-            scan: CountedScan::new(index_range, revision, visits_max),
+            revision,
+            scan: (!is_single).then(|| CountedScan::new(index_range(), revision, visits_max)),
             in_order,
             limit,
             request: request.clone(),
@@ -126,6 +130,9 @@ impl RangeWork {
         budget: &mut Budget,
         kvs: &mut Vec<KeyValue>,
     ) -> Result<Option<pb::RangeResponse>, Error> {
+        if self.scan.is_none() {
+            return self.read_single(read_view, budget, kvs).map(Some);
+        }
         if self.sorted.is_none() {
             if self.scan(read_view, budget, kvs)? != Pause::Ended {
                 return Ok(None);
@@ -161,6 +168,32 @@ impl RangeWork {
         if sorts_by_value(&self.request) { self.bytes() } else { self.hits_bytes }
     }
 
+    fn read_single(
+        &mut self,
+        read_view: &ReadView<'_>,
+        budget: &mut Budget,
+        kvs: &mut Vec<KeyValue>,
+    ) -> Result<pb::RangeResponse, Error> {
+        let pb::RangeRequest { ref key, keys_only, count_only, .. } = self.request;
+        let found = if keys_only || count_only {
+            read_view.live(key, self.revision)?.map(|meta| meta.pair(key.clone(), Bytes::new()))
+        } else {
+            read_view.get(key, || key.clone(), self.revision)?
+        };
+        budget.spend_lookup(key.len() + found.as_ref().map_or(0, |kv| kv.value.len()));
+        let count = found.is_some().into();
+        if let Some(kv) = found.filter(|_| !count_only) {
+            if let Some(measured_bytes) = &mut self.measured_bytes {
+                *measured_bytes += prost::encoding::message::encoded_len(2, &kv);
+            } else {
+                self.bytes += pair_bytes(&kv);
+                kvs.reserve_exact(kvs.is_empty().into());
+                kvs.push(kv);
+            }
+        }
+        Ok(pb::RangeResponse { count, ..self.end(read_view) })
+    }
+
     fn scan(
         &mut self,
         read_view: &ReadView<'_>,
@@ -179,6 +212,7 @@ impl RangeWork {
             measured_bytes,
             ..
         } = self;
+        let Some(scan) = scan else { return Ok(Pause::Ended) };
         let is_filtered = is_filtered(request);
         let (mut batch, known) = (PairBatch::default(), kvs.len());
         let pause = scan.advance(read_view, budget, &mut |found, budget| {
@@ -256,14 +290,15 @@ impl RangeWork {
     }
 
     fn end(&self, read_view: &ReadView<'_>) -> pb::RangeResponse {
-        let all = usize::try_from(self.scan.count).unwrap_or(usize::MAX);
+        let count = self.scan.as_ref().map_or(0, |scan| scan.count);
+        let all = usize::try_from(count).unwrap_or(usize::MAX);
         let found = if is_filtered(&self.request) { self.passed } else { all };
         let more = found > self.limit && !self.request.count_only;
         pb::RangeResponse {
             header: Some(read_view::header(read_view.revision)),
             kvs: Vec::new(),
             more,
-            count: self.scan.count,
+            count,
         }
     }
 }
@@ -392,12 +427,5 @@ fn pair(
     if !keys_only {
         return read_view.load(meta);
     }
-    Ok(KeyValue {
-        key,
-        create_revision: meta.create_revision,
-        mod_revision: meta.rev.main,
-        version: meta.version,
-        lease: meta.lease,
-        value: Bytes::new(),
-    })
+    Ok(meta.pair(key, Bytes::new()))
 }

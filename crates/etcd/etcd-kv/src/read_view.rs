@@ -6,8 +6,9 @@ use quorate_engine::View;
 use quorate_etcd_proto::{etcdserverpb as pb, mvccpb::KeyValue};
 
 use crate::{
-    Error, ReadError, RequestError, index,
+    Error, ReadError, RequestError,
     key_counts::KeyCounts,
+    point::Resident,
     schema::{self, KeyMeta, REV},
 };
 
@@ -21,6 +22,8 @@ pub(crate) struct ReadView<'a> {
     pub compact_revision: i64,
     /// `None` for the writer: replicated results never depend on a member's cached counts.
     pub counts: Option<&'a KeyCounts>,
+    /// `None` for a view that hides some of the store's changes.
+    pub resident: Option<Resident<'a>>,
 }
 
 impl ReadView<'_> {
@@ -35,14 +38,6 @@ impl ReadView<'_> {
             return Err(RequestError::Compacted);
         }
         Ok(revision)
-    }
-
-    /// The pair at `key` that is alive at `revision`.
-    pub(crate) fn get(&self, key: &[u8], revision: i64) -> Result<Option<KeyValue>, Error> {
-        match index::newest(self.view, key, revision)?.filter(|meta| !meta.tombstone) {
-            Some(meta) => self.load(meta).map(Some),
-            None => Ok(None),
-        }
     }
 
     /// Loads the pair that `meta` describes, with its value.

@@ -7,9 +7,8 @@ use quorate_engine::View;
 use quorate_etcd_proto::{etcdserverpb as pb, mvccpb::KeyValue};
 
 use crate::{
-    Applied, Budget, LeaseRecord, RangeStream, ReadError, RevisionEvents, history,
-    key_counts::KeyCounts, layers::LayerState, lease, range, read_view::ReadView, schema::State,
-    txn,
+    Applied, Budget, LeaseRecord, RangeStream, ReadError, RevisionEvents, history, known::Caches,
+    layers::LayerState, lease, range, read_view::ReadView, schema::State, txn,
 };
 
 /// A view of one applied state. Cheap to clone; holding one pins the space of what was purged
@@ -22,7 +21,7 @@ pub struct Reader {
     view: Arc<dyn View>,
     state: State,
     pub(crate) layers: LayerState,
-    counts: Arc<KeyCounts>,
+    caches: Arc<Caches>,
 }
 
 impl Reader {
@@ -30,9 +29,9 @@ impl Reader {
         view: Arc<dyn View>,
         state: State,
         layers: LayerState,
-        counts: Arc<KeyCounts>,
+        caches: Arc<Caches>,
     ) -> Self {
-        Self { view, state, layers, counts }
+        Self { view, state, layers, caches }
     }
 
     /// The newest revision; 1 in an empty store.
@@ -110,7 +109,7 @@ impl Reader {
         if before < self.state.compact_revision || before <= 0 {
             return Ok(None);
         }
-        Ok(self.read_view().get(key, before)?)
+        Ok(self.read_view().get(key, || Bytes::copy_from_slice(key), before)?)
     }
 
     /// All leases by ascending id.
@@ -181,6 +180,7 @@ impl Reader {
 
     pub(crate) fn read_view(&self) -> ReadView<'_> {
         let State { revision, compact_revision, .. } = self.state;
-        ReadView { view: &*self.view, revision, compact_revision, counts: Some(&self.counts) }
+        let (counts, resident) = (Some(&self.caches.counts), Some(self.caches.resident()));
+        ReadView { view: &*self.view, revision, compact_revision, counts, resident }
     }
 }

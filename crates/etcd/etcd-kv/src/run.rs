@@ -7,11 +7,12 @@ use quorate_engine::{Batch, Staged, View};
 use quorate_etcd_proto::etcdserverpb as pb;
 
 use crate::{
-    Applied, ApplyOutput, Command, Committed, Error, LeaseChange, ReadError, Reply, RequestError,
-    RevisionEvents,
-    change::{Change, Known, ReplyRoom},
+    Applied, ApplyOutput, Command, Committed, EntrySource, Error, LeaseChange, ReadError, Reply,
+    RequestError, RevisionEvents,
+    change::{Change, ReplyRoom},
     cut_reply::PlacedRange,
     invariants::{self, Progress},
+    known::Known,
     lease,
     read_view::{self, ReadView},
     schema::{META, STATE_KEY, State},
@@ -47,7 +48,7 @@ pub(crate) struct Finished {
 impl<'s> Run<'s> {
     pub(crate) fn new(writer: &'s mut Writer, known: &'s mut Known, state: State) -> Self {
         Self {
-            staged: Staged::new(Arc::clone(&writer.view)),
+            staged: Staged::with(Arc::clone(&writer.view), std::mem::take(&mut writer.spare)),
             writer,
             known,
             state,
@@ -59,10 +60,19 @@ impl<'s> Run<'s> {
         }
     }
 
+    /// Makes room for the output of this many commands.
+    pub(crate) fn reserve(&mut self, commands: usize) {
+        self.output.replies.reserve_exact(commands);
+        self.output.names.reserve_exact(commands);
+        self.output.reached.reserve_exact(commands);
+        self.output.revisions.reserve_exact(commands);
+    }
+
     /// Applies the next entry. `apply` takes its command through the layers to [`Run::execute`].
     pub(crate) fn entry(
         &mut self,
         entry: &Committed<'_>,
+        source: EntrySource<'_>,
         apply: impl FnOnce(&mut Self, Command) -> Result<Reply, ReadError>,
     ) -> Result<(), Error> {
         let applied = self.state.applied.index;
@@ -70,9 +80,14 @@ impl<'s> Run<'s> {
             return Err(Error::Gap { applied, found: entry.index });
         }
         if let Some(command) = entry.command {
-            let command = Command::decode(command)?;
+            let Known { spare_txn, event_bytes, .. } = self.known;
+            let in_place =
+                source.buffer.and_then(|it| Command::decode_in_place(command, it, spare_txn));
+            event_bytes.shared_command_bytes = in_place.is_some().then_some(command.len());
+            let command = in_place.unwrap_or_else(|| Command::decode(command))?;
             self.output.names.push(command.name());
             self.reply = ReplyRoom::new(entry.reply_bytes_max);
+            self.reply.is_foreign = source.is_foreign;
             let before = Progress::of(self);
             let reply = read_view::split(apply(self, command))?;
             invariants::check_entry(self, before, reply.as_ref().err());
@@ -98,11 +113,12 @@ impl<'s> Run<'s> {
     /// The applied entry is committed with the data, so that log replay resumes exactly there.
     pub(crate) fn finish(mut self) -> Finished {
         self.output.made_bytes = self.made_bytes();
-        self.staged.put(META, STATE_KEY, self.state.encode());
+        self.known.scratch.clear();
+        self.state.encode_into(&mut self.known.scratch);
+        self.staged.put(META, STATE_KEY, &self.known.scratch);
         Finished {
             batch: self.staged.into_batch(),
             state: self.state,
-
             output: self.output,
             cuts: self.cuts,
         }
@@ -112,7 +128,7 @@ impl<'s> Run<'s> {
     pub(crate) fn execute(&mut self, command: Command) -> Result<Reply, ReadError> {
         let before = Progress::of(self);
         let reply = self.dispatch(command)?;
-        if cfg!(debug_assertions) {
+        if cfg!(debug_assertions) && self.known.limits.cross_checks {
             invariants::check_command(self, before)?;
         }
         Ok(reply)
@@ -125,8 +141,10 @@ impl<'s> Run<'s> {
             Command::DeleteRange(request) => {
                 self.change(|change| Ok(change.delete_range(&request)?)).map(Reply::DeleteRange)
             }
-            Command::Txn(request) => {
-                self.change(|change| txn::write(change, request)).map(Reply::Txn)
+            Command::Txn(mut request) => {
+                let response = self.change(|change| txn::write(change, &mut request));
+                self.known.recycle(request);
+                response.map(Reply::Txn)
             }
             Command::Compaction(request) => Ok(self.compact(request).map(Reply::Compaction)?),
             Command::LeaseGrant(request) => self.lease_grant(request).map(Reply::LeaseGrant),
@@ -144,7 +162,7 @@ impl<'s> Run<'s> {
 
     pub(crate) fn read_view(&self) -> ReadView<'_> {
         let State { revision, compact_revision, .. } = self.state;
-        ReadView { view: &self.staged, revision, compact_revision, counts: None }
+        ReadView { view: &self.staged, revision, compact_revision, counts: None, resident: None }
     }
 
     /// Makes a change, and bumps the revision if it changed a key.

@@ -281,7 +281,15 @@ pub(crate) struct KeyOnly {
 
 impl State {
     pub(crate) fn encode(&self) -> Bytes {
-        let record = StateRecord {
+        prost::Message::encode_to_vec(&self.record()).into()
+    }
+
+    pub(crate) fn encode_into(&self, out: &mut Vec<u8>) {
+        prost::Message::encode_raw(&self.record(), out);
+    }
+
+    fn record(&self) -> StateRecord {
+        StateRecord {
             applied_index: self.applied.index,
             applied_term: self.applied.term,
             revision: self.revision,
@@ -289,8 +297,7 @@ impl State {
             purge_target: self.purge_target,
             purge_main: self.purge_next.main,
             purge_sub: self.purge_next.sub,
-        };
-        prost::Message::encode_to_vec(&record).into()
+        }
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, Error> {
@@ -362,6 +369,12 @@ impl KeyMeta {
         })
     }
 
+    /// The pair of this put.
+    pub(crate) fn pair(&self, key: Bytes, value: Bytes) -> KeyValue {
+        let Self { rev, create_revision, version, lease, .. } = *self;
+        KeyValue { key, create_revision, mod_revision: rev.main, version, value, lease }
+    }
+
     /// Its key in `rev`.
     pub(crate) fn rev_key(&self) -> RevKey {
         rev_key(self.rev, self.tombstone)
@@ -417,6 +430,12 @@ pub(crate) fn parse_rev_key(key: &[u8]) -> Result<(Rev, bool), Error> {
 /// The part of an `idx` key that all versions of `key` share.
 pub(crate) fn index_prefix(key: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(key.len() + 10);
+    push_index_prefix(key, &mut out);
+    out
+}
+
+/// Appends [`index_prefix`] to `out`.
+pub(crate) fn push_index_prefix(key: &[u8], out: &mut Vec<u8>) {
     if key.contains(&0) {
         for piece in key.split_inclusive(|byte| *byte == 0) {
             out.extend_from_slice(piece);
@@ -428,14 +447,18 @@ pub(crate) fn index_prefix(key: &[u8]) -> Vec<u8> {
         out.extend_from_slice(key);
     }
     out.extend_from_slice(&[0, 0]);
-    out
 }
 
 /// The `idx` key of the version of `prefix` written at `main`; also the seek position for the
 /// newest version at `main`.
 pub(crate) fn index_key(mut prefix: Vec<u8>, main: i64) -> Vec<u8> {
-    prefix.extend_from_slice(&(!main.cast_unsigned()).to_be_bytes());
+    prefix.extend_from_slice(&index_suffix(main));
     prefix
+}
+
+/// The end of an `idx` key, behind its prefix.
+pub(crate) fn index_suffix(main: i64) -> [u8; 8] {
+    (!main.cast_unsigned()).to_be_bytes()
 }
 
 /// The smallest byte string after all versions of `prefix`.

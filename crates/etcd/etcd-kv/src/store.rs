@@ -7,10 +7,9 @@ use quorate_engine::{
 };
 
 use crate::{
-    AccountRecords, Applied, ApplyOutput, Budget, Committed, CutReply, Error, Reader, Reply,
-    TABLES,
-    change::Known,
-    invariants,
+    AccountRecords, Applied, ApplyOutput, Budget, Committed, CutReply, EntrySource, Error, Reader,
+    Reply, TABLES, invariants,
+    known::Known,
     layers::{Applier, Applying, LayerState, Stack},
     prefetch::{self, PREFETCHED_ENTRIES},
     purge::{self, Purge, Removals},
@@ -21,6 +20,10 @@ use crate::{
 
 /// The bytes that a row of the history has beyond those of the command that put it, about.
 const ROW_OVERHEAD_BYTES: usize = 48;
+/// The cache of newest versions takes this fraction of the live data.
+const KEY_CACHE_SHARE: u64 = 16;
+/// It may have this size however little data there is, and takes only what its keys need.
+const KEY_CACHE_BYTES_LEAST: usize = 8 << 20;
 
 /// Limits of a [`Store`]. No result depends on them; tests lower them so that they are reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,6 +41,19 @@ pub struct StoreLimits {
     pub count_span_steps: usize,
     /// The memory limit for cached counts. Beyond it, each count covers more entries.
     pub count_bytes_max: usize,
+    /// The size up to which the cache of newest versions [grows](Store::fit_cache).
+    pub key_cache_bytes_max: usize,
+    /// Whether a build with debug assertions reads the engine to check each command's changes and
+    /// each answer of that cache. A test that counts allocations turns it off.
+    pub cross_checks: bool,
+}
+
+impl StoreLimits {
+    /// The size of the cache of newest versions for `live_bytes` of data.
+    pub(crate) fn key_cache_bytes(&self, live_bytes: u64) -> usize {
+        let share = usize::try_from(live_bytes / KEY_CACHE_SHARE).unwrap_or(usize::MAX);
+        share.max(KEY_CACHE_BYTES_LEAST).min(self.key_cache_bytes_max)
+    }
 }
 
 impl Default for StoreLimits {
@@ -48,13 +64,15 @@ impl Default for StoreLimits {
             deletion_part_bytes: 32 << 20,
             count_span_steps: 256,
             count_bytes_max: 8 << 20,
+            key_cache_bytes_max: 256 << 20,
+            cross_checks: true,
         }
     }
 }
 
 /// The key space over an engine.
 ///
-/// Memory is a bounded cache and what one run writes; nothing grows with the number of keys.
+/// Memory is bounded caches and what one run writes.
 #[derive(Debug)]
 pub struct Store {
     writer: Writer,
@@ -107,6 +125,14 @@ impl Store {
         Self { known: Known::new(self.state.revision, limits), ..self }
     }
 
+    /// Sizes the cache of newest versions for `live_bytes` of data: a sixteenth of it, at least
+    /// 8 MiB, and at most [`StoreLimits::key_cache_bytes_max`].
+    pub fn fit_cache(&self, live_bytes: u64) {
+        // Whole mebibytes, so that the bound rarely changes.
+        let live_bytes = live_bytes - live_bytes % (KEY_CACHE_SHARE << 20);
+        self.known.caches.keys.resize(self.known.limits.key_cache_bytes(live_bytes));
+    }
+
     /// The last applied entry. The next one that [`Store::apply`] takes is the one after it.
     pub fn applied(&self) -> Applied {
         self.state.applied
@@ -124,8 +150,8 @@ impl Store {
 
     /// The state after the last call that changed it.
     pub fn reader(&self) -> Reader {
-        let counts = Arc::clone(&self.known.counts);
-        Reader::new(Arc::clone(&self.writer.view), self.state, self.layers.clone(), counts)
+        let caches = Arc::clone(&self.known.caches);
+        Reader::new(Arc::clone(&self.writer.view), self.state, self.layers.clone(), caches)
     }
 
     /// Applies a run of entries as one engine commit that holds the applied entry as well. A large
@@ -144,17 +170,19 @@ impl Store {
         run: &[Committed<'_>],
         durability: Durability,
     ) -> Result<ApplyOutput, Error> {
-        self.apply_accounted(run, durability, |_, _| AccountRecords::default())
+        self.apply_accounted(run, &[], durability, |_, _| AccountRecords::default())
     }
 
-    /// As [`Store::apply`]. `account` sees how far the run was applied and with what output, and
-    /// the records that it returns are part of the same commit.
+    /// As [`Store::apply`], with the `sources` of the run's entries as far as they are known.
+    /// `account` sees how far the run was applied and with what output, and the records that it
+    /// returns are part of the same commit.
     ///
     /// # Errors
     /// As [`Store::apply`].
     pub fn apply_accounted(
         &mut self,
         run: &[Committed<'_>],
+        sources: &[EntrySource<'_>],
         durability: Durability,
         account: impl FnOnce(Applied, &ApplyOutput) -> AccountRecords,
     ) -> Result<ApplyOutput, Error> {
@@ -163,6 +191,7 @@ impl Store {
         let commands = run.iter().filter_map(|entry| entry.command);
         self.known.coming_bytes = commands.map(|it| it.len() + ROW_OVERHEAD_BYTES).sum();
         let mut applying = Run::new(&mut self.writer, &mut self.known, self.state);
+        applying.reserve(run.len());
         for (nth, entry) in run.iter().enumerate() {
             if applying.made_bytes() >= run_bytes_max {
                 break;
@@ -172,19 +201,19 @@ impl Store {
                 prefetch::index_of(applying.stored(), next.unwrap_or_default());
             }
             let layers = &mut self.layers;
-            applying.entry(entry, |run, command| {
-                Stack::apply(&mut Applying { run, layers }, command)
-            })?;
+            applying.entry(
+                entry,
+                sources.get(nth).copied().unwrap_or_default(),
+                |run, command| Stack::apply(&mut Applying { run, layers }, command),
+            )?;
         }
         let Finished { mut batch, state, mut output, cuts } = applying.finish();
         invariants::check_run(run, &state, &output);
         account(state.applied, &output).write(&mut batch);
         let is_same = durable_before == self.layers.durable_part();
-        self.writer.commit(
-            batch,
-            Vec::new(),
-            if is_same { durability } else { Durability::Durable },
-        )?;
+        let durability = if is_same { durability } else { Durability::Durable };
+        self.writer.commit(&mut batch, &[], durability)?;
+        self.writer.spare = batch;
         self.state = state;
         for (position, ranges) in cuts {
             if let Some(Ok(reply)) = output.replies.get_mut(position)
@@ -243,7 +272,7 @@ impl Store {
         invariants::check_purge(&self.state, &state);
         if versions > 0 || state != self.state {
             batch.put(META, STATE_KEY, state.encode());
-            self.writer.commit(batch, removed.to_vec(), Durability::Relaxed)?;
+            self.writer.commit(&mut batch, &removed, Durability::Relaxed)?;
             self.purged_versions += versions as u64;
             self.state = state;
         }
@@ -333,7 +362,7 @@ impl Store {
     /// # Errors
     /// [`Error::Engine`].
     pub fn checkpoint(&mut self) -> Result<(), Error> {
-        self.writer.commit(Batch::new(), Vec::new(), Durability::Durable)
+        self.writer.commit(&mut Batch::new(), &[], Durability::Durable)
     }
 
     /// Whether enough data is not yet durable that a checkpoint should begin.

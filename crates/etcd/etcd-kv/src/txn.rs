@@ -22,8 +22,7 @@ use crate::{
     read_view::{self, ReadView},
 };
 
-/// The branch that each transaction takes: first the outer one, then those nested in the branch
-/// taken, in order.
+/// The branch that each nested transaction takes, in the order in which they begin.
 type Path = Vec<bool>;
 
 /// Serves a read-only transaction without a budget.
@@ -111,25 +110,28 @@ impl ReadWork {
     }
 }
 
-/// Runs a transaction whose form has been checked.
+/// Runs a transaction whose form has been checked, and takes the operations that run out of it.
 pub(crate) fn write(
     change: &mut Change<'_>,
-    request: pb::TxnRequest,
+    request: &mut pb::TxnRequest,
 ) -> Result<pb::TxnResponse, ReadError> {
-    let mut path = Path::new();
-    choose(change, &request, &mut path)?;
-    check_ops(change, &request, &mut path.iter().copied())?;
-    let mut response = run(change, request, &mut path.into_iter())?;
+    let succeeded = compare::all_hold(change, &request.compare)?;
+    let mut nested = Path::new();
+    choose(change, branch(request, succeeded), &mut nested)?;
+    let path = || std::iter::once(succeeded).chain(nested.iter().copied());
+    check_ops(change, request, &mut path())?;
+    let mut response = run(change, request, &mut path())?;
     response.header = Some(read_view::header(change.revision()));
     Ok(response)
 }
 
-fn choose(change: &mut Change<'_>, request: &pb::TxnRequest, path: &mut Path) -> Result<(), Error> {
-    let succeeded = compare::all_hold(change, &request.compare)?;
-    path.push(succeeded);
-    for op in branch(request, succeeded) {
+/// Chooses the branches of the transactions among `ops`.
+fn choose(change: &Change<'_>, ops: &[pb::RequestOp], path: &mut Path) -> Result<(), Error> {
+    for op in ops {
         if let Some(Request::RequestTxn(nested)) = &op.request {
-            choose(change, nested, path)?;
+            let succeeded = compare::all_hold(change, &nested.compare)?;
+            path.push(succeeded);
+            choose(change, branch(nested, succeeded), path)?;
         }
     }
     Ok(())
@@ -142,7 +144,7 @@ fn branch(request: &pb::TxnRequest, succeeded: bool) -> &[pb::RequestOp] {
 /// Checks the operations that will run, in order. All checks, including those of range revisions,
 /// use the state before the transaction, whatever it will write.
 fn check_ops(
-    change: &mut Change<'_>,
+    change: &Change<'_>,
     request: &pb::TxnRequest,
     path: &mut dyn Iterator<Item = bool>,
 ) -> Result<(), ReadError> {
@@ -176,14 +178,16 @@ fn check_revision(read_view: &ReadView<'_>, requested: i64) -> Result<(), Reques
 /// Runs the branch. The reply of a nested transaction has an empty header, as in etcd.
 fn run(
     change: &mut Change<'_>,
-    request: pb::TxnRequest,
+    request: &mut pb::TxnRequest,
     path: &mut dyn Iterator<Item = bool>,
 ) -> Result<pb::TxnResponse, ReadError> {
     let succeeded = path.next().unwrap_or_default();
-    let ops = if succeeded { request.success } else { request.failure };
-    let mut responses = Vec::with_capacity(ops.len());
-    for op in ops {
-        responses.push(run_op(change, op, path)?);
+    let ops = if succeeded { &mut request.success } else { &mut request.failure };
+    let collects = change.collects_responses();
+    let mut responses = Vec::with_capacity(if collects { ops.len() } else { 0 });
+    for op in ops.drain(..) {
+        let response = run_op(change, op, path)?;
+        responses.extend(collects.then_some(response));
     }
     Ok(pb::TxnResponse { header: Some(read_view::header(0)), succeeded, responses })
 }
@@ -199,7 +203,9 @@ fn run_op(
         Some(Request::RequestDeleteRange(request)) => {
             Response::ResponseDeleteRange(change.delete_range(&request)?)
         }
-        Some(Request::RequestTxn(request)) => Response::ResponseTxn(run(change, request, path)?),
+        Some(Request::RequestTxn(mut request)) => {
+            Response::ResponseTxn(run(change, &mut request, path)?)
+        }
         None => return Err(RequestError::KeyNotFound.into()),
     }))
 }

@@ -125,7 +125,7 @@ impl Reader {
     /// The state cannot be read.
     pub fn work(&self, command: &Command, steps_max: u64) -> Result<CommandWork, Error> {
         let view = WithoutRemovals(&**self.view());
-        let read_view = ReadView { view: &view, counts: None, ..self.read_view() };
+        let read_view = ReadView { view: &view, counts: None, resident: None, ..self.read_view() };
         let mut meter = Meter { read_view, steps_max, exempt: 0, work: CommandWork::default() };
         let inner = if let Command::By(caller, inner) = command {
             let left = AtomicU64::new(steps_max + 1);

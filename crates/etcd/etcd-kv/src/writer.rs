@@ -18,6 +18,10 @@ pub(crate) struct Writer {
     pub(crate) rewrite: Option<Box<dyn Rewrite>>,
     /// The feature level.
     pub(crate) level: u8,
+    /// An empty batch with the memory of the last run's.
+    pub(crate) spare: Batch,
+    /// A buffer for the argument of [`Engine::commit_replacing`].
+    replaced: Vec<(Table, u64)>,
     /// Whether the schema version is stored in the engine.
     has_schema: bool,
     /// The size of the stored [`State`](crate::schema::State) with its key; 0 if there is none.
@@ -34,6 +38,8 @@ impl Writer {
             level: feature_level::parse(schema)?,
             state_bytes: view.get(META, STATE_KEY)?.map_or(0, |it| STATE_KEY.len() + it.len()),
             rewrite: None,
+            spare: Batch::new(),
+            replaced: Vec::new(),
             engine,
             view,
         })
@@ -46,16 +52,16 @@ impl Writer {
             return Ok(());
         }
         staged.commit_with(|batch| {
-            self.commit(batch, Vec::new(), Durability::Relaxed)?;
+            self.commit(batch, &[], Durability::Relaxed)?;
             Ok(Arc::clone(&self.view))
         })
     }
 
-    /// `replaced` is that of [`Engine::commit_replacing`].
+    /// The arguments are those of [`Engine::commit_replacing`].
     pub(crate) fn commit(
         &mut self,
-        mut batch: Batch,
-        mut replaced: Vec<(Table, u64)>,
+        batch: &mut Batch,
+        replaced: &[(Table, u64)],
         durability: Durability,
     ) -> Result<(), Error> {
         let (mut changes_level, mut records, mut old_state_bytes) = (false, 0, None);
@@ -68,15 +74,16 @@ impl Writer {
                 old_state_bytes = Some(std::mem::replace(&mut self.state_bytes, bytes));
             }
         }
-        replaced.extend(old_state_bytes.filter(|_| records == 1).map(|it| (META, it as u64)));
+        replaced.clone_into(&mut self.replaced);
+        self.replaced.extend(old_state_bytes.filter(|_| records == 1).map(|it| (META, it as u64)));
         // A first batch may raise the feature level.
         if !self.has_schema && !changes_level {
             batch.put(META, SCHEMA_KEY, SCHEMA_VERSION.to_be_bytes());
         }
         if let Some(rewrite) = &mut self.rewrite {
-            rewrite.mirror(&batch);
+            rewrite.mirror(batch);
         }
-        self.engine.commit_replacing(batch, &replaced, durability)?;
+        self.engine.commit_replacing(batch, &self.replaced, durability)?;
         self.has_schema = true;
         self.view = self.engine.view()?;
         if changes_level {

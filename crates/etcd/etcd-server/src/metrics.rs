@@ -41,8 +41,12 @@ pub(crate) fn time_applied(
     let commands = output.names.len();
     metrics.backend_commit_seconds.observe(took);
     let each = took / u32::try_from(commands.max(1)).unwrap_or(u32::MAX);
-    for (name, reply) in output.names.iter().zip(&output.replies) {
-        metrics.apply_seconds.feed(["v3", name, success(reply)], |it| it.observe(each));
+    let mut labels = output.names.iter().zip(output.replies.iter().map(success)).peekable();
+    while let Some(label @ (name, outcome)) = labels.next() {
+        // Finding a series compares strings, and most runs have one kind of command.
+        let alike = 1 + std::iter::from_fn(|| labels.next_if_eq(&label)).count();
+        let observe = |series: &Histogram| (0..alike).for_each(|_| series.observe(each));
+        metrics.apply_seconds.feed(["v3", name, outcome], observe);
     }
     tracing::debug!(commands, first = output.names.first(), ?took, "applied a batch");
     if took > expected_duration {

@@ -123,6 +123,9 @@ pub fn start_with<T, E: From<ServerStartError>>(
         .open_system_state_with(|dir| quorate_etcd_disk::state::open(dir, &config.engine.keys))
         .map_err(ServerStartError::DataDir)?;
     let mut limits = config.store_limits;
+    // An operator who bounds the block cache is short of memory.
+    let cache_bytes = config.engine.cache_bytes.unwrap_or(usize::MAX);
+    limits.key_cache_bytes_max = limits.key_cache_bytes_max.min(cache_bytes / 2);
     if config.makes(Bug::RunsUnbounded) {
         limits.run_bytes_max = usize::MAX;
     }

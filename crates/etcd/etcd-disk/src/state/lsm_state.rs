@@ -102,20 +102,20 @@ impl LsmState {
     /// that of [`Engine::commit_replacing`].
     pub(crate) fn write(
         &mut self,
-        mut batch: Batch,
+        batch: &mut Batch,
         insert_only: &[Table],
         replaced: &[(Table, u64)],
         durability: Durability,
     ) -> Result<(), Error> {
         if !batch.is_empty() {
-            let live_bytes = self.live_bytes_after(&batch, insert_only, replaced)?;
+            let live_bytes = self.live_bytes_after(batch, insert_only, replaced)?;
             batch.put(OWN_TABLE, LIVE_BYTES_KEY, live_bytes.to_le_bytes());
             self.set_live_bytes(live_bytes);
         }
         if durability == Durability::Durable {
             self.prepare_flush()?;
         }
-        self.lsm.commit(batch, durability)
+        self.lsm.commit_replacing(batch, replaced, durability)
     }
 
     fn live_bytes_after(
@@ -173,13 +173,13 @@ pub(crate) fn memtable_for(config: EngineConfig, live_bytes: u64) -> usize {
 }
 
 impl Engine for LsmState {
-    fn commit(&mut self, batch: Batch, durability: Durability) -> Result<(), Error> {
-        self.commit_replacing(batch, &[], durability)
+    fn commit(&mut self, mut batch: Batch, durability: Durability) -> Result<(), Error> {
+        self.commit_replacing(&mut batch, &[], durability)
     }
 
     fn commit_replacing(
         &mut self,
-        batch: Batch,
+        batch: &mut Batch,
         replaced: &[(Table, u64)],
         durability: Durability,
     ) -> Result<(), Error> {
@@ -192,7 +192,7 @@ impl Engine for LsmState {
 
     fn commit_snapshot(&mut self, mut batch: Batch, origin: Bytes) -> Result<(), Error> {
         batch.put(OWN_TABLE, INSTALLED_KEY, origin);
-        self.write(batch, &[], &[], Durability::Durable)?;
+        self.write(&mut batch, &[], &[], Durability::Durable)?;
         self.switch()
     }
 

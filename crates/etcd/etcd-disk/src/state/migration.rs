@@ -107,11 +107,11 @@ impl Rewrite for Migration {
         if let Some(failure) = self.failure.take() {
             return Err(failure);
         }
-        let batch = self.read(newest, bytes)?;
+        let mut batch = self.read(newest, bytes)?;
         let is_whole = self.uncopied.is_empty();
         let flushes = is_whole || self.engine.wants_flush();
         let durability = if flushes { Durability::Durable } else { Durability::Relaxed };
-        self.engine.write(batch, &TABLES, &[], durability)?;
+        self.engine.write(&mut batch, &TABLES, &[], durability)?;
         Ok(is_whole)
     }
 

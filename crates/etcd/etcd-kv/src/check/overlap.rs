@@ -21,8 +21,12 @@ use crate::{
 type Writes<K> = Coverage<K, 2>;
 
 pub(super) fn check(request: &pb::TxnRequest) -> Result<(), RequestError> {
-    collect::<&[u8]>(&request.success)?;
-    collect::<&[u8]>(&request.failure)?;
+    for ops in [&request.success, &request.failure] {
+        // One plain operation, as in Kubernetes' transactions, overlaps nothing.
+        if !matches!(&ops[..], [op] if !matches!(op.request, Some(Request::RequestTxn(_)))) {
+            collect::<&[u8]>(ops)?;
+        }
+    }
     Ok(())
 }
 

@@ -12,7 +12,7 @@ use quorate_engine::{Direction, Staged, Table, View};
 use super::{BaseRow, BaseStep, Loading, StandbyRecord, StandbyRefusal::OutOfOrder, require};
 use crate::{
     Error, ReadError,
-    change::Known,
+    known::Known,
     layers::Applying,
     lease,
     schema::{AUTH, AUTH_ROLE, AUTH_USER, LEASE, Rev},

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     Error, ReadError,
-    change::Known,
+    known::Known,
     layers::Applying,
     lease,
     transfer::{self, LOADED_REVISION_MAX},

@@ -201,7 +201,7 @@ pub trait History {
 
 impl History for Reader {
     fn prefetch_before(&self, changes: &mut dyn Iterator<Item = &KeyValue>) {
-        crate::prefetch::values_before(&**self.view(), changes);
+        crate::prefetch::values_before(&self.read_view(), changes);
     }
 
     fn revision(&self) -> i64 {

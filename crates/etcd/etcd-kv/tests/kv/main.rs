@@ -24,6 +24,7 @@ mod model;
 mod props;
 mod purge;
 mod ranges;
+mod resident;
 mod slices;
 mod streams;
 mod takeover;

@@ -46,7 +46,7 @@ impl Engine for Unflushed {
 
     fn commit_replacing(
         &mut self,
-        batch: Batch,
+        batch: &mut Batch,
         replaced: &[(Table, u64)],
         durability: Durability,
     ) -> Result<(), Error> {
@@ -56,7 +56,7 @@ impl Engine for Unflushed {
             let stored: usize = batch.writes(table).filter_map(|(key, _)| old(key)).sum();
             assert_eq!(bytes, stored as u64, "{table:?}");
         }
-        self.commit(batch, durability)
+        self.commit(std::mem::take(batch), durability)
     }
 
     fn view(&self) -> Result<Arc<dyn View>, Error> {

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_engine::{Durability, MemoryEngine};
 use quorate_etcd_kv::{
-    ApplyOutput, Command, Committed, LeaseChange, ReadError, Reader, Reply, RequestError,
-    RevisionEvents, Store, StoreLimits,
+    AccountRecords, ApplyOutput, Command, Committed, EntrySource, LeaseChange, ReadError, Reader,
+    Reply, RequestError, RevisionEvents, Store, StoreLimits,
 };
 use quorate_etcd_proto::{
     etcdserverpb::{
@@ -56,7 +56,13 @@ impl World {
                 reply_bytes_max: usize::MAX,
             })
             .collect();
-        let output = self.store.apply(&run, Durability::Relaxed).unwrap();
+        // Every other entry is decoded in place.
+        let source =
+            |(index, it)| EntrySource { buffer: (index % 2 == 0).then_some(it), is_foreign: false };
+        let sources: Vec<_> = (first..).zip(&encoded).map(source).collect();
+        let account = |_, _: &_| AccountRecords::default();
+        let output =
+            self.store.apply_accounted(&run, &sources, Durability::Relaxed, account).unwrap();
         self.log.extend(encoded);
         self.revisions.extend(output.revisions.iter().cloned());
         self.leases.extend(output.leases.iter().copied());

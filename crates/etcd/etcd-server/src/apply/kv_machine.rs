@@ -16,7 +16,7 @@ use anyhow::Context;
 use quorate_duties::DiskLevel;
 use quorate_engine::{Durability, Engine};
 use quorate_etcd_api::backend::Admitted;
-use quorate_etcd_kv::{Budget, Committed, PURGE_CHANGE_STEPS, Reader, Store};
+use quorate_etcd_kv::{Budget, Committed, EntrySource, PURGE_CHANGE_STEPS, Reader, Store};
 use quorate_etcd_member::Bug;
 use quorate_host::{Install, Job, Run, StateMachine, Waiter, oneshot::WakeBatch};
 use quorate_node::{DirectoryId, Entry, Envelope, RoleChange};
@@ -107,6 +107,7 @@ impl StateMachine for KvMachine {
     fn apply(&mut self, mut run: Run) -> anyhow::Result<Run> {
         let (length, is_refused) = self.chain.screen(&self.shared, &self.store, &run)?;
         let mut committed = Vec::with_capacity(run.len());
+        let mut sources = Vec::with_capacity(run.len());
         let mut mine = Vec::with_capacity(run.len());
         for (index, entry) in run.iter().take(length) {
             let envelope = open(*index, entry)?;
@@ -115,6 +116,8 @@ impl StateMachine for KvMachine {
             if envelope.is_some() {
                 mine.push(sequence);
             }
+            sources
+                .push(EntrySource { buffer: Some(&entry.payload), is_foreign: sequence.is_none() });
             committed.push(Committed {
                 index: index.0,
                 term: entry.meta.term.0,
@@ -128,7 +131,7 @@ impl StateMachine for KvMachine {
         let begun = self.shared.host.clock.now();
         let me = self.shared.host.identity.me;
         let account = |applied, output: &_| self.chain.extend(me, &run, applied, output);
-        let output = self.store.apply_accounted(&committed, Durability::Relaxed, account);
+        let output = self.store.apply_accounted(&committed, &sources, Durability::Relaxed, account);
         let output = output.map_err(|error| {
             let is_later = matches!(error, quorate_etcd_kv::Error::CommandVersion { .. });
             let what = if is_later { LATER_VERSION } else { "the state machine can't apply" };
@@ -394,9 +397,10 @@ impl KvMachine {
     /// Queues the state that was just committed, to become visible to reads.
     fn publish_state(&mut self) -> anyhow::Result<()> {
         let size = self.store.size().context("the state's size is not known")?;
+        self.store.fit_cache(size.in_use);
         self.shared.state.sizes.is_in_tables.store(self.store.file_compaction().is_some(), Relaxed);
         self.shared.metrics.views_held.set((self.store.views_held() as u64).cast_signed());
-        self.publications.push(Publication::State(Box::new(self.store.reader()), size));
+        self.publications.push(Publication::State(Arc::new(self.store.reader()), size));
         Ok(())
     }
 

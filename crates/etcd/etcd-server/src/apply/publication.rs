@@ -30,7 +30,7 @@ use crate::shared::{Answered, Shared};
 #[derive(Debug)]
 pub(crate) enum Publication {
     /// The state that reads see, and its size.
-    State(Box<Reader>, SizeBytes),
+    State(Arc<Reader>, SizeBytes),
     /// Revisions for watches.
     Events(Vec<Arc<RevisionEvents>>),
     /// Watches continue in a state that was installed from a snapshot at this revision.
@@ -74,7 +74,8 @@ impl Publications {
     ) {
         let ApplyOutput { replies, revisions, leases, .. } = output;
         let is_mine = |(sequence, reply): (Option<u64>, Answered)| Some((sequence?, reply));
-        let answers: Vec<_> = mine.into_iter().zip(replies).filter_map(is_mine).collect();
+        let mut answers = Vec::with_capacity(mine.iter().flatten().count());
+        answers.extend(mine.into_iter().zip(replies).filter_map(is_mine));
         if !revisions.is_empty() {
             self.push(Publication::Events(revisions));
         }
@@ -107,7 +108,6 @@ impl Publication {
     fn publish(self, shared: &Shared) {
         match self {
             Self::State(reader, size) => {
-                let reader = Arc::from(reader);
                 shared.state.reader.store(Arc::clone(&reader));
                 offer(shared, ClientResult::State(reader));
                 shared.state.sizes.total.store(size.total, Relaxed);

@@ -1,0 +1,158 @@
+//! The newest version of recently used keys, shared by a store's writer and its readers, so that
+//! neither has to search the engine for them.
+//!
+//! Invariants:
+//! - The writer records each change before any reader can see its revision. So an entry is the
+//!   newest change of its key, and holds for every reader from that change's revision on.
+//! - A key without an entry has not changed after its shard's *forgotten* revision. So a reader at
+//!   that revision or a later one has the key's newest change in its view, and may add it.
+//!
+//! The changes of a run that is not committed, or never will be, have revisions above those of all
+//! readers. Whatever replaces the history, as a snapshot does, begins a new cache; earlier readers
+//! keep the old one.
+//!
+//! Only readers add values, at the second read of a version. So writes copy nothing here, and data
+//! that is not read again takes no memory for its values. No result depends on the contents.
+
+mod shard;
+#[cfg(test)]
+mod tests;
+
+use std::{
+    fmt,
+    sync::{
+        Mutex, MutexGuard,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+};
+
+use bytes::Bytes;
+
+use self::shard::Shard;
+use crate::schema::{KeyMeta, Rev};
+
+/// Longer keys are not cached.
+const KEY_BYTES_MAX: usize = 512;
+/// Longer values are not cached: the engine shares them without a copy.
+const VALUE_BYTES_MAX: usize = 16 << 10;
+/// Threads rarely meet at one of so many locks, and a shard grows in short steps.
+const SHARDS: usize = 64;
+
+/// What the cache knows about a key at some revision.
+#[derive(Debug, PartialEq)]
+pub(crate) enum Cached {
+    /// Its newest change.
+    Newest {
+        meta: KeyMeta,
+        value: Option<Bytes>,
+        /// The value is missing, and should be [offered](KeyCache::offer_value).
+        wants_value: bool,
+    },
+    /// The put that its newest change has replaced.
+    Previous(Rev),
+    Unknown,
+}
+
+pub(crate) struct KeyCache {
+    shards: Box<[Mutex<Shard>]>,
+    bytes_max: AtomicUsize,
+}
+
+impl KeyCache {
+    /// An empty cache for a store at `revision`.
+    pub(crate) fn new(revision: i64, bytes_max: usize) -> Self {
+        let shards = (0..SHARDS).map(|_| Mutex::new(Shard::new(revision))).collect();
+        Self { shards, bytes_max: bytes_max.into() }
+    }
+
+    /// Sets the bound. A cache that is above it shrinks as keys come in.
+    pub(crate) fn resize(&self, bytes_max: usize) {
+        // A store would take the cache line from every reader.
+        if self.bytes_max.load(Relaxed) != bytes_max {
+            self.bytes_max.store(bytes_max, Relaxed);
+        }
+    }
+
+    /// The newest change of `key`, for the writer.
+    pub(crate) fn newest(&self, key: &[u8]) -> Option<KeyMeta> {
+        let (mut shard, hash) = self.shard(key)?;
+        Some(shard.touch(key, hash)?.meta)
+    }
+
+    /// Looks up the version of `key` at `revision`, which the caller's view must have reached.
+    pub(crate) fn at(&self, key: &[u8], revision: i64, reads_value: bool) -> Cached {
+        let Some((mut shard, hash)) = self.shard(key) else { return Cached::Unknown };
+        let Some(entry) = shard.touch(key, hash) else { return Cached::Unknown };
+        if entry.meta.rev.main > revision {
+            let previous = entry.previous.filter(|previous| previous.main <= revision);
+            return previous.map_or(Cached::Unknown, Cached::Previous);
+        }
+        let value = entry.value.as_ref().filter(|_| reads_value).cloned();
+        let wants_value = reads_value && value.is_none() && entry.was_read;
+        entry.was_read |= reads_value;
+        Cached::Newest { meta: entry.meta, value, wants_value }
+    }
+
+    /// Records the newest change of `key`, for the writer. `previous` is the put that it replaces,
+    /// if that is known.
+    pub(crate) fn set(&self, key: &[u8], meta: KeyMeta, previous: Option<Rev>) {
+        if let Some((mut shard, hash)) = self.shard(key) {
+            shard.set(key, hash, meta, previous, self.shard_bytes());
+        }
+    }
+
+    /// Offers the last change of `key` that a reader found at `revision`.
+    pub(crate) fn offer(&self, key: &[u8], meta: KeyMeta, revision: i64) {
+        if let Some((mut shard, hash)) = self.shard(key) {
+            shard.offer(key, hash, meta, revision, self.shard_bytes());
+        }
+    }
+
+    /// Offers the value of the put at `rev`. It is copied, since it may be a slice of a block.
+    pub(crate) fn offer_value(&self, key: &[u8], rev: Rev, value: &[u8]) {
+        if let Some((mut shard, hash)) = self.shard(key).filter(|_| value.len() <= VALUE_BYTES_MAX)
+        {
+            shard.offer_value(key, hash, rev, value, self.shard_bytes());
+        }
+    }
+
+    /// Drops all entries, because any key may have changed at `revision`.
+    pub(crate) fn forget_all(&self, revision: i64) {
+        for shard in &self.shards {
+            // Freed outside of the lock.
+            let _old = std::mem::replace(&mut *lock(shard), Shard::new(revision));
+        }
+    }
+
+    fn shard_bytes(&self) -> usize {
+        self.bytes_max.load(Relaxed) / SHARDS
+    }
+
+    /// The shard of a cacheable key, and the key's hash in it.
+    fn shard(&self, key: &[u8]) -> Option<(MutexGuard<'_, Shard>, u32)> {
+        let [a, b, c, d, .., nth] = (key.len() <= KEY_BYTES_MAX).then(|| hash(key))?.to_le_bytes();
+        Some((lock(self.shards.get(usize::from(nth) % SHARDS)?), u32::from_le_bytes([a, b, c, d])))
+    }
+}
+
+impl fmt::Debug for KeyCache {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("KeyCache").field("bytes_max", &self.bytes_max).finish_non_exhaustive()
+    }
+}
+
+fn lock(shard: &Mutex<Shard>) -> MutexGuard<'_, Shard> {
+    shard.lock().expect("nothing panics while a shard changes")
+}
+
+/// The hash is not randomized: keys that collide only evict each other.
+fn hash(key: &[u8]) -> u64 {
+    #[expect(clippy::cast_possible_truncation, reason = "both halves are used")]
+    fn mix(word: u64) -> u64 {
+        let product = u128::from(word ^ 0x2d35_8dcc_aa6c_78a5) * 0x9e37_79b9_7f4a_7c15;
+        (product >> 64) as u64 ^ product as u64
+    }
+    let (words, rest) = key.as_chunks::<8>();
+    let tail = rest.iter().fold(key.len() as u64, |tail, &byte| tail << 8 | u64::from(byte));
+    mix(words.iter().fold(mix(tail), |state, word| mix(state ^ u64::from_le_bytes(*word))))
+}

@@ -1,0 +1,75 @@
+use super::*;
+
+fn put_at(main: i64) -> KeyMeta {
+    KeyMeta { rev: Rev { main, sub: 0 }, tombstone: false, ..KeyMeta::ABSENT }
+}
+
+fn held_bytes(cache: &KeyCache) -> usize {
+    cache.shards.iter().map(|shard| lock(shard).bytes).sum()
+}
+
+/// Readers at older revisions offer what they see, while the writer changes and evicts keys.
+#[test]
+fn cache_stays_within_its_bytes_and_never_has_a_stale_version() {
+    const BYTES_MAX: usize = 256 << 10;
+    let (cache, mut history) = (KeyCache::new(1, BYTES_MAX), vec![vec![1]; 1_500]);
+    let draw = |seed: i64| usize::try_from(hash(&seed.to_be_bytes()) % 1_500).unwrap();
+    let key = |number: usize| format!("{number:0width$}", width = 4 + number % 100).into_bytes();
+    let (mut metas, mut values, mut previous) = (0, 0, 0);
+    for main in 2..20_000 {
+        let number = draw(main);
+        let old = *history[number].last().unwrap();
+        assert!(cache.newest(&key(number)).is_none_or(|meta| meta == put_at(old)));
+        cache.set(&key(number), put_at(main), Some(put_at(old).rev));
+        history[number].push(main);
+        if main == 10_000 {
+            history.iter_mut().for_each(|changes| changes.push(main));
+            cache.forget_all(main);
+        }
+        for lag in [0, 0, 3, 2_000] {
+            let (number, revision) = (draw(-main - lag) % 700, (main - lag).max(1));
+            let seen = *history[number].iter().rfind(|change| **change <= revision).unwrap();
+            match cache.at(&key(number), revision, true) {
+                Cached::Newest { meta, value, .. } => {
+                    assert_eq!(meta, put_at(seen));
+                    values += usize::from(value.is_some());
+                    assert!(value.is_none_or(|value| value == seen.to_be_bytes()[..]));
+                    metas += 1;
+                }
+                Cached::Previous(rev) => {
+                    assert_eq!(rev.main, seen);
+                    previous += 1;
+                }
+                Cached::Unknown => cache.offer(&key(number), put_at(seen), revision),
+            }
+            cache.offer_value(&key(number), put_at(seen).rev, &seen.to_be_bytes());
+        }
+        assert!(main % 64 != 0 || held_bytes(&cache) <= BYTES_MAX);
+    }
+    assert!(metas > 20_000 && values > 5_000 && previous > 500, "{metas} {values} {previous}");
+    assert!(held_bytes(&cache) > BYTES_MAX * 3 / 4);
+}
+
+#[test]
+fn keys_with_one_hash_evict_each_other() {
+    let mut shard = Shard::new(1);
+    for main in 2..100_i64 {
+        shard.set(&main.to_be_bytes(), 7, put_at(main), None, usize::MAX);
+        assert_eq!(shard.touch(&main.to_be_bytes(), 7).unwrap().meta, put_at(main));
+    }
+    let kept = (2..100_i64).filter(|main| shard.touch(&main.to_be_bytes(), 7).is_some());
+    assert_eq!(kept.count(), 8);
+}
+
+#[test]
+fn long_keys_and_values_are_not_cached() {
+    let (cache, meta) = (KeyCache::new(1, 64 << 20), put_at(2));
+    let long = vec![b'k'; KEY_BYTES_MAX + 1];
+    cache.set(&long, meta, None);
+    assert_eq!(cache.newest(&long), None);
+    cache.set(b"k", meta, None);
+    cache.offer_value(b"k", meta.rev, &vec![0; VALUE_BYTES_MAX + 1]);
+    for wants_value in [false, true] {
+        assert_eq!(cache.at(b"k", 2, true), Cached::Newest { meta, value: None, wants_value });
+    }
+}

@@ -1,0 +1,56 @@
+//! The memory of the keys and values in events.
+//!
+//! A command that is decoded in place consists of slices of its log entry, and that may be a slice
+//! of a peer's whole message. Watches keep thousands of events and count only their own bytes, so
+//! an event keeps such a slice only if it is large.
+
+use bytes::{Bytes, BytesMut};
+
+/// Keys and values up to this size are packed together. Responses copy such short ones, so only the
+/// events keep a chunk alive, and those are dropped in the order in which they were made.
+const PACKED_BYTES_MAX: usize = 1 << 10;
+/// The size of a chunk of packed keys and values.
+const CHUNK_BYTES: usize = 16 << 10;
+/// A value of this size is not copied, if it is most of its command.
+const SHARED_BYTES_MIN: usize = 16 << 10;
+
+#[derive(Debug, Default)]
+pub(crate) struct EventBytes {
+    /// The unused rest of the current chunk.
+    chunk: BytesMut,
+    /// The size of the current command, if it was decoded in place.
+    pub(crate) shared_command_bytes: Option<usize>,
+}
+
+impl EventBytes {
+    /// The same bytes of the current command, in memory that an event may keep.
+    pub(crate) fn keep(&mut self, bytes: Bytes) -> Bytes {
+        let Some(command_bytes) = self.shared_command_bytes else { return bytes };
+        if bytes.len() >= SHARED_BYTES_MIN && bytes.len() >= command_bytes / 2 {
+            return bytes;
+        }
+        if bytes.is_empty() || bytes.len() > PACKED_BYTES_MAX {
+            return Bytes::copy_from_slice(&bytes);
+        }
+        if self.chunk.capacity() < bytes.len() {
+            self.chunk = BytesMut::with_capacity(CHUNK_BYTES);
+        }
+        self.chunk.extend_from_slice(&bytes);
+        self.chunk.split().freeze()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_large_part_of_a_command_keeps_its_entry_alive() {
+        let entry = Bytes::from(vec![7; 100_000]);
+        let mut events = EventBytes { shared_command_bytes: Some(entry.len()), ..<_>::default() };
+        for (length, is_shared) in [(0, false), (9, false), (20_000, false), (60_000, true)] {
+            let kept = events.keep(entry.slice(..length));
+            assert_eq!((kept.len(), entry.is_unique()), (length, !is_shared));
+        }
+    }
+}
