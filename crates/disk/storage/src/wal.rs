@@ -12,11 +12,11 @@
 //! with evidence is corrupt, and gives [`LogError::Corrupt`]. The log never truncates acknowledged
 //! data (Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage", FAST 2018).
 //!
-//! **Space.** Segments are preallocated and recycled. The first batch of each holds the state of
-//! every group, so only entries keep old segments alive. When more than half of the closed segments
-//! (and one segment more) is dead, the oldest one's live entries are copied forward, a bounded
-//! amount per round, until it can be retired. A segment is retired only after the records that made
-//! it dead are synced.
+//! **Space.** Segments are preallocated and recycled; a new file is prewritten a little ahead of
+//! small batches. The first batch of each segment holds the state of every group, so only entries
+//! keep old segments alive. When more than half of the closed segments (and one segment more) is
+//! dead, the oldest one's live entries are copied forward, a bounded amount per round, until it can
+//! be retired. A segment is retired only after the records that made it dead are synced.
 //!
 //! **Order of durability**, which the code below keeps: batch, sync, mark, report; a full segment's
 //! sync, then the next one's name, then its header, then its first batch; the sync of a compaction

@@ -154,6 +154,11 @@ pub trait VfsFile: fmt::Debug + Send + Sync {
     /// `StorageFull` when there is no space; the file may have grown part of the way.
     fn allocate(&self, size_bytes: u64) -> io::Result<()>;
 
+    /// Writes zeroes over a preallocated range that was never written, so that later syncs of that
+    /// range need not change the file's metadata. The content stays as it is, so this is a hint
+    /// that may do nothing, and has no error.
+    fn prewrite(&self, _offset: u64, _bytes: u64) {}
+
     /// Makes what was written, and the length, durable.
     ///
     /// # Errors

@@ -121,6 +121,18 @@ impl VfsFile for RealFile {
         allocate(&self.0, size_bytes)
     }
 
+    #[cfg(target_os = "linux")]
+    fn prewrite(&self, offset: u64, bytes: u64) {
+        // In pieces: a large write gets large folios, which each later small write dirties again.
+        static ZEROES: [u8; 16 << 10] = [0; 16 << 10];
+
+        let end = offset + bytes;
+        let _ = (offset..end).step_by(ZEROES.len()).try_for_each(|at| {
+            let left = usize::try_from(end - at).unwrap_or(usize::MAX);
+            self.write_all_at(ZEROES.get(..left).unwrap_or(&ZEROES), at)
+        });
+    }
+
     fn sync_data(&self) -> io::Result<()> {
         self.0.sync_data()
     }

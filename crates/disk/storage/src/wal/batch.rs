@@ -49,7 +49,7 @@ impl Wal {
         self.stats.written_bytes += written_bytes;
         self.stats.rewritten_bytes += rewrites_bytes(rewrites);
         if let Some(segment) = self.segments.get_mut(segment) {
-            segment.end = self.end;
+            segment.extend_to(self.end);
         }
         Ok(())
     }

@@ -42,9 +42,8 @@ impl Mark {
     fn encode(&self) -> [u8; MARK_BYTES] {
         let mut bytes = [0; MARK_BYTES];
         let fields = [self.batch, self.opening, self.segment, self.end, u64::from(self.chain)];
-        let content: Vec<u8> = fields.iter().flat_map(|field| field.to_le_bytes()).collect();
         fill(&mut bytes, 0, &MAGIC);
-        fill(&mut bytes, 8, &content);
+        fill(&mut bytes, 8, fields.map(u64::to_le_bytes).as_flattened());
         let crc = crc32c(bytes.get(8..).unwrap_or_default());
         fill(&mut bytes, 4, &crc.to_le_bytes());
         bytes

@@ -24,6 +24,12 @@ use quorate_vfs::{Open, Vfs, VfsFile};
 const SUFFIX: &str = ".wal";
 const SPARE_PREFIX: &str = "spare-";
 
+/// How much of a new file is prewritten at once, in bytes. The first piece is not, so a start and a
+/// short log write nothing more.
+const PREWRITE_BYTES: u64 = 256 << 10;
+/// Larger batches prewrite nothing: writing their bytes twice costs more than it saves.
+const PREWRITE_BATCH_BYTES_MAX: u64 = 64 << 10;
+
 /// A segment that is part of the log.
 #[derive(Debug)]
 pub(super) struct Segment {
@@ -32,6 +38,23 @@ pub(super) struct Segment {
     pub size_bytes: u64,
     /// The end offset of its batches.
     pub end: u64,
+    /// From here or from `end` on, whichever is later, the file is known to be unwritten.
+    unwritten_from: u64,
+}
+
+impl Segment {
+    /// Records a batch that ends at `end`, and prewrites the space for the next ones. A sync that
+    /// reaches an unwritten block must also commit the file system's journal.
+    pub(super) fn extend_to(&mut self, end: u64) {
+        let is_small = end.saturating_sub(self.end) <= PREWRITE_BATCH_BYTES_MAX;
+        self.end = end;
+        if is_small && end > self.unwritten_from {
+            let from = end.next_multiple_of(DATA_START);
+            let upto = (end + PREWRITE_BYTES) / PREWRITE_BYTES * PREWRITE_BYTES;
+            self.unwritten_from = upto.min(self.size_bytes);
+            self.file.prewrite(from, self.unwritten_from.saturating_sub(from));
+        }
+    }
 }
 
 /// The log files found in a directory.
@@ -114,7 +137,9 @@ impl Segments {
         // A fresh allocation is zeroed for free; clearing the old buffer is not.
         *image = vec![0; usize::try_from(size_bytes).unwrap_or(usize::MAX)];
         file.read_exact_at(image, 0).map_err(|e| failed("read", e))?;
-        self.live.insert(number, Segment { file, path, size_bytes, end: DATA_START });
+        let unwritten_from = size_bytes;
+        self.live
+            .insert(number, Segment { file, path, size_bytes, end: DATA_START, unwritten_from });
         Ok(())
     }
 
@@ -161,16 +186,18 @@ impl Segments {
         let wanted = (DATA_START + needed_bytes).next_multiple_of(DATA_START);
         let size_bytes = self.segment_bytes.max(wanted);
         let path = self.path(header.number);
-        let file = self
-            .take_spare(&path, size_bytes)?
-            .map_or_else(|| self.create_file(&path, size_bytes), Ok)?;
+        let (file, unwritten_from) = match self.take_spare(&path, size_bytes)? {
+            Some(spare) => (spare, size_bytes),
+            None => (self.create_file(&path, size_bytes)?, PREWRITE_BYTES),
+        };
         let sync_dir = self.vfs.sync_dir(&self.dir);
         sync_dir.map_err(|e| error::io(&self.dir, "sync directory", e))?;
         let salt = self.vfs.random().map_err(|e| error::io(&path, "draw a salt", e))?;
         let bytes = SegmentHeader { size_bytes, salt, ..header }.encode();
         file.write_all_at(&bytes, 0).map_err(|e| error::io(&path, "write the header", e))?;
         file.sync_data().map_err(|e| error::io(&path, "sync the header", e))?;
-        self.live.insert(header.number, Segment { file, path, size_bytes, end: DATA_START });
+        let segment = Segment { file, path, size_bytes, end: DATA_START, unwritten_from };
+        self.live.insert(header.number, segment);
         Ok(salt)
     }
 
@@ -232,6 +259,33 @@ impl Segments {
 mod tests {
     use super::*;
     use quorate_vfs::MemoryVfs;
+
+    /// A file that records the ranges that are prewritten.
+    #[derive(Debug)]
+    struct Noting(Box<dyn VfsFile>, std::sync::mpsc::Sender<(u64, u64)>);
+
+    impl VfsFile for Noting {
+        quorate_vfs::forward_vfs!(
+            self => self.0;
+            read_at, write_all_at, size_bytes, set_len, allocate, sync_data
+        );
+
+        fn prewrite(&self, offset: u64, bytes: u64) {
+            self.1.send((offset >> 10, (offset + bytes) >> 10)).unwrap();
+        }
+    }
+
+    #[test]
+    fn small_batches_prewrite_behind_their_end_and_within_the_file() {
+        let (path, (noted, ranges)) = (PathBuf::from("segment"), std::sync::mpsc::channel());
+        let file = Box::new(Noting(MemoryVfs::new().open(&path, Open::Create).unwrap(), noted));
+        let (size_bytes, unwritten_from) = (900 << 10, PREWRITE_BYTES);
+        let mut segment = Segment { file, path, size_bytes, end: DATA_START, unwritten_from };
+        for kibibytes in [5, 250, 257, 300, 600, 601, 760, 769, 850, 900] {
+            segment.extend_to(kibibytes << 10);
+        }
+        assert_eq!(ranges.try_iter().collect::<Vec<_>>(), [(260, 512), (604, 768), (772, 900)]);
+    }
 
     #[test]
     fn a_number_that_is_retired_twice_leaves_one_spare() {
