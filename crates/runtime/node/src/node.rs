@@ -263,7 +263,8 @@ impl Node {
             self.groups.get_mut(id).into_iter().for_each(GroupSlot::drop_unpacked_core);
         }
         let mut call = Call { now, log, out };
-        for id in self.scheduler.take_ready() {
+        let ready = self.scheduler.take_ready();
+        for &id in &ready {
             let Some(GroupSlot::Active(group)) = self.groups.get_mut(id) else { continue };
             self.shared.visit(group, &mut call, Group::finish);
             let deadline = group.next_deadline(&self.shared.config);
@@ -277,6 +278,7 @@ impl Node {
                 self.update_hibernation(id, now);
             }
         }
+        self.scheduler.recycle(ready);
     }
 
     /// Tracks whether the group is quiet, and hibernates it if it is also idle.

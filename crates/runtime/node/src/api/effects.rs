@@ -1,6 +1,6 @@
 //! The outputs of a node: the work that its driver must do.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use quorate_raft::{
     Broken, EntryRange, GroupId, HardState, Index, IoToken, NodeId, Notice, Reject, Role,
@@ -166,8 +166,11 @@ pub const REMOVED: IoToken = IoToken(u64::MAX);
 impl NodeIo {
     /// The newest token of each group in `io`.
     pub fn newest_tokens(io: &[Self]) -> Vec<(GroupId, IoToken)> {
-        let newest: BTreeMap<_, _> = io.iter().filter_map(Self::token).collect();
-        newest.into_iter().collect()
+        let mut newest: Vec<_> = io.iter().rev().filter_map(Self::token).collect();
+        // The sort is stable, so each group's last record stays in front.
+        newest.sort_by_key(|(group, _)| *group);
+        newest.dedup_by_key(|(group, _)| *group);
+        newest
     }
 
     /// The record that the log takes.

@@ -64,7 +64,8 @@ impl EntryCache {
             bytes += entry.payload.len() as u64;
             *nth == 0 || bytes <= bytes_max
         });
-        Some(fitting.map(|(_, entry)| entry.clone()).collect())
+        // Counted first, so that the list is allocated once.
+        Some(self.entries.range(skip..skip + fitting.count()).cloned().collect())
     }
 
     /// Drops the oldest entries while there are more than `bytes_max` bytes, but none after `upto`.

@@ -29,6 +29,9 @@ impl Batch {
     /// Takes as many as fit, but at least one into an empty batch, and returns the count.
     pub(crate) fn take<'a>(&mut self, waiting: impl Iterator<Item = &'a Bytes>) -> usize {
         let before = self.payloads.len();
+        let expected = waiting.size_hint().0.min(self.entries_max);
+        self.payloads.reserve(expected);
+        self.sizes.reserve(expected);
         for payload in waiting {
             let grown = self.bytes + payload.len() as u64;
             let fits = self.payloads.len() < self.entries_max && grown <= self.bytes_max;

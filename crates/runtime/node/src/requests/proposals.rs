@@ -118,6 +118,9 @@ impl Proposals {
     /// Marks queued proposals for forwarding in `term`, while fewer than `entries_max` and
     /// `bytes_max` are sent.
     pub(crate) fn admit(&mut self, term: Term, entries_max: usize, bytes_max: u64) {
+        if self.queue.is_empty() {
+            return self.move_to_sent(0, term);
+        }
         let mut bytes: u64 = self.sent.iter().map(Waiting::bytes).sum();
         let room = entries_max.saturating_sub(self.sent.len());
         let fitting = self.queue.iter().take(room).take_while(|waiting| {

@@ -27,7 +27,7 @@ pub(crate) struct Reads {
     asked: VecDeque<(ReadContext, Read)>,
     /// When to repeat the request.
     again_at: Mono,
-    granted: VecDeque<(Index, Vec<Read>)>,
+    granted: VecDeque<(Index, Read)>,
     contexts: u64,
     /// After a rejection, no request is sent before this time.
     not_before: Mono,
@@ -78,16 +78,13 @@ impl Reads {
     /// Grants the reads that arrived before this request: they may be served at `index`.
     pub(crate) fn grant(&mut self, context: ReadContext, index: Index) {
         let count = self.asked.partition_point(|(first, _)| first.0 <= context.0);
-        if count > 0 {
-            let reads = self.asked.drain(..count).map(|(_, read)| read).collect();
-            self.granted.push_back((index, reads));
-        }
+        self.granted.extend(self.asked.drain(..count).map(|(_, read)| (index, read)));
     }
 
     /// Removes the reads that a state machine at `applied` may serve.
     pub(crate) fn release(&mut self, applied: Index, mut served: impl FnMut(u64)) {
         while self.granted.front().is_some_and(|(index, _)| *index <= applied) {
-            for read in self.granted.pop_front().into_iter().flat_map(|(_, reads)| reads) {
+            if let Some((_, read)) = self.granted.pop_front() {
                 self.len -= 1;
                 served(read.id);
             }
@@ -105,17 +102,14 @@ impl Reads {
             }
             !late
         };
-        for (_, reads) in &mut self.granted {
-            reads.retain(&mut drop);
-        }
+        self.granted.retain(|(_, read)| drop(read));
         self.asked.retain(|(_, read)| drop(read));
         self.waiting.retain(&mut drop);
-        self.granted.retain(|(_, reads)| !reads.is_empty());
     }
 
     /// When the oldest read arrived.
     pub(crate) fn oldest(&self) -> Option<Mono> {
-        let granted = self.granted.front().and_then(|(_, reads)| reads.first());
+        let granted = self.granted.front().map(|(_, read)| read);
         let asked = self.asked.front().map(|(_, read)| read);
         let all = [granted, asked, self.waiting.front()];
         all.into_iter().flatten().map(|read| read.arrived).min()

@@ -33,6 +33,8 @@ impl ScheduleEntry {
 pub(crate) struct Scheduler {
     /// Groups that the end of this round visits, each once.
     ready: Vec<GroupId>,
+    /// An empty list, which becomes `ready` when that is taken.
+    spare: Vec<GroupId>,
     deadlines: BTreeSet<(Mono, GroupId)>,
     /// The first group that found no room in this round.
     first: Option<GroupId>,
@@ -49,12 +51,18 @@ impl Scheduler {
 
     /// Takes the groups to visit, in order. The caller must call [`Scheduler::visited`] for each.
     pub(crate) fn take_ready(&mut self) -> Vec<GroupId> {
-        let mut ready = std::mem::take(&mut self.ready);
+        let mut ready = std::mem::replace(&mut self.ready, std::mem::take(&mut self.spare));
         ready.sort_unstable();
         let first = self.first.take();
         let before = ready.partition_point(|group| Some(*group) < first);
         ready.rotate_left(before);
         ready
+    }
+
+    /// Keeps the memory of a list that was taken.
+    pub(crate) fn recycle(&mut self, mut taken: Vec<GroupId>) {
+        taken.clear();
+        self.spare = taken;
     }
 
     /// As [`Scheduler::take_ready`], but the next visits begin at the same group: those that find
