@@ -5,7 +5,7 @@
 //! | `raft`, `raft-standby` | run Raft, write the log and sync it, for all groups |
 //! | `apply`, one for each group | applies committed entries |
 //! | `tick` | looks after peers, memberships, sessions and snapshots in flight |
-//! | `peer-*` | connections to the other members |
+//! | `peer-*` | connections to the other members; a quick write of the entries that they receive |
 
 use std::{
     cell::{Cell, RefCell},

@@ -8,8 +8,8 @@ use std::{
 
 use anyhow::Context;
 use parking_lot::{Mutex, RwLock};
-use quorate_host::Peers;
-use quorate_net::{Damaged, Limits, PeerEvent, PeerListener, Tls, Transport};
+use quorate_host::{Assistance, Peers};
+use quorate_net::{Damaged, Lane, Limits, PeerEvent, PeerListener, Tls, Transport};
 use quorate_node::PeerMessage;
 use quorate_raft::{GroupId, NodeId};
 
@@ -62,6 +62,12 @@ impl Peers for Sockets {
         }
         true
     }
+
+    fn relieve_readers(&self, patience: Duration) {
+        if let Some(transport) = &*self.transport.read() {
+            transport.relieve_readers(patience);
+        }
+    }
 }
 
 impl Link for Sockets {
@@ -100,7 +106,18 @@ impl Link for Sockets {
         let transport = slot.insert(Transport::start_on(listeners, config, admits, take)?);
         transport.serve_member_list(move |damaged| roster.roster(damaged));
         transport.watch_refusals(move |hello| watcher.note_refused(hello.from, &hello.address));
-        transport.deliver_within(move |deliver| as_own(|| rounds.host.quietly(deliver).attend()));
+        transport.deliver_within(move |deliver| {
+            as_own(|| {
+                let mut lent = None;
+                let waker = rounds.host.quietly(|| lent = deliver());
+                // No apply loop is shared: a state machine runs only on its own thread.
+                if lent == Some(Lane::Bulk) {
+                    waker.assist(Assistance::WriteAndApply);
+                } else {
+                    waker.attend();
+                }
+            });
+        });
         Ok(())
     }
 

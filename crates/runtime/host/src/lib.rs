@@ -62,13 +62,14 @@ pub use env::{
 };
 pub use error::Error;
 pub use host::{
-    Host, HostConfig, HostTuning, Inspection, Leadership, Parts, RaftStatus, RaftWaker, Replica,
+    Assistance, Host, HostConfig, HostTuning, Inspection, Leadership, Parts, RaftStatus, RaftWaker,
+    Replica,
 };
 pub use log::{EXTERNAL_LOG_MARKER, HostLog, LogLoop, OpenLog};
 pub use peers::{AlreadyBootstrapped, KnownMembers, ServiceMessage};
 pub use raft::RaftLoop;
 pub use requests::{Milestone, Open, Pending, Stopwatch, Unanswered, Waiter};
-pub use runtime::{HostBuilder, JobThreads, RaftThreads, StartError};
+pub use runtime::{ApplyThread, HostBuilder, JobThreads, RaftThreads, StartError};
 pub use snapshot::{NewestState, SNAPSHOT_BYTES_PER_SECOND, StateSource, head as snapshot_head};
 
 /// The earlier name of [`RaftWaker`].

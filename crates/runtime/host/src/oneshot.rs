@@ -105,31 +105,32 @@ impl Mailbox {
         let mailbox = Arc::new(Self::default());
         let closing = Closing(Arc::clone(&mailbox));
         tokio::spawn(async move {
-            let closing = closing;
-            poll_fn(|cx| closing.0.dispatch(cx)).await;
+            let (closing, mut wakers) = (closing, Vec::new());
+            poll_fn(|cx| closing.0.dispatch(cx, &mut wakers)).await;
         });
         mailbox
     }
 
-    fn dispatch(&self, cx: &Context<'_>) -> Poll<()> {
-        let wakers = {
-            let mut mail = self.0.lock();
-            mail.dispatcher = Some(cx.waker().clone());
-            std::mem::take(&mut mail.wakers)
-        };
-        wakers.into_iter().for_each(Waker::wake);
+    /// `wakers` is an empty buffer, which changes places with the mailbox's.
+    fn dispatch(&self, cx: &Context<'_>, wakers: &mut Vec<Waker>) -> Poll<()> {
+        let mut mail = self.0.lock();
+        mail.dispatcher = Some(cx.waker().clone());
+        std::mem::swap(&mut mail.wakers, wakers);
+        drop(mail);
+        wakers.drain(..).for_each(Waker::wake);
         Poll::Pending
     }
 
-    fn post(&self, wakers: &mut Vec<Waker>) {
+    fn post(&self, waker: Waker) {
         let mut mail = self.0.lock();
-        if mail.closed {
-            wakers.clear();
-            return;
+        if !mail.closed {
+            mail.wakers.push(waker);
         }
-        mail.wakers.append(wakers);
-        let dispatcher = mail.dispatcher.take();
-        drop(mail);
+    }
+
+    /// Wakes the dispatcher, unless it is woken already.
+    fn ring(&self) {
+        let dispatcher = self.0.lock().dispatcher.take();
         if let Some(dispatcher) = dispatcher {
             dispatcher.wake();
         }
@@ -149,23 +150,26 @@ impl Drop for Closing {
 
 /// Wake-ups gathered by a server thread, delivered when dropped: one system call for each runtime.
 #[derive(Debug, Default)]
-pub struct WakeBatch(Vec<(Arc<Mailbox>, Vec<Waker>)>);
+pub struct WakeBatch {
+    /// The first mailbox with new wakers, apart so that a batch for one runtime allocates nothing.
+    first: Option<Arc<Mailbox>>,
+    others: Vec<Arc<Mailbox>>,
+}
 
 impl WakeBatch {
     fn add(&mut self, mailbox: Option<&Arc<Mailbox>>, waker: Waker) {
         let Some(mailbox) = mailbox else { return waker.wake() };
-        match self.0.iter_mut().find(|(known, _)| Arc::ptr_eq(known, mailbox)) {
-            Some((_, wakers)) => wakers.push(waker),
-            None => self.0.push((Arc::clone(mailbox), vec![waker])),
+        mailbox.post(waker);
+        let first = &*self.first.get_or_insert_with(|| Arc::clone(mailbox));
+        if !self.others.iter().chain([first]).any(|known| Arc::ptr_eq(known, mailbox)) {
+            self.others.push(Arc::clone(mailbox));
         }
     }
 }
 
 impl Drop for WakeBatch {
     fn drop(&mut self) {
-        for (mailbox, wakers) in &mut self.0 {
-            mailbox.post(wakers);
-        }
+        self.first.iter().chain(&self.others).for_each(|mailbox| mailbox.ring());
     }
 }
 

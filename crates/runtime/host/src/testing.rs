@@ -14,14 +14,14 @@ use std::{
 use parking_lot::Mutex;
 use quorate_engine::{Batch, Durability, Engine, MemoryEngine, Table, View};
 use quorate_node::{GroupConfig, NodeConfig, PeerMessage, Scope};
-use quorate_raft::{Config, EntryId, GroupId, NodeId};
+use quorate_raft::{Config, EntryId, GroupId, Index, NodeId};
 use quorate_storage::{StateDir, WalConfig};
 use quorate_vfs::{MemoryVfs, Vfs};
 
 use crate::{
-    Clock, Env, Error, Host, HostBuilder, HostConfig, Identity, Job, Jobs, LogLoop, MemberConfig,
-    NeverYield, NewestState, NoObserver, OpenState, Parts, Peers, Pending, RaftLoop, Replica,
-    SYSTEM_GROUP, StateSource, Waiter,
+    Clock, Env, Error, Host, HostBuilder, HostConfig, Identity, Install, Job, Jobs, LogLoop,
+    MemberConfig, NeverYield, NewestState, NoObserver, OpenState, Parts, Peers, Pending, RaftLoop,
+    Replica, Run, SYSTEM_GROUP, StateMachine, StateSource, Waiter,
 };
 
 /// The only table of the state.
@@ -212,6 +212,51 @@ pub(crate) fn listen() -> (Answer, Waiter<()>) {
     (heard, Waiter::Call(Box::new(move |outcome| *note.lock() = Some(outcome))))
 }
 
+/// A state machine without a state, which shows each run to a function.
+pub(crate) struct CallingMachine<F> {
+    replica: Arc<Replica>,
+    applied: EntryId,
+    call: F,
+}
+
+impl<F: FnMut(&Run) -> anyhow::Result<()>> CallingMachine<F> {
+    pub(crate) fn new(replica: &Arc<Replica>, call: F) -> Self {
+        Self { replica: Arc::clone(replica), applied: EntryId::default(), call }
+    }
+}
+
+impl<F> fmt::Debug for CallingMachine<F> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("CallingMachine").finish_non_exhaustive()
+    }
+}
+
+impl<F: FnMut(&Run) -> anyhow::Result<()> + Send> StateMachine for CallingMachine<F> {
+    fn applied(&self) -> EntryId {
+        self.applied
+    }
+
+    fn apply(&mut self, run: Run) -> anyhow::Result<Run> {
+        (self.call)(&run)?;
+        let (index, last) = run.last().unwrap();
+        self.applied = EntryId { term: last.meta.term, index: *index };
+        Ok(Run::new())
+    }
+
+    fn publish(&mut self) -> bool {
+        self.replica.set_applied(self.applied.index.0);
+        true
+    }
+
+    fn checkpoint(&mut self) -> anyhow::Result<Index> {
+        Ok(Index(0))
+    }
+
+    fn restore(&mut self, _: Install<'_>) -> anyhow::Result<()> {
+        anyhow::bail!("no snapshot comes")
+    }
+}
+
 /// A group of a [`SteppedProcess`], without an apply loop.
 pub(crate) struct TestGroup {
     pub(crate) replica: Arc<Replica>,
@@ -265,6 +310,17 @@ impl SteppedProcess {
         let config = Config { id: ME, ..Config::default() };
         let (raft, log) = builder.start(NodeConfig::new(config, 1), 1).unwrap();
         Self { host, raft, log, groups, env }
+    }
+
+    /// A process that leads its first group as the only voter.
+    pub(crate) fn leading() -> Self {
+        let vfs = MemoryVfs::new();
+        Self::start(&vfs).turn();
+        let mut process = Self::start_with(&vfs, true);
+        process.env.pass(Duration::from_mins(1));
+        process.turn();
+        assert!(process.groups[0].replica.status.leads().is_some());
+        process
     }
 
     /// Runs all loops and jobs for a few rounds.

@@ -10,31 +10,27 @@ use std::{
     net::{Shutdown, SocketAddr},
     sync::{Arc, atomic::Ordering::SeqCst},
     thread,
-    time::Instant,
 };
 
-use bytes::Bytes;
 use quorate_node::{DirectoryId, PeerInfo};
 use quorate_raft::NodeId;
 use socket2::Socket;
-use tracing::{debug, warn};
+use tracing::warn;
 
 use crate::{
     Config, Damaged, Lane, PeerEvent, ROSTER_BYTES_MAX,
     address::{PeerListener, Security, place, remote, socket_path},
-    dictionary::Unpacker,
     frame::Receiver,
     handshake::{
         CallerStanding, HANDSHAKE_BYTES_MAX, HandshakeError, HandshakeResult, Hello,
         PROTOCOL_VERSION, Welcome, judge,
     },
-    http, is_store_node, joined_stores,
-    outgoing::Outgoing,
+    http, joined_stores,
+    reader::Reader,
     refusals,
     shared::{Peer, Shared},
-    stats::Counters,
     stream::PeerStream,
-    wire::{self, Body},
+    wire,
 };
 
 /// Accepts connections until the transport stops.
@@ -72,7 +68,7 @@ fn take(shared: &Arc<Shared>, stream: Socket, security: Security) {
     }
 }
 
-/// Reads one connection until it breaks, misbehaves, falls silent or the transport stops.
+/// Runs the handshake of one connection, and then reads it.
 fn serve(shared: &Shared, socket: &Arc<Socket>, number: u64, security: Security) {
     let Some(_registration) = shared.register(socket) else { return };
     let address = remote(socket).ok().flatten();
@@ -95,13 +91,7 @@ fn serve(shared: &Shared, socket: &Arc<Socket>, number: u64, security: Security)
                 if hello.lane == Lane::Urgent {
                     peer.counters.arrivals.lock().resume(shared.now_ns());
                 }
-                if let Err(error) = read(shared, &stream, receiver, &hello, &peer) {
-                    closed(shared, address, &error);
-                }
-                peer.let_go(hello.lane, number);
-                if peer.has_just_gone() {
-                    shared.tell(hello.from, PeerEvent::Gone);
-                }
+                return Reader::new(stream, receiver, &hello, peer, number, address).run(shared);
             }
         }
         Ok(None) => {}
@@ -120,17 +110,6 @@ fn secure(shared: &Shared, socket: &Arc<Socket>, security: Security) -> io::Resu
     }
     let Config { tls, limits, .. } = &shared.config;
     PeerStream::accept(Arc::clone(socket), security.apply(tls.as_deref()), limits.handshake_wait)
-}
-
-/// Logs a closed connection. End of stream is normal when a peer stops; anything else is a warning.
-fn closed(shared: &Shared, address: Option<SocketAddr>, error: &io::Error) {
-    let ordinary =
-        [io::ErrorKind::UnexpectedEof, io::ErrorKind::ConnectionReset, io::ErrorKind::BrokenPipe];
-    if ordinary.contains(&error.kind()) || shared.stopping.load(SeqCst) {
-        debug!(remote = address.map(tracing::field::display), %error, "peer connection ended");
-    } else {
-        warn!(remote = address.map(tracing::field::display), %error, "peer connection is closed");
-    }
 }
 
 fn introduce(
@@ -273,70 +252,4 @@ fn refused(
         remote_directory = %format_args!("{:x}", hello.peer_info.directory.0),
         "peer connection refused"
     );
-}
-
-fn read(
-    shared: &Shared,
-    mut stream: &PeerStream,
-    mut receiver: Receiver,
-    hello: &Hello,
-    peer: &Peer,
-) -> io::Result<()> {
-    let answers = Outgoing::new(HANDSHAKE_BYTES_MAX);
-    let is_http = receiver.is_http();
-    let mut answers = if is_http { answers.answering_over_http() } else { answers };
-    let mut unpacker = Unpacker::default();
-    let unreadable = |error| {
-        Counters::add(&peer.counters.receive_failures, 1);
-        shared.count_refusal("unreadable_frame", Some(hello.from));
-        error
-    };
-    let mut take_frames = |receiver: &mut Receiver, answers: &mut Outgoing| {
-        while let Some(frame) =
-            receiver.next_frame().map_err(io::Error::other).map_err(unreadable)?
-        {
-            let body = wire::decode_next(&frame, &mut unpacker);
-            let event = match body.map_err(io::Error::other).map_err(unreadable)? {
-                Body::Message(_) if is_store_node(hello.from) => {
-                    let refusal =
-                        io::Error::other("a store that is not a member sent a member's message");
-                    return Err(unreadable(refusal));
-                }
-                Body::Message(message) => PeerEvent::Message(message),
-                Body::Store(packet) => PeerEvent::Store(packet),
-                Body::Ping(sent_ns) => {
-                    if hello.lane == Lane::Urgent {
-                        peer.counters.arrivals.lock().note(shared.now_ns());
-                    }
-                    wire::encode(&Body::Pong(sent_ns), answers).map_err(wire::too_large)?;
-                    continue;
-                }
-                Body::Pong(_) => continue,
-            };
-            Counters::add(&peer.counters.received_messages, 1);
-            shared.tell(hello.from, event);
-            if is_http {
-                answers.put_rest(Bytes::from_static(http::TAKEN));
-            }
-        }
-        io::Result::Ok(())
-    };
-    let mut checked_at = Instant::now();
-    loop {
-        let count = wire::read_some(&mut stream, &mut receiver)?;
-        if checked_at.elapsed() >= shared.config.limits.ping_interval {
-            shared.check_not_revoked(stream, hello.from)?;
-            checked_at = Instant::now();
-        }
-        Counters::add(&peer.counters.received_bytes, count);
-        let mut taken = Ok(());
-        let mut deliver = || taken = take_frames(&mut receiver, &mut answers);
-        match shared.delivery.get() {
-            Some(delivery) => delivery(&mut deliver),
-            None => deliver(),
-        }
-        taken?;
-        // Reply only after delivering what was received: the peer may be gone already.
-        answers.write_to(&mut stream)?;
-    }
 }

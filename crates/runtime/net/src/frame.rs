@@ -159,6 +159,11 @@ impl Receiver {
         }
     }
 
+    /// Whether no part of a frame is waiting for the rest.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.filled == 0
+    }
+
     /// Whether the stream consists of HTTP messages.
     pub(crate) fn is_http(&self) -> bool {
         self.is_http

@@ -53,6 +53,7 @@ pub mod outgoing;
 mod peer_connection;
 mod quality;
 mod queue;
+mod reader;
 mod refusals;
 mod scheme;
 mod shared;
@@ -70,6 +71,7 @@ use std::{
     io,
     net::SocketAddr,
     sync::Arc,
+    time::Duration,
 };
 
 pub use address::{PeerListener, host_of, socket_path};
@@ -206,8 +208,20 @@ impl Transport {
 
     /// Wraps the delivery of each read's messages in `delivery`, which must call its argument. The
     /// receiver thus learns where a batch ends. Only the first call has an effect.
-    pub fn deliver_within(&self, delivery: impl Fn(&mut dyn FnMut()) + Send + Sync + 'static) {
+    ///
+    /// If the argument returns the connection's lane, no further input is waiting and the thread is
+    /// lent: `delivery` may then block, provided that [`Transport::relieve_readers`] is called.
+    pub fn deliver_within(
+        &self,
+        delivery: impl Fn(&mut dyn FnMut() -> Option<Lane>) + Send + Sync + 'static,
+    ) {
         self.shared.delivery.get_or_init(|| Box::new(delivery));
+    }
+
+    /// Gives a new thread each connection whose reader has been [lent](Self::deliver_within) for
+    /// `patience` or longer.
+    pub fn relieve_readers(&self, patience: Duration) {
+        reader::relieve(&self.shared, patience);
     }
 
     /// Shows `watcher` the handshake of each caller that passes the checks of TLS and is then
@@ -259,41 +273,41 @@ impl Transport {
         let mut lost = Vec::new();
         while let Some((to, first)) = messages.first() {
             let (to, is_urgent) = (*to, first.is_urgent());
-            let is_alike = |(other, message): &mut (NodeId, PeerMessage)| {
+            let is_alike = |(other, message): &(NodeId, PeerMessage)| {
                 *other == to && message.is_urgent() == is_urgent
             };
-            let batch: Vec<_> =
-                messages.extract_if(.., is_alike).map(|(_, message)| message).collect();
-            if let [_, _, ..] = &*batch {
-                lost.extend(self.send_together(to, batch).into_iter().map(|group| (group, to)));
+            if messages.iter().skip(1).any(is_alike) {
+                let batch = messages.extract_if(.., |one| is_alike(one));
+                let batch = batch.map(|(_, message)| (wire::size_estimate(&message), message));
+                let lane = if is_urgent { Lane::Urgent } else { Lane::Bulk };
+                let refused = self.send_together(to, lane, batch.collect());
+                lost.extend(refused.into_iter().map(|group| (group, to)));
                 continue;
             }
-            for message in batch {
-                let group = message.group();
-                if self.send(to, message).is_err() {
-                    lost.extend(group.map(|group| (group, to)));
-                }
+            let (_, message) = messages.remove(0);
+            let group = message.group();
+            if self.send(to, message).is_err() {
+                lost.extend(group.map(|group| (group, to)));
             }
         }
         lost
     }
 
-    /// Sends messages of one lane to one peer. Returns the groups of those that could not be sent.
-    fn send_together(&self, to: NodeId, batch: Vec<PeerMessage>) -> Vec<GroupId> {
+    /// Sends messages, each with its estimated size, on one lane to one peer. Returns the groups of
+    /// those that could not be sent.
+    fn send_together(
+        &self,
+        to: NodeId,
+        lane: Lane,
+        mut batch: Vec<(usize, PeerMessage)>,
+    ) -> Vec<GroupId> {
         let Some(peer) = self.shared.peer(to) else {
-            return batch.iter().filter_map(PeerMessage::group).collect();
-        };
-        let lane = if batch.first().is_some_and(PeerMessage::is_urgent) {
-            Lane::Urgent
-        } else {
-            Lane::Bulk
+            return batch.iter().filter_map(|(_, message)| message.group()).collect();
         };
         let bytes_max = self.shared.config.limits.frame_bytes_max;
-        let sized = batch.into_iter().map(|message| (wire::size_estimate(&message), message));
-        let (sent, too_large): (Vec<_>, Vec<_>) = sized.partition(|(bytes, _)| *bytes <= bytes_max);
-        let mut lost: Vec<_> =
-            too_large.iter().filter_map(|(_, message)| message.group()).collect();
-        lost.extend(peer.connection(lane).send_all(sent, &peer.counters));
+        let too_large = batch.extract_if(.., |(bytes, _)| *bytes > bytes_max);
+        let mut lost: Vec<_> = too_large.filter_map(|(_, message)| message.group()).collect();
+        lost.extend(peer.connection(lane).send_all(batch, &peer.counters));
         Counters::add(&peer.counters.send_failures, lost.len());
         lost
     }

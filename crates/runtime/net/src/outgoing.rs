@@ -243,6 +243,10 @@ impl Outgoing {
                 let sent = send_now(stream, &[IoSlice::new(&sealed)]);
                 sent.map(|sent| Bytes::from(sealed).slice(sent..))
             }
+            Ok(None) if self.pieces.len() == 1 => {
+                let only = IoSlice::new(self.slices().next().unwrap_or_default());
+                send_now(stream, &[only]).map(|sent| self.behind(sent))
+            }
             Ok(None) => {
                 let slices = self.slices().take(PIECES_MAX).map(IoSlice::new);
                 send_now(stream, &slices.collect::<Vec<_>>()).map(|sent| self.behind(sent))

@@ -54,6 +54,10 @@ impl PeerStream {
         false
     }
 
+    pub(crate) fn has_buffered_input(&self) -> bool {
+        false
+    }
+
     pub(crate) fn socket(&self) -> &Arc<Socket> {
         &self.0
     }

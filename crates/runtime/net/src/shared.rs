@@ -24,6 +24,7 @@ use crate::{
     handshake::Hello,
     is_store_node,
     peer_connection::PeerConnection,
+    reader::LentReaders,
     refusals::{RefusalTable, Unauthentic},
     stats::Counters,
     stream::PeerStream,
@@ -46,7 +47,7 @@ pub(crate) type Roster = Box<dyn Fn(Option<Damaged>) -> Vec<u8> + Send + Sync>;
 pub(crate) type StoreAnswers = Box<dyn Fn(&[u8]) -> Vec<u8> + Send + Sync>;
 
 /// The callback that wraps the delivery of one read's messages. It must call its argument.
-pub(crate) type Delivery = Box<dyn Fn(&mut dyn FnMut()) + Send + Sync>;
+pub(crate) type Delivery = Box<dyn Fn(&mut dyn FnMut() -> Option<Lane>) + Send + Sync>;
 
 /// The callback that sees the handshake of a refused caller.
 pub(crate) type RefusalWatcher = Box<dyn Fn(&Hello) + Send + Sync>;
@@ -74,6 +75,7 @@ pub(crate) struct Shared {
     pub(crate) roster: OnceLock<Roster>,
     pub(crate) store_answers: OnceLock<StoreAnswers>,
     pub(crate) delivery: OnceLock<Delivery>,
+    pub(crate) lent_readers: LentReaders,
     pub(crate) refusal_watcher: OnceLock<RefusalWatcher>,
     began: Instant,
     sockets: Mutex<BTreeMap<u64, Arc<Socket>>>,
@@ -232,6 +234,7 @@ impl Shared {
             roster: OnceLock::new(),
             store_answers: OnceLock::new(),
             delivery: OnceLock::new(),
+            lent_readers: LentReaders::default(),
             refusal_watcher: OnceLock::new(),
             began: Instant::now(),
             sockets: Mutex::default(),

@@ -133,6 +133,14 @@ impl PeerStream {
         chain.is_some_and(|chain| tls.is_revoked(&chain))
     }
 
+    /// Whether received bytes may be waiting to be decrypted.
+    pub(crate) fn has_buffered_input(&self) -> bool {
+        self.secure.as_ref().is_some_and(|secure| {
+            let secure = secure.lock();
+            !secure.sealed.is_empty() || secure.inner.is_some()
+        })
+    }
+
     /// The underlying socket, for timeouts and shutdown.
     pub(crate) fn socket(&self) -> &Arc<Socket> {
         &self.socket
@@ -190,7 +198,7 @@ fn shake(mut socket: &Socket, tls: &mut Connection, patience: Duration) -> io::R
 impl Read for &PeerStream {
     fn read(&mut self, room: &mut [u8]) -> io::Result<usize> {
         let Some(secure) = &self.secure else { return (&*self.socket).read(room) };
-        let (patience, began) = (self.socket.read_timeout()?, Instant::now());
+        let (began, mut has_read) = (Instant::now(), false);
         loop {
             let mut held = secure.lock();
             let Secure { tls, sealed, inner } = &mut *held;
@@ -210,7 +218,9 @@ impl Read for &PeerStream {
             }
             drop(held);
             // Trickled bytes do not count as progress until a record is complete.
-            if patience.is_some_and(|patience| began.elapsed() >= patience) {
+            if std::mem::replace(&mut has_read, true)
+                && self.socket.read_timeout()?.is_some_and(|patience| began.elapsed() >= patience)
+            {
                 return Err(io::ErrorKind::TimedOut.into());
             }
             let mut records = [0; READ_BYTES];

@@ -126,7 +126,7 @@ fn connect(
     let take = move |from, event| own.take(from, event);
     let transport = Transport::start_on(listeners, config, admits, take)?;
     let own = store.clone();
-    transport.deliver_within(move |deliver| own.deliver_within(deliver));
+    transport.deliver_within(move |deliver| own.deliver_within(&mut || _ = deliver()));
     transport.answer_stores(move |question: &[u8]| store.answer(question));
     Ok(transport)
 }

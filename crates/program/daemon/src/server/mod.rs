@@ -5,10 +5,10 @@
 //! | Thread | Owns | Waits for |
 //! |---|---|---|
 //! | `raft` | the node, the log | peers, clients, the disk, time |
-//! | `raft-standby` | the node, during a slow disk write | the same |
+//! | `raft-standby` | the node, while `raft` writes | the same |
 //! | `apply` | the state machine | committed entries |
 //! | `client-N` | connections of clients | requests, answers |
-//! | `peer-*` | connections of members | messages |
+//! | `peer-*` | connections of members; a quick write or a small apply that a message causes | messages |
 //! | `tasks` | the leader's timers | time |
 //! | `accountant` | in accountable mode: the signing key, the journal | votes, statements, time, the disk |
 //! | `clocks` | the comparison of clocks | time, peers |
@@ -57,10 +57,10 @@ use quorate_etcd_api::{
     metrics::Metrics,
     serve::{self, Running},
 };
-use quorate_etcd_server::{
-    ApplyLoop, Handle, LeaderTasks, Removed, ServerConfig, Started, TICK, identity,
+use quorate_etcd_server::{Handle, LeaderTasks, Removed, ServerConfig, Started, TICK, identity};
+use quorate_host::{
+    ApplyThread, JobThreads, NeverYield, RaftThreads, RecoveredIdentity, is_damage,
 };
-use quorate_host::{JobThreads, NeverYield, RaftThreads, RecoveredIdentity, is_damage};
 use quorate_net::PeerListener;
 use quorate_tasks::{Task, block_on};
 use quorate_vfs::RealVfs;
@@ -233,8 +233,13 @@ impl Server {
             spawn(exit, "accountant", move || driven.drive()).map(|thread| (accounting, thread))
         });
         let accounting = accounting.transpose()?;
-        let apply = spawn(exit, "apply", move || drive_apply(apply))?;
         let threads = RaftThreads::new(raft, log, config.heartbeat_interval);
+        let apply = ApplyThread::new(apply);
+        // An accountable member's apply may wait for statements that the peers' readers bring.
+        if keys.is_none() {
+            threads.assist_with(Arc::clone(&apply));
+        }
+        let apply = spawn(exit, "apply", move || apply.drive())?;
         let second = Arc::clone(&threads);
         let raft = [
             spawn(exit, "raft", move || threads.drive())?,
@@ -323,15 +328,6 @@ fn try_addresses(config: &ServerConfig) -> anyhow::Result<()> {
         &config.listen_metrics,
     ])
     .context("listen for clients")
-}
-
-fn drive_apply(mut apply: ApplyLoop) -> anyhow::Result<()> {
-    loop {
-        apply.wait();
-        if apply.round()? {
-            return Ok(());
-        }
-    }
 }
 
 /// Runs the timers until `stop` is set or the member is removed.

@@ -48,8 +48,10 @@ const NOT_DURABLE: &str = "the state can't be made durable";
 
 /// The apply loop of one group.
 pub struct ApplyLoop<M> {
-    replica: Arc<Replica>,
+    pub(crate) replica: Arc<Replica>,
     machine: M,
+    /// The buffer in which inputs leave the queue.
+    taken: Vec<ApplyInput>,
     /// Inputs that are not processed yet, oldest first.
     inputs: VecDeque<ApplyInput>,
     /// The entries to apply next.
@@ -82,6 +84,7 @@ impl<M: StateMachine> ApplyLoop<M> {
         Self {
             replica,
             machine,
+            taken: Vec::new(),
             inputs: VecDeque::new(),
             entries: VecDeque::new(),
             runs_unsynced: 0,
@@ -123,7 +126,7 @@ impl<M: StateMachine> ApplyLoop<M> {
     }
 
     /// Whether there is work left without new input.
-    fn goes_on(&self) -> bool {
+    pub(crate) fn goes_on(&self) -> bool {
         let has_work = self.machine.has_work() && !self.replica.snapshots.is_healing();
         has_work || !self.is_done()
     }
@@ -140,9 +143,29 @@ impl<M: StateMachine> ApplyLoop<M> {
     /// # Errors
     /// The state machine failed; the error names the file or table and the cause. It is fatal.
     pub fn round(&mut self) -> anyhow::Result<bool> {
-        let mut new = Vec::new();
-        self.replica.apply.take(&mut new);
-        self.inputs.extend(new);
+        self.take_inputs();
+        self.finish_round()
+    }
+
+    /// The first half of a round.
+    pub(crate) fn take_inputs(&mut self) {
+        self.replica.apply.take(&mut self.taken);
+        self.inputs.extend(self.taken.drain(..));
+    }
+
+    /// The number and the payload bytes of the taken commands; `None` if there is other input.
+    pub(crate) fn commands_taken(&self) -> Option<(usize, usize)> {
+        self.inputs.iter().try_fold((0, 0), |sum, input| {
+            let ApplyInput::Entries(apply) = input else { return None };
+            apply.entries.iter().try_fold(sum, |(count, bytes), entry| {
+                let is_command = entry.meta.kind == EntryKind::Normal;
+                is_command.then_some((count + 1, bytes + entry.payload.len()))
+            })
+        })
+    }
+
+    /// The second half of a round.
+    pub(crate) fn finish_round(&mut self) -> anyhow::Result<bool> {
         if self.is_done() {
             self.work(true)?;
         }

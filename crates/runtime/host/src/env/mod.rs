@@ -13,6 +13,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     fmt, io,
     sync::Arc,
+    time::Duration,
 };
 
 use quorate_node::PeerMessage;
@@ -48,6 +49,13 @@ pub trait Peers: fmt::Debug + Send + Sync {
     fn meet(&self, members: &BTreeMap<NodeId, String>, removed: &BTreeSet<NodeId>) -> bool {
         let _ = (members, removed);
         true
+    }
+
+    /// Gives other threads the connections whose readers have been
+    /// [assisting](crate::RaftWaker::assist) for `patience` or longer. Called several times in a
+    /// heartbeat interval. Never blocks.
+    fn relieve_readers(&self, patience: Duration) {
+        let _ = patience;
     }
 }
 

@@ -45,6 +45,19 @@ pub(crate) enum RaftInput {
     Stop,
 }
 
+impl RaftInput {
+    /// Whether it is a local or a forwarded proposal.
+    pub(crate) fn is_proposal(&self) -> bool {
+        matches!(
+            self,
+            Self::Event(
+                NodeEvent::Propose { .. }
+                    | NodeEvent::Peer { message: PeerMessage::Forward { .. }, .. }
+            )
+        )
+    }
+}
+
 /// A group that is added while the process runs.
 #[derive(Debug)]
 pub(crate) struct NewGroup {

@@ -2,7 +2,8 @@
 //!
 //! Waking a thread costs more than a round of the Raft loop. So a thread with input can queue it
 //! [quietly](Host::quietly) and then [run the round itself](RaftWaker::attend) if the loop's own
-//! thread sleeps. That thread is woken only for the disk. See
+//! thread sleeps or writes. A thread that can be relieved may also [assist](RaftWaker::assist)
+//! with the write and the apply that follow. See
 //! `docs/decisions/0033-who-brings-input-runs-the-round.md`.
 
 use std::{future::poll_fn, sync::Weak, task::Poll};
@@ -14,6 +15,18 @@ use crate::queue;
 pub(crate) trait InlineDriver: Send + Sync {
     /// Runs a round on the calling thread, unless another thread is driving the loop.
     fn run_inline(&self);
+
+    /// As `run_inline`, and then does the quick work that the round has caused.
+    fn assist(&self, with: Assistance);
+}
+
+/// The work that a thread with input may do after the round.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Assistance {
+    /// A small apply.
+    Apply,
+    /// A write of the log with its sync, and a small apply.
+    WriteAndApply,
 }
 
 /// The obligation to get quietly queued input processed. Dropping it wakes the Raft loop's thread
@@ -39,6 +52,17 @@ impl RaftWaker<'_> {
             && let Some(threads) = self.0.threads.get().and_then(Weak::upgrade)
         {
             threads.run_inline();
+        }
+    }
+
+    /// As [`RaftWaker::attend`], and then does the work that `with` allows, if the last work of
+    /// that kind was quick. That may block for any time, so the caller's other duties must pass to
+    /// another thread on [`Peers::relieve_readers`](crate::Peers::relieve_readers).
+    pub fn assist(self, with: Assistance) {
+        if self.0.raft.has_unseen_items()
+            && let Some(threads) = self.0.threads.get().and_then(Weak::upgrade)
+        {
+            threads.assist(with);
         }
     }
 

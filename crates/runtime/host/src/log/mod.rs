@@ -6,7 +6,7 @@
 //! slow or hangs, the Raft loop still serves peers and clients, keeps deadlines and can step down;
 //! its new records form the next batch.
 //!
-//! One thread may drive both loops while the disk is fast:
+//! The threads that drive both loops:
 //! `docs/decisions/0002-disk-and-raft-share-a-thread.md`.
 
 mod job;
@@ -15,11 +15,9 @@ mod writer;
 
 use std::{fmt, sync::Arc, time::Duration};
 
-#[cfg(feature = "mutants")]
-pub(crate) use self::job::LogJob;
 pub use self::port::{EXTERNAL_LOG_MARKER, HostLog, OpenLog};
 pub(crate) use self::{
-    job::{CompletedJob, LogQueue},
+    job::{CompletedJob, LogJob, LogQueue},
     writer::LogWriter,
 };
 use crate::{
@@ -56,8 +54,19 @@ impl LogLoop {
 
     /// Runs the queued job, if any, and reports its outcome to the Raft loop. Blocks on the disk.
     pub fn round(&self) {
-        let Self { queue, clock, observer, stopwatches, complete } = self;
-        let Some(mut job) = queue.take(clock.now().0) else { return };
+        if let Some(job) = self.take() {
+            (self.complete)(self.run(job));
+        }
+    }
+
+    /// Takes the queued job, which the caller must [run](Self::run).
+    pub(crate) fn take(&self) -> Option<LogJob> {
+        self.queue.take(self.clock.now().0)
+    }
+
+    /// Runs a job. The caller must give the outcome to the Raft loop.
+    pub(crate) fn run(&self, mut job: LogJob) -> CompletedJob {
+        let Self { queue, clock, observer, stopwatches, .. } = self;
         let timed = stopwatches.among(job.work.entries());
         timed.reach(Milestone::Writing);
         let begun = clock.now();
@@ -74,6 +83,6 @@ impl LogLoop {
             }
         }
         queue.done();
-        complete(CompletedJob { job, outcome });
+        CompletedJob { job, outcome }
     }
 }

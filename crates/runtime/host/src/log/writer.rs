@@ -38,6 +38,8 @@ pub(crate) struct LogWriter {
     log: Option<Box<dyn HostLog>>,
     /// The records that may be written, in order.
     staged: Vec<NodeIo>,
+    /// The emptied list of the last batch, for the next one.
+    spare: Vec<NodeIo>,
     /// For each group that installs a snapshot: the record of the install and the records after it.
     installing: BTreeMap<GroupId, VecDeque<NodeIo>>,
     /// The ranges that were requested in this round and are not fetched.
@@ -72,6 +74,7 @@ impl LogWriter {
         Self {
             log: Some(log),
             staged: Vec::new(),
+            spare: Vec::new(),
             installing: BTreeMap::new(),
             wanted: BTreeMap::new(),
             read_last: None,
@@ -185,9 +188,13 @@ impl LogWriter {
             *nth == 0 || bytes <= self.write_bytes_max
         };
         let count = self.staged.iter().enumerate().take_while(fits).count();
+        if count == 0 {
+            return Vec::new();
+        }
         self.staged_before = self.staged_before.saturating_sub(count);
-        let rest = self.staged.split_off(count);
-        std::mem::replace(&mut self.staged, rest)
+        let mut batch = std::mem::take(&mut self.spare);
+        batch.extend(self.staged.drain(..count));
+        batch
     }
 
     /// Chooses the ranges to read: whole groups in round-robin order. A group that is left out asks
@@ -218,7 +225,7 @@ impl LogWriter {
         let CompletedJob { job: LogJob { log, work, .. }, outcome } = written;
         self.log = Some(log);
         match work {
-            Work::Write(io) => {
+            Work::Write(mut io) => {
                 outcome.context("the log can't be written")?;
                 for written in &io {
                     let group = written.record().group();
@@ -227,7 +234,10 @@ impl LogWriter {
                         self.counts.remove(&group);
                     }
                 }
-                Ok(NodeIo::newest_tokens(&io))
+                let tokens = NodeIo::newest_tokens(&io);
+                io.clear();
+                self.spare = io;
+                Ok(tokens)
             }
             Work::Read(_) => {
                 self.fetched = outcome.context("the log can't be read")?;

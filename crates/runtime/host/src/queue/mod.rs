@@ -3,6 +3,9 @@
 //!
 //! The consumer is woken only if it sleeps, so a busy consumer costs a producer a lock and a push.
 //!
+//! While the consumer is away on the disk, a standby consumer is woken in its place. During a write
+//! the queue can also hold back the items that only the next write needs.
+//!
 //! Input from outside is bounded by count and by bytes, and refused beyond that. Clients may fill
 //! half of the queue, which leaves room for peers. The process's own input is small and never
 //! refused.
@@ -11,7 +14,7 @@ mod blocking;
 
 use std::{cell::Cell, time::Instant};
 
-use parking_lot::{Condvar, Mutex};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 pub(crate) use self::blocking::BlockingQueue;
 
@@ -42,17 +45,45 @@ pub(crate) fn quietly<R>(put: impl FnOnce() -> R) -> R {
 pub(crate) struct Queue<T> {
     state: Mutex<State<T>>,
     filled: Condvar,
+    filled_for_standby: Condvar,
     limits: (usize, u64),
 }
 
 #[derive(Debug)]
 struct State<T> {
     items: Vec<T>,
-    /// The payload of the offered items.
+    /// The offered items that `holds` selects. None of that kind is in `items` meanwhile, so they
+    /// keep their order.
+    held: Vec<T>,
+    holds: Option<fn(&T) -> bool>,
+    /// The payload of the items offered since the queue was last empty.
     bytes: u64,
-    asleep: bool,
+    consumer: Consumer,
+    is_standby_asleep: bool,
+    /// The consumer's next wait returns at once.
+    is_called: bool,
     /// The consumer has ended.
     closed: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Consumer {
+    /// It looks at the queue before it sleeps or leaves.
+    Awake,
+    Asleep,
+    /// It is blocked on other work, and the standby stands in.
+    Away,
+}
+
+impl<T> State<T> {
+    fn len(&self) -> usize {
+        self.items.len() + self.held.len()
+    }
+
+    fn release(&mut self) {
+        self.holds = None;
+        self.items.append(&mut self.held);
+    }
 }
 
 /// The origin of an offered item.
@@ -74,16 +105,35 @@ impl<T> Default for Queue<T> {
 impl<T> Queue<T> {
     /// An empty queue with these limits for input from outside.
     pub(crate) fn with_limits(items_max: usize, bytes_max: u64) -> Self {
+        let state = State {
+            items: Vec::new(),
+            held: Vec::new(),
+            holds: None,
+            bytes: 0,
+            consumer: Consumer::Awake,
+            is_standby_asleep: false,
+            is_called: false,
+            closed: false,
+        };
         Self {
-            state: Mutex::new(State { items: Vec::new(), bytes: 0, asleep: false, closed: false }),
+            state: Mutex::new(state),
             filled: Condvar::new(),
+            filled_for_standby: Condvar::new(),
             limits: (items_max, bytes_max),
         }
     }
 
     /// Queues an item of the process itself.
     pub(crate) fn put(&self, item: T) {
-        self.put_all([item]);
+        let _ = self.put_awaited(item);
+    }
+
+    /// As [`Queue::put`], but the caller must call [`Queue::wake`] later.
+    pub(crate) fn put_quietly(&self, item: T) {
+        let mut state = self.state.lock();
+        if !state.closed {
+            state.items.push(item);
+        }
     }
 
     /// Queues an item that has a waiter.
@@ -96,26 +146,8 @@ impl<T> Queue<T> {
             return Err(item);
         }
         state.items.push(item);
-        let wake = std::mem::take(&mut state.asleep);
-        drop(state);
-        if wake {
-            self.filled.notify_one();
-        }
+        self.notify(state);
         Ok(())
-    }
-
-    /// Queues several items, with at most one wake-up.
-    pub(crate) fn put_all(&self, items: impl IntoIterator<Item = T>) {
-        let mut state = self.state.lock();
-        if state.closed {
-            return;
-        }
-        state.items.extend(items);
-        let wake = !state.items.is_empty() && std::mem::take(&mut state.asleep);
-        drop(state);
-        if wake {
-            self.filled.notify_one();
-        }
     }
 
     /// Queues an item with `bytes` of payload, within the limits of its source.
@@ -128,37 +160,69 @@ impl<T> Queue<T> {
             Source::Peer => self.limits,
         };
         let mut state = self.state.lock();
-        let fits = state.items.len() < items_max && state.bytes.saturating_add(bytes) <= bytes_max;
-        if state.closed || (!fits && !state.items.is_empty()) {
+        let fits = state.len() < items_max && state.bytes.saturating_add(bytes) <= bytes_max;
+        if state.closed || (!fits && state.len() > 0) {
             return Err(item);
         }
-        state.items.push(item);
         state.bytes += bytes;
-        let wake = !IS_QUIET.get() && std::mem::take(&mut state.asleep);
-        drop(state);
-        if wake {
-            self.filled.notify_one();
+        if state.holds.is_some_and(|holds| holds(&item)) {
+            state.held.push(item);
+            return Ok(());
+        }
+        state.items.push(item);
+        if !IS_QUIET.get() {
+            self.notify(state);
         }
         Ok(())
     }
 
-    /// Whether items are queued while the consumer sleeps.
+    /// Whether items are queued while the consumer sleeps or is away.
     pub(crate) fn has_unseen_items(&self) -> bool {
         let state = self.state.lock();
-        state.asleep && !state.items.is_empty()
+        state.consumer != Consumer::Awake && !state.items.is_empty()
     }
 
-    /// Wakes the consumer if it sleeps while items are queued.
+    /// Wakes the consumer, or its standby, if items are queued.
     pub(crate) fn wake(&self) {
-        self.put_all([]);
+        self.notify(self.state.lock());
     }
 
-    /// Blocks until there is an item, the queue is closed, or `until` has passed (`None`: no
-    /// deadline).
+    fn notify(&self, mut state: MutexGuard<'_, State<T>>) {
+        if state.items.is_empty() {
+            return;
+        }
+        let sleeper = match state.consumer {
+            Consumer::Asleep => {
+                state.consumer = Consumer::Awake;
+                &self.filled
+            }
+            Consumer::Away if state.is_standby_asleep => {
+                state.is_standby_asleep = false;
+                &self.filled_for_standby
+            }
+            Consumer::Away | Consumer::Awake => return,
+        };
+        drop(state);
+        sleeper.notify_one();
+    }
+
+    /// Ends the consumer's current or next wait, even without an item.
+    pub(crate) fn call(&self) {
+        let mut state = self.state.lock();
+        state.is_called = true;
+        if state.consumer == Consumer::Asleep {
+            state.consumer = Consumer::Awake;
+            drop(state);
+            self.filled.notify_one();
+        }
+    }
+
+    /// Blocks until there is an item or a [call](Queue::call), the queue is closed, or `until` has
+    /// passed (`None`: no deadline).
     pub(crate) fn wait(&self, until: Option<Instant>) {
         let mut state = self.state.lock();
-        while state.items.is_empty() && !state.closed {
-            state.asleep = true;
+        while state.items.is_empty() && !state.is_called && !state.closed {
+            state.consumer = Consumer::Asleep;
             match until {
                 None => self.filled.wait(&mut state),
                 Some(until) => {
@@ -168,21 +232,86 @@ impl<T> Queue<T> {
                 }
             }
         }
-        state.asleep = false;
+        (state.consumer, state.is_called) = (Consumer::Awake, false);
     }
 
-    /// Moves all items into `into`, which must be empty.
+    /// Blocks until there is an item while the consumer is away, the queue is closed, or `until`
+    /// has passed.
+    pub(crate) fn wait_as_standby(&self, until: Instant) {
+        let mut state = self.state.lock();
+        while (state.consumer != Consumer::Away || state.items.is_empty()) && !state.closed {
+            state.is_standby_asleep = true;
+            if self.filled_for_standby.wait_until(&mut state, until).timed_out() {
+                break;
+            }
+        }
+        state.is_standby_asleep = false;
+    }
+
+    /// The consumer leaves the queue to the standby until [`Queue::resume`]. It must call
+    /// [`Queue::wake`] for the items that are queued already.
+    pub(crate) fn leave(&self) {
+        self.state.lock().consumer = Consumer::Away;
+    }
+
+    pub(crate) fn is_consumer_away(&self) -> bool {
+        self.state.lock().consumer == Consumer::Away
+    }
+
+    #[cfg(test)]
+    pub(crate) fn is_consumer_asleep(&self) -> bool {
+        self.state.lock().consumer == Consumer::Asleep
+    }
+
+    #[cfg(test)]
+    pub(crate) fn is_standby_asleep(&self) -> bool {
+        self.state.lock().is_standby_asleep
+    }
+
+    /// Holds back the queued and future items that `holds` selects. They wake no thread and are not
+    /// taken, until [`Queue::release`] or [`Queue::resume`].
+    pub(crate) fn hold(&self, holds: fn(&T) -> bool) {
+        let state = &mut *self.state.lock();
+        state.held.extend(state.items.extract_if(.., |item| holds(item)));
+        state.holds = Some(holds);
+    }
+
+    /// Ends a [hold](Queue::hold).
+    pub(crate) fn release(&self) {
+        let mut state = self.state.lock();
+        state.release();
+        self.notify(state);
+    }
+
+    /// Ends a hold and the consumer's absence, and queues `item`, in one step: so one round takes
+    /// all. Unless the caller is the consumer, it must call [`Queue::wake`] later.
+    pub(crate) fn resume(&self, item: T) {
+        let mut state = self.state.lock();
+        if state.consumer == Consumer::Away {
+            state.consumer = Consumer::Awake;
+        }
+        if !state.closed {
+            state.items.push(item);
+            state.release();
+        }
+    }
+
+    /// Moves all items that are not held into `into`, which must be empty.
     pub(crate) fn take(&self, into: &mut Vec<T>) {
         let mut state = self.state.lock();
         std::mem::swap(&mut state.items, into);
-        state.bytes = 0;
+        if state.held.is_empty() {
+            state.bytes = 0;
+        }
     }
 
     /// Refuses all further items, and returns the queued ones.
     pub(crate) fn close(&self) -> Vec<T> {
         let mut state = self.state.lock();
         state.closed = true;
+        state.release();
         self.filled.notify_one();
+        self.filled_for_standby.notify_one();
         std::mem::take(&mut state.items)
     }
 
@@ -196,9 +325,10 @@ impl<T> Queue<T> {
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.state.lock().items.len()
+        self.state.lock().len()
     }
 
+    /// Whether there is nothing to take.
     pub(crate) fn is_empty(&self) -> bool {
         self.state.lock().items.is_empty()
     }
@@ -226,5 +356,24 @@ mod tests {
         taken.clear();
         queue.take(&mut taken);
         assert_eq!(taken, [3, 5, 7, 8, 9]);
+    }
+
+    #[test]
+    fn held_items_keep_their_order_and_count_towards_the_limits() {
+        let queue = Queue::with_limits(100, 100);
+        let take = || {
+            let mut taken = Vec::new();
+            queue.take(&mut taken);
+            taken
+        };
+        let offer = |item| queue.offer(Source::Peer, item, 25);
+        assert_eq!([2, 1].map(offer), [Ok(()); 2]);
+        queue.hold(|item| item % 2 == 0);
+        assert_eq!([4, 3].map(offer), [Ok(()); 2]);
+        assert_eq!((take(), queue.len()), (vec![1, 3], 2));
+        assert_eq!(offer(6), Err(6));
+        queue.resume(9);
+        assert_eq!(take(), [9, 2, 4]);
+        assert_eq!((offer(6), take()), (Ok(()), vec![6]));
     }
 }

@@ -49,14 +49,14 @@ impl ActiveGroups {
 
     /// The applied indexes that have advanced since the last call. The caller must pass them to the
     /// node.
-    pub(crate) fn newly_applied(&mut self) -> Vec<(GroupId, Index)> {
+    pub(crate) fn newly_applied(&mut self) -> impl Iterator<Item = (GroupId, Index)> {
         let newly = |(group, watched): (&GroupId, &mut ActiveGroup)| {
             let applied = watched.replica.status.applied();
             let is_new = applied > watched.told_applied;
             watched.told_applied = applied;
             is_new.then_some((*group, Index(applied)))
         };
-        self.0.iter_mut().filter_map(newly).collect()
+        self.0.iter_mut().filter_map(newly)
     }
 
     /// Whether the node waits for applied entries and more are applied than it knows. If it waits

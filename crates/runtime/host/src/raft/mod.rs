@@ -15,6 +15,7 @@
 //! nothing.
 
 mod active_groups;
+mod echoes;
 mod groups;
 mod inspect;
 mod notices;
@@ -32,6 +33,7 @@ use anyhow::Context;
 use quorate_node::{Node, NodeEffects, NodeEvent, NodeIo, REMOVED, ReadAnswer};
 use quorate_raft::{GroupId, Index, Mono, NodeId, Notice, SnapshotMeta, Term, View};
 
+pub(crate) use self::echoes::Echoes;
 use self::{active_groups::ActiveGroups, inspect::Inspections, notices::Notices};
 #[cfg(feature = "mutants")]
 use crate::log::LogJob;
@@ -83,6 +85,12 @@ pub struct RaftLoop {
     next_write_at: Mono,
     /// The deadline for stopping, once a stop was requested.
     end_at: Option<Mono>,
+    /// The buffer for the applied indexes of one round.
+    newly_applied: Vec<(GroupId, Index)>,
+    /// Set by a driver that saves needless heartbeat replies.
+    pub(crate) echoes: Option<Echoes>,
+    /// The group whose apply loop the driver runs or wakes itself after this round.
+    pub(crate) driver_applies: Option<GroupId>,
 }
 
 impl fmt::Debug for RaftLoop {
@@ -134,6 +142,9 @@ impl RaftLoop {
             sync_interval_ns: 0,
             next_write_at: Mono(0),
             end_at: None,
+            newly_applied: Vec::new(),
+            echoes: None,
+            driver_applies: None,
         }
     }
 
@@ -261,9 +272,12 @@ impl RaftLoop {
     }
 
     fn step_all(&mut self, now: Mono) -> anyhow::Result<()> {
-        for (group, index) in self.active.newly_applied() {
+        let mut newly_applied = std::mem::take(&mut self.newly_applied);
+        newly_applied.extend(self.active.newly_applied());
+        for (group, index) in newly_applied.drain(..) {
             self.step(now, NodeEvent::Applied { group, index });
         }
+        self.newly_applied = newly_applied;
         // Take the log back first: serving the peers' messages may need entries from it.
         self.take_inputs(now, |input| matches!(input, RaftInput::LogDone(_)))?;
         self.take_inputs(now, |_| true)?;
@@ -412,6 +426,9 @@ impl RaftLoop {
         if let Some((group, broken)) = effects.broken.take() {
             return Err(anyhow::Error::new(broken).context(format!("the core of group {group}")));
         }
+        if let Some(echoes) = &mut self.echoes {
+            effects.send.retain(|(to, message)| !echoes.is_echo(now, *to, message));
+        }
         self.unsent.extend(self.host.send_all(&mut effects.send));
         self.unsent.append(&mut effects.unsent);
         self.report(now, effects);
@@ -439,7 +456,11 @@ impl RaftLoop {
                 self.active.note(replica, &self.node);
                 let entries = apply.entries.iter().map(|entry| (apply.group, entry));
                 self.host.stopwatches.among(entries).reach(Milestone::Committed);
-                replica.apply.put(ApplyInput::Entries(apply));
+                if self.driver_applies == Some(apply.group) {
+                    replica.apply.put_quietly(ApplyInput::Entries(apply));
+                } else {
+                    replica.apply.put(ApplyInput::Entries(apply));
+                }
             }
         }
     }

@@ -9,13 +9,19 @@ use std::{
     sync::atomic::{AtomicU64, Ordering::Relaxed},
 };
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{BufMut, BytesMut};
 use parking_lot::Mutex;
 use quorate_node::{ENVELOPE_BYTES, Envelope, Proposal, ProposeError, Scope};
 use quorate_raft::{Mono, NodeId};
 
 use super::Waiter;
 use crate::{Error, oneshot::WakeBatch};
+
+/// Small proposals share buffers of this size. A group drops its entries in order, so they pin
+/// little memory beyond their own.
+const SHARED_BUFFER_BYTES: usize = 8 << 10;
+/// The largest proposal in a shared buffer, in bytes.
+const SHARED_PROPOSAL_BYTES_MAX: usize = 1 << 10;
 
 /// The part of [`Pending`] with which the Raft loop fails proposals that the state machine does not
 /// answer.
@@ -58,11 +64,18 @@ struct Waiting<R, H> {
     since: VecDeque<(u64, Mono)>,
     /// The error for new proposals, once the group has stopped.
     closed: Option<Error>,
+    /// The unused rest of the newest shared buffer.
+    buffer: BytesMut,
 }
 
 impl<R, H> Default for Waiting<R, H> {
     fn default() -> Self {
-        Self { waiters: HashMap::new(), since: VecDeque::new(), closed: None }
+        Self {
+            waiters: HashMap::new(),
+            since: VecDeque::new(),
+            closed: None,
+            buffer: BytesMut::new(),
+        }
     }
 }
 
@@ -70,6 +83,15 @@ impl<R, H> Waiting<R, H> {
     fn insert(&mut self, sequence: u64, waiter: Open<R, H>, now: Mono) {
         self.waiters.insert(sequence, waiter);
         self.since.push_back((sequence, now));
+    }
+
+    /// Room for a small proposal of `bytes`.
+    fn shared_room(&mut self, bytes: usize) -> BytesMut {
+        if self.buffer.capacity() < bytes {
+            self.buffer = BytesMut::with_capacity(SHARED_BUFFER_BYTES);
+        }
+        let rest = self.buffer.split_off(bytes);
+        std::mem::replace(&mut self.buffer, rest)
     }
 
     fn remove(&mut self, sequence: u64) -> Option<Open<R, H>> {
@@ -108,8 +130,13 @@ impl<R, H> Pending<R, H> {
         if let Some(waiter) = waiter {
             waiting.insert(sequence, waiter, now);
         }
+        let bytes = ENVELOPE_BYTES + command.len();
+        let room = (bytes <= SHARED_PROPOSAL_BYTES_MAX).then(|| waiting.shared_room(bytes));
         drop(waiting);
-        Some(Proposal { sequence, payload: self.seal(sequence, command), scope })
+        let mut sealed = room.unwrap_or_else(|| BytesMut::with_capacity(bytes));
+        Envelope::begin(self.me, sequence, &mut sealed);
+        sealed.put_slice(command);
+        Some(Proposal { sequence, payload: sealed.freeze(), scope })
     }
 
     /// Reads the value held for a proposal; `None` if the proposal is not pending or holds nothing.
@@ -135,22 +162,16 @@ impl<R, H> Pending<R, H> {
 
     /// Delivers many answers of the state machine under one lock.
     pub fn answer(&self, answers: impl IntoIterator<Item = (u64, R)>, batch: &mut WakeBatch) {
+        let answers = answers.into_iter();
+        let mut found = Vec::with_capacity(answers.size_hint().0);
         let mut waiting = self.waiting.lock();
-        let found: Vec<_> = answers
-            .into_iter()
-            .filter_map(|(sequence, answer)| Some((waiting.remove(sequence)?, answer)))
-            .collect();
+        found.extend(
+            answers.filter_map(|(sequence, answer)| Some((waiting.remove(sequence)?, answer))),
+        );
         drop(waiting);
         for ((waiter, _held), answer) in found {
             waiter.give(Ok(answer), batch);
         }
-    }
-
-    fn seal(&self, sequence: u64, command: &[u8]) -> Bytes {
-        let mut sealed = BytesMut::with_capacity(ENVELOPE_BYTES + command.len());
-        Envelope::begin(self.me, sequence, &mut sealed);
-        sealed.put_slice(command);
-        sealed.freeze()
     }
 }
 

@@ -1,69 +1,108 @@
 //! The threads of a program: two for the Raft loop and the log loop, and one for each background
 //! job.
 //!
-//! While the disk is fast, the main thread runs both loops in turn: a write ends sooner than
-//! another thread wakes, and the input that arrives meanwhile is the next batch. When a write takes
-//! longer, the standby thread drives the Raft loop until it ends, to answer peers, keep timeouts
-//! and step down. See `docs/decisions/0002-disk-and-raft-share-a-thread.md`.
+//! A Raft round never blocks, so any thread may run one, under the lock of the [`Driver`]. No
+//! thread holds that lock while it waits, writes or applies.
 //!
-//! While the main thread sleeps, a thread with input may run the round inline: see
-//! [`RaftWaker`](crate::RaftWaker).
+//! | Thread | Runs rounds | Writes the log | Applies |
+//! |---|---|---|---|
+//! | main | when woken, and after a write | yes | no |
+//! | standby | while the main thread writes | no | no |
+//! | one that [attends](crate::RaftWaker::attend) | for its input | no | no |
+//! | one that [assists](crate::RaftWaker::assist) | for its input, and after a write | a quick write | a small run |
+//!
+//! So one of the first two is always free for Raft, whatever the disk or a state machine does. The
+//! standby thread also has the transport replace a reader that assists for too long.
+//!
+//! Proposals wait in the queue during a write, and form the next batch. All other input is served.
+//! See `docs/decisions/0002-disk-and-raft-share-a-thread.md`.
+//!
+//! No wake-up is lost, because a thread that has run a round passes on all that it does not do
+//! itself: the log's job and an earlier deadline by [calling](crate::queue::Queue::call) the main
+//! thread, and queued input by [waking](crate::queue::Queue::wake) the queue's consumer. It does so
+//! before it blocks.
 
 use std::{
     io,
     panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
-    sync::Arc,
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     thread,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use parking_lot::{Mutex, MutexGuard};
-use quorate_raft::Mono;
+use quorate_raft::{GroupId, Mono};
 
+use super::apply_thread::{ApplyThread, InlineApply};
 use crate::{
-    env::{Job, Jobs},
-    host::{Host, InlineDriver, RaftInput},
-    log::LogLoop,
+    apply::StateMachine,
+    env::{Job, Jobs, nanoseconds},
+    host::{Assistance, Host, InlineDriver, RaftInput},
+    log::{LogJob, LogLoop},
     queue,
-    raft::RaftLoop,
+    raft::{Echoes, RaftLoop},
 };
 
-/// The standby thread takes over when a write has taken the heartbeat interval divided by this.
-const TAKEOVER_HEARTBEAT_DIVISOR: u32 = 4;
+/// The standby thread ticks this many times in a heartbeat interval.
+const TICKS_PER_HEARTBEAT: u32 = 4;
 /// The most consecutive inline rounds: one for the thread's input, and one for what that round
 /// caused.
 const INLINE_ROUNDS_MAX: usize = 2;
+/// After a longer job of the log, the next one is left to the main thread.
+const QUICK_WRITE_MAX: Duration = Duration::from_millis(5);
 
-/// The state that the main thread and the standby thread share.
+/// The state that the threads of the Raft loop and the log loop share.
 #[derive(Debug)]
 pub struct RaftThreads {
     host: Arc<Host>,
     driver: Mutex<Driver>,
     log: LogLoop,
-    takeover_after: Duration,
+    tick: Duration,
+    was_write_quick: AtomicBool,
+    /// Held by an assisting thread while it has the log.
+    inline_write: Mutex<()>,
+    apply: OnceLock<Arc<dyn InlineApply>>,
 }
 
-/// Locked by the thread that drives the Raft loop.
+/// Locked by the thread that runs a round.
 #[derive(Debug)]
 struct Driver {
     /// `None` once the loop has ended.
     raft: Option<Box<RaftLoop>>,
-    /// When the main thread wakes by itself.
+    /// When the main thread looks at the deadlines again by itself; [`AWAKE`] unless it sleeps.
     alarm: Option<Mono>,
     /// How the loop ended in an inline round, for the main or the standby thread to report.
     ended: Option<thread::Result<anyhow::Result<()>>>,
 }
 
+/// The alarm of a main thread that runs or writes.
+const AWAKE: Option<Mono> = Some(Mono(0));
+
 impl RaftThreads {
     /// Takes over both loops. `heartbeat_interval` is the time between a leader's heartbeats.
-    pub fn new(raft: RaftLoop, log: LogLoop, heartbeat_interval: Duration) -> Arc<Self> {
-        let (host, takeover_after) =
-            (Arc::clone(&raft.host), heartbeat_interval / TAKEOVER_HEARTBEAT_DIVISOR);
-        let driver = Mutex::new(Driver { raft: Some(Box::new(raft)), alarm: None, ended: None });
-        let threads = Arc::new(Self { host, driver, log, takeover_after });
+    pub fn new(mut raft: RaftLoop, log: LogLoop, heartbeat_interval: Duration) -> Arc<Self> {
+        let tick = heartbeat_interval / TICKS_PER_HEARTBEAT;
+        raft.echoes = Some(Echoes::new(nanoseconds(tick)));
+        let threads = Arc::new(Self {
+            host: Arc::clone(&raft.host),
+            driver: Mutex::new(Driver { raft: Some(Box::new(raft)), alarm: AWAKE, ended: None }),
+            log,
+            tick,
+            was_write_quick: AtomicBool::new(false),
+            inline_write: Mutex::new(()),
+            apply: OnceLock::new(),
+        });
         let weak = Arc::downgrade(&threads);
         threads.host.threads.get_or_init(|| weak);
         threads
+    }
+
+    /// Lets assisting threads run small rounds of `apply`. Only the first call has an effect.
+    pub fn assist_with<M: StateMachine + 'static>(&self, apply: Arc<ApplyThread<M>>) {
+        self.apply.get_or_init(|| apply);
     }
 
     /// The main thread: writes the log, and drives the Raft loop between writes, until that loop
@@ -73,67 +112,161 @@ impl RaftThreads {
     /// The Raft loop failed.
     pub fn drive(&self) -> anyhow::Result<()> {
         loop {
-            self.log.round();
+            if let Some(job) = self.log.take() {
+                self.leave_and_write(job)?;
+            }
             let mut driver = self.driver.lock();
-            let Some(raft) = &driver.raft else { return driver.outcome() };
+            let Some(raft) = &driver.raft else {
+                driver.outcome()?;
+                drop(driver);
+                // The caller may expect that the log is closed.
+                drop(self.inline_write.lock());
+                return Ok(());
+            };
             if self.log.is_ready() {
                 continue;
             }
-            let alarm = raft.sleep_deadline();
-            driver.alarm = alarm;
-            MutexGuard::unlocked(&mut driver, || self.wait(alarm));
+            driver.alarm = raft.sleep_deadline();
+            let until = driver.alarm.and_then(|due| self.host.clock.instant(due));
+            MutexGuard::unlocked(&mut driver, || self.host.raft.wait(until));
+            driver.alarm = AWAKE;
             if !self.log.is_ready() {
                 driver.round()?;
             }
         }
     }
 
-    /// The standby thread: drives the Raft loop during slow writes, until that loop ends.
+    fn leave_and_write(&self, job: LogJob) -> anyhow::Result<()> {
+        let queue = &self.host.raft;
+        queue.hold(RaftInput::is_proposal);
+        queue.leave();
+        let mut driver = self.driver.lock();
+        // This input came during the last round, and a round is cheaper than waking the standby.
+        if !queue.is_empty() {
+            driver.round()?;
+        }
+        self.pass_on_deadline(driver);
+        queue.wake();
+        self.write(job);
+        Ok(())
+    }
+
+    /// Runs a job of the log, and queues its outcome quietly, with the proposals that were held.
+    fn write(&self, job: LogJob) {
+        let begun = self.host.clock.now();
+        let done = self.log.run(job);
+        self.was_write_quick.store(self.host.clock.elapsed(begun) <= QUICK_WRITE_MAX, Relaxed);
+        self.host.raft.resume(RaftInput::LogDone(Box::new(done)));
+    }
+
+    /// The standby thread: drives the Raft loop while the main thread writes, until that loop ends.
+    /// It learns of a write only from input or at its next tick, so a timer may be a tick late.
     ///
     /// # Errors
     /// The Raft loop failed.
     pub fn stand_by(&self) -> anyhow::Result<()> {
+        let (queue, mut tick_at) = (&self.host.raft, Instant::now());
         loop {
-            // The lock is held during the wait, so that two threads never wait for the same input.
-            let mut driver = self.driver.lock();
-            let Some(raft) = &driver.raft else { return driver.outcome() };
-            if self.log.busy_for().is_some_and(|lasted| lasted >= self.takeover_after) {
-                self.wait(raft.sleep_deadline());
-                driver.round()?;
-            } else {
-                drop(driver);
-                thread::park_timeout(self.takeover_after);
+            if tick_at <= Instant::now() {
+                tick_at = Instant::now() + self.tick;
+                // With less patience, readers that only wait for a busy CPU would be replaced.
+                self.host.peers.relieve_readers(self.tick.max(QUICK_WRITE_MAX));
+                // Behind a slow disk, proposals must still be forwarded, refused and timed out.
+                if self.log.busy_for().is_some_and(|lasted| lasted >= self.tick) {
+                    queue.release();
+                }
             }
+            let (mut driver, stands_in) = (self.driver.lock(), queue.is_consumer_away());
+            if stands_in && driver.raft.as_ref().is_some_and(|raft| raft.is_ready()) {
+                driver.round()?;
+            }
+            let Some(raft) = &driver.raft else { return driver.outcome() };
+            // The main thread needs this lock to sleep, so it will find what the round has left.
+            let due = stands_in.then(|| raft.sleep_deadline()).flatten();
+            drop(driver);
+            let due = due.and_then(|due| self.host.clock.instant(due));
+            queue.wait_as_standby(due.map_or(tick_at, |due| due.min(tick_at)));
         }
     }
 
-    fn wait(&self, until: Option<Mono>) {
-        self.host.raft.wait(until.and_then(|due| self.host.clock.instant(due)));
+    /// Ends a thread's turn at the Raft loop, and makes sure that the next round comes in time.
+    fn pass_on_deadline(&self, mut driver: MutexGuard<'_, Driver>) {
+        let Some(due) = driver.raft.as_ref().and_then(|raft| raft.sleep_deadline()) else { return };
+        if due <= self.host.clock.now() {
+            drop(driver);
+            self.host.raft.put(RaftInput::Applied);
+        } else if driver.alarm.is_none_or(|alarm| due < alarm) {
+            driver.alarm = Some(due);
+            drop(driver);
+            self.host.raft.call();
+        }
+    }
+
+    /// Runs rounds on this thread, unless another thread does. The caller must pass on the log's
+    /// job, the remaining input, and the committed entries of the group that it `applies`.
+    fn run_rounds(&self, applies: Option<GroupId>) {
+        let Some(mut driver) = self.driver.try_lock() else { return };
+        let Some(raft) = &mut driver.raft else { return };
+        raft.driver_applies = applies;
+        for _ in 0..INLINE_ROUNDS_MAX {
+            let outcome = catch_unwind(AssertUnwindSafe(|| queue::quietly(|| driver.round())));
+            if driver.raft.is_none() {
+                driver.ended = Some(outcome);
+                return;
+            }
+            if self.log.is_ready() || !self.host.raft.has_unseen_items() {
+                break;
+            }
+        }
+        if let Some(raft) = &mut driver.raft {
+            raft.driver_applies = None;
+        }
+        self.pass_on_deadline(driver);
+    }
+
+    fn pass_on_job(&self) {
+        if self.log.is_ready() {
+            self.host.raft.call();
+        }
+    }
+
+    /// Runs the log's job on this thread, if there is one and the last was quick. Returns whether
+    /// it did.
+    fn write_inline(&self) -> bool {
+        let Some(_writing) = self.inline_write.try_lock() else { return false };
+        let job = self.was_write_quick.load(Relaxed).then(|| self.log.take());
+        let Some(job) = job.flatten() else { return false };
+        self.host.raft.hold(RaftInput::is_proposal);
+        self.host.raft.wake();
+        if let Some(apply) = self.apply.get() {
+            apply.wake();
+        }
+        if let Err(panic) = catch_unwind(AssertUnwindSafe(|| self.write(job))) {
+            let text = panic.downcast_ref::<String>().map(String::as_str);
+            let text = text.or(panic.downcast_ref::<&str>().copied()).unwrap_or("no message");
+            self.host.end(anyhow::anyhow!("the log panicked: {text}"));
+        }
+        true
     }
 }
 
 impl InlineDriver for RaftThreads {
-    /// Also wakes the main thread if the round caused a write or an earlier deadline.
     fn run_inline(&self) {
-        let Some(mut driver) = self.driver.try_lock().filter(|driver| driver.raft.is_some()) else {
-            return;
-        };
-        for _ in 0..INLINE_ROUNDS_MAX {
-            let outcome = catch_unwind(AssertUnwindSafe(|| queue::quietly(|| driver.round())));
-            let Some(raft) = &driver.raft else {
-                driver.ended = Some(outcome);
-                return;
-            };
-            let is_sooner = |due| driver.alarm.is_none_or(|alarm| due < alarm);
-            if self.log.is_ready() || raft.sleep_deadline().is_some_and(is_sooner) {
-                drop(driver);
-                // If another inline round takes this input first, it finds the same reason and
-                // queues another.
-                return self.host.raft.put(RaftInput::Applied);
-            }
-            if !self.host.raft.has_unseen_items() {
-                return;
-            }
+        self.run_rounds(None);
+        self.pass_on_job();
+    }
+
+    fn assist(&self, with: Assistance) {
+        let apply = self.apply.get();
+        let applies = apply.map(|apply| apply.group());
+        self.run_rounds(applies);
+        if with == Assistance::WriteAndApply && self.write_inline() {
+            self.run_rounds(applies);
+        }
+        self.pass_on_job();
+        self.host.raft.wake();
+        if let Some(apply) = apply {
+            apply.apply_or_wake();
         }
     }
 }
@@ -165,59 +298,4 @@ impl Jobs for JobThreads {
 }
 
 #[cfg(test)]
-mod tests {
-    use quorate_test_support::Wait;
-    use quorate_vfs::MemoryVfs;
-
-    use super::*;
-    use crate::{queue::Source, testing::SteppedProcess};
-
-    /// Runs `test` with a function that queues input while the main thread sleeps. The clock is
-    /// stopped, so that thread wakes only when it is woken.
-    fn with_sleeping_main_thread(
-        test: impl FnOnce(&Host, &dyn Fn(RaftInput)),
-    ) -> thread::Result<anyhow::Result<()>> {
-        let mut process = SteppedProcess::start(&MemoryVfs::new());
-        process.turn();
-        let SteppedProcess { host, raft, log, .. } = process;
-        let threads = RaftThreads::new(raft, log, Duration::from_secs(1));
-        let first = thread::spawn(move || threads.drive());
-        let offer = |input| assert!(host.raft.offer(Source::Client, input, 0).is_ok());
-        let wait = Wait::begin();
-        while !host.raft.has_unseen_items() {
-            wait.pause("the main thread is awake");
-            if host.raft.is_empty() {
-                queue::quietly(|| offer(RaftInput::Applied));
-            }
-        }
-        test(&host, &offer);
-        first.join()
-    }
-
-    fn calling(call: impl FnOnce() + Send + 'static) -> RaftInput {
-        RaftInput::Read(quorate_raft::GroupId(99), crate::Waiter::Call(Box::new(|_| call())))
-    }
-
-    #[test]
-    fn waker_runs_the_round_inline_or_wakes_the_main_thread() {
-        let ended = with_sleeping_main_thread(|host, offer| {
-            let (sender, ran_on) = std::sync::mpsc::channel();
-            let tell = move || sender.send(thread::current().id()).unwrap();
-            host.quietly(|| offer(calling(tell.clone()))).attend();
-            assert_eq!(ran_on.try_recv(), Ok(thread::current().id()));
-            drop(host.quietly(|| offer(calling(tell))));
-            assert_ne!(ran_on.recv().unwrap(), thread::current().id());
-            host.stop_raft();
-        });
-        ended.unwrap().unwrap();
-    }
-
-    #[test]
-    fn failed_inline_round_ends_the_main_thread() {
-        let end_by =
-            |input| with_sleeping_main_thread(|host, offer| host.quietly(|| offer(input)).attend());
-        let failed = end_by(RaftInput::Failed(anyhow::anyhow!("broken")));
-        assert_eq!(failed.unwrap().unwrap_err().to_string(), "broken");
-        assert!(end_by(calling(|| resume_unwind(Box::new(())))).is_err());
-    }
-}
+mod tests;

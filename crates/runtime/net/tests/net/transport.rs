@@ -84,6 +84,40 @@ fn pair() -> (Member, Member) {
     (one, two)
 }
 
+#[test]
+fn lent_reader_that_blocks_is_relieved_in_order() {
+    let (one, two) = pair();
+    let (lent, was_lent) = channel();
+    let (unblock, blocked) = channel::<()>();
+    let blocked = std::sync::Mutex::new(blocked);
+    two.transport.deliver_within(move |deliver| {
+        if deliver() == Some(Lane::Urgent) && lent.send(()).is_ok() {
+            let _ = blocked.lock().unwrap().recv();
+        }
+    });
+    one.connected();
+    let mut sent = (0..).map(|id| PeerMessage::ServiceReply { id, body: Bytes::new() });
+    let mut send = || {
+        let message = sent.next().unwrap();
+        one.transport.send(TWO, message.clone()).unwrap();
+        message
+    };
+    // A read that also brings a ping does not lend its thread.
+    let mut expected = Vec::new();
+    for _ in 0..3 {
+        wait_until("a reader is lent", || {
+            expected.push(send());
+            two.transport.relieve_readers(Duration::ZERO);
+            was_lent.try_recv().is_ok()
+        });
+    }
+    drop(unblock);
+    expected.push(send());
+    for message in expected {
+        assert_eq!(two.message(), message);
+    }
+}
+
 impl Member {
     /// The next event that `wanted` accepts; earlier ones are skipped.
     pub(super) fn wait<T>(&self, wanted: impl Fn(PeerEvent) -> Option<T>) -> T {

@@ -3,12 +3,13 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{Arc, OnceLock},
+    time::Duration,
 };
 
 use quorate_assembly::{StoreInbox, StorePeers};
 use quorate_etcd_api::metrics::Metrics;
 use quorate_etcd_server::{Handle, ServerConfig};
-use quorate_host::Peers;
+use quorate_host::{Assistance, Peers};
 use quorate_net::{
     Config, Damaged, Lane, Limits, PeerEvent, StorePacket, Transport, is_store_node,
 };
@@ -48,6 +49,12 @@ impl Peers for PeerSockets {
             tracing::error!(%error, "can't connect to some members");
         }
         true
+    }
+
+    fn relieve_readers(&self, patience: Duration) {
+        if let Some(transport) = self.transport.get() {
+            transport.relieve_readers(patience);
+        }
     }
 }
 
@@ -125,9 +132,18 @@ impl PeerSockets {
             server.roster()
         });
         let host = Arc::clone(handle.host());
-        transport.deliver_within(move |deliver| match &store {
-            Some(store) => store.deliver_within(&mut || host.quietly(&mut *deliver).attend()),
-            None => host.quietly(deliver).attend(),
+        transport.deliver_within(move |deliver| {
+            if let Some(store) = &store {
+                // The store's packets share the lanes, and must not wait for the member's disk.
+                return store.deliver_within(&mut || host.quietly(|| _ = deliver()).attend());
+            }
+            let mut lent = None;
+            let waker = host.quietly(|| lent = deliver());
+            match lent {
+                Some(Lane::Bulk) => waker.assist(Assistance::WriteAndApply),
+                Some(Lane::Urgent) => waker.assist(Assistance::Apply),
+                None => waker.attend(),
+            }
         });
         transport.answer_stores(answers);
         self.set(transport);

@@ -1,0 +1,210 @@
+//! Reads an inbound connection after its handshake.
+//!
+//! A thread that has delivered everything that arrived is lent to the receiver, for work that may
+//! block. It leaves its [`Reader`] in a shared list meanwhile. If it stays away, a new thread takes
+//! the reader from there, and the old one ends when it returns. Only the thread that holds a reader
+//! reads or delivers, so messages keep their order.
+
+use std::{
+    io,
+    net::{Shutdown, SocketAddr},
+    sync::{Arc, atomic::Ordering::SeqCst},
+    time::{Duration, Instant},
+};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use quorate_raft::NodeId;
+use tracing::{debug, warn};
+
+use crate::{
+    Lane, PeerEvent,
+    dictionary::Unpacker,
+    frame::Receiver,
+    handshake::{HANDSHAKE_BYTES_MAX, Hello},
+    http, is_store_node,
+    outgoing::Outgoing,
+    shared::{Peer, Shared},
+    stats::Counters,
+    stream::PeerStream,
+    wire::{self, Body},
+};
+
+/// The state of one inbound connection.
+pub(crate) struct Reader {
+    stream: PeerStream,
+    receiver: Receiver,
+    unpacker: Unpacker,
+    /// The pongs and HTTP responses that are due.
+    answers: Outgoing,
+    from: NodeId,
+    lane: Lane,
+    peer: Arc<Peer>,
+    /// The connection's number in this transport.
+    number: u64,
+    address: Option<SocketAddr>,
+    /// When the peer's certificate was last checked.
+    checked_at: Instant,
+}
+
+/// The readers whose threads are lent, each with the time when that began. A connection has one.
+#[derive(Default)]
+pub(crate) struct LentReaders(Mutex<Vec<(Instant, Box<Reader>)>>);
+
+impl LentReaders {
+    fn take(&self, number: u64) -> Option<Box<Reader>> {
+        let mut lent = self.0.lock();
+        let place = lent.iter().position(|(_, reader)| reader.number == number)?;
+        Some(lent.swap_remove(place).1)
+    }
+}
+
+/// Starts a thread for each reader whose own has been lent for `patience`.
+pub(crate) fn relieve(shared: &Arc<Shared>, patience: Duration) {
+    let lent = shared.lent_readers.0.lock();
+    let late = lent.iter().filter(|(since, _)| since.elapsed() >= patience);
+    let numbers: Vec<u64> = late.map(|(_, reader)| reader.number).collect();
+    drop(lent);
+    for number in numbers {
+        let relief = move |shared: &Arc<Shared>| {
+            let Some(reader) = shared.lent_readers.take(number) else { return };
+            if let Some(_registration) = shared.register(reader.stream.socket()) {
+                reader.run(shared);
+            }
+        };
+        if let Err(error) = shared.spawn("peer-reader", relief) {
+            // The reader stays in the list, for its own thread or the next call.
+            warn!(%error, "could not start a thread for a peer connection");
+        }
+    }
+}
+
+impl Reader {
+    pub(crate) fn new(
+        stream: PeerStream,
+        receiver: Receiver,
+        hello: &Hello,
+        peer: Arc<Peer>,
+        number: u64,
+        address: Option<SocketAddr>,
+    ) -> Box<Self> {
+        let answers = Outgoing::new(HANDSHAKE_BYTES_MAX);
+        Box::new(Self {
+            answers: if receiver.is_http() { answers.answering_over_http() } else { answers },
+            stream,
+            receiver,
+            unpacker: Unpacker::default(),
+            from: hello.from,
+            lane: hello.lane,
+            peer,
+            number,
+            address,
+            checked_at: Instant::now(),
+        })
+    }
+
+    /// Reads until the connection breaks, misbehaves or falls silent, the transport stops, or
+    /// another thread takes over.
+    pub(crate) fn run(mut self: Box<Self>, shared: &Shared) {
+        loop {
+            let is_drained = match self.receive(shared) {
+                Ok(is_drained) => is_drained,
+                Err(error) => return self.close(shared, &error),
+            };
+            let (number, lane) = (self.number, self.lane);
+            let (mut kept, mut taken) = (Some(self), Ok(()));
+            let mut deliver = || {
+                taken = kept.as_mut()?.take_frames(shared);
+                // With more input under way, a write on this thread would cut the batch short.
+                let is_idle = |reader: &mut Box<Self>| {
+                    is_drained && reader.receiver.is_empty() && reader.answers.bytes() == 0
+                };
+                let idle = kept.take_if(|reader| taken.is_ok() && is_idle(reader))?;
+                shared.lent_readers.0.lock().push((Instant::now(), idle));
+                Some(lane)
+            };
+            match shared.delivery.get() {
+                Some(delivery) => delivery(&mut deliver),
+                None => _ = deliver(),
+            }
+            let Some(back) = kept.or_else(|| shared.lent_readers.take(number)) else { return };
+            self = back;
+            // Reply only after delivering what was received: the peer may be gone already.
+            if let Err(error) = taken.and_then(|()| self.answer()) {
+                return self.close(shared, &error);
+            }
+        }
+    }
+
+    /// Reads once. Returns whether that has taken all that has arrived.
+    fn receive(&mut self, shared: &Shared) -> io::Result<bool> {
+        let room = self.receiver.room().len();
+        let count = wire::read_some(&mut &self.stream, &mut self.receiver)?;
+        if self.checked_at.elapsed() >= shared.config.limits.ping_interval {
+            shared.check_not_revoked(&self.stream, self.from)?;
+            self.checked_at = Instant::now();
+        }
+        Counters::add(&self.peer.counters.received_bytes, count);
+        Ok(count < room && !self.stream.has_buffered_input())
+    }
+
+    fn take_frames(&mut self, shared: &Shared) -> io::Result<()> {
+        let Self { receiver, unpacker, answers, from, lane, peer, .. } = self;
+        let unreadable = |error| {
+            Counters::add(&peer.counters.receive_failures, 1);
+            shared.count_refusal("unreadable_frame", Some(*from));
+            error
+        };
+        while let Some(frame) =
+            receiver.next_frame().map_err(io::Error::other).map_err(unreadable)?
+        {
+            let body = wire::decode_next(&frame, unpacker);
+            let event = match body.map_err(io::Error::other).map_err(unreadable)? {
+                Body::Message(_) if is_store_node(*from) => {
+                    let refusal =
+                        io::Error::other("a store that is not a member sent a member's message");
+                    return Err(unreadable(refusal));
+                }
+                Body::Message(message) => PeerEvent::Message(message),
+                Body::Store(packet) => PeerEvent::Store(packet),
+                Body::Ping(sent_ns) => {
+                    if *lane == Lane::Urgent {
+                        peer.counters.arrivals.lock().note(shared.now_ns());
+                    }
+                    wire::encode(&Body::Pong(sent_ns), answers).map_err(wire::too_large)?;
+                    continue;
+                }
+                Body::Pong(_) => continue,
+            };
+            Counters::add(&peer.counters.received_messages, 1);
+            shared.tell(*from, event);
+            if answers.http().is_some() {
+                answers.put_rest(Bytes::from_static(http::TAKEN));
+            }
+        }
+        Ok(())
+    }
+
+    fn answer(&mut self) -> io::Result<()> {
+        self.answers.write_to(&mut &self.stream)
+    }
+
+    /// End of stream is normal when a peer stops; any other cause is a warning.
+    fn close(&self, shared: &Shared, error: &io::Error) {
+        use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
+
+        let remote = self.address.map(tracing::field::display);
+        let is_ordinary = [UnexpectedEof, ConnectionReset, BrokenPipe].contains(&error.kind());
+        if is_ordinary || shared.stopping.load(SeqCst) {
+            debug!(remote, %error, "peer connection ended");
+        } else {
+            warn!(remote, %error, "peer connection is closed");
+        }
+        self.peer.let_go(self.lane, self.number);
+        if self.peer.has_just_gone() {
+            shared.tell(self.from, PeerEvent::Gone);
+        }
+        // It may be shut already.
+        let _ = self.stream.socket().shutdown(Shutdown::Both);
+    }
+}
