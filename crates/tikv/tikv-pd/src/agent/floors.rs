@@ -18,7 +18,8 @@ use quorate_tikv_store::{StoreHandle, last_region};
 use quorate_tikv_txn::{HighestUsed, KeySpan};
 
 use super::{
-    Core, PdAgent,
+    Core, PdAgent, State,
+    message::Message,
     recovery::{RecoveryAnswer, RecoveryCall, WORK_TIME},
     unexpected_reply,
 };
@@ -86,7 +87,22 @@ impl PdAgent {
     }
 }
 
+impl State {
+    pub(super) fn note_external_timestamp(&mut self, timestamp: u64) {
+        self.external_timestamp = self.external_timestamp.max(timestamp);
+    }
+}
+
 impl Core {
+    /// Tells all stores a committed external timestamp, which leaves no other trace on them.
+    pub(crate) fn spread_external_timestamp(&self, timestamp: u64) {
+        let mut state = self.state.lock();
+        state.note_external_timestamp(timestamp);
+        for store in state.peers.up() {
+            self.send(store, Message::ExternalTimestamp(timestamp));
+        }
+    }
+
     /// Continues the search. After `Unavailable` the next call gets further.
     pub(super) async fn data_floors(
         self: &Arc<Self>,
@@ -106,7 +122,7 @@ impl Core {
             }
             if search.unread.is_empty() {
                 let last_keyspace = search.found.last_keyspace.max(self.last_listed_keyspace());
-                return Ok(DataFloors { last_keyspace, ..search.found });
+                return Ok(DataFloors { last_keyspace, is_searched: true, ..search.found });
             }
             if self.now() >= began + WORK_TIME {
                 break PdError::Unavailable(format!(
@@ -171,8 +187,13 @@ impl Core {
         let unreadable = |error| PdError::Unavailable(format!("its data can't be read: {error}"));
         let (HighestUsed { timestamp, keyspace }, last_region, next) =
             self.request(ask).await?.map_err(unreadable)?;
-        let found =
-            DataFloors { timestamp, last_region, last_keyspace: keyspace, ..DataFloors::default() };
+        let found = DataFloors {
+            timestamp,
+            last_region,
+            last_keyspace: keyspace,
+            external_timestamp: self.state.lock().external_timestamp,
+            ..DataFloors::default()
+        };
         Ok(RecoveryAnswer::Floors(found, next))
     }
 

@@ -66,6 +66,8 @@ pub(super) enum Message {
     Status(StoreStatusReport),
     /// For all after a change.
     Settings(ReplicatedSettings),
+    /// For all after a change, so that a recovery finds it. Release 0.2.0 drops it with a warning.
+    ExternalTimestamp(u64),
 }
 
 /// A request for a region's leader: the placement region's, unless it names another.

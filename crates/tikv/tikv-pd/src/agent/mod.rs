@@ -255,6 +255,8 @@ struct State {
     hurried: BTreeSet<RegionId>,
     lost_stores: recovery::LostStores,
     floor_search: Option<floors::FloorSearch>,
+    /// The highest external timestamp that this process has heard of. Only a recovery reads it.
+    external_timestamp: u64,
     bug: Option<floors::PdBug>,
     timestamps: Timestamps,
     resolved: Resolved,
@@ -284,6 +286,7 @@ impl State {
             hurried: BTreeSet::new(),
             lost_stores: recovery::LostStores::default(),
             floor_search: None,
+            external_timestamp: 0,
             bug: None,
             timestamps: Timestamps::default(),
             resolved: Resolved::default(),
@@ -457,6 +460,7 @@ impl Core {
             Message::Probe(incarnation, at) => self.answer_probe(&state(), from, (incarnation, at)),
             Message::Status(report) => self.take_status(&mut state(), from, report),
             Message::Settings(settings) => _ = self.adopt_settings(&mut state(), settings),
+            Message::ExternalTimestamp(timestamp) => state().note_external_timestamp(timestamp),
             Message::Program(message) => return Some(StoreEvent::Message(from, message)),
         }
         None

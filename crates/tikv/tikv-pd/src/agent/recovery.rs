@@ -93,6 +93,8 @@ pub(crate) struct RecoveryRequest {
     pub(crate) acts: bool,
     /// Names for the keyspaces whose records are lost, by id.
     pub(crate) keyspace_names: BTreeMap<u32, String>,
+    /// The safe point stays at the newest surviving one, even if that may be outdated.
+    pub(crate) keeps_safe_point: bool,
 }
 
 /// The state of a recovery before a call's steps.
@@ -216,8 +218,11 @@ impl Core {
         for (store, step) in steps {
             let begins = matches!(step, RecoveryStep::Refound { .. } | RecoveryStep::Create { .. });
             let call = if begins && step.region() == PLACEMENT_REGION {
-                let keyspace_names = request.keyspace_names.clone();
-                let data = DataFloors { keyspace_names, ..self.data_floors(facts).await? };
+                let data = DataFloors {
+                    keyspace_names: request.keyspace_names.clone(),
+                    keeps_safe_point: request.keeps_safe_point,
+                    ..self.data_floors(facts).await?
+                };
                 RecoveryCall::PlacementStep(Box::new((step, floors.clone(), data)))
             } else {
                 RecoveryCall::Step(Box::new((step, None)))

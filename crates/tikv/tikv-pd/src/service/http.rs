@@ -162,6 +162,7 @@ async fn route(core: &Arc<Core>, head: &Parts, body: RequestBody) -> Result<Stri
                 gives_up_damage: chosen(head, "damaged", &["true", "false"])? == ["true"],
                 acts: route == R::Recover,
                 keyspace_names: recovery::keyspace_names(parameter(head, "keyspaces"))?,
+                keeps_safe_point: chosen(head, "keep_safe_point", &["true", "false"])? == ["true"],
             };
             recovery::recover(core, &request).await?
         }

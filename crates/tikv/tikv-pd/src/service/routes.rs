@@ -87,8 +87,8 @@ routes! {
     ApprovePlan: "POST" "v1/quorate/plans/*/approve";
     CancelPlan: "POST" "v1/quorate/plans/*/cancel";
     Origins: "GET" "v1/quorate/origins";
-    PlanRecovery: "GET" "v1/quorate/recovery", "lost" "damaged" "keyspaces";
-    Recover: "POST" "v1/quorate/recovery", "lost" "damaged" "keyspaces";
+    PlanRecovery: "GET" "v1/quorate/recovery", "lost" "damaged" "keyspaces" "keep_safe_point";
+    Recover: "POST" "v1/quorate/recovery", "lost" "damaged" "keyspaces" "keep_safe_point";
     Rules: "GET" "v1/quorate/rules";
     SetRules: "POST" "v1/quorate/rules";
     Settings: "GET" "v1/quorate/settings";

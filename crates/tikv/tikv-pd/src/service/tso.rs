@@ -114,5 +114,6 @@ pub(crate) async fn set_external_timestamp(
     let header = checked(core, request.header.as_ref())?;
     core.check_past("external timestamp", request.timestamp).await?;
     core.write(PlacementCommand::SetExternalTimestamp(request.timestamp)).await?;
+    core.spread_external_timestamp(request.timestamp);
     Ok(pdpb::SetExternalTimestampResponse { header })
 }

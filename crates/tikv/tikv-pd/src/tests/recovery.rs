@@ -4,7 +4,10 @@ use std::sync::Arc;
 
 use futures_channel::oneshot;
 use quorate_engine::{Engine, MemoryEngine, Staged, Table, View, assert_carried};
-use quorate_tikv_placement::{LOGICAL_BITS, Operator, PlacementCommand};
+use quorate_tikv_placement::{
+    LOGICAL_BITS, Operator, PlacementCommand, PlacementQuery, PlacementReply,
+};
+use quorate_tikv_proto::pdpb::{RequestHeader, SetExternalTimestampRequest};
 use quorate_tikv_region::{PLACEMENT_REGION, StoreId, codec};
 use quorate_tikv_store::RegionRoute;
 use quorate_tikv_txn::{HighestUsed, KeySpan, TABLES};
@@ -14,7 +17,7 @@ use super::{
     cluster::{ANY_ROW, Cluster, boundary},
     service::{get, http},
 };
-use crate::{HIGHEST_GIVEN, PdBug};
+use crate::{HIGHEST_GIVEN, PdBug, service::tso::set_external_timestamp};
 
 const WRITE: Table = Table("txn_write");
 const LOCK: Table = Table("txn_lock");
@@ -97,10 +100,54 @@ fn keyspace_ids_and_timestamps_pass_the_surviving_data() {
         }
         recover(&mut cluster, "keyspaces=1:payroll");
         assert_eq!(cluster.timestamp(ASKED) > ahead, !has_bug);
-        assert_eq!(create(&mut cluster, "guests"), if has_bug { 2 } else { 3 });
+        assert_eq!(create(&mut cluster, "guests"), if has_bug { 2 } else { 2 + 64 + 1 });
         assert_eq!(get(&mut cluster, "v2/keyspaces/payroll")["state"], "ENABLED");
         if !has_bug {
             assert_eq!(get(&mut cluster, "v2/keyspaces/recovered-2")["state"], "DISABLED");
+        }
+    }
+}
+
+#[test]
+fn keyspace_without_a_trace_keeps_its_id_to_itself() {
+    let mut cluster = with_lagging_placement();
+    let command =
+        PlacementCommand::CreateKeyspace { name: "unseen".into(), config: [].into(), now_s: 1 };
+    cluster.run(cluster.core(ASKED).write(command)).unwrap();
+    cluster.start(3);
+    lose(&mut cluster, &[4, 5]);
+    recover(&mut cluster, "");
+    assert_eq!(create(&mut cluster, "guests"), 64 + 1);
+}
+
+#[test]
+fn safe_point_and_external_timestamp_do_not_go_back() {
+    for (restarts, query) in [(false, ""), (true, ""), (true, "keep_safe_point=true")] {
+        let mut cluster = with_lagging_placement();
+        let (core, point) = (cluster.core(4), cluster.timestamp(ASKED));
+        cluster.run(core.announce(point)).unwrap();
+        let header =
+            Some(RequestHeader { cluster_id: core.config.cluster_id, ..Default::default() });
+        let request = SetExternalTimestampRequest { header, timestamp: point };
+        cluster.run(set_external_timestamp(&core, request)).unwrap();
+        drop(core);
+        cluster.pass(1);
+        if restarts {
+            cluster.kill(1);
+            cluster.kill(2);
+            cluster.start(1);
+            cluster.start(2);
+        }
+        cluster.start(3);
+        lose(&mut cluster, &[4, 5]);
+        recover(&mut cluster, query);
+        let announced = cluster.run(cluster.core(ASKED).safe_points()).unwrap().announced;
+        let external = cluster.run(cluster.core(ASKED).read(PlacementQuery::ExternalTimestamp));
+        if restarts {
+            assert_eq!(announced > point, query.is_empty(), "{announced} after {point}");
+            assert!(cluster.timestamp(ASKED) > announced);
+        } else {
+            assert_eq!((announced, external.unwrap()), (point, PlacementReply::Number(point)));
         }
     }
 }
@@ -145,6 +192,8 @@ fn recovery_carries_each_kind_of_row_as_declared() {
     let mut cluster = Cluster::new(3, 1);
     let now = cluster.timestamp(ASKED);
     cluster.run(cluster.core(ASKED).write(PlacementCommand::SetExternalTimestamp(now))).unwrap();
+    // As if only the lost replicas had the next one.
+    cluster.core(1).spread_external_timestamp(now + 1);
     create(&mut cluster, "first");
     for table in TABLES {
         write(&mut cluster, *table, "key", now);
@@ -162,5 +211,5 @@ fn recovery_carries_each_kind_of_row_as_declared() {
     ];
     let unchecked = assert_carried(&declared.concat(), |it| it.recovery, &*before, &*after);
     assert_eq!(unchecked.unwrap(), ["PLAN_INDEX_ROW", "PLAN_ROWS", "DEPARTED_REGIONS"]);
-    assert_eq!(create(&mut cluster, "next"), 6);
+    assert_eq!(create(&mut cluster, "next"), 5 + 64 + 1);
 }

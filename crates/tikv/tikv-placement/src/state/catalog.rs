@@ -184,6 +184,14 @@ impl SafePoints {
         }
     }
 
+    /// Announces `point` whatever the services claim. Each sees its raised point in its next reply.
+    pub(super) fn skip_to(&mut self, point: u64) {
+        self.announced = self.announced.max(point);
+        for claim in self.services.values_mut() {
+            claim.point = claim.point.max(point);
+        }
+    }
+
     /// A claim below the announced point is ignored, as in PD: the service sees the higher point in
     /// its reply.
     pub(super) fn set_service(

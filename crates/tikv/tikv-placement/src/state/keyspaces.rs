@@ -63,7 +63,7 @@ fn name_key(name: &str) -> Vec<u8> {
     [super::KEYSPACE_NAME_ROWS.prefix, name.as_bytes()].concat()
 }
 
-fn last_id(view: &dyn View) -> Result<u32, Error> {
+pub(super) fn last_id(view: &dyn View) -> Result<u32, Error> {
     Ok(get(view, LAST_KEYSPACE)?.unwrap_or(0))
 }
 
@@ -127,6 +127,14 @@ pub(super) fn append(state: &mut Staged, keyspace: &KeyspaceRecord) {
     put(state, LAST_KEYSPACE, &keyspace.id);
     put(state, &name_key(&keyspace.name), &keyspace.id);
     put(state, &id_key(keyspace.id), keyspace);
+}
+
+/// Leaves `count` ids unused behind `floor` and the last one, but at most half of those left.
+pub(super) fn skip_ids(state: &mut Staged, floor: u32, count: u64) -> Result<(), Error> {
+    let last = last_id(state)?.max(floor);
+    let count = u32::try_from(count).unwrap_or(u32::MAX);
+    put(state, LAST_KEYSPACE, &(last + count.min(KEYSPACES_MAX.saturating_sub(last) / 2)));
+    Ok(())
 }
 
 pub(super) fn create(

@@ -43,17 +43,21 @@ quorate_engine::replicated_tables! {
             backup: Rebuilt, archive: Rebuilt, standby: Dropped, recovery: Raised;
         BOUND_ROW = TIMESTAMP_BOUND =>
             backup: Raised, archive: Raised, standby: Dropped, recovery: Raised;
-        /// A client's statement about its progress, which a higher value would make false.
+        /// A client's statement about its progress, which a jump would make false. A recovery
+        /// takes the last one that a survivor has heard of.
         EXTERNAL_ROW = EXTERNAL_TIMESTAMP =>
-            backup: Dropped, archive: Dropped, standby: Dropped, recovery: Copied;
+            backup: Dropped, archive: Dropped, standby: Dropped, recovery: Raised;
+        /// A whole backup has the zone rules.
         CATALOG_ROW = CATALOG =>
-            backup: Dropped, archive: Dropped, standby: Dropped, recovery: Raised;
+            backup: Rebuilt, archive: Dropped, standby: Dropped, recovery: Raised;
+        /// A whole backup has the values, and not the marks on stores.
         SETTINGS_ROW = SETTINGS =>
-            backup: Dropped, archive: Dropped, standby: Dropped, recovery: Raised;
+            backup: Rebuilt, archive: Dropped, standby: Dropped, recovery: Raised;
         PLAN_INDEX_ROW = b"plans" =>
             backup: Dropped, archive: Dropped, standby: Dropped, recovery: Raised;
         PLAN_ROWS = b"plan/" =>
             backup: Dropped, archive: Dropped, standby: Dropped, recovery: Copied;
+        /// A restore continues behind the last keyspace, without the ids that a recovery skipped.
         LAST_KEYSPACE_ROW = b"last_keyspace" =>
             backup: Copied, archive: Copied, standby: Dropped, recovery: Raised;
         /// A restore creates them again, with their ids, states and settings.

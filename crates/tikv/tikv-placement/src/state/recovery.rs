@@ -2,7 +2,11 @@
 //!
 //! The lost replicas may have allocated timestamps and ids that no survivor knows, so both jump.
 //! The surviving stores' copies of the catalog and the settings may be newer than the replica's.
-//! Keyspace ids are too few to jump, so they continue behind the last that the data shows.
+//! Keyspace ids are few, so they make a short jump from the last that the data shows.
+//!
+//! Garbage collection leaves no trace of its safe point in the data. Unless a running store has
+//! kept its copy, the point therefore jumps past every timestamp that may have been given out: a
+//! read below a forgotten point would silently miss the versions that were collected.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -10,9 +14,9 @@ use quorate_engine::{Batch, Carry, Error, Staged, View};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    BOUND_ROW, CATALOG, CATALOG_ROW, EXTERNAL_TIMESTAMP, ID_ROW, LAST_KEYSPACE_ROW, NEXT_ID,
-    PLAN_INDEX_ROW, PlacementCatalog, REPLICATED, ReplicatedSettings, SETTINGS, SETTINGS_ROW,
-    TIMESTAMP_BOUND, catalog, get, keyspaces, number, plans, put,
+    BOUND_ROW, CATALOG, CATALOG_ROW, EXTERNAL_ROW, EXTERNAL_TIMESTAMP, ID_ROW, LAST_KEYSPACE_ROW,
+    NEXT_ID, PLAN_INDEX_ROW, PlacementCatalog, REPLICATED, ReplicatedSettings, SETTINGS,
+    SETTINGS_ROW, TIMESTAMP_BOUND, catalog, get, keyspaces, number, plans, put,
 };
 use crate::{LOGICAL_BITS, oracle::LATEST_MS};
 
@@ -20,6 +24,8 @@ use crate::{LOGICAL_BITS, oracle::LATEST_MS};
 const TIMESTAMP_JUMP_MS: u64 = 60_000;
 /// The jump of ids, and of the revisions of the catalog and the settings.
 const ID_JUMP: u64 = 1 << 32;
+/// The jump of keyspace ids.
+const KEYSPACE_JUMP: u64 = 64;
 
 /// The highest values that any surviving store knows.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,8 +62,15 @@ pub struct DataFloors {
     pub last_region: u64,
     /// The highest id of a keyspace that has keys or regions.
     pub last_keyspace: u32,
+    /// The highest external timestamp that a running store has heard of.
+    pub external_timestamp: u64,
+    /// Whether all survivors were searched. A recovery that 0.2.0 drives searches none, and lets
+    /// neither keyspace ids nor the safe point jump.
+    pub is_searched: bool,
     /// The operator's names for keyspaces whose records are lost, by id.
     pub keyspace_names: BTreeMap<u32, String>,
+    /// The operator wants old versions to stay readable, even if some are collected.
+    pub keeps_safe_point: bool,
 }
 
 impl DataFloors {
@@ -66,6 +79,7 @@ impl DataFloors {
         self.timestamp = self.timestamp.max(other.timestamp);
         self.last_region = self.last_region.max(other.last_region);
         self.last_keyspace = self.last_keyspace.max(other.last_keyspace);
+        self.external_timestamp = self.external_timestamp.max(other.external_timestamp);
     }
 }
 
@@ -78,8 +92,12 @@ pub fn recovered_rows(
 ) -> Result<Batch, Error> {
     let Some(mut floors) = floors else { return Ok(Batch::new()) };
     let mut state = Staged::new(view);
+    let stored = catalog(&state)?;
+    let stored_revision = stored.revision;
+    // A store loses its copy when it restarts, and one that is older than the replica was cut off.
+    let has_current_copy = floors.catalog.revision >= stored_revision.max(1);
     floors.raise(PlacementFloors {
-        catalog: catalog(&state)?,
+        catalog: stored,
         settings: get(&state, SETTINGS)?.unwrap_or_default(),
         last_region: data.last_region,
         unix_ms: 0,
@@ -88,25 +106,22 @@ pub fn recovered_rows(
     // A replica that is gone, or has missed an earlier recovery, lacks that one's jump.
     let earlier_jumps = catalog.revision.max(last_region) / ID_JUMP * ID_JUMP;
     let jump = |id: u64| id.max(earlier_jumps).saturating_add(ID_JUMP);
+    let external = number(&state, EXTERNAL_TIMESTAMP)?.max(data.external_timestamp);
+    let known = [number(&state, TIMESTAMP_BOUND)?, external, catalog.gc.announced, data.timestamp];
+    let bound = known.into_iter().fold(unix_ms.min(LATEST_MS) << LOGICAL_BITS, u64::max);
+    let bound = bound.saturating_add(TIMESTAMP_JUMP_MS << LOGICAL_BITS);
     for rows in REPLICATED.iter().filter(|rows| rows.recovery == Carry::Raised) {
         match *rows {
             ID_ROW => {
                 let next_id = jump(number(&state, NEXT_ID)?.max(last_region));
                 put(&mut state, NEXT_ID, &next_id);
             }
-            BOUND_ROW => {
-                let known = [
-                    number(&state, TIMESTAMP_BOUND)?,
-                    number(&state, EXTERNAL_TIMESTAMP)?,
-                    catalog.gc.announced,
-                    data.timestamp,
-                ];
-                let bound =
-                    known.into_iter().fold(unix_ms.min(LATEST_MS) << LOGICAL_BITS, u64::max);
-                let bound = bound.saturating_add(TIMESTAMP_JUMP_MS << LOGICAL_BITS);
-                put(&mut state, TIMESTAMP_BOUND, &bound);
-            }
+            BOUND_ROW => put(&mut state, TIMESTAMP_BOUND, &bound),
+            EXTERNAL_ROW => put(&mut state, EXTERNAL_TIMESTAMP, &external),
             CATALOG_ROW => {
+                if data.is_searched && !has_current_copy && !data.keeps_safe_point {
+                    catalog.gc.skip_to(bound);
+                }
                 catalog.revision = jump(catalog.revision);
                 put(&mut state, CATALOG, &catalog);
             }
@@ -118,13 +133,16 @@ pub fn recovered_rows(
             }
             PLAN_INDEX_ROW => plans::skip_ids(&mut state, jump)?,
             LAST_KEYSPACE_ROW => {
-                let known = keyspaces::list(&state, 0, 0)?;
+                let (known, last) = (keyspaces::list(&state, 0, 0)?, keyspaces::last_id(&state)?);
                 let names = &data.keyspace_names;
                 for lost in
                     keyspaces::lost_keyspaces(&known, data.last_keyspace, names, unix_ms / 1_000)
                 {
                     keyspaces::append(&mut state, &lost);
                 }
+                let jumps = 1 + (earlier_jumps / ID_JUMP).saturating_sub(stored_revision / ID_JUMP);
+                let count = if data.is_searched { jumps * KEYSPACE_JUMP } else { 0 };
+                keyspaces::skip_ids(&mut state, last, count)?;
             }
             _ => unreachable!("{} is declared as raised, and has no floor", rows.name),
         }
@@ -150,6 +168,68 @@ mod tests {
         let floors = PlacementFloors { catalog: catalog(&first).unwrap(), ..Default::default() };
         let second = recovered(&mut MemoryEngine::new(), floors);
         assert_eq!([first, second].map(|it| number(&it, NEXT_ID).unwrap()), [ID_JUMP, 2 * ID_JUMP]);
+    }
+
+    fn searched() -> DataFloors {
+        DataFloors { is_searched: true, ..DataFloors::default() }
+    }
+
+    /// The state after a recovery of `replica`, while the stores have a `copy` of the catalog.
+    fn recovered_from(replica: &Staged, copy: &PlacementCatalog, data: &DataFloors) -> Staged {
+        let mut engine = MemoryEngine::new();
+        let mut rows = Batch::new();
+        for key in [CATALOG, LAST_KEYSPACE_ROW.prefix] {
+            if let Some(value) = replica.get(super::super::PLACEMENT, key).unwrap() {
+                rows.put(super::super::PLACEMENT, key, value);
+            }
+        }
+        engine.commit(rows, Durability::Durable).unwrap();
+        let floors = PlacementFloors { catalog: copy.clone(), ..PlacementFloors::default() };
+        let rows = recovered_rows(Some(floors), data, engine.view().unwrap()).unwrap();
+        Staged::with(engine.view().unwrap(), rows)
+    }
+
+    fn empty() -> Staged {
+        Staged::new(MemoryEngine::new().view().unwrap())
+    }
+
+    #[test]
+    fn safe_points_jump_unless_a_store_has_a_current_copy_or_the_operator_keeps_them() {
+        let at = |revision, point| {
+            let mut catalog = PlacementCatalog { revision, ..PlacementCatalog::default() };
+            (catalog.gc.announced, catalog.gc.collectable) = (point, point);
+            let claim = crate::ServiceSafePoint { point, expires_s: u64::MAX };
+            catalog.gc.services.insert("backup".into(), claim);
+            catalog
+        };
+        let mut replica = empty();
+        put(&mut replica, CATALOG, &at(4, 50));
+        let points = |copy: PlacementCatalog, data: DataFloors| {
+            let gc = catalog(&recovered_from(&replica, &copy, &data)).unwrap().gc;
+            (gc.collectable, gc.announced, gc.lowest_service(0).unwrap().1.point)
+        };
+        let bound = 50 + (TIMESTAMP_JUMP_MS << LOGICAL_BITS);
+        assert_eq!(points(at(5, 70), searched()), (70, 70, 70));
+        assert_eq!(points(at(4, 50), searched()), (50, 50, 50));
+        // Nothing is collectable before the locks below the new point are resolved.
+        assert_eq!(points(at(3, 30), searched()), (50, bound, bound));
+        assert_eq!(points(at(0, 0), searched()), (50, bound, bound));
+        let keeping = DataFloors { keeps_safe_point: true, ..searched() };
+        assert_eq!(points(at(0, 0), keeping), (50, 50, 50));
+    }
+
+    #[test]
+    fn keyspace_ids_jump_past_earlier_jumps_and_never_run_out() {
+        let last = |state: &Staged| keyspaces::last_id(state).unwrap();
+        let data = DataFloors { last_keyspace: 2, ..searched() };
+        let first = recovered_from(&empty(), &PlacementCatalog::default(), &data);
+        assert_eq!(last(&first), 66);
+        for replica in [&first, &empty()] {
+            assert_eq!(last(&recovered_from(replica, &catalog(&first).unwrap(), &data)), 130);
+        }
+        let data = DataFloors { last_keyspace: crate::KEYSPACES_MAX - 10, ..searched() };
+        let full = recovered_from(&empty(), &PlacementCatalog::default(), &data);
+        assert_eq!(last(&full), crate::KEYSPACES_MAX - 5);
     }
 
     #[test]

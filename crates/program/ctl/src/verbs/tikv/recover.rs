@@ -30,7 +30,10 @@ const HOW_TO_KEEP_REPLICAS: &str = "The survivors' other replicas of these keys 
      --allow-incomplete`.";
 const HOW_TO_KEEP_NAMES: &str = "A keyspace whose name is lost keeps its id and its data, and comes back disabled, as \
      recovered-ID. To keep its name, add --keyspace ID=NAME: ids count from 1, in the order of \
-     creation.";
+     creation, and each earlier recovery of placement has skipped 64.";
+const HOW_TO_KEEP_VERSIONS: &str = "If all surviving stores have restarted since the loss, the GC safe point is unknown. It \
+     then jumps to the present, past all services' holds, and old versions are collected. To keep \
+     them, add --keep-safe-point: reads of the past may then miss versions that are gone already.";
 
 /// `store recover`
 #[derive(Debug, Args)]
@@ -43,6 +46,9 @@ pub(crate) struct RecoverArgs {
     /// The name of a keyspace, in case placement has lost it; can be repeated
     #[arg(long, value_name = "ID=NAME", value_parser = keyspace_parameter)]
     keyspace: Vec<String>,
+    /// Keep the newest surviving GC safe point, even if a later one may be lost
+    #[arg(long)]
+    keep_safe_point: bool,
     /// Execute the plan, which retires the lost stores permanently
     #[arg(long)]
     yes: bool,
@@ -87,13 +93,14 @@ pub(super) async fn run(
     lost: &[u64],
 ) -> Result<(), CliError> {
     let pd = pd.with_timeout_min(RECOVERY_PATIENCE);
-    // A store of an earlier release refuses the parameter, even if it is empty.
+    // A store of an earlier release refuses these parameters, even if they are empty.
     let names = match args.keyspace.as_slice() {
         [] => String::new(),
         names => format!("&keyspaces={}", names.join(",")),
     };
+    let keep = if args.keep_safe_point { "&keep_safe_point=true" } else { "" };
     let path = |lost: &[u64]| {
-        format!("quorate/recovery?lost={}&damaged={}{names}", list(lost, ","), args.damaged)
+        format!("quorate/recovery?lost={}&damaged={}{names}{keep}", list(lost, ","), args.damaged)
     };
     let plan = next(&pd, &path(lost), false).await?;
     session.show(&plan)?;
@@ -189,7 +196,7 @@ impl Recovery {
         }
         lines.extend(self.ranges.iter().map(Range::text));
         if self.ranges.iter().any(|range| range.is_placement) {
-            lines.push(HOW_TO_KEEP_NAMES.to_owned());
+            lines.extend([HOW_TO_KEEP_NAMES, HOW_TO_KEEP_VERSIONS].map(str::to_owned));
         }
         lines.push(HOW_TO_KEEP_REPLICAS.to_owned());
         lines
