@@ -139,6 +139,14 @@ impl Lsm {
         Ok(job.map(|job| Box::new(|| job.run()) as Flush))
     }
 
+    /// Removes the files that the last view has released, for a caller that runs no job now.
+    ///
+    /// # Errors
+    /// The disk failed, which is final.
+    pub fn remove_released_files(&self) -> Result<(), Error> {
+        self.store.or_fail(self.store.directory.remove_unused())
+    }
+
     /// Writes format 2 from now on, with compressed blocks. After the next flush the directory
     /// keeps that format, and releases that know only format 1 refuse it.
     pub fn upgrade_format(&self) {

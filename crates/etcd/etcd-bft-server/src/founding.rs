@@ -198,10 +198,15 @@ impl BftOrigin {
         self.store(directory)
     }
 
+    /// The root and the cluster's name at the last start.
+    pub(crate) fn certificates(&self) -> Option<Certificates> {
+        Certificates::decode(&self.record.root)
+    }
+
     /// Gives a newly opened state machine what it needs to verify signed requests. A directory
     /// without a root is of an earlier release, and has run none.
     pub(crate) fn prepare(&self, machine: &mut Machine) {
-        if let Some(certificates) = Certificates::decode(&self.record.root) {
+        if let Some(certificates) = self.certificates() {
             let trust = Trust { genesis: self.genesis_hash(), certificates };
             machine.trust(trust, self.requires_signatures);
         }

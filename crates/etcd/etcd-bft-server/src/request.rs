@@ -26,6 +26,8 @@ const PADDING: u8 = 18;
 /// unknown fields before they store an announcement, so a field of its own would split the state.
 const DISK_FULL_MARK: u64 = 0xf011;
 const MARK_MASK: u64 = 0xffff;
+/// The quota that a member announces so that no growing command is applied: see `disk_alarm`.
+pub(crate) const CLOSED_QUOTA_BYTES: u64 = 1;
 /// The kind and the waiter's number.
 pub(crate) const HEAD_BYTES: usize = 9;
 /// The largest announcement, encoded.
@@ -45,6 +47,11 @@ pub struct Announcement {
     pub(crate) client_urls: Vec<String>,
     #[prost(uint64, tag = "2")]
     pub(crate) quota_bytes: u64,
+}
+
+/// Whether `quota_bytes` is the closed quota, with or without the mark of a full disk.
+pub(crate) fn is_quota_closed(quota_bytes: u64) -> bool {
+    [CLOSED_QUOTA_BYTES, DISK_FULL_MARK].contains(&quota_bytes)
 }
 
 impl Announcement {

@@ -45,8 +45,8 @@ impl Revocations {
     /// It is malformed, or revokes this member's key.
     pub(crate) fn load(stored: &[u8], state: &Reader, keys: &MemberKeys) -> Result<Self> {
         let mut loaded = Self::decode(stored)?;
-        for bytes in state.inherited_rows(IN_BACKUP)?.values() {
-            let revocation = KeyRevocation::from_bytes(bytes).context("read the revocations")?;
+        let inherited = state.inherited_rows(IN_BACKUP)?;
+        for revocation in inherited.values().filter_map(|it| KeyRevocation::from_bytes(it).ok()) {
             // Under a new root or cluster name, the same name and serial number are another key's.
             if revocation.verify(&keys.root).is_ok_and(|it| it.cluster == keys.claims().cluster) {
                 loaded.add(revocation, keys)?;
@@ -55,10 +55,25 @@ impl Revocations {
         loaded.check_own(keys).map(|()| loaded)
     }
 
-    pub(crate) fn decode(stored: &[u8]) -> Result<Self> {
+    fn decode(stored: &[u8]) -> Result<Self> {
         let stored = RevocationsRecord::decode(stored)?.revocations;
         let list: Result<_, _> = stored.iter().map(|it| KeyRevocation::from_bytes(it)).collect();
         Ok(Self { list: list.context("read the revocations")?, ..Self::default() })
+    }
+
+    /// Reads the list of a member that may have lied. Returns the revocations that `is_genuine`
+    /// accepts, and whether those are all.
+    pub(crate) fn salvage(
+        stored: &[u8],
+        is_genuine: impl Fn(&KeyRevocation) -> bool,
+    ) -> (Self, bool) {
+        let Ok(RevocationsRecord { revocations: stored }) = Message::decode(stored) else {
+            return (Self::default(), false);
+        };
+        let parsed = stored.iter().take(REVOCATIONS_MAX).map(|it| KeyRevocation::from_bytes(it));
+        let list: Vec<_> = parsed.flatten().filter(is_genuine).collect();
+        let is_whole = list.len() == stored.len();
+        (Self { list, ..Self::default() }, is_whole)
     }
 
     /// Their rows in a backup.

@@ -196,6 +196,8 @@ pub(crate) struct Published {
     pub(crate) quota_bytes: u64,
     /// The alarms for full disks that the announcements put in force.
     pub(crate) disk_alarms: Vec<AlarmMember>,
+    /// The members have closed the quota, and not opened it again. It outlasts those alarms.
+    pub(crate) is_quota_closed: bool,
     pub(crate) file_bytes: u64,
     pub(crate) is_purging: bool,
     pub(crate) receives_snapshot: bool,
@@ -241,7 +243,10 @@ impl Shared {
 
     /// Whether this member may order a request that adds `bytes` to the state.
     pub(crate) fn admits_growth(&self, bytes: impl FnOnce() -> usize) -> bool {
-        self.published.lock().disk_alarms.is_empty() && self.config.disk.keys.admit(bytes)
+        let published = self.published.lock();
+        let has_room = published.disk_alarms.is_empty() && !published.is_quota_closed;
+        drop(published);
+        has_room && self.config.disk.keys.admit(bytes)
     }
 
     pub(crate) fn tell<T>(&self, act: impl FnOnce(&mut Inbox) -> T) -> T {

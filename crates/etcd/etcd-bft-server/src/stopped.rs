@@ -9,6 +9,7 @@ use anyhow::{Context, Result};
 use quorate_bft as bft;
 use quorate_etcd_disk::backup::Provenance;
 use quorate_etcd_kv::Store;
+use quorate_keys::signing::KeyRevocation;
 use quorate_storage::WalConfig;
 use quorate_vfs::{Open, OverlayVfs, Vfs};
 
@@ -97,16 +98,31 @@ impl StoppedBftMember {
     }
 
     /// The protections for a backup of that key space. Revocations of members' keys need no
-    /// consensus, so `others` of the cluster may know more.
+    /// consensus, so `others` of the cluster may know more. A liar's list may hold anything, so a
+    /// revocation that is not genuine is left out, and `warnings` names its member.
     ///
     /// # Errors
-    /// The files cannot be read.
-    pub fn provenance(&self, others: &[Self]) -> Result<Provenance> {
+    /// This member's state cannot be read.
+    pub fn provenance(&self, others: &[Self], warnings: &mut Vec<String>) -> Result<Provenance> {
         let mut protections =
             quorate_engine::protections(REPLICATED, &**self.store.reader().view())?;
-        for member in others.iter().chain([self]) {
-            let revocations = Revocations::decode(&member.directory.stored_revocations()?)?;
+        let members = || others.iter().filter(|it| !std::ptr::eq(*it, self)).chain([self]);
+        // Any given member's root counts, since a liar could name another. The restored cluster
+        // verifies each revocation against its own.
+        let roots: Vec<_> = members().filter_map(|it| it.origin.certificates()).collect();
+        let is_genuine = |it: &KeyRevocation| roots.iter().any(|root| root.has_signed(it));
+        for member in members() {
+            let stored = member.directory.stored_revocations();
+            let (revocations, is_whole) =
+                stored.map(|it| Revocations::salvage(&it, is_genuine)).unwrap_or_default();
             protections.extend(revocations.protections());
+            if !is_whole {
+                warnings.push(format!(
+                    "member {:x} has revocations that are damaged or forged, and are left out: \
+                     after a restore, revoke again any key that no other member lists",
+                    member.origin.member_id()
+                ));
+            }
         }
         Ok(Provenance { protections, ..Provenance::default() })
     }

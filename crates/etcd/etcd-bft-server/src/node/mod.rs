@@ -125,7 +125,9 @@ impl BftNode {
         let most = REQUEST_BYTES_MAX - REQUEST_OVERHEAD_BYTES;
         let fits = config.max_request_bytes as usize <= most;
         ensure!(fits, "with --consensus bft, --max-request-bytes is at most {most}");
-        let fits = announcement(config, true).encoded_len() <= ANNOUNCEMENT_BYTES_MAX;
+        let client_urls = config.advertise_client_urls.clone();
+        let largest = Announcement { client_urls, quota_bytes: config.quota_bytes() };
+        let fits = largest.with_disk_full(true).encoded_len() <= ANNOUNCEMENT_BYTES_MAX;
         ensure!(fits, "--advertise-client-urls is longer than {ANNOUNCEMENT_BYTES_MAX} bytes");
         Ok(())
     }
@@ -164,6 +166,7 @@ impl BftNode {
             live_bytes: 0,
             quota_bytes: config.quota_bytes(),
             disk_alarms: Vec::new(),
+            is_quota_closed: false,
             file_bytes: 0,
             is_purging: false,
             receives_snapshot: false,
@@ -344,7 +347,7 @@ impl BftNode {
         // A snapshot shows only the last start that executed, so this one would hide a lost one.
         let follows = status.is_member && status.height > self.start_height;
         if follows && !*shared.is_ready.borrow() && self.waiters.announcement.is_none() {
-            let request = Request::Announce(announcement(&shared.config, self.reports_full_disk()));
+            let request = Request::Announce(self.announcement());
             self.waiters.announcement = Some(self.waiters.admit_own(request));
         }
         let mono = Mono(shared.started.elapsed().as_nanos().try_into().unwrap_or(u64::MAX));
@@ -499,6 +502,8 @@ impl BftNode {
         (published.report.height, published.lease_clock_ms) = (height, lease_clock_ms);
         (published.keys, published.is_purging) = (self.machine.keys, self.machine.is_purging);
         published.disk_alarms = self.machine.disk_alarms(self.members.len());
+        published.is_quota_closed =
+            crate::request::is_quota_closed(self.machine.quota_bytes(self.members.len()));
         published.live_bytes = self.machine.layers.bytes();
         Ok(())
     }
@@ -530,11 +535,6 @@ impl BftNode {
         published.receives_snapshot = self.catch_up.is_downloading();
         shared.metrics.proposals_pending.set(self.waiters.len().try_into().unwrap_or(i64::MAX));
     }
-}
-
-fn announcement(config: &ServerConfig, is_disk_full: bool) -> Announcement {
-    let client_urls = config.advertise_client_urls.clone();
-    Announcement { client_urls, quota_bytes: config.quota_bytes() }.with_disk_full(is_disk_full)
 }
 
 fn machine_at(certified: &Certified, metrics: &Arc<Metrics>) -> Result<Machine> {

@@ -7,8 +7,11 @@
 
 use quorate_duties::DiskRoom;
 
-use super::{BftNode, announcement};
-use crate::request::Request;
+use super::BftNode;
+use crate::{
+    request::{Announcement, CLOSED_QUOTA_BYTES, Request, is_quota_closed},
+    state::OVERRUN_BYTES_MAX,
+};
 
 /// A checkpoint is hurried once the state has shrunk by this much.
 const WORTH_A_CHECKPOINT_BYTES: u64 = 1 << 20;
@@ -61,10 +64,16 @@ impl SpaceUpkeep {
 }
 
 impl BftNode {
-    /// Whether the others are to count this member's disk as full. Until signatures are required,
-    /// it raises etcd's alarm itself, as a member of Raft does.
-    pub(super) fn reports_full_disk(&self) -> bool {
-        self.machine.requires_signatures() && self.handle.0.config.disk.keys.level().is_full()
+    /// This member's announcement as of now.
+    pub(super) fn announcement(&self) -> Announcement {
+        let config = &self.handle.0.config;
+        // Until signatures are required, a full member raises etcd's alarm itself, as in Raft.
+        let is_full = self.machine.requires_signatures() && config.disk.keys.level().is_full();
+        let is_overrun = self.machine.overrun_bytes > OVERRUN_BYTES_MAX
+            && !self.machine.disk_alarms(self.members.len()).is_empty();
+        let quota_bytes = if is_overrun { CLOSED_QUOTA_BYTES } else { config.quota_bytes() };
+        let client_urls = config.advertise_client_urls.clone();
+        Announcement { client_urls, quota_bytes }.with_disk_full(is_full)
     }
 
     pub(super) fn tend_space(&mut self) {
@@ -79,9 +88,11 @@ impl BftNode {
     fn space_request(&self) -> Option<Request> {
         let shared = &self.handle.0;
         let room = &shared.config.disk.keys;
-        let is_full = self.reports_full_disk();
-        if is_full != self.machine.has_full_disk(shared.origin.member_id()) {
-            Some(Request::Announce(announcement(&shared.config, is_full)))
+        let space_of = |it: &Announcement| (it.is_disk_full(), is_quota_closed(it.quota_bytes));
+        let (due, last) =
+            (self.announcement(), self.machine.announcement_of(shared.origin.member_id()));
+        if space_of(&due) != last.map(space_of).unwrap_or_default() {
+            Some(Request::Announce(due))
         } else if !room.level().is_full() {
             None
         } else if self.machine.is_purging {

@@ -4,12 +4,23 @@
 //! whether its disk is full, and the alarm is in force while more than f do. It is derived from the
 //! stored announcements, and honest members then order nothing that grows the state. Applying a
 //! block never depends on it, so a member of 0.2.0 computes the same state.
+//!
+//! A liar, or a member of 0.2.0, can still order the puts that users have signed. Once those exceed
+//! [`OVERRUN_BYTES_MAX`], every honest member announces a closed quota. That decides the agreed
+//! quota, which every release enforces when it applies a block. The next such put then raises the
+//! quota's alarm, which only an operator clears; that is why members do not close it at once.
 
 use std::collections::BTreeMap;
 
 use quorate_etcd_proto::etcdserverpb::{AlarmMember, AlarmType};
 
 use crate::{members::faulty, request::Announcement};
+
+/// The bytes of growing commands that may run during the alarm before members close the quota. It
+/// spares the requests that honest members took just before the alarm.
+pub(crate) const OVERRUN_BYTES_MAX: u64 = 1 << 20;
+/// The growth of the state for a command beyond its own bytes.
+pub(super) const OVERRUN_COMMAND_BYTES: u64 = 64;
 
 /// An alarm for each full member of a cluster of size `members`, unless all of them may be lying.
 pub(super) fn in_force(

@@ -310,12 +310,53 @@ fn compact(lsm: &Weak<Mutex<Lsm>>, free_bytes: impl Fn() -> u64, done: &Done) ->
             let _ = done.send(Ok(Certified::read(&locked)?));
         }
         let retained_bytes = locked.compaction().map_or(0, |status| status.retained_bytes);
+        let Some(step) = step else { break };
+        // A signed request's result holds its view for seconds. Meanwhile steps only take space.
+        if retained_bytes > free_bytes() {
+            return Ok(locked.remove_released_files()?);
+        }
         drop(locked);
         drop(lsm);
-        // A signed request's result holds its view for seconds. Meanwhile steps only take space.
-        let Some(step) = step.filter(|_| retained_bytes <= free_bytes()) else { break };
         step();
         has_compacted = true;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_vfs::MemoryVfs;
+
+    use super::*;
+
+    #[test]
+    fn skipped_compaction_still_removes_released_files() {
+        let vfs = Arc::new(MemoryVfs::new());
+        let directory = BftDirectory::open(Arc::clone(&vfs) as _, "/member".as_ref()).unwrap();
+        let lsm = Arc::new(Mutex::new(directory.lsm));
+        let (done, _reports) = mpsc::channel();
+        let run = |free_bytes| compact(&Arc::downgrade(&lsm), || free_bytes, &done).unwrap();
+        // The view holds the files that the next compaction replaces.
+        let replace_files = || {
+            let mut batch = Batch::new();
+            batch.put(LOCAL, "key", "value");
+            let mut locked = lsm.lock();
+            locked.commit(batch, Durability::Durable).unwrap();
+            locked.begin_full_compaction();
+            let view = locked.view().unwrap();
+            drop(locked);
+            let (done, _reports) = mpsc::channel();
+            compact(&Arc::downgrade(&lsm), || u64::MAX, &done).unwrap();
+            view
+        };
+        let files = || vfs.list(&directory.path.join("state")).unwrap().len();
+        drop(replace_files());
+        let released = replace_files();
+        let _held = replace_files();
+        let before = files();
+        drop(released);
+        assert!(lsm.lock().compaction().unwrap().retained_bytes > 0);
+        run(0);
+        assert!(files() < before);
+    }
 }

@@ -94,6 +94,9 @@ pub(crate) struct Machine {
     announced: BTreeMap<u64, Announcement>,
     /// The size of the cluster, as of the block that is being applied.
     members: usize,
+    /// The bytes of the growing commands that this process has applied during the alarm for full
+    /// disks. It is not replicated, and decides only what this member announces.
+    pub(crate) overrun_bytes: u64,
     allowances: Allowances,
     signers: Signers,
     verification: Verification,
@@ -130,6 +133,7 @@ impl Machine {
             leases: Leases::load(&*view, clock_ms, agreed_ms)?,
             announced: announcements(&*view)?,
             members: 0,
+            overrun_bytes: 0,
             keys: totals.try_get_i64()?,
             allowances: Allowances::load(&totals)?,
             signers: Signers::load(&*view)?,
@@ -271,6 +275,9 @@ impl Machine {
             Some(Request::Announce(announcement)) => {
                 self.own_writes.put(ANNOUNCED, origin.to_be_bytes(), announcement.encode_to_vec());
                 self.announced.insert(origin, announcement);
+                if self.disk_alarms(members).is_empty() {
+                    self.overrun_bytes = 0;
+                }
                 Outcome::Done
             }
             Some(Request::Command(command))
@@ -356,6 +363,9 @@ impl Machine {
                 "a member asks to change users or roles"
             );
         }
+        if traits.grows && !self.disk_alarms(members).is_empty() {
+            self.overrun_bytes += queued.command.len() as u64 + disk_alarm::OVERRUN_COMMAND_BYTES;
+        }
         if traits.grows
             && self.layers.bytes() > self.quota_bytes(members)
             && !self.store.reader().is_out_of_space()
@@ -383,9 +393,9 @@ impl Machine {
         agreed.unwrap_or(QUOTA_BYTES_DEFAULT)
     }
 
-    /// Whether the last announcement of `member` says that its disk is full.
-    pub(crate) fn has_full_disk(&self, member: u64) -> bool {
-        self.announced.get(&member).is_some_and(Announcement::is_disk_full)
+    /// The last announcement of `member`.
+    pub(crate) fn announcement_of(&self, member: u64) -> Option<&Announcement> {
+        self.announced.get(&member)
     }
 
     pub(crate) fn disk_alarms(&self, members: usize) -> Vec<AlarmMember> {

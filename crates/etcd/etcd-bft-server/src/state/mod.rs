@@ -26,7 +26,7 @@ pub(crate) use self::machine::signed::BLOCK_FORGERIES_MAX;
 pub(crate) use self::{
     allowance::BLOCK_OPERATIONS_MAX,
     digest::StateDigest,
-    disk_alarm::merge_alarms,
+    disk_alarm::{OVERRUN_BYTES_MAX, merge_alarms},
     files::{Certified, StateFiles},
     layers::Layers,
     leases::remaining_seconds,

@@ -95,6 +95,11 @@ impl Certificates {
         Ok(claims)
     }
 
+    /// Whether the root has signed `revocation` for this cluster.
+    pub(crate) fn has_signed(&self, revocation: &quorate_keys::signing::KeyRevocation) -> bool {
+        revocation.verify(&self.root).is_ok_and(|key| key.cluster == self.cluster)
+    }
+
     pub(crate) fn encode(&self) -> Vec<u8> {
         [self.root.as_bytes(), self.cluster.as_bytes()].concat()
     }

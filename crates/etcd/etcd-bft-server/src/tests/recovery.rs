@@ -226,7 +226,10 @@ async fn restored_cluster_refuses_the_members_that_its_own_root_has_revoked() {
     let mut provenance = member.0.provenance().unwrap();
     member.stop(&network);
     let stopped = StoppedBftMember::open(Arc::clone(&old[0]), Path::new("/member")).unwrap();
-    assert_eq!(stopped.provenance(&[]).unwrap().protections, provenance.protections);
+    assert_eq!(
+        stopped.provenance(&[], &mut Vec::new()).unwrap().protections,
+        provenance.protections
+    );
     let mut of_another_root = Revocations::default();
     of_another_root.list.push(revocation(9, "c", 1));
     provenance.protections.extend(of_another_root.protections());
@@ -238,6 +241,31 @@ async fn restored_cluster_refuses_the_members_that_its_own_root_has_revoked() {
     found(&new);
     assert_eq!(node(2, &new[2], &network).unwrap().handle().revoked_keys().len(), 1);
     assert!(node(3, &new[3], &network).unwrap_err().to_string().contains("key is revoked"));
+}
+
+#[tokio::test]
+async fn bad_revocations_of_one_survivor_cost_neither_the_backup_nor_good_ones() {
+    let (network, disks) = (Network::default(), disks());
+    found(&disks);
+    let mut lists = [Revocations::default(), Revocations::default()];
+    lists[0].list = vec![revocation(0, "d", 1)];
+    lists[1].list = vec![revocation(9, "a", 1), revocation(0, "c", 1)];
+    let with_garbage = [&[0x0a, 1, 7][..], &lists[1].encode()].concat();
+    let stored = [lists[0].encode(), with_garbage, vec![0xff]];
+    let survivors = [0, 1, 2].map(|at| {
+        start(at, &disks[at], &network).stop(&network);
+        let directory = BftDirectory::open(Arc::clone(&disks[at]), Path::new("/member")).unwrap();
+        let (files, _) = crate::state::StateFiles::start(directory).unwrap();
+        files.store_revocations(stored[at].clone()).unwrap();
+        drop(files);
+        StoppedBftMember::open(Arc::clone(&disks[at]), Path::new("/member")).unwrap()
+    });
+    lists[0].list.push(revocation(0, "c", 1));
+    for newest in &survivors {
+        let mut warnings = Vec::new();
+        let provenance = newest.provenance(&survivors, &mut warnings).unwrap();
+        assert_eq!((provenance.protections, warnings.len()), (lists[0].protections(), 2));
+    }
 }
 
 #[test]

@@ -63,6 +63,18 @@ fn signed(signer: &UserKeys, session: u8, deadline_ms: u64, actions: Vec<Action>
     ordered(&statement(signer, session, deadline_ms, actions).seal(signer).unwrap())
 }
 
+/// An administrator's put for the cluster of `genesis`.
+pub(super) fn signed_put(
+    genesis: [u8; 32],
+    session: u8,
+    deadline_ms: u64,
+    put: pb::PutRequest,
+) -> Request {
+    let signer = user("admin");
+    let statement = statement(&signer, session, deadline_ms, vec![action(Command::Put(put))]);
+    ordered(&Statement { genesis: genesis.to_vec().into(), ..statement }.seal(&signer).unwrap())
+}
+
 fn put_of(key: &str) -> Command {
     Command::Put(pb::PutRequest { key: key.to_owned().into(), ..Default::default() })
 }

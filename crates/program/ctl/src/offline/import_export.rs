@@ -220,7 +220,11 @@ pub(super) fn export(
         let member = super::bft::open(&data_dir)?;
         let version = etcd_version.unwrap_or_default();
         let store = member.store();
-        let provenance = Provenance { version, ..member.provenance(&[])? };
+        let mut warnings = Vec::new();
+        let provenance = Provenance { version, ..member.provenance(&[], &mut warnings)? };
+        for warning in warnings {
+            tracing::warn!("{warning}");
+        }
         write_backup(store, provenance, &file, recipients.as_ref())?;
         let hash = stages::follow(|meter| hash_kv(store, 0, meter))?;
         return print_summary(&format!("Exported height {} to", member.height()), &file, hash);
