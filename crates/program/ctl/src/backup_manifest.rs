@@ -74,6 +74,11 @@ fn file_name(part: BackupPart, is_encrypted: bool) -> String {
     if is_encrypted { format!("{name}.age") } else { name.to_owned() }
 }
 
+/// The name of the file with the regions' settings, which the manifest does not list.
+fn settings_name(is_encrypted: bool) -> &'static str {
+    if is_encrypted { "tikv.settings.age" } else { "tikv.settings" }
+}
+
 /// Truncates `notes`, and appends the number left out.
 pub(crate) fn shortened(mut notes: Vec<String>) -> Vec<String> {
     if let Some(more @ 1..) = notes.len().checked_sub(LISTED_NOTES_MAX) {
@@ -113,9 +118,15 @@ impl WholeBackupDraft {
         self.scratch.path().join(file_name(part, self.manifest.is_encrypted))
     }
 
+    /// The path to write the regions' settings to.
+    pub(crate) fn settings_path(&self) -> PathBuf {
+        self.scratch.path().join(settings_name(self.manifest.is_encrypted))
+    }
+
     /// Moves the parts, which are already synced, into place, and then writes the manifest.
     pub(crate) fn publish(self) -> Result<WholeBackup> {
         let parts: Vec<_> = PARTS.into_iter().filter(|part| self.path_of(*part).exists()).collect();
+        let settings = Some(self.settings_path()).filter(|path| path.exists());
         let Self { dir, scratch, mut manifest } = self;
         let is_encrypted = manifest.is_encrypted;
         let path = |dir: &Path, part| dir.join(file_name(part, is_encrypted));
@@ -126,7 +137,9 @@ impl WholeBackupDraft {
         refuse_taken(&dir)?;
         let renamed =
             parts.iter().try_for_each(|it| fs::rename(path(scratch.path(), *it), path(&dir, *it)));
+        let move_settings = |from| fs::rename(from, dir.join(settings_name(is_encrypted)));
         renamed
+            .and_then(|()| settings.map_or(Ok(()), move_settings))
             .and_then(|()| RealVfs.sync_dir(&dir))
             .and_then(|()| RealVfs.sync_dir(directory_of(&dir)))
             .with_context(|| format!("write to the directory {}", dir.display()))?;
@@ -141,8 +154,8 @@ fn refuse_taken(dir: &Path) -> Result<()> {
     let parts = PARTS.into_iter();
     let names =
         parts.flat_map(|part| [false, true].map(|is_encrypted| file_name(part, is_encrypted)));
-    match names.chain([MANIFEST.to_owned()]).find(|name| dir.join(name).symlink_metadata().is_ok())
-    {
+    let others = [settings_name(false), settings_name(true), MANIFEST].map(str::to_owned);
+    match names.chain(others).find(|name| dir.join(name).symlink_metadata().is_ok()) {
         Some(name) => bail!(
             "{} already has {name}, and no backup is overwritten: give a new directory",
             dir.display()
@@ -193,6 +206,11 @@ impl WholeBackup {
         Ok(Self { dir: dir.to_owned(), manifest })
     }
 
+    /// The file with the regions' settings, if the backup has it.
+    pub(crate) fn settings_file(&self) -> Option<PathBuf> {
+        Some(self.dir.join(settings_name(self.manifest.is_encrypted))).filter(|path| path.exists())
+    }
+
     /// The file of a part, if the backup has it.
     pub(crate) fn file(&self, part: BackupPart) -> Option<PathBuf> {
         let has_it = self.manifest.parts.iter().any(|listed| listed.part == part);
@@ -224,6 +242,9 @@ impl Answer for WholeBackup {
                 file_name(*part, *is_encrypted),
                 go::size(*size_bytes)
             ));
+        }
+        if self.settings_file().is_some() {
+            out.line(format_args!("{}: settings and zone rules", settings_name(*is_encrypted)));
         }
         for gap in gaps {
             out.line(format_args!("gap: {gap}"));

@@ -9,6 +9,7 @@
 //! | `backup_file` | checking backup files, and writing them atomically |
 //! | `backup_keys` | the flags that encrypt and decrypt backups, and opening one by them |
 //! | `backup_manifest` | the directory of a whole backup |
+//! | `backup_settings` | the regions' settings and zone rules in a whole backup |
 //! | `client` | connections, credentials and calls |
 //! | `print` | output formats |
 
@@ -16,6 +17,7 @@ mod args;
 mod backup_file;
 mod backup_keys;
 mod backup_manifest;
+mod backup_settings;
 pub mod bench;
 mod client;
 pub mod log;

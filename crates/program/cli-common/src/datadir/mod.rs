@@ -19,6 +19,9 @@ pub const JOINED_STORE_DIR: &str = "joined-store";
 /// Among a member's files, the regions that a restore has left for the server to load.
 pub const PENDING_REGIONS: &str = "restore.regions";
 
+/// Beside it, the settings and zone rules of those regions.
+pub const PENDING_SETTINGS: &str = "restore.settings";
+
 /// Whether `data_dir` holds a member of Quorate or of etcd. Other files do not count: a new file
 /// system has some, and a first start may have been interrupted.
 pub fn holds_member(data_dir: &Path) -> bool {

@@ -17,6 +17,7 @@ use crate::{
     args::Global,
     backup_keys::EncryptionArgs,
     backup_manifest::WholeBackupDraft,
+    backup_settings::RegionSettings,
     client::{
         health,
         pd_http::{PdError, PdHttp},
@@ -57,12 +58,19 @@ pub(crate) async fn run(session: &Session, verb: WholeBackupVerb) -> Result<(), 
     Box::pin(stop.cancels(save_keys(session, &path, recipients.as_ref()))).await?;
     if has_regions {
         let path = draft.path_of(BackupPart::Regions);
-        let cluster = regions::connect(&at(session, endpoints)).await.context(
+        let cluster = regions::connect(&at(session, endpoints.clone())).await.context(
             "reach the regions (`quorate ctl snapshot save` saves etcd's keys alone, and `quorate \
              backup save` reads stopped stores)",
         )?;
         let (cluster, scope) = (cluster.with_pace(pace.into()), regions::SavedCluster::Whole);
         Box::pin(regions::save(&cluster, scope, &path, recipients.as_ref(), &mut stop)).await?;
+        let warnings = &mut draft.manifest.warnings;
+        let fetch =
+            stop.cancels(async { Ok(region_settings(session, &endpoints, warnings).await) });
+        if let Some(settings) = Box::pin(fetch).await? {
+            let saved = settings.save(&draft.settings_path(), recipients.as_ref());
+            saved.context("save the regions' settings")?;
+        }
     }
     session.show(&draft.publish()?)
 }
@@ -143,6 +151,34 @@ async fn has_regions(
         )
     }));
     Ok(false)
+}
+
+/// The settings and zone rules from the first endpoint that serves the rules. The data is worth
+/// more, so a failure only adds a warning.
+async fn region_settings(
+    session: &Session,
+    endpoints: &[String],
+    warnings: &mut Vec<String>,
+) -> Option<RegionSettings> {
+    let mut problems = Vec::new();
+    for endpoint in endpoints {
+        let ask = async {
+            let pd = PdHttp::connect(&at(session, vec![endpoint.clone()])).await?;
+            anyhow::Ok((RegionSettings::with_rules(&pd).await?, pd))
+        };
+        match ask.await {
+            Ok((mut settings, pd)) => {
+                if let Err(error) = settings.fetch_settings(&pd).await {
+                    warnings.push(format!("the regions' settings are left out: {error:#}"));
+                }
+                return Some(settings);
+            }
+            Err(error) => problems.push(format!("{endpoint}: {error:#}")),
+        }
+    }
+    let problems = problems.join("; ");
+    warnings.push(format!("the regions' settings and zone rules are left out: {problems}"));
+    None
 }
 
 /// Saves etcd's keys from the first given endpoint that serves them.

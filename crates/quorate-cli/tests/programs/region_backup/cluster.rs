@@ -111,6 +111,10 @@ impl Client {
         self.runtime.block_on(self.inner.pd().call(path, request)).unwrap()
     }
 
+    pub(super) fn post(&self, path: &'static str, body: &Value) {
+        self.runtime.block_on(self.inner.pd().post(path, body.to_string())).unwrap();
+    }
+
     pub(super) fn send<Q: StoreRequest>(
         &self,
         space: DataSpace,

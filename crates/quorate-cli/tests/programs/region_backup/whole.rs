@@ -8,6 +8,7 @@ use std::{
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use quorate_test_support::wait_until;
+use serde_json::{Value, json};
 
 use super::{assert_raw_v1, assert_v2, cluster::Cluster, encrypted::run, populate};
 use crate::process::text;
@@ -28,10 +29,37 @@ fn files_below(dir: &Path) -> BTreeMap<PathBuf, (u64, std::time::SystemTime)> {
 fn restored(home: &Path, size: usize, backup: &str) -> Cluster {
     let restore =
         |member: &str| drop(run(home, &format!("backup restore {backup} {member}")).unwrap());
-    let cluster = Cluster::start_on(size, "", restore);
+    let cluster = Cluster::start_on(size, "--tikv-store-down-time=2h", restore);
     let is_pending = |dir: &PathBuf| dir.join("member/quorate/restore.regions").exists();
     wait_until("the regions are loaded", || !cluster.data_dirs().iter().any(is_pending));
     cluster
+}
+
+/// A rule that none of the stores can meet, since they have no zones.
+fn rules() -> Value {
+    json!([{
+        "start_key": "6100000000000000F8",
+        "end_key": "7A00000000000000F8",
+        "permitted": ["east"],
+        "zones": ["east"],
+        "leader": "east",
+    }])
+}
+
+fn configure(cluster: &Cluster) {
+    cluster.ctl_at_last("settings set tikv-move-rate 77");
+    cluster.ctl_at_last("settings set tikv-store-down-time 3h");
+    cluster.client().post("/pd/api/v1/quorate/rules", &rules());
+}
+
+/// Asserts that `cluster` has what `configure` sets, unless its own flags give another value.
+fn assert_configured(home: &Path, cluster: &Cluster) {
+    run(home, &format!("ctl --endpoints {} backup save check", cluster.endpoints[0])).unwrap();
+    let file: Value =
+        serde_json::from_slice(&fs::read(home.join("check/tikv.settings")).unwrap()).unwrap();
+    let settings = &file["content"]["settings"];
+    assert_eq!([&settings["tikv-move-rate"], &settings["tikv-store-down-time"]], [77, 7_200_000]);
+    assert_eq!(file["content"]["rules"], rules());
 }
 
 fn assert_everything(cluster: &Cluster) {
@@ -46,6 +74,7 @@ fn running_cluster_is_saved_and_restored_whole() {
     let home = home.path();
     populate(&source);
     source.ctl_at_last("put etcd value");
+    configure(&source);
     run(home, "snapshot keygen a").unwrap();
     let save =
         format!("ctl --endpoints {} backup save all --encrypt-to a.pub", source.endpoints[0]);
@@ -77,7 +106,9 @@ fn running_cluster_is_saved_and_restored_whole() {
         assert!(error.contains(cause) && !error.contains(key.trim()), "{error}");
     }
     assert!(!home.join("new").exists());
-    assert_everything(&restored(home, 3, "all --decrypt-with a.key"));
+    let target = restored(home, 3, "all --decrypt-with a.key");
+    assert_everything(&target);
+    assert_configured(home, &target);
 }
 
 #[test]
@@ -86,6 +117,7 @@ fn killed_members_are_saved_with_every_acknowledged_write() {
     let home = home.path();
     populate(&source);
     source.ctl_at_last("put etcd value");
+    configure(&source);
     let client = source.client();
     let (committed, open) = (client.begin("a", 60_000), client.begin("b", 60_000));
     for (txn, key) in [(&committed, "a"), (&committed, "z"), (&open, "b")] {
@@ -112,6 +144,7 @@ fn killed_members_are_saved_with_every_acknowledged_write() {
 
     let target = restored(home, 1, "all");
     assert_everything(&target);
+    assert_configured(home, &target);
     let client = target.client();
     let values = ["a", "z", "b", "key"].map(|key| client.get(key, client.now()).unwrap());
     assert_eq!(

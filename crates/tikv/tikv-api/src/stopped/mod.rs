@@ -19,7 +19,9 @@ use bytes::Bytes;
 use quorate_engine::{Direction, Error, Table, View};
 use quorate_raft::{EntryId, NodeId};
 use quorate_tikv_pd::HIGHEST_GIVEN;
-use quorate_tikv_placement::{PlacementQuery, PlacementReply, lost_keyspaces};
+use quorate_tikv_placement::{
+    PlacementQuery, PlacementReply, ReplicatedSettings, ZoneRule, lost_keyspaces,
+};
 use quorate_tikv_proto::keyspacepb::KeyspaceMeta;
 use quorate_tikv_region::{RegionDescriptor, ReplicaId, StoreId};
 use quorate_tikv_store::ReplayedStore;
@@ -214,11 +216,30 @@ impl StoppedRegions {
         Ok(stored.transpose()?.unwrap_or(0).max(used.timestamp))
     }
 
+    fn ask_placement(&self, query: &PlacementQuery) -> Result<Option<PlacementReply>, Error> {
+        self.placement.as_ref().map(|it| quorate_tikv_placement::query(query, it)).transpose()
+    }
+
+    /// The cluster's settings; none without a replica of placement.
+    pub fn settings(&self) -> Result<ReplicatedSettings, Error> {
+        let reply = self.ask_placement(&PlacementQuery::Settings)?;
+        Ok(if let Some(PlacementReply::Settings(it)) = reply {
+            it
+        } else {
+            ReplicatedSettings::default()
+        })
+    }
+
+    /// The zone rules; none without a replica of placement.
+    pub fn rules(&self) -> Result<Vec<ZoneRule>, Error> {
+        let reply = self.ask_placement(&PlacementQuery::Catalog)?;
+        Ok(if let Some(PlacementReply::Catalog(it)) = reply { it.rules } else { Vec::new() })
+    }
+
     /// The keyspaces, by ascending id, with a record for each `used` id that placement lacks.
     pub fn keyspaces(&self, used: HighestUsed) -> Result<Vec<KeyspaceMeta>, Error> {
         let all = PlacementQuery::Keyspaces { start: 0, limit: 0 };
-        let reply = self.placement.as_ref().map(|it| quorate_tikv_placement::query(&all, it));
-        let known = if let Some(PlacementReply::Keyspaces(it)) = reply.transpose()? {
+        let known = if let Some(PlacementReply::Keyspaces(it)) = self.ask_placement(&all)? {
             it
         } else {
             Vec::new()

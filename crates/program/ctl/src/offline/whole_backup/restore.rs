@@ -11,7 +11,11 @@ use std::{
 };
 
 use anyhow::Context;
-use quorate_cli_common::{CliError, datadir::PENDING_REGIONS, output};
+use quorate_cli_common::{
+    CliError,
+    datadir::{PENDING_REGIONS, PENDING_SETTINGS},
+    output,
+};
 use quorate_duties::BackupPart;
 use quorate_etcd_kv::Store;
 use quorate_vfs::{RealVfs, Vfs};
@@ -19,6 +23,7 @@ use quorate_vfs::{RealVfs, Vfs};
 use crate::{
     args::bad_arguments,
     backup_manifest::WholeBackup,
+    backup_settings::RegionSettings,
     offline::{load, restore::RestoreArgs},
     verbs::tikv::backup as regions,
 };
@@ -44,6 +49,9 @@ pub(super) fn run(args: &RestoreArgs) -> Result<(), CliError> {
         args.check_level_for_regions()?;
     }
     let regions = regions.map(|file| regions::check(&file, &args.member.decryption)).transpose()?;
+    let settings = backup.settings_file().filter(|_| regions.is_some());
+    let settings =
+        settings.map(|it| RegionSettings::read(&it, &args.member.decryption)).transpose()?;
     let loader = member.identity.members.values().find(|it| !it.id.is_witness());
     let loader = loader.map(|it| (it.name.clone(), it.id == member.identity.me));
     let (loader, is_loader) = loader.context("--initial-cluster has no member with data")?;
@@ -53,6 +61,11 @@ pub(super) fn run(args: &RestoreArgs) -> Result<(), CliError> {
             let path = data_dir.join(PENDING_REGIONS);
             let copied = copy(&mut regions.into_plaintext()?, &path, &data_dir);
             copied.with_context(|| format!("write {}", path.display()))?;
+            if let Some(settings) = &settings {
+                let path = data_dir.join(PENDING_SETTINGS);
+                let copied = copy(&mut settings.to_json()?.as_slice(), &path, &data_dir);
+                copied.with_context(|| format!("write {}", path.display()))?;
+            }
         }
         match &database {
             Some(database) => load(database, engine),
@@ -64,6 +77,12 @@ pub(super) fn run(args: &RestoreArgs) -> Result<(), CliError> {
         output::line(format_args!(
             "Start all members with --tikv. Member {loader} then loads the regions, and `quorate ctl \
              doctor` reports restore-unfinished until they are verified."
+        ))?;
+    }
+    if settings.is_some_and(|settings| settings.has_rules()) {
+        output::line(format_args!(
+            "The backup's zone rules are restored too: give the stores their zones with \
+             --tikv-labels, or replace the rules with `quorate ctl place`."
         ))?;
     }
     Ok(())

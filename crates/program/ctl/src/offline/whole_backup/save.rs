@@ -22,6 +22,7 @@ use crate::{
     backup_file::{draft_of, publish},
     backup_keys::{BackupSink, EncryptionArgs},
     backup_manifest::{BackupManifest, WholeBackup, WholeBackupDraft, shortened},
+    backup_settings::RegionSettings,
     offline::import_export::{scratch_for, write_backup},
     verbs::tikv::backup::check_written,
 };
@@ -59,7 +60,7 @@ pub(super) fn run(args: &StoppedSaveArgs) -> Result<WholeBackup> {
         }
         check_gaps(&draft.manifest, args.allow_incomplete, true)?;
         let path = draft.path_of(BackupPart::Keys);
-        let provenance = newest.provenance(&cluster.bft_members)?;
+        let provenance = newest.provenance(&cluster.bft_members, &mut draft.manifest.warnings)?;
         write_backup(newest.store(), provenance, &path, recipients.as_ref())?;
         return draft.publish();
     }
@@ -89,6 +90,9 @@ pub(super) fn run(args: &StoppedSaveArgs) -> Result<WholeBackup> {
         let path = draft.path_of(BackupPart::Regions);
         write_regions(&regions, cluster_id, &path, recipients.as_ref(), &mut draft.manifest)
             .context("save the regions")?;
+        RegionSettings::of_stopped(&regions)?
+            .save(&draft.settings_path(), recipients.as_ref())
+            .context("save the regions' settings")?;
     }
     check_gaps(&draft.manifest, args.allow_incomplete, has_data)?;
     draft.publish()

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use quorate_cli_common::datadir::PENDING_REGIONS;
+use quorate_cli_common::datadir::{PENDING_REGIONS, PENDING_SETTINGS};
 use quorate_duties::{
     BackupPart, ClusterSetting, HealthFinding, HealthReport, OwnedFile, Severity, SpaceUse,
     Subsystem, UnsafeStep,
@@ -125,6 +125,10 @@ impl Subsystem for BackupHealth {
             OwnedFile {
                 path: PENDING_REGIONS,
                 when_damaged: "Run `quorate ctl region backup restore` on the backup's tikv.regions, and delete this file.",
+            },
+            OwnedFile {
+                path: PENDING_SETTINGS,
+                when_damaged: "Delete this file, and set the regions' settings and zone rules by hand.",
             },
             OwnedFile {
                 path: super::restore::STOPPED_RESTORE,

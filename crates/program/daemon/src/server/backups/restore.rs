@@ -2,7 +2,8 @@
 //!
 //! The member restores the file as a client of its own cluster. That writes only into a cluster
 //! without keys, or continues the same restore, so a restart is safe at any point. The file is a
-//! copy, and is deleted once all of it is verified.
+//! copy, and is deleted once all of it is verified. The backup's settings and zone rules come
+//! first, since they decide how regions are split and placed.
 //!
 //! If the restore finds keys that are not from the backup, it stays stopped, even after a restart:
 //! clients use the cluster, and another run would overwrite their values.
@@ -19,13 +20,14 @@ use std::{
 
 use anyhow::{Context, anyhow, ensure};
 use quorate_assembly::OwnCluster;
-use quorate_cli_common::datadir::PENDING_REGIONS;
+use quorate_cli_common::datadir::{PENDING_REGIONS, PENDING_SETTINGS};
 use quorate_duties::{Severity, codes::backups::RESTORE_UNFINISHED};
 use quorate_etcd_api::backend::Backend;
-use quorate_etcd_kv::FEATURE_LEVEL_STORES;
+use quorate_etcd_kv::{FEATURE_LEVEL_RECOVERY, FEATURE_LEVEL_STORES};
 use quorate_etcd_server::{Handle, ServerConfig};
-use quorate_tikv_backup::{CheckedBackup, Error};
+use quorate_tikv_backup::{CheckedBackup, ClusterClient, Error};
 use quorate_vfs::{RealVfs, Vfs};
+use serde_json::{Value, json};
 
 use super::health::BackupHealth;
 
@@ -53,6 +55,7 @@ pub(super) fn begin(
     let restore = PendingRestore {
         path: config.data_dir.join(PENDING_REGIONS),
         has_store: config.tikv.is_enabled,
+        given_flags: config.tikv.given_flags.clone(),
         level: config.new_cluster_level.max(FEATURE_LEVEL_STORES),
         cluster: OwnCluster::new(config, handle),
         health,
@@ -68,6 +71,8 @@ pub(super) fn begin(
 struct PendingRestore {
     path: PathBuf,
     has_store: bool,
+    /// The settings that this member's flags give. They prevail over the backup's.
+    given_flags: Vec<&'static str>,
     level: u8,
     cluster: OwnCluster,
     health: Arc<BackupHealth>,
@@ -97,6 +102,7 @@ impl PendingRestore {
         }
         // A leftover note has no effect without the regions' file.
         _ = fs::remove_file(&note);
+        _ = fs::remove_file(self.path.with_file_name(PENDING_SETTINGS));
         *self.health.restore.lock() = None;
     }
 
@@ -108,6 +114,31 @@ impl PendingRestore {
             finding = finding.with_remedy(STOPPED_REMEDY);
         }
         *self.health.restore.lock() = Some(finding);
+    }
+
+    /// Sets the settings and zone rules at `path`, if it exists, and deletes it, so that no later
+    /// attempt undoes an operator's change.
+    async fn load_settings(&self, cluster: &ClusterClient, path: &Path) -> anyhow::Result<()> {
+        let pending: Value = match fs::read(path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+            read => serde_json::from_slice(&read?)?,
+        };
+        let settings = pending.get("settings").and_then(Value::as_object);
+        let (settings, rules) = settings.zip(pending.get("rules")).context("it is incomplete")?;
+        if self.cluster.handle.reader().feature_level()? < FEATURE_LEVEL_RECOVERY {
+            tracing::warn!(
+                "this feature level has no replicated settings: the members' flags count"
+            );
+        } else {
+            let is_given = |name: &str| self.given_flags.contains(&name);
+            for (name, value) in settings.iter().filter(|(name, _)| !is_given(name)) {
+                let change = json!({ "name": name, "value": value });
+                cluster.pd().post("/pd/api/v1/quorate/settings", change.to_string()).await?;
+            }
+        }
+        cluster.pd().post("/pd/api/v1/quorate/rules", rules.to_string()).await?;
+        fs::remove_file(path)?;
+        Ok(path.parent().map_or(Ok(()), |dir| RealVfs.sync_dir(dir))?)
     }
 
     fn attempt(&self) -> anyhow::Result<()> {
@@ -123,6 +154,13 @@ impl PendingRestore {
             let cluster = self.cluster.connect().await?;
             // Fails at once if this client is refused, before the whole file is read.
             cluster.unfinished_restore().await?;
+            let settings = self.path.with_file_name(PENDING_SETTINGS);
+            Box::pin(self.load_settings(&cluster, &settings)).await.with_context(|| {
+                format!(
+                    "load the settings in {}; delete it to go on without them",
+                    settings.display()
+                )
+            })?;
             self.report("they are being written");
             let mut backup = CheckedBackup::open(&self.path, &|_| {})?;
             anyhow::Ok(Box::pin(backup.restore(&cluster, false, &|_| {})).await?)
