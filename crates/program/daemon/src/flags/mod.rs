@@ -174,31 +174,38 @@ fn apply_file(
             names.clone_from(items);
         }
     }
+    let in_force = |flag: &str| file.settings.get(flag).map(|setting| &*setting.value);
     for (name, value) in environment {
         if !value.is_empty() && table::flags().all(|flag| variable(flag.name) != *name) {
-            unknown_variable(draft, name)?;
+            unknown_variable(draft, (name, value), in_force)?;
         }
     }
     // With a file, etcd advertises its default URL when none is given.
     draft.given.insert("advertise-client-urls");
-    for flag in table::flags().map(|flag| flag.name).filter(|flag| *flag != "config-file") {
-        let in_force = file.settings.get(flag).map(|setting| &*setting.value);
-        let from_variable = environment.get(&variable(flag)).filter(|value| !value.is_empty());
-        for (place, value) in
-            [(format!("--{flag}"), given.value(flag)), (variable(flag), from_variable)]
-        {
-            let Some(value) = value else { continue };
-            let text =
-                format!("{place}={}: not used, only {} counts", shown(flag, value), path.display());
-            draft.unused(Protects::of_value(flag, value, in_force), text)?;
+    for flag in table::flags().filter(|flag| flag.name != "config-file") {
+        let name = flag.name;
+        let text = |place: String, value: &str| {
+            format!("{place}={}: not used, only {} counts", shown(name, value), path.display())
+        };
+        if let Some(value) = given.value(name) {
+            let loss = Protects::of_value(name, value, in_force(name));
+            draft.unused(loss, text(format!("--{name}"), value))?;
+        }
+        if let Some(value) = environment.get(&variable(name)).filter(|value| !value.is_empty()) {
+            let loss = Protects::of_variable(flag, value, in_force(name));
+            draft.unused(loss, text(variable(name), value))?;
         }
     }
     Ok(())
 }
 
-/// Warns about an unknown variable, or rejects it if it resembles a critical setting.
-fn unknown_variable(draft: &mut Draft, name: &str) -> Result<(), String> {
-    let loss = Protects::of_name(name.trim_start_matches("ETCD_"));
+/// Warns about an unknown variable, or rejects it if the setting that it resembles would be missed.
+fn unknown_variable<'v>(
+    draft: &mut Draft,
+    (name, value): (&str, &str),
+    in_force: impl Fn(&str) -> Option<&'v str>,
+) -> Result<(), String> {
+    let loss = Protects::of_unknown_variable(name.trim_start_matches("ETCD_"), value, in_force);
     let hint = table::suggestion(name, variable);
     draft.unused(loss, format!("{}: no such setting{hint}", secrets::name_only(name)))
 }
@@ -208,16 +215,19 @@ fn apply_given(
     given: &Given,
     environment: &BTreeMap<String, String>,
 ) -> Result<(), String> {
+    let in_force = |flag: &str| {
+        given.value(flag).or_else(|| environment.get(&variable(flag))).map(String::as_str)
+    };
     for (name, value) in environment.iter().filter(|(_, value)| !value.is_empty()) {
         let Some(flag) = table::flags().find(|flag| variable(flag.name) == *name) else {
-            unknown_variable(draft, name)?;
+            unknown_variable(draft, (name, value), in_force)?;
             continue;
         };
         let Some(stronger) = given.value(flag.name) else {
             apply_spelt_as_in_go(draft, flag, value, name)?;
             continue;
         };
-        let loss = Protects::of_value(flag.name, value, Some(stronger));
+        let loss = Protects::of_variable(flag, value, Some(stronger));
         let (value, stronger) = (shown(flag.name, value), shown(flag.name, stronger));
         draft.unused(
             loss,

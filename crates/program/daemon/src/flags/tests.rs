@@ -323,3 +323,29 @@ fn a_config_file_is_at_most_a_mebibyte() {
         );
     }
 }
+
+#[test]
+fn stray_variable_stops_the_start_only_if_a_protection_would_be_lost() {
+    let tls = "--cert-file c --key-file k";
+    for (line, name, value, is_refused) in [
+        ("", "ETCD_CERTFILE", "client.pem", false),
+        ("", "ETCD_PEER_KEYFILE", "client.key", false),
+        (tls, "ETCD_KEYFILE", "client.key", false),
+        (tls, "ETCD_CERT_FILE", "client.pem", false),
+        ("--auto-tls", "ETCD_CERTFILE", "server.pem", true),
+        ("", "ETCD_BACKUPKEEP", "30", false),
+        ("--backup-dir b", "ETCD_BACKUPKEEP", "30", true),
+        ("--backup-dir b", "ETCD_BACKUP_DIR", "other", false),
+        ("--backup-dir b", "ETCD_BACKUPDIR", "other", false),
+        ("", "ETCD_BACKUPDIR", "b", true),
+        ("--backup-dir b", "ETCD_BACKUP_ENCRYPTTO", "keys", true),
+        ("", "ETCD_CLIENT_CERTAUTH", "false", false),
+        ("", "ETCD_CLIENT_CERTAUTH", "true", true),
+        ("--host-whitelist a", "ETCD_HOSTWHITELIST", "a", false),
+        ("--host-whitelist a,b", "ETCD_HOSTWHITELIST", "a", true),
+    ] {
+        let problem = asked(line, &[(name, value)]).err();
+        assert_eq!(problem.is_some(), is_refused, "{name} beside {line}: {problem:?}");
+        assert!(problem.is_none_or(|it| it.contains("would not be in force")));
+    }
+}

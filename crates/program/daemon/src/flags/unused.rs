@@ -17,11 +17,60 @@ use super::{
 /// close to an unrelated word.
 const TYPO_CHARS_MIN: [usize; 2] = [8, 15];
 
+/// The flags of a port's own certificate and key. Any pair gives the port the same protection.
+const KEY_PAIR_FLAGS: [&str; 4] = ["cert-file", "key-file", "peer-cert-file", "peer-key-file"];
+
+/// The flags of which one must be set before the absence of `flag` can weaken a running process.
+fn prerequisites(flag: &str) -> Option<&'static [&'static str]> {
+    Some(match flag {
+        // The URLs decide whether a port has TLS, and such a port does not start without a pair.
+        "cert-file" | "key-file" => &["auto-tls"],
+        "peer-cert-file" | "peer-key-file" => &["peer-auto-tls"],
+        "auto-tls" | "peer-auto-tls" => &[],
+        "backup-interval" | "backup-keep" | "backup-regions-keep" => &["backup-dir"],
+        "archive-interval" | "archive-retention" => &["archive-to"],
+        "backup-encrypt-to" => &["backup-dir", "archive-to"],
+        "site-trusted-ca-file" => &["site-parent"],
+        "standby-trusted-ca-file" => &["standby-of-etcd", "standby-of-quorate"],
+        "discovery-cacert" | "discovery-insecure-transport" => &["discovery-endpoints"],
+        _ => return None,
+    })
+}
+
 impl Protects {
     /// The stake when `flag` is given as `value`, but `in_force` (or the default) applies.
     pub(super) fn of_value(flag: &str, value: &str, in_force: Option<&str>) -> Self {
         let flag = table::find(flag).filter(|flag| !changes_nothing(flag, value, in_force));
         flag.map_or(Self::Nothing, |flag| flag.protects)
+    }
+
+    /// The same for a variable, which may be meant for another program, such as a client of etcd.
+    /// One that names a file or a schedule loses nothing if another value of its flag is in force.
+    pub(super) fn of_variable(flag: &Flag, value: &str, in_force: Option<&str>) -> Self {
+        let is_replaced = in_force.is_some_and(|it| !changes_nothing(flag, it, None))
+            && (flag.protects == Self::Data || KEY_PAIR_FLAGS.contains(&flag.name));
+        if is_replaced { Self::Nothing } else { Self::of_value(flag.name, value, in_force) }
+    }
+
+    /// The stake of the unknown variable `wrong`, without its prefix: the loss if it was meant for
+    /// a flag that it resembles. `in_force` gives the value that a flag has from elsewhere.
+    pub(super) fn of_unknown_variable<'v>(
+        wrong: &str,
+        value: &str,
+        in_force: impl Fn(&str) -> Option<&'v str>,
+    ) -> Self {
+        let is_set = |name: &str| {
+            table::find(name)
+                .zip(in_force(name))
+                .is_some_and(|(it, value)| !changes_nothing(it, value, None))
+        };
+        let stake = |flag: &Flag| match prerequisites(flag.name) {
+            Some(any) if !any.iter().any(|name| is_set(name)) => Self::Nothing,
+            Some(_) | None => Self::of_variable(flag, value, in_force(flag.name)),
+        };
+        let flags = table::flags().map(|flag| (flag.name, stake(flag)));
+        let keys = keys::protecting().filter(|(key, _)| table::find(key).is_none());
+        Self::of_similar(wrong, flags.chain(keys))
     }
 
     /// The stake of the unknown name `wrong`: that of the setting that it resembles.
@@ -128,6 +177,13 @@ mod tests {
                 "{}",
                 flag.name
             );
+        }
+    }
+
+    #[test]
+    fn prerequisites_are_flags() {
+        for name in table::flags().filter_map(|flag| prerequisites(flag.name)).flatten() {
+            assert!(table::find(name).is_some(), "{name}");
         }
     }
 
