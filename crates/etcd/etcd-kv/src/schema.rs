@@ -45,7 +45,7 @@ quorate_engine::replicated_tables! {
     pub(crate) const META = "meta" {
         LEVEL_ROW = SCHEMA_KEY =>
             backup: Dropped, archive: Dropped, standby: Dropped, recovery: Copied;
-        /// A recovery keeps the revision, as in etcd.
+        /// A recovery keeps the revision, as in etcd, unless the operator has it bumped.
         STATE_ROW = STATE_KEY =>
             backup: Raised, archive: Raised, standby: Raised, recovery: Raised;
         /// A recovery retires the other members' stores, and skips ids that the regions know.

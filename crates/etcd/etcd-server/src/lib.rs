@@ -40,6 +40,7 @@
 
 mod apply;
 mod diagnostics;
+mod forced_revision;
 mod handle;
 pub mod invariants;
 mod leader_tasks;

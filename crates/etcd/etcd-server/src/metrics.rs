@@ -21,7 +21,7 @@ families! {
         "quorate_raft_batch_entries" batch_entries: Histogram = Histogram::doubling(1.0, 14);
         /// Payload bytes that each sync of the log made durable.
         "quorate_raft_batch_bytes" batch_bytes: Histogram = Histogram::doubling(256.0, 17);
-        /// Bytes of keys and values that the running defragmentation has copied, of about `etcd_mvcc_db_total_size_in_use_in_bytes`; 0 without one.
+        /// Bytes that the running defragmentation has written; 0 without one. In redb they reach about `etcd_mvcc_db_total_size_in_use_in_bytes`. Table files count compressed, once for each level that they pass.
         "quorate_defrag_copied_bytes" defragment_copied_bytes: Gauge;
     }
 }

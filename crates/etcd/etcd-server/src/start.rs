@@ -61,6 +61,9 @@ pub enum ServerStartError {
     /// The key space cannot be opened.
     #[error("open the state")]
     OpenState(#[source] quorate_etcd_kv::Error),
+    /// The revision of a forced cluster cannot be bumped.
+    #[error("--force-new-cluster-bump-revision")]
+    BumpRevision(#[source] anyhow::Error),
     /// The size of the key space cannot be determined.
     #[error("measure the state")]
     MeasureState(#[source] quorate_etcd_kv::Error),
@@ -131,6 +134,7 @@ pub fn start_with<T, E: From<ServerStartError>>(
     }
     let store = Store::open(engine).map_err(ServerStartError::OpenState)?.with_limits(limits);
     let store = store.with_sites(config.site_rules);
+    let store = crate::forced_revision::bump(&mut opening, &config, installed.as_ref(), store)?;
     if config.is_accountable && store.reader().has_sites() {
         return Err(ServerStartError::HasSites.into());
     }
@@ -314,7 +318,8 @@ fn share(
         readiness,
         founding: Mutex::default(),
         joined_levels: Mutex::default(),
-        account: crate::shared::account::AccountLink::default(),
+        account: crate::shared::account::AccountLink::new(&reader, config.is_accountable)
+            .map_err(ServerStartError::ReadChain)?,
         certified: crate::shared::certified::CertifiedState::default(),
         auth_index: AuthIndex::default(),
         raft_metrics: metrics.registry.group(),

@@ -57,6 +57,24 @@ impl Members {
         }
     }
 
+    /// Runs a command in the members' home. An error has its standard error.
+    fn run(&self, line: &str) -> Result<(), String> {
+        let output = quorate().current_dir(&self.home).args(line.split(' ')).output().unwrap();
+        let problem = || String::from_utf8_lossy(&output.stderr).into_owned();
+        output.status.success().then_some(()).ok_or_else(problem)
+    }
+
+    /// Replaces the directory of `member` by the restore of `backup`.
+    fn restore(&self, member: usize, backup: &str) -> Result<(), String> {
+        let all = cluster_flag(NAMES.into_iter().zip([0, 100, 200].map(|more| self.port + more)));
+        let (name, url) = (NAMES[member], self.url(member, 1));
+        _ = fs::remove_dir_all(self.path(name));
+        self.run(&format!(
+            "snapshot restore {backup} --name {name} --data-dir {name} {all} \
+             --initial-advertise-peer-urls {url}"
+        ))
+    }
+
     #[track_caller]
     fn expect(&self, member: usize, line: &str, wanted: &str) {
         let words = line.split(' ').collect::<Vec<_>>();
@@ -154,4 +172,22 @@ fn certified_commits_outlast_snapshots_and_crashes() {
         members.expect(member, "put late 1", "OK");
     }
     members.assert_no_misdeed();
+}
+
+#[test]
+fn restore_refuses_a_revoked_key_and_a_level_without_certified_commits() {
+    let mut members = Members::new();
+    members.start(&[0, 1, 2]);
+    members.expect(0, "audit certify-commits", "Certified commits: on");
+    members.end(&[2], Signal::KILL);
+    members.run("pki revoke pki --member c --serial 1").unwrap();
+    let revocation = members.path("pki/members/c/revoked-1.pem");
+    members.expect(0, &format!("audit revoke-key {}", text(&revocation)), "c, serial 1, revoked");
+    members.run(&format!("ctl --endpoints {} snapshot save saved", members.url(0, 0))).unwrap();
+    members.end(&[0, 1], Signal::KILL);
+    let refusal = members.restore(2, "saved --feature-level 4").unwrap_err();
+    assert!(refusal.contains("the backup has certified commits"), "{refusal}");
+    members.restore(2, "saved").unwrap();
+    members.start(&[2]);
+    wait_logged(&members.path("c.log"), "this key was revoked or replaced");
 }

@@ -48,6 +48,9 @@ pub struct ServerConfig {
     /// After the permanent loss of a majority: makes a new one-member cluster from this directory
     /// (etcd: `--force-new-cluster`).
     pub forces_new_cluster: bool,
+    /// The revisions that a forced cluster skips, with all history before them compacted; 0 keeps
+    /// both.
+    pub forced_bump_revisions: u64,
     /// The peers may lie, and what they send is screened (`--consensus accountable`).
     pub is_accountable: bool,
     /// A member with damaged files asks the others to replace it, and continues as the new member.
@@ -300,6 +303,7 @@ impl Default for ServerConfig {
             joins: false,
             new_cluster_level: quorate_etcd_kv::COMMAND_VERSION,
             forces_new_cluster: false,
+            forced_bump_revisions: 0,
             is_accountable: false,
             replaces_damaged: true,
             advice: String::new(),

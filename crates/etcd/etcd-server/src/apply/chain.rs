@@ -32,13 +32,7 @@ pub(crate) struct Chain {
 impl Chain {
     pub(crate) fn load(reader: &Reader) -> anyhow::Result<Self> {
         let AccountRecords { chain, keys } = reader.account_records()?;
-        let Some(chain) = chain else {
-            // The entry that fixes the mode then brings the revocations into force with it.
-            let KeyRegistry { revocations, .. } =
-                crate::shared::account::inherited_registry(reader)?;
-            let registry = KeyRegistry { revocations, ..KeyRegistry::default() };
-            return Ok(Self { registry, ..Self::default() });
-        };
+        let Some(chain) = chain else { return Ok(Self::default()) };
         let head = Some(ChainHead::decode(&chain)?);
         let registry = KeyRegistry::decode(&keys.context("the key registry is missing")?)?;
         Ok(Self { head, registry, start: head, links: Vec::new(), has_new_keys: true })

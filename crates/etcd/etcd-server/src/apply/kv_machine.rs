@@ -292,6 +292,7 @@ impl StateMachine for KvMachine {
         }
         // Reported first: a file whose last reader leaves later is looked for at the next tick.
         file_compaction::report(&self.shared, &self.store);
+        self.defragmenter.report(&self.shared);
         // A defragmentation needs a moment without jobs.
         let may_add = self.compactions == 0 || !self.defragmenter.is_wanted(&self.shared);
         // Until the newest state is visible, the one before it keeps replaced files in use.

@@ -123,15 +123,15 @@ impl Handle {
         self.0.propose(&Command::Accountable(change.encode().into()), Scope::Anywhere, None);
     }
 
+    /// The revocations in the backup that this member was restored from.
+    pub fn inherited_revocations(&self) -> &[Vec<u8>] {
+        &self.0.account.inherited.revocations
+    }
+
     /// Proposes certified commits if the backup that this cluster was restored from had them, once
-    /// the mode is fixed and the feature level allows them.
+    /// the mode is fixed.
     pub fn resume_certified_commits(&self) {
-        let reader = self.0.state.reader.load_full();
-        let is_due = self.key_registry().is_some_and(|it| it.certifies_from.is_none())
-            && reader.feature_level().is_ok_and(|it| it >= quorate_etcd_kv::FEATURE_LEVEL_RECOVERY)
-            && crate::shared::account::inherited_registry(&reader)
-                .is_ok_and(|it| it.certifies_from.is_some());
-        if is_due {
+        if certified::is_awaited(&self.0) && self.key_registry().is_some() {
             self.change_key_registry(&RegistryChange::CertifyCommits);
         }
     }

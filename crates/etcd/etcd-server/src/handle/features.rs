@@ -1,12 +1,12 @@
 //! The checks before a running cluster gets another feature.
 
-use quorate_duties::{Feature, Features};
+use quorate_duties::Feature;
 use quorate_etcd_api::backend::ServerError;
 use quorate_raft::NodeId;
 
 use super::Handle;
 use crate::members;
-use crate::peer_calls::inspection;
+use crate::peer_calls::inspection::{self, ReportedFeatures};
 
 /// A call is lost while the connection to its member is being made.
 const ASKS_MAX: usize = 3;
@@ -32,14 +32,7 @@ impl Handle {
             if node == self.0.host.identity.me || node.is_witness() {
                 continue;
             }
-            let why = match self.features_of(node).await.map(|theirs| theirs.admit(feature)) {
-                Some(Ok(())) => continue,
-                Some(Err(conflict)) => conflict.to_string(),
-                None => format!(
-                    "it does not answer, and its flags may not work with {}; start it, or remove it",
-                    feature.name()
-                ),
-            };
+            let Some(why) = objection(self.features_of(node).await, feature) else { continue };
             return Err(ServerError::Refused(format!(
                 "member {} ({:x}): {why}",
                 member.name, member.id
@@ -49,12 +42,49 @@ impl Handle {
         self.check_feature(feature)
     }
 
-    async fn features_of(&self, member: NodeId) -> Option<Features> {
+    async fn features_of(&self, member: NodeId) -> ReportedFeatures {
         for _ in 0..ASKS_MAX {
-            if let Some(features) = inspection::ask_features(&self.0, member).await {
-                return Some(features);
+            let reported = inspection::ask_features(&self.0, member).await;
+            if reported != ReportedFeatures::Silent {
+                return reported;
             }
         }
-        None
+        ReportedFeatures::Silent
+    }
+}
+
+/// The reason why a member's answer rules `feature` out, if it does.
+fn objection(reported: ReportedFeatures, feature: Feature) -> Option<String> {
+    let name = feature.name();
+    match reported {
+        ReportedFeatures::Enabled(theirs) => theirs.admit(feature).err().map(|it| it.to_string()),
+        ReportedFeatures::Unreported => Some(format!(
+            "it runs 0.2.0 or an earlier release, and may have an archive or a standby, which do \
+             not work with {name}; upgrade it first"
+        )),
+        ReportedFeatures::Silent => Some(format!(
+            "it does not answer, and its flags may not work with {name}; start it, or remove it"
+        )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use prost::Message;
+    use quorate_duties::Features;
+
+    use super::*;
+    use crate::messages::{Answer, Capabilities};
+
+    #[test]
+    fn member_of_an_earlier_release_is_told_from_one_without_features() {
+        let to_sites = |encoded: Vec<u8>| {
+            let reported = ReportedFeatures::of(Some(Answer::Inspected(encoded.into())));
+            objection(reported, Feature::Parent)
+        };
+        assert_eq!(to_sites(Capabilities::own(Features(0)).encode_to_vec()), None);
+        let mut released = Vec::new();
+        prost::encoding::bool::encode(1000, &true, &mut released);
+        assert!(to_sites(released).unwrap().contains("upgrade it first"));
     }
 }

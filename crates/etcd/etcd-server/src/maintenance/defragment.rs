@@ -43,6 +43,10 @@ pub(super) fn step_bytes(shared: &Shared) -> usize {
     shared.config.defragment_step_bytes.unwrap_or(STEP_BYTES)
 }
 
+fn compacted_bytes(shared: &Shared) -> u64 {
+    shared.config.engine.keys.monitor.stats().map_or(0, |stats| stats.compacted_bytes)
+}
+
 fn ask(shared: &Shared) -> u64 {
     let number = shared.defragments.asked.fetch_add(1, SeqCst) + 1;
     shared.replica.wake_machine();
@@ -80,6 +84,8 @@ pub(crate) struct Defragmenter {
     left: Option<SizeBytes>,
     /// The size of the files when a full compaction began.
     compacting_from: Option<u64>,
+    /// The bytes that compaction had written until then.
+    compacted_before: u64,
 }
 
 impl Defragmenter {
@@ -98,6 +104,14 @@ impl Defragmenter {
 
     pub(crate) fn is_under_way(&self) -> bool {
         self.begun.is_some()
+    }
+
+    /// Publishes the progress of a full compaction, whose jobs run without steps of this side.
+    pub(crate) fn report(&self, shared: &Shared) {
+        if self.compacting_from.is_some() {
+            let copied_bytes = compacted_bytes(shared).saturating_sub(self.compacted_before);
+            shared.raft_metrics.defragment_copied_bytes.set(copied_bytes.cast_signed());
+        }
     }
 
     /// Runs one step. The last step returns the old engine.
@@ -121,6 +135,7 @@ impl Defragmenter {
                 self.succeed(shared, begun, old_file_bytes, store.size()?);
             } else {
                 self.compacting_from = Some(before.total);
+                self.compacted_before = compacted_bytes(shared);
                 store.begin_full_file_compaction();
             }
             return Ok(None);
@@ -191,7 +206,7 @@ impl Defragmenter {
     }
 
     fn end(&mut self, shared: &Shared, failure: Option<String>) {
-        self.begun = None;
+        (self.begun, self.compacting_from) = (None, None);
         shared.metrics.defragmenting.set(0);
         shared.raft_metrics.defragment_copied_bytes.set(0);
         *shared.defragments.answered.lock() = (self.taken, failure);

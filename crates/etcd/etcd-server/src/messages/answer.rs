@@ -142,15 +142,15 @@ fn denial_of(code: u8) -> AuthError {
 pub(crate) struct Capabilities {
     #[prost(bool, tag = "1000")]
     checks_callers: bool,
-    /// The features that the member's flags enable. Releases up to 0.2.0 report none.
-    #[prost(uint32, tag = "1001")]
-    pub(crate) features: u32,
+    /// The features that the member's flags enable. Releases up to 0.2.0 leave it out.
+    #[prost(uint32, optional, tag = "1001")]
+    pub(crate) features: Option<u32>,
 }
 
 impl Capabilities {
     /// The capabilities of this build, in a member with these features.
     pub(crate) fn own(features: Features) -> Self {
-        Self { checks_callers: true, features: features.0 }
+        Self { checks_callers: true, features: Some(features.0) }
     }
 }
 

@@ -38,11 +38,29 @@ pub(crate) async fn ask(
     RaftResponse::decode(encoded).ok()
 }
 
+/// A member's answer to the question for its features.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ReportedFeatures {
+    Silent,
+    /// It runs 0.2.0 or an earlier release.
+    Unreported,
+    Enabled(Features),
+}
+
+impl ReportedFeatures {
+    pub(crate) fn of(answer: Option<Answer>) -> Self {
+        let Some(Answer::Inspected(encoded)) = answer else { return Self::Silent };
+        let Ok(Capabilities { features, .. }) = Capabilities::decode(encoded) else {
+            return Self::Silent;
+        };
+        features.map_or(Self::Unreported, |bits| Self::Enabled(Features(bits)))
+    }
+}
+
 /// Asks a member for the features that its flags enable.
-pub(crate) async fn ask_features(shared: &Arc<Shared>, member: NodeId) -> Option<Features> {
+pub(crate) async fn ask_features(shared: &Arc<Shared>, member: NodeId) -> ReportedFeatures {
     let answer = call_once(shared, member, Call::Inspect, shared.config.election_timeout).await;
-    let Some(Answer::Inspected(encoded)) = answer else { return None };
-    Some(Features(Capabilities::decode(encoded).ok()?.features))
+    ReportedFeatures::of(answer)
 }
 
 /// Answers `Call::Inspect`.

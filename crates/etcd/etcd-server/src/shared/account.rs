@@ -8,6 +8,7 @@ use std::{
 
 use parking_lot::Mutex;
 use quorate_accountable::{ChainFeed, KeyRegistry, PeerAnomaly};
+use quorate_etcd_kv::Reader;
 use quorate_raft::NodeId;
 
 /// The error of a member that is started in accountable mode on a state with sites.
@@ -33,6 +34,10 @@ pub trait ChainObserver: Debug + Send + Sync {
 #[derive(Debug, Default)]
 pub(crate) struct AccountLink {
     pub(crate) observer: OnceLock<Weak<dyn ChainObserver>>,
+    /// The protections of the backup that this member was restored from. Its revocations are in
+    /// force here from the start. They reach the replicated registry only through the log, so that
+    /// members of 0.2.0 get them too.
+    pub(crate) inherited: KeyRegistry,
     /// The data directories that each member has signed.
     pub(crate) directories: Mutex<BTreeMap<u64, BTreeSet<u64>>>,
     /// This process runs an accountant.
@@ -50,6 +55,17 @@ pub(crate) struct AccountLink {
 }
 
 impl AccountLink {
+    /// # Errors
+    /// The member runs in accountable mode, and the inherited registry is damaged.
+    pub(crate) fn new(reader: &Reader, is_accountable: bool) -> anyhow::Result<Self> {
+        let stored = if is_accountable { reader.inherited_registry()? } else { None };
+        let inherited = stored.map(|stored| KeyRegistry::decode(&stored)).transpose();
+        let inherited = inherited.map_err(|error| {
+            anyhow::anyhow!("{error}: restore another backup, or this one with --drop-protections")
+        })?;
+        Ok(Self { inherited: inherited.unwrap_or_default(), ..Self::default() })
+    }
+
     pub(crate) fn observer(&self) -> Option<Arc<dyn ChainObserver>> {
         self.observer.get()?.upgrade()
     }
@@ -67,12 +83,4 @@ impl Anomalies {
     pub(crate) fn take(&self) -> BTreeMap<(NodeId, PeerAnomaly), u64> {
         std::mem::take(&mut self.0.lock())
     }
-}
-
-/// The key registry in the backup that this state was restored from; empty if there was none.
-pub(crate) fn inherited_registry(reader: &quorate_etcd_kv::Reader) -> anyhow::Result<KeyRegistry> {
-    let Some(stored) = reader.inherited_registry()? else { return Ok(KeyRegistry::default()) };
-    KeyRegistry::decode(&stored).map_err(|error| {
-        anyhow::anyhow!("{error}: restore another backup, or this one with --drop-protections")
-    })
 }

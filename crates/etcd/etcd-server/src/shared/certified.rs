@@ -127,6 +127,12 @@ impl CertifiedState {
     }
 }
 
+/// Whether the member was restored from a cluster with certified commits, and they are still off.
+/// A restore refuses a feature level that lacks them.
+pub(crate) fn is_awaited(shared: &Shared) -> bool {
+    shared.account.inherited.certifies_from.is_some() && !shared.certified.is_required()
+}
+
 /// Delivers a result, or queues it for its certificate.
 pub(crate) fn offer(shared: &Shared, result: ClientResult) {
     if shared.certified.is_required() {

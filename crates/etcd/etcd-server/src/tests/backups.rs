@@ -223,8 +223,14 @@ fn restored_accountable_cluster_keeps_its_revocations_and_certifies_again() {
     restored(&disk, &old.0.config, &Database::open(&disk, path).unwrap(), 0).unwrap();
     cluster.put_back(0, disk);
 
-    let new = fix_mode(&mut cluster);
-    assert_eq!(new.key_registry().unwrap().revocations, [[7]]);
+    let new = cluster.handle(0);
+    new.declare_accountant(true).unwrap();
+    assert_eq!(new.inherited_revocations(), [[7]]);
+    cluster.pass_ms(5_000);
+    new.change_key_registry(&Register(Vec::new()));
+    cluster.pass_ms(1_000);
+    // The replicated registry is that of a member of 0.2.0, which inherits nothing.
+    assert!(new.key_registry().unwrap().revocations.is_empty());
     assert!(!certifies(&cluster));
     new.resume_certified_commits();
     cluster.run_until(certifies);
@@ -275,4 +281,59 @@ fn forced_cluster_carries_each_kind_of_row_as_declared() {
     let of_features =
         ["STORES_ROW", "STANDBY_ROW", "CHAIN_ROW", "REGISTRY_ROW", "INHERITED_ROWS", "SITE_ROWS"];
     assert_eq!(unchecked.unwrap(), of_features);
+}
+
+/// A member whose log has puts that its state lacks, and its revision with them.
+fn forced_with_bump() -> (Cluster, i64) {
+    let mut cluster = Cluster::new(1, &small());
+    (1..=5).for_each(|key| put(&mut cluster, key));
+    let revision = cluster.handle(0).reader().revision();
+    let config = cluster.config_mut(0);
+    (config.forces_new_cluster, config.forced_bump_revisions) = (true, 1_000);
+    (cluster, revision)
+}
+
+#[test]
+fn forced_cluster_bumps_once_and_later_members_agree() {
+    let (mut cluster, revision) = forced_with_bump();
+    // The flags stay for a second start.
+    for _ in 0..2 {
+        cluster.crash(0);
+        cluster.run_until(|cluster| cluster.handle(0).serves());
+        let reader = cluster.handle(0).reader();
+        assert_eq!([reader.revision(), reader.compact_revision()], [revision + 1_000; 2]);
+        assert_eq!(count_keys(&reader), 5);
+    }
+    put(&mut cluster, 6);
+    let peer_urls = vec!["http://m1:2380".to_owned()];
+    let add = MembersChange::Add { peer_urls, is_learner: true, is_witness: false };
+    cluster.wait(cluster.handle(0).change_members(add)).unwrap();
+    let joined = cluster.join(0);
+    cluster.run_until(|cluster| cluster.handle(joined).serves());
+    assert_eq!(cluster.handle(joined).reader().revision(), revision + 1_001);
+    assert_eq!(hash(&cluster, joined), hash(&cluster, 0));
+}
+
+fn count_keys(reader: &quorate_etcd_kv::Reader) -> i64 {
+    let (key, range_end) = ("\0".into(), "\0".into());
+    reader.range(&RangeRequest { key, range_end, ..RangeRequest::default() }).unwrap().count
+}
+
+#[test]
+fn power_cut_during_a_bump_loses_no_write_and_no_bump() {
+    let (mut cluster, revision) = forced_with_bump();
+    let config = cluster.config_mut(0).clone();
+    for cut in sweep(0.., 7) {
+        let disk = Arc::new(cluster.copy_disk(0));
+        disk.set_faults(Faults { power_off_at_call: Some(cut), ..Faults::default() });
+        let now = Arc::default();
+        let is_done = try_start(Arc::clone(&disk) as _, &now, config.clone()).is_ok();
+        disk.crash(CrashStyle::LoseAll, cut);
+        let reader = try_start(disk, &now, config.clone()).unwrap().handle.reader();
+        assert!(reader.revision() >= revision + 1_000, "cut at call {cut}");
+        assert_eq!(count_keys(&reader), 5, "cut at call {cut}");
+        if is_done {
+            return;
+        }
+    }
 }

@@ -88,9 +88,13 @@ fn defragmenting_gives_space_back_under_writes_and_readers() {
 
 #[test]
 fn metric_shows_defragmentation_progress() {
-    // Only the rewrite of a single file reports its progress.
-    let config = ServerConfig { defragment_step_bytes: Some(1), ..at_level(3) };
-    let mut cluster = filled(1, &config, 200, 100);
+    let in_redb = ServerConfig { defragment_step_bytes: Some(1), ..at_level(3) };
+    assert_progress_is_shown(filled(1, &in_redb, 200, 100));
+    let in_tables = ServerConfig { memtable_bytes: 4 << 10, ..ServerConfig::default() };
+    assert_progress_is_shown(filled(1, &in_tables, 200, 1_000));
+}
+
+fn assert_progress_is_shown(mut cluster: Cluster) {
     let (handle, mut told) = (cluster.handle(0), Vec::new());
     let copied_bytes = &handle.0.raft_metrics.defragment_copied_bytes;
     cluster.wait_while(handle.defragment(), |_| told.push(copied_bytes.get())).unwrap();

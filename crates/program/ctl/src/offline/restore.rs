@@ -16,7 +16,8 @@ use quorate_cli_common::{
 use quorate_engine::Engine;
 use quorate_etcd_disk::backup::{Database, NewMember, Restored};
 use quorate_etcd_kv::{
-    COMMAND_VERSION, FEATURE_LEVEL_FIRST, FEATURE_LEVEL_STORES, Store, transfer::Loader,
+    COMMAND_VERSION, FEATURE_LEVEL_FIRST, FEATURE_LEVEL_RECOVERY, FEATURE_LEVEL_STORES, Store,
+    transfer::Loader,
 };
 use quorate_etcd_server::{ServerConfig, identity};
 
@@ -126,6 +127,15 @@ impl RestoreArgs {
             return Ok(loaded);
         }
         if !self.drop_protections {
+            let registry = loaded.reader().inherited_registry()?;
+            let registry =
+                registry.and_then(|it| quorate_accountable::KeyRegistry::decode(&it).ok());
+            anyhow::ensure!(
+                registry.is_none_or(|it| it.certifies_from.is_none())
+                    || self.member.feature_level() >= FEATURE_LEVEL_RECOVERY,
+                "the backup has certified commits, which need feature level \
+                 {FEATURE_LEVEL_RECOVERY}: leave out --feature-level, or add --drop-protections"
+            );
             tracing::warn!(
                 "the backup's revoked keys, required signatures and certified commits are kept, \
                  but are enforced only under the --consensus of the cluster that set them"

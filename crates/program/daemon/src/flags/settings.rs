@@ -60,6 +60,7 @@ pub(super) struct Draft {
     /// Whether `--initial-cluster-state` is `existing`.
     pub(super) existing: bool,
     pub(super) forces_new_cluster: bool,
+    pub(super) forced_bump_revisions: u64,
     pub(super) replaces_damaged: bool,
     pub(super) compresses_for_peers: bool,
     pub(super) compressed_round_trip_min: Duration,
@@ -139,6 +140,7 @@ impl Default for Draft {
             initial_cluster_token: server.initial_cluster_token,
             existing: false,
             forces_new_cluster: false,
+            forced_bump_revisions: 0,
             replaces_damaged: server.replaces_damaged,
             compresses_for_peers: server.compresses_for_peers,
             compressed_round_trip_min: server.compressed_round_trip_min,
@@ -258,6 +260,7 @@ impl Draft {
             // Set with the mode's keys, in `run_mode`.
             is_accountable: false,
             forces_new_cluster: self.forces_new_cluster,
+            forced_bump_revisions: self.forced_bump_revisions,
             replaces_damaged: self.replaces_damaged,
             advice: self.upkeep.advice.clone(),
             recovery_auto: self.upkeep.recovery_auto.clone(),

@@ -54,9 +54,11 @@ fn lost_stores_are_recovered_from_and_set_aside_when_they_return() {
 fn forced_member_keeps_its_store_and_recovers_its_regions() {
     let (members, programs, ids) = cluster();
     programs.into_iter().for_each(stop);
-    let _forced = members.start(0, "--tikv --force-new-cluster");
+    let _forced =
+        members.start(0, "--tikv --force-new-cluster --force-new-cluster-bump-revision=500");
     assert_eq!(members.store_of(0), ids[0]);
-    members.ctl("store recover --yes");
+    assert!(members.ctl("get any -w json").contains("\"revision\":501"));
+    assert!(members.ctl("store recover --yes").contains("add --keep-safe-point"));
     members.ctl("raw put later too");
     assert_eq!(members.ctl("raw scan"), "kept\nvalue\nlater\ntoo\n");
 }

@@ -10,10 +10,42 @@
 //! - Nothing is forced if the last start had the setting too, which the directory records: a
 //!   setting that is left in place must not cut off members that joined later.
 
-use quorate_node::{Entry, GroupStart, LogRecord, LogStore};
-use quorate_raft::{EntryKind, EntryMeta, HardState, Membership, NodeId};
+use quorate_node::{Entry, GroupLog, GroupStart, LogRecord, LogStore};
+use quorate_raft::{
+    EntryKind, EntryMeta, EntryRange, HardState, Index, Membership, NodeId, SnapshotMeta,
+};
 
 use super::DataDirError;
+
+/// The bytes of entries that are read from the log and applied at a time.
+const FOLDED_RUN_BYTES: u64 = 4 << 20;
+
+/// Passes the unapplied entries of a group to `apply`, which makes their effect durable, and then
+/// replaces the whole log by a base at its last entry. Returns that log.
+///
+/// # Errors
+/// Those of `apply`, and those of the disk as `failed` converts them.
+pub(crate) fn fold_log<E>(
+    start: &GroupStart,
+    log: &mut dyn LogStore,
+    mut apply: impl FnMut(Index, &[Entry]) -> Result<(), E>,
+    failed: impl Fn(DataDirError) -> E,
+) -> Result<GroupLog<EntryMeta>, E> {
+    let (group, last) = (start.group, start.log.last());
+    let mut first = start.applied.index.next();
+    while first <= last.index {
+        let entries = log.read(group, EntryRange { first, last: last.index }, FOLDED_RUN_BYTES);
+        let entries = entries.map_err(DataDirError::log("read the log")).map_err(&failed)?;
+        apply(first, &entries)?;
+        first = Index(first.0 + entries.len() as u64);
+    }
+    let hard_state = HardState { commit: last.index, ..start.log.hard_state };
+    let snapshot = SnapshotMeta { last, membership: start.newest_membership().clone() };
+    let record = LogRecord::Install { group, hard_state, snapshot: &snapshot };
+    let cut = log.append(&[record]).and_then(|()| log.sync());
+    cut.map_err(DataDirError::log("cut the log")).map_err(&failed)?;
+    Ok(GroupLog { hard_state, base: Some(snapshot), entries: Vec::new() })
+}
 
 /// Durably makes `me` the only member of a group that is about to start.
 ///

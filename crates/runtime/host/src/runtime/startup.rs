@@ -13,7 +13,9 @@ use std::{
 
 use parking_lot::Mutex;
 use quorate_engine::Engine;
-use quorate_node::{GroupConfig, GroupLog, GroupStart, LogRecord, LogStore, Node, NodeConfig};
+use quorate_node::{
+    Entry, GroupConfig, GroupLog, GroupStart, LogRecord, LogStore, Node, NodeConfig,
+};
 use quorate_raft::{
     EntryId, EntryKind, EntryMeta, EntryRange, GroupId, Index, Membership, SnapshotMeta, Term,
 };
@@ -260,6 +262,44 @@ impl HostBuilder {
             config,
         };
         self.groups.push((Arc::clone(replica), start));
+    }
+
+    /// Whether this start forces a new cluster.
+    pub fn forces(&self) -> bool {
+        self.forces
+    }
+
+    /// Makes a forced start irrevocable, has `apply` durably apply the first group's log behind
+    /// `applied`, and then cuts that log. Every later member gets the state by a snapshot, so the
+    /// caller may then change it without an entry. `apply` gets runs of entries with their first
+    /// index. Returns false, and changes nothing, if this start forces nothing or the log is empty.
+    ///
+    /// # Errors
+    /// Those of `apply`; the state and the log do not match, or the disk failed.
+    pub fn fold_forced_log<E: From<StartError>>(
+        &mut self,
+        applied: EntryId,
+        installed: Option<SnapshotMeta>,
+        apply: impl FnMut(Index, &[Entry]) -> Result<(), E>,
+    ) -> Result<bool, E> {
+        let known = self.logs.get(&SYSTEM_GROUP).filter(|log| log.last_index().0 > 0);
+        let Some(known) = known.filter(|_| self.forces).cloned() else { return Ok(false) };
+        let start = GroupStart {
+            group: SYSTEM_GROUP,
+            log: known,
+            memberships: Vec::new(),
+            applied,
+            installed,
+            first_membership: self.host.identity.membership(),
+            config: GroupConfig::default(),
+        };
+        let start = catch_up(&self.host, start, &mut *self.log)?;
+        self.claim()?;
+        self.directory.begin_forcing(self.host.identity.cluster_id).map_err(StartError::DataDir)?;
+        let failed = |error| E::from(StartError::DataDir(error));
+        let folded = force_new_cluster::fold_log(&start, &mut *self.log, apply, failed)?;
+        self.logs.insert(SYSTEM_GROUP, folded);
+        Ok(true)
     }
 
     /// Recovers the node and returns the loops, ready to be driven. `seed` drives the cores' random

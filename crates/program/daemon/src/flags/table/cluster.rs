@@ -79,6 +79,17 @@ pub(super) const FLAGS: &[Flag] = &[
         "After a majority is permanently lost, form a one-member cluster from this member's \
          data. Use it for one start only.",
     ),
+    text(
+        "force-new-cluster-bump-revision",
+        "N",
+        "'0'",
+        Modes::RAFT,
+        Protects::Nothing,
+        forced_bump_revision,
+        "In a forced new cluster, advance the revision by this much and compact there, so that \
+         clients that saw later data resync. 0 keeps the revisions and history.",
+    )
+    .own(),
 ];
 
 fn initial_cluster(draft: &mut Draft, value: &str) -> Result<(), ValueError> {
@@ -113,6 +124,11 @@ fn strict_reconfig(draft: &mut Draft, value: &str) -> Result<(), ValueError> {
 
 fn replace_damaged(draft: &mut Draft, value: &str) -> Result<(), ValueError> {
     draft.replaces_damaged = values::boolean(value)?;
+    Ok(())
+}
+
+fn forced_bump_revision(draft: &mut Draft, value: &str) -> Result<(), ValueError> {
+    draft.forced_bump_revisions = values::number(value)?;
     Ok(())
 }
 

@@ -178,6 +178,9 @@ impl Accounting {
             uncertified: (0, 0),
             gossip: DirectoryGossip::default(),
         };
+        for revocation in handle.inherited_revocations() {
+            state.accountant.revoke(revocation, &mut state.effects);
+        }
         state.follow(handle);
         state.save(false)?;
         handle
@@ -310,6 +313,12 @@ impl Accounting {
         if is_due {
             let certificate = state.keys.keys.certificate.as_bytes().to_vec();
             self.handle.change_key_registry(&RegistryChange::Register(certificate));
+        }
+        if is_due && state.registry.is_none() {
+            // All at once. Under a leader of 0.2.0, the upkeep below adds them one by one.
+            for revocation in self.handle.inherited_revocations() {
+                self.handle.change_key_registry(&RegistryChange::Revoke(revocation.clone()));
+            }
         }
         if is_upkeep && cluster.leadership().1.is_some() {
             self.handle.resume_certified_commits();
