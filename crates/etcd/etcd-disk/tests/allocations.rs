@@ -103,14 +103,14 @@ fn assert_tenths(what: &str, counted: &AllocationInfo, most: u64) {
 #[test]
 fn put_allocates_its_event_and_a_share_of_its_run() {
     let (mut store, puts) = (filled(), puts(KEYS, 256));
-    assert_tenths("put", &apply(&mut store, &puts, RUN, false), 33);
+    assert_tenths("put", &apply(&mut store, &puts, RUN, false), 35);
     assert_tenths("lone put", &apply(&mut store, &puts, 1, false), 310);
 }
 
 #[test]
 fn swap_allocates_responses_only_where_it_is_answered() {
     let mut store = filled();
-    for (what, is_foreign, most) in [("foreign swap", true, 33), ("own swap", false, 43)] {
+    for (what, is_foreign, most) in [("foreign swap", true, 35), ("own swap", false, 45)] {
         let swaps = swaps(&store);
         assert_tenths(what, &apply(&mut store, &swaps, RUN, is_foreign), most);
     }

@@ -83,8 +83,11 @@ impl CompareWork {
         budget: &mut Budget,
     ) -> Result<Option<bool>, Error> {
         let by_value = compare.target == CompareTarget::Value as i32;
-        if compare.range_end.is_empty() {
-            return holds_for_key(read_view, compare, by_value, budget).map(Some);
+        if compare.range_end.is_empty()
+            && self.scan.is_none()
+            && let Some(holds) = holds_for_key(read_view, compare, by_value, budget)?
+        {
+            return Ok(Some(holds));
         }
         let (scan, any) = self.scan.get_or_insert_with(|| {
             let index_range = IndexRange::new(KeyRange::new(&compare.key, &compare.range_end));
@@ -108,21 +111,23 @@ impl CompareWork {
     }
 }
 
-/// Evaluates the comparison of a single key.
+/// Evaluates the comparison of a single key. `None` if the key needs a scan.
 fn holds_for_key(
     read_view: &ReadView<'_>,
     compare: &pb::Compare,
     by_value: bool,
     budget: &mut Budget,
-) -> Result<bool, Error> {
+) -> Result<Option<bool>, Error> {
     let (key, revision) = (&compare.key, read_view.revision);
     if !by_value {
         budget.spend_lookup(key.len());
-        return Ok(holds(compare, &read_view.live(key, revision)?.unwrap_or(KeyMeta::ABSENT), &[]));
+        let live = read_view.live(key, revision)?.ok();
+        return Ok(live.map(|meta| holds(compare, &meta.unwrap_or(KeyMeta::ABSENT), &[])));
     }
-    let value = read_view.get(key, Bytes::new, revision)?.map(|pair| pair.value);
+    let Ok(pair) = read_view.get(key, Bytes::new, revision)? else { return Ok(None) };
+    let value = pair.map(|pair| pair.value);
     budget.spend_lookup(key.len() + value.as_ref().map_or(0, Bytes::len));
-    Ok(value.is_some_and(|value| holds(compare, &KeyMeta::ABSENT, &value)))
+    Ok(Some(value.is_some_and(|value| holds(compare, &KeyMeta::ABSENT, &value))))
 }
 
 /// Orders the pair against the target of `compare`; a missing target is 0 or empty.

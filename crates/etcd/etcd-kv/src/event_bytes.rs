@@ -6,13 +6,14 @@
 
 use bytes::{Bytes, BytesMut};
 
-/// Keys and values up to this size are packed together. Responses copy such short ones, so only the
-/// events keep a chunk alive, and those are dropped in the order in which they were made.
+/// Keys and values up to this size are packed together.
 const PACKED_BYTES_MAX: usize = 1 << 10;
-/// The size of a chunk of packed keys and values.
-const CHUNK_BYTES: usize = 16 << 10;
-/// A value of this size is not copied, if it is most of its command.
-const SHARED_BYTES_MIN: usize = 16 << 10;
+/// The size of a chunk of packed keys and values. It is small, since a stalled watch may keep one
+/// event of each chunk, and is charged only for that.
+const CHUNK_BYTES: usize = 4 << 10;
+/// A value of this size is not copied, if it is most of its command. It may keep a message of 1 MiB
+/// alive, so the events keep at most 16 times what they count.
+const SHARED_BYTES_MIN: usize = 64 << 10;
 
 #[derive(Debug, Default)]
 pub(crate) struct EventBytes {
@@ -48,7 +49,7 @@ mod tests {
     fn only_a_large_part_of_a_command_keeps_its_entry_alive() {
         let entry = Bytes::from(vec![7; 100_000]);
         let mut events = EventBytes { shared_command_bytes: Some(entry.len()), ..<_>::default() };
-        for (length, is_shared) in [(0, false), (9, false), (20_000, false), (60_000, true)] {
+        for (length, is_shared) in [(0, false), (9, false), (20_000, false), (70_000, true)] {
             let kept = events.keep(entry.slice(..length));
             assert_eq!((kept.len(), entry.is_unique()), (length, !is_shared));
         }

@@ -63,11 +63,32 @@ impl IndexRange {
     }
 }
 
+/// The markers of purged versions that the lookup of one key steps over in a slice.
+const MARKERS_AT_ONCE_MAX: usize = 64;
+
+/// A key's version, if it has one, lies behind more markers than a lookup may step over.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Buried;
+
+/// The outcome of a lookup that takes little time.
+pub(crate) type AtOnce<T> = Result<Option<T>, Buried>;
+
 /// The newest change of `key` at `revision`, a deletion included.
 pub(crate) fn newest(view: &dyn View, key: &[u8], revision: i64) -> Result<Option<KeyMeta>, Error> {
-    newest_entry(view, key, revision, |key, value| {
-        schema::parse_index_key(key).and_then(|(prefix, main)| decode(prefix, main, value))
-    })
+    newest_entry(view, key, revision, decode_entry)
+}
+
+/// The same within a slice: it gives up where only a [`Scan`] can pause.
+pub(crate) fn newest_at_once(
+    view: &dyn View,
+    key: &[u8],
+    revision: i64,
+) -> Result<AtOnce<KeyMeta>, Error> {
+    search(view, key, revision, MARKERS_AT_ONCE_MAX, decode_entry)
+}
+
+fn decode_entry(key: &[u8], value: &[u8]) -> Result<KeyMeta, Error> {
+    schema::parse_index_key(key).and_then(|(prefix, main)| decode(prefix, main, value))
 }
 
 /// Passes the key and the value of that change's entry to `read`.
@@ -75,8 +96,18 @@ pub(crate) fn newest_entry<T>(
     view: &dyn View,
     key: &[u8],
     revision: i64,
-    mut read: impl FnMut(&[u8], &[u8]) -> Result<T, Error>,
+    read: impl FnMut(&[u8], &[u8]) -> Result<T, Error>,
 ) -> Result<Option<T>, Error> {
+    Ok(search(view, key, revision, usize::MAX, read)?.ok().flatten())
+}
+
+fn search<T>(
+    view: &dyn View,
+    key: &[u8],
+    revision: i64,
+    markers_max: usize,
+    mut read: impl FnMut(&[u8], &[u8]) -> Result<T, Error>,
+) -> Result<AtOnce<T>, Error> {
     let (mut stack, heap) = ([0; STACK_BOUNDS_BYTES], std::cell::OnceCell::new());
     let (low, high) = plain_bounds(key, revision, &mut stack).unwrap_or_else(|| {
         let prefix = schema::index_prefix(key);
@@ -86,12 +117,14 @@ pub(crate) fn newest_entry<T>(
     });
     let range = (Bound::Included(low), Bound::Excluded(high));
     let mut found = None;
+    let mut markers = 0;
     view.scan_versions(IDX, range, &mut |key, value| {
-        let Some(value) = value else { return ControlFlow::Continue(()) };
-        found = Some(read(key, value));
-        ControlFlow::Break(())
+        found = value.map(|value| read(key, value));
+        markers += usize::from(value.is_none());
+        let goes_on = found.is_none() && markers <= markers_max;
+        if goes_on { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     })?;
-    found.transpose()
+    if markers > markers_max { Ok(Err(Buried)) } else { found.transpose().map(Ok) }
 }
 
 /// Writes the bounds of the versions of `key` up to `revision` into `room`, if the key fits and

@@ -7,7 +7,7 @@ use quorate_etcd_proto::mvccpb::KeyValue;
 use crate::{
     Error,
     cache::{Cached, KeyCache},
-    index,
+    index::{self, AtOnce, Buried},
     read_view::{ReadView, stored_pair},
     schema::{self, KeyMeta, REV, Rev, RevKey},
 };
@@ -22,12 +22,12 @@ pub(crate) struct Resident<'a> {
 
 impl ReadView<'_> {
     /// The version of `key` that is alive at `revision`, which must not be compacted.
-    pub(crate) fn live(&self, key: &[u8], revision: i64) -> Result<Option<KeyMeta>, Error> {
+    pub(crate) fn live(&self, key: &[u8], revision: i64) -> Result<AtOnce<KeyMeta>, Error> {
         let meta = match self.cached(key, revision, false) {
-            Cached::Newest { meta, .. } => meta,
+            Cached::Newest { meta, .. } => Ok(meta),
             Cached::Previous(_) | Cached::Unknown => self.search(key, revision)?,
         };
-        Ok((!meta.tombstone).then_some(meta))
+        Ok(meta.map(|meta| (!meta.tombstone).then_some(meta)))
     }
 
     /// The same with its value. `owned_key` gives `key` for a pair that comes from the cache.
@@ -36,20 +36,23 @@ impl ReadView<'_> {
         key: &[u8],
         owned_key: impl FnOnce() -> Bytes,
         revision: i64,
-    ) -> Result<Option<KeyValue>, Error> {
+    ) -> Result<AtOnce<KeyValue>, Error> {
         let (meta, wants_value) = match self.cached(key, revision, true) {
             Cached::Newest { meta, value: Some(value), .. } => {
-                return Ok(Some(meta.pair(owned_key(), value)));
+                return Ok(Ok(Some(meta.pair(owned_key(), value))));
             }
             Cached::Newest { meta, wants_value, .. } => (meta, wants_value),
             Cached::Previous(rev) => {
                 let rev_key = schema::rev_key(rev, false);
-                return stored_pair(&rev_key, self.view.get(REV, &rev_key)?).map(Some);
+                return stored_pair(&rev_key, self.view.get(REV, &rev_key)?).map(Some).map(Ok);
             }
-            Cached::Unknown => (self.search(key, revision)?, false),
+            Cached::Unknown => match self.search(key, revision)? {
+                Ok(meta) => (meta, false),
+                Err(Buried) => return Ok(Err(Buried)),
+            },
         };
         if meta.tombstone {
-            return Ok(None);
+            return Ok(Ok(None));
         }
         let pair = self.load(meta)?;
         // The row of an imported database may disagree with the index.
@@ -58,7 +61,7 @@ impl ReadView<'_> {
         if let Some(resident) = self.resident.filter(|_| wants_value && is_as_indexed()) {
             resident.cache.offer_value(key, meta.rev, &pair.value);
         }
-        Ok(Some(pair))
+        Ok(Ok(Some(pair)))
     }
 
     /// The key in `rev` of that version.
@@ -73,14 +76,19 @@ impl ReadView<'_> {
 
     /// The last change of `key` at `revision`, from the index.
     pub(crate) fn stored_change(&self, key: &[u8], revision: i64) -> Result<KeyMeta, Error> {
-        // The key may have lived up to a deletion that is purged, and older readers still see it.
-        let purged = Rev { main: self.compact_revision.max(0), sub: 0 };
-        Ok(index::newest(self.view, key, revision)?.unwrap_or(KeyMeta::deletion(purged)))
+        Ok(index::newest(self.view, key, revision)?.unwrap_or(self.absence()))
     }
 
-    fn search(&self, key: &[u8], revision: i64) -> Result<KeyMeta, Error> {
-        let meta = self.stored_change(key, revision)?;
-        if let Some(resident) = self.resident {
+    /// The last change of a key that the index lacks. The key may have lived up to a deletion that
+    /// is purged, and older readers still see it.
+    fn absence(&self) -> KeyMeta {
+        KeyMeta::deletion(Rev { main: self.compact_revision.max(0), sub: 0 })
+    }
+
+    fn search(&self, key: &[u8], revision: i64) -> Result<Result<KeyMeta, Buried>, Error> {
+        let meta = index::newest_at_once(self.view, key, revision)?;
+        let meta = meta.map(|meta| meta.unwrap_or(self.absence()));
+        if let (Some(resident), Ok(meta)) = (self.resident, meta) {
             resident.cache.offer(key, meta, revision.min(self.revision));
         }
         Ok(meta)

@@ -62,7 +62,7 @@ impl Hit {
 pub(crate) struct RangeWork {
     request: pb::RangeRequest,
     revision: i64,
-    /// `None` for a single key, which is read at once.
+    /// `None` for a single key, as long as it can be read at once.
     scan: Option<CountedScan>,
     in_order: bool,
     limit: usize,
@@ -131,7 +131,12 @@ impl RangeWork {
         kvs: &mut Vec<KeyValue>,
     ) -> Result<Option<pb::RangeResponse>, Error> {
         if self.scan.is_none() {
-            return self.read_single(read_view, budget, kvs).map(Some);
+            if let Some(end) = self.read_single(read_view, budget, kvs)? {
+                return Ok(Some(end));
+            }
+            let index_range = IndexRange::new(KeyRange::new(&self.request.key, &[]));
+            let visits_max = if self.request.count_only { 0 } else { self.limit };
+            self.scan = Some(CountedScan::new(index_range, self.revision, visits_max));
         }
         if self.sorted.is_none() {
             if self.scan(read_view, budget, kvs)? != Pause::Ended {
@@ -168,18 +173,21 @@ impl RangeWork {
         if sorts_by_value(&self.request) { self.bytes() } else { self.hits_bytes }
     }
 
+    /// `None` if the key needs a scan.
     fn read_single(
         &mut self,
         read_view: &ReadView<'_>,
         budget: &mut Budget,
         kvs: &mut Vec<KeyValue>,
-    ) -> Result<pb::RangeResponse, Error> {
+    ) -> Result<Option<pb::RangeResponse>, Error> {
         let pb::RangeRequest { ref key, keys_only, count_only, .. } = self.request;
         let found = if keys_only || count_only {
-            read_view.live(key, self.revision)?.map(|meta| meta.pair(key.clone(), Bytes::new()))
+            let live = read_view.live(key, self.revision)?;
+            live.map(|meta| meta.map(|meta| meta.pair(key.clone(), Bytes::new())))
         } else {
             read_view.get(key, || key.clone(), self.revision)?
         };
+        let Ok(found) = found else { return Ok(None) };
         budget.spend_lookup(key.len() + found.as_ref().map_or(0, |kv| kv.value.len()));
         let count = found.is_some().into();
         if let Some(kv) = found.filter(|_| !count_only) {
@@ -191,7 +199,7 @@ impl RangeWork {
                 kvs.push(kv);
             }
         }
-        Ok(pb::RangeResponse { count, ..self.end(read_view) })
+        Ok(Some(pb::RangeResponse { count, ..self.end(read_view) }))
     }
 
     fn scan(

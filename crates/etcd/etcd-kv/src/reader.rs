@@ -109,7 +109,12 @@ impl Reader {
         if before < self.state.compact_revision || before <= 0 {
             return Ok(None);
         }
-        Ok(self.read_view().get(key, || Bytes::copy_from_slice(key), before)?)
+        let read_view = self.read_view();
+        if let Ok(found) = read_view.get(key, || Bytes::copy_from_slice(key), before)? {
+            return Ok(found);
+        }
+        let meta = read_view.stored_change(key, before)?;
+        Ok((!meta.tombstone).then(|| read_view.load(meta)).transpose()?)
     }
 
     /// All leases by ascending id.

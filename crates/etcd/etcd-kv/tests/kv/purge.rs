@@ -228,3 +228,23 @@ proptest! {
         prop_assert_eq!(rows(&mixed), rows(&plain));
     }
 }
+
+#[test]
+fn get_of_a_key_with_many_purged_versions_is_sliced() {
+    let mut world = Unflushed::default().into_world();
+    for _ in 0..500 {
+        world.put("k", "v");
+    }
+    world.delete("k", "");
+    let compacted = world.put("other", "");
+    world.compact(compacted).unwrap();
+    world.purge_all();
+    world.put("k", "again");
+    let mut request = crate::world::get("k");
+    request.revision = compacted;
+    let mut range = world.reader().long_range(&request).unwrap();
+    let mut kvs = Vec::new();
+    let ends = std::iter::repeat_with(|| range.advance(&mut Budget::new(50), &mut kvs).unwrap());
+    let (slices, end) = (1..).zip(ends).find_map(|(slices, end)| Some((slices, end?))).unwrap();
+    assert!(slices > 5 && end.count == 0 && kvs.is_empty(), "{slices} slices: {end:?}");
+}
