@@ -10,7 +10,7 @@
 use std::num::NonZeroU64;
 
 use quorate_engine::Durability;
-use quorate_etcd_kv::{Committed, Store, transfer::Loader};
+use quorate_etcd_kv::{Committed, Store, StoreLimits, transfer::Loader};
 use quorate_etcd_member::ServerConfig;
 use quorate_host::HostBuilder;
 use quorate_node::{Entry, Envelope};
@@ -22,6 +22,7 @@ use crate::start::ServerStartError;
 pub(crate) fn bump(
     opening: &mut HostBuilder,
     config: &ServerConfig,
+    limits: StoreLimits,
     installed: Option<&SnapshotMeta>,
     mut store: Store,
 ) -> Result<Store, ServerStartError> {
@@ -49,7 +50,7 @@ pub(crate) fn bump(
         to = store.reader().revision(),
         "bumped the revision, and compacted there"
     );
-    Ok(store.with_limits(config.store_limits).with_sites(config.site_rules))
+    Ok(store.with_limits(limits).with_sites(config.site_rules))
 }
 
 /// Applies and cuts the whole log.

@@ -28,7 +28,7 @@ const SPARE_PREFIX: &str = "spare-";
 /// short log write nothing more.
 const PREWRITE_BYTES: u64 = 256 << 10;
 /// Larger batches prewrite nothing: writing their bytes twice costs more than it saves.
-const PREWRITE_BATCH_BYTES_MAX: u64 = 64 << 10;
+const PREWRITE_BATCH_BYTES_MAX: u64 = 16 << 10;
 
 /// A segment that is part of the log.
 #[derive(Debug)]

@@ -188,6 +188,8 @@ impl Host {
 
     /// Asks the Raft loop to stop, after transferring leadership if that is quick.
     pub fn stop_raft(&self) {
+        // The stop must not overtake proposals that wait for a write.
+        self.raft.release();
         self.raft.put(RaftInput::Stop);
     }
 

@@ -37,7 +37,7 @@ pub(crate) enum Work {
 
 impl Work {
     /// The entries that are written.
-    pub(super) fn entries(&self) -> impl Iterator<Item = (GroupId, &Entry)> {
+    pub(crate) fn entries(&self) -> impl Iterator<Item = (GroupId, &Entry)> {
         let io = if let Self::Write(io) = self { io.as_slice() } else { &[] };
         let saves = io.iter().filter_map(|one| {
             let NodeIo::Save { group, entries, .. } = one else { return None };

@@ -53,6 +53,8 @@ const TICKS_PER_HEARTBEAT: u32 = 4;
 const INLINE_ROUNDS_MAX: usize = 2;
 /// After a longer job of the log, the next one is left to the main thread.
 const QUICK_WRITE_MAX: Duration = Duration::from_millis(5);
+/// So it is after a job with more entries: under load, the reader decodes the next batch meanwhile.
+const INLINE_ENTRIES_MAX: usize = 4;
 
 /// The state that the threads of the Raft loop and the log loop share.
 #[derive(Debug)]
@@ -154,8 +156,10 @@ impl RaftThreads {
     /// Runs a job of the log, and queues its outcome quietly, with the proposals that were held.
     fn write(&self, job: LogJob) {
         let begun = self.host.clock.now();
+        let is_small = job.work.entries().nth(INLINE_ENTRIES_MAX).is_none();
         let done = self.log.run(job);
-        self.was_write_quick.store(self.host.clock.elapsed(begun) <= QUICK_WRITE_MAX, Relaxed);
+        let is_quick = self.host.clock.elapsed(begun) <= QUICK_WRITE_MAX;
+        self.was_write_quick.store(is_small && is_quick, Relaxed);
         self.host.raft.resume(RaftInput::LogDone(Box::new(done)));
     }
 
@@ -230,8 +234,8 @@ impl RaftThreads {
         }
     }
 
-    /// Runs the log's job on this thread, if there is one and the last was quick. Returns whether
-    /// it did.
+    /// Runs the log's job on this thread, if there is one and the last was small and quick. Returns
+    /// whether it did.
     fn write_inline(&self) -> bool {
         let Some(_writing) = self.inline_write.try_lock() else { return false };
         let job = self.was_write_quick.load(Relaxed).then(|| self.log.take());
