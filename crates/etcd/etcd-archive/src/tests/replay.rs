@@ -30,7 +30,7 @@ fn change_that_fails_or_leads_to_another_revision_stops_the_restore() {
     for (command, words) in
         [(Command::Put(put), "a change fails"), (Command::DeleteRange(delete), "revision 2, not 3")]
     {
-        let error = refusal(|batch| batch.entries[0].command = command.encode().into());
+        let error = refusal(|batch| batch.entries[0].command = command.encode());
         assert!(
             matches!(&error, Error::Mismatch { revision: 2, what, .. } if what.contains(words)),
             "{error}"

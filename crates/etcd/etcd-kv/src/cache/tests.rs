@@ -23,7 +23,9 @@ fn cache_stays_within_its_bytes_and_never_has_a_stale_version() {
         cache.set(&key(number), put_at(main), Some(put_at(old).rev));
         history[number].push(main);
         if main == 10_000 {
-            history.iter_mut().for_each(|changes| changes.push(main));
+            for changes in &mut history {
+                changes.push(main);
+            }
             cache.forget_all(main);
         }
         for lag in [0, 0, 3, 2_000] {

@@ -209,7 +209,7 @@ async fn violations_close_the_connection_as_with_h2() {
         ("an interrupted block", [&begun[..], &frame(PING, 0, 0, &[0; 8])].concat()),
         ("another's block", [&begun[..], &frame(CONTINUATION, END_HEADERS, 3, &[])].concat()),
         ("a stray continuation", frame(CONTINUATION, END_HEADERS, 1, &[0x82])),
-        ("a large frame", frame(0x55, 0, 0, &[0; 16_385])),
+        ("a large frame", frame(0x55, 0, 0, &vec![0; 16_385])),
         ("a short ping", frame(PING, 0, 0, &[0; 7])),
         ("a stream's ping", frame(PING, 0, 1, &[0; 8])),
         ("a short reset", frame(RST_STREAM, 0, 1, &[0; 3])),

@@ -1,5 +1,6 @@
 //! Connections over pipes, on a paused clock that advances only when all tasks are idle.
 
+mod allocations;
 mod differential;
 mod limits;
 mod traffic;
