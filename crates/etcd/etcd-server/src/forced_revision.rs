@@ -27,6 +27,12 @@ pub(crate) fn bump(
     mut store: Store,
 ) -> Result<Store, ServerStartError> {
     if !opening.forces() {
+        if config.forced_bump_revisions > 0 {
+            tracing::warn!(
+                "the revision is not bumped: --force-new-cluster-bump-revision counts only in the \
+                 start that forces a new cluster. To bump it now, restore a backup with --bump-revision"
+            );
+        }
         return Ok(store);
     }
     let Some(revisions) = NonZeroU64::new(config.forced_bump_revisions) else {
@@ -77,6 +83,11 @@ fn check_bumpable(store: &Store) -> anyhow::Result<()> {
         reader.standby_refusal().is_none() && !reader.has_sites(),
         "a standby, a site and a parent of sites share their revisions with other clusters: start \
          without that flag"
+    );
+    anyhow::ensure!(
+        reader.account_records()?.chain.is_none(),
+        "an accountable member's log is part of its hash chain: restore a backup with \
+         --bump-revision instead"
     );
     Ok(())
 }

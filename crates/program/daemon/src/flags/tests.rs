@@ -335,6 +335,7 @@ fn stray_variable_stops_the_start_only_if_a_protection_would_be_lost() {
         ("--auto-tls", "ETCD_CERTFILE", "server.pem", true),
         ("", "ETCD_BACKUPKEEP", "30", false),
         ("--backup-dir b", "ETCD_BACKUPKEEP", "30", true),
+        ("--backup-dir b --backup-keep 2", "ETCD_BACKUP_KEEP", "30", true),
         ("--backup-dir b", "ETCD_BACKUP_DIR", "other", false),
         ("--backup-dir b", "ETCD_BACKUPDIR", "other", false),
         ("", "ETCD_BACKUPDIR", "b", true),

@@ -20,6 +20,9 @@ const TYPO_CHARS_MIN: [usize; 2] = [8, 15];
 /// The flags of a port's own certificate and key. Any pair gives the port the same protection.
 const KEY_PAIR_FLAGS: [&str; 4] = ["cert-file", "key-file", "peer-cert-file", "peer-key-file"];
 
+/// The flags of which another value may delete what the dropped one would keep.
+const RETENTION_FLAGS: [&str; 3] = ["archive-retention", "backup-keep", "backup-regions-keep"];
+
 /// The flags of which one must be set before the absence of `flag` can weaken a running process.
 fn prerequisites(flag: &str) -> Option<&'static [&'static str]> {
     Some(match flag {
@@ -48,6 +51,7 @@ impl Protects {
     /// One that names a file or a schedule loses nothing if another value of its flag is in force.
     pub(super) fn of_variable(flag: &Flag, value: &str, in_force: Option<&str>) -> Self {
         let is_replaced = in_force.is_some_and(|it| !changes_nothing(flag, it, None))
+            && !RETENTION_FLAGS.contains(&flag.name)
             && (flag.protects == Self::Data || KEY_PAIR_FLAGS.contains(&flag.name));
         if is_replaced { Self::Nothing } else { Self::of_value(flag.name, value, in_force) }
     }

@@ -220,6 +220,11 @@ impl StoppedRegions {
         self.placement.as_ref().map(|it| quorate_tikv_placement::query(query, it)).transpose()
     }
 
+    /// Whether a replica of placement is among the stores' data.
+    pub fn has_placement(&self) -> bool {
+        self.placement.is_some()
+    }
+
     /// The cluster's settings; none without a replica of placement.
     pub fn settings(&self) -> Result<ReplicatedSettings, Error> {
         let reply = self.ask_placement(&PlacementQuery::Settings)?;

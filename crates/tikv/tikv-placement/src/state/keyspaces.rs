@@ -130,10 +130,25 @@ pub(super) fn append(state: &mut Staged, keyspace: &KeyspaceRecord) {
 }
 
 /// Leaves `count` ids unused behind `floor` and the last one, but at most half of those left.
-pub(super) fn skip_ids(state: &mut Staged, floor: u32, count: u64) -> Result<(), Error> {
+/// Each gets a tombstone, as in a restore: listings and backups take a gap for the end.
+pub(super) fn skip_ids(
+    state: &mut Staged,
+    floor: u32,
+    count: u64,
+    now_s: u64,
+) -> Result<(), Error> {
     let last = last_id(state)?.max(floor);
-    let count = u32::try_from(count).unwrap_or(u32::MAX);
-    put(state, LAST_KEYSPACE, &(last + count.min(KEYSPACES_MAX.saturating_sub(last) / 2)));
+    let count =
+        u32::try_from(count).unwrap_or(u32::MAX).min(KEYSPACES_MAX.saturating_sub(last) / 2);
+    put(state, LAST_KEYSPACE, &last);
+    for id in last + 1..=last + count {
+        let mut name = format!("unused-id-{id}");
+        while get::<u32>(state, &name_key(&name))?.is_some() {
+            name.push('_');
+        }
+        let unused = KeyspaceRecord::new(id, name, BTreeMap::new(), now_s);
+        append(state, &KeyspaceRecord { status: KeyspaceStatus::Tombstone, ..unused });
+    }
     Ok(())
 }
 

@@ -57,7 +57,6 @@ quorate_engine::replicated_tables! {
             backup: Dropped, archive: Dropped, standby: Dropped, recovery: Raised;
         PLAN_ROWS = b"plan/" =>
             backup: Dropped, archive: Dropped, standby: Dropped, recovery: Copied;
-        /// A restore continues behind the last keyspace, without the ids that a recovery skipped.
         LAST_KEYSPACE_ROW = b"last_keyspace" =>
             backup: Copied, archive: Copied, standby: Dropped, recovery: Raised;
         /// A restore creates them again, with their ids, states and settings.

@@ -94,8 +94,9 @@ pub fn recovered_rows(
     let mut state = Staged::new(view);
     let stored = catalog(&state)?;
     let stored_revision = stored.revision;
-    // A store loses its copy when it restarts, and one that is older than the replica was cut off.
-    let has_current_copy = floors.catalog.revision >= stored_revision.max(1);
+    // A store loses its copy when it restarts. A copy may be older than the replica, which has
+    // applied entries that the lost leader never published.
+    let has_copy = floors.catalog.revision > 0;
     floors.raise(PlacementFloors {
         catalog: stored,
         settings: get(&state, SETTINGS)?.unwrap_or_default(),
@@ -119,7 +120,7 @@ pub fn recovered_rows(
             BOUND_ROW => put(&mut state, TIMESTAMP_BOUND, &bound),
             EXTERNAL_ROW => put(&mut state, EXTERNAL_TIMESTAMP, &external),
             CATALOG_ROW => {
-                if data.is_searched && !has_current_copy && !data.keeps_safe_point {
+                if data.is_searched && !has_copy && !data.keeps_safe_point {
                     catalog.gc.skip_to(bound);
                 }
                 catalog.revision = jump(catalog.revision);
@@ -142,7 +143,7 @@ pub fn recovered_rows(
                 }
                 let jumps = 1 + (earlier_jumps / ID_JUMP).saturating_sub(stored_revision / ID_JUMP);
                 let count = if data.is_searched { jumps * KEYSPACE_JUMP } else { 0 };
-                keyspaces::skip_ids(&mut state, last, count)?;
+                keyspaces::skip_ids(&mut state, last, count, unix_ms / 1_000)?;
             }
             _ => unreachable!("{} is declared as raised, and has no floor", rows.name),
         }
@@ -194,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn safe_points_jump_unless_a_store_has_a_current_copy_or_the_operator_keeps_them() {
+    fn safe_points_jump_unless_a_store_has_a_copy_or_the_operator_keeps_them() {
         let at = |revision, point| {
             let mut catalog = PlacementCatalog { revision, ..PlacementCatalog::default() };
             (catalog.gc.announced, catalog.gc.collectable) = (point, point);
@@ -211,8 +212,8 @@ mod tests {
         let bound = 50 + (TIMESTAMP_JUMP_MS << LOGICAL_BITS);
         assert_eq!(points(at(5, 70), searched()), (70, 70, 70));
         assert_eq!(points(at(4, 50), searched()), (50, 50, 50));
+        assert_eq!(points(at(3, 30), searched()), (50, 50, 50));
         // Nothing is collectable before the locks below the new point are resolved.
-        assert_eq!(points(at(3, 30), searched()), (50, bound, bound));
         assert_eq!(points(at(0, 0), searched()), (50, bound, bound));
         let keeping = DataFloors { keeps_safe_point: true, ..searched() };
         assert_eq!(points(at(0, 0), keeping), (50, 50, 50));
@@ -224,6 +225,8 @@ mod tests {
         let data = DataFloors { last_keyspace: 2, ..searched() };
         let first = recovered_from(&empty(), &PlacementCatalog::default(), &data);
         assert_eq!(last(&first), 66);
+        let page = keyspaces::list(&first, 60, 5).unwrap();
+        assert_eq!(page.iter().map(|it| it.id).collect::<Vec<_>>(), [60, 61, 62, 63, 64]);
         for replica in [&first, &empty()] {
             assert_eq!(last(&recovered_from(replica, &catalog(&first).unwrap(), &data)), 130);
         }

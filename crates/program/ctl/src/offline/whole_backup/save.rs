@@ -90,9 +90,15 @@ pub(super) fn run(args: &StoppedSaveArgs) -> Result<WholeBackup> {
         let path = draft.path_of(BackupPart::Regions);
         write_regions(&regions, cluster_id, &path, recipients.as_ref(), &mut draft.manifest)
             .context("save the regions")?;
-        RegionSettings::of_stopped(&regions)?
-            .save(&draft.settings_path(), recipients.as_ref())
-            .context("save the regions' settings")?;
+        if regions.has_placement() {
+            RegionSettings::of_stopped(&regions)?
+                .save(&draft.settings_path(), recipients.as_ref())
+                .context("save the regions' settings")?;
+        } else {
+            let warning =
+                "no replica of placement was given: settings and zone rules are not saved";
+            draft.manifest.warnings.push(warning.to_owned());
+        }
     }
     check_gaps(&draft.manifest, args.allow_incomplete, has_data)?;
     draft.publish()

@@ -32,7 +32,8 @@ const HOW_TO_KEEP_NAMES: &str = "A keyspace whose name is lost keeps its id and 
      recovered-ID. To keep its name, add --keyspace ID=NAME: ids count from 1, in the order of \
      creation, and each earlier recovery of placement has skipped 64.";
 const HOW_TO_KEEP_VERSIONS: &str = "If all surviving stores have restarted since the loss, the GC safe point is unknown. It \
-     then jumps to the present, past all services' holds, and old versions are collected. To keep \
+     then jumps to the present, past all services' holds, an archive of regions gets a gap, and old \
+     versions are collected. To keep \
      them, add --keep-safe-point: reads of the past may then miss versions that are gone already.";
 
 /// `store recover`
