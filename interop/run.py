@@ -469,14 +469,14 @@ HEAVY = {"suite", "crowds", "load", "tikv", "upgrade", "kill", "quake", "broken"
          "quake-tikv", "balance", "recovery"}
 
 # Continuous integration runs these at every commit, and those of one turn. The jobs of a turn share their builds.
-EVERY_TURN = ["clients", "differential", "suite", "quake"]
+EVERY_TURN = ["suite", "kill"]
 TURNS = {
-    "clients": ["secured", "ctl", "gateway", "crowds", "proxy", "load", "book", "kill", "syscalls"],
+    "clients": ["clients", "secured", "differential", "quake", "post-quantum"],
+    "tools": ["ctl", "gateway", "crowds", "proxy", "load", "book", "syscalls"],
     "failures": ["mishaps", "bft", "sites", "members", "damage", "recovery", "broken"],
-    "tikv": ["tikv", "tikv-go", "tikv-python", "tikv-java", "ycsb", "quake-tikv", "balance"],
+    "tikv": ["tikv", "tikv-rust", "tikv-go", "tikv-python", "tikv-java", "ycsb", "quake-tikv", "balance"],
     "migration": ["upgrade", "moving", "standby", "takeover", "archive", "buckets"],
     "shipping": ["packages", "chart", "monitoring", "console"],
-    "builds": ["tikv-rust", "post-quantum"],
     "fuzz": [],
 }
 assert sorted(JOBS) == sorted(sum(TURNS.values(), EVERY_TURN)), "each job needs one turn"
