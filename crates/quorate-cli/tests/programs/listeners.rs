@@ -357,9 +357,9 @@ fn cve_2023_44487_calls_that_are_reset_at_once_leave_nothing() {
     attacker.shutdown(Shutdown::Write).unwrap();
     assert!(ctl(&address, &["put", "a", "b"]).is_ok());
     attacker.read_to_end(&mut Vec::new()).unwrap();
-    assert!(
-        metric("grpc_server_started_total{grpc_method=\"Watch\",grpc_service=\"etcd")
-            > u64::from(CALLS / 2)
-    );
+    // Four resets end a turn, and a call that is reset within its turn never starts.
+    assert!(metric("quorate_limit_hits_total{limit=\"pending_resets\"}") > u64::from(CALLS / 8));
+    let started = metric("grpc_server_started_total{grpc_method=\"Watch\",grpc_service=\"etcd");
+    assert!(started < u64::from(CALLS / 2), "{started}");
     assert!(metric("process_resident_memory_bytes") < before + (64 << 20));
 }
