@@ -16,8 +16,6 @@ use quorate_host::HostBuilder;
 use quorate_node::{Entry, Envelope};
 use quorate_raft::{EntryId, EntryKind, Index, SnapshotMeta, Term};
 
-use crate::start::ServerStartError;
-
 /// Bumps the revision of `store`, if this start forces a new cluster and `config` asks for it.
 pub(crate) fn bump(
     opening: &mut HostBuilder,
@@ -25,7 +23,7 @@ pub(crate) fn bump(
     limits: StoreLimits,
     installed: Option<&SnapshotMeta>,
     mut store: Store,
-) -> Result<Store, ServerStartError> {
+) -> anyhow::Result<Store> {
     if !opening.forces() {
         if config.forced_bump_revisions > 0 {
             tracing::warn!(
@@ -42,15 +40,11 @@ pub(crate) fn bump(
         );
         return Ok(store);
     };
-    let failed = ServerStartError::BumpRevision;
-    fold_log(opening, installed, &mut store).map_err(failed)?;
+    fold_log(opening, installed, &mut store)?;
     let (applied, from) = (store.applied(), store.reader().revision());
-    let skip = || {
-        let mut loader = Loader::open(store.into_engine())?;
-        loader.bump(revisions)?;
-        loader.finish(applied)
-    };
-    let store = skip().map_err(|error| failed(error.into()))?;
+    let mut loader = Loader::open(store.into_engine())?;
+    loader.bump(revisions)?;
+    let store = loader.finish(applied)?;
     tracing::info!(
         from,
         to = store.reader().revision(),

@@ -135,7 +135,8 @@ pub fn start_with<T, E: From<ServerStartError>>(
     let store = Store::open(engine).map_err(ServerStartError::OpenState)?.with_limits(limits);
     let store = store.with_sites(config.site_rules);
     let store =
-        crate::forced_revision::bump(&mut opening, &config, limits, installed.as_ref(), store)?;
+        crate::forced_revision::bump(&mut opening, &config, limits, installed.as_ref(), store)
+            .map_err(ServerStartError::BumpRevision)?;
     if config.is_accountable && store.reader().has_sites() {
         return Err(ServerStartError::HasSites.into());
     }

@@ -60,6 +60,7 @@ mod processes;
 mod session;
 mod shrink;
 mod slow_reader;
+mod store_limits;
 mod tally;
 #[cfg(test)]
 mod tests;

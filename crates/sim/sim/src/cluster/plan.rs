@@ -305,7 +305,7 @@ impl Plan {
             catchup_entries: one_of(&mut rng, &[0, 5, 20, 100]),
             apply_bytes_max: one_of(&mut rng, &[100, 1_000, 64 << 20]),
             memtable_bytes: Self::memtable_bytes(&mut Rng::fork(seed, 0x3e3_7ab1e)),
-            store_limits: Self::store_limits(&mut Rng::fork(seed, 0x4b_b17e)),
+            store_limits: super::store_limits::draw(&mut Rng::fork(seed, 0x4b_b17e)),
             install_ns: one_of(&mut Rng::fork(seed, 0x1257), &[0, 0, 300 * MS, 4 * SECOND]),
             job_delay_ns: one_of(&mut rng, &[MS, 100 * MS, 15 * SECOND]),
             lower_limits: Self::lower_limits(&mut Rng::fork(seed, 0x10_3e8)),
@@ -441,24 +441,6 @@ impl Plan {
             uncommitted_entries_max: 4,
             ..drawn
         });
-    }
-
-    fn store_limits(rng: &mut Rng) -> StoreLimits {
-        let mut size = |of: &[u64]| usize::try_from(one_of(rng, of)).unwrap_or(1);
-        let limits = StoreLimits {
-            run_bytes_max: size(&[1, 2_000, 8 << 20]),
-            listed_deletions_max: size(&[0, 2, 20_000]),
-            count_span_steps: size(&[1, 3, 256]),
-            count_bytes_max: size(&[400, 8 << 20]),
-            ..StoreLimits::default()
-        };
-        // One key in each shard, or none, or all. A draw of its own would change every seed's run.
-        let key_cache_bytes_max = match limits.count_span_steps {
-            1 => 20 << 10,
-            3 if limits.listed_deletions_max == 0 => 0,
-            _ => limits.key_cache_bytes_max,
-        };
-        StoreLimits { key_cache_bytes_max, ..limits }
     }
 
     fn memtable_bytes(rng: &mut Rng) -> usize {
@@ -597,6 +579,6 @@ impl Far {
     }
 }
 
-fn one_of(rng: &mut Rng, of: &[u64]) -> u64 {
+pub(super) fn one_of(rng: &mut Rng, of: &[u64]) -> u64 {
     rng.pick(of).copied().unwrap_or_default()
 }
