@@ -150,7 +150,10 @@ impl Drop for Closing {
 
 /// Wake-ups gathered by a server thread, delivered when dropped: one system call for each runtime.
 #[derive(Debug, Default)]
-pub struct WakeBatch {
+pub struct WakeBatch(Mailboxes);
+
+#[derive(Debug, Default)]
+struct Mailboxes {
     /// The first mailbox with new wakers, apart so that a batch for one runtime allocates nothing.
     first: Option<Arc<Mailbox>>,
     others: Vec<Arc<Mailbox>>,
@@ -160,16 +163,17 @@ impl WakeBatch {
     fn add(&mut self, mailbox: Option<&Arc<Mailbox>>, waker: Waker) {
         let Some(mailbox) = mailbox else { return waker.wake() };
         mailbox.post(waker);
-        let first = &*self.first.get_or_insert_with(|| Arc::clone(mailbox));
-        if !self.others.iter().chain([first]).any(|known| Arc::ptr_eq(known, mailbox)) {
-            self.others.push(Arc::clone(mailbox));
+        let Mailboxes { first, others } = &mut self.0;
+        let first = &*first.get_or_insert_with(|| Arc::clone(mailbox));
+        if !others.iter().chain([first]).any(|known| Arc::ptr_eq(known, mailbox)) {
+            others.push(Arc::clone(mailbox));
         }
     }
 }
 
 impl Drop for WakeBatch {
     fn drop(&mut self) {
-        self.first.iter().chain(&self.others).for_each(|mailbox| mailbox.ring());
+        self.0.first.iter().chain(&self.0.others).for_each(|mailbox| mailbox.ring());
     }
 }
 
