@@ -81,6 +81,16 @@ macro_rules! forward_vfs {
             $inner.write_all_at(bytes, offset)
         }
     };
+    (@write_parts_at $this:ident $inner:expr) => {
+        fn write_parts_at(&$this, parts: &[&[u8]], offset: u64) -> ::std::io::Result<()> {
+            $inner.write_parts_at(parts, offset)
+        }
+    };
+    (@read_vec_at $this:ident $inner:expr) => {
+        fn read_vec_at(&$this, bytes: usize, offset: u64) -> ::std::io::Result<Vec<u8>> {
+            $inner.read_vec_at(bytes, offset)
+        }
+    };
     (@size_bytes $this:ident $inner:expr) => {
         fn size_bytes(&$this) -> ::std::io::Result<u64> {
             $inner.size_bytes()

@@ -35,7 +35,7 @@ pub use self::{
     faults::{Call, Counts, Faults},
     memory::MemoryVfs,
     overlay::OverlayVfs,
-    real::RealVfs,
+    real::{RealVfs, write_zeroes},
     recording::{Recorded, RecordingVfs, Replay},
     small_file::{read_at_most, write_durably},
     unreadable::{UNREADABLE_SECTOR, file_error, is_readable, unreadable_at},
@@ -135,6 +135,14 @@ pub trait VfsFile: fmt::Debug + Send + Sync {
     /// I/O errors. Part of `bytes` may be written.
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
 
+    /// Writes `parts` one behind the other at `offset`, as one write.
+    ///
+    /// # Errors
+    /// As [`VfsFile::write_all_at`].
+    fn write_parts_at(&self, parts: &[&[u8]], offset: u64) -> io::Result<()> {
+        self.write_all_at(&parts.concat(), offset)
+    }
+
     /// The length of the file.
     ///
     /// # Errors
@@ -184,6 +192,17 @@ pub trait VfsFile: fmt::Debug + Send + Sync {
             at += read as u64;
         }
         Ok(())
+    }
+
+    /// Reads `bytes` from `offset` on into a new buffer of that size, which need not be zeroed
+    /// first.
+    ///
+    /// # Errors
+    /// As [`VfsFile::read_exact_at`].
+    fn read_vec_at(&self, bytes: usize, offset: u64) -> io::Result<Vec<u8>> {
+        let mut buffer = vec![0; bytes];
+        self.read_exact_at(&mut buffer, offset)?;
+        Ok(buffer)
     }
 }
 

@@ -470,6 +470,10 @@ impl VfsFile for MemoryFile {
         self.resize(size_bytes, false)
     }
 
+    fn prewrite(&self, offset: u64, bytes: u64) {
+        crate::write_zeroes(self, offset, bytes);
+    }
+
     fn sync_data(&self) -> io::Result<()> {
         let mut disk = self.disk()?;
         let number = disk.counts.syncs;

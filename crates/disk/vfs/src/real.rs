@@ -109,6 +109,41 @@ impl VfsFile for RealFile {
         platform::write_all_at(&self.0, bytes, offset)
     }
 
+    #[cfg(target_os = "linux")]
+    fn write_parts_at(&self, parts: &[&[u8]], mut offset: u64) -> io::Result<()> {
+        let parts = parts.iter().filter(|part| !part.is_empty());
+        let mut slices: Vec<_> = parts.map(|part| io::IoSlice::new(part)).collect();
+        let mut rest = slices.as_mut_slice();
+        while !rest.is_empty() {
+            let written = rustix::io::retry_on_intr(|| rustix::io::pwritev(&self.0, rest, offset))?;
+            if written == 0 {
+                return Err(io::ErrorKind::WriteZero.into());
+            }
+            io::IoSlice::advance_slices(&mut rest, written);
+            offset += written as u64;
+        }
+        Ok(())
+    }
+
+    #[cfg(unix)]
+    fn read_vec_at(&self, bytes: usize, offset: u64) -> io::Result<Vec<u8>> {
+        use rustix::{
+            buffer::spare_capacity,
+            io::{pread, retry_on_intr},
+        };
+
+        let mut buffer = Vec::with_capacity(bytes);
+        while buffer.len() < bytes {
+            let at = offset + buffer.len() as u64;
+            let read = || Ok(retry_on_intr(|| pread(&self.0, spare_capacity(&mut buffer), at))?);
+            if read_patiently(at, read, std::thread::sleep)? == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+        }
+        buffer.truncate(bytes);
+        Ok(buffer)
+    }
+
     fn size_bytes(&self) -> io::Result<u64> {
         Ok(self.0.metadata()?.len())
     }
@@ -123,19 +158,24 @@ impl VfsFile for RealFile {
 
     #[cfg(target_os = "linux")]
     fn prewrite(&self, offset: u64, bytes: u64) {
-        // In pieces: a large write gets large folios, which each later small write dirties again.
-        static ZEROES: [u8; 16 << 10] = [0; 16 << 10];
-
-        let end = offset + bytes;
-        let _ = (offset..end).step_by(ZEROES.len()).try_for_each(|at| {
-            let left = usize::try_from(end - at).unwrap_or(usize::MAX);
-            self.write_all_at(ZEROES.get(..left).unwrap_or(&ZEROES), at)
-        });
+        write_zeroes(self, offset, bytes);
     }
 
     fn sync_data(&self) -> io::Result<()> {
         self.0.sync_data()
     }
+}
+
+/// Implements [`VfsFile::prewrite`] by ordinary writes. It stops at the first that fails.
+pub fn write_zeroes(file: &dyn VfsFile, offset: u64, bytes: u64) {
+    // In pieces: a large write gets large folios, which each later small write dirties again.
+    static ZEROES: [u8; 16 << 10] = [0; 16 << 10];
+
+    let end = offset + bytes;
+    let _ = (offset..end).step_by(ZEROES.len()).try_for_each(|at| {
+        let left = usize::try_from(end - at).unwrap_or(usize::MAX);
+        file.write_all_at(ZEROES.get(..left).unwrap_or(&ZEROES), at)
+    });
 }
 
 /// The individual system calls on a directory.
@@ -243,6 +283,19 @@ mod tests {
         assert!(file.read_exact_at(&mut read, 1).is_err());
         vfs.remove(&inner.join("y")).unwrap();
         assert!(vfs.open(&inner.join("y"), Open::Existing).is_err());
+    }
+
+    #[test]
+    fn more_parts_than_one_call_takes_are_written_and_read_back() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = RealVfs.open(&dir.path().join("x"), Open::CreateNew).unwrap();
+        let parts: Vec<_> = (0..=255).cycle().take(3000).map(|n| vec![n; n.into()]).collect();
+        file.write_parts_at(&parts.iter().map(Vec::as_slice).collect::<Vec<_>>(), 7).unwrap();
+        let whole = parts.concat();
+        let read = file.read_vec_at(whole.len(), 7).unwrap();
+        assert!(read == whole && read.capacity() == whole.len());
+        let short = file.read_vec_at(whole.len(), 8).unwrap_err();
+        assert_eq!(short.kind(), io::ErrorKind::UnexpectedEof);
     }
 
     #[test]

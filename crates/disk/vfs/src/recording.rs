@@ -146,6 +146,10 @@ impl VfsFile for RecordingFile {
         Ok(())
     }
 
+    fn prewrite(&self, offset: u64, bytes: u64) {
+        crate::write_zeroes(self, offset, bytes);
+    }
+
     fn sync_data(&self) -> io::Result<()> {
         self.file.sync_data()?;
         self.vfs.note(Recorded::Sync(self.handle));

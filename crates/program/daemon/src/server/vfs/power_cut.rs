@@ -220,6 +220,10 @@ impl VfsFile for PowerCutFile {
         Ok(())
     }
 
+    fn prewrite(&self, offset: u64, bytes: u64) {
+        quorate_vfs::write_zeroes(self, offset, bytes);
+    }
+
     fn sync_data(&self) -> io::Result<()> {
         if self.honest { self.node.sync() } else { Ok(()) }
     }
@@ -254,6 +258,18 @@ mod tests {
         assert_eq!(fs::metadata(&path).unwrap().len(), 10_005);
         again.sync_data().unwrap();
         assert_eq!(fs::read(&path).unwrap(), [0, 0, 0, 0, 0, 0, 1, 0, b'x']);
+    }
+
+    /// Only a mistake prewrites over data, and the tests must see that as a disk would.
+    #[test]
+    fn prewriting_writes_zeroes() {
+        let home = tempfile::tempdir().unwrap();
+        let path = home.path().join("file");
+        let file = PowerCutVfs::new(true).open(&path, Open::CreateNew).unwrap();
+        file.write_all_at(b"data", 0).unwrap();
+        file.prewrite(1, 2);
+        file.sync_data().unwrap();
+        assert_eq!(fs::read(&path).unwrap(), b"d\0\0a");
     }
 
     #[test]
