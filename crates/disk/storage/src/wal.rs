@@ -2,6 +2,7 @@
 //!
 //! **A round.** All records of a round become one batch: a header, the records, a footer. It is
 //! encoded once into a reused buffer, written with one call, and made durable with one `fdatasync`.
+//! Large payloads are not copied into the buffer: the write gathers them from where they are.
 //! A batch is atomic, and so are the term, the vote and the entries of a save. Every record's
 //! CRC32C is seeded with that of the previous one, so a record is valid only where it was written.
 //! The format is in `docs/formats/wal.md`.
@@ -287,7 +288,7 @@ impl Wal {
     }
 
     fn write_current(&self, bytes: &[u8], offset: u64) -> Result<(), LogError> {
-        write_at(&self.segments, self.next.segment, bytes, offset)
+        write_at(&self.segments, self.next.segment, &[bytes], offset)
     }
 
     /// Syncs the current segment's file.
@@ -391,9 +392,18 @@ fn begin(segments: &mut Segments) -> Result<Replayed, LogError> {
     })
 }
 
-fn write_at(segments: &Segments, number: u64, bytes: &[u8], offset: u64) -> Result<(), LogError> {
+fn write_at(
+    segments: &Segments,
+    number: u64,
+    parts: &[&[u8]],
+    offset: u64,
+) -> Result<(), LogError> {
     let path = || segments.path(number);
     let gone = || error::io(&path(), "write", io::ErrorKind::NotFound.into());
     let segment = segments.get(number).ok_or_else(gone)?;
-    segment.file.write_all_at(bytes, offset).map_err(|e| error::io(&path(), "write", e))
+    let written = match parts {
+        [only] => segment.file.write_all_at(only, offset),
+        _ => segment.file.write_parts_at(parts, offset),
+    };
+    written.map_err(|e| error::io(&path(), "write", e))
 }

@@ -39,9 +39,9 @@ impl Wal {
         for record in records {
             each_part(record, |group, plain| encoder.put(group, plain))?;
         }
-        let (bytes, chain) = self.writer.finish();
-        let written_bytes = bytes.len() as u64;
-        write_at(&self.segments, segment, bytes, self.end)?;
+        let chain = self.writer.finish();
+        let written_bytes = self.writer.len() as u64;
+        self.writer.write(|parts| write_at(&self.segments, segment, parts, self.end))?;
         self.end += written_bytes;
         self.next = Expected { salt, segment, batch: batch + 1, opening, chain };
         self.checkpoint_due = false;
@@ -102,7 +102,8 @@ impl Encoder<'_> {
 /// Appends a record; returns its position in the batch.
 fn encode(writer: &mut BatchWriter, group: GroupId, plain: &Plain<'_>) -> RecordLocation {
     let (kind, flags, count) = plain.head();
-    let written = writer.record(kind, flags, count, group.0, |buffer| plain.encode(buffer));
+    let payloads = plain.entries().iter().map(|entry| &entry.payload);
+    let written = writer.record(kind, flags, count, group.0, |out| plain.encode(out), payloads);
     let bytes = u32::try_from(written.bytes).unwrap_or(u32::MAX);
     RecordLocation { segment: 0, offset: written.offset as u64, bytes, seed: written.seed }
 }

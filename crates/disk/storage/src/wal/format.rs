@@ -4,6 +4,7 @@
 //! Everything here is total: any bytes give a value or a [`Flaw`]. [`super::record`] defines the
 //! content of records. The byte-exact description is `docs/formats/wal.md`.
 
+use bytes::Bytes;
 use crc32c::{crc32c, crc32c_append};
 
 /// The magic at the start of a segment.
@@ -310,10 +311,16 @@ fn footer_at(
     if magic && same { Ok(crc) } else { Err("batch footer does not fit its batch") }
 }
 
-/// Writes one batch into a reused buffer.
+/// A payload of this size is written from where it is. A smaller one is cheaper to copy.
+const SHARED_PAYLOAD_BYTES_MIN: usize = 8 << 10;
+
+/// Encodes one batch into a reused buffer, except for its large payloads.
 #[derive(Debug, Default)]
 pub(super) struct BatchWriter {
     buffer: Vec<u8>,
+    /// The payloads that are not copied, each with its place in `buffer`.
+    shared: Vec<(usize, Bytes)>,
+    shared_bytes: usize,
     chain: u32,
     records: u32,
 }
@@ -321,46 +328,81 @@ pub(super) struct BatchWriter {
 impl BatchWriter {
     pub(super) fn start(&mut self, header: &BatchHeader) {
         self.buffer.clear();
-        self.records = 0;
+        self.shared.clear();
+        (self.shared_bytes, self.records) = (0, 0);
         self.chain = header.encode(&mut self.buffer);
     }
 
-    /// Appends a record whose body `body` writes.
-    pub(super) fn record(
+    /// The length of the batch so far.
+    pub(super) fn len(&self) -> usize {
+        self.buffer.len() + self.shared_bytes
+    }
+
+    /// Appends a record whose body is what `fields` writes, and then `payloads`.
+    pub(super) fn record<'a>(
         &mut self,
         kind: u8,
         flags: u8,
         count: u32,
         group: u64,
-        body: impl FnOnce(&mut Vec<u8>),
+        fields: impl FnOnce(&mut Vec<u8>),
+        payloads: impl IntoIterator<Item = &'a Bytes>,
     ) -> Written {
-        let start = self.buffer.len();
+        let (offset, start, first_shared) = (self.len(), self.buffer.len(), self.shared.len());
         self.buffer.extend_from_slice(&[0; 8]);
         self.buffer.extend_from_slice(&[kind, flags, 0, 0]);
         self.buffer.extend_from_slice(&count.to_le_bytes());
         self.buffer.extend_from_slice(&group.to_le_bytes());
-        body(&mut self.buffer);
-        let length = self.buffer.len() - start - RECORD_HEADER_BYTES;
-        self.buffer.resize(start + record_bytes(length), 0);
+        fields(&mut self.buffer);
+        for payload in payloads {
+            if payload.len() < SHARED_PAYLOAD_BYTES_MIN {
+                self.buffer.extend_from_slice(payload);
+            } else {
+                self.shared.push((self.buffer.len(), payload.clone()));
+                self.shared_bytes += payload.len();
+            }
+        }
+        let length = self.len() - offset - RECORD_HEADER_BYTES;
+        let bytes = record_bytes(length);
+        self.buffer.resize(self.buffer.len() + (offset + bytes - self.len()), 0);
         set_u32(&mut self.buffer, start + 4, u32::try_from(length).unwrap_or(u32::MAX));
         let seed = self.chain;
-        self.chain = crc32c_append(seed, self.buffer.get(start + 4..).unwrap_or_default());
+        self.chain = self.parts(start + 4, first_shared).fold(seed, crc32c_append);
         set_u32(&mut self.buffer, start, self.chain);
         self.records += 1;
-        Written { offset: start, bytes: self.buffer.len() - start, seed }
+        Written { offset, bytes, seed }
     }
 
-    /// Appends the footer; returns the batch and the chain after it.
-    pub(super) fn finish(&mut self) -> (&[u8], u32) {
+    /// Appends the footer; returns the chain after it.
+    pub(super) fn finish(&mut self) -> u32 {
         let start = self.buffer.len();
-        let bytes = u32::try_from(start + FOOTER_BYTES).unwrap_or(u32::MAX);
+        let bytes = u32::try_from(self.len() + FOOTER_BYTES).unwrap_or(u32::MAX);
         self.buffer.extend_from_slice(&[0; 4]);
         self.buffer.extend_from_slice(&FOOTER_MAGIC);
         self.buffer.extend_from_slice(&self.records.to_le_bytes());
         self.buffer.extend_from_slice(&bytes.to_le_bytes());
         self.chain = crc32c_append(self.chain, self.buffer.get(start + 4..).unwrap_or_default());
         set_u32(&mut self.buffer, start, self.chain);
-        (&self.buffer, self.chain)
+        self.chain
+    }
+
+    /// Passes the finished batch to `write` in parts, and then releases its payloads.
+    pub(super) fn write<T>(&mut self, write: impl FnOnce(&[&[u8]]) -> T) -> T {
+        if self.shared.is_empty() {
+            return write(&[&self.buffer]);
+        }
+        let outcome = write(&self.parts(0, 0).collect::<Vec<_>>());
+        self.shared.clear();
+        outcome
+    }
+
+    /// The batch from the place `from` in the buffer on, where the payload `first_shared` is next.
+    fn parts(&self, mut from: usize, first_shared: usize) -> impl Iterator<Item = &[u8]> {
+        let shared = self.shared.iter().skip(first_shared).map(|(at, payload)| (*at, &**payload));
+        let parts = shared.chain([(self.buffer.len(), &[][..])]).flat_map(move |(at, payload)| {
+            [self.buffer.get(std::mem::replace(&mut from, at)..at).unwrap_or_default(), payload]
+        });
+        parts.filter(|part| !part.is_empty())
     }
 }
 
@@ -428,12 +470,29 @@ mod tests {
             chain: 99,
         };
         writer.start(&header);
-        writer.record(1, 0, 2, 5, |buffer| buffer.extend_from_slice(body));
-        writer.record(2, 1, 0, 6, |_| {});
+        writer.record(1, 0, 2, 5, |buffer| buffer.extend_from_slice(body), []);
+        writer.record(2, 1, 0, 6, |_| {}, []);
+        writer.finish();
         (
-            writer.finish().0.to_vec(),
+            writer.write(|parts| parts.concat()),
             Expected { salt: 0x5a17, segment: 7, batch: 3, opening: 1, chain: 99 },
         )
+    }
+
+    #[test]
+    fn large_payloads_are_not_copied_and_give_the_same_bytes() {
+        let sizes = [SHARED_PAYLOAD_BYTES_MIN, 100_003, 5, SHARED_PAYLOAD_BYTES_MIN + 1];
+        let payloads = sizes.map(|bytes| Bytes::from(vec![bytes.to_le_bytes()[0] | 1; bytes]));
+        let (mut copying, mut sharing) = (BatchWriter::default(), BatchWriter::default());
+        for group in 0..2 {
+            let copied = copying.record(1, 0, 4, group, |out| out.extend(payloads.concat()), []);
+            let shared = sharing.record(1, 0, 4, group, |_| {}, &payloads);
+            assert_eq!((copied.offset, copied.bytes), (shared.offset, shared.bytes));
+        }
+        assert_eq!(copying.finish(), sharing.finish());
+        assert!(sharing.buffer.len() < 100, "{} bytes were copied", sharing.buffer.len());
+        assert!(sharing.write(|parts| parts.concat()) == copying.buffer);
+        assert!(payloads.iter().all(Bytes::is_unique));
     }
 
     #[test]

@@ -286,6 +286,17 @@ impl Plain<'_> {
         }
     }
 
+    /// The entries whose payloads end the body.
+    pub(super) fn entries(&self) -> &[Entry] {
+        match self {
+            Self::Save { entries, .. } | Self::Rewritten { entries, .. } => entries,
+            Self::Install { .. } | Self::Compacted { .. } | Self::State { .. } | Self::Removed => {
+                &[]
+            }
+        }
+    }
+
+    /// Encodes the body up to the payloads.
     pub(super) fn encode(&self, buffer: &mut Vec<u8>) {
         match self {
             Self::Save { hard_state, first, entries } => {
@@ -331,9 +342,6 @@ fn encode_entries(first: Index, entries: &[Entry], is_short: bool, buffer: &mut 
         buffer.extend_from_slice(&meta.bytes.to_le_bytes());
         buffer.extend_from_slice(&u32::try_from(payload.len()).unwrap_or(u32::MAX).to_le_bytes());
         buffer.extend_from_slice(&kind_number(meta.kind).to_le_bytes());
-    }
-    for entry in entries {
-        buffer.extend_from_slice(&entry.payload);
     }
 }
 

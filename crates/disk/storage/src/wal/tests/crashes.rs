@@ -160,3 +160,45 @@ fn a_record_that_does_not_fit_is_refused_and_never_written() {
     let (_, groups) = open(&vfs).unwrap();
     assert_eq!(groups[&GroupId(0)].entries.len(), 1);
 }
+
+/// Appends a large entry, which is not copied, and then small ones until space is prewritten and
+/// used. Returns the entries that were tried, and the number of those that were acknowledged.
+fn run_into_prewritten_space(vfs: &MemoryVfs, config: WalConfig) -> (Vec<Entry>, usize) {
+    let mut tried = Vec::new();
+    let Ok((mut wal, _)) = open_with(vfs, config) else { return (tried, 0) };
+    for (index, bytes) in (1..).zip([250_001, 9000, 9001, 9002, 30]) {
+        let next = entry(1, index, bytes);
+        tried.push(next.clone());
+        if append(&mut wal, &[save(1, index.into(), vec![next])]).and_then(|()| wal.sync()).is_err()
+        {
+            return (tried, usize::from(index) - 1);
+        }
+    }
+    let acknowledged = tried.len();
+    (tried, acknowledged)
+}
+
+#[test]
+fn power_cut_while_space_is_prewritten_loses_nothing() {
+    let config = || WalConfig { segment_bytes: 300 << 10, ..WalConfig::default() };
+    let writes = |segment_bytes| {
+        let vfs = MemoryVfs::new();
+        run_into_prewritten_space(&vfs, WalConfig { segment_bytes, ..config() });
+        vfs.counts().writes
+    };
+    assert_eq!(writes(332 << 10), writes(300 << 10) + 2, "zeroes are written in pieces of 16 KiB");
+    for cut in 0.. {
+        for style in CrashStyle::ALL {
+            let vfs = MemoryVfs::new();
+            vfs.set_faults(Faults { power_off_at_call: Some(cut), ..Faults::default() });
+            let (tried, acknowledged) = run_into_prewritten_space(&vfs, config());
+            vfs.crash(style, cut);
+            let (_, mut groups) = open_with(&vfs, config()).unwrap();
+            let found = groups.remove(&GroupId(1)).unwrap_or_default().entries;
+            assert!(found.len() >= acknowledged && tried.starts_with(&found), "{cut}, {style:?}");
+            if acknowledged == 5 {
+                return;
+            }
+        }
+    }
+}
