@@ -141,6 +141,8 @@ pub trait View: Send + Sync + fmt::Debug {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, Error>;
 
     /// The value at each of `keys`, which ascend. An engine may merge and overlap their reads.
+    /// The values may share buffers of up to three times their total size, so a caller that keeps
+    /// only some of them for long should copy those.
     ///
     /// # Errors
     /// As [`View::get`].

@@ -151,20 +151,42 @@ impl BlockCache {
         if kind == BlockKind::Meta && block.len() > self.large_from {
             return self.insert_large(id, block);
         }
-        let shard_bytes = self.shard_bytes();
-        if cost(block) > shard_bytes / 4 {
-            return;
+        if let Some(mut shard) = self.admitting(id, kind, block.len()) {
+            shard.insert(id, kind, block, self.shard_bytes());
+        }
+    }
+
+    /// Offers a data block of `bytes`, which `make` gives only if it is kept.
+    pub(crate) fn insert_data(&self, id: BlockId, bytes: usize, make: impl FnOnce() -> Bytes) {
+        let is_admitted = self.admitting(id, BlockKind::Data, bytes).is_some();
+        if is_admitted {
+            // Outside of the lock, since it may be a copy.
+            let block = make();
+            self.shard(id).insert(id, BlockKind::Data, &block, self.shard_bytes());
+        }
+    }
+
+    /// The shard of a block of `bytes`, if it takes the block.
+    fn admitting(
+        &self,
+        id: BlockId,
+        kind: BlockKind,
+        bytes: usize,
+    ) -> Option<MutexGuard<'_, Shard>> {
+        let (shard_bytes, cost) = (self.shard_bytes(), bytes + ENTRY_OVERHEAD_BYTES);
+        if cost > shard_bytes / 4 {
+            return None;
         }
         let mut shard = self.shard(id);
-        if kind == BlockKind::Data && shard.held_bytes() + cost(block) > shard_bytes {
+        if kind == BlockKind::Data && shard.held_bytes() + cost > shard_bytes {
             shard.missed.resize((shard_bytes / BYTES_PER_MISS).clamp(1, 1 << 20), 0);
             let nth = place(hash(id), shard.missed.len());
             let earlier = shard.missed.get_mut(nth).map(|it| std::mem::replace(it, hash(id)));
             if earlier != Some(hash(id)) {
-                return;
+                return None;
             }
         }
-        shard.insert(id, kind, block, shard_bytes);
+        Some(shard)
     }
 
     #[cold]

@@ -35,6 +35,7 @@ mod monitor;
 mod open_files;
 mod scrub;
 mod segment;
+mod sharing;
 mod store;
 mod table;
 mod tree;

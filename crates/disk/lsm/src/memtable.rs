@@ -9,7 +9,7 @@ use std::{
     cmp::Ordering,
     iter,
     ops::Deref,
-    slice,
+    ptr, slice,
     sync::{
         Arc, Weak,
         atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
@@ -22,6 +22,7 @@ use quorate_engine::{Batch, Direction, PackedRun, Table, Write};
 use crate::{
     codec::narrow,
     keys::{Span, compare, count_leading, hash, shared_prefix, stem},
+    sharing::may_share,
     table::{Tally, filter::place},
 };
 
@@ -97,12 +98,36 @@ pub(crate) struct Found<'a> {
 impl Found<'_> {
     /// `None` for a deletion.
     pub(crate) fn value(&self) -> Option<Bytes> {
-        let (value, chunk) = (self.run.write(self.slot).1?, self.run.chunk(self.slot));
-        Some(if value.len() >= SHARED_VALUE_BYTES_MIN && value.len() > chunk.len() / 3 {
+        let (value, chunk) = (self.bytes()?, self.chunk());
+        Some(if value.len() >= SHARED_VALUE_BYTES_MIN && may_share(value.len(), chunk.len()) {
             Bytes::from_owner(chunk.clone()).slice_ref(value)
         } else {
             Bytes::copy_from_slice(value)
         })
+    }
+
+    /// Stores each value beside its write. Neighbours that fill much of a chunk share it.
+    pub(crate) fn store_values(found: &mut [(Self, &mut Option<Bytes>)]) {
+        for together in found.chunk_by_mut(|one, next| ptr::eq(one.0.chunk(), next.0.chunk())) {
+            let bytes = together.iter().filter_map(|(it, _)| it.bytes()).map(<[u8]>::len).sum();
+            let chunk = together.first().map(|(first, _)| first.chunk());
+            let chunk = chunk.filter(|it| together.len() > 1 && may_share(bytes, it.len()));
+            let chunk = chunk.cloned().map(Bytes::from_owner);
+            for (write, value) in together {
+                **value = match &chunk {
+                    Some(chunk) => write.bytes().map(|it| chunk.slice_ref(it)),
+                    None => write.value(),
+                };
+            }
+        }
+    }
+
+    fn bytes(&self) -> Option<&[u8]> {
+        self.run.write(self.slot).1
+    }
+
+    fn chunk(&self) -> &Chunk {
+        self.run.chunk(self.slot)
     }
 }
 

@@ -13,7 +13,7 @@ use crate::{
     TableRange,
     flush::Layers,
     keys::{Span, Stem, covers, hash, stem, successor},
-    memtable::{Memtable, filter_hash},
+    memtable::{Found, Memtable, filter_hash},
     merge::{Merge, Source},
     segment::{Run, containing, overlapping},
     store::FileSet,
@@ -228,17 +228,19 @@ impl View for LsmView {
     fn get_sorted(&self, table: Table, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, Error> {
         let (content, is_versioned) = (&self.content, self.content.is_versioned(table));
         let (mut values, mut in_files) = (vec![None; keys.len()], Vec::with_capacity(keys.len()));
+        let mut in_memory = Vec::new();
         for (&key, value) in keys.iter().zip(&mut values) {
             let in_filter = filter_hash(key, is_versioned);
             let mut memtables = content.memtables().filter(|it| it.may_have(in_filter));
             if content.depth_of(table, key) < content.layers.len() {
                 *value = self.get(table, key)?;
             } else if let Some(write) = memtables.find_map(|it| it.find(table, key)) {
-                *value = write.value();
+                in_memory.push((write, value));
             } else {
                 in_files.push((key, value));
             }
         }
+        Found::store_values(&mut in_memory);
         if let Some(tree) = content.tree(table) {
             tree.get_sorted(in_files, content.prefetch_gauge(table))?;
         }

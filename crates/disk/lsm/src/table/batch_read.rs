@@ -2,6 +2,9 @@
 //!
 //! Keys in one block share its lookup, and adjacent blocks share one read. While reads miss the
 //! system's cache, all reads of a run are started before the first is awaited.
+//!
+//! Values that fill much of a block, or of the buffer of one read, are slices of it. So a list of
+//! neighbours is not copied here, except into the cache.
 
 use std::{
     ops::Range,
@@ -14,12 +17,12 @@ use quorate_engine::Error;
 use super::{
     BlockPointer,
     block::Block,
-    compression::at_least,
     file::{Fault, IndexCursor, Lookup, TableFile},
 };
 use crate::{
     keys::hash,
     segment::{Run, containing},
+    sharing::{hand_out, may_share},
     tree::Tree,
 };
 
@@ -62,9 +65,25 @@ struct Wanted<'a> {
     pointer: BlockPointer,
     keys: Range<usize>,
     block: Option<Block>,
+    /// The offset and size of the read whose buffer holds the block, unless it has its own.
+    read: Option<(u64, usize)>,
 }
 
+/// A key, and the place for its value until its newest entry is found.
+type Open<'a> = (&'a [u8], Option<&'a mut Option<Bytes>>);
+
 impl Wanted<'_> {
+    /// Whether this block and `next` lie in one buffer.
+    fn shares_buffer(&self, next: &Self) -> bool {
+        self.read.is_some() && self.read == next.read && self.file.number == next.file.number
+    }
+
+    /// The memory that a slice of its block keeps alive.
+    fn buffer_bytes(&self) -> usize {
+        let own_bytes = self.block.as_ref().map_or(0, |block| block.buffer().len());
+        self.read.map_or(own_bytes, |(_, bytes)| bytes)
+    }
+
     /// Whether one read fetches this block and `next`.
     fn joins(&self, next: &Self) -> bool {
         let (offset, next_offset) = (self.pointer.offset, next.pointer.offset);
@@ -82,40 +101,20 @@ impl Tree {
         keys: Vec<(&[u8], &mut Option<Bytes>)>,
         gauge: &PrefetchGauge,
     ) -> Result<(), Error> {
-        let mut keys = keys.into_iter();
-        while !keys.as_slice().is_empty() {
+        let mut keys = keys.into_iter().map(|(key, value)| (key, Some(value)));
+        while keys.len() > 0 {
             self.get_batch(keys.by_ref().take(BATCH_KEYS).collect(), gauge)?;
         }
         Ok(())
     }
 
-    fn get_batch(
-        &self,
-        mut open: Vec<(&[u8], &mut Option<Bytes>)>,
-        gauge: &PrefetchGauge,
-    ) -> Result<(), Error> {
+    fn get_batch(&self, mut open: Vec<Open<'_>>, gauge: &PrefetchGauge) -> Result<(), Error> {
         for (nth, run) in self.runs.values().enumerate() {
             let is_oldest = nth + 1 == self.runs.len();
             let mut wanted = locate(run, open.iter().map(|(key, _)| *key), is_oldest)?;
             read(&mut wanted, gauge);
-            let (mut wanted, mut left) = (wanted.iter().peekable(), Vec::new());
-            for (position, (key, value)) in open.into_iter().enumerate() {
-                wanted.next_if(|it| it.keys.end <= position);
-                let found = match wanted.peek().filter(|it| it.keys.contains(&position)) {
-                    None => Lookup::Absent,
-                    Some(it) => match it.block.as_ref().and_then(|block| block.get(key)) {
-                        Some(found) => found,
-                        // A single lookup reports the damage, with the keys that it affects.
-                        None => it.file.get(key, hash(key), is_oldest)?,
-                    },
-                };
-                match found {
-                    Lookup::Absent => left.push((key, value)),
-                    Lookup::Deleted => {}
-                    Lookup::Found(found) => *value = Some(found),
-                }
-            }
-            open = left;
+            look_up(&wanted, &mut open, is_oldest)?;
+            open.retain(|(_, place)| place.is_some());
         }
         Ok(())
     }
@@ -155,7 +154,7 @@ fn locate<'a, 'k>(
         if let Some(pointer) = cursor.as_ref().map(|at| at.data) {
             let block = file.directory.cache.get((file.number, pointer.offset));
             let block = block.and_then(Block::parse);
-            wanted.push(Wanted { file, pointer, keys: position..position + 1, block });
+            wanted.push(Wanted { file, pointer, keys: position..position + 1, block, read: None });
         }
     }
     Ok(wanted)
@@ -183,21 +182,55 @@ fn read(wanted: &mut [Wanted<'_>], gauge: &PrefetchGauge) {
     if later.peek().is_some() {
         gauge.run(later.map(prefetch));
     }
-    let mut buffer = Vec::new();
     for blocks in wanted.chunk_by_mut(Wanted::joins) {
-        let _ = read_joined(blocks, &mut buffer);
+        let _ = read_joined(blocks);
     }
 }
 
-fn read_joined(blocks: &mut [Wanted<'_>], buffer: &mut Vec<u8>) -> Result<(), Fault> {
+fn read_joined(blocks: &mut [Wanted<'_>]) -> Result<(), Fault> {
     let Some((file, offset, bytes)) = extent(blocks) else { return Ok(()) };
-    let stored = at_least(buffer, bytes);
-    file.read(offset, stored)?;
-    let mut rest = &*stored;
+    if let [only] = blocks {
+        only.block = Block::parse(file.read_data(only.pointer)?);
+        return Ok(());
+    }
+    let mut rest = file.read_new(offset, bytes)?;
     for wanted in blocks {
-        let stored;
-        (stored, rest) = rest.split_at(wanted.pointer.bytes);
-        wanted.block = Block::parse(file.admit(stored, wanted.pointer)?);
+        let (block, is_slice) = file.admit(rest.split_to(wanted.pointer.bytes), wanted.pointer)?;
+        (wanted.block, wanted.read) = (Block::parse(block), is_slice.then_some((offset, bytes)));
+    }
+    Ok(())
+}
+
+/// Looks up the keys of each block, and takes the places of those that have an entry.
+fn look_up(wanted: &[Wanted<'_>], open: &mut [Open<'_>], is_oldest: bool) -> Result<(), Error> {
+    let mut found = Vec::new();
+    for together in wanted.chunk_by(Wanted::shares_buffer) {
+        for it in together {
+            for (key, place) in open.get_mut(it.keys.clone()).unwrap_or_default() {
+                match it.block.as_ref().and_then(|block| Some((block, block.find(key)?))) {
+                    Some((_, Lookup::Absent)) => {}
+                    Some((_, Lookup::Deleted)) => *place = None,
+                    Some((block, Lookup::Found(value))) => {
+                        found.extend(place.take().map(|place| (place, block, value)));
+                    }
+                    // A single lookup reports the damage, with the keys that it affects.
+                    None => match it.file.get(key, hash(key), is_oldest)? {
+                        Lookup::Absent => {}
+                        Lookup::Deleted => *place = None,
+                        Lookup::Found(value) => {
+                            if let Some(place) = place.take() {
+                                *place = Some(value);
+                            }
+                        }
+                    },
+                }
+            }
+        }
+        let bytes = found.iter().map(|(_, _, value)| value.len()).sum();
+        let is_shared = may_share(bytes, together.first().map_or(0, Wanted::buffer_bytes));
+        for (place, block, value) in found.drain(..) {
+            *place = Some(hand_out(block.buffer(), value, is_shared));
+        }
     }
     Ok(())
 }

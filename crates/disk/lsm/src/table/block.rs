@@ -11,6 +11,7 @@ use super::file::Lookup;
 use crate::{
     codec::{Decoder, narrow, put_varint},
     keys::{compare, shared_prefix},
+    sharing::{hand_out, may_share},
 };
 
 /// Entries from one restart to the next in a data block.
@@ -18,9 +19,11 @@ pub(crate) const RESTART_INTERVAL: usize = 16;
 /// Room for a stored key to be longer than the one that was sought, without a second allocation.
 const KEY_SLACK_BYTES: usize = 32;
 
+/// Builds a block at the end of the caller's buffer, so that a plain one is never moved.
 #[derive(Default)]
 pub(crate) struct BlockBuilder {
-    bytes: Vec<u8>,
+    /// The size of the entries so far.
+    pub(crate) entry_bytes: usize,
     restarts: Vec<u32>,
     /// Entries that may follow before the next restart.
     until_restart: usize,
@@ -29,38 +32,62 @@ pub(crate) struct BlockBuilder {
 impl BlockBuilder {
     /// Appends an entry whose key has `shared` leading bytes in common with the one before.
     #[inline]
-    pub(crate) fn add(&mut self, key: &[u8], mut shared: usize, value: Option<&[u8]>) {
+    pub(crate) fn add(
+        &mut self,
+        key: &[u8],
+        mut shared: usize,
+        value: Option<&[u8]>,
+        out: &mut Vec<u8>,
+    ) {
         if self.until_restart == 0 {
-            self.restarts.push(narrow(self.bytes.len()));
+            self.restarts.push(narrow(self.entry_bytes));
             (self.until_restart, shared) = (RESTART_INTERVAL, 0);
         }
         self.until_restart -= 1;
-        let suffix = key.split_at(shared).1;
-        put_varint(&mut self.bytes, shared as u64);
-        put_varint(&mut self.bytes, suffix.len() as u64);
-        put_varint(&mut self.bytes, value.map_or(0, |value| value.len() as u64 + 1));
-        self.bytes.extend_from_slice(suffix);
-        self.bytes.extend_from_slice(value.unwrap_or_default());
-    }
-
-    pub(crate) fn add_restart(&mut self, key: &[u8], value: &[u8]) {
-        self.until_restart = 0;
-        self.add(key, 0, Some(value));
+        let (suffix, start) = (key.split_at(shared).1, out.len());
+        put_varint(out, shared as u64);
+        put_varint(out, suffix.len() as u64);
+        put_varint(out, value.map_or(0, |value| value.len() as u64 + 1));
+        out.extend_from_slice(suffix);
+        out.extend_from_slice(value.unwrap_or_default());
+        self.entry_bytes += out.len() - start;
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.bytes.len() + 4 * self.restarts.len()
+        self.entry_bytes + 4 * self.restarts.len()
     }
 
-    /// Passes the block to `store`, and begins the next one.
-    pub(crate) fn finish(&mut self, store: impl FnOnce(&[u8])) {
+    /// Ends the block, and begins the next one.
+    pub(crate) fn finish(&mut self, out: &mut Vec<u8>) {
         let count = narrow(self.restarts.len());
         for word in self.restarts.drain(..).chain([count]) {
-            self.bytes.extend_from_slice(&word.to_le_bytes());
+            out.extend_from_slice(&word.to_le_bytes());
         }
-        store(&self.bytes);
-        self.bytes.clear();
-        self.until_restart = 0;
+        (self.entry_bytes, self.until_restart) = (0, 0);
+    }
+}
+
+/// Builds an index block in a buffer of its own.
+#[derive(Default)]
+pub(crate) struct IndexBuilder {
+    block: BlockBuilder,
+    entries: Vec<u8>,
+}
+
+impl IndexBuilder {
+    pub(crate) fn add(&mut self, key: &[u8], value: &[u8]) {
+        self.block.until_restart = 0;
+        self.block.add(key, 0, Some(value), &mut self.entries);
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.block.len()
+    }
+
+    /// Appends the block to `out`, and begins the next one.
+    pub(crate) fn finish(&mut self, out: &mut Vec<u8>) {
+        out.append(&mut self.entries);
+        self.block.finish(out);
     }
 }
 
@@ -155,8 +182,26 @@ impl Block {
         Some(self.entries_end - entries.len())
     }
 
+    /// The memory of the block.
+    pub(crate) fn buffer(&self) -> &Bytes {
+        &self.bytes
+    }
+
     /// The entry for `key`. Its value is copied if it would pin a much larger block.
     pub(crate) fn get(&self, key: &[u8]) -> Option<Lookup> {
+        Some(match self.find(key)? {
+            Lookup::Absent => Lookup::Absent,
+            Lookup::Deleted => Lookup::Deleted,
+            Lookup::Found(value) => {
+                let is_shared = may_share(value.len(), self.bytes.len());
+                Lookup::Found(hand_out(&self.bytes, value, is_shared))
+            }
+        })
+    }
+
+    /// The entry for `key`, with its value in place.
+    #[inline]
+    pub(crate) fn find(&self, key: &[u8]) -> Option<Lookup<&[u8]>> {
         let entry = self.bytes.get(self.offset_of(key)?..self.entries_end)?;
         if entry.is_empty() {
             return Some(Lookup::Absent);
@@ -167,8 +212,7 @@ impl Block {
         Some(match value_tag {
             _ if key.get(shared..)? != suffix => Lookup::Absent,
             0 => Lookup::Deleted,
-            _ if value.len() > self.bytes.len() / 3 => Lookup::Found(self.bytes.slice_ref(value)),
-            _ => Lookup::Found(Bytes::copy_from_slice(value)),
+            _ => Lookup::Found(value),
         })
     }
 }

@@ -25,29 +25,32 @@ pub(crate) struct Compressor {
 }
 
 impl Compressor {
-    /// Appends `block` to `out`; compressed if that saves a quarter, since every read pays for it.
-    pub(crate) fn append(&mut self, block: &[u8], out: &mut Vec<u8>) {
+    /// Encodes the block that `out` holds from `start` on. It is compressed if that saves a
+    /// quarter, since every read pays for it.
+    pub(crate) fn encode(&mut self, out: &mut Vec<u8>, start: usize) {
         if self.to_skip > 0 {
             self.to_skip -= 1;
         } else {
+            let block = out.split_at(start).1;
             let buffer = at_least(&mut self.buffer, get_maximum_output_size(block.len()));
             let compressed = compress_into_with_table(block, buffer, &mut self.table).ok();
             if let Some(bytes) = compressed.filter(|bytes| bytes + 4 <= block.len() / 4 * 3) {
                 self.failures = 0;
+                let block_bytes = narrow(block.len());
+                out.truncate(start);
                 out.extend_from_slice(buffer.split_at(bytes).0);
-                out.extend_from_slice(&narrow(block.len()).to_le_bytes());
+                out.extend_from_slice(&block_bytes.to_le_bytes());
                 return out.push(LZ4);
             }
             self.failures += 1;
             self.to_skip = (self.failures / 4).min(SKIPPED_BLOCKS);
         }
-        out.extend_from_slice(block);
         out.push(PLAIN);
     }
 }
 
 /// The first `bytes` of a reused buffer, which grows if it must.
-pub(crate) fn at_least(buffer: &mut Vec<u8>, bytes: usize) -> &mut [u8] {
+fn at_least(buffer: &mut Vec<u8>, bytes: usize) -> &mut [u8] {
     if buffer.len() < bytes {
         buffer.resize(bytes, 0);
     }

@@ -2,7 +2,6 @@
 
 use std::{
     borrow::Cow,
-    cell::RefCell,
     io,
     path::PathBuf,
     sync::{
@@ -13,12 +12,12 @@ use std::{
 
 use bytes::Bytes;
 use quorate_engine::{Direction, Error};
-use quorate_vfs::{UNREADABLE_SECTOR, unreadable_at};
+use quorate_vfs::{UNREADABLE_SECTOR, VfsFile, unreadable_at};
 
 use super::{
     BlockPointer, Format, MAGIC, Tally,
     block::{Block, BlockCursor},
-    compression::{Stored, at_least},
+    compression::Stored,
     filter::{self, FilterKind},
 };
 use crate::{
@@ -35,8 +34,6 @@ const DAMAGED_BLOCKS_MAX: usize = 8;
 const PINNED_ROOT_SHARE: u64 = 1024;
 /// Larger ones never do.
 const PINNED_ROOT_BYTES: u64 = 32 << 10;
-/// The size up to which a thread reads data blocks into its reused buffer.
-const READ_BUFFER_BYTES: usize = 64 << 10;
 
 /// A table file. It is opened on demand: the manifest has all that is known here.
 pub(crate) struct TableFile {
@@ -75,10 +72,10 @@ impl Fault {
 }
 
 /// The result of looking up the newest entry for a key.
-pub(crate) enum Lookup {
+pub(crate) enum Lookup<V = Bytes> {
     Absent,
     Deleted,
-    Found(Bytes),
+    Found(V),
 }
 
 impl Drop for TableFile {
@@ -144,10 +141,23 @@ impl TableFile {
 
     /// Reads unchecked bytes from the disk.
     pub(super) fn read(&self, offset: u64, buffer: &mut [u8]) -> Result<(), Fault> {
-        self.directory.counters.read_bytes.fetch_add(buffer.len() as u64, Relaxed);
-        let file = self.directory.open_table(self.number);
-        match file.and_then(|file| file.read_exact_at(buffer, offset)) {
-            Ok(()) => Ok(()),
+        self.read_with(offset, buffer.len(), |file| file.read_exact_at(buffer, offset))
+    }
+
+    /// The same, into a new buffer.
+    pub(super) fn read_new(&self, offset: u64, bytes: usize) -> Result<Bytes, Fault> {
+        self.read_with(offset, bytes, |file| file.read_vec_at(bytes, offset)).map(Bytes::from)
+    }
+
+    fn read_with<T>(
+        &self,
+        offset: u64,
+        bytes: usize,
+        read: impl FnOnce(&dyn VfsFile) -> io::Result<T>,
+    ) -> Result<T, Fault> {
+        self.directory.counters.read_bytes.fetch_add(bytes as u64, Relaxed);
+        match self.directory.open_table(self.number).and_then(|file| read(&*file)) {
+            Ok(outcome) => Ok(outcome),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 Err(Fault::Damaged(0, "the file is missing"))
             }
@@ -163,10 +173,8 @@ impl TableFile {
 
     pub(super) fn read_checked(&self, pointer: BlockPointer) -> Result<Bytes, Fault> {
         self.check_bounds(pointer)?;
-        let mut buffer = vec![0; pointer.bytes];
-        self.read(pointer.offset, &mut buffer)?;
-        verify(&buffer, pointer)?;
-        Ok(buffer.into())
+        let stored = self.read_new(pointer.offset, pointer.bytes)?;
+        verify(&stored, pointer).map(|()| stored)
     }
 
     pub(super) fn check_header(&self) -> Result<(), Fault> {
@@ -199,24 +207,36 @@ impl TableFile {
 
     /// A data block, through the cache, which holds it uncompressed.
     pub(super) fn data_block(&self, pointer: BlockPointer) -> Result<Block, Fault> {
-        let (cache, id) = (&self.directory.cache, (self.number, pointer.offset));
-        let read = || self.read_data(pointer).inspect(|it| cache.insert(id, BlockKind::Data, it));
-        Block::parse(cache.get(id).map_or_else(read, Ok)?).ok_or(Fault::malformed(pointer))
+        let cached = self.directory.cache.get((self.number, pointer.offset));
+        let block = cached.map_or_else(|| self.read_data(pointer), Ok)?;
+        Block::parse(block).ok_or(Fault::malformed(pointer))
     }
 
-    /// Checks a data block that the caller has read, and offers it to the cache.
-    pub(super) fn admit(&self, stored: &[u8], pointer: BlockPointer) -> Result<Bytes, Fault> {
-        verify(stored, pointer)?;
-        let block = self.decode(stored, |bytes| Bytes::copy_from_slice(stored.split_at(bytes).0));
-        let block = block.ok_or(Fault::malformed(pointer))?;
-        self.directory.cache.insert((self.number, pointer.offset), BlockKind::Data, &block);
-        Ok(block)
+    /// Checks a data block that the caller has read together with others, and offers it to the
+    /// cache. Returns its content, and whether that is a slice of `stored`.
+    pub(super) fn admit(
+        &self,
+        stored: Bytes,
+        pointer: BlockPointer,
+    ) -> Result<(Bytes, bool), Fault> {
+        verify(&stored, pointer)?;
+        let start = stored.as_ptr();
+        let block = self.decode(stored).ok_or(Fault::malformed(pointer))?;
+        let is_slice = block.as_ptr() == start;
+        // The cache counts only the block, so it must not keep the neighbours alive.
+        let own = || if is_slice { Bytes::copy_from_slice(&block) } else { block.clone() };
+        self.directory.cache.insert_data((self.number, pointer.offset), block.len(), own);
+        Ok((block, is_slice))
     }
 
-    /// The content of a checked data block. `plain` gives the first bytes of `stored`.
-    fn decode(&self, stored: &[u8], plain: impl FnOnce(usize) -> Bytes) -> Option<Bytes> {
-        match Stored::parse(stored, self.format)? {
-            Stored::Plain(bytes) => Some(plain(bytes)),
+    /// The content of a checked data block.
+    fn decode(&self, stored: Bytes) -> Option<Bytes> {
+        match Stored::parse(&stored, self.format)? {
+            Stored::Plain(bytes) => {
+                let mut block = stored;
+                block.truncate(bytes);
+                Some(block)
+            }
             Stored::Compressed(compressed) => {
                 let mut block = vec![0; compressed.bytes];
                 compressed.expand(&mut block).map(|()| block.into())
@@ -224,20 +244,11 @@ impl TableFile {
         }
     }
 
-    fn read_data(&self, pointer: BlockPointer) -> Result<Bytes, Fault> {
-        thread_local!(static BUFFER: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) });
-        let block = if pointer.bytes > READ_BUFFER_BYTES {
-            let stored = self.read_checked(pointer)?;
-            self.decode(&stored, |bytes| stored.slice(..bytes))
-        } else {
-            BUFFER.with_borrow_mut(|buffer| {
-                let stored = at_least(buffer, pointer.bytes);
-                self.read(pointer.offset, stored)?;
-                verify(stored, pointer)?;
-                Ok(self.decode(stored, |bytes| Bytes::copy_from_slice(stored.split_at(bytes).0)))
-            })?
-        };
-        block.ok_or(Fault::malformed(pointer))
+    /// Reads a data block into memory of its own, and offers it to the cache.
+    pub(super) fn read_data(&self, pointer: BlockPointer) -> Result<Bytes, Fault> {
+        let block = self.decode(self.read_checked(pointer)?).ok_or(Fault::malformed(pointer))?;
+        self.directory.cache.insert((self.number, pointer.offset), BlockKind::Data, &block);
+        Ok(block)
     }
 
     #[inline]

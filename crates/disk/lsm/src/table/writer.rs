@@ -13,7 +13,7 @@ use quorate_vfs::VfsFile;
 
 use super::{
     BlockPointer, Format, MAGIC, Tally,
-    block::BlockBuilder,
+    block::{BlockBuilder, IndexBuilder},
     compression::Compressor,
     file::TableFile,
     filter::{FilterBuilder, FilterKind},
@@ -172,11 +172,11 @@ struct FileWriter {
     synced_bytes: u64,
     /// `None` in format 1.
     compressor: Option<Compressor>,
-    /// Finished blocks that follow the `table.size_bytes` written ones.
+    /// Finished blocks that follow the `table.size_bytes` written ones, then the entries of `data`.
     pending: Vec<u8>,
     data: BlockBuilder,
-    index: BlockBuilder,
-    root: BlockBuilder,
+    index: IndexBuilder,
+    root: IndexBuilder,
     /// For the keys under the current index block.
     filter: FilterBuilder,
     /// The entries before the current data block, and before the current index block.
@@ -200,8 +200,8 @@ impl FileWriter {
             block_bytes,
             synced_bytes: 0,
             data: BlockBuilder::default(),
-            index: BlockBuilder::default(),
-            root: BlockBuilder::default(),
+            index: IndexBuilder::default(),
+            root: IndexBuilder::default(),
             filter: FilterBuilder::new(run.filter_kind),
             before_data: Tally::default(),
             before_index: Tally::default(),
@@ -211,8 +211,13 @@ impl FileWriter {
         })
     }
 
+    /// The end of the finished blocks in `pending`.
+    fn finished_bytes(&self) -> usize {
+        self.pending.len() - self.data.entry_bytes
+    }
+
     fn size_bytes(&self) -> u64 {
-        self.table.size_bytes + self.pending.len() as u64
+        self.table.size_bytes + self.finished_bytes() as u64
     }
 
     fn weight(&self) -> u64 {
@@ -221,7 +226,7 @@ impl FileWriter {
 
     #[inline]
     fn add(&mut self, key: &[u8], shared: usize, value: Option<&[u8]>) {
-        self.data.add(key, shared, value);
+        self.data.add(key, shared, value, &mut self.pending);
         self.filter.add(key);
         self.table.tally.count(key, value);
         self.last_key.clear();
@@ -231,27 +236,28 @@ impl FileWriter {
     /// Ends the data block, whose keys are below `bound`, and the index block if that or its filter
     /// has `index_bytes`.
     fn end_block(&mut self, bound: &[u8], index_bytes: usize) -> Result<(), Error> {
+        let start = self.finished_bytes();
         let data = self.append(|Self { data, compressor, pending, .. }| {
-            data.finish(|block| match compressor {
-                Some(compressor) => compressor.append(block, pending),
-                None => pending.extend_from_slice(block),
-            });
+            data.finish(pending);
+            if let Some(compressor) = compressor {
+                compressor.encode(pending, start);
+            }
         });
         self.scratch.clear();
         data.encode(&mut self.scratch);
         self.before_data.encode(&mut self.scratch);
-        self.index.add_restart(bound, &self.scratch);
+        self.index.add(bound, &self.scratch);
         self.before_data = self.table.tally;
 
         let meta_bytes = self.index.len().max(self.filter.size_bytes());
         if meta_bytes >= index_bytes {
-            let index = self.append(|it| it.index.finish(|block| it.pending.extend(block)));
+            let index = self.append(|it| it.index.finish(&mut it.pending));
             let filter = self.append(|it| it.filter.finish(&mut it.pending));
             self.scratch.clear();
             index.encode(&mut self.scratch);
             self.before_index.encode(&mut self.scratch);
             filter.encode(&mut self.scratch);
-            self.root.add_restart(bound, &self.scratch);
+            self.root.add(bound, &self.scratch);
             self.before_index = self.table.tally;
         }
         if self.pending.len() < WRITE_BYTES {
@@ -263,9 +269,9 @@ impl FileWriter {
         self.write()
     }
 
-    /// The pointer to the block that `build` appends to the pending bytes.
+    /// The pointer to the block that `build` finishes in the pending bytes.
     fn append(&mut self, build: impl FnOnce(&mut Self)) -> BlockPointer {
-        let (offset, start) = (self.size_bytes(), self.pending.len());
+        let (offset, start) = (self.size_bytes(), self.finished_bytes());
         build(self);
         BlockPointer::to(self.pending.split_at(start).1, offset)
     }
@@ -302,7 +308,7 @@ impl FileWriter {
         let end = upper_bound(&self.last_key, self.table.directory.config.bound_bytes());
         let end = bound.map_or(&*end, |bound| bound.min(&end));
         self.end_block(end, 0)?;
-        self.table.root = self.append(|it| it.root.finish(|block| it.pending.extend(block)));
+        self.table.root = self.append(|it| it.root.finish(&mut it.pending));
         self.write()?;
         self.sync()?;
         Ok(Segment {

@@ -8,6 +8,7 @@ mod format;
 mod model;
 mod ranges;
 mod scrub;
+mod sharing;
 mod space;
 mod threads;
 mod versions;

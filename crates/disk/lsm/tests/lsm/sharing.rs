@@ -1,0 +1,77 @@
+//! The values of a sorted lookup: slices of their buffer if they fill much of it, else copies.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use fastrand::Rng;
+use quorate_engine::{Batch, Durability, Engine};
+use quorate_lsm::{Lsm, LsmConfig};
+use quorate_vfs::MemoryVfs;
+
+use crate::workload::{DATA, dir, number};
+
+const KEYS: u32 = 60;
+
+fn value(key: u32, bytes: usize) -> Vec<u8> {
+    let mut noise = vec![0; bytes];
+    Rng::with_seed(key.into()).fill(&mut noise);
+    noise
+}
+
+fn filled(value_bytes: usize, config: LsmConfig) -> Lsm {
+    let mut engine = Lsm::open(Arc::new(MemoryVfs::new()), dir(), config).unwrap();
+    let mut batch = Batch::new();
+    (0..KEYS).for_each(|key| batch.put(DATA, number(key), value(key, value_bytes)));
+    engine.commit(batch, Durability::Relaxed).unwrap();
+    engine
+}
+
+fn look_up(engine: &Lsm, step: usize) -> Vec<Bytes> {
+    let keys: Vec<_> = (0..KEYS).step_by(step).map(number).collect();
+    let keys: Vec<_> = keys.iter().map(Vec::as_slice).collect();
+    let found = engine.view().unwrap().get_sorted(DATA, &keys).unwrap();
+    let found: Vec<_> = found.into_iter().map(Option::unwrap).collect();
+    assert!((0..KEYS).step_by(step).zip(&found).all(|(key, it)| *it == value(key, it.len())));
+    found
+}
+
+/// The number of values that have memory of their own.
+fn copies(values: &[Bytes]) -> usize {
+    values.iter().filter(|value| value.is_unique()).count()
+}
+
+#[test]
+fn dense_values_in_memory_are_not_copied() {
+    let engine = filled(3000, LsmConfig::default());
+    assert_eq!(copies(&look_up(&engine, 1)), 0);
+    assert_eq!(copies(&look_up(&engine, 4)), 15);
+}
+
+#[test]
+fn dense_values_in_files_are_not_copied() {
+    for cache_bytes in [0, 1 << 20] {
+        for (value_bytes, sparse_copies) in [(3000, 0), (500, 15)] {
+            let mut engine = filled(value_bytes, LsmConfig { cache_bytes, ..LsmConfig::default() });
+            engine.begin_flush().unwrap()();
+            engine.commit(Batch::new(), Durability::Durable).unwrap();
+            // With a cache, the second round reads from there.
+            for _ in 0..2 {
+                assert_eq!(copies(&look_up(&engine, 1)), 0);
+                let sparse = look_up(&engine, 4);
+                if sparse_copies > 0 || cache_bytes > 0 {
+                    assert!(copies(&sparse).abs_diff(sparse_copies) <= 2, "{}", copies(&sparse));
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn cache_does_not_keep_the_buffer_of_a_joined_read() {
+    let mut engine = filled(3000, LsmConfig::default());
+    engine.begin_flush().unwrap()();
+    engine.commit(Batch::new(), Durability::Durable).unwrap();
+    let mut values = look_up(&engine, 1);
+    values.truncate(1);
+    assert_eq!(copies(&values), 1, "only the value holds the buffer");
+}
