@@ -24,6 +24,10 @@ use crate::admission::long_work::Pairs;
 const RANGE_FRAME_BYTES: usize = 64;
 /// The approximate size of an encoded pair without its key and value.
 const PAIR_FRAME_BYTES: usize = 32;
+/// Among this many pairs, sharing a value takes no allocation to speak of.
+const LIST_PAIRS_MIN: usize = 4;
+/// There it is cheaper than a copy from this size on.
+const LISTED_BYTES_MIN: usize = 2 << 10;
 
 impl Pairs for Segments {
     fn take(&mut self, kvs: &mut Vec<KeyValue>) {
@@ -76,18 +80,21 @@ impl PushEtcd for Segments {
     }
 
     fn push_pairs(&mut self, kvs: &[KeyValue]) {
-        let is_shared = |kv: &KeyValue| kv.value.len() >= SHARED_BYTES_MIN;
+        let is_list = kvs.len() >= LIST_PAIRS_MIN;
+        let shared_bytes_min = if is_list { LISTED_BYTES_MIN } else { SHARED_BYTES_MIN };
+        let is_shared = |kv: &KeyValue| kv.value.len() >= shared_bytes_min;
         let copied = |kv: &KeyValue| {
             PAIR_FRAME_BYTES + kv.key.len() + if is_shared(kv) { 0 } else { kv.value.len() }
         };
-        // A shared value ends the piece that is being copied.
-        for together in kvs.split_inclusive(is_shared) {
-            let mut later_bytes = RANGE_FRAME_BYTES + together.iter().map(copied).sum::<usize>();
-            for kv in together {
-                later_bytes -= copied(kv);
-                self.reserve_ahead(copied(kv), later_bytes);
-                self.push_nested(2, kv.encoded_len());
-                push_pair(self, kv);
+        let mut later_bytes = RANGE_FRAME_BYTES + kvs.iter().map(copied).sum::<usize>();
+        for kv in kvs {
+            later_bytes -= copied(kv);
+            self.reserve_ahead(copied(kv), later_bytes);
+            self.push_nested(2, kv.encoded_len());
+            if is_shared(kv) {
+                push_around_value(self, kv, Self::push_between);
+            } else {
+                self.push_copied(kv);
             }
         }
     }
@@ -148,10 +155,15 @@ fn push_pair(out: &mut Segments, kv: &KeyValue) {
     if kv.value.len() < SHARED_BYTES_MIN {
         return out.push_copied(kv);
     }
+    push_around_value(out, kv, Segments::push_shared);
+}
+
+/// Appends a pair, and its value by `share`.
+fn push_around_value(out: &mut Segments, kv: &KeyValue, share: fn(&mut Segments, &Bytes)) {
     let head = KeyValue { key: kv.key.clone(), value: Bytes::new(), lease: 0, ..*kv };
     out.push_copied(&head);
     out.push_nested(5, kv.value.len());
-    out.push_shared(&kv.value);
+    share(out, &kv.value);
     out.push_copied(&KeyValue { lease: kv.lease, ..KeyValue::default() });
 }
 
@@ -176,7 +188,9 @@ mod tests {
     }
 
     fn pairs() -> Vec<KeyValue> {
-        vec![pair(3, 0), pair(SHARED_BYTES_MIN, 0), pair(1 << 20, 9), KeyValue::default()]
+        let large = [pair(SHARED_BYTES_MIN, 0), pair(1 << 20, 9), pair(LISTED_BYTES_MIN, 0)];
+        let many = (0..300).map(|nth| pair(nth * 37 % 5000, 0));
+        [pair(3, 0)].into_iter().chain(large).chain(many).chain([KeyValue::default()]).collect()
     }
 
     fn joined(mut segments: Segments) -> Vec<u8> {
@@ -232,6 +246,22 @@ mod tests {
         let mut whole = Segments::default();
         whole.push_framed(&RangeResponse { kvs: pairs(), ..end });
         assert!(joined(segments) == joined(whole));
+    }
+
+    #[test]
+    fn a_list_shares_its_values_and_one_buffer_for_the_rest() {
+        let kvs = vec![pair(3000, 0); 100];
+        let mut segments = Segments::default();
+        segments.push_pairs(&kvs);
+        let mut segments = segments.into_range(&RangeResponse::default());
+        segments.pop().unwrap();
+        let mut end = None;
+        for kv in &kvs {
+            let before = segments.pop().unwrap().as_ptr_range();
+            assert!(end.replace(before.end).is_none_or(|end| end == before.start));
+            assert_eq!(segments.pop().unwrap().as_ptr(), kv.value.as_ptr());
+        }
+        assert!(segments.is_empty());
     }
 
     #[test]

@@ -6,6 +6,7 @@
 
 use std::{
     marker::PhantomData,
+    mem::take,
     pin::Pin,
     sync::Arc,
     task::{Context, Poll, ready},
@@ -27,6 +28,9 @@ use crate::{
 /// Flag and length before each message.
 pub const PREFIX_BYTES: usize = 5;
 
+/// A piece of this size is not copied until its message is complete.
+const KEPT_PIECE_BYTES_MIN: usize = 16 << 10;
+
 /// Cuts bytes into messages.
 ///
 /// Invariant: of `whole` and `partial` at most one holds something.
@@ -36,11 +40,16 @@ struct Deframer {
     encoding: Encoding,
     whole: Bytes,
     partial: BytesMut,
+    /// Large pieces that follow, and do not complete the message. Copying them now would copy them
+    /// again whenever `partial` grows.
+    kept: Vec<Bytes>,
+    kept_bytes: usize,
 }
 
 impl Deframer {
     fn new(message_bytes_max: usize, encoding: Encoding) -> Self {
-        Self { message_bytes_max, encoding, whole: Bytes::new(), partial: BytesMut::new() }
+        let (whole, partial) = (Bytes::new(), BytesMut::new());
+        Self { message_bytes_max, encoding, whole, partial, kept: Vec::new(), kept_bytes: 0 }
     }
 
     fn push(&mut self, piece: Bytes) {
@@ -48,16 +57,32 @@ impl Deframer {
             self.whole = piece;
             return;
         }
-        if !self.whole.is_empty() {
-            self.partial.reserve(self.whole.len() + piece.len());
-            self.partial.extend_from_slice(&std::mem::take(&mut self.whole));
+        if piece.len() >= KEPT_PIECE_BYTES_MIN && self.missing_bytes() > piece.len() {
+            self.kept_bytes += piece.len();
+            return self.kept.push(piece);
         }
-        self.partial.extend_from_slice(&piece);
+        self.partial.reserve(self.whole.len() + take(&mut self.kept_bytes) + piece.len());
+        for piece in [take(&mut self.whole)].into_iter().chain(take(&mut self.kept)).chain([piece])
+        {
+            self.partial.extend_from_slice(&piece);
+        }
+    }
+
+    /// The start of the next message.
+    fn held(&self) -> &[u8] {
+        if self.partial.is_empty() { &self.whole } else { &self.partial }
+    }
+
+    /// The bytes that the next message still needs; 0 if its length is not known.
+    fn missing_bytes(&self) -> usize {
+        let prefix = self.held().first_chunk();
+        let prefix = prefix.and_then(|prefix| read_prefix(*prefix, self.message_bytes_max).ok());
+        prefix.map_or(0, |(_, len)| (PREFIX_BYTES + len).saturating_sub(self.len()))
     }
 
     /// The next complete message.
     fn next(&mut self) -> Result<Option<Bytes>, Status> {
-        let held: &[u8] = if self.partial.is_empty() { &self.whole } else { &self.partial };
+        let held = self.held();
         let Some(prefix) = held.first_chunk::<PREFIX_BYTES>() else { return Ok(None) };
         let (compressed, len) = read_prefix(*prefix, self.message_bytes_max)?;
         let end = PREFIX_BYTES + len;
@@ -81,7 +106,7 @@ impl Deframer {
     }
 
     fn len(&self) -> usize {
-        self.whole.len() + self.partial.len()
+        self.whole.len() + self.partial.len() + self.kept_bytes
     }
 
     fn is_empty(&self) -> bool {
@@ -359,5 +384,23 @@ mod tests {
         assert_eq!(refused([0, 0, 0, 0, 101]), (Code::ResourceExhausted, large.into()));
         assert_eq!(refused([1, 0, 0, 0, 0]).0, Code::Internal);
         assert_eq!(refused([9, 0, 0, 0, 0]).0, Code::Internal);
+    }
+
+    #[test]
+    fn large_pieces_are_copied_once() {
+        let body: Bytes = (0..100_000_u32).map(|at| at.to_le_bytes()[1]).collect();
+        let stream = Bytes::from([&[0][..], &100_000_u32.to_be_bytes(), &body].concat());
+        for sizes in [[20_000, 20_000, 40_000], [3, 20_000, 20_000], [20_000, 20_000, 7]] {
+            let (mut deframer, mut rest) =
+                (Deframer::new(1 << 20, Encoding::Identity), stream.clone());
+            for size in sizes {
+                deframer.push(rest.split_to(size));
+                assert_eq!(deframer.next().unwrap(), None);
+                assert_eq!(deframer.len(), stream.len() - rest.len());
+            }
+            assert_eq!(deframer.partial.is_empty(), sizes[2] == 40_000);
+            deframer.push(rest);
+            assert!(deframer.next().unwrap().unwrap() == body && deframer.is_empty());
+        }
     }
 }

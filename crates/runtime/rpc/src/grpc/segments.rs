@@ -22,6 +22,8 @@ const COPIED_BYTES_MAX: usize = 64 * 1024;
 pub struct Segments {
     done: VecDeque<Bytes>,
     tail: Vec<u8>,
+    /// Values that are not copied, each with its place in `tail`.
+    between: Vec<(usize, Bytes)>,
     bytes: usize,
 }
 
@@ -38,7 +40,7 @@ impl Segments {
 
     /// All bytes, if they were copied into one piece.
     pub(crate) fn contiguous(&self) -> Option<&[u8]> {
-        self.done.is_empty().then_some(&self.tail)
+        (self.done.is_empty() && self.between.is_empty()).then_some(&self.tail)
     }
 
     /// Charges every piece.
@@ -49,6 +51,9 @@ impl Segments {
 
     /// Takes the first piece.
     pub fn pop(&mut self) -> Option<Bytes> {
+        if self.done.is_empty() && !self.between.is_empty() {
+            self.cut();
+        }
         let piece = match self.done.pop_front() {
             Some(piece) => piece,
             None if self.tail.is_empty() => return None,
@@ -118,10 +123,17 @@ impl Segments {
         self.done.push_back(value.clone());
     }
 
+    /// As [`Self::push_shared`], for one of many values in a message. The copied bytes between
+    /// them share one allocation, which lives until the last of them is sent.
+    pub fn push_between(&mut self, value: &Bytes) {
+        self.bytes += value.len();
+        self.between.push((self.tail.len(), value.clone()));
+    }
+
     /// Puts `head` before everything else.
     pub fn prepend(&mut self, head: &[u8]) {
         self.bytes += head.len();
-        if self.done.is_empty() {
+        if self.contiguous().is_some() {
             self.tail.splice(..0, head.iter().copied());
         } else {
             self.done.push_front(Bytes::copy_from_slice(head));
@@ -138,8 +150,17 @@ impl Segments {
     }
 
     fn cut(&mut self) {
-        if !self.tail.is_empty() {
-            self.done.push_back(std::mem::take(&mut self.tail).into());
+        if self.tail.is_empty() && self.between.is_empty() {
+            return;
+        }
+        let (mut copied, mut from) = (Bytes::from(std::mem::take(&mut self.tail)), 0);
+        self.done.reserve(2 * self.between.len() + 1);
+        for (at, value) in std::mem::take(&mut self.between) {
+            let before = copied.split_to(at - std::mem::replace(&mut from, at));
+            self.done.extend([before, value].into_iter().filter(|piece| !piece.is_empty()));
+        }
+        if !copied.is_empty() {
+            self.done.push_back(copied);
         }
     }
 }

@@ -75,9 +75,9 @@ impl Http2Body {
 }
 
 impl Inbox {
-    /// Adds data, and with `ends` completes the body. Returns whether the data was kept: it is not
-    /// once the handler has dropped the body.
-    pub(super) fn push(&self, data: &[u8], ends: bool) -> bool {
+    /// Adds data, with room for `later_bytes`, and with `ends` completes the body. Returns whether
+    /// the data was kept: it is not once the handler has dropped the body.
+    pub(super) fn push(&self, data: &[u8], later_bytes: usize, ends: bool) -> bool {
         let mut unread = self.0.lock();
         if unread.state != State::Open {
             return false;
@@ -85,6 +85,7 @@ impl Inbox {
         if ends {
             unread.state = State::Complete;
         }
+        unread.bytes.reserve(data.len() + later_bytes);
         unread.bytes.extend_from_slice(data);
         let bytes = unread.bytes.capacity();
         unread.charge.set(bytes);

@@ -20,10 +20,12 @@ use super::{
         HEADERS,
     },
 };
-use crate::admission::{Charge, SHARED_BYTES_MIN};
+use crate::admission::Charge;
 
 /// The number of slices in one write.
-const SLICES_MAX: usize = 128;
+const SLICES_MAX: usize = 512;
+/// A smaller payload is copied, since one more slice would cost the kernel as much.
+const GATHERED_BYTES_MIN: usize = 1 << 10;
 
 /// The unsent frames of one connection.
 #[derive(Debug, Default)]
@@ -98,7 +100,7 @@ impl Output {
             (self.begin(head), head)
         });
         let len = piece.len().min(len_max).min(frame_bytes_max - head.len);
-        if len < SHARED_BYTES_MIN {
+        if len < GATHERED_BYTES_MIN {
             self.copied.extend_from_slice(piece.get(..len).unwrap_or_default());
             piece.advance(len);
         } else {
@@ -186,7 +188,7 @@ impl Output {
         let parts = places.chain([(self.copied.len(), &[][..])]).flat_map(|(at, bytes)| {
             [self.copied.get(std::mem::replace(&mut from, at)..at).unwrap_or_default(), bytes]
         });
-        let mut slices = Vec::with_capacity(SLICES_MAX);
+        let mut slices = Vec::with_capacity(SLICES_MAX.min(2 * self.shared.len() + 1));
         slices.extend(parts.filter(|it| !it.is_empty()).take(SLICES_MAX).map(IoSlice::new));
         slices
     }
@@ -205,5 +207,22 @@ impl Output {
             self.shared.pop_front();
         }
         self.written += count;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_of_a_list_are_gathered_across_frames() {
+        let (mut output, value) = (Output::default(), Bytes::from(vec![7; 3000]));
+        for mut piece in (0..80).flat_map(|_| [Bytes::from_static(&[1; 90]), value.clone()]) {
+            while !piece.is_empty() {
+                output.data(1, &mut piece, usize::MAX, FRAME_BYTES_MAX);
+            }
+        }
+        assert!(output.copied.len() < output.len() / 16, "{} are copied", output.copied.len());
+        assert_eq!(output.slices().iter().map(|it| it.len()).sum::<usize>(), output.len());
     }
 }

@@ -19,7 +19,7 @@ use super::{
     stream::{Phase, Stream},
     window::{ReceiveWindow, STREAM_WINDOW_BYTES},
 };
-use crate::{admission::SMALL_BYTES, grpc::PREFIX_BYTES};
+use crate::admission::SMALL_BYTES;
 
 /// The frames that a connection reads before its calls, and other connections, get their turn.
 const TURN_FRAMES: usize = 128;
@@ -78,7 +78,7 @@ impl Session<'_> {
             }
             *input = input.get(HEAD_BYTES + head.len..).unwrap_or_default();
             turn.spend(if head.kind == DATA { 1 } else { FRAME_COST });
-            self.frame(head, payload, input.len(), turn)?;
+            self.frame(head, payload, input, turn)?;
         }
         Ok(())
     }
@@ -92,12 +92,12 @@ impl Session<'_> {
             || FrameHead::read(input).is_some_and(is_partial)
     }
 
-    /// `later_bytes` have arrived after the frame.
+    /// `later` has arrived after the frame.
     fn frame(
         &mut self,
         head: FrameHead,
         payload: &[u8],
-        later_bytes: usize,
+        later: &[u8],
         turn: &mut Turn,
     ) -> Received {
         if self.completed == 0 && (head.kind != SETTINGS || head.has(ACK)) {
@@ -120,7 +120,7 @@ impl Session<'_> {
             return Err(ConnectionError::protocol("a frame names a stream that has not begun"));
         }
         match head.kind {
-            DATA => self.data(head, payload, later_bytes),
+            DATA => self.data(head, payload, continuing_bytes(head, later)),
             HEADERS => self.headers(head, payload, turn),
             CONTINUATION => self.continuation(head, payload, turn),
             PRIORITY if head.len != PRIORITY_BYTES => self.refuse(head.stream, Reason::FrameSize),
@@ -343,7 +343,23 @@ impl Session<'_> {
     }
 }
 
-/// Adds the `data` of a frame to its request. Returns the bytes that are kept until they are read.
+/// The bytes in `later` that directly continue the data of a full frame. Room for them spares the
+/// copies of a growing buffer, and only what has arrived is believed.
+fn continuing_bytes(mut frame: FrameHead, mut later: &[u8]) -> usize {
+    let mut bytes = 0;
+    while frame.len == FRAME_BYTES_MAX
+        && let Some(next) = FrameHead::read(later)
+        && (next.kind, next.stream) == (DATA, frame.stream)
+        && let Some(rest) = later.get(HEAD_BYTES + next.len..)
+    {
+        bytes += next.len;
+        (frame, later) = (next, rest);
+    }
+    bytes
+}
+
+/// Adds the `data` of a frame to its request, with room for `later_bytes`. Returns the bytes that
+/// are kept until they are read.
 fn take_data(
     stream: &mut Stream,
     head: FrameHead,
@@ -362,26 +378,35 @@ fn take_data(
     }
     stream.has_ended = ends;
     let Phase::Arriving { data: arrived, .. } = &mut stream.phase else {
-        let is_kept = stream.inbox.as_ref().is_some_and(|inbox| inbox.push(data, ends));
+        let is_kept =
+            stream.inbox.as_ref().is_some_and(|inbox| inbox.push(data, later_bytes, ends));
         return Ok(if is_kept { data.len() } else { 0 });
     };
-    if !arrived.is_empty() || data.is_empty() {
-        arrived.extend_from_slice(data);
-    } else if data.len() <= SMALL_BYTES {
+    if arrived.is_empty() && (1..=SMALL_BYTES).contains(&data.len()) {
         if !arena.try_reclaim(data.len()) {
             *arena = BytesMut::with_capacity(ARENA_BYTES);
         }
         arena.extend_from_slice(data);
         *arrived = arena.split();
     } else {
-        // Room for the whole message spares copies, but only what has arrived is believed.
-        let announced = match data.first_chunk::<PREFIX_BYTES>() {
-            Some([_, length @ ..]) if data.len() == FRAME_BYTES_MAX => u32::from_be_bytes(*length),
-            Some(_) | None => 0,
-        };
-        let message_bytes = (announced as usize).saturating_add(PREFIX_BYTES);
-        arrived.reserve(message_bytes.clamp(data.len(), data.len() + later_bytes));
+        arrived.reserve(data.len() + later_bytes);
         arrived.extend_from_slice(data);
     }
     Ok(data.len())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn room_is_made_only_for_data_of_the_stream_that_has_arrived() {
+        let head = |stream, len| FrameHead { len, kind: DATA, flags: 0, stream };
+        let frame = |stream, len| [&head(stream, len).bytes()[..], &vec![0; len]].concat();
+        let later = [frame(1, FRAME_BYTES_MAX), frame(1, 70), frame(1, 5)].concat();
+        let full = head(1, FRAME_BYTES_MAX);
+        assert_eq!(continuing_bytes(full, &later), FRAME_BYTES_MAX + 70);
+        assert_eq!(continuing_bytes(full, &later[..FRAME_BYTES_MAX + 50]), FRAME_BYTES_MAX);
+        assert_eq!(continuing_bytes(head(3, FRAME_BYTES_MAX), &later), 0);
+    }
 }
