@@ -226,12 +226,10 @@ impl Receiver {
 
     /// Switches to a new buffer. The old one lives as long as the bodies sliced from it.
     fn grow(&mut self, bytes_min: usize) {
-        let mut fresh = BytesMut::zeroed(bytes_min.max(self.usual_bytes()));
-        if let (Some(to), Some(from)) =
-            (fresh.get_mut(..self.filled), self.buffer.get(..self.filled))
-        {
-            to.copy_from_slice(from);
-        }
+        let bytes = bytes_min.max(self.usual_bytes());
+        let mut fresh = BytesMut::with_capacity(bytes);
+        fresh.extend_from_slice(self.buffer.get(..self.filled).unwrap_or_default());
+        fresh.resize(bytes, 0);
         self.buffer = fresh;
     }
 }
