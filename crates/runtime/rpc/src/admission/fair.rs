@@ -104,20 +104,20 @@ impl FairSemaphore {
         let mut state = self.0.state.lock();
         state.note(client);
         let is_next = weight == 0 || state.queues.is_empty();
-        let granted = is_next && self.0.fits(&state, client, weight);
-        let ticket = state.next_ticket;
-        if granted {
+        if is_next && self.0.fits(&state, client, weight) {
             state.take(client, weight);
-        } else {
-            self.0.queue(&mut state, client, ticket, weight)?;
+            let permit = Permit { semaphore: self.clone(), client, weight };
+            return Ok(Acquire(Asked::AtOnce(Some(permit))));
         }
+        let ticket = state.next_ticket;
+        self.0.queue(&mut state, client, ticket, weight)?;
         state.next_ticket += 1;
-        state.waiters.insert(ticket, Waiter { weight, granted, waker: None });
+        state.waiters.insert(ticket, Waiter { weight, granted: false, waker: None });
         // The queued requests may be blocked only by their own shares, so this one may fit.
-        let woken = if granted { Vec::new() } else { self.0.grant(&mut state) };
+        let woken = self.0.grant(&mut state);
         drop(state);
         woken.into_iter().for_each(Waker::wake);
-        Ok(Acquire { semaphore: self.clone(), client, ticket })
+        Ok(Acquire(Asked::Queued(Queued { semaphore: self.clone(), client, ticket })))
     }
 
     /// A permit, if there is one without waiting.
@@ -290,7 +290,17 @@ impl fmt::Debug for FairSemaphore {
 
 /// A request for a permit. It has its place in the queue from the moment it was made.
 #[derive(Debug)]
-pub struct Acquire {
+pub struct Acquire(Asked);
+
+#[derive(Debug)]
+enum Asked {
+    /// There was room, so the semaphore keeps no record of the request.
+    AtOnce(Option<Permit>),
+    Queued(Queued),
+}
+
+#[derive(Debug)]
+struct Queued {
     semaphore: FairSemaphore,
     client: ClientId,
     ticket: u64,
@@ -300,7 +310,16 @@ impl Future for Acquire {
     type Output = Permit;
 
     /// Must not be polled again once it has returned the permit.
-    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Permit> {
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Permit> {
+        match &mut self.0 {
+            Asked::AtOnce(permit) => permit.take().map_or(Poll::Pending, Poll::Ready),
+            Asked::Queued(queued) => queued.poll(cx),
+        }
+    }
+}
+
+impl Queued {
+    fn poll(&self, cx: &Context<'_>) -> Poll<Permit> {
         let mut state = self.semaphore.0.state.lock();
         let Some(waiter) = state.waiters.get_mut(&self.ticket) else { return Poll::Pending };
         if !waiter.granted {
@@ -314,7 +333,7 @@ impl Future for Acquire {
     }
 }
 
-impl Drop for Acquire {
+impl Drop for Queued {
     fn drop(&mut self) {
         let mut state = self.semaphore.0.state.lock();
         let Some(waiter) = state.waiters.remove(&self.ticket) else { return };
@@ -378,7 +397,7 @@ mod tests {
         while !waiting.is_empty() {
             waiting.retain_mut(|one| match poll(one) {
                 Some(permit) => {
-                    order.push(one.client);
+                    order.push(permit.client);
                     held.push_back(permit);
                     false
                 }

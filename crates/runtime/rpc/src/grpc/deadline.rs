@@ -19,7 +19,7 @@ use hyper::body::{Body, Frame};
 use tokio::time::{Instant, Sleep, sleep_until};
 use tonic::Status;
 
-use super::reply;
+use super::{metadata::metadata_value, reply};
 use crate::{ReplyBody, StreamBody};
 
 /// The name of the header.
@@ -38,7 +38,7 @@ impl Deadline {
     /// The header is malformed.
     pub(crate) fn of(headers: &HeaderMap, timeout: Option<Duration>) -> Result<Self, Status> {
         let in_headers = || {
-            let text = headers.get(TIMEOUT)?.as_bytes();
+            let text = metadata_value(headers, TIMEOUT)?.as_bytes();
             let malformed = || format!("malformed grpc-timeout: \"{}\"", text.escape_ascii());
             Some(parse_header(text).ok_or_else(|| Status::internal(malformed())))
         };

@@ -12,6 +12,8 @@ use flate2::read::MultiGzDecoder;
 use http::HeaderMap;
 use tonic::{Code, Status};
 
+use super::metadata::metadata_value;
+
 /// The encoding of a call's compressed messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Encoding {
@@ -26,7 +28,7 @@ impl Encoding {
     /// # Errors
     /// `UNIMPLEMENTED` for every other encoding, whether a message uses it or not.
     pub(super) fn of(headers: &HeaderMap) -> Result<Self, Status> {
-        match headers.get("grpc-encoding").map(http::HeaderValue::as_bytes) {
+        match metadata_value(headers, "grpc-encoding").map(http::HeaderValue::as_bytes) {
             None | Some(b"" | b"identity") => Ok(Self::Identity),
             Some(b"gzip") => Ok(Self::Gzip),
             Some(other) => {

@@ -13,6 +13,7 @@ mod call;
 pub mod deadline;
 mod deframe;
 mod encoding;
+mod metadata;
 mod method;
 mod reply;
 mod segments;
@@ -21,6 +22,7 @@ pub(crate) use self::{call::RunningCall, reply::Answer};
 pub use self::{
     call::{CallRequest, CallScope, GrpcCall},
     deframe::{PREFIX_BYTES, RequestStream},
+    metadata::metadata_value,
     method::{MethodKind, MethodSpec, unknown_method},
     reply::{CallReply, ReplySource, refusal},
     segments::{Segments, put_prefix},

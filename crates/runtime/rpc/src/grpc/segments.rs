@@ -27,6 +27,15 @@ pub struct Segments {
     bytes: usize,
 }
 
+/// Messages that are already encoded, with their prefixes.
+impl From<Vec<u8>> for Segments {
+    fn from(encoded: Vec<u8>) -> Self {
+        let mut segments = Self::default();
+        (segments.bytes, segments.tail) = (encoded.len(), encoded);
+        segments
+    }
+}
+
 impl Segments {
     /// The number of bytes.
     pub fn len(&self) -> usize {

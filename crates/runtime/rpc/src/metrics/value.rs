@@ -110,19 +110,25 @@ impl Histogram {
 
     /// Records one duration.
     pub fn observe(&self, duration: Duration) {
-        self.add(duration.as_secs_f64() * self.units_per_second);
+        self.observe_times(duration, 1);
+    }
+
+    /// Records the same duration `times` times.
+    pub fn observe_times(&self, duration: Duration, times: u32) {
+        self.add(duration.as_secs_f64() * self.units_per_second, times);
     }
 
     /// Records one size, where the bounds are sizes.
     pub fn observe_size(&self, size: u64) {
-        self.add(u32::try_from(size).unwrap_or(u32::MAX).into());
+        self.add(u32::try_from(size).unwrap_or(u32::MAX).into(), 1);
     }
 
-    fn add(&self, units: f64) {
+    fn add(&self, units: f64, times: u32) {
         let bucket = self.buckets.get(self.buckets.partition_point(|(bound, _)| *bound < units));
-        bucket.map_or(&self.over, |(_, count)| count).fetch_add(1, Relaxed);
+        bucket.map_or(&self.over, |(_, count)| count).fetch_add(times.into(), Relaxed);
+        let sum = units * f64::from(times);
         let mut bits = self.sum.load(Relaxed);
-        let added = |bits| (f64::from_bits(bits) + units).to_bits();
+        let added = |bits| (f64::from_bits(bits) + sum).to_bits();
         while let Err(now) = self.sum.compare_exchange_weak(bits, added(bits), Relaxed, Relaxed) {
             bits = now;
         }

@@ -2,7 +2,8 @@
 //!
 //! The calls of a client differ in little but their path and their timeout. So a block is decoded
 //! into a flat list without the timeout, and only a list that the connection has not seen lately is
-//! checked and turned into a header map. The calls share that map.
+//! checked and turned into a header map. The calls share that map. A block that repeats the one
+//! before it is not even decoded.
 //!
 //! Source: RFC 9113, 8.2 (fields) and 8.3.1 (pseudo-headers).
 
@@ -28,6 +29,8 @@ const DECODED_BYTES_MAX: usize = 4 * HEADER_LIST_BYTES;
 const KNOWN_HEADS_MAX: usize = 8;
 /// The largest list that is remembered. A signed token fits.
 const KNOWN_LIST_BYTES_MAX: usize = 2048;
+/// The largest block that is compared with the next. A path and some indices fit.
+const REPEATED_BLOCK_BYTES_MAX: usize = 256;
 /// The memory that a header takes in a map, on top of its name and value.
 const MAPPED_FIELD_BYTES: usize = 128;
 /// Replaces an `:authority` that is no URI's, such as the socket's path that Go's clients send.
@@ -61,6 +64,8 @@ pub(super) struct HeadReader {
     /// The size of the last block's fields, as the RFC counts it.
     list_bytes: usize,
     timeout: Option<Duration>,
+    /// The last block, if it is small and would be decoded to the same fields again; else empty.
+    repeatable: Vec<u8>,
     /// Lists with their heads, oldest first.
     known: VecDeque<(Box<[u8]>, Arc<RequestHead>)>,
 }
@@ -69,7 +74,11 @@ impl HeadReader {
     /// Decodes a block, and returns the size of its fields. Every block must pass through here,
     /// even one that is ignored: it may change the table.
     pub(super) fn decode(&mut self, block: &[u8]) -> Result<usize, ConnectionError> {
-        let Self { decoder, list, list_bytes, timeout, .. } = self;
+        let Self { decoder, list, list_bytes, timeout, repeatable, .. } = self;
+        if !block.is_empty() && block == repeatable.as_slice() {
+            return Ok(*list_bytes);
+        }
+        repeatable.clear();
         list.clear();
         (*list_bytes, *timeout) = (0, None);
         let decoded = decoder.decode(block, |name, value| {
@@ -95,6 +104,9 @@ impl HeadReader {
             return Err(ConnectionError::flood("a header list is far too large"));
         }
         decoded.ok_or(ConnectionError::new(Reason::Compression, "a header block is malformed"))?;
+        if !decoder.has_changed && block.len() <= REPEATED_BLOCK_BYTES_MAX {
+            repeatable.extend_from_slice(block);
+        }
         Ok(*list_bytes)
     }
 
@@ -120,6 +132,7 @@ impl HeadReader {
     pub(super) fn settle(&mut self) -> usize {
         if self.list.capacity() > 2 * KNOWN_LIST_BYTES_MAX {
             self.list = Vec::new();
+            self.repeatable.clear();
         }
         self.known.iter().map(|(list, head)| list.len() + head.bytes).sum()
     }
@@ -193,4 +206,24 @@ fn uri(scheme: &[u8], authority: Option<&[u8]>, path: &[u8]) -> Option<Uri> {
 
 fn digits(value: &HeaderValue) -> Option<u64> {
     value.to_str().ok().filter(|text| !text.starts_with('+'))?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn repeated_block_means_what_the_table_holds_now() {
+        let mut reader = HeadReader::default();
+        let mut values = |fields: &[u8]| {
+            reader.decode(&[b"\x83\x86\x84", fields].concat()).unwrap();
+            let (head, _) = reader.head().unwrap();
+            head.headers.values().map(|it| it.to_str().unwrap()).collect::<String>()
+        };
+        // The newest entry; then also a new one, which is the newest from then on.
+        let (newest, adding) = (b"\xbe".as_slice(), b"\xbe\x40\x01n\x01b".as_slice());
+        assert_eq!(values(b"\x40\x01n\x01a"), "a");
+        let seen = [newest, newest, adding, adding, newest, newest].map(values);
+        assert_eq!(seen, ["a", "a", "ab", "bb", "b", "b"]);
+    }
 }

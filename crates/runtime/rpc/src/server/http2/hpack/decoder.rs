@@ -10,6 +10,8 @@ pub(in crate::server::http2) struct Decoder {
     table: Table,
     /// The name and value of the literal field that is being read.
     literal: Vec<u8>,
+    /// Whether the last block has changed the table. If not, it would yield the same fields again.
+    pub(in crate::server::http2) has_changed: bool,
 }
 
 impl Decoder {
@@ -20,8 +22,10 @@ impl Decoder {
         mut block: &[u8],
         mut field: impl FnMut(&[u8], &[u8]) -> Option<()>,
     ) -> Option<()> {
+        self.has_changed = false;
         // A change of the table's size may only come first.
         while let Some(0x20..0x40) = block.first() {
+            self.has_changed = true;
             self.table.resize(integer(5, &mut block)?)?;
         }
         while let Some(&first) = block.first() {
@@ -37,6 +41,7 @@ impl Decoder {
                     let (name, value) = self.literal.split_at_checked(name_len)?;
                     field(name, value)?;
                     if is_indexed {
+                        self.has_changed = true;
                         self.table.insert(&self.literal, name_len);
                     }
                 }
