@@ -92,13 +92,10 @@ impl Mailbox {
     /// The mailbox of this thread's runtime, if there is one. Starts its dispatcher on first use.
     fn here() -> Option<Arc<Self>> {
         tokio::runtime::Handle::try_current().ok()?;
-        let mailbox = HERE.with_borrow_mut(|here| {
-            let open = here.as_ref().filter(|mailbox| !mailbox.0.lock().closed);
-            let mailbox = open.map_or_else(Self::start, Arc::clone);
-            *here = Some(Arc::clone(&mailbox));
-            mailbox
-        });
-        Some(mailbox)
+        HERE.with_borrow_mut(|here| {
+            here.take_if(|mailbox| mailbox.0.lock().closed);
+            Some(Arc::clone(here.get_or_insert_with(Self::start)))
+        })
     }
 
     fn start() -> Arc<Self> {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use bytes::BytesMut;
 use quorate_node::{MembershipChange, NodeEvent, Proposal, Scope};
 use quorate_raft::{GroupId, Index, Membership, NodeId, Term};
 use quorate_storage::StateDir;
@@ -86,7 +87,20 @@ impl Replica {
         scope: Scope,
         waiter: Option<Open<R, H>>,
     ) {
-        self.propose_with(pending, command, scope, waiter, |_| ());
+        self.submit(pending, pending.open(self.host.clock.now(), command, scope, waiter));
+    }
+
+    /// Proposes a command that any leader may accept. `write` appends its `command_bytes` to the
+    /// log entry, so it needs no buffer of its own.
+    pub fn propose_in_place<R: Send, H: Send>(
+        &self,
+        pending: &Pending<R, H>,
+        command_bytes: usize,
+        write: impl FnOnce(&mut BytesMut),
+        waiter: Option<Open<R, H>>,
+    ) {
+        let now = self.host.clock.now();
+        self.submit(pending, pending.open_with(now, command_bytes, write, Scope::Anywhere, waiter));
     }
 
     /// Proposes a command that any leader may accept, and times it. Returns `None` if the group has
@@ -97,27 +111,19 @@ impl Replica {
         command: &[u8],
         waiter: Option<Open<R, H>>,
     ) -> Option<Stopwatch> {
-        let mut stopwatch = None;
-        let start = |sequence| {
-            stopwatch = Some(Stopwatch::start(&self.host.stopwatches, self.group, sequence));
-        };
-        self.propose_with(pending, command, Scope::Anywhere, waiter, start);
+        let proposal = pending.open(self.host.clock.now(), command, Scope::Anywhere, waiter);
+        // It starts before any loop sees the proposal.
+        let start =
+            |it: &Proposal| Stopwatch::start(&self.host.stopwatches, self.group, it.sequence);
+        let stopwatch = proposal.as_ref().map(start);
+        self.submit(pending, proposal);
         stopwatch
     }
 
-    /// `numbered` gets the proposal's sequence number before any loop sees the proposal.
-    fn propose_with<R: Send, H: Send>(
-        &self,
-        pending: &Pending<R, H>,
-        command: &[u8],
-        scope: Scope,
-        waiter: Option<Open<R, H>>,
-        numbered: impl FnOnce(u64),
-    ) {
-        let proposal = pending.open(self.host.clock.now(), command, scope, waiter);
+    /// Queues a proposal; `None` is one that `pending` has refused.
+    fn submit<R: Send, H: Send>(&self, pending: &Pending<R, H>, proposal: Option<Proposal>) {
         let Some(proposal) = proposal else { return self.host.count_refused_proposal() };
         let sequence = proposal.sequence;
-        numbered(sequence);
         if let Err(error) = self.offer(proposal) {
             pending.fail(sequence, error, &mut WakeBatch::default());
         }

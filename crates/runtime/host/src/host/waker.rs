@@ -6,7 +6,12 @@
 //! with the write and the apply that follow. See
 //! `docs/decisions/0033-who-brings-input-runs-the-round.md`.
 
-use std::{future::poll_fn, sync::Weak, task::Poll};
+use std::{
+    cell::RefCell,
+    future::poll_fn,
+    sync::{Arc, Weak},
+    task::Poll,
+};
 
 use super::Host;
 use crate::queue;
@@ -42,9 +47,52 @@ impl Host {
         queue::quietly(put);
         waker
     }
+
+    /// As [`Host::quietly`], and a task of this thread's runtime then [attends](RaftWaker::attend),
+    /// once the thread has polled its sockets and its other tasks. That one task serves all who
+    /// bring input until then, so none of them has to yield. The runtime must keep running.
+    pub fn put_attended(self: &Arc<Self>, put: impl FnOnce()) {
+        let waker = self.quietly(put);
+        let is_for_this = |attendant: Arc<Attendant>| Arc::ptr_eq(&attendant.0, self);
+        if ATTENDANT.with_borrow(Weak::upgrade).is_some_and(is_for_this) {
+            return waker.pass_on();
+        }
+        if !self.raft.has_unseen_items() {
+            return;
+        }
+        let Ok(runtime) = tokio::runtime::Handle::try_current() else { return waker.attend() };
+        let attendant = Arc::new(Attendant(Arc::clone(self)));
+        ATTENDANT.set(Arc::downgrade(&attendant));
+        waker.pass_on();
+        runtime.spawn(async move {
+            tokio::task::yield_now().await;
+            // Input that is queued during the round may miss it, and needs the next attendant.
+            ATTENDANT.take();
+            RaftWaker(&attendant.0).attend();
+        });
+    }
+}
+
+/// The obligation of a [`RaftWaker`], held by a task. It is also met if the task never runs.
+struct Attendant(Arc<Host>);
+
+impl Drop for Attendant {
+    fn drop(&mut self) {
+        self.0.raft.wake();
+    }
+}
+
+thread_local! {
+    /// The attendant that this thread has spawned, until it begins its round.
+    static ATTENDANT: RefCell<Weak<Attendant>> = const { RefCell::new(Weak::new()) };
 }
 
 impl RaftWaker<'_> {
+    /// Leaves the obligation to an [`Attendant`].
+    fn pass_on(self) {
+        std::mem::forget(self);
+    }
+
     /// Drives the Raft loop on this thread, unless another thread does. That blocks on no disk or
     /// socket. It runs waiters' callbacks, so the caller must hold no lock.
     pub fn attend(self) {

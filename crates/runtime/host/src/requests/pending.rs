@@ -6,6 +6,7 @@
 use std::{
     collections::{HashMap, VecDeque},
     fmt,
+    hash::{BuildHasherDefault, Hasher},
     sync::atomic::{AtomicU64, Ordering::Relaxed},
 };
 
@@ -58,8 +59,28 @@ impl<R, H> fmt::Debug for Pending<R, H> {
     }
 }
 
+/// The keys are consecutive numbers of this process, so one multiplication spreads them.
+#[derive(Default)]
+struct SequenceHasher(u64);
+
+impl Hasher for SequenceHasher {
+    fn write(&mut self, bytes: &[u8]) {
+        for byte in bytes {
+            self.write_u64(u64::from(*byte));
+        }
+    }
+
+    fn write_u64(&mut self, sequence: u64) {
+        self.0 = (self.0 ^ sequence).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    }
+
+    fn finish(&self) -> u64 {
+        self.0
+    }
+}
+
 struct Waiting<R, H> {
-    waiters: HashMap<u64, Open<R, H>>,
+    waiters: HashMap<u64, Open<R, H>, BuildHasherDefault<SequenceHasher>>,
     /// When each proposal was made, oldest first. The first one is always still pending.
     since: VecDeque<(u64, Mono)>,
     /// The error for new proposals, once the group has stopped.
@@ -71,7 +92,7 @@ struct Waiting<R, H> {
 impl<R, H> Default for Waiting<R, H> {
     fn default() -> Self {
         Self {
-            waiters: HashMap::new(),
+            waiters: HashMap::default(),
             since: VecDeque::new(),
             closed: None,
             buffer: BytesMut::new(),
@@ -118,6 +139,18 @@ impl<R, H> Pending<R, H> {
         scope: Scope,
         waiter: Option<Open<R, H>>,
     ) -> Option<Proposal> {
+        self.open_with(now, command.len(), |out| out.put_slice(command), scope, waiter)
+    }
+
+    /// The same for a command of `command_bytes` that `write` appends to the envelope.
+    pub(crate) fn open_with(
+        &self,
+        now: Mono,
+        command_bytes: usize,
+        write: impl FnOnce(&mut BytesMut),
+        scope: Scope,
+        waiter: Option<Open<R, H>>,
+    ) -> Option<Proposal> {
         let sequence = self.next.fetch_add(1, Relaxed);
         let mut waiting = self.waiting.lock();
         if let Some(error) = waiting.closed {
@@ -130,12 +163,12 @@ impl<R, H> Pending<R, H> {
         if let Some(waiter) = waiter {
             waiting.insert(sequence, waiter, now);
         }
-        let bytes = ENVELOPE_BYTES + command.len();
+        let bytes = ENVELOPE_BYTES + command_bytes;
         let room = (bytes <= SHARED_PROPOSAL_BYTES_MAX).then(|| waiting.shared_room(bytes));
         drop(waiting);
         let mut sealed = room.unwrap_or_else(|| BytesMut::with_capacity(bytes));
         Envelope::begin(self.me, sequence, &mut sealed);
-        sealed.put_slice(command);
+        write(&mut sealed);
         Some(Proposal { sequence, payload: sealed.freeze(), scope })
     }
 

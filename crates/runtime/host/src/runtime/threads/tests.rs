@@ -137,6 +137,32 @@ impl Leader {
 const NEVER: Duration = Duration::from_hours(1);
 
 #[test]
+fn one_task_attends_to_the_input_of_all_or_wakes_the_main_thread() {
+    let leader = Leader::start(NEVER);
+    let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+    let read_thrice = || {
+        let (_entered, mut answered_on) = (runtime.enter(), Vec::new());
+        for _ in 0..3 {
+            leader.host.put_attended(|| answered_on.push(leader.read()));
+        }
+        assert_eq!(runtime.metrics().num_alive_tasks(), 1);
+        answered_on
+    };
+    for _ in 0..2 {
+        let answered_on = read_thrice();
+        while runtime.metrics().num_alive_tasks() > 0 {
+            runtime.block_on(tokio::task::yield_now());
+        }
+        assert!(answered_on.iter().all(|it| it.try_recv() == Ok(thread::current().id())));
+        leader.settle();
+    }
+    let answered_on = read_thrice();
+    drop(runtime);
+    assert!(answered_on.iter().all(|it| it.recv_timeout(PATIENCE) == Ok(leader.ids()[0])));
+    assert_eq!(leader.stop(), [""; 0]);
+}
+
+#[test]
 fn waker_runs_the_round_inline_or_wakes_the_main_thread() {
     let leader = Leader::start(NEVER);
     let mut answered_on = Vec::new();
