@@ -4,7 +4,7 @@ use std::{
     collections::VecDeque,
     pin::pin,
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicU32, AtomicU64, Ordering::Relaxed},
     },
     time::{Duration, SystemTime, UNIX_EPOCH},
@@ -147,6 +147,8 @@ pub struct Front {
     pub(crate) authenticator: Arc<Authenticator>,
     /// The caller, if this is the front of one call that presented credentials.
     pub(crate) caller: Option<Caller>,
+    /// The front that the connection's calls share if they present only its certificate.
+    pub(crate) certified: OnceLock<Arc<Self>>,
     /// The call's token.
     pub(crate) token: Option<String>,
     /// More requests come on the call, and each is a use of its token.
@@ -215,6 +217,7 @@ impl Front {
             leases: Arc::default(),
             authenticator: Arc::default(),
             caller: None,
+            certified: OnceLock::new(),
             token: None,
             reuses_token: false,
             subject: Subject::new(),
@@ -255,6 +258,7 @@ impl Front {
             leases: Arc::clone(&self.leases),
             authenticator: Arc::clone(&self.authenticator),
             caller,
+            certified: OnceLock::new(),
             token: None,
             reuses_token: false,
             subject: Subject::new(),
@@ -342,9 +346,14 @@ impl Front {
         let mut room = None;
         let admit = async {
             let _ends_with_this_block = admitting;
-            let weighed = self.weigh(&command).await?;
-            room = weighed.answer;
-            self.admit(bytes, weighed.cost, weighed.heavy).await
+            let mut weighed = Weighed::default();
+            if quorate_etcd_kv::is_costly(&command) {
+                weighed = Box::pin(self.weigh(&command)).await?;
+                room = weighed.answer.take();
+            }
+            let weight = PROPOSAL_BYTES + bytes as u64 + weighed.cost.kept_bytes;
+            let permit = self.admission.proposals.acquire(self.client, weight)?.await;
+            Ok(self.admitted(permit, weighed))
         };
         let timer = self.metrics.time_request(command.name());
         let answer = timer.end(self.backend.propose(&command, pin!(admit)).await)?;
@@ -357,33 +366,23 @@ impl Front {
         Ok(Roomy { answer: Reply::Txn(answer), room })
     }
 
-    async fn admit(
-        &self,
-        bytes: usize,
-        cost: Cost,
-        heavy: Vec<Permit>,
-    ) -> Result<Admitted, ServerError> {
-        let weight = PROPOSAL_BYTES + bytes as u64 + cost.kept_bytes;
-        let room = self.admission.proposals.acquire(self.client, weight)?.await;
+    fn admitted(&self, room: Permit, Weighed { cost, heavy, .. }: Weighed) -> Admitted {
         // The pairs that it reads may have grown a little by the time it is applied. Beyond this
         // they are read afterwards.
         let told = usize::try_from(cost.reply_bytes).unwrap_or(usize::MAX);
         let reply_bytes_max = told.saturating_add(self.settings.max_request_bytes);
-        Ok(Admitted {
+        Admitted {
             _room: room,
             _heavy: heavy,
             reply_bytes_max,
             kept_bytes: cost.kept_bytes,
             trace: self.trace.clone(),
-        })
+        }
     }
 
     /// Estimates what a command will scan, return and rewrite. One that scans many keys is admitted
     /// alone, one with a large response when there is memory for it.
     async fn weigh(&self, command: &Command) -> Result<Weighed, ServerError> {
-        if !quorate_etcd_kv::is_costly(command) {
-            return Ok(Weighed::default());
-        }
         let limits = &self.settings.limits;
         let bytes_max = limits.write_reads_bytes_max;
         let most = Cost {

@@ -9,7 +9,7 @@ use http::{HeaderMap, HeaderValue};
 use parking_lot::Mutex;
 use quorate_etcd_kv::{Command, Reply, auth::Caller, sites::SiteRefusal};
 use quorate_etcd_proto::etcdserverpb::{RangeRequest, TxnRequest};
-use quorate_rpc::grpc::{CallReply, Segments};
+use quorate_rpc::grpc::{CallReply, Segments, metadata_value};
 use quorate_tls::Tls;
 use tonic::{Code, Status};
 
@@ -103,7 +103,7 @@ pub struct LevelMetadata {
 impl LevelMetadata {
     /// `None` if the call asks for no level.
     pub(crate) fn of(request: &Arc<HeaderMap>, method: Method) -> Result<Option<Self>, Status> {
-        if !request.contains_key(LEVEL_HEADER) {
+        if metadata_value(request, LEVEL_HEADER).is_none() {
             return Ok(None);
         }
         if !matches!(method, Method::Range | Method::Put | Method::DeleteRange | Method::Txn) {

@@ -14,6 +14,7 @@ use quorate_engine::Durability;
 use quorate_etcd_disk::state;
 use quorate_etcd_kv::{
     AccountRecords, Budget, Command, Committed, EntrySource, Rewritten, Store, StoreLimits,
+    is_costly,
 };
 use quorate_etcd_proto::etcdserverpb::{
     Compare, PutRequest, RangeRequest, RequestOp, TxnRequest,
@@ -118,6 +119,8 @@ fn swap_allocates_responses_only_where_it_is_answered() {
     let payloads = log.clone();
     let screen = || assert!(payloads.iter().all(|it| Command::version_of(it) == Some(1)));
     assert_tenths("version of a swap", &measure(screen), 0);
+    let swaps = swaps(&store);
+    assert_tenths("cost of a swap", &measure(|| assert!(!swaps.iter().any(is_costly))), 0);
 }
 
 #[test]
@@ -142,4 +145,6 @@ fn get_of_a_resident_key_allocates_only_its_list() {
     // The second read of a version leaves its value in the cache, and the third shares it.
     (0..2).for_each(|_| get_all());
     assert_tenths("get", &measure(get_all), 10);
+    let is_found = |request| reader.get(request).unwrap().unwrap().kv.is_some();
+    assert_tenths("get without a list", &measure(|| assert!(requests.iter().all(is_found))), 0);
 }

@@ -5,6 +5,8 @@
 //! has it, so that older members can apply the commands that they know. Every version ever written
 //! keeps its decoder, since later builds replay the log. Format: `docs/formats/kv.md`.
 
+mod plain_put;
+
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::{
     Message,
@@ -12,6 +14,7 @@ use prost::{
 };
 use quorate_etcd_proto::etcdserverpb as pb;
 
+use self::plain_put::PlainPut;
 use crate::{
     Error, FEATURE_LEVEL_FIRST, FEATURE_LEVEL_RECOVERY, FEATURE_LEVEL_STORES, MemberDirectories,
     MemberInfo, StoreCommand,
@@ -149,6 +152,11 @@ fn is_plain_txn(bytes: &[u8]) -> bool {
     decode_varint(&mut rest).is_ok_and(|length| length == rest.len() as u64)
 }
 
+/// The encoded command, if it is a plain put of the first version.
+fn plain_put(bytes: &[u8]) -> Option<PlainPut<'_>> {
+    PlainPut::of(bytes.strip_prefix(&[COMMAND_VERSION_FIRST])?, PUT_KEY)
+}
+
 impl Command {
     /// The first version that has this command: a member that knows it can apply the command.
     pub fn version(&self) -> u8 {
@@ -264,6 +272,7 @@ impl Command {
             |command: &Self| !matches!(command.without_caller(), Self::Sites(it) if !is_valid(it));
         match bytes.first() {
             Some(version) if *version > COMMAND_VERSION => Some(*version),
+            _ if plain_put(bytes).is_some() => Some(COMMAND_VERSION_FIRST),
             _ if is_plain_txn(bytes) => {
                 SkimmedRecord::decode(bytes.slice(1..)).is_ok().then_some(COMMAND_VERSION_FIRST)
             }
@@ -285,10 +294,20 @@ impl Command {
 
     /// The bytes for the log, in the first version that has this command.
     pub fn encode(&self) -> Bytes {
-        let mut out = BytesMut::with_capacity(1 + self.record_len());
-        out.put_u8(self.version());
-        self.encode_record(&mut out);
+        let mut out = BytesMut::with_capacity(self.encoded_len());
+        self.encode_into(&mut out);
         out.freeze()
+    }
+
+    /// The number of those bytes.
+    pub fn encoded_len(&self) -> usize {
+        1 + self.record_len()
+    }
+
+    /// Appends those bytes to `out`.
+    pub fn encode_into(&self, out: &mut BytesMut) {
+        out.put_u8(self.version());
+        self.encode_record(out);
     }
 
     fn encode_record(&self, out: &mut BytesMut) {
@@ -340,6 +359,9 @@ impl Command {
         let (version, record) = bytes.split_first()?;
         let (outer, inner) = (buffer.as_ptr_range(), record.as_ptr_range());
         let first = record.first().filter(|_| outer.start <= inner.start && inner.end <= outer.end);
+        if let Some(put) = first.and_then(|_| plain_put(bytes)) {
+            return Some(Ok(Self::Put(put.share(buffer))));
+        }
         let kind = match *first? {
             PUT_KEY | DELETE_RANGE_KEY => None,
             TXN_KEY => Some(Kind::Txn(std::mem::take(spare))),
@@ -511,6 +533,22 @@ mod tests {
             failure: vec![op(Request::RequestRange(pb::RangeRequest::default()))],
         })
         .encode();
+        assert_shortcuts_agree(&whole);
+    }
+
+    #[test]
+    fn shortcuts_agree_with_the_decoder_on_damaged_puts() {
+        let put = pb::PutRequest { key: "key".into(), value: "value".into(), ..<_>::default() };
+        for (lease, prev_kv) in [(0, false), (300, false), (-1, false), (7, true)] {
+            let put = Command::Put(pb::PutRequest { lease, prev_kv, ..put.clone() });
+            assert_eq!(plain_put(&put.encode()).is_some(), !prev_kv);
+            assert_shortcuts_agree(&put.encode());
+            assert_shortcuts_agree(&Command::By(Caller::certified("u"), put.into()).encode());
+        }
+    }
+
+    /// Tries every value at every position of an encoded command.
+    fn assert_shortcuts_agree(whole: &Bytes) {
         for (at, byte) in (0..whole.len()).flat_map(|at| (0..=255).map(move |byte| (at, byte))) {
             let mut bytes = whole.to_vec();
             bytes[at] = byte;
@@ -520,8 +558,8 @@ mod tests {
             }
             assert!(at == 0 || Command::version_of(&bytes) == decoded.map(|it| it.version()));
         }
-        let elsewhere = Bytes::copy_from_slice(&whole);
-        assert!(Command::decode_in_place(&whole, &elsewhere, &mut <_>::default()).is_none());
+        let elsewhere = Bytes::copy_from_slice(whole);
+        assert!(Command::decode_in_place(whole, &elsewhere, &mut <_>::default()).is_none());
     }
 
     #[test]

@@ -13,6 +13,7 @@
 //! oldest key of its prefix, where thousands may have been created and deleted. These count only as
 //! [steps](Cost::steps), which never cause a refusal.
 
+mod light;
 mod own_puts;
 
 use std::ops::{AddAssign, ControlFlow};
@@ -22,6 +23,7 @@ use quorate_etcd_proto::etcdserverpb::{
     self as pb, RequestOp, compare::CompareTarget, request_op::Request,
 };
 
+pub use self::light::is_costly;
 use crate::{
     Budget, Command, KeyRange, ReadError, Reader,
     budget::BYTES_PER_STEP,
@@ -249,19 +251,6 @@ impl Reader {
             most,
         }
     }
-}
-
-/// Whether a command may cost more than its own size, one pair in its reply and one that is
-/// compared.
-pub fn is_costly(command: &Command) -> bool {
-    let (Named { reads, .. }, scans) = Named::by(command);
-    let mut all = Uses::default();
-    for read in &reads {
-        all += read.uses;
-    }
-    let reads_one = |read: &Read| read.range.range_end.is_empty();
-    let is_light = all.told <= 1 && all.kept == 0 && all.compared <= 1;
-    !scans.is_empty() || !is_light || !reads.iter().all(reads_one)
 }
 
 impl Named {

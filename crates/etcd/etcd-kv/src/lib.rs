@@ -35,6 +35,7 @@ mod deletion;
 mod error;
 mod event_bytes;
 mod feature_level;
+mod get;
 mod hash;
 mod history;
 mod index;
@@ -81,6 +82,7 @@ pub use error::{Error, ReadError, RequestError};
 pub use feature_level::{
     FEATURE_LEVEL_FIRST, FEATURE_LEVEL_RECOVERY, FEATURE_LEVEL_STORES, stored_feature_level,
 };
+pub use get::{GetResponse, is_get};
 pub use key_range::KeyRange;
 pub use layers::sites;
 pub use lessor::Lessor;

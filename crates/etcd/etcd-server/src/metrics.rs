@@ -45,7 +45,8 @@ pub(crate) fn time_applied(
     while let Some(label @ (name, outcome)) = labels.next() {
         // Finding a series compares strings, and most runs have one kind of command.
         let alike = 1 + std::iter::from_fn(|| labels.next_if_eq(&label)).count();
-        let observe = |series: &Histogram| (0..alike).for_each(|_| series.observe(each));
+        let alike = u32::try_from(alike).unwrap_or(u32::MAX);
+        let observe = |series: &Histogram| series.observe_times(each, alike);
         metrics.apply_seconds.feed(["v3", name, outcome], observe);
     }
     tracing::debug!(commands, first = output.names.first(), ?took, "applied a batch");

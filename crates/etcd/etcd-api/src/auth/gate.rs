@@ -7,6 +7,7 @@ use quorate_etcd_kv::{
     ReadError, Reader,
     auth::{Access, Caller},
 };
+use quorate_rpc::grpc::metadata_value;
 
 use super::{policy::MethodPolicy, tokens};
 use crate::{backend::ServerError, front::Front, grpc::method::Method};
@@ -22,8 +23,8 @@ pub(crate) enum Credentials {
 impl Credentials {
     /// A token takes precedence over a certificate.
     pub(crate) fn of(headers: &HeaderMap, common_name: Option<Arc<str>>) -> Option<Self> {
-        let Some(token) = headers.get("token").or_else(|| headers.get(http::header::AUTHORIZATION))
-        else {
+        let names = ["token", "authorization"];
+        let Some(token) = names.into_iter().find_map(|name| metadata_value(headers, name)) else {
             return common_name.map(Self::Certificate);
         };
         let token = token.to_str().unwrap_or_default();
@@ -32,6 +33,23 @@ impl Credentials {
 }
 
 impl Front {
+    /// What [`Front::for_call`] gives for a certificate, if all such calls of the connection can
+    /// share it.
+    pub(crate) fn shared_by_calls(
+        &self,
+        method: Method,
+        credentials: Option<&Credentials>,
+    ) -> Option<&Arc<Self>> {
+        let Credentials::Certificate(name) = credentials? else { return None };
+        let has_own_state = method.is_audited() || self.trace.is_some() || self.levels.is_some();
+        if has_own_state || method.policy() == MethodPolicy::Anybody {
+            return None;
+        }
+        let begin = || Arc::new(self.for_caller(Some(Caller::certified(name))));
+        let front = self.certified.get_or_init(begin);
+        front.caller.as_ref().is_some_and(|caller| caller.user == **name).then_some(front)
+    }
+
     /// A front for one call, with its caller.
     pub(crate) async fn for_call(&self, method: Method, credentials: Option<Credentials>) -> Self {
         let mut front = self.for_caller(None);

@@ -4,12 +4,12 @@ use std::{future::poll_fn, pin::pin, sync::Arc};
 
 use http::{Request, Response};
 use prost::Message;
-use quorate_etcd_kv::auth::AuthChange;
+use quorate_etcd_kv::{GetResponse, auth::AuthChange, is_get};
 use quorate_etcd_proto::etcdserverpb as pb;
 use quorate_probe::injected;
 use quorate_rpc::{
     CallFuture, ReplyBody, RequestBody,
-    admission::Permit,
+    admission::{Permit, SHARED_BYTES_MIN},
     grpc::{self, CallReply, CallScope, GrpcCall, RequestStream, Segments},
     sampling::TimedRequest,
 };
@@ -32,7 +32,7 @@ use crate::{
     errors::EtcdError,
     front::Front,
     handle::{
-        advice, auth, cluster, election, health, inspect, kv,
+        advice, auth, cluster, election, get, health, inspect, kv,
         lease::{self, KeepAlives},
         lock, maintenance, range_stream,
         reflection::Reflection,
@@ -82,75 +82,80 @@ pub(crate) fn start(
         traced.trace = Some(trace);
         front = Arc::new(traced);
     }
-    let needs_leader = leader::is_required(metadata);
     let credentials = Credentials::of(metadata, common_name);
+    let kind = CallKind { method, needs_leader: leader::is_required(metadata), is_direct };
     let levels = match LevelMetadata::of(metadata, method) {
-        Ok(None) => {
-            return Box::pin(answer(front, method, needs_leader, is_direct, credentials, call));
-        }
+        Ok(None) => return answer(front, kind, credentials, call),
         Ok(Some(levels)) => Arc::new(levels),
         Err(status) => return Box::pin(async { Err(status) }),
     };
     let mut front = front.for_caller(front.caller.clone());
     front.levels = Some(Arc::clone(&levels));
-    let reply = answer(Arc::new(front), method, needs_leader, is_direct, credentials, call);
+    let reply = answer(Arc::new(front), kind, credentials, call);
     Box::pin(async move { Ok(reply.await?.with_metadata(levels.take_reply())) })
 }
 
-/// Waits until the member serves, finds the caller, and runs the method.
-async fn answer(
-    front: Arc<Front>,
+/// The facts about a call that its path and metadata give.
+#[derive(Clone, Copy)]
+struct CallKind {
     method: Method,
     needs_leader: bool,
     is_direct: bool,
+}
+
+/// Waits until the member serves, finds the caller, and runs the method.
+///
+/// A hundred of these futures wait at a time, and each is copied into its box and read again when
+/// it wakes. So it holds only the frequent methods, and boxes every rare wait.
+fn answer(
+    mut front: Arc<Front>,
+    kind: CallKind,
     credentials: Option<Credentials>,
     mut call: GrpcCall,
-) -> Result<CallReply, Status> {
+) -> CallFuture {
+    let CallKind { method, needs_leader, is_direct } = kind;
     if method == Method::AdviceRead {
         // Its message says whether it waits for the member, and whether it needs a user.
-        let read = async move {
+        return Box::pin(async move {
             let request = call.message().await?;
             Ok(done(&advice::read(&front, credentials, needs_leader, request).await?))
-        };
-        return Box::pin(read).await;
+        });
     }
-    if !method.is_probe()
-        && let Err(error) = front.ready().await
-    {
-        let lacks_leader = needs_leader && front.backend.leaderless_for().is_some();
-        return Err(if lacks_leader { ServerError::NoLeader } else { error }.into());
-    }
-    let may_be_exempt = is_direct && method == Method::MemberList;
-    let front = if let Some(exempt) = may_be_exempt.then(|| tikv_clients::exempt(&front)).flatten()
-    {
-        Arc::new(exempt)
-    } else if credentials.is_some() || method.is_audited() {
-        Arc::new(front.for_call(method, credentials).await)
-    } else {
-        front
-    };
-    let audited = method.is_audited().then(|| Audited::begin(&front, method));
-    let mut timed = sampled::begin(&front, method, call.method());
-    let front = Arc::clone(&front);
-    let answer =
-        EtcdCall { front, method, needs_leader, is_direct, call: &mut call, timed: timed.as_mut() };
-    let answer = answer.run().await;
-    if let (Some(timed), Ok(reply)) = (timed, &answer) {
-        timed.succeed(reply.message_bytes());
-    }
-    if let Some(audited) = audited {
-        audited.end(answer.as_ref().err());
-    }
-    // A stream may keep its request for its whole lifetime.
-    Ok(answer?.keeping_request(&mut call))
+    // A block uses its captures in place, where an `async fn` keeps two copies of each argument.
+    Box::pin(async move {
+        if !method.is_probe()
+            && let Err(error) = front.ready().await
+        {
+            let lacks_leader = needs_leader && front.backend.leaderless_for().is_some();
+            return Err(if lacks_leader { ServerError::NoLeader } else { error }.into());
+        }
+        let may_be_exempt = is_direct && method == Method::MemberList;
+        let exempt = may_be_exempt.then(|| tikv_clients::exempt(&front)).flatten().map(Arc::new);
+        let shared = || front.shared_by_calls(method, credentials.as_ref()).cloned();
+        if let Some(known) = exempt.or_else(shared) {
+            front = known;
+        } else if credentials.is_some() || method.is_audited() {
+            front = Arc::new(front.for_call(method, credentials).await);
+        }
+        let audited = method.is_audited().then(|| Audited::begin(&front, method));
+        let mut timed = sampled::begin(&front, method, call.method());
+        let answer = EtcdCall { front: &front, kind, call: &mut call, timed: timed.as_mut() };
+        let answer = answer.run().await;
+        if let (Some(timed), Ok(reply)) = (timed, &answer) {
+            timed.succeed(reply.message_bytes());
+        }
+        if let Some(audited) = audited {
+            audited.end(answer.as_ref().err());
+        }
+        // A stream may keep its request for its whole lifetime.
+        Ok(answer?.keeping_request(&mut call))
+    })
 }
 
 /// A call whose message has not been read yet.
 struct EtcdCall<'c, 't> {
-    front: Arc<Front>,
-    method: Method,
-    needs_leader: bool,
-    is_direct: bool,
+    front: &'c Arc<Front>,
+    kind: CallKind,
     call: &'c mut GrpcCall,
     timed: Option<&'c mut TimedRequest<'t>>,
 }
@@ -160,49 +165,35 @@ impl EtcdCall<'_, '_> {
     /// call's larger.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the next function has the other methods")]
     async fn run(self) -> Result<CallReply, Status> {
-        if self.front.backend.is_witness() && self.method.needs_data() {
+        let (front, CallKind { method, needs_leader, is_direct }) = (self.front, self.kind);
+        if method.needs_data() && front.backend.is_witness() {
             return Err(ServerError::Witness.into());
         }
-        if self.needs_leader && self.front.backend.leaderless_for().is_some() {
+        if needs_leader && front.backend.leaderless_for().is_some() {
             return Err(EtcdError::NoLeader.into());
         }
-        let front = Arc::clone(&self.front);
-        let method = self.method;
         front.enter(method).await?;
         match method {
             Method::Range => {
-                let is_direct = self.is_direct;
                 let request = self.message().await?;
-                if tikv_clients::reads_safe_point(&front, &request) {
-                    return Box::pin(safe_point(&front, is_direct, request)).await;
+                if is_get(&request) && !tikv_clients::reads_safe_point(front, &request) {
+                    return Ok(got(front, get::get(front, &request).await?));
                 }
-                let kept_bytes_max = front.settings.limits.range_kept_bytes_max;
-                let Roomy { answer, room } =
-                    kv::range_into(&front, request, kept_bytes_max).await?;
-                Ok(match answer.rest {
-                    None => roomy(&front, Segments::into_range(answer.pairs, &answer.end), room),
-                    Some(rest) => {
-                        huge_range::reply(&front, answer.pairs, *rest, &answer.end, room)?
-                    }
-                })
+                Box::pin(range(front, is_direct, request)).await
             }
-            Method::Put => {
-                let request = self.message().await?;
-                Ok(done(&kv::put(&front, request).await?))
-            }
+            Method::Put => Ok(done(&kv::put(front, self.message().await?).await?)),
             Method::Txn => {
-                let request = self.message().await?;
-                Ok(done_roomy(&front, kv::txn_with_room(&front, request).await?))
+                Ok(done_roomy(front, kv::txn_with_room(front, self.message().await?).await?))
             }
             Method::Watch => {
                 let guard = self.guard();
-                let session = WatchSession::new(&front, self.messages()).into_messages();
-                Ok(stream(&front, method, session, guard))
+                let session = WatchSession::new(front, self.messages()).into_messages();
+                Ok(stream(front, method, session, guard))
             }
             Method::LeaseKeepAlive => {
                 let guard = self.guard();
-                let answers = KeepAlives::new(&front, self.messages());
-                Ok(stream(&front, method, answers, guard))
+                let answers = KeepAlives::new(front, self.messages());
+                Ok(stream(front, method, answers, guard))
             }
             _ => {
                 let rare = Box::pin(self.run_rare());
@@ -214,9 +205,7 @@ impl EtcdCall<'_, '_> {
 
     #[expect(clippy::wildcard_enum_match_arm, reason = "the next function has the other methods")]
     async fn run_rare(self) -> Result<CallReply, Status> {
-        let front = Arc::clone(&self.front);
-        let front = &front;
-        let method = self.method;
+        let (front, method) = (self.front, self.kind.method);
         Ok(match method {
             Method::DeleteRange => {
                 let request = self.message().await?;
@@ -269,9 +258,7 @@ impl EtcdCall<'_, '_> {
 
     #[expect(clippy::wildcard_enum_match_arm, reason = "the next function has the other methods")]
     async fn run_rarest(self) -> Result<CallReply, Status> {
-        let front = Arc::clone(&self.front);
-        let front = &front;
-        let method = self.method;
+        let (front, method) = (self.front, self.kind.method);
         let guard = self.guard();
         Ok(match method {
             Method::RangeStream => {
@@ -324,14 +311,14 @@ impl EtcdCall<'_, '_> {
         reason = "the functions before have the other methods"
     )]
     async fn auth_change(self) -> Result<AuthChange, Status> {
-        let (front, method) = (Arc::clone(&self.front), self.method);
+        let (front, method) = (self.front, self.kind.method);
         Ok(match method {
             Method::AuthEnable | Method::AuthDisable => {
                 self.message::<()>().await?;
                 AuthChange::Enable(method == Method::AuthEnable)
             }
-            Method::UserAdd => auth::new_user(&front, self.message().await?).await?,
-            Method::UserChangePassword => auth::new_password(&front, self.message().await?).await?,
+            Method::UserAdd => auth::new_user(front, self.message().await?).await?,
+            Method::UserChangePassword => auth::new_password(front, self.message().await?).await?,
             Method::UserDelete => {
                 AuthChange::UserDelete(self.message::<pb::AuthUserDeleteRequest>().await?.name)
             }
@@ -352,14 +339,15 @@ impl EtcdCall<'_, '_> {
     /// The call's only message. A client can delay it indefinitely, so the caller is checked again
     /// if the message was not there at once.
     async fn message<M: Message + Default + 'static>(self) -> Result<M, Status> {
-        let (Self { front, method, call, mut timed, .. }, mut has_waited) = (self, false);
+        let Self { front, kind: CallKind { method, .. }, call, mut timed } = self;
+        let mut has_waited = false;
         let message = {
             let is_txn = method == Method::Txn;
             let mut read = pin!(call.checked_message(|encoded| {
                 if let Some(timed) = &mut timed {
                     timed.bytes = encoded.len();
                 }
-                if is_txn { txn_size::decoded_bytes(&front, encoded) } else { Ok(0) }
+                if is_txn { txn_size::decoded_bytes(front, encoded) } else { Ok(0) }
             }));
             let noting_waits = poll_fn(|cx| {
                 let polled = read.as_mut().poll(cx);
@@ -385,8 +373,32 @@ impl EtcdCall<'_, '_> {
 
     /// A guard against loss of the leader, if the call requires a leader.
     fn guard(&self) -> Option<LeaderGuard> {
-        self.needs_leader.then(|| LeaderGuard::new(&self.front))
+        self.kind.needs_leader.then(|| LeaderGuard::new(self.front))
     }
+}
+
+/// Answers a range that is not a plain get.
+async fn range(
+    front: &Arc<Front>,
+    is_direct: bool,
+    request: pb::RangeRequest,
+) -> Result<CallReply, Status> {
+    if tikv_clients::reads_safe_point(front, &request) {
+        return Box::pin(safe_point(front, is_direct, request)).await;
+    }
+    let kept_bytes_max = front.settings.limits.range_kept_bytes_max;
+    let Roomy { answer, room } = kv::range_into(front, request, kept_bytes_max).await?;
+    Ok(match answer.rest {
+        None => roomy(front, Segments::into_range(answer.pairs, &answer.end), room),
+        Some(rest) => huge_range::reply(front, answer.pairs, *rest, &answer.end, room)?,
+    })
+}
+
+/// Encodes the answer to a get. A large value is shared, as in any range.
+fn got(front: &Front, Roomy { answer, room }: Roomy<GetResponse>) -> CallReply {
+    let is_large = answer.kv.as_ref().is_some_and(|kv| kv.value.len() >= SHARED_BYTES_MIN);
+    let message = if is_large { framed(&pb::RangeResponse::from(answer)) } else { framed(&answer) };
+    roomy(front, message, room)
 }
 
 async fn safe_point(
@@ -419,5 +431,19 @@ fn roomy(front: &Front, message: Segments, room: Option<Permit>) -> CallReply {
     match room {
         Some(room) => reply::large(message, room, front.stall_policy()),
         None => CallReply::framed(message),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn frequent_methods_wait_in_a_small_future() {
+        fn bytes<A, F>(_: impl Fn(A) -> F) -> usize {
+            size_of::<F>()
+        }
+        let bytes = bytes(EtcdCall::run);
+        assert!(bytes <= 1_400, "{bytes} bytes");
     }
 }

@@ -14,6 +14,7 @@ use std::{
 };
 
 use http::HeaderMap;
+use quorate_rpc::grpc::metadata_value;
 use tokio::time::{Instant, Sleep};
 use tonic::Status;
 
@@ -24,7 +25,7 @@ const LEADERLESS_ELECTIONS_MAX: u32 = 3;
 
 /// Whether a call's metadata asks for a leader.
 pub(crate) fn is_required(metadata: &HeaderMap) -> bool {
-    metadata.get("hasleader").is_some_and(|value| value == "true")
+    metadata_value(metadata, "hasleader").is_some_and(|value| value == "true")
 }
 
 /// Ends a stream that requires a leader when the leader is lost.

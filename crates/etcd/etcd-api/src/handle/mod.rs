@@ -8,6 +8,7 @@ pub mod auth;
 pub mod cluster;
 pub mod election;
 pub(crate) mod freshness;
+pub(crate) mod get;
 pub mod health;
 pub mod inspect;
 pub mod kv;

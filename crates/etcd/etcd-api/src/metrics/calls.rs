@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use http::HeaderMap;
+use quorate_rpc::grpc::metadata_value;
 use tonic::Code;
 
 use super::{Counter, Metrics, success};
@@ -15,7 +16,8 @@ impl Metrics {
     /// Counts a call by the version that its client names.
     pub(crate) fn count_client_request(&self, method: Method, metadata: &HeaderMap) {
         let kind = if method.is_response_stream() { "stream" } else { "unary" };
-        let version = metadata.get("client-api-version").filter(|it| it.len() <= VERSION_BYTES_MAX);
+        let version = metadata_value(metadata, "client-api-version");
+        let version = version.filter(|it| it.len() <= VERSION_BYTES_MAX);
         let version = version.and_then(|it| it.to_str().ok()).unwrap_or("unknown");
         self.client_requests.feed([kind, version], Counter::increment);
     }

@@ -79,6 +79,30 @@ fn what_is_measured_is_what_the_rest_takes() {
 }
 
 #[test]
+fn get_is_encoded_and_refused_as_its_range_is() {
+    use prost::Message;
+    let reader = world().reader();
+    for key in ["", "k01", "k05", "k35", "none"] {
+        for (revision, limit) in [(0, 0), (0, 1), (-1, -1), (50, 0), (150, 0), (9_999, 0)] {
+            let request = pb::RangeRequest { revision, limit, ..get(key) };
+            let Some(got) = reader.get(&request).transpose() else {
+                assert_eq!((key, revision), ("k05", 150), "only many later versions need a scan");
+                continue;
+            };
+            let whole =
+                reader.range(&request).map(|it| it.encode_to_vec()).map_err(|it| it.to_string());
+            assert_eq!(got.map(|it| it.encode_to_vec()).map_err(|it| it.to_string()), whole);
+        }
+    }
+    let others = ranges().into_iter().map(|it| pb::RangeRequest { range_end: Bytes::new(), ..it });
+    for request in others.chain(ranges()) {
+        if let Some(got) = reader.get(&request).unwrap() {
+            assert_eq!(pb::RangeResponse::from(got), reader.range(&request).unwrap());
+        }
+    }
+}
+
+#[test]
 fn ranges_are_the_same_in_slices() {
     let world = world();
     for request in ranges() {

@@ -100,10 +100,10 @@ impl Backend for Handle {
         self.admit_command(command)?;
         self.check_room(command, 0)?;
         let _counted = GaugeGuard::new(&self.0.metrics.proposals_pending);
-        let deadline = self.0.host.clock.now().after(nanoseconds(self.0.request_timeout()));
+        let (clock, mut begun) = (&self.0.host.clock, None);
         if let Some(delay) = self.write_delay() {
-            let clock = &self.0.host.clock;
-            Box::pin(clock.sleep_until(clock.now().after(nanoseconds(delay)))).await;
+            let until = begun.insert(clock.now()).after(nanoseconds(delay));
+            Box::pin(clock.sleep_until(until)).await;
         }
         let mut admit = pin!(admit);
         // The common case needs no timer: the node times out the proposals that it has.
@@ -112,9 +112,9 @@ impl Backend for Handle {
             return self.propose_admitted(command, admitted?).await;
         }
         let later = async { self.propose_admitted(command, admit.await?).await };
-        Box::pin(self.0.host.clock.before(deadline, later))
-            .await
-            .unwrap_or(Err(ServerError::Timeout))
+        let begun = begun.unwrap_or_else(|| clock.now());
+        let deadline = begun.after(nanoseconds(self.0.request_timeout()));
+        Box::pin(clock.before(deadline, later)).await.unwrap_or(Err(ServerError::Timeout))
     }
 
     async fn read_barrier(&self) -> Result<(), ServerError> {
@@ -130,7 +130,7 @@ impl Backend for Handle {
         let slot = Slot::here();
         let begun = self.0.host.clock.now();
         let ask = || self.0.replica.read(Waiter::Task(Arc::clone(&slot)));
-        self.0.host.quietly(ask).attend_last().await;
+        self.0.host.put_attended(ask);
         let confirmed = Wait(slot).await;
         if self.0.host.clock.elapsed(begun) > SLOW_READ {
             self.0.metrics.read_indexes_slow.increment();
@@ -456,7 +456,7 @@ impl Handle {
         let slot = Slot::here();
         let (waiter, mut trace) = (Waiter::Task(Arc::clone(&slot)), None);
         let propose = || trace = self.0.propose_admitted(command, waiter, admitted);
-        self.0.host.quietly(propose).attend_last().await;
+        self.0.host.put_attended(propose);
         reply(Wait(slot).await)
     }
 }

@@ -184,7 +184,8 @@ impl Shared {
         }
         let waiter = Some((waiter, room));
         let Some(call) = trace else {
-            self.replica.propose(&self.pending, &command.encode(), Scope::Anywhere, waiter);
+            let write = |entry: &mut _| command.encode_into(entry);
+            self.replica.propose_in_place(&self.pending, command.encoded_len(), write, waiter);
             return None;
         };
         let stopwatch = self.replica.propose_timed(&self.pending, &command.encode(), waiter)?;

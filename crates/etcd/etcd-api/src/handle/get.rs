@@ -1,0 +1,54 @@
+//! A range over one key, which most reads are. It passes the same checks as any
+//! [range](super::kv::range), and keeps much less state while it waits.
+
+use std::time::Instant;
+
+use quorate_etcd_kv::{
+    GetResponse,
+    auth::{Access, Right},
+    check,
+};
+use quorate_etcd_proto::{etcdserverpb::RangeRequest, mvccpb::KeyValue};
+
+use crate::{
+    admission::long_work::{RangeInto, RangeParts, Roomy},
+    backend::ServerError,
+    front::Front,
+    layers::{self, KeyRead},
+    metrics::success,
+};
+
+/// Answers a range that [is a get](quorate_etcd_kv::is_get).
+pub(crate) async fn get(
+    front: &Front,
+    request: &RangeRequest,
+) -> Result<Roomy<GetResponse>, ServerError> {
+    check::range(request)?;
+    let timer = front.metrics.time_request("Range");
+    let wanted = |access: Access<'_>| access.keys(Right::Read, &request.key, &[]);
+    let ticket = front.settle_keys(request.serializable, KeyRead::Range(request), wanted).await?;
+    let settled = Instant::now();
+    let _span = front.span("kv.read");
+    let found = 'found: {
+        match front.permitted(wanted).and_then(|reader| reader.get(request)) {
+            Ok(Some(answer)) => break 'found Ok(Roomy { answer, room: None }),
+            Err(error) => break 'found Err(error.into()),
+            Ok(None) => {}
+        }
+        // The key has many later versions.
+        let begin = || {
+            let range = front.permitted(wanted)?.long_range(request)?;
+            Ok(RangeInto::<Vec<KeyValue>>::new(range, usize::MAX))
+        };
+        Box::pin(front.short_or_long(begin)).await.map(|Roomy { answer, room }| {
+            let RangeParts { end, mut pairs, .. } = answer;
+            let answer = GetResponse { header: end.header, kv: pairs.pop(), count: end.count };
+            Roomy { answer, room }
+        })
+    };
+    front.metrics.range_seconds.feed([success(&found)], |it| it.observe(settled.elapsed()));
+    let mut found = timer.end(found)?;
+    layers::confirm(ticket).await?;
+    front.complete(&mut found.answer.header);
+    Ok(found)
+}
