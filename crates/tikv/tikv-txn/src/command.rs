@@ -319,7 +319,7 @@ pub fn apply_with(
     };
     for (table, key, value) in changes.rows {
         match value {
-            Some(value) => state.put(table, key, value),
+            Some((head, value)) => state.put_parts(table, &key, &[head, &value], 0),
             None => state.delete(table, key),
         }
     }
@@ -340,10 +340,13 @@ pub(crate) struct Evaluation<'a> {
     pub(crate) changes: Changes,
 }
 
+/// The content of a row, in two parts.
+type RowParts = (&'static [u8], Bytes);
+
 /// The changes that a command makes if it succeeds.
 #[derive(Default)]
 pub(crate) struct Changes {
-    rows: Vec<(Table, Bytes, Option<Bytes>)>,
+    rows: Vec<(Table, Bytes, Option<RowParts>)>,
     pub(crate) released: Vec<Bytes>,
     /// A lock request was blocked by a shared lock.
     pub(crate) met_shared_lock: bool,
@@ -352,7 +355,18 @@ pub(crate) struct Changes {
 
 impl Changes {
     pub(crate) fn put(&mut self, table: Table, key: impl Into<Bytes>, value: impl Into<Bytes>) {
-        self.rows.push((table, key.into(), Some(value.into())));
+        self.rows.push((table, key.into(), Some((&[], value.into()))));
+    }
+
+    /// Puts `head` and then `value`, which is not copied until the row is staged.
+    pub(crate) fn put_behind(
+        &mut self,
+        table: Table,
+        key: Bytes,
+        head: &'static [u8],
+        value: Bytes,
+    ) {
+        self.rows.push((table, key, Some((head, value))));
     }
 
     pub(crate) fn delete(&mut self, table: Table, key: impl Into<Bytes>) {

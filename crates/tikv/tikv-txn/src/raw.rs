@@ -114,20 +114,18 @@ pub(crate) fn put(
     step: &mut Evaluation<'_>,
     cf: &str,
     key: &Bytes,
-    value: &[u8],
+    value: &Bytes,
     ttl_seconds: u64,
 ) -> Fallible<()> {
     let table = RawTable::named(step.header.is_v2, cf)?;
     let key = table.stored_key(step.range, key)?;
-    let row = match table.expiry.filter(|_| ttl_seconds != 0) {
-        Some(expiry) => {
-            let ms = step.header.now_ms.saturating_add(ttl_seconds.saturating_mul(1000));
-            step.changes.put(expiry, key.clone(), ms.to_be_bytes().to_vec());
-            [&[EXPIRING][..], &ms.to_be_bytes(), value].concat()
-        }
-        None => [&[PERMANENT], value].concat(),
-    };
-    step.changes.put(table.rows, key, row);
+    if let Some(expiry) = table.expiry.filter(|_| ttl_seconds != 0) {
+        let ms = step.header.now_ms.saturating_add(ttl_seconds.saturating_mul(1000));
+        step.changes.put(expiry, key.clone(), ms.to_be_bytes().to_vec());
+        step.changes.put(table.rows, key, [&[EXPIRING][..], &ms.to_be_bytes(), value].concat());
+    } else {
+        step.changes.put_behind(table.rows, key, &[PERMANENT], value.clone());
+    }
     Ok(())
 }
 

@@ -28,10 +28,14 @@ pub(super) fn attended<T>(store: &StoreHandle, poll: impl FnOnce() -> T) -> T {
 
 /// Drives a unary call.
 pub(super) async fn drive<F: Future>(store: &StoreHandle, mut call: Pin<&mut F>) -> F::Output {
+    let mut relay: Option<(Arc<Relayed>, Waker)> = None;
     poll_fn(|cx| {
-        let relayed = Relayed { mailbox: Mailbox::here(), task: cx.waker().clone() };
-        let waker = Waker::from(Arc::new(relayed));
-        attended(store, || call.as_mut().poll(&mut Context::from_waker(&waker)))
+        relay.take_if(|(relayed, _)| !relayed.task.will_wake(cx.waker()));
+        let (_, waker) = relay.get_or_insert_with(|| {
+            let relayed = Arc::new(Relayed { mailbox: Mailbox::here(), task: cx.waker().clone() });
+            (Arc::clone(&relayed), relayed.into())
+        });
+        attended(store, || call.as_mut().poll(&mut Context::from_waker(waker)))
     })
     .await
 }

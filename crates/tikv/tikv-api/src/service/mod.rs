@@ -228,9 +228,7 @@ fn framed(length: usize, encode: impl FnOnce(&mut Vec<u8>)) -> CallReply {
     let mut encoded = Vec::with_capacity(PREFIX_BYTES + length);
     put_prefix(&mut encoded, length);
     encode(&mut encoded);
-    let mut framed = Segments::default();
-    framed.push_shared(&encoded.into());
-    CallReply::framed(framed)
+    CallReply::framed(Segments::from(encoded))
 }
 
 #[cfg(test)]
