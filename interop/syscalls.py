@@ -18,7 +18,7 @@ from tempfile import TemporaryDirectory
 
 from harness.processes import until
 
-WRITES = ("pwrite64", "write", "writev", "ftruncate", "fallocate", "sendto", "copy_file_range")
+WRITES = ("pwrite64", "pwritev", "pwritev2", "write", "writev", "ftruncate", "fallocate", "sendto", "copy_file_range")
 SYNCS = ("fsync", "fdatasync")
 NAMES = ("openat", "?mkdir", "mkdirat", "?rename", "?renameat", "renameat2", "?unlink", "unlinkat")
 WAIT_SECONDS = 90
