@@ -5,7 +5,10 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::ValueEnum;
 
-use crate::{kubernetes::OBJECT_BYTES_MEAN, tikv};
+use crate::{
+    kubernetes::{POD_BYTES_MEAN, RENEWAL_SECONDS},
+    tikv,
+};
 
 pub(crate) const HELP: &str = "\
 Kinds of load:
@@ -25,7 +28,7 @@ Only on clusters that are started:
   disk          size of the state after a compaction, and after a defragmentation
   compact       puts while a compaction removes an old version of all `keys`
   restart       time from kill -9 of every member to a linearizable read at each
-  kubernetes    API servers: updates of objects of 1 to 20 KB, node leases, events, gets, lists, watches, compactions
+  kubernetes    API servers: updates of pods and node leases, events, gets, lists, watches, compactions
 
 Settings:
   members=3   of a cluster that is started
@@ -34,11 +37,19 @@ Settings:
   keys=10000  written before the run; a key has 64 bytes
   value=256   bytes
   span=1      keys in a range
-  size=100    MB of objects; only for kubernetes, which takes no keys, value or span
-  interval=5  seconds between its compactions
   rate=0      requests a second of all clients. 0: each sends its next one on a response. Otherwise latency counts
               from when a request was due, so that a stall is not hidden by the clients that wait for it.
+Settings of kubernetes, which takes no keys, value or span, and has tls=1 and a connection for each resource and member:
+  size=100      MB of pods
+  interval=5    seconds between compactions
+  reconnect=30  seconds until the next API server reconnects and resumes its watches; 0: never
+  nodes=N       up to 1000000, each renewing its lease every 10 s. Then `rate` and `clients` are those of the lease
+                updates, and follow from N; rate=0 sends as many as the cluster takes
+  churn=100     % of those nodes that also have a Node object, and cause updates of it and of pods, events and gets
 A setting may have several values, as in put,clients=1/100/1000: each is a load.";
+
+/// The most nodes of the load `kubernetes`.
+const NODES_MAX: u32 = 1_000_000;
 
 /// The default loads for clusters that are already running.
 const FEW: [&str; 4] = ["put,clients=1/100", "get,clients=1/100", "swap", "watch,rate=100"];
@@ -112,13 +123,17 @@ pub struct Workload {
     pub(crate) members: u32,
     tls: u32,
     pub(crate) clients: u32,
-    connections: Option<u32>,
+    /// `None` unless it was given.
+    pub(crate) connections: Option<u32>,
     pub(crate) keys: u32,
     pub(crate) value_bytes: u32,
     pub(crate) span_keys: u32,
     pub(crate) rate: u32,
     size_mb: u32,
     interval_seconds: u32,
+    reconnect_seconds: u32,
+    pub(crate) nodes: Option<u32>,
+    churn_percent: u32,
 }
 
 impl Workload {
@@ -159,8 +174,12 @@ impl Workload {
         matches!(
             self.kind,
             Kind::Compact | Kind::Disk | Kind::Restart | Kind::IdleWatch | Kind::Kubernetes
-        ) || self.name.contains("members=")
-            || self.name.contains("tls=")
+        ) || self.is_given("members")
+            || self.is_given("tls")
+    }
+
+    fn is_given(&self, setting: &str) -> bool {
+        self.name.contains(&format!(",{setting}="))
     }
 
     /// Whether a started cluster uses mutual TLS.
@@ -174,7 +193,16 @@ impl Workload {
 
     /// The number of objects that make up the `size`.
     pub(crate) fn pods(&self) -> u32 {
-        self.size_mb * 1_000 / (OBJECT_BYTES_MEAN / 1_000)
+        self.size_mb * 1_000 / (POD_BYTES_MEAN / 1_000)
+    }
+
+    /// The number of nodes that have a Node object, and cause more than lease updates.
+    pub(crate) fn churning_nodes(&self) -> u32 {
+        (self.nodes.unwrap_or(0) * self.churn_percent).div_ceil(100)
+    }
+
+    pub(crate) fn reconnect_interval(&self) -> Option<Duration> {
+        (self.reconnect_seconds > 0).then(|| Duration::from_secs(self.reconnect_seconds.into()))
     }
 
     pub(crate) fn interval(&self) -> Duration {
@@ -192,15 +220,18 @@ impl Workload {
             prefix: prefix.into(),
             kind,
             members: 3,
-            tls: 0,
+            tls: (kind == Kind::Kubernetes).into(),
             clients: 100,
             connections: None,
             keys: 10_000,
-            value_bytes: if kind == Kind::Kubernetes { OBJECT_BYTES_MEAN } else { 256 },
+            value_bytes: if kind == Kind::Kubernetes { POD_BYTES_MEAN } else { 256 },
             span_keys: 1,
             rate: 0,
             size_mb: 100,
             interval_seconds: 5,
+            reconnect_seconds: 30,
+            nodes: None,
+            churn_percent: 100,
         }];
         for part in parts {
             let (setting, values) = part.split_once('=').context("expected SETTING=N")?;
@@ -210,11 +241,32 @@ impl Workload {
             loads = each.collect::<Result<_>>()?;
         }
         ensure!(loads.iter().all(|load| load.span_keys <= load.keys), "span exceeds keys");
-        ensure!(
-            kind != Kind::Kubernetes || loads.iter().all(|load| load.clients <= load.pods()),
-            "there are more clients than objects: raise the size"
-        );
+        if kind == Kind::Kubernetes {
+            loads.iter_mut().try_for_each(Self::complete_kubernetes)?;
+        }
         Ok(loads)
+    }
+
+    /// Derives the settings that follow from `nodes`, and checks that each client has an object.
+    fn complete_kubernetes(&mut self) -> Result<()> {
+        let Some(nodes) = self.nodes else {
+            ensure!(!self.is_given("churn"), "churn is a share of the nodes: give nodes too");
+            ensure!(
+                self.clients <= self.pods(),
+                "there are more clients than objects: raise the size"
+            );
+            return Ok(());
+        };
+        if !self.is_given("rate") {
+            self.rate = nodes.div_ceil(RENEWAL_SECONDS);
+        }
+        if !self.is_given("clients") {
+            // With 100 ms between a client's requests, only a slower one delays the next.
+            let clients = if self.rate == 0 { 1_000 } else { self.rate.div_ceil(10) };
+            self.clients = clients.clamp(10, 10_000).min(nodes);
+        }
+        ensure!(self.clients <= nodes, "there are more clients than nodes: give fewer clients");
+        Ok(())
     }
 
     fn with(mut self, setting: &str, value: &str) -> Result<Self> {
@@ -222,11 +274,16 @@ impl Workload {
             "keys" | "value" | "span" if self.kind == Kind::Kubernetes => {
                 bail!("kubernetes takes a size, and no {setting}")
             }
-            "size" | "interval" if self.kind != Kind::Kubernetes => {
+            "size" | "interval" | "reconnect" | "nodes" | "churn"
+                if self.kind != Kind::Kubernetes =>
+            {
                 bail!("only kubernetes takes the setting {setting}")
             }
             "size" => (&mut self.size_mb, 1..=250_000),
             "interval" => (&mut self.interval_seconds, 1..=3_600),
+            "reconnect" => (&mut self.reconnect_seconds, 0..=3_600),
+            "nodes" => (self.nodes.insert(1), 1..=NODES_MAX),
+            "churn" => (&mut self.churn_percent, 0..=100),
             "members" => (&mut self.members, 1..=9),
             "tls" => (&mut self.tls, 0..=1),
             "clients" => (&mut self.clients, 1..=1_000_000),
@@ -299,7 +356,12 @@ mod tests {
             "put,tls=2",
             "get,span=10001",
             "put,size=1",
+            "put,nodes=1",
             "kubernetes,keys=9",
+            "kubernetes,nodes=0",
+            "kubernetes,nodes=1000001",
+            "kubernetes,nodes=9,clients=10",
+            "kubernetes,churn=0",
             "kubernetes,size=1,clients=200",
         ] {
             assert!(Workload::parse(text, "p").is_err(), "{text}");

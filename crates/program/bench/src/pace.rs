@@ -71,8 +71,22 @@ impl Latencies {
     }
 
     pub(crate) fn record(&self, since: Instant) {
-        self.histogram()
-            .saturating_record(since.elapsed().as_micros().try_into().unwrap_or(u64::MAX));
+        self.record_many(since.elapsed(), 1);
+    }
+
+    pub(crate) fn record_many(&self, latency: Duration, count: u64) {
+        if count > 0 {
+            let micros = latency.as_micros().try_into().unwrap_or(u64::MAX);
+            self.histogram().saturating_record_n(micros, count);
+        }
+    }
+
+    pub(crate) fn sum<'a>(parts: impl IntoIterator<Item = &'a Self>) -> Self {
+        let sum = Self::new();
+        for part in parts {
+            sum.histogram().add(&*part.histogram()).expect("all histograms have the same bounds");
+        }
+        sum
     }
 
     pub(crate) fn count(&self) -> u64 {

@@ -7,7 +7,7 @@ use std::{
 
 use serde_json::{Map, Value, json};
 
-use crate::{costs::ThreadName, load::Workload};
+use crate::{costs::ThreadName, kubernetes::Timed, load::Workload};
 
 /// The value of a figure that could not be measured.
 pub(crate) const UNKNOWN: f64 = f64::NAN;
@@ -23,6 +23,10 @@ pub(crate) enum Figure {
     P99,
     P999,
     Slowest,
+    /// This and the next are 1 for yes and 0 for no.
+    Sustained,
+    Timely,
+    Timed(Timed, Statistic),
     Retries,
     Took,
     Restart,
@@ -40,7 +44,32 @@ pub(crate) enum Figure {
     SystemCalls,
     Allocations,
     Copied,
+    /// The CPU time of the one thread that used most, in any member.
+    BusiestThread,
     ThreadCpu(ThreadName),
+    /// The same within a group of threads.
+    BusiestOf(ThreadName),
+}
+
+/// A figure that each kind of request has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Statistic {
+    Rate,
+    P50,
+    P99,
+    Slowest,
+}
+
+impl Statistic {
+    /// The same figure over all kinds.
+    fn overall(self) -> Figure {
+        match self {
+            Self::Rate => Figure::Rate,
+            Self::P50 => Figure::P50,
+            Self::P99 => Figure::P99,
+            Self::Slowest => Figure::Slowest,
+        }
+    }
 }
 
 impl Figure {
@@ -52,6 +81,9 @@ impl Figure {
             Self::P99 => "p99 ms",
             Self::P999 => "p99.9 ms",
             Self::Slowest => "slowest ms",
+            Self::Sustained => "rate sustained",
+            Self::Timely => "the same, with p99 of writes and watch lag below 100 ms",
+            Self::Timed(kind, it) => return format!("{}: {}", kind.name(), it.overall().label()),
             Self::Retries => "retries",
             Self::Took => "took ms",
             Self::Restart => "restart ms",
@@ -69,7 +101,9 @@ impl Figure {
             Self::SystemCalls => "system calls / operation",
             Self::Allocations => "allocations / operation",
             Self::Copied => "bytes copied / operation",
+            Self::BusiestThread => "CPU us in the busiest thread",
             Self::ThreadCpu(name) => return format!("CPU us in threads `{name}`"),
+            Self::BusiestOf(name) => return format!("CPU us in the busiest thread `{name}`"),
         };
         label.to_owned()
     }
@@ -83,6 +117,11 @@ impl Figure {
             Self::P99 => "p99_ms",
             Self::P999 => "p999_ms",
             Self::Slowest => "slowest_ms",
+            Self::Sustained => "sustained",
+            Self::Timely => "sustained_below_100_ms",
+            Self::Timed(kind, it) => {
+                return format!("{}:{}", it.overall().key(), kind.name().replace(' ', "_"));
+            }
             Self::Retries => "retries",
             Self::Took => "took_ms",
             Self::Restart => "restart_ms",
@@ -100,18 +139,49 @@ impl Figure {
             Self::SystemCalls => "system_calls",
             Self::Allocations => "allocations",
             Self::Copied => "copied_bytes",
+            Self::BusiestThread => "busiest_thread_cpu_us",
             Self::ThreadCpu(name) => return format!("thread_cpu_us:{name}"),
+            Self::BusiestOf(name) => return format!("busiest_thread_cpu_us:{name}"),
         };
         key.to_owned()
     }
 
     /// Whether less or more of it makes one server better than another.
     fn has_ratio(self) -> bool {
-        !matches!(self, Self::Generator | Self::GeneratorCpu | Self::Retries | Self::ThreadCpu(_))
+        !self.is_verdict()
+            && !matches!(
+                self,
+                Self::Generator
+                    | Self::GeneratorCpu
+                    | Self::Retries
+                    | Self::ThreadCpu(_)
+                    | Self::BusiestOf(_)
+            )
+    }
+
+    fn is_verdict(self) -> bool {
+        matches!(self, Self::Sustained | Self::Timely)
+    }
+
+    /// Its cell in the table: the median, or a verdict in words.
+    fn cell(self, spread: Spread) -> String {
+        match (self.is_verdict(), spread.least > 0.0, spread.most > 0.0) {
+            (false, ..) => digits(spread.median),
+            (true, true, _) => "yes".to_owned(),
+            (true, false, true) => "in some rounds".to_owned(),
+            (true, false, false) => "no".to_owned(),
+        }
     }
 
     /// Whether this figure of `run` earns a row in the table.
     fn is_shown(self, run: &Figures) -> bool {
+        if let Self::Timed(kind, statistic) = self {
+            return matches!(statistic, Statistic::P99 | Statistic::Slowest)
+                || (kind, statistic) == (Timed::LeaseUpdate, Statistic::Rate);
+        }
+        if matches!(self, Self::BusiestOf(_)) {
+            return false;
+        }
         let share = run.get(&self).zip(run.get(&Self::Cpu)).map(|(part, all)| part / all);
         !matches!(self, Self::ThreadCpu(_)) || share.is_some_and(|it| it >= THREAD_SHARE_MIN)
     }
@@ -137,7 +207,8 @@ impl Spread {
     fn of_ratios(first: &[Figures], runs: &[Figures], figure: Figure) -> Option<Self> {
         let ratios = first.iter().zip(runs).filter_map(|(first, run)| {
             let ratio = first.get(&figure)? / run.get(&figure)?;
-            Some(if figure == Figure::Rate { ratio.recip() } else { ratio })
+            let is_rate = matches!(figure, Figure::Rate | Figure::Timed(_, Statistic::Rate));
+            Some(if is_rate { ratio.recip() } else { ratio })
         });
         Self::over(ratios.filter(|_| figure.has_ratio()))
     }
@@ -195,7 +266,7 @@ impl fmt::Display for Comparison {
         for figure in shown.collect::<BTreeSet<_>>() {
             write!(f, "| {} | {} |", std::mem::take(&mut load), figure.label())?;
             for runs in &self.runs {
-                let median = Spread::of(runs, *figure).map(|it| digits(it.median));
+                let median = Spread::of(runs, *figure).map(|it| figure.cell(it));
                 let is_expected = runs.iter().any(|run| run.contains_key(figure));
                 let otherwise = if is_expected { "unknown" } else { "" };
                 write!(f, " {} |", median.as_deref().unwrap_or(otherwise))?;
@@ -244,6 +315,20 @@ mod tests {
             ]),
             "{rows}"
         );
+    }
+
+    #[test]
+    fn verdicts_are_words_and_kinds_have_keys() {
+        let lag = Figure::Timed(Timed::WatchLag, Statistic::P99);
+        let run = |verdict| Figures::from([(Figure::Sustained, verdict), (lag, 20.0)]);
+        let runs = [[0.0, 0.0], [0.0, 1.0], [1.0, 1.0]].map(|it| it.map(run).to_vec()).to_vec();
+        let rows = Comparison { load: "k".into(), series: String::new(), runs }.to_string();
+        let verdicts = "| `k` | rate sustained | no | in some rounds | yes | | |";
+        assert!(
+            rows.starts_with(&format!("{verdicts}\n|  | watch lag: p99 ms | 20.0 |")),
+            "{rows}"
+        );
+        assert_eq!(lag.key(), "p99_ms:watch_lag");
     }
 
     #[test]

@@ -108,3 +108,23 @@ fn a_bench_counts_the_work_of_a_started_cluster_with_mutual_tls() {
     // Counted or unknown, by what the kernel allows.
     assert!(line.contains("system_calls") && line.contains("context_switches"), "{line}");
 }
+
+/// The run itself fails if a resumed watch misses an event or gets one twice.
+#[cfg(target_os = "linux")]
+#[test]
+fn a_bench_of_nodes_resumes_its_watches_and_reports_each_kind() {
+    let load = "kubernetes,members=1,size=1,nodes=200,reconnect=1,interval=1";
+    let mut bench = Program::start_line(&format!(
+        "bench a={} --rounds 1 --seconds 3 -w json --load {load}",
+        env!("CARGO_BIN_EXE_quorate")
+    ));
+    let line = lines_until(&mut bench.stdout, "clusters").pop().unwrap();
+    assert!(bench.ended().0.success());
+    let result: serde_json::Value = serde_json::from_str(&line).unwrap();
+    let median = |key: &str| result["clusters"][0]["figures"][key]["median"].as_f64();
+    for kind in ["write", "lease_update", "list", "reconnect", "watch_lag"] {
+        assert!(median(&format!("p99_ms:{kind}")) > Some(0.0), "{kind}: {line}");
+    }
+    let rate = median("operations_per_second:lease_update").unwrap();
+    assert!(rate <= 20.0 && median("sustained").is_some(), "{line}");
+}

@@ -49,9 +49,12 @@ impl<'a> Meter<'a> {
         if used.switches.is_some() && rest > processes.ids().map(|_| 2 * TICK).sum::<Duration>() {
             used.cpu.insert(ThreadName::new("(ended)"), rest);
         }
-        for (name, cpu) in used.cpu {
-            figures.insert(Figure::ThreadCpu(name), cpu.as_secs_f64() * 1e6 / operations);
-        }
+        let each_us = |cpu: &Duration| cpu.as_secs_f64() * 1e6 / operations;
+        figures.extend(used.cpu.iter().map(|(name, cpu)| (Figure::ThreadCpu(*name), each_us(cpu))));
+        let busiest = used.busiest.iter();
+        figures.extend(busiest.map(|(name, cpu)| (Figure::BusiestOf(*name), each_us(cpu))));
+        figures
+            .extend(used.busiest.values().max().map(|cpu| (Figure::BusiestThread, each_us(cpu))));
         if processes.is_counted() {
             figures.extend([
                 (Figure::SystemCalls, each(system_calls.and_then(SystemCalls::end))),

@@ -63,6 +63,8 @@ pub(super) struct Threads(BTreeMap<u32, Thread>);
 pub(super) struct Used {
     /// Without the groups that did not run.
     pub(super) cpu: BTreeMap<ThreadName, Duration>,
+    /// The most that one thread of each of those groups has used.
+    pub(super) busiest: BTreeMap<ThreadName, Duration>,
     /// `None` if no thread could be read.
     pub(super) switches: Option<u64>,
 }
@@ -77,14 +79,18 @@ impl Threads {
     }
 
     pub(super) fn since(&self, before: &Self) -> Used {
-        let mut used = Used { cpu: BTreeMap::new(), switches: None };
+        let mut used = Used { cpu: BTreeMap::new(), busiest: BTreeMap::new(), switches: None };
         for (id, now) in &self.0 {
             let (cpu, switches) =
                 before.0.get(id).map(|it| (it.cpu, it.switches)).unwrap_or_default();
             *used.switches.get_or_insert(0) += now.switches.saturating_sub(switches);
-            *used.cpu.entry(now.name).or_default() += now.cpu.saturating_sub(cpu);
+            let cpu = now.cpu.saturating_sub(cpu);
+            if !cpu.is_zero() {
+                *used.cpu.entry(now.name).or_default() += cpu;
+                let most = used.busiest.entry(now.name).or_default();
+                *most = cpu.max(*most);
+            }
         }
-        used.cpu.retain(|_, cpu| !cpu.is_zero());
         used
     }
 }
@@ -108,7 +114,8 @@ mod tests {
     fn threads_are_grouped_by_name_without_digits() {
         let before = threads(&[(1, "rpc-0-read", 10), (2, "idle", 5), (3, "ended", 9)]);
         let after = threads(&[(1, "rpc-0-read", 30), (2, "idle", 5), (4, "rpc-12-read", 1)]);
-        let Used { cpu, switches } = after.since(&before);
+        let Used { cpu, busiest, switches } = after.since(&before);
+        assert!(busiest.into_values().eq([Duration::from_nanos(20)]));
         let cpu: Vec<_> = cpu.iter().map(|(name, cpu)| format!("{name} {cpu:?}")).collect();
         assert_eq!((cpu, switches), (vec!["rpc-read 21ns".to_owned()], Some(42)));
     }

@@ -1,25 +1,43 @@
 //! The load `kubernetes`: the traffic of API servers, one for each member.
 //!
-//! The requests have the form of those in `k8s.io/apiserver/pkg/storage/etcd3`. Their shares and the
-//! objects are made up. The members are at rest before a run, and their CPU time and writes count
-//! until they are at rest again, so that no server gains by putting work off.
+//! The requests have the form of those in `k8s.io/apiserver/pkg/storage/etcd3`. The members are at
+//! rest before a run, and their CPU time and writes count until they are at rest again, so that no
+//! server gains by putting work off.
+//!
+//! With `nodes` the question is whether a cluster carries them, so an overload is a result and no
+//! error: refused requests are repeated, and a backlog is dropped at the end.
 
-mod client;
+mod api_server;
 mod objects;
+mod samples;
+mod timings;
+mod traffic;
 mod watches;
+mod worker;
 
 use std::{
     convert::Infallible,
-    sync::Arc,
+    sync::{Arc, atomic::Ordering::Relaxed},
     time::{Duration, Instant},
 };
 
 use anyhow::{Context, Result};
+use quorate_dial::grpc::Code;
+use quorate_etcd_proto::etcdserverpb as pb;
+use tokio::task::JoinSet;
 
-pub(crate) use self::objects::{OBJECT_BYTES_MEAN, Objects};
-use self::{client::Client, watches::Watches};
+use self::{
+    api_server::{ApiServer, Connection, Retries, has_code},
+    objects::Resource,
+    timings::Timings,
+    watches::{Caches, Watches},
+    worker::Worker,
+};
+pub(crate) use self::{
+    objects::Objects, samples::POD_BYTES_MEAN, timings::Timed, traffic::RENEWAL_SECONDS,
+};
 use crate::{
-    client::{Channel, patiently},
+    client::{Channel, all_succeed, patiently},
     cluster::Cluster,
     load::Workload,
     processes::Processes,
@@ -34,6 +52,8 @@ const REST_CPU: Duration = Duration::from_millis(100);
 const REST_WRITTEN_BYTES: u64 = 1 << 20;
 /// The longest wait for that.
 const REST_WAIT_MAX: Duration = Duration::from_mins(10);
+/// With `nodes`, the time that watches have to catch up after the last write.
+const CATCH_UP_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// Runs the load on a started cluster that is ready.
 pub(crate) async fn run(
@@ -49,27 +69,23 @@ pub(crate) async fn run(
     };
     cluster.objects = Some(Arc::clone(&objects));
     cluster.ready(load).await?;
-    let channels = cluster.connect_many(load.connections()).await?;
-    let watching = cluster.connect_many(2 * load.members).await?;
     let processes = cluster.processes().context("the cluster was not started for this load")?;
     let compacted = come_to_rest(&leader, processes, load).await?;
-    let (watches, listeners) = patiently(Watches::create(&watching, &objects, compacted)).await?;
+    let plane = patiently(ControlPlane::connect(processes, &objects, load, compacted)).await?;
 
     let (before, mut operations, mut peak_bytes) = (processes.spent()?, 0, 0);
-    let clients = (0..load.clients).zip(channels.iter().cycle());
-    let clients = clients.map(|(number, channel)| Client::new(channel, &objects, load, number));
-    let asking = async {
-        let latencies = tokio::select! {
-            asked = run::ask(clients, writers, load, lasts) => asked?,
-            Err(error) = compact(&leader, &watches, load, compacted) => return Err(error),
+    let (timings, mut by_kind) = (Arc::new(Timings::new()), Figures::new());
+    let work = async {
+        by_kind = tokio::select! {
+            ran = plane.run(&timings, load, lasts) => ran?,
             Err(error) = watch_disk(processes, &mut peak_bytes) => return Err(error),
         };
-        watches.end(&leader).await?;
+        let latencies = timings.operations();
         operations = latencies.count();
         Ok(latencies)
     };
-    let work = async { Ok(tokio::try_join!(asking, listeners)?.0) };
     let mut figures = run::measure(Some(processes), load, lasts, work).await?;
+    figures.extend(by_kind);
     come_to_rest(&leader, processes, load).await?;
 
     let (after, members) = (processes.spent()?, processes.targets().count() as f64);
@@ -89,10 +105,100 @@ pub(crate) async fn run(
     Ok(figures)
 }
 
+/// The API servers of one run, connected and watching.
+struct ControlPlane {
+    workers: Vec<Worker>,
+    watches: Watches,
+    caches: Vec<Caches>,
+    /// A connection to the leader, and the revision of the last compaction.
+    compactor: Arc<Connection>,
+    compacted: i64,
+    retries: Retries,
+}
+
+impl ControlPlane {
+    async fn connect(
+        processes: &Processes,
+        objects: &Arc<Objects>,
+        load: &Workload,
+        compacted: i64,
+    ) -> Result<Self> {
+        let (retries, pools): (Retries, _) =
+            (load.nodes.map(|_| Arc::default()), traffic::pools(load));
+        let (mut servers, mut connections) = (Vec::new(), Vec::new());
+        for member in processes.targets().take(load.members as usize) {
+            servers.push(ApiServer::connect(member, &retries).await?);
+        }
+        for member in processes.targets().cycle().take(load.connections.unwrap_or(0) as usize) {
+            connections.push(Connection::open(member, &retries).await?);
+        }
+        let (mut workers, mut connections) = (Vec::new(), connections.iter().cycle());
+        for &pool in &pools {
+            for (number, server) in (0..pool.workers).zip(servers.iter().cycle()) {
+                let (server, connection) = (Arc::clone(server), connections.next().cloned());
+                let objects = Arc::clone(objects);
+                workers.push(Worker { server, connection, objects, pool, number });
+            }
+        }
+        let watched = Resource::ALL.into_iter().filter(|it| traffic::is_updated(&pools, *it));
+        let (watches, caches) =
+            Watches::create(&servers, objects, watched.collect(), compacted).await?;
+        let leader = processes.targets().next().context("there is no member")?;
+        let compactor = Connection::open(leader, &retries).await?;
+        Ok(Self { workers, watches, caches, compactor, compacted, retries })
+    }
+
+    /// Sends the requests, and waits for their events. Returns the figures by kind.
+    async fn run(
+        self,
+        timings: &Arc<Timings>,
+        load: &Workload,
+        lasts: Duration,
+    ) -> Result<Figures> {
+        let Self { workers, watches, caches, compactor, compacted, retries } = self;
+        let (begun, may_give_up, servers) = (Instant::now(), load.nodes.is_some(), caches.len());
+        let mut listeners = JoinSet::new();
+        for (number, caches) in caches.into_iter().enumerate() {
+            let times = watches::reconnects(load.reconnect_interval(), lasts, number, servers);
+            caches.spawn(&mut listeners, timings, &times.map(|it| begun + it).collect::<Vec<_>>());
+        }
+        let work = |worker: Worker| worker.work(Arc::clone(timings), begun, lasts, may_give_up);
+        let mut workers: JoinSet<_> = workers.into_iter().map(work).collect();
+        let asking = async {
+            let mut have_kept_up = true;
+            while let Some(ended) = workers.join_next().await {
+                have_kept_up &= ended??;
+            }
+            anyhow::Ok(have_kept_up)
+        };
+        let mut listening = Box::pin(all_succeed(listeners));
+        let mut is_sustained = tokio::select! {
+            asked = asking => asked?,
+            Err(error) = compact(&compactor, &watches, timings, load, compacted) => return Err(error),
+            listened = &mut listening => return listened.and(Err(anyhow::anyhow!("the watches ended early"))),
+        };
+        let lasted = begun.elapsed().max(lasts);
+        watches.end(&compactor).await?;
+        if !may_give_up {
+            listening.await?;
+        } else if let Ok(listened) = tokio::time::timeout(CATCH_UP_WAIT_MAX, listening).await {
+            listened?;
+        } else {
+            let lag = timings.of(Timed::WatchLag);
+            lag.record_many(CATCH_UP_WAIT_MAX, watches.due_events().saturating_sub(lag.count()));
+            is_sustained = false;
+        }
+        let mut figures = timings.figures(lasted, (load.rate > 0).then_some(is_sustained));
+        figures.extend(retries.map(|retries| (Figure::Retries, retries.load(Relaxed) as f64)));
+        Ok(figures)
+    }
+}
+
 /// Compacts at each interval, up to the revision that all watches had reached an interval before.
 async fn compact(
-    channel: &Channel,
+    connection: &Connection,
     watches: &Watches,
+    timings: &Timings,
     load: &Workload,
     mut compacted: i64,
 ) -> Result<Infallible> {
@@ -100,7 +206,14 @@ async fn compact(
         let revision = watches.revision();
         tokio::time::sleep(load.interval()).await;
         if revision > compacted {
-            requests::compact_at(channel, revision, false).await?;
+            let (sent, request) =
+                (Instant::now(), pb::CompactionRequest { revision, physical: false });
+            match connection.call::<()>(requests::COMPACT, &request).await {
+                // An attempt that timed out was applied.
+                Err(error) if connection.repeats() && has_code(&error, Code::OutOfRange) => {}
+                outcome => outcome?,
+            }
+            timings.of(Timed::Compaction).record(sent);
             compacted = revision;
         }
     }
