@@ -11,7 +11,7 @@ use quorate_etcd_proto::{
 };
 
 use crate::{
-    Budget, Deletions, Error, KeyRange, ReadError, RequestError, RevisionEvents,
+    Budget, Deletions, Error, KeyRange, Predecessor, ReadError, RequestError, RevisionEvents,
     cache::Cached,
     check,
     cut_reply::PlacedRange,
@@ -212,8 +212,7 @@ impl<'r> Change<'r> {
             let rev = self.next_rev();
             let key = self.known.event_bytes.keep(key);
             let kv = self.remove(key, old, rev);
-            self.made.events.reserve_exact(self.made.events.is_empty().into());
-            self.made.events.push(history::event(rev, true, kv));
+            self.made.push(history::event(rev, true, kv), Some(predecessor(old)));
         }
         Ok(())
     }
@@ -362,9 +361,8 @@ impl<'r> Change<'r> {
             pair_bytes: kv.encoded_len(),
         };
         self.write(&kv, meta, old);
-        // Most revisions have one event, and watches keep thousands of revisions in memory.
-        self.made.events.reserve_exact(self.made.events.is_empty().into());
-        self.made.events.push(Event { r#type: EventType::Put.into(), kv: Some(kv), prev_kv: None });
+        let event = Event { r#type: EventType::Put.into(), kv: Some(kv), prev_kv: None };
+        self.made.push(event, old.map(predecessor));
     }
 
     /// Deletes a key that is alive. The next put of it starts at version 1
@@ -409,6 +407,10 @@ impl<'r> Change<'r> {
             self.staged.put(LEASE_KEY, schema::attachment_key(new, key), Bytes::new());
         }
     }
+}
+
+fn predecessor(old: KeyMeta) -> Predecessor {
+    Predecessor { main: old.rev.main, sub: old.rev.sub }
 }
 
 /// The revision of the change that follows `deletions`, which began at `first`.

@@ -90,8 +90,8 @@ pub use long_read::{LongHash, LongRange, LongTxn};
 pub use member::{MemberDirectories, MemberDirectory};
 pub use member_info::{MemberAttributes, MemberInfo};
 pub use output::{
-    Applied, ApplyOutput, Committed, EntrySource, HashKv, LeaseChange, LeaseRecord, Reply,
-    RevisionEvents,
+    Applied, ApplyOutput, Committed, EntrySource, HashKv, LeaseChange, LeaseRecord, Predecessor,
+    Reply, RevisionEvents,
 };
 pub use purge::PURGE_CHANGE_STEPS;
 pub use reader::Reader;

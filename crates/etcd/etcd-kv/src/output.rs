@@ -71,8 +71,15 @@ pub enum Reply {
     Cut(Box<CutReply>),
 }
 
+/// The place in history of the put that an event has replaced.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Predecessor {
+    pub(crate) main: i64,
+    pub(crate) sub: u32,
+}
+
 /// All changes of one main revision, in the order in which they were made.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug)]
 pub struct RevisionEvents {
     /// The revision that all of its events share.
     pub revision: i64,
@@ -82,12 +89,43 @@ pub struct RevisionEvents {
     /// Deletions that are too many to turn into events on the apply thread. Only in an
     /// [`ApplyOutput`]: watchers of such a revision read it from history, where it is complete.
     pub unlisted: Deletions,
+    /// The predecessors that apply has found, by the position of their event. The first is apart,
+    /// so that a revision with one event allocates nothing for it.
+    predecessors: (Option<Predecessor>, Vec<Option<Predecessor>>),
+}
+
+/// Predecessors only save a search, and a revision that is read from history has none.
+impl PartialEq for RevisionEvents {
+    fn eq(&self, other: &Self) -> bool {
+        let Self { revision, events, unlisted, predecessors: _ } = self;
+        (revision, events, unlisted) == (&other.revision, &other.events, &other.unlisted)
+    }
 }
 
 impl RevisionEvents {
     /// A revision with all its events.
     pub fn new(revision: i64, events: Vec<mvccpb::Event>) -> Self {
-        Self { revision, events, unlisted: Deletions::default() }
+        Self { revision, events, unlisted: Deletions::default(), predecessors: (None, Vec::new()) }
+    }
+
+    /// Adds an event, which replaces `predecessor`.
+    pub(crate) fn push(&mut self, event: mvccpb::Event, predecessor: Option<Predecessor>) {
+        let (first, later) = &mut self.predecessors;
+        if self.events.is_empty() {
+            // Most revisions have one event, and watches keep thousands of revisions in memory.
+            self.events.reserve_exact(1);
+            *first = predecessor;
+        } else if predecessor.is_some() {
+            later.resize(self.events.len() - 1, None);
+            later.push(predecessor);
+        }
+        self.events.push(event);
+    }
+
+    /// The place of the pair that the event at `at` has replaced, if it is known.
+    pub fn predecessor(&self, at: usize) -> Option<Predecessor> {
+        let (first, later) = &self.predecessors;
+        at.checked_sub(1).map_or(*first, |nth| *later.get(nth)?)
     }
 
     /// The number of keys that it changes.

@@ -6,7 +6,7 @@ use quorate_engine::View;
 use quorate_etcd_proto::mvccpb::KeyValue;
 
 use crate::{
-    Committed,
+    Committed, Predecessor, history,
     read_view::ReadView,
     schema::{self, IDX, REV},
 };
@@ -27,12 +27,12 @@ pub(crate) fn index_of(view: &dyn View, entries: &[Committed<'_>]) {
 /// Names the values that these changes have replaced.
 pub(crate) fn values_before(
     read_view: &ReadView<'_>,
-    changes: &mut dyn Iterator<Item = &KeyValue>,
+    changes: &mut dyn Iterator<Item = (&KeyValue, Option<Predecessor>)>,
 ) {
     // The read that follows reports an error.
-    let before = |kv: &KeyValue| {
+    let before = |(kv, place): (&KeyValue, Option<Predecessor>)| {
         let revision = Some(kv.mod_revision - 1).filter(|it| *it >= read_view.compact_revision)?;
-        read_view.row_of(&kv.key, revision).ok()?
+        place.map(history::predecessor_row).or_else(|| read_view.row_of(&kv.key, revision).ok()?)
     };
     read_view.view.prefetch(REV, &mut changes.filter_map(before).map(|key| key.to_vec()));
 }

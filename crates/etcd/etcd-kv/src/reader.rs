@@ -96,7 +96,7 @@ impl Reader {
         revisions_max: usize,
         bytes_max: usize,
     ) -> Result<Vec<Arc<RevisionEvents>>, ReadError> {
-        history::events(&self.read_view(), from_revision, revisions_max, bytes_max, usize::MAX)
+        history::events(&self.read_view(), from_revision, revisions_max, bytes_max)
     }
 
     /// The pair at `key` just before `revision`: a watch's `prev_kv`. `None` when there was none or

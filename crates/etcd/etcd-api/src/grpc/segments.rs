@@ -6,11 +6,14 @@
 
 use std::any::Any;
 
-use bytes::Bytes;
-use prost::Message;
-use quorate_etcd_kv::watch::WatchMessage;
+use bytes::{Buf, BufMut, Bytes};
+use prost::{
+    DecodeError, Message,
+    encoding::{DecodeContext, WireType, skip_field},
+};
+use quorate_etcd_kv::watch::{EventPart, WatchMessage};
 use quorate_etcd_proto::{
-    etcdserverpb::{RangeResponse, RangeStreamResponse, WatchResponse},
+    etcdserverpb::{RangeResponse, RangeStreamResponse},
     mvccpb::{Event, KeyValue},
 };
 use quorate_rpc::{
@@ -66,8 +69,7 @@ impl PushEtcd for Segments {
         self.push_prefix(length);
         let any: &dyn Any = message;
         if let Some(watch) = any.downcast_ref::<WatchMessage>() {
-            push_watch(self, &watch.response);
-            watch.encoded().iter().for_each(|piece| self.push_shared(piece));
+            push_watch(self, watch);
         } else if let Some(range) = any.downcast_ref::<RangeResponse>() {
             push_range(self, range);
         } else if let Some(RangeStreamResponse { range_response: Some(range) }) = any.downcast_ref()
@@ -127,17 +129,54 @@ fn push_range(out: &mut Segments, range: &RangeResponse) {
     out.end_range(range);
 }
 
-fn push_watch(out: &mut Segments, watch: &WatchResponse) {
-    let head = WatchResponse {
-        header: watch.header,
-        events: Vec::new(),
-        cancel_reason: watch.cancel_reason.clone(),
-        ..*watch
+fn push_watch(out: &mut Segments, watch: &WatchMessage) {
+    let copied = |part: &EventPart| match part {
+        EventPart::Encoded(encoded) if encoded.len() < SHARED_BYTES_MIN => encoded.len(),
+        EventPart::Encoded(_) | EventPart::Large(_) => 0,
     };
-    out.push_copied(&head);
-    for event in &watch.events {
-        out.push_nested(11, event.encoded_len());
-        push_event(out, event);
+    out.push_copied(&watch.response);
+    let mut later_bytes: usize = watch.parts().iter().map(copied).sum();
+    for part in watch.parts() {
+        match part {
+            EventPart::Encoded(encoded) if encoded.len() < SHARED_BYTES_MIN => {
+                later_bytes -= encoded.len();
+                out.reserve_ahead(encoded.len(), later_bytes);
+                out.push_copied(&Fields(encoded));
+            }
+            EventPart::Encoded(encoded) => out.push_shared(encoded),
+            EventPart::Large(event) => {
+                out.push_nested(11, event.encoded_len());
+                push_event(out, event);
+            }
+        }
+    }
+}
+
+/// Fields that are encoded already.
+#[derive(Debug)]
+struct Fields<'a>(&'a [u8]);
+
+impl Message for Fields<'_> {
+    fn encode_raw(&self, buffer: &mut impl BufMut) {
+        buffer.put_slice(self.0);
+    }
+
+    fn merge_field(
+        &mut self,
+        field: u32,
+        wire_type: WireType,
+        buffer: &mut impl Buf,
+        context: DecodeContext,
+    ) -> Result<(), DecodeError> {
+        skip_field(wire_type, field, buffer, context)
+    }
+
+    fn encoded_len(&self) -> usize {
+        self.0.len()
+    }
+
+    fn clear(&mut self) {
+        self.0 = &[];
     }
 }
 
@@ -169,7 +208,11 @@ fn push_around_value(out: &mut Segments, kv: &KeyValue, share: fn(&mut Segments,
 
 #[cfg(test)]
 mod tests {
-    use quorate_etcd_proto::etcdserverpb::{PutResponse, ResponseHeader};
+    use quorate_engine::{Durability, MemoryEngine};
+    use quorate_etcd_kv::{Command, Committed, Store, WatchHub, watch::WatchLimits};
+    use quorate_etcd_proto::etcdserverpb::{
+        PutRequest, PutResponse, ResponseHeader, WatchCreateRequest,
+    };
 
     use super::*;
 
@@ -222,17 +265,33 @@ mod tests {
             check(&RangeStreamResponse { range_response: Some(range) });
         }
         check(&RangeStreamResponse { range_response: None });
-        let event = |kv: KeyValue| Event { r#type: 1, kv: Some(kv), prev_kv: Some(pair(9_000, 4)) };
-        check(&WatchMessage::from(WatchResponse {
-            header: HEADER,
-            watch_id: 5,
-            created: true,
-            cancel_reason: "no".into(),
-            fragment: true,
-            compact_revision: 6,
-            events: pairs().into_iter().map(event).chain([Event::default()]).collect(),
-            ..WatchResponse::default()
-        }));
+    }
+
+    #[test]
+    fn encoded_and_large_events_mix_in_one_response() {
+        let mut store = Store::open(Box::new(MemoryEngine::new())).unwrap();
+        for (bytes, index) in [3, 900, 900, 9_000, 0, 0, 3_000, 700, 700].into_iter().zip(1..) {
+            let put =
+                PutRequest { key: "k".into(), value: vec![7; bytes].into(), ..<_>::default() };
+            let command = Command::Put(put).encode();
+            let entry = Committed { index, term: 1, command: Some(&command), reply_bytes_max: 0 };
+            store.apply(&[entry], Durability::Relaxed).unwrap();
+        }
+        let mut hub = WatchHub::new(store.revision(), WatchLimits::default());
+        let mut stream = hub.open();
+        let request = WatchCreateRequest {
+            key: "k".into(),
+            start_revision: 1,
+            prev_kv: true,
+            ..<_>::default()
+        };
+        stream.create(&mut hub, &request);
+        stream.pull(&mut hub);
+        let message = stream.poll_messages(&store.reader(), usize::MAX).unwrap().remove(1);
+        let large = message.parts().iter().filter(|part| matches!(part, EventPart::Large(_)));
+        assert_eq!((message.events(), large.count()), (9, 4));
+        check(&message);
+        assert!(message.encode_to_vec() == message.into_response().encode_to_vec());
     }
 
     #[test]

@@ -21,7 +21,7 @@ use prost::Message;
 use quorate_etcd_kv::{
     ReadError, Reader,
     auth::Right,
-    watch::{WatchMessage, WatchStream},
+    watch::{EventPart, WatchMessage, WatchStream},
 };
 use quorate_etcd_proto::etcdserverpb::{
     WatchCreateRequest, WatchRequest, WatchResponse, watch_request::RequestUnion,
@@ -124,7 +124,7 @@ impl<R> WatchSession<R> {
         }
     }
 
-    /// The same stream for a transport: the events of large revisions stay encoded.
+    /// The same stream for a transport: the events stay encoded.
     pub(crate) fn into_messages(self) -> WatchMessages<R> {
         WatchMessages(self)
     }
@@ -155,13 +155,17 @@ fn events_in(messages: &VecDeque<WatchMessage>) -> usize {
 /// Charges the keys and values in `responses`, each once however many events point to it.
 fn charge_pairs<'r>(
     account: &Arc<MemoryAccount>,
-    responses: impl Iterator<Item = &'r WatchMessage> + Clone,
+    responses: impl Iterator<Item = &'r WatchMessage>,
 ) -> Vec<Charge> {
-    let encoded = responses.clone().flat_map(WatchMessage::encoded);
-    let events = responses.flat_map(|message| &message.response.events);
-    let pairs = events.flat_map(|event| event.kv.iter().chain(&event.prev_kv));
+    let pieces = responses.flat_map(WatchMessage::parts).flat_map(|part| {
+        let (encoded, event) = match part {
+            EventPart::Encoded(encoded) => (Some(encoded), None),
+            EventPart::Large(event) => (None, Some(event)),
+        };
+        let pairs = event.into_iter().flat_map(|event| event.kv.iter().chain(&event.prev_kv));
+        pairs.flat_map(|pair| [&pair.key, &pair.value]).chain(encoded)
+    });
     let (mut seen, mut small_bytes, mut charges) = (BTreeSet::new(), 0, Vec::new());
-    let pieces = pairs.flat_map(|pair| [&pair.key, &pair.value]).chain(encoded);
     for piece in pieces.filter(|it| seen.insert(it.as_ptr())) {
         if piece.len() < SHARED_BYTES_MIN {
             small_bytes += piece.len();
@@ -248,7 +252,7 @@ where
     fn update_charge(&mut self) {
         let watchers = self.stream.as_ref().map_or(0, WatchStream::watchers);
         self.watched.all = self.watched.all.min(watchers.saturating_mul(self.watched.longest));
-        let events: usize = self.ready.iter().map(|message| message.response.events.len()).sum();
+        let events: usize = self.ready.iter().map(|message| message.parts().len()).sum();
         let ready = self.ready.capacity() * size_of::<WatchMessage>() + events * size_of::<Event>();
         self.charge.set(STREAM_BYTES + watchers * WATCHER_BYTES + self.watched.all + ready);
     }

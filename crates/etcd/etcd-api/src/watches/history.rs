@@ -1,8 +1,9 @@
 //! A cache of history reads, shared by all watches.
 //!
-//! A thousand watches of one key get the same events, the same previous values, and, when they have
-//! fallen behind together, the same part of history. What one of them reads from storage is cached
-//! for the others, within a byte limit, so that all share one copy.
+//! A thousand watches of one key get the same previous values, and, when they have fallen behind
+//! together, the same revisions. What one of them reads from storage is cached for the others,
+//! within a byte limit, so that all share one copy. Small events are shared in their encoded form
+//! instead, by the hub.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -12,8 +13,9 @@ use std::{
 use bytes::Bytes;
 use parking_lot::Mutex;
 use quorate_etcd_kv::{
-    Budget, ChangeSearch, KeyRange, LargeRevision, ReadError, Reader, RevisionEvents, TakeEvent,
-    watch::History,
+    Budget, ChangeSearch, KeyRange, LargeRevision, Predecessor, ReadError, Reader, RevisionEvents,
+    TakeEvent,
+    watch::{History, VisitKey, is_shared_encoded},
 };
 use quorate_etcd_proto::mvccpb::KeyValue;
 
@@ -31,20 +33,16 @@ pub(crate) struct HistoryCache {
 struct Kept {
     /// By revision and key, the pair that an event replaced.
     before: BTreeMap<i64, BTreeMap<Bytes, KeyValue>>,
-    /// By first revision, and the limits that they were read with.
-    runs: BTreeMap<RunKey, Run>,
+    revisions: BTreeMap<i64, Arc<RevisionEvents>>,
     order: VecDeque<(usize, Name)>,
     bytes: usize,
 }
-
-/// The first revision, and the requested limits on revisions, bytes and changes per revision.
-type RunKey = (i64, usize, usize, usize);
 
 /// The key of a cache entry.
 #[derive(Debug)]
 enum Name {
     Before(i64, Bytes),
-    Run(RunKey),
+    Revision(i64),
 }
 
 impl HistoryCache {
@@ -52,8 +50,17 @@ impl HistoryCache {
         Self { bytes_max, kept: Mutex::default() }
     }
 
-    fn run(&self, key: RunKey) -> Option<Run> {
-        self.kept.lock().runs.get(&key).cloned()
+    /// The first revisions of `wanted` as far as they are cached, and the rest of `bytes_max`.
+    fn revisions(&self, wanted: &[i64], mut bytes_max: usize) -> (Run, usize) {
+        let (kept, mut run) = (self.kept.lock(), Vec::new());
+        for revision in wanted.iter().map_while(|revision| kept.revisions.get(revision)) {
+            run.push(Arc::clone(revision));
+            bytes_max = bytes_max.saturating_sub(pair_bytes(revision));
+            if bytes_max == 0 {
+                break;
+            }
+        }
+        (run, bytes_max)
     }
 
     fn before(&self, revision: i64, key: &[u8]) -> Option<KeyValue> {
@@ -66,14 +73,17 @@ impl HistoryCache {
         bytes > 0 && bytes <= self.bytes_max
     }
 
-    fn keep_run(&self, bytes: usize, key: RunKey, run: &Run) {
-        if !self.has_room(bytes) {
-            return;
-        }
+    /// Caches revisions. Those that another stream has read are replaced by its copy.
+    fn keep_revisions(&self, run: &mut Run) {
         let mut kept = self.kept.lock();
-        // Another stream may have read the same meanwhile.
-        if kept.runs.insert(key, run.clone()).is_none() {
-            kept.note(bytes, Name::Run(key), self.bytes_max);
+        for read in run {
+            let bytes = pair_bytes(read) + read.events.len() * OVERHEAD_BYTES;
+            if let Some(known) = kept.revisions.get(&read.revision) {
+                *read = Arc::clone(known);
+            } else if self.has_room(bytes) {
+                kept.revisions.insert(read.revision, Arc::clone(read));
+                kept.note(bytes, Name::Revision(read.revision), self.bytes_max);
+            }
         }
     }
 
@@ -114,7 +124,7 @@ impl Kept {
 
     fn forget(&mut self, name: &Name) {
         match name {
-            Name::Run(key) => drop(self.runs.remove(key)),
+            Name::Revision(revision) => drop(self.revisions.remove(revision)),
             Name::Before(revision, key) => {
                 let Some(of_revision) = self.before.get_mut(revision) else { return };
                 of_revision.remove(key);
@@ -128,6 +138,12 @@ impl Kept {
 
 /// The approximate overhead of a cached pair.
 const OVERHEAD_BYTES: usize = 160;
+
+/// The bytes of a revision's keys and values.
+fn pair_bytes(revision: &RevisionEvents) -> usize {
+    let pairs = revision.events.iter().filter_map(|event| event.kv.as_ref());
+    pairs.map(|kv| kv.key.len() + kv.value.len()).sum()
+}
 
 /// A reader's history, through the cache.
 #[derive(Debug)]
@@ -145,29 +161,21 @@ impl History for CachedHistory<'_> {
         self.reader.compact_revision()
     }
 
-    fn events(
-        &self,
-        from_revision: i64,
-        revisions_max: usize,
-        bytes_max: usize,
-        changes_max: usize,
-    ) -> Result<Run, ReadError> {
-        let key = (from_revision, revisions_max, bytes_max, changes_max);
-        // A run that goes beyond this reader would reveal a state that its caller does not see yet;
-        // one that was compacted meanwhile must be refused.
-        let known = self.cache.run(key).filter(|run| {
-            run.last().is_some_and(|last| last.revision <= self.reader.revision())
-                && from_revision >= self.reader.compact_revision()
-        });
-        if let Some(run) = known {
-            return Ok(run);
+    fn changed_keys(&self, from_revision: i64, visit: &mut VisitKey<'_>) -> Result<(), ReadError> {
+        self.reader.changed_keys(from_revision, visit)
+    }
+
+    fn revisions(&self, wanted: &[i64], bytes_max: usize) -> Result<Run, ReadError> {
+        // The reader refuses a revision that is compacted, even if it is cached.
+        if wanted.first().is_some_and(|first| *first < self.reader.compact_revision()) {
+            return self.reader.revisions(wanted, bytes_max);
         }
-        let run =
-            History::events(self.reader, from_revision, revisions_max, bytes_max, changes_max)?;
-        let pairs = run.iter().flat_map(|revision| &revision.events);
-        let pairs = pairs.filter_map(|event| event.kv.as_ref());
-        let bytes = pairs.map(|kv| kv.key.len() + kv.value.len() + OVERHEAD_BYTES).sum();
-        self.cache.keep_run(bytes, key, &run);
+        let (mut run, bytes_left) = self.cache.revisions(wanted, bytes_max);
+        if run.is_empty() || (run.len() < wanted.len() && bytes_left > 0) {
+            let mut read = self.reader.revisions(wanted.split_at(run.len()).1, bytes_left)?;
+            self.cache.keep_revisions(&mut read);
+            run.append(&mut read);
+        }
         Ok(run)
     }
 
@@ -189,17 +197,28 @@ impl History for CachedHistory<'_> {
         self.reader.search(search, keys, budget, take)
     }
 
-    fn prefetch_before(&self, changes: &mut dyn Iterator<Item = &KeyValue>) {
-        self.reader.prefetch_before(changes);
+    fn prefetch_previous(
+        &self,
+        changes: &mut dyn Iterator<Item = (&KeyValue, Option<Predecessor>)>,
+    ) {
+        self.reader.prefetch_previous(changes);
     }
 
-    fn key_before(&self, key: &[u8], revision: i64) -> Result<Option<KeyValue>, ReadError> {
-        let known = self.cache.before(revision, key);
+    fn previous(
+        &self,
+        change: &KeyValue,
+        place: Option<Predecessor>,
+    ) -> Result<Option<KeyValue>, ReadError> {
+        let revision = change.mod_revision;
+        let known = self.cache.before(revision, &change.key);
         if known.is_some() && revision > self.reader.compact_revision() {
             return Ok(known);
         }
-        let found = self.reader.key_before(key, revision)?;
-        if let Some(kv) = &found {
+        let found = self.reader.previous(change, place)?;
+        // An event without a place may belong to a large revision, whose encodings are not shared.
+        if let Some(kv) = &found
+            && (place.is_none() || !is_shared_encoded(change, Some(kv)))
+        {
             self.cache.keep_before(revision, kv);
         }
         Ok(found)
@@ -236,17 +255,23 @@ mod tests {
         store
     }
 
+    fn before(history: &CachedHistory<'_>, mod_revision: i64) -> Option<KeyValue> {
+        let change = KeyValue { key: "a".into(), mod_revision, ..KeyValue::default() };
+        history.previous(&change, None).unwrap()
+    }
+
     #[test]
     fn what_one_has_read_all_the_others_share() {
         let (reader, cache) = (store(5).reader(), HistoryCache::new(1 << 20));
         let history = CachedHistory { reader: &reader, cache: &cache };
-        let before = |revision| history.key_before(b"a", revision).unwrap().unwrap().value;
+        let before = |revision| before(&history, revision).unwrap().value;
         assert_eq!(before(4).as_ptr(), before(4).as_ptr());
         assert_eq!((before(4)[0], before(5)[0]), (1, 2));
-        let run = |from| history.events(from, 10, 1 << 20, 9).unwrap();
-        assert!(Arc::ptr_eq(&run(3)[0], &run(3)[0]));
-        assert_eq!((run(3).len(), run(4).len()), (4, 3));
-        assert_eq!(history.events(3, 2, 1 << 20, 9).unwrap().len(), 2);
+        let run = |wanted: &[i64]| history.revisions(wanted, 1 << 20).unwrap();
+        let (some, all) = (run(&[3, 5]), run(&[3, 4, 5, 6]));
+        assert!(Arc::ptr_eq(&some[0], &all[0]) && Arc::ptr_eq(&some[1], &all[2]));
+        assert_eq!(all, reader.events(3, 10, 1 << 20).unwrap());
+        assert_eq!(history.revisions(&[3, 4, 5], 2 * VALUE_BYTES).unwrap().len(), 2);
     }
 
     #[test]
@@ -254,12 +279,12 @@ mod tests {
         let (reader, cache) = (store(20).reader(), HistoryCache::new(5 * VALUE_BYTES));
         let history = CachedHistory { reader: &reader, cache: &cache };
         for revision in 3..=20 {
-            history.key_before(b"a", revision).unwrap();
+            before(&history, revision);
             assert!(cache.bytes() <= 5 * VALUE_BYTES);
         }
         assert!(cache.bytes() > 3 * VALUE_BYTES);
-        history.events(2, 100, 1 << 20, 9).unwrap();
-        assert!(cache.bytes() <= 5 * VALUE_BYTES, "too large to be kept");
+        history.revisions(&(2..=20).collect::<Vec<_>>(), 1 << 20).unwrap();
+        assert!(cache.bytes() <= 5 * VALUE_BYTES);
         cache.clear();
         assert_eq!(cache.bytes(), 0);
     }
@@ -269,14 +294,14 @@ mod tests {
     fn what_is_kept_is_found_by_its_name() {
         let (reader, cache) = (store(20).reader(), HistoryCache::new(1 << 20));
         let history = CachedHistory { reader: &reader, cache: &cache };
-        (3..=20).chain(3..=20).for_each(|revision| drop(history.key_before(b"a", revision)));
+        (3..=20).chain(3..=20).for_each(|revision| drop(before(&history, revision)));
         assert_eq!(cache.bytes(), 18 * (VALUE_BYTES + 1 + OVERHEAD_BYTES), "each once");
         let kept = cache.kept.lock();
         assert_eq!((kept.order.len(), kept.before.len(), kept.before[&7].len()), (18, 18, 1));
         drop(kept);
         let small = HistoryCache::new(2 * (VALUE_BYTES + 1 + OVERHEAD_BYTES));
         let history = CachedHistory { reader: &reader, cache: &small };
-        (3..=20).for_each(|revision| drop(history.key_before(b"a", revision)));
+        (3..=20).for_each(|revision| drop(before(&history, revision)));
         let kept = small.kept.lock();
         assert_eq!(kept.before.keys().copied().collect::<Vec<_>>(), [19, 20]);
     }
@@ -286,25 +311,12 @@ mod tests {
         let (mut store, cache) = (store(5), HistoryCache::new(1 << 20));
         let reader = store.reader();
         let history = CachedHistory { reader: &reader, cache: &cache };
-        history.key_before(b"a", 4).unwrap().unwrap();
-        history.events(3, 10, 1 << 20, 9).unwrap();
+        before(&history, 4).unwrap();
+        history.revisions(&[3], 1 << 20).unwrap();
         apply(&mut store, &Command::Compaction(CompactionRequest { revision: 4, physical: false }));
         let reader = store.reader();
         let history = CachedHistory { reader: &reader, cache: &cache };
-        assert_eq!(history.key_before(b"a", 4).unwrap(), None);
-        assert!(history.events(3, 10, 1 << 20, 9).is_err());
-    }
-
-    #[test]
-    fn a_reader_sees_nothing_that_is_newer() {
-        let (mut store, cache) = (store(3), HistoryCache::new(1 << 20));
-        let old = store.reader();
-        apply(&mut store, &Command::Put(PutRequest { key: "b".into(), ..Default::default() }));
-        let new = store.reader();
-        CachedHistory { reader: &new, cache: &cache }.events(2, 10, 1 << 20, 9).unwrap();
-        let seen = CachedHistory { reader: &old, cache: &cache }.events(2, 10, 1 << 20, 9).unwrap();
-        assert_eq!(seen.len(), 3);
-        let seen = CachedHistory { reader: &new, cache: &cache }.events(5, 10, 1 << 20, 9).unwrap();
-        assert_eq!((seen.len(), seen[0].revision), (1, 5));
+        assert_eq!(before(&history, 4), None);
+        assert!(history.revisions(&[3], 1 << 20).is_err());
     }
 }

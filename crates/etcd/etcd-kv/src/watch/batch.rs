@@ -1,14 +1,15 @@
 //! Events of one poll, collected per watcher and turned into responses.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::collections::BTreeMap;
 
 use prost::Message;
-use quorate_etcd_proto::{
-    etcdserverpb::{ResponseHeader, WatchResponse},
-    mvccpb::{Event, KeyValue, event::EventType},
-};
+use quorate_etcd_proto::etcdserverpb::{ResponseHeader, WatchResponse};
 
-use super::{CATCH_UP_REVISIONS_MAX, History, WatchLimits, WatchMessage, watcher::Watcher};
+use super::{
+    CATCH_UP_REVISIONS_MAX, History, WatchLimits, WatchMessage,
+    encoded::{Built, EncodedEvents, EventId},
+    watcher::Watcher,
+};
 use crate::{ReadError, RevisionEvents};
 
 /// A header with nothing but a revision.
@@ -19,8 +20,7 @@ pub(super) fn header(revision: i64) -> ResponseHeader {
 /// Events of one watcher that go into one response.
 #[derive(Debug, Default)]
 struct Batch {
-    events: Vec<Event>,
-    bytes: usize,
+    message: WatchMessage,
     revisions: usize,
     last_revision: i64,
 }
@@ -28,7 +28,8 @@ struct Batch {
 impl Batch {
     /// Whether a further revision must wait for the next response.
     fn is_full(&self, limits: &WatchLimits) -> bool {
-        self.revisions >= CATCH_UP_REVISIONS_MAX || self.bytes >= limits.response_bytes_max
+        self.revisions >= CATCH_UP_REVISIONS_MAX
+            || self.message.part_bytes() >= limits.response_bytes_max
     }
 }
 
@@ -36,12 +37,16 @@ impl Batch {
 #[derive(Debug)]
 pub(super) struct Responses<'a, H: ?Sized> {
     history: &'a H,
+    pub(super) encoded: &'a EncodedEvents,
+    /// The events of one revision that were built, by position, without and with their previous
+    /// pair. So the watchers of a stream share them even if the table of encodings can't.
+    built: (i64, Vec<[Option<Built>; 2]>),
     limits: WatchLimits,
     open: BTreeMap<i64, Batch>,
     done: Vec<WatchMessage>,
     /// Approximate size of all events added.
     pub(super) bytes: usize,
-    /// The part of `bytes` in previous values, of which each watcher may have its own copy.
+    /// The part of `bytes` in previous values.
     previous_bytes: usize,
 }
 
@@ -49,11 +54,14 @@ impl<'a, H: History + ?Sized> Responses<'a, H> {
     /// Starts with answers that go out first.
     pub(super) fn new(
         history: &'a H,
+        encoded: &'a EncodedEvents,
         limits: WatchLimits,
         answers: impl IntoIterator<Item = WatchResponse>,
     ) -> Self {
         Self {
             history,
+            encoded,
+            built: (0, Vec::new()),
             limits,
             open: BTreeMap::new(),
             done: answers.into_iter().map(Into::into).collect(),
@@ -70,31 +78,39 @@ impl<'a, H: History + ?Sized> Responses<'a, H> {
         &mut self,
         id: i64,
         watcher: &mut Watcher,
-        revision: &Arc<RevisionEvents>,
-        matching: &[usize],
+        revision: &RevisionEvents,
+        matching: impl Iterator<Item = usize>,
     ) -> Result<(), ReadError> {
-        let wanted = matching
-            .iter()
-            .filter_map(|at| revision.events.get(*at))
-            .filter(|event| watcher.wants(event));
-        let mut events: Vec<Event> = wanted.cloned().collect();
-        if events.is_empty() {
+        let matching = matching.filter_map(|at| Some((at, revision.events.get(at)?)));
+        let mut wanted = matching.filter(|(_, event)| watcher.wants(event)).peekable();
+        if wanted.peek().is_none() {
             return Ok(());
-        }
-        if watcher.prev_kv {
-            events.iter_mut().try_for_each(|event| self.fill_prev_kv(event))?;
         }
         if self.open.get(&id).is_some_and(|batch| batch.is_full(&self.limits)) {
             self.close(id, watcher.fragment);
         }
-        let bytes: usize = events.iter().map(Message::encoded_len).sum();
-        self.bytes += bytes;
-        watcher.quiet = false;
+        let (built_revision, built) = &mut self.built;
+        if std::mem::replace(built_revision, revision.revision) != revision.revision {
+            built.clear();
+            built.resize(revision.events.len(), [None, None]);
+        }
         let batch = self.open.entry(id).or_default();
-        batch.events.append(&mut events);
-        batch.bytes += bytes;
+        for (at, event) in wanted {
+            let form = EventId::new(self.history, revision, at, watcher.prev_kv);
+            let kept = built.get_mut(at).and_then(|it| it.get_mut(usize::from(form.has_previous)));
+            let build = || self.encoded.get_or_build(self.history, form, revision, event);
+            let Built { part, bytes, previous_bytes } = match kept {
+                Some(Some(known)) => known.clone(),
+                Some(unknown) => unknown.insert(build()?).clone(),
+                None => build()?,
+            };
+            batch.message.push_event(part, bytes);
+            self.bytes += bytes;
+            self.previous_bytes += previous_bytes;
+        }
         batch.revisions += 1;
         batch.last_revision = revision.revision;
+        watcher.quiet = false;
         Ok(())
     }
 
@@ -135,60 +151,13 @@ impl<'a, H: History + ?Sized> Responses<'a, H> {
     }
 
     fn finish(&mut self, watch_id: i64, batch: Batch, fragment: bool) {
-        let whole = WatchResponse {
-            header: Some(header(batch.last_revision)),
-            watch_id,
-            events: batch.events,
-            ..WatchResponse::default()
-        };
+        let mut whole = batch.message;
+        whole.response.header = Some(header(batch.last_revision));
+        whole.response.watch_id = watch_id;
         if fragment && whole.encoded_len() >= self.limits.fragment_bytes {
-            self.done
-                .extend(fragments(whole, self.limits.fragment_bytes).into_iter().map(Into::into));
+            self.done.extend(whole.into_fragments(self.limits.fragment_bytes));
         } else {
-            self.done.push(whole.into());
+            self.done.push(whole);
         }
     }
-
-    fn fill_prev_kv(&mut self, event: &mut Event) -> Result<(), ReadError> {
-        event.prev_kv = previous(self.history, event)?;
-        self.previous_bytes += event.prev_kv.as_ref().map_or(0, Message::encoded_len);
-        Ok(())
-    }
-}
-
-/// Reads the value an event replaced, unless it created its key. The history may no longer have it.
-pub(super) fn previous<H: History + ?Sized>(
-    history: &H,
-    event: &Event,
-) -> Result<Option<KeyValue>, ReadError> {
-    let Some(kv) = event.kv.as_ref() else { return Ok(None) };
-    let is_put = event.r#type != i32::from(EventType::Delete);
-    if is_put && kv.create_revision == kv.mod_revision {
-        return Ok(None);
-    }
-    history.key_before(&kv.key, kv.mod_revision)
-}
-
-/// Divides a response into pieces below `bytes_max` (a single event may be above), all but the last
-/// marked.
-fn fragments(mut whole: WatchResponse, bytes_max: usize) -> Vec<WatchResponse> {
-    let events = std::mem::take(&mut whole.events);
-    let empty = WatchResponse { fragment: true, ..whole };
-    let base = empty.encoded_len();
-    let mut pieces = Vec::new();
-    let mut piece = empty.clone();
-    let mut bytes = base;
-    for event in events {
-        let length = event.encoded_len();
-        let framed = length + 1 + prost::length_delimiter_len(length);
-        if !piece.events.is_empty() && bytes + framed >= bytes_max {
-            pieces.push(std::mem::replace(&mut piece, empty.clone()));
-            bytes = base;
-        }
-        bytes += framed;
-        piece.events.push(event);
-    }
-    piece.fragment = false;
-    pieces.push(piece);
-    pieces
 }

@@ -5,29 +5,20 @@
 //! advance together; progress. If some are behind, watchers in step get at most half of the budget,
 //! so that a busy stream still lets the others catch up.
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    sync::Arc,
-};
+use std::{collections::VecDeque, sync::Arc};
 
 use quorate_etcd_proto::etcdserverpb::WatchResponse;
 
 use super::{
-    CATCH_UP_REVISIONS_MAX, History, NO_WATCH_ID, WatchHub, WatchLimits, WatchMessage, WatchStream,
+    History, NO_WATCH_ID, WatchHub, WatchMessage, WatchStream,
     batch::{Responses, header},
+    encoded::EventId,
     hub::Taken,
     ring,
     watcher::Position,
 };
 use crate::{ReadError, RevisionEvents};
 
-/// The number of storage reads per poll. A read may match no watcher, so the byte budget alone
-/// would not bound the work.
-const CATCH_UP_READS_MAX: usize = 1;
-/// The minimum bytes of history that a poll reads, if available: events that match no watcher do
-/// not consume its budget. Above this it reads no more than the budget, since the excess would be
-/// read again.
-const CATCH_UP_BYTES_MIN: usize = 16 << 10;
 /// The events for which a poll prefetches the previous values; a few more than it usually sends.
 const PREFETCHED_EVENTS: usize = 16;
 /// A stream with more watchers prefetches nothing, since it would match each event twice.
@@ -39,6 +30,9 @@ impl WatchStream {
     pub fn pull(&mut self, hub: &mut WatchHub) {
         self.unregister(hub);
         self.current = hub.revision();
+        if self.shared.as_ptr() != Arc::as_ptr(&hub.shared) {
+            self.shared = Arc::downgrade(&hub.shared);
+        }
         if self.feed.is_empty() {
             match hub.take(self.id()) {
                 Taken::Nothing => self.pulled = self.current + 1,
@@ -72,8 +66,8 @@ impl WatchStream {
         Ok(messages.into_iter().map(WatchMessage::into_response).collect())
     }
 
-    /// As [`poll`](Self::poll), but the events of large revisions stay encoded, so that the work of
-    /// a poll is bounded.
+    /// As [`poll`](Self::poll), but the events stay encoded, so that watchers share them and the
+    /// work of a poll is bounded.
     ///
     /// # Errors
     /// Those of [`poll`](Self::poll).
@@ -82,11 +76,13 @@ impl WatchStream {
         history: &H,
         budget_bytes: usize,
     ) -> Result<Vec<WatchMessage>, ReadError> {
-        let mut responses = Responses::new(history, self.limits, self.answers.drain(..));
+        let shared = self.shared.upgrade().unwrap_or_default();
+        let mut responses =
+            Responses::new(history, &shared.encoded, self.limits, self.answers.drain(..));
         let share = if self.behind.is_empty() { budget_bytes } else { budget_bytes / 2 };
-        self.prefetch(history, self.feed.iter());
+        self.prefetch(history, &responses, self.feed.iter());
         self.feed_in_step(&mut responses, share)?;
-        self.catch_up(history, &mut responses, budget_bytes)?;
+        self.catch_up(history, &shared.keys, &mut responses, budget_bytes)?;
         let cursor = self.behind.first().map(|(cursor, _)| *cursor);
         self.unfinished.take_if(|kept| Some(kept.revision) != cursor);
         // The next pull fetches what is needed from the ring again. Memory held here while the
@@ -153,9 +149,10 @@ impl WatchStream {
     }
 
     /// Announces the previous values that the first events of `revisions` need.
-    fn prefetch<'a, H: History + ?Sized>(
+    pub(super) fn prefetch<'a, H: History + ?Sized>(
         &self,
         history: &H,
+        responses: &Responses<'_, H>,
         revisions: impl Iterator<Item = &'a Arc<RevisionEvents>>,
     ) {
         if self.watchers.len() > PREFETCHING_WATCHERS_MAX
@@ -163,15 +160,18 @@ impl WatchStream {
         {
             return;
         }
+        let events = revisions.flat_map(|it| (0..it.events.len()).map(move |at| (it, at)));
         // The first is read next in any case.
-        let events = revisions.flat_map(|revision| &revision.events).skip(1);
-        let changes = events.take(PREFETCHED_EVENTS).filter_map(|event| event.kv.as_ref());
-        history.prefetch_before(&mut changes.filter(|kv| {
+        let events = events.skip(1).take(PREFETCHED_EVENTS);
+        history.prefetch_previous(&mut events.filter_map(|(revision, at)| {
+            let pair = revision.events.get(at)?.kv.as_ref()?;
             let mut is_wanted = false;
-            self.matching.visit(&kv.key, |id| {
+            self.matching.visit(&pair.key, |id| {
                 is_wanted |= self.watchers.get(&id).is_some_and(|watcher| watcher.prev_kv);
             });
-            is_wanted && kv.create_revision != kv.mod_revision
+            let form = EventId::new(history, revision, at, is_wanted);
+            let is_read = form.has_previous && responses.encoded.get(form).is_none();
+            is_read.then(|| (pair, revision.predecessor(at)))
         }));
     }
 
@@ -191,122 +191,35 @@ impl WatchStream {
         Ok(())
     }
 
-    /// Delivers history to the watchers behind, until they are in step or the budget is spent.
-    fn catch_up<H: History + ?Sized>(
-        &mut self,
-        history: &H,
-        responses: &mut Responses<'_, H>,
-        budget_bytes: usize,
-    ) -> Result<(), ReadError> {
-        self.cancel_compacted(history.compact_revision(), responses);
-        let mut reads_left = CATCH_UP_READS_MAX;
-        while responses.bytes < budget_bytes.max(1) {
-            if let Some(begun) = self.gathered_revision() {
-                return self.deliver_large(history, responses, begun);
-            }
-            let Some((cursor, _)) = self.behind.first().copied() else { break };
-            if cursor >= self.in_step_from {
-                self.advance_behind(cursor);
-                continue;
-            }
-            if self.recent.first().is_none_or(|first| first.revision != cursor) {
-                if reads_left == 0 {
-                    break;
-                }
-                reads_left -= 1;
-                if let Some(large) =
-                    history.large_revision(cursor, self.limits.revision_changes_max)?
-                {
-                    if large.revision == cursor {
-                        return self.deliver_large(history, responses, large);
-                    }
-                    self.advance_behind(large.revision.min(self.in_step_from));
-                    continue;
-                }
-            }
-            let run = self.history_from(cursor, history, budget_bytes)?;
-            self.prefetch(history, run.iter());
-            let through = self.deliver_run(responses, &run, history.revision(), budget_bytes)?;
-            if through < cursor {
-                break;
-            }
-            self.advance_behind(through + 1);
-        }
-        Ok(())
-    }
-
-    /// Delivers revisions to the watchers behind, up to where they meet the stream and within the
-    /// budget. Returns the last fully delivered revision; an empty run covers everything up to
-    /// `newest`.
-    fn deliver_run<H: History + ?Sized>(
-        &mut self,
-        responses: &mut Responses<'_, H>,
-        run: &[Arc<RevisionEvents>],
-        newest: i64,
-        budget_bytes: usize,
-    ) -> Result<i64, ReadError> {
-        let through = run.last().map_or(newest, |last| last.revision).min(self.in_step_from - 1);
-        for revision in run.iter().take_while(|entry| entry.revision <= through) {
-            if !self.deliver(responses, revision, Position::Behind)? {
-                self.unfinished = Some(Arc::clone(revision));
-                return Ok(revision.revision - 1);
-            }
-            if responses.bytes >= budget_bytes {
-                return Ok(revision.revision);
-            }
-        }
-        Ok(through)
-    }
-
-    /// The next revisions from `cursor` on: from the ring if the last pull brought them, else from
-    /// storage.
-    fn history_from<H: History + ?Sized>(
-        &mut self,
-        cursor: i64,
-        history: &H,
-        budget_bytes: usize,
-    ) -> Result<Vec<Arc<RevisionEvents>>, ReadError> {
-        if let Some(kept) = self.unfinished.take().filter(|kept| kept.revision == cursor) {
-            return Ok(vec![kept]);
-        }
-        let recent = std::mem::take(&mut self.recent);
-        if recent.first().is_some_and(|first| first.revision == cursor) {
-            return Ok(recent);
-        }
-        let WatchLimits { pull_bytes_max, revision_changes_max, .. } = self.limits;
-        let bytes_max = budget_bytes.max(CATCH_UP_BYTES_MIN).min(pull_bytes_max);
-        history.events(cursor, CATCH_UP_REVISIONS_MAX, bytes_max, revision_changes_max)
-    }
-
     /// Adds the events of one revision for every matching watcher in `position` that has not had
     /// it. Returns whether all have it now.
-    fn deliver<H: History + ?Sized>(
+    pub(super) fn deliver<H: History + ?Sized>(
         &mut self,
         responses: &mut Responses<'_, H>,
         revision: &Arc<RevisionEvents>,
         position: Position,
     ) -> Result<bool, ReadError> {
-        let mut count = 0;
-        let mut matches: BTreeMap<i64, Vec<usize>> = BTreeMap::new();
+        let (mut matches, events_max) = (Vec::new(), self.limits.revision_events_max);
         for (at, event) in revision.events.iter().enumerate() {
             let Some(kv) = event.kv.as_ref() else { continue };
             self.matching.visit(&kv.key, |id| {
-                count += 1;
-                if count <= self.limits.revision_events_max {
-                    matches.entry(id).or_default().push(at);
+                if matches.len() <= events_max {
+                    matches.push((id, at));
                 }
             });
-            if count > self.limits.revision_events_max {
+            if matches.len() > events_max {
                 return self.deliver_to_some(responses, revision, position);
             }
         }
-        for (id, matching) in matches {
+        matches.sort_unstable();
+        for matching in matches.chunk_by(|one, next| one.0 == next.0) {
+            let Some((id, _)) = matching.first().copied() else { continue };
             let Some(watcher) = self.watchers.get_mut(&id) else { continue };
             if watcher.position == position && revision.revision >= watcher.next {
                 if responses.has_read_enough() {
                     return Ok(false);
                 }
-                responses.add(id, watcher, revision, &matching)?;
+                responses.add(id, watcher, revision, matching.iter().map(|(_, at)| *at))?;
                 watcher.pass(id, revision.revision, &mut self.behind);
             }
         }
@@ -334,59 +247,10 @@ impl WatchStream {
             let mut matching: Vec<usize> = watcher.keys.among(&by_key).collect();
             matching.sort_unstable();
             count += matching.len();
-            responses.add(*id, watcher, revision, &matching)?;
+            responses.add(*id, watcher, revision, matching.into_iter())?;
             watcher.pass(*id, revision.revision, &mut self.behind);
         }
         Ok(true)
-    }
-
-    /// Moves every watcher behind up to `next`, and those that met the stream into step.
-    fn advance_behind(&mut self, next: i64) {
-        let ahead = self.behind.split_off(&(next, i64::MIN));
-        let moved = std::mem::replace(&mut self.behind, ahead);
-        let arrived = next >= self.in_step_from;
-        let here: Vec<i64> = if arrived {
-            let later = self.behind.split_off(&(next + 1, i64::MIN));
-            let exact = std::mem::replace(&mut self.behind, later);
-            moved.into_iter().chain(exact).map(|(_, id)| id).collect()
-        } else {
-            moved.into_iter().map(|(_, id)| id).collect()
-        };
-        for id in here {
-            let Some(watcher) = self.watchers.get_mut(&id) else { continue };
-            watcher.next = next;
-            if arrived {
-                watcher.position = Position::InStep;
-            } else {
-                self.behind.insert((next, id));
-            }
-        }
-    }
-
-    /// Cancels the watchers whose history is compacted.
-    fn cancel_compacted<H: History + ?Sized>(
-        &mut self,
-        compact_revision: i64,
-        responses: &mut Responses<'_, H>,
-    ) {
-        while let Some((cursor, id)) = self.behind.first().copied() {
-            if cursor >= compact_revision {
-                break;
-            }
-            self.behind.pop_first();
-            let Some(mut watcher) = self.watchers.remove(&id) else { continue };
-            self.retire(id, &watcher);
-            watcher.position = Position::Ended;
-            let end = WatchResponse {
-                header: Some(header(0)),
-                watch_id: id,
-                canceled: true,
-                compact_revision,
-                ..WatchResponse::default()
-            };
-            responses.push(end, &self.watchers);
-            self.watchers.insert(id, watcher);
-        }
     }
 
     /// Adds progress answers, if everything up to the current revision has been delivered.

@@ -8,6 +8,8 @@ use std::{
 
 use super::{
     WatchLimits, WatchStream,
+    encoded::EncodedEvents,
+    key_index::KeyIndex,
     range_index::{KeySet, RangeIndex},
     ring::Ring,
 };
@@ -51,6 +53,20 @@ pub(super) enum Taken {
     },
 }
 
+/// The work that streams do for each other. They use it without the hub's lock.
+#[derive(Debug, Default)]
+pub(super) struct SharedWork {
+    pub(super) keys: KeyIndex,
+    pub(super) encoded: EncodedEvents,
+}
+
+impl SharedWork {
+    fn new(limits: &WatchLimits) -> Arc<Self> {
+        let encoded = EncodedEvents::new(limits.encoded_events_max);
+        Arc::new(Self { keys: KeyIndex::default(), encoded })
+    }
+}
+
 /// Fans published revisions out to streams; see the [module](super) for the contract.
 ///
 /// Invariant: `pending` has an entry for each open stream; it is the first published revision that
@@ -60,6 +76,9 @@ pub struct WatchHub {
     limits: WatchLimits,
     revision: i64,
     ring: Ring,
+    /// Replaced with the store. A stream takes it before its view, so no view of an earlier store
+    /// adds to it.
+    pub(super) shared: Arc<SharedWork>,
     interest: RangeIndex<StreamId>,
     pending: BTreeMap<StreamId, Option<i64>>,
     /// A revision that is about to be published, and the streams that it may concern.
@@ -73,6 +92,7 @@ impl WatchHub {
     pub fn new(revision: i64, limits: WatchLimits) -> Self {
         Self {
             ring: Ring::new(limits.ring_revisions_max, limits.ring_bytes_max),
+            shared: SharedWork::new(&limits),
             limits,
             revision,
             interest: RangeIndex::default(),
@@ -154,6 +174,7 @@ impl WatchHub {
     pub fn restored(&mut self, revision: i64) -> Vec<StreamId> {
         let from = self.revision + 1;
         self.ring.clear();
+        self.shared = SharedWork::new(&self.limits);
         if revision >= from {
             self.revision = revision;
             self.pending.values_mut().for_each(|first| *first = Some(first.unwrap_or(from)));

@@ -9,7 +9,8 @@ use quorate_etcd_proto::{etcdserverpb::WatchResponse, mvccpb::Event};
 
 use super::{
     History, WatchLimits, WatchMessage, WatchStream,
-    batch::{Responses, header, previous},
+    batch::{Responses, header},
+    encoded::replacing,
 };
 use crate::{Budget, ChangeSearch, KeyRange, LargeRevision, ReadError};
 
@@ -110,7 +111,8 @@ impl WatchStream {
         let mut take = |mut event: Event, budget: &mut Budget| {
             if watcher.wants(&event) {
                 if watcher.prev_kv {
-                    event.prev_kv = previous(history, &event)?;
+                    let previous = replacing(&event).map(|pair| history.previous(pair, None));
+                    event.prev_kv = previous.transpose()?.flatten();
                     budget.spend_lookup(event.prev_kv.as_ref().map_or(0, Message::encoded_len));
                 }
                 events.push(event);

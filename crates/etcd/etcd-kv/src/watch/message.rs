@@ -1,8 +1,10 @@
 //! A watch response whose events may be encoded already.
 //!
-//! A response with a million events can't be measured, encoded or freed in one step of a serving
-//! thread. So the events of a large revision are encoded slice by slice, and the transport only
-//! chains the pieces.
+//! An event that many watchers get is encoded once. And a response with a million events can't be
+//! measured, encoded or freed in one step of a serving thread, so the events of a large revision
+//! are encoded slice by slice. The transport only chains the parts.
+
+use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
 use prost::{
@@ -14,33 +16,64 @@ use quorate_etcd_proto::{etcdserverpb::WatchResponse, mvccpb::Event};
 /// The number of `WatchResponse.events`. It is the last field, so its bytes follow all others.
 const EVENTS_FIELD: u32 = 11;
 
-/// A [`WatchResponse`] on the wire: `response`, then `encoded`.
+/// Events in a form that responses can share.
+#[derive(Clone, Debug, PartialEq)]
+pub enum EventPart {
+    /// Whole fields of a response.
+    Encoded(Bytes),
+    /// An event whose values a transport should not copy.
+    Large(Arc<Event>),
+}
+
+impl EventPart {
+    pub(super) fn encode(events: &[Event]) -> Self {
+        let mut encoded = Vec::with_capacity(events.iter().map(WatchMessage::event_bytes).sum());
+        encoding::message::encode_repeated(EVENTS_FIELD, events, &mut encoded);
+        Self::Encoded(encoded.into())
+    }
+
+    /// The bytes that it adds to a response.
+    pub(super) fn bytes(&self) -> usize {
+        match self {
+            Self::Encoded(encoded) => encoded.len(),
+            Self::Large(event) => WatchMessage::event_bytes(event),
+        }
+    }
+}
+
+/// A [`WatchResponse`] on the wire: `response`, then `parts`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct WatchMessage {
-    /// All but the encoded events.
+    /// All but the events in parts.
     pub response: WatchResponse,
-    /// Further events, as whole fields of a response.
-    encoded: Vec<Bytes>,
-    encoded_events: usize,
+    parts: Vec<EventPart>,
+    part_events: usize,
+    part_bytes: usize,
 }
 
 impl WatchMessage {
-    /// The bytes that follow those of `response`.
-    pub fn encoded(&self) -> &[Bytes] {
-        &self.encoded
+    /// The events that follow `response`.
+    pub fn parts(&self) -> &[EventPart] {
+        &self.parts
     }
 
     /// The number of events.
     pub fn events(&self) -> usize {
-        self.response.events.len() + self.encoded_events
+        self.response.events.len() + self.part_events
     }
 
     /// The whole response. Decodes in one step.
     pub fn into_response(self) -> WatchResponse {
         let mut response = self.response;
-        for piece in self.encoded {
-            let merged = response.merge(piece);
-            debug_assert!(merged.is_ok(), "`push_events` has encoded it");
+        response.events.reserve_exact(self.part_events);
+        for part in self.parts {
+            match part {
+                EventPart::Encoded(encoded) => {
+                    let merged = response.merge(encoded);
+                    debug_assert!(merged.is_ok(), "`EventPart::encode` has encoded it");
+                }
+                EventPart::Large(event) => response.events.push(Arc::unwrap_or_clone(event)),
+            }
         }
         response
     }
@@ -50,29 +83,63 @@ impl WatchMessage {
         encoding::message::encoded_len(EVENTS_FIELD, event)
     }
 
-    /// Encodes `events` as one more piece.
+    /// The bytes of the parts.
+    pub(super) fn part_bytes(&self) -> usize {
+        self.part_bytes
+    }
+
+    /// Adds a part with one event of `bytes`.
+    pub(super) fn push_event(&mut self, part: EventPart, bytes: usize) {
+        self.parts.push(part);
+        self.part_events += 1;
+        self.part_bytes += bytes;
+    }
+
+    /// Encodes `events` as one more part.
     pub(super) fn push_events(&mut self, events: &[Event]) {
         if events.is_empty() {
             return;
         }
-        let mut piece = Vec::with_capacity(events.iter().map(Self::event_bytes).sum());
-        encoding::message::encode_repeated(EVENTS_FIELD, events, &mut piece);
-        self.encoded.push(piece.into());
-        self.encoded_events += events.len();
+        let part = EventPart::encode(events);
+        self.part_events += events.len();
+        self.part_bytes += part.bytes();
+        self.parts.push(part);
+    }
+
+    /// Divides a message of single events into pieces below `bytes_max` (one event may be above),
+    /// all but the last marked.
+    pub(super) fn into_fragments(self, bytes_max: usize) -> Vec<Self> {
+        let empty = Self::from(WatchResponse { fragment: true, ..self.response });
+        let (mut pieces, mut piece, base) = (Vec::new(), empty.clone(), empty.encoded_len());
+        for part in self.parts {
+            let bytes = part.bytes();
+            if !piece.parts.is_empty() && base + piece.part_bytes + bytes >= bytes_max {
+                pieces.push(std::mem::replace(&mut piece, empty.clone()));
+            }
+            piece.push_event(part, bytes);
+        }
+        piece.response.fragment = false;
+        pieces.push(piece);
+        pieces
     }
 }
 
 impl From<WatchResponse> for WatchMessage {
     fn from(response: WatchResponse) -> Self {
-        Self { response, encoded: Vec::new(), encoded_events: 0 }
+        Self { response, parts: Vec::new(), part_events: 0, part_bytes: 0 }
     }
 }
 
 impl Message for WatchMessage {
     fn encode_raw(&self, buffer: &mut impl BufMut) {
         self.response.encode_raw(buffer);
-        for piece in &self.encoded {
-            buffer.put_slice(piece);
+        for part in &self.parts {
+            match part {
+                EventPart::Encoded(encoded) => buffer.put_slice(encoded),
+                EventPart::Large(event) => {
+                    encoding::message::encode(EVENTS_FIELD, &**event, buffer);
+                }
+            }
         }
     }
 
@@ -87,7 +154,7 @@ impl Message for WatchMessage {
     }
 
     fn encoded_len(&self) -> usize {
-        self.response.encoded_len() + self.encoded.iter().map(Bytes::len).sum::<usize>()
+        self.response.encoded_len() + self.part_bytes
     }
 
     fn clear(&mut self) {

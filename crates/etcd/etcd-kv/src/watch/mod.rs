@@ -20,6 +20,10 @@
 //! watchers behind. While behind, a watcher whose cursor falls below the compacted revision is
 //! canceled with that revision.
 //!
+//! Watchers that are behind share one scan of history, which keeps only the keys. Each stream then
+//! reads the revisions that concern it. An event is built and encoded by the first stream that
+//! sends it, and the others share that.
+//!
 //! A revision with more than [`WatchLimits::revision_changes_max`] changes bypasses the ring. The
 //! watchers that it concerns fall behind and gather their events from history, a slice in each
 //! poll.
@@ -42,7 +46,7 @@
 //! 4. Stop reading requests while [`WatchStream::is_congested`].
 //! 5. Give the stream back with [`WatchHub::close`].
 //!
-//! A poll reads history at most once, whatever it finds there, so it is short;
+//! A poll reads at most one span of history, whatever it finds there, so it is short;
 //! [`WatchStream::reads_history`] says beforehand whether it does. A server with too many slow
 //! streams makes them [`shed`](WatchStream::shed) the revisions that they pulled.
 //!
@@ -56,9 +60,12 @@
 //! `server/etcdserver/api/v3rpc/watch.go`; its issues 15220, 17529, 18089, 20221.
 
 mod batch;
+mod catch_up;
 mod delivery;
+mod encoded;
 mod hub;
 mod interval_tree;
+mod key_index;
 mod large;
 mod message;
 mod range_index;
@@ -68,18 +75,19 @@ mod stream;
 mod tests;
 mod watcher;
 
-use std::sync::Arc;
+use std::{ops::ControlFlow, sync::Arc};
 
 use quorate_etcd_proto::mvccpb::KeyValue;
 
 pub use self::{
+    encoded::is_shared_encoded,
     hub::{StreamId, WatchHub, WatchStats},
-    message::WatchMessage,
+    message::{EventPart, WatchMessage},
     stream::WatchStream,
 };
 use crate::{
-    Budget, ChangeSearch, KeyRange, LargeRevision, ReadError, Reader, RevisionEvents, TakeEvent,
-    change_search, history,
+    Budget, ChangeSearch, KeyRange, LargeRevision, Predecessor, ReadError, Reader, RevisionEvents,
+    TakeEvent, change_search, history,
 };
 
 /// Most revisions read from history in one step, and most put into one response.
@@ -101,6 +109,10 @@ pub struct WatchLimits {
     /// Most bytes a stream takes from the ring or from history at once; a single larger revision is
     /// taken whole.
     pub pull_bytes_max: usize,
+    /// Most bytes of the shared index of the keys that past revisions changed.
+    pub key_index_bytes_max: usize,
+    /// Most events whose encoding is kept for other streams; each has about 2 KiB at most.
+    pub encoded_events_max: usize,
     /// Size at which a response of several revisions is closed. A single revision is never divided
     /// by this limit.
     pub response_bytes_max: usize,
@@ -130,6 +142,8 @@ impl Default for WatchLimits {
             ring_revisions_max: 8 * 1024,
             ring_bytes_max: 4 << 20,
             pull_bytes_max: 1 << 20,
+            key_index_bytes_max: 16 << 20,
+            encoded_events_max: 8 * 1024,
             response_bytes_max: 1 << 20,
             fragment_bytes: FRAGMENT_BYTES,
             revision_events_max: 1 << 16,
@@ -143,6 +157,9 @@ impl Default for WatchLimits {
     }
 }
 
+/// A callback that receives a change's revision, its key, and the size of its stored pair.
+pub type VisitKey<'a> = dyn FnMut(i64, &[u8], usize) -> ControlFlow<()> + 'a;
+
 /// The history that a stream reads; [`Reader`] is the production implementation.
 pub trait History {
     /// Newest revision this view holds.
@@ -151,18 +168,21 @@ pub trait History {
     /// Revision below which history is compacted; negative if nothing is.
     fn compact_revision(&self) -> i64;
 
-    /// Consecutive revisions that changed something, from the first at or above `from_revision`,
-    /// within the limits but at least one if there is one. They end before a revision with more
-    /// than `changes_max` changes, even if that is the first.
+    /// Visits the changes from `from_revision` on, in order, without decoding their values.
     ///
     /// # Errors
     /// The engine's, or that `from_revision` is compacted.
-    fn events(
+    fn changed_keys(&self, from_revision: i64, visit: &mut VisitKey<'_>) -> Result<(), ReadError>;
+
+    /// The events of the first revisions in `wanted`, which ascend: one entry for each, until they
+    /// have `bytes_max`, and at least one.
+    ///
+    /// # Errors
+    /// The engine's, or that the first is compacted.
+    fn revisions(
         &self,
-        from_revision: i64,
-        revisions_max: usize,
+        wanted: &[i64],
         bytes_max: usize,
-        changes_max: usize,
     ) -> Result<Vec<Arc<RevisionEvents>>, ReadError>;
 
     /// The first revision at or above `from_revision`, if it has more than `changes_max` changes.
@@ -188,19 +208,30 @@ pub trait History {
         take: &mut TakeEvent<'_>,
     ) -> Result<bool, ReadError>;
 
-    /// The key as it stood just before `revision`; `None` if it was absent or that state is
-    /// compacted.
+    /// The pair that `change` replaced; `None` if there was none or that state is compacted. With
+    /// its `place`, it is read without a search.
     ///
     /// # Errors
     /// The engine's.
-    fn key_before(&self, key: &[u8], revision: i64) -> Result<Option<KeyValue>, ReadError>;
+    fn previous(
+        &self,
+        change: &KeyValue,
+        place: Option<Predecessor>,
+    ) -> Result<Option<KeyValue>, ReadError>;
 
-    /// Announces calls of [`key_before`](Self::key_before) for these changes.
-    fn prefetch_before(&self, _changes: &mut dyn Iterator<Item = &KeyValue>) {}
+    /// Announces calls of [`previous`](Self::previous).
+    fn prefetch_previous(
+        &self,
+        _changes: &mut dyn Iterator<Item = (&KeyValue, Option<Predecessor>)>,
+    ) {
+    }
 }
 
 impl History for Reader {
-    fn prefetch_before(&self, changes: &mut dyn Iterator<Item = &KeyValue>) {
+    fn prefetch_previous(
+        &self,
+        changes: &mut dyn Iterator<Item = (&KeyValue, Option<Predecessor>)>,
+    ) {
         crate::prefetch::values_before(&self.read_view(), changes);
     }
 
@@ -212,14 +243,16 @@ impl History for Reader {
         self.compact_revision()
     }
 
-    fn events(
+    fn changed_keys(&self, from_revision: i64, visit: &mut VisitKey<'_>) -> Result<(), ReadError> {
+        history::changed_keys(&self.read_view(), from_revision, visit)
+    }
+
+    fn revisions(
         &self,
-        from_revision: i64,
-        revisions_max: usize,
+        wanted: &[i64],
         bytes_max: usize,
-        changes_max: usize,
     ) -> Result<Vec<Arc<RevisionEvents>>, ReadError> {
-        history::events(&self.read_view(), from_revision, revisions_max, bytes_max, changes_max)
+        history::revisions(&self.read_view(), wanted, bytes_max)
     }
 
     fn large_revision(
@@ -240,7 +273,16 @@ impl History for Reader {
         search.advance(&self.read_view(), keys, budget, take)
     }
 
-    fn key_before(&self, key: &[u8], revision: i64) -> Result<Option<KeyValue>, ReadError> {
-        self.key_before(key, revision)
+    fn previous(
+        &self,
+        change: &KeyValue,
+        place: Option<Predecessor>,
+    ) -> Result<Option<KeyValue>, ReadError> {
+        if let Some(place) = place
+            && let Some(pair) = history::replaced(&self.read_view(), change, place)?
+        {
+            return Ok(Some(pair));
+        }
+        self.key_before(&change.key, change.mod_revision)
     }
 }

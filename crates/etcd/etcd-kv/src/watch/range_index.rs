@@ -54,17 +54,26 @@ impl KeySet {
 
     /// The values paired with its keys in a list that is sorted by key.
     pub(super) fn among(&self, by_key: &[(&[u8], usize)]) -> impl Iterator<Item = usize> {
-        let start = match self {
-            Self::Single(start) | Self::Prefix(start) => start,
-            Self::Range(bounds) => &bounds.0[..],
-        };
-        let from_start = by_key.iter().skip(by_key.partition_point(|(key, _)| *key < start));
-        let inside = from_start.take_while(move |(key, _)| match self {
-            Self::Single(_) => *key == start,
-            Self::Prefix(_) => key.starts_with(start),
-            Self::Range(bounds) => bounds.1.as_deref().is_none_or(|end| *key < end),
-        });
+        let before = by_key.partition_point(|(key, _)| *key < self.start());
+        let inside = by_key.iter().skip(before).take_while(|(key, _)| !self.ends_before(key));
         inside.map(|(_, at)| *at)
+    }
+
+    /// No key of the set is smaller than this.
+    pub(super) fn start(&self) -> &[u8] {
+        match self {
+            Self::Single(start) | Self::Prefix(start) => start,
+            Self::Range(bounds) => &bounds.0,
+        }
+    }
+
+    /// Whether a key at or above the [start](Self::start) lies outside.
+    pub(super) fn ends_before(&self, key: &[u8]) -> bool {
+        match self {
+            Self::Single(only) => key != &**only,
+            Self::Prefix(prefix) => !key.starts_with(prefix),
+            Self::Range(bounds) => bounds.1.as_deref().is_some_and(|end| key >= end),
+        }
     }
 
     /// The `key` and `range_end` that name it.

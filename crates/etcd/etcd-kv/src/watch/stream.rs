@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
-    sync::Arc,
+    sync::{Arc, Weak},
 };
 
 use bytes::Bytes;
@@ -13,6 +13,7 @@ use quorate_etcd_proto::etcdserverpb::{
 use super::{
     NO_WATCH_ID, StreamId, WatchHub, WatchLimits,
     batch::header,
+    hub::SharedWork,
     large::Gathering,
     range_index::{KeySet, RangeIndex},
     watcher::{Position, Watcher},
@@ -45,6 +46,8 @@ pub struct WatchStream {
     next_watch_id: i64,
     /// The hub's revision at the last pull.
     pub(super) current: i64,
+    /// The hub's at the last pull. It is weak, so that a stalled stream keeps no replaced one.
+    pub(super) shared: Weak<SharedWork>,
     /// First revision not yet taken from the hub.
     pub(super) pulled: i64,
     /// Taken from the hub, for watchers in step.
@@ -82,6 +85,7 @@ impl WatchStream {
             matching: RangeIndex::default(),
             next_watch_id: 0,
             current,
+            shared: Weak::new(),
             pulled: current + 1,
             feed: VecDeque::new(),
             recent: Vec::new(),

@@ -4,9 +4,9 @@ use std::{cell::Cell, sync::Arc};
 
 use prost::Message;
 use quorate_etcd_kv::{
-    Budget, ChangeSearch, Command, KeyRange, LargeRevision, ReadError, Reader, RevisionEvents,
-    StoreLimits, TakeEvent, WatchHub, WatchStream,
-    watch::{History, WatchLimits},
+    Budget, ChangeSearch, Command, KeyRange, LargeRevision, Predecessor, ReadError, Reader,
+    RevisionEvents, StoreLimits, TakeEvent, WatchHub, WatchStream,
+    watch::{History, VisitKey, WatchLimits},
 };
 use quorate_etcd_proto::{
     etcdserverpb::{self as pb, WatchCreateRequest, WatchResponse},
@@ -40,14 +40,16 @@ impl History for Counting {
         self.0.compact_revision()
     }
 
-    fn events(
+    fn changed_keys(&self, from: i64, visit: &mut VisitKey<'_>) -> Result<(), ReadError> {
+        self.0.changed_keys(from, visit)
+    }
+
+    fn revisions(
         &self,
-        from: i64,
-        revisions_max: usize,
+        wanted: &[i64],
         bytes_max: usize,
-        changes_max: usize,
     ) -> Result<Vec<Arc<RevisionEvents>>, ReadError> {
-        let run = History::events(&self.0, from, revisions_max, bytes_max, changes_max)?;
+        let run = self.0.revisions(wanted, bytes_max)?;
         assert!(run.iter().all(|revision| revision.changes() <= CHANGES_MAX));
         Ok(run)
     }
@@ -69,9 +71,13 @@ impl History for Counting {
         })
     }
 
-    fn key_before(&self, key: &[u8], revision: i64) -> Result<Option<KeyValue>, ReadError> {
+    fn previous(
+        &self,
+        change: &KeyValue,
+        place: Option<Predecessor>,
+    ) -> Result<Option<KeyValue>, ReadError> {
         self.1.update(|count| count + 1);
-        self.0.key_before(key, revision)
+        self.0.previous(change, place)
     }
 }
 

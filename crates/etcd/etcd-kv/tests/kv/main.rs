@@ -16,6 +16,7 @@ mod compaction;
 mod counts;
 mod fixture;
 mod hash;
+mod history;
 mod keys;
 mod large_revisions;
 mod leases;

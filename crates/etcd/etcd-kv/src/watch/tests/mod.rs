@@ -1,6 +1,7 @@
 //! etcd's watch semantics, point by point.
 
 mod model;
+mod sharing;
 mod world;
 
 use quorate_etcd_proto::{

@@ -85,15 +85,17 @@ fn name(key: u8) -> String {
 }
 
 impl Run {
-    fn new(revision_changes_max: usize) -> Self {
+    fn new(revision_changes_max: usize, slice_steps: usize) -> Self {
         let limits = WatchLimits {
             ring_revisions_max: 6,
             pull_bytes_max: 1500,
+            key_index_bytes_max: 1000,
+            encoded_events_max: 8,
             response_bytes_max: 300,
             revision_events_max: 4,
             previous_bytes_max: 20,
             revision_changes_max,
-            slice_steps: 2,
+            slice_steps,
             ..WatchLimits::default()
         };
         let mut world = World::new(limits);
@@ -286,8 +288,8 @@ proptest! {
 
     /// The rules of watches (`docs/etcd-semantics.md`) hold for any order of steps.
     #[test]
-    fn every_watcher_gets_exactly_its_events(steps in prop::collection::vec(step(), 1..120), changes_max in 1..5_usize) {
-        let mut run = Run::new(changes_max);
+    fn every_watcher_gets_exactly_its_events(steps in prop::collection::vec(step(), 1..120), changes_max in 1..5_usize, is_sliced: bool) {
+        let mut run = Run::new(changes_max, if is_sliced { 2 } else { 1000 });
         for step in &steps {
             run.step(step);
         }

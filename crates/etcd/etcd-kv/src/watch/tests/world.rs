@@ -8,10 +8,10 @@ use quorate_etcd_proto::{
     mvccpb::{Event, KeyValue, event::EventType},
 };
 
-use super::super::{History, StreamId, WatchHub, WatchLimits, WatchStream};
+use super::super::{History, StreamId, VisitKey, WatchHub, WatchLimits, WatchStream};
 use crate::{
-    Budget, ChangeSearch, KeyRange, LargeRevision, ReadError, RequestError, RevisionEvents,
-    TakeEvent,
+    Budget, ChangeSearch, KeyRange, LargeRevision, Predecessor, ReadError, RequestError,
+    RevisionEvents, TakeEvent,
 };
 
 /// Every revision ever made, in a list.
@@ -21,6 +21,12 @@ pub(super) struct Past {
     compact_revision: i64,
     /// The largest read so far, in bytes.
     pub(super) most_read_bytes: Cell<usize>,
+    /// The number of changes that were scanned for their keys.
+    pub(super) scanned_keys: Cell<usize>,
+    /// The number of revisions that were read with their values.
+    pub(super) read_revisions: Cell<usize>,
+    /// The number of previous pairs that were read.
+    pub(super) read_previous: Cell<usize>,
 }
 
 impl Past {
@@ -54,26 +60,34 @@ impl History for Past {
         self.compact_revision
     }
 
-    fn events(
-        &self,
-        from: i64,
-        revisions_max: usize,
-        bytes_max: usize,
-        changes_max: usize,
-    ) -> Result<Vec<Arc<RevisionEvents>>, ReadError> {
+    fn changed_keys(&self, from: i64, visit: &mut VisitKey<'_>) -> Result<(), ReadError> {
         if from < self.compact_revision {
             return Err(RequestError::Compacted.into());
         }
-        let mut bytes = 0;
-        let within = |entry: &&Arc<RevisionEvents>| {
-            let fits = bytes <= bytes_max && entry.changes() <= changes_max;
-            bytes += super::super::ring::size_bytes(entry);
-            fits
-        };
-        let later = self.revisions.iter().filter(|entry| entry.revision >= from);
-        let run: Vec<_> = later.take(revisions_max).take_while(within).cloned().collect();
-        let run_bytes = run.iter().map(|entry| super::super::ring::size_bytes(entry)).sum();
-        self.most_read_bytes.set(self.most_read_bytes.get().max(run_bytes));
+        let _ = self.since(from).map(|event| event.kv.as_ref().unwrap()).try_for_each(|kv| {
+            self.scanned_keys.update(|count| count + 1);
+            visit(kv.mod_revision, &kv.key, kv.key.len() + kv.value.len())
+        });
+        Ok(())
+    }
+
+    fn revisions(
+        &self,
+        wanted: &[i64],
+        bytes_max: usize,
+    ) -> Result<Vec<Arc<RevisionEvents>>, ReadError> {
+        assert!(wanted.is_sorted() && wanted[0] >= self.compact_revision);
+        let (mut run, mut bytes) = (Vec::new(), 0);
+        for revision in wanted {
+            let at = self.revisions.binary_search_by_key(revision, |it| it.revision).unwrap();
+            run.push(Arc::clone(&self.revisions[at]));
+            bytes += super::super::ring::size_bytes(&self.revisions[at]);
+            if bytes > bytes_max {
+                break;
+            }
+        }
+        self.most_read_bytes.update(|most| most.max(bytes));
+        self.read_revisions.update(|count| count + run.len());
         Ok(run)
     }
 
@@ -103,8 +117,14 @@ impl History for Past {
         Ok(search.subs.start == search.revision.changes)
     }
 
-    fn key_before(&self, key: &[u8], revision: i64) -> Result<Option<KeyValue>, ReadError> {
-        Ok(if revision - 1 < self.compact_revision { None } else { self.newest(key, revision) })
+    fn previous(
+        &self,
+        change: &KeyValue,
+        _: Option<Predecessor>,
+    ) -> Result<Option<KeyValue>, ReadError> {
+        self.read_previous.update(|count| count + 1);
+        let is_kept = change.mod_revision > self.compact_revision;
+        Ok(self.newest(&change.key, change.mod_revision).filter(|_| is_kept))
     }
 }
 

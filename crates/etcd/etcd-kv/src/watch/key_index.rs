@@ -1,0 +1,258 @@
+//! The keys that past revisions changed, shared by all watchers that are behind.
+//!
+//! History is stored by revision, so finding the changes of some keys takes a scan of all of it.
+//! The first stream that needs a part scans it for its keys, and decodes no value. Every stream
+//! then looks its own keys up in the result, and reads only the revisions that concern it.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    ops::{ControlFlow, Range},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+use prost::encoding::{decode_varint, encode_varint};
+
+use super::{CATCH_UP_REVISIONS_MAX, History, WatchLimits, range_index::KeySet};
+use crate::ReadError;
+
+/// A span ends with the revision that reaches this many changes.
+const SPAN_CHANGES_MAX: usize = 2048;
+/// The keys of one block, of which only the first is stored whole.
+const BLOCK_KEYS: usize = 16;
+/// The approximate memory of a span beyond its blocks.
+const SPAN_OVERHEAD_BYTES: usize = 192;
+/// The locks that scans of different spans rarely share. A prime, since spans are often equally
+/// long.
+const SCAN_LOCKS: usize = 31;
+
+/// The keys that the revisions `first..=last` changed. None of these revisions is large.
+#[derive(Debug)]
+pub(super) struct KeySpan {
+    first: i64,
+    pub(super) last: i64,
+    /// The changes, sorted by key. Each is three varints and the rest of its key: its revision less
+    /// `first`, the bytes that it shares with the key before it, and the length of that rest.
+    changes: Box<[u8]>,
+    /// The offsets of the changes that share nothing with the one before them.
+    blocks: Box<[usize]>,
+}
+
+impl KeySpan {
+    /// Scans from `first` on, up to `last` at most. It ends before a large revision.
+    fn scan<H: History + ?Sized>(
+        history: &H,
+        first: i64,
+        mut last: i64,
+        limits: &WatchLimits,
+    ) -> Result<Self, ReadError> {
+        let (mut keys, mut changes) = (Vec::new(), Vec::<(Range<usize>, i64)>::new());
+        let (mut revisions, mut revision_start, mut bytes) = (0, 0, 0);
+        history.changed_keys(first, &mut |revision, key, pair_bytes| {
+            let begins = changes.last().is_none_or(|(_, previous)| *previous != revision);
+            if begins {
+                revision_start = changes.len();
+            }
+            let is_full = revisions >= CATCH_UP_REVISIONS_MAX
+                || changes.len() >= SPAN_CHANGES_MAX
+                || bytes >= limits.pull_bytes_max.max(1);
+            let is_large = changes.len() - revision_start >= limits.revision_changes_max;
+            if revision > last || (begins && is_full) || is_large {
+                changes.truncate(revision_start);
+                last = last.min(revision - 1);
+                return ControlFlow::Break(());
+            }
+            revisions += usize::from(begins);
+            bytes += pair_bytes;
+            changes.push((keys.len()..keys.len() + key.len(), revision));
+            keys.extend_from_slice(key);
+            ControlFlow::Continue(())
+        })?;
+        let changes =
+            changes.into_iter().filter_map(|(at, revision)| Some((keys.get(at)?, revision)));
+        Ok(Self::new(first, last, changes.collect()))
+    }
+
+    fn new(first: i64, last: i64, mut sorted: Vec<(&[u8], i64)>) -> Self {
+        sorted.sort_unstable();
+        let (mut changes, mut blocks) = (Vec::new(), Vec::new());
+        for block in sorted.chunks(BLOCK_KEYS) {
+            blocks.push(changes.len());
+            let mut previous: &[u8] = &[];
+            for (key, revision) in block {
+                let shared = previous.iter().zip(*key).take_while(|(a, b)| a == b).count();
+                let rest = key.split_at(shared).1;
+                for number in [revision.abs_diff(first), shared as u64, rest.len() as u64] {
+                    encode_varint(number, &mut changes);
+                }
+                changes.extend_from_slice(rest);
+                previous = key;
+            }
+        }
+        Self { first, last, changes: changes.into(), blocks: blocks.into() }
+    }
+
+    /// Visits each change of `keys` with its revision, by key.
+    pub(super) fn visit_set(&self, keys: &KeySet, mut visit: impl FnMut(i64)) {
+        let start = keys.start();
+        let is_before = |at: &usize| self.change(*at).is_some_and(|change| change.rest < start);
+        // The block before the first one at or above `start` may end with such keys.
+        let block = self.blocks.partition_point(is_before).saturating_sub(1);
+        self.visit_from(self.blocks.get(block).copied().unwrap_or(0), |key, revision| {
+            if key >= start {
+                if keys.ends_before(key) {
+                    return ControlFlow::Break(());
+                }
+                visit(revision);
+            }
+            ControlFlow::Continue(())
+        });
+    }
+
+    /// Visits each change with its revision, by key.
+    pub(super) fn visit_all(&self, mut visit: impl FnMut(&[u8], i64)) {
+        self.visit_from(0, |key, revision| {
+            visit(key, revision);
+            ControlFlow::Continue(())
+        });
+    }
+
+    fn visit_from(&self, mut at: usize, mut visit: impl FnMut(&[u8], i64) -> ControlFlow<()>) {
+        let mut key = Vec::new();
+        while let Some(change) = self.change(at) {
+            key.truncate(change.shared);
+            key.extend_from_slice(change.rest);
+            if visit(&key, change.revision).is_break() {
+                return;
+            }
+            at = change.end;
+        }
+    }
+
+    /// The change at an offset; `None` behind the last.
+    fn change(&self, at: usize) -> Option<Change<'_>> {
+        let mut input = self.changes.get(at..).filter(|input| !input.is_empty())?;
+        let revision = self.first.checked_add_unsigned(decode_varint(&mut input).ok()?)?;
+        let shared = decode_varint(&mut input).ok()?.try_into().ok()?;
+        let length: usize = decode_varint(&mut input).ok()?.try_into().ok()?;
+        let rest = input.split_off(..length)?;
+        Some(Change { revision, shared, rest, end: self.changes.len() - input.len() })
+    }
+
+    fn bytes(&self) -> usize {
+        self.changes.len() + size_of_val(&*self.blocks) + SPAN_OVERHEAD_BYTES
+    }
+}
+
+/// One decoded entry of a span.
+struct Change<'a> {
+    revision: i64,
+    shared: usize,
+    rest: &'a [u8],
+    /// The offset of the next entry.
+    end: usize,
+}
+
+/// The spans that were scanned last, within [`WatchLimits::key_index_bytes_max`].
+///
+/// A span stays true when its revisions are compacted, since no watcher reads those.
+#[derive(Debug, Default)]
+pub(super) struct KeyIndex {
+    spans: Mutex<Spans>,
+    /// Held during a scan, by its first revision. Streams that have met at the end of the index
+    /// would otherwise each scan the rest of history.
+    scans: [Mutex<()>; SCAN_LOCKS],
+}
+
+/// Invariant: `order` names each span once, the oldest first, and `bytes` is the sum of theirs.
+#[derive(Debug, Default)]
+struct Spans {
+    by_first: BTreeMap<i64, Arc<KeySpan>>,
+    order: VecDeque<i64>,
+    bytes: usize,
+}
+
+impl KeyIndex {
+    /// A span that holds `revision`, if one is known. It may reach beyond the caller's view.
+    pub(super) fn get(&self, revision: i64) -> Option<Arc<KeySpan>> {
+        let spans = lock(&self.spans);
+        let (_, span) = spans.by_first.range(..=revision).next_back()?;
+        (span.last >= revision).then(|| Arc::clone(span))
+    }
+
+    /// Scans a span from `revision` on, or waits for the stream that does. It ends before
+    /// `revision` if that is large, or beyond `history`.
+    pub(super) fn scan<H: History + ?Sized>(
+        &self,
+        history: &H,
+        revision: i64,
+        limits: &WatchLimits,
+    ) -> Result<Arc<KeySpan>, ReadError> {
+        let nth = usize::try_from(revision).unwrap_or(0) % SCAN_LOCKS;
+        let _scanning = self.scans.get(nth).map(lock);
+        if let Some(span) = self.get(revision) {
+            return Ok(span);
+        }
+        let known = lock(&self.spans).by_first.range(revision..).next().map(|(first, _)| *first);
+        let last = known.map_or(i64::MAX, |first| first - 1).min(history.revision());
+        let span = Arc::new(KeySpan::scan(history, revision, last, limits)?);
+        if span.last >= revision {
+            lock(&self.spans).insert(&span, limits.key_index_bytes_max);
+        }
+        Ok(span)
+    }
+
+    #[cfg(test)]
+    pub(super) fn bytes(&self) -> usize {
+        lock(&self.spans).bytes
+    }
+}
+
+impl Spans {
+    fn insert(&mut self, span: &Arc<KeySpan>, bytes_max: usize) {
+        if span.bytes() > bytes_max || self.by_first.contains_key(&span.first) {
+            return;
+        }
+        self.by_first.insert(span.first, Arc::clone(span));
+        self.order.push_back(span.first);
+        self.bytes += span.bytes();
+        while self.bytes > bytes_max {
+            let Some(oldest) = self.order.pop_front() else { break };
+            self.bytes -= self.by_first.remove(&oldest).map_or(0, |span| span.bytes());
+        }
+    }
+}
+
+/// A panic in a scan leaves nothing half done, and must not stop the other streams.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::{collection::vec, prelude::*};
+    use quorate_test_support::cases;
+
+    use super::*;
+    use crate::KeyRange;
+
+    proptest! {
+        #![proptest_config(ProptestConfig { cases: cases(100, 1000), failure_persistence: None, ..ProptestConfig::default() })]
+
+        #[test]
+        fn span_finds_the_changes_of_any_key_set(
+            keys in vec(vec(0..3u8, 1..4), 0..100),
+            key in vec(0..3u8, 1..3),
+            end in vec(0..4u8, 0..3),
+        ) {
+            let changes: Vec<(&[u8], i64)> = keys.iter().map(Vec::as_slice).zip(7..).collect();
+            let span = KeySpan::new(7, 200, changes.clone());
+            let mut found = Vec::new();
+            if let Some(set) = KeySet::from_request(&key, &end) {
+                span.visit_set(&set, |revision| found.push(revision));
+            }
+            found.sort_unstable();
+            let inside = changes.iter().filter(|(it, _)| KeyRange::new(&key, &end).contains(it));
+            prop_assert_eq!(found, inside.map(|(_, revision)| *revision).collect::<Vec<_>>());
+        }
+    }
+}
