@@ -11,7 +11,7 @@ use std::{
 };
 
 use quorate_engine::Error;
-use quorate_vfs::{Open, Vfs, VfsFile};
+use quorate_vfs::{Open, Vfs, VfsFile, disk_wait};
 
 use crate::{
     LsmConfig, cache::BlockCache, monitor::Counters, open_files::OpenFiles, table::Format,
@@ -152,6 +152,7 @@ impl Directory {
 
     pub(crate) fn open_table(&self, number: u64) -> io::Result<Arc<dyn VfsFile>> {
         self.open_files.get(number, || {
+            disk_wait::before_wait()?;
             self.counters.file_opens.fetch_add(1, Relaxed);
             self.vfs.open(&self.table_path(number), Open::Read)
         })

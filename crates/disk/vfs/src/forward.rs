@@ -71,6 +71,11 @@ macro_rules! forward_vfs {
             $inner.read_at(buffer, offset)
         }
     };
+    (@read_cached_at $this:ident $inner:expr) => {
+        fn read_cached_at(&$this, buffer: &mut [u8], offset: u64) -> ::std::io::Result<bool> {
+            $inner.read_cached_at(buffer, offset)
+        }
+    };
     (@prefetch $this:ident $inner:expr) => {
         fn prefetch(&$this, offset: u64, bytes: u64) -> bool {
             $inner.prefetch(offset, bytes)

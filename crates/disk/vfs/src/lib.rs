@@ -17,6 +17,7 @@
 
 mod bad_sector;
 mod crash;
+pub mod disk_wait;
 mod faults;
 mod forward;
 mod memory;
@@ -122,6 +123,15 @@ pub trait VfsFile: fmt::Debug + Send + Sync {
     /// # Errors
     /// I/O errors. [`unreadable_at`] recognises a bad sector.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;
+
+    /// Fills `buffer` from `offset` on, unless that may wait for the disk. Returns whether it did.
+    /// By default it is an ordinary read.
+    ///
+    /// # Errors
+    /// As [`VfsFile::read_exact_at`].
+    fn read_cached_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<bool> {
+        self.read_exact_at(buffer, offset).map(|()| true)
+    }
 
     /// Starts reading a range into the system's cache, without waiting. Returns whether that was
     /// needed; `false` if it is not known.

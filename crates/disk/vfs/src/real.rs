@@ -91,6 +91,28 @@ impl VfsFile for RealFile {
         read_patiently(offset, || platform::read_at(&self.0, buffer, offset), std::thread::sleep)
     }
 
+    /// Any failure counts as a miss: the ordinary read that follows tells its cause.
+    #[cfg(target_os = "linux")]
+    fn read_cached_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<bool> {
+        use rustix::io::{Errno, ReadWriteFlags, preadv2};
+        const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;
+
+        let is_tmpfs = || rustix::fs::fstatfs(&self.0).is_ok_and(|it| it.f_type == TMPFS_MAGIC);
+        let outcome =
+            preadv2(&self.0, &mut [io::IoSliceMut::new(buffer)], offset, ReadWriteFlags::NOWAIT);
+        // tmpfs lacks the flag, and has no disk.
+        if outcome == Err(Errno::OPNOTSUPP) && is_tmpfs() {
+            return Ok(self.read_exact_at(buffer, offset).is_ok());
+        }
+        Ok(outcome == Ok(buffer.len()))
+    }
+
+    /// The system does not tell what it has cached.
+    #[cfg(not(target_os = "linux"))]
+    fn read_cached_at(&self, _: &mut [u8], _: u64) -> io::Result<bool> {
+        Ok(false)
+    }
+
     #[cfg(target_os = "linux")]
     fn prefetch(&self, offset: u64, bytes: u64) -> bool {
         use rustix::{
@@ -281,6 +303,9 @@ mod tests {
         assert_eq!(&read, b"\0\0hello\0\0\0");
         assert!(!file.prefetch(0, 10), "it has just been read");
         assert!(file.read_exact_at(&mut read, 1).is_err());
+        assert!(!file.read_cached_at(&mut read, 1).unwrap(), "a part is no hit");
+        // Not every file system tells what it has cached.
+        assert!(!file.read_cached_at(&mut read[..5], 2).unwrap() || read.starts_with(b"hello"));
         vfs.remove(&inner.join("y")).unwrap();
         assert!(vfs.open(&inner.join("y"), Open::Existing).is_err());
     }

@@ -400,7 +400,7 @@ impl Front {
         if cost.reply_bytes.max(cost.kept_bytes) > bytes_max {
             return Err(ServerError::ReadsTooMuch(bytes_max));
         }
-        let Admission { heavy_txns, answer_bytes, write_steps, kept_pairs, .. } = &*self.admission;
+        let Admission { heavy_txns, warm, write_steps, kept_pairs, .. } = &*self.admission;
         let mut heavy = Vec::new();
         if cost.keys >= limits.heavy_txn_keys {
             heavy.push(heavy_txns.acquire(self.client, 1)?.await);
@@ -410,7 +410,7 @@ impl Front {
             // The response may be large by the time it is applied, so it gets a permit that grows
             // with it.
             let weight = if is_large { cost.reply_bytes } else { 0 };
-            Some(answer_bytes.acquire(self.client, weight)?.await)
+            Some(warm.bytes.acquire(self.client, weight)?.await)
         } else {
             None
         };

@@ -8,7 +8,8 @@
 //! - `grpc` and `http`: the dispatch of requests; [`json`]: messages as the gateway spells them;
 //! - [`handle`]: the request handlers, message to message;
 //! - [`auth`]: the caller and its permissions;
-//! - `admission`: [`Limits`], long reads in slices, and [`open_views`] that a server can end;
+//! - `admission`: [`Limits`], long reads in slices, the [`Readers`] that wait for the disk, and
+//!   [`open_views`] that a server can end;
 //! - [`layers`]: the optional features around a request, which are [`sites`], [`standby`] and [`feed`];
 //! - [`watches`]: the hub that all watch streams share;
 //! - [`examination`]: a member's findings and its report of health;
@@ -38,6 +39,7 @@ pub mod watches;
 pub use admission::{
     limits::{Limits, PROPOSAL_BYTES},
     open_views,
+    readers::{ReaderThreads, Readers},
 };
 pub use bugs::HandlerBug;
 pub use dyn_backend::DynBackend;

@@ -14,6 +14,7 @@ use quorate_rpc::{
 use quorate_tls::Tls;
 
 use crate::{
+    admission::readers::ReaderThreads,
     backend::Backend,
     front::{Front, Settings},
     grpc::{call, method::Method},
@@ -78,7 +79,7 @@ fn listen(front: Front, config: &ServeConfig) -> Result<Running, ServeError> {
         listen, listen_http, listen_metrics, threads, drain, tls, mut services, ..
     } = config.clone();
     let transport = Arc::clone(&front.connection.transport);
-    services.insert(0, Arc::new(front));
+    services.insert(0, Arc::new(front.with_readers(Arc::new(ReaderThreads))));
     let config = ListenConfig { listen, listen_http, listen_metrics, threads, drain, tls };
     server::serve(&transport, services, &config)
 }

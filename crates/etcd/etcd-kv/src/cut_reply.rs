@@ -34,8 +34,8 @@ pub(crate) struct PlacedRange {
 /// An applied transaction's response without its ranges, and the state to read them from.
 #[derive(Clone, Debug)]
 pub struct CutReply {
-    response: pb::TxnResponse,
-    ranges: Vec<PlacedRange>,
+    response: Arc<pb::TxnResponse>,
+    ranges: Arc<[PlacedRange]>,
     view: Arc<dyn View>,
 }
 
@@ -54,7 +54,7 @@ impl CutReply {
     ) -> Self {
         // The reply may have to wait for memory, so it gives up the ranges that did fit.
         fill(&mut response, &mut std::iter::empty());
-        Self { response, ranges, view }
+        Self { response: Arc::new(response), ranges: ranges.into(), view }
     }
 
     /// The approximate size of the requests for ranges and of all other responses, in bytes.
@@ -64,15 +64,15 @@ impl CutReply {
     }
 
     /// Begins to read the ranges.
-    pub fn complete(&self) -> LongReply<'_> {
-        LongReply { cut: self, range: None, responses: Vec::new(), bytes: 0 }
+    pub fn complete(&self) -> LongReply {
+        LongReply { cut: self.clone(), range: None, responses: Vec::new(), bytes: 0 }
     }
 }
 
 /// Completes a [`CutReply`], slice by slice.
 #[derive(Debug)]
-pub struct LongReply<'a> {
-    cut: &'a CutReply,
+pub struct LongReply {
+    cut: CutReply,
     /// The range in progress, and its pairs so far.
     range: Option<(RangeWork, Vec<KeyValue>)>,
     responses: Vec<pb::RangeResponse>,
@@ -80,7 +80,7 @@ pub struct LongReply<'a> {
     bytes: usize,
 }
 
-impl LongReply<'_> {
+impl LongReply {
     /// Continues within `budget`. Returns the response once it is complete.
     ///
     /// # Errors
@@ -110,7 +110,7 @@ impl LongReply<'_> {
             self.bytes += work.bytes();
             self.responses.push(pb::RangeResponse { kvs, ..end });
         }
-        let mut response = self.cut.response.clone();
+        let mut response = pb::TxnResponse::clone(&self.cut.response);
         fill(&mut response, &mut self.responses.drain(..));
         Ok(Some(response))
     }

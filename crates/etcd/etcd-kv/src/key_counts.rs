@@ -8,7 +8,8 @@
 //!
 //! The writer reports every creation and deletion before any reader can see its revision. So one
 //! structure serves readers at all revisions: a reader neither uses nor overwrites a span that
-//! changed after its revision.
+//! changed after its revision. The pages of a list at an older revision rely on
+//! [each other's counts](crate::page_counts) instead.
 //!
 //! Positions are keys of `idx` that lie between the versions of two user keys.
 
@@ -24,6 +25,7 @@ use std::{
 use crate::{
     Budget, Error,
     index::{IndexRange, Pause, Scan, VisitFound},
+    page_counts::PageCounts,
     read_view::ReadView,
 };
 
@@ -36,6 +38,7 @@ const SPANS_AT_ONCE_MAX: usize = 2_048;
 #[derive(Debug)]
 pub(crate) struct KeyCounts {
     spans: Mutex<CountedSpans>,
+    pages: PageCounts,
     /// A scan creates a span after this many entries.
     span_steps: usize,
     bytes_max: usize,
@@ -60,7 +63,8 @@ impl KeyCounts {
     /// Empty counts for a store at `revision`.
     pub(crate) fn new(revision: i64, span_steps: usize, bytes_max: usize) -> Self {
         let by_start = [(Box::default(), CountedSpan { since: revision, keys: None })].into();
-        Self { spans: Mutex::new(CountedSpans { by_start, bytes: 0 }), span_steps, bytes_max }
+        let spans = Mutex::new(CountedSpans { by_start, bytes: 0 });
+        Self { spans, pages: PageCounts::default(), span_steps, bytes_max }
     }
 
     /// Records that the key of this `idx` entry is created (`more` is 1) or deleted (-1) at
@@ -184,6 +188,7 @@ pub(crate) struct CountedScan {
 enum Stage {
     Visiting(Scan),
     Counting(Counting),
+    BehindPage(Box<BehindPage>),
 }
 
 impl CountedScan {
@@ -212,6 +217,7 @@ impl CountedScan {
             Stage::Counting(counting) => {
                 return counting.advance(read_view, budget, &mut self.count);
             }
+            Stage::BehindPage(page) => return page.advance(read_view, budget, &mut self.count),
         };
         let pause = scan.advance(read_view.view, budget, &mut |found, budget| {
             self.count += 1;
@@ -225,8 +231,50 @@ impl CountedScan {
             return Ok(pause);
         }
         let rest = scan.rest().expect("it has stopped at a key");
-        self.stage = Stage::Counting(Counting::new(rest, self.revision));
+        self.stage = Stage::BehindPage(Box::new(BehindPage::new(read_view, rest, self.revision)));
         self.advance(read_view, budget, visit)
+    }
+}
+
+/// Counts the keys behind a page, from the count of an earlier page if there is one.
+#[derive(Clone, Debug)]
+struct BehindPage {
+    rest: IndexRange,
+    /// The number of keys behind the earlier page.
+    earlier: Option<i64>,
+    /// Over the keys between the two pages, or else over `rest`.
+    counting: Counting,
+    counted: i64,
+}
+
+impl BehindPage {
+    fn new(read_view: &ReadView<'_>, rest: IndexRange, revision: i64) -> Self {
+        let (range, earlier) =
+            match read_view.counts.and_then(|it| it.pages.before(&rest, revision)) {
+                Some((low, keys)) => (IndexRange { low, high: Some(rest.low.clone()) }, Some(keys)),
+                None => (rest.clone(), None),
+            };
+        Self { rest, earlier, counting: Counting::new(range, revision), counted: 0 }
+    }
+
+    /// As [`Counting::advance`], but adds to `count` only at the end.
+    fn advance(
+        &mut self,
+        read_view: &ReadView<'_>,
+        budget: &mut Budget,
+        count: &mut i64,
+    ) -> Result<Pause, Error> {
+        let pause = self.counting.advance(read_view, budget, &mut self.counted)?;
+        if pause == Pause::Ended {
+            let keys = self.earlier.map_or(self.counted, |earlier| earlier - self.counted);
+            *count += keys;
+            // A short rest is as quickly walked, and a repeated page is known.
+            let is_long = |it: &&KeyCounts| usize::try_from(keys).is_ok_and(|n| n > it.span_steps);
+            if let Some(counts) = read_view.counts.filter(is_long).filter(|_| self.counted > 0) {
+                counts.pages.counted(self.rest.clone(), self.counting.revision, keys);
+            }
+        }
+        Ok(pause)
     }
 }
 

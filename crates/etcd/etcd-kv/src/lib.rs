@@ -50,6 +50,7 @@ mod long_read;
 mod member;
 mod member_info;
 mod output;
+mod page_counts;
 mod pair_batch;
 mod point;
 mod prefetch;

@@ -32,6 +32,25 @@ impl LongRange {
         Ok(self.work.advance(&self.reader.read_view(), budget, kvs)?)
     }
 
+    /// As [`Self::advance`], but a slice that fails is undone, and can be repeated.
+    ///
+    /// # Errors
+    /// [`ReadError::Store`] only.
+    ///
+    /// # Panics
+    /// If the range could not be [split](Self::split_off). One that a split returned always can.
+    pub fn advance_or_rewind(
+        &mut self,
+        budget: &mut Budget,
+        kvs: &mut Vec<KeyValue>,
+    ) -> Result<Option<pb::RangeResponse>, ReadError> {
+        let (before, known) = (self.work.fork().expect("its order is known"), kvs.len());
+        self.advance(budget, kvs).inspect_err(|_| {
+            self.work = before;
+            kvs.truncate(known);
+        })
+    }
+
     /// Forks a range that yields the remaining pairs, while this one only
     /// [measures](Self::measured_bytes) them. `None` for a sorted range until it has seen all its
     /// keys, and for one that is sorted by value.

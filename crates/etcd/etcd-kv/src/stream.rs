@@ -128,7 +128,8 @@ impl RangeStream {
         }
     }
 
-    /// Continues within `budget`, at most to the end of the next chunk.
+    /// Continues within `budget`, at most to the end of the next chunk. After an error it can be
+    /// called again: the slice is undone, and a sorted range starts over.
     ///
     /// # Errors
     /// As [`RangeStream::next_chunk`].
@@ -136,8 +137,13 @@ impl RangeStream {
         match &mut self.source {
             Source::Ended => Ok(StreamStep::Ended),
             Source::Whole(work) => {
-                let end = work.advance(&self.reader.read_view(), budget, &mut self.chunk.kvs)?;
-                let Some(end) = end else { return Ok(StreamStep::Working) };
+                let read_view = self.reader.read_view();
+                let end = work.advance(&read_view, budget, &mut self.chunk.kvs);
+                if end.is_err() {
+                    self.chunk.kvs.clear();
+                    **work = RangeWork::new(&read_view, &self.request)?;
+                }
+                let Some(end) = end? else { return Ok(StreamStep::Working) };
                 self.source = Source::Ended;
                 let kvs = std::mem::take(&mut self.chunk.kvs);
                 Ok(StreamStep::Chunk(pb::RangeResponse { kvs, ..end }))
@@ -165,6 +171,7 @@ impl RangeStream {
         if let Some(kv) = ahead.take() {
             chunk.push(kv);
         }
+        let before = (CountedScan::clone(scan), chunk.kvs.len(), chunk.bytes, self.returned);
         let (mut batch, keys_only) = (PairBatch::default(), self.request.keys_only);
         let pause = scan.advance(&read_view, budget, &mut |found, budget| {
             self.returned += 1;
@@ -178,10 +185,16 @@ impl RangeStream {
                 chunk.bytes += batch.push(&read_view, found.meta()?, &mut chunk.kvs, budget)?;
             }
             Ok(ControlFlow::Continue(()))
-        })?;
-        batch.read(&read_view, &mut chunk.kvs)?;
+        });
+        let pause = pause.and_then(|pause| batch.read(&read_view, &mut chunk.kvs).map(|()| pause));
+        if pause.is_err() {
+            let pairs;
+            (**scan, pairs, chunk.bytes, self.returned) = before;
+            chunk.kvs.truncate(pairs);
+            *ahead = None;
+        }
         self.count = scan.count;
-        Ok(pause)
+        pause
     }
 
     /// Takes the current chunk, which is not the last.

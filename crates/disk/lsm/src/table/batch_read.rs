@@ -13,6 +13,7 @@ use std::{
 
 use bytes::Bytes;
 use quorate_engine::Error;
+use quorate_vfs::disk_wait;
 
 use super::{
     BlockPointer,
@@ -45,6 +46,10 @@ pub(crate) struct PrefetchGauge {
 impl PrefetchGauge {
     /// Runs as many of `prefetches` as pay. Each says whether it was needed.
     fn run(&self, prefetches: impl Iterator<Item = bool>) {
+        // The thread that repeats a refused read starts them.
+        if disk_wait::is_refused() {
+            return;
+        }
         let mut credit = self.credit.load(Relaxed);
         if credit == 0 && !self.batches.fetch_add(1, Relaxed).is_multiple_of(SAMPLED_BATCHES) {
             return;

@@ -12,7 +12,7 @@ use std::{
 
 use bytes::Bytes;
 use quorate_engine::{Direction, Error};
-use quorate_vfs::{UNREADABLE_SECTOR, VfsFile, unreadable_at};
+use quorate_vfs::{UNREADABLE_SECTOR, VfsFile, disk_wait, unreadable_at};
 
 use super::{
     BlockPointer, Format, MAGIC, Tally,
@@ -141,12 +141,13 @@ impl TableFile {
 
     /// Reads unchecked bytes from the disk.
     pub(super) fn read(&self, offset: u64, buffer: &mut [u8]) -> Result<(), Fault> {
-        self.read_with(offset, buffer.len(), |file| file.read_exact_at(buffer, offset))
+        self.read_with(offset, buffer.len(), |file| disk_wait::read_block(file, buffer, offset))
     }
 
     /// The same, into a new buffer.
     pub(super) fn read_new(&self, offset: u64, bytes: usize) -> Result<Bytes, Fault> {
-        self.read_with(offset, bytes, |file| file.read_vec_at(bytes, offset)).map(Bytes::from)
+        self.read_with(offset, bytes, |file| disk_wait::read_new_block(file, bytes, offset))
+            .map(Bytes::from)
     }
 
     fn read_with<T>(
@@ -155,8 +156,11 @@ impl TableFile {
         bytes: usize,
         read: impl FnOnce(&dyn VfsFile) -> io::Result<T>,
     ) -> Result<T, Fault> {
-        self.directory.counters.read_bytes.fetch_add(bytes as u64, Relaxed);
-        match self.directory.open_table(self.number).and_then(|file| read(&*file)) {
+        let outcome = self.directory.open_table(self.number).and_then(|file| read(&*file));
+        if !outcome.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock) {
+            self.directory.counters.read_bytes.fetch_add(bytes as u64, Relaxed);
+        }
+        match outcome {
             Ok(outcome) => Ok(outcome),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 Err(Fault::Damaged(0, "the file is missing"))

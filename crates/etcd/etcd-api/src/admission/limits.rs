@@ -1,13 +1,18 @@
 //! The named limits on a member's resources that clients may use. Each is listed in
 //! `docs/limits.md`.
 
-use std::time::Duration;
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use quorate_etcd_kv::{check::TXN_DEPTH_MAX, watch::WatchLimits};
 use quorate_rpc::{
     ClientTransport, TransportLimits,
     admission::{FairSemaphore, Load},
 };
+
+use super::{long_work::LARGE_BYTES, readers::Readers};
 
 /// The limits of everything that clients make a member hold or do. Tests lower them to reach them.
 #[derive(Clone, Debug)]
@@ -17,7 +22,12 @@ pub struct Limits {
     pub slice_steps: usize,
     /// The number of slices that run before the serving threads poll their sockets again.
     pub slices_at_once: u64,
-    /// Concurrent long reads (ranges, counts, transactions); more are queued. Each pins one state.
+    /// Short reads that wait for the disk at once, each on a thread of its own; more are queued.
+    pub readers_max: u64,
+    /// The same for slices of long reads.
+    pub long_readers_max: u64,
+    /// Concurrent long reads (ranges, counts, transactions) from memory, and as many that need the
+    /// disk; more are queued. Each pins one state.
     pub long_reads_max: u64,
     /// Queued long reads; one client may have half of them.
     pub long_reads_waiting_max: u64,
@@ -40,8 +50,9 @@ pub struct Limits {
     pub range_streams_max: u64,
     /// Queued streamed ranges; one client may have half of them.
     pub range_streams_waiting_max: u64,
-    /// Bytes of large range responses (over 256 KiB) that are built but not yet read by their
-    /// clients; more are queued. The response being built may exceed it.
+    /// Bytes of large responses (over 256 KiB) from memory that are being built or not yet read by
+    /// their clients, and as many of those that need the disk; more are queued. One response of
+    /// each kind may exceed it.
     pub answer_bytes_max: u64,
     /// Bytes of partly received requests; one connection may have half of them.
     pub partial_bytes_max: u64,
@@ -134,6 +145,8 @@ impl Default for Limits {
         Self {
             slice_steps: 2_000,
             slices_at_once: (cores as u64 / 2).max(1),
+            readers_max: 32,
+            long_readers_max: 16,
             long_reads_max: 64,
             long_reads_waiting_max: 16_384,
             passwords_max: (cores as u64 / 2).max(1),
@@ -181,6 +194,13 @@ impl Default for Limits {
 }
 
 impl Limits {
+    /// The bytes that a large response reserves while it is built: enough for the buffered part of
+    /// a range and the slice that completes it, unless few would fit then.
+    pub(crate) fn reserved_answer_bytes(&self) -> u64 {
+        let range_bytes = (self.range_kept_bytes_max as u64).saturating_add(2 << 20);
+        range_bytes.min(self.answer_bytes_max / 8).max(LARGE_BYTES as u64)
+    }
+
     /// The limits that `quorate-rpc` enforces, for all services.
     pub fn transport(&self) -> TransportLimits {
         TransportLimits {
@@ -198,20 +218,48 @@ impl Limits {
     }
 }
 
+/// The queues of the long reads from one source: memory, or the disk.
+#[derive(Clone, Debug)]
+pub(crate) struct Lane {
+    /// The reads whose responses are not large yet.
+    pub(crate) open: FairSemaphore,
+    /// The permit to wait for `bytes`. Its queue is bounded by the number of reads.
+    pub(crate) entrance: FairSemaphore,
+    /// The memory of large responses.
+    pub(crate) bytes: FairSemaphore,
+    /// The permit to exceed `bytes`.
+    pub(crate) overdraft: FairSemaphore,
+}
+
+impl Lane {
+    fn new(limits: &Limits) -> Self {
+        Self {
+            open: FairSemaphore::new(limits.long_reads_max, limits.long_reads_waiting_max),
+            entrance: FairSemaphore::new(1, limits.answers_waiting_max),
+            bytes: FairSemaphore::new(limits.answer_bytes_max, u64::MAX),
+            overdraft: FairSemaphore::new(1, limits.answers_waiting_max),
+        }
+    }
+}
+
 /// The queues in which the requests of all clients wait.
 #[derive(Clone, Debug)]
 pub(crate) struct Admission {
     /// Slices of long work.
     pub(crate) slices: FairSemaphore,
-    pub(crate) long_reads: FairSemaphore,
+    /// Runs the jobs that `readers` and `long_readers` admit.
+    pub(crate) pool: OnceLock<Arc<dyn Readers>>,
+    pub(crate) readers: FairSemaphore,
+    pub(crate) long_readers: FairSemaphore,
+    /// Long reads from memory, and the responses to writes.
+    pub(crate) warm: Lane,
+    /// Long reads that need the disk.
+    pub(crate) cold: Lane,
     pub(crate) passwords: FairSemaphore,
     pub(crate) gateway_calls: FairSemaphore,
     pub(crate) hashes: FairSemaphore,
     pub(crate) snapshots: FairSemaphore,
     pub(crate) range_streams: FairSemaphore,
-    /// The permit to build a large response.
-    pub(crate) large_answers: FairSemaphore,
-    pub(crate) answer_bytes: FairSemaphore,
     pub(crate) proposals: FairSemaphore,
     pub(crate) heavy_txns: FairSemaphore,
     pub(crate) write_steps: FairSemaphore,
@@ -223,7 +271,12 @@ impl Admission {
         Self {
             // Only work that is already admitted asks for slices, so the queue needs no bound.
             slices: FairSemaphore::new(limits.slices_at_once, u64::MAX),
-            long_reads: FairSemaphore::new(limits.long_reads_max, limits.long_reads_waiting_max),
+            pool: OnceLock::new(),
+            // Waiters here are charged to their connection's memory account.
+            readers: FairSemaphore::new(limits.readers_max, u64::MAX),
+            long_readers: FairSemaphore::new(limits.long_readers_max, u64::MAX),
+            warm: Lane::new(limits),
+            cold: Lane::new(limits),
             passwords: FairSemaphore::new(limits.passwords_max, limits.passwords_waiting_max),
             gateway_calls: FairSemaphore::new(
                 limits.concurrent_streams_max.into(),
@@ -235,8 +288,6 @@ impl Admission {
                 limits.range_streams_max,
                 limits.range_streams_waiting_max,
             ),
-            large_answers: FairSemaphore::new(1, limits.answers_waiting_max),
-            answer_bytes: FairSemaphore::new(limits.answer_bytes_max, u64::MAX),
             proposals: FairSemaphore::shared(
                 limits.proposal_bytes_max,
                 limits.proposal_bytes_of_client_max,
@@ -254,15 +305,22 @@ impl Admission {
         vec![
             ("client_bytes", transport.memory_load()),
             ("slices", self.slices.load()),
-            ("long_reads", self.long_reads.load()),
+            ("readers", self.readers.load()),
+            ("long_readers", self.long_readers.load()),
+            ("long_reads", self.warm.open.load()),
+            ("cold_long_reads", self.cold.open.load()),
             ("passwords", self.passwords.load()),
             ("gateway_calls", self.gateway_calls.load()),
             ("partial_bytes", transport.partial_bytes().load()),
             ("hashes", self.hashes.load()),
             ("snapshots", self.snapshots.load()),
             ("range_streams", self.range_streams.load()),
-            ("large_answers", self.large_answers.load()),
-            ("answer_bytes", self.answer_bytes.load()),
+            ("large_answers", self.warm.entrance.load()),
+            ("answer_bytes", self.warm.bytes.load()),
+            ("answer_overdraft", self.warm.overdraft.load()),
+            ("cold_large_answers", self.cold.entrance.load()),
+            ("cold_answer_bytes", self.cold.bytes.load()),
+            ("cold_answer_overdraft", self.cold.overdraft.load()),
             ("proposals", self.proposals.load()),
             ("heavy_txns", self.heavy_txns.load()),
             ("write_steps", self.write_steps.load()),

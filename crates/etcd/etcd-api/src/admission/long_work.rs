@@ -3,8 +3,11 @@
 //! A serving thread handles many clients. So long work runs a slice at a time on the thread that
 //! received it, and waits for a turn before each slice. Turns go round-robin to clients, however
 //! many requests each has, and only a few run at a time, so that the threads poll their sockets in
-//! between and the log and the state machine get a processor. No background thread can be orphaned:
-//! a client that leaves drops its request, and with it the work.
+//! between and the log and the state machine get a processor. A client that leaves drops its
+//! request, and with it the work.
+//!
+//! A slice that needs the disk runs on a [reader](super::readers). It takes a turn too, but gives
+//! that up when it begins to wait.
 //!
 //! Only a task that will be polled again may stay in the queue: a turn granted to a stream whose
 //! client has stopped reading would be lost to all others. So a stream [leaves](Turns::leave) the
@@ -29,15 +32,16 @@ use quorate_etcd_proto::{
 };
 use quorate_rpc::admission::{Acquire, Permit, QueueFull, yield_to_io};
 
+use super::limits::Admission;
 use crate::{backend::ServerError, front::Front};
 
-/// A response of this size waits for memory, and only one such response is built at a time.
+/// A response of this size waits for memory.
 pub(crate) const LARGE_BYTES: usize = 256 * 1024;
 
-/// Work that is done in slices.
-pub(crate) trait Slices {
+/// Work that is done in slices, on any thread.
+pub(crate) trait Slices: Send + 'static {
     /// The result of the work.
-    type Answer;
+    type Answer: Send + 'static;
 
     /// Runs one slice. Returns the result once it is complete.
     fn advance(&mut self, budget: &mut Budget) -> Result<Option<Self::Answer>, ReadError>;
@@ -46,8 +50,11 @@ pub(crate) trait Slices {
     fn held_bytes(&self) -> usize;
 }
 
+/// Work after a slice, and its result once that is complete.
+pub(super) type Sliced<W> = (W, Option<<W as Slices>::Answer>);
+
 /// A sink for the pairs of a range.
-pub(crate) trait Pairs: Default {
+pub(crate) trait Pairs: Default + Send + 'static {
     /// Takes all of `kvs`.
     fn take(&mut self, kvs: &mut Vec<KeyValue>);
 }
@@ -129,7 +136,7 @@ impl Slices for LongTxn {
     }
 }
 
-impl Slices for LongReply<'_> {
+impl Slices for LongReply {
     type Answer = TxnResponse;
 
     fn advance(&mut self, budget: &mut Budget) -> Result<Option<TxnResponse>, ReadError> {
@@ -178,8 +185,10 @@ impl<T, F: FnMut(&mut Vec<T>, &mut Budget) -> Result<bool, ReadError>> Listing<T
     }
 }
 
-impl<T: prost::Message, F: FnMut(&mut Vec<T>, &mut Budget) -> Result<bool, ReadError>> Slices
-    for Listing<T, F>
+impl<T, F> Slices for Listing<T, F>
+where
+    T: prost::Message + 'static,
+    F: FnMut(&mut Vec<T>, &mut Budget) -> Result<bool, ReadError> + Send + 'static,
 {
     type Answer = Vec<T>;
 
@@ -213,100 +222,65 @@ impl Front {
         Budget::new(self.settings.limits.slice_steps)
     }
 
-    /// Runs work that is usually short: its first slice at once, the others in turn. Only a limited
-    /// number of long reads are open at a time, and only one with a large response, once there is
-    /// memory for it. Work that must wait releases its state, and starts over.
-    pub(crate) async fn short_or_long<W: Slices>(
-        &self,
-        begin: impl Fn() -> Result<W, ReadError>,
-    ) -> Result<Roomy<W::Answer>, ServerError> {
-        let long = {
-            let mut work = begin()?;
-            if let Some(answer) = work.advance(&mut self.slice())? {
-                return Ok(Roomy { answer, room: None });
-            }
-            // Boxed, so that it does not enlarge the future of every short read.
-            Box::pin(self.long(work, begin))
-        };
-        long.await
+    /// Runs admitted work that may need the disk, each slice in turn.
+    pub(crate) async fn in_turn<W: Slices>(&self, mut work: W) -> Result<W::Answer, ServerError> {
+        loop {
+            work = match self.cold_slice(work).await? {
+                (_, Some(answer)) => return Ok(answer),
+                (work, None) => work,
+            };
+        }
     }
 
-    async fn long<W: Slices>(
+    /// Waits for a turn, runs a slice on this thread, and yields. `None` if it needs the disk.
+    pub(super) async fn warm_slice<W: Slices>(
         &self,
         mut work: W,
-        begin: impl Fn() -> Result<W, ReadError>,
-    ) -> Result<Roomy<W::Answer>, ServerError> {
-        let reads = &self.admission.long_reads;
-        let open = if let Some(open) = reads.try_acquire(self.client, 1) {
-            open
-        } else {
-            drop(work);
-            let open = reads.acquire(self.client, 1)?.await;
-            work = begin()?;
-            open
-        };
-        while work.held_bytes() < LARGE_BYTES {
-            if let Some(answer) = self.one_slice(&mut work).await? {
-                return Ok(Roomy { answer, room: None });
-            }
-        }
-        drop(open);
-        self.large(work, begin).await
-    }
-
-    /// Builds a large response.
-    async fn large<W: Slices>(
-        &self,
-        mut work: W,
-        begin: impl Fn() -> Result<W, ReadError>,
-    ) -> Result<Roomy<W::Answer>, ServerError> {
-        let (makers, rooms) = (&self.admission.large_answers, &self.admission.answer_bytes);
-        let least = LARGE_BYTES as u64;
-        let made = makers.try_acquire(self.client, 1);
-        let at_once = made.and_then(|maker| Some((maker, rooms.try_acquire(self.client, least)?)));
-        let (_maker, mut room) = if let Some(both) = at_once {
-            both
-        } else {
-            drop(work);
-            let maker = makers.acquire(self.client, 1)?.await;
-            let room = rooms.acquire(self.client, least)?.await;
-            work = begin()?;
-            (maker, room)
-        };
-        loop {
-            if let Some(answer) = self.one_slice(&mut work).await? {
-                room.set_weight(work.held_bytes() as u64);
-                return Ok(Roomy { answer, room: Some(room) });
-            }
-            let bytes_max = self.settings.limits.read_bytes_max;
-            if work.held_bytes() > bytes_max {
-                self.metrics.hit("read_bytes");
-                return Err(ServerError::ReadTooLarge(bytes_max));
-            }
-            room.set_weight((work.held_bytes() as u64).max(least));
-        }
-    }
-
-    /// Runs admitted work, each slice in turn.
-    pub(crate) async fn in_turn<W: Slices>(&self, work: &mut W) -> Result<W::Answer, ServerError> {
-        loop {
-            if let Some(answer) = self.one_slice(work).await? {
-                return Ok(answer);
-            }
-        }
-    }
-
-    /// Waits for a turn, runs a slice, and yields.
-    async fn one_slice<W: Slices>(&self, work: &mut W) -> Result<Option<W::Answer>, ServerError> {
+    ) -> Result<Option<Sliced<W>>, ServerError> {
         let turn = self.admission.slices.acquire(self.client, 1)?.await;
-        let answer = work.advance(&mut self.slice())?;
-        if answer.is_none()
-            && let Some(turn) = pass_on(turn)
-        {
-            tokio::task::yield_now().await;
-            drop(turn);
+        let outcome = self.in_memory(|| work.advance(&mut self.slice())).transpose()?;
+        if matches!(outcome, Some(None)) {
+            give_way(turn).await;
         }
-        Ok(answer)
+        Ok(outcome.map(|answer| (work, answer)))
+    }
+
+    /// Waits for a reader and a turn, and runs a slice that may wait for the disk.
+    pub(super) async fn cold_slice<W: Slices>(
+        &self,
+        mut work: W,
+    ) -> Result<Sliced<W>, ServerError> {
+        let Admission { long_readers, slices, .. } = &*self.admission;
+        if self.has_readers() {
+            let reader = long_readers.acquire(self.client, 1)?.await;
+            let turn = slices.acquire(self.client, 1)?.await;
+            return self.slice_on_reader(reader, Some(Turn(turn)), work, self.slice()).await;
+        }
+        let turn = slices.acquire(self.client, 1)?.await;
+        let answer = work.advance(&mut self.slice())?;
+        if answer.is_none() {
+            give_way(turn).await;
+        }
+        Ok((work, answer))
+    }
+
+    pub(super) async fn slice_on_reader<W: Slices>(
+        &self,
+        reader: Permit,
+        turn: Option<Turn>,
+        mut work: W,
+        mut budget: Budget,
+    ) -> Result<Sliced<W>, ServerError> {
+        let slice = move || work.advance(&mut budget).map(|answer| (work, answer));
+        Ok(self.on_reader(reader, turn, slice).await??)
+    }
+}
+
+/// Ends a turn that was used on this thread.
+async fn give_way(turn: Permit) {
+    if let Some(turn) = pass_on(turn) {
+        tokio::task::yield_now().await;
+        drop(turn);
     }
 }
 

@@ -3,6 +3,9 @@
 //!
 //! The memory budget and the fair semaphore are those of [`quorate_rpc::admission`].
 
+mod answers;
 pub(crate) mod limits;
 pub(crate) mod long_work;
 pub mod open_views;
+pub(crate) mod readers;
+pub(crate) mod stream_work;

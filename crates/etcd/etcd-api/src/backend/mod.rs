@@ -430,7 +430,7 @@ pub struct LeaseTimeToLive {
 /// A snapshot being read: etcd's database file, which is whole pages.
 pub struct SnapshotStream {
     /// Its bytes in order, in chunks, each with the total size, which an empty chunk need not know.
-    /// Each is read on a thread that serves other clients too, so they are small: about 64 KiB.
+    /// Each is read in turn with the long work of other clients, so they are small: about 64 KiB.
     pub chunks: Box<dyn Iterator<Item = Result<(Bytes, u64), ServerError>> + Send>,
 }
 

@@ -13,7 +13,7 @@ use std::{
 use bytes::Bytes;
 use prost::Message;
 use quorate_etcd_kv::LongRange;
-use quorate_etcd_proto::etcdserverpb::RangeResponse;
+use quorate_etcd_proto::{etcdserverpb::RangeResponse, mvccpb::KeyValue};
 use quorate_rpc::{
     admission::Permit,
     grpc::{CallReply, Segments},
@@ -23,7 +23,7 @@ use tonic::Status;
 
 use super::segments::PushEtcd;
 use crate::{
-    admission::long_work::{Rest, Turns},
+    admission::{long_work::Rest, stream_work::StreamWork},
     backend::ServerError,
     front::Front,
     handle::stall::StallGuard,
@@ -51,8 +51,10 @@ pub(super) fn reply(
     let pieces = Pieces {
         front: Arc::clone(front),
         made,
-        range: Some(rest.range),
-        turns: Turns::default(),
+        range: Some(StreamWork::repeatable(rest.range, |range, budget| {
+            let mut pairs = Vec::new();
+            range.advance_or_rewind(budget, &mut pairs).map(|end| (pairs, end))
+        })),
         _room: room,
     };
     Ok(CallReply::pieces(StallGuard::with_view(
@@ -63,13 +65,15 @@ pub(super) fn reply(
     )))
 }
 
+/// The pairs of a slice and, after the last of them, the response without its pairs.
+type Slice = (Vec<KeyValue>, Option<RangeResponse>);
+
 struct Pieces {
     front: Arc<Front>,
     made: Segments,
-    /// `None` once everything is encoded.
-    range: Option<LongRange>,
-    /// Queued only while no encoded data is pending, so never while it waits for the client.
-    turns: Turns,
+    /// `None` once everything is encoded. Queued only while no encoded data is pending, so never
+    /// while it waits for the client.
+    range: Option<StreamWork<LongRange, Slice>>,
     _room: Option<Permit>,
 }
 
@@ -81,12 +85,9 @@ impl Stream for Pieces {
         while this.made.is_empty()
             && let Some(range) = &mut this.range
         {
-            let turn = ready!(this.turns.poll(&this.front, cx));
-            let mut pairs = Vec::new();
-            let end = range.advance(&mut this.front.slice(), &mut pairs);
-            this.turns.pass_on(turn);
+            let (pairs, end) = ready!(range.poll_slice(&this.front, cx))?;
             this.made.push_pairs(&pairs);
-            if let Some(end) = end? {
+            if let Some(end) = end {
                 this.made.end_range(&end);
                 this.range = None;
             }

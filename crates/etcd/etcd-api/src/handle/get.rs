@@ -4,7 +4,7 @@
 use std::time::Instant;
 
 use quorate_etcd_kv::{
-    GetResponse,
+    GetResponse, Reader,
     auth::{Access, Right},
     check,
 };
@@ -29,13 +29,14 @@ pub(crate) async fn get(
     let ticket = front.settle_keys(request.serializable, KeyRead::Range(request), wanted).await?;
     let settled = Instant::now();
     let _span = front.span("kv.read");
+    let at_once = |reader: Reader| front.in_memory(|| reader.get(request)).unwrap_or(Ok(None));
     let found = 'found: {
-        match front.permitted(wanted).and_then(|reader| reader.get(request)) {
+        match front.permitted(wanted).and_then(at_once) {
             Ok(Some(answer)) => break 'found Ok(Roomy { answer, room: None }),
             Err(error) => break 'found Err(error.into()),
             Ok(None) => {}
         }
-        // The key has many later versions.
+        // The key is on the disk, or has many later versions.
         let begin = || {
             let range = front.permitted(wanted)?.long_range(request)?;
             Ok(RangeInto::<Vec<KeyValue>>::new(range, usize::MAX))

@@ -177,6 +177,7 @@ pub(crate) async fn leases(
     front.settle(false).await?;
     let begin = || {
         let reader = front.permitted(|_| Ok(()))?;
+        let front = front.for_caller(front.caller.clone());
         Ok(Listing::new(move |ids, budget| {
             let known = ids.len();
             let is_whole = reader.more_lease_ids(ids, budget)?;

@@ -149,7 +149,7 @@ pub async fn hash(front: &Front, _: HashRequest) -> Result<HashResponse, ServerE
     let reader = front.backend.reader();
     let revision = reader.revision();
     let begun = Instant::now();
-    let hash = front.in_turn(&mut reader.long_hash()?).await?.hash;
+    let hash = front.in_turn(reader.long_hash()?).await?.hash;
     front.metrics.hash_seconds.observe(begun.elapsed());
     front.permitted(|access| access.root())?;
     Ok(HashResponse { header: Some(front.header_at(revision)), hash })
@@ -168,7 +168,7 @@ pub async fn hash_kv(front: &Front, request: HashKvRequest) -> Result<HashKvResp
     let begun = Instant::now();
     let hashed = match front.backend.compaction_hash(request.revision) {
         Some(kept) => kept,
-        None => front.in_turn(&mut reader.long_hash_kv(request.revision)?).await?,
+        None => front.in_turn(reader.long_hash_kv(request.revision)?).await?,
     };
     front.metrics.hash_kv_seconds.observe(begun.elapsed());
     front.permitted(|access| access.root())?;

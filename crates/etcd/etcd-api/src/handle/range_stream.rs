@@ -18,7 +18,7 @@ use tokio_stream::Stream;
 
 use super::stall::StallGuard;
 use crate::{
-    admission::long_work::{Paced, Turns},
+    admission::{long_work::Paced, stream_work::StreamWork},
     backend::ServerError,
     front::Front,
     layers::{self, KeyRead},
@@ -49,9 +49,10 @@ pub async fn range_stream(
     let pieces = reader.range_stream(&request, CHUNK_BYTES)?;
     let chunks = RangeChunks {
         front: Arc::clone(front),
-        pieces,
+        pieces: StreamWork::repeatable(pieces, |it, budget| {
+            Ok((it.advance(budget)?, it.held_bytes()))
+        }),
         keys: (request.key, request.range_end),
-        turns: Turns::default(),
         charge: front.connection.account.charge(0),
         _open: open,
     };
@@ -73,10 +74,10 @@ fn refuse_unsupported(request: &RangeRequest) -> Result<(), ServerError> {
 #[derive(Debug)]
 pub struct RangeChunks {
     front: Arc<Front>,
-    pieces: RangeStream,
+    /// Each slice also tells the bytes that are held after it.
+    pieces: StreamWork<RangeStream, (StreamStep, usize)>,
     /// The key and range end, which the caller must be permitted to read at each chunk.
     keys: (Bytes, Bytes),
-    turns: Turns,
     /// The memory charge for the current chunk. A range with a sort target is one chunk.
     charge: Charge,
     _open: Permit,
@@ -84,7 +85,7 @@ pub struct RangeChunks {
 
 impl Paced for RangeChunks {
     fn sending(&mut self) {
-        self.turns.leave();
+        self.pieces.leave();
     }
 }
 
@@ -94,14 +95,12 @@ impl Stream for RangeChunks {
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let this = &mut *self;
         loop {
-            let turn = ready!(this.turns.poll(&this.front, cx));
-            let step = this.pieces.advance(&mut this.front.slice());
-            this.turns.pass_on(turn);
-            this.charge.set(this.pieces.held_bytes());
+            let (step, held_bytes) = ready!(this.pieces.poll_slice(&this.front, cx))?;
+            this.charge.set(held_bytes);
             return Poll::Ready(match step {
-                Ok(StreamStep::Working) => continue,
-                Ok(StreamStep::Ended) => None,
-                Ok(StreamStep::Chunk(mut piece)) => {
+                StreamStep::Working => continue,
+                StreamStep::Ended => None,
+                StreamStep::Chunk(mut piece) => {
                     let (key, end) = &this.keys;
                     if let Err(error) = this.front.permitted(|it| it.keys(Right::Read, key, end)) {
                         return Poll::Ready(Some(Err(error.into())));
@@ -111,7 +110,6 @@ impl Stream for RangeChunks {
                     }
                     Some(Ok(RangeStreamResponse { range_response: Some(piece) }))
                 }
-                Err(error) => Some(Err(error.into())),
             });
         }
     }

@@ -3,9 +3,8 @@
 //! Both the stream and what is inside are etcd's, so its tools save, check and restore it
 //! (`docs/formats/backup.md`).
 //!
-//! The state is read as the client consumes it, on the serving thread and in turn with all other
-//! long work: a snapshot whose client does not read costs one chunk, and one whose client leaves
-//! ends.
+//! The state is read as the client consumes it, on a reader and in turn with all other long work: a
+//! snapshot whose client does not read costs one chunk, and one whose client leaves ends.
 //!
 //! Sources: etcd `server/etcdserver/api/v3rpc/maintenance.go`; `hasChecksum` in
 //! `client/v3/snapshot/v3_snapshot.go`.
@@ -27,7 +26,7 @@ use tokio_stream::Stream;
 use super::stall::StallGuard;
 use crate::{
     HandlerBug,
-    admission::long_work::{Paced, Turns},
+    admission::{long_work::Paced, stream_work::StreamWork},
     backend::{ServerError, SnapshotStream},
     front::Front,
 };
@@ -65,8 +64,12 @@ pub async fn snapshot(
         source: Some(source),
         ready: VecDeque::new(),
     };
+    let cutter = Some(StreamWork::on_readers(cutter, |cutter, _| {
+        cutter.read();
+        Ok((std::mem::take(&mut cutter.ready), cutter.source.is_none()))
+    }));
     let pieces =
-        SnapshotPieces { front: Arc::clone(front), cutter, turns: Turns::default(), _open: open };
+        SnapshotPieces { front: Arc::clone(front), cutter, ready: VecDeque::new(), _open: open };
     Ok(StallGuard::with_view(pieces, front.stall_policy(), front.backend.views(), file_bytes))
 }
 
@@ -74,14 +77,18 @@ pub async fn snapshot(
 #[derive(Debug)]
 pub struct SnapshotPieces {
     front: Arc<Front>,
-    cutter: Cutter,
-    turns: Turns,
+    /// Each slice yields pieces, and whether they are the last. `None` from then on.
+    cutter: Option<StreamWork<Cutter, (VecDeque<Item>, bool)>>,
+    /// Pieces that are cut and not yet sent.
+    ready: VecDeque<Item>,
     _open: Permit,
 }
 
 impl Paced for SnapshotPieces {
     fn sending(&mut self) {
-        self.turns.leave();
+        if let Some(cutter) = &mut self.cutter {
+            cutter.leave();
+        }
     }
 }
 
@@ -91,20 +98,20 @@ impl Stream for SnapshotPieces {
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Item>> {
         let this = &mut *self;
         loop {
-            if let Some(piece) = this.cutter.ready.pop_front() {
+            if let Some(piece) = this.ready.pop_front() {
                 if let Err(error) = this.front.permitted(|access| access.root()) {
-                    this.cutter.source = None;
-                    this.cutter.ready.clear();
+                    this.cutter = None;
+                    this.ready.clear();
                     return Poll::Ready(Some(Err(error.into())));
                 }
                 return Poll::Ready(Some(piece));
             }
-            if this.cutter.source.is_none() {
-                return Poll::Ready(None);
+            let Some(cutter) = &mut this.cutter else { return Poll::Ready(None) };
+            let (pieces, are_last) = ready!(cutter.poll_slice(&this.front, cx))?;
+            this.ready = pieces;
+            if are_last {
+                this.cutter = None;
             }
-            let turn = ready!(this.turns.poll(&this.front, cx));
-            this.cutter.read();
-            this.turns.pass_on(turn);
         }
     }
 }
@@ -120,7 +127,7 @@ struct Cutter {
     rest: BytesMut,
     /// `None` when it was read to its end, or failed.
     source: Option<SnapshotStream>,
-    /// Pieces that are cut and not yet sent.
+    /// The pieces of the current slice.
     ready: VecDeque<Item>,
 }
 

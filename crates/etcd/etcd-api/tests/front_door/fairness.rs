@@ -24,7 +24,7 @@ use crate::server::Memory;
 
 const KEYS: u8 = 100;
 
-type Asked<T> = Pin<Box<dyn Future<Output = Result<T, ServerError>>>>;
+pub(crate) type Asked<T> = Pin<Box<dyn Future<Output = Result<T, ServerError>>>>;
 
 fn front(limits: Limits) -> Arc<Front> {
     with_server(limits).0
@@ -54,21 +54,21 @@ fn count() -> RangeRequest {
     }
 }
 
-fn ask<T, F>(front: &Arc<Front>, call: impl FnOnce(Arc<Front>) -> F) -> Asked<T>
+pub(crate) fn ask<T, F>(front: &Arc<Front>, call: impl FnOnce(Arc<Front>) -> F) -> Asked<T>
 where
     F: Future<Output = Result<T, ServerError>> + 'static,
 {
     Box::pin(call(Arc::clone(front)))
 }
 
-fn poll<T>(asked: &mut Asked<T>) -> Option<Result<T, ServerError>> {
+pub(crate) fn poll<T>(asked: &mut Asked<T>) -> Option<Result<T, ServerError>> {
     match asked.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(answer) => Some(answer),
         Poll::Pending => None,
     }
 }
 
-fn done<T>(mut asked: Asked<T>) -> Result<T, ServerError> {
+pub(crate) fn done<T>(mut asked: Asked<T>) -> Result<T, ServerError> {
     loop {
         if let Some(answer) = poll(&mut asked) {
             break answer;
@@ -76,11 +76,11 @@ fn done<T>(mut asked: Asked<T>) -> Result<T, ServerError> {
     }
 }
 
-fn load(front: &Front, limit: &str) -> Load {
+pub(crate) fn load(front: &Front, limit: &str) -> Load {
     front.loads().into_iter().find(|(name, _)| *name == limit).unwrap().1
 }
 
-fn assert_idle(front: &Front) {
+pub(crate) fn assert_idle(front: &Front) {
     for (limit, load) in front.loads() {
         assert_eq!(load, Load::default(), "{limit}");
     }
@@ -351,7 +351,7 @@ fn applied_write_whose_response_has_grown_is_not_refused() {
     assert_idle(&front);
 }
 
-/// Large responses are built one at a time, and only within the memory limit.
+/// Large responses are built only within the memory limit.
 #[test]
 fn large_answers_wait_for_room() {
     let limits = Limits { answer_bytes_max: 300 << 10, ..limits() };

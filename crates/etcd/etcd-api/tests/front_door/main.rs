@@ -12,6 +12,7 @@
 
 mod abuse;
 mod auth;
+mod cold_reads;
 mod counts;
 mod crowd_of_watches;
 mod deadlines;

@@ -65,7 +65,10 @@ pub(crate) struct Memory(Arc<Inner>);
 
 impl Memory {
     pub(crate) fn new(limits: WatchLimits) -> Self {
-        let store = Store::open(Box::new(MemoryEngine::new())).unwrap();
+        Self::over(Store::open(Box::new(MemoryEngine::new())).unwrap(), limits)
+    }
+
+    pub(crate) fn over(store: Store, limits: WatchLimits) -> Self {
         let reader = store.reader();
         let mut lessor = Lessor::new(reader.leases().unwrap(), 300);
         lessor.promote(0, 0, 1);
@@ -145,6 +148,11 @@ impl Memory {
     /// The number of threads on which linearizable reads were requested.
     pub(crate) fn reading_threads(&self) -> usize {
         self.0.reading_threads.lock().unwrap().len()
+    }
+
+    /// Whether this is one of them.
+    pub(crate) fn serves_on(&self, thread: ThreadId) -> bool {
+        self.0.reading_threads.lock().unwrap().contains(&thread)
     }
 
     fn now_ns(&self) -> u64 {
@@ -328,7 +336,10 @@ impl Home {
     }
 
     pub(crate) fn with(settings: Settings, limits: WatchLimits) -> Self {
-        let server = Memory::new(limits);
+        Self::over(Memory::new(limits), settings)
+    }
+
+    pub(crate) fn over(server: Memory, settings: Settings) -> Self {
         let any_port = ListenAddress::Tcp(SocketAddr::from(([127, 0, 0, 1], 0)));
         let config =
             ServeConfig { listen: vec![any_port], threads: 2, settings, ..ServeConfig::default() };

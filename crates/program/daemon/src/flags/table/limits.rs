@@ -75,7 +75,7 @@ pub(super) const REQUEST_FLAGS: &[Flag] = &[
         Modes::MEMBERS,
         Protects::Nothing,
         |draft, value| set(&mut draft.limits.answer_bytes_max, value),
-        "Maximum total size of large responses that are not sent yet; further ones wait.",
+        "Maximum total size of unsent large responses from memory, and of those from disk.",
     )
     .own(),
     text(

@@ -33,7 +33,8 @@ struct UnsyncedFile(Box<dyn VfsFile>);
 impl VfsFile for UnsyncedFile {
     quorate_vfs::forward_vfs!(
         self => self.0;
-        read_at, read_vec_at, prefetch, write_all_at, write_parts_at, size_bytes, set_len, allocate
+        read_at, read_vec_at, read_cached_at, prefetch, write_all_at, write_parts_at, size_bytes,
+        set_len, allocate
     );
 
     fn sync_data(&self) -> io::Result<()> {

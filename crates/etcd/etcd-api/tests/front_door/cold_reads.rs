@@ -1,0 +1,296 @@
+//! Reads that need the disk. The test runs the readers' jobs by hand, so a disk takes as long as it
+//! likes.
+
+use std::{
+    collections::VecDeque,
+    pin::Pin,
+    sync::{Arc, Mutex, OnceLock, Weak},
+    task::{Context, Poll, Waker},
+};
+
+use bytes::Bytes;
+use quorate_engine::{
+    Batch, Direction, Durability, Engine, Error, KeyBounds, MemoryEngine, SizeBytes, Table, View,
+    Visitor,
+};
+use quorate_etcd_api::{
+    Front, Limits, Load, Readers, Settings,
+    backend::Backend,
+    handle::{kv, maintenance, range_stream},
+};
+use quorate_etcd_kv::{Command, Store, StoreLimits, watch::WatchLimits};
+use quorate_etcd_proto::{
+    etcdserverpb::{
+        HashKvRequest, PutRequest, RangeRequest, RangeResponse, range_request::SortTarget,
+    },
+    grpc::kv_client::KvClient,
+};
+use quorate_vfs::disk_wait;
+use tokio_stream::Stream;
+
+use crate::{
+    fairness::{Asked, ask, assert_idle, done, load, poll},
+    server::{Home, Memory},
+};
+
+/// Values that end with this byte are on the disk.
+const COLD: u8 = 0xc0;
+const VALUE_BYTES: usize = 10_000;
+
+#[derive(Default)]
+struct Disk {
+    jobs: Mutex<VecDeque<Box<dyn FnOnce() + Send>>>,
+    front: OnceLock<Weak<Front>>,
+    /// For each read of the disk: its thread, and the turns in use.
+    reads: Mutex<Vec<(std::thread::ThreadId, u64)>>,
+}
+
+impl std::fmt::Debug for Disk {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Disk")
+    }
+}
+
+impl Readers for Disk {
+    fn run(&self, job: Box<dyn FnOnce() + Send>) {
+        self.jobs.lock().unwrap().push_back(job);
+    }
+}
+
+impl Disk {
+    fn read(&self, value: &[u8]) -> Result<(), Error> {
+        if !value.ends_with(&[COLD; 100]) {
+            return Ok(());
+        }
+        let refused = |source| Error::Io { location: "disk".into(), what: "read".into(), source };
+        disk_wait::before_wait().map_err(refused)?;
+        let front = self.front.get().and_then(Weak::upgrade);
+        let turns = front.map_or(0, |front| load(&front, "slices").used);
+        self.reads.lock().unwrap().push((std::thread::current().id(), turns));
+        Ok(())
+    }
+
+    fn reads(&self) -> usize {
+        self.reads.lock().unwrap().len()
+    }
+
+    fn run_jobs(&self) {
+        let jobs = std::mem::take(&mut *self.jobs.lock().unwrap());
+        for job in jobs {
+            job();
+        }
+    }
+
+    /// Polls until there is a result. Only the jobs in between may read the disk.
+    fn until<T>(&self, mut poll: impl FnMut() -> Option<T>) -> T {
+        loop {
+            let reads = self.reads();
+            let outcome = poll();
+            assert_eq!(self.reads(), reads, "the serving thread has read the disk");
+            if let Some(outcome) = outcome {
+                return outcome;
+            }
+            self.run_jobs();
+        }
+    }
+}
+
+#[derive(Debug)]
+struct OnDisk<T>(T, Arc<Disk>);
+
+impl Engine for OnDisk<MemoryEngine> {
+    fn commit(&mut self, batch: Batch, durability: Durability) -> Result<(), Error> {
+        self.0.commit(batch, durability)
+    }
+
+    fn view(&self) -> Result<Arc<dyn View>, Error> {
+        Ok(Arc::new(OnDisk(self.0.view()?, Arc::clone(&self.1))))
+    }
+
+    fn views_held(&self) -> usize {
+        self.0.views_held()
+    }
+
+    fn size_bytes(&self) -> Result<SizeBytes, Error> {
+        self.0.size_bytes()
+    }
+}
+
+impl View for OnDisk<Arc<dyn View>> {
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, Error> {
+        let value = self.0.get(table, key)?;
+        self.1.read(value.as_deref().unwrap_or_default()).map(|()| value)
+    }
+
+    fn scan(
+        &self,
+        table: Table,
+        range: KeyBounds<'_>,
+        direction: Direction,
+        visit: &mut Visitor<'_>,
+    ) -> Result<(), Error> {
+        let mut read = Ok(());
+        self.0.scan(table, range, direction, &mut |key, value| {
+            read = self.1.read(value);
+            if read.is_ok() { visit(key, value) } else { std::ops::ControlFlow::Break(()) }
+        })?;
+        read
+    }
+}
+
+/// A hundred values under each of `cold/` and `warm/`, and under `mixed/`, whose second half is
+/// cold.
+fn server(disk: &Arc<Disk>) -> Memory {
+    let store = Store::open(Box::new(OnDisk(MemoryEngine::new(), Arc::clone(disk)))).unwrap();
+    let limits = StoreLimits { key_cache_bytes_max: 0, ..StoreLimits::default() };
+    let server = Memory::over(store.with_limits(limits), WatchLimits::default());
+    for (prefix, cold_from) in [("cold", 0), ("mixed", 55), ("warm", 100)] {
+        for number in 0..100 {
+            let value = vec![if number >= cold_from { COLD } else { number }; VALUE_BYTES].into();
+            let key = format!("{prefix}/{number:02}").into();
+            server.apply(&Command::Put(PutRequest { key, value, ..Default::default() })).unwrap();
+        }
+    }
+    disk.reads.lock().unwrap().clear();
+    server
+}
+
+/// About ten values a slice.
+fn limits() -> Limits {
+    Limits { slice_steps: 280, slices_at_once: 1, ..Limits::default() }
+}
+
+fn front(limits: Limits) -> (Arc<Front>, Arc<Disk>, Memory) {
+    let disk = Arc::<Disk>::default();
+    let (server, settings) = (server(&disk), Settings { limits, ..Settings::default() });
+    let front = Front::new(server.clone(), settings, Arc::default());
+    let front = Arc::new(front.with_readers(Arc::clone(&disk) as _));
+    disk.front.set(Arc::downgrade(&front)).unwrap();
+    (front, disk, server)
+}
+
+fn list(prefix: &str) -> RangeRequest {
+    let (key, range_end) = (format!("{prefix}/").into(), format!("{prefix}0").into());
+    RangeRequest { key, range_end, ..RangeRequest::default() }
+}
+
+fn get(key: &'static str) -> RangeRequest {
+    RangeRequest { key: key.into(), ..RangeRequest::default() }
+}
+
+fn range(front: &Arc<Front>, request: RangeRequest) -> Asked<RangeResponse> {
+    ask(front, async move |front| kv::range(&front, request).await)
+}
+
+#[test]
+fn only_readers_wait_for_the_disk_and_hold_no_turn_meanwhile() {
+    let (front, disk, server) = front(limits());
+    for request in [get("cold/07"), list("cold"), list("mixed")] {
+        let mut asked = range(&front, request.clone());
+        let answer = disk.until(|| poll(&mut asked)).unwrap();
+        assert!(disk.reads() > 0);
+        assert_eq!(answer.kvs, server.reader().range(&request).unwrap().kvs);
+    }
+    let request = HashKvRequest { revision: 0 };
+    let mut hash = ask(&front, async move |front| maintenance::hash_kv(&front, request).await);
+    let hash = disk.until(|| poll(&mut hash)).unwrap().hash;
+    assert_eq!(hash, server.reader().hash_kv(0).unwrap().hash);
+    assert!(disk.reads.lock().unwrap().iter().all(|(_, turns)| *turns == 0));
+    assert_idle(&front);
+}
+
+#[test]
+fn warm_reads_wait_for_nothing_that_cold_ones_hold() {
+    let limits = Limits {
+        readers_max: 2,
+        long_readers_max: 1,
+        long_reads_max: 1,
+        answer_bytes_max: 300 << 10,
+        // A job holds its turn until the test runs it.
+        slices_at_once: 2,
+        ..limits()
+    };
+    let (front, disk, _) = front(limits);
+    let mut cold: Vec<_> = (0..4).map(|_| range(&front, list("cold"))).collect();
+    disk.until(|| {
+        assert!(cold.iter_mut().all(|one| poll(one).is_none()));
+        (load(&front, "cold_answer_overdraft").used == 1).then_some(())
+    });
+    cold.extend((0..3).map(|_| range(&front, get("cold/07"))));
+    assert!(cold.iter_mut().all(|one| poll(one).is_none()));
+    assert_eq!(load(&front, "readers"), Load { used: 2, waiting: 1 });
+    assert_eq!(load(&front, "long_readers").used, 1);
+
+    assert_eq!(poll(&mut range(&front, get("warm/07"))).unwrap().unwrap().count, 1);
+    assert_eq!(done(range(&front, list("warm"))).unwrap().kvs.len(), 100);
+
+    let reads = disk.reads();
+    drop(cold);
+    disk.run_jobs();
+    assert_eq!(disk.reads(), reads, "the jobs of clients that have left are skipped");
+    assert_idle(&front);
+}
+
+/// Each list is twice what it reserves, and all together are three times the limit.
+#[test]
+fn half_built_lists_stay_within_their_bytes_and_all_end() {
+    let answer_bytes_max = 4 << 20;
+    let limits = Limits { answer_bytes_max, range_kept_bytes_max: 0, ..limits() };
+    for (prefix, lane) in [("warm", "answer_bytes"), ("cold", "cold_answer_bytes")] {
+        let (front, disk, _) = front(limits.clone());
+        let mut lists: Vec<_> = (0..12).map(|_| range(&front, list(prefix))).collect();
+        let mut most = 0;
+        disk.until(|| {
+            lists.retain_mut(|one| {
+                let answer = poll(one);
+                most = most.max(load(&front, lane).used);
+                answer.map(|answer| assert_eq!(answer.unwrap().kvs.len(), 100)).is_none()
+            });
+            lists.is_empty().then_some(())
+        });
+        let one_list = 102 * VALUE_BYTES as u64;
+        assert!((3 * one_list..answer_bytes_max + one_list).contains(&most), "{prefix}: {most}");
+        assert_idle(&front);
+    }
+}
+
+#[test]
+fn streamed_range_moves_to_a_reader_without_losing_a_pair() {
+    let (front, disk, server) = front(limits());
+    let sorted = RangeRequest { sort_target: SortTarget::Mod.into(), ..list("mixed") };
+    for request in [list("mixed"), RangeRequest { limit: 70, ..list("mixed") }, sorted] {
+        let expected = server.reader().range(&request).unwrap();
+        let opened =
+            ask(&front, async move |front| range_stream::range_stream(&front, request).await);
+        let (mut chunks, mut all) = (done(opened).unwrap(), RangeResponse::default());
+        let mut next =
+            || match Pin::new(&mut chunks).poll_next(&mut Context::from_waker(Waker::noop())) {
+                Poll::Ready(chunk) => Some(chunk),
+                Poll::Pending => None,
+            };
+        while let Some(chunk) = disk.until(&mut next) {
+            let chunk = chunk.unwrap().range_response.unwrap();
+            all = RangeResponse { kvs: [all.kvs, chunk.kvs].concat(), ..chunk };
+        }
+        assert_eq!((all.count, all.more), (expected.count, expected.more));
+        assert!(all.kvs == expected.kvs);
+    }
+    assert_idle(&front);
+}
+
+/// The list meets the disk after its first bytes are sent.
+#[tokio::test]
+async fn server_reads_the_disk_on_other_threads_than_it_serves_on() {
+    let disk = Arc::<Disk>::default();
+    let limits = Limits { range_kept_bytes_max: 300 << 10, ..limits() };
+    let home = Home::over(server(&disk), Settings { limits, ..Settings::default() });
+    let mut client = KvClient::new(home.channel().await);
+    for request in [get("cold/07"), list("mixed"), list("cold")] {
+        let answer = client.range(request.clone()).await.unwrap().into_inner();
+        let reads = std::mem::take(&mut *disk.reads.lock().unwrap());
+        assert!(
+            !reads.is_empty() && !reads.iter().any(|(thread, _)| home.server.serves_on(*thread))
+        );
+        assert!(answer.kvs == home.server.reader().range(&request).unwrap().kvs);
+    }
+}
