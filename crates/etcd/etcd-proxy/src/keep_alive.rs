@@ -8,12 +8,12 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use crate::upstream::{Caller, Requests, Responses, Upstream, is_resumable};
+use crate::upstream::{Caller, Requests, Responses, Upstream, is_resumable, pause};
 
 /// The renewals of one stream that await their response. Further ones are not read.
 const UNANSWERED_MAX: usize = 256;
-/// The upstream streams that may fail in a row before the client's does.
-const FAILURES_MAX: usize = 8;
+/// The upstream streams that may fail in a row before the client's does: about 30 s.
+const FAILURES_MAX: u32 = 35;
 
 type ClientRequests = Requests<Result<LeaseKeepAliveRequest, Status>>;
 
@@ -63,8 +63,9 @@ impl Session {
                             return Ok(Some(response));
                         }
                         Err(status) if is_resumable(&status) && failures < FAILURES_MAX => {
-                            failures += 1;
                             self.open = None;
+                            tokio::time::sleep(pause(failures)).await;
+                            failures += 1;
                         }
                         Err(status) => return Err(status),
                     }
@@ -96,7 +97,7 @@ mod tests {
 
     use bytes::Bytes;
     use futures_util::{FutureExt, TryStreamExt};
-    use quorate_etcd_proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
+    use quorate_etcd_proto::etcdserverpb::{WatchRequest, WatchResponse};
 
     use super::*;
     use crate::upstream::Reply;
@@ -110,12 +111,7 @@ mod tests {
             panic!("a call of {path}")
         }
 
-        fn watch(
-            &self,
-            _: &Caller,
-            _: WatchCreateRequest,
-            _: Requests<()>,
-        ) -> Responses<WatchResponse> {
+        fn watch(&self, _: &Caller, _: Requests<WatchRequest>) -> Responses<WatchResponse> {
             panic!("a watch")
         }
 
@@ -138,14 +134,16 @@ mod tests {
         responses.map_ok(|response| response.id).try_collect().await
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn each_renewal_is_answered_once_across_failures() {
         assert_eq!(renewed(Flaky(Some(2))).await.unwrap(), [1, 2, 3, 4, 5]);
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn renewals_fail_when_no_member_answers() {
+        let began = tokio::time::Instant::now();
         assert_eq!(renewed(Flaky(Some(0))).await.unwrap_err().message(), "gone");
+        assert_eq!(began.elapsed().as_secs(), 30);
     }
 
     #[tokio::test]

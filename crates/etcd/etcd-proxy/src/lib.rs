@@ -5,7 +5,7 @@
 //!
 //! - [`SignedMembers`] is the upstream for a Byzantine-safe cluster;
 //! - `namespace` adds and removes a prefix of keys;
-//! - `watch` merges equal watches, and resumes them after a failure;
+//! - `watch` merges equal watches, multiplexes those of a caller, and resumes them after a failure;
 //! - `keep_alive` does the latter for the renewals of leases;
 //! - `registry` lists proxies in place of members;
 //! - `pages` serves health and metrics.

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use http::{HeaderValue, Method, Response, StatusCode, header::CONTENT_TYPE};
-use quorate_etcd_proto::etcdserverpb::WatchCreateRequest;
+use quorate_etcd_proto::etcdserverpb::{
+    WatchCreateRequest, WatchRequest, watch_request::RequestUnion,
+};
 use quorate_rpc::{
     Code, ReplyBody, Status,
     metrics::{Families, MetricsPage, TransportMetrics},
@@ -67,7 +69,8 @@ async fn check(upstream: &dyn Upstream, opens_watch: bool) -> Result<(), Status>
     check_probe(upstream.unary(RANGE, &caller, request).await)?;
     if opens_watch {
         let create = WatchCreateRequest { key: "a".into(), ..WatchCreateRequest::default() };
-        let mut responses = upstream.watch(&caller, create, Box::pin(stream::empty()));
+        let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+        let mut responses = upstream.watch(&caller, Box::pin(stream::iter([request])));
         responses.next().await.ok_or_else(|| Status::unavailable("a watch has ended"))??;
     }
     Ok(())

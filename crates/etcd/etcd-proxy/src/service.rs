@@ -19,7 +19,7 @@ use crate::{
     namespace::Namespace,
     pages,
     registry::Registry,
-    upstream::{Caller, KEEP_ALIVE, MEMBER_LIST, Responses, Upstream, WATCH},
+    upstream::{BLOCKING, Caller, KEEP_ALIVE, MEMBER_LIST, Responses, Upstream, WATCH},
     watch::Watches,
 };
 
@@ -102,8 +102,8 @@ impl Proxy {
         let caller = caller(&call.metadata)?;
         let account = Arc::clone(&call.connection().account);
         if rpc.path == WATCH {
-            let session = self.watches.open(caller, &account, Box::pin(call.messages()));
-            return Ok(CallReply::source(session));
+            let stream = self.watches.open(caller, &account, Box::pin(call.messages()));
+            return Ok(CallReply::source(stream));
         }
         if rpc.path == KEEP_ALIVE {
             let upstream = Arc::clone(&self.upstream);
@@ -180,9 +180,7 @@ impl Service for Proxy {
     fn spec(&self) -> ServiceSpec {
         let method = |rpc: &&Rpc| match rpc.path {
             WATCH | KEEP_ALIVE => MethodSpec::bidi_stream(rpc.path),
-            "/v3lockpb.Lock/Lock" | "/v3electionpb.Election/Campaign" => {
-                MethodSpec::unary(rpc.path).blocking()
-            }
+            path if BLOCKING.contains(&path) => MethodSpec::unary(rpc.path).blocking(),
             path if SERVER_STREAMS.contains(&path) => MethodSpec::server_stream(path),
             path => MethodSpec::unary(path),
         };

@@ -6,8 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use quorate_etcd_proto::etcdserverpb::{
-    LeaseKeepAliveRequest, LeaseKeepAliveResponse, WatchCreateRequest, WatchProgressRequest,
-    WatchRequest, WatchResponse, watch_request::RequestUnion,
+    LeaseKeepAliveRequest, LeaseKeepAliveResponse, WatchRequest, WatchResponse,
 };
 use quorate_etcd_signed::{Client, Messages};
 use quorate_keys::signing::UserKeys;
@@ -75,19 +74,17 @@ impl Upstream for SignedMembers {
         })
     }
 
-    fn watch(
-        &self,
-        caller: &Caller,
-        create: WatchCreateRequest,
-        progress: Requests<()>,
-    ) -> Responses<WatchResponse> {
+    fn watch(&self, caller: &Caller, requests: Requests<WatchRequest>) -> Responses<WatchResponse> {
         if let Err(refusal) = check(caller) {
             return Box::pin(stream::iter([Err(refusal)]));
         }
-        let progress = progress.map(|()| RequestUnion::ProgressRequest(WatchProgressRequest {}));
-        let requests = stream::iter([RequestUnion::CreateRequest(create)]).chain(progress);
-        let requests = requests.map(|union| Ok(WatchRequest { request_union: Some(union) }));
-        Box::pin(self.client.watch(requests))
+        Box::pin(self.client.watch(requests.map(Ok)))
+    }
+
+    /// A signed watch has its own stream from each member in any case, and a progress request
+    /// holds back the events of all watches that share it.
+    fn multiplexes_watches(&self) -> bool {
+        false
     }
 
     fn keep_alive(

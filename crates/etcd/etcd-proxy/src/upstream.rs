@@ -4,13 +4,13 @@
 //! members and talks to them. The command `grpc-proxy start` picks the implementation from its
 //! flags, in the function `upstream` of `crates/program/daemon/src/proxy/grpc.rs`.
 
-use std::{fmt, pin::Pin};
+use std::{fmt, pin::Pin, time::Duration};
 
 use bytes::Bytes;
 use http::HeaderValue;
 use prost::Message;
 use quorate_etcd_proto::etcdserverpb::{
-    LeaseKeepAliveRequest, LeaseKeepAliveResponse, RangeRequest, WatchCreateRequest, WatchResponse,
+    LeaseKeepAliveRequest, LeaseKeepAliveResponse, RangeRequest, WatchRequest, WatchResponse,
 };
 use tokio_stream::Stream;
 use tonic::{Code, Status};
@@ -51,21 +51,17 @@ pub trait Upstream: fmt::Debug + Send + Sync + 'static {
     /// where that is safe.
     fn unary(&self, path: &'static str, caller: &Caller, request: Bytes) -> Reply;
 
-    /// Opens one watch. The first response has `created` set, and the revision after which a watch
-    /// without a start revision begins. Later ones hold whole revisions in order, never fragments.
-    /// A response with `canceled` is the last one. The proxy ignores `watch_id`.
+    /// Opens a watch stream of etcd's API. The proxy asks for no fragments, and chooses no ids.
     ///
-    /// Each item of `progress` asks for a response without events, whose header has a revision up
-    /// to which all events were sent. Such a request may stay unanswered.
-    ///
-    /// When the stream ends, or fails with `UNAVAILABLE`, the proxy opens the watch again at the
-    /// next revision.
-    fn watch(
-        &self,
-        caller: &Caller,
-        create: WatchCreateRequest,
-        progress: Requests<()>,
-    ) -> Responses<WatchResponse>;
+    /// When the stream ends, or fails with `UNAVAILABLE` or `INTERNAL`, the proxy opens another,
+    /// and creates each watch again at its next revision.
+    fn watch(&self, caller: &Caller, requests: Requests<WatchRequest>) -> Responses<WatchResponse>;
+
+    /// Whether all watches of a caller share a stream, on which the proxy asks for progress by
+    /// itself. Otherwise each has its own, where every progress request must be answered.
+    fn multiplexes_watches(&self) -> bool {
+        true
+    }
 
     /// Renews leases: one response for each request, in order. It ends after `requests` has.
     fn keep_alive(
@@ -91,14 +87,25 @@ pub(crate) const RANGE: &str = "/etcdserverpb.KV/Range";
 pub(crate) const WATCH: &str = "/etcdserverpb.Watch/Watch";
 pub(crate) const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 pub(crate) const MEMBER_LIST: &str = "/etcdserverpb.Cluster/MemberList";
+/// The unary methods that wait for other clients.
+pub(crate) const BLOCKING: [&str; 2] = ["/v3lockpb.Lock/Lock", "/v3electionpb.Election/Campaign"];
 
 /// The message of `UNAVAILABLE` from a member without a leader.
 pub(crate) const NO_LEADER: &str = "etcdserver: no leader";
 
-/// Whether a stream that ended with `status` may be opened again. A client that asked for a leader
-/// wants to hear that there is none.
+/// The first pause before a call or a stream is tried again. It doubles up to the second.
+const PAUSE_MIN: Duration = Duration::from_millis(25);
+pub(crate) const PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// The pause that follows `pauses` earlier ones.
+pub(crate) fn pause(pauses: u32) -> Duration {
+    PAUSE_MIN.saturating_mul(2_u32.saturating_pow(pauses)).min(PAUSE_MAX)
+}
+
+/// Whether a stream that ended with `status` may be opened again, as in etcd's client. A client
+/// that asked for a leader wants to hear that there is none.
 pub(crate) fn is_resumable(status: &Status) -> bool {
-    status.code() == Code::Unavailable && status.message() != NO_LEADER
+    matches!(status.code(), Code::Unavailable | Code::Internal) && status.message() != NO_LEADER
 }
 
 /// The request of health checks: a linearizable read that returns no value.

@@ -1,8 +1,9 @@
-//! The connection to one member, which carries encoded messages.
+//! The connections to one member, which carry encoded messages.
 
 use std::{
     error::Error,
     io, iter,
+    net::IpAddr,
     pin::Pin,
     sync::Arc,
     task::{Context, Poll},
@@ -10,8 +11,9 @@ use std::{
 };
 
 use bytes::{Buf, BufMut, Bytes};
-use futures_util::{Stream, TryStreamExt, stream};
+use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use http::{HeaderMap, HeaderValue, Uri, uri::PathAndQuery};
+use parking_lot::Mutex;
 use quorate_dial::{Connector, EndpointError, Target};
 use quorate_tls::{Tls, TlsConfig, common_name};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -21,18 +23,23 @@ use tonic::{
     codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder},
     codegen::Service,
     metadata::MetadataMap,
-    transport::Channel,
+    transport::{Channel, Endpoint},
 };
 
 use crate::{
     service::STREAM_WINDOW_BYTES,
-    upstream::{Caller, Requests},
+    upstream::{BLOCKING, Caller, Requests},
 };
 
 /// The time for a connection and its TLS handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The largest window of HTTP/2, so that streams of slow clients do not block the others.
 const CONNECTION_WINDOW_BYTES: u32 = (1 << 31) - 1;
+/// The long calls on a connection beyond which another is opened. Members and balancers limit a
+/// connection's streams, and RFC 9113, section 6.5.2, recommends that they allow this many.
+pub(super) const LONG_CALLS_MAX: usize = 100;
+/// The connections to one member for long calls. When all are full, they share further calls.
+pub(super) const LONG_CONNECTIONS_MAX: usize = 8;
 /// The size of a member's page of metrics.
 const METRICS_BYTES_MAX: u64 = 16 << 20;
 
@@ -80,10 +87,51 @@ impl Dialer {
         if let Some(interval) = self.ping_interval {
             settings = settings.http2_keep_alive_interval(interval);
         }
-        let connector = Anonymous { connector: Connector::new(&target), tls: self.tls.clone() };
-        let grpc = Grpc::new(settings.connect_with_connector_lazy(connector))
-            .max_decoding_message_size(self.response_bytes_max);
-        Ok(Arc::new(Link { endpoint: endpoint.to_owned(), target, grpc }))
+        let factory = Factory {
+            settings,
+            target,
+            tls: self.tls.clone(),
+            response_bytes_max: self.response_bytes_max,
+        };
+        Ok(Arc::new(Link {
+            endpoint: endpoint.to_owned(),
+            address: address(endpoint, &factory.target),
+            short: factory.connection(),
+            long: Mutex::default(),
+            factory,
+        }))
+    }
+}
+
+/// The socket of an endpoint, in one spelling. Host names are not resolved.
+fn address(endpoint: &str, target: &Target) -> String {
+    let Some(address) = target.tcp_address() else {
+        let path = endpoint.split_once(':').map_or(endpoint, |(_, path)| path);
+        return format!("unix://{}", path.strip_prefix("//").unwrap_or(path));
+    };
+    let port = address.rsplit(':').next().and_then(|port| port.parse::<u16>().ok()).unwrap_or(0);
+    match target.host().trim_matches(['[', ']']).parse::<IpAddr>() {
+        Ok(ip) => format!("{}:{port}", ip.to_canonical()),
+        Err(_) => format!("{}:{port}", target.host().to_ascii_lowercase()),
+    }
+}
+
+/// The settings of a link's connections.
+#[derive(Debug)]
+struct Factory {
+    settings: Endpoint,
+    target: Target,
+    tls: Option<Arc<Tls>>,
+    response_bytes_max: usize,
+}
+
+impl Factory {
+    /// It is dialled by its first call, and again by the next one after it has broken.
+    fn connection(&self) -> Grpc<Channel> {
+        let connector =
+            Anonymous { connector: Connector::new(&self.target), tls: self.tls.clone() };
+        Grpc::new(self.settings.connect_with_connector_lazy(connector))
+            .max_decoding_message_size(self.response_bytes_max)
     }
 }
 
@@ -171,22 +219,62 @@ impl From<Failure> for Status {
 
 type Messages = Pin<Box<dyn Stream<Item = Result<Bytes, Failure>> + Send>>;
 
-/// One member. A broken connection is dialled again by the next call.
+/// One member.
 #[derive(Debug)]
 pub(super) struct Link {
     pub(super) endpoint: String,
-    target: Target,
-    grpc: Grpc<Channel>,
+    address: String,
+    factory: Factory,
+    /// For calls that end by themselves, so that they never wait for the stream of a long one.
+    short: Grpc<Channel>,
+    /// For streams, locks and campaigns. Each call holds a reference to its connection.
+    long: Mutex<Vec<Arc<Grpc<Channel>>>>,
 }
 
 impl Link {
     pub(super) fn is_secure(&self) -> bool {
-        self.target.is_secure()
+        self.factory.target.is_secure()
     }
 
-    /// Begins a call of any kind.
+    /// Whether both reach the same socket in the same way.
+    pub(super) fn is_same_endpoint(&self, other: &Self) -> bool {
+        self.address == other.address && self.is_secure() == other.is_secure()
+    }
+
+    /// The connection for a further long call.
+    pub(super) fn long_connection(&self) -> Arc<Grpc<Channel>> {
+        let mut all = self.long.lock();
+        let calls = |connection: &Arc<Grpc<Channel>>| Arc::strong_count(connection) - 1;
+        match all.iter().min_by_key(|it| calls(it)) {
+            Some(it) if calls(it) < LONG_CALLS_MAX || all.len() == LONG_CONNECTIONS_MAX => {
+                Arc::clone(it)
+            }
+            _ => {
+                let connection = Arc::new(self.factory.connection());
+                all.push(Arc::clone(&connection));
+                connection
+            }
+        }
+    }
+
+    /// Begins a call that may last long.
     pub(super) async fn open(
         &self,
+        path: &'static str,
+        caller: &Caller,
+        requests: Requests<Bytes>,
+    ) -> Result<Messages, Failure> {
+        let connection = self.long_connection();
+        let mut responses = self.open_on(&connection, path, caller, requests).await?;
+        Ok(Box::pin(stream::poll_fn(move |cx| {
+            let _held = &connection;
+            responses.poll_next_unpin(cx)
+        })))
+    }
+
+    async fn open_on(
+        &self,
+        connection: &Grpc<Channel>,
         path: &'static str,
         caller: &Caller,
         requests: Requests<Bytes>,
@@ -200,7 +288,7 @@ impl Link {
         }
         let mut request = Request::new(requests);
         *request.metadata_mut() = MetadataMap::from_headers(headers);
-        let (mut grpc, endpoint) = (self.grpc.clone(), self.endpoint.clone());
+        let (mut grpc, endpoint) = (connection.clone(), self.endpoint.clone());
         grpc.ready().await.map_err(|error| Failure::Unsent(format!("{endpoint}: {error}")))?;
         let response = grpc.streaming(request, PathAndQuery::from_static(path), Encoded).await;
         let failure = move |status| Failure::of(&endpoint, status);
@@ -213,7 +301,12 @@ impl Link {
         caller: &Caller,
         request: Bytes,
     ) -> Result<Bytes, Failure> {
-        let mut responses = self.open(path, caller, Box::pin(stream::iter([request]))).await?;
+        let request = Box::pin(stream::iter([request]));
+        let mut responses = if BLOCKING.contains(&path) {
+            self.open(path, caller, request).await?
+        } else {
+            self.open_on(&self.short, path, caller, request).await?
+        };
         match (responses.try_next().await?, responses.try_next().await?) {
             (Some(response), None) => Ok(response),
             _ => Err(Failure::Broken(format!("{} did not send one response", self.endpoint))),
@@ -227,8 +320,9 @@ impl Link {
         };
         let mut response = String::new();
         let fetch = async {
-            let mut stream = self.target.clone().http1_only().connect().await?;
-            let request = format!("GET /metrics HTTP/1.0\r\nHost: {}\r\n\r\n", self.target.host());
+            let target = &self.factory.target;
+            let mut stream = target.clone().http1_only().connect().await?;
+            let request = format!("GET /metrics HTTP/1.0\r\nHost: {}\r\n\r\n", target.host());
             stream.write_all(request.as_bytes()).await?;
             stream.flush().await?;
             stream.take(METRICS_BYTES_MAX).read_to_string(&mut response).await
@@ -249,7 +343,7 @@ impl Link {
 #[derive(Clone, Copy)]
 struct Encoded;
 
-/// Small first buffers, since each unmerged watch has a stream.
+/// Small first buffers, since a proxy has many calls and streams open.
 fn buffers() -> BufferSettings {
     BufferSettings::new(512, 32 << 10)
 }

@@ -4,15 +4,22 @@
 //! merged into one whose member is cut off.
 
 mod link;
+#[cfg(test)]
+mod tests;
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use quorate_etcd_proto::etcdserverpb::{
     LeaseKeepAliveRequest, LeaseKeepAliveResponse, MemberListRequest, MemberListResponse,
-    WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
-    watch_request::RequestUnion,
+    WatchRequest, WatchResponse,
 };
 use tokio::{sync::watch, time};
 use tonic::{Code, Status};
@@ -21,13 +28,15 @@ pub use self::link::Dialer;
 use self::link::{Failure, Link};
 use crate::upstream::{
     Caller, KEEP_ALIVE, MEMBER_LIST, RANGE, Reply, Requests, Responses, Upstream, WATCH,
-    check_probe, decode, encode, probe,
+    check_probe, decode, encode, pause, probe,
 };
 
 /// The time between two checks of the current member.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// The time for a member to answer a call of the proxy's own.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The time for which a call waits for a member, unless its client gives up earlier.
+const MEMBER_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// The methods that change nothing, and so may be repeated after an unknown outcome.
 const READS: [&str; 8] = [
@@ -47,6 +56,8 @@ pub struct Members {
     dialer: Dialer,
     /// The current member first. Never empty.
     links: watch::Sender<Vec<Arc<Link>>>,
+    /// Whether the log has said that calls wait, since a call last succeeded.
+    has_warned: Arc<AtomicBool>,
 }
 
 impl Members {
@@ -60,11 +71,14 @@ impl Members {
         dialer: Dialer,
         sync_interval: Option<Duration>,
     ) -> Result<Self, String> {
-        let links = endpoints.iter().map(|it| dialer.link(it)).collect::<Result<Vec<_>, _>>()?;
+        let mut links = Vec::new();
+        for endpoint in endpoints {
+            add_distinct(&mut links, dialer.link(endpoint)?);
+        }
         if links.is_empty() {
             return Err("there is no endpoint".to_owned());
         }
-        let members = Self { dialer, links: watch::Sender::new(links) };
+        let members = Self { dialer, links: watch::Sender::new(links), has_warned: Arc::default() };
         tokio::spawn(members.clone().keep_probing());
         if let Some(interval) = sync_interval {
             tokio::spawn(members.clone().keep_syncing(interval));
@@ -104,33 +118,61 @@ impl Members {
         failure.into()
     }
 
-    /// Tries each member at most once.
     async fn call(
         &self,
         path: &'static str,
         caller: &Caller,
         request: Bytes,
     ) -> Result<Bytes, Status> {
-        let is_read = READS.contains(&path);
-        let mut last = no_endpoint();
-        for link in self.links() {
-            let can_leave = is_read && is_current(&self.links.borrow(), &link);
-            let reply = tokio::select! {
-                biased;
-                reply = link.unary(path, caller, request.clone()) => reply,
-                failure = self.left(&link), if can_leave => Err(failure),
-            };
-            let failure = match reply {
-                Ok(response) => return Ok(response),
-                Err(failure) => failure,
-            };
-            let had_no_effect = failure.had_no_effect();
-            last = self.failed(&link, failure);
-            if !(had_no_effect || is_read && last.code() == Code::Unavailable) {
-                break;
+        let attempt = |link: Arc<Link>| {
+            let request = request.clone();
+            async move { link.unary(path, caller, request).await }
+        };
+        self.try_members(caller, READS.contains(&path), attempt).await
+    }
+
+    /// Tries the members in turn while that is safe. If none is available, it begins again after a
+    /// pause, as etcd's client does. A caller that requires a leader does not wait.
+    async fn try_members<T, F: Future<Output = Result<T, Failure>>>(
+        &self,
+        caller: &Caller,
+        is_read: bool,
+        attempt: impl Fn(Arc<Link>) -> F,
+    ) -> Result<T, Status> {
+        let (began, mut pauses) = (time::Instant::now(), 0);
+        loop {
+            let (mut last, mut may_recover) = (no_endpoint(), false);
+            for link in self.links() {
+                let can_leave = is_read && is_current(&self.links.borrow(), &link);
+                let reply = tokio::select! {
+                    biased;
+                    reply = attempt(Arc::clone(&link)) => reply,
+                    failure = self.left(&link), if can_leave => Err(failure),
+                };
+                let failure = match reply {
+                    Ok(response) => {
+                        self.has_warned.store(false, Relaxed);
+                        return Ok(response);
+                    }
+                    Err(failure) => failure,
+                };
+                let had_no_effect = failure.had_no_effect();
+                last = self.failed(&link, failure);
+                let is_unavailable = last.code() == Code::Unavailable;
+                if !(had_no_effect || is_read && is_unavailable) {
+                    return Err(last);
+                }
+                may_recover |= is_unavailable;
             }
+            if !may_recover || caller.requires_leader || began.elapsed() >= MEMBER_WAIT_MAX {
+                return Err(last);
+            }
+            if !self.has_warned.swap(true, Relaxed) {
+                tracing::warn!(error = last.message(), "no member is available; calls wait");
+            }
+            time::sleep(pause(pauses)).await;
+            pauses += 1;
         }
-        Err(last)
     }
 
     /// A bidirectional stream on the current member, for as long as that is the current one.
@@ -194,17 +236,27 @@ impl Members {
         let list = in_time(self.call(MEMBER_LIST, &caller, encode(&request))).await;
         let list: MemberListResponse = decode(list?)?;
         let voters = list.members.iter().filter(|member| !member.is_learner);
-        let urls: Vec<_> = voters.flat_map(|member| &member.client_ur_ls).collect();
+        self.replace(voters.flat_map(|member| &member.client_ur_ls));
+        Ok(())
+    }
+
+    /// Keeps the links that `urls` name in any spelling, with their order and their calls.
+    fn replace<'u>(&self, urls: impl IntoIterator<Item = &'u String>) {
+        let known = self.links();
+        let link = |url: &String| {
+            let same = known.iter().find(|link| link.endpoint == *url);
+            same.cloned().or_else(|| self.dialer.link(url).ok())
+        };
+        let mut listed: Vec<_> = urls.into_iter().filter_map(link).collect();
+        // Tokens and passwords must not move from TLS to a plain connection.
+        if known.iter().all(|link| link.is_secure()) {
+            listed.retain(|link| link.is_secure());
+        }
         self.links.send_if_modified(|links| {
-            // Tokens and passwords must not move from TLS to a plain connection.
-            let needs_tls = links.iter().all(|link| link.is_secure());
             let mut synced = links.clone();
-            synced.retain(|link| urls.contains(&&link.endpoint));
-            for url in &urls {
-                if synced.iter().all(|link| link.endpoint != **url) {
-                    let link = self.dialer.link(url).ok();
-                    synced.extend(link.filter(|link| link.is_secure() || !needs_tls));
-                }
+            synced.retain(|link| listed.iter().any(|it| it.is_same_endpoint(link)));
+            for link in listed {
+                add_distinct(&mut synced, link);
             }
             let is_same = synced.iter().map(Arc::as_ptr).eq(links.iter().map(Arc::as_ptr));
             if is_same || synced.is_empty() {
@@ -215,7 +267,12 @@ impl Members {
             tracing::info!(endpoints = endpoints.join(","), "updated the endpoints");
             true
         });
-        Ok(())
+    }
+}
+
+fn add_distinct(links: &mut Vec<Arc<Link>>, link: Arc<Link>) {
+    if !links.iter().any(|it| it.is_same_endpoint(&link)) {
+        links.push(link);
     }
 }
 
@@ -243,15 +300,8 @@ impl Upstream for Members {
         Box::pin(async move { members.call(path, &caller, request).await })
     }
 
-    fn watch(
-        &self,
-        caller: &Caller,
-        create: WatchCreateRequest,
-        progress: Requests<()>,
-    ) -> Responses<WatchResponse> {
-        let progress = progress.map(|()| RequestUnion::ProgressRequest(WatchProgressRequest {}));
-        let requests = stream::iter([RequestUnion::CreateRequest(create)]).chain(progress);
-        let requests = requests.map(|it| encode(&WatchRequest { request_union: Some(it) }));
+    fn watch(&self, caller: &Caller, requests: Requests<WatchRequest>) -> Responses<WatchResponse> {
+        let requests = requests.map(|request| encode(&request));
         Box::pin(self.stream(WATCH, caller, Box::pin(requests)).map(|it| decode(it?)))
     }
 
@@ -272,17 +322,13 @@ impl Upstream for Members {
     ) -> Responses<Bytes> {
         let (members, caller) = (self.clone(), caller.clone());
         let opening = async move {
-            let mut last = no_endpoint();
-            for link in members.links() {
-                match link.open(path, &caller, Box::pin(stream::iter([request.clone()]))).await {
-                    Ok(responses) => return Ok(responses.map_err(Status::from)),
-                    Err(failure) => last = members.failed(&link, failure),
-                }
-                if last.code() != Code::Unavailable {
-                    break;
-                }
-            }
-            Err(last)
+            let caller = &caller;
+            let attempt = |link: Arc<Link>| {
+                let requests = Box::pin(stream::iter([request.clone()]));
+                async move { link.open(path, caller, requests).await }
+            };
+            let responses = members.try_members(caller, true, attempt).await?;
+            Ok::<_, Status>(responses.map_err(Status::from))
         };
         Box::pin(stream::once(opening).try_flatten())
     }

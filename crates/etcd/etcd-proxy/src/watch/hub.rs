@@ -1,4 +1,4 @@
-//! The state of all streams, watchers and feeds. It has no tasks and no clock.
+//! The state of all streams, watchers, feeds and sessions. It has no tasks and no clock.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -6,17 +6,21 @@ use std::{
     task::{Poll, Waker},
 };
 
-use bytes::Bytes;
-use quorate_etcd_proto::etcdserverpb::{ResponseHeader, WatchCreateRequest, WatchResponse};
+use quorate_etcd_proto::etcdserverpb::{
+    ResponseHeader, WatchCreateRequest, WatchResponse, watch_request::RequestUnion,
+};
 use quorate_rpc::{
     Status,
     admission::{Charge, MemoryAccount},
     metrics::MetricsPage,
 };
-use tokio::sync::mpsc;
 
-use super::queue::{Batch, Outgoing, Queue, Unseen};
-use crate::{namespace::Namespace, upstream::Caller};
+use super::{
+    queue::{Batch, Outgoing, Queue, Unseen},
+    session::{FeedId, NO_WATCH_ID, Route, Session},
+    topic::Topic,
+};
+use crate::upstream::Caller;
 
 /// The paused watchers of one stream that may wait for their first events again. More would fetch
 /// responses for which the queue has no room.
@@ -25,57 +29,9 @@ pub(super) const RESUMING_MAX: usize = 16;
 const PROGRESS_ROUNDS: u8 = 8;
 /// The charge for a watcher and its feed, without their keys.
 const WATCHER_BYTES: usize = 8 << 10;
-/// The watch id of a response that belongs to no watcher.
-const NO_WATCH_ID: i64 = -1;
 
 pub(super) type StreamId = u64;
-pub(super) type FeedId = u64;
-
-/// Everything that must be equal for watchers to share a feed.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Topic {
-    key: Bytes,
-    range_end: Bytes,
-    filters: BTreeSet<i32>,
-    prev_kv: bool,
-    progress_notify: bool,
-    pub(super) caller: Caller,
-}
-
-impl Topic {
-    pub(super) fn new(caller: Caller, namespace: &Namespace, create: &WatchCreateRequest) -> Self {
-        Self {
-            // As in etcd, an empty key is the smallest one.
-            key: namespace.key(if create.key.is_empty() { &[0] } else { &create.key }),
-            range_end: namespace.range_end(&create.range_end),
-            // Members ignore unknown filters.
-            filters: create.filters.iter().copied().filter(|it| matches!(it, 0 | 1)).collect(),
-            prev_kv: create.prev_kv,
-            progress_notify: create.progress_notify,
-            caller,
-        }
-    }
-
-    pub(super) fn request(&self, start_revision: i64) -> WatchCreateRequest {
-        WatchCreateRequest {
-            key: self.key.clone(),
-            range_end: self.range_end.clone(),
-            filters: self.filters.iter().copied().collect(),
-            prev_kv: self.prev_kv,
-            progress_notify: self.progress_notify,
-            start_revision,
-            ..WatchCreateRequest::default()
-        }
-    }
-}
-
-/// A feed that needs a task.
-pub(super) struct NewFeed {
-    pub(super) id: FeedId,
-    pub(super) topic: Arc<Topic>,
-    /// The requests for progress. Closed when the feed is no longer needed.
-    pub(super) progress: mpsc::Receiver<()>,
-}
+pub(super) type SessionId = u64;
 
 struct Feed {
     topic: Arc<Topic>,
@@ -85,18 +41,13 @@ struct Feed {
     /// The cluster's revision when the feed was last opened. Beyond it, the feed reads no history.
     opened_at: Option<i64>,
     watchers: BTreeSet<(StreamId, i64)>,
-    progress: mpsc::Sender<()>,
+    session: SessionId,
 }
 
 impl Feed {
     /// Whether it can serve watchers from `next` on, without keeping them waiting.
     fn serves(&self, next: i64) -> bool {
         self.next == next || self.opened_at.is_some_and(|at| at < self.next && self.next < next)
-    }
-
-    fn ask_progress(&self) {
-        // If the channel is full, a request is already on its way.
-        let _ = self.progress.try_send(());
     }
 }
 
@@ -120,8 +71,8 @@ struct Stream {
     creating: Option<(i64, i64)>,
     paused: VecDeque<i64>,
     resuming: BTreeSet<i64>,
-    /// The watchers whose progress the client awaits.
-    unreported: BTreeSet<i64>,
+    /// The watchers whose progress the client awaits, each with `Hub::asks` at its request.
+    unreported: BTreeMap<i64, u64>,
     progress_rounds_left: u8,
     /// The highest revision of an event in any of its responses.
     highest: i64,
@@ -144,8 +95,16 @@ pub(super) struct Hub {
     streams: BTreeMap<StreamId, Stream>,
     feeds: BTreeMap<FeedId, Feed>,
     topics: BTreeMap<Arc<Topic>, BTreeSet<FeedId>>,
-    new_feeds: Vec<NewFeed>,
-    /// The last id of a stream or a feed.
+    /// Each has at least one feed.
+    sessions: BTreeMap<SessionId, Session>,
+    /// Empty unless feeds share sessions.
+    callers: BTreeMap<Caller, SessionId>,
+    shares_sessions: bool,
+    /// The sessions that need a task.
+    new_sessions: Vec<(SessionId, Caller)>,
+    /// The number of progress requests that all sessions have sent.
+    asks: u64,
+    /// The last id of a stream or a feed. A session has the id of its first feed.
     last_id: u64,
     /// The newest header from the cluster, for responses of the proxy's own.
     header: ResponseHeader,
@@ -156,8 +115,8 @@ pub(super) struct Hub {
 
 /// The requests of clients.
 impl Hub {
-    pub(super) fn new(fragment_bytes: usize) -> Self {
-        Self { fragment_bytes, ..Self::default() }
+    pub(super) fn new(fragment_bytes: usize, shares_sessions: bool) -> Self {
+        Self { shares_sessions, fragment_bytes, ..Self::default() }
     }
 
     pub(super) fn open(&mut self, account: &Arc<MemoryAccount>) -> StreamId {
@@ -169,7 +128,7 @@ impl Hub {
             creating: None,
             paused: VecDeque::new(),
             resuming: BTreeSet::new(),
-            unreported: BTreeSet::new(),
+            unreported: BTreeMap::new(),
             progress_rounds_left: 0,
             highest: 0,
             failure: None,
@@ -208,7 +167,7 @@ impl Hub {
             };
             return stream.queue.push(refusal, None);
         }
-        let bytes = WATCHER_BYTES + topic.key.len() + topic.range_end.len();
+        let bytes = WATCHER_BYTES + topic.key_bytes();
         let (topic, next) = (Arc::new(topic), create.start_revision);
         let watcher = Watcher {
             topic: Arc::clone(&topic),
@@ -263,6 +222,8 @@ impl Hub {
         let merged: usize = self.feeds.values().map(|it| it.watchers.len().saturating_sub(1)).sum();
         page.gauge("quorate_proxy_watchers", "Watches of clients.", watchers);
         page.gauge("quorate_proxy_upstream_watches", "Watches at the cluster.", self.feeds.len());
+        let help = "Streams to the cluster that carry those watches.";
+        page.gauge("quorate_proxy_upstream_watch_streams", help, self.sessions.len());
         let help = "Times that a watcher was paused because its client read too slowly.";
         page.counter("quorate_proxy_watcher_pauses_total", help, self.pauses);
         let help = "Watchers that share the watch of another one.";
@@ -272,15 +233,69 @@ impl Hub {
     }
 }
 
-/// The responses of feeds.
+/// The requests and responses of sessions.
 impl Hub {
-    pub(super) fn take_new_feeds(&mut self) -> Vec<NewFeed> {
-        std::mem::take(&mut self.new_feeds)
+    pub(super) fn take_new_sessions(&mut self) -> Vec<(SessionId, Caller)> {
+        std::mem::take(&mut self.new_sessions)
     }
 
-    /// The revision at which to open a feed; `None` if it is no longer needed.
-    pub(super) fn next_revision(&self, feed: FeedId) -> Option<i64> {
-        self.feeds.get(&feed).map(|feed| feed.next)
+    /// `None` if the session is no longer needed.
+    pub(super) fn session(&mut self, id: SessionId) -> Option<&mut Session> {
+        self.sessions.get_mut(&id)
+    }
+
+    /// The next request of a session, and the number of progress requests so far. `None` if the
+    /// session is no longer needed.
+    pub(super) fn poll_request(
+        &mut self,
+        id: SessionId,
+        waker: &Waker,
+    ) -> Poll<Option<(RequestUnion, u64)>> {
+        let Some(session) = self.sessions.get_mut(&id) else { return Poll::Ready(None) };
+        let create_of = |feed: FeedId| {
+            let feed = self.feeds.get(&feed)?;
+            let mut create = feed.topic.request(feed.next);
+            // A member sends these notices even while other watches of the stream are behind.
+            create.progress_notify |= self.shares_sessions;
+            Some(create)
+        };
+        let Some(request) = session.next_request(waker, create_of) else { return Poll::Pending };
+        self.asks += u64::from(matches!(request, RequestUnion::ProgressRequest(_)));
+        Poll::Ready(Some((request, self.asks)))
+    }
+
+    /// Takes a response of the cluster, whose events are in `batch`. `ask` is the number of the
+    /// session's last progress request.
+    pub(super) fn receive(
+        &mut self,
+        id: SessionId,
+        ask: u64,
+        head: &WatchResponse,
+        batch: Option<&Arc<Batch>>,
+    ) {
+        let Some(session) = self.sessions.get_mut(&id) else { return };
+        let header = head.header.unwrap_or_default();
+        if header.revision >= self.header.revision {
+            self.header = header;
+        }
+        match session.receive(head) {
+            Route::Feed(feed) => self.deliver(feed, head, batch, None),
+            Route::Progress(feeds) => {
+                for feed in feeds {
+                    self.deliver(feed, head, None, Some(ask));
+                }
+            }
+            Route::Nowhere => {}
+        }
+    }
+
+    /// Fails all feeds of a session, or only those that were never open.
+    pub(super) fn fail_session(&mut self, id: SessionId, status: &Status, spares_opened: bool) {
+        for feed in self.sessions.get(&id).map(|it| it.feeds().clone()).unwrap_or_default() {
+            if !spares_opened || self.feeds.get(&feed).is_some_and(|it| it.opened_at.is_none()) {
+                self.fail(feed, status);
+            }
+        }
     }
 
     /// Ends the streams of a feed's watchers.
@@ -292,13 +307,16 @@ impl Hub {
         }
     }
 
-    /// Takes a response of the cluster, whose events are in `batch`.
-    pub(super) fn deliver(&mut self, id: FeedId, head: &WatchResponse, batch: Option<&Arc<Batch>>) {
+    /// `ask` is the progress request that the response answers, if any.
+    fn deliver(
+        &mut self,
+        id: FeedId,
+        head: &WatchResponse,
+        batch: Option<&Arc<Batch>>,
+        ask: Option<u64>,
+    ) {
         let Some(feed) = self.feeds.get_mut(&id) else { return };
         let header = head.header.unwrap_or_default();
-        if header.revision >= self.header.revision {
-            self.header = header;
-        }
         let watchers: Vec<_> = feed.watchers.iter().copied().collect();
         let after = header.revision.saturating_add(1);
         if head.canceled {
@@ -320,7 +338,7 @@ impl Hub {
         } else {
             feed.next = feed.next.max(after);
             for watcher in watchers {
-                self.progressed(watcher, header);
+                self.progressed(watcher, header, ask);
             }
         }
         self.merge(id);
@@ -377,17 +395,32 @@ impl Hub {
     }
 
     /// A watcher has all events up to the header's revision.
-    fn progressed(&mut self, (stream_id, id): (StreamId, i64), header: ResponseHeader) {
+    fn progressed(
+        &mut self,
+        (stream_id, id): (StreamId, i64),
+        header: ResponseHeader,
+        ask: Option<u64>,
+    ) {
         let Some(stream) = self.streams.get_mut(&stream_id) else { return };
         let after = header.revision.saturating_add(1);
         let Some(watcher) = stream.watchers.get_mut(&id).filter(|it| it.next <= after) else {
             return;
         };
         watcher.next = after;
-        if stream.unreported.remove(&id) {
-            self.report_progress(stream_id);
-        } else if watcher.topic.progress_notify && !stream.queue.is_full() {
-            stream.queue.push(response(header, id), None);
+        match (ask, stream.unreported.get(&id)) {
+            (Some(ask), Some(asks_before)) if *asks_before < ask => {
+                stream.unreported.remove(&id);
+                self.report_progress(stream_id);
+            }
+            // This answer may lack a write that the client has made before its request.
+            (Some(_), Some(_)) => {
+                let feed = watcher.feed;
+                self.ask_feed(feed);
+            }
+            (None, _) if watcher.topic.progress_notify && !stream.queue.is_full() => {
+                stream.queue.push(response(header, id), None);
+            }
+            _ => {}
         }
     }
 
@@ -414,29 +447,53 @@ impl Hub {
         let Some(stream) = self.streams.get_mut(&id).filter(|it| it.paused.is_empty()) else {
             return;
         };
+        let mut feeds = Vec::new();
         for (id, watcher) in stream.watchers.iter().filter(|(_, it)| it.next <= revision) {
-            stream.unreported.insert(*id);
-            if let Some(feed) = watcher.feed.and_then(|feed| self.feeds.get(&feed)) {
-                feed.ask_progress();
-            }
+            stream.unreported.entry(*id).or_insert(self.asks);
+            feeds.push(watcher.feed);
+        }
+        for feed in feeds {
+            self.ask_feed(feed);
+        }
+    }
+
+    fn ask_feed(&mut self, id: Option<FeedId>) {
+        if let Some(id) = id
+            && let Some(feed) = self.feeds.get(&id)
+            && let Some(session) = self.sessions.get_mut(&feed.session)
+        {
+            session.ask_progress(id);
         }
     }
 }
 
-/// The assignment of watchers to feeds.
+/// The assignment of watchers to feeds, and of feeds to sessions.
 impl Hub {
     fn add_feed(&mut self, topic: Arc<Topic>, next: i64) -> FeedId {
         self.last_id += 1;
-        let (id, (progress, asked)) = (self.last_id, mpsc::channel(1));
+        let id = self.last_id;
         self.topics.entry(Arc::clone(&topic)).or_default().insert(id);
-        self.new_feeds.push(NewFeed { id, topic: Arc::clone(&topic), progress: asked });
-        let feed = Feed { topic, next, opened_at: None, watchers: BTreeSet::new(), progress };
+        let session = self.callers.get(&topic.caller).copied().unwrap_or_else(|| {
+            if self.shares_sessions {
+                self.callers.insert(topic.caller.clone(), id);
+            }
+            self.new_sessions.push((id, topic.caller.clone()));
+            id
+        });
+        self.sessions.entry(session).or_default().add(id);
+        let feed = Feed { topic, next, opened_at: None, watchers: BTreeSet::new(), session };
         self.feeds.insert(id, feed);
         id
     }
 
     fn remove_feed(&mut self, id: FeedId) -> Option<Feed> {
         let feed = self.feeds.remove(&id)?;
+        let session = self.sessions.get_mut(&feed.session)?;
+        session.remove(id);
+        if session.feeds().is_empty() {
+            self.sessions.remove(&feed.session);
+            self.callers.remove(&feed.topic.caller);
+        }
         let others = self.topics.get_mut(&feed.topic)?;
         others.remove(&id);
         if others.is_empty() {
@@ -477,8 +534,8 @@ impl Hub {
         {
             watcher.feed = Some(id);
             feed.watchers.insert(key);
-            if stream.unreported.contains(&key.1) {
-                feed.ask_progress();
+            if stream.unreported.contains_key(&key.1) {
+                self.ask_feed(Some(id));
             }
         }
     }
@@ -502,7 +559,7 @@ impl Hub {
         }
         stream.resuming.remove(&id);
         stream.queue.push(last, None);
-        if stream.unreported.remove(&id) {
+        if stream.unreported.remove(&id).is_some() {
             self.report_progress(key.0);
         }
         self.detach(watcher.feed, key);

@@ -8,15 +8,22 @@
 //! a new one at its next revision when the client reads again. So the backlog of a slow client
 //! stays in the cluster's history.
 //!
-//! `hub` decides all this, `queue` holds a stream's responses, and this file runs the tasks.
+//! A *session* is one stream to the cluster, which carries all feeds of one caller.
+//!
+//! `hub` decides all this, `session` makes a session's requests, `queue` holds a client's
+//! responses, and this file runs the tasks.
 
 mod hub;
 mod queue;
+mod session;
 #[cfg(test)]
 mod tests;
+mod topic;
 
 use std::{
     fmt,
+    future::poll_fn,
+    pin::pin,
     sync::Arc,
     task::{Context, Poll},
     time::Duration,
@@ -26,26 +33,32 @@ use futures_util::StreamExt;
 use parking_lot::Mutex;
 use quorate_etcd_proto::etcdserverpb::{WatchRequest, WatchResponse, watch_request::RequestUnion};
 use quorate_rpc::{
-    Status,
+    Code, Status,
     admission::MemoryAccount,
     grpc::{ReplySource, Segments},
     metrics::MetricsPage,
 };
-use tokio::{sync::mpsc, time};
+use tokio::{
+    sync::mpsc,
+    time::{self, Instant},
+};
 use tokio_stream::wrappers::ReceiverStream;
 
 use self::{
-    hub::{Hub, NewFeed, StreamId, Topic},
+    hub::{Hub, SessionId, StreamId},
     queue::Batch,
+    topic::Topic,
 };
 use crate::{
     namespace::Namespace,
-    upstream::{Caller, NO_LEADER, Requests, Upstream, is_resumable},
+    upstream::{Caller, NO_LEADER, PAUSE_MAX, Requests, Upstream, is_resumable, pause},
 };
 
-/// The first pause before a feed is opened again. It doubles up to the second.
-const PAUSE_MIN: Duration = Duration::from_millis(25);
-const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// The time between a session's own requests for progress. A quiet watch resumes at the revision
+/// of the last answer, so it survives the compaction of anything older.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+/// The time after which an unanswered progress request is repeated.
+const PROGRESS_RETRY: Duration = Duration::from_millis(100);
 /// The failures in a row, over about 3.5 s, after which a caller that requires a leader is told
 /// that there is none.
 const LEADERLESS_FAILURES: u32 = 8;
@@ -71,7 +84,8 @@ impl Watches {
         namespace: Namespace,
         fragment_bytes: usize,
     ) -> Arc<Self> {
-        Arc::new(Self { upstream, namespace, hub: Mutex::new(Hub::new(fragment_bytes)) })
+        let hub = Mutex::new(Hub::new(fragment_bytes, upstream.multiplexes_watches()));
+        Arc::new(Self { upstream, namespace, hub })
     }
 
     /// Serves a client's stream.
@@ -80,79 +94,122 @@ impl Watches {
         caller: Caller,
         account: &Arc<MemoryAccount>,
         requests: Requests<Result<WatchRequest, Status>>,
-    ) -> Session {
+    ) -> ClientStream {
         let id = self.hub.lock().open(account);
-        Session { watches: Arc::clone(self), id, caller, requests: Some(requests) }
+        ClientStream { watches: Arc::clone(self), id, caller, requests: Some(requests) }
     }
 
     pub(crate) fn write_metrics(&self, page: &mut MetricsPage) {
         self.hub.lock().write_metrics(page);
     }
 
-    /// Changes the hub, and starts the feeds that it asks for.
+    /// Changes the hub, and starts the sessions that it asks for.
     fn with_hub<T>(self: &Arc<Self>, change: impl FnOnce(&mut Hub) -> T) -> T {
         let mut hub = self.hub.lock();
-        let (result, feeds) = (change(&mut hub), hub.take_new_feeds());
+        let (result, sessions) = (change(&mut hub), hub.take_new_sessions());
         drop(hub);
-        for feed in feeds {
-            tokio::spawn(Arc::clone(self).run_feed(feed));
+        for (id, caller) in sessions {
+            tokio::spawn(Arc::clone(self).run_session(id, caller));
         }
         result
     }
 
-    /// Keeps a feed open until the hub drops it.
-    async fn run_feed(self: Arc<Self>, NewFeed { id, topic, mut progress }: NewFeed) {
-        let (mut failures, mut has_opened) = (0, false);
+    /// Keeps a session open until the hub drops it.
+    async fn run_session(self: Arc<Self>, id: SessionId, caller: Caller) {
+        // The streams in a row that had no response, and those that ended soon.
+        let (mut failures, mut pauses) = (0_u32, 0_u32);
         loop {
-            let Some(start) = self.hub.lock().next_revision(id) else { return };
-            let (ask, asked) = mpsc::channel(1);
-            let asked = Box::pin(ReceiverStream::new(asked));
-            let mut responses = self.upstream.watch(&topic.caller, topic.request(start), asked);
-            let status = loop {
-                let response = tokio::select! {
-                    response = responses.next() => response,
-                    request = progress.recv() => match request {
-                        // If the channel is full, a request is already on its way.
-                        Some(()) => { let _ = ask.try_send(()); continue }
-                        None => return,
-                    },
-                };
-                match response {
-                    Some(Ok(response)) => {
-                        (failures, has_opened) = (0, true);
-                        self.deliver(id, response);
-                    }
-                    Some(Err(status)) => break status,
-                    None => break Status::unavailable("the member ended the watch"),
-                }
-            };
-            drop((ask, responses));
-            // The next member has no leader while the one that failed is being replaced.
-            let awaits_election = has_opened && status.message() == NO_LEADER;
-            if !is_resumable(&status) && !awaits_election {
-                return self.with_hub(|hub| hub.fail(id, &status));
+            let began = Instant::now();
+            let Some(status) = self.run_stream(id, &caller, &mut failures).await else { return };
+            let is_leaderless = caller.requires_leader && failures >= LEADERLESS_FAILURES;
+            self.with_hub(|hub| stream_ended(hub, id, &status, is_leaderless));
+            if began.elapsed() > PAUSE_MAX {
+                pauses = 0;
             }
-            if topic.caller.requires_leader && failures == LEADERLESS_FAILURES {
-                return self.with_hub(|hub| hub.fail(id, &Status::unavailable(NO_LEADER)));
-            }
-            time::sleep(PAUSE_MIN.saturating_mul(2_u32.saturating_pow(failures)).min(PAUSE_MAX))
-                .await;
-            failures = failures.saturating_add(1);
+            time::sleep(pause(pauses)).await;
+            (failures, pauses) = (failures.saturating_add(1), pauses.saturating_add(1));
         }
     }
 
-    fn deliver(self: &Arc<Self>, feed: hub::FeedId, mut response: WatchResponse) {
+    /// Runs one stream of a session, until it fails. `None` if the session is no longer needed.
+    async fn run_stream(
+        self: &Arc<Self>,
+        id: SessionId,
+        caller: &Caller,
+        failures: &mut u32,
+    ) -> Option<Status> {
+        self.hub.lock().session(id)?.restart();
+        let (sender, requests) = mpsc::channel(REQUESTS_AT_ONCE);
+        let mut responses = self.upstream.watch(caller, Box::pin(ReceiverStream::new(requests)));
+        let is_shared = self.upstream.multiplexes_watches();
+        let mut interval = pin!(time::sleep(PROGRESS_INTERVAL));
+        let mut retry = pin!(time::sleep(PROGRESS_RETRY));
+        let (mut awaits_retry, mut last_ask) = (false, 0);
+        loop {
+            let next_request = async {
+                let room = sender.reserve().await;
+                (room, poll_fn(|cx| self.hub.lock().poll_request(id, cx.waker())).await)
+            };
+            tokio::select! {
+                response = responses.next() => match response {
+                    Some(Ok(response)) => {
+                        *failures = 0;
+                        self.deliver(id, last_ask, response);
+                    }
+                    Some(Err(status)) => return Some(status),
+                    None => return Some(Status::unavailable("the member ended the watch")),
+                },
+                (room, request) = next_request => {
+                    let (request, asks) = request?;
+                    if matches!(request, RequestUnion::ProgressRequest(_)) {
+                        (awaits_retry, last_ask) = (is_shared, asks);
+                        retry.as_mut().reset(Instant::now() + PROGRESS_RETRY);
+                    }
+                    // If the requests are closed, the responses end too.
+                    if let Ok(room) = room {
+                        room.send(WatchRequest { request_union: Some(request) });
+                    }
+                }
+                () = &mut retry, if awaits_retry => {
+                    awaits_retry = false;
+                    self.hub.lock().session(id)?.ask_again();
+                }
+                () = &mut interval, if is_shared => {
+                    interval.as_mut().reset(Instant::now() + PROGRESS_INTERVAL);
+                    self.hub.lock().session(id)?.ask_all();
+                }
+            }
+        }
+    }
+
+    fn deliver(self: &Arc<Self>, id: SessionId, last_ask: u64, mut response: WatchResponse) {
         let mut events = std::mem::take(&mut response.events);
         for pair in events.iter_mut().flat_map(|it| it.kv.iter_mut().chain(&mut it.prev_kv)) {
             pair.key = pair.key.slice_ref(self.namespace.strip(&pair.key).unwrap_or_default());
         }
         let batch = (!events.is_empty()).then(|| Arc::new(Batch::new(events)));
-        self.with_hub(|hub| hub.deliver(feed, &response, batch.as_ref()));
+        self.with_hub(|hub| hub.receive(id, last_ask, &response, batch.as_ref()));
+    }
+}
+
+/// Fails the feeds that cannot continue on a session's next stream.
+fn stream_ended(hub: &mut Hub, id: SessionId, status: &Status, is_leaderless: bool) {
+    if is_leaderless {
+        hub.fail_session(id, &Status::unavailable(NO_LEADER), false);
+    } else if status.code() == Code::ResourceExhausted
+        && status.message().contains("larger than max")
+        && let Some(feed) = hub.session(id).and_then(|it| it.largest_creating())
+    {
+        // One client's oversized request must not end the watches of others.
+        hub.fail(feed, status);
+    } else if !is_resumable(status) {
+        // The next member has no leader while the one that failed is being replaced.
+        hub.fail_session(id, status, status.message() == NO_LEADER);
     }
 }
 
 /// One client's stream.
-pub(crate) struct Session {
+pub(crate) struct ClientStream {
     watches: Arc<Watches>,
     id: StreamId,
     caller: Caller,
@@ -160,7 +217,7 @@ pub(crate) struct Session {
     requests: Option<Requests<Result<WatchRequest, Status>>>,
 }
 
-impl Session {
+impl ClientStream {
     fn read_requests(&mut self, cx: &mut Context<'_>) -> Result<(), Status> {
         for _ in 0..REQUESTS_AT_ONCE {
             let takes_requests = self.watches.hub.lock().takes_requests(self.id);
@@ -190,7 +247,7 @@ impl Session {
     }
 }
 
-impl ReplySource for Session {
+impl ReplySource for ClientStream {
     fn poll_message(
         &mut self,
         cx: &mut Context<'_>,
@@ -202,7 +259,7 @@ impl ReplySource for Session {
     }
 }
 
-impl Drop for Session {
+impl Drop for ClientStream {
     fn drop(&mut self) {
         self.watches.hub.lock().close(self.id);
     }

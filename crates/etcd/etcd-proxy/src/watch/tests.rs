@@ -1,6 +1,6 @@
 //! Clients' streams against a small cluster in memory, in paused time.
 
-use std::{future::poll_fn, iter};
+use std::{collections::BTreeMap, iter};
 
 use bytes::Bytes;
 use futures_util::stream;
@@ -20,6 +20,8 @@ use super::{hub::RESUMING_MAX, queue::QUEUE_BYTES_MAX, *};
 use crate::upstream::{Reply, Responses};
 
 const FRAGMENT_BYTES: usize = 1000;
+/// A longer key ends the stream to the cluster.
+const KEY_BYTES_MAX: usize = 100;
 
 #[derive(Debug, Default)]
 struct State {
@@ -32,45 +34,80 @@ struct State {
     refuses: bool,
     /// The watches of the epochs below it find no leader.
     elected_epoch: u32,
+    drops_progress_requests: bool,
 }
 
 /// Its watches are of one key, and send one revision in each response.
 #[derive(Debug)]
 struct Cluster(watch::Sender<State>);
 
-struct Cursor {
-    key: Bytes,
-    next: i64,
+/// One stream. As in etcd, a watch that is compacted or starts in the future blocks its progress.
+#[derive(Default)]
+struct MemberStream {
     epoch: u32,
-    is_created: bool,
+    next_id: i64,
+    /// The key and next revision of each watch; `None` once it is compacted.
+    cursors: BTreeMap<i64, Option<(Bytes, i64)>>,
+    /// The start revisions of the watches.
+    starts: BTreeMap<i64, i64>,
 }
 
-impl Cursor {
-    fn step(&mut self, state: &State, is_asked: bool) -> Option<Result<WatchResponse, Status>> {
+impl MemberStream {
+    fn step(
+        &mut self,
+        state: &State,
+        request: Option<RequestUnion>,
+    ) -> Option<Result<WatchResponse, Status>> {
         let header = Some(ResponseHeader { revision: state.revision, ..Default::default() });
-        let head = WatchResponse { header, ..Default::default() };
+        let head = |watch_id| WatchResponse { header, watch_id, ..Default::default() };
         if state.is_down || state.epoch != self.epoch {
             return Some(Err(Status::unavailable("gone")));
         }
         if self.epoch < state.elected_epoch {
             return Some(Err(Status::unavailable(NO_LEADER)));
         }
-        if !std::mem::replace(&mut self.is_created, true) {
-            self.next = if self.next == 0 { state.revision + 1 } else { self.next };
-            return Some(Ok(WatchResponse { created: true, canceled: state.refuses, ..head }));
-        }
-        if self.next < state.compacted {
-            let compact_revision = state.compacted;
-            return Some(Ok(WatchResponse { canceled: true, compact_revision, ..head }));
-        }
-        let pairs = || state.events.iter().filter(|pair| pair.key == self.key);
-        let Some(at) = pairs().map(|pair| pair.mod_revision).find(|at| *at >= self.next) else {
-            return is_asked.then_some(Ok(head));
-        };
-        let pairs = pairs().filter(|pair| pair.mod_revision == at).cloned();
-        let events = pairs.map(|pair| Event { kv: Some(pair), ..Default::default() }).collect();
-        self.next = at + 1;
-        Some(Ok(WatchResponse { events, ..head }))
+        Some(Ok(match request {
+            Some(RequestUnion::CreateRequest(create)) if create.key.len() > KEY_BYTES_MAX => {
+                let text = "grpc: received message larger than max";
+                return Some(Err(Status::resource_exhausted(text)));
+            }
+            Some(RequestUnion::CreateRequest(_)) if state.refuses => {
+                WatchResponse { created: true, canceled: true, ..head(-1) }
+            }
+            Some(RequestUnion::CreateRequest(create)) => {
+                let (id, start) = (self.next_id, create.start_revision);
+                let next = if start == 0 { state.revision + 1 } else { start };
+                self.next_id += 1;
+                self.cursors.insert(id, Some((create.key, next)));
+                self.starts.insert(id, start);
+                WatchResponse { created: true, ..head(id) }
+            }
+            Some(RequestUnion::CancelRequest(WatchCancelRequest { watch_id })) => {
+                self.cursors.remove(&watch_id).unwrap();
+                self.starts.remove(&watch_id);
+                WatchResponse { canceled: true, ..head(watch_id) }
+            }
+            Some(RequestUnion::ProgressRequest(_)) => {
+                let is_synced = self.cursors.values().all(Option::is_some)
+                    && self.starts.values().all(|start| *start <= state.revision);
+                (is_synced && !state.drops_progress_requests).then(|| head(-1))?
+            }
+            None => self.cursors.iter_mut().find_map(|(id, cursor)| {
+                let (key, next) = cursor.as_mut()?;
+                if *next < state.compacted {
+                    *cursor = None;
+                    let compact_revision = state.compacted;
+                    return Some(WatchResponse { canceled: true, compact_revision, ..head(*id) });
+                }
+                let pairs = || state.events.iter().filter(|pair| pair.key == *key);
+                let at = pairs().map(|pair| pair.mod_revision).find(|at| *at >= *next);
+                *next = at.unwrap_or(state.revision).max(*next - 1) + 1;
+                let at = at?;
+                let pairs = pairs().filter(|pair| pair.mod_revision == at).cloned();
+                let events = pairs.map(|pair| Event { kv: Some(pair), ..Default::default() });
+                Some(WatchResponse { events: events.collect(), ..head(*id) })
+            })?,
+        }))
     }
 }
 
@@ -87,28 +124,21 @@ impl Upstream for Cluster {
         panic!("a renewal")
     }
 
-    fn watch(
-        &self,
-        _: &Caller,
-        create: WatchCreateRequest,
-        progress: Requests<()>,
-    ) -> Responses<WatchResponse> {
-        let (state, epoch) = (self.0.subscribe(), self.0.borrow().epoch);
-        let cursor =
-            Cursor { key: create.key, next: create.start_revision, epoch, is_created: false };
+    fn watch(&self, _: &Caller, requests: Requests<WatchRequest>) -> Responses<WatchResponse> {
+        let member = MemberStream { epoch: self.0.borrow().epoch, ..MemberStream::default() };
         Box::pin(stream::unfold(
-            (state, cursor, progress),
-            |(mut state, mut cursor, mut progress)| async {
-                let mut is_asked = false;
+            (self.0.subscribe(), member, requests),
+            |(mut state, mut member, mut requests)| async {
+                let mut request = None;
                 loop {
-                    let response = cursor.step(&state.borrow_and_update(), is_asked);
+                    let response = member.step(&state.borrow_and_update(), request.take());
                     if let Some(response) = response {
-                        return Some((response, (state, cursor, progress)));
+                        return Some((response, (state, member, requests)));
                     }
                     tokio::select! {
                         biased;
                         _ = state.changed() => {}
-                        asked = progress.next() => is_asked = asked.map(|()| true)?,
+                        next = requests.next() => request = next?.request_union,
                     }
                 }
             },
@@ -156,7 +186,7 @@ impl World {
         let (requests, received) = mpsc::unbounded_channel();
         let account = &self.transport.connect(ClientInfo::default()).account;
         let received = Box::pin(UnboundedReceiverStream::new(received));
-        Client { session: self.watches.open(caller, account, received), requests }
+        Client { stream: self.watches.open(caller, account, received), requests }
     }
 
     /// The value of a metric, once all tasks wait.
@@ -175,7 +205,7 @@ async fn settle() {
 }
 
 struct Client {
-    session: Session,
+    stream: ClientStream,
     requests: mpsc::UnboundedSender<Result<WatchRequest, Status>>,
 }
 
@@ -187,7 +217,7 @@ impl Client {
     /// `None` if nothing comes.
     async fn try_next(&mut self) -> Option<Result<WatchResponse, Status>> {
         let mut out = Segments::default();
-        let next = poll_fn(|cx| self.session.poll_message(cx, &mut out));
+        let next = poll_fn(|cx| self.stream.poll_message(cx, &mut out));
         let next = time::timeout(Duration::from_mins(1), next).await.ok()?.unwrap();
         let framed = iter::from_fn(|| out.pop()).collect::<Vec<_>>().concat();
         Some(next.map(|()| WatchResponse::decode(&framed[PREFIX_BYTES..]).unwrap()))
@@ -206,6 +236,14 @@ impl Client {
         let created = self.create(WatchCreateRequest { start_revision, ..of(key) }).await;
         assert!(created.created && !created.canceled, "{created:?}");
         created.watch_id
+    }
+
+    /// The revision in the answer to a progress request.
+    async fn progress(&mut self) -> i64 {
+        self.send(RequestUnion::ProgressRequest(WatchProgressRequest {}));
+        let progress = self.next().await;
+        assert_eq!(progress.watch_id, -1);
+        progress.header.unwrap().revision
     }
 
     /// The watch id and revision of each event, until no more come.
@@ -394,4 +432,77 @@ async fn large_revision_is_fragmented_only_on_request() {
         let response = pieces.next().await;
         assert_eq!((response.events.len(), response.fragment), expected);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn watches_of_a_caller_share_one_stream() {
+    let world = World::new();
+    let mut clients = ["alice", "alice", "bob"].map(|token| world.client(token));
+    for key in 0..120 {
+        clients[key % 3].create(WatchCreateRequest { key: key.to_string().into(), ..of("") }).await;
+    }
+    assert_eq!(world.metric("upstream_watches").await, 120);
+    assert_eq!(world.cluster.0.receiver_count(), 2);
+    world.change(|state| state.epoch += 1);
+    world.put("118");
+    assert_eq!(clients[1].events().await, [(39, 2)]);
+    assert_eq!([clients[0].events().await, clients[2].events().await], [[], []]);
+    assert_eq!(world.metric("upstream_watch_streams").await, 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn quiet_watch_survives_compaction_and_restart() {
+    let world = World::new();
+    let [mut quiet, mut future] = [""; 2].map(|token| world.client(token));
+    quiet.create(WatchCreateRequest { progress_notify: true, ..of("a") }).await;
+    future.watch("b", 8).await;
+    (0..5).for_each(|_| world.put("unwatched"));
+    assert!(quiet.try_next().await.is_none());
+    world.change(|state| (state.epoch, state.compacted) = (1, 6));
+    (0..2).for_each(|_| world.put("b"));
+    world.put("a");
+    assert_eq!(quiet.events().await, [(0, 9)]);
+    assert_eq!(future.events().await, [(0, 8)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn future_and_compacted_watches_do_not_block_the_progress_of_others() {
+    let world = World::new();
+    let [mut asker, mut other] = [""; 2].map(|token| world.client(token));
+    (0..3).for_each(|_| world.put("unwatched"));
+    world.change(|state| state.compacted = 3);
+    asker.watch("a", 0).await;
+    other.watch("b", 6).await;
+    other.watch("c", 1).await;
+    assert_eq!(other.next().await.compact_revision, 3);
+    let began = Instant::now();
+    assert_eq!(asker.progress().await, 4);
+    assert!(began.elapsed() < PAUSE_MAX);
+    (0..2).for_each(|_| world.put("b"));
+    assert_eq!(other.events().await, [(0, 6)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn dropped_progress_request_is_repeated() {
+    let world = World::new();
+    let mut client = world.client("");
+    client.watch("a", 0).await;
+    world.change(|state| state.drops_progress_requests = true);
+    client.send(RequestUnion::ProgressRequest(WatchProgressRequest {}));
+    assert!(client.try_next().await.is_none());
+    world.change(|state| state.drops_progress_requests = false);
+    let answer = time::timeout(2 * PROGRESS_RETRY, client.next()).await.unwrap();
+    assert_eq!(answer.watch_id, -1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn oversized_create_request_fails_only_its_client() {
+    let world = World::new();
+    let [mut large, mut other] = [""; 2].map(|token| world.client(token));
+    other.watch("a", 0).await;
+    let key = vec![1; KEY_BYTES_MAX].into();
+    large.send(RequestUnion::CreateRequest(WatchCreateRequest { key, ..of("") }));
+    assert_eq!(large.try_next().await.unwrap().unwrap_err().code(), Code::ResourceExhausted);
+    world.put("a");
+    assert_eq!(other.events().await, [(0, 2)]);
 }

@@ -15,7 +15,9 @@ use quorate_rpc::TransportLimits;
 use quorate_tls::{Tls, TlsConfig};
 use tokio::time::timeout;
 
-use super::{Addresses, check_no_loop, runtime, stop_signal, without_scheme};
+use super::{
+    Addresses, check_no_loop, forget_empty, path_or_empty, runtime, stop_signal, without_scheme,
+};
 use crate::server::{descriptors, sd_notify};
 
 /// The time for a discovered endpoint to show its certificate.
@@ -29,11 +31,12 @@ pub(super) struct Flags {
     #[arg(long, default_value = "1m", value_parser = values::duration, value_name = "DURATION")]
     retry_delay: Duration,
     /// Authorities that verify the endpoints of --discovery-srv at the start
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_parser = path_or_empty(), value_name = "FILE")]
     trusted_ca_file: Option<PathBuf>,
 }
 
-pub(super) fn run(flags: &Flags) -> Result<(), CliError> {
+pub(super) fn run(mut flags: Flags) -> Result<(), CliError> {
+    forget_empty(&mut flags.trusted_ca_file);
     let (listen, mut endpoints) = (flags.addresses.listen()?, flags.addresses.endpoints()?);
     check_no_loop(listen, &endpoints)?;
     let has_port = |it: &str| it.rsplit_once(':').is_some_and(|(_, it)| it.parse::<u16>().is_ok());

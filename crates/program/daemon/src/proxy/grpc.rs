@@ -33,6 +33,9 @@ pub(super) fn run(flags: &Flags) -> Result<(), CliError> {
     check_no_loop(address, &endpoints)?;
     let level = if flags.debug { Level::DEBUG } else { Level::INFO };
     logging::start(&LogConfig { level, ..LogConfig::default() })?;
+    for warning in flags.warnings() {
+        tracing::warn!(warning, "a setting has no effect");
+    }
     let listen = listen_config(flags, address)?;
     let runtime = runtime()?;
     let entered = runtime.enter();
@@ -45,7 +48,10 @@ pub(super) fn run(flags: &Flags) -> Result<(), CliError> {
         client_bytes_max: CLIENT_BYTES_MAX,
         partial_bytes_max: CLIENT_BYTES_MAX as u64 / 2,
         connections_max: descriptors::of_proxy().min(defaults.connections_max),
-        concurrent_streams_max: flags.max_concurrent_streams.min(defaults.concurrent_streams_max),
+        concurrent_streams_max: match flags.max_concurrent_streams {
+            0 => defaults.concurrent_streams_max,
+            streams => streams.min(defaults.concurrent_streams_max),
+        },
         ..defaults
     };
     drop(entered);

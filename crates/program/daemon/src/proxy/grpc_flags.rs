@@ -6,7 +6,7 @@ use clap::Args;
 use quorate_cli_common::flags::values::duration;
 use quorate_tls::TlsVersion;
 
-use super::Addresses;
+use super::{Addresses, forget_empty, path_or_empty};
 
 const MEMBERS: &str = "Connections to members";
 const CLIENTS: &str = "Connections of clients";
@@ -42,13 +42,13 @@ pub(super) struct Flags {
     #[arg(long, default_value = "0", value_parser = duration, value_name = "DURATION", help_heading = MEMBERS)]
     pub(super) endpoints_auto_sync_interval: Duration,
     /// Authorities of the members' certificates
-    #[arg(long, value_name = "FILE", help_heading = MEMBERS)]
+    #[arg(long, value_parser = path_or_empty(), value_name = "FILE", help_heading = MEMBERS)]
     pub(super) cacert: Option<PathBuf>,
     /// Certificate for members, without a common name
-    #[arg(long, value_name = "FILE", requires = "key", help_heading = MEMBERS)]
+    #[arg(long, value_parser = path_or_empty(), value_name = "FILE", help_heading = MEMBERS)]
     pub(super) cert: Option<PathBuf>,
     /// Key of --cert
-    #[arg(long, value_name = "FILE", requires = "cert", help_heading = MEMBERS)]
+    #[arg(long, value_parser = path_or_empty(), value_name = "FILE", help_heading = MEMBERS)]
     pub(super) key: Option<PathBuf>,
     /// Accept any certificate of a member; for tests only
     #[arg(long, help_heading = MEMBERS)]
@@ -81,25 +81,25 @@ pub(super) struct Flags {
     pub(super) trusted_root_file: Option<PathBuf>,
 
     /// Certificate for clients
-    #[arg(long, value_name = "FILE", requires = "key_file", help_heading = CLIENTS)]
+    #[arg(long, value_parser = path_or_empty(), value_name = "FILE", help_heading = CLIENTS)]
     pub(super) cert_file: Option<PathBuf>,
     /// Key of --cert-file
-    #[arg(long, value_name = "FILE", requires = "cert_file", help_heading = CLIENTS)]
+    #[arg(long, value_parser = path_or_empty(), value_name = "FILE", help_heading = CLIENTS)]
     pub(super) key_file: Option<PathBuf>,
     /// Require a client certificate from these authorities
-    #[arg(long, value_name = "FILE", help_heading = CLIENTS)]
+    #[arg(long, value_parser = path_or_empty(), value_name = "FILE", help_heading = CLIENTS)]
     pub(super) trusted_ca_file: Option<PathBuf>,
     /// Revoked client certificates
-    #[arg(long, value_name = "FILE", requires = "trusted_ca_file", help_heading = CLIENTS)]
+    #[arg(long, value_parser = path_or_empty(), value_name = "FILE", help_heading = CLIENTS)]
     pub(super) client_crl_file: Option<PathBuf>,
     /// Without --cert-file, use a self-signed certificate
     #[arg(long, help_heading = CLIENTS)]
     pub(super) auto_tls: bool,
     /// Directory of the self-signed certificate
-    #[arg(long, default_value = "default.proxy", value_name = "DIR", help_heading = CLIENTS)]
+    #[arg(long, default_value = "default.proxy", value_parser = path_or_empty(), value_name = "DIR", help_heading = CLIENTS)]
     pub(super) data_dir: PathBuf,
     /// Validity of the self-signed certificate
-    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=1000), value_name = "YEARS", help_heading = CLIENTS)]
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(..=1000), value_name = "YEARS", help_heading = CLIENTS)]
     pub(super) self_signed_cert_validity: u64,
     /// Allowed cipher suites, separated by commas
     #[arg(long, value_delimiter = ',', value_name = "SUITES", help_heading = CLIENTS)]
@@ -110,15 +110,15 @@ pub(super) struct Flags {
     /// TLS1.2 or TLS1.3
     #[arg(long, default_value = "", hide_default_value = true, value_name = "VERSION", help_heading = CLIENTS)]
     tls_max_version: String,
-    /// Open calls of one connection
-    #[arg(long, default_value_t = 1 << 20, value_parser = clap::value_parser!(u32).range(1..), value_name = "COUNT", help_heading = CLIENTS)]
+    /// Open calls of one connection; 0 for the most
+    #[arg(long, default_value_t = 1 << 20, value_name = "COUNT", help_heading = CLIENTS)]
     pub(super) max_concurrent_streams: u32,
 
     #[command(flatten)]
     unsupported: Unsupported,
 }
 
-/// etcd's flags that are accepted only with their defaults.
+/// etcd's flags that have no effect. Those that promise a behaviour are refused when set.
 #[derive(Debug, Args)]
 struct Unsupported {
     #[arg(long, hide = true)]
@@ -138,26 +138,32 @@ struct Unsupported {
 }
 
 impl Flags {
-    /// Refuses the flags that cannot be honoured, and those that contradict each other.
-    pub(super) fn check(&self) -> Result<(), String> {
+    /// Takes empty file names for flags that were not given, as etcd does.
+    pub(super) fn without_empty_files(mut self) -> Self {
+        for file in [
+            &mut self.cacert,
+            &mut self.cert,
+            &mut self.key,
+            &mut self.cert_file,
+            &mut self.key_file,
+            &mut self.trusted_ca_file,
+            &mut self.client_crl_file,
+        ] {
+            forget_empty(file);
+        }
+        self
+    }
+
+    /// A warning for each flag that is set and has no effect.
+    pub(super) fn warnings(&self) -> Vec<String> {
         let it = &self.unsupported;
         let pings = "clients are pinged after 2h, and have 20s to answer";
-        for (is_set, flag, reason) in [
+        let flags = [
             (it.enable_pprof, "enable-pprof", "there is no Go runtime to profile; use perf"),
             (
                 it.experimental_enable_grpc_logging,
                 "experimental-enable-grpc-logging",
                 "keys and values are never logged; --debug logs each call",
-            ),
-            (
-                it.experimental_serializable_ordering,
-                "experimental-serializable-ordering",
-                "use linearizable reads, whose revisions never decrease",
-            ),
-            (
-                !it.experimental_leasing_prefix.is_empty(),
-                "experimental-leasing-prefix",
-                "the proxy caches nothing; a site serves reads while it is disconnected",
             ),
             (
                 it.grpc_keepalive_interval != Duration::from_hours(2),
@@ -170,10 +176,34 @@ impl Flags {
                 "grpc-keepalive-min-time",
                 "clients may ping at any rate",
             ),
-        ] {
-            if is_set {
-                return Err(format!("--{flag} is not supported: {reason}"));
-            }
+        ];
+        let set = flags.into_iter().filter(|(is_set, ..)| *is_set);
+        set.map(|(_, flag, reason)| format!("--{flag}: {reason}")).collect()
+    }
+
+    /// Refuses the flags that cannot be honoured, and those that contradict each other.
+    pub(super) fn check(&self) -> Result<(), String> {
+        if self.unsupported.experimental_serializable_ordering {
+            return Err("--experimental-serializable-ordering is not supported: use linearizable \
+                        reads, whose revisions never decrease"
+                .to_owned());
+        }
+        if !self.unsupported.experimental_leasing_prefix.is_empty() {
+            return Err("--experimental-leasing-prefix is not supported: the proxy caches \
+                        nothing; a site serves reads while it is disconnected"
+                .to_owned());
+        }
+        if self.cert.is_some() != self.key.is_some() {
+            return Err("--cert and --key need each other".to_owned());
+        }
+        if self.cert_file.is_some() != self.key_file.is_some() {
+            return Err("--cert-file and --key-file need each other".to_owned());
+        }
+        if self.client_crl_file.is_some() && self.trusted_ca_file.is_none() {
+            return Err("--client-crl-file needs --trusted-ca-file".to_owned());
+        }
+        if self.auto_tls && self.self_signed_cert_validity == 0 {
+            return Err("--auto-tls needs a --self-signed-cert-validity above 0".to_owned());
         }
         if self.signing_key_file.is_some() && !self.endpoints_auto_sync_interval.is_zero() {
             return Err("--endpoints-auto-sync-interval would believe one member: with \

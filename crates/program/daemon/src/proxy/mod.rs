@@ -9,10 +9,14 @@ mod tests;
 use std::{
     ffi::OsString,
     net::{SocketAddr, ToSocketAddrs},
+    path::PathBuf,
 };
 
 use anyhow::{Context, ensure};
-use clap::{Arg, ArgAction, Args, Command, FromArgMatches};
+use clap::{
+    Arg, ArgAction, Args, Command, FromArgMatches,
+    builder::{OsStringValueParser, TypedValueParser},
+};
 use quorate_cli_common::{CliError, dns, flags::values, output};
 use tokio::{
     runtime::{Builder, Runtime},
@@ -61,9 +65,10 @@ fn with_start(command: Command, about: &'static str) -> Command {
 /// `program` is the name for messages.
 pub fn run(program: &str, arguments: &[OsString]) -> Result<(), CliError> {
     if arguments.first().is_some_and(|command| command == "gateway") {
-        parse(gateway_grammar(), program, arguments)?.map_or(Ok(()), |it| gateway::run(&it))
+        parse(gateway_grammar(), program, arguments)?.map_or(Ok(()), gateway::run)
     } else {
-        parse(grpc_grammar(), program, arguments)?.map_or(Ok(()), |it| grpc::run(&it))
+        let flags = parse::<grpc_flags::Flags>(grpc_grammar(), program, arguments)?;
+        flags.map_or(Ok(()), |it| grpc::run(&it.without_empty_files()))
     }
 }
 
@@ -80,6 +85,15 @@ fn parse<F: FromArgMatches>(
         Err(error) if error.use_stderr() => Err(CliError::Usage(error.to_string())),
         Err(help) => Ok(output::line(help).map(|()| None)?),
     }
+}
+
+/// Templates leave the flags of unused files empty, which clap's own parser refuses.
+fn path_or_empty() -> impl TypedValueParser<Value = PathBuf> {
+    OsStringValueParser::new().map(PathBuf::from)
+}
+
+fn forget_empty(file: &mut Option<PathBuf>) {
+    file.take_if(|path| path.as_os_str().is_empty());
 }
 
 /// The flags of both commands.
@@ -118,7 +132,11 @@ impl Addresses {
     fn endpoints(&self) -> anyhow::Result<Vec<String>> {
         let domain = &self.discovery_srv;
         if domain.is_empty() {
-            return Ok(self.endpoints.clone());
+            // A template may leave a comma at the end of the list.
+            let named = self.endpoints.iter().map(|it| it.trim()).filter(|it| !it.is_empty());
+            let named: Vec<_> = named.map(str::to_owned).collect();
+            ensure!(!named.is_empty(), "--endpoints is empty: name at least one member");
+            return Ok(named);
         }
         let mut urls = dns::urls_in_dns("etcd-client", &self.discovery_srv_name, domain)?;
         urls.retain(|url| self.insecure_discovery || url.starts_with("https://"));

@@ -7,7 +7,8 @@ fn words(line: &str) -> Vec<OsString> {
 }
 
 fn flags(line: &str) -> grpc_flags::Flags {
-    parse(grpc_grammar(), "etcd", &words(line)).unwrap().unwrap()
+    let flags = parse::<grpc_flags::Flags>(grpc_grammar(), "etcd", &words(line));
+    flags.unwrap().unwrap().without_empty_files()
 }
 
 #[test]
@@ -23,17 +24,44 @@ fn unsupported_flags_are_accepted_with_their_defaults() {
     let line = "grpc-proxy start --enable-pprof=false --grpc-keepalive-interval=2h0m0s \
                 --experimental-leasing-prefix= --tls-max-version=";
     assert_eq!(flags(line).check(), Ok(()));
+    assert!(flags(line).warnings().is_empty());
+}
+
+#[test]
+fn flags_without_effect_give_warnings() {
+    for flag in [
+        "--enable-pprof",
+        "--experimental-enable-grpc-logging",
+        "--grpc-keepalive-min-time=10s",
+        "--grpc-keepalive-interval=30s",
+        "--grpc-keepalive-timeout=10s",
+    ] {
+        let flags = flags(&format!("grpc-proxy start {flag}"));
+        assert_eq!(flags.check(), Ok(()));
+        assert!(flags.warnings()[0].starts_with(flag.split('=').next().unwrap()));
+    }
+}
+
+#[test]
+fn empty_values_count_as_not_given() {
+    let flags = flags(
+        "grpc-proxy start --cacert= --cert= --key= --cert-file= --key-file= --trusted-ca-file= \
+         --client-crl-file= --data-dir= --self-signed-cert-validity=0 --endpoints=a:1,",
+    );
+    assert_eq!(flags.check(), Ok(()));
+    assert!(flags.cacert.is_none() && flags.cert.is_none() && !flags.serves_tls());
+    assert_eq!(flags.addresses.endpoints().unwrap(), ["a:1"]);
 }
 
 #[test]
 fn wrong_flags_are_refused_by_name() {
     for (line, named) in [
         ("grpc-proxy", "requires a subcommand"),
-        ("grpc-proxy start --enable-pprof", "--enable-pprof is not supported"),
         ("grpc-proxy start --experimental-leasing-prefix=l", "--experimental-leasing-prefix is"),
         ("grpc-proxy start --experimental-serializable-ordering", "-ordering is not supported"),
-        ("grpc-proxy start --experimental-enable-grpc-logging", "--debug logs each call"),
-        ("grpc-proxy start --grpc-keepalive-interval=1s", "--grpc-keepalive-interval is not"),
+        ("grpc-proxy start --cert=c --key=", "--cert and --key"),
+        ("grpc-proxy start --client-crl-file=c --trusted-ca-file=", "needs --trusted-ca-file"),
+        ("grpc-proxy start --auto-tls --self-signed-cert-validity=0", "-validity above 0"),
         ("grpc-proxy start --resolver-prefix=p", "--resolver-ttl"),
         ("grpc-proxy start --cert-file=c", "--key-file"),
         ("grpc-proxy start --trusted-ca-file=ca", "--trusted-ca-file needs --cert-file"),
