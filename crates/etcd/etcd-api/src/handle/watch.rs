@@ -5,6 +5,9 @@
 //! is a [`Stream`] that is polled only while the client reads, so a slow client costs its cursor
 //! and one batch, and delays no other.
 //!
+//! A poll that needs the disk ends there, and the next one runs on a reader. So do all later ones
+//! while the stream reads history.
+//!
 //! A client that closes its half of the stream keeps its watches, as in etcd. One that loses the
 //! permission to read what it watches does not: its stream ends, and etcd's clients recreate each
 //! watch.
@@ -34,7 +37,11 @@ use tokio_stream::Stream;
 
 use crate::{
     HandlerBug,
-    admission::long_work::{Paced, Turns},
+    admission::{
+        limits::Admission,
+        long_work::{Paced, Turn, Turns},
+        readers::{ReadJob, ReaderQueue},
+    },
     backend::ServerError,
     errors::status_of,
     front::Front,
@@ -62,12 +69,29 @@ struct WatchedBytes {
     longest: usize,
 }
 
+/// A stream that a reader has. It is closed if its session has ended meanwhile.
+struct LentStream {
+    front: Arc<Front>,
+    stream: Option<WatchStream>,
+}
+
+impl Drop for LentStream {
+    fn drop(&mut self) {
+        if let Some(stream) = self.stream.take() {
+            self.front.backend.watches().close(stream);
+        }
+    }
+}
+
+/// The responses of one poll, and the error that ended it early.
+type Polled = (Vec<WatchMessage>, Result<(), ReadError>);
+
 /// One client's watch stream.
 pub struct WatchSession<R> {
     front: Arc<Front>,
     requests: R,
     requests_open: bool,
-    /// Taken only by `drop`.
+    /// `None` while a reader has it.
     stream: Option<WatchStream>,
     slot: Arc<WakeSlot>,
     /// Responses that are prepared and not yet sent.
@@ -79,6 +103,10 @@ pub struct WatchSession<R> {
     /// The number of its watchers that are counted as catching up.
     behind: usize,
     turns: Turns,
+    /// The next poll runs on a reader.
+    is_cold: bool,
+    reader: ReaderQueue,
+    job: Option<ReadJob<(Option<Polled>, LentStream)>>,
     /// A wake-up was taken out of the slot and nothing was pulled since. The hub wakes a stream
     /// only once until it pulls, so a wake-up lost here would leave the stream silent.
     woken: bool,
@@ -115,6 +143,9 @@ impl<R> WatchSession<R> {
             held_bytes: 0,
             behind: 0,
             turns: Turns::default(),
+            is_cold: false,
+            reader: ReaderQueue::default(),
+            job: None,
             woken: false,
             progress: None,
             permitted_at: 0,
@@ -274,7 +305,8 @@ where
 
     /// Makes the next responses. The reader is taken after the pull, so it is never older than what
     /// was pulled. When this client holds too much, it delivers a revision and keeps nothing else.
-    fn make_ready(&mut self) -> Result<(), ServerError> {
+    /// With a reader at hand, it starts a job instead, which takes the `turn`.
+    fn make_ready(&mut self, turn: &mut Option<Turn>) -> Result<(), ServerError> {
         let Some(stream) = &mut self.stream else { return Ok(()) };
         let watches = self.front.backend.watches();
         let backend = &self.front.backend;
@@ -291,10 +323,51 @@ where
         }
         let is_full = watches.shares().is_full(&self.share);
         let batch_bytes = if is_full { 1 } else { BATCH_BYTES };
-        self.ready.extend(stream.poll_messages(&watches.history(&reader), batch_bytes)?);
-        if is_full {
-            stream.shed();
+        let poll = move |front: &Front, stream: &mut WatchStream| {
+            let history = front.backend.watches().history(&reader);
+            let polled = stream.poll_until_error(&history, batch_bytes);
+            if is_full {
+                stream.shed();
+            }
+            polled
+        };
+        if let Some(permit) = self.reader.take() {
+            let mut lent =
+                LentStream { front: Arc::clone(&self.front), stream: self.stream.take() };
+            let job = move || (lent.stream.as_mut().map(|it| poll(&lent.front, it)), lent);
+            self.job = Some(self.front.on_reader(permit, turn.take(), job));
+            return Ok(());
         }
+        let mut made = Vec::new();
+        let outcome = self.front.in_memory(|| {
+            let (messages, outcome) = poll(&self.front, stream);
+            made = messages;
+            outcome
+        });
+        self.is_cold = outcome.is_none();
+        self.keep((made, outcome.unwrap_or(Ok(()))))
+    }
+
+    /// Takes the stream back from its reader, if one has it.
+    fn poll_job(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), ServerError>> {
+        let Some(job) = &mut self.job else { return Poll::Ready(Ok(())) };
+        let returned = ready!(Pin::new(job).poll(cx));
+        self.job = None;
+        let (polled, mut lent) = returned?;
+        self.stream = lent.stream.take();
+        self.is_cold = self.stream.as_ref().is_some_and(WatchStream::reads_history);
+        let kept = polled.map_or(Ok(()), |polled| self.keep(polled));
+        self.update_charge();
+        Poll::Ready(kept)
+    }
+
+    /// Queues and charges the responses of a poll.
+    fn keep(&mut self, polled: Polled) -> Result<(), ServerError> {
+        let (messages, outcome) = polled;
+        outcome?;
+        let Some(stream) = &self.stream else { return Ok(()) };
+        let watches = self.front.backend.watches();
+        self.ready.extend(messages);
         let behind = std::mem::replace(&mut self.behind, stream.watchers_behind());
         self.front.metrics.watchers_behind.shift(behind, self.behind);
         self.front.metrics.watch_events_pending.shift(0, events_in(&self.ready));
@@ -346,6 +419,7 @@ impl<R> Paced for WatchMessages<R> {
 impl<R> Paced for WatchSession<R> {
     fn sending(&mut self) {
         self.turns.leave();
+        self.reader.leave();
     }
 }
 
@@ -379,6 +453,7 @@ where
     E: From<ServerError>,
 {
     fn poll_message(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<WatchMessage, E>>> {
+        ready!(self.poll_job(cx))?;
         if let Some(response) = self.next_ready() {
             return Poll::Ready(Some(Ok(response)));
         }
@@ -396,12 +471,23 @@ where
         }
         if !(self.woken || self.has_more()) {
             self.pair_charges = Vec::new();
+            self.reader.leave();
             return Poll::Pending;
         }
-        let turn =
+        if self.is_cold {
+            let Admission { readers, long_readers, .. } = &*self.front.admission;
+            let queue = if reads_history { long_readers } else { readers };
+            ready!(self.reader.poll(queue, self.front.client, cx)).map_err(ServerError::from)?;
+        }
+        let mut turn =
             if reads_history { Some(ready!(self.turns.poll(&self.front, cx))) } else { None };
         self.woken = false;
-        let made = self.make_ready();
+        let made = self.make_ready(&mut turn);
+        if self.job.is_some() {
+            // The next poll waits for the job.
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
+        }
         self.update_charge();
         if let Some(turn) = turn {
             self.turns.pass_on(turn);

@@ -18,6 +18,7 @@ use quorate_etcd_kv::{
     watch::{History, VisitKey, is_shared_encoded},
 };
 use quorate_etcd_proto::mvccpb::KeyValue;
+use quorate_vfs::{disk_wait, file_error};
 
 type Run = Vec<Arc<RevisionEvents>>;
 
@@ -195,6 +196,11 @@ impl History for CachedHistory<'_> {
         take: &mut TakeEvent<'_>,
     ) -> Result<bool, ReadError> {
         self.reader.search(search, keys, budget, take)
+    }
+
+    fn before_wait(&self) -> Result<(), ReadError> {
+        let refused = |source| file_error("history".as_ref(), "wait for a scan", source);
+        disk_wait::before_wait().map_err(|source| ReadError::Store(refused(source).into()))
     }
 
     fn prefetch_previous(

@@ -15,15 +15,17 @@ use quorate_engine::{
 };
 use quorate_etcd_api::{
     Front, Limits, Load, Readers, Settings,
-    backend::Backend,
-    handle::{kv, maintenance, range_stream},
+    backend::{Backend, ServerError},
+    handle::{kv, maintenance, range_stream, watch::WatchSession},
 };
 use quorate_etcd_kv::{Command, Store, StoreLimits, watch::WatchLimits};
 use quorate_etcd_proto::{
     etcdserverpb::{
-        HashKvRequest, PutRequest, RangeRequest, RangeResponse, range_request::SortTarget,
+        HashKvRequest, PutRequest, RangeRequest, RangeResponse, WatchCreateRequest, WatchRequest,
+        range_request::SortTarget, watch_request::RequestUnion,
     },
     grpc::kv_client::KvClient,
+    mvccpb::Event,
 };
 use quorate_vfs::disk_wait;
 use tokio_stream::Stream;
@@ -275,6 +277,57 @@ fn streamed_range_moves_to_a_reader_without_losing_a_pair() {
         assert_eq!((all.count, all.more), (expected.count, expected.more));
         assert!(all.kvs == expected.kvs);
     }
+    assert_idle(&front);
+}
+
+fn watch(
+    front: &Arc<Front>,
+    prefix: &str,
+    start_revision: i64,
+) -> impl FnMut() -> Option<Vec<Event>> + use<> {
+    let RangeRequest { key, range_end, .. } = list(prefix);
+    let create =
+        WatchCreateRequest { key, range_end, start_revision, prev_kv: true, ..Default::default() };
+    let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+    let mut session = WatchSession::new(front, tokio_stream::iter([Ok::<_, ServerError>(request)]));
+    move || match Pin::new(&mut session).poll_next(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(response) => Some(response.unwrap().unwrap().events),
+        Poll::Pending => None,
+    }
+}
+
+#[test]
+fn watch_reads_history_and_previous_values_on_a_reader() {
+    let (front, disk, server) = front(limits());
+    let (mut next, mut events) = (watch(&front, "mixed", 1), Vec::new());
+    while events.len() < 100 {
+        events.extend(disk.until(&mut next));
+    }
+    let pairs: Vec<_> = events.into_iter().map(|event| event.kv.unwrap()).collect();
+    assert!(pairs == server.reader().range(&list("mixed")).unwrap().kvs);
+
+    // It catches up with the rest of history, and is then in step.
+    for _ in 0..100 {
+        assert_eq!(disk.until(|| Some(next())), None);
+        disk.run_jobs();
+    }
+    for (old, is_cold) in [(&pairs[7], false), (&pairs[77], true), (&pairs[8], false)] {
+        let put = PutRequest { key: old.key.clone(), ..PutRequest::default() };
+        server.apply(&Command::Put(put)).unwrap();
+        let events = if is_cold { disk.until(&mut next) } else { next().unwrap() };
+        assert!(events.iter().map(|event| event.prev_kv.as_ref()).eq([Some(old)]));
+    }
+}
+
+#[test]
+fn watch_that_ends_while_a_reader_has_it_is_closed() {
+    let (front, disk, _) = front(limits());
+    let mut next = watch(&front, "cold", 1);
+    while disk.jobs.lock().unwrap().is_empty() {
+        next();
+    }
+    drop(next);
+    disk.run_jobs();
     assert_idle(&front);
 }
 

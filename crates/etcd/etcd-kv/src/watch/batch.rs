@@ -73,13 +73,13 @@ impl<'a, H: History + ?Sized> Responses<'a, H> {
     /// Adds the events of one revision for `watcher`; `matching` are positions in its events.
     ///
     /// # Errors
-    /// The history's, while reading previous values.
+    /// The history's, while reading previous values. Nothing is added then.
     pub(super) fn add(
         &mut self,
         id: i64,
         watcher: &mut Watcher,
         revision: &RevisionEvents,
-        matching: impl Iterator<Item = usize>,
+        matching: impl Iterator<Item = usize> + Clone,
     ) -> Result<(), ReadError> {
         let matching = matching.filter_map(|at| Some((at, revision.events.get(at)?)));
         let mut wanted = matching.filter(|(_, event)| watcher.wants(event)).peekable();
@@ -94,16 +94,25 @@ impl<'a, H: History + ?Sized> Responses<'a, H> {
             built.clear();
             built.resize(revision.events.len(), [None, None]);
         }
-        let batch = self.open.entry(id).or_default();
-        for (at, event) in wanted {
+        let mut build_once = |at, event| -> Result<Built, ReadError> {
             let form = EventId::new(self.history, revision, at, watcher.prev_kv);
             let kept = built.get_mut(at).and_then(|it| it.get_mut(usize::from(form.has_previous)));
             let build = || self.encoded.get_or_build(self.history, form, revision, event);
-            let Built { part, bytes, previous_bytes } = match kept {
+            Ok(match kept {
                 Some(Some(known)) => known.clone(),
                 Some(unknown) => unknown.insert(build()?).clone(),
                 None => build()?,
-            };
+            })
+        };
+        // Only previous values can fail, so all are read before the first event is added.
+        if watcher.prev_kv {
+            wanted.clone().skip(1).try_for_each(|(at, event)| build_once(at, event).map(drop))?;
+        }
+        let mut events = wanted.map(|(at, event)| build_once(at, event));
+        let first = events.next().transpose()?;
+        let batch = self.open.entry(id).or_default();
+        for event in first.map(Ok).into_iter().chain(events) {
+            let Built { part, bytes, previous_bytes } = event?;
             batch.message.push_event(part, bytes);
             self.bytes += bytes;
             self.previous_bytes += previous_bytes;

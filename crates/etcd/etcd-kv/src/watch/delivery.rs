@@ -56,7 +56,7 @@ impl WatchStream {
     /// storage for watchers that are behind and for previous values; needs no lock.
     ///
     /// # Errors
-    /// The history's. The stream has then lost its position and must be closed.
+    /// The history's. The responses made until then are lost, so the stream must be closed.
     pub fn poll<H: History + ?Sized>(
         &mut self,
         history: &H,
@@ -76,20 +76,35 @@ impl WatchStream {
         history: &H,
         budget_bytes: usize,
     ) -> Result<Vec<WatchMessage>, ReadError> {
+        let (messages, outcome) = self.poll_until_error(history, budget_bytes);
+        outcome.map(|()| messages)
+    }
+
+    /// As [`poll_messages`](Self::poll_messages), but an error of `history` only ends this poll. If
+    /// the responses are sent, the next poll continues behind them. The search of a large revision
+    /// starts over.
+    pub fn poll_until_error<H: History + ?Sized>(
+        &mut self,
+        history: &H,
+        budget_bytes: usize,
+    ) -> (Vec<WatchMessage>, Result<(), ReadError>) {
         let shared = self.shared.upgrade().unwrap_or_default();
         let mut responses =
             Responses::new(history, &shared.encoded, self.limits, self.answers.drain(..));
         let share = if self.behind.is_empty() { budget_bytes } else { budget_bytes / 2 };
         self.prefetch(history, &responses, self.feed.iter());
-        self.feed_in_step(&mut responses, share)?;
-        self.catch_up(history, &shared.keys, &mut responses, budget_bytes)?;
+        let outcome = self
+            .feed_in_step(&mut responses, share)
+            .and_then(|()| self.catch_up(history, &shared.keys, &mut responses, budget_bytes));
         let cursor = self.behind.first().map(|(cursor, _)| *cursor);
         self.unfinished.take_if(|kept| Some(kept.revision) != cursor);
         // The next pull fetches what is needed from the ring again. Memory held here while the
         // client is slow would not be accounted for.
         self.recent = Vec::new();
-        self.report_progress(&mut responses);
-        Ok(responses.into_vec(&self.watchers))
+        if outcome.is_ok() {
+            self.report_progress(&mut responses);
+        }
+        (responses.into_vec(&self.watchers), outcome)
     }
 
     /// Whether another pull and poll would yield something now.
@@ -183,9 +198,10 @@ impl WatchStream {
     ) -> Result<(), ReadError> {
         while responses.bytes < budget_bytes.max(1) {
             let Some(revision) = self.feed.pop_front() else { break };
-            if !self.deliver(responses, &revision, Position::InStep)? {
+            let delivered = self.deliver(responses, &revision, Position::InStep);
+            if !matches!(delivered, Ok(true)) {
                 self.feed.push_front(revision);
-                break;
+                return delivered.map(drop);
             }
         }
         Ok(())

@@ -188,7 +188,13 @@ impl KeyIndex {
         limits: &WatchLimits,
     ) -> Result<Arc<KeySpan>, ReadError> {
         let nth = usize::try_from(revision).unwrap_or(0) % SCAN_LOCKS;
-        let _scanning = self.scans.get(nth).map(lock);
+        let _scanning = match self.scans.get(nth).map(|scan| (scan, scan.try_lock().ok())) {
+            Some((scan, None)) => {
+                history.before_wait()?;
+                Some(lock(scan))
+            }
+            free => free.and_then(|(_, guard)| guard),
+        };
         if let Some(span) = self.get(revision) {
             return Ok(span);
         }

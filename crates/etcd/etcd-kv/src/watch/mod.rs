@@ -219,6 +219,14 @@ pub trait History {
         place: Option<Predecessor>,
     ) -> Result<Option<KeyValue>, ReadError>;
 
+    /// Announces a wait for another stream, which may be reading the disk.
+    ///
+    /// # Errors
+    /// The caller must not wait.
+    fn before_wait(&self) -> Result<(), ReadError> {
+        Ok(())
+    }
+
     /// Announces calls of [`previous`](Self::previous).
     fn prefetch_previous(
         &self,

@@ -25,6 +25,7 @@ enum Step {
     Cancel { stream: usize, watcher: usize },
     Progress(usize),
     Poll { stream: usize, budget_bytes: usize, pull: bool },
+    FailingPoll { stream: usize, reads: usize },
     Shed(usize),
     Restored,
 }
@@ -42,6 +43,7 @@ fn step() -> impl Strategy<Value = Step> {
         2 => (0..STREAMS).prop_map(Step::Progress),
         5 => (0..STREAMS, prop_oneof![Just(1), 10..400usize], prop::bool::weighted(0.8))
             .prop_map(|(stream, budget_bytes, pull)| Step::Poll { stream, budget_bytes, pull }),
+        3 => (0..STREAMS, 0..4usize).prop_map(|(stream, reads)| Step::FailingPoll { stream, reads }),
         2 => (0..STREAMS).prop_map(Step::Shed),
         1 => Just(Step::Restored),
     ]
@@ -133,6 +135,7 @@ impl Run {
             Step::Poll { stream, budget_bytes, pull: false } => {
                 self.poll_unpulled(*stream, *budget_bytes);
             }
+            Step::FailingPoll { stream, reads } => self.poll_failing(*stream, *reads),
             Step::Shed(stream) => self.clients[*stream].stream.shed(),
             Step::Restored => drop(self.world.hub.restored(self.world.past.revision())),
         }
@@ -175,6 +178,19 @@ impl Run {
         let responses = self.world.poll_once(&mut self.clients[stream].stream, budget_bytes);
         for response in &responses {
             self.take(stream, response);
+        }
+    }
+
+    /// Polls a history that fails after some reads, as one does that must not wait for the disk.
+    fn poll_failing(&mut self, stream: usize, reads: usize) {
+        let polled = &mut self.clients[stream].stream;
+        polled.pull(&mut self.world.hub);
+        self.world.past.reads_left.set(Some(reads));
+        let (messages, outcome) = polled.poll_until_error(&self.world.past, 400);
+        self.world.past.reads_left.set(None);
+        assert!(outcome.is_ok() || polled.has_more());
+        for message in messages {
+            self.take(stream, &message.into_response());
         }
     }
 

@@ -27,9 +27,17 @@ pub(super) struct Past {
     pub(super) read_revisions: Cell<usize>,
     /// The number of previous pairs that were read.
     pub(super) read_previous: Cell<usize>,
+    /// The number of reads that succeed before all fail; `None`: no read fails.
+    pub(super) reads_left: Cell<Option<usize>>,
 }
 
 impl Past {
+    fn read(&self) -> Result<(), ReadError> {
+        let left = self.reads_left.get();
+        self.reads_left.set(left.map(|left| left.saturating_sub(1)));
+        if left == Some(0) { Err(RequestError::FutureRevision.into()) } else { Ok(()) }
+    }
+
     /// Events from `from` on, one by one.
     pub(super) fn since(&self, from: i64) -> impl Iterator<Item = &Event> {
         self.revisions
@@ -61,6 +69,7 @@ impl History for Past {
     }
 
     fn changed_keys(&self, from: i64, visit: &mut VisitKey<'_>) -> Result<(), ReadError> {
+        self.read()?;
         if from < self.compact_revision {
             return Err(RequestError::Compacted.into());
         }
@@ -76,6 +85,7 @@ impl History for Past {
         wanted: &[i64],
         bytes_max: usize,
     ) -> Result<Vec<Arc<RevisionEvents>>, ReadError> {
+        self.read()?;
         assert!(wanted.is_sorted() && wanted[0] >= self.compact_revision);
         let (mut run, mut bytes) = (Vec::new(), 0);
         for revision in wanted {
@@ -92,6 +102,7 @@ impl History for Past {
     }
 
     fn large_revision(&self, from: i64, max: usize) -> Result<Option<LargeRevision>, ReadError> {
+        self.read()?;
         let first = self.revisions.iter().find(|entry| entry.revision >= from);
         Ok(first.filter(|entry| entry.changes() > max).map(|entry| LargeRevision {
             revision: entry.revision,
@@ -122,6 +133,7 @@ impl History for Past {
         change: &KeyValue,
         _: Option<Predecessor>,
     ) -> Result<Option<KeyValue>, ReadError> {
+        self.read()?;
         self.read_previous.update(|count| count + 1);
         let is_kept = change.mod_revision > self.compact_revision;
         Ok(self.newest(&change.key, change.mod_revision).filter(|_| is_kept))
