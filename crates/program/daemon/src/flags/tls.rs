@@ -149,6 +149,17 @@ impl Draft {
         let draft = if port == Port::Peer { &self.peer_tls } else { &self.client_tls };
         let identity = draft.identity(prefix)?;
         let Some(url) = urls.iter().find(|url| is_secure(url)) else {
+            if draft.requires_client_cert {
+                let text = format!(
+                    "--{prefix}client-cert-auth is set, and no --listen-{name}-urls is https, so \
+                     anybody could connect: give an https URL, or remove the flag"
+                );
+                // Peers move to TLS in steps, and get their flags before their URLs.
+                if port != Port::Peer {
+                    return Err(text);
+                }
+                self.warnings.push(text);
+            }
             if identity.is_some() || draft.is_self_signed {
                 let unless = if port == Port::Peer { ", except to dial https peers" } else { "" };
                 self.warnings.push(format!(

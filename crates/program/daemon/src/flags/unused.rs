@@ -122,7 +122,7 @@ pub(super) fn refuse_if_protecting(protects: Protects, text: &str) -> Result<(),
         Protects::Access => "restricts access",
     };
     Err(format!(
-        "{text}\n  This setting {purpose}, and would not be in force: correct or remove it."
+        "{text}\n  This setting {purpose}, and would not be in force: correct, move or remove it."
     ))
 }
 

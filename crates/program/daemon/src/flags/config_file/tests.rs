@@ -326,3 +326,16 @@ fn control_characters_are_refused_in_names_and_urls() {
     let restored = first_members("a", "http://a\0:1", None);
     assert!(restored.unwrap_err().contains("control character"));
 }
+
+#[test]
+fn client_certificates_without_an_https_url_are_refused() {
+    let refusal = problem("client-transport-security:\n  client-cert-auth: true\n");
+    assert!(refusal.contains("no --listen-client-urls is https"), "{refusal}");
+}
+
+#[test]
+fn bump_of_a_forced_cluster_is_not_dropped_beside_a_file() {
+    let line = "--force-new-cluster-bump-revision 1000";
+    let refusal = started(b"force-new-cluster: true\n", line, &[]).unwrap_err();
+    assert!(refusal.contains("protects data"), "{refusal}");
+}

@@ -84,7 +84,7 @@ pub(super) const FLAGS: &[Flag] = &[
         "N",
         "'0'",
         Modes::RAFT,
-        Protects::Nothing,
+        Protects::Data,
         forced_bump_revision,
         "In a forced new cluster, advance the revision by this much and compact there, so that \
          clients that saw later data resync. 0 keeps the revisions and history.",

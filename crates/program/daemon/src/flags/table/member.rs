@@ -31,7 +31,8 @@ pub(super) const FLAGS: &[Flag] = &[
         Modes::ALL,
         Protects::Nothing,
         config_file,
-        "A YAML or JSON configuration file. With it, other flags and variables are ignored.",
+        "A YAML or JSON configuration file. With it, other flags and variables are ignored, and \
+         protecting ones stop the start.",
     ),
     text(
         "listen-client-urls",
