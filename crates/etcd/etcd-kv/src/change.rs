@@ -228,8 +228,10 @@ impl<'r> Change<'r> {
             let mut slice = Budget::new(Budget::steps_for_bytes(part_bytes / SLICES_PER_PART) + 1);
             let done = keys.len();
             has_ended = lease::more_keys(&*self.staged, id, &mut keys, &mut slice)?;
-            for key in keys.iter().skip(done) {
-                if let Some(old) = self.live(key)? {
+            let fresh = keys.get(done..).unwrap_or_default();
+            let versions = deletion::live_versions(&*self.staged, fresh, |key| self.live(key))?;
+            for (key, old) in fresh.iter().zip(versions) {
+                if let Some(old) = old {
                     self.remove(key.clone(), old, behind(first, &deletions));
                     deletions.push(key, &mut self.key_room);
                 }
@@ -331,7 +333,12 @@ impl<'r> Change<'r> {
     /// Adds deletions that were written to the changes made, as events unless they are too many.
     fn report(&mut self, deletions: Deletions) {
         if deletions.lacks_keys() || deletions.count() > self.known.limits.listed_deletions_max {
-            self.known.caches.keys.forget_all(self.made.revision);
+            let (cache, revision) = (&self.known.caches.keys, self.made.revision);
+            if deletions.lacks_keys() {
+                cache.forget_all(revision);
+            } else {
+                deletions.keys().for_each(|key| cache.forget(key, revision));
+            }
             return self.made.unlisted.append(deletions);
         }
         for key in deletions.keys() {

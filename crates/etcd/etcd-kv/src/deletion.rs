@@ -1,19 +1,24 @@
 //! Deletion of many keys. Later commands wait for it however many there are, so it makes one pass
-//! over the index and allocates nothing per key. The pass goes in slices, which bound its memory.
+//! over the index and reads no value. The pass goes in slices, which bound its memory.
 
 use std::ops::ControlFlow;
 
+use bytes::Bytes;
 use prost::encoding::{decode_varint, encode_varint};
 use quorate_engine::{Batch, View};
 
 use crate::{
     Budget, Error,
-    index::{Pause, Scan},
+    index::{IndexRange, Pause, Scan},
     schema::{self, IDX, KeyMeta, LEASE_KEY, REV, Rev},
 };
 
 /// The protobuf tag of the `key` field of a `KeyValue`: number 1, length-delimited.
 const KEY_FIELD: u8 = 0x0a;
+/// A scan for a lease's keys gives up after this many steps without finding one.
+const GAP_STEPS_MAX: usize = 24;
+/// Starting a scan costs about this many lookups.
+const SCAN_LOOKUPS: usize = 4;
 
 /// Keys that one revision deletes, in order.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -98,4 +103,80 @@ pub(crate) fn next_slice(
     writes.append(entries);
     writes.append(attachments);
     Ok((writes, pause == Pause::Ended))
+}
+
+/// The live version of each of `keys`, which ascend. Keys that lie close together in the index are
+/// found by a scan, and the others by `look_up`.
+pub(crate) fn live_versions(
+    view: &dyn View,
+    keys: &[Bytes],
+    mut look_up: impl FnMut(&[u8]) -> Result<Option<KeyMeta>, Error>,
+) -> Result<Vec<Option<KeyMeta>>, Error> {
+    let (mut versions, mut lookups) = (Vec::with_capacity(keys.len()), SCAN_LOOKUPS);
+    while versions.len() < keys.len() {
+        for key in keys.iter().skip(versions.len()).take(lookups) {
+            versions.push(look_up(key)?);
+        }
+        let before = versions.len();
+        scan_close_keys(view, keys, &mut versions)?;
+        // Among scattered keys, scans become ever rarer.
+        lookups = if versions.len() - before < SCAN_LOOKUPS { 2 * lookups } else { 1 };
+    }
+    Ok(versions)
+}
+
+/// Appends the versions of the next `keys`, up to the first wide gap between them.
+fn scan_close_keys(
+    view: &dyn View,
+    keys: &[Bytes],
+    versions: &mut Vec<Option<KeyMeta>>,
+) -> Result<(), Error> {
+    let Some((first, last)) = keys.get(versions.len()).zip(keys.last()) else { return Ok(()) };
+    let high = Some(schema::behind(schema::index_prefix(last)));
+    let mut scan = Scan::new(&IndexRange { low: schema::index_prefix(first), high }, i64::MAX);
+    scan.advance(view, &mut Budget::new(GAP_STEPS_MAX), &mut |found, budget| {
+        let live = schema::user_key(found.prefix)?;
+        while let Some(key) = keys.get(versions.len()).filter(|key| key[..] <= live[..]) {
+            versions.push((key[..] == live[..]).then(|| found.meta()).transpose()?);
+            *budget = Budget::new(GAP_STEPS_MAX);
+        }
+        Ok(ControlFlow::Continue(()))
+    })?;
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_engine::{Engine, MemoryEngine, Staged};
+
+    use super::*;
+    use crate::index;
+
+    #[test]
+    fn close_keys_of_a_lease_are_found_without_lookups() {
+        let key = |number: u16| Bytes::copy_from_slice(&number.to_be_bytes());
+        let mut view = Staged::new(MemoryEngine::new().view().unwrap());
+        // Some keys are missing, some are deleted, and some have many versions.
+        for number in (0..3_000).filter(|number| number % 11 != 0) {
+            for main in 1..=if number % 5 == 0 { 12 } else { 1 } {
+                let deletion = KeyMeta::deletion(Rev { main, sub: number.into() });
+                let meta = KeyMeta { tombstone: number % 7 == 0, ..deletion };
+                let entry = schema::index_key(schema::index_prefix(&key(number)), main);
+                view.put(IDX, entry, meta.encode());
+            }
+        }
+        let live = |key: &[u8]| {
+            index::newest(&view, key, i64::MAX).map(|meta| meta.filter(|meta| !meta.tombstone))
+        };
+        for (gap, lookups_max) in [(1, 10), (3, 10), (9, 334), (100, 30)] {
+            let (keys, mut lookups): (Vec<_>, _) = ((0..3_000).step_by(gap).map(key).collect(), 0);
+            let versions = live_versions(&view, &keys, |key| {
+                lookups += 1;
+                live(key)
+            });
+            let expected: Vec<_> = keys.iter().map(|key| live(key).unwrap()).collect();
+            assert_eq!(versions.unwrap(), expected);
+            assert!(lookups <= lookups_max, "{lookups} lookups at a gap of {gap}");
+        }
+    }
 }

@@ -116,6 +116,13 @@ impl KeyCache {
         }
     }
 
+    /// Drops the entry of `key`, which has changed at `revision`.
+    pub(crate) fn forget(&self, key: &[u8], revision: i64) {
+        if let Some((mut shard, hash)) = self.shard(key) {
+            shard.forget(key, hash, revision);
+        }
+    }
+
     /// Drops all entries, because any key may have changed at `revision`.
     pub(crate) fn forget_all(&self, revision: i64) {
         for shard in &self.shards {

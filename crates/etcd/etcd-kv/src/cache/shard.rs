@@ -163,6 +163,13 @@ impl Shard {
         }
     }
 
+    pub(super) fn forget(&mut self, key: &[u8], hash: u32, revision: i64) {
+        self.forgotten = self.forgotten.max(revision);
+        if let Some(nth) = self.position(key, hash) {
+            self.evict(nth);
+        }
+    }
+
     fn admits(&mut self, bytes: usize, bytes_max: usize) -> bool {
         if self.bytes + bytes <= bytes_max {
             return true;
@@ -172,12 +179,16 @@ impl Shard {
     }
 
     fn find(&mut self, key: &[u8], hash: u32) -> Option<&mut Entry> {
+        let nth = self.position(key, hash)?;
+        self.entries.get_mut(nth)
+    }
+
+    fn position(&self, key: &[u8], hash: u32) -> Option<usize> {
         let has_key = |way: &&Way| {
             way.hash == hash
                 && self.entries.get(way.nth as usize).is_some_and(|it| it.key.bytes() == key)
         };
-        let nth = self.sets.get(self.set_of(hash))?.iter().find(has_key)?.nth;
-        self.entries.get_mut(nth as usize)
+        Some(self.sets.get(self.set_of(hash))?.iter().find(has_key)?.nth as usize)
     }
 
     fn set_of(&self, hash: u32) -> usize {

@@ -53,6 +53,17 @@ fn cache_stays_within_its_bytes_and_never_has_a_stale_version() {
 }
 
 #[test]
+fn forgotten_key_leaves_the_others_and_is_not_revived_by_an_older_reader() {
+    let cache = KeyCache::new(1, 1 << 20);
+    let keys = || (0..500_u16).map(u16::to_be_bytes);
+    keys().for_each(|key| cache.set(&key, put_at(2), None));
+    keys().skip(250).for_each(|key| cache.forget(&key, 3));
+    keys().for_each(|key| cache.offer(&key, put_at(2), 2));
+    assert!(keys().take(250).all(|key| cache.newest(&key) == Some(put_at(2))));
+    assert!(keys().skip(250).all(|key| cache.newest(&key).is_none()));
+}
+
+#[test]
 fn keys_with_one_hash_evict_each_other() {
     let mut shard = Shard::new(1);
     for main in 2..100_i64 {
