@@ -177,6 +177,7 @@ impl World {
             inbox.push(NodeEvent::Checkpointed {
                 group,
                 index,
+                log_bytes_kept: 0,
                 log_bytes_max: u64::MAX,
                 log_hold_bytes: 0,
             });

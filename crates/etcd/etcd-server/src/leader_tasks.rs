@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use quorate_duties::DiskLevel;
 use quorate_etcd_kv::{Command, MemberDirectories, MemberDirectory};
 use quorate_etcd_member::{AutoCompactor, Bug};
 use quorate_etcd_proto::etcdserverpb::CompactionRequest;
@@ -21,7 +22,7 @@ use crate::maintenance::{
     CorruptionMonitor, SpaceMonitor, TroughWait, file_compaction, space_alarm,
 };
 use crate::members::{MembersMonitor, Removed, changes, health_check};
-use crate::shared::{Shared, standby_seen};
+use crate::shared::{MachineInput, Shared, standby_seen};
 use crate::{leases, members, new_cluster, readiness};
 
 /// The disk space held for old views, in quotas, above which clients lose them. One whole state
@@ -52,6 +53,8 @@ pub struct LeaderTasks {
     members_monitor: MembersMonitor,
     space_monitor: SpaceMonitor,
     corruption_monitor: CorruptionMonitor,
+    /// The disk was low at the last tick.
+    was_disk_low: bool,
     /// The number of ticks as leader.
     ticks: usize,
     /// With known damage: what the log-structured engine remembered of it at the start.
@@ -77,6 +80,7 @@ impl LeaderTasks {
             leader_monitor,
             disk_monitor,
             members_monitor,
+            was_disk_low: false,
             ticks: 0,
             hands_over_at: Mono(0),
             hand_over_pause: HAND_OVER_PAUSE,
@@ -93,6 +97,7 @@ impl LeaderTasks {
         self.shared.auth_index.observe(&self.shared.state.reader.load());
         self.bound_state_file();
         self.bound_old_memtables();
+        self.shorten_log_on_low_disk();
         file_compaction::tick(&self.shared);
         space_alarm::tick(&self.shared);
         self.space_monitor.tick(&self.shared);
@@ -124,6 +129,14 @@ impl LeaderTasks {
             drop(asked);
             let request = CompactionRequest { revision, physical: false };
             self.shared.propose(&Command::Compaction(request), Scope::LeaderOf(term), None);
+        }
+    }
+
+    /// Has the log shortened even if nothing is written any more.
+    fn shorten_log_on_low_disk(&mut self) {
+        let is_low = self.shared.config.disk.keys.level() != DiskLevel::Ok;
+        if !std::mem::replace(&mut self.was_disk_low, is_low) && is_low {
+            self.shared.tell_machine(MachineInput::DiskLow);
         }
     }
 

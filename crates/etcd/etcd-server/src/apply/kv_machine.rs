@@ -13,7 +13,6 @@ use std::{
 };
 
 use anyhow::Context;
-use quorate_duties::DiskLevel;
 use quorate_engine::{Durability, Engine};
 use quorate_etcd_api::backend::Admitted;
 use quorate_etcd_kv::{Budget, Committed, EntrySource, PURGE_CHANGE_STEPS, Reader, Store};
@@ -29,9 +28,6 @@ use crate::maintenance::{Defragmenter, Migrator, file_compaction};
 use crate::metrics;
 use crate::screen::commands::REFUSED;
 use crate::shared::{MachineInput, Shared, hashes, key_count};
-
-/// The log retained for the receiver of a snapshot is one part in this many of the live bytes.
-const HELD_LOG_PART: u64 = 2;
 
 /// The [`Budget`] of one step of purging when idle: about half a millisecond, or 2 MiB.
 const PURGE_STEPS: usize = 4_096;
@@ -76,6 +72,8 @@ pub struct KvMachine {
     /// The versions purged before the last completed checkpoint. Only those have left the file and
     /// its size.
     purged_durably: u64,
+    /// The disk has become low, and only a checkpoint shortens the log.
+    owes_checkpoint: bool,
     defragmenter: Defragmenter,
     migrator: Migrator,
     /// The jobs that are compacting the engine's files.
@@ -181,15 +179,15 @@ impl StateMachine for KvMachine {
     }
 
     fn log_bytes_max(&self) -> u64 {
-        let config = &self.shared.config;
-        let room = &config.disk.keys;
-        let low_disk_reserve = (room.level() != DiskLevel::Ok).then(|| room.reserve_bytes());
-        log_size::bytes_max(config.snapshot_catchup_entries, low_disk_reserve)
+        log_size::bytes_max(&self.shared.config)
+    }
+
+    fn log_bytes_kept(&self) -> u64 {
+        log_size::bytes_kept(&self.shared.config, self.shared.state.sizes.live.load(Relaxed))
     }
 
     fn log_hold_bytes(&self) -> u64 {
-        let has_room = self.shared.config.disk.keys.level() == DiskLevel::Ok;
-        if has_room { self.shared.state.sizes.live.load(Relaxed) / HELD_LOG_PART } else { 0 }
+        log_size::hold_bytes(&self.shared.config, self.shared.state.sizes.live.load(Relaxed))
     }
 
     fn wants_checkpoint(&self) -> bool {
@@ -264,6 +262,7 @@ impl StateMachine for KvMachine {
                     }
                     self.purge_waiters.push((revision, waiter));
                 }
+                MachineInput::DiskLow => self.owes_checkpoint = true,
                 MachineInput::FilesCompacted => {
                     self.compactions -= 1;
                     self.owes_rewrite_step = true;
@@ -286,6 +285,10 @@ impl StateMachine for KvMachine {
     }
 
     fn work(&mut self, is_idle: bool) -> anyhow::Result<bool> {
+        // The loop makes checkpoints only after work.
+        if std::mem::take(&mut self.owes_checkpoint) {
+            return Ok(true);
+        }
         let has_turn = std::mem::take(&mut self.owes_rewrite_step) || is_idle;
         if has_turn && self.publications.is_empty() && self.rewrite()? {
             return Ok(true);
@@ -355,6 +358,7 @@ impl KvMachine {
             purging_since: None,
             checkpointing: None,
             purged_durably: 0,
+            owes_checkpoint: false,
             defragmenter: Defragmenter::default(),
             owes_rewrite_step: false,
             migrator: Migrator::new(dir),

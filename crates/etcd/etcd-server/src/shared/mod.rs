@@ -130,6 +130,8 @@ pub(crate) enum MachineInput {
     Hashed(anyhow::Result<()>),
     /// A job has compacted the engine's files.
     FilesCompacted,
+    /// The disk has become low.
+    DiskLow,
 }
 
 impl Shared {

@@ -4,6 +4,7 @@ use quorate_etcd_api::backend::Backend;
 use quorate_etcd_kv::{Command, Reader};
 use quorate_etcd_member::ServerConfig;
 use quorate_etcd_proto::etcdserverpb::{PutRequest, RangeRequest};
+use quorate_node::Scope;
 use quorate_vfs::Faults;
 
 use crate::SYSTEM_GROUP;
@@ -35,6 +36,38 @@ fn one_behind(value_bytes: usize) -> (Cluster, usize, usize) {
 fn count(reader: &Reader) -> i64 {
     let all = RangeRequest { key: "\0".into(), range_end: "\0".into(), ..RangeRequest::default() };
     reader.range(&all).unwrap().count
+}
+
+/// The member misses more entries than `--snapshot-count`.
+#[test]
+fn short_absence_needs_no_snapshot_and_a_low_disk_shortens_the_log() {
+    let config = ServerConfig::default();
+    let mut cluster = Cluster::new(3, &config);
+    let leader = cluster.leader();
+    let follower = (leader + 1) % 3;
+    let put = |key: u16| {
+        Command::Put(PutRequest { key: key.to_be_bytes().to_vec().into(), ..PutRequest::default() })
+    };
+    cluster.cut.insert(follower);
+    for key in 1..=11_000 {
+        if key % 500 == 0 {
+            cluster.propose(leader, &put(key)).unwrap();
+        } else {
+            cluster.handle(leader).0.propose(&put(key), Scope::Anywhere, None);
+        }
+    }
+    cluster.pass_ms(6_000);
+    cluster.cut.clear();
+    let revision = cluster.handle(leader).reader().revision();
+    cluster.run_until(|cluster| cluster.handle(follower).reader().revision() == revision);
+    cluster.pass_ms(6_000);
+    let compacted = |cluster: &Cluster| {
+        [leader, follower].map(|it| cluster.members[it].raft.view(SYSTEM_GROUP).unwrap().compacted)
+    };
+    assert!(compacted(&cluster).iter().all(|last| last.index.0 < 100));
+
+    config.disk.keys.observe(150_000, 100_000);
+    cluster.run_until(|cluster| compacted(cluster).iter().all(|last| last.index.0 > 10_000));
 }
 
 /// A reader of the old state keeps its view for as long as it needs.

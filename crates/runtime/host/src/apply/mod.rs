@@ -369,8 +369,10 @@ impl<M: StateMachine> ApplyLoop<M> {
 
     fn report_checkpoint(&self, index: Index) {
         let (group, log_bytes_max) = (self.replica.group, self.machine.log_bytes_max());
+        let log_bytes_kept = self.machine.log_bytes_kept();
         let log_hold_bytes = self.machine.log_hold_bytes();
-        let event = NodeEvent::Checkpointed { group, index, log_bytes_max, log_hold_bytes };
+        let event =
+            NodeEvent::Checkpointed { group, index, log_bytes_kept, log_bytes_max, log_hold_bytes };
         self.replica.host.raft.put(RaftInput::Event(event));
     }
 }

@@ -81,6 +81,12 @@ pub trait StateMachine: fmt::Debug + Send {
         u64::MAX
     }
 
+    /// How much log before a checkpoint is kept for lagging members in any case, in bytes: even
+    /// beyond the group's numbers of entries and [`log_bytes_max`](Self::log_bytes_max).
+    fn log_bytes_kept(&self) -> u64 {
+        0
+    }
+
     /// How much log is worth keeping for a member that is receiving a snapshot, in bytes. The larger
     /// the state, the more is written while it is sent.
     fn log_hold_bytes(&self) -> u64 {

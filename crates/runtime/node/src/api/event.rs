@@ -76,6 +76,9 @@ pub enum NodeEvent {
         group: GroupId,
         /// The last index that is durable in it.
         index: Index,
+        /// The bytes to keep before `index` for lagging members, even beyond the group's numbers of
+        /// entries and `log_bytes_max`. An entry counts 64 bytes besides its payload.
+        log_bytes_kept: u64,
         /// The most payload bytes to keep before `index` for lagging members, however few entries
         /// that is.
         log_bytes_max: u64,

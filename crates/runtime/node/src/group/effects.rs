@@ -161,7 +161,7 @@ impl Group {
         }
         let (group, term) = (self.id, self.core.view().term);
         for to in effects.snapshots.drain(..) {
-            self.holds.begin(to, self.checkpoint.min(self.applied));
+            self.holds.begin(to, self.checkpoint.min(self.applied), round.now);
             round.out.snapshots.push(SnapshotOrder { group, to, term });
         }
     }

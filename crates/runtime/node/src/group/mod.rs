@@ -84,6 +84,8 @@ pub(crate) struct Group {
     pub(crate) holds: SnapshotHolds,
     /// Compaction is not retried until the log can be compacted up to this index.
     pub(crate) next_compaction: Index,
+    /// The entries after this index are kept for their bytes, as of the last checkpoint.
+    pub(crate) kept_after: Option<Index>,
     /// The log that the state machine last asked to retain for receivers of its snapshots.
     pub(crate) log_hold_bytes: u64,
     pub(crate) config: GroupConfig,
@@ -196,6 +198,7 @@ impl Group {
             config,
             tuning_generation: 0,
             tuned_snapshot_count: None,
+            kept_after: None,
             log_hold_bytes: 0,
             schedule: ScheduleEntry::default(),
             counted: Amounts::default(),
@@ -231,9 +234,16 @@ impl Group {
             NodeEvent::Propose { proposal, .. } => self.propose(proposal, round),
             NodeEvent::Read { id, .. } => self.read(id, round),
             NodeEvent::Applied { index, .. } => self.note_applied(index, round),
-            NodeEvent::Checkpointed { index, log_bytes_max, log_hold_bytes, .. } => {
+            NodeEvent::Checkpointed {
+                index,
+                log_bytes_kept,
+                log_bytes_max,
+                log_hold_bytes,
+                ..
+            } => {
                 self.log_hold_bytes = log_hold_bytes;
                 self.checkpoint = self.checkpoint.max(index);
+                self.keep_log_bytes(log_bytes_kept);
                 self.compact_large_log(log_bytes_max, round);
             }
             NodeEvent::IoDone { token, .. } => self.io_done(token, round),
@@ -354,6 +364,7 @@ impl Group {
     }
 
     fn receive(&mut self, from: NodeId, message: PeerMessage, round: &mut Round<'_>) {
+        self.holds.heard(from, round.now);
         match message {
             PeerMessage::Raft { message, .. } => self.receive_raft(from, message, round),
             PeerMessage::Forward { term, incarnation, number, proposals, .. } => {

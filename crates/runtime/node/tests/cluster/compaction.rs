@@ -25,8 +25,19 @@ fn with_log() -> World {
 
 /// Reports a checkpoint, and returns the last compacted index.
 fn checkpoint(world: &mut World, index: u64, log_bytes_max: u64) -> u64 {
-    let (group, index) = (GROUP, Index(index));
-    world.give(NODE, NodeEvent::Checkpointed { group, index, log_bytes_max, log_hold_bytes: 0 });
+    checkpoint_keeping(world, index, 0, log_bytes_max)
+}
+
+fn checkpoint_keeping(
+    world: &mut World,
+    index: u64,
+    log_bytes_kept: u64,
+    log_bytes_max: u64,
+) -> u64 {
+    let (group, index, log_hold_bytes) = (GROUP, Index(index), 0);
+    let event =
+        NodeEvent::Checkpointed { group, index, log_bytes_kept, log_bytes_max, log_hold_bytes };
+    world.give(NODE, event);
     world.run(10 * MS);
     world.running[&NODE].node.view(GROUP).unwrap().compacted.index.0
 }
@@ -53,4 +64,16 @@ fn log_is_compacted_by_size_and_only_behind_a_checkpoint() {
 fn checkpoint_beyond_the_applied_index_compacts_no_further() {
     assert_eq!(checkpoint(&mut with_log(), LAST + 50, u64::MAX), LAST - 10);
     assert_eq!(checkpoint(&mut with_log(), LAST + 50, 0), LAST);
+}
+
+#[test]
+fn kept_bytes_outlast_both_limits_until_they_are_withdrawn() {
+    for log_bytes_max in [1, u64::MAX] {
+        let mut world = with_log();
+        assert_eq!(checkpoint_keeping(&mut world, LAST, 1 << 20, log_bytes_max), 0);
+        // An entry counts for more than 72 bytes and fewer than 164.
+        let kept = LAST - checkpoint_keeping(&mut world, LAST, 10_000, log_bytes_max);
+        assert!((60..139).contains(&kept), "{kept}");
+        assert!(checkpoint(&mut world, LAST, log_bytes_max) >= LAST - 10);
+    }
 }

@@ -319,6 +319,29 @@ fn large_state_retains_more_log_for_a_snapshot_receiver() {
     assert_eq!(snapshots_for_a_slow_one(2_000, 1 << 20, false), 1);
 }
 
+#[test]
+fn log_is_retained_only_while_the_snapshot_receiver_answers() {
+    let mut world = World::new(3, 29, small_limits);
+    let leader = world.run_until_led();
+    let sleeper = other_than(&world, leader);
+    let compacted_after = |world: &mut World, seconds: u64| {
+        for _ in 0..10 * seconds {
+            world.propose(leader, ANYWHERE);
+            world.run(100 * MS);
+        }
+        world.running[&leader].node.view(GROUP).unwrap().compacted.index
+    };
+    world.crash(sleeper);
+    compacted_after(&mut world, 20);
+    world.snapshot_ns = 1_000_000 * MS;
+    world.start(sleeper);
+    let held = compacted_after(&mut world, 20);
+    assert_eq!(compacted_after(&mut world, 70), held);
+    world.crash(sleeper);
+    assert_eq!(compacted_after(&mut world, 50), held);
+    assert!(compacted_after(&mut world, 30) > held);
+}
+
 /// What lay between the last checkpoint and the newest state was cut meanwhile: the receiver got
 /// one snapshot after another.
 #[test]

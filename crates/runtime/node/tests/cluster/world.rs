@@ -537,8 +537,10 @@ impl World {
     }
 
     fn checkpointed(&mut self, id: NodeId, group: GroupId, index: Index) {
-        let (log_bytes_max, log_hold_bytes) = (u64::MAX, self.log_hold_bytes);
-        self.give(id, NodeEvent::Checkpointed { group, index, log_bytes_max, log_hold_bytes });
+        let (log_bytes_kept, log_bytes_max, log_hold_bytes) = (0, u64::MAX, self.log_hold_bytes);
+        let event =
+            NodeEvent::Checkpointed { group, index, log_bytes_kept, log_bytes_max, log_hold_bytes };
+        self.give(id, event);
     }
 
     fn install(&mut self, id: NodeId, io: &NodeIo) {

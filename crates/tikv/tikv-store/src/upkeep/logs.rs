@@ -71,7 +71,13 @@ impl RegionStore {
             rare!("log is cut under a transfer or a move", is_needed);
             let log_bytes_max = if is_idle { 0 } else { share };
             let group = region.group();
-            self.step(NodeEvent::Checkpointed { group, index, log_bytes_max, log_hold_bytes: 0 });
+            self.step(NodeEvent::Checkpointed {
+                group,
+                index,
+                log_bytes_kept: 0,
+                log_bytes_max,
+                log_hold_bytes: 0,
+            });
             // The node keeps the entries that a snapshot's receiver lacks. An idle region has no
             // later flush that would list it again, so it stays listed until they are gone.
             let is_held = self.node.view(group).is_some_and(|view| view.compacted.index < index);

@@ -41,7 +41,8 @@ pub(super) const FLAGS: &[Flag] = &[
         Modes::MEMBERS,
         Protects::Nothing,
         snapshot_count,
-        "Applied entries between compactions of the Raft log.",
+        "Applied entries between compactions of the Raft log. Below the default, the log is no \
+         longer kept by bytes.",
     ),
     text(
         "snapshot-catchup-entries",
@@ -50,7 +51,8 @@ pub(super) const FLAGS: &[Flag] = &[
         Modes::RAFT_MEMBERS,
         Protects::Nothing,
         snapshot_catchup,
-        "Entries kept after a log compaction, so that slow followers need no snapshot.",
+        "Entries kept after a log compaction, so that slow followers need no snapshot. Up to \
+         512 MiB of log are kept anyway, unless this is below the default.",
     ),
     text(
         "experimental-snapshot-catchup-entries",
