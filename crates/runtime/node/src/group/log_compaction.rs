@@ -15,6 +15,8 @@ const TUNED_FACTOR: u64 = 8;
 /// The most entries that are kept for their bytes. Each takes 4 bytes of memory, and up to 48 more
 /// in the log's index.
 const KEPT_ENTRIES_MAX: u64 = 1 << 20;
+/// The most entries that are held for a snapshot's receiver, however small they are.
+const HELD_ENTRIES_MAX: u64 = 1 << 23;
 
 impl Group {
     /// Keeps up to `bytes` of log before the checkpoint, however many entries the settings allow.
@@ -87,13 +89,19 @@ impl Group {
             self.holds.matched(peer.node, peer.match_index, enough);
         }
         while let Some(limit) = self.holds.limit().filter(|limit| *limit < upto) {
-            if self.log_cost(limit, last) <= config.log_hold_bytes_max.max(self.log_hold_bytes) {
+            let bytes_max = config.log_hold_bytes_max.max(self.log_hold_bytes);
+            if may_hold(last.0 - limit.0, || self.log_cost(limit, last), bytes_max) {
                 return limit;
             }
             self.holds.give_up_first();
         }
         upto
     }
+}
+
+/// Whether so many `entries` may be held. `cost` takes time for each, so it comes second.
+fn may_hold(entries: u64, cost: impl FnOnce() -> u64, bytes_max: u64) -> bool {
+    entries <= HELD_ENTRIES_MAX && cost() <= bytes_max
 }
 
 /// The start of the longest run of entries in `(base, end]` that ends at `end` and costs at most
@@ -118,6 +126,13 @@ fn kept_after(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn held_log_is_bounded_in_bytes_and_entries() {
+        assert!(may_hold(HELD_ENTRIES_MAX, || 10, 10));
+        assert!(!may_hold(1, || 11, 10));
+        assert!(!may_hold(HELD_ENTRIES_MAX + 1, || 0, u64::MAX));
+    }
 
     #[test]
     fn kept_log_is_bounded_in_bytes_and_entries() {
