@@ -10,7 +10,7 @@ mod tests;
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
     },
     time::Duration,
 };
@@ -58,6 +58,8 @@ pub struct Members {
     links: watch::Sender<Vec<Arc<Link>>>,
     /// Whether the log has said that calls wait, since a call last succeeded.
     has_warned: Arc<AtomicBool>,
+    /// The changes of the endpoint in the log, since a call or a check last succeeded.
+    logged_changes: Arc<AtomicUsize>,
 }
 
 impl Members {
@@ -78,7 +80,12 @@ impl Members {
         if links.is_empty() {
             return Err("there is no endpoint".to_owned());
         }
-        let members = Self { dialer, links: watch::Sender::new(links), has_warned: Arc::default() };
+        let members = Self {
+            dialer,
+            links: watch::Sender::new(links),
+            has_warned: Arc::default(),
+            logged_changes: Arc::default(),
+        };
         tokio::spawn(members.clone().keep_probing());
         if let Some(interval) = sync_interval {
             tokio::spawn(members.clone().keep_syncing(interval));
@@ -96,6 +103,10 @@ impl Members {
             let moves = is_current(links, link) && steps < links.len();
             if moves {
                 links.rotate_left(steps);
+            }
+            // While all members are down, each waiting call goes round them again and again.
+            if moves && self.logged_changes.load(Relaxed) < links.len() {
+                self.logged_changes.fetch_add(1, Relaxed);
                 let next = links.first().map(|next| next.endpoint.as_str());
                 tracing::warn!(endpoint = link.endpoint, next, error, "changed the endpoint");
             }
@@ -152,6 +163,7 @@ impl Members {
                 let failure = match reply {
                     Ok(response) => {
                         self.has_warned.store(false, Relaxed);
+                        self.logged_changes.store(0, Relaxed);
                         return Ok(response);
                     }
                     Err(failure) => failure,
@@ -208,10 +220,10 @@ impl Members {
             let links = self.links();
             if let [current, others @ ..] = &links[..]
                 && !others.is_empty()
-                && let Err(status) = check(current).await
+                && let Err(status) = self.check(current).await
             {
                 for (steps, other) in (1..).zip(others) {
-                    if check(other).await.is_ok() {
+                    if self.check(other).await.is_ok() {
                         self.leave(current, steps, status.message());
                         break;
                     }
@@ -219,6 +231,13 @@ impl Members {
             }
             time::sleep(PROBE_INTERVAL).await;
         }
+    }
+
+    async fn check(&self, link: &Link) -> Result<(), Status> {
+        let (caller, request) = probe();
+        check_probe(in_time(async { Ok(link.unary(RANGE, &caller, request).await?) }).await)?;
+        self.logged_changes.store(0, Relaxed);
+        Ok(())
     }
 
     async fn keep_syncing(self, interval: Duration) {
@@ -287,11 +306,6 @@ fn no_endpoint() -> Status {
 async fn in_time(call: impl Future<Output = Result<Bytes, Status>>) -> Result<Bytes, Status> {
     let late = |_| Status::deadline_exceeded(format!("no answer within {PROBE_TIMEOUT:?}"));
     time::timeout(PROBE_TIMEOUT, call).await.map_err(late)?
-}
-
-async fn check(link: &Link) -> Result<(), Status> {
-    let (caller, request) = probe();
-    check_probe(in_time(async { Ok(link.unary(RANGE, &caller, request).await?) }).await)
 }
 
 impl Upstream for Members {

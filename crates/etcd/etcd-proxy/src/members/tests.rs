@@ -18,7 +18,12 @@ fn members(endpoints: &[&str]) -> Members {
         response_bytes_max: usize::MAX,
     };
     let links = endpoints.iter().map(|it| dialer.link(it).unwrap()).collect();
-    Members { dialer, links: watch::Sender::new(links), has_warned: Arc::default() }
+    Members {
+        dialer,
+        links: watch::Sender::new(links),
+        has_warned: Arc::default(),
+        logged_changes: Arc::default(),
+    }
 }
 
 /// The result and the number of attempts of a write whose first `failures` attempts fail.
@@ -69,6 +74,16 @@ async fn write_waits_for_a_member_only_while_it_is_unsent() {
     assert_eq!(began.elapsed().as_secs(), MEMBER_WAIT_MAX.as_secs());
     let caller = Caller { requires_leader: true, ..caller };
     assert_eq!(write(&caller, Failure::Unsent, 20).await, (false, 2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn outage_logs_one_round_of_endpoints() {
+    let (members, caller) = (members(&["a:1", "b:1"]), Caller::default());
+    let down = |_| std::future::ready(Err::<(), _>(Failure::Unsent(String::new())));
+    members.try_members(&caller, false, down).await.unwrap_err();
+    assert_eq!(members.logged_changes.load(Relaxed), 2);
+    members.try_members(&caller, false, |_| std::future::ready(Ok(()))).await.unwrap();
+    assert_eq!(members.logged_changes.load(Relaxed), 0);
 }
 
 #[tokio::test]

@@ -74,6 +74,8 @@ struct Stream {
     /// The watchers whose progress the client awaits, each with `Hub::asks` at its request.
     unreported: BTreeMap<i64, u64>,
     progress_rounds_left: u8,
+    /// Whether a further request came meanwhile, for which the awaited answer may be too old.
+    is_asked_again: bool,
     /// The highest revision of an event in any of its responses.
     highest: i64,
     failure: Option<Status>,
@@ -130,6 +132,7 @@ impl Hub {
             resuming: BTreeSet::new(),
             unreported: BTreeMap::new(),
             progress_rounds_left: 0,
+            is_asked_again: false,
             highest: 0,
             failure: None,
         };
@@ -191,6 +194,7 @@ impl Hub {
     pub(super) fn request_progress(&mut self, stream_id: StreamId) {
         if let Some(stream) = self.streams.get_mut(&stream_id) {
             stream.progress_rounds_left = PROGRESS_ROUNDS;
+            stream.is_asked_again = !stream.unreported.is_empty();
             self.ask_progress(stream_id, i64::MAX);
         }
     }
@@ -264,8 +268,8 @@ impl Hub {
         Poll::Ready(Some((request, self.asks)))
     }
 
-    /// Takes a response of the cluster, whose events are in `batch`. `ask` is the number of the
-    /// session's last progress request.
+    /// Takes a response of the cluster, whose events are in `batch`. If it answers a progress
+    /// request, the number of that is at least `ask`.
     pub(super) fn receive(
         &mut self,
         id: SessionId,
@@ -436,6 +440,9 @@ impl Hub {
         if next > highest {
             let header = ResponseHeader { revision: next - 1, ..self.header };
             stream.queue.push(response(header, NO_WATCH_ID), None);
+            if stream.is_asked_again {
+                self.request_progress(id);
+            }
         } else if stream.progress_rounds_left > 0 {
             stream.progress_rounds_left -= 1;
             self.ask_progress(id, highest);

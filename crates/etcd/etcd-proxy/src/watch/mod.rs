@@ -21,6 +21,7 @@ mod tests;
 mod topic;
 
 use std::{
+    collections::VecDeque,
     fmt,
     future::poll_fn,
     pin::pin,
@@ -47,6 +48,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use self::{
     hub::{Hub, SessionId, StreamId},
     queue::Batch,
+    session::answers_progress,
     topic::Topic,
 };
 use crate::{
@@ -59,6 +61,11 @@ use crate::{
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 /// The time after which an unanswered progress request is repeated.
 const PROGRESS_RETRY: Duration = Duration::from_millis(100);
+/// The unanswered progress requests of a session that are remembered. Each one that the member has
+/// dropped adds a round trip to the following answers.
+const OPEN_ASKS_MAX: usize = 8;
+/// The time without a progress request after which the unanswered ones are taken for dropped.
+const OPEN_ASKS_EXPIRY: Duration = Duration::from_secs(1);
 /// The failures in a row, over about 3.5 s, after which a caller that requires a leader is told
 /// that there is none.
 const LEADERLESS_FAILURES: u32 = 8;
@@ -144,7 +151,9 @@ impl Watches {
         let is_shared = self.upstream.multiplexes_watches();
         let mut interval = pin!(time::sleep(PROGRESS_INTERVAL));
         let mut retry = pin!(time::sleep(PROGRESS_RETRY));
-        let (mut awaits_retry, mut last_ask) = (false, 0);
+        let (mut awaits_retry, mut asked_at) = (false, Instant::now());
+        // An answer does not name its request, and may be late. So it counts for the oldest one.
+        let (mut unanswered, mut answered) = (VecDeque::new(), 0);
         loop {
             let next_request = async {
                 let room = sender.reserve().await;
@@ -154,7 +163,10 @@ impl Watches {
                 response = responses.next() => match response {
                     Some(Ok(response)) => {
                         *failures = 0;
-                        self.deliver(id, last_ask, response);
+                        if answers_progress(&response) {
+                            answered = unanswered.pop_front().unwrap_or(answered);
+                        }
+                        self.deliver(id, answered, response);
                     }
                     Some(Err(status)) => return Some(status),
                     None => return Some(Status::unavailable("the member ended the watch")),
@@ -162,8 +174,14 @@ impl Watches {
                 (room, request) = next_request => {
                     let (request, asks) = request?;
                     if matches!(request, RequestUnion::ProgressRequest(_)) {
-                        (awaits_retry, last_ask) = (is_shared, asks);
-                        retry.as_mut().reset(Instant::now() + PROGRESS_RETRY);
+                        if asked_at.elapsed() > OPEN_ASKS_EXPIRY {
+                            unanswered.clear();
+                        }
+                        if unanswered.len() < OPEN_ASKS_MAX {
+                            unanswered.push_back(asks);
+                        }
+                        (awaits_retry, asked_at) = (is_shared, Instant::now());
+                        retry.as_mut().reset(asked_at + PROGRESS_RETRY);
                     }
                     // If the requests are closed, the responses end too.
                     if let Ok(room) = room {
@@ -182,13 +200,13 @@ impl Watches {
         }
     }
 
-    fn deliver(self: &Arc<Self>, id: SessionId, last_ask: u64, mut response: WatchResponse) {
+    fn deliver(self: &Arc<Self>, id: SessionId, ask: u64, mut response: WatchResponse) {
         let mut events = std::mem::take(&mut response.events);
         for pair in events.iter_mut().flat_map(|it| it.kv.iter_mut().chain(&mut it.prev_kv)) {
             pair.key = pair.key.slice_ref(self.namespace.strip(&pair.key).unwrap_or_default());
         }
         let batch = (!events.is_empty()).then(|| Arc::new(Batch::new(events)));
-        self.with_hub(|hub| hub.receive(id, last_ask, &response, batch.as_ref()));
+        self.with_hub(|hub| hub.receive(id, ask, &response, batch.as_ref()));
     }
 }
 

@@ -22,6 +22,10 @@ pub(super) const NO_WATCH_ID: i64 = -1;
 
 pub(super) type FeedId = u64;
 
+pub(super) fn answers_progress(head: &WatchResponse) -> bool {
+    head.watch_id == NO_WATCH_ID && !head.created && !head.canceled
+}
+
 /// The feeds that a response concerns.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Route {
@@ -170,7 +174,7 @@ impl Session {
         self.revision = self.revision.max(revision);
         if head.created {
             self.created(head, revision)
-        } else if head.watch_id == NO_WATCH_ID && !head.canceled {
+        } else if answers_progress(head) {
             Route::Progress(self.progressed(revision))
         } else {
             self.by_watch_id.get(&head.watch_id).map_or(Route::Nowhere, |feed| Route::Feed(*feed))

@@ -24,6 +24,7 @@ const FRAGMENT_BYTES: usize = 1000;
 const KEY_BYTES_MAX: usize = 100;
 
 #[derive(Debug, Default)]
+#[allow(clippy::struct_excessive_bools, reason = "independent faults")]
 struct State {
     revision: i64,
     events: Vec<KeyValue>,
@@ -35,6 +36,8 @@ struct State {
     /// The watches of the epochs below it find no leader.
     elected_epoch: u32,
     drops_progress_requests: bool,
+    /// While it is set, answers to progress requests stay in transit.
+    delays_answers: bool,
 }
 
 /// Its watches are of one key, and send one revision in each response.
@@ -50,6 +53,7 @@ struct MemberStream {
     cursors: BTreeMap<i64, Option<(Bytes, i64)>>,
     /// The start revisions of the watches.
     starts: BTreeMap<i64, i64>,
+    in_transit: VecDeque<WatchResponse>,
 }
 
 impl MemberStream {
@@ -90,7 +94,13 @@ impl MemberStream {
             Some(RequestUnion::ProgressRequest(_)) => {
                 let is_synced = self.cursors.values().all(Option::is_some)
                     && self.starts.values().all(|start| *start <= state.revision);
-                (is_synced && !state.drops_progress_requests).then(|| head(-1))?
+                if is_synced && !state.drops_progress_requests {
+                    self.in_transit.push_back(head(-1));
+                }
+                return self.step(state, None);
+            }
+            None if !state.delays_answers && !self.in_transit.is_empty() => {
+                self.in_transit.pop_front()?
             }
             None => self.cursors.iter_mut().find_map(|(id, cursor)| {
                 let (key, next) = cursor.as_mut()?;
@@ -244,6 +254,12 @@ impl Client {
         let progress = self.next().await;
         assert_eq!(progress.watch_id, -1);
         progress.header.unwrap().revision
+    }
+
+    /// Sends a progress request, which gets no answer within `time`.
+    async fn ask_in_vain(&mut self, time: Duration) {
+        self.send(RequestUnion::ProgressRequest(WatchProgressRequest {}));
+        assert!(time::timeout(time, self.try_next()).await.is_err());
     }
 
     /// The watch id and revision of each event, until no more come.
@@ -493,6 +509,37 @@ async fn dropped_progress_request_is_repeated() {
     world.change(|state| state.drops_progress_requests = false);
     let answer = time::timeout(2 * PROGRESS_RETRY, client.next()).await.unwrap();
     assert_eq!(answer.watch_id, -1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn second_progress_request_gets_an_answer_with_the_write_before_it() {
+    let world = World::new();
+    let mut client = world.client("");
+    client.watch("a", 0).await;
+    world.change(|state| state.delays_answers = true);
+    client.ask_in_vain(PROGRESS_RETRY / 4).await;
+    world.put("unwatched");
+    client.ask_in_vain(PROGRESS_RETRY / 4).await;
+    world.change(|state| state.delays_answers = false);
+    for revision in [1, 2] {
+        assert_eq!(client.next().await.header.unwrap().revision, revision);
+    }
+    assert!(client.try_next().await.is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn late_progress_answers_do_not_count_for_a_later_request() {
+    let world = World::new();
+    let [mut early, mut writer] = [""; 2].map(|token| world.client(token));
+    early.watch("a", 0).await;
+    writer.watch("a", 0).await;
+    world.change(|state| state.delays_answers = true);
+    early.ask_in_vain(PROGRESS_RETRY * 5 / 2).await;
+    world.put("unwatched");
+    writer.ask_in_vain(PROGRESS_RETRY).await;
+    world.change(|state| state.delays_answers = false);
+    assert_eq!(early.next().await.header.unwrap().revision, 1);
+    assert_eq!(writer.next().await.header.unwrap().revision, 2);
 }
 
 #[tokio::test(start_paused = true)]
