@@ -154,8 +154,8 @@ impl Draft {
                     "--{prefix}client-cert-auth is set, and no --listen-{name}-urls is https, so \
                      anybody could connect: give an https URL, or remove the flag"
                 );
-                // Peers move to TLS in steps, and get their flags before their URLs.
-                if port != Port::Peer {
+                // A port moves to TLS in steps, and gets its certificate before its URLs.
+                if port != Port::Peer && identity.is_none() && !draft.is_self_signed {
                     return Err(text);
                 }
                 self.warnings.push(text);
