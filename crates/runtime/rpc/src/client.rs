@@ -7,6 +7,7 @@ use tokio_rustls::rustls::pki_types::CertificateDer;
 use crate::{
     ClientTransport,
     admission::{ClientId, MemoryAccount},
+    spread::Lending,
 };
 
 /// The kind of traffic that a listening address serves.
@@ -56,4 +57,6 @@ pub struct ClientConnection {
     pub account: Arc<MemoryAccount>,
     /// The limits, budgets and metrics of all connections.
     pub transport: Arc<ClientTransport>,
+    /// `None`: all its work stays on its thread.
+    pub(crate) lending: Option<Lending>,
 }

@@ -16,7 +16,8 @@
 //! authenticate: a service decides by the call's metadata and [`ClientInfo`].
 //!
 //! Handlers run on the serving threads, so they must not block. A handler is dropped when its
-//! client cancels, its deadline passes or its connection closes.
+//! client cancels, its deadline passes or its connection closes. The calls of one connection may run
+//! on several threads, and begin in another order than they were sent.
 //!
 //! ```no_run
 //! use std::sync::Arc;
@@ -72,6 +73,7 @@ pub mod metrics;
 pub mod sampling;
 pub mod server;
 mod service;
+mod spread;
 pub mod trace;
 mod transport;
 

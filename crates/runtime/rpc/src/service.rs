@@ -19,8 +19,8 @@ pub type HttpFuture = Pin<Box<dyn Future<Output = Response<ReplyBody>> + Send>>;
 
 /// An API on the client port. The crate's documentation has an example.
 ///
-/// [`call`](Self::call) and [`http`](Self::http) run on the connection's task and should only build
-/// their future, which that task then polls along with the connection's other calls.
+/// [`call`](Self::call) and [`http`](Self::http) run on a serving thread and should only build their
+/// future, which that thread then polls along with other calls.
 pub trait Service: fmt::Debug + Send + Sync + 'static {
     /// The paths that it claims, and its limits. Read once, when the server starts.
     fn spec(&self) -> ServiceSpec;

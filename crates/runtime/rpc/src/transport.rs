@@ -12,6 +12,7 @@ use crate::{
     ClientConnection, ClientInfo,
     admission::{FairSemaphore, Load, MemoryBudget},
     metrics::TransportMetrics,
+    spread::Lending,
     trace::Tracer,
 };
 
@@ -106,9 +107,18 @@ impl ClientTransport {
 
     /// Gives a new client its id and an empty memory account.
     pub fn connect(self: &Arc<Self>, info: ClientInfo) -> Arc<ClientConnection> {
+        self.connect_lending(info, None)
+    }
+
+    /// The same for a client whose work other threads may do.
+    pub(crate) fn connect_lending(
+        self: &Arc<Self>,
+        info: ClientInfo,
+        lending: Option<Lending>,
+    ) -> Arc<ClientConnection> {
         let id = self.next_client.fetch_add(1, Relaxed);
         let (account, transport) = (self.memory.open(id), Arc::clone(self));
-        Arc::new(ClientConnection { id, info, account, transport })
+        Arc::new(ClientConnection { id, info, account, transport, lending })
     }
 
     /// The bytes that all connections hold.

@@ -95,6 +95,10 @@ where
         self.messages.sending();
     }
 
+    fn is_movable(&self) -> bool {
+        self.method == Method::Watch
+    }
+
     fn ended(&mut self, code: Code, took: Duration) {
         self.front.metrics.count_stream(self.method, code, took);
     }

@@ -18,7 +18,10 @@ mod method;
 mod reply;
 mod segments;
 
-pub(crate) use self::{call::RunningCall, reply::Answer};
+pub(crate) use self::{
+    call::RunningCall,
+    reply::{Answer, failure},
+};
 pub use self::{
     call::{CallRequest, CallScope, GrpcCall},
     deframe::{PREFIX_BYTES, RequestStream},

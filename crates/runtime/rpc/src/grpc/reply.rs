@@ -20,7 +20,7 @@ use tonic::{Code, Status};
 use super::{GrpcCall, Segments};
 use crate::{
     ClientConnection, ReplyBody, StreamBody, admission::Charge, body::success,
-    metrics::MethodMetrics,
+    metrics::MethodMetrics, spread,
 };
 
 /// Messages that are ready are put into one frame until it has this size.
@@ -110,6 +110,9 @@ impl CallReply {
         let body = match self.content {
             Content::Message(message) => return ReplyBody::Message(message),
             Content::Pieces(body) => body,
+            Content::Stream(source) if source.is_movable() => {
+                spread::movable(Box::pin(Streamed::new(source, method, connection)), connection)
+            }
             Content::Stream(source) => Box::pin(Streamed::new(source, method, connection)),
         };
         let Some(charge) = self.charge else { return ReplyBody::Stream(body) };
@@ -143,6 +146,12 @@ pub trait ReplySource: Send + 'static {
     /// A frame is being sent. The source is not polled until the client has read it, so it must
     /// release whatever other clients wait for.
     fn sending(&mut self) {}
+
+    /// Whether another thread may poll it while the connection's is busy. It must then wake the
+    /// waker of its last poll, and is polled a little ahead of the client's window.
+    fn is_movable(&self) -> bool {
+        false
+    }
 
     /// The stream has ended, or its client has left (`Cancelled`). Called once.
     fn ended(&mut self, _code: Code, _took: Duration) {}
@@ -194,6 +203,14 @@ pub(crate) enum Answer {
 }
 
 impl Answer {
+    /// See [`ReplyBody::made_bytes`].
+    pub(crate) fn made_bytes(&self) -> usize {
+        match self {
+            Self::Message(message) => message.len(),
+            Self::Response(response) => response.body().made_bytes(),
+        }
+    }
+
     pub(crate) fn into_response(self) -> Response<ReplyBody> {
         match self {
             Self::Message(message) => response(ReplyBody::Message(message)),
@@ -223,7 +240,7 @@ pub fn refusal(status: &Status) -> Response<ReplyBody> {
 }
 
 /// The trailers of a call that failed.
-pub(super) fn failure(status: &Status) -> HeaderMap {
+pub(crate) fn failure(status: &Status) -> HeaderMap {
     let mut trailers = HeaderMap::with_capacity(2);
     write_status(status, &mut trailers);
     trailers

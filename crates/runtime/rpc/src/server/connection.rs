@@ -28,7 +28,7 @@ use super::{
     stopped,
     tls::ClientSocket,
 };
-use crate::{ClientInfo, ClientTransport, RequestBody, UpgradeTask};
+use crate::{ClientInfo, ClientTransport, RequestBody, UpgradeTask, spread::Lender};
 
 /// The read buffer of an HTTP/1.1 connection, which must hold a request's whole head.
 const HTTP1_BUFFER_BYTES: usize = 256 * 1024;
@@ -41,6 +41,8 @@ pub(super) struct Server {
     router: Router,
     http1: http1::Builder,
     pub(super) unanswered: Unanswered,
+    /// `None`: the thread does all the work of its connections.
+    pub(super) lender: Option<Arc<Lender>>,
 }
 
 impl Server {
@@ -52,7 +54,7 @@ impl Server {
             .max_headers(HTTP1_HEADERS_MAX)
             .max_buf_size(HTTP1_BUFFER_BYTES);
         let transport = Arc::clone(transport);
-        Self { transport, router, http1, unanswered: Unanswered::default() }
+        Self { transport, router, http1, unanswered: Unanswered::default(), lender: None }
     }
 
     /// Serves a connection until the client leaves or `stop`; then open calls are finished first.
@@ -72,7 +74,8 @@ impl Server {
             Ok(Ok((Protocol::Unknown, _))) => tracing::debug!("a connection does not speak HTTP"),
             Ok(Ok((protocol, first))) => {
                 let io = CountedIo::new(stream, first, metrics);
-                let connection = self.transport.connect(info);
+                let lending = self.lender.as_ref().map(Lender::for_connection);
+                let connection = self.transport.connect_lending(info, lending);
                 let dispatcher = self.router.connect(&connection, &self.unanswered);
                 tokio::select! {
                     // The client must see a lost connection, not ended calls: only then it resumes

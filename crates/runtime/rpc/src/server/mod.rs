@@ -1,8 +1,8 @@
 //! Sockets and threads: from a listening address to requests.
 //!
-//! Each serving thread has a runtime of its own and its own connections: nothing moves between
-//! threads but the results of the services. That costs about a third less per request than a
-//! work-stealing runtime on two cores. Connections are assigned round-robin.
+//! Each serving thread has a runtime of its own and its own connections, which are assigned
+//! round-robin. That costs about a third less per request than a work-stealing runtime on two cores.
+//! Work moves only from a busy thread to idle ones, as the module `spread` describes.
 //!
 //! One port carries HTTP/2 (gRPC) and HTTP/1.1, detected by the first bytes. A connection that
 //! speaks neither is closed, and a silent one is closed after ten seconds.
@@ -31,7 +31,10 @@ use std::{
 };
 
 use quorate_tls::Tls;
-use tokio::sync::{mpsc, watch};
+use tokio::{
+    runtime::{Handle, Runtime},
+    sync::{mpsc, watch},
+};
 
 pub(crate) use self::http2::Http2Body;
 use self::{
@@ -41,7 +44,7 @@ pub use self::{
     listen::{ListenAddress, LogThrottle, ParseAddressError, tcp_listener},
     tls::ClientSocket,
 };
-use crate::{ClientInfo, ClientTransport, ListenerRole, Service};
+use crate::{ClientInfo, ClientTransport, ListenerRole, Service, spread::ThreadPool};
 
 /// The target of the log lines that show clients' `:authority`, worded as by Go's
 /// `GODEBUG=http2debug=2`.
@@ -209,15 +212,20 @@ impl ClientPort {
         let mut running =
             Running { port: self, addresses, closing, acceptor: None, stopping, threads };
         let mut workers = Vec::new();
-        for (number, router) in routers.into_iter().enumerate() {
+        let threads = (0..routers.len()).map(|number| NewThread::new(format!("client-{number}")));
+        let threads = threads.collect::<Result<Vec<_>, _>>()?;
+        let pool = ThreadPool::new(threads.iter().filter_map(NewThread::handle));
+        for (number, (thread, router)) in threads.into_iter().zip(routers).enumerate() {
             let (handover, arrivals) = mpsc::channel(HANDOVER_MAX);
             workers.push(handover);
-            let server = Server::new(&transport, router);
+            let (lender, guard) = pool.as_ref().map(|pool| pool.join(number)).unzip();
+            let mut server = Server::new(&transport, router);
+            server.lender = lender;
             let worker = Worker::new(server, &config, arrivals, stop.clone());
-            running.threads.push(start(format!("client-{number}"), worker.run())?);
+            running.threads.push(thread.start(worker.run(guard))?);
         }
         let accepting = listen::accept_all(listeners, workers, slots, close);
-        running.acceptor = Some(start("client-accept".into(), accepting)?);
+        running.acceptor = Some(NewThread::new("client-accept".into())?.start(accepting)?);
         Ok(running)
     }
 }
@@ -251,23 +259,51 @@ pub fn serve_connection(
     }))
 }
 
-/// Runs `work` on a thread with a runtime of its own.
-fn start(
+/// A thread with a runtime of its own, which can be given tasks before it starts.
+struct NewThread {
     name: String,
-    work: impl Future<Output = ()> + Send + 'static,
-) -> Result<JoinHandle<()>, ServeError> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .event_interval(TURNS_BETWEEN_POLLS)
-        .thread_name(format!("{name}-read"))
-        .build()
-        .map_err(ServeError::Thread)?;
-    let serve = move || {
-        runtime.block_on(work);
-        // Reads on helper threads are not waited for.
-        runtime.shutdown_background();
-    };
-    thread::Builder::new().name(name).spawn(serve).map_err(ServeError::Thread)
+    /// `None` only while it is dropped.
+    runtime: Option<Runtime>,
+}
+
+impl NewThread {
+    fn new(name: String) -> Result<Self, ServeError> {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .event_interval(TURNS_BETWEEN_POLLS)
+            .thread_name(format!("{name}-read"))
+            .build()
+            .map_err(ServeError::Thread)?;
+        Ok(Self { name, runtime: Some(runtime) })
+    }
+
+    fn handle(&self) -> Option<Handle> {
+        self.runtime.as_ref().map(|runtime| runtime.handle().clone())
+    }
+
+    /// Runs `work`, and the runtime's tasks until that has ended.
+    fn start(
+        self,
+        work: impl Future<Output = ()> + Send + 'static,
+    ) -> Result<JoinHandle<()>, ServeError> {
+        let thread = thread::Builder::new().name(self.name.clone());
+        let serve = move || {
+            if let Some(runtime) = &self.runtime {
+                runtime.block_on(work);
+            }
+            drop(self);
+        };
+        thread.spawn(serve).map_err(ServeError::Thread)
+    }
+}
+
+/// Reads on helper threads are not waited for, so a task may drop it too.
+impl Drop for NewThread {
+    fn drop(&mut self) {
+        if let Some(runtime) = self.runtime.take() {
+            runtime.shutdown_background();
+        }
+    }
 }
 
 /// Resolves when the server was stopped or dropped.

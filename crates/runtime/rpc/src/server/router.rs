@@ -14,9 +14,10 @@ use super::{ServeError, drain::Unanswered, http2::RequestHead};
 use crate::{
     ClientConnection, ClientTransport, HttpFuture, ListenerRole, ReplyBody, RequestBody, Service,
     ServiceLimits,
-    grpc::{self, Answer, CallRequest, CallScope, RunningCall, deadline},
+    grpc::{self, Answer, CallRequest, CallScope, MethodKind, RunningCall, deadline},
     metrics::MethodMetrics,
     service::not_found,
+    spread::{CallBatch, LendableCall, LentCall},
 };
 
 /// The services of a server, by the paths that they claim. Each serving thread has its own.
@@ -88,6 +89,7 @@ pub(super) struct Dispatched {
 
 enum Handler {
     Call(RunningCall),
+    Lent(LentCall),
     Http(HttpFuture),
 }
 
@@ -98,12 +100,13 @@ impl Dispatcher<'_> {
         head: &RequestHead,
         timeout: Option<Duration>,
         body: RequestBody,
+        batch: &mut CallBatch<'_>,
     ) -> Dispatched {
         let content_type = head.headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes);
         let serves_calls =
             matches!(self.connection.info.role, ListenerRole::Clients | ListenerRole::Grpc);
         if serves_calls && content_type.is_some_and(is_grpc) {
-            let call = self.call(head, timeout, body);
+            let call = self.call(head, timeout, body, batch);
             return call.unwrap_or_else(|status| self.ready(grpc::refusal(&status)));
         }
         let mut request = Request::new(body);
@@ -122,6 +125,7 @@ impl Dispatcher<'_> {
         head: &RequestHead,
         timeout: Option<Duration>,
         body: RequestBody,
+        batch: &mut CallBatch<'_>,
     ) -> Result<Dispatched, tonic::Status> {
         let (path, methods) = (head.uri.path(), &self.router.methods);
         let found = methods.get(path).and_then(|it| Some((it, self.services.get(it.service)?)));
@@ -131,10 +135,21 @@ impl Dispatcher<'_> {
             return Err(grpc::unknown_method(path, is_service));
         };
         let request = CallRequest { metadata: Arc::clone(&head.headers), timeout, body };
+        let spec = &route.method.spec;
+        if spec.kind == MethodKind::Unary && !spec.is_blocking && batch.has_helper() {
+            let call = LendableCall {
+                service: Arc::clone(service),
+                method: Arc::clone(&route.method),
+                limits: route.limits,
+                connection: Arc::clone(self.connection),
+                request,
+            };
+            return Ok(self.counted(Handler::Lent(batch.lend(call)), false));
+        }
         let (scope, call) =
             CallScope::begin(&route.method, route.limits, self.connection, request)?;
         let handler = Handler::Call(scope.start(Arc::clone(service).call(call)));
-        Ok(self.counted(handler, route.method.spec.is_blocking))
+        Ok(self.counted(handler, spec.is_blocking))
     }
 
     /// Starts a plain HTTP request.
@@ -181,6 +196,7 @@ impl Dispatched {
     pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Answer> {
         match &mut self.handler {
             Handler::Call(call) => call.poll(cx),
+            Handler::Lent(call) => call.poll(cx),
             Handler::Http(handler) => handler.as_mut().poll(cx).map(Answer::from),
         }
     }

@@ -14,7 +14,7 @@ use super::{
     listen::{Accepted, AcceptedStream, Security},
     tls::{ClientSocket, Handshaker},
 };
-use crate::{ClientInfo, ClientTransport};
+use crate::{ClientInfo, ClientTransport, spread::PoolGuard};
 
 /// The connections of one thread.
 pub(super) struct Worker {
@@ -48,8 +48,9 @@ impl Worker {
         }
     }
 
-    /// Serves until no more connections arrive, then lets open calls end for a while.
-    pub(super) async fn run(mut self) {
+    /// Serves until no more connections arrive, then lets open calls end for a while. With a `guard`
+    /// it goes on until the other threads have done the same.
+    pub(super) async fn run(mut self, guard: Option<PoolGuard>) {
         loop {
             tokio::select! {
                 arrival = self.arrivals.recv() => match arrival {
@@ -67,6 +68,10 @@ impl Worker {
                 connections = self.connections.len(),
                 "closing connections with open calls"
             );
+        }
+        if let Some(guard) = guard {
+            self.connections.shutdown().await;
+            guard.end().await;
         }
     }
 

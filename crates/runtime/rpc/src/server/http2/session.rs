@@ -22,7 +22,10 @@ use super::{
     stream::{Phase, Slot, Stream, Streams},
     window::{CONNECTION_WINDOW_BYTES, ReceiveWindow, STREAM_WINDOW_BYTES},
 };
-use crate::{ClientConnection, RequestBody, admission::SMALL_BYTES, server::router::Dispatcher};
+use crate::{
+    ClientConnection, RequestBody, admission::SMALL_BYTES, server::router::Dispatcher,
+    spread::CallBatch,
+};
 
 /// The calls that a connection polls, of those woken and of those that wait to send, before other
 /// connections have their turn.
@@ -115,10 +118,12 @@ impl<'a> Session<'a> {
         }
         self.streams.wakeups.take_woken(&mut self.ready);
         let mut arrived = mem::take(&mut self.arrived);
+        let mut batch = CallBatch::new(self.connection, arrived.len());
         // Every call gets its handler before any is polled: a woken slot may hold a new call.
         for &at in &arrived {
-            self.dispatch(at);
+            self.dispatch(at, &mut batch);
         }
+        drop(batch);
         // With the task's budget used up, the runtime's channels and timers would make no progress.
         for _ in 0..TURN_POLLS {
             let Some(at) = self.ready.pop_front_if(|_| has_budget_remaining()) else { break };
@@ -244,7 +249,7 @@ impl<'a> Session<'a> {
     }
 
     /// Hands a request that has arrived to its service.
-    fn dispatch(&mut self, at: usize) {
+    fn dispatch(&mut self, at: usize, batch: &mut CallBatch<'_>) {
         let Some((stream, wakeups)) = self.streams.with_wakeups(at) else { return };
         let Phase::Arriving { head, timeout, data } = &mut stream.phase else { return };
         stream.charge.add(data.capacity().saturating_sub(SMALL_BYTES));
@@ -258,7 +263,8 @@ impl<'a> Session<'a> {
             stream.inbox = Some(inbox);
             body
         };
-        let dispatch = || self.dispatcher.dispatch_http2(head, *timeout, RequestBody::http2(body));
+        let body = RequestBody::http2(body);
+        let dispatch = || self.dispatcher.dispatch_http2(head, *timeout, body, batch);
         match catch_unwind(AssertUnwindSafe(dispatch)) {
             Ok(handler) => stream.phase = Phase::Handling(handler),
             Err(_) => self.reset(id, Reason::Internal),

@@ -1,0 +1,138 @@
+//! Unary calls that another thread runs, from their metadata to their encoded answer.
+
+use std::{
+    future::poll_fn,
+    mem,
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll},
+};
+
+use tokio::sync::oneshot;
+use tonic::Status;
+
+use super::{Helper, Lender};
+use crate::{
+    ClientConnection, Service, ServiceLimits,
+    admission::{Charge, SMALL_BYTES},
+    grpc::{self, Answer, CallRequest, CallScope},
+    metrics::MethodMetrics,
+};
+
+/// Fewer calls in a turn are not worth a wake-up.
+const BATCH_CALLS_MIN: usize = 4;
+/// More calls in a turn go to several helpers.
+const BATCH_CALLS_MAX: usize = 32;
+
+/// An answer, with the charge for it on its way to the connection.
+type Answered = (Answer, Option<Charge>);
+
+/// A call that has not begun.
+pub(crate) struct LendableCall {
+    pub(crate) service: Arc<dyn Service>,
+    pub(crate) method: Arc<MethodMetrics>,
+    pub(crate) limits: ServiceLimits,
+    pub(crate) connection: Arc<ClientConnection>,
+    pub(crate) request: CallRequest,
+}
+
+/// The connection's end of a call that it has lent. Dropping it cancels the call.
+pub(crate) struct LentCall(oneshot::Receiver<Answered>);
+
+/// The calls that a connection lends in one turn. Dropping it hands over the last of them.
+pub(crate) struct CallBatch<'a> {
+    /// `None`: the turn's other calls stay on this thread.
+    lender: Option<&'a Lender>,
+    helper: Option<Helper>,
+    calls: Vec<(LendableCall, oneshot::Sender<Answered>)>,
+    /// The most calls that a helper gets in this turn.
+    calls_max: usize,
+}
+
+impl<'a> CallBatch<'a> {
+    /// For a turn in which `arrived` requests have arrived.
+    pub(crate) fn new(connection: &'a ClientConnection, arrived: usize) -> Self {
+        let lending = connection.lending.as_ref().filter(|_| arrived >= BATCH_CALLS_MIN);
+        let lender = lending.map(|it| &*it.lender);
+        Self { lender, helper: None, calls: Vec::new(), calls_max: arrived.min(BATCH_CALLS_MAX) }
+    }
+
+    /// Whether a helper takes the next call, which may then be [lent](Self::lend).
+    pub(crate) fn has_helper(&mut self) -> bool {
+        if self.helper.is_none() {
+            self.helper = self.lender.and_then(Lender::helper);
+            self.lender = self.helper.and(self.lender);
+        }
+        self.helper.is_some()
+    }
+
+    pub(crate) fn lend(&mut self, call: LendableCall) -> LentCall {
+        let (sender, receiver) = oneshot::channel();
+        self.calls.reserve_exact(self.calls_max.saturating_sub(self.calls.len()));
+        self.calls.push((call, sender));
+        if self.calls.len() >= self.calls_max {
+            self.hand_over();
+        }
+        LentCall(receiver)
+    }
+
+    fn hand_over(&mut self) {
+        if let Some((lender, helper)) = self.lender.zip(self.helper.take()) {
+            let calls = mem::take(&mut self.calls).into_iter();
+            lender.lend(helper, calls.map(|(call, sender)| run(call, sender)));
+        }
+    }
+}
+
+impl Drop for CallBatch<'_> {
+    fn drop(&mut self) {
+        self.hand_over();
+    }
+}
+
+impl LentCall {
+    pub(crate) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Answer> {
+        Pin::new(&mut self.0).poll(cx).map(|answered| match answered {
+            Ok((answer, _charge)) => answer,
+            Err(_) => grpc::refusal(&Status::internal("the call's handler panicked")).into(),
+        })
+    }
+}
+
+/// Runs a call until it has its answer, or the connection wants none.
+async fn run(call: LendableCall, mut sender: oneshot::Sender<Answered>) {
+    let LendableCall { service, method, limits, connection, request } = call;
+    let answer = match CallScope::begin(&method, limits, &connection, request) {
+        Ok((scope, call)) => {
+            let mut call = scope.start(service.call(call));
+            let answer = poll_fn(|cx| match sender.poll_closed(cx) {
+                Poll::Ready(()) => Poll::Ready(None),
+                // The connection is about to be closed, and nothing more is built for it.
+                Poll::Pending if connection.account.is_evicted() => Poll::Pending,
+                Poll::Pending => call.poll(cx).map(Some),
+            });
+            let Some(answer) = answer.await else { return };
+            answer
+        }
+        Err(status) => grpc::refusal(&status).into(),
+    };
+    let bytes = answer.made_bytes();
+    let charge = (bytes > SMALL_BYTES).then(|| connection.account.charge(bytes));
+    after_ready_tasks().await;
+    // The client may have canceled the call meanwhile.
+    drop(sender.send((answer, charge)));
+}
+
+/// Lets the thread's other ready calls finish, so that their answers reach the connection together
+/// and leave in one write.
+async fn after_ready_tasks() {
+    let mut has_yielded = false;
+    poll_fn(|cx| {
+        if mem::replace(&mut has_yielded, true) {
+            return Poll::Ready(());
+        }
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
+}
