@@ -33,6 +33,7 @@ Jobs, all by default:
   moving         from etcd to Quorate and back, backups and restores, with equal HashKV
   standby        a standby follows etcd under the differential job's requests, kills, alarms, a full disk and a promotion, and harms no member
   takeover       a standby takes over by force, and by --seed from etcd or Quorate under the Go client, or below kube-apiserver; --takeover-all: each, killed at every step
+  kubelets       --nodes leases are renewed through kube-apiserver while each of three members restarts: no new list, no missed event
   packages       a release made twice, its unit judged by systemd; with --clean-root installed, run, upgraded and purged, and the image
   chart          the Helm chart validated, then installed, scaled and rolled on Kubernetes' own control plane
   monitoring     Prometheus scrapes the demo: dashboard and alert rules; traces reach the OpenTelemetry Collector's OTLP service
@@ -323,6 +324,13 @@ def job_takeover(options):
             yield f"takeover/{name}", subprocess.run([str(part) for part in line], timeout=1200).returncode == 0
 
 
+def job_kubelets(options):
+    with tempfile.TemporaryDirectory(prefix="quorate-kubelets-") as home:
+        line = [go_program("kubelets", "go", "./kubelets"), "-binary", options.binary, "-dir", home, "-port", options.port + 20,
+                "-nodes", options.nodes, "-rate", options.renewals]
+        yield "kubelets", subprocess.run([str(part) for part in line], timeout=3000).returncode == 0
+
+
 def job_book(options):
     programs = {
         "quorate": lambda: options.binary,
@@ -460,13 +468,14 @@ JOBS["buckets"] = lambda options: [("buckets", buckets.run(options.binary))]
 JOBS["proxy"] = functools.partial(proxy.job, etcdctl=etcdctl, suites=suites)
 JOBS["standby"] = lambda options: standby.job(options, options.standby_etcd or etcd(), lambda: rust_program("differential"))
 JOBS["takeover"] = job_takeover
+JOBS["kubelets"] = job_kubelets
 JOBS["archive"] = lambda options: archive.run(options.binary, options.port + 180, options.seed)
 JOBS["recovery"] = job_recovery
 JOBS["mishaps"] = lambda options: mishaps.run(options.binary, options.mishap_only, options.mishap_parts, options.seed)
 
 # These keep the processors busy, or check how soon something happens.
 HEAVY = {"suite", "crowds", "load", "tikv", "upgrade", "kill", "quake", "broken", "tikv-rust", "tikv-go", "ycsb",
-         "quake-tikv", "balance", "recovery"}
+         "quake-tikv", "balance", "recovery", "kubelets"}
 
 # Continuous integration runs these at every commit, and those of one turn. The jobs of a turn share their builds.
 EVERY_TURN = ["suite", "kill"]
@@ -475,7 +484,7 @@ TURNS = {
     "tools": ["ctl", "gateway", "crowds", "proxy", "load", "book", "syscalls"],
     "failures": ["mishaps", "bft", "sites", "members", "damage", "recovery", "broken"],
     "tikv": ["tikv", "tikv-rust", "tikv-go", "tikv-python", "tikv-java", "ycsb", "quake-tikv", "balance"],
-    "migration": ["upgrade", "moving", "standby", "takeover", "archive", "buckets"],
+    "migration": ["upgrade", "moving", "standby", "takeover", "kubelets", "archive", "buckets"],
     "shipping": ["packages", "chart", "monitoring", "console"],
     "fuzz": [],
 }
@@ -520,6 +529,8 @@ def main():
     parser.add_argument("--ycsb-threads", type=int, default=16)
     parser.add_argument("--ycsb-etcd", action="store_true", help="measure etcd 3.7.2 with the same workloads")
     parser.add_argument("--takeover-all", action="store_true", help="every source and every step, and a pause under 3 s")
+    parser.add_argument("--nodes", type=int, default=50, help="how many Node objects and leases the kubelets job has")
+    parser.add_argument("--renewals", type=int, default=0, help="how many of those leases it renews a second; by default a tenth, and at least 20")
     parser.add_argument("--region-restores", type=int, default=0, help="the tikv-go job also archives its bank, and restores it to so many random times")
     parser.add_argument("--balance-full", action="store_true", help="two minutes of skewed load, 48 regions, and a move of 256 MiB")
     parser.add_argument("--without", action="append", default=[], choices=JOBS, metavar="JOB", help="leave this job out; may be repeated")
