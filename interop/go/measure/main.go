@@ -1,6 +1,6 @@
-// Measure takes those figures of docs/performance.md that need three running servers. It judges nothing, and wants a quiet machine.
+// Measure takes those figures of docs/performance.md that need running servers. It judges nothing, and wants a quiet machine.
 //
-//	go run ./measure -binary SERVER [flags] compression|catch-up|beside|generators
+//	go run ./measure -binary SERVER [flags] compression|catch-up|beside|generators|resume|fill|join
 package main
 
 import (
@@ -34,13 +34,18 @@ var (
 	serverCPUs    = flag.String("server-cpus", "0", "generators: the cores of the members, as taskset takes them")
 	generatorCPUs = flag.String("generator-cpus", "1", "generators: the cores of the generators")
 	only          = flag.String("loads", "", "beside: only the loads whose names contain this")
+	home          = flag.String("dir", "", "resume, fill: an empty directory; join: one that fill has filled")
+	megabytes     = flag.Int("megabytes", 120, "resume, fill, join: the size of the values")
+	putRate       = flag.Int("rate", 1000, "join: puts a second")
+	joinLimit     = flag.Duration("limit", 10*time.Minute, "join: how long the new member may take")
 )
 
 func main() {
 	flag.Parse()
-	run := map[string]func(){"compression": compression, "catch-up": catchUp, "beside": beside, "generators": generators}[flag.Arg(0)]
+	run := map[string]func(){"compression": compression, "catch-up": catchUp, "beside": beside, "generators": generators,
+		"resume": resume, "fill": fillForJoin, "join": join}[flag.Arg(0)]
 	if run == nil || *binary == "" || *rounds < 1 {
-		fmt.Fprintln(os.Stderr, "usage: measure -binary SERVER [flags] compression|catch-up|beside|generators")
+		fmt.Fprintln(os.Stderr, "usage: measure -binary SERVER [flags] compression|catch-up|beside|generators|resume|fill|join")
 		flag.PrintDefaults()
 		os.Exit(2)
 	}
