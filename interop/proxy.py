@@ -190,7 +190,7 @@ def users(world: World) -> None:
     world.ctl("put", "secret", "word", root)
     for name in ("root", "alice"):
         world.await_printed(name, "word")
-    assert world.metric("quorate_proxy_upstream_watches") == 2
+    until(lambda: world.metric("quorate_proxy_upstream_watches") == 2, "each user has a watch of its own")
     assert world.ctl("get", "secret", "--consistency=s", "--user=alice:a") == ["secret", "word"]
     assert "permission denied" in world.call("get", "secret", "--consistency=s", "--user=bob:b").stderr
     assert "user name is empty" in world.call("get", "secret", "--consistency=s").stderr

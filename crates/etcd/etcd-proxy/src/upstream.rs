@@ -57,7 +57,7 @@ pub trait Upstream: fmt::Debug + Send + Sync + 'static {
     /// and creates each watch again at its next revision.
     fn watch(&self, caller: &Caller, requests: Requests<WatchRequest>) -> Responses<WatchResponse>;
 
-    /// Whether all watches of a caller share a stream, on which the proxy asks for progress by
+    /// Whether the watches of a caller share streams, on which the proxy asks for progress by
     /// itself. Otherwise each has its own, where every progress request must be answered.
     fn multiplexes_watches(&self) -> bool {
         true
@@ -92,6 +92,9 @@ pub(crate) const BLOCKING: [&str; 2] = ["/v3lockpb.Lock/Lock", "/v3electionpb.El
 
 /// The message of `UNAVAILABLE` from a member without a leader.
 pub(crate) const NO_LEADER: &str = "etcdserver: no leader";
+
+/// The beginning of the reason for which a watch with too large a response is canceled.
+pub(crate) const OVERSIZED: &str = "a watch response exceeds the proxy's --max-recv-bytes";
 
 /// The first pause before a call or a stream is tried again. It doubles up to the second.
 const PAUSE_MIN: Duration = Duration::from_millis(25);

@@ -11,14 +11,16 @@ use std::{
 };
 
 use bytes::{Buf, BufMut, Bytes};
-use futures_util::{Stream, StreamExt, TryStreamExt, stream};
+use futures_util::{Stream, StreamExt, TryStreamExt, future::BoxFuture, stream};
 use http::{HeaderMap, HeaderValue, Uri, uri::PathAndQuery};
+use http_body_util::BodyExt;
 use parking_lot::Mutex;
 use quorate_dial::{Connector, EndpointError, Target};
 use quorate_tls::{Tls, TlsConfig, common_name};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tonic::{
     ConnectError, Request, Status,
+    body::Body,
     client::Grpc,
     codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder},
     codegen::Service,
@@ -26,9 +28,10 @@ use tonic::{
     transport::{Channel, Endpoint},
 };
 
+use super::oversized::{HEAD_BYTES, OversizeFilter};
 use crate::{
     service::STREAM_WINDOW_BYTES,
-    upstream::{BLOCKING, Caller, Requests},
+    upstream::{BLOCKING, Caller, Requests, WATCH},
 };
 
 /// The time for a connection and its TLS handshake.
@@ -127,11 +130,37 @@ struct Factory {
 
 impl Factory {
     /// It is dialled by its first call, and again by the next one after it has broken.
-    fn connection(&self) -> Grpc<Channel> {
+    fn connection(&self) -> Channel {
         let connector =
             Anonymous { connector: Connector::new(&self.target), tls: self.tls.clone() };
-        Grpc::new(self.settings.connect_with_connector_lazy(connector))
-            .max_decoding_message_size(self.response_bytes_max)
+        self.settings.connect_with_connector_lazy(connector)
+    }
+}
+
+/// A connection as one call uses it.
+struct Filtered {
+    channel: Channel,
+    /// For the responses of a watch stream.
+    filter: Option<OversizeFilter>,
+}
+
+impl Service<http::Request<Body>> for Filtered {
+    type Response = http::Response<Body>;
+    type Error = tonic::transport::Error;
+    type Future = BoxFuture<'static, Result<Self::Response, Self::Error>>;
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
+        self.channel.poll_ready(cx)
+    }
+
+    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
+        let (response, filter) = (self.channel.call(request), self.filter.take());
+        Box::pin(async move {
+            let Some(mut filter) = filter else { return response.await };
+            Ok(response.await?.map(|body| {
+                Body::new(body.map_frame(move |frame| frame.map_data(|it| filter.filter(it))))
+            }))
+        })
     }
 }
 
@@ -226,9 +255,9 @@ pub(super) struct Link {
     address: String,
     factory: Factory,
     /// For calls that end by themselves, so that they never wait for the stream of a long one.
-    short: Grpc<Channel>,
+    short: Channel,
     /// For streams, locks and campaigns. Each call holds a reference to its connection.
-    long: Mutex<Vec<Arc<Grpc<Channel>>>>,
+    long: Mutex<Vec<Arc<Channel>>>,
 }
 
 impl Link {
@@ -242,9 +271,9 @@ impl Link {
     }
 
     /// The connection for a further long call.
-    pub(super) fn long_connection(&self) -> Arc<Grpc<Channel>> {
+    pub(super) fn long_connection(&self) -> Arc<Channel> {
         let mut all = self.long.lock();
-        let calls = |connection: &Arc<Grpc<Channel>>| Arc::strong_count(connection) - 1;
+        let calls = |connection: &Arc<Channel>| Arc::strong_count(connection) - 1;
         match all.iter().min_by_key(|it| calls(it)) {
             Some(it) if calls(it) < LONG_CALLS_MAX || all.len() == LONG_CONNECTIONS_MAX => {
                 Arc::clone(it)
@@ -274,7 +303,7 @@ impl Link {
 
     async fn open_on(
         &self,
-        connection: &Grpc<Channel>,
+        connection: &Channel,
         path: &'static str,
         caller: &Caller,
         requests: Requests<Bytes>,
@@ -288,7 +317,13 @@ impl Link {
         }
         let mut request = Request::new(requests);
         *request.metadata_mut() = MetadataMap::from_headers(headers);
-        let (mut grpc, endpoint) = (connection.clone(), self.endpoint.clone());
+        let (mut bytes_max, mut filter) = (self.factory.response_bytes_max, None);
+        if path == WATCH {
+            bytes_max = bytes_max.max(HEAD_BYTES);
+            filter = Some(OversizeFilter::new(bytes_max));
+        }
+        let (channel, endpoint) = (connection.clone(), self.endpoint.clone());
+        let mut grpc = Grpc::new(Filtered { channel, filter }).max_decoding_message_size(bytes_max);
         grpc.ready().await.map_err(|error| Failure::Unsent(format!("{endpoint}: {error}")))?;
         let response = grpc.streaming(request, PathAndQuery::from_static(path), Encoded).await;
         let failure = move |status| Failure::of(&endpoint, status);

@@ -4,6 +4,7 @@
 //! merged into one whose member is cut off.
 
 mod link;
+pub(crate) mod oversized;
 #[cfg(test)]
 mod tests;
 

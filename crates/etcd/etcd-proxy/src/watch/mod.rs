@@ -8,7 +8,8 @@
 //! a new one at its next revision when the client reads again. So the backlog of a slow client
 //! stays in the cluster's history.
 //!
-//! A *session* is one stream to the cluster, which carries all feeds of one caller.
+//! A *session* is one stream to the cluster, which carries feeds of one caller. Those that read
+//! history have other sessions than those that are up to date.
 //!
 //! `hub` decides all this, `session` makes a session's requests, `queue` holds a client's
 //! responses, and this file runs the tasks.

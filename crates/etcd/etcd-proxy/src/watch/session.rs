@@ -1,5 +1,4 @@
-//! One watch stream to the cluster, which carries the feeds of one caller. It has no tasks and no
-//! clock.
+//! One watch stream to the cluster, which carries feeds of one caller. It has no tasks and no clock.
 //!
 //! A member answers a progress request for the whole stream, and drops it while any watch is behind
 //! or starts in the future. So a request is repeated until it is answered, and a watch that starts
@@ -73,6 +72,8 @@ pub(super) struct Session {
     /// Whether one of those has a watch.
     is_ask_due: bool,
     is_asking: bool,
+    /// Whether the member has dropped a progress request, and answered none since.
+    is_stalled: bool,
     /// The number of progress requests that were sent.
     asks: u64,
     /// At least this many of them can get no further answer.
@@ -83,6 +84,10 @@ pub(super) struct Session {
 impl Session {
     pub(super) fn feeds(&self) -> &BTreeSet<FeedId> {
         &self.feeds
+    }
+
+    pub(super) fn is_stalled(&self) -> bool {
+        self.is_stalled
     }
 
     pub(super) fn add(&mut self, feed: FeedId) {
@@ -127,6 +132,7 @@ impl Session {
         if !self.is_asking {
             return;
         }
+        self.is_stalled = true;
         self.finish_ask();
         let mut ahead = std::mem::take(&mut self.ahead);
         ahead.retain(|feed| {
@@ -219,7 +225,7 @@ impl Session {
         for feed in &feeds {
             self.asked.remove(feed);
         }
-        self.asks_settled = settled;
+        (self.asks_settled, self.is_stalled) = (settled, false);
         self.finish_ask();
         feeds
     }

@@ -1,5 +1,7 @@
 //! The state of all streams, watchers, feeds and sessions. It has no tasks and no clock.
 
+pub(super) mod placement;
+
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     sync::Arc,
@@ -15,12 +17,13 @@ use quorate_rpc::{
     metrics::MetricsPage,
 };
 
+use self::placement::CallerSessions;
 use super::{
     queue::{Batch, Outgoing, Queue, Unseen},
     session::{FeedId, NO_WATCH_ID, Route, Session},
     topic::Topic,
 };
-use crate::upstream::Caller;
+use crate::upstream::{Caller, OVERSIZED};
 
 /// The paused watchers of one stream that may wait for their first events again. More would fetch
 /// responses for which the queue has no room.
@@ -40,8 +43,11 @@ struct Feed {
     next: i64,
     /// The cluster's revision when the feed was last opened. Beyond it, the feed reads no history.
     opened_at: Option<i64>,
+    /// Empty while it waits for those of a catch-up session.
     watchers: BTreeSet<(StreamId, i64)>,
     session: SessionId,
+    /// Whether that is not a catch-up session.
+    is_live: bool,
 }
 
 impl Feed {
@@ -53,6 +59,7 @@ impl Feed {
 
 struct Watcher {
     topic: Arc<Topic>,
+    start_revision: i64,
     /// The first revision that it has not been sent.
     next: i64,
     /// `None` while it is paused.
@@ -100,7 +107,7 @@ pub(super) struct Hub {
     /// Each has at least one feed.
     sessions: BTreeMap<SessionId, Session>,
     /// Empty unless feeds share sessions.
-    callers: BTreeMap<Caller, SessionId>,
+    callers: BTreeMap<Caller, CallerSessions>,
     shares_sessions: bool,
     /// The sessions that need a task.
     new_sessions: Vec<(SessionId, Caller)>,
@@ -174,6 +181,7 @@ impl Hub {
         let (topic, next) = (Arc::new(topic), create.start_revision);
         let watcher = Watcher {
             topic: Arc::clone(&topic),
+            start_revision: next,
             next,
             feed: None,
             takes_fragments: create.fragment,
@@ -324,8 +332,9 @@ impl Hub {
         let watchers: Vec<_> = feed.watchers.iter().copied().collect();
         let after = header.revision.saturating_add(1);
         if head.canceled {
+            let next = feed.next;
             self.remove_feed(id);
-            return watchers.into_iter().for_each(|watcher| self.canceled(watcher, head));
+            return watchers.into_iter().for_each(|watcher| self.canceled(watcher, head, next));
         } else if head.created {
             feed.opened_at = Some(header.revision);
             feed.next = if feed.next == 0 { after } else { feed.next };
@@ -346,6 +355,9 @@ impl Hub {
             }
         }
         self.merge(id);
+        if batch.is_none() {
+            self.prepare_move(id, head.created);
+        }
     }
 
     fn created(&mut self, (stream, id): (StreamId, i64), header: ResponseHeader, next: i64) {
@@ -358,7 +370,8 @@ impl Hub {
         }
     }
 
-    fn canceled(&mut self, (stream_id, id): (StreamId, i64), head: &WatchResponse) {
+    /// A watcher's feed has ended before the revision `next`.
+    fn canceled(&mut self, (stream_id, id): (StreamId, i64), head: &WatchResponse, next: i64) {
         let Some(stream) = self.streams.get_mut(&stream_id) else { return };
         let Some(watcher) = stream.watchers.get(&id) else { return };
         if let Some((_, next_id)) = stream.creating.take_if(|(creating, _)| *creating == id) {
@@ -369,7 +382,10 @@ impl Hub {
             // The token may only have expired. The client renews it when it opens a new stream.
             let reason = &head.cancel_reason;
             stream.fail(Status::unavailable(format!("the proxy cannot resume a watch: {reason}")));
-        } else if head.compact_revision > 0 && watcher.next >= head.compact_revision {
+        } else if head.compact_revision > 0 && watcher.next >= head.compact_revision
+            || head.cancel_reason.starts_with(OVERSIZED) && watcher.next > next
+        {
+            // It may not need the events that the feed could not get.
             self.resume((stream_id, id));
         } else {
             self.remove((stream_id, id), WatchResponse { watch_id: id, ..head.clone() });
@@ -407,21 +423,21 @@ impl Hub {
     ) {
         let Some(stream) = self.streams.get_mut(&stream_id) else { return };
         let after = header.revision.saturating_add(1);
-        let Some(watcher) = stream.watchers.get_mut(&id).filter(|it| it.next <= after) else {
-            return;
-        };
-        watcher.next = after;
+        let Some(watcher) = stream.watchers.get_mut(&id) else { return };
+        // A watcher that came from another session can be ahead of its feed.
+        watcher.next = watcher.next.max(after);
+        let is_notified = watcher.topic.progress_notify && watcher.next == after;
         match (ask, stream.unreported.get(&id)) {
-            (Some(ask), Some(asks_before)) if *asks_before < ask => {
-                stream.unreported.remove(&id);
-                self.report_progress(stream_id);
-            }
             // This answer may lack a write that the client has made before its request.
-            (Some(_), Some(_)) => {
+            (Some(ask), Some(asks_before)) if *asks_before >= ask => {
                 let feed = watcher.feed;
                 self.ask_feed(feed);
             }
-            (None, _) if watcher.topic.progress_notify && !stream.queue.is_full() => {
+            (Some(_), Some(_)) if watcher.start_revision <= after => {
+                stream.unreported.remove(&id);
+                self.report_progress(stream_id);
+            }
+            (None, _) if is_notified && !stream.queue.is_full() => {
                 stream.queue.push(response(header, id), None);
             }
             _ => {}
@@ -470,90 +486,6 @@ impl Hub {
             && let Some(session) = self.sessions.get_mut(&feed.session)
         {
             session.ask_progress(id);
-        }
-    }
-}
-
-/// The assignment of watchers to feeds, and of feeds to sessions.
-impl Hub {
-    fn add_feed(&mut self, topic: Arc<Topic>, next: i64) -> FeedId {
-        self.last_id += 1;
-        let id = self.last_id;
-        self.topics.entry(Arc::clone(&topic)).or_default().insert(id);
-        let session = self.callers.get(&topic.caller).copied().unwrap_or_else(|| {
-            if self.shares_sessions {
-                self.callers.insert(topic.caller.clone(), id);
-            }
-            self.new_sessions.push((id, topic.caller.clone()));
-            id
-        });
-        self.sessions.entry(session).or_default().add(id);
-        let feed = Feed { topic, next, opened_at: None, watchers: BTreeSet::new(), session };
-        self.feeds.insert(id, feed);
-        id
-    }
-
-    fn remove_feed(&mut self, id: FeedId) -> Option<Feed> {
-        let feed = self.feeds.remove(&id)?;
-        let session = self.sessions.get_mut(&feed.session)?;
-        session.remove(id);
-        if session.feeds().is_empty() {
-            self.sessions.remove(&feed.session);
-            self.callers.remove(&feed.topic.caller);
-        }
-        let others = self.topics.get_mut(&feed.topic)?;
-        others.remove(&id);
-        if others.is_empty() {
-            self.topics.remove(&feed.topic);
-        }
-        Some(feed)
-    }
-
-    /// A feed other than `except` that can serve a watcher of `topic` from `next` on.
-    fn find_feed(&self, topic: &Topic, next: i64, except: Option<FeedId>) -> Option<FeedId> {
-        let mut others = self.topics.get(topic)?.iter().copied().filter(|id| Some(*id) != except);
-        others.find(|id| self.feeds.get(id).is_some_and(|feed| feed.serves(next)))
-    }
-
-    /// Hands a feed's watchers to another feed, if one can serve them.
-    fn merge(&mut self, id: FeedId) {
-        let Some(feed) = self.feeds.get(&id) else { return };
-        let Some(target) = self.find_feed(&feed.topic, feed.next, Some(id)) else { return };
-        for watcher in self.remove_feed(id).into_iter().flat_map(|feed| feed.watchers) {
-            self.attach(target, watcher);
-        }
-    }
-
-    /// Finds or opens a feed for a watcher without one.
-    fn resume(&mut self, key: (StreamId, i64)) {
-        let Some(watcher) = self.streams.get(&key.0).and_then(|it| it.watchers.get(&key.1)) else {
-            return;
-        };
-        let (topic, next) = (Arc::clone(&watcher.topic), watcher.next);
-        let feed = self.find_feed(&topic, next, None).unwrap_or_else(|| self.add_feed(topic, next));
-        self.attach(feed, key);
-    }
-
-    fn attach(&mut self, id: FeedId, key: (StreamId, i64)) {
-        if let Some(feed) = self.feeds.get_mut(&id)
-            && let Some(stream) = self.streams.get_mut(&key.0)
-            && let Some(watcher) = stream.watchers.get_mut(&key.1)
-        {
-            watcher.feed = Some(id);
-            feed.watchers.insert(key);
-            if stream.unreported.contains_key(&key.1) {
-                self.ask_feed(Some(id));
-            }
-        }
-    }
-
-    fn detach(&mut self, id: Option<FeedId>, key: (StreamId, i64)) {
-        if let Some(id) = id
-            && let Some(feed) = self.feeds.get_mut(&id)
-            && feed.watchers.remove(&key)
-            && feed.watchers.is_empty()
-        {
-            self.remove_feed(id);
         }
     }
 
