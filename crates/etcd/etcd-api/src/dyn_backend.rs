@@ -71,6 +71,8 @@ dyn_backend! {
     fn leaderless_for() -> Option<Duration>;
     fn is_witness() -> bool;
     fn members() -> Vec<Member>;
+    fn replicates_lease_clock() -> bool;
+    fn stored_time_to_live(id: i64) -> Result<Option<LeaseTimeToLive>, ServerError>;
     fn lease_count() -> usize;
     fn alarms() -> Result<Vec<quorate_etcd_proto::etcdserverpb::AlarmMember>, ServerError>;
     fn key_count() -> Option<i64>;

@@ -142,7 +142,8 @@ pub async fn read(front: &Front, request: FeedRequest) -> Result<FeedReply, Stat
     }
     front.check_token()?;
     let reader = front.permitted(|access| access.root()).map_err(ServerError::from)?;
-    let features = stored_features(&reader).map_err(ServerError::from)?;
+    let features = front.look_up(&reader, |_, reader| stored_features(reader)).await?;
+    let features = features.map_err(ServerError::from)?;
     if features.admit(Feature::StandbySource).is_ok() {
         feed.note_standby();
     }

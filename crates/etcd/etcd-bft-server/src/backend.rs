@@ -206,6 +206,14 @@ impl Backend for BftHandle {
 
     async fn lease_time_to_live(&self, id: i64) -> Result<Option<LeaseTimeToLive>, ServerError> {
         self.read_barrier().await?;
+        self.stored_time_to_live(id)
+    }
+
+    fn replicates_lease_clock(&self) -> bool {
+        true
+    }
+
+    fn stored_time_to_live(&self, id: i64) -> Result<Option<LeaseTimeToLive>, ServerError> {
         let clock_ms = self.0.published.lock().lease_clock_ms;
         let left = remaining_seconds(&**self.reader().view(), id, clock_ms).map_err(internal)?;
         Ok(left.map(|(remaining_ttl, granted_ttl)| LeaseTimeToLive { remaining_ttl, granted_ttl }))

@@ -22,7 +22,9 @@ use quorate_engine::{
 use quorate_test_support::{cases, sweep};
 
 use super::{EngineConfig, RedbEngine};
-use quorate_vfs::{BadSectorVfs, CrashStyle, Faults, MemoryVfs, RealVfs, UNREADABLE_SECTOR};
+use quorate_vfs::{
+    BadSectorVfs, CrashStyle, Faults, MemoryVfs, RealVfs, UNREADABLE_SECTOR, disk_wait,
+};
 
 const T: Table = Table("t");
 const U: Table = Table("u");
@@ -581,4 +583,18 @@ proptest! {
             pair.step(step);
         }
     }
+}
+
+#[test]
+fn thread_that_must_not_wait_reads_only_the_memtables() {
+    let vfs = MemoryVfs::new();
+    open(&vfs).unwrap().commit(put(T, &[("old", "1")]), Durability::Durable).unwrap();
+    let mut engine = open(&vfs).unwrap();
+    engine.commit(put(T, &[("new", "2")]), Durability::Relaxed).unwrap();
+    let view = engine.view().unwrap();
+    assert_eq!(disk_wait::memory_only(|| view.get(T, b"new")).unwrap().unwrap().unwrap(), "2");
+    assert!(disk_wait::memory_only(|| view.get(T, b"old")).is_none());
+    assert!(disk_wait::memory_only(|| all(&*view)).is_none());
+    assert_eq!(view.get(T, b"old").unwrap().unwrap(), "1", "a refusal is no fault");
+    assert!(view.damage().is_none());
 }

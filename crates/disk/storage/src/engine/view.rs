@@ -11,6 +11,7 @@ use quorate_engine::{
     Direction, Error, KeyBounds, Staged, Table, Version, View, Visitor, WriteVisitor,
     is_empty_range,
 };
+use quorate_vfs::disk_wait;
 use redb::{ReadOnlyTable, ReadTransaction, TableDefinition, TableError};
 
 use super::error::translate;
@@ -93,6 +94,13 @@ impl FileView {
     }
 
     fn table(&self, table: Table) -> Result<Option<&Pairs>, Error> {
+        // redb does not tell what it has cached, and one failed read of its file fails all later
+        // ones. So a thread that must not wait is refused before each lookup.
+        disk_wait::before_wait().map_err(|source| Error::Io {
+            location: self.report.location().to_owned(),
+            what: "read".into(),
+            source,
+        })?;
         for slot in &self.tables {
             let opened = slot.get_or_init(|| self.open(table));
             if opened.table == table {

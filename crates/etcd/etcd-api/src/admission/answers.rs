@@ -23,7 +23,7 @@ use crate::{backend::ServerError, front::Front};
 const FIRST_COLD_SLICE_DIVISOR: usize = 16;
 
 /// The approximate memory of a read that waits for a reader, beyond that of its call.
-const COLD_READ_BYTES: usize = 4 << 10;
+pub(super) const COLD_READ_BYTES: usize = 4 << 10;
 
 #[derive(Clone, Copy)]
 enum Source {

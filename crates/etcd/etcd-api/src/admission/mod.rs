@@ -6,6 +6,7 @@
 mod answers;
 pub(crate) mod limits;
 pub(crate) mod long_work;
+mod lookups;
 pub mod open_views;
 pub(crate) mod readers;
 pub(crate) mod stream_work;

@@ -12,6 +12,9 @@ use quorate_rpc::grpc::metadata_value;
 use super::{policy::MethodPolicy, tokens};
 use crate::{backend::ServerError, front::Front, grpc::method::Method};
 
+/// A check of permissions for `S`.
+type Check<S> = fn(Access<'_>, &S) -> Result<(), ReadError>;
+
 /// The credentials that a request presents.
 pub(crate) enum Credentials {
     Token(String),
@@ -143,6 +146,42 @@ impl Front {
             self.permitted(&wanted)?;
         }
         Ok(())
+    }
+
+    /// [`Front::permit`] for a check that may read the state: the keys of a lease.
+    pub(crate) async fn permit_stored<S>(
+        &self,
+        subject: &S,
+        wanted: Check<S>,
+    ) -> Result<(), ServerError>
+    where
+        S: ToOwned<Owned: Send + 'static> + ?Sized + 'static,
+    {
+        if let Some(Ok(_)) = self.in_memory(|| self.permitted(|access| wanted(access, subject))) {
+            return Ok(());
+        }
+        Box::pin(async move {
+            if self.permitted_stored(subject, wanted).await.is_ok() {
+                return Ok(());
+            }
+            self.backend.read_barrier().await?;
+            self.permitted_stored(subject, wanted).await
+        })
+        .await
+    }
+
+    /// [`Front::permitted`] for such a check.
+    pub(crate) async fn permitted_stored<S>(
+        &self,
+        subject: &S,
+        wanted: Check<S>,
+    ) -> Result<(), ServerError>
+    where
+        S: ToOwned<Owned: Send + 'static> + ?Sized + 'static,
+    {
+        let check =
+            move |front: &Self, subject: &S| front.permitted(|it| wanted(it, subject)).map(drop);
+        Ok(self.look_up(subject, check).await??)
     }
 
     fn owner(&self, reader: &Reader, token: &str) -> Caller {

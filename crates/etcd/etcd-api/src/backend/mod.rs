@@ -228,6 +228,21 @@ pub trait Backend: Clone + Send + Sync + 'static {
         id: i64,
     ) -> impl Future<Output = Result<Option<LeaseTimeToLive>, ServerError>> + Send;
 
+    /// Whether the replicated state holds the leases' clock. Then a read barrier and
+    /// [`Backend::stored_time_to_live`] take the place of [`Backend::lease_time_to_live`].
+    fn replicates_lease_clock(&self) -> bool {
+        false
+    }
+
+    /// The lease's remaining time by that clock. It may wait for the disk.
+    ///
+    /// # Errors
+    /// The state cannot be read, or holds no clock.
+    fn stored_time_to_live(&self, id: i64) -> Result<Option<LeaseTimeToLive>, ServerError> {
+        let _ = id;
+        Err(ServerError::Unimplemented("this server does not replicate the leases' clock"))
+    }
+
     /// The number of leases.
     fn lease_count(&self) -> usize;
 

@@ -221,7 +221,10 @@ impl EtcdCall<'_, '_> {
             Method::LeaseLeases => {
                 done_roomy(front, lease::leases(front, self.message().await?).await?)
             }
-            Method::Status => done(&maintenance::status(front, self.message().await?)?),
+            Method::Status => {
+                let request = self.message().await?;
+                done(&front.look_up(&request, |front, it| maintenance::status(front, *it)).await??)
+            }
             Method::Alarm => done(&maintenance::alarm(front, self.message().await?).await?),
             Method::Defragment => {
                 done(&maintenance::defragment(front, self.message().await?).await?)

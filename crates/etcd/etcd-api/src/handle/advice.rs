@@ -39,18 +39,22 @@ pub(crate) async fn read(
     let is_health = request.call == HEALTH_CALL;
     let cannot_check = is_health && front.backend.catching_up().is_some();
     if is_own && (cannot_check || request.call == HEALTH_CODES_CALL) {
-        return health_response(&member_health(&*front.backend, &front.metrics).codes_only());
+        return health_response(&own_health(front).await?.codes_only());
     }
     front.ready().await?;
     let front = &front.for_call(Method::AdviceRead, credentials).await;
     front.enter(Method::AdviceRead).await?;
     let response = match (is_health, is_own) {
         (false, _) => ask(front, request, false).await,
-        (true, true) => health_response(&member_health(&*front.backend, &front.metrics)),
+        (true, true) => health_response(&own_health(front).await?),
         (true, false) => relay(front, request.member).await,
     };
     front.check_user()?;
     response
+}
+
+async fn own_health(front: &Front) -> Result<ProcessHealth, ServerError> {
+    front.look_up(&(), |front, ()| member_health(&*front.backend, &front.metrics)).await
 }
 
 /// A report as the answer to a call.

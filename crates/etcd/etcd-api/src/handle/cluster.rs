@@ -34,7 +34,12 @@ pub async fn member_list(
         front.backend.read_barrier().await?;
         front.check_user()?;
     }
-    Ok(MemberListResponse { header: Some(header(front)), members: front.backend.members() })
+    let members = members(front).await?;
+    Ok(MemberListResponse { header: Some(header(front)), members })
+}
+
+async fn members(front: &Front) -> Result<Vec<Member>, ServerError> {
+    front.look_up(&(), |front, ()| front.backend.members()).await
 }
 
 /// Adds a member and returns it.
@@ -76,13 +81,16 @@ pub(crate) async fn member_remove_as(
     front.audit(format_args!("member {}{force}", words(&change)));
     let mut relies_on = Vec::new();
     if !is_forced {
-        if front.backend.reader().store_table()?.is_some() {
+        let table = |front: &Front, (): &()| front.backend.reader().store_table();
+        if front.look_up(&(), table).await??.is_some() {
             // The table must show an earlier removal that another member has answered.
             front.backend.read_barrier().await?;
         }
-        relies_on =
-            other_store_members(&front.backend.reader(), &front.backend.members(), request.id)?;
-        let table = front.backend.reader().store_table()?;
+        let others = |front: &Front, id: &u64| {
+            other_store_members(&front.backend.reader(), &front.backend.members(), *id)
+        };
+        relies_on = front.look_up(&request.id, others).await??;
+        let table = front.look_up(&(), table).await??;
         check_member_loss(&front.metrics.subsystems, table.as_ref(), request.id)?;
     }
     let (_, members) = make(front, change, relies_on).await?;
@@ -201,7 +209,7 @@ async fn make(
         front.backend.change_members_relying_on(front.caller.as_ref(), change, relies_on).await?;
     // A member that removed itself can no longer reach a quorum, and returns its local list.
     let _ = front.backend.read_barrier().await;
-    Ok((id, front.backend.members()))
+    Ok((id, members(front).await.map_err(ServerError::after_apply)?))
 }
 
 /// Whether a peer URL is free of control characters and credentials. Logs and member lists show it.

@@ -49,7 +49,7 @@ pub async fn grant(
     if request.id == 0 {
         request.id = front.next_lease_id();
     }
-    check_lease_count(front)?;
+    check_lease_count(front).await?;
     let granted = proposed!(front, LeaseGrant, request);
     front.leases.lock().push_back(granted.id);
     Ok(granted)
@@ -57,20 +57,26 @@ pub async fn grant(
 
 /// Refuses a grant if the cluster, or this connection, has reached its limit of leases. Grants in
 /// flight do not count yet.
-fn check_lease_count(front: &Front) -> Result<(), ServerError> {
+async fn check_lease_count(front: &Front) -> Result<(), ServerError> {
     let limits = &front.settings.limits;
-    let mut own = front.leases.lock();
-    let looks = match own.len() {
-        count if count >= limits.leases_of_client_max => count.min(LEASES_UNCHECKED_MAX),
-        // Check more than the one being added, so that the list stays close to the live leases.
-        LEASES_UNCHECKED_MAX.. => 2,
-        _ => 0,
+    let oldest: Vec<i64> = {
+        let mut own = front.leases.lock();
+        let looks = match own.len() {
+            count if count >= limits.leases_of_client_max => count.min(LEASES_UNCHECKED_MAX),
+            // Check more than the one being added, so that the list stays close to the live leases.
+            LEASES_UNCHECKED_MAX.. => 2,
+            _ => 0,
+        };
+        // They stay in the list during the lookup, which may be canceled.
+        let oldest = own.iter().copied().take(looks).collect();
+        own.rotate_left(looks);
+        oldest
     };
-    for _ in 0..looks {
-        if let Some(id) = own.pop_front()
-            && front.backend.reader().lease(id)?.is_some()
-        {
-            own.push_back(id);
+    let ended = front.look_up(oldest.as_slice(), ended_leases).await??;
+    let mut own = front.leases.lock();
+    for id in ended {
+        if let Some(place) = own.iter().rposition(|it| *it == id) {
+            own.remove(place);
         }
     }
     if own.len() >= limits.leases_of_client_max || front.backend.lease_count() >= limits.leases_max
@@ -79,6 +85,16 @@ fn check_lease_count(front: &Front) -> Result<(), ServerError> {
         return Err(ServerError::TooManyLeases);
     }
     Ok(())
+}
+
+fn ended_leases(front: &Front, ids: &[i64]) -> Result<Vec<i64>, ReadError> {
+    let (reader, mut ended) = (front.backend.reader(), Vec::new());
+    for id in ids {
+        if reader.lease(*id)?.is_none() {
+            ended.push(*id);
+        }
+    }
+    Ok(ended)
 }
 
 /// Revokes a lease and deletes its keys.
@@ -103,17 +119,29 @@ pub async fn keep_alive(
     front: &Front,
     ids: Vec<i64>,
 ) -> Result<Vec<LeaseKeepAliveResponse>, ServerError> {
-    front.permit(|access| may_renew(access, &ids)).await?;
+    front.permit_stored(ids.as_slice(), may_renew).await?;
     let header = Some(front.header());
     let ttls = front.backend.leases_renew(ids.clone()).await?;
     // Finding a leader may have taken seconds.
-    front.permitted(|access| may_renew(access, &ids))?;
+    front.permitted_stored(ids.as_slice(), may_renew).await?;
     let answer = |(id, ttl): (i64, Option<i64>)| LeaseKeepAliveResponse {
         header,
         id,
         ttl: ttl.unwrap_or(0),
     };
     Ok(ids.into_iter().zip(ttls).map(answer).collect())
+}
+
+/// Renews the leases before the first one that may be refused, or else that one. Also returns the
+/// others.
+async fn renew_permitted(front: Arc<Front>, mut ids: Vec<i64>) -> Result<Renewed, ServerError> {
+    let count = |front: &Front, ids: &[i64]| {
+        let permits = |ids: &[i64]| front.permitted(|access| may_renew(access, ids)).is_ok();
+        if permits(ids) { ids.len() } else { ids.iter().take_while(|id| permits(&[**id])).count() }
+    };
+    let permitted = front.look_up(ids.as_slice(), count).await?;
+    let deferred = ids.split_off(permitted.max(1));
+    Ok((keep_alive(&front, ids).await?, deferred))
 }
 
 fn may_renew(access: Access<'_>, ids: &[i64]) -> Result<(), ReadError> {
@@ -137,20 +165,32 @@ pub(crate) async fn time_to_live_with_room(
     request: LeaseTimeToLiveRequest,
 ) -> Result<Roomy<LeaseTimeToLiveResponse>, ServerError> {
     let id = request.id;
-    let may_ask =
-        |access: Access<'_>| if request.keys { access.lease(Right::Read, id) } else { Ok(()) };
-    front.permit(may_ask).await?;
-    let mut known = front.backend.lease_time_to_live(id).await?;
+    let may_ask = |access: Access<'_>, request: &LeaseTimeToLiveRequest| {
+        if request.keys { access.lease(Right::Read, request.id) } else { Ok(()) }
+    };
+    front.permit_stored(&request, may_ask).await?;
+    let mut known = if front.backend.replicates_lease_clock() {
+        front.backend.read_barrier().await?;
+        front.look_up(&id, |front, id| front.backend.stored_time_to_live(*id)).await??
+    } else {
+        front.backend.lease_time_to_live(id).await?
+    };
     front.check_user()?;
     let mut keys = Roomy { answer: Vec::new(), room: None };
     if request.keys && known.is_some() {
         front.backend.read_barrier().await?;
         let begin = || {
-            let reader = front.permitted(may_ask)?;
-            Ok(Listing::new(move |keys, budget| reader.more_lease_keys(id, keys, budget)))
+            let (reader, caller) = (front.permitted(|_| Ok(()))?, front.caller.clone());
+            Ok(Listing::new(move |keys, budget| {
+                // Part of the first slice, since the check reads the lease's keys too.
+                if keys.is_empty() {
+                    may_ask(reader.access(caller.as_ref())?, &request)?;
+                }
+                reader.more_lease_keys(id, keys, budget)
+            }))
         };
         keys = front.short_or_long(begin).await?;
-        if keys.answer.is_empty() && front.backend.reader().lease(id)?.is_none() {
+        if keys.answer.is_empty() && !front.look_up(&[id][..], ended_leases).await??.is_empty() {
             known = None;
         }
     }
@@ -195,9 +235,11 @@ pub(crate) async fn leases(
 /// The maximum batch of one client's renewals: as many as one response of the leader holds.
 const RENEWALS_AT_ONCE_MAX: usize = 4096;
 
+/// The answers to a batch of renewals, and the leases that it has deferred.
+type Renewed = (Vec<LeaseKeepAliveResponse>, Vec<i64>);
+
 /// Renewals under way.
-type Renewals =
-    Pin<Box<dyn Future<Output = Result<Vec<LeaseKeepAliveResponse>, ServerError>> + Send>>;
+type Renewals = Pin<Box<dyn Future<Output = Result<Renewed, ServerError>> + Send>>;
 
 /// Answers a client's renewals in order. Pending requests are batched: a client with many leases
 /// renews all of them at once, and each confirmation of leadership takes a round trip.
@@ -282,12 +324,14 @@ where
                 let renewed = ready!(renewals.as_mut().poll(cx));
                 this.renewals = None;
                 match renewed {
-                    Ok(answers) => this.answers = answers.into(),
+                    Ok((answers, deferred)) => {
+                        (this.answers, this.deferred) = (answers.into(), deferred);
+                    }
                     Err(error) => return Poll::Ready(Some(Err(error.into()))),
                 }
                 continue;
             }
-            let mut ids = this.poll_waiting(cx);
+            let ids = this.poll_waiting(cx);
             if ids.is_empty() {
                 return match this.end.take() {
                     Some(Ok(())) => Poll::Ready(None),
@@ -295,15 +339,8 @@ where
                     None => Poll::Pending,
                 };
             }
-            let front = Arc::clone(&this.front);
-            let permits = |ids: &[i64]| front.permitted(|access| may_renew(access, ids)).is_ok();
-            if !permits(&ids) {
-                let permitted = ids.iter().take_while(|id| permits(&[**id])).count();
-                this.deferred = ids.split_off(permitted.max(1));
-            }
-            this.charge
-                .set((ids.len() + this.deferred.len()) * size_of::<LeaseKeepAliveResponse>());
-            this.renewals = Some(Box::pin(async move { keep_alive(&front, ids).await }));
+            this.charge.set(ids.len() * size_of::<LeaseKeepAliveResponse>());
+            this.renewals = Some(Box::pin(renew_permitted(Arc::clone(&this.front), ids)));
         }
     }
 }

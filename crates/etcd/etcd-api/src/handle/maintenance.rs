@@ -69,7 +69,8 @@ pub async fn alarm(front: &Front, request: AlarmRequest) -> Result<AlarmResponse
         ));
     }
     let raises = request.action() == AlarmAction::Activate;
-    if raises && front.backend.reader().alarms()?.len() >= ALARMS_MAX {
+    let alarms = |front: &Front, (): &()| front.backend.reader().alarms();
+    if raises && front.look_up(&(), alarms).await??.len() >= ALARMS_MAX {
         return Err(ServerError::TooManyAlarms);
     }
     Ok(proposed!(front, Alarm, request))

@@ -14,7 +14,8 @@ pub async fn status(
 ) -> Result<UpgradeResponse, ServerError> {
     let members = front.backend.builds().await;
     front.check_user()?;
-    let feature_level = front.backend.reader().feature_level()?.into();
+    let level = front.look_up(&(), |front, ()| front.backend.reader().feature_level());
+    let feature_level = level.await??.into();
     Ok(UpgradeResponse { header: Some(front.header()), feature_level, members })
 }
 

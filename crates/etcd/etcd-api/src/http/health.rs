@@ -32,7 +32,7 @@ async fn fault(front: &Front, query: &Query<'_>) -> Option<String> {
         return Some(format!("CATCHING UP: {reason}"));
     }
     let serializable = query.says("serializable", "true");
-    match alarms(front) {
+    match alarms(front).await {
         Err(error) => return Some(range_error(&error)),
         Ok(alarms) => {
             let raised = alarms.into_iter().find(|kind| !query.says("exclude", kind.as_str_name()));
@@ -52,8 +52,8 @@ async fn fault(front: &Front, query: &Query<'_>) -> Option<String> {
 }
 
 /// The kinds of the raised alarms.
-pub(super) fn alarms(front: &Front) -> Result<Vec<AlarmType>, ServerError> {
-    let alarms = front.backend.alarms()?;
+pub(super) async fn alarms(front: &Front) -> Result<Vec<AlarmType>, ServerError> {
+    let alarms = front.look_up(&(), |front, ()| front.backend.alarms()).await??;
     let kind = |raw| AlarmType::try_from(raw).unwrap_or(AlarmType::None);
     Ok(alarms.into_iter().map(|alarm| kind(alarm.alarm)).collect())
 }

@@ -144,7 +144,7 @@ async fn route(front: &Front, request: &Parts) -> Response<ReplyBody> {
     }
     // Prometheus' handler answers whatever the method.
     if path == "/metrics" {
-        return answer(StatusCode::OK, METRICS, metrics::render(front));
+        return answer(StatusCode::OK, METRICS, metrics::render(front).await);
     }
     if !matches!(path, "/health" | "/version" | "/debug/vars") && probe.is_none() {
         return answer(StatusCode::NOT_FOUND, TEXT, "404 page not found\n");

@@ -50,7 +50,8 @@ impl Check {
         }
         match self {
             Self::DataCorruption => {
-                let corrupt = health::alarms(front).map_err(told)?.contains(&AlarmType::Corrupt);
+                let alarms = health::alarms(front).await.map_err(told)?;
+                let corrupt = alarms.contains(&AlarmType::Corrupt);
                 if corrupt { Err("alarm activated: CORRUPT".to_owned()) } else { Ok(()) }
             }
             Self::SerializableRead => health::read(front, true).await.map_err(told),

@@ -1,19 +1,24 @@
 //! The page behind `/metrics`.
 
+use quorate_etcd_proto::etcdserverpb::{AlarmMember, Member};
 use quorate_rpc::metrics::Families;
 
 use super::{Counter, Feature, Gauge, Metrics, MetricsPage, PeerMetrics, process};
 use crate::{backend::Status, front::Front, grpc::method::Method};
 
 /// Writes all metrics of the member.
-pub(crate) fn render(front: &Front) -> String {
+pub(crate) async fn render(front: &Front) -> String {
+    let stored = |front: &Front, (): &()| {
+        (front.backend.members(), front.backend.alarms().unwrap_or_default())
+    };
+    let (members, alarms) = front.look_up(&(), stored).await.unwrap_or_default();
     let mut page = MetricsPage::default();
     front.metrics.scrapes_open.add(1);
     front.metrics.scrapes.feed(["200"], Counter::increment);
     let me = front.backend.identity().member_id;
     let status = front.backend.status();
     server(&mut page, front, &status);
-    cluster(&mut page, front, me);
+    cluster(&mut page, &members, &alarms, me);
     features(&mut page, &front.settings.reporting.features);
     key_space(&mut page, front, &status);
     watches(&mut page, front);
@@ -99,15 +104,15 @@ fn server(page: &mut MetricsPage, front: &Front, status: &Status) {
     );
 }
 
-fn cluster(page: &mut MetricsPage, front: &Front, me: u64) {
+fn cluster(page: &mut MetricsPage, members: &[Member], alarms: &[AlarmMember], me: u64) {
     let name = "etcd_network_known_peers";
     page.family(name, "1 for each member that this one knows, itself included.", "gauge");
-    for member in front.backend.members() {
+    for member in members {
         page.sample(name, &format!("Local=\"{me:x}\",Remote=\"{:x}\"", member.id), 1);
     }
     let name = "etcd_debugging_server_alarms";
     page.family(name, "1 for each alarm that is raised.", "gauge");
-    for alarm in front.backend.alarms().unwrap_or_default() {
+    for alarm in alarms {
         let (kind, id) = (alarm.alarm().as_str_name(), alarm.member_id);
         page.sample(name, &format!("alarm_type=\"{kind}\",server_id=\"{id:x}\""), 1);
     }

@@ -4,7 +4,10 @@
 use std::{
     collections::VecDeque,
     pin::Pin,
-    sync::{Arc, Mutex, OnceLock, Weak},
+    sync::{
+        Arc, Mutex, OnceLock, Weak,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     task::{Context, Poll, Waker},
 };
 
@@ -16,21 +19,34 @@ use quorate_engine::{
 use quorate_etcd_api::{
     Front, Limits, Load, Readers, Settings,
     backend::{Backend, ServerError},
-    handle::{kv, maintenance, range_stream, watch::WatchSession},
-};
-use quorate_etcd_kv::{Command, Store, StoreLimits, watch::WatchLimits};
-use quorate_etcd_proto::{
-    etcdserverpb::{
-        HashKvRequest, PutRequest, RangeRequest, RangeResponse, WatchCreateRequest, WatchRequest,
-        range_request::SortTarget, watch_request::RequestUnion,
+    errors::status_of,
+    handle::{
+        kv,
+        lease::{self, KeepAlives},
+        maintenance, range_stream,
+        watch::WatchSession,
     },
-    grpc::kv_client::KvClient,
+};
+use quorate_etcd_kv::{
+    Command, Store, StoreLimits,
+    auth::{AuthChange, Caller, ROOT},
+    watch::WatchLimits,
+};
+use quorate_etcd_proto::{
+    authpb::{Permission, User, permission::Type},
+    etcdserverpb::{
+        self as pb, HashKvRequest, PutRequest, RangeRequest, RangeResponse, WatchCreateRequest,
+        WatchRequest, range_request::SortTarget, watch_request::RequestUnion,
+    },
+    grpc::{kv_client::KvClient, maintenance_client::MaintenanceClient},
     mvccpb::Event,
 };
+use quorate_rpc::{ClientInfo, ClientTransport};
 use quorate_vfs::disk_wait;
 use tokio_stream::Stream;
 
 use crate::{
+    auth::as_root,
     fairness::{Asked, ask, assert_idle, done, load, poll},
     server::{Home, Memory},
 };
@@ -43,6 +59,8 @@ const VALUE_BYTES: usize = 10_000;
 struct Disk {
     jobs: Mutex<VecDeque<Box<dyn FnOnce() + Send>>>,
     front: OnceLock<Weak<Front>>,
+    /// Each get and scan needs the disk, even if it finds nothing.
+    holds_all: AtomicBool,
     /// For each read of the disk: its thread, and the turns in use.
     reads: Mutex<Vec<(std::thread::ThreadId, u64)>>,
 }
@@ -61,7 +79,7 @@ impl Readers for Disk {
 
 impl Disk {
     fn read(&self, value: &[u8]) -> Result<(), Error> {
-        if !value.ends_with(&[COLD; 100]) {
+        if !value.ends_with(&[COLD; 100]) && !self.holds_all.load(Relaxed) {
             return Ok(());
         }
         let refused = |source| Error::Io { location: "disk".into(), what: "read".into(), source };
@@ -131,6 +149,7 @@ impl View for OnDisk<Arc<dyn View>> {
         direction: Direction,
         visit: &mut Visitor<'_>,
     ) -> Result<(), Error> {
+        self.1.read(&[])?;
         let mut read = Ok(());
         self.0.scan(table, range, direction, &mut |key, value| {
             read = self.1.read(value);
@@ -346,4 +365,115 @@ async fn server_reads_the_disk_on_other_threads_than_it_serves_on() {
         );
         assert!(answer.kvs == home.server.reader().range(&request).unwrap().kvs);
     }
+}
+
+/// Lease 1 has a key of the user `ann`, and lease 2 another one. Returns her front.
+fn with_leases(front: &Front, server: &Memory) -> Arc<Front> {
+    let perm =
+        Permission { perm_type: Type::Readwrite.into(), key: "a".into(), ..Default::default() };
+    for name in [ROOT, "ann"] {
+        let (user, role, perm) = (name.into(), name.into(), Some(perm.clone()));
+        for change in [
+            AuthChange::UserAdd(User { name: name.into(), ..User::default() }),
+            AuthChange::RoleAdd(name.into()),
+            AuthChange::RoleGrantPermission(pb::AuthRoleGrantPermissionRequest {
+                name: name.into(),
+                perm,
+            }),
+            AuthChange::UserGrantRole(pb::AuthUserGrantRoleRequest { user, role }),
+        ] {
+            as_root(server, change);
+        }
+    }
+    for (id, key) in [(1, "a"), (2, "b")] {
+        as_root(server, Command::LeaseGrant(pb::LeaseGrantRequest { id, ttl: 600 }));
+        let put = PutRequest { key: key.into(), lease: id, ..Default::default() };
+        as_root(server, Command::Put(put));
+    }
+    as_root(server, AuthChange::Enable(true));
+    Arc::new(front.for_caller(Some(Caller::certified("ann"))))
+}
+
+fn is_denied<T>(outcome: Result<T, ServerError>) -> bool {
+    outcome.is_err_and(|error| status_of(&error).code() == tonic::Code::PermissionDenied)
+}
+
+#[test]
+fn lease_calls_check_permissions_and_list_keys_on_readers() {
+    let (front, disk, server) = front(limits());
+    let ann = with_leases(&front, &server);
+    disk.holds_all.store(true, Relaxed);
+    let time_to_live = |id| {
+        let request = pb::LeaseTimeToLiveRequest { id, keys: true };
+        let mut asked = ask(&ann, async move |front| lease::time_to_live(&front, request).await);
+        disk.until(|| poll(&mut asked))
+    };
+    assert_eq!(time_to_live(1).unwrap().keys, ["a"]);
+    assert!(is_denied(time_to_live(2)));
+    assert_eq!(time_to_live(3).unwrap().ttl, -1);
+
+    let requests = [1, 1, 2].map(|id| Ok::<_, ServerError>(pb::LeaseKeepAliveRequest { id }));
+    let mut renewals = KeepAlives::new(&ann, tokio_stream::iter(requests));
+    let mut next =
+        || match Pin::new(&mut renewals).poll_next(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(answer) => Some(answer.unwrap()),
+            Poll::Pending => None,
+        };
+    for _ in 0..2 {
+        assert_eq!(disk.until(&mut next).unwrap().ttl, 600);
+    }
+    assert!(is_denied(disk.until(&mut next)));
+
+    let put = PutRequest { key: "a".into(), lease: 2, ..Default::default() };
+    let mut put = ask(&ann, async move |front| kv::put(&front, put).await);
+    assert!(is_denied(disk.until(|| poll(&mut put))));
+    assert_idle(&front);
+}
+
+#[test]
+fn grant_counts_its_clients_leases_on_a_reader_and_forgets_none_if_canceled() {
+    let (front, disk, server) = front(Limits { leases_of_client_max: 1, ..limits() });
+    let grant = |id| {
+        let request = pb::LeaseGrantRequest { id, ttl: 600 };
+        ask(&front, async move |front| lease::grant(&front, request).await)
+    };
+    done(grant(1)).unwrap();
+    disk.holds_all.store(true, Relaxed);
+    assert!(poll(&mut grant(2)).is_none());
+    let mut second = grant(2);
+    assert!(matches!(disk.until(|| poll(&mut second)), Err(ServerError::TooManyLeases)));
+    disk.holds_all.store(false, Relaxed);
+    server.apply(&Command::LeaseRevoke(pb::LeaseRevokeRequest { id: 1 })).unwrap();
+    done(grant(2)).unwrap();
+}
+
+/// As the reply to a signed request, which takes some failed reads for empty ones.
+#[test]
+fn sliced_read_starts_over_on_readers_even_if_it_ignores_the_refusal() {
+    let (front, disk, server) = front(limits());
+    let begin = move || {
+        let reader = server.reader();
+        async move {
+            let mut bytes = 0;
+            for key in ["warm/01", "cold/01", "cold/02"] {
+                bytes += reader.range(&get(key)).map_or(0, |it| it.kvs[0].value.len());
+                tokio::task::yield_now().await;
+            }
+            bytes
+        }
+    };
+    let client = Arc::new(ClientTransport::default()).connect(ClientInfo::default()).id;
+    let mut read = ask(&front, async move |front| front.read_in_slices(client, begin).await);
+    assert_eq!(disk.until(|| poll(&mut read)).unwrap(), 3 * VALUE_BYTES);
+    assert_idle(&front);
+}
+
+#[tokio::test]
+async fn status_reads_the_alarms_on_a_reader() {
+    let disk = Arc::<Disk>::default();
+    let home = Home::over(server(&disk), Settings::default());
+    disk.holds_all.store(true, Relaxed);
+    MaintenanceClient::new(home.channel().await).status(pb::StatusRequest {}).await.unwrap();
+    let reads = disk.reads.lock().unwrap();
+    assert!(!reads.is_empty() && !reads.iter().any(|(thread, _)| home.server.serves_on(*thread)));
 }

@@ -289,6 +289,14 @@ impl Backend for Memory {
     }
 
     async fn lease_time_to_live(&self, id: i64) -> Result<Option<LeaseTimeToLive>, ServerError> {
+        self.stored_time_to_live(id)
+    }
+
+    fn replicates_lease_clock(&self) -> bool {
+        true
+    }
+
+    fn stored_time_to_live(&self, id: i64) -> Result<Option<LeaseTimeToLive>, ServerError> {
         let reader = self.reader();
         let Some(record) = reader.lease(id)? else { return Ok(None) };
         let remaining_ttl = self.0.lessor.lock().unwrap().remaining(self.now_ns(), id).unwrap();

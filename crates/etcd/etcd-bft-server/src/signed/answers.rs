@@ -30,6 +30,12 @@ const SLICE_STEPS: usize = 1_000;
 
 type Response = Result<Vec<u8>, ServerError>;
 
+/// Whether [`body`] waits for other members. Otherwise it only reads, and may be started over.
+pub(super) fn waits_for_members(kept: &Kept) -> bool {
+    let mut steps = kept.0.statement.iter().flat_map(|(_, steps)| steps);
+    steps.any(|step| matches!(step, Step::ChangeMembers(_) | Step::Adopted))
+}
+
 /// The body of this member's confirmation; `None` if its responses need more than `bytes_max`.
 ///
 /// # Errors

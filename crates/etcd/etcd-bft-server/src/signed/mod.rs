@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use prost::Message;
 use quorate_bft::REQUEST_BYTES_MAX;
 use quorate_etcd_api::{
-    Front,
+    Front, ReaderThreads,
     backend::{Backend, ServerError},
     serve::{Running, ServeConfig, ServeError, serve},
 };
@@ -56,7 +56,7 @@ pub fn serve_bft_clients(handle: BftHandle, config: &ServeConfig) -> Result<Runn
 #[derive(Debug)]
 struct SignedService {
     handle: BftHandle,
-    /// Serves the watches.
+    /// Serves the watches, and has the readers that wait for the disk.
     front: Front,
     certificates: Mutex<Certificates>,
     large: LargeReplies,
@@ -65,8 +65,10 @@ struct SignedService {
 
 impl SignedService {
     fn new(handle: BftHandle, config: &ServeConfig) -> Self {
+        let front =
+            Front::new(handle.clone(), config.settings.clone(), Arc::clone(&config.metrics));
         Self {
-            front: Front::new(handle.clone(), config.settings.clone(), Arc::clone(&config.metrics)),
+            front: front.with_readers(Arc::new(ReaderThreads)),
             certificates: Mutex::new(Certificates::new(&handle.0.keys)),
             large: LargeReplies::new(&config.settings.limits, handle.0.config.request_timeout()),
             max_txn_ops: config.settings.max_txn_ops,
@@ -84,8 +86,8 @@ impl SignedService {
             }
             Ask::Order(envelope) => {
                 let (id, statement, claims) = self.verify(&envelope)?;
-                if self.is_revoked(&claims)? {
-                    return Box::pin(self.refuse_for_good(&id, &statement)).await;
+                if self.is_revoked(client, &claims).await? {
+                    return Box::pin(self.refuse_for_good(client, &id, &statement)).await;
                 }
                 let encoded = Bytes::from(envelope.encode_to_vec());
                 if HEAD_BYTES + encoded.len() > REQUEST_BYTES_MAX {
@@ -104,11 +106,11 @@ impl SignedService {
         }
         let confirm = async {
             let kept = self.result(id, request).await?;
-            if let Some(reply) = self.confirmation(&kept, SMALL_REPLY_BYTES_MAX).await? {
+            if let Some(reply) = self.confirmation(client, &kept, SMALL_REPLY_BYTES_MAX).await? {
                 return Ok(CallReply::message(&reply));
             }
             let build = async {
-                let reply = self.confirmation(&kept, REPLY_BYTES_MAX).await?;
+                let reply = self.confirmation(client, &kept, REPLY_BYTES_MAX).await?;
                 reply.ok_or_else(|| internal("a reply exceeds its limit"))
             };
             let reply = self.large.reply(id, client, Box::pin(build)).await?;
@@ -121,12 +123,20 @@ impl SignedService {
     /// The signed reply; `None` if its responses need more than `bytes_max`.
     async fn confirmation(
         &self,
+        client: ClientId,
         kept: &Kept,
         bytes_max: usize,
     ) -> Result<Option<Confirmation>, ServerError> {
-        let Some(body) = answers::body(&self.handle, kept, bytes_max).await? else {
-            return Ok(None);
+        let begin = || {
+            let (handle, kept) = (self.handle.clone(), Arc::clone(kept));
+            async move { answers::body(&handle, &kept, bytes_max).await }
         };
+        let body = if answers::waits_for_members(kept) {
+            Box::pin(begin()).await?
+        } else {
+            self.front.read_in_slices(client, begin).await??
+        };
+        let Some(body) = body else { return Ok(None) };
         let mut reply = Confirmation { body, ..Confirmation::default() };
         if kept.0.statement.is_none() {
             let shared = &self.handle.0;
@@ -175,17 +185,26 @@ impl SignedService {
         Ok((id, statement, claims))
     }
 
-    fn is_revoked(&self, claims: &UserClaims) -> Result<bool, ServerError> {
-        is_revoked(&**self.handle.reader().view(), claims).map_err(internal)
+    async fn is_revoked(&self, client: ClientId, claims: &UserClaims) -> Result<bool, ServerError> {
+        let begin = || {
+            let (reader, claims) = (self.handle.reader(), claims.clone());
+            async move { is_revoked(&**reader.view(), &claims).map_err(internal) }
+        };
+        self.front.read_in_slices(client, begin).await?
     }
 
     /// Refuses a revoked key's statement. The refusal is signed only if the statement has not run.
     async fn refuse_for_good(
         &self,
+        client: ClientId,
         id: &RequestId,
         statement: &Statement,
     ) -> Result<CallReply, ServerError> {
-        let has_run = has_run(&**self.handle.reader().view(), statement).map_err(internal)?;
+        let begin = || {
+            let (reader, statement) = (self.handle.reader(), statement.clone());
+            async move { has_run(&**reader.view(), &statement).map_err(internal) }
+        };
+        let has_run = self.front.read_in_slices(client, begin).await??;
         // The session is forgotten after its deadline, so the clock must not lag behind that read.
         self.handle.read_barrier().await?;
         if has_run || statement.deadline_ms < self.handle.0.published.lock().lease_clock_ms {
@@ -217,17 +236,18 @@ impl Service for SignedService {
 
     fn call(self: Arc<Self>, mut call: GrpcCall) -> CallFuture {
         Box::pin(async move {
+            let client = call.connection().id;
             if call.method().path == WATCH_PATH {
                 let mut envelopes = call.messages();
                 let first = tokio_stream::StreamExt::next(&mut envelopes).await;
                 let envelope =
                     first.ok_or_else(|| Status::internal("the call has no request"))??;
-                return Ok(CallReply::stream(Box::pin(self.watch(envelope, envelopes)).await?));
+                let replies = Box::pin(self.watch(client, envelope, envelopes)).await?;
+                return Ok(CallReply::stream(replies));
             }
             let Submission { ask } = call.message().await?;
             let ask =
                 ask.ok_or_else(|| Status::unimplemented("the request is of a later release"))?;
-            let client = call.connection().id;
             Ok(self.submit(ask, client).await?)
         })
     }

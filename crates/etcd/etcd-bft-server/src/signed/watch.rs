@@ -16,7 +16,7 @@ use quorate_etcd_signed::wire::{
     Action, Confirmation, Envelope, Operation, Operations, REPLY_BYTES_MAX, REVOKED_TEXT,
     RequestId, WatchStart,
 };
-use quorate_rpc::{Status, grpc::RequestStream};
+use quorate_rpc::{Status, admission::ClientId, grpc::RequestStream};
 use tokio::{
     sync::{mpsc, watch},
     time::interval,
@@ -36,6 +36,7 @@ impl SignedService {
     /// Serves a call with its first envelope. The `later` ones ask for progress.
     pub(super) async fn watch(
         self: Arc<Self>,
+        client: ClientId,
         envelope: Envelope,
         later: RequestStream<Envelope>,
     ) -> Result<impl Stream<Item = Result<Confirmation, Status>> + use<>, ServerError> {
@@ -47,17 +48,18 @@ impl SignedService {
             None
         });
         let end = tokio_stream::once(Err(ServerError::Refused(ENDED.into()).into()));
-        Ok(self.open(envelope, asked).await?.chain(end).merge(asks))
+        Ok(self.open(client, envelope, asked).await?.chain(end).merge(asks))
     }
 
     async fn open(
         self: Arc<Self>,
+        client: ClientId,
         envelope: Envelope,
         asked: watch::Receiver<i64>,
     ) -> Result<ReceiverStream<Result<Confirmation, Status>>, ServerError> {
         self.handle.ready().await?;
         let (id, statement, claims) = self.verify(&envelope)?;
-        if self.is_revoked(&claims)? {
+        if self.is_revoked(client, &claims).await? {
             let cancel_reason = REVOKED_TEXT.to_owned();
             let end = WatchResponse { canceled: true, cancel_reason, ..Default::default() };
             let reply = Confirmation { body: end.encode_to_vec().into(), ..Default::default() };
