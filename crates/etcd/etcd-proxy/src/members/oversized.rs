@@ -99,6 +99,8 @@ impl OversizeFilter {
             response.merge_field(field, kind, &mut head, DecodeContext::default()).ok()?;
         }
         response.header?;
+        // etcd's Go client does not pass the reason on.
+        tracing::warn!(bytes, "canceled a watch: {OVERSIZED}");
         response.canceled = true;
         response.cancel_reason = format!(
             "{OVERSIZED} ({bytes} vs. {}): raise it, or read the keys again and start a new watch",
