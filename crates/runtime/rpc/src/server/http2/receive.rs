@@ -5,7 +5,7 @@
 //! Source: RFC 9113, 5.1 (states of streams), 5.4 (errors), 6 (frames), 8.1.1 (malformed requests).
 
 use bytes::BytesMut;
-use http::StatusCode;
+use http::{Method, StatusCode};
 
 use super::{
     frame::{
@@ -123,7 +123,8 @@ impl Session<'_> {
             DATA => self.data(head, payload, continuing_bytes(head, later)),
             HEADERS => self.headers(head, payload, turn),
             CONTINUATION => self.continuation(head, payload, turn),
-            PRIORITY if head.len != PRIORITY_BYTES => self.refuse(head.stream, Reason::FrameSize),
+            // Its stream may be idle or closed, and then must not be reset.
+            PRIORITY if head.len != PRIORITY_BYTES => Err(BAD_SIZE),
             PRIORITY => Ok(()),
             RST_STREAM if head.len != 4 => Err(BAD_SIZE),
             RST_STREAM => {
@@ -223,6 +224,7 @@ impl Session<'_> {
         let stream = Stream {
             id,
             charge: self.connection.account.charge(CALL_BYTES + head.bytes),
+            wants_body: head.method != Method::HEAD,
             phase: Phase::Arriving { head, timeout, data: BytesMut::new() },
             inbox: None,
             has_ended,

@@ -64,6 +64,8 @@ pub(super) struct HeadReader {
     /// The size of the last block's fields, as the RFC counts it.
     list_bytes: usize,
     timeout: Option<Duration>,
+    /// Whether a pseudo-header followed the timeout, which `list` does not show.
+    is_misordered: bool,
     /// The last block, if it is small and would be decoded to the same fields again; else empty.
     repeatable: Vec<u8>,
     /// Lists with their heads, oldest first.
@@ -74,15 +76,16 @@ impl HeadReader {
     /// Decodes a block, and returns the size of its fields. Every block must pass through here,
     /// even one that is ignored: it may change the table.
     pub(super) fn decode(&mut self, block: &[u8]) -> Result<usize, ConnectionError> {
-        let Self { decoder, list, list_bytes, timeout, repeatable, .. } = self;
+        let Self { decoder, list, list_bytes, timeout, is_misordered, repeatable, .. } = self;
         if !block.is_empty() && block == repeatable.as_slice() {
             return Ok(*list_bytes);
         }
         repeatable.clear();
         list.clear();
-        (*list_bytes, *timeout) = (0, None);
+        (*list_bytes, *timeout, *is_misordered) = (0, None, false);
         let decoded = decoder.decode(block, |name, value| {
             *list_bytes += name.len() + value.len() + FIELD_OVERHEAD_BYTES;
+            *is_misordered |= timeout.is_some() && name.starts_with(b":");
             if timeout.is_none() && name == deadline::TIMEOUT.as_bytes() {
                 *timeout = deadline::parse_header(value);
                 if timeout.is_some() {
@@ -114,6 +117,9 @@ impl HeadReader {
     pub(super) fn head(&mut self) -> Result<(Arc<RequestHead>, Option<Duration>), BadHead> {
         if self.list_bytes > HEADER_LIST_BYTES {
             return Err(BadHead::TooLarge);
+        }
+        if self.is_misordered {
+            return Err(BadHead::Malformed);
         }
         if let Some((_, head)) = self.known.iter().find(|(list, _)| **list == *self.list) {
             return Ok((Arc::clone(head), self.timeout));

@@ -114,8 +114,12 @@ impl Sender {
         if let Phase::Handling(handler) = &mut stream.phase {
             let Poll::Ready(answer) = handler.poll(cx) else { return Progress::Pending };
             let sending = match answer {
-                Answer::Message(message) => self.begin_message(stream, message, has_turn),
-                Answer::Response(response) => self.begin_response(stream.id, *response),
+                Answer::Message(message) if stream.wants_body => {
+                    self.begin_message(stream, message, has_turn)
+                }
+                Answer::Message(_) | Answer::Response(_) => {
+                    self.begin_response(stream, answer.into_response())
+                }
             };
             let Some(sending) = sending else { return Progress::Done };
             stream.charge.add(sending.body.made_bytes().saturating_sub(SMALL_BYTES));
@@ -150,14 +154,18 @@ impl Sender {
     }
 
     /// Sends the head of any other response. `None` if it has no body.
-    fn begin_response(&mut self, stream: u32, response: Response<ReplyBody>) -> Option<Sending> {
+    fn begin_response(
+        &mut self,
+        stream: &Stream,
+        response: Response<ReplyBody>,
+    ) -> Option<Sending> {
         let (mut head, body) = response.into_parts();
         if let ReplyBody::Plain(bytes) = &body {
             head.headers.entry(CONTENT_LENGTH).or_insert(HeaderValue::from(bytes.len()));
         }
-        let ends = body.is_end_stream();
+        let ends = body.is_end_stream() || !stream.wants_body;
         let encode = |out: &mut _| self.encoder.block(Some(head.status), &head.headers, out);
-        self.output.headers(stream, ends, encode);
+        self.output.headers(stream.id, ends, encode);
         let deadline = head.extensions.get::<Deadline>().copied().unwrap_or_default();
         (!ends).then(|| Sending::new(body, deadline))
     }

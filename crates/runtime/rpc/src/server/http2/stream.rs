@@ -27,6 +27,8 @@ pub(super) struct Stream {
     pub(super) inbox: Option<Inbox>,
     /// Whether the request is complete.
     pub(super) has_ended: bool,
+    /// The response to `HEAD` has no body, whatever its handler returns: RFC 9110, 9.3.2.
+    pub(super) wants_body: bool,
     /// The part of the request's `content-length` that has not arrived.
     pub(super) expected_bytes: Option<u64>,
     pub(super) window: ReceiveWindow,

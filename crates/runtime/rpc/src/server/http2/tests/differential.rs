@@ -210,6 +210,7 @@ async fn violations_close_the_connection_as_with_h2() {
         ("another's block", [&begun[..], &frame(CONTINUATION, END_HEADERS, 3, &[])].concat()),
         ("a stray continuation", frame(CONTINUATION, END_HEADERS, 1, &[0x82])),
         ("a large frame", frame(0x55, 0, 0, &vec![0; 16_385])),
+        ("a short priority", frame(PRIORITY, 0, 1, &[0; 4])),
         ("a short ping", frame(PING, 0, 0, &[0; 7])),
         ("a stream's ping", frame(PING, 0, 1, &[0; 8])),
         ("a short reset", frame(RST_STREAM, 0, 1, &[0; 3])),
@@ -230,7 +231,7 @@ async fn violations_close_the_connection_as_with_h2() {
     }
 }
 
-/// The fuzzer `client_conversation` does this for longer, and with a member behind the port.
+/// The fuzzers `http2_server` and `client_conversation` do this for longer.
 #[tokio::test(start_paused = true)]
 async fn damaged_frames_leave_nothing_behind() {
     for seed in 0..300 {

@@ -133,6 +133,27 @@ async fn calls_with_other_headers_do_not_share_a_head() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn timeout_before_a_pseudo_header_is_malformed() {
+    let (timeout, pseudo) = (field(0, "grpc-timeout", "1S"), vec![0x82, 0x86, 0x84]);
+    let blocks = [(1, [&pseudo, &timeout]), (3, [&timeout, &pseudo]), (5, [&pseudo, &timeout])];
+    let said = blocks.map(|(stream, parts)| {
+        frame(HEADERS, END_HEADERS | END_STREAM, stream, &parts.map(Vec::as_slice).concat())
+    });
+    let (_served, _pipe, heard) = after(&said.concat()).await;
+    let resets: Vec<_> = heard.streams.values().map(|it| it.reset).collect();
+    assert_eq!(resets, [None, Some(Reason::Protocol as u32), None]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn response_to_head_has_a_length_and_no_body() {
+    let block = [field(0, ":method", "HEAD"), vec![0x86, 0x84]].concat();
+    let (_served, _pipe, heard) = after(&frame(HEADERS, END_HEADERS | END_STREAM, 1, &block)).await;
+    let reply = &heard.streams[&1];
+    assert_eq!(reply.fields, [":status=200", "content-length=7"]);
+    assert!(reply.has_ended && reply.body.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
 async fn panic_of_a_handler_ends_only_its_call() {
     let (_served, _pipe, heard) = after(&[call(1, "Panic"), call(3, "One")].concat()).await;
     assert_eq!(heard.streams[&1].reset, Some(Reason::Internal as u32));
