@@ -8,7 +8,7 @@ use std::{
     task::{Context, Poll},
 };
 
-use tokio::sync::oneshot;
+use tokio::{sync::oneshot, time::Instant};
 use tonic::Status;
 
 use super::{Helper, Lender};
@@ -78,8 +78,8 @@ impl<'a> CallBatch<'a> {
 
     fn hand_over(&mut self) {
         if let Some((lender, helper)) = self.lender.zip(self.helper.take()) {
-            let calls = mem::take(&mut self.calls).into_iter();
-            lender.lend(helper, calls.map(|(call, sender)| run(call, sender)));
+            let (calls, lent_at) = (mem::take(&mut self.calls).into_iter(), Instant::now());
+            lender.lend(helper, calls.map(move |(call, sender)| run(call, lent_at, sender)));
         }
     }
 }
@@ -100,8 +100,10 @@ impl LentCall {
 }
 
 /// Runs a call until it has its answer, or the connection wants none.
-async fn run(call: LendableCall, mut sender: oneshot::Sender<Answered>) {
-    let LendableCall { service, method, limits, connection, request } = call;
+async fn run(call: LendableCall, lent_at: Instant, mut sender: oneshot::Sender<Answered>) {
+    let LendableCall { service, method, limits, connection, mut request } = call;
+    // The wait for the helper counts: a call whose deadline has passed meanwhile does nothing.
+    request.timeout = request.timeout.map(|timeout| timeout.saturating_sub(lent_at.elapsed()));
     let answer = match CallScope::begin(&method, limits, &connection, request) {
         Ok((scope, call)) => {
             let mut call = scope.start(service.call(call));
@@ -135,4 +137,53 @@ async fn after_ready_tasks() {
         Poll::Pending
     })
     .await;
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use http_body_util::Empty;
+    use tonic::Code;
+
+    use super::*;
+    use crate::{
+        CallFuture, ClientInfo, ClientTransport, RequestBody, ServiceSpec,
+        grpc::{GrpcCall, MethodSpec},
+    };
+
+    /// Its status shows that its handler has run.
+    #[derive(Debug)]
+    struct Aborting;
+
+    impl Service for Aborting {
+        fn spec(&self) -> ServiceSpec {
+            ServiceSpec { methods: vec![MethodSpec::unary("/t.T/Abort")], ..ServiceSpec::default() }
+        }
+
+        fn call(self: Arc<Self>, _: GrpcCall) -> CallFuture {
+            Box::pin(async { Err(Status::aborted("it ran")) })
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn wait_for_a_helper_counts_towards_the_deadline() {
+        let (transport, spec) = (Arc::new(ClientTransport::default()), Aborting.spec());
+        let method = transport.metrics.grpc.register(&spec.methods).into_iter().next().unwrap();
+        for (waited_seconds, code) in [(1, Code::Aborted), (2, Code::DeadlineExceeded)] {
+            let (timeout, body) = (Some(Duration::from_secs(2)), RequestBody::new(Empty::new()));
+            let call = LendableCall {
+                service: Arc::new(Aborting),
+                method: Arc::clone(&method),
+                limits: spec.limits,
+                connection: transport.connect(ClientInfo::default()),
+                request: CallRequest { metadata: Arc::default(), timeout, body },
+            };
+            let (lent_at, (sender, answered)) = (Instant::now(), oneshot::channel());
+            tokio::time::advance(Duration::from_secs(waited_seconds)).await;
+            run(call, lent_at, sender).await;
+            let response = answered.await.unwrap().0.into_response();
+            assert_eq!(Status::from_header_map(response.headers()).unwrap().code(), code);
+        }
+    }
 }

@@ -34,7 +34,9 @@ const BYTES_BETWEEN_LOOKS: usize = 64 << 10;
 const LOAN: Duration = Duration::from_secs(1);
 /// The bytes that a helper queues for the connection. It holds one more piece while it waits.
 const AHEAD_BYTES_MAX: usize = 256 << 10;
-/// A piece counts as at least this much of them.
+/// The bytes that a helper makes before its own connections have their turn.
+const HELPER_TURN_BYTES: usize = 256 << 10;
+/// A piece counts as at least this much of both.
 const PIECE_BYTES_MIN: usize = 512;
 /// The number of streams of one connection that are lent at a time.
 const LENT_STREAMS_MAX: usize = 16;
@@ -140,6 +142,7 @@ async fn make_frames(
     account: &Arc<MemoryAccount>,
 ) {
     let (room, began) = (Arc::new(Semaphore::new(AHEAD_BYTES_MAX)), Instant::now());
+    let mut turn_bytes = 0;
     while began.elapsed() < LOAN
         && !account.is_evicted()
         && let Some(Ok(frame)) = body.frame().await
@@ -147,12 +150,18 @@ async fn make_frames(
         let piece = frame.data_ref();
         let charge = piece.map(|piece| account.charge_piece(piece));
         let bytes = piece.map_or(0, Bytes::len).clamp(PIECE_BYTES_MIN, AHEAD_BYTES_MAX);
+        turn_bytes += bytes;
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
         let Ok(room) = Arc::clone(&room).acquire_many_owned(bytes).await else {
             // Nothing closes the semaphore. The body must not go on without this frame.
             return std::future::pending().await;
         };
         drop(queue.send(Queued::Frame { frame, _charge: charge, _room: room }));
+        // A client that keeps up never makes it wait for room.
+        if turn_bytes >= HELPER_TURN_BYTES {
+            turn_bytes = 0;
+            tokio::task::yield_now().await;
+        }
     }
 }
 
@@ -201,5 +210,25 @@ mod tests {
         drop(bodies);
         all_wait().await.unwrap_err();
         assert_eq!((transport.memory_load().used, Arc::strong_count(&made)), (0, 1));
+    }
+
+    #[tokio::test]
+    async fn stream_whose_client_keeps_up_lets_its_helper_do_other_work() {
+        const PIECE_BYTES: usize = HELPER_TURN_BYTES / 4;
+        let connection = Arc::new(ClientTransport::default()).connect(ClientInfo::default());
+        let (sender, mut queue) = mpsc::unbounded_channel();
+        let made = Arc::new(AtomicUsize::new(0));
+        let counted = Arc::clone(&made);
+        let frames = tokio_stream::iter(iter::repeat_with(move || {
+            while queue.try_recv().is_ok() {}
+            counted.fetch_add(PIECE_BYTES, Relaxed);
+            Ok(Frame::data(Bytes::from(vec![0; PIECE_BYTES])))
+        }));
+        let account = Arc::clone(&connection.account);
+        let mut task = Box::pin(run(Box::pin(FrameStream::new(frames)), sender, account));
+        for turns in 1..=3 {
+            assert!(poll_fn(|cx| Poll::Ready(task.as_mut().poll(cx))).await.is_pending());
+            assert_eq!(made.load(Relaxed), turns * HELPER_TURN_BYTES);
+        }
     }
 }
