@@ -13,6 +13,7 @@
 //! - keys of one table are ordered as byte strings.
 
 mod batch;
+mod files;
 mod memory;
 mod replicated;
 mod sorted_run;
@@ -27,6 +28,7 @@ use std::{
 
 pub use batch::Batch;
 use bytes::Bytes;
+pub use files::{FileExport, FileImport, IMPORTED_SUFFIX};
 pub use memory::{MemoryEngine, is_empty_range};
 pub use replicated::{
     Carry, PROTECTION_PREFIX, ReplicatedRows, RowMap, assert_carried, protection_key, protections,
@@ -220,6 +222,12 @@ pub trait View: Send + Sync + fmt::Debug {
     fn damage(&self) -> Option<Error> {
         None
     }
+
+    /// The files that hold `tables` in this view; `None` if the engine cannot give them, or knows
+    /// of damage. Never waits for the disk.
+    fn export_files(&self, _tables: &[Table]) -> Option<Box<dyn FileExport>> {
+        None
+    }
 }
 
 /// A single-writer ordered store.
@@ -334,6 +342,15 @@ pub trait Engine: Send + fmt::Debug {
     /// Begins to replace the whole content in place; `None` if this engine cannot.
     fn begin_load(&mut self) -> Option<Box<dyn BulkLoad + '_>> {
         None
+    }
+
+    /// Makes the files that a [`FileImport`] has put into this engine's directory its whole
+    /// content, as [`BulkLoad::finish`] does with pairs.
+    ///
+    /// # Errors
+    /// As [`Engine::commit`]; or this kind of engine has no such files.
+    fn adopt_files(&mut self, _listing: &[u8], _origin: Bytes) -> Result<(), Error> {
+        Err(Error::Backend { location: "engine".into(), what: "it has no table files".into() })
     }
 }
 

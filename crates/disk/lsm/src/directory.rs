@@ -10,7 +10,7 @@ use std::{
     },
 };
 
-use quorate_engine::Error;
+use quorate_engine::{Error, IMPORTED_SUFFIX};
 use quorate_vfs::{Open, Vfs, VfsFile, disk_wait};
 
 use crate::{
@@ -24,6 +24,8 @@ pub(crate) const TABLE_SUFFIX: &str = ".table";
 pub(crate) struct Directory {
     pub(crate) vfs: Arc<dyn Vfs>,
     pub(crate) path: PathBuf,
+    /// The end of the names of table files.
+    suffix: &'static str,
     pub(crate) config: LsmConfig,
     pub(crate) cache: BlockCache,
     /// Whether any read has found damage. Spares healthy stores the search for it.
@@ -63,19 +65,33 @@ pub(crate) fn file_number(name: &str, suffix: &str) -> Option<u64> {
     (number < 1 << 55 && format!("{number:08}") == digits).then_some(number)
 }
 
-fn table_name(number: u64) -> String {
-    format!("{number:08}{TABLE_SUFFIX}")
-}
-
 impl Directory {
     pub(crate) fn new(
         vfs: Arc<dyn Vfs>,
         path: &Path,
         config: LsmConfig,
     ) -> Result<Arc<Self>, Error> {
-        let directory = Self {
+        let directory = Self::with_suffix(vfs, path, config, TABLE_SUFFIX);
+        directory.config.check().map_err(|rule| directory.refuse(rule))?;
+        Ok(Arc::new(directory))
+    }
+
+    /// The imported files in `path`, which have another engine's numbers. They are read only to be
+    /// verified, one at a time.
+    pub(crate) fn staging(vfs: Arc<dyn Vfs>, path: &Path) -> Arc<Self> {
+        Arc::new(Self::with_suffix(vfs, path, LsmConfig::tiny(), IMPORTED_SUFFIX))
+    }
+
+    fn with_suffix(
+        vfs: Arc<dyn Vfs>,
+        path: &Path,
+        config: LsmConfig,
+        suffix: &'static str,
+    ) -> Self {
+        Self {
             vfs,
             path: path.to_owned(),
+            suffix,
             cache: BlockCache::new(config.cache_bytes),
             open_files: OpenFiles::new(config.open_files_max),
             config,
@@ -89,9 +105,7 @@ impl Directory {
             next_number: AtomicU64::new(1),
             unused: Mutex::default(),
             is_closed: RwLock::new(false),
-        };
-        directory.config.check().map_err(|rule| directory.refuse(rule))?;
-        Ok(Arc::new(directory))
+        }
     }
 
     pub(crate) fn refuse(&self, what: impl Into<String>) -> Error {
@@ -108,7 +122,7 @@ impl Directory {
     }
 
     pub(crate) fn table_path(&self, number: u64) -> PathBuf {
-        self.path.join(table_name(number))
+        self.path.join(format!("{number:08}{}", self.suffix))
     }
 
     /// A number for a file or a run, above all earlier ones.

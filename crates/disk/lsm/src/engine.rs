@@ -30,6 +30,7 @@ use crate::{
     memtable::{self, Memtable},
     store::{FileSet, Store},
     table::{Format, PAIR_BYTES_MAX, file::Fault},
+    transfer,
     tree::{self, Trees},
     view::{Content, LsmView},
 };
@@ -186,6 +187,28 @@ impl Lsm {
         self.replace_nowait(clear, files, batch)?;
         self.freeze()?;
         self.finish_flush()
+    }
+
+    /// One atomic, durable step: replaces the whole content by the files of a finished
+    /// [`TableImport`](crate::TableImport) into this directory, and then puts one pair. Older views
+    /// are unchanged. It renames each file and reads none, and waits for no compaction.
+    ///
+    /// # Errors
+    /// Any is final, as for [`Engine::commit`].
+    pub fn adopt(
+        &mut self,
+        listing: &[u8],
+        table: Table,
+        key: &[u8],
+        value: &[u8],
+    ) -> Result<(), Error> {
+        self.finish_flush()?;
+        self.store.or_fail(transfer::adopt(&self.store, listing, table, key, value))?;
+        self.retired.push(self.content.memtable.watch());
+        self.content = Content::new(Memtable::new(self.memtable_bytes), self.store.newest()?.0);
+        self.parts = Parts::default();
+        self.changes += 1;
+        Ok(())
     }
 
     /// A relaxed commit that never waits for a flush or a compaction. The caller bounds memory, by

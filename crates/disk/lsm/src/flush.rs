@@ -48,7 +48,12 @@ pub(crate) fn write(layers: &[Arc<Layer>], files: &FileSet) -> Result<Vec<(Table
     tables.into_iter().map(|table| Ok((table, write_table(layers, table, files)?))).collect()
 }
 
-fn write_table(layers: &[Arc<Layer>], table: Table, files: &FileSet) -> Result<Run, Error> {
+/// As [`write()`], for one table.
+pub(crate) fn write_table(
+    layers: &[Arc<Layer>],
+    table: Table,
+    files: &FileSet,
+) -> Result<Run, Error> {
     let empty = Tree::default();
     let tree = files.trees.get(table.0).unwrap_or(&empty);
     let ingested = layers.iter().filter_map(|layer| layer.ingested.get(&table));

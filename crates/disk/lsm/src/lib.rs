@@ -38,6 +38,7 @@ mod segment;
 mod sharing;
 mod store;
 mod table;
+mod transfer;
 mod tree;
 mod view;
 
@@ -50,4 +51,5 @@ pub use self::{
     keys::TableRange,
     monitor::{LsmMonitor, LsmStats, RateLimiter},
     scrub::Scrub,
+    transfer::TableImport,
 };

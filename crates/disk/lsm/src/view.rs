@@ -7,7 +7,9 @@ use std::{
 };
 
 use bytes::Bytes;
-use quorate_engine::{Direction, Error, KeyBounds, Table, Version, View, Visitor, WriteVisitor};
+use quorate_engine::{
+    Direction, Error, FileExport, KeyBounds, Table, Version, View, Visitor, WriteVisitor,
+};
 
 use crate::{
     TableRange,
@@ -18,6 +20,7 @@ use crate::{
     segment::{Run, containing, overlapping},
     store::FileSet,
     table::{batch_read::PrefetchGauge, cursor::RunCursor, file::Lookup},
+    transfer::TableExport,
     tree::Tree,
 };
 
@@ -296,5 +299,9 @@ impl View for LsmView {
 
     fn damage(&self) -> Option<Error> {
         self.content.tree(self.content.damaged().first()?.table)?.first_damage()
+    }
+
+    fn export_files(&self, tables: &[Table]) -> Option<Box<dyn FileExport>> {
+        Some(Box::new(TableExport::new(&self.content, tables)?))
     }
 }

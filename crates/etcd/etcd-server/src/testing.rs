@@ -370,6 +370,11 @@ impl Cluster {
         self.disks[number].crashed_copy(CrashStyle::KeepAll, 0)
     }
 
+    /// The disk that a member runs on.
+    pub(crate) fn disk(&self, number: usize) -> &MemoryVfs {
+        &self.disks[number]
+    }
+
     /// One process dies, and starts again with this disk.
     pub(crate) fn put_back(&mut self, number: usize, disk: MemoryVfs) {
         self.disks[number] = Arc::new(disk);

@@ -13,7 +13,7 @@ use crate::{
     tree::{self, QUARANTINE, RunPosition, Tree, Trees},
 };
 
-pub(super) fn encode(trees: &Trees, format: Format, out: &mut Vec<u8>) {
+pub(crate) fn encode(trees: &Trees, format: Format, out: &mut Vec<u8>) {
     let files = tree::files(trees);
     put_varint(out, files.len() as u64);
     for file in files.values() {
@@ -45,7 +45,7 @@ pub(super) fn encode(trees: &Trees, format: Format, out: &mut Vec<u8>) {
 }
 
 /// Decodes a listing, and adds its files to `files`, where those of an earlier listing stay.
-pub(super) fn decode(
+pub(crate) fn decode(
     directory: &Arc<Directory>,
     format: Format,
     files: &mut BTreeMap<u64, Arc<TableFile>>,

@@ -4,7 +4,7 @@
 //! Unlike a log of edits, this has no torn tail that could be mistaken for damage, or damage for
 //! it.
 
-mod listing;
+pub(crate) mod listing;
 
 use std::{
     collections::BTreeMap,

@@ -144,7 +144,12 @@ impl TableFile {
         self.read_with(offset, buffer.len(), |file| disk_wait::read_block(file, buffer, offset))
     }
 
-    /// The same, into a new buffer.
+    /// The same, for a copy of the whole file, which any unreadable part prevents.
+    pub(crate) fn read_raw(&self, offset: u64, buffer: &mut [u8]) -> Result<(), Error> {
+        self.read(offset, buffer).map_err(|fault| self.report(fault, Span::ALL))
+    }
+
+    /// Reads unchecked bytes into a new buffer.
     pub(super) fn read_new(&self, offset: u64, bytes: usize) -> Result<Bytes, Fault> {
         self.read_with(offset, bytes, |file| disk_wait::read_new_block(file, bytes, offset))
             .map(Bytes::from)

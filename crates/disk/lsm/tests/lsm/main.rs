@@ -12,5 +12,6 @@ mod scrub;
 mod sharing;
 mod space;
 mod threads;
+mod transfer;
 mod versions;
 mod workload;

@@ -7,7 +7,7 @@
 //! | `manifest`, `*.table` | the table files (`table_files.rs`); removed at open without the marker |
 //! | `state.new` | an engine being built; removed at open |
 //! | `state.rewritten` | a copy of the engine without its free space, being made; removed at open |
-//! | `snapshot.incoming` | a snapshot being received; removed at open |
+//! | `snapshot.incoming`, `*.table.incoming` | a snapshot being received; removed at open |
 //!
 //! A new engine, empty or from a snapshot, is built as `state.new`, made durable, and renamed to
 //! `state`; then the directory is synced. A crash before the rename is durable leaves the old
@@ -20,7 +20,7 @@ use std::{
 };
 
 use bytes::{Buf, Bytes};
-use quorate_engine::{Engine, Error, Table, View};
+use quorate_engine::{Engine, Error, IMPORTED_SUFFIX, Table, View};
 
 use super::{
     EngineConfig, INSTALLED_KEY, OWN_TABLE, RedbEngine,
@@ -30,6 +30,7 @@ use super::{
 };
 use crate::snapshot::{
     Base, IncomingSnapshot, Record, SnapshotError, SnapshotHead, SnapshotReader, changes,
+    imported_files, remove_imported,
 };
 use quorate_vfs::{Vfs, VfsLock};
 
@@ -96,9 +97,10 @@ impl StateDir {
         // revert what is found.
         state_dir.vfs.sync_dir(dir).map_err(io_error(dir, "sync"))?;
         let names = state_dir.vfs.list(dir).map_err(io_error(dir, "list"))?;
-        for leftover in [NEW_NAME, REWRITTEN_NAME, INCOMING_NAME] {
-            if names.iter().any(|name| name == leftover) {
-                state_dir.remove(leftover)?;
+        for name in &names {
+            let is_leftover = [NEW_NAME, REWRITTEN_NAME, INCOMING_NAME].contains(&name.as_str());
+            if is_leftover || name.ends_with(IMPORTED_SUFFIX) {
+                state_dir.remove(name)?;
             }
         }
         Ok(state_dir)
@@ -159,7 +161,8 @@ impl StateDir {
             locked => locked.map_err(io_error(&lock_path, "lock"))?,
         };
         let names = vfs.list(dir).map_err(io_error(dir, "list"))?;
-        let tables = names.iter().map(String::as_str).filter(|it| table_files::is_table_file(it));
+        let is_table = |it: &&str| table_files::is_table_file(it) || it.ends_with(IMPORTED_SUFFIX);
+        let tables = names.iter().map(String::as_str).filter(is_table);
         let rest = [REWRITTEN_NAME, NEW_NAME, INCOMING_NAME, LOCK_NAME];
         for name in [STATE_NAME].into_iter().chain(tables).chain(rest) {
             let path = dir.join(name);
@@ -178,6 +181,7 @@ impl StateDir {
     /// # Errors
     /// [`SnapshotError::Io`].
     pub fn receive(&self) -> Result<IncomingSnapshot, SnapshotError> {
+        remove_imported(&*self.vfs, &self.dir)?;
         IncomingSnapshot::create(self.vfs.clone(), &self.dir.join(INCOMING_NAME))
     }
 
@@ -231,6 +235,34 @@ impl StateDir {
         load.finish(origin(&head))?;
         self.remove(INCOMING_NAME)?;
         Ok(true)
+    }
+
+    /// As [`StateDir::install_into`], for a snapshot of table files, which `engine` adopts. They
+    /// were verified as they arrived, and are not read again. Returns `false` for any other
+    /// snapshot.
+    ///
+    /// # Errors
+    /// As [`StateDir::install`].
+    pub fn install_files(
+        &self,
+        incoming: &IncomingSnapshot,
+        engine: &mut dyn Engine,
+    ) -> Result<bool, SnapshotError> {
+        check_complete(incoming)?;
+        let Some((listing, head)) = incoming.listing().zip(incoming.head()) else {
+            return Ok(false);
+        };
+        engine.adopt_files(listing, origin(head))?;
+        self.remove(INCOMING_NAME)?;
+        Ok(true)
+    }
+
+    /// Whether the received snapshot is one of table files.
+    ///
+    /// # Errors
+    /// [`Error::Io`].
+    pub fn is_incoming_in_files(&self) -> Result<bool, Error> {
+        Ok(!imported_files(&*self.vfs, &self.dir).map_err(io_error(&self.dir, "list"))?.is_empty())
     }
 
     /// The value at `key` in the completely received snapshot, if the snapshot begins with `table`

@@ -6,7 +6,8 @@
 //! | 4..8 | CRC32C of everything after these eight bytes |
 //! | 8..12 | length of the payload |
 //! | 12 | 1 when it is the last chunk, else 0 |
-//! | 13..16 | zero |
+//! | 13 | 1 when the payload is a part of table files, 0 when it is records |
+//! | 14..16 | zero |
 //! | 16..24 | sequence number, from 0 |
 //! | 24..28 | the CRC32C of the chunk before, 0 for the first |
 //! | 28..32 | zero |
@@ -74,18 +75,13 @@ pub struct Chunk {
 }
 
 impl Chunk {
-    pub(super) fn encode(
-        salt: u64,
-        sequence: u64,
-        previous: u32,
-        last: bool,
-        payload: &[u8],
-    ) -> Self {
+    fn encode(chain: &Chain, last: bool, payload: &[u8]) -> Self {
+        let Chain { salt, next: sequence, sum: previous, is_files, .. } = *chain;
         let mut bytes = Vec::with_capacity(CHUNK_HEADER_BYTES + payload.len());
         bytes.extend_from_slice(&MAGIC);
         bytes.extend_from_slice(&[0; 4]);
         bytes.extend_from_slice(&u32::try_from(payload.len()).unwrap_or(u32::MAX).to_le_bytes());
-        bytes.extend_from_slice(&[u8::from(last), 0, 0, 0]);
+        bytes.extend_from_slice(&[u8::from(last), u8::from(is_files), 0, 0]);
         bytes.extend_from_slice(&sequence.to_le_bytes());
         bytes.extend_from_slice(&previous.to_le_bytes());
         bytes.extend_from_slice(&[0; 4]);
@@ -104,6 +100,7 @@ impl Chunk {
 pub(super) struct Decoded<'a> {
     pub(super) sequence: u64,
     pub(super) last: bool,
+    pub(super) is_files: bool,
     pub(super) sum: u32,
     pub(super) previous: u32,
     pub(super) salt: u64,
@@ -141,6 +138,7 @@ pub(super) fn decode(bytes: &[u8], framing: Framing) -> Result<Decoded<'_>, Stri
     Ok(Decoded {
         sequence: u64_at(bytes, 16).unwrap_or_default(),
         last: bytes.get(12) == Some(&1),
+        is_files: bytes.get(13) == Some(&1),
         sum,
         previous: u32_at(bytes, 24).unwrap_or_default(),
         salt: u64_at(header, 32).unwrap_or_default(),
@@ -166,6 +164,8 @@ pub(super) struct Chain {
     /// The first chunk's salt; 0 until it arrives.
     pub(super) salt: u64,
     pub(super) complete: bool,
+    /// The payloads have turned from records to table files.
+    pub(super) is_files: bool,
     pub(super) framing: Framing,
 }
 
@@ -196,13 +196,13 @@ impl Chain {
     }
 
     pub(super) fn follow(&mut self, chunk: Decoded<'_>) {
-        let Decoded { sum, salt, last: complete, .. } = chunk;
-        *self = Self { next: self.next + 1, sum, salt, complete, ..*self };
+        let Decoded { sum, salt, last: complete, is_files, .. } = chunk;
+        *self = Self { next: self.next + 1, sum, salt, complete, is_files, ..*self };
     }
 
     /// The chunk that comes next, with this payload.
     pub(super) fn append(&mut self, last: bool, payload: &[u8]) -> Chunk {
-        let chunk = Chunk::encode(self.salt, self.next, self.sum, last, payload);
+        let chunk = Chunk::encode(self, last, payload);
         let sum = u32_at(&chunk.bytes, 4).unwrap_or_default();
         *self = Self { next: self.next + 1, sum, complete: last, ..*self };
         chunk

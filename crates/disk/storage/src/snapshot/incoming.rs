@@ -1,12 +1,20 @@
 //! The receiver's side.
 
 use std::{
+    io,
     path::{Path, PathBuf},
     sync::Arc,
 };
 
-use super::{Record, SnapshotError, SnapshotHead, chunk::Chain, record::Decoder};
+use bytes::Bytes;
+use quorate_engine::{FileImport, IMPORTED_SUFFIX};
 use quorate_vfs::{Open, Vfs, VfsFile};
+
+use super::{
+    Record, SnapshotError, SnapshotHead,
+    chunk::{Chain, Decoded},
+    record::Decoder,
+};
 
 /// Received data is synced after this many bytes, so that the last chunk of a large snapshot takes
 /// no longer than the others.
@@ -21,7 +29,7 @@ pub enum Progress {
     Complete,
 }
 
-/// A snapshot that is being received into a file.
+/// A snapshot that is being received into a file, and into table files beside that.
 #[derive(Debug)]
 pub struct IncomingSnapshot {
     vfs: Arc<dyn Vfs>,
@@ -35,6 +43,10 @@ pub struct IncomingSnapshot {
     head: Option<SnapshotHead>,
     /// The sender knows the receiver's pieces, and may omit them.
     may_lack: bool,
+    /// The receiver of table files, if the sender may send them and they are not complete.
+    import: Option<Box<dyn FileImport>>,
+    /// The listing of the table files, once all of them are there.
+    listing: Option<Bytes>,
     /// The file or the stream can't be trusted any more.
     failed: bool,
 }
@@ -57,6 +69,8 @@ impl IncomingSnapshot {
             decoder: Decoder::default(),
             head: None,
             may_lack: false,
+            import: None,
+            listing: None,
             failed: false,
         })
     }
@@ -74,6 +88,32 @@ impl IncomingSnapshot {
     /// Allows the sender to [omit](super::SnapshotWriter::leave_out) what the receiver already has.
     pub fn allow_lacks(&mut self) {
         self.may_lack = true;
+    }
+
+    /// Allows the sender to [send table files](super::SnapshotWriter::send_files). `import` must
+    /// write them to the directory of this snapshot's file.
+    pub fn allow_files(&mut self, import: Box<dyn FileImport>) {
+        self.import.get_or_insert(import);
+    }
+
+    /// Whether the sender may send table files.
+    pub fn allows_files(&self) -> bool {
+        self.import.is_some()
+    }
+
+    /// Whether the state comes as table files.
+    pub fn is_files(&self) -> bool {
+        self.chain.is_files
+    }
+
+    /// The bytes of table files that are still to come, once the sender has listed them.
+    pub fn missing_file_bytes(&self) -> Option<u64> {
+        self.import.as_ref()?.missing_bytes()
+    }
+
+    /// The listing of a complete snapshot of table files.
+    pub(crate) fn listing(&self) -> Option<&[u8]> {
+        self.listing.as_deref()
     }
 
     /// The transfer's salt, once the first chunk has arrived.
@@ -110,6 +150,34 @@ impl IncomingSnapshot {
         let refuse = |what| SnapshotError::Refused { expected, what };
         let chunk = self.chain.check(bytes).map_err(refuse)?;
         self.failed = true;
+        if chunk.is_files {
+            self.write_files(chunk)?;
+            self.offset += bytes.len() as u64;
+        } else {
+            self.write_records(chunk, bytes)?;
+        }
+        self.chain.follow(chunk);
+        self.failed = false;
+        Ok(if chunk.last { Progress::Complete } else { Progress::Wants(self.chain.next) })
+    }
+
+    fn write_files(&mut self, chunk: Decoded<'_>) -> Result<(), SnapshotError> {
+        let is_in_place = self.head.is_some() && !self.decoder.has_rest() && !self.decoder.ended;
+        let Some(import) = self.import.as_mut().filter(|_| is_in_place) else {
+            return Err(self.corrupt("table files are out of place, or were not requested".into()));
+        };
+        import.write(chunk.payload)?;
+        if let Some(import) = self.import.take_if(|_| chunk.last) {
+            self.listing = Some(import.finish()?);
+        }
+        Ok(())
+    }
+
+    /// Appends a chunk of records, whose encoding is `bytes`, to the file.
+    fn write_records(&mut self, chunk: Decoded<'_>, bytes: &[u8]) -> Result<(), SnapshotError> {
+        if self.chain.is_files {
+            return Err(self.corrupt("records follow table files".into()));
+        }
         self.decoder.push(chunk.payload);
         self.take_records()?;
         self.file
@@ -122,18 +190,20 @@ impl IncomingSnapshot {
             self.file.sync_data().map_err(SnapshotError::io(&self.path, "sync"))?;
             self.synced = self.offset;
         }
-        self.chain.follow(chunk);
-        self.failed = false;
-        Ok(if chunk.last { Progress::Complete } else { Progress::Wants(self.chain.next) })
+        Ok(())
     }
 
-    /// Abandons the snapshot and removes its file.
+    /// Abandons the snapshot and removes its files.
     ///
     /// # Errors
-    /// [`SnapshotError::Io`]. The file is then removed when the directory is next opened.
+    /// [`SnapshotError::Io`]. They are then removed when the directory is next opened.
     pub fn discard(self) -> Result<(), SnapshotError> {
-        let Self { vfs, path, file, .. } = self;
-        drop(file);
+        let Self { vfs, path, file, import, listing, .. } = self;
+        let may_have_files = import.is_some() || listing.is_some() || self.failed;
+        drop((file, import));
+        if may_have_files {
+            remove_imported(&*vfs, path.parent().unwrap_or(Path::new(".")))?;
+        }
         vfs.remove(&path).map_err(SnapshotError::io(&path, "remove"))
     }
 
@@ -166,4 +236,20 @@ impl IncomingSnapshot {
         let (location, offset) = ("stream".into(), self.decoder.position());
         SnapshotError::Corrupt { location, offset, what }
     }
+}
+
+/// The names of the table files in `dir` that were received and are not installed.
+pub(crate) fn imported_files(vfs: &dyn Vfs, dir: &Path) -> io::Result<Vec<String>> {
+    let mut names = vfs.list(dir)?;
+    names.retain(|name| name.ends_with(IMPORTED_SUFFIX));
+    Ok(names)
+}
+
+/// Removes those files.
+pub(crate) fn remove_imported(vfs: &dyn Vfs, dir: &Path) -> Result<(), SnapshotError> {
+    for name in imported_files(vfs, dir).map_err(SnapshotError::io(dir, "list"))? {
+        let path = dir.join(name);
+        vfs.remove(&path).map_err(SnapshotError::io(&path, "remove"))?;
+    }
+    Ok(())
 }

@@ -14,6 +14,9 @@
 //! [pieces](Pieces), the sender [omits them](SnapshotWriter::leave_out), and the snapshot is
 //! installed over that [`Base`].
 //!
+//! A receiver with little of the state gets the sender's [table files](SnapshotWriter::send_files)
+//! instead, if both engines have such files.
+//!
 //! The format is in `docs/formats/snapshot.md`. Left out: compression, and resuming after the
 //! receiver's restart (a restarted receiver begins anew).
 
@@ -31,7 +34,10 @@ mod writer;
 
 use bytes::Bytes;
 
-pub(crate) use self::changes::changes;
+pub(crate) use self::{
+    changes::changes,
+    incoming::{imported_files, remove_imported},
+};
 pub use self::{
     chunk::Chunk,
     error::SnapshotError,

@@ -17,7 +17,7 @@ use quorate_test_support::cases;
 
 use super::{
     CHUNK_BYTES, CHUNK_BYTES_MAX, Chunk, IncomingSnapshot, Progress, Record, SnapshotError,
-    SnapshotHead, SnapshotReader, SnapshotWriter,
+    SnapshotHead, SnapshotReader, SnapshotWriter, chunk::Chain,
 };
 use crate::{EngineConfig, RedbEngine, StateDir};
 use quorate_vfs::{CrashStyle, Faults, MemoryVfs, Vfs};
@@ -327,12 +327,12 @@ fn whole_chunks_that_make_no_snapshot_are_told_apart() {
     huge.extend([0xff; 8]);
     for payload in [&[9, 9][..], &pair, &huge, &[]] {
         let mut incoming = dir.receive().unwrap();
-        let chunk = Chunk::encode(SALT, 0, 0, true, payload);
+        let chunk = Chain::salted(SALT).append(true, payload);
         let error = incoming.accept(&chunk.bytes).unwrap_err();
         assert!(matches!(error, SnapshotError::Corrupt { .. }), "{error}");
         assert!(incoming.accept(&chunk.bytes).is_err() && !incoming.is_complete());
     }
-    let long = Chunk::encode(SALT, 0, 0, false, &vec![0; CHUNK_BYTES_MAX + 1]);
+    let long = Chain::salted(SALT).append(false, &vec![0; CHUNK_BYTES_MAX + 1]);
     let error = dir.receive().unwrap().accept(&long.bytes).unwrap_err();
     assert!(matches!(error, SnapshotError::Refused { .. }), "{error}");
 }
@@ -388,7 +388,7 @@ proptest! {
         let mut incoming =
             IncomingSnapshot::create(Arc::new(vfs), Path::new("/d/x")).unwrap();
         prop_assert!(incoming.accept(&bytes).is_err());
-        let wrapped = Chunk::encode(SALT, 0, 0, true, &bytes);
+        let wrapped = Chain::salted(SALT).append(true, &bytes);
         prop_assert!(incoming.accept(&wrapped.bytes).is_err());
     }
 }

@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use quorate_engine::{Direction, Table, View};
+use quorate_engine::{Direction, Error, FileExport, Table, View};
 
 use super::{
     CHUNK_BYTES_MAX, Chunk, Known, RECORD_BYTES_MAX, SnapshotError, SnapshotHead,
@@ -14,6 +14,7 @@ use super::{
     comparing::{Comparing, Comparison},
     record::Encoder,
 };
+use crate::OWN_TABLE;
 
 /// The longest name of a table, in bytes.
 const NAME_BYTES_MAX: usize = 255;
@@ -40,6 +41,10 @@ pub struct SnapshotWriter {
     comparison: Option<Comparison>,
     /// The bytes scanned for the next chunk.
     scanned: usize,
+    /// The files that follow the buffered records, and the most bytes for which they are sent.
+    files: Option<(Box<dyn FileExport>, u64)>,
+    /// Why those files could not be prepared.
+    files_failure: Option<Error>,
 }
 
 /// The writer's next output.
@@ -82,6 +87,8 @@ impl SnapshotWriter {
             stage: Stage::Head,
             comparison: None,
             scanned: 0,
+            files: None,
+            files_failure: None,
         }
     }
 
@@ -89,6 +96,29 @@ impl SnapshotWriter {
     /// [`Pieces`](super::Pieces).
     pub fn leave_out(&mut self, known: Known, piece_bytes: u32) {
         self.comparison = Some(Comparison { known, salt: self.chain.salt, piece_bytes });
+    }
+
+    /// Sends the view's table files in place of the pairs that are not read yet. Returns false if
+    /// the view has none to give, or all pairs are read. Never waits for the disk.
+    ///
+    /// The pairs go on after all if the files have more than `bytes_max`, or
+    /// [cannot be prepared](Self::take_files_failure).
+    pub fn send_files(&mut self, bytes_max: u64) -> bool {
+        if matches!(self.stage, Stage::Table(..)) {
+            let tables = [self.tables.as_slice(), &[OWN_TABLE]].concat();
+            self.files = self.view.export_files(&tables).map(|export| (export, bytes_max));
+        }
+        self.files.is_some()
+    }
+
+    /// Whether the last chunk had a part of table files.
+    pub fn is_files(&self) -> bool {
+        self.chain.is_files
+    }
+
+    /// The error for which pairs are sent in place of table files, once.
+    pub fn take_files_failure(&mut self) -> Option<Error> {
+        self.files_failure.take()
     }
 
     /// The snapshot's head.
@@ -104,6 +134,9 @@ impl SnapshotWriter {
         if self.chain.complete {
             return Ok(None);
         }
+        if let Some(chunk) = self.next_chunk_of_files()? {
+            return Ok(Some(chunk));
+        }
         self.scanned = 0;
         if let Some(comparison) = &mut self.comparison {
             comparison.known.sort();
@@ -117,8 +150,26 @@ impl SnapshotWriter {
         Ok(Some(self.chain.append(last, &payload)))
     }
 
+    /// `None` unless files are to be sent and the buffered records, the head among them, have left.
+    fn next_chunk_of_files(&mut self) -> Result<Option<Chunk>, Error> {
+        let files = self.files.as_mut().filter(|_| self.encoder.buffer.is_empty());
+        let Some((export, bytes_max)) = files else { return Ok(None) };
+        if !self.chain.is_files {
+            let prepared = export.prepare();
+            if !prepared.as_ref().is_ok_and(|bytes| *bytes <= *bytes_max) {
+                (self.files, self.files_failure) = (None, prepared.err());
+                return Ok(None);
+            }
+            self.chain.is_files = true;
+        }
+        let (payload, last) = export.read(self.chunk_bytes)?;
+        Ok(Some(self.chain.append(last, &payload)))
+    }
+
     fn wants_more(&self) -> bool {
-        self.encoder.buffer.len() < self.chunk_bytes && self.scanned < SCANNED_BYTES_MAX
+        self.files.is_none()
+            && self.encoder.buffer.len() < self.chunk_bytes
+            && self.scanned < SCANNED_BYTES_MAX
     }
 
     /// Puts at least one record into the buffer.

@@ -57,15 +57,20 @@ impl LsmState {
     /// Opens the table files that are the state of `dir`.
     pub(crate) fn open(dir: &StateDir, resources: &LsmResources) -> Result<Self, Error> {
         let mut state = Self::start(dir, resources, Draft(None))?;
-        let stored = state.lsm.view()?.get(OWN_TABLE, LIVE_BYTES_KEY)?;
+        state.load_live_bytes()?;
+        Ok(state)
+    }
+
+    fn load_live_bytes(&mut self) -> Result<(), Error> {
+        let stored = self.lsm.view()?.get(OWN_TABLE, LIVE_BYTES_KEY)?;
         let stored = stored.and_then(|bytes| <[u8; 8]>::try_from(&*bytes).ok());
         let stored = stored.ok_or_else(|| Error::Corrupt {
-            location: dir.path().display().to_string(),
+            location: self.dir.path().display().to_string(),
             offset: 0,
             what: "bad record of the live bytes".into(),
         })?;
-        state.set_live_bytes(u64::from_le_bytes(stored));
-        Ok(state)
+        self.set_live_bytes(u64::from_le_bytes(stored));
+        Ok(())
     }
 
     /// An empty engine beside the redb file of `dir`, which stays the state until
@@ -239,6 +244,13 @@ impl Engine for LsmState {
 
     fn begin_load(&mut self) -> Option<Box<dyn BulkLoad + '_>> {
         Some(Box::new(SnapshotLoad { writer: self.lsm.ingest_writer(), bytes: 0, state: self }))
+    }
+
+    /// The sender's count of live bytes holds here too. Its record of a snapshot is overwritten.
+    fn adopt_files(&mut self, listing: &[u8], origin: Bytes) -> Result<(), Error> {
+        self.lsm.adopt(listing, OWN_TABLE, INSTALLED_KEY, &origin)?;
+        self.load_live_bytes()?;
+        self.switch()
     }
 }
 

@@ -13,10 +13,12 @@ mod migration;
 #[cfg(test)]
 mod tests;
 
-use quorate_engine::{Engine, Error, Rewrite};
-use quorate_etcd_kv::{FEATURE_LEVEL_STORES, Store, stored_feature_level};
-use quorate_lsm::LsmResources;
-use quorate_storage::{StateDir, snapshot::SnapshotError};
+use std::sync::Arc;
+
+use quorate_engine::{Engine, Error, FileImport, Rewrite};
+use quorate_etcd_kv::{FEATURE_LEVEL_STORES, Store, TABLES, stored_feature_level};
+use quorate_lsm::{LsmResources, TableImport};
+use quorate_storage::{OWN_TABLE, StateDir, snapshot::SnapshotError};
 
 use self::{lsm_state::LsmState, migration::Migration};
 
@@ -48,6 +50,12 @@ pub fn migrate(
     Ok(Box::new(Migration::begin(dir, resources, &*old.view()?)?))
 }
 
+/// A receiver of another member's table files, whichever engine `dir` holds.
+pub fn import_files(dir: &StateDir) -> Box<dyn FileImport> {
+    let tables = TABLES.into_iter().chain([OWN_TABLE]).collect();
+    Box::new(TableImport::new(Arc::clone(dir.vfs()), dir.path(), tables))
+}
+
 /// The engine to install the snapshot that waits in `dir` into, instead of `old`: an empty
 /// log-structured one if the snapshot would have to migrate at once. No migration may be under way.
 ///
@@ -61,8 +69,9 @@ pub fn engine_for_snapshot(
     if old.compaction().is_some() {
         return Ok(None);
     }
-    let level = stored_feature_level(|table, key| dir.peek_incoming(table, key))?;
-    if level < Some(FEATURE_LEVEL_STORES) {
+    // Only a state of that level is in table files.
+    let level = || stored_feature_level(|table, key| dir.peek_incoming(table, key));
+    if !dir.is_incoming_in_files()? && level()? < Some(FEATURE_LEVEL_STORES) {
         return Ok(None);
     }
     Ok(Some(Box::new(LsmState::create(dir, resources)?)))

@@ -9,7 +9,7 @@ use quorate_etcd_proto::etcdserverpb::{
 };
 use quorate_storage::{
     EngineConfig, RedbEngine,
-    snapshot::{SnapshotHead, SnapshotWriter},
+    snapshot::{Chunk, IncomingSnapshot, SnapshotHead, SnapshotWriter},
 };
 use quorate_test_support::sweep;
 use quorate_vfs::{CrashStyle, Faults, MemoryVfs, Vfs};
@@ -137,6 +137,7 @@ fn cut_everywhere(disk: &MemoryVfs, change: impl Fn(&StateDir, &mut Store) -> Ou
             assert!(found.applied().index >= *done.as_ref().unwrap_or(&before), "{place}");
             assert!(is_migrated(&found) || done.is_err(), "{place}");
             assert_eq!(has_tables(&copy), is_migrated(&found), "{place}");
+            assert!(!has_incoming(&copy), "{place}");
             assert_whole(&mut found, &place);
         }
         if !was_cut {
@@ -185,6 +186,92 @@ fn a_power_cut_at_any_call_of_an_install_leaves_one_whole_state() {
     cut_everywhere(&in_redb(10), |dir, store| install(dir, store, 100));
     let disk = migrated();
     cut_everywhere(&disk, |dir, store| install(dir, store, 100));
+}
+
+/// A state in table files after entry `index`, whose last entries are not flushed.
+fn sender(index: u64) -> (MemoryVfs, Store) {
+    let vfs = migrated();
+    let (_, mut store) = start(&vfs).unwrap();
+    (store.applied().index..index).for_each(|_| advance(&mut store).unwrap());
+    (vfs, store)
+}
+
+/// The chunks for a receiver that asks for files after the first one.
+fn chunks_of_files(sender: &Store, bytes_max: u64) -> Vec<Chunk> {
+    let head = SnapshotHead { index: sender.applied().index, term: 1, header: "header".into() };
+    let view = Arc::clone(sender.reader().view());
+    let mut writer = SnapshotWriter::new(view, TABLES.to_vec(), head, 300, 3);
+    let first = writer.next_chunk().unwrap();
+    assert!(writer.send_files(bytes_max));
+    first.into_iter().chain(std::iter::from_fn(|| writer.next_chunk().unwrap())).collect()
+}
+
+fn receive(dir: &StateDir, chunks: &[Chunk]) -> Outcome<IncomingSnapshot> {
+    let mut incoming = dir.receive()?;
+    incoming.allow_files(import_files(dir));
+    chunks.iter().try_for_each(|chunk| incoming.accept(&chunk.bytes).map(drop))?;
+    Ok(incoming)
+}
+
+fn has_incoming(vfs: &MemoryVfs) -> bool {
+    vfs.list(path()).unwrap().iter().any(|name| name.ends_with(".incoming"))
+}
+
+#[test]
+fn a_power_cut_at_any_call_of_an_install_of_files_leaves_one_whole_state() {
+    let chunks = chunks_of_files(&sender(100).1, u64::MAX);
+    for disk in [in_redb(10), migrated()] {
+        cut_everywhere(&disk, |dir, store| {
+            let incoming = receive(dir, &chunks)?;
+            store.restore(|old| -> Outcome<_> {
+                let new = engine_for_snapshot(dir, &LsmResources::default(), &*old)?;
+                let mut engine = new.unwrap_or(old);
+                assert!(dir.install_files(&incoming, &mut *engine)?);
+                Ok(engine)
+            })?;
+            assert_eq!(dir.installed_snapshot(&**store.reader().view())?.as_ref(), incoming.head());
+            Ok(100)
+        });
+    }
+}
+
+#[test]
+fn files_of_an_unfinished_snapshot_are_removed() {
+    let (vfs, chunks) = (in_redb(10), chunks_of_files(&sender(100).1, u64::MAX));
+    let ((dir, _store), most) = (start(&vfs).unwrap(), chunks.split_last().unwrap().1);
+    for chunks in [most, &chunks] {
+        let incoming = receive(&dir, chunks).unwrap();
+        assert!(incoming.is_files() && dir.is_incoming_in_files().unwrap());
+        incoming.discard().unwrap();
+        assert!(!has_incoming(&vfs));
+    }
+    drop(receive(&dir, most).unwrap());
+    let copy = vfs.crashed_copy(CrashStyle::KeepAll, 0);
+    StateDir::remove_all(&copy, path()).unwrap();
+    assert_eq!(copy.files(), []);
+
+    let mut unasked = dir.receive().unwrap();
+    assert!(!dir.is_incoming_in_files().unwrap());
+    let error = chunks.iter().find_map(|chunk| unasked.accept(&chunk.bytes).err()).unwrap();
+    assert!(error.to_string().contains("were not requested"), "{error}");
+}
+
+#[test]
+fn pairs_are_sent_if_files_are_too_large_or_cannot_be_written() {
+    let (disk, sender) = sender(100);
+    for (bytes_max, no_new_files) in [(1_000, false), (u64::MAX, true)] {
+        disk.set_faults(Faults { no_new_files, ..Faults::default() });
+        let (dir, mut store) = start(&migrated()).unwrap();
+        let incoming = receive(&dir, &chunks_of_files(&sender, bytes_max)).unwrap();
+        store
+            .restore(|mut engine| -> Outcome<_> {
+                assert!(!dir.install_files(&incoming, &mut *engine)?);
+                assert!(dir.install_into(&incoming, None, &mut *engine)?);
+                Ok(engine)
+            })
+            .unwrap();
+        assert_eq!(pairs(&store), pairs(&sender));
+    }
 }
 
 #[test]

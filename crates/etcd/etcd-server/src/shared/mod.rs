@@ -44,7 +44,7 @@ use std::{
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
-use quorate_engine::Table;
+use quorate_engine::{FileImport, Table};
 use quorate_etcd_api::{
     backend::Admitted, metrics::Metrics, open_views::OpenViews, watches::Watches,
 };
@@ -58,6 +58,7 @@ use quorate_host::{
 };
 use quorate_node::{ProposeError, Scope};
 use quorate_raft::{EntryId, Index, NodeId, Term};
+use quorate_storage::StateDir;
 
 use self::proposal_trace::ProposalTrace;
 
@@ -266,5 +267,9 @@ impl StateSource for Published {
 
     fn witness_tables(&self) -> Vec<Table> {
         WITNESS_TABLES.to_vec()
+    }
+
+    fn import_files(&self, dir: &StateDir) -> Option<Box<dyn FileImport>> {
+        Some(quorate_etcd_disk::state::import_files(dir))
     }
 }

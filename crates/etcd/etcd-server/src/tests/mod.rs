@@ -10,6 +10,7 @@ mod hand_over;
 mod held;
 mod install;
 mod install_crashes;
+mod install_files;
 mod leases;
 mod limits;
 mod log_side;

@@ -30,6 +30,9 @@ pub(crate) fn install(
     replica: &impl Owner,
 ) -> anyhow::Result<Installed> {
     let ReceivedSnapshot { file, base } = arrived;
+    if dir.install_files(&file, &mut *old).context("install a snapshot")? {
+        return Ok((old, None));
+    }
     let bytes_max = replica.env().chunk_bytes.saturating_mul(PATCH_CHUNKS_MAX);
     if let Some(base) = &base
         && (holds(&*old, base)? || replica.makes(Bug::MovedBasePatched))

@@ -3,7 +3,8 @@
 //!
 //! 1. The leader's node orders a snapshot. The `sender` reads chunks from a view of the state
 //!    (`source`), and sends as many ahead of the acknowledgements as the link carries, within the
-//!    `rate_limit`. It omits the pieces that the follower already has (`base`).
+//!    `rate_limit`. It omits the pieces that the follower already has (`base`). A follower that has
+//!    little of the state gets the table files instead (`form`).
 //! 2. The follower's `receiver` writes the chunks to a file. When the last one is durable, the node
 //!    decides whether it wants the snapshot.
 //! 3. If so, the apply loop calls `install`.
@@ -18,6 +19,7 @@
 mod backoff;
 mod base;
 mod buffered_chunk;
+mod form;
 mod head;
 mod install;
 mod owner;

@@ -27,9 +27,9 @@ use quorate_raft::{Mono, NodeId, SnapshotMeta, Term};
 use quorate_storage::snapshot::{Base, IncomingSnapshot, Progress, SnapshotHead};
 
 use super::{
-    GIVE_UP_AFTER, Owner,
+    GIVE_UP_AFTER, NewestState, Owner,
     base::{BasePart, BaseScan},
-    read_head,
+    form, read_head,
 };
 use crate::{
     bugs::Bug,
@@ -155,6 +155,11 @@ impl Receiver {
         now.since(*heard_at) >= nanoseconds(GIVE_UP_AFTER)
     }
 
+    /// Whether a complete snapshot of table files waits.
+    pub(crate) fn has_files(&self) -> bool {
+        matches!(self, Self::Ready { arrived, .. } if arrived.file.is_files())
+    }
+
     fn decide(&self, chunk: &ReceivedChunk, term: Term, leader: Option<NodeId>) -> Decision {
         let refused = Decision::Answer(SnapshotProgress::Refused);
         if chunk.term < term {
@@ -234,7 +239,9 @@ impl Receiver {
     fn check_room(&self, replica: &impl Owner) -> anyhow::Result<()> {
         let kept = replica.env().kept_free_bytes.load(std::sync::atomic::Ordering::Relaxed);
         let (Self::Receiving { head, file, .. }, 1..) = (self, kept) else { return Ok(()) };
-        let needed = stated_bytes(file).saturating_add(kept);
+        // Table files become the state as they are, and pairs are written once more.
+        let needed = file.missing_file_bytes().unwrap_or_else(|| stated_bytes(file));
+        let needed = needed.saturating_add(kept);
         let free = replica.env().vfs.free_bytes(file.path()).unwrap_or(u64::MAX);
         if free < needed {
             let why = format!("installing it needs {needed} bytes, and the disk has {free}");
@@ -278,8 +285,11 @@ impl Receiver {
                 if (head.from, head.transfer) == (ask.from, transfer) =>
             {
                 *heard_at = replica.env().clock.now();
-                let begin =
-                    || BaseScan::new(replica.state().newest(), file.salt(), ask.piece_bytes);
+                let begin = || {
+                    let own = replica.state().newest();
+                    allow_files_if_cheaper(replica, &own, file);
+                    BaseScan::new(own, file.salt(), ask.piece_bytes)
+                };
                 let base_scan = base_scan.get_or_insert_with(begin);
                 match base_scan.part(part) {
                     Ok(told) => {
@@ -289,6 +299,8 @@ impl Receiver {
                             replica.snapshots().note_damage();
                         }
                         let BasePart { names, is_last: last, .. } = told?;
+                        let asks = part == 0 && file.allows_files();
+                        let names = if asks { form::request_files(&names) } else { names };
                         return Some(PeerMessage::SnapshotHas {
                             group,
                             transfer,
@@ -338,6 +350,19 @@ impl Receiver {
                 Ok(SnapshotProgress::Done)
             }
         }
+    }
+}
+
+/// Lets the sender send table files if the `own` state would save it little. An untrusted sender
+/// must send pairs, which the screen can check.
+fn allow_files_if_cheaper(replica: &impl Owner, own: &NewestState, file: &mut IncomingSnapshot) {
+    let own_bytes = if own.view.damage().is_none() { own.held_bytes } else { 0 };
+    if replica.env().screen.get().is_none()
+        && form::prefers_files(own_bytes, stated_bytes(file))
+        && let Ok(dir) = replica.snapshots().dir()
+        && let Some(import) = replica.state().import_files(&dir)
+    {
+        file.allow_files(import);
     }
 }
 

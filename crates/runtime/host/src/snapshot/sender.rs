@@ -7,7 +7,8 @@
 //! | `next..acked + kept` | read, and not sent yet, or not since the last silence |
 //!
 //! After the first chunk, the sender asks which [pieces](quorate_storage::snapshot::Pieces) of the
-//! state the receiver has, and omits them from the other chunks.
+//! state the receiver has, and omits them from the other chunks. The answer may ask for
+//! [table files](super::form) instead.
 //!
 //! Nothing here blocks: [`Sender::lend`] lends the source to a job, which returns it with the chunk
 //! that it read. No chunk is read twice. [`WINDOW_BOUNDS`] limits a transfer's chunks in memory.
@@ -19,7 +20,7 @@ use quorate_node::{PeerMessage, SendWindow, SnapshotOrder, SnapshotProgress};
 use quorate_raft::{Mono, SnapshotMeta};
 use quorate_storage::snapshot::{Chunk, Known, SnapshotError, SnapshotWriter, piece_bytes};
 
-use super::{GIVE_UP_AFTER, NewestState, Owner, head};
+use super::{GIVE_UP_AFTER, NewestState, Owner, form, head};
 use crate::env::{Activity, ActivityGuard, nanoseconds};
 
 /// The initial number of chunks in flight.
@@ -57,6 +58,10 @@ pub(crate) struct Sender {
     base_exchange: BaseExchange,
     /// The average size of a piece of the state, in bytes.
     piece_bytes: u32,
+    /// The most bytes of table files that are worth sending.
+    files_bytes_max: u64,
+    /// Whether the state goes as table files.
+    pub(crate) is_files: bool,
     /// The next chunk to send.
     next: u64,
     /// All chunks before this one were sent at least once.
@@ -112,6 +117,8 @@ impl Sender {
             acked: 0,
             base_exchange: BaseExchange::NotAsked,
             piece_bytes: piece_bytes(chunk_bytes, held_bytes),
+            files_bytes_max: form::files_bytes_max(held_bytes),
+            is_files: false,
             next: 0,
             furthest: 0,
             pace: SendWindow::new(WINDOW, WINDOW_BOUNDS, nanoseconds(RESEND_AFTER)),
@@ -136,10 +143,15 @@ impl Sender {
     pub(crate) fn take_read(
         &mut self,
         replica: &impl Owner,
-        source: SnapshotWriter,
+        mut source: SnapshotWriter,
         read: Result<Option<Chunk>, SnapshotError>,
     ) -> Outcome {
         let Some(chunk) = read? else { return Ok(TransferState::Active) };
+        if let Some(error) = source.take_files_failure() {
+            let error = format!("{:#}", anyhow::Error::new(error));
+            tracing::warn!(error, "failed to prepare table files: the snapshot is sent as pairs");
+        }
+        self.is_files = source.is_files();
         if !chunk.last {
             self.source = Some(source);
         }
@@ -196,8 +208,13 @@ impl Sender {
             self.heard_at = replica.env().clock.now();
             self.progressed_at = self.heard_at;
             *wanted += 1;
+            // A witness gets a few small tables, for which the state's count of bytes is wrong.
+            let sends_files = part == 0
+                && form::requests_files(names)
+                && !self.order.to.is_witness()
+                && self.source.as_mut().is_some_and(|it| it.send_files(self.files_bytes_max));
             // An empty part ends the list; otherwise a receiver could pin this state for ever.
-            let goes_on = known.add(names) && !is_last && !names.is_empty();
+            let goes_on = known.add(names) && !is_last && !names.is_empty() && !sends_files;
             if !goes_on {
                 let known = std::mem::take(known);
                 self.base_exchange = BaseExchange::Complete;

@@ -2,8 +2,9 @@
 
 use std::{fmt, sync::Arc};
 
-use quorate_engine::{Table, View};
+use quorate_engine::{FileImport, Table, View};
 use quorate_raft::EntryId;
+use quorate_storage::StateDir;
 
 /// The newest visible state of a group, from which a snapshot is taken.
 #[derive(Clone, Debug)]
@@ -26,4 +27,10 @@ pub trait StateSource: fmt::Debug + Send + Sync {
 
     /// The tables that a witness receives: what it needs as a member, and no data.
     fn witness_tables(&self) -> Vec<Table>;
+
+    /// A receiver of the sender's table files in `dir`; `None` if a snapshot must come as pairs.
+    /// The engine that a [restore](crate::StateMachine::restore) installs into must adopt them.
+    fn import_files(&self, _dir: &StateDir) -> Option<Box<dyn FileImport>> {
+        None
+    }
 }

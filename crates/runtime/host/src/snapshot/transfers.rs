@@ -18,6 +18,7 @@ use super::{
     Owner,
     backoff::Backoff,
     buffered_chunk::BufferedChunk,
+    form,
     receiver::{BaseQuery, ReceivedChunk, ReceivedSnapshot, Receiver},
     sender::{Outcome, Sender, TransferState},
 };
@@ -232,7 +233,8 @@ impl Snapshots {
         match outcome {
             Ok(TransferState::Active) => return sender.lend(replica.env().clock.now()),
             Ok(TransferState::Done) => {
-                tracing::info!(to = format!("{:x}", to.0), last = %snapshot.last, "sent database snapshot");
+                let form = form::name(sender.is_files);
+                tracing::info!(to = format!("{:x}", to.0), last = %snapshot.last, form, "sent database snapshot");
                 replica.snapshots().backoff.lock().sent(to);
                 report_sent(replica, to, Some(snapshot));
             }
@@ -266,7 +268,10 @@ impl Snapshots {
 
     fn write_chunk(replica: &Arc<impl Owner>, chunk: &ReceivedChunk) {
         let (from, transfer) = (chunk.from, chunk.transfer);
-        let accepted = replica.snapshots().incoming.lock().accept(&**replica, chunk);
+        let mut incoming = replica.snapshots().incoming.lock();
+        let accepted = incoming.accept(&**replica, chunk);
+        let form = form::name(incoming.has_files());
+        drop(incoming);
         let accepted = accepted.unwrap_or_else(|error| {
             log_failure(replica, from, &error, "a snapshot can't be received");
             Some(SnapshotProgress::Refused)
@@ -275,7 +280,7 @@ impl Snapshots {
         note_transfer(replica);
         if progress == SnapshotProgress::Done {
             let (term, snapshot) = (chunk.term, chunk.snapshot.clone());
-            tracing::info!(from = format!("{:x}", from.0), last = %snapshot.last, "received a snapshot");
+            tracing::info!(from = format!("{:x}", from.0), last = %snapshot.last, form, "received a snapshot");
             let event =
                 NodeEvent::SnapshotReceived { group: replica.group(), from, term, snapshot };
             replica.report(event);

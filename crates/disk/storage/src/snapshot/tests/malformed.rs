@@ -25,7 +25,7 @@ fn stream(table: Table) -> Vec<u8> {
 }
 
 fn only_chunk(stream: &[u8]) -> Chunk {
-    Chunk::encode(SALT, 0, 0, true, stream)
+    Chain::salted(SALT).append(true, stream)
 }
 
 fn disk(file: &[u8]) -> MemoryVfs {

@@ -1,0 +1,103 @@
+//! The sender's side: a view as a stream of files.
+//!
+//! The view's memtables go to temporary files, which the listing names as the newest runs. So the
+//! stream has exactly the view's content, and the engine's writer takes no part.
+
+use std::{collections::VecDeque, fmt, sync::Arc};
+
+use bytes::Bytes;
+use quorate_engine::{Error, FileExport, Table};
+
+use super::{LENGTH_BYTES, LISTING_BYTES_MAX, ListedFile, listed_files, total_bytes};
+use crate::{
+    flush::{self, Layer, Ranges},
+    manifest::listing,
+    store::tree_of,
+    table::Format,
+    tree::{RunPosition, Trees},
+    view::Content,
+};
+
+pub(crate) struct TableExport {
+    content: Content,
+    tables: Vec<Table>,
+    /// The unread part of the listing and its length.
+    listing: Bytes,
+    /// The files that are not read to their end.
+    files: VecDeque<ListedFile>,
+    /// The position in the first of them.
+    offset: u64,
+}
+
+impl TableExport {
+    /// `None` while there is known damage, or a replacement of key ranges is not flushed.
+    pub(crate) fn new(content: &Content, tables: &[Table]) -> Option<Self> {
+        let is_plain = content.layers.iter().all(|layer| layer.clear.is_empty());
+        (is_plain && content.damaged().is_empty()).then(|| Self {
+            content: content.clone(),
+            tables: tables.to_vec(),
+            listing: Bytes::new(),
+            files: VecDeque::new(),
+            offset: 0,
+        })
+    }
+
+    /// The view's files, with its memtables written to new ones.
+    fn flushed_trees(&self) -> Result<Trees, Error> {
+        let Content { memtable, layers, files } = &self.content;
+        let newest =
+            Layer { memtable: memtable.clone(), clear: Ranges::new(), ingested: <_>::default() };
+        let layers: Vec<_> = [Arc::new(newest)].into_iter().chain(layers.iter().cloned()).collect();
+        let (mut trees, directory) = (files.trees.clone(), &files.directory);
+        trees.retain(|name, _| self.tables.iter().any(|table| table.0 == name));
+        for table in &self.tables {
+            let run = flush::write_table(&layers, *table, files)?;
+            for segment in &run {
+                directory.retain(segment.file.number, segment.file.size_bytes);
+            }
+            tree_of(&mut trees, table.0).add(RunPosition::new(0, directory.next_number()), run);
+        }
+        trees.retain(|_, tree| !tree.runs.is_empty());
+        Ok(trees)
+    }
+}
+
+impl FileExport for TableExport {
+    fn prepare(&mut self) -> Result<u64, Error> {
+        let (trees, mut encoded) = (self.flushed_trees()?, Vec::new());
+        listing::encode(&trees, Format::V2, &mut encoded);
+        if encoded.len() > LISTING_BYTES_MAX {
+            return Err(self.content.files.directory.refuse("the listing exceeds 64 MiB"));
+        }
+        let length: [u8; LENGTH_BYTES] = (encoded.len() as u64).to_le_bytes();
+        self.listing = [length.as_slice(), &encoded].concat().into();
+        self.files = listed_files(&trees);
+        Ok(total_bytes(&self.files).saturating_add(self.listing.len() as u64))
+    }
+
+    fn read(&mut self, bytes_max: usize) -> Result<(Vec<u8>, bool), Error> {
+        let mut bytes = Vec::with_capacity(bytes_max);
+        bytes.extend_from_slice(&self.listing.split_to(self.listing.len().min(bytes_max)));
+        while let Some(listed) = self.files.front().filter(|_| bytes.len() < bytes_max) {
+            if self.offset == 0 {
+                listed.verify()?;
+            }
+            let rest = usize::try_from(listed.file.size_bytes - self.offset).unwrap_or(usize::MAX);
+            let (start, count) = (bytes.len(), rest.min(bytes_max - bytes.len()));
+            bytes.resize(start + count, 0);
+            listed.file.read_raw(self.offset, bytes.split_at_mut(start).1)?;
+            self.offset += count as u64;
+            if count == rest {
+                self.files.pop_front();
+                self.offset = 0;
+            }
+        }
+        Ok((bytes, self.listing.is_empty() && self.files.is_empty()))
+    }
+}
+
+impl fmt::Debug for TableExport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("TableExport").field("files", &self.files.len()).finish_non_exhaustive()
+    }
+}
