@@ -81,13 +81,15 @@ impl Processes {
         let link = std::path::absolute(dir.path().join("etcd"))?;
         std::os::unix::fs::symlink(binary, &link)?;
         let (log, addresses) =
-            (File::create(dir.path().join("log"))?, free_addresses(2 * members)?);
-        let (pairs, _) = addresses.as_chunks();
+            (File::create(dir.path().join("log"))?, free_addresses(3 * members)?);
+        let (triples, _) = addresses.as_chunks();
         let scheme = if has_tls { "https" } else { "http" };
         let name = |peer: &SocketAddr| format!("m{}", peer.port());
-        let names: Vec<_> = pairs.iter().map(|[_, peer]| name(peer)).collect();
-        let all: Vec<_> =
-            pairs.iter().map(|[_, peer]| format!("{}={scheme}://{peer}", name(peer))).collect();
+        let names: Vec<_> = triples.iter().map(|[_, peer, _]| name(peer)).collect();
+        let all: Vec<_> = triples
+            .iter()
+            .map(|[_, peer, _]| format!("{}={scheme}://{peer}", name(peer)))
+            .collect();
         let client_tls = has_tls.then(|| tls::certify(dir.path(), &names)).transpose()?;
         let preload = if launch.is_counted { preload_counters(dir.path())? } else { None };
         let signs = flags.contains(&BFT_FLAG);
@@ -105,7 +107,7 @@ impl Processes {
                 bail!("make signing keys: {}", String::from_utf8_lossy(&said.stderr).trim_end());
             }
         }
-        let start = |&[address, peer]: &[SocketAddr; 2]| {
+        let start = |&[address, peer, http]: &[SocketAddr; 3]| {
             let (name, url) = (name(&peer), format!("{scheme}://{address}"));
             let target = Target::parse(&url, client_tls.as_ref())?;
             let mut command = Command::new(&link);
@@ -125,6 +127,8 @@ impl Processes {
             command.args(flags);
             if has_tls {
                 command.args(tls::flags(&name));
+                // Without it, etcd serves gRPC over TLS through Go's slower HTTP server.
+                command.arg(format!("--listen-client-http-urls=https://{http}"));
             }
             if signs {
                 command.args([
@@ -136,7 +140,7 @@ impl Processes {
             let process = command.spawn().with_context(|| format!("start {}", binary.display()))?;
             Ok(Member { command, process, target })
         };
-        let members = pairs.iter().map(start).collect::<Result<_>>()?;
+        let members = triples.iter().map(start).collect::<Result<_>>()?;
         Ok(Self { members, dir, is_counted: launch.is_counted })
     }
 
