@@ -13,19 +13,30 @@ use crate::Error;
 /// removes those that no engine adopts.
 pub const IMPORTED_SUFFIX: &str = ".table.incoming";
 
+/// What a [`FileExport`] may cost.
+#[derive(Clone, Copy, Debug)]
+pub struct ExportLimits {
+    /// The longest stream, in bytes.
+    pub bytes_max: u64,
+    /// The bytes of the disk that its temporary files must leave free.
+    pub kept_free_bytes: u64,
+}
+
 /// The files of a view, as a stream. They stay on disk until it is dropped.
 pub trait FileExport: Send + fmt::Debug {
     /// Writes what the view has only in memory to temporary files, and returns the stream's length
     /// in bytes. Called once, before the first read.
     ///
     /// # Errors
-    /// A write failed, or there are too many files. The engine is unaffected.
+    /// A write failed, there are too many files, or one of the [`ExportLimits`] would be exceeded.
+    /// The temporary files are removed, and the engine is unaffected.
     fn prepare(&mut self) -> Result<u64, Error>;
 
     /// The next bytes, at most `bytes_max`, and whether they are the last.
     ///
     /// # Errors
-    /// A read failed. Corruption also shows in [`View::damage`](crate::View::damage).
+    /// A read failed. Corruption of data in use also shows in
+    /// [`View::damage`](crate::View::damage).
     fn read(&mut self, bytes_max: usize) -> Result<(Vec<u8>, bool), Error>;
 }
 

@@ -28,7 +28,7 @@ use std::{
 
 pub use batch::Batch;
 use bytes::Bytes;
-pub use files::{FileExport, FileImport, IMPORTED_SUFFIX};
+pub use files::{ExportLimits, FileExport, FileImport, IMPORTED_SUFFIX};
 pub use memory::{MemoryEngine, is_empty_range};
 pub use replicated::{
     Carry, PROTECTION_PREFIX, ReplicatedRows, RowMap, assert_carried, protection_key, protections,
@@ -225,8 +225,15 @@ pub trait View: Send + Sync + fmt::Debug {
 
     /// The files that hold `tables` in this view; `None` if the engine cannot give them, or knows
     /// of damage. Never waits for the disk.
-    fn export_files(&self, _tables: &[Table]) -> Option<Box<dyn FileExport>> {
-        None
+    ///
+    /// # Errors
+    /// The files exceed the limit already, or an earlier export could not read one to its end.
+    fn export_files(
+        &self,
+        _tables: &[Table],
+        _limits: ExportLimits,
+    ) -> Result<Option<Box<dyn FileExport>>, Error> {
+        Ok(None)
     }
 }
 

@@ -8,7 +8,8 @@ use std::{
 
 use bytes::Bytes;
 use quorate_engine::{
-    Direction, Error, FileExport, KeyBounds, Table, Version, View, Visitor, WriteVisitor,
+    Direction, Error, ExportLimits, FileExport, KeyBounds, Table, Version, View, Visitor,
+    WriteVisitor,
 };
 
 use crate::{
@@ -301,7 +302,11 @@ impl View for LsmView {
         self.content.tree(self.content.damaged().first()?.table)?.first_damage()
     }
 
-    fn export_files(&self, tables: &[Table]) -> Option<Box<dyn FileExport>> {
-        Some(Box::new(TableExport::new(&self.content, tables)?))
+    fn export_files(
+        &self,
+        tables: &[Table],
+        limits: ExportLimits,
+    ) -> Result<Option<Box<dyn FileExport>>, Error> {
+        Ok(TableExport::new(&self.content, tables, limits)?.map(|export| Box::new(export) as _))
     }
 }

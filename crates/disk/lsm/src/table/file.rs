@@ -49,6 +49,8 @@ pub(crate) struct TableFile {
     /// this value is dropped.
     pub(crate) is_listed: AtomicBool,
     damage: Mutex<Vec<Damage>>,
+    /// Whether a copy of the whole file has met bytes that cannot be read.
+    pub(crate) is_uncopyable: AtomicBool,
 }
 
 /// A block that failed its check, and the keys that depend on it.
@@ -100,6 +102,7 @@ impl TableFile {
             pinned_root: OnceLock::new(),
             is_listed: AtomicBool::new(false),
             damage: Mutex::default(),
+            is_uncopyable: AtomicBool::new(false),
         }
     }
 
@@ -144,9 +147,17 @@ impl TableFile {
         self.read_with(offset, buffer.len(), |file| disk_wait::read_block(file, buffer, offset))
     }
 
-    /// The same, for a copy of the whole file, which any unreadable part prevents.
+    /// The same, for a copy of the whole file, which any unreadable part prevents. That is not
+    /// recorded as damage: the part may be one that is cut away, on which no key depends.
     pub(crate) fn read_raw(&self, offset: u64, buffer: &mut [u8]) -> Result<(), Error> {
-        self.read(offset, buffer).map_err(|fault| self.report(fault, Span::ALL))
+        self.read(offset, buffer).map_err(|fault| match fault {
+            Fault::Io(source) => io_error(&self.path(), "read", source),
+            Fault::Damaged(offset, what) => {
+                self.is_uncopyable.store(true, Relaxed);
+                let path = self.path();
+                self.directory.refuse(format!("copy {} from {offset} on: {what}", path.display()))
+            }
+        })
     }
 
     /// Reads unchecked bytes into a new buffer.

@@ -3,18 +3,20 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_engine::{Durability, Engine, Error, FileImport, Table, View};
-use quorate_lsm::TableImport;
-use quorate_vfs::{MemoryVfs, Vfs};
+use quorate_engine::{Batch, Durability, Engine, Error, ExportLimits, FileImport, Table, View};
+use quorate_lsm::{Lsm, LsmConfig, TableImport};
+use quorate_vfs::{BadSectorVfs, Faults, MemoryVfs, Vfs};
 
 use crate::workload::{
-    DATA, TABLES, Workload, content, dir, open, settle, shuffled, table_bytes, table_files, write,
+    DATA, TABLES, Workload, content, dir, number, numbers, open, settle, shuffled, table_bytes,
+    table_files, write,
 };
 
 const NOTES: Table = Table("notes");
+const UNLIMITED: ExportLimits = ExportLimits { bytes_max: u64::MAX, kept_free_bytes: 0 };
 
 fn export(view: &dyn View) -> Result<Vec<u8>, Error> {
-    let (mut export, mut stream) = (view.export_files(&TABLES).unwrap(), Vec::new());
+    let (mut export, mut stream) = (view.export_files(&TABLES, UNLIMITED)?.unwrap(), Vec::new());
     let stream_bytes = export.prepare()?;
     loop {
         let (bytes, is_last) = export.read(700)?;
@@ -35,7 +37,7 @@ fn import(vfs: &MemoryVfs, stream: &[u8], part_bytes: usize) -> Result<Bytes, Er
 }
 
 /// An engine with some hundred keys in files, and its disk.
-fn filled() -> (MemoryVfs, quorate_lsm::Lsm) {
+fn filled() -> (MemoryVfs, Lsm) {
     let vfs = MemoryVfs::new();
     let mut engine = open(&vfs).unwrap();
     write(&mut engine, shuffled(300), Some(b"value"));
@@ -88,7 +90,7 @@ fn damaged_file_is_not_exported_and_is_reported() {
     let view = engine.view().unwrap();
     let error = export(&*view).unwrap_err().to_string();
     assert!(error.contains(&format!("{}: corrupt", path.display())), "{error}");
-    assert!(view.damage().is_some() && view.export_files(&TABLES).is_none());
+    assert!(view.damage().is_some() && view.export_files(&TABLES, UNLIMITED).unwrap().is_none());
 }
 
 #[test]
@@ -112,4 +114,60 @@ fn changed_or_incomplete_stream_is_refused() {
     let mut import = TableImport::new(Arc::new(MemoryVfs::new()), dir(), vec![NOTES]);
     let error = import.write(&stream).unwrap_err().to_string();
     assert!(error.contains(&format!("{:?} is not known", DATA.0)), "{error}");
+}
+
+#[test]
+fn export_that_cannot_be_prepared_leaves_no_file() {
+    let (vfs, mut engine) = filled();
+    let mut batch = Batch::new();
+    for table in TABLES {
+        batch.put(table, number(1), vec![7; 500]);
+    }
+    engine.commit(batch, Durability::Relaxed).unwrap();
+    let (view, before) = (engine.view().unwrap(), vfs.files());
+    let refusal = |limits| {
+        let error = view.export_files(&TABLES, limits).unwrap().unwrap().prepare().unwrap_err();
+        assert_eq!(vfs.files(), before, "{error}");
+        error.to_string()
+    };
+    let error = refusal(ExportLimits { bytes_max: table_bytes(&vfs), ..UNLIMITED });
+    assert!(error.contains("are worth sending"), "{error}");
+
+    let used: u64 = before.iter().map(|(_, bytes)| bytes).sum();
+    vfs.set_faults(Faults { capacity_bytes: Some(used + 10_000), ..Faults::default() });
+    let calls = vfs.counts();
+    let error = refusal(ExportLimits { kept_free_bytes: 9_500, ..UNLIMITED });
+    assert!(error.contains("the disk has 10000"), "{error}");
+    assert_eq!(vfs.counts(), calls);
+
+    // Room for the keys and values, and not for the rest of their files.
+    let capacity_bytes = Some(used + 510 * TABLES.len() as u64);
+    vfs.set_faults(Faults { capacity_bytes, ..Faults::default() });
+    let error = refusal(UNLIMITED);
+    assert!(error.contains(".table"), "{error}");
+}
+
+#[test]
+fn unreadable_bytes_that_are_cut_away_are_no_damage_and_end_exports() {
+    let (vfs, mut engine) = filled();
+    write(&mut engine, [150], Some(b"cut away"));
+    engine.begin_full_compaction();
+    settle(&mut engine);
+    let nothing = engine.ingest_writer().finish().unwrap();
+    engine.replace(&[numbers(125, 175)], nothing, Batch::new()).unwrap();
+    let model = content(&*engine.view().unwrap()).unwrap();
+    drop(engine);
+    let find = |(path, _): (std::path::PathBuf, u64)| {
+        let offset = vfs.content(&path)?.windows(8).position(|it| it == b"cut away")?;
+        Some((path, offset as u64))
+    };
+    let (path, offset) = table_files(&vfs).into_iter().find_map(find).unwrap();
+    let bad = BadSectorVfs::new(Arc::new(vfs.clone()), &path, offset);
+    let engine = Lsm::open(Arc::new(bad), dir(), LsmConfig::tiny()).unwrap();
+    let view = engine.view().unwrap();
+    let error = export(&*view).unwrap_err().to_string();
+    assert!(error.contains("the disk cannot read it"), "{error}");
+    assert!(view.damage().is_none() && content(&*view).unwrap() == model);
+    let error = engine.view().unwrap().export_files(&TABLES, UNLIMITED).unwrap_err().to_string();
+    assert!(error.contains("cannot be read as a whole"), "{error}");
 }

@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use quorate_engine::{Direction, Error, FileExport, Table, View};
+use quorate_engine::{Direction, Error, ExportLimits, FileExport, Table, View};
 
 use super::{
     CHUNK_BYTES_MAX, Chunk, Known, RECORD_BYTES_MAX, SnapshotError, SnapshotHead,
@@ -41,9 +41,9 @@ pub struct SnapshotWriter {
     comparison: Option<Comparison>,
     /// The bytes scanned for the next chunk.
     scanned: usize,
-    /// The files that follow the buffered records, and the most bytes for which they are sent.
-    files: Option<(Box<dyn FileExport>, u64)>,
-    /// Why those files could not be prepared.
+    /// The files that follow the buffered records.
+    files: Option<Box<dyn FileExport>>,
+    /// Why those files are not sent.
     files_failure: Option<Error>,
 }
 
@@ -99,14 +99,16 @@ impl SnapshotWriter {
     }
 
     /// Sends the view's table files in place of the pairs that are not read yet. Returns false if
-    /// the view has none to give, or all pairs are read. Never waits for the disk.
+    /// the view has none to give within `limits`, or all pairs are read. Never waits for the disk.
     ///
-    /// The pairs go on after all if the files have more than `bytes_max`, or
-    /// [cannot be prepared](Self::take_files_failure).
-    pub fn send_files(&mut self, bytes_max: u64) -> bool {
+    /// The pairs go on after all if the files [cannot be prepared](Self::take_files_failure).
+    pub fn send_files(&mut self, limits: ExportLimits) -> bool {
         if matches!(self.stage, Stage::Table(..)) {
             let tables = [self.tables.as_slice(), &[OWN_TABLE]].concat();
-            self.files = self.view.export_files(&tables).map(|export| (export, bytes_max));
+            match self.view.export_files(&tables, limits) {
+                Ok(files) => self.files = files,
+                Err(error) => self.files_failure = Some(error),
+            }
         }
         self.files.is_some()
     }
@@ -153,11 +155,10 @@ impl SnapshotWriter {
     /// `None` unless files are to be sent and the buffered records, the head among them, have left.
     fn next_chunk_of_files(&mut self) -> Result<Option<Chunk>, Error> {
         let files = self.files.as_mut().filter(|_| self.encoder.buffer.is_empty());
-        let Some((export, bytes_max)) = files else { return Ok(None) };
+        let Some(export) = files else { return Ok(None) };
         if !self.chain.is_files {
-            let prepared = export.prepare();
-            if !prepared.as_ref().is_ok_and(|bytes| *bytes <= *bytes_max) {
-                (self.files, self.files_failure) = (None, prepared.err());
+            if let Err(error) = export.prepare() {
+                (self.files, self.files_failure) = (None, Some(error));
                 return Ok(None);
             }
             self.chain.is_files = true;

@@ -2,7 +2,7 @@
 
 use std::{ops::ControlFlow, path::Path, sync::Arc};
 
-use quorate_engine::{ALL_KEYS, Direction, Durability, MemoryEngine};
+use quorate_engine::{ALL_KEYS, Direction, Durability, ExportLimits, MemoryEngine};
 use quorate_etcd_kv::{Budget, Command, Committed, Rewritten, StoreLimits, TABLES};
 use quorate_etcd_proto::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, LeaseGrantRequest, LeaseRevokeRequest, PutRequest,
@@ -202,8 +202,13 @@ fn chunks_of_files(sender: &Store, bytes_max: u64) -> Vec<Chunk> {
     let view = Arc::clone(sender.reader().view());
     let mut writer = SnapshotWriter::new(view, TABLES.to_vec(), head, 300, 3);
     let first = writer.next_chunk().unwrap();
-    assert!(writer.send_files(bytes_max));
-    first.into_iter().chain(std::iter::from_fn(|| writer.next_chunk().unwrap())).collect()
+    // Files that are too large are declined at once, while the receiver can still list its pieces.
+    let sends_files = writer.send_files(ExportLimits { bytes_max, kept_free_bytes: 0 });
+    assert_eq!(sends_files, bytes_max == u64::MAX);
+    let rest = std::iter::from_fn(|| writer.next_chunk().unwrap());
+    let chunks = first.into_iter().chain(rest).collect();
+    assert_eq!(writer.take_files_failure().is_none(), writer.is_files(), "pairs have a reason");
+    chunks
 }
 
 fn receive(dir: &StateDir, chunks: &[Chunk]) -> Outcome<IncomingSnapshot> {

@@ -1,16 +1,25 @@
 //! Which members get a snapshot as table files, and what they hold afterwards.
 
-use std::{cell::Cell, ops::Range};
+use std::{cell::Cell, ops::Range, sync::Arc};
 
-use quorate_etcd_api::backend::{Backend, MembersChange};
+use quorate_etcd_api::{
+    Front, Settings,
+    backend::{Backend, MembersChange},
+    in_process,
+};
 use quorate_etcd_kv::Command;
 use quorate_etcd_member::ServerConfig;
-use quorate_etcd_proto::etcdserverpb::{LeaseGrantRequest, PutRequest};
+use quorate_etcd_proto::etcdserverpb::{
+    CompactionRequest, LeaseGrantRequest, PutRequest, WatchCreateRequest, WatchRequest,
+    WatchResponse, watch_request::RequestUnion,
+};
 use quorate_vfs::Faults;
+use tokio_stream::StreamExt;
 
 use crate::testing::{Cluster, at_level};
 
 const LEASE: i64 = 7;
+const CAPACITY_BYTES: u64 = 1 << 40;
 
 fn put(cluster: &mut Cluster, keys: Range<u8>, value_bytes: usize) {
     let leader = cluster.leader();
@@ -45,6 +54,13 @@ fn join(cluster: &mut Cluster) -> usize {
 
 fn has_file(cluster: &Cluster, number: usize, suffix: &str) -> bool {
     cluster.disk(number).files().iter().any(|(path, _)| path.to_string_lossy().ends_with(suffix))
+}
+
+/// Gives the member a large disk, of which snapshots must leave `bytes` free.
+fn keep_free(cluster: &Cluster, number: usize, bytes: u64) {
+    let faults = Faults { capacity_bytes: Some(CAPACITY_BYTES), ..Faults::default() };
+    cluster.disk(number).set_faults(faults);
+    cluster.handle(number).0.host.keep_free_of_snapshots(bytes);
 }
 
 /// Runs until the member has the leader's state. Returns whether it got table files.
@@ -133,4 +149,78 @@ fn damaged_table_is_reported_by_the_sender_and_reaches_no_joiner() {
     let damage = sender.reader().damage().unwrap().to_string();
     assert!(damage.contains(&format!("{}: corrupt", path.display())), "{damage}");
     assert_eq!(cluster.handle(joiner).reader().applied().index, 0);
+}
+
+#[test]
+fn sender_without_room_for_its_memtables_sends_pairs() {
+    let mut cluster = filled(1, at_level(4));
+    keep_free(&cluster, 0, CAPACITY_BYTES / 2);
+    let joiner = join(&mut cluster);
+    assert!(!catch_up(&mut cluster, joiner));
+}
+
+#[test]
+fn joiner_without_room_for_one_form_asks_for_the_other() {
+    for refuses_pairs_too in [false, true] {
+        let mut cluster = filled(1, at_level(4));
+        let joiner = join(&mut cluster);
+        let refuse = |cluster: &mut Cluster, suffix| {
+            cluster.run_until(|cluster| has_file(cluster, joiner, suffix));
+            keep_free(cluster, joiner, CAPACITY_BYTES);
+            cluster.run_until(|cluster| !has_file(cluster, joiner, ".incoming"));
+            assert!(cluster.handle(joiner).0.replica.snapshot_without_room().is_some());
+            keep_free(cluster, joiner, 1);
+        };
+        refuse(&mut cluster, ".table.incoming");
+        if refuses_pairs_too {
+            refuse(&mut cluster, "snapshot.incoming");
+        }
+        assert_eq!(catch_up(&mut cluster, joiner), refuses_pairs_too);
+    }
+}
+
+#[test]
+fn open_watch_gets_the_events_in_installed_files_or_their_compaction() {
+    for is_compacted in [false, true] {
+        let mut cluster = filled(3, at_level(4));
+        let leader = cluster.leader();
+        let behind = (leader + 1) % 3;
+        let front = Front::new(cluster.handle(behind), Settings::default(), Arc::default());
+        let (key, range_end) = (vec![5].into(), vec![7].into());
+        let create = WatchCreateRequest { key, range_end, ..WatchCreateRequest::default() };
+        let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+        let requests = tokio_stream::once(request).chain(tokio_stream::pending());
+        let call = in_process::call(&front, "/etcdserverpb.Watch/Watch", None, requests);
+        let mut replies = cluster.wait(call).unwrap();
+        let mut next = |cluster: &mut Cluster| -> WatchResponse {
+            cluster.wait(replies.message()).unwrap().unwrap()
+        };
+        assert!(next(&mut cluster).created);
+
+        let start = cluster.handle(leader).reader().revision();
+        cluster.cut.insert(behind);
+        put(&mut cluster, 1..31, 200_000);
+        let revision = start + 30;
+        if is_compacted {
+            let compaction = CompactionRequest { revision, physical: false };
+            cluster.propose(leader, &Command::Compaction(compaction)).unwrap();
+        }
+        cluster.pass_ms(6_000);
+        cluster.cut.clear();
+        cluster.run_until(|cluster| has_file(cluster, behind, ".table.incoming"));
+        cluster.run_until(|cluster| cluster.handle(behind).reader().revision() == revision);
+        if is_compacted {
+            let response = next(&mut cluster);
+            assert!(response.canceled && response.events.is_empty());
+            assert_eq!(response.compact_revision, revision);
+            continue;
+        }
+        put(&mut cluster, 5..6, 100);
+        let mut seen = Vec::new();
+        while seen.len() < 3 {
+            let pairs = next(&mut cluster).events.into_iter().map(|event| event.kv.unwrap());
+            seen.extend(pairs.map(|it| (it.key[0], it.mod_revision - start, it.value.len())));
+        }
+        assert_eq!(seen, [(5, 5, 200_000), (6, 6, 200_000), (5, 31, 100)]);
+    }
 }

@@ -45,6 +45,7 @@ impl Host {
 
     /// Refuses snapshots that would leave less than `bytes` of the disk free once they are
     /// installed. Their leader offers them again later.
+    /// A sender writes temporary files for one only if twice as much stays free.
     pub fn keep_free_of_snapshots(&self, bytes: u64) {
         self.snapshot_env.kept_free_bytes.store(bytes, std::sync::atomic::Ordering::Relaxed);
     }

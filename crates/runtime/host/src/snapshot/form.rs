@@ -5,6 +5,7 @@
 //! that differ.
 
 use bytes::Bytes;
+use quorate_engine::ExportLimits;
 
 /// The length of a piece's name, in bytes.
 const NAME_BYTES: usize = 16;
@@ -21,9 +22,14 @@ pub(crate) fn prefers_files(own_bytes: u64, held_bytes: u64) -> bool {
     own_bytes < held_bytes / 2
 }
 
-/// The most bytes of files that are sent for a state with `held_bytes` of keys and values.
-pub(crate) fn files_bytes_max(held_bytes: u64) -> u64 {
-    held_bytes.saturating_mul(FILES_PER_HELD_MAX).saturating_add(FILES_BYTES_LEAST)
+/// The limits on files for a state with `held_bytes` of keys and values. A received snapshot must
+/// leave `kept_free_bytes`, half of the disk's reserve. A sender leaves all of the reserve, since
+/// pairs cost it no space.
+pub(crate) fn files_limits(held_bytes: u64, kept_free_bytes: u64) -> ExportLimits {
+    ExportLimits {
+        bytes_max: held_bytes.saturating_mul(FILES_PER_HELD_MAX).saturating_add(FILES_BYTES_LEAST),
+        kept_free_bytes: kept_free_bytes.saturating_mul(2),
+    }
 }
 
 /// Appends the request for files to the first part.

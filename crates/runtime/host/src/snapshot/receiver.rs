@@ -20,6 +20,8 @@
 //! legal. The complete file must end at the entry that the chunks announced: the node decides by
 //! that entry, and the log continues after it.
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use anyhow::Context;
 use bytes::Bytes;
 use quorate_node::{PeerMessage, SnapshotProgress};
@@ -237,7 +239,7 @@ impl Receiver {
     /// Checks that the disk can take the state that the snapshot holds. A member that runs out of
     /// space while it installs one ends, and does so again after each start.
     fn check_room(&self, replica: &impl Owner) -> anyhow::Result<()> {
-        let kept = replica.env().kept_free_bytes.load(std::sync::atomic::Ordering::Relaxed);
+        let kept = replica.env().kept_free_bytes.load(Relaxed);
         let (Self::Receiving { head, file, .. }, 1..) = (self, kept) else { return Ok(()) };
         // Table files become the state as they are, and pairs are written once more.
         let needed = file.missing_file_bytes().unwrap_or_else(|| stated_bytes(file));
@@ -247,6 +249,8 @@ impl Receiver {
             let why = format!("installing it needs {needed} bytes, and the disk has {free}");
             *replica.snapshots().lack_of_room.lock() =
                 Some((head.snapshot.last.index, why.clone()));
+            // Either form may be the smaller one, so they take turns until one fits.
+            replica.snapshots().lacks_room_for_files.store(file.is_files(), Relaxed);
             anyhow::bail!("{why}: give it more space");
         }
         // Before the file's head has arrived, the size is not known.
@@ -358,6 +362,7 @@ impl Receiver {
 fn allow_files_if_cheaper(replica: &impl Owner, own: &NewestState, file: &mut IncomingSnapshot) {
     let own_bytes = if own.view.damage().is_none() { own.held_bytes } else { 0 };
     if replica.env().screen.get().is_none()
+        && !replica.snapshots().lacks_room_for_files.load(Relaxed)
         && form::prefers_files(own_bytes, stated_bytes(file))
         && let Ok(dir) = replica.snapshots().dir()
         && let Some(import) = replica.state().import_files(&dir)

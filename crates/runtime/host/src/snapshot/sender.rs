@@ -13,9 +13,10 @@
 //! Nothing here blocks: [`Sender::lend`] lends the source to a job, which returns it with the chunk
 //! that it read. No chunk is read twice. [`WINDOW_BOUNDS`] limits a transfer's chunks in memory.
 
-use std::{collections::VecDeque, time::Duration};
+use std::{collections::VecDeque, sync::atomic::Ordering::Relaxed, time::Duration};
 
 use anyhow::Context;
+use quorate_engine::ExportLimits;
 use quorate_node::{PeerMessage, SendWindow, SnapshotOrder, SnapshotProgress};
 use quorate_raft::{Mono, SnapshotMeta};
 use quorate_storage::snapshot::{Chunk, Known, SnapshotError, SnapshotWriter, piece_bytes};
@@ -58,8 +59,8 @@ pub(crate) struct Sender {
     base_exchange: BaseExchange,
     /// The average size of a piece of the state, in bytes.
     piece_bytes: u32,
-    /// The most bytes of table files that are worth sending.
-    files_bytes_max: u64,
+    /// Beyond these, pairs are sent to a receiver that asks for table files.
+    files_limits: ExportLimits,
     /// Whether the state goes as table files.
     pub(crate) is_files: bool,
     /// The next chunk to send.
@@ -108,6 +109,7 @@ impl Sender {
         let chunk_bytes = replica.env().chunk_bytes;
         let source = SnapshotWriter::new(view, tables, head, chunk_bytes, salt);
         let now = replica.env().clock.now();
+        let kept_free_bytes = replica.env().kept_free_bytes.load(Relaxed);
         Ok(Self {
             order,
             snapshot,
@@ -117,7 +119,7 @@ impl Sender {
             acked: 0,
             base_exchange: BaseExchange::NotAsked,
             piece_bytes: piece_bytes(chunk_bytes, held_bytes),
-            files_bytes_max: form::files_bytes_max(held_bytes),
+            files_limits: form::files_limits(held_bytes, kept_free_bytes),
             is_files: false,
             next: 0,
             furthest: 0,
@@ -149,7 +151,7 @@ impl Sender {
         let Some(chunk) = read? else { return Ok(TransferState::Active) };
         if let Some(error) = source.take_files_failure() {
             let error = format!("{:#}", anyhow::Error::new(error));
-            tracing::warn!(error, "failed to prepare table files: the snapshot is sent as pairs");
+            tracing::warn!(error, "the snapshot is sent as pairs in place of table files");
         }
         self.is_files = source.is_files();
         if !chunk.last {
@@ -212,7 +214,7 @@ impl Sender {
             let sends_files = part == 0
                 && form::requests_files(names)
                 && !self.order.to.is_witness()
-                && self.source.as_mut().is_some_and(|it| it.send_files(self.files_bytes_max));
+                && self.source.as_mut().is_some_and(|it| it.send_files(self.files_limits));
             // An empty part ends the list; otherwise a receiver could pin this state for ever.
             let goes_on = known.add(names) && !is_last && !names.is_empty() && !sends_files;
             if !goes_on {

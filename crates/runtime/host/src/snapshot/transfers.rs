@@ -48,6 +48,8 @@ pub(crate) struct Snapshots {
     unwanted: Mutex<Option<SnapshotMeta>>,
     /// The last entry of a snapshot that the disk had no room for, and the figures.
     pub(crate) lack_of_room: Mutex<Option<(Index, String)>>,
+    /// The last lack of room was one for table files, so the next snapshot comes as pairs.
+    pub(crate) lacks_room_for_files: AtomicBool,
 }
 
 impl Snapshots {
@@ -63,6 +65,7 @@ impl Snapshots {
             is_healing: AtomicBool::new(false),
             unwanted: Mutex::default(),
             lack_of_room: Mutex::default(),
+            lacks_room_for_files: AtomicBool::new(false),
         }
     }
 
@@ -372,6 +375,7 @@ impl Snapshots {
     /// Reports that the install is over, and its file no longer needed.
     pub(crate) fn installed(&self) {
         self.is_healing.store(false, Relaxed);
+        self.lacks_room_for_files.store(false, Relaxed);
         *self.incoming.lock() = Receiver::Nothing;
     }
 }
