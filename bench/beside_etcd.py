@@ -2,7 +2,7 @@
 
     python3 bench/beside_etcd.py target/release/quorate /path/to/etcd
 
-It wants a quiet machine for about five minutes, and Go. It counts system calls if it has `perf` and root.
+It wants a quiet machine for about seven minutes, and Go. It counts system calls if it has `perf` and root.
 It rewrites `docs/beside-etcd.jsonl`, the chart `docs/beside-etcd.svg`, the marked tables of
 `docs/performance.md` and the README's lines on rate, failover and memory.
 """
