@@ -24,6 +24,10 @@ pub const FEATURE_LEVEL_STORES: u8 = 4;
 /// release cannot read are written only from this level on.
 pub const FEATURE_LEVEL_RECOVERY: u8 = 5;
 
+/// The first level that release 0.2.0 does not support. Commands and objects of an archive that
+/// that release cannot read are written only from this level on.
+pub const FEATURE_LEVEL_PROMISES: u8 = 6;
+
 /// The level of a state.
 pub(crate) fn read(view: &dyn View) -> Result<u8, Error> {
     parse(view.get(META, SCHEMA_KEY)?)

@@ -81,7 +81,8 @@ pub use cut_reply::{CutReply, LongReply};
 pub use deletion::Deletions;
 pub use error::{Error, ReadError, RequestError};
 pub use feature_level::{
-    FEATURE_LEVEL_FIRST, FEATURE_LEVEL_RECOVERY, FEATURE_LEVEL_STORES, stored_feature_level,
+    FEATURE_LEVEL_FIRST, FEATURE_LEVEL_PROMISES, FEATURE_LEVEL_RECOVERY, FEATURE_LEVEL_STORES,
+    stored_feature_level,
 };
 pub use get::{GetResponse, is_get};
 pub use key_range::KeyRange;

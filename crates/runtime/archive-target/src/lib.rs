@@ -68,6 +68,18 @@ pub enum Error {
         /// The cause, with its remedy if one is known.
         why: String,
     },
+    /// The target works, but these credentials may not do this.
+    #[error("{action} {name:?} in {place}: {why}")]
+    Denied {
+        /// The operation, as a verb.
+        action: &'static str,
+        /// The object, or the prefix of a listing.
+        name: String,
+        /// The bucket and its endpoint, or the directory.
+        place: String,
+        /// The target's answer, with the remedy.
+        why: String,
+    },
     /// A bucket's endpoint, credentials or authorities are missing or unusable.
     #[error("{0}")]
     Settings(String),
