@@ -106,16 +106,13 @@ class Upgrade:
         self.cluster.merge(account(50), account(100))
         self.roll(self.before, [1, 2])
         self.roll(self.binary, [0, 1, 2])
-        if level == 5:
-            self.roll(self.binary, [JOINED])
-            return
-        self.expect("supports level 4 at most", "upgrade", "finalize", "5")
+        self.expect(f"supports level {level} at most", "upgrade", "finalize", "6")
         self.roll(self.binary, [JOINED])
-        self.expect("feature level 5\n", "upgrade", "finalize", "5")
+        self.expect("feature level 6\n", "upgrade", "finalize", "6")
 
         self.restart(self.before, JOINED)
         assert self.cluster.processes[JOINED].wait(WAIT_SECONDS) != 0, "a store of the earlier build has joined"
-        assert "supports feature level 5" in (self.cluster.home / f"n{JOINED}.log").read_text()
+        assert "supports feature level 6" in (self.cluster.home / f"n{JOINED}.log").read_text()
         self.restart(self.binary, JOINED)
         self.cluster.await_health(JOINED)
         self.roll(self.binary, [0])

@@ -23,7 +23,7 @@ use crate::{
 };
 
 /// The newest version that [`Command::encode`] writes and [`Command::decode`] reads.
-pub const COMMAND_VERSION: u8 = 5;
+pub const COMMAND_VERSION: u8 = 6;
 
 /// The first version, whose commands every member can apply.
 pub const COMMAND_VERSION_FIRST: u8 = 1;
