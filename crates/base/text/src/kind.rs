@@ -22,8 +22,16 @@ pub enum FileKind {
     ConvertedAge,
     /// gzip.
     Gzip,
-    /// Another compressed file or archive, with the command that unpacks it.
-    Packed(&'static str),
+    /// Another compressed file or archive: its format, and the command that unpacks it.
+    Packed(&'static str, &'static str),
+    /// One object of a repository of backups.
+    RepositoryObject,
+    /// A segment of etcd's write-ahead log.
+    EtcdLog,
+    /// The `backupmeta` of TiKV's backup tool BR.
+    BrMetadata,
+    /// A file of another program, as a noun phrase.
+    Foreign(&'static str),
     /// A private key of age, or in PEM.
     PrivateKey,
     /// A public key of age.
@@ -42,20 +50,28 @@ impl FileKind {
 
     /// The kind of the file that begins with `start`, if it is a known one.
     pub fn of(start: &[u8]) -> Option<Self> {
-        const MAGICS: [(usize, &[u8], FileKind); 13] = [
+        const MAGICS: [(usize, &[u8], FileKind); 21] = [
             (16, b"\xed\xda\x0c\xed", FileKind::KeysBackup),
+            (0, b"QSN1", FileKind::KeysBackup),
+            (0, b"QSN2", FileKind::KeysBackup),
+            (0, b"QUORARCH", FileKind::RepositoryObject),
+            (0, b"SQLite format 3\0", FileKind::Foreign("a database of SQLite")),
+            (0, b"PGDMP", FileKind::Foreign("a dump of PostgreSQL")),
+            (0, b"REDIS00", FileKind::Foreign("a dump of Redis")),
+            (0, b"\x7fELF", FileKind::Foreign("a program")),
+            (0, b"Salted__", FileKind::Foreign("a file that `openssl enc` has encrypted")),
             (0, b"QREGIONS", FileKind::RegionBackup),
             (0, b"age-encryption.org/v1\r\n", FileKind::ConvertedAge),
             (0, b"age-encryption.org/", FileKind::Age),
             (0, b"\x1f\x8b", FileKind::Gzip),
-            (0, b"\x28\xb5\x2f\xfd", FileKind::Packed("unzstd")),
-            (0, b"\xfd7zXZ\0", FileKind::Packed("unxz")),
-            (4, b"1AY&SY", FileKind::Packed("bunzip2")),
-            (0, b"\x04\x22\x4d\x18", FileKind::Packed("unlz4")),
-            (0, b"PK\x03\x04", FileKind::Packed("unzip")),
+            (0, b"\x28\xb5\x2f\xfd", FileKind::Packed("zstd", "unzstd")),
+            (0, b"\xfd7zXZ\0", FileKind::Packed("xz", "unxz")),
+            (4, b"1AY&SY", FileKind::Packed("bzip2", "bunzip2")),
+            (0, b"\x04\x22\x4d\x18", FileKind::Packed("lz4", "unlz4")),
+            (0, b"PK\x03\x04", FileKind::Packed("zip", "unzip")),
             (0, b"\xff\xfe\0\0", FileKind::Utf32),
             (0, b"\0\0\xfe\xff", FileKind::Utf32),
-            (257, b"ustar", FileKind::Packed("tar -xf")),
+            (257, b"ustar", FileKind::Packed("tar", "tar -xf")),
         ];
         let start = start.get(..Self::START_BYTES).unwrap_or(start);
         let has =
@@ -63,7 +79,24 @@ impl FileKind {
         let found = MAGICS.into_iter().find(|(offset, magic, _)| has(*offset, *magic));
         // Text may have the letters of tar's magic in that place, but no zero bytes.
         let found = found.filter(|(offset, ..)| *offset != 257 || start.contains(&0));
-        found.map(|(.., kind)| kind).or_else(|| Self::of_text(&decode_lossy(start)))
+        let found = found.map(|(.., kind)| kind).or_else(|| Self::of_protobuf(start));
+        found.or_else(|| Self::of_text(&decode_lossy(start)))
+    }
+
+    /// These have no magic number, and are known by their first fields.
+    fn of_protobuf(start: &[u8]) -> Option<Self> {
+        match start {
+            // A frame's length and padding, then a record of type 4, the checksum so far.
+            [1..=16, 0, 0, 0, 0, 0, 0, _, 0x08, 0x04, 0x10, ..] => Some(Self::EtcdLog),
+            // Field 1 is the cluster's id, and field 2 its version, which may be quoted.
+            [0x08, rest @ ..] => {
+                let id_bytes = rest.iter().take(10).position(|byte| *byte < 0x80)? + 1;
+                let [0x12, _, version @ ..] = rest.get(id_bytes..)? else { return None };
+                let version = version.strip_prefix(b"\"").unwrap_or(version);
+                matches!(version, [b'0'..=b'9', b'.', ..]).then_some(Self::BrMetadata)
+            }
+            _ => None,
+        }
     }
 
     fn of_text(text: &str) -> Option<Self> {
@@ -89,7 +122,11 @@ impl FileKind {
                 | Self::RegionBackup
                 | Self::Age
                 | Self::Gzip
-                | Self::Packed(_)
+                | Self::Packed(..)
+                | Self::RepositoryObject
+                | Self::EtcdLog
+                | Self::BrMetadata
+                | Self::Foreign(_)
                 | Self::Utf32
         )
     }
@@ -98,10 +135,8 @@ impl FileKind {
 impl fmt::Display for FileKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::KeysBackup => "a backup of etcd's keys: `quorate snapshot` checks and restores it",
-            Self::RegionBackup => {
-                "a backup of regions: `quorate ctl region backup` checks and restores it"
-            }
+            Self::KeysBackup => "a backup of etcd's keys: `quorate backup` checks and restores it",
+            Self::RegionBackup => "a backup of regions: `quorate backup` checks and restores it",
             Self::BackupManifest => {
                 "the manifest of a whole backup: give its directory to `quorate backup`"
             }
@@ -112,7 +147,20 @@ impl fmt::Display for FileKind {
                  the original as binary"
             }
             Self::Gzip => "a gzip file: unpack it with `gunzip`",
-            Self::Packed(command) => return write!(f, "a packed file: unpack it with `{command}`"),
+            Self::Packed(format, command) => {
+                return write!(f, "a file in {format} format: unpack it with `{command}`");
+            }
+            Self::RepositoryObject => {
+                "one object of a repository: give the repository's directory to `quorate backup`"
+            }
+            Self::EtcdLog => {
+                "a part of etcd's write-ahead log: give etcd's data directory to `quorate import`"
+            }
+            Self::BrMetadata => {
+                "part of a backup by TiKV's BR, which only TiKV reads: restore it there, and copy \
+                 the keys with `quorate import tikv://PD`"
+            }
+            Self::Foreign(what) => return write!(f, "{what}, not a file of etcd or Quorate"),
             Self::PrivateKey => "a private key",
             Self::PublicKey => "a public key",
             Self::Pem => "a PEM file",
@@ -138,7 +186,11 @@ mod tests {
             (b"-----BEGIN CERTIFICATE-----", FileKind::Pem),
             (b"{\n  \"quorate_backup\": 1", FileKind::BackupManifest),
             (b"<?xml", FileKind::WebPage),
-            (&tar, FileKind::Packed("tar -xf")),
+            (b"QSN1", FileKind::KeysBackup),
+            (b"SQLite format 3\0", FileKind::Foreign("a database of SQLite")),
+            (b"\x04\0\0\0\0\0\0\x84\x08\x04\x10\0", FileKind::EtcdLog),
+            (b"\x08\x81\x01\x12\x08\"8.5.0\"\n", FileKind::BrMetadata),
+            (&tar, FileKind::Packed("tar", "tar -xf")),
         ] {
             assert_eq!(FileKind::of(start), Some(kind));
         }

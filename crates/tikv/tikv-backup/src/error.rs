@@ -23,7 +23,7 @@ pub enum Error {
     #[error(transparent)]
     Encryption(#[from] quorate_age::Error),
     /// The file does not begin as a backup of regions.
-    #[error("this is no backup of regions; `quorate snapshot` reads those of etcd's keys")]
+    #[error("this is no backup of regions; `quorate backup` reads those of etcd's keys")]
     NotABackup,
     /// The file is of a version that this program does not know.
     #[error("the backup was written by a later version: its format is {0}, at offset 8")]

@@ -12,7 +12,7 @@ codes! {
         "Remove the cause that the finding names; archiving resumes automatically.";
     ARCHIVE_GAP = "archive-gap",
         "Some changes are missing from the archive, and the full copy that makes later ones restorable is not complete yet.",
-        "Wait for the copy; `quorate archive list` shows the gap. If gaps recur, raise `--feed-buffer-bytes` or use a faster target.";
+        "Wait for the copy; `quorate backup list` shows the gap. If gaps recur, raise `--feed-buffer-bytes` or use a faster target.";
     RESTORE_UNFINISHED = "restore-unfinished",
         "The cluster was made by `quorate backup restore`, and its regions are not all loaded and verified. Clients of TiKV's API would see only a part of the data.",
         "Start all members with `--tikv`, keep clients away, and wait. If the finding names a refusal, run `quorate ctl region backup restore FILE` on the file that it names, and then delete that file.";
