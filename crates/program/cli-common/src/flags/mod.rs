@@ -1,8 +1,10 @@
 //! Flag values that the server and the tools read in the same way.
 //!
-//! [`values`] parses numbers, durations and URLs in Go's syntax, [`initial_cluster`] and
-//! [`peer_urls`] check the first members, and [`secrets`] keeps passwords out of messages.
+//! [`values`] parses numbers, durations and URLs in Go's syntax, and [`human`] the durations and
+//! times of backups. [`initial_cluster`] and [`peer_urls`] check the first members, and [`secrets`]
+//! keeps passwords out of messages.
 
+pub mod human;
 pub mod initial_cluster;
 pub mod peer_urls;
 pub mod secrets;

@@ -69,30 +69,34 @@ pub fn boolean(text: &str) -> Result<bool, ValueError> {
 
 /// Reads a duration as Go writes it: `1h2m3.5s`, `300ms`.
 pub fn duration(text: &str) -> Result<Duration, ValueError> {
-    let problem = || "not a duration such as 300ms, 1.5s or 2h45m".to_owned();
+    sum_of_units(text, unit_seconds)
+        .ok_or_else(|| "not a duration such as 300ms, 1.5s or 2h45m".to_owned())
+}
+
+/// Adds up amounts that are each followed by a unit, whose length `seconds_of` knows.
+pub(super) fn sum_of_units(text: &str, seconds_of: fn(&str) -> Option<f64>) -> Option<Duration> {
     if ["0", "+0", "-0"].contains(&text) {
-        return Ok(Duration::ZERO);
+        return Some(Duration::ZERO);
     }
     let mut rest = text.strip_prefix('+').unwrap_or(text);
     let mut sum = 0.0;
     if rest.is_empty() {
-        return Err(problem());
+        return None;
     }
     while !rest.is_empty() {
-        let digits = rest.find(|c: char| c != '.' && !c.is_ascii_digit()).ok_or_else(problem)?;
+        let digits = rest.find(|c: char| c != '.' && !c.is_ascii_digit())?;
         let (amount, behind) = rest.split_at(digits);
         let letters = behind.find(|c: char| c == '.' || c.is_ascii_digit()).unwrap_or(behind.len());
         let (unit, behind) = behind.split_at(letters);
-        let amount: f64 = amount.parse().map_err(|_| problem())?;
-        sum += amount * unit_seconds(unit).ok_or_else(problem)?;
+        sum += amount.parse::<f64>().ok()? * seconds_of(unit)?;
         rest = behind;
     }
     // Go's limit, 292 years. Adding much more to an instant would overflow.
     let is_in_range = |duration: &Duration| i64::try_from(duration.as_nanos()).is_ok();
-    Duration::try_from_secs_f64(sum).ok().filter(is_in_range).ok_or_else(problem)
+    Duration::try_from_secs_f64(sum).ok().filter(is_in_range)
 }
 
-fn unit_seconds(unit: &str) -> Option<f64> {
+pub(super) fn unit_seconds(unit: &str) -> Option<f64> {
     Some(match unit {
         "ns" => 1e-9,
         "us" | "µs" | "μs" => 1e-6,

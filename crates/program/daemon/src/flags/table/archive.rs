@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use quorate_archive_target::TargetUrl;
-use quorate_cli_common::flags::values::{self, ValueError};
+use quorate_cli_common::flags::{
+    human,
+    values::{self, ValueError},
+};
 
 use super::{Flag, Modes, Protects, duration, switch, text, tls::set_bool};
 use crate::flags::settings::Draft;
@@ -66,7 +69,7 @@ fn to(draft: &mut Draft, text: &str) -> Result<(), ValueError> {
 }
 
 fn at_least(least: Duration, text: &str) -> Result<Duration, ValueError> {
-    let duration = values::duration(text)?;
+    let duration = human::duration(text)?;
     if duration < least { Err(format!("less than {least:?}")) } else { Ok(duration) }
 }
 

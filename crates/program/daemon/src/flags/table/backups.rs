@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use quorate_age::BackupRecipients;
-use quorate_cli_common::flags::values::{self, ValueError};
+use quorate_cli_common::flags::{
+    human,
+    values::{self, ValueError},
+};
 
 use super::{Flag, Modes, Protects, duration, text};
 use crate::flags::settings::Draft;
@@ -90,7 +93,7 @@ impl Draft {
 }
 
 fn interval(draft: &mut Draft, text: &str) -> Result<(), ValueError> {
-    draft.backups.interval = values::duration(text)?;
+    draft.backups.interval = human::duration(text)?;
     if draft.backups.interval < BACKUP_INTERVAL_MIN {
         return Err(format!("less than {BACKUP_INTERVAL_MIN:?}"));
     }
