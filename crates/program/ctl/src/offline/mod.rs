@@ -5,6 +5,7 @@
 //! `migrate`, which changes etcd's schema.
 
 mod archive;
+mod backup;
 mod bft;
 mod import_export;
 mod inspect;
@@ -67,7 +68,7 @@ struct Arguments {
 enum Verb {
     /// Save (from stopped members), check and restore backups of all of a cluster's data
     #[command(subcommand)]
-    Backup(whole_backup::OfflineBackupVerb),
+    Backup(backup::BackupVerb),
     /// List and restore a continuous backup, to a revision or a time
     #[command(subcommand)]
     Archive(archive::ArchiveVerb),
@@ -127,7 +128,7 @@ pub fn run(name: &'static str, arguments: Vec<OsString>) -> Result<(), CliError>
     let format = print::format_named(&write_out)?;
     logging::start(&LogConfig { format: LogFormat::Console, ..LogConfig::default() })?;
     match verb {
-        Verb::Backup(verb) => whole_backup::run(verb, format),
+        Verb::Backup(verb) => backup::run(verb, format),
         Verb::Archive(verb) => archive::run(verb, format),
         Verb::Snapshot(SnapshotVerb::Restore(args)) => restore::run(&args),
         Verb::Snapshot(SnapshotVerb::Status { file, decryption }) => {

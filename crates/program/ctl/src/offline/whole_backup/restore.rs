@@ -28,7 +28,7 @@ use crate::{
     verbs::tikv::backup as regions,
 };
 
-pub(super) fn run(args: &RestoreArgs) -> Result<(), CliError> {
+pub(in crate::offline) fn run(args: &RestoreArgs) -> Result<(), CliError> {
     let [directory] = args.file.as_slice() else {
         return Err(bad_arguments("backup restore takes one argument, the backup's directory"));
     };

@@ -42,7 +42,7 @@ pub(in crate::offline) struct StoppedSaveArgs {
     encryption: EncryptionArgs,
 }
 
-pub(super) fn run(args: &StoppedSaveArgs) -> Result<WholeBackup> {
+pub(in crate::offline) fn run(args: &StoppedSaveArgs) -> Result<WholeBackup> {
     let recipients = args.encryption.recipients()?;
     let cluster = StoppedCluster::open(&args.data_dir)?;
     let mut draft = WholeBackupDraft::begin(&args.directory, recipients.is_some())?;
