@@ -22,6 +22,9 @@ pub const PENDING_REGIONS: &str = "restore.regions";
 /// Beside it, the settings and zone rules of those regions.
 pub const PENDING_SETTINGS: &str = "restore.settings";
 
+/// Among a member's files, the note of the archived moment from which it was restored.
+pub const RESTORED_FROM: &str = "restored-from";
+
 /// Whether `data_dir` holds a member of Quorate or of etcd. Other files do not count: a new file
 /// system has some, and a first start may have been interrupted.
 pub fn holds_member(data_dir: &Path) -> bool {

@@ -30,7 +30,7 @@ use quorate_etcd_disk::backup::{Meter, NewMember, Restored};
 use quorate_etcd_kv::Store;
 use quorate_vfs::{Open, RealVfs, Vfs, VfsLock};
 
-use super::{PENDING_REGIONS, PENDING_SETTINGS};
+use super::{PENDING_REGIONS, PENDING_SETTINGS, RESTORED_FROM};
 
 /// The folder of the data directory that holds the member.
 pub const MEMBER: &str = "member";
@@ -49,7 +49,8 @@ pub const GUARDS: [&str; 2] = ["member/snap", "member/wal"];
 const GUARD_NOTE: &str = "This member is Quorate's: its files are in quorate/. etcd does not start while this file is here.\n";
 
 /// A member's entries. `identity` moves last, so it marks an unfinished move.
-const ENTRIES: [&str; 11] = [
+const ENTRIES: [&str; 12] = [
+    RESTORED_FROM,
     PENDING_SETTINGS,
     PENDING_REGIONS,
     "damaged",
@@ -143,7 +144,8 @@ pub fn restore(
     }
     let load = |engine| {
         // An interrupted restore may have left its copy of another backup's regions.
-        for name in [PENDING_REGIONS, PENDING_SETTINGS].into_iter().filter(|it| layout.has(it)) {
+        let left = [PENDING_REGIONS, PENDING_SETTINGS, RESTORED_FROM];
+        for name in left.into_iter().filter(|it| layout.has(it)) {
             layout.step("remove", name, |path| fs::remove_file(path))?;
         }
         load(engine)
