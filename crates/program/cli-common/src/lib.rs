@@ -6,6 +6,7 @@
 //!
 //! | Module | Holds |
 //! |---|---|
+//! | [`configured_member`] | the member that a configuration file describes, for a restore |
 //! | [`datadir`] | the layout of a data directory, and the import of etcd's |
 //! | [`discovery`], [`dns`] | the client interface of a discovery service; SRV lookups |
 //! | [`evidence`] | the keys that sign and check accountable mode's statements |
@@ -14,6 +15,7 @@
 //! | [`output`], [`terminal`], [`progress`], [`go`], [`help`] | printing |
 //! | [`error_code`] | error codes and their pages |
 
+pub mod configured_member;
 pub mod datadir;
 pub mod discovery;
 pub mod dns;
