@@ -156,19 +156,19 @@ impl RestoreArgs {
         member: NewMember,
         load: impl FnOnce(Box<dyn Engine>) -> anyhow::Result<Store>,
     ) -> anyhow::Result<()> {
-        let data_dir = self.member.data_dir();
+        let (data_dir, bump_revisions) = (self.member.data_dir(), member.bump_revisions);
         let load = |engine| self.with_chosen_protections(load(engine)?);
         if self.is_for_bft() {
-            let revision = super::bft::restore(&data_dir, self.bump_revision, load)?;
+            let revision = super::bft::restore(&data_dir, bump_revisions, load)?;
             tracing::info!(path = %path.display(), "data-dir" = %data_dir.display(), revision, "restored snapshot");
             return Ok(());
         }
         super::bft::refuse_member(&data_dir)?;
         let restored = stages::follow(|meter| restore(&data_dir, member, load, meter))?;
         let revision = restored.hash.hash_revision;
-        if self.bump_revision > 0 {
+        if bump_revisions > 0 {
             tracing::info!(
-                "bump-amount" = self.bump_revision,
+                "bump-amount" = bump_revisions,
                 "new-latest-revision" = revision,
                 "bumping latest revision"
             );

@@ -1,8 +1,8 @@
 //! `quorate archive`: lists and restores a continuous backup.
 
 mod list;
-mod regions;
-mod restore;
+pub(super) mod regions;
+pub(super) mod restore;
 mod unnamed;
 
 use std::sync::Arc;
@@ -49,7 +49,7 @@ fn open(url: &str) -> anyhow::Result<(Arc<dyn Target>, Vec<Catalog>)> {
 }
 
 /// Unix milliseconds in the form of RFC 3339.
-fn shown_time(time_ms: u64) -> String {
+pub(super) fn shown_time(time_ms: u64) -> String {
     let form =
         format_description!("[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:3]Z");
     let time = UtcDateTime::from_unix_timestamp_nanos(i128::from(time_ms) * 1_000_000).ok();

@@ -1,18 +1,19 @@
 //! `archive restore`: a base, and the changes after it up to a moment.
 
-use std::path::Path;
+use std::{path::Path, sync::Arc};
 
 use anyhow::{Context, anyhow, bail};
 use clap::{ArgGroup, Args};
+use quorate_archive_target::Target;
 use quorate_cli_common::{
     CliError,
+    flags::human,
     progress::{ProgressReporter, ProgressUnit, files::Metered},
 };
 use quorate_engine::Engine;
 use quorate_etcd_archive::{Catalog, Error, Goal, Restore};
-use quorate_etcd_disk::backup::Database;
+use quorate_etcd_disk::backup::{Database, NewMember};
 use quorate_etcd_kv::Store;
-use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
 use super::{list::Listing, regions::RegionRestore, shown_time, unnamed::UnnamedFile};
 use crate::{args::bad_arguments, offline::restore::RestoreArgs};
@@ -23,35 +24,61 @@ use crate::{args::bad_arguments, offline::restore::RestoreArgs};
     mut_arg("file", |it| it.value_name("TARGET").help("The cluster's --archive-to")),
 )]
 pub(in crate::offline) struct ArchiveRestoreArgs {
-    /// Restore the last state that had this revision
+    #[command(flatten)]
+    pub(in crate::offline) goal: GoalArgs,
+    /// Restore only etcd's keys, although the backup has regions
+    #[arg(long)]
+    pub(in crate::offline) skip_regions: bool,
+    #[command(flatten)]
+    pub(in crate::offline) restore: RestoreArgs,
+}
+
+/// The flags that select a moment of a history.
+#[derive(Debug, Args)]
+pub(in crate::offline) struct GoalArgs {
+    /// The last state that had this revision
     #[arg(long, value_name = "REVISION", group = "goal")]
     to_revision: Option<i64>,
-    /// Restore the state at this time, such as 2026-03-01T12:30:00Z
-    #[arg(long, value_name = "TIME", group = "goal", value_parser = time_ms)]
+    /// The state at this time, such as '2026-03-01 13:30 +01:00' or 2026-03-01T12:30:00Z
+    #[arg(long, value_name = "TIME", group = "goal", value_parser = human::time_ms)]
     to_time: Option<u64>,
-    /// Restore the newest archived state
+    /// The newest state
     #[arg(long, group = "goal")]
     to_latest: bool,
-    /// The history to restore, if the target has several (see `quorate archive list`)
+    /// The history, if the repository has several (see `quorate backup list`)
     #[arg(long, value_name = "NAME")]
-    history: Option<String>,
-    /// Restore only etcd's keys, although the archive has regions
-    #[arg(long)]
-    skip_regions: bool,
-    #[command(flatten)]
-    restore: RestoreArgs,
+    pub(in crate::offline) history: Option<String>,
+}
+
+impl GoalArgs {
+    pub(in crate::offline) fn goal(&self) -> Option<Goal> {
+        let named = self.to_revision.map(Goal::Revision).or(self.to_time.map(Goal::Time));
+        named.or(self.to_latest.then_some(Goal::Latest))
+    }
 }
 
 pub(super) fn run(args: &ArchiveRestoreArgs) -> Result<(), CliError> {
     let [url] = args.restore.file.as_slice() else {
         return Err(bad_arguments("archive restore requires exactly one argument"));
     };
+    let Some(goal) = args.goal.goal() else {
+        return Err(bad_arguments("give --to-revision, --to-time or --to-latest"));
+    };
     let member = args.restore.new_member()?;
-    let identities = args.restore.member.decryption.identities()?;
     let (target, catalogs) = super::open(&url.to_string_lossy())?;
-    let catalog = choose(&catalogs, args.history.as_deref())?;
-    let goal = args.to_revision.map(Goal::Revision).or(args.to_time.map(Goal::Time));
-    let goal = goal.unwrap_or(Goal::Latest);
+    restore(args, member, (url, target), &catalogs, goal)
+}
+
+/// Creates the directory of `member` from one of the histories of the target at `url`.
+pub(in crate::offline) fn restore(
+    args: &ArchiveRestoreArgs,
+    member: NewMember,
+    (url, target): (&Path, Arc<dyn Target>),
+    catalogs: &[Catalog],
+    goal: Goal,
+) -> Result<(), CliError> {
+    let identities = args.restore.member.decryption.identities()?;
+    let catalog = choose(catalogs, args.goal.history.as_deref())?;
     let restore = Restore::plan(&*target, identities.as_ref(), catalog, goal);
     let mut restore = restore.map_err(|error| explain(error, catalog))?;
     let moment = restore.moment().clone();
@@ -83,7 +110,7 @@ pub(super) fn run(args: &ArchiveRestoreArgs) -> Result<(), CliError> {
 }
 
 /// The base is copied to the data directory, where its plaintext belongs.
-fn load(
+pub(in crate::offline) fn load(
     restore: &mut Restore<'_>,
     data_dir: &Path,
     engine: Box<dyn Engine>,
@@ -110,7 +137,10 @@ fn load(
 }
 
 /// The named history, or the only one. One without a range counts, since it may be the newest.
-fn choose<'a>(catalogs: &'a [Catalog], name: Option<&str>) -> anyhow::Result<&'a Catalog> {
+pub(in crate::offline) fn choose<'a>(
+    catalogs: &'a [Catalog],
+    name: Option<&str>,
+) -> anyhow::Result<&'a Catalog> {
     let is_meant = |catalog: &&Catalog| name.is_none_or(|name| catalog.history() == name);
     let problem = match (catalogs.iter().filter(is_meant).collect::<Vec<_>>().as_slice(), name) {
         ([only], _) => return Ok(only),
@@ -120,16 +150,10 @@ fn choose<'a>(catalogs: &'a [Catalog], name: Option<&str>) -> anyhow::Result<&'a
     bail!("{problem}\n{}", Listing::of(catalogs))
 }
 
-fn explain(error: Error, catalog: &Catalog) -> anyhow::Error {
+pub(in crate::offline) fn explain(error: Error, catalog: &Catalog) -> anyhow::Error {
     if !matches!(error, Error::NotCovered | Error::EndsInGap) {
         return error.into();
     }
     let listing = Listing::of(std::slice::from_ref(catalog));
     anyhow!("{error}: choose a revision or a time in a restorable range\n{listing}")
-}
-
-fn time_ms(text: &str) -> Result<u64, String> {
-    let time = OffsetDateTime::parse(text, &Rfc3339)
-        .map_err(|_| "expected a time with its zone, such as 2026-03-01T12:30:00Z".to_owned())?;
-    u64::try_from(time.unix_timestamp_nanos() / 1_000_000).map_err(|_| "before 1970".to_owned())
 }
