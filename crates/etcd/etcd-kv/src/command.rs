@@ -16,8 +16,8 @@ use quorate_etcd_proto::etcdserverpb as pb;
 
 use self::plain_put::PlainPut;
 use crate::{
-    Error, FEATURE_LEVEL_FIRST, FEATURE_LEVEL_RECOVERY, FEATURE_LEVEL_STORES, MemberDirectories,
-    MemberInfo, StoreCommand,
+    Error, FEATURE_LEVEL_FIRST, FEATURE_LEVEL_PROMISES, FEATURE_LEVEL_RECOVERY,
+    FEATURE_LEVEL_STORES, MemberDirectories, MemberInfo, SettingChange, StoreCommand,
     auth::{AuthCommand, Caller},
     standby::StandbyCommand,
 };
@@ -64,6 +64,8 @@ pub enum Command {
     Sites(Bytes),
     /// Changes a standby. From version 5 on.
     Standby(Box<StandbyCommand>),
+    /// Changes a setting of the cluster. From version 6 on.
+    Setting(SettingChange),
     /// Changes users and roles.
     Auth(AuthCommand),
     /// Another command with its caller. While authentication is on, a command that [needs a
@@ -78,7 +80,7 @@ pub enum Command {
 struct Record {
     #[prost(
         oneof = "Kind",
-        tags = "4, 5, 6, 7, 8, 9, 10, 11, 100000, 100001, 100002, 100003, 100004, 100010, 100020, 100030"
+        tags = "4, 5, 6, 7, 8, 9, 10, 11, 100000, 100001, 100002, 100003, 100004, 100005, 100010, 100020, 100030"
     )]
     kind: Option<Kind>,
     #[prost(message, optional, tag = "100")]
@@ -111,6 +113,8 @@ enum Kind {
     Accountable(Bytes),
     #[prost(uint32, tag = "100002")]
     RaiseLevel(u32),
+    #[prost(message, tag = "100005")]
+    Setting(SettingChange),
     #[prost(message, tag = "100003")]
     Stores(StoreCommand),
     #[prost(message, tag = "100010")]
@@ -177,6 +181,7 @@ impl Command {
             Self::Stores(command) => command.version(),
             Self::Sites(_) => FEATURE_LEVEL_STORES,
             Self::Standby(_) => FEATURE_LEVEL_RECOVERY,
+            Self::Setting(_) => FEATURE_LEVEL_PROMISES,
             Self::By(_, inner) => inner.version(),
         }
     }
@@ -223,6 +228,7 @@ impl Command {
             | Self::Stores(_)
             | Self::Standby(_)
             | Self::MemberDirectories(_)
+            | Self::Setting(_)
             | Self::Accountable(_)
             | Self::MemberInfo(_) => false,
             Self::By(_, inner) => inner.changes_data(),
@@ -255,6 +261,7 @@ impl Command {
             Self::Auth(_) => "Auth",
             Self::Sites(_) => "Sites",
             Self::Standby(_) => "Standby",
+            Self::Setting(_) => "Setting",
             Self::By(_, command) => command.name(),
         }
     }
@@ -328,6 +335,7 @@ impl Command {
             Self::Auth(change) => message::encode(100_010, change, out),
             Self::Sites(command) => prost::encoding::bytes::encode(100_020, command, out),
             Self::Standby(command) => message::encode(100_030, command, out),
+            Self::Setting(change) => message::encode(100_005, change, out),
             Self::By(caller, inner) => {
                 inner.encode_record(out);
                 message::encode(100, caller, out);
@@ -408,6 +416,7 @@ impl Command {
             Self::Auth(change) => message::encoded_len(100_010, change),
             Self::Sites(command) => prost::encoding::bytes::encoded_len(100_020, command),
             Self::Standby(command) => message::encoded_len(100_030, command),
+            Self::Setting(change) => message::encoded_len(100_005, change),
             Self::By(caller, inner) => inner.record_len() + message::encoded_len(100, caller),
         }
     }
@@ -435,6 +444,7 @@ impl Command {
             Some(Kind::MemberDirectories(known)) => Ok(Self::MemberDirectories(known)),
             Some(Kind::Accountable(change)) => Ok(Self::Accountable(change)),
             Some(Kind::MemberInfo(said)) => Ok(Self::MemberInfo(said)),
+            Some(Kind::Setting(change)) => Ok(Self::Setting(change)),
             Some(Kind::RaiseLevel(level)) => match u8::try_from(level) {
                 Ok(level) if level > FEATURE_LEVEL_FIRST => Ok(Self::RaiseLevel(level)),
                 _ => Err(Error::CommandMalformed {
@@ -472,6 +482,7 @@ mod tests {
             Command::Txn(pb::TxnRequest::default()),
             Command::RaiseLevel(3),
             Command::Accountable("change".into()),
+            Command::Setting(SettingChange { name: "a".into(), version: 3, value: "b".into() }),
             Command::Stores(StoreCommand { change: Some(crate::StoreChange::Created(3)) }),
             Command::Auth(AuthCommand { change: Some(AuthChange::Enable(false)) }),
             Command::By(Caller::default(), Box::new(Command::Txn(pb::TxnRequest::default()))),

@@ -61,6 +61,7 @@ mod read_view;
 mod reader;
 mod run;
 mod schema;
+mod settings;
 pub mod standby;
 mod state_check;
 mod store;
@@ -98,6 +99,7 @@ pub use output::{
 pub use purge::PURGE_CHANGE_STEPS;
 pub use reader::Reader;
 pub use schema::{INSERT_ONLY_TABLES, REPLICATED, TABLES, VERSIONED_TABLES, WITNESS_TABLES};
+pub use settings::{SETTING_BYTES_MAX, SETTING_PATH, Setting, SettingChange, SettingRequest};
 pub use state_check::StateCheck;
 pub use store::{Rewritten, Store, StoreLimits};
 pub use store_table::{

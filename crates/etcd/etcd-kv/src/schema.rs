@@ -5,6 +5,7 @@
 //! | `meta` | `schema` | 8 bytes big-endian: [`SCHEMA_VERSION`], or the feature level |
 //! | | `state` | [`State`]: applied entry, revisions, purge cursor |
 //! | | `stores` | protobuf [`StoreTable`](crate::StoreTable) |
+//! | | `setting/` and a name | protobuf [`Setting`](crate::Setting) |
 //! | | `chain`, `signing_keys` | [`AccountRecords`](crate::AccountRecords) |
 //! | `rev` | main 8 bytes, sub 4 bytes, big-endian, then `t` if a deletion | protobuf `KeyValue`, byte for byte etcd's |
 //! | `idx` | escaped user key, `00 00`, inverted main 8 bytes big-endian | [`KeyMeta`]: flags, sub, create revision, version, lease, size |
@@ -52,6 +53,9 @@ quorate_engine::replicated_tables! {
         STORES_ROW = b"stores" =>
             backup: Dropped, archive: Dropped, standby: Dropped, recovery: Rebuilt;
         STANDBY_ROW = b"standby" =>
+            backup: Dropped, archive: Dropped, standby: Dropped, recovery: Copied;
+        /// The flags of a restored cluster seed its own.
+        SETTING_ROWS = b"setting/" =>
             backup: Dropped, archive: Dropped, standby: Dropped, recovery: Copied;
         CHAIN_ROW = b"chain" =>
             backup: Dropped, archive: Dropped, standby: Dropped, recovery: Unsupported;
@@ -143,6 +147,7 @@ pub(crate) fn written_by(command: &str) -> Option<&'static quorate_engine::Repli
         "Accountable" => &REGISTRY_ROW,
         "RaiseLevel" => &LEVEL_ROW,
         "Stores" => &STORES_ROW,
+        "Setting" => &SETTING_ROWS,
         "Sites" => &SITE_ROWS,
         _ => {
             debug_assert_eq!(command, "Standby", "a command does not declare its rows");

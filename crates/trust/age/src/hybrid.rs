@@ -36,6 +36,10 @@ impl HybridPublicKey {
         Deserializable::from_bytes(bytes).ok().map(Self)
     }
 
+    pub(crate) fn to_bytes(&self) -> Vec<u8> {
+        Serializable::to_bytes(&self.0).to_vec()
+    }
+
     /// The KEM's ciphertext, and the wrapped key.
     pub(crate) fn wrap(
         &self,

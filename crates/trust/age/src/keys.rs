@@ -120,6 +120,16 @@ impl BackupRecipients {
         BackupKeySuite::of(self.0.first().and_then(|key| key.mceliece.as_ref()))
     }
 
+    /// A short name of this set of keys, whatever their order and the file's comments.
+    pub fn fingerprint(&self) -> String {
+        let whole = |key: &Recipient| {
+            [key.hybrid.to_bytes(), key.mceliece.clone().unwrap_or_default()].concat()
+        };
+        let keys: std::collections::BTreeSet<_> = self.0.iter().map(whole).collect();
+        let all: Vec<u8> = keys.into_iter().flatten().collect();
+        BASE64.encode(digest(&SHA3_256, &all).as_ref().get(..12).unwrap_or_default())
+    }
+
     pub(crate) fn wrap(&self, file_key: &FileKey) -> Result<Vec<Stanza>> {
         self.0.iter().map(|key| key.wrap(file_key)).collect()
     }

@@ -55,6 +55,7 @@ impl Method {
             | Self::UpgradeFinalize
             | Self::SitesAdmin
             | Self::StandbyCall
+            | Self::SettingsCall
             | Self::MemberAdd
             | Self::MemberRemove
             | Self::MemberUpdate

@@ -36,7 +36,7 @@ use crate::{
         lease::{self, KeepAlives},
         lock, maintenance, range_stream,
         reflection::Reflection,
-        snapshot, tikv_clients, upgrade,
+        settings, snapshot, tikv_clients, upgrade,
         watch::WatchSession,
     },
     sites::{self, LevelMetadata},
@@ -235,6 +235,7 @@ impl EtcdCall<'_, '_> {
                 done(&upgrade::finalize(front, self.message().await?).await?)
             }
             Method::StandbyCall => done(&crate::standby::call(front, self.message().await?).await?),
+            Method::SettingsCall => done(&settings::call(front, self.message().await?).await?),
             Method::SitesAdmin => sites::admin(front, self.message().await?).await?,
             Method::Downgrade => done(&maintenance::downgrade(front, &self.message().await?)?),
             Method::MoveLeader => {

@@ -171,6 +171,9 @@ methods! {
         InspectRaft "Raft" unary;
         InspectNetwork "Network" unary;
     }
+    "quorate.Settings" {
+        SettingsCall "Call" unary;
+    }
 }
 
 impl Method {

@@ -17,6 +17,7 @@ pub mod lock;
 pub mod maintenance;
 pub mod range_stream;
 pub(crate) mod reflection;
+pub mod settings;
 pub mod snapshot;
 pub mod stall;
 pub(crate) mod tikv_clients;

@@ -1,14 +1,14 @@
-//! The layer of the cluster's own records: members, stores, signing keys and the feature level.
+//! The layer of the cluster's own records: members, stores, settings, signing keys, the feature level.
 
 use std::marker::PhantomData;
 
 use super::{Applier, Applying};
 use crate::{
     Command, MemberDirectory, MemberInfo, ReadError, Reader, Reply, feature_level, member,
-    member_info, run::Run, store_table,
+    member_info, run::Run, settings, store_table,
 };
 
-/// Applies the commands that only members propose. None is ever refused.
+/// Applies the commands about the cluster itself. None is ever refused here.
 pub(crate) struct Members<Next>(PhantomData<Next>);
 
 impl<Next: Applier> Applier for Members<Next> {
@@ -34,6 +34,7 @@ impl<Next: Applier> Applier for Members<Next> {
                 output.accountable.push((state.applied.index + 1, change));
             }
             Command::RaiseLevel(level) => feature_level::raise(staged, level)?,
+            Command::Setting(change) => settings::apply(staged, &change)?,
             other => return Next::apply(cx, other),
         }
         Ok(Reply::Members)

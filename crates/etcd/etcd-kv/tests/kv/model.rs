@@ -52,6 +52,7 @@ impl Model {
             | Command::Sites(_)
             | Command::Standby(_)
             | Command::Stores(_)
+            | Command::Setting(_)
             | Command::MemberDirectories(_)
             | Command::Accountable(_)
             | Command::Auth(_)

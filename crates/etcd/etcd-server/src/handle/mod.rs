@@ -11,6 +11,7 @@
 //! | `advice` | the adviser |
 //! | `sites` | the layer of sites |
 //! | `standby` | the follower of a standby |
+//! | `settings` | the keeper of the archive's promise |
 //! | `features` | the commands and drivers that enable a feature |
 //! | `space` | the watcher of the disk |
 //! | `console` | the web console |
@@ -28,6 +29,7 @@ mod features;
 mod forwarding;
 mod layers;
 mod peers;
+mod settings;
 mod sites;
 mod space;
 mod standby;

@@ -238,7 +238,7 @@ fn restored_accountable_cluster_keeps_its_revocations_and_certifies_again() {
 
 #[test]
 fn forced_cluster_carries_each_kind_of_row_as_declared() {
-    use quorate_etcd_kv::{REPLICATED, auth::AuthChange};
+    use quorate_etcd_kv::{REPLICATED, SettingChange, auth::AuthChange};
     use quorate_etcd_proto::{authpb::User, etcdserverpb::LeaseGrantRequest};
 
     let mut cluster = Cluster::new(3, &small());
@@ -250,6 +250,7 @@ fn forced_cluster_carries_each_kind_of_row_as_declared() {
     let action = AlarmAction::Activate.into();
     for command in [
         Command::LeaseGrant(LeaseGrantRequest { id: 7, ttl: 600 }),
+        Command::Setting(SettingChange { name: "a".into(), version: 0, value: "b".into() }),
         Command::Put(PutRequest { key: "k".into(), lease: 7, ..PutRequest::default() }),
         AuthChange::RoleAdd("role".into()).into(),
         AuthChange::UserAdd(User { name: "user".into(), ..User::default() }).into(),

@@ -25,6 +25,7 @@ pub(super) fn is_etcds(command: &Command) -> bool {
         | Command::MemberInfo(_)
         | Command::RaiseLevel(_)
         | Command::Stores(_)
+        | Command::Setting(_)
         | Command::Sites(_)
         | Command::Standby(_)
         | Command::Auth(_) => false,
@@ -56,6 +57,11 @@ pub(crate) fn request(command: &Command) -> Value {
         Command::Stores(command) => {
             let words = command.change.as_ref().map(|change| format!("{change:?}"));
             ("stores", Fields::default().set("change", words, false))
+        }
+        Command::Setting(change) => {
+            let fields = Fields::default().set("name", change.name.clone(), false);
+            let fields = fields.set("version", change.version.to_string(), change.version == 0);
+            ("setting", fields.set("bytes", change.value.len(), false))
         }
         Command::Sites(content) => {
             let words = match Message::decode(content.clone()) {

@@ -4,8 +4,8 @@ use std::num::NonZeroU64;
 
 use quorate_engine::{Batch, Carry, ReplicatedRows, Table, assert_carried};
 use quorate_etcd_kv::{
-    COMMAND_VERSION, MemberDirectories, MemberDirectory, MemberInfo, REPLICATED, StoreChange,
-    StoreCommand, StoreFounding,
+    COMMAND_VERSION, MemberDirectories, MemberDirectory, MemberInfo, REPLICATED, SettingChange,
+    StoreChange, StoreCommand, StoreFounding,
     feed::{FeedBuffer, FeedEntry, FeedPosition},
     standby::{Advance, FollowedBatch, FollowedEntry, Takeover, TakeoverStage},
 };
@@ -54,6 +54,7 @@ fn change(source: &mut KeySpace) -> Vec<FeedEntry> {
         }),
         Command::MemberDirectories(MemberDirectories { members }),
         Command::Stores(StoreCommand { change: Some(StoreChange::Found(founding)) }),
+        Command::Setting(SettingChange { name: "a".into(), version: 0, value: "b".into() }),
         Command::LeaseGrant(pb::LeaseGrantRequest { id: 7, ttl: 60 }),
         Command::Put(pb::PutRequest { key: "leased".into(), lease: 7, ..<_>::default() }),
         AuthChange::RoleAdd("role".into()).into(),

@@ -1,0 +1,31 @@
+//! Quorate's own request about the cluster's replicated settings.
+
+use quorate_etcd_kv::{Command, FEATURE_LEVEL_PROMISES, Setting, SettingChange, SettingRequest};
+
+use crate::{backend::ServerError, front::Front};
+
+/// Reads a setting, after the request's change if it has one. The caller needs the role `root`.
+///
+/// # Errors
+/// The feature level is too low, the change is beyond a limit, and those of a proposal.
+pub async fn call(front: &Front, request: SettingRequest) -> Result<Setting, ServerError> {
+    let SettingRequest { name, replace } = request;
+    front.confirm_root().await?;
+    let level = front.look_up(&(), |front, ()| front.backend.reader().feature_level());
+    if level.await?? < FEATURE_LEVEL_PROMISES {
+        return Err(ServerError::Refused(format!(
+            "the cluster keeps this setting from feature level {FEATURE_LEVEL_PROMISES} on: see \
+             `quorate ctl upgrade status`"
+        )));
+    }
+    if let Some(Setting { version, value }) = replace {
+        front.audit(format_args!("setting {name:?}"));
+        let change = SettingChange { name: name.clone(), version, value };
+        if !change.fits() {
+            return Err(ServerError::RequestTooLarge);
+        }
+        front.propose(Command::Setting(change)).await?;
+    }
+    let setting = front.look_up(&name, |front, name| front.backend.reader().setting(name));
+    Ok(setting.await??)
+}

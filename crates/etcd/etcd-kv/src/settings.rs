@@ -1,0 +1,139 @@
+//! Named settings of the cluster, which change by compare-and-set.
+//!
+//! The key space does not interpret a value. Clients do not see the settings among their keys, and
+//! a change moves no revision and no hash. No backup, archive or standby carries them.
+
+use bytes::Bytes;
+use prost::Message;
+use quorate_engine::{Staged, View};
+
+use crate::{
+    Error, ReadError, Reader,
+    schema::{self, META, SETTING_ROWS},
+};
+
+/// The gRPC method that answers a [`SettingRequest`] with the [`Setting`] after it.
+pub const SETTING_PATH: &str = "/quorate.Settings/Call";
+/// The longest value.
+pub const SETTING_BYTES_MAX: usize = 48 << 10;
+/// The longest name.
+const SETTING_NAME_BYTES_MAX: usize = 64;
+/// The most settings of a cluster.
+const SETTING_ROWS_MAX: usize = 32;
+
+/// A setting. One that was never written has version 0 and an empty value.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Setting {
+    /// The number of its changes.
+    #[prost(uint64, tag = "1")]
+    pub version: u64,
+    /// Its value.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub value: Bytes,
+}
+
+/// A change of a setting. It has no effect if the setting has another version, or beyond a limit,
+/// so its proposer reads the setting afterwards.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct SettingChange {
+    /// The setting's name.
+    #[prost(string, tag = "1")]
+    pub name: String,
+    /// The version that it replaces.
+    #[prost(uint64, tag = "2")]
+    pub version: u64,
+    /// The new value.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub value: Bytes,
+}
+
+/// An operator's call, which reads a setting or changes it.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct SettingRequest {
+    /// The setting's name.
+    #[prost(string, tag = "1")]
+    pub name: String,
+    /// The new value, with the version that it replaces.
+    #[prost(message, optional, tag = "2")]
+    pub replace: Option<Setting>,
+}
+
+impl SettingChange {
+    /// Whether its name and its value are within their limits.
+    pub fn fits(&self) -> bool {
+        (1..=SETTING_NAME_BYTES_MAX).contains(&self.name.len())
+            && self.value.len() <= SETTING_BYTES_MAX
+    }
+}
+
+impl Reader {
+    /// The setting of this name.
+    ///
+    /// # Errors
+    /// [`ReadError::Store`] only.
+    pub fn setting(&self, name: &str) -> Result<Setting, ReadError> {
+        Ok(read(&**self.view(), &key(name))?)
+    }
+}
+
+pub(crate) fn apply(staged: &mut Staged, change: &SettingChange) -> Result<(), Error> {
+    if !change.fits() {
+        return Ok(());
+    }
+    let key = key(&change.name);
+    let version = read(&*staged, &key)?.version;
+    let has_room = version > 0 || SETTING_ROWS.read(&*staged)?.len() < SETTING_ROWS_MAX;
+    if has_room && version == change.version {
+        let setting = Setting { version: version + 1, value: change.value.clone() };
+        staged.put(META, key, setting.encode_to_vec());
+    }
+    Ok(())
+}
+
+fn key(name: &str) -> Vec<u8> {
+    [SETTING_ROWS.prefix, name.as_bytes()].concat()
+}
+
+fn read(view: &dyn View, key: &[u8]) -> Result<Setting, Error> {
+    let stored = view.get(META, key)?.unwrap_or_default();
+    Setting::decode(stored).map_err(|_| schema::malformed(META, "setting", key))
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_engine::{Durability, MemoryEngine};
+
+    use super::*;
+    use crate::{Command, Committed, Store};
+
+    /// Returns the version afterwards.
+    fn set(store: &mut Store, name: &str, version: u64, value: &[u8]) -> u64 {
+        let change = SettingChange { name: name.into(), version, value: value.to_vec().into() };
+        let (command, index) = (Command::Setting(change).encode(), store.applied().index + 1);
+        let entry = Committed { index, term: 1, command: Some(&command), reply_bytes_max: 0 };
+        store.apply(&[entry], Durability::Relaxed).unwrap();
+        store.reader().setting(name).unwrap().version
+    }
+
+    #[test]
+    fn setting_changes_only_from_its_version_and_moves_no_hash() {
+        let mut store = Store::open(Box::new(MemoryEngine::new())).unwrap();
+        let hash = store.reader().hash_kv(0).unwrap().hash;
+        let versions = [1, 0, 0, 1].map(|version| set(&mut store, "a", version, b"value"));
+        assert_eq!(versions, [0, 1, 1, 2]);
+        assert_eq!(set(&mut store, "a", 1, b"late"), 2);
+        assert_eq!(store.reader().setting("a").unwrap().value, "value");
+        assert_eq!((store.revision(), store.reader().hash_kv(0).unwrap().hash), (1, hash));
+    }
+
+    #[test]
+    fn settings_beyond_their_limits_are_not_written() {
+        let mut store = Store::open(Box::new(MemoryEngine::new())).unwrap();
+        assert_eq!(set(&mut store, "large", 0, &vec![0; SETTING_BYTES_MAX + 1]), 0);
+        assert_eq!(set(&mut store, &"n".repeat(SETTING_NAME_BYTES_MAX + 1), 0, b""), 0);
+        for number in 0..SETTING_ROWS_MAX {
+            assert_eq!(set(&mut store, &number.to_string(), 0, b""), 1);
+        }
+        assert_eq!([set(&mut store, "more", 0, b""), set(&mut store, "0", 1, b"")], [0, 2]);
+    }
+}
