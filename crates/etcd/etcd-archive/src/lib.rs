@@ -10,6 +10,7 @@
 //! | `base` | writes and reads a base, in parts |
 //! | `restore` | finds a moment, and replays up to it |
 //! | `retention` | removes what no promised moment needs |
+//! | `promise` | the cluster's record of what it has promised, and its comparison with the target |
 //! | `catalog` | ranges and gaps, from the names alone |
 //! | `clock` | times from clocks that differ and are set |
 //! | `names`, `object` | the format: `docs/formats/archive.md` |
@@ -25,6 +26,7 @@ mod clock;
 mod error;
 mod names;
 mod object;
+pub mod promise;
 mod restore;
 mod retention;
 #[cfg(test)]
@@ -37,5 +39,5 @@ pub use crate::{
     error::Error,
     names::BaseName,
     restore::{Goal, Moment, Restore},
-    retention::expire,
+    retention::{Expiry, expire},
 };

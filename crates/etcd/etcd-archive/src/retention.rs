@@ -8,33 +8,80 @@ use crate::{BaseName, Catalog, Error, base, catalog::listed, clock, names};
 /// after it, and removes the rest. That base is read first. Returns the number of removed objects.
 ///
 /// A pause of more than `step_ms_max` between two segments does not count as archived time.
-/// Manifests go first, so that an interrupted call leaves no base that lacks its parts.
 pub fn expire(
     target: &dyn Target,
     history: &str,
     retention_ms: u64,
     step_ms_max: u64,
 ) -> Result<usize, Error> {
-    let Catalog { bases, mut segments, .. } = Catalog::read(target, history)?;
-    let since = clock::archived_since(&segments, retention_ms, step_ms_max);
-    let is_old = |base: &&BaseName| {
-        since.is_some_and(|it| (base.index, base.time_ms) <= (it.last, it.until_ms))
-    };
-    let Some(&kept) = bases.iter().rfind(is_old) else { return Ok(0) };
-    // The next leader continues from the last segment.
-    segments.pop();
-    segments.retain(|it| (it.last, it.until_ms) < (kept.index, kept.time_ms));
-    let is_older = |part: &str| {
-        let base = BaseName::parse(part.rsplit_once('-')?.0)?;
-        (base < kept).then(|| format!("{}{part}", names::parts(history)))
-    };
-    let parts = listed(target, &names::parts(history), "", is_older)?;
-    let manifests = bases.iter().filter(|base| **base < kept).map(|base| base.manifest(history));
-    let segments = segments.iter().map(|segment| segment.object(history));
-    let expired: Vec<String> = manifests.chain(parts).chain(segments).collect();
-    if !expired.is_empty() {
-        base::check(target, history, kept)?;
+    Expiry::plan(target, history, retention_ms, step_ms_max)?.carry_out(target)
+}
+
+/// The objects of a history that have expired.
+#[derive(Clone, Debug, Default)]
+pub struct Expiry {
+    /// Their names. Manifests go first, so that an interruption leaves no base without its parts.
+    pub objects: Vec<String>,
+    /// The history, and its oldest base that stays.
+    kept: Option<(String, BaseName)>,
+}
+
+impl Expiry {
+    /// Lists what [`expire`] would remove.
+    pub fn plan(
+        target: &dyn Target,
+        history: &str,
+        retention_ms: u64,
+        step_ms_max: u64,
+    ) -> Result<Self, Error> {
+        let catalog = Catalog::read(target, history)?;
+        Self::before(target, &catalog, oldest_needed(&catalog, retention_ms, step_ms_max, |_| true))
     }
-    expired.iter().try_for_each(|name| target.delete(name))?;
-    Ok(expired.len())
+
+    pub(crate) fn before(
+        target: &dyn Target,
+        catalog: &Catalog,
+        kept: Option<BaseName>,
+    ) -> Result<Self, Error> {
+        let Some(kept) = kept else { return Ok(Self::default()) };
+        let history = catalog.history();
+        let is_older = |part: &str| {
+            let base = BaseName::parse(part.rsplit_once('-')?.0)?;
+            (base < kept).then(|| format!("{}{part}", names::parts(history)))
+        };
+        let parts = listed(target, &names::parts(history), "", is_older)?;
+        let bases = catalog.bases.iter().filter(|base| **base < kept);
+        // The next leader continues from the last segment.
+        let segments = catalog.segments.iter().take(catalog.segments.len().saturating_sub(1));
+        let segments = segments.filter(|it| (it.last, it.until_ms) < (kept.index, kept.time_ms));
+        let mut objects: Vec<_> = bases.map(|base| base.manifest(history)).chain(parts).collect();
+        objects.extend(segments.map(|segment| segment.object(history)));
+        Ok(Self { objects, kept: Some((history.to_owned(), kept)) })
+    }
+
+    /// The manifest of the oldest base that stays.
+    pub fn kept_manifest(&self) -> Option<String> {
+        self.kept.as_ref().map(|(history, base)| base.manifest(history))
+    }
+
+    /// Reads that base back, and then removes the objects. Returns their number.
+    pub fn carry_out(&self, target: &dyn Target) -> Result<usize, Error> {
+        if let Some((history, kept)) = self.kept.as_ref().filter(|_| !self.objects.is_empty()) {
+            base::check(target, history, *kept)?;
+        }
+        self.objects.iter().try_for_each(|name| target.delete(name))?;
+        Ok(self.objects.len())
+    }
+}
+
+/// The newest intact base after which the cluster has archived for `retention_ms`.
+pub(crate) fn oldest_needed(
+    catalog: &Catalog,
+    retention_ms: u64,
+    step_ms_max: u64,
+    is_intact: impl Fn(BaseName) -> bool,
+) -> Option<BaseName> {
+    let since = clock::archived_since(&catalog.segments, retention_ms, step_ms_max)?;
+    let is_old = |base: &BaseName| (base.index, base.time_ms) <= (since.last, since.until_ms);
+    catalog.bases.iter().copied().rfind(|base| is_old(base) && is_intact(*base))
 }
