@@ -59,6 +59,10 @@ pub enum Bug {
     ForwardedCallerTrusted,
     /// A follower is removed without a health check of the voters that remain.
     RemovalUnchecked,
+    /// The archive dates a change by the time at which it was applied again after a crash.
+    ArchiveTimesInferred,
+    /// The archive's lost and damaged objects are not reported.
+    ArchiveLossUnreported,
 }
 
 impl ServerConfig {
