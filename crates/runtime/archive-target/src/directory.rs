@@ -32,7 +32,7 @@ impl Directory {
     }
 
     fn check_root(&self) -> Result<(), Error> {
-        let failed = |source| Error::Io { action: "open", path: self.root.clone(), source };
+        let failed = |source| self.error("open", &self.root, source);
         if self.root.try_exists().map_err(failed)? {
             self.has_existed.store(true, Ordering::Relaxed);
         } else if self.has_existed.load(Ordering::Relaxed) {
@@ -47,10 +47,19 @@ impl Directory {
         if is_sound { Ok(self.root.join(name)) } else { Err(Error::Name(name.to_owned())) }
     }
 
+    fn error(&self, action: &'static str, path: &Path, source: io::Error) -> Error {
+        if source.kind() != ErrorKind::PermissionDenied {
+            return Error::Io { action, path: path.to_owned(), source };
+        }
+        let name = path.strip_prefix(&self.root).unwrap_or(path).display().to_string();
+        let why = format!("{source}: give this user access, or run as the owner of the files");
+        Error::Denied { action, name, place: self.root.display().to_string(), why }
+    }
+
     /// Visits the objects below `folder`, which is empty or ends with `/`.
     fn walk(&self, folder: &str, prefix: &str, visit: &mut dyn FnMut(String)) -> Result<(), Error> {
         let path = self.root.join(folder);
-        let failed = |source| Error::Io { action: "list", path: path.clone(), source };
+        let failed = |source| self.error("list", &path, source);
         for entry in if_present(fs::read_dir(&path)).map_err(failed)?.into_iter().flatten() {
             let entry = entry.map_err(failed)?;
             let own = entry.file_name();
@@ -82,14 +91,14 @@ impl Target for Directory {
             draft.persist(&path)?;
             File::open(folder)?.sync_all()
         };
-        write().map_err(|source| Error::Io { action: "write", path, source })?;
+        write().map_err(|source| self.error("write", &path, source))?;
         self.check_root()
     }
 
     fn get(&self, name: &str) -> Result<Option<Bytes>, Error> {
         let path = self.path(name)?;
         self.check_root()?;
-        let failed = |source| Error::Io { action: "read", path: path.clone(), source };
+        let failed = |source| self.error("read", &path, source);
         let Some(file) = if_present(File::open(&path)).map_err(failed)? else { return Ok(None) };
         if file.metadata().map_err(failed)?.len() > OBJECT_BYTES_MAX {
             return Err(Error::TooLarge(name.to_owned()));
@@ -118,7 +127,7 @@ impl Target for Directory {
     fn delete(&self, name: &str) -> Result<(), Error> {
         let path = self.path(name)?;
         let removed = if_present(fs::remove_file(&path));
-        removed.map(drop).map_err(|source| Error::Io { action: "remove", path, source })
+        removed.map(drop).map_err(|source| self.error("remove", &path, source))
     }
 }
 
@@ -188,6 +197,16 @@ mod tests {
             assert!(matches!(target.get(name), Err(Error::Name(_))), "{name}");
         }
         assert!(matches!(target.list("../", ""), Err(Error::Name(_))));
+    }
+
+    #[test]
+    fn missing_permission_in_a_directory_is_a_denial() {
+        // The tests may run as root, whom no mode of a file stops.
+        let target = Directory::new("/root".into());
+        let error = |kind: ErrorKind| target.error("remove", Path::new("/root/a/b"), kind.into());
+        let denied = error(ErrorKind::PermissionDenied);
+        assert!(matches!(denied, Error::Denied { name, .. } if name == "a/b"));
+        assert!(matches!(error(ErrorKind::ReadOnlyFilesystem), Error::Io { .. }));
     }
 
     #[test]

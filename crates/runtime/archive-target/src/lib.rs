@@ -4,15 +4,19 @@
 //! what the objects hold.
 
 mod bounded;
+mod bucket;
 mod directory;
-mod s3;
+mod parallel;
 mod url;
 
 use std::{fmt::Debug, io, path::PathBuf, time::Duration};
 
 use bytes::Bytes;
 
-pub use crate::{bounded::Bounded, directory::Directory, s3::S3Location, url::TargetUrl};
+pub use crate::{
+    bounded::Bounded, bucket::BucketLocation, directory::Directory, parallel::ReadAhead,
+    url::TargetUrl,
+};
 
 /// The largest object that is read. Writers aim at a few MiB, but never split a request.
 pub const OBJECT_BYTES_MAX: u64 = 256 << 20;
@@ -31,6 +35,18 @@ pub trait Target: Debug + Send + Sync {
 
     /// Removes an object. It is no error if there is none.
     fn delete(&self, name: &str) -> Result<(), Error>;
+
+    /// Hints that these objects will be read in this order. While the result is held, a target may
+    /// read them in parallel, and answer [`get`](Self::get) with what it found then.
+    fn read_ahead(&self, _names: Vec<String>) -> ReadAhead {
+        ReadAhead::default()
+    }
+
+    /// All names that begin with `prefix`, ascending. A target may list the stretches between the
+    /// ascending `splits` in parallel. They need not be names of objects.
+    fn list_split(&self, prefix: &str, _splits: &[String]) -> Result<Vec<String>, Error> {
+        all_pages(|after| self.list(prefix, after), "")
+    }
 }
 
 /// A part of a listing.
@@ -99,9 +115,16 @@ pub enum Error {
 
 /// All names that begin with `prefix` and sort after `after`, ascending.
 pub fn list_all(target: &dyn Target, prefix: &str, after: &str) -> Result<Vec<String>, Error> {
+    all_pages(|after| target.list(prefix, after), after)
+}
+
+fn all_pages(
+    list: impl Fn(&str) -> Result<Page, Error>,
+    after: &str,
+) -> Result<Vec<String>, Error> {
     let mut names: Vec<String> = Vec::new();
     loop {
-        let page = target.list(prefix, names.last().map_or(after, String::as_str))?;
+        let page = list(names.last().map_or(after, String::as_str))?;
         let is_last = !page.is_truncated || page.names.is_empty();
         names.extend(page.names);
         if is_last {
