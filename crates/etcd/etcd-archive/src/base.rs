@@ -3,15 +3,17 @@
 use std::io::{self, Write};
 
 use quorate_age::{BackupIdentities, BackupRecipients};
-use quorate_archive_target::{Target, list_all};
+use quorate_archive_target::{ReadAhead, Target, list_all};
 use quorate_etcd_disk::backup::{Export, Provenance};
-use quorate_etcd_kv::{Reader, feed::FeedPosition};
+use quorate_etcd_kv::{FEATURE_LEVEL_PROMISES, Reader, feed::FeedPosition};
 
 use crate::{
     BaseName, Error, names,
     object::{self, Head, Object},
 };
 
+/// The parts that are read ahead, 4 TiB. It bounds the memory for a manifest that claims more.
+const PARTS_HINTED: u32 = 1 << 20;
 /// The plaintext of each part but the last.
 const PART_BYTES: usize = if cfg!(test) { 20 << 10 } else { 4 << 20 };
 
@@ -29,12 +31,14 @@ pub fn write_base(
     let last = FeedPosition { mark, ..FeedPosition::of(&reader) };
     let name = BaseName { index: last.index, time_ms, revision: last.revision };
     let hash = reader.hash_kv(0)?.hash;
+    let compresses = reader.feature_level()? >= FEATURE_LEVEL_PROMISES;
+    let store = if compresses { object::put_compressed } else { object::put };
     let (mut parts, mut size_bytes) = (0, 0);
     let mut put = |part: &[u8]| {
         go_on().map_err(Error::Origin)?;
         let head = Head { name: name.part(history, parts), ..Head::default() };
         parts += 1;
-        size_bytes += object::put(target, recipients, head, part)?;
+        size_bytes += store(target, recipients, head, part)?;
         Ok(())
     };
     if let Err(error) = cut(Export::new(reader, provenance), &mut put) {
@@ -83,6 +87,7 @@ impl Write for Cutter<'_> {
 /// Checks that all parts of a base are there, with right checksums.
 pub(crate) fn check(target: &dyn Target, history: &str, base: BaseName) -> Result<(), Error> {
     let manifest = Object::get(target, &base.manifest(history))?.head;
+    let _ahead = read_ahead((target, history), base, &manifest);
     (0..manifest.parts).try_for_each(|it| Object::get(target, &base.part(history, it)).map(drop))
 }
 
@@ -104,9 +109,19 @@ pub(crate) fn download(
     out: &mut dyn Write,
 ) -> Result<Head, Error> {
     let manifest = Object::get(target, &base.manifest(history))?.head;
+    let _ahead = read_ahead((target, history), base, &manifest);
     for number in 0..manifest.parts {
         let part = Object::get(target, &base.part(history, number))?.plaintext(identities)?;
         out.write_all(&part).map_err(Error::Copy)?;
     }
     Ok(manifest)
+}
+
+fn read_ahead(
+    (target, history): (&dyn Target, &str),
+    base: BaseName,
+    manifest: &Head,
+) -> ReadAhead {
+    let numbers = 0..manifest.parts.min(PARTS_HINTED);
+    target.read_ahead(numbers.map(|number| base.part(history, number)).collect())
 }

@@ -63,7 +63,9 @@ impl Catalog {
     /// Lists a history.
     pub fn read(target: &dyn Target, history: &str) -> Result<Self, Error> {
         let bases = listed(target, &names::bases(history), "", BaseName::parse)?;
-        let segments = listed(target, &names::changes(history), "", SegmentName::parse)?;
+        let folder = names::changes(history);
+        let splits: Vec<_> = bases.iter().map(|it| format!("{folder}{:020}", it.index)).collect();
+        let segments = parsed(&target.list_split(&folder, &splits)?, &folder, SegmentName::parse);
         Ok(Self { history: history.to_owned(), bases, segments })
     }
 
@@ -164,8 +166,11 @@ pub(crate) fn listed<T: Ord>(
     parse: impl Fn(&str) -> Option<T>,
 ) -> Result<Vec<T>, Error> {
     let after = if after.is_empty() { String::new() } else { format!("{folder}{after}") };
-    let names = list_all(target, folder, &after)?;
+    Ok(parsed(&list_all(target, folder, &after)?, folder, parse))
+}
+
+fn parsed<T: Ord>(names: &[String], folder: &str, parse: impl Fn(&str) -> Option<T>) -> Vec<T> {
     let mut known: Vec<T> = names.iter().filter_map(|it| parse(it.strip_prefix(folder)?)).collect();
     known.sort_unstable();
-    Ok(known)
+    known
 }

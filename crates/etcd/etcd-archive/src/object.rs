@@ -1,4 +1,5 @@
-//! The frame of every object: a plain head, a body that may be encrypted, and a checksum.
+//! The frame of every object: a plain head, a body that may be compressed and then encrypted, and a
+//! checksum.
 //!
 //! The head is plain because a member has no private key, and must find where the archive ends.
 
@@ -7,13 +8,15 @@ use std::io::{Cursor, Read, Write};
 use bytes::{Buf, BufMut, Bytes};
 use prost::Message;
 use quorate_age::{AgeFile, AgeWriter, BackupIdentities, BackupRecipients};
-use quorate_archive_target::Target;
+use quorate_archive_target::{OBJECT_BYTES_MAX, Target};
 use quorate_etcd_kv::feed::FeedPosition;
 
 use crate::Error;
 
 const MAGIC: &[u8] = b"QUORARCH";
 const VERSION: u8 = 1;
+/// That of an object with a compressed body, which release 0.2.0 refuses.
+const VERSION_COMPRESSED: u8 = 2;
 /// Room for the frame, and for age's header and tags in a usual object.
 const OVERHEAD_BYTES: usize = 16 << 10;
 
@@ -41,6 +44,9 @@ pub(crate) struct Head {
     /// A base's `HashKV`.
     #[prost(fixed32, tag = "7")]
     pub(crate) hash: u32,
+    /// The size of a compressed body once it is expanded; 0 if it is not compressed.
+    #[prost(uint64, tag = "15")]
+    pub(crate) expanded_bytes: u64,
 }
 
 /// An object whose checksum is right.
@@ -57,10 +63,35 @@ pub(crate) fn put(
     head: Head,
     body: &[u8],
 ) -> Result<u64, Error> {
+    store(target, recipients, Head { expanded_bytes: 0, ..head }, body)
+}
+
+/// Like [`put`], but compresses the body if that makes it smaller.
+pub(crate) fn put_compressed(
+    target: &dyn Target,
+    recipients: Option<&BackupRecipients>,
+    head: Head,
+    body: &[u8],
+) -> Result<u64, Error> {
+    let expanded_bytes = body.len() as u64;
+    let compress = || zstd::bulk::compress(body, zstd::DEFAULT_COMPRESSION_LEVEL).ok();
+    let packed = (1..=OBJECT_BYTES_MAX).contains(&expanded_bytes).then(compress).flatten();
+    match packed.filter(|packed| packed.len() < body.len()) {
+        Some(packed) => store(target, recipients, Head { expanded_bytes, ..head }, &packed),
+        None => put(target, recipients, head, body),
+    }
+}
+
+fn store(
+    target: &dyn Target,
+    recipients: Option<&BackupRecipients>,
+    head: Head,
+    body: &[u8],
+) -> Result<u64, Error> {
     let head = Head { is_encrypted: recipients.is_some(), ..head };
     let mut out = Vec::with_capacity(body.len() + OVERHEAD_BYTES);
     out.put_slice(MAGIC);
-    out.put_u8(VERSION);
+    out.put_u8(if head.expanded_bytes == 0 { VERSION } else { VERSION_COMPRESSED });
     out.put_slice(&head.encode_length_delimited_to_vec());
     match recipients.filter(|_| !body.is_empty()) {
         Some(recipients) => encrypt(body, recipients, &mut out)
@@ -78,7 +109,7 @@ impl Object {
         let whole = target.get(name)?.ok_or_else(|| Error::Missing(name.to_owned()))?;
         let damaged = |what| Error::damaged(name, what);
         match whole.strip_prefix(MAGIC).and_then(<[u8]>::first) {
-            Some(&VERSION) => {}
+            Some(&(VERSION | VERSION_COMPRESSED)) => {}
             Some(&version) => return Err(Error::Version { name: name.to_owned(), version }),
             None => return Err(damaged("it is not an object of an archive")),
         }
@@ -97,6 +128,17 @@ impl Object {
 
     /// The body as it was given to [`put`].
     pub(crate) fn plaintext(&self, identities: Option<&BackupIdentities>) -> Result<Bytes, Error> {
+        let (body, size) = (self.decrypted(identities)?, self.head.expanded_bytes);
+        if size == 0 {
+            return Ok(body);
+        }
+        let capacity = usize::try_from(size).ok().filter(|_| size <= OBJECT_BYTES_MAX);
+        let expanded = capacity.and_then(|capacity| zstd::bulk::decompress(&body, capacity).ok());
+        let expanded = expanded.filter(|expanded| expanded.len() as u64 == size).map(Bytes::from);
+        expanded.ok_or_else(|| Error::damaged(&self.head.name, "it does not expand to its size"))
+    }
+
+    fn decrypted(&self, identities: Option<&BackupIdentities>) -> Result<Bytes, Error> {
         if !self.head.is_encrypted || self.body.is_empty() {
             return Ok(self.body.clone());
         }
@@ -121,4 +163,37 @@ fn decrypt(body: Bytes, identities: &BackupIdentities) -> Result<Bytes, quorate_
     let mut plaintext = Vec::with_capacity(body.len());
     AgeFile::open(Box::new(Cursor::new(body)), identities, &|_| {})?.read_to_end(&mut plaintext)?;
     Ok(plaintext.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_archive_target::Directory;
+
+    use super::*;
+
+    fn head() -> Head {
+        Head { name: "a".into(), ..Head::default() }
+    }
+
+    #[test]
+    fn only_a_body_that_shrinks_is_stored_in_version_2() {
+        let home = tempfile::tempdir().unwrap();
+        let target = Directory::new(home.path().into());
+        for (body, version) in [(&[7; 5000][..], 2), (b"short", 1), (b"", 1)] {
+            assert!(put_compressed(&target, None, head(), body).unwrap() < 100);
+            assert_eq!(target.get("a").unwrap().unwrap()[MAGIC.len()], version);
+            assert_eq!(Object::get(&target, "a").unwrap().plaintext(None).unwrap(), body);
+        }
+    }
+
+    #[test]
+    fn compressed_body_expands_only_to_its_recorded_size() {
+        let home = tempfile::tempdir().unwrap();
+        let target = Directory::new(home.path().into());
+        let packed = zstd::bulk::compress(&[7; 5000], 1).unwrap();
+        for expanded_bytes in [4999, 5001, OBJECT_BYTES_MAX + 1, u64::MAX] {
+            store(&target, None, Head { expanded_bytes, ..head() }, &packed).unwrap();
+            assert!(Object::get(&target, "a").unwrap().plaintext(None).unwrap_err().is_damage());
+        }
+    }
 }

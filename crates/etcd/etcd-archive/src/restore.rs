@@ -156,6 +156,10 @@ impl<'a> Restore<'a> {
         }
         drop(reader);
         let (mut position, mut unsynced_bytes) = (*last, 0);
+        let chain = self.archive.catalog.chain(position.index);
+        let needed = chain.filter(|segment| segment.after < self.moment.index);
+        let names = needed.map(|segment| segment.object(&self.moment.history)).collect();
+        let _ahead = self.archive.target.read_ahead(names);
         for segment in self.archive.catalog.chain(position.index) {
             if position.index >= self.moment.index {
                 break;

@@ -42,6 +42,11 @@ pub trait Origin {
 
     /// A random number.
     fn random(&self) -> u32;
+
+    /// Whether all members of its cluster can read compressed segments.
+    fn compresses(&self) -> bool {
+        false
+    }
 }
 
 /// What an archiver has written since it was created.
@@ -262,7 +267,8 @@ impl Archiver {
             };
             let (name, directories) = (segment.object(&cursor.history), directories.clone());
             let head = Head { name, after, last, directories, ..Head::default() };
-            let bytes = object::put(&*self.target, self.recipients.as_deref(), head, &entries)?;
+            let put = if origin.compresses() { object::put_compressed } else { object::put };
+            let bytes = put(&*self.target, self.recipients.as_deref(), head, &entries)?;
             (cursor.position, cursor.until_ms) = (last, until_ms);
             cursor.own.extend(applied.map(|_| segment));
             let Progress { segments, bytes: before, gaps, .. } = self.progress;

@@ -142,8 +142,8 @@ fn object_under_another_name_or_of_a_later_format_is_refused() {
     let names = world.target.names("/changes/");
     world.target.put(&names[2], world.target.get(&names[1]).unwrap().unwrap()).unwrap();
     assert!(matches!(world.restore(Goal::Latest), Err(Error::Unreadable { revision: 2, .. })));
-    damage(&world, &names[2], |whole| Some([&whole[..8], &[2], &whole[9..]].concat()));
-    assert!(matches!(world.restore(Goal::Latest), Err(Error::Version { version: 2, .. })));
+    damage(&world, &names[2], |whole| Some([&whole[..8], &[3], &whole[9..]].concat()));
+    assert!(matches!(world.restore(Goal::Latest), Err(Error::Version { version: 3, .. })));
 }
 
 #[test]

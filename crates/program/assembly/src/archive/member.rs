@@ -36,6 +36,12 @@ impl Member {
     }
 }
 
+/// Whether the cluster has left the releases that cannot read compressed objects.
+pub(super) fn compresses(handle: &Handle) -> bool {
+    let level = handle.reader().feature_level();
+    level.is_ok_and(|level| level >= quorate_etcd_kv::FEATURE_LEVEL_PROMISES)
+}
+
 impl Origin for Member {
     fn cluster_id(&self) -> u64 {
         self.handle.identity().cluster_id
@@ -58,6 +64,10 @@ impl Origin for Member {
 
     fn read(&self, after: FeedPosition, bytes: usize) -> Result<FeedSlice, FeedMiss> {
         self.handle.feed().ok_or(FeedMiss::Gone)?.buffer().read(after, bytes)
+    }
+
+    fn compresses(&self) -> bool {
+        compresses(&self.handle)
     }
 
     fn random(&self) -> u32 {

@@ -249,6 +249,7 @@ impl Regions {
 
     fn archive(&self, target: &Arc<dyn Target>, history: &str) -> RegionArchive {
         RegionArchive::new(Arc::clone(target), history, self.shared.recipients.clone())
+            .compressing(super::member::compresses(&self.shared.handle))
     }
 }
 

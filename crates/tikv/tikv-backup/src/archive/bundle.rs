@@ -1,7 +1,8 @@
 //! A stream of any length as objects: numbered parts, and a manifest that is written last.
 //!
 //! The manifest holds the parts' checksums and the end of the stream, so a short stream is one
-//! object. Only the stream is encrypted: a member has no private key, and reads manifests to go on.
+//! object. Only the stream is compressed and then encrypted: a member has no private key, and reads
+//! manifests to go on.
 
 use std::{
     io::{self, Read, Seek, SeekFrom, Write},
@@ -10,7 +11,8 @@ use std::{
 
 use bytes::{Buf, Bytes};
 use prost::Message;
-use quorate_age::{AgeFile, AgeInput, AgeWriter, BackupIdentities};
+use quorate_age::{AgeFile, AgeWriter, BackupIdentities};
+use quorate_archive_target::ReadAhead;
 use quorate_tikv_proto::changes::JournalCursor;
 use sha2::{Digest, Sha256};
 
@@ -18,10 +20,17 @@ use super::{
     RegionArchive,
     catalog::{Entry, PARTS},
 };
-use crate::{Error, error::Result};
+use crate::{
+    Error,
+    error::{Result, during},
+};
 
 const MAGIC: &[u8; 8] = b"QARCHREG";
 const VERSION: u32 = 1;
+/// That of a compressed stream, which release 0.2.0 refuses.
+const VERSION_COMPRESSED: u32 = 2;
+/// The memory of a decompressor, as a power of two. The default level needs 2 MiB.
+const WINDOW_LOG_MAX: u32 = 23;
 const DIGEST_BYTES: usize = 32;
 /// The size of a part.
 pub(super) const BUNDLE_PART_BYTES: usize = 8 << 20;
@@ -55,9 +64,23 @@ pub(super) struct Manifest {
     /// Of an increment: the places in the stores' journals from which the next one reads.
     #[prost(message, repeated, tag = "9")]
     pub(super) cursors: Vec<JournalCursor>,
+    #[prost(bool, tag = "15")]
+    pub(super) is_compressed: bool,
+}
+
+impl Manifest {
+    fn part(&self, number: usize) -> String {
+        Entry { timestamp: self.stamp, other: number as u64 }.name(PARTS)
+    }
 }
 
 impl RegionArchive {
+    /// Whether new objects are compressed, which members of release 0.2.0 cannot read.
+    #[must_use]
+    pub fn compressing(self, compresses: bool) -> Self {
+        Self { compresses, ..self }
+    }
+
     pub(super) fn manifest(&self, name: &str) -> Result<Manifest> {
         let damaged = |what| Error::Object { name: self.name(name), what };
         let mut object = self.object(name)?;
@@ -67,7 +90,7 @@ impl RegionArchive {
         if *object.split_to(MAGIC.len()) != *MAGIC {
             return Err(damaged("is no object of the regions' archive"));
         }
-        if object.get_u32_le() > VERSION {
+        if object.get_u32_le() > VERSION_COMPRESSED {
             return Err(damaged("was written by a later version"));
         }
         let manifest = Manifest::decode(object).ok().filter(|_| is_intact);
@@ -75,26 +98,34 @@ impl RegionArchive {
         if manifest.name == name { Ok(manifest) } else { Err(damaged("has been renamed")) }
     }
 
-    /// The stream of a manifest, decrypted. One part is in memory at a time.
+    /// The stream of a manifest, decrypted and expanded.
     pub(super) fn stream(
         &self,
         manifest: Manifest,
         identities: Option<&BackupIdentities>,
-    ) -> Result<Box<dyn AgeInput>> {
-        let (name, is_encrypted) = (self.name(&manifest.name), manifest.is_encrypted);
-        let reader = BundleReader { archive: self.clone(), manifest, position: 0, part: None };
-        match (is_encrypted, identities) {
-            (false, _) => Ok(Box::new(reader)),
-            (true, Some(keys)) => Ok(Box::new(AgeFile::open(Box::new(reader), keys, &|_| {})?)),
-            (true, None) => Err(Error::Object { name, what: "is encrypted: give --decrypt-with" }),
+    ) -> Result<Box<dyn Read>> {
+        let Manifest { is_encrypted, is_compressed, .. } = manifest;
+        let (name, reader) = (self.name(&manifest.name), BundleReader::new(self, manifest));
+        let input: Box<dyn Read> = match (is_encrypted, identities) {
+            (false, _) => Box::new(reader),
+            (true, Some(keys)) => Box::new(AgeFile::open(Box::new(reader), keys, &|_| {})?),
+            (true, None) => {
+                return Err(Error::Object { name, what: "is encrypted: give --decrypt-with" });
+            }
+        };
+        if !is_compressed {
+            return Ok(input);
         }
+        let mut expanded = zstd::Decoder::new(input).map_err(during("expand the archive"))?;
+        expanded.window_log_max(WINDOW_LOG_MAX).map_err(during("expand the archive"))?;
+        Ok(Box::new(expanded))
     }
 
     /// Reads a manifest and its parts back, and checks their checksums. It needs no private key.
     pub(super) fn verify(&self, name: &str) -> Result<()> {
         let manifest = self.manifest(name)?;
         let parts = manifest.parts.len();
-        let mut reader = BundleReader { archive: self.clone(), manifest, position: 0, part: None };
+        let mut reader = BundleReader::new(self, manifest);
         (0..parts).try_for_each(|number| reader.piece(number).map(drop))
     }
 
@@ -114,6 +145,12 @@ pub(super) struct BundleWriter<'a> {
 
 /// The writing end of a bundle's stream.
 pub(super) enum Encoder<'w, 'a> {
+    Direct(Sink<'w, 'a>),
+    Compressed(Box<zstd::Encoder<'static, Sink<'w, 'a>>>),
+}
+
+/// The part of an [`Encoder`] after the compression.
+pub(super) enum Sink<'w, 'a> {
     Plain(&'w mut BundleWriter<'a>),
     Encrypted(Box<AgeWriter<&'w mut BundleWriter<'a>>>),
 }
@@ -126,10 +163,15 @@ impl<'a> BundleWriter<'a> {
 
     pub(super) fn encoder(&mut self) -> Result<Encoder<'_, 'a>> {
         let archive = self.archive;
-        Ok(match &archive.recipients {
-            Some(recipients) => Encoder::Encrypted(Box::new(AgeWriter::begin(self, recipients)?)),
-            None => Encoder::Plain(self),
-        })
+        let sink = match &archive.recipients {
+            Some(recipients) => Sink::Encrypted(Box::new(AgeWriter::begin(self, recipients)?)),
+            None => Sink::Plain(self),
+        };
+        if !archive.compresses {
+            return Ok(Encoder::Direct(sink));
+        }
+        let writer = zstd::Encoder::new(sink, zstd::DEFAULT_COMPRESSION_LEVEL);
+        Ok(Encoder::Compressed(Box::new(writer.map_err(during("write the backup"))?)))
     }
 
     /// Stores the manifest. Returns the size of all objects.
@@ -141,9 +183,11 @@ impl<'a> BundleWriter<'a> {
             parts: take(&mut self.parts),
             tail: take(&mut self.tail).into(),
             is_encrypted: self.archive.recipients.is_some(),
+            is_compressed: self.archive.compresses,
             ..manifest
         };
-        let mut object = [&MAGIC[..], &VERSION.to_le_bytes(), &manifest.encode_to_vec()].concat();
+        let version = if manifest.is_compressed { VERSION_COMPRESSED } else { VERSION };
+        let mut object = [&MAGIC[..], &version.to_le_bytes(), &manifest.encode_to_vec()].concat();
         object.extend_from_slice(&Sha256::digest(&object));
         let size = object.len() + manifest.parts.len() * BUNDLE_PART_BYTES;
         self.archive.target.put(&self.archive.name(name), object.into())?;
@@ -182,7 +226,11 @@ impl Drop for BundleWriter<'_> {
 
 impl Encoder<'_, '_> {
     pub(super) fn finish(self) -> Result<()> {
-        if let Self::Encrypted(writer) = self {
+        let sink = match self {
+            Self::Direct(sink) => sink,
+            Self::Compressed(writer) => writer.finish().map_err(during("write the backup"))?,
+        };
+        if let Sink::Encrypted(writer) = sink {
             writer.finish()?;
         }
         Ok(())
@@ -190,6 +238,19 @@ impl Encoder<'_, '_> {
 }
 
 impl Write for Encoder<'_, '_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        match self {
+            Self::Direct(sink) => sink.write(bytes),
+            Self::Compressed(writer) => writer.write(bytes),
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl Write for Sink<'_, '_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         match self {
             Self::Plain(writer) => writer.write(bytes),
@@ -208,18 +269,29 @@ struct BundleReader {
     position: u64,
     /// The part that was read last, with its number.
     part: Option<(usize, Bytes)>,
+    ahead: ReadAhead,
 }
 
 impl BundleReader {
+    fn new(archive: &RegionArchive, manifest: Manifest) -> Self {
+        let ahead = ReadAhead::default();
+        Self { archive: archive.clone(), manifest, position: 0, part: None, ahead }
+    }
+
     fn piece(&mut self, number: usize) -> Result<Bytes> {
-        let Manifest { parts, tail, stamp, .. } = &self.manifest;
+        let Manifest { parts, tail, .. } = &self.manifest;
         let Some(digest) = parts.get(number) else {
             return Ok(if number == parts.len() { tail.clone() } else { Bytes::new() });
         };
         if let Some((_, part)) = self.part.as_ref().filter(|(held, _)| *held == number) {
             return Ok(part.clone());
         }
-        let name = Entry { timestamp: *stamp, other: number as u64 }.name(PARTS);
+        // An encrypted stream is read twice, since all of it is authenticated first.
+        if self.part.as_ref().is_none_or(|(held, _)| *held > number) {
+            let names = (number..parts.len()).map(|it| self.archive.name(&self.manifest.part(it)));
+            self.ahead = self.archive.target.read_ahead(names.collect());
+        }
+        let name = self.manifest.part(number);
         let part = self.archive.object(&name)?;
         if *Sha256::digest(&part) != **digest {
             return Err(Error::Object { name: self.archive.name(&name), what: "is damaged" });
@@ -249,5 +321,45 @@ impl Seek for BundleReader {
         };
         self.position = position.ok_or(io::ErrorKind::InvalidInput)?;
         Ok(self.position)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use quorate_archive_target::Directory;
+
+    use super::*;
+
+    #[test]
+    fn regions_stream_is_compressed_only_on_request() {
+        let (home, stream) = (tempfile::tempdir().unwrap(), vec![1; 5000]);
+        let archive = RegionArchive::new(Arc::new(Directory::new(home.path().into())), "h", None);
+        for (compresses, version) in [(false, 1), (true, 2)] {
+            let writing = archive.clone().compressing(compresses);
+            let mut bundle = BundleWriter::new(&writing, 7);
+            let mut out = bundle.encoder().unwrap();
+            out.write_all(&stream).unwrap();
+            out.finish().unwrap();
+            assert_eq!(bundle.commit("one", Manifest::default()).unwrap() < 200, compresses);
+            assert_eq!(archive.object("one").unwrap()[MAGIC.len()], version);
+            let (manifest, mut found) = (archive.manifest("one").unwrap(), Vec::new());
+            archive.stream(manifest, None).unwrap().read_to_end(&mut found).unwrap();
+            assert_eq!(found, stream);
+        }
+    }
+
+    #[test]
+    fn regions_stream_with_a_larger_window_is_refused() {
+        let home = tempfile::tempdir().unwrap();
+        let archive = RegionArchive::new(Arc::new(Directory::new(home.path().into())), "h", None);
+        // An empty frame of zstd, with a window of 2^(10 + exponent) bytes.
+        let expands = |exponent: u8| {
+            let tail = vec![0x28, 0xb5, 0x2f, 0xfd, 0, exponent << 3, 1, 0, 0].into();
+            let manifest = Manifest { tail, is_compressed: true, ..Manifest::default() };
+            archive.stream(manifest, None).unwrap().read_to_end(&mut Vec::new()).is_ok()
+        };
+        assert_eq!([13, 14].map(expands), [true, false]);
     }
 }

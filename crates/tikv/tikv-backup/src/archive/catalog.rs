@@ -71,11 +71,13 @@ impl RegionArchive {
     /// # Errors
     /// The target's.
     pub fn catalog(&self) -> Result<RegionCatalog> {
-        Ok(RegionCatalog {
-            is_expected: self.target.get(&self.name(EXPECTED))?.is_some(),
-            bases: self.entries(BASES, 0)?,
-            increments: self.entries(CHANGES, 0)?,
-        })
+        let is_expected = self.target.get(&self.name(EXPECTED))?.is_some();
+        let (bases, prefix) = (self.entries(BASES, 0)?, self.name(CHANGES));
+        let splits: Vec<_> =
+            bases.iter().map(|it| format!("{prefix}{:020}", it.timestamp)).collect();
+        let names = self.target.list_split(&prefix, &splits)?;
+        let increments = names.iter().filter_map(|name| Entry::parse(name.strip_prefix(&prefix)?));
+        Ok(RegionCatalog { bases, increments: increments.collect(), is_expected })
     }
 
     /// The base of the timestamp `base`, if the target lists it and all increments from there up to

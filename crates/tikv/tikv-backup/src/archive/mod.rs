@@ -42,6 +42,7 @@ pub struct RegionArchive {
     /// Ends with `/`.
     prefix: String,
     recipients: Option<Arc<BackupRecipients>>,
+    compresses: bool,
 }
 
 impl RegionArchive {
@@ -51,7 +52,7 @@ impl RegionArchive {
         history: &str,
         recipients: Option<Arc<BackupRecipients>>,
     ) -> Self {
-        Self { target, prefix: format!("{history}/regions/"), recipients }
+        Self { target, prefix: format!("{history}/regions/"), recipients, compresses: false }
     }
 
     /// Records that the cluster has regions, so that a restore misses them even if no increment

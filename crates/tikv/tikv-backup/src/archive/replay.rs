@@ -5,13 +5,13 @@
 
 use std::{
     fs::{self, File},
-    io::{BufReader, BufWriter},
+    io::{BufReader, BufWriter, Read},
     mem::take,
     os::unix::fs::OpenOptionsExt,
     path::Path,
 };
 
-use quorate_age::{AgeInput, BackupIdentities};
+use quorate_age::BackupIdentities;
 
 use super::{
     RegionArchive, RegionMoment,
@@ -61,6 +61,8 @@ impl RegionArchive {
             merge_into(path, overlay, input, moment.timestamp)
         };
         let mut overlay = Overlay::default();
+        let names = moment.increments.iter().map(|increment| self.name(&increment.name(CHANGES)));
+        let _ahead = self.target.read_ahead(names.collect());
         for increment in &moment.increments {
             let manifest = self.manifest(&increment.name(CHANGES))?;
             let is_sealed = manifest.sealed <= moment.sealed_max;
@@ -88,7 +90,7 @@ impl RegionMoment {
 fn merge_into(
     path: &Path,
     overlay: Overlay,
-    input: Box<dyn AgeInput>,
+    input: Box<dyn Read>,
     timestamp: u64,
 ) -> Result<BackupFileInfo> {
     let (draft, mut input) = (path.with_extension("part"), BufReader::new(input));
