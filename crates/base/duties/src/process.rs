@@ -25,6 +25,8 @@ pub struct ProcessHealth {
     pub is_codes_only: bool,
     /// The examined subjects and the findings.
     pub health: HealthReport,
+    /// What its configuration lacks for production. Release 0.2.0 sends none.
+    pub checklist: Option<HealthReport>,
     /// The parts that a whole backup must have.
     pub backup_parts: BTreeSet<BackupPart>,
     /// The replicated settings.
@@ -55,6 +57,7 @@ impl ProcessHealth {
     pub fn of(registry: &SubsystemRegistry) -> Self {
         let mut process = Self {
             health: registry.examine(),
+            checklist: registry.checklist().cloned(),
             backup_parts: registry.backup_parts(),
             settings: registry.settings(),
             ..Self::default()

@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeSet,
     fmt,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex, OnceLock, PoisonError},
 };
 
 use crate::{
@@ -14,19 +14,22 @@ use crate::{
 ///
 /// It keeps them alive. A subsystem that holds the registry's owner must hold it weakly.
 #[derive(Default)]
-pub struct SubsystemRegistry(Mutex<Vec<Arc<dyn Subsystem>>>);
+pub struct SubsystemRegistry {
+    subsystems: Mutex<Vec<Arc<dyn Subsystem>>>,
+    checklist: OnceLock<HealthReport>,
+}
 
 impl SubsystemRegistry {
     /// Adds a subsystem, in place of an earlier one of the same name.
     pub fn register(&self, subsystem: Arc<dyn Subsystem>) {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.subsystems.lock().unwrap_or_else(PoisonError::into_inner);
         all.retain(|known| known.name() != subsystem.name());
         all.push(subsystem);
     }
 
     /// The subsystems, in the order of their registration.
     pub fn all(&self) -> Vec<Arc<dyn Subsystem>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.subsystems.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// The health of the process, with the most urgent findings first.
@@ -39,6 +42,17 @@ impl SubsystemRegistry {
         }
         report.findings.sort_by_key(|finding| std::cmp::Reverse(finding.severity));
         report
+    }
+
+    /// Records what the process's configuration lacks for production. The first call counts.
+    pub fn set_checklist(&self, checklist: HealthReport) {
+        self.checklist.get_or_init(|| checklist);
+    }
+
+    /// What the configuration lacks for production, if it was examined. It is no part of the
+    /// health, since a trial may lack all of it.
+    pub fn checklist(&self) -> Option<&HealthReport> {
+        self.checklist.get()
     }
 
     /// Refuses the loss of `member` if any subsystem needs it.

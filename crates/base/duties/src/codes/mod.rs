@@ -21,6 +21,7 @@ pub mod lifecycle;
 pub mod members;
 pub mod process;
 pub mod regions;
+pub mod setup;
 pub mod sites;
 pub mod space;
 pub mod standby;
@@ -37,6 +38,7 @@ pub fn all() -> impl Iterator<Item = &'static FindingCode> {
         damage::ALL,
         backups::ALL,
         process::ALL,
+        setup::ALL,
     ];
     topics.into_iter().flatten()
 }
