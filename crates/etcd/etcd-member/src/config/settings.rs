@@ -45,6 +45,8 @@ pub struct ServerConfig {
     /// The feature level to which a new cluster rises by itself, once all its founding members
     /// have connected and support it.
     pub new_cluster_level: u8,
+    /// A cluster that has never had users gets `root`, and authentication.
+    pub has_initial_auth: bool,
     /// After the permanent loss of a majority: makes a new one-member cluster from this directory
     /// (etcd: `--force-new-cluster`).
     pub forces_new_cluster: bool,
@@ -304,6 +306,7 @@ impl Default for ServerConfig {
             new_cluster_level: quorate_etcd_kv::COMMAND_VERSION,
             forces_new_cluster: false,
             forced_bump_revisions: 0,
+            has_initial_auth: false,
             is_accountable: false,
             replaces_damaged: true,
             advice: String::new(),

@@ -27,6 +27,7 @@ mod console;
 mod duties;
 mod features;
 mod forwarding;
+mod initial_auth;
 mod layers;
 mod peers;
 mod settings;

@@ -59,6 +59,7 @@ pub(super) struct Draft {
     pub(super) initial_cluster_token: String,
     /// Whether `--initial-cluster-state` is `existing`.
     pub(super) existing: bool,
+    pub(super) has_initial_auth: bool,
     pub(super) forces_new_cluster: bool,
     pub(super) forced_bump_revisions: u64,
     pub(super) replaces_damaged: bool,
@@ -139,6 +140,7 @@ impl Default for Draft {
             standby: super::table::standby::StandbyFlags::default(),
             initial_cluster_token: server.initial_cluster_token,
             existing: false,
+            has_initial_auth: false,
             forces_new_cluster: false,
             forced_bump_revisions: 0,
             replaces_damaged: server.replaces_damaged,
@@ -259,6 +261,7 @@ impl Draft {
             new_cluster_level: quorate_etcd_kv::COMMAND_VERSION,
             // Set with the mode's keys, in `run_mode`.
             is_accountable: false,
+            has_initial_auth: self.has_initial_auth,
             forces_new_cluster: self.forces_new_cluster,
             forced_bump_revisions: self.forced_bump_revisions,
             replaces_damaged: self.replaces_damaged,
@@ -327,6 +330,7 @@ impl Draft {
             breaks: self.breaks,
             name: self.name,
         };
+        super::table::auth::check_initial_auth(&server, mode)?;
         server.features().union(process_features).check().map_err(|it| it.to_string())?;
         self.warnings.extend(mode.check_flags(&self.origins)?);
         Ok(Settings {

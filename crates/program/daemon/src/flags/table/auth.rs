@@ -4,13 +4,24 @@ use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc, time::Duration}
 
 use quorate_cli_common::flags::values::{self, ValueError};
 use quorate_etcd_api::auth::{AuthSettings, Jwt, PASSWORD_BYTES_MAX};
+use quorate_etcd_server::ServerConfig;
 
-use super::{Flag, Modes, Protects, limits, text};
+use super::{Flag, Modes, Protects, limits, switch, text};
 use crate::flags::settings::Draft;
 
 const BCRYPT_COSTS: RangeInclusive<u32> = 4..=31;
 
 pub(super) const FLAGS: &[Flag] = &[
+    switch(
+        "initial-auth",
+        "'false'",
+        Modes::RAFT,
+        Protects::Access,
+        |draft, value| values::boolean(value).map(|is_on| draft.has_initial_auth = is_on),
+        "In a cluster that has never had users, add root without a password and enable \
+         authentication. Needs --client-cert-auth, since root is known by its certificate.",
+    )
+    .own(),
     text(
         "auth-token",
         "TYPE",
@@ -70,6 +81,25 @@ pub(super) const FLAGS: &[Flag] = &[
     )
     .own(),
 ];
+
+/// Refuses `--initial-auth` where it would be dropped, or would lock everybody out.
+pub(in crate::flags) fn check_initial_auth(
+    server: &ServerConfig,
+    mode: Modes,
+) -> Result<(), String> {
+    let problem = if !server.has_initial_auth {
+        return Ok(());
+    } else if mode != Modes::RAFT {
+        "is for members with --consensus raft: leave it out, and run `quorate ctl auth enable`"
+    } else if server.standby.is_some() {
+        "is not for a standby, which has its source's users: leave it out"
+    } else if !server.auth.client_cert_auth || !server.tikv.requires_certificates {
+        "needs client TLS with --client-cert-auth, since root is known by its certificate"
+    } else {
+        return Ok(());
+    };
+    Err(format!("--initial-auth {problem}"))
+}
 
 fn token(draft: &mut Draft, value: &str) -> Result<(), ValueError> {
     let mut parts = value.split(',');

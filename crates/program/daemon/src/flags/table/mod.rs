@@ -6,7 +6,7 @@
 
 mod advice;
 mod archive;
-mod auth;
+pub(super) mod auth;
 mod backups;
 mod clients;
 mod cluster;
