@@ -160,6 +160,7 @@ impl Link {
             learner_id: if was_heard { self.learner_id } else { old.learner_id },
             fault: self.fault.as_ref().map_or(Fault::None, |it| it.fault).into(),
             fault_text: self.fault.map(|it| shortened(&it.text)).unwrap_or_default(),
+            peer_urls: old.peer_urls.clone(),
         }
     }
 }

@@ -41,6 +41,7 @@ impl StandbyDriver {
             compact_revision: reader.compact_revision(),
             now_ms: self.runtime.wall_ms(),
             takeover_urls: self.handle.takeover_urls(),
+            ..StandbyStatus::default()
         })
     }
 }

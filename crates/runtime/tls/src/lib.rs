@@ -293,6 +293,11 @@ impl Tls {
         binding.check(cluster, claim, &state.member_names)
     }
 
+    /// Whether the listening side refuses callers without a certificate.
+    pub fn requires_client_cert(&self) -> bool {
+        self.config.requires_client_cert
+    }
+
     /// Whether every peer must present a certificate that is bound to its member.
     pub fn requires_binding(&self) -> bool {
         self.config.binding.as_ref().is_some_and(|rules| rules.is_required)

@@ -9,7 +9,13 @@ codes! {
         "Remove the learner from the source. Compact the source beyond that entry, and start the standby again from empty data directories.";
     STANDBY_PROMOTED = "standby-promoted",
         "The source counts the standby as a voter. A standby never votes, so the source tolerates fewer failures than its size suggests.",
-        "Remove the standby from the source now with `etcdctl member remove`, and add it again with `--learner`.";
+        "The standby asks the source to remove it. If this finding stays, remove it with `etcdctl member remove`. Stop whatever promotes learners before you add it again.";
+    STANDBY_SOURCE_RETURNED = "standby-source-returned",
+        "A member of the source runs again after the take-over. It serves old data, and accepts writes if its alarm is cleared.",
+        "Stop that member, and keep it from starting: disable its unit or remove its manifest. Do not run `alarm disarm` there. Restart the clients that reached it.";
+    STANDBY_ADDRESS_UNSERVED = "standby-address-unserved",
+        "The cluster has taken over, and a member cannot listen at its --listen-takeover-urls. Clients there reach no server, or the old source.",
+        "Stop the process that has the address, which is often the old etcd after a reboot, or correct the flag. The member then listens there by itself.";
     STANDBY_TAKING_OVER = "standby-taking-over",
         "A take-over, or the way back from one, has begun and not ended. Neither cluster may be accepting writes.",
         "If no command is running, repeat `quorate ctl standby take-over`, or run `quorate ctl standby go-back`.";

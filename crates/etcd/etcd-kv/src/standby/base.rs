@@ -49,7 +49,7 @@ impl Applying<'_, '_> {
         let mut compacted = compact_revision.min(last.main - 1);
         self.run.state.revision = last.main;
         if step.is_last && record.halt.is_empty() {
-            (record.position, record.loading) = (index, None);
+            (record.position, record.position_term, record.loading) = (index, 0, None);
             (self.run.state.revision, compacted) =
                 (last.main.max(compact_revision), compact_revision);
             (self.run.output.is_rebased, self.run.output.reloads_leases) = (true, true);

@@ -84,6 +84,9 @@ pub struct FollowedBatch {
     /// The position after it, in the feed of a Quorate source.
     #[prost(message, optional, tag = "6")]
     pub feed_position: Option<crate::feed::FeedPosition>,
+    /// The term of etcd's entry `last_index`; 0 if unknown, and below feature level 6.
+    #[prost(uint64, tag = "7")]
+    pub last_term: u64,
 }
 
 /// One entry of a source's log.

@@ -37,7 +37,7 @@ impl Applying<'_, '_> {
         record.accepts(batch.source_id)?;
         let continues = batch.after_index == record.position && batch.last_index >= record.position;
         require(continues && record.loading.is_none(), OutOfOrder)?;
-        record.source_id = batch.source_id;
+        (record.source_id, record.position_term) = (batch.source_id, 0);
         // No client waits for the replies.
         self.run.reply = ReplyRoom::new(0);
         for entry in &batch.entries {
@@ -48,6 +48,7 @@ impl Applying<'_, '_> {
             }
         }
         (record.position, record.feed_position) = (batch.last_index, batch.feed_position);
+        record.position_term = batch.last_term;
         Ok(())
     }
 

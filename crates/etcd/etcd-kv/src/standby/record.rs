@@ -36,6 +36,9 @@ pub struct StandbyRecord {
     /// The index of the source's last entry that is applied.
     #[prost(uint64, tag = "4")]
     pub position: u64,
+    /// The term of that entry at etcd; 0 if unknown.
+    #[prost(uint64, tag = "13")]
+    pub position_term: u64,
     /// A base is partly loaded, so the state is not one that the source ever had.
     #[prost(message, optional, tag = "5")]
     pub loading: Option<Loading>,
@@ -127,6 +130,9 @@ pub struct Observation {
     /// The fault's cause, in words.
     #[prost(string, tag = "7")]
     pub fault_text: String,
+    /// The peer URLs of etcd's members, as last listed; none below feature level 6.
+    #[prost(string, repeated, tag = "8")]
+    pub peer_urls: Vec<String>,
 }
 
 /// One comparison of `HashKV` with every voter of the source.

@@ -52,4 +52,33 @@ pub struct StandbyStatus {
     /// The member's `--listen-takeover-urls`.
     #[prost(string, repeated, tag = "15")]
     pub takeover_urls: Vec<String>,
+    /// The member's terms for clients. Release 0.2.0 sends none.
+    #[prost(message, optional, tag = "16")]
+    pub terms: Option<ClientTerms>,
+    /// The reasons why it could not listen at `takeover_urls`, even if they were free.
+    #[prost(string, repeated, tag = "17")]
+    pub obstacles: Vec<String>,
+}
+
+/// The settings of one member that decide which clients and requests it admits.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct ClientTerms {
+    /// A client at an `https` URL needs a certificate.
+    #[prost(bool, tag = "1")]
+    pub requires_certificate: bool,
+    /// A certificate's common name is a user (`--client-cert-auth`).
+    #[prost(bool, tag = "2")]
+    pub certificate_names_user: bool,
+    /// The quota of the state.
+    #[prost(uint64, tag = "3")]
+    pub quota_bytes: u64,
+    /// The value of `--max-request-bytes`.
+    #[prost(uint64, tag = "4")]
+    pub request_bytes_max: u64,
+    /// The value of `--max-txn-ops`.
+    #[prost(uint64, tag = "5")]
+    pub txn_ops_max: u64,
+    /// It compacts history automatically.
+    #[prost(bool, tag = "6")]
+    pub compacts: bool,
 }

@@ -165,6 +165,7 @@ impl Session {
             source_id: self.cluster.id,
             after_index,
             last_index,
+            last_term: 0,
             etcd_rules: Some(release.rules()),
             entries: translated.map_err(|error| SourceError::new(Fault::Local, error))??,
         }))

@@ -138,6 +138,7 @@ fn followed(source_id: u64, batch: FeedBatch) -> FollowedBatch {
         source_id,
         after_index: batch.after.index,
         last_index: batch.last.index,
+        last_term: 0,
         etcd_rules: None,
         entries: entries.collect(),
         feed_position: Some(batch.last),
