@@ -32,6 +32,19 @@ const CODES: [&str; 17] = [
     "Unauthenticated",
 ];
 
+/// The codes that etcd's alert on failed calls reads. Their series exist at 0, since Prometheus'
+/// `rate` does not see the step from an absent series to its first value.
+const ALERTED_CODES: [&str; 8] = [
+    "OK",
+    "Unknown",
+    "DeadlineExceeded",
+    "ResourceExhausted",
+    "FailedPrecondition",
+    "Internal",
+    "Unavailable",
+    "DataLoss",
+];
+
 /// Prometheus' default buckets, in seconds.
 const HANDLING_BOUNDS: [f64; 11] = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
 
@@ -139,8 +152,8 @@ impl GrpcMetrics {
         }
     }
 
-    /// Writes all counts. Methods that were never called have zeros; a code appears once it
-    /// occurred.
+    /// Writes all counts. Methods that were never called have zeros; a code that no alert
+    /// reads appears once it occurred.
     pub fn write(&self, page: &mut MetricsPage) {
         let methods = self.0.lock().clone();
         let plain: [(&str, &str, Read); 3] = [
@@ -164,11 +177,11 @@ impl GrpcMetrics {
             "Total number of RPCs completed on the server, regardless of success or failure.";
         page.family(name, help, "counter");
         for method in &methods {
-            let ended =
-                method.counts.handled.iter().zip(CODES).filter(|(count, _)| count.get() > 0);
-            for (count, code) in ended {
-                let labels = format!("grpc_code=\"{code}\",{}", method.spec.labels());
-                page.sample(name, &labels, count.get());
+            let labels = method.spec.labels();
+            for (count, code) in method.counts.handled.iter().map(Counter::get).zip(CODES) {
+                if count > 0 || ALERTED_CODES.contains(&code) {
+                    page.sample(name, &format!("grpc_code=\"{code}\",{labels}"), count);
+                }
             }
         }
     }
