@@ -62,6 +62,8 @@ fn dispatch(program: &OsString, mut arguments: Vec<OsString>) -> Result<(), CliE
     let verb = arguments.remove(0);
     match verb.to_str() {
         Some("server") => run_server("quorate server", arguments, connect_discovery),
+        Some("init") => quorate_daemon::init::run(arguments),
+        Some("check-config") => quorate_daemon::check_config::run(arguments),
         Some("demo") => demo::run(arguments),
         Some(name) if proxy::COMMANDS.contains(&name) => {
             proxy::run("quorate", &[vec![verb], arguments].concat())

@@ -17,11 +17,11 @@ use clap_complete::Shell;
 use clap_mangen::Man;
 use quorate_cli_common::{CliError, error_code::ErrorCode, flags::suggestion, help, output};
 use quorate_ctl::{bench, log, offline, print_completion, top, verb_meant_by, verbs};
-use quorate_daemon::{demo, pki, proxy, qkd, server_grammar, version};
+use quorate_daemon::{check_config, demo, init, pki, proxy, qkd, server_grammar, version};
 
 /// The commands under their headings, in the order of the help.
 const GROUPS: &[help::Group<'_>] = &[
-    ("Run a cluster", &["demo", "server", "grpc-proxy", "gateway"]),
+    ("Run a cluster", &["demo", "init", "server", "check-config", "grpc-proxy", "gateway"]),
     ("Use and observe a cluster", &["ctl", "top", "bench", "log"]),
     (
         "Back up, restore and migrate",
@@ -58,6 +58,8 @@ pub(crate) fn grammar() -> Command {
     let program = Command::new("quorate")
         .subcommand(server_grammar())
         .subcommand(demo::grammar().name("demo"))
+        .subcommand(init::grammar().name("init"))
+        .subcommand(check_config::grammar().name("check-config"))
         .subcommands(proxy::grammars())
         .subcommand(pki::grammar().name("pki"))
         .subcommand(verbs::grammar().name("ctl"))

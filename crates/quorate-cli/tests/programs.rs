@@ -47,6 +47,7 @@ mod fake_etcd;
 mod features;
 #[cfg(test)]
 #[path = "programs/invariants.rs"]
+mod init;
 mod invariants;
 #[cfg(test)]
 #[path = "programs/joined_stores.rs"]

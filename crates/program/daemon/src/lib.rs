@@ -3,12 +3,15 @@
 //! [`run_server`] reads the settings (`flags`, `tls`), discovers the initial members (`discovery`)
 //! and starts the threads and sockets of one member (`server`). `consensus` selects the mode,
 //! `traces` exports spans, [`pki`] generates keys, and [`proxy`] runs etcd's two proxies.
+//! [`init`] writes a new cluster's files, and [`check_config`] reads one as a start would.
 
+pub mod check_config;
 mod consensus;
 pub mod demo;
 mod discovery;
 mod flags;
 mod health;
+pub mod init;
 pub mod pki;
 pub mod proxy;
 pub mod qkd;

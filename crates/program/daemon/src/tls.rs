@@ -42,6 +42,14 @@ impl TlsPlan {
         }
     }
 
+    /// Reads the files that a start needs, but generates none and asks no key manager.
+    pub(crate) fn check(&self) -> Result<(), TlsError> {
+        if self.is_optional || self.self_signed.is_some() {
+            return Ok(());
+        }
+        Tls::open(self.config.clone()).map(drop)
+    }
+
     fn read(&self) -> Result<Arc<Tls>, TlsError> {
         let mut config = self.config.clone();
         if let Some(SelfSigned { directory, hosts, validity }) = &self.self_signed {

@@ -19,6 +19,7 @@ mod modes;
 mod post_quantum;
 mod quantum;
 mod settings;
+mod sizes;
 mod table;
 mod tls;
 mod unused;
@@ -263,6 +264,12 @@ fn apply_spelt_as_in_go(
 /// Applies one setting that came from `place`.
 fn apply(draft: &mut Draft, flag: &Flag, value: &str, place: &str) -> Result<(), String> {
     let Flag { name, default, .. } = flag;
+    let bytes = if flag.value_name == "BYTES" { sizes::with_unit(value) } else { Ok(None) };
+    let bytes = bytes.map_err(|problem| {
+        format!("invalid value {} for {place}: {problem}", secrets::quoted(name, value))
+    })?;
+    let bytes = bytes.map(|bytes| bytes.to_string());
+    let value = bytes.as_deref().unwrap_or(value);
     draft.origins.note(name, value, place);
     match flag.effect {
         Effect::Set(set, help) => {

@@ -38,6 +38,7 @@ mod takeover;
 mod vfs;
 
 use std::{
+    path::Path,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
@@ -110,11 +111,7 @@ pub(crate) fn run(
     export: &ExportOptions,
 ) -> anyhow::Result<()> {
     let data_dir = &config.data_dir;
-    ensure!(
-        data_dir.is_dir() || !data_dir.exists(),
-        "--data-dir {} is not a directory",
-        data_dir.display()
-    );
+    check_data_dir(data_dir)?;
     bft::refuse_directory(data_dir)?;
     log_settings(config);
     let (sender, events) = mpsc::channel();
@@ -184,6 +181,16 @@ pub(crate) fn run(
             }
         }
     }
+}
+
+/// Refuses a data directory that is a file.
+pub(crate) fn check_data_dir(data_dir: &Path) -> anyhow::Result<()> {
+    ensure!(
+        data_dir.is_dir() || !data_dir.exists(),
+        "--data-dir {} is not a directory",
+        data_dir.display()
+    );
+    Ok(())
 }
 
 /// The running threads.

@@ -9,8 +9,8 @@ const COLUMNS: usize = 100;
 const ABOUT: &str = "Run one member of a cluster, with etcd's flags and ETCD_* variables";
 
 const SYNTAX: &str = "Write a flag as --flag VALUE or --flag=VALUE, or set the variable ETCD_FLAG. \
-    A switch is --flag or --flag=false. Lists are separated by commas, and a DURATION is written \
-    as 500ms, 30s or 1h.";
+    A switch is --flag or --flag=false. Lists are separated by commas, a DURATION is written \
+    as 500ms, 30s or 1h, and BYTES as 1048576, 512MiB or 8GB.";
 
 const OLD_NAMES: &str = "Older names of the flags above";
 const NO_EFFECT: &str = "Flags of etcd that have no effect";

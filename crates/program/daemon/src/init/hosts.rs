@@ -1,0 +1,143 @@
+//! The hosts of a new cluster, as `--hosts` names them.
+
+use std::net::{IpAddr, Ipv6Addr};
+
+use quorate_etcd_kv::auth::ROOT;
+
+const CLIENT_PORT: u16 = 2379;
+
+/// One member. Its name and address need no quoting in a shell, a path or a URL.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Host {
+    pub(super) name: String,
+    /// A host name, or an IP address without brackets.
+    pub(super) address: String,
+    /// For clients. Peers use the next one.
+    pub(super) port: u16,
+}
+
+impl Host {
+    /// Parses `[NAME=]HOST[:PORT]`, where an IPv6 address needs brackets only before a port.
+    pub(super) fn parse(text: &str) -> Result<Self, String> {
+        let (name, place) = text.split_once('=').map_or((None, text), |it| (Some(it.0), it.1));
+        let (address, port) = match place.rsplit_once(':') {
+            Some(_) if place.contains("://") => return Err("leave out the scheme".to_owned()),
+            Some((address, port)) if ipv6(place).is_none() => (address, Some(port)),
+            _ => (place, None),
+        };
+        let port = match port.map(str::parse) {
+            None => CLIENT_PORT,
+            Some(Ok(port @ 1..u16::MAX)) => port,
+            Some(_) => return Err("the port is not from 1 to 65534".to_owned()),
+        };
+        let address = match ipv6(address) {
+            Some(address) => address.to_string(),
+            None if is_plain(address) => address.to_ascii_lowercase(),
+            None => return Err(format!("{address:?} is not a host name or an IP address")),
+        };
+        if address.parse::<IpAddr>().is_ok_and(|address| address.is_unspecified()) {
+            return Err("give the address at which the others reach this host".to_owned());
+        }
+        let name = name.unwrap_or(&address).to_owned();
+        if !is_plain(&name) {
+            return Err("write NAME=HOST, with a name of letters, digits and ._-".to_owned());
+        }
+        Ok(Self { name, address, port })
+    }
+
+    pub(super) fn client_url(&self) -> String {
+        url(&self.address, self.port)
+    }
+
+    pub(super) fn peer_url(&self) -> String {
+        url(&self.address, self.port + 1)
+    }
+}
+
+/// The `https` URL of a port.
+pub(super) fn url(address: &str, port: u16) -> String {
+    if address.contains(':') {
+        format!("https://[{address}]:{port}")
+    } else {
+        format!("https://{address}:{port}")
+    }
+}
+
+fn ipv6(text: &str) -> Option<Ipv6Addr> {
+    text.strip_prefix('[').and_then(|it| it.strip_suffix(']')).unwrap_or(text).parse().ok()
+}
+
+fn is_plain(text: &str) -> bool {
+    text.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && text.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))
+}
+
+/// Refuses members that would collide with each other, or with a user.
+pub(super) fn check(hosts: &[Host], users: &[String]) -> Result<(), String> {
+    for (count, host) in hosts.iter().enumerate() {
+        let name = &host.name;
+        if name == ROOT || users.contains(name) {
+            return Err(format!(
+                "the member {name} could act as the user of that name: give it another, as \
+                 NAME=HOST"
+            ));
+        }
+        for other in hosts.iter().take(count) {
+            if other.name == *name {
+                return Err(format!("two members are named {name}: write NAME=HOST"));
+            }
+            if other.address == host.address && other.port.abs_diff(host.port) < 2 {
+                return Err(format!(
+                    "{} and {name} would share a port of {}: each takes its own and the next",
+                    other.name, host.address
+                ));
+            }
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hosts_are_read_in_each_form() {
+        for (text, name, peer_url) in [
+            ("DB1.example", "db1.example", "https://db1.example:2380"),
+            ("a=10.0.0.1", "a", "https://10.0.0.1:2380"),
+            ("a=10.0.0.1:3000", "a", "https://10.0.0.1:3001"),
+            ("a=fd00::1", "a", "https://[fd00::1]:2380"),
+            ("a=[fd00::1]", "a", "https://[fd00::1]:2380"),
+            ("a=[fd00::1]:3000", "a", "https://[fd00::1]:3001"),
+        ] {
+            let host = Host::parse(text).unwrap();
+            assert_eq!((&*host.name, &*host.peer_url()), (name, peer_url));
+        }
+    }
+
+    #[test]
+    fn mistakes_are_named() {
+        for (text, words) in [
+            ("a=https://h:2379", "scheme"),
+            ("a=h:65535", "port"),
+            ("a=h:", "port"),
+            ("a=", "not a host"),
+            ("a=h;reboot", "not a host"),
+            ("a=0.0.0.0", "others reach"),
+            ("fd00::1", "NAME=HOST"),
+            ("../a=h", "NAME=HOST"),
+        ] {
+            assert!(Host::parse(text).unwrap_err().contains(words), "{text}");
+        }
+        for (texts, words) in [
+            ("a=h,a=i", "two members"),
+            ("a=h,b=h:2380", "share a port"),
+            ("root=h", "act as"),
+            ("app=h", "act as"),
+        ] {
+            let hosts: Vec<_> = texts.split(',').map(|text| Host::parse(text).unwrap()).collect();
+            assert!(check(&hosts, &["app".to_owned()]).unwrap_err().contains(words), "{texts}");
+        }
+    }
+}

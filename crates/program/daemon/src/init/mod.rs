@@ -1,0 +1,196 @@
+//! `quorate init`: everything that a new cluster's hosts need, in one directory.
+//!
+//! | File | Holds |
+//! |---|---|
+//! | `pki/` | the authority, as `quorate pki init` writes it |
+//! | `backup.key`, `backup.pub` | the key pair of the backups |
+//! | `ctl.env` | the variables with which `ctl` and etcdctl act as root |
+//! | `hosts/NAME/` | one host's keys, configuration and unit, and the script that installs them |
+
+mod hosts;
+mod texts;
+
+use std::{
+    ffi::OsString,
+    fs::{self, File, Permissions},
+    io::Write,
+    os::unix::fs::{OpenOptionsExt, PermissionsExt},
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use anyhow::{Context, ensure};
+use clap::Parser;
+use quorate_age::{BackupKeyPair, BackupKeySuite};
+use quorate_archive_target::TargetUrl;
+use quorate_cli_common::{CliError, output};
+use quorate_etcd_kv::auth::ROOT;
+use quorate_keys::pki::{Applicant, HolderRole, PkiDirectory};
+use quorate_vfs::{RealVfs, Vfs};
+
+use self::{hosts::Host, texts::Plan};
+
+/// Every certificate of a member is also valid for these, so that tools work on its host.
+const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
+
+const EXAMPLES: &str = "Examples:
+  quorate init prod --hosts a=10.0.0.1,b=10.0.0.2,c=10.0.0.3 --backup-to s3://backups/prod
+  quorate init prod --hosts db1.example,db2.example,db3.example --backup-to /mnt/nfs/prod";
+
+/// Write the keys, configurations and units of a new cluster, with TLS, users and backups
+#[derive(Debug, Parser)]
+#[command(name = "quorate init", after_help = EXAMPLES)]
+struct Arguments {
+    /// The output directory; it must be missing or empty
+    directory: PathBuf,
+    /// The members, as HOST or NAME=HOST. Clients use port 2379, or the one in HOST:PORT, and peers
+    /// the next
+    #[arg(long, required = true, value_delimiter = ',', value_parser = Host::parse)]
+    hosts: Vec<Host>,
+    /// A bucket, or the absolute path of a directory that all hosts share
+    #[arg(long, value_name = "TARGET")]
+    backup_to: String,
+    /// Further names and addresses at which clients reach any member, such as a load balancer's
+    #[arg(long, value_delimiter = ',', value_name = "HOSTS")]
+    shared_hosts: Vec<String>,
+    /// Also issue certificates for these users
+    #[arg(long, value_delimiter = ',', value_name = "NAMES")]
+    clients: Vec<String>,
+    /// Validity of the TLS certificates, in days
+    #[arg(long, default_value_t = 365, value_parser = clap::value_parser!(u64).range(1..=3650))]
+    days: u64,
+    /// For a rehearsal on this machine: keep files and data in the output directory, and write no
+    /// units
+    #[arg(long)]
+    in_place: bool,
+}
+
+/// Its flags, for completion and the manual.
+pub fn grammar() -> clap::Command {
+    <Arguments as clap::CommandFactory>::command()
+}
+
+/// Writes the directory, and prints what to do with it.
+pub fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
+    let program = OsString::from("quorate init");
+    let arguments = match Arguments::try_parse_from([program].into_iter().chain(arguments)) {
+        Ok(arguments) => arguments,
+        Err(error) if error.use_stderr() => return Err(CliError::Usage(error.to_string())),
+        Err(help) => return Ok(output::line(help)?),
+    };
+    hosts::check(&arguments.hosts, &arguments.clients).map_err(CliError::Usage)?;
+    let backup_directory = backup_directory(&arguments.backup_to)
+        .map_err(|problem| CliError::Usage(format!("--backup-to: {problem}")))?;
+    let directory = std::path::absolute(&arguments.directory).context("find the directory")?;
+    let plan = Plan {
+        home: directory.to_str().context("the directory's path is not UTF-8")?,
+        hosts: &arguments.hosts,
+        token: format!("quorate-{:016x}", RealVfs.random().context("draw a cluster token")?),
+        backup_to: &arguments.backup_to,
+        backup_directory,
+        is_in_place: arguments.in_place,
+    };
+    create(&directory, |draft| write(draft, &arguments, &plan))?;
+    if plan.hosts.len() < 3 {
+        output::complain("warning: a cluster of fewer than three members survives no failure");
+    }
+    Ok(output::line(plan.next_steps(&arguments.directory.to_string_lossy()))?)
+}
+
+/// The directory that the unit must allow, if the target is one.
+fn backup_directory(target: &str) -> Result<Option<String>, String> {
+    let TargetUrl::Directory(path) = TargetUrl::parse(target)? else { return Ok(None) };
+    let text = path.to_string_lossy();
+    // These need no quoting in a unit.
+    let is_plain = |c: char| c.is_alphanumeric() || "/._-+@=,".contains(c);
+    if !path.is_absolute() {
+        Err("give the directory's absolute path on the hosts".to_owned())
+    } else if let Some(other) = text.chars().find(|c| !is_plain(*c)) {
+        Err(format!("the path has {other:?}: choose one of letters, digits and ._-+@=,"))
+    } else {
+        Ok(Some(text.into_owned()))
+    }
+}
+
+/// Has `fill` write into a private draft, which becomes `directory` whole or not at all.
+fn create(directory: &Path, fill: impl FnOnce(&Path) -> anyhow::Result<()>) -> anyhow::Result<()> {
+    let shown = directory.display();
+    ensure!(
+        !directory.exists() || fs::read_dir(directory).is_ok_and(|mut it| it.next().is_none()),
+        "{shown} exists, and may hold the only keys of a cluster: choose another directory"
+    );
+    let parent = directory.parent().context("the directory has no parent")?;
+    let made = fs::create_dir_all(parent).and_then(|()| {
+        let private = Permissions::from_mode(0o700);
+        tempfile::Builder::new().prefix(".init-").permissions(private).tempdir_in(parent)
+    });
+    let mut draft = made.with_context(|| format!("create {shown}"))?;
+    fill(draft.path())?;
+    sync(draft.path())?;
+    // A rename replaces an empty directory, and nothing else.
+    fs::rename(draft.path(), directory).with_context(|| format!("create {shown}"))?;
+    draft.disable_cleanup(true);
+    sync(parent)
+}
+
+fn write(draft: &Path, arguments: &Arguments, plan: &Plan<'_>) -> anyhow::Result<()> {
+    let pki = draft.join("pki");
+    PkiDirectory::init(&pki, &plan.token, false, &applicants(arguments))?;
+    let pair = BackupKeyPair::generate(BackupKeySuite::Hybrid).context("generate a key")?;
+    put(&draft.join("backup.key"), pair.private.as_bytes(), 0o600)?;
+    put(&draft.join("backup.pub"), pair.public.as_bytes(), 0o644)?;
+    put(&draft.join("ctl.env"), plan.profile().as_bytes(), 0o644)?;
+    for host in plan.hosts {
+        let home = draft.join("hosts").join(&host.name);
+        fs::create_dir_all(&home).with_context(|| format!("create {}", home.display()))?;
+        let own = pki.join("members").join(&host.name);
+        for (from, name, mode) in [
+            (&*own, "tls.key", 0o600),
+            (&own, "tls.crt", 0o644),
+            (&pki, "ca.crt", 0o644),
+            (draft, "backup.pub", 0o644),
+        ] {
+            let content = fs::read(from.join(name)).with_context(|| format!("read {name}"))?;
+            put(&home.join(name), &content, mode)?;
+        }
+        put(&home.join("quorate.yaml"), plan.configuration(host).as_bytes(), 0o644)?;
+        if !plan.is_in_place {
+            put(&home.join("quorate.service"), texts::UNIT.as_bytes(), 0o644)?;
+            put(&home.join("backups.conf"), plan.unit_for_backups().as_bytes(), 0o644)?;
+            put(&home.join("install.sh"), texts::INSTALL.as_bytes(), 0o755)?;
+        }
+        sync(&home)?;
+    }
+    sync(&draft.join("hosts"))
+}
+
+fn applicants(arguments: &Arguments) -> Vec<Applicant> {
+    let applicant = |role, name: &str, hosts| Applicant {
+        role,
+        name: name.to_owned(),
+        member_id: None,
+        hosts,
+        validity: Duration::from_hours(24 * arguments.days),
+        suite: None,
+    };
+    let members = arguments.hosts.iter().map(|host| {
+        let shared = arguments.shared_hosts.iter().map(String::as_str).chain(LOOPBACK);
+        let others = shared.filter(|other| *other != host.address);
+        let hosts = [&*host.address].into_iter().chain(others).map(str::to_owned);
+        applicant(HolderRole::Member, &host.name, hosts.collect())
+    });
+    let users = arguments.clients.iter().map(String::as_str).filter(|user| *user != ROOT);
+    let users = [ROOT].into_iter().chain(users);
+    members.chain(users.map(|user| applicant(HolderRole::Client, user, Vec::new()))).collect()
+}
+
+fn put(path: &Path, content: &[u8], mode: u32) -> anyhow::Result<()> {
+    let file = File::options().write(true).create_new(true).mode(mode).open(path);
+    file.and_then(|mut file| file.write_all(content).and_then(|()| file.sync_all()))
+        .with_context(|| format!("write {}", path.display()))
+}
+
+fn sync(directory: &Path) -> anyhow::Result<()> {
+    let synced = File::open(directory).and_then(|it| it.sync_all());
+    synced.with_context(|| format!("sync {}", directory.display()))
+}

@@ -1,0 +1,157 @@
+//! The text of each file that `quorate init` writes.
+
+use quorate_cli_common::output::listed;
+
+use super::hosts::{Host, url};
+
+/// The package's unit, for hosts without the package.
+pub(super) const UNIT: &str = include_str!("../../../../../packaging/debian/quorate.service");
+pub(super) const INSTALL: &str = include_str!("install.sh");
+
+/// The cluster that is set up.
+pub(super) struct Plan<'a> {
+    /// The absolute path of the output directory.
+    pub(super) home: &'a str,
+    pub(super) hosts: &'a [Host],
+    pub(super) token: String,
+    pub(super) backup_to: &'a str,
+    /// The path of that target, unless it is a bucket.
+    pub(super) backup_directory: Option<String>,
+    pub(super) is_in_place: bool,
+}
+
+impl Plan<'_> {
+    /// A member's whole configuration.
+    pub(super) fn configuration(&self, host: &Host) -> String {
+        let (files, data, listened) = if self.is_in_place {
+            let files = format!("{}/hosts/{}", self.home, host.name);
+            (files.clone(), format!("{files}/data"), &*host.address)
+        } else {
+            // An address behind NAT cannot be bound, and a name may stand for loopback here.
+            ("/etc/quorate".to_owned(), "/var/lib/quorate".to_owned(), "0.0.0.0")
+        };
+        let file = |name: &str| yaml(&format!("{files}/{name}"));
+        let tls = format!(
+            "  cert-file: {}\n  key-file: {}\n  trusted-ca-file: {}\n  client-cert-auth: true",
+            file("tls.crt"),
+            file("tls.key"),
+            file("ca.crt")
+        );
+        let members = listed(self.hosts.iter().map(|it| format!("{}={}", it.name, it.peer_url())));
+        format!(
+            "# Keys are the flags of `quorate server --help`. After a change: quorate check-config FILE
+
+name: {name}
+data-dir: {data}
+
+listen-client-urls: {listen_client}
+advertise-client-urls: {client}
+listen-peer-urls: {listen_peer}
+initial-advertise-peer-urls: {peer}
+# /metrics and the health checks, for those without a certificate:
+# listen-metrics-urls: http://0.0.0.0:2381
+
+# These count at the first start only. Later the unit refuses to found a cluster in an empty data-dir.
+initial-cluster: {members}
+initial-cluster-token: {token}
+initial-cluster-state: new
+initial-auth: true
+
+client-transport-security:
+{tls}
+peer-transport-security:
+{tls}
+peer-require-bound-cert: true
+
+quota-backend-bytes: 8GiB
+auto-compaction-retention: 1h
+
+archive-to: {backup_to}
+archive-retention: 7d
+backup-encrypt-to: {recipients}
+",
+            name = yaml(&host.name),
+            data = yaml(&data),
+            listen_client = yaml(&url(listened, host.port)),
+            client = yaml(&host.client_url()),
+            listen_peer = yaml(&url(listened, host.port + 1)),
+            peer = yaml(&host.peer_url()),
+            members = yaml(&members),
+            token = self.token,
+            backup_to = yaml(self.backup_to),
+            recipients = file("backup.pub"),
+        )
+    }
+
+    /// What the unit needs in order to reach the backups' target.
+    pub(super) fn unit_for_backups(&self) -> String {
+        let setting = match &self.backup_directory {
+            Some(path) => {
+                format!("# A missing one does not stop the member.\nReadWritePaths=-{path}")
+            }
+            None => "# The bucket's keys, unless the host has an identity.\n\
+                     EnvironmentFile=-/etc/quorate/bucket.env"
+                .to_owned(),
+        };
+        format!("[Service]\n{setting}\n")
+    }
+
+    /// The variables with which `ctl` acts as root.
+    pub(super) fn profile(&self) -> String {
+        let file = |name: &str| shell(&format!("{}/pki/{name}", self.home));
+        format!(
+            "export ETCDCTL_ENDPOINTS={}\nexport ETCDCTL_CACERT={}\n\
+             export ETCDCTL_CERT={}\nexport ETCDCTL_KEY={}\n",
+            shell(&listed(self.hosts.iter().map(Host::client_url))),
+            file("ca.crt"),
+            file("clients/root/tls.crt"),
+            file("clients/root/tls.key")
+        )
+    }
+
+    /// What the operator does next. `directory` is the output directory as it was typed.
+    pub(super) fn next_steps(&self, directory: &str) -> String {
+        let at = shell(directory.trim_end_matches('/'));
+        let start = if self.is_in_place {
+            format!(
+                "Start each member:\n  quorate server --config-file {at}/hosts/NAME/quorate.yaml"
+            )
+        } else {
+            let target = match &self.backup_directory {
+                Some(path) => format!("Let the user quorate write to {path} on every host."),
+                None => {
+                    "Put the bucket's keys into /etc/quorate/bucket.env, unless the hosts have \
+                         an identity."
+                        .to_owned()
+                }
+            };
+            format!(
+                "Copy {at}/hosts/NAME to each host, and run there, as root:\n  NAME/install.sh\n  \
+                 systemctl enable --now --no-block quorate\n{target}"
+            )
+        };
+        // Without a slash, a shell would search its PATH first.
+        let here = if directory.starts_with(['/', '.']) { "" } else { "./" };
+        format!(
+            "Wrote {at}, for the members {}.\n{start}\nThen check the cluster:\n  \
+             . {here}{at}/ctl.env\n  quorate ctl doctor\n\
+             Keep {at} off the members, and keep a copy: no backup can be restored without its \
+             backup.key.",
+            listed(self.hosts.iter().map(|host| &host.name))
+        )
+    }
+}
+
+/// Text as a value of YAML, which takes JSON's strings.
+fn yaml(text: &str) -> String {
+    serde_json::Value::from(text).to_string()
+}
+
+/// Text as one word of a shell.
+fn shell(text: &str) -> String {
+    if text.chars().all(|c| c.is_ascii_alphanumeric() || "/._-:,".contains(c)) {
+        text.to_owned()
+    } else {
+        format!("'{}'", text.replace('\'', r"'\''"))
+    }
+}

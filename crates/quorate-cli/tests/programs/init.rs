@@ -1,0 +1,125 @@
+//! A cluster from `quorate init`, and the check of its configuration.
+
+use std::{
+    fs,
+    os::unix::fs::PermissionsExt,
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use quorate_test_support::{wait_for, wait_until};
+use rustix::process::Signal;
+
+use crate::process::{Program, free_ports, lines_until, quorate, text};
+
+fn outcome(command: &mut Command) -> Result<String, String> {
+    let output = command.output().unwrap();
+    let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    if output.status.success() { Ok(printed) } else { Err(printed) }
+}
+
+fn run(home: &Path, line: &str) -> Result<String, String> {
+    outcome(quorate().current_dir(home).args(line.split_whitespace()))
+}
+
+/// Runs `ctl` in a shell that has read the profile.
+fn ctl(home: &Path, line: &str) -> Result<String, String> {
+    let script = format!(". ./prod/ctl.env && exec \"$0\" ctl --command-timeout=30s {line}");
+    let program = env!("CARGO_BIN_EXE_quorate");
+    outcome(Command::new("sh").current_dir(home).args(["-c", &script, program]))
+}
+
+fn start(home: &Path, names: &[&str]) -> Vec<Program> {
+    let line = |name| format!("server --config-file=prod/hosts/{name}/quorate.yaml");
+    let mut members: Vec<_> = names.iter().map(|it| Program::start_in(home, &line(it))).collect();
+    for member in &mut members {
+        let log = lines_until(&mut member.stderr, "ready to serve client requests");
+        assert!(!log.concat().contains("has no effect"), "{log:#?}");
+    }
+    members
+}
+
+/// Writes the directory `prod` below a path that needs quoting.
+fn init(scratch: &Path, names: &[&str]) -> PathBuf {
+    let home = scratch.join("it's \"here\" $HOME");
+    fs::create_dir(&home).unwrap();
+    let hosts: Vec<_> = names.iter().map(|it| format!("{it}=127.0.0.1:{}", free_ports())).collect();
+    let (hosts, backups) = (hosts.join(","), scratch.join("backups"));
+    let line =
+        format!("init prod --in-place --clients=app --hosts={hosts} --backup-to={}", text(&backups));
+    run(&home, &line).unwrap();
+    assert!(run(&home, &line).unwrap_err().contains("may hold the only keys"));
+    home
+}
+
+#[test]
+fn cluster_starts_with_users_and_encrypted_backups() {
+    let (scratch, names) = (tempfile::tempdir().unwrap(), ["a", "b", "c"]);
+    let home = init(scratch.path(), &names);
+    let members = start(&home, &names);
+    assert!(ctl(&home, "auth status").unwrap().contains("Status: true"));
+    wait_for(|| ctl(&home, "put greeting hello"));
+    let app = "--cert=prod/pki/clients/app/tls.crt --key=prod/pki/clients/app/tls.key";
+    let refusal = ctl(&home, &format!("{app} get greeting")).unwrap_err();
+    assert!(refusal.contains("permission denied"), "{refusal}");
+    let backups = format!("archive list {}", text(&scratch.path().join("backups")));
+    wait_until("a backup", || run(&home, &backups).is_ok_and(|it| it.contains("restorable")));
+
+    // The same files serve the next start, which respects the operator's choice.
+    wait_for(|| ctl(&home, "auth disable"));
+    for member in members {
+        assert!(member.end(Signal::TERM).success());
+    }
+    let _members = start(&home, &names);
+    assert!(ctl(&home, "auth status").unwrap().contains("Status: false"));
+    assert_eq!(wait_for(|| ctl(&home, "get greeting")), "greeting\nhello\n");
+}
+
+#[test]
+fn check_names_what_would_stop_the_start_and_writes_nothing() {
+    let scratch = tempfile::tempdir().unwrap();
+    let home = init(scratch.path(), &["a"]);
+    let host = home.join("prod/hosts/a");
+    let written = fs::read_to_string(host.join("quorate.yaml")).unwrap();
+    let check = |from: &str, to: &str| {
+        fs::write(home.join("changed.yaml"), written.replacen(from, to, 1)).unwrap();
+        run(&home, "check-config changed.yaml")
+    };
+    assert_eq!(check("", "").unwrap(), "changed.yaml is valid\n");
+    assert!(check("quota-backend", "quota-backed").unwrap().contains("did you mean"));
+    for (from, to, words) in [
+        ("8GiB", "8G", "GiB or TiB"),
+        ("a/tls.key", "a/absent.key", "absent.key"),
+        ("hosts/a/tls.key", "pki/clients/app/tls.key", "TLS for clients"),
+        ("a/data", "a/ca.crt", "not a directory"),
+        ("client-cert-auth: true", "client-cert-auth: false", "--initial-auth needs"),
+    ] {
+        let refusal = check(from, to).unwrap_err();
+        assert!(refusal.contains(words), "{to}: {refusal}");
+    }
+    assert!(!host.join("data").exists());
+}
+
+#[test]
+fn hosts_get_no_key_but_their_own() {
+    let home = tempfile::tempdir().unwrap();
+    let line = "init prod --hosts=a=fd00::1,b=fd00::2,db3.example --backup-to=/mnt/backups";
+    run(home.path(), line).unwrap();
+    let host = home.path().join("prod/hosts/a");
+    let read = |name: &str| fs::read_to_string(host.join(name)).unwrap();
+    let names = fs::read_dir(&host).unwrap().map(|it| it.unwrap().file_name());
+    let secret = |name: &str| read(name).contains("PRIVATE") || read(name).contains("SECRET");
+    assert_eq!(names.filter(|it| secret(it.to_str().unwrap())).collect::<Vec<_>>(), ["tls.key"]);
+    assert_eq!(fs::metadata(host.join("tls.key")).unwrap().permissions().mode() & 0o077, 0);
+    assert!(read("backups.conf").contains("ReadWritePaths=-/mnt/backups\n"));
+
+    let moved = read("quorate.yaml").replace("/etc/quorate", text(&host));
+    fs::write(host.join("moved.yaml"), moved.replace("/var/lib", text(&host))).unwrap();
+    assert_eq!(run(&host, "check-config moved.yaml").unwrap(), "moved.yaml is valid\n");
+
+    for (target, words) in [("backups", "absolute"), ("/mnt/%h", "'%'"), ("s3:/x", "s3:")] {
+        let refusal = run(home.path(), &format!("init other --hosts=h --backup-to={target}"));
+        assert!(refusal.unwrap_err().contains(words), "{target}");
+    }
+    assert!(!home.path().join("other").exists());
+}
