@@ -27,7 +27,7 @@ impl Host {
         };
         let port = match port.map(str::parse) {
             None => CLIENT_PORT,
-            Some(Ok(port @ 1..u16::MAX)) => port,
+            Some(Ok(port @ 1..=65_534)) => port,
             Some(_) => return Err("the port is not from 1 to 65534".to_owned()),
         };
         let address = match ipv6(address) {

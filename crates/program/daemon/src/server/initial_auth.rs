@@ -25,7 +25,7 @@ pub(super) fn before_ready(
     let (own, exit) = (handle.clone(), exit.clone());
     handle.announce_when_ready(move || {
         let work = move || {
-            enable(&own);
+            enable(&own)?;
             announce();
             Ok(())
         };
@@ -36,15 +36,16 @@ pub(super) fn before_ready(
     });
 }
 
-fn enable(handle: &Handle) {
+fn enable(handle: &Handle) -> anyhow::Result<()> {
     loop {
-        match block_on(handle.enable_initial_auth()) {
-            Ok(true) => return,
+        match block_on(handle.enable_initial_auth())? {
+            Ok(true) => return Ok(()),
             Ok(false) => {
-                return tracing::warn!(
+                tracing::warn!(
                     "authentication is off in spite of --initial-auth, since the users were \
                      changed: run `quorate ctl auth enable`"
                 );
+                return Ok(());
             }
             Err(error) => tracing::warn!(%error, "authentication is not enabled yet"),
         }
