@@ -46,8 +46,9 @@ mod fake_etcd;
 #[path = "programs/features.rs"]
 mod features;
 #[cfg(test)]
-#[path = "programs/invariants.rs"]
+#[path = "programs/init.rs"]
 mod init;
+#[path = "programs/invariants.rs"]
 mod invariants;
 #[cfg(test)]
 #[path = "programs/joined_stores.rs"]
