@@ -48,6 +48,7 @@ mod features;
 #[cfg(test)]
 #[path = "programs/init.rs"]
 mod init;
+#[cfg(test)]
 #[path = "programs/invariants.rs"]
 mod invariants;
 #[cfg(test)]
