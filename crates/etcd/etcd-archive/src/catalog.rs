@@ -5,6 +5,7 @@ use quorate_archive_target::{Target, list_all};
 use crate::{
     Error, clock,
     names::{self, BaseName, SegmentName},
+    writers::{ForkPoint, Writers},
 };
 
 /// The names of a target's histories, oldest first.
@@ -18,6 +19,7 @@ pub struct Catalog {
     pub(crate) history: String,
     pub(crate) bases: Vec<BaseName>,
     pub(crate) segments: Vec<SegmentName>,
+    fork: Option<ForkPoint>,
 }
 
 /// One end of a [`Stretch`].
@@ -60,13 +62,13 @@ pub(crate) struct Step {
 }
 
 impl Catalog {
-    /// Lists a history.
+    /// Lists a history, up to its fork if it has one.
     pub fn read(target: &dyn Target, history: &str) -> Result<Self, Error> {
         let bases = listed(target, &names::bases(history), "", BaseName::parse)?;
         let folder = names::changes(history);
         let splits: Vec<_> = bases.iter().map(|it| format!("{folder}{:020}", it.index)).collect();
         let segments = parsed(&target.list_split(&folder, &splits)?, &folder, SegmentName::parse);
-        Ok(Self { history: history.to_owned(), bases, segments })
+        Self { history: history.to_owned(), bases, segments, fork: None }.cut_at_fork(target)
     }
 
     /// Lists a history, without the segments before its newest base unless there are no others.
@@ -77,7 +79,7 @@ impl Catalog {
         if segments.is_empty() && !after.is_empty() {
             segments = listed(target, &names::changes(history), "", SegmentName::parse)?;
         }
-        Ok(Self { history: history.to_owned(), bases, segments })
+        Ok(Self { history: history.to_owned(), bases, segments, fork: None })
     }
 
     /// Lists a history, without the segments that end before `index`.
@@ -85,12 +87,38 @@ impl Catalog {
         let after = format!("{index:020}");
         let segments = listed(target, &names::changes(history), &after, SegmentName::parse)?;
         let bases = listed(target, &names::bases(history), "", BaseName::parse)?;
-        Ok(Self { history: history.to_owned(), bases, segments })
+        Ok(Self { history: history.to_owned(), bases, segments, fork: None })
     }
 
     /// The history's name.
     pub fn history(&self) -> &str {
         &self.history
+    }
+
+    /// Whether two clusters have written to it, so that it ends where they parted.
+    pub fn is_forked(&self) -> bool {
+        self.fork.is_some()
+    }
+
+    /// Whether the state after a log index, at that time, is common to all of its writers.
+    pub fn precedes_fork(&self, index: u64, time_ms: u64) -> bool {
+        self.fork.is_none_or(|fork| ForkPoint { index, time_ms } <= fork)
+    }
+
+    fn cut_at_fork(mut self, target: &dyn Target) -> Result<Self, Error> {
+        self.fork = Writers::read(target, &self.history, u64::MAX)?.fork;
+        if let Some(ForkPoint { index, time_ms }) = self.fork {
+            self.bases.retain(|base| base.index <= index);
+            self.segments
+                .retain(|it| it.last <= index && (it.after < index || it.until_ms <= time_ms));
+        }
+        Ok(self)
+    }
+
+    /// The highest revision in the names of its objects; 0 if it has none.
+    pub(crate) fn highest_revision(&self) -> i64 {
+        let of_bases = self.bases.iter().map(|base| base.revision);
+        of_bases.chain(self.segments.iter().map(|it| it.revision)).max().unwrap_or(0)
     }
 
     /// The ranges and the gaps, oldest first. It is empty until a base is complete.

@@ -7,6 +7,8 @@
 //! | Module | Topic |
 //! |---|---|
 //! | `archiver` | finds a member's history, appends segments, and inspects them |
+//! | `writers` | the claims of leaders, which tell a cluster from its copies |
+//! | `lineage` | a history's members and parent, and a restored cluster's first revision |
 //! | `base` | writes and reads a base, in parts |
 //! | `restore` | finds a moment, and replays up to it |
 //! | `retention` | removes what no promised moment needs |
@@ -15,15 +17,16 @@
 //! | `clock` | times from clocks that differ and are set |
 //! | `names`, `object` | the format: `docs/formats/archive.md` |
 //!
-//! Segments may overlap, since the log's committed entries are the same on every member. So writers
-//! need no lock, and a late write of a deposed leader does no harm. The crate has no clock and no
-//! thread.
+//! Segments may overlap, since the log's committed entries are the same on every member. So the
+//! members of one cluster need no lock, and a late write of a deposed leader does no harm. The crate
+//! has no clock and no thread.
 
 mod archiver;
 mod base;
 mod catalog;
 mod clock;
 mod error;
+mod lineage;
 mod names;
 mod object;
 pub mod promise;
@@ -31,13 +34,16 @@ mod restore;
 mod retention;
 #[cfg(test)]
 mod tests;
+mod writers;
 
 pub use crate::{
     archiver::{Archiver, Origin, Progress, SEGMENT_BYTES},
     base::write_base,
     catalog::{Catalog, Point, Stretch, histories},
     error::Error,
+    lineage::{Census, Lineage, Parent, REVISION_STEP, Raise, RestoreNote},
     names::BaseName,
     restore::{Goal, Moment, Restore},
     retention::{Expiry, expire},
+    writers::{DirectoryBirth, Writer},
 };

@@ -20,6 +20,12 @@ pub(crate) fn cluster_of(history: &str) -> Option<u64> {
     u64::from_str_radix(cluster, 16).ok()
 }
 
+/// The earliest time that gives a history a later name than this one's.
+pub(crate) fn first_ms_after(history: &str) -> u64 {
+    let seconds = history.split('-').next().and_then(|it| it.parse::<u64>().ok());
+    seconds.map_or(0, |seconds| seconds.saturating_add(1).saturating_mul(1000))
+}
+
 pub(crate) fn bases(history: &str) -> String {
     format!("{history}/bases/")
 }

@@ -2,8 +2,10 @@
 //!
 //! A cluster's id does not identify a history: a restored cluster may have the same one. A member
 //! continues a history only if the last writer shared a data directory with the member's cluster,
-//! and if the member's feed passed through the position at which the history ends.
+//! and if the member's feed passed through the position at which the history ends. A copy of the
+//! directories passes both tests; `claim` tells it from the original.
 
+mod claim;
 mod inspect;
 
 use std::{fmt, sync::Arc};
@@ -13,9 +15,10 @@ use quorate_archive_target::Target;
 use quorate_etcd_kv::feed::{FeedMiss, FeedPosition, FeedSlice};
 
 use crate::{
-    BaseName, Catalog, Error, clock, histories,
+    BaseName, Catalog, Census, Error, Lineage, Parent, Writer, clock, histories,
     names::{self, SegmentName},
     object::{self, Head, Object},
+    writers::{Claim, ForkPoint, Writers},
 };
 
 /// The entries of a full segment, which one chunk of the feed may exceed.
@@ -30,6 +33,12 @@ pub trait Origin {
 
     /// The ids of its own data directory, and of those that its cluster has recorded.
     fn directories(&self) -> Result<Vec<u64>, Error>;
+
+    /// Its role, and the instance of its data directory.
+    fn writer(&self) -> Writer;
+
+    /// Its cluster's members and size.
+    fn census(&self) -> Result<Census, Error>;
 
     /// Returns once it has applied all that was committed before the call.
     fn catch_up(&self) -> impl Future<Output = Result<(), Error>> + Send;
@@ -69,6 +78,8 @@ pub struct Archiver {
     target: Arc<dyn Target>,
     recipients: Option<Arc<BackupRecipients>>,
     cursor: Option<Cursor>,
+    /// Names this process in its claims.
+    token: Option<u32>,
     progress: Progress,
 }
 
@@ -85,6 +96,12 @@ struct Cursor {
     inspected_index: u64,
     /// This member's segments after that index, ascending.
     own: Vec<SegmentName>,
+    /// The history's end before this member wrote to it.
+    found: ForkPoint,
+    /// This leader's claim is in the target.
+    is_held: bool,
+    /// The target's record; `None` until it is read.
+    lineage: Option<Lineage>,
 }
 
 impl Cursor {
@@ -99,7 +116,14 @@ impl Cursor {
             base,
             inspected_index: index,
             own,
+            found: ForkPoint { index, time_ms: 0 },
+            is_held: false,
+            lineage: None,
         }
+    }
+
+    fn end(&self) -> ForkPoint {
+        ForkPoint { index: self.position.index, time_ms: self.until_ms }
     }
 }
 
@@ -109,13 +133,14 @@ enum Found {
     End(Cursor),
     /// It begins after the end of this one.
     Gap(Cursor),
-    Nothing,
+    /// It continues none, but may share its past with this one.
+    Nothing(Option<Parent>),
 }
 
 impl Archiver {
     /// Makes no call yet.
     pub fn new(target: Arc<dyn Target>, recipients: Option<Arc<BackupRecipients>>) -> Self {
-        Self { target, recipients, cursor: None, progress: Progress::default() }
+        Self { target, recipients, cursor: None, token: None, progress: Progress::default() }
     }
 
     /// Its counts.
@@ -187,17 +212,18 @@ impl Archiver {
             self.cursor = match self.find(origin, true).await? {
                 Found::End(cursor) => Some(cursor),
                 Found::Gap(cursor) => may_skip.then(|| self.skip(cursor, origin.head())),
-                Found::Nothing => Some(self.begin(origin, now_ms).await?),
+                Found::Nothing(parent) => Some(self.begin(origin, now_ms, parent).await?),
             };
         }
         let Some(cursor) = &self.cursor else { return Ok(()) };
-        let is_idle = cursor.position.index == origin.head().index;
+        let is_idle = cursor.is_held && cursor.position.index == origin.head().index;
         if is_idle && now_ms.abs_diff(cursor.until_ms) < idle_ms {
-            return Ok(());
+            return self.describe(origin, false);
         }
+        self.hold(origin, now_ms).await?;
         let caught_up = origin.catch_up().await;
         self.append(origin, caught_up.is_ok().then_some(now_ms))?;
-        caught_up
+        caught_up.and_then(|()| self.describe(origin, false))
     }
 
     /// Any member's contribution after a change of leader and before it stops: archives what it has
@@ -208,7 +234,11 @@ impl Archiver {
         {
             self.cursor = Some(cursor);
         }
-        let appended = self.append(origin, None);
+        let has_led = self.cursor.as_ref().is_some_and(|cursor| cursor.lineage.is_some());
+        let mut appended = self.append(origin, None);
+        if has_led {
+            appended = appended.and_then(|()| self.describe(origin, true));
+        }
         self.forget();
         appended
     }
@@ -280,37 +310,65 @@ impl Archiver {
 
     /// Only a member that `catches_up` after it has read a history's end can conclude that the
     /// history is ahead because it is another's.
+    ///
+    /// The promised history is the only candidate, since the child that a copy has begun may look
+    /// like the cluster's own.
     async fn find(&self, origin: &impl Origin, catches_up: bool) -> Result<Found, Error> {
-        let (mut found, mut is_encrypted) = (Found::Nothing, false);
-        for history in self.candidates(origin)? {
-            let Some((cursor, theirs)) = self.end_of(history)? else { continue };
+        let (mut found, mut exposed) = (Found::Nothing(None), None);
+        let mut promised = origin.writer().promised;
+        if promised.is_some() {
+            promised =
+                histories(&*self.target)?.into_iter().find(|it| promised.as_ref() == Some(it));
+        }
+        let is_promised = promised.is_some();
+        for history in promised.map_or_else(|| self.candidates(origin), |it| Ok(vec![it]))? {
+            let end = self.end_of(history.clone())?;
+            let writers = Writers::read(&*self.target, &history, origin.head().term)?;
             if catches_up {
                 origin.catch_up().await?;
             }
-            if !origin.directories()?.iter().any(|own| theirs.directories.contains(own)) {
-                continue;
-            }
-            let (end, head) = (cursor.position, origin.head());
-            let may_follow = end.term <= head.term && end.revision <= head.revision;
-            match origin.read(end, 0) {
-                Ok(_) => {
-                    (found, is_encrypted) = (Found::End(cursor), theirs.is_encrypted);
-                    break;
-                }
-                Err(FeedMiss::Gone) if may_follow && matches!(found, Found::Nothing) => {
-                    (found, is_encrypted) = (Found::Gap(cursor), theirs.is_encrypted);
-                }
-                Err(_) => {}
-            }
-        }
-        match found {
-            Found::End(cursor) | Found::Gap(cursor)
-                if is_encrypted && self.recipients.is_none() =>
+            let (own, head, writer) = (origin.directories()?, origin.head(), origin.writer());
+            let is_alike = names::cluster_of(&history) == Some(origin.cluster_id());
+            let end =
+                end.filter(|(_, it)| is_alike && it.directories.iter().any(|it| own.contains(it)));
+            if let Found::Nothing(parent @ None) = &mut found
+                && (is_promised || end.is_some())
             {
-                Err(Error::WouldExpose(cursor.history))
+                let theirs = end.as_ref().map_or(head, |(cursor, _)| cursor.position);
+                let revision = theirs.revision.min(head.revision);
+                *parent = Some(Parent { history: history.clone(), revision, is_restore: false });
             }
-            found @ (Found::End(_) | Found::Gap(_) | Found::Nothing) => Ok(found),
+            let Some((cursor, theirs)) = end else { continue };
+            let end = cursor.position;
+            let may_follow = end.term <= head.term && end.revision <= head.revision;
+            let has_gap = match origin.read(end, 0) {
+                Ok(_) => false,
+                Err(FeedMiss::Gone) if may_follow && matches!(found, Found::Nothing(_)) => true,
+                Err(_) => continue,
+            };
+            let is_foreign = |claim: &Claim| {
+                let is_own_term = Some(claim.term) == writer.leading_term;
+                Some(claim.token) != self.token && (claim.term > head.term || is_own_term)
+            };
+            let is_taken = writers.fork.is_some()
+                || writers.is_copy(writer.directory)
+                || writers.claims.iter().any(is_foreign);
+            // A child has its parent's keys, so it is as secret.
+            let exposes = (theirs.is_encrypted && self.recipients.is_none()).then_some(history);
+            if is_taken {
+                exposed = exposed.or(exposes);
+            } else if has_gap {
+                (found, exposed) = (Found::Gap(cursor), exposes);
+            } else {
+                // A leader registers after its claim, so that a copy that loses leaves no trace.
+                if !catches_up && exposes.is_none() {
+                    writers.register(&*self.target, &cursor.history, writer.directory)?;
+                }
+                (found, exposed) = (Found::End(cursor), exposes);
+                break;
+            }
         }
+        exposed.map_or(Ok(found), |history| Err(Error::WouldExpose(history)))
     }
 
     /// The end of a history, and the head of its last object. A history whose end is
@@ -324,7 +382,8 @@ impl Archiver {
         let (since_index, until_ms) =
             span.map_or((head.last.index, 0), |span| (span.after, span.end.time_ms));
         let cursor = Cursor::at(history, head.last, catalog.bases.last().copied());
-        Ok(Some((Cursor { until_ms, since_index, ..cursor }, head)))
+        let found = ForkPoint { index: head.last.index, time_ms: until_ms };
+        Ok(Some((Cursor { until_ms, since_index, found, ..cursor }, head)))
     }
 
     /// `None` if the object is damaged or has a later format.
@@ -346,16 +405,39 @@ impl Archiver {
             "the archive has a gap; later changes become restorable with the next full copy"
         );
         self.progress.gaps += 1;
-        Cursor::at(cursor.history, head, cursor.base)
+        Cursor { found: cursor.found, ..Cursor::at(cursor.history, head, cursor.base) }
     }
 
-    async fn begin(&self, origin: &impl Origin, now_ms: u64) -> Result<Cursor, Error> {
+    async fn begin(
+        &self,
+        origin: &impl Origin,
+        now_ms: u64,
+        parent: Option<Parent>,
+    ) -> Result<Cursor, Error> {
         origin.catch_up().await?;
-        let history = names::new_history(now_ms, origin.cluster_id(), origin.random());
+        // A child sorts after its parent, whatever the clocks show.
+        let least_ms = parent.as_ref().map_or(0, |it| names::first_ms_after(&it.history));
+        let history =
+            names::new_history(now_ms.max(least_ms), origin.cluster_id(), origin.random());
         let last = origin.head();
+        // A restore that lists the history must find the members that it awaits.
+        let lineage = Lineage { parent, ..Lineage::default() }.updated(origin.census()?);
+        lineage.put(&*self.target, &history)?;
         self.put_marker(origin, &history, last)?;
-        tracing::info!(history, revision = last.revision, "began a new history in the archive");
-        Ok(Cursor::at(history, last, None))
+        let (parent, revision) = (lineage.parent.as_ref(), last.revision);
+        if let Some(Parent { history: parent, is_restore: false, .. }) = parent {
+            tracing::warn!(
+                history,
+                parent,
+                revision,
+                "began a new history in the archive: the data directory is a copy, a copy of it \
+                 has written to the parent, or the parent's end is damaged. The parent stays \
+                 until `quorate backup expire --history` removes it"
+            );
+        } else {
+            tracing::info!(history, revision, "began a new history in the archive");
+        }
+        Ok(Cursor { lineage: Some(lineage), ..Cursor::at(history, last, None) })
     }
 
     fn put_marker(

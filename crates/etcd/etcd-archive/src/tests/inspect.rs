@@ -1,4 +1,4 @@
-//! Histories that lose objects, or that two clusters write to.
+//! Histories that lose objects.
 
 use std::sync::Arc;
 
@@ -63,28 +63,4 @@ fn inspections_spare_a_slow_base_and_the_segments_of_other_members() {
     let history = archiver.history().unwrap().to_owned();
     archiver.note_base(&history, slow);
     assert_eq!(archiver.base(), Some(slow));
-}
-
-#[test]
-fn copy_of_a_cluster_and_its_original_part_ways() {
-    for puts in [1, 2, 3] {
-        let mut original = World::begun();
-        let mut copy = World::new(Arc::clone(&original.target), None, 1);
-        copy.round().unwrap();
-        original.archive_puts(2);
-        copy.now_ms += 1000;
-        copy.archive_puts(puts);
-        assert_eq!(original.target.names("histories/").len(), 1);
-        for world in [&mut original, &mut copy] {
-            world.now_ms += 2000;
-            assert_eq!(inspect(world), (false, 1));
-            world.base().unwrap();
-        }
-        for world in [&mut original, &mut copy] {
-            world.elect(1);
-            let revision = world.archive_put();
-            assert_eq!((inspect(world), revision_at(world, Goal::Latest)), ((true, 0), revision));
-        }
-        assert_eq!(original.target.names("histories/").len(), 3);
-    }
 }

@@ -1,6 +1,7 @@
 //! Archives of a simulated cluster, and their restores.
 
 mod inspect;
+mod lineage;
 mod replay;
 mod seeded;
 mod world;
@@ -74,9 +75,9 @@ fn follower_fills_what_the_new_leader_has_lost() {
     world.members[0].0.is_cut_off = true;
     world.members[1].0.restart();
     world.elect(1);
-    world.archive_put();
     // The deposed leader's late segment overlaps the follower's.
     assert!(world.lead(0).is_err());
+    world.archive_put();
     assert_eq!(world.target.names("/changes/").len(), 4);
     assert_eq!(world.stretches(), [(true, 1, 3)]);
     assert_eq!([2, 3].map(|it| revision_at(&world, Goal::Revision(it))), [2, 3]);

@@ -21,7 +21,9 @@ use quorate_etcd_kv::{
 use quorate_etcd_proto::etcdserverpb as pb;
 use quorate_vfs::RealVfs;
 
-use crate::{Archiver, Catalog, Error, Goal, Moment, Origin, Restore, histories, write_base};
+use crate::{
+    Archiver, Catalog, Census, Error, Goal, Moment, Origin, Restore, Writer, histories, write_base,
+};
 
 pub(super) const START_MS: u64 = 1_800_000_000_000;
 pub(super) const IDLE_MS: u64 = 5000;
@@ -94,6 +96,9 @@ pub(super) struct Member {
     feed: RefCell<FeedBuffer>,
     pub(super) cluster_id: u64,
     pub(super) directory: u64,
+    /// Its term is the last in which it was elected.
+    pub(super) writer: Writer,
+    pub(super) census: Census,
     pub(super) is_cut_off: bool,
     /// The most bytes that one read of the feed gives, and so the size of a segment.
     pub(super) segment_bytes: usize,
@@ -141,6 +146,14 @@ impl Origin for Member {
 
     fn directories(&self) -> Result<Vec<u64>, Error> {
         Ok(vec![self.directory])
+    }
+
+    fn writer(&self) -> Writer {
+        self.writer.clone()
+    }
+
+    fn census(&self) -> Result<Census, Error> {
+        Ok(self.census.clone())
     }
 
     fn catch_up(&self) -> impl Future<Output = Result<(), Error>> + Send {
@@ -205,6 +218,8 @@ impl World {
                 feed,
                 cluster_id: 7,
                 directory: 1,
+                writer: Writer { leading_term: (number == 0).then_some(1), ..Writer::default() },
+                census: Census::default(),
                 is_cut_off: false,
                 segment_bytes: usize::MAX,
                 random,
@@ -292,6 +307,7 @@ impl World {
     pub(super) fn elect(&mut self, leader: usize) {
         (self.leader, self.term, self.members[leader].0.is_cut_off) =
             (leader, self.term + 1, false);
+        self.members[leader].0.writer.leading_term = Some(self.term);
         self.commit(None);
         for (number, (member, archiver)) in self.members.iter_mut().enumerate() {
             if number == leader {

@@ -4,17 +4,19 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use quorate_etcd_api::backend::Backend;
-use quorate_etcd_archive::{Error, Origin};
+use quorate_etcd_archive::{Census, Error, Origin, Writer};
 use quorate_etcd_kv::feed::{FeedMiss, FeedPosition, FeedSlice};
 use quorate_etcd_server::Handle;
 use quorate_host::RecoveredIdentity;
 use quorate_tasks::Runtime;
 
+use super::lineage::DirectoryFacts;
 use crate::Process;
 
 pub(super) struct Member {
     handle: Handle,
     directory: u64,
+    facts: DirectoryFacts,
     runtime: Runtime,
 }
 
@@ -24,7 +26,8 @@ impl Member {
         let own = RecoveredIdentity::find(&vfs, &process.config.data_dir);
         let directory = own.context("read the data directory's id")?.directory.0;
         let runtime = process.ports.runtime.clone();
-        Ok(Self { handle, directory, runtime })
+        let facts = DirectoryFacts::read(process, directory);
+        Ok(Self { handle, directory, facts, runtime })
     }
 
     pub(super) fn bytes_after(&self, index: u64) -> usize {
@@ -51,6 +54,14 @@ impl Origin for Member {
         let recorded = self.handle.reader().member_directories()?;
         let others = recorded.iter().map(|it| it.directory).filter(|it| *it != self.directory);
         Ok(others.chain([self.directory]).collect())
+    }
+
+    fn writer(&self) -> Writer {
+        self.facts.writer(&self.handle)
+    }
+
+    fn census(&self) -> Result<Census, Error> {
+        self.facts.census(&self.handle)
     }
 
     async fn catch_up(&self) -> Result<(), Error> {

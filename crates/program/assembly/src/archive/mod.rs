@@ -4,6 +4,7 @@
 mod audit;
 mod base;
 mod health;
+mod lineage;
 mod member;
 mod own_cluster;
 mod regions;
@@ -161,6 +162,8 @@ impl Segments {
                 self.lead(leading).await;
             }
             if let Some(audit) = audit.as_mut().filter(|it| it.is_due(runtime.now())) {
+                // The audit reports a target that fails.
+                drop(self.archiver.register(&self.member).await);
                 let ends = self.archiver.ends(&self.member).map_err(anyhow::Error::new);
                 self.shared.health.note_passive(audit.note(ends, runtime.now()));
             }

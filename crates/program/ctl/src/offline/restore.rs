@@ -23,8 +23,8 @@ use quorate_etcd_server::{ServerConfig, identity};
 
 use crate::{args::bad_arguments, backup_keys::DecryptionArgs};
 
-/// More revisions than a cluster makes in a day at 10,000 writes a second.
-const BUMP_REVISIONS_DEFAULT: u64 = 1_000_000_000;
+/// A restore from an archive takes a multiple of it, if another history needs that.
+const BUMP_REVISIONS_DEFAULT: u64 = quorate_etcd_archive::REVISION_STEP;
 /// The feature levels that this build runs.
 const FEATURE_LEVELS: RangeInclusive<i64> = FEATURE_LEVEL_FIRST as i64..=COMMAND_VERSION as i64;
 

@@ -15,7 +15,9 @@ use quorate_etcd_archive::{Catalog, Error, Goal, Restore};
 use quorate_etcd_disk::backup::{Database, NewMember};
 use quorate_etcd_kv::Store;
 
-use super::{list::Listing, regions::RegionRestore, shown_time, unnamed::UnnamedFile};
+use super::{
+    lineage::Descent, list::Listing, regions::RegionRestore, shown_time, unnamed::UnnamedFile,
+};
 use crate::{args::bad_arguments, offline::restore::RestoreArgs};
 
 #[derive(Debug, Args)]
@@ -72,7 +74,7 @@ pub(super) fn run(args: &ArchiveRestoreArgs) -> Result<(), CliError> {
 /// Creates the directory of `member` from one of the histories of the target at `url`.
 pub(in crate::offline) fn restore(
     args: &ArchiveRestoreArgs,
-    member: NewMember,
+    mut member: NewMember,
     (url, target): (&Path, Arc<dyn Target>),
     catalogs: &[Catalog],
     goal: Goal,
@@ -85,11 +87,17 @@ pub(in crate::offline) fn restore(
     let (history, revision, time) = (&moment.history, moment.revision, shown_time(moment.time_ms));
     tracing::info!(history, revision, time, "restoring from the archive");
     let data_dir = args.restore.member.data_dir();
+    let descent = Descent::plan(&*target, &moment, &mut member)?;
+    let mut load = |engine| {
+        // A Byzantine-safe member does not archive.
+        if !args.restore.is_for_bft() {
+            descent.write(&data_dir)?;
+        }
+        load(&mut restore, &data_dir, engine)
+    };
     let plan = || RegionRestore::plan(&target, catalog, moment.time_ms, goal);
     let Some(regions) = (if args.skip_regions { None } else { plan()? }) else {
-        return Ok(args
-            .restore
-            .make_member(url, member, |engine| load(&mut restore, &data_dir, engine))?);
+        return Ok(args.restore.make_member(url, member, load)?);
     };
     if args.restore.is_for_bft() {
         return Err(bad_arguments(
@@ -104,7 +112,7 @@ pub(in crate::offline) fn restore(
         if is_loader {
             regions.write(identities.as_ref(), &data_dir)?;
         }
-        load(&mut restore, &data_dir, engine)
+        load(engine)
     })?;
     Ok(quorate_cli_common::output::line(format_args!("{}", regions.summary(&loader)))?)
 }

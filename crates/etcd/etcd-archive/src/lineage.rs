@@ -1,0 +1,175 @@
+//! A history's record of its members, its size and its parent, and the revision at which a restored
+//! cluster begins.
+
+use std::fmt;
+
+use prost::Message;
+use quorate_archive_target::Target;
+
+use crate::{
+    Catalog, Error, histories,
+    object::{self, Head, Object},
+};
+
+/// A restore raises the revision by a multiple of this. It is more than a cluster makes in a day at
+/// 10,000 writes a second.
+pub const REVISION_STEP: u64 = 1_000_000_000;
+
+/// The description of a history, by which an operator tells it from the others.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Lineage {
+    /// The names of its cluster's members.
+    #[prost(string, repeated, tag = "1")]
+    pub members: Vec<String>,
+    /// The number of keys when it was last recorded.
+    #[prost(uint64, tag = "2")]
+    pub keys: u64,
+    /// The history from whose data it began.
+    #[prost(message, optional, tag = "3")]
+    pub parent: Option<Parent>,
+    /// The ids of the members that have never started.
+    #[prost(fixed64, repeated, tag = "4")]
+    pub(crate) awaited: Vec<u64>,
+    /// The restore that made its cluster.
+    #[prost(message, optional, tag = "5")]
+    pub(crate) restored: Option<RestoreNote>,
+}
+
+/// The point at which a history branches off another.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Parent {
+    /// The other history.
+    #[prost(string, tag = "1")]
+    pub history: String,
+    /// The two have no later revision in common.
+    #[prost(int64, tag = "2")]
+    pub revision: i64,
+    /// Its cluster was restored from there. Otherwise it is a copy, has met one, has moved, or has
+    /// found the other history's end damaged.
+    #[prost(bool, tag = "3")]
+    pub is_restore: bool,
+}
+
+/// The present facts of a cluster for its [`Lineage`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Census {
+    /// The members' names.
+    pub members: Vec<String>,
+    /// The ids of the members whose data directory the cluster has not recorded.
+    pub awaited: Vec<u64>,
+    /// The number of keys, once they are counted.
+    pub keys: Option<u64>,
+    /// The note in this member's data directory.
+    pub restored: Option<RestoreNote>,
+}
+
+/// The restore that made a cluster. It is the same on all hosts.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct RestoreNote {
+    /// The restored history.
+    #[prost(string, tag = "1")]
+    pub history: String,
+    /// The restored revision.
+    #[prost(int64, tag = "2")]
+    pub revision: i64,
+    /// The id that the new cluster's members and token give, before its data is mixed in.
+    #[prost(fixed64, tag = "3")]
+    pub founding_id: u64,
+    /// The number by which the revision was raised.
+    #[prost(uint64, tag = "4")]
+    pub bump: u64,
+}
+
+/// The amount by which a restore raises the revision.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Raise {
+    /// A multiple of [`REVISION_STEP`], or the number that the other hosts were given.
+    pub bump: u64,
+    /// The highest revision in the target.
+    pub highest: i64,
+    /// The history of the new cluster, if its other members run already.
+    pub joins: Option<String>,
+}
+
+impl Lineage {
+    /// Reads a history's record. Release 0.2.0 wrote none, and a damaged one counts as none.
+    pub fn read(target: &dyn Target, history: &str) -> Result<Option<Self>, Error> {
+        match Object::get(target, &name(history)).and_then(|it| it.plaintext(None)) {
+            Err(Error::Missing(_) | Error::Damaged { .. } | Error::Version { .. }) => Ok(None),
+            body => Ok(Self::decode(body?).ok()),
+        }
+    }
+
+    /// It is never encrypted, since members have no private key.
+    pub(crate) fn put(&self, target: &dyn Target, history: &str) -> Result<(), Error> {
+        let head = Head { name: name(history), ..Head::default() };
+        object::put(target, None, head, &self.encode_to_vec()).map(drop)
+    }
+
+    /// The record with the cluster's present facts.
+    pub(crate) fn updated(&self, census: Census) -> Self {
+        let Census { members, awaited, keys, restored } = census;
+        let restored = self.restored.clone().or(restored);
+        let parent = self.parent.clone().or_else(|| {
+            let RestoreNote { history, revision, .. } = restored.clone()?;
+            Some(Parent { history, revision, is_restore: true })
+        });
+        Self { members, keys: keys.unwrap_or(self.keys), parent, awaited, restored }
+    }
+}
+
+impl fmt::Display for Lineage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let noun = if self.keys == 1 { "key" } else { "keys" };
+        write!(f, "members {}; {} {noun}", self.members.join(", "), self.keys)?;
+        let Some(Parent { history, revision, is_restore }) = &self.parent else { return Ok(()) };
+        let verb = if *is_restore { "restored" } else { "forked" };
+        write!(f, "; {verb} from {history} at revision {revision}")
+    }
+}
+
+impl RestoreNote {
+    /// The content of its file: the message, and its CRC-32C.
+    pub fn to_file(&self) -> Vec<u8> {
+        let mut content = self.encode_to_vec();
+        content.extend(crc32c::crc32c(&content).to_le_bytes());
+        content
+    }
+
+    /// `None` if the file is damaged.
+    pub fn from_file(content: &[u8]) -> Option<Self> {
+        let (message, checksum) = content.split_last_chunk()?;
+        let is_intact = crc32c::crc32c(message).to_le_bytes() == *checksum;
+        Self::decode(message).ok().filter(|note| is_intact && !note.history.is_empty())
+    }
+
+    /// Chooses this restore's bump on the host of `member`; its own `bump` is not read.
+    ///
+    /// The new revision is half a step above every history of the target, since those of release
+    /// 0.2.0 name no parent, and since a cluster's last changes may not be archived. Whole steps
+    /// keep the number equal on all hosts while an old cluster still writes. A host that the new
+    /// cluster's own history still awaits takes the number from there.
+    pub fn raise(&self, target: &dyn Target, member: u64) -> Result<Raise, Error> {
+        let (mut highest, mut repeats) = (self.revision, Vec::new());
+        for history in histories(target)? {
+            highest = highest.max(Catalog::read_end(target, &history)?.highest_revision());
+            let lineage = Lineage::read(target, &history)?.unwrap_or_default();
+            let Some(note) = lineage.restored else { continue };
+            highest = highest.max(note.revision.saturating_add_unsigned(note.bump));
+            let bump = note.bump;
+            if (Self { bump: self.bump, ..note }) == *self {
+                repeats.push((bump, !lineage.awaited.contains(&member), history));
+            }
+        }
+        // The last such restore has the highest bump. Any of its histories may know the member.
+        if let Some((bump, false, history)) = repeats.into_iter().max() {
+            return Ok(Raise { bump, highest, joins: Some(history) });
+        }
+        let steps = (highest.abs_diff(self.revision) + REVISION_STEP / 2) / REVISION_STEP + 1;
+        Ok(Raise { bump: steps.saturating_mul(REVISION_STEP), highest, joins: None })
+    }
+}
+
+fn name(history: &str) -> String {
+    format!("{history}/lineage")
+}

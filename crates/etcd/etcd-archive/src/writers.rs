@@ -1,0 +1,134 @@
+//! The empty objects in `H/writers/`, by which two clusters with the same data notice each other.
+//!
+//! A term has one leader, so a second claim of a term comes from a copy of the cluster, and so does
+//! the claim of a term that the cluster has not reached. One listing shows all that a leader checks.
+
+use bytes::Bytes;
+use quorate_archive_target::{Target, list_all};
+
+use crate::Error;
+
+/// The member that writes, as far as a history's ownership depends on it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Writer {
+    /// The term in which it leads, if it does.
+    pub leading_term: Option<u64>,
+    /// Its data directory; `None` if the file system cannot tell that from a copy.
+    pub directory: Option<DirectoryBirth>,
+    /// The history that its cluster's replicated state names.
+    pub promised: Option<String>,
+}
+
+/// One instance of a data directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DirectoryBirth {
+    /// The directory's id, which its copies share.
+    pub id: u64,
+    /// A number from the file system that a restart or a rename keeps, and a copy of files does not.
+    pub birth: u64,
+}
+
+/// The end of the part of a history that two clusters have in common.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct ForkPoint {
+    pub(crate) index: u64,
+    /// The empty segments at that index are common up to this time.
+    pub(crate) time_ms: u64,
+}
+
+/// A leader's announcement that it writes to a history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Claim {
+    pub(crate) term: u64,
+    /// Random for each process.
+    pub(crate) token: u32,
+    /// The history's end when the leader found it.
+    pub(crate) from: ForkPoint,
+}
+
+/// A listing of the folder.
+#[derive(Debug, Default)]
+pub(crate) struct Writers {
+    pub(crate) claims: Vec<Claim>,
+    directories: Vec<DirectoryBirth>,
+    /// The earliest fork. Nothing continues a history that has one.
+    pub(crate) fork: Option<ForkPoint>,
+}
+
+impl Writers {
+    /// Lists the folder without the claims before `term`.
+    pub(crate) fn read(target: &dyn Target, history: &str, term: u64) -> Result<Self, Error> {
+        let folder = folder(history);
+        let mut writers = Self::default();
+        for name in list_all(target, &folder, &format!("{folder}{term:020}"))? {
+            writers.add(name.strip_prefix(&folder).unwrap_or_default());
+        }
+        Ok(writers)
+    }
+
+    /// Unknown names are ignored.
+    fn add(&mut self, name: &str) -> Option<()> {
+        match *name.split('-').collect::<Vec<_>>() {
+            ["at", id, birth] => {
+                let [id, birth] = [id, birth].map(|it| u64::from_str_radix(it, 16).ok());
+                self.directories.push(DirectoryBirth { id: id?, birth: birth? });
+            }
+            ["fork", index, time_ms] => {
+                let point = ForkPoint::parse(index, time_ms)?;
+                self.fork = Some(self.fork.map_or(point, |known| known.min(point)));
+            }
+            [term, token, index, time_ms] => self.claims.push(Claim {
+                term: term.parse().ok()?,
+                token: u32::from_str_radix(token, 16).ok()?,
+                from: ForkPoint::parse(index, time_ms)?,
+            }),
+            _ => {}
+        }
+        Some(())
+    }
+
+    /// Whether the history knows this directory only as another instance.
+    pub(crate) fn is_copy(&self, directory: Option<DirectoryBirth>) -> bool {
+        directory.is_some_and(|own| {
+            !self.directories.contains(&own) && self.directories.iter().any(|it| it.id == own.id)
+        })
+    }
+
+    /// Records a directory that the history does not know.
+    pub(crate) fn register(
+        &self,
+        target: &dyn Target,
+        history: &str,
+        directory: Option<DirectoryBirth>,
+    ) -> Result<(), Error> {
+        let is_new = |own: &DirectoryBirth| self.directories.iter().all(|it| it.id != own.id);
+        let Some(DirectoryBirth { id, birth }) = directory.filter(is_new) else { return Ok(()) };
+        put(target, history, &format!("at-{id:016x}-{birth:016x}"))
+    }
+}
+
+impl ForkPoint {
+    fn parse(index: &str, time_ms: &str) -> Option<Self> {
+        Some(Self { index: index.parse().ok()?, time_ms: time_ms.parse().ok()? })
+    }
+
+    /// Ends the history at this point.
+    pub(crate) fn mark(self, target: &dyn Target, history: &str) -> Result<(), Error> {
+        put(target, history, &format!("fork-{:020}-{:013}", self.index, self.time_ms))
+    }
+}
+
+impl Claim {
+    pub(crate) fn put(self, target: &dyn Target, history: &str) -> Result<(), Error> {
+        let Self { term, token, from: ForkPoint { index, time_ms } } = self;
+        put(target, history, &format!("{term:020}-{token:08x}-{index}-{time_ms}"))
+    }
+}
+
+fn folder(history: &str) -> String {
+    format!("{history}/writers/")
+}
+
+fn put(target: &dyn Target, history: &str, name: &str) -> Result<(), Error> {
+    Ok(target.put(&format!("{}{name}", folder(history)), Bytes::new())?)
+}

@@ -1,0 +1,80 @@
+//! The facts about this member that tell its history from those of its copies and ancestors.
+
+use std::{os::unix::fs::MetadataExt, path::Path, time::UNIX_EPOCH};
+
+use quorate_cli_common::datadir::RESTORED_FROM;
+use quorate_etcd_api::backend::{Backend, Status};
+use quorate_etcd_archive::{Census, DirectoryBirth, Error, RestoreNote, Writer, promise::Promise};
+use quorate_etcd_server::Handle;
+
+use crate::Process;
+
+/// The facts that the data directory gives at the start.
+#[derive(Default)]
+pub(super) struct DirectoryFacts {
+    birth: Option<DirectoryBirth>,
+    restored: Option<RestoreNote>,
+}
+
+impl DirectoryFacts {
+    /// A simulated disk has neither, so its copies are like those of a block device.
+    pub(super) fn read(process: &Process, id: u64) -> Self {
+        if process.ports.runtime.is_simulated() {
+            return Self::default();
+        }
+        let dir = &process.config.data_dir;
+        let note = std::fs::read(dir.join(RESTORED_FROM)).ok();
+        Self {
+            birth: birth(dir).map(|birth| DirectoryBirth { id, birth }),
+            restored: note.and_then(|content| RestoreNote::from_file(&content)),
+        }
+    }
+
+    pub(super) fn writer(&self, handle: &Handle) -> Writer {
+        let Status { leader, raft_term, .. } = handle.status();
+        let leads = leader == Some(handle.identity().member_id);
+        // A state that cannot be read stops the member.
+        let promise = Promise::read(&handle.reader()).unwrap_or_default();
+        let promised = promise.history().map(str::to_owned);
+        Writer { leading_term: leads.then_some(raft_term), directory: self.birth, promised }
+    }
+
+    pub(super) fn census(&self, handle: &Handle) -> Result<Census, Error> {
+        let (members, recorded) = (handle.members(), handle.reader().member_directories()?);
+        let me = handle.identity().member_id;
+        let has_started = |id: u64| id == me || recorded.iter().any(|it| it.member == id);
+        let awaited = members.iter().map(|it| it.id).filter(|id| !has_started(*id)).collect();
+        let mut members: Vec<String> = members
+            .into_iter()
+            .map(|it| if it.name.is_empty() { format!("{:x}", it.id) } else { it.name })
+            .collect();
+        members.sort_unstable();
+        let keys = handle.key_count().map(i64::unsigned_abs);
+        Ok(Census { members, awaited, keys, restored: self.restored.clone() })
+    }
+}
+
+/// The directory's time of creation in nanoseconds. The inode is only the fallback, since some file
+/// systems number theirs anew at each mount.
+fn birth(dir: &Path) -> Option<u64> {
+    let metadata = std::fs::metadata(dir).ok()?;
+    let created = metadata.created().ok().and_then(|it| it.duration_since(UNIX_EPOCH).ok());
+    let created = created.and_then(|it| u64::try_from(it.as_nanos()).ok());
+    Some(created.filter(|it| *it > 0).unwrap_or_else(|| metadata.ino()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn birth_survives_writes_and_a_rename() {
+        let home = tempfile::tempdir().unwrap();
+        let (dir, moved) = (home.path().join("data"), home.path().join("moved"));
+        std::fs::create_dir(&dir).unwrap();
+        let born = birth(&dir).unwrap();
+        std::fs::write(dir.join("file"), "content").unwrap();
+        std::fs::rename(&dir, &moved).unwrap();
+        assert_eq!([birth(&dir), birth(&moved)], [None, Some(born)]);
+    }
+}

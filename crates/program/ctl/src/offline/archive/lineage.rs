@@ -1,0 +1,67 @@
+//! A restored cluster's descent: its first revision, and the note that names its parent.
+
+use std::{fs::File, io::Write, path::Path};
+
+use anyhow::Context;
+use quorate_archive_target::Target;
+use quorate_cli_common::datadir::RESTORED_FROM;
+use quorate_etcd_archive::{Moment, REVISION_STEP, Raise, RestoreNote};
+use quorate_etcd_disk::backup::NewMember;
+use quorate_vfs::{RealVfs, Vfs};
+
+/// The note of one restore.
+pub(super) struct Descent(RestoreNote);
+
+impl Descent {
+    /// Raises the default bump of `member` above every history of the target. Any other is the
+    /// operator's choice, and is kept.
+    pub(super) fn plan(
+        target: &dyn Target,
+        moment: &Moment,
+        member: &mut NewMember,
+    ) -> anyhow::Result<Self> {
+        let note = RestoreNote {
+            history: moment.history.clone(),
+            revision: moment.revision,
+            founding_id: member.identity.cluster_id,
+            bump: member.bump_revisions,
+        };
+        if note.bump == 0 {
+            return Ok(Self(note));
+        }
+        let raise = note.raise(target, member.identity.me.0);
+        let Raise { bump, highest, joins } = raise.context("find the highest archived revision")?;
+        if note.bump != REVISION_STEP {
+            if note.revision.saturating_add_unsigned(note.bump) <= highest && joins.is_none() {
+                tracing::warn!(
+                    "the archive has revision {highest}, so clients may see revisions twice: \
+                     leave out --bump-revision, or give {bump}"
+                );
+            }
+            return Ok(Self(note));
+        }
+        if let Some(history) = joins {
+            tracing::info!(
+                history,
+                "the other members were restored already, and this one takes their revision; \
+                 if that cluster was given up, restore all hosts with a new --initial-cluster-token"
+            );
+        } else if bump > REVISION_STEP {
+            tracing::info!(highest, "raising the revision above that of another history");
+        }
+        member.bump_revisions = bump;
+        Ok(Self(RestoreNote { bump, ..note }))
+    }
+
+    /// Leaves the note in the new member's directory.
+    pub(super) fn write(&self, data_dir: &Path) -> anyhow::Result<()> {
+        let path = data_dir.join(RESTORED_FROM);
+        let write = || {
+            let mut file = File::create(&path)?;
+            file.write_all(&self.0.to_file())?;
+            file.sync_all()?;
+            RealVfs.sync_dir(data_dir)
+        };
+        write().with_context(|| format!("write {}", path.display()))
+    }
+}
