@@ -14,6 +14,8 @@
 //! | `retention` | removes what no promised moment needs |
 //! | `promise` | the cluster's record of what it has promised, and its comparison with the target |
 //! | `catalog` | ranges and gaps, from the names alone |
+//! | [`copies`] | full copies without changes after them, in every mode |
+//! | [`copy_expiry`], [`removal`] | removes old copies; removes a history or a copy by its name |
 //! | `clock` | times from clocks that differ and are set |
 //! | `names`, `object` | the format: `docs/formats/archive.md` |
 //!
@@ -25,11 +27,14 @@ mod archiver;
 mod base;
 mod catalog;
 mod clock;
+pub mod copies;
+pub mod copy_expiry;
 mod error;
 mod lineage;
 mod names;
 mod object;
 pub mod promise;
+pub mod removal;
 mod restore;
 mod retention;
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use anyhow::{Context, ensure};
+use quorate_archive_target::TargetUrl;
 use quorate_cli_common::progress::files;
 use quorate_etcd_disk::backup::Database;
 use quorate_vfs::{RealVfs, Vfs};
@@ -13,7 +14,7 @@ pub(crate) const MANIFEST: &str = "manifest.json";
 
 /// The warning for a backup of etcd's keys from a cluster that also has stores.
 pub(crate) const LACKS_REGIONS: &str = "this backup holds etcd's keys only, and no data of TiKV's API: \
-                                        `quorate ctl backup save DIR` saves both, and `quorate backup save` does so from stopped members";
+                                        `quorate backup save` saves both";
 
 /// Verifies the hash at the end of a backup. Returns whether the backup has one.
 pub(crate) fn check_hash(disk: &dyn Vfs, file: &Path) -> anyhow::Result<bool> {
@@ -37,6 +38,10 @@ pub(crate) fn refuse_directory(file: &Path) -> anyhow::Result<()> {
 
 /// Refuses a path at which no file can be [published](publish).
 pub(crate) fn check_target(path: &Path) -> anyhow::Result<()> {
+    // etcdctl takes any name with a colon. A bucket's URL then fails below, for its directory.
+    if !quorate_cli_common::terminal::stands_in_for_etcd() {
+        TargetUrl::local_path(path).map_err(anyhow::Error::msg)?;
+    }
     // The rename would replace a device, such as /dev/null.
     ensure!(path.is_file() || !path.exists(), "{} is not a regular file", path.display());
     let directory = directory_of(path);

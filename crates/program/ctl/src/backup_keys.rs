@@ -25,7 +25,7 @@ const HASH_BYTES: usize = 32;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
 pub(crate) struct EncryptionArgs {
-    /// Encrypt the backup to the public keys in this file (see `quorate snapshot keygen`)
+    /// Encrypt the backup to the public keys in this file (see `quorate backup keygen`)
     #[arg(long, value_name = "FILE")]
     encrypt_to: Vec<PathBuf>,
 }

@@ -15,6 +15,7 @@ use quorate_cli_common::{
     progress::{ProgressReporter, ProgressUnit, files},
 };
 use quorate_duties::BackupPart;
+use quorate_etcd_archive::copies::CopyFileKind;
 use quorate_vfs::{RealVfs, Vfs};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -38,7 +39,7 @@ const LISTED_NOTES_MAX: usize = 32;
 pub(crate) struct BackupManifest {
     /// The format's version.
     quorate_backup: u64,
-    is_encrypted: bool,
+    pub(crate) is_encrypted: bool,
     parts: Vec<PartFile>,
     /// Data that the backup is known to lack.
     pub(crate) gaps: Vec<String>,
@@ -67,16 +68,16 @@ impl PartFile {
 }
 
 fn file_name(part: BackupPart, is_encrypted: bool) -> String {
-    let name = match part {
-        BackupPart::Keys => "keys.db",
-        BackupPart::Regions => "tikv.regions",
+    let kind = match part {
+        BackupPart::Keys => CopyFileKind::Keys,
+        BackupPart::Regions => CopyFileKind::Regions,
     };
-    if is_encrypted { format!("{name}.age") } else { name.to_owned() }
+    kind.file_name(is_encrypted)
 }
 
 /// The name of the file with the regions' settings, which the manifest does not list.
-fn settings_name(is_encrypted: bool) -> &'static str {
-    if is_encrypted { "tikv.settings.age" } else { "tikv.settings" }
+fn settings_name(is_encrypted: bool) -> String {
+    CopyFileKind::Settings.file_name(is_encrypted)
 }
 
 /// Truncates `notes`, and appends the number left out.
@@ -154,10 +155,11 @@ fn refuse_taken(dir: &Path) -> Result<()> {
     let parts = PARTS.into_iter();
     let names =
         parts.flat_map(|part| [false, true].map(|is_encrypted| file_name(part, is_encrypted)));
-    let others = [settings_name(false), settings_name(true), MANIFEST].map(str::to_owned);
+    let others = [settings_name(false), settings_name(true), MANIFEST.to_owned()];
     match names.chain(others).find(|name| dir.join(name).symlink_metadata().is_ok()) {
         Some(name) => bail!(
-            "{} already has {name}, and no backup is overwritten: give a new directory",
+            "{} already has {name}, and no backup is overwritten: give a new directory, or a \
+             repository's URL such as file:///PATH",
             dir.display()
         ),
         None => Ok(()),

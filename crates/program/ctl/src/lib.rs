@@ -6,6 +6,7 @@
 //! | [`offline`] | commands on backups and stopped members: etcdutl's verbs, `import`, `export` |
 //! | [`top`], [`mod@bench`], [`log`] | the commands of those names |
 //! | `args` | the flags of all commands, and etcdctl's command-line syntax |
+//! | `backup_copy`, `backup_upload` | fetching a full copy from a repository, and storing one |
 //! | `backup_file` | checking backup files, and writing them atomically |
 //! | `backup_keys` | the flags that encrypt and decrypt backups, and opening one by them |
 //! | `backup_manifest` | the directory of a whole backup |
@@ -14,10 +15,12 @@
 //! | `print` | output formats |
 
 mod args;
+mod backup_copy;
 mod backup_file;
 mod backup_keys;
 mod backup_manifest;
 mod backup_settings;
+mod backup_upload;
 pub mod bench;
 mod client;
 pub mod log;

@@ -1,4 +1,4 @@
-//! `snapshot keygen`: generates a key pair for encrypted backups.
+//! `backup keygen`, also named `snapshot keygen`: generates a key pair for encrypted backups.
 
 use std::{io::Write, path::PathBuf, time::Duration};
 

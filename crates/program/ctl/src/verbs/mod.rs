@@ -23,7 +23,7 @@ mod standby;
 mod support_bundle;
 pub(crate) mod tikv;
 mod tune;
-mod whole_backup;
+pub(crate) mod whole_backup;
 
 use std::ffi::OsString;
 
@@ -234,14 +234,15 @@ pub fn run(
     }
     match task {
         Task::Verb(verb) => {
-            // One member gives a backup, and `audit` has a `--trusted-root-file` of its own.
+            // `audit` has a `--trusted-root-file` of its own.
             let has_key = global.signing_key_file.is_some() || global.signing_cert_file.is_some();
-            let is_backup = has_key && matches!(*verb, Verb::Snapshot(_) | Verb::Backup(_));
-            if is_backup {
-                output::complain("a backup is not signed: its member is believed");
-            }
-            let is_audit = !has_key && matches!(*verb, Verb::Audit(_));
-            let global = if is_backup || is_audit { global.unsigned() } else { global };
+            let global = if matches!(*verb, Verb::Snapshot(_) | Verb::Backup(_)) {
+                whole_backup::unsigned(global)
+            } else if !has_key && matches!(*verb, Verb::Audit(_)) {
+                global.unsigned()
+            } else {
+                global
+            };
             block_on(dispatch(&Session::new(program, global, "Password: ")?, *verb))
         }
         Task::Version => Ok(output::line(ETCDCTL_VERSION)?),

@@ -1,23 +1,38 @@
-//! `backup save`: everything that a running cluster holds, in one directory.
+//! `backup save`: everything that a running cluster holds, in one directory or as one copy in a
+//! repository.
 
 use std::{
+    fs::File,
     path::{Path, PathBuf},
     sync::Arc,
 };
 
 use anyhow::{Context, anyhow, bail};
 use clap::Subcommand;
-use quorate_age::BackupRecipients;
-use quorate_cli_common::CliError;
+use quorate_age::{AgeFile, BackupRecipients, DecryptingVfs, ReadBackKey};
+use quorate_archive_target::TargetUrl;
+use quorate_cli_common::{CliError, output};
 use quorate_duties::{BackupPart, codes::backups::RESTORE_UNFINISHED};
+use quorate_etcd_archive::copies::FullCopy;
+use quorate_etcd_disk::backup::Database;
+use quorate_etcd_kv::transfer::Bucket;
 use quorate_etcd_proto::etcdserverpb::MemberListRequest;
+use quorate_vfs::RealVfs;
+use tokio::task::spawn_blocking;
 
-use super::{maintenance::snapshot, tikv::backup as regions};
+use super::{
+    maintenance::snapshot,
+    remedies::{self, Needs},
+    tikv::backup as regions,
+};
 use crate::{
+    Program,
     args::Global,
     backup_keys::EncryptionArgs,
-    backup_manifest::WholeBackupDraft,
+    backup_manifest::{WholeBackup, WholeBackupDraft},
     backup_settings::RegionSettings,
+    backup_upload::{CopyUpload, location, now_ms, staging_dir},
+    block_on,
     client::{
         health,
         pd_http::{PdError, PdHttp},
@@ -40,14 +55,97 @@ pub(crate) enum WholeBackupVerb {
     },
 }
 
-/// Runs `backup save`, which ignores `--command-timeout`.
+/// Runs `ctl backup save`, which ignores `--command-timeout`. A URL names a repository.
 pub(crate) async fn run(session: &Session, verb: WholeBackupVerb) -> Result<(), CliError> {
     let WholeBackupVerb::Save { directory, encryption, pace } = verb;
     let recipients = encryption.recipients()?;
-    let endpoints = all_endpoints(session).await?;
+    if TargetUrl::local_path(&directory).is_err() {
+        let upload = CopyUpload { url: location(&directory)?, keep: None };
+        return Box::pin(save_copy(session, upload, recipients, pace)).await;
+    }
+    let saved = Box::pin(save(session, &directory, recipients.as_ref(), pace)).await?;
+    session.show(&saved.backup)
+}
+
+/// Runs `quorate backup save` on a running cluster.
+pub(crate) fn save_running(
+    global: Global,
+    upload: CopyUpload,
+    recipients: Option<BackupRecipients>,
+    pace: regions::PaceArgs,
+) -> Result<(), CliError> {
+    let session = Session::new(Program::Quorate, unsigned(global), "Password: ")?;
+    let work = Box::pin(save_copy(&session, upload, recipients, pace));
+    block_on(remedies::on_failure(&session, Needs::Backup, work))
+}
+
+/// Drops a signing key, with a warning: one member gives a backup.
+pub(super) fn unsigned(global: Global) -> Global {
+    if global.signing_key_file.is_none() && global.signing_cert_file.is_none() {
+        return global;
+    }
+    output::complain("a backup is not signed: its member is believed");
+    global.unsigned()
+}
+
+async fn save_copy(
+    session: &Session,
+    upload: CopyUpload,
+    recipients: Option<BackupRecipients>,
+    pace: regions::PaceArgs,
+) -> Result<(), CliError> {
+    let upload = spawn_blocking(move || upload.check().map(|()| upload));
+    let (upload, staging) = (upload.await.context("check the target")??, staging_dir()?);
+    let dir = staging.path().join("backup");
+    let Saved { backup, facts, keys_key, mut stop } =
+        Box::pin(save(session, &dir, recipients.as_ref(), pace)).await?;
+    let stored = spawn_blocking(move || {
+        let keys = backup.file(BackupPart::Keys).context("the backup lacks etcd's keys")?;
+        let revision = revision_of(&keys, keys_key.as_ref()).context("read etcd's keys back")?;
+        upload.store(&backup, FullCopy { revision, ..facts })
+    });
+    session.show(&stop.cancels(async { Ok(stored.await.context("store the copy")??) }).await?)
+}
+
+/// The revision of a file of etcd's keys. A snapshot's stream does not state it.
+fn revision_of(path: &Path, key: Option<&ReadBackKey>) -> anyhow::Result<i64> {
+    let database = match key {
+        Some(key) => {
+            let plaintext = AgeFile::read_back(Box::new(File::open(path)?), key)?;
+            Database::open(&DecryptingVfs::new(path, plaintext), path)?
+        }
+        None => Database::open(&RealVfs, path)?,
+    };
+    let mut revision = database.compact_revision().unwrap_or(0).max(1);
+    database.rows(&[Bucket::Key], |_, change, _| {
+        let main = change.first_chunk().context("a change has no revision")?;
+        revision = revision.max(i64::from_be_bytes(*main));
+        Ok(())
+    })?;
+    Ok(revision)
+}
+
+/// A whole backup that was just written.
+struct Saved {
+    backup: WholeBackup,
+    /// Its cluster and its times.
+    facts: FullCopy,
+    /// Reads the encrypted file of etcd's keys back.
+    keys_key: Option<ReadBackKey>,
+    /// The signals, which no longer end the process by themselves.
+    stop: StopSignals,
+}
+
+async fn save(
+    session: &Session,
+    directory: &Path,
+    recipients: Option<&BackupRecipients>,
+    pace: regions::PaceArgs,
+) -> Result<Saved, CliError> {
+    let (cluster_id, endpoints) = all_endpoints(session).await?;
     // From here on a signal removes the draft.
     let mut stop = StopSignals::listen()?;
-    let mut draft = WholeBackupDraft::begin(&directory, recipients.is_some())?;
+    let mut draft = WholeBackupDraft::begin(directory, recipients.is_some())?;
     let warnings = &mut draft.manifest.warnings;
     let has_regions = stop.cancels(async {
         refuse_during_restore(session, &endpoints).await?;
@@ -55,24 +153,27 @@ pub(crate) async fn run(session: &Session, verb: WholeBackupVerb) -> Result<(), 
     });
     let has_regions = Box::pin(has_regions).await?;
     let path = draft.path_of(BackupPart::Keys);
-    Box::pin(stop.cancels(save_keys(session, &path, recipients.as_ref()))).await?;
+    let mut facts = FullCopy { cluster_id, keys_ms: now_ms(), ..FullCopy::default() };
+    let keys_key = Box::pin(stop.cancels(save_keys(session, &path, recipients))).await?;
     if has_regions {
+        facts.regions_ms = now_ms();
         let path = draft.path_of(BackupPart::Regions);
         let cluster = regions::connect(&at(session, endpoints.clone())).await.context(
             "reach the regions (`quorate ctl snapshot save` saves etcd's keys alone, and `quorate \
-             backup save` reads stopped stores)",
+             backup save --data-dir` reads stopped stores)",
         )?;
         let (cluster, scope) = (cluster.with_pace(pace.into()), regions::SavedCluster::Whole);
-        Box::pin(regions::save(&cluster, scope, &path, recipients.as_ref(), &mut stop)).await?;
+        Box::pin(regions::save(&cluster, scope, &path, recipients, &mut stop)).await?;
         let warnings = &mut draft.manifest.warnings;
         let fetch =
             stop.cancels(async { Ok(region_settings(session, &endpoints, warnings).await) });
         if let Some(settings) = Box::pin(fetch).await? {
-            let saved = settings.save(&draft.settings_path(), recipients.as_ref());
+            let saved = settings.save(&draft.settings_path(), recipients);
             saved.context("save the regions' settings")?;
         }
     }
-    session.show(&draft.publish()?)
+    facts.ended_ms = now_ms();
+    Ok(Saved { backup: draft.publish()?, facts, keys_key, stop })
 }
 
 fn at(session: &Session, endpoints: Vec<String>) -> Session {
@@ -81,8 +182,9 @@ fn at(session: &Session, endpoints: Vec<String>) -> Session {
     session
 }
 
-/// The given endpoints, then those of all members: the given ones may have no store.
-async fn all_endpoints(session: &Session) -> Result<Vec<String>, CliError> {
+/// The cluster's id; and the given endpoints, then those of all members, since the given ones may
+/// have no store.
+async fn all_endpoints(session: &Session) -> Result<(u64, Vec<String>), CliError> {
     let listed = session.unary(&MemberListRequest::default()).await?;
     let mut endpoints = session.endpoints();
     // Keep the given scheme, so that a member cannot turn TLS off.
@@ -93,7 +195,7 @@ async fn all_endpoints(session: &Session) -> Result<Vec<String>, CliError> {
         let endpoint = address.map(|it| format!("{}{it}", scheme.as_deref().unwrap_or_default()));
         endpoints.extend(endpoint.filter(|endpoint| !endpoints.contains(endpoint)));
     }
-    Ok(endpoints)
+    Ok((listed.header.map_or(0, |header| header.cluster_id), endpoints))
 }
 
 /// Fails during a restore, since the backup would lack the regions that are not loaded yet.
@@ -186,11 +288,11 @@ async fn save_keys(
     session: &Session,
     path: &Path,
     recipients: Option<&BackupRecipients>,
-) -> Result<(), CliError> {
+) -> Result<Option<ReadBackKey>, CliError> {
     let mut problems = Vec::new();
     for endpoint in session.endpoints() {
         match snapshot::save(&at(session, vec![endpoint.clone()]), path, recipients).await {
-            Ok(_) => return Ok(()),
+            Ok((_, key)) => return Ok(key),
             Err(error) => problems.push(format!("{endpoint}: {error:#}")),
         }
     }

@@ -219,6 +219,7 @@ impl Draft {
         let tls = self.tls(&data_dir)?;
         let entropy = self.entropy()?;
         self.check_backup_keys()?;
+        self.check_backup_counts()?;
         self.note_tikv_flags();
         let uplink = self.site.open(self.tls_policy.clone())?;
         let standby = self.standby.open(self.tls_policy.clone())?;

@@ -89,6 +89,11 @@ impl StoppedCluster {
         Ok(cluster)
     }
 
+    /// The id of the members' cluster; 0 if only stores were given.
+    pub(super) fn cluster_id(&self) -> u64 {
+        self.ids.get("cluster id").map_or(0, |(id, _)| *id)
+    }
+
     fn add_member(&mut self, dir: &Path) -> Result<()> {
         let member = match open_stopped(dir) {
             Ok(member) => member,
@@ -165,7 +170,7 @@ fn damage(dir: &Path, error: &anyhow::Error) -> Result<String> {
         matches!(error.downcast_ref(), Some(backup::Error::DataDir(DataDirError::InUse(_))));
     ensure!(
         !is_locked && !has(ErrorKind::WouldBlock),
-        "{shown} is in use by another process: stop it, or run `quorate ctl backup save`"
+        "{shown} is in use by another process: stop it, or give --endpoints instead of --data-dir"
     );
     ensure!(!has(ErrorKind::PermissionDenied), "{shown}: {text}");
     Ok(format!("{shown} is left out: {text}"))

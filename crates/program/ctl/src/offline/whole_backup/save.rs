@@ -6,10 +6,10 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail, ensure};
-use clap::Args;
 use quorate_age::BackupRecipients;
 use quorate_cli_common::progress::{ProgressReporter, ProgressUnit, stages};
 use quorate_duties::BackupPart;
+use quorate_etcd_archive::copies::FullCopy;
 use quorate_etcd_bft_server::StoppedBftMember;
 use quorate_etcd_disk::backup::{Provenance, StoppedMember};
 use quorate_tikv_api::{StoppedRegions, TikvMachine};
@@ -20,32 +20,51 @@ use quorate_tikv_txn::LockOutcomes;
 use super::directories::StoppedCluster;
 use crate::{
     backup_file::{draft_of, publish},
-    backup_keys::{BackupSink, EncryptionArgs},
+    backup_keys::BackupSink,
     backup_manifest::{BackupManifest, WholeBackup, WholeBackupDraft, shortened},
     backup_settings::RegionSettings,
+    backup_upload::now_ms,
     offline::import_export::{scratch_for, write_backup},
     verbs::tikv::backup::check_written,
 };
 
-/// `backup save`
-#[derive(Debug, Args)]
-pub(in crate::offline) struct StoppedSaveArgs {
-    /// The directory to write; it must not hold a backup
-    directory: PathBuf,
-    /// Data directory of a member or joined store; may be repeated or comma-separated
-    #[arg(long, required = true, value_delimiter = ',')]
-    data_dir: Vec<PathBuf>,
-    /// Save the rest even if etcd's keys or some key ranges of the regions are missing or damaged
-    #[arg(long)]
-    allow_incomplete: bool,
-    #[command(flatten)]
-    encryption: EncryptionArgs,
+/// The settings of a backup of stopped members and stores.
+#[derive(Debug)]
+pub(in crate::offline) struct StoppedSave<'a> {
+    pub(in crate::offline) data_dirs: &'a [PathBuf],
+    pub(in crate::offline) allows_incomplete: bool,
+    pub(in crate::offline) recipients: Option<&'a BackupRecipients>,
 }
 
-pub(in crate::offline) fn run(args: &StoppedSaveArgs) -> Result<WholeBackup> {
-    let recipients = args.encryption.recipients()?;
-    let cluster = StoppedCluster::open(&args.data_dir)?;
-    let mut draft = WholeBackupDraft::begin(&args.directory, recipients.is_some())?;
+impl StoppedSave<'_> {
+    /// Writes the backup to a new directory. Returns it, and its cluster, revision and times.
+    pub(in crate::offline) fn write_to(&self, dir: &Path) -> Result<(WholeBackup, FullCopy)> {
+        let cluster = StoppedCluster::open(self.data_dirs)?;
+        let (cluster_id, read_ms, mut revision) = (cluster.cluster_id(), now_ms(), 0);
+        let backup = write(self, cluster, dir, &mut revision)?;
+        let time_of = |part| backup.file(part).map_or(0, |_| read_ms);
+        let facts = FullCopy {
+            cluster_id,
+            revision,
+            keys_ms: time_of(BackupPart::Keys),
+            regions_ms: time_of(BackupPart::Regions),
+            ended_ms: read_ms,
+            is_of_stopped: true,
+            ..FullCopy::default()
+        };
+        Ok((backup, facts))
+    }
+}
+
+/// Sets `revision` to that of etcd's keys, if they are saved.
+fn write(
+    args: &StoppedSave<'_>,
+    cluster: StoppedCluster,
+    dir: &Path,
+    revision: &mut i64,
+) -> Result<WholeBackup> {
+    let recipients = args.recipients;
+    let mut draft = WholeBackupDraft::begin(dir, recipients.is_some())?;
     draft.manifest.warnings = [&cluster.member_problems[..], &cluster.store_problems].concat();
     let pending = cluster.pending_regions.iter().map(|path| path.display());
     draft.manifest.gaps.extend(pending.map(|it| format!("the regions in {it} are not loaded yet")));
@@ -58,13 +77,14 @@ pub(in crate::offline) fn run(args: &StoppedSaveArgs) -> Result<WholeBackup> {
             );
             if is_damaged { gaps } else { warnings }.push(note);
         }
-        check_gaps(&draft.manifest, args.allow_incomplete, true)?;
+        check_gaps(&draft.manifest, args.allows_incomplete, true)?;
         let path = draft.path_of(BackupPart::Keys);
         let provenance = newest.provenance(&cluster.bft_members, &mut draft.manifest.warnings)?;
-        write_backup(newest.store(), provenance, &path, recipients.as_ref())?;
+        write_backup(newest.store(), provenance, &path, recipients)?;
+        *revision = newest.store().reader().revision();
         return draft.publish();
     }
-    let has_table = write_keys(cluster.members, is_damaged, recipients.as_ref(), &mut draft);
+    let has_table = write_keys(cluster.members, is_damaged, recipients, &mut draft, revision);
     let has_regions = cluster.has_stores || has_table == Some(true);
 
     let (dirs, stores): (Vec<_>, Vec<_>) = cluster.stores.into_iter().unzip();
@@ -84,15 +104,15 @@ pub(in crate::offline) fn run(args: &StoppedSaveArgs) -> Result<WholeBackup> {
         if report.is_loss() || is_damaged { gaps } else { warnings }.push(report.to_string());
     }
     let has_data = has_table.is_some() || !stores.is_empty();
-    check_gaps(&draft.manifest, args.allow_incomplete, has_data)?;
+    check_gaps(&draft.manifest, args.allows_incomplete, has_data)?;
 
     if let Some(regions) = regions.filter(|_| !stores.is_empty()) {
         let path = draft.path_of(BackupPart::Regions);
-        write_regions(&regions, cluster_id, &path, recipients.as_ref(), &mut draft.manifest)
+        write_regions(&regions, cluster_id, &path, recipients, &mut draft.manifest)
             .context("save the regions")?;
         if regions.has_placement() {
             RegionSettings::of_stopped(&regions)?
-                .save(&draft.settings_path(), recipients.as_ref())
+                .save(&draft.settings_path(), recipients)
                 .context("save the regions' settings")?;
         } else {
             let warning =
@@ -100,7 +120,7 @@ pub(in crate::offline) fn run(args: &StoppedSaveArgs) -> Result<WholeBackup> {
             draft.manifest.warnings.push(warning.to_owned());
         }
     }
-    check_gaps(&draft.manifest, args.allow_incomplete, has_data)?;
+    check_gaps(&draft.manifest, args.allows_incomplete, has_data)?;
     draft.publish()
 }
 
@@ -111,6 +131,7 @@ fn write_keys(
     mut is_damaged: bool,
     recipients: Option<&BackupRecipients>,
     draft: &mut WholeBackupDraft,
+    revision: &mut i64,
 ) -> Option<bool> {
     let (path, manifest) = (draft.path_of(BackupPart::Keys), &mut draft.manifest);
     let newest = members.last().map(|(.., member)| member.last());
@@ -120,7 +141,9 @@ fn write_keys(
         let written = scratch_for(&path, recipients).and_then(|(_home, engine)| {
             let store = stages::follow(|meter| member.newest(engine, meter))?;
             let has_table = store.reader().store_table()?.is_some();
-            write_backup(&store, Provenance::default(), &path, recipients).map(|()| has_table)
+            write_backup(&store, Provenance::default(), &path, recipients)?;
+            *revision = store.reader().revision();
+            Ok(has_table)
         });
         let has_table = match written {
             Ok(has_table) => has_table,

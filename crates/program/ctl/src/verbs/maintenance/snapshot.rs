@@ -8,7 +8,7 @@ use std::{
 
 use anyhow::{anyhow, ensure};
 use clap::Subcommand;
-use quorate_age::{AgeWriter, BackupRecipients};
+use quorate_age::{AgeWriter, BackupRecipients, ReadBackKey};
 use quorate_cli_common::{
     CliError, output,
     progress::{ProgressReporter, ProgressUnit, files::Metered},
@@ -19,7 +19,7 @@ use quorate_vfs::RealVfs;
 use crate::{
     Program,
     args::{bad_arguments, coded},
-    backup_file::{LACKS_REGIONS, check_hash, draft_of, publish},
+    backup_file::{LACKS_REGIONS, check_hash, check_target, draft_of, publish},
     backup_keys::{EncryptionArgs, TrailingHash},
     client::{
         pd_http,
@@ -47,7 +47,7 @@ pub(crate) async fn run(session: &Session, verb: SnapshotVerb) -> Result<(), Cli
     let [path] = arguments.as_slice() else {
         return Err(bad_arguments("snapshot save expects one argument <filename>"));
     };
-    let version = save(session, path, encryption.recipients()?.as_ref())
+    let (version, _) = save(session, path, encryption.recipients()?.as_ref())
         .await
         .map_err(|error| coded(exit::INTERRUPTED, format!("{error:#}")))?;
     output::line(format_args!("Snapshot saved at {}", path.display()))?;
@@ -61,7 +61,7 @@ pub(crate) async fn run(session: &Session, verb: SnapshotVerb) -> Result<(), Cli
 }
 
 /// Saves the snapshot of the session's endpoint, and verifies its hash. Returns the server's
-/// version.
+/// version, and the key that reads an encrypted file back.
 ///
 /// # Errors
 /// The call or the write fails. `path` is then unchanged.
@@ -69,13 +69,14 @@ pub(crate) async fn save(
     session: &Session,
     path: &Path,
     recipients: Option<&BackupRecipients>,
-) -> anyhow::Result<String> {
+) -> anyhow::Result<(String, Option<ReadBackKey>)> {
     let endpoints = session.endpoints();
     ensure!(
         endpoints.len() == 1,
         "snapshot must be requested to one selected node, not multiple [{}]",
         endpoints.join(" ")
     );
+    check_target(path)?;
     let failed = |error: CallError| anyhow!(error.text);
     let mut client = session::maintenance(session.connect().await.map_err(failed)?);
     let (progress, mut saved_bytes) =
@@ -97,12 +98,13 @@ pub(crate) async fn save(
         version = piece.version;
     }
     progress.finish();
-    if let Some((out, hash)) = encrypted {
+    let key = if let Some((out, hash)) = encrypted {
         hash.check()?;
-        out.finish()?;
+        Some(out.finish()?)
     } else {
         ensure!(check_hash(&Metered(RealVfs), draft.path())?, "sha256 checksum not found");
-    }
+        None
+    };
     publish(draft, path)?;
-    Ok(version)
+    Ok((version, key))
 }

@@ -1,8 +1,9 @@
 //! Flags for scheduled backups.
 
-use std::time::Duration;
+use std::{path::Path, time::Duration};
 
 use quorate_age::BackupRecipients;
+use quorate_archive_target::TargetUrl;
 use quorate_cli_common::flags::{
     human,
     values::{self, ValueError},
@@ -22,7 +23,7 @@ pub(super) const FLAGS: &[Flag] = &[
         Modes::MEMBERS,
         Protects::Data,
         dir,
-        "Write verified backups to this directory. Without it, no backups are scheduled.",
+        "Write verified backups to this directory, or as full copies to the repository at this URL: a bucket, or file:///PATH. Without it, no backups are scheduled.",
     )
     .own(),
     duration(
@@ -66,8 +67,15 @@ pub(super) const FLAGS: &[Flag] = &[
     .own(),
 ];
 
-#[allow(clippy::unnecessary_wraps, reason = "all setters share one signature")]
+/// Whether a value of `--backup-dir` is anything but a plain path.
+fn is_url(dir: &Path) -> bool {
+    TargetUrl::local_path(dir).is_err()
+}
+
 fn dir(draft: &mut Draft, text: &str) -> Result<(), ValueError> {
+    if !text.is_empty() && is_url(text.as_ref()) {
+        TargetUrl::parse(text)?;
+    }
     draft.backups.dir = (!text.is_empty()).then(|| text.into());
     Ok(())
 }
@@ -79,6 +87,19 @@ fn encrypt_to(draft: &mut Draft, text: &str) -> Result<(), ValueError> {
 }
 
 impl Draft {
+    /// A full copy holds etcd's keys and the regions, so they cannot be kept in different numbers.
+    pub(in crate::flags) fn check_backup_counts(&self) -> Result<(), String> {
+        let differs = |count: usize| count != 0 && count != self.backups.keep.get();
+        if self.backups.dir.as_deref().is_some_and(is_url)
+            && self.backups.regions_keep.is_some_and(differs)
+        {
+            let why = "a copy in a repository holds etcd's keys and the regions, and --backup-keep \
+                       counts both: drop --backup-regions-keep, or set it to 0";
+            return Err(why.to_owned());
+        }
+        Ok(())
+    }
+
     /// Rejects unusable keys before the data directory is touched.
     pub(in crate::flags) fn check_backup_keys(&self) -> Result<(), String> {
         let Some(file) = &self.backups.encrypt_to else { return Ok(()) };

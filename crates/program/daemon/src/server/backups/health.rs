@@ -48,6 +48,10 @@ impl Series {
 /// The subsystem of a member that takes backups, or has regions to restore.
 #[derive(Debug, Default)]
 pub(super) struct BackupHealth {
+    /// The schedule of `keys` writes full copies, which hold the regions too.
+    has_copies: bool,
+    /// Why old copies were not removed after the last one.
+    expiry: Mutex<Option<String>>,
     keys: Mutex<Option<Series>>,
     regions: Mutex<Option<Series>>,
     /// While regions wait to be restored.
@@ -55,8 +59,17 @@ pub(super) struct BackupHealth {
 }
 
 impl BackupHealth {
+    pub(super) fn new(has_copies: bool) -> Self {
+        Self { has_copies, ..Self::default() }
+    }
+
+    pub(super) fn note_expiry(&self, failure: Option<String>) {
+        *self.expiry.lock() = failure;
+    }
+
     fn series(&self, part: BackupPart) -> (&Mutex<Option<Series>>, &'static str) {
         match part {
+            BackupPart::Keys if self.has_copies => (&self.keys, "the cluster"),
             BackupPart::Keys => (&self.keys, "etcd's keys"),
             BackupPart::Regions => (&self.regions, "the regions"),
         }
@@ -91,6 +104,13 @@ impl BackupHealth {
             if let Some(series) = &*series.lock() {
                 report.check("scheduled backups", series.findings(now));
             }
+        }
+        if let Some(why) = &*self.expiry.lock() {
+            let what = format!("The last backup was saved, but old ones were not removed: {why}.");
+            report.check(
+                "the removal of old backups",
+                [BACKUP_FAILED.finding(Severity::Warning, what)],
+            );
         }
         if let Some(finding) = self.restore.lock().clone() {
             report.check("the restore of regions", [finding]);

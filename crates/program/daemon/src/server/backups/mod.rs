@@ -3,11 +3,13 @@
 //!
 //! etcd's keys and the [`regions`] have a thread each, so that neither delays the other or ages out
 //! its files. They share the metrics, so that a member's backups look fresh only if both are.
+//! If `--backup-dir` is a URL, one thread writes both as full copies into a [`repository`].
 //! [`health`] reports their failures, and [`restore`] loads the regions of a restored backup.
 
 mod cipher;
 mod health;
 mod regions;
+mod repository;
 mod restore;
 
 use std::{
@@ -23,6 +25,7 @@ use std::{
 use anyhow::{Context, ensure};
 use parking_lot::Mutex;
 use quorate_age::BackupRecipients;
+use quorate_assembly::OwnCluster;
 use quorate_duties::BackupPart;
 use quorate_etcd_api::{backend::Backend, metrics::Metrics};
 use quorate_etcd_bft_server::BftHandle;
@@ -97,7 +100,8 @@ pub(super) fn begin(
     handle: &Handle,
     metrics: &Arc<Metrics>,
 ) -> anyhow::Result<()> {
-    let health = Arc::new(BackupHealth::default());
+    let url = config.backups.dir.as_deref().map(repository::named_by).transpose()?.flatten();
+    let health = Arc::new(BackupHealth::new(url.is_some()));
     metrics.subsystems.register(Arc::clone(&health) as _);
     if restore::is_pending(config) {
         restore::begin(config, handle, Arc::clone(&health))?;
@@ -113,9 +117,13 @@ pub(super) fn begin(
         metrics: metrics.registry.group(),
         handle: handle.clone(),
         health,
-        saves_regions: regions_keep.is_some(),
+        saves_regions: regions_keep.is_some() && url.is_none(),
         newest: Mutex::default(),
     });
+    if let Some(url) = url {
+        let regions = regions_keep.map(|_| OwnCluster::new(config, handle));
+        return repository::begin(config, url, series, regions, freshness);
+    }
     let recipients = recipients(config)?;
     if let Some(keep) = regions_keep {
         let series =
@@ -132,7 +140,8 @@ pub(super) fn begin_bft(
     metrics: &Arc<Metrics>,
 ) -> anyhow::Result<()> {
     let Some(dir) = config.backups.dir.clone() else { return Ok(()) };
-    let health = Arc::new(BackupHealth::default());
+    let url = repository::named_by(&dir)?;
+    let health = Arc::new(BackupHealth::new(url.is_some()));
     metrics.subsystems.register(Arc::clone(&health) as _);
     // No member starts over under its id, and each founding gives the cluster a new one.
     let series = handle.identity().cluster_id ^ handle.identity().member_id;
@@ -143,6 +152,9 @@ pub(super) fn begin_bft(
         saves_regions: false,
         newest: Mutex::default(),
     });
+    if let Some(url) = url {
+        return repository::begin(config, url, series, None, freshness);
+    }
     let dir = BackupDir { vfs: Arc::new(RealVfs), dir, series, keep: config.backups.keep };
     begin_keys(config, dir, recipients(config)?, freshness)
 }
@@ -180,6 +192,7 @@ struct Freshness<M = Handle> {
     metrics: Arc<BackupMetrics>,
     handle: M,
     health: Arc<BackupHealth>,
+    /// The regions have a schedule of their own.
     saves_regions: bool,
     newest: Mutex<Newest>,
 }

@@ -25,7 +25,7 @@ pub(crate) use self::pace::PaceArgs;
 use self::{report::Report, start_over::StartOverArgs};
 use super::region;
 use crate::{
-    backup_file::{directory_of, draft_of, publish, refuse_directory},
+    backup_file::{check_target, directory_of, draft_of, publish, refuse_directory},
     backup_keys::{BackupSink, DecryptionArgs, EncryptionArgs},
     backup_manifest::WholeBackup,
     client::session::Session,
@@ -78,6 +78,7 @@ pub(crate) async fn run(session: &Session, command: RegionCommand) -> Result<(),
     match command {
         RegionCommand::Placement(verb) => region::run(session, verb).await,
         RegionCommand::Backup(BackupVerb::Save { file, encryption, pace }) => {
+            check_target(&file)?;
             let recipients = encryption.recipients()?;
             let cluster = connect(session).await?.with_pace(pace.into());
             let mut stop = StopSignals::listen()?;

@@ -1,0 +1,152 @@
+//! Removes old [full copies](crate::copies): by a schedule's count, or by age.
+//!
+//! A copy goes only if a newer one of its cluster replaces it, and was just read back. A kept copy
+//! never goes, and neither does one whose manifest has a later format.
+
+use std::{collections::BTreeMap, num::NonZeroUsize};
+
+use quorate_archive_target::Target;
+
+use crate::{
+    Error,
+    copies::{self, FullCopy, seconds_of},
+};
+
+/// An unfinished copy counts as abandoned this long after it was begun.
+pub(crate) const ABANDONED_AFTER_MS: u64 = 24 * 3_600_000;
+
+/// Whether `newer` makes `older` needless. The revision guards against a later copy of older data,
+/// such as one of a stale directory, or of another cluster that has the same id.
+fn replaces(newer: &FullCopy, older: &FullCopy) -> bool {
+    older.keep.is_empty()
+        && older.cluster_id != 0
+        && newer.cluster_id == older.cluster_id
+        && newer.revision >= older.revision
+        && (newer.has_regions() || !older.has_regions())
+        && (newer.gaps.is_empty() || !older.gaps.is_empty())
+}
+
+/// A manifest, or `None` if it is missing, damaged or of a later format.
+pub(crate) fn read_usable(target: &dyn Target, name: &str) -> Result<Option<FullCopy>, Error> {
+    match FullCopy::read(target, name) {
+        Err(Error::Missing(_) | Error::Damaged { .. } | Error::Version { .. }) => Ok(None),
+        copy => copy.map(Some),
+    }
+}
+
+/// The manifests that can be read, by ascending name.
+pub fn usable_copies(target: &dyn Target) -> Result<Vec<FullCopy>, Error> {
+    let names = copies::names(target)?;
+    names.iter().filter_map(|name| read_usable(target, name).transpose()).collect()
+}
+
+/// Turns the outcome of reading objects back into whether they are intact.
+pub(crate) fn is_intact(checked: Result<(), Error>) -> Result<bool, Error> {
+    match checked {
+        Err(error) if error.is_damage() => Ok(false),
+        checked => checked.map(|()| true),
+    }
+}
+
+/// The copies that one member writes on its schedule.
+#[derive(Clone, Copy, Debug)]
+pub struct CopySeries {
+    /// The member's cluster.
+    pub cluster_id: u64,
+    /// Tells this member's copies from all others.
+    pub writer: u32,
+    /// The number of copies to keep.
+    pub keep: NonZeroUsize,
+}
+
+impl CopySeries {
+    fn own(&self, mut names: Vec<String>) -> Vec<String> {
+        names.retain(|name| *name == self.name_at(seconds_of(name).saturating_mul(1000)));
+        names
+    }
+
+    fn name_at(&self, time_ms: u64) -> String {
+        copies::new_name(time_ms, self.cluster_id, self.writer)
+    }
+
+    /// Its newest copy, if that can be read.
+    pub fn newest(&self, target: &dyn Target) -> Result<Option<FullCopy>, Error> {
+        self.own(copies::names(target)?).last().map_or(Ok(None), |name| read_usable(target, name))
+    }
+
+    /// A name above all earlier ones, so that names sort in the order of writing whatever the clock
+    /// does.
+    pub fn next_name(&self, target: &dyn Target, now_ms: u64) -> Result<String, Error> {
+        let used = self.own([copies::unfinished(target)?, copies::names(target)?].concat());
+        let next_ms = used.iter().map(|it| seconds_of(it).saturating_add(1).saturating_mul(1000));
+        Ok(self.name_at(next_ms.fold(now_ms, u64::max)))
+    }
+
+    /// Removes the copies that `keep` newer ones replace, and the parts of abandoned ones. `newest`
+    /// was just written and read back.
+    ///
+    /// It works from the newest back, so that a target that denies deletes costs few reads however
+    /// many copies it has.
+    pub fn prune(&self, target: &dyn Target, newest: &FullCopy) -> Result<(), Error> {
+        let mut newer = vec![newest.clone()];
+        for name in self.own(copies::names(target)?).iter().rev().filter(|it| **it < newest.name) {
+            let Some(copy) = read_usable(target, name)? else { continue };
+            let replacements = newer.iter().filter(|it| replaces(it, &copy)).count();
+            if copy.is_scheduled && replaces(newest, &copy) && replacements >= self.keep.get() {
+                copies::remove(target, name)?;
+            } else {
+                newer.push(copy);
+            }
+        }
+        let abandoned = self.own(copies::unfinished(target)?);
+        abandoned
+            .iter()
+            .filter(|it| **it < newest.name)
+            .try_for_each(|it| copies::remove(target, it))
+    }
+}
+
+/// The copies that no moment of the retention needs. Each cluster keeps its copies of the last
+/// `retention_ms`, and the newest intact one before them.
+///
+/// The retention is counted back from the cluster's newest complete copy, or from `now_ms` if that
+/// is earlier. So a clock that is ahead removes nothing, and neither does the end of backups.
+pub fn expired_copies(
+    target: &dyn Target,
+    retention_ms: u64,
+    now_ms: u64,
+) -> Result<Vec<String>, Error> {
+    let mut clusters = BTreeMap::<u64, Vec<FullCopy>>::new();
+    for copy in usable_copies(target)? {
+        clusters.entry(copy.cluster_id).or_default().push(copy);
+    }
+    let mut expired = Vec::new();
+    for copies in clusters.values_mut() {
+        copies.sort_by_key(FullCopy::time_ms);
+        let complete = || copies.iter().rev().filter(|copy| copy.gaps.is_empty());
+        let end_ms = complete().next().map_or(0, FullCopy::time_ms).min(now_ms);
+        let is_old = |copy: &&FullCopy| copy.time_ms().saturating_add(retention_ms) <= end_ms;
+        for kept in complete().filter(is_old) {
+            let older = copies.iter().filter(|it| it.time_ms() < kept.time_ms());
+            let older: Vec<_> = older.filter(|it| replaces(kept, it)).collect();
+            if !older.is_empty() && is_intact(kept.check(target))? {
+                expired.extend(older.into_iter().map(|copy| copy.name.clone()));
+                break;
+            }
+        }
+    }
+    Ok(expired)
+}
+
+/// The unfinished copies: those that are abandoned, and those that may still be written. As a
+/// guard against a clock that is ahead, the time is at most that of the newest finished copy.
+pub fn abandoned_copies(
+    target: &dyn Target,
+    now_ms: u64,
+) -> Result<(Vec<String>, Vec<String>), Error> {
+    let newest = copies::names(target)?.last().map_or(0, |name| seconds_of(name));
+    let now_ms = now_ms.min(newest.saturating_mul(1000));
+    let is_abandoned =
+        |name: &String| seconds_of(name) < now_ms.saturating_sub(ABANDONED_AFTER_MS) / 1000;
+    Ok(copies::unfinished(target)?.into_iter().partition(is_abandoned))
+}

@@ -1,0 +1,191 @@
+//! Stores a whole backup as a full copy in a repository.
+//!
+//! The backup is first written to a temporary directory and checked there. An encrypted one is
+//! encrypted there too.
+
+use std::{
+    fs::File,
+    hash::{BuildHasher, RandomState},
+    io,
+    path::Path,
+    time::SystemTime,
+};
+
+use anyhow::{Context, Result, anyhow, bail, ensure};
+use quorate_archive_target::TargetUrl;
+use quorate_cli_common::{
+    go,
+    progress::{ProgressReporter, ProgressUnit, files},
+};
+use quorate_duties::BackupPart;
+use quorate_etcd_archive::{
+    copies::{self, CopyFileKind, CopyWriter, FullCopy},
+    copy_expiry::usable_copies,
+};
+use serde::Serialize;
+use serde_json::json;
+use tempfile::TempDir;
+
+use crate::{
+    backup_copy::Counted,
+    backup_manifest::WholeBackup,
+    print::{Answer, Lines},
+};
+
+/// The longest name of a kept copy.
+const KEEP_NAME_BYTES_MAX: usize = 64;
+
+/// Parses the value of `--keep`.
+pub(crate) fn keep_name(text: &str) -> Result<String, String> {
+    let is_allowed = |it: char| it.is_ascii_alphanumeric() || "._-".contains(it);
+    if (1..=KEEP_NAME_BYTES_MAX).contains(&text.len()) && text.chars().all(is_allowed) {
+        return Ok(text.to_owned());
+    }
+    Err(format!("give 1 to {KEEP_NAME_BYTES_MAX} letters, digits, dots, hyphens or underscores"))
+}
+
+/// The wall clock, in Unix milliseconds.
+pub(crate) fn now_ms() -> u64 {
+    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    now.as_millis().try_into().unwrap_or(u64::MAX)
+}
+
+/// Parses the location of a repository.
+pub(crate) fn location(given: &Path) -> Result<TargetUrl> {
+    let text = given.to_str().context("the target's name is not UTF-8: rename it")?;
+    TargetUrl::parse(text).map_err(|why| anyhow!(why))
+}
+
+/// A directory for the backup until it is stored.
+pub(crate) fn staging_dir() -> Result<TempDir> {
+    TempDir::with_prefix("quorate-backup-").context("make a temporary directory (set TMPDIR)")
+}
+
+/// The place of a new copy. Its methods block.
+#[derive(Clone, Debug)]
+pub(crate) struct CopyUpload {
+    pub(crate) url: TargetUrl,
+    /// The name under which the copy is kept.
+    pub(crate) keep: Option<String>,
+}
+
+impl CopyUpload {
+    /// Finds what would fail the upload, before a long backup is taken.
+    pub(crate) fn check(&self) -> Result<()> {
+        let url = &self.url;
+        if let TargetUrl::Directory(dir) = url {
+            ensure!(!dir.is_file(), "{url} is a file: give a directory or a bucket");
+            ensure!(
+                !WholeBackup::is_in(dir),
+                "{url} holds a single backup, and is no repository: give another directory"
+            );
+        }
+        let (target, listing) = (url.open()?, || format!("list {url}"));
+        copies::is_repository(&*target).with_context(listing)?;
+        let Some(keep) = &self.keep else { return Ok(()) };
+        let copies = usable_copies(&*target).with_context(listing)?;
+        if let Some(copy) = copies.iter().find(|copy| copy.keep == *keep) {
+            bail!(
+                "the copy {} is already kept as {keep}: choose another name, or remove it with \
+                 `quorate backup expire TARGET --remove {keep}`",
+                copy.name
+            );
+        }
+        Ok(())
+    }
+
+    /// Stores `backup` and reads it back. `facts` has its cluster, revision and times.
+    pub(crate) fn store(self, backup: &WholeBackup, facts: FullCopy) -> Result<SavedCopy> {
+        let Self { url, keep } = self;
+        let (target, manifest) = (url.open()?, &backup.manifest);
+        let random = u32::try_from(RandomState::new().hash_one(0) >> u32::BITS)?;
+        let name = copies::new_name(facts.ended_ms, facts.cluster_id, random);
+        let paths = [
+            backup.file(BackupPart::Keys).map(|path| (CopyFileKind::Keys, path)),
+            backup.file(BackupPart::Regions).map(|path| (CopyFileKind::Regions, path)),
+            backup.settings_file().map(|path| (CopyFileKind::Settings, path)),
+        ];
+        let total = paths.iter().flatten().map(|(_, path)| files::size_bytes(path)).sum();
+        let progress = ProgressReporter::begin("store backup", ProgressUnit::Bytes, total);
+        let mut out = CopyWriter::begin(&*target, name, manifest.is_encrypted);
+        let stored = paths.iter().flatten().try_for_each(|(kind, path)| {
+            io::copy(&mut File::open(path)?, &mut Counted(&mut out, &progress))?;
+            anyhow::Ok(out.end_file(*kind)?)
+        });
+        let writing = || format!("write the copy to {url}");
+        progress.end(stored).with_context(writing)?;
+        let (gaps, warnings) = (manifest.gaps.clone(), manifest.warnings.clone());
+        let facts = FullCopy { keep: keep.unwrap_or_default(), gaps, warnings, ..facts };
+        let progress = ProgressReporter::begin("read backup back", ProgressUnit::Bytes, None);
+        let copy = progress.end(out.finish(facts)).with_context(writing)?;
+        Ok(SavedCopy { url, copy })
+    }
+}
+
+/// A copy that is stored and was read back.
+#[derive(Debug)]
+pub(crate) struct SavedCopy {
+    url: TargetUrl,
+    copy: FullCopy,
+}
+
+impl Answer for SavedCopy {
+    fn simple(&self, out: &mut Lines) {
+        let FullCopy { name, revision, keep, files, gaps, warnings, .. } = &self.copy;
+        let kind = if gaps.is_empty() { "copy" } else { "incomplete copy" };
+        let kept = if keep.is_empty() { String::new() } else { format!(", kept as {keep}") };
+        out.line(format_args!(
+            "Saved the {kind} {name} in {}: revision {revision}{kept}",
+            self.url
+        ));
+        for file in files {
+            out.line(format_args!("{}: {}", file.name, go::size(file.size_bytes)));
+        }
+        for gap in gaps {
+            out.line(format_args!("gap: {gap}"));
+        }
+        for warning in warnings {
+            out.line(format_args!("warning: {warning}"));
+        }
+    }
+
+    fn fields(&self, out: &mut Lines) {
+        let FullCopy { name, revision, keep, gaps, warnings, .. } = &self.copy;
+        out.quoted("Copy", name.as_bytes());
+        out.field("Revision", revision);
+        out.quoted("Keep", keep.as_bytes());
+        out.field("Size", self.copy.size_bytes());
+        for gap in gaps {
+            out.quoted("Gap", gap.as_bytes());
+        }
+        for warning in warnings {
+            out.quoted("Warning", warning.as_bytes());
+        }
+    }
+
+    fn json(&self) -> impl Serialize {
+        let FullCopy { name, revision, keep, gaps, warnings, .. } = &self.copy;
+        json!({
+            "copy": name,
+            "revision": revision,
+            "keep": keep,
+            "size_bytes": self.copy.size_bytes(),
+            "gaps": gaps,
+            "warnings": warnings,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn name_of_a_kept_copy_is_short_and_plain() {
+        let longest = "a".repeat(KEEP_NAME_BYTES_MAX);
+        assert!(keep_name("before-1.2_b").is_ok() && keep_name(&longest).is_ok());
+        for name in ["", "a b", "a/b", "a\n", &format!("{longest}a")] {
+            assert!(keep_name(name).is_err(), "{name}");
+        }
+    }
+}

@@ -1,0 +1,226 @@
+//! `backup expire`: removes what a repository no longer needs.
+
+use std::{
+    path::PathBuf,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use anyhow::{Context, Result, ensure};
+use bytes::Bytes;
+use clap::Args;
+use quorate_archive_target::{Error, Page, Target};
+use quorate_cli_common::{CliError, flags::human};
+use quorate_etcd_archive::{
+    copies,
+    copy_expiry::{abandoned_copies, expired_copies},
+    expire, histories,
+    removal::remove_named,
+};
+use quorate_tikv_backup::RegionArchive;
+use serde::Serialize;
+
+use crate::{
+    args::bad_arguments,
+    backup_upload::{location, now_ms},
+    print::{self, Answer, Format, Lines},
+};
+
+/// A longer pause between two segments does not count as archived time. This and the next value are
+/// those of a member with the default intervals.
+const SEGMENT_STEP_MS_MAX: u64 = 80_000;
+/// The time between two full copies of the regions counts as this much at most.
+const REGIONS_STEP_MS_MAX: u64 = 6 * 3_600_000;
+/// The bits of a timestamp below its milliseconds.
+const LOGICAL_BITS: u32 = 18;
+
+const EXAMPLES: &str = "Examples:
+  quorate backup expire s3://bucket/prod --retention 30d --dry-run
+  quorate backup expire backups --remove before-upgrade
+
+A retention counts back from each cluster's newest backup, and keeps one intact backup from before
+it. If it is shorter than a running cluster's --archive-retention, that cluster reports a loss.
+Without --retention or --remove, only the parts of abandoned saves are removed.";
+
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(in crate::offline) struct ExpireArgs {
+    /// The repository: a directory or a bucket's URL
+    target: PathBuf,
+    /// Remove what is not needed to restore this far back, such as 30d
+    #[arg(long, value_name = "DURATION", value_parser = retention_ms)]
+    retention: Option<u64>,
+    /// Apply the retention to this history alone
+    #[arg(long)]
+    history: Option<String>,
+    /// Remove this ended history or this copy, by its own name or that of its --keep
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["retention", "history"])]
+    remove: Option<String>,
+    /// With --remove, go on even if it may be its cluster's last backup, or still be written
+    #[arg(long)]
+    force: bool,
+    /// Print what would be removed, and remove nothing
+    #[arg(long)]
+    dry_run: bool,
+}
+
+fn retention_ms(text: &str) -> Result<u64, String> {
+    let retention = human::duration(text)?;
+    if retention < Duration::from_secs(1) {
+        return Err("less than 1s".to_owned());
+    }
+    Ok(retention.as_millis().try_into().unwrap_or(u64::MAX))
+}
+
+pub(super) fn run(args: &ExpireArgs, format: Format) -> Result<(), CliError> {
+    if args.history.is_some() && args.retention.is_none() {
+        return Err(bad_arguments(
+            "--history needs --retention; to remove a whole history, give it with --remove",
+        ));
+    }
+    if args.force && args.remove.is_none() {
+        return Err(bad_arguments("--force needs --remove"));
+    }
+    // A format that cannot be printed must fail before anything is removed.
+    if !matches!(format, Format::Simple | Format::Fields | Format::Json) {
+        return Err(bad_arguments("backup expire prints simple, fields or json: choose one by -w"));
+    }
+    let mut report = Report { is_dry_run: args.dry_run, ..Report::default() };
+    let outcome = remove(args, &mut report);
+    if outcome.is_ok() || !report.removed.is_empty() {
+        print::show(format, false, &report)?;
+    }
+    Ok(outcome?)
+}
+
+fn remove(args: &ExpireArgs, report: &mut Report) -> Result<()> {
+    let (url, now_ms) = (location(&args.target)?, now_ms());
+    let deletes = Arc::new(Deletes { target: url.open()?, is_dry: args.dry_run, count: 0.into() });
+    let target: &dyn Target = &*deletes;
+    let is_repository = copies::is_repository(target).with_context(|| format!("list {url}"))?;
+    ensure!(is_repository, "{url} holds no repository: give the target of `quorate backup save`");
+    let mut note = |what: String| match deletes.count.swap(0, Relaxed) {
+        0 => {}
+        objects => report.removed.push(Removed { what, objects }),
+    };
+    if let Some(name) = &args.remove {
+        note(remove_named(target, name, now_ms, args.force)?);
+        return Ok(());
+    }
+    if let Some(retention_ms) = args.retention {
+        let mut histories = histories(target)?;
+        if let Some(only) = &args.history {
+            histories.retain(|history| history == only);
+            ensure!(
+                !histories.is_empty(),
+                "{url} has no history {only}: see `quorate backup list`"
+            );
+        } else {
+            for name in expired_copies(target, retention_ms, now_ms)? {
+                copies::remove(target, &name).with_context(|| format!("remove the copy {name}"))?;
+                note(format!("the copy {name}"));
+            }
+        }
+        for history in histories {
+            let expired = expire_history(Arc::clone(&deletes) as _, &history, retention_ms);
+            note(format!("the oldest part of the history {history}"));
+            expired.with_context(|| format!("expire the history {history}"))?;
+        }
+    }
+    if args.history.is_none() {
+        let (abandoned, unfinished) = abandoned_copies(target, now_ms)?;
+        for name in abandoned {
+            copies::remove(target, &name).with_context(|| format!("remove the parts of {name}"))?;
+            note(format!("the abandoned copy {name}"));
+        }
+        report.unfinished = unfinished;
+    }
+    Ok(())
+}
+
+fn expire_history(target: Arc<dyn Target>, history: &str, retention_ms: u64) -> Result<()> {
+    expire(&*target, history, retention_ms, SEGMENT_STEP_MS_MAX)?;
+    let span = |time_ms: u64| time_ms.saturating_mul(1 << LOGICAL_BITS);
+    let regions = RegionArchive::new(target, history, None);
+    Ok(regions.expire(span(retention_ms), span(REGIONS_STEP_MS_MAX))?)
+}
+
+/// A target that counts deletes. In a dry run it changes nothing.
+#[derive(Debug)]
+struct Deletes {
+    target: Arc<dyn Target>,
+    is_dry: bool,
+    count: AtomicU64,
+}
+
+impl Target for Deletes {
+    fn put(&self, name: &str, content: Bytes) -> Result<(), Error> {
+        if self.is_dry { Ok(()) } else { self.target.put(name, content) }
+    }
+
+    fn get(&self, name: &str) -> Result<Option<Bytes>, Error> {
+        self.target.get(name)
+    }
+
+    fn list(&self, prefix: &str, after: &str) -> Result<Page, Error> {
+        self.target.list(prefix, after)
+    }
+
+    fn delete(&self, name: &str) -> Result<(), Error> {
+        if !self.is_dry {
+            self.target.delete(name)?;
+        }
+        self.count.fetch_add(1, Relaxed);
+        Ok(())
+    }
+}
+
+#[derive(Debug, Default, Serialize)]
+struct Report {
+    is_dry_run: bool,
+    removed: Vec<Removed>,
+    /// The unfinished copies that stay.
+    unfinished: Vec<String>,
+}
+
+#[derive(Debug, Serialize)]
+struct Removed {
+    what: String,
+    objects: u64,
+}
+
+impl Answer for Report {
+    fn simple(&self, out: &mut Lines) {
+        let verb = if self.is_dry_run { "Would remove" } else { "Removed" };
+        for Removed { what, objects } in &self.removed {
+            let unit = if *objects == 1 { "object" } else { "objects" };
+            out.line(format_args!("{verb} {what}: {objects} {unit}"));
+        }
+        if self.removed.is_empty() {
+            out.line("Nothing has expired");
+        }
+        for name in &self.unfinished {
+            out.line(format_args!(
+                "The copy {name} is unfinished. If its save no longer runs, add --remove {name} --force"
+            ));
+        }
+    }
+
+    fn fields(&self, out: &mut Lines) {
+        out.field("DryRun", self.is_dry_run);
+        for Removed { what, objects } in &self.removed {
+            out.quoted("Removed", what.as_bytes());
+            out.field("Objects", objects);
+        }
+        for name in &self.unfinished {
+            out.quoted("Unfinished", name.as_bytes());
+        }
+    }
+
+    fn json(&self) -> impl Serialize {
+        self
+    }
+}
