@@ -45,6 +45,11 @@ class Archive:
         ends = [[(datetime.fromisoformat(row[end]) - EPOCH) // MILLISECOND for end in ("fromTime", "toTime")] for row in rows if row["kind"] == "restorable"]
         return [range(first, last + 1) for first, last in ends]
 
+    def undated(self) -> list[range]:
+        """The Unix milliseconds at which the state of etcd's keys is not known, as around an election."""
+        names = [path.name.split("-") for path in self.home.glob("archive/*/undated/0*")]
+        return [range(int(since) + 1, int(last) + 1) for _, _, since, last in names]
+
     def await_increment(self) -> int:
         """The regions' last restorable time, once it has changed."""
         known = self.ranges("regions")[-1:]
@@ -64,11 +69,11 @@ class Archive:
         return found[0]
 
     def restored(self, time_ms: int, port: int, *verb: str) -> str:
-        """What a command of `ctl` prints in a cluster that is restored to that time."""
+        """What a command of `ctl` prints in a cluster that is restored to that time. Kills delay rounds, so raw keys may be older."""
         with scratch(prefix="quorate-restored-") as home:
             cluster = Cluster([self.binary, "server", "--tikv"], Path(home), port + RESTORED_PORT_OFFSET, 1)
             data_dir, peer = cluster.home / "n0", cluster.peer(0)
-            said(self.call("restore", "--to-time", (EPOCH + time_ms * MILLISECOND).isoformat(), "--name=n0", "--data-dir", data_dir,
+            said(self.call("restore", "--to-time", (EPOCH + time_ms * MILLISECOND).isoformat(), "--accept-older", "--name=n0", "--data-dir", data_dir,
                            f"--initial-cluster=n0={peer}", f"--initial-advertise-peer-urls={peer}"))
             cluster.start(0)
             try:
@@ -131,7 +136,9 @@ def check_bank(binary: Path, bank: list[str | Path], port: int, restores: int, s
                     process.kill()
             regions, keys = archive.ranges("regions"), archive.ranges("stretches")
             assert len(regions) == 1, f"the archive of regions has a gap: {regions}"
-            times = random.Random(seed).sample([it for it in range(first, last) if any(it in one for one in keys)], restores)
+            undated = archive.undated()
+            known = [it for it in range(first, last) if any(it in one for one in keys) and not any(it in one for one in undated)]
+            times = random.Random(seed).sample(known, restores)
             scan = ["transaction", "scan", "--api-version=2"]
             expected = [said(ctl(binary, cluster.address, *scan, f"--timestamp={((it + 1) << LOGICAL_BITS) - 1}")) for it in times]
             commits = output.read_text().count("commit ")

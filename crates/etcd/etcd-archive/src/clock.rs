@@ -1,10 +1,12 @@
 //! Times in a history. They come from the members' wall clocks, which differ and may be set either
 //! way, so only log indexes order the objects.
 
+use std::ops::RangeInclusive;
+
 use crate::{Error, catalog::Step, names::SegmentName};
 
 /// A time that is earlier than its predecessor by less than this comes from another member's clock.
-const CLOCK_SKEW_MS_MAX: u64 = 10_000;
+pub(crate) const CLOCK_SKEW_MS_MAX: u64 = 10_000;
 /// A longer step between two segments is an outage, or a clock that was set.
 const STEADY_STEP_MS_MAX: u64 = 3_600_000;
 
@@ -14,13 +16,17 @@ pub(crate) fn advance(before_ms: u64, read_ms: u64) -> u64 {
     if was_set { read_ms } else { before_ms.max(read_ms) }
 }
 
+impl Step {
+    /// The times that the clock passed in it. There are none if it was set back.
+    pub(crate) fn times(&self) -> RangeInclusive<u64> {
+        self.from.time_ms.saturating_add(self.segment.is_some().into())..=self.to.time_ms
+    }
+}
+
 /// The step in which the clock passed `time_ms`. A clock that jumped over that time yields to one
 /// that ran through it.
 pub(crate) fn step_at(steps: impl Iterator<Item = Step>, time_ms: u64) -> Result<Step, Error> {
-    let passes = |Step { from, to, segment }: &Step| match segment {
-        Some(_) => from.time_ms < time_ms && time_ms <= to.time_ms,
-        None => time_ms == to.time_ms,
-    };
+    let passes = |step: &Step| step.times().contains(&time_ms);
     let (steady, long): (Vec<_>, _) =
         steps.filter(passes).partition(|it| it.to.time_ms - it.from.time_ms <= STEADY_STEP_MS_MAX);
     match *if steady.is_empty() { long } else { steady } {

@@ -58,6 +58,20 @@ pub enum Error {
         /// One shortly before the last time.
         last: i64,
     },
+    /// The state at the goal's time was not recorded.
+    #[error(
+        "the archive does not know the state at that time, since changes were applied late after a crash or an election, or the clock jumped: use --to-revision with {first} to {last}, or another time"
+    )]
+    TimeUnknown {
+        /// The last time before the unknown ones, in Unix milliseconds.
+        before_ms: u64,
+        /// The first time after them.
+        after_ms: u64,
+        /// A revision before the goal.
+        first: i64,
+        /// One after it.
+        last: i64,
+    },
     /// A segment on the way to the goal is missing or damaged.
     #[error(
         "read the changes after revision {revision} (restore that revision, or one after a later full copy)"

@@ -17,6 +17,8 @@
 //! | [`copies`] | full copies without changes after them, in every mode |
 //! | [`copy_expiry`], [`removal`] | removes old copies; removes a history or a copy by its name |
 //! | `clock` | times from clocks that differ and are set |
+//! | `dating` | records the times at which a member does not know the state |
+//! | `timeline` | the times on offer |
 //! | `names`, `object` | the format: `docs/formats/archive.md` |
 //!
 //! Segments may overlap, since the log's committed entries are the same on every member. So the
@@ -29,6 +31,7 @@ mod catalog;
 mod clock;
 pub mod copies;
 pub mod copy_expiry;
+mod dating;
 mod error;
 mod lineage;
 mod names;
@@ -39,16 +42,19 @@ mod restore;
 mod retention;
 #[cfg(test)]
 mod tests;
+mod timeline;
 mod writers;
 
 pub use crate::{
     archiver::{Archiver, Origin, Progress, SEGMENT_BYTES},
     base::write_base,
     catalog::{Catalog, Point, Stretch, histories},
+    dating::{Dating, DatingReading},
     error::Error,
     lineage::{Census, Lineage, Parent, REVISION_STEP, Raise, RestoreNote},
     names::BaseName,
     restore::{Goal, Moment, Restore},
     retention::{Expiry, expire},
+    timeline::{Offer, Timeline},
     writers::{DirectoryBirth, Writer},
 };

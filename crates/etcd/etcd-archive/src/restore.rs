@@ -4,6 +4,7 @@ use std::{
     fmt,
     fs::File,
     io::{self, Seek, Write},
+    ops::RangeInclusive,
 };
 
 use prost::Message;
@@ -16,9 +17,8 @@ use quorate_etcd_kv::{
 };
 
 use crate::{
-    BaseName, Catalog, Error, Point, base,
+    BaseName, Catalog, Error, Point, Timeline, base,
     catalog::Step,
-    clock,
     names::SegmentName,
     object::{Head, Object},
 };
@@ -60,6 +60,7 @@ pub struct Restore<'a> {
     /// That of the downloaded base.
     manifest: Head,
     moment: Moment,
+    undated: Option<RangeInclusive<u64>>,
 }
 
 /// The reader of a history's segments.
@@ -93,7 +94,8 @@ impl<'a> Restore<'a> {
         }
         ranges.retain(|it| it.is_restorable);
         let archive = Segments { target, identities, catalog };
-        let Point { index, revision, time_ms } = match goal {
+        let timeline = Timeline::read(target, catalog)?;
+        let point = match goal {
             Goal::Latest => ranges.last().ok_or(Error::NotCovered)?.to,
             Goal::Revision(revision) => {
                 let has_it = ranges.iter().rfind(|it| it.from.revision <= revision);
@@ -103,20 +105,28 @@ impl<'a> Restore<'a> {
                 step.map_or(Ok(range.to), |step| archive.last_point(step, goal))?
             }
             Goal::Time(time_ms) => {
-                let steps = ranges.iter().flat_map(|range| catalog.steps(range.from));
-                Point { time_ms, ..archive.last_point(clock::step_at(steps, time_ms)?, goal)? }
+                Point { time_ms, ..archive.last_point(timeline.step_at(time_ms)?, goal)? }
             }
         };
+        let bounds = timeline.bounds_of(point).filter(|_| goal != Goal::Time(point.time_ms));
+        let Point { index, revision, .. } = point;
+        let time_ms = bounds.as_ref().map_or(point.time_ms, |it| *it.start());
+        let undated = bounds.filter(|it| it.start() < it.end());
         let range = ranges.iter().rfind(|it| it.from.index <= index).ok_or(Error::NotCovered)?;
         let mut bases = catalog.bases.clone();
         bases.retain(|base| (range.from.index..=index).contains(&base.index));
         let moment = Moment { history: catalog.history.clone(), index, revision, time_ms };
-        Ok(Self { archive, bases, manifest: Head::default(), moment })
+        Ok(Self { archive, bases, manifest: Head::default(), moment, undated })
     }
 
     /// The moment that it leads to.
     pub fn moment(&self) -> &Moment {
         &self.moment
+    }
+
+    /// The times between which the moment lies, if its own is unknown. It then has the first.
+    pub fn undated(&self) -> Option<RangeInclusive<u64>> {
+        self.undated.clone()
     }
 
     /// Fills `file` with the newest intact base before the moment, as a plain backup.

@@ -56,6 +56,7 @@ impl Expiry {
         let segments = segments.filter(|it| (it.last, it.until_ms) < (kept.index, kept.time_ms));
         let mut objects: Vec<_> = bases.map(|base| base.manifest(history)).chain(parts).collect();
         objects.extend(segments.map(|segment| segment.object(history)));
+        objects.extend(crate::dating::expired(target, history, kept.index)?);
         Ok(Self { objects, kept: Some((history.to_owned(), kept)) })
     }
 

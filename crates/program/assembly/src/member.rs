@@ -151,7 +151,15 @@ impl Member {
         &self.sites
     }
 
-    /// The first step of a stop, before the client port closes.
+    /// The first step of a stop, while the member still serves: gives the archive a last moment of
+    /// both APIs. It takes a bounded time.
+    pub async fn archive_last_moment(&self) {
+        if let Some(archive) = &self.archive {
+            archive.archive_last_moment().await;
+        }
+    }
+
+    /// The next step, before the client port closes.
     pub fn stop_observing(&mut self) {
         self.process.observers.clear();
     }

@@ -42,7 +42,10 @@ use std::{
 use quorate_age::{AgeFile, AgeInput, AgeWriter, BackupRecipients, ReadBackKey};
 
 pub use crate::{
-    archive::{IncrementWriter, RegionArchive, RegionCatalog, RegionMoment, RoundOutcome},
+    archive::{
+        ArchivingMember, IncrementWriter, MemberReading, RegionArchive, RegionCatalog, RegionGoal,
+        RegionGoalKind, RegionMiss, RegionMoment, RegionPlan, RegionTimeline, RoundOutcome,
+    },
     client::{ClusterClient, TransferPace, UnfinishedRestore},
     error::Error,
     file::BackupFileInfo,

@@ -15,7 +15,7 @@ use quorate_archive_target::Target;
 use quorate_etcd_kv::feed::{FeedMiss, FeedPosition, FeedSlice};
 
 use crate::{
-    BaseName, Catalog, Census, Error, Lineage, Parent, Writer, clock, histories,
+    BaseName, Catalog, Census, Dating, Error, Lineage, Parent, Writer, clock, histories,
     names::{self, SegmentName},
     object::{self, Head, Object},
     writers::{Claim, ForkPoint, Writers},
@@ -48,6 +48,11 @@ pub trait Origin {
 
     /// Reads its feed, as [`FeedBuffer::read`](quorate_etcd_kv::feed::FeedBuffer::read) does.
     fn read(&self, after: FeedPosition, bytes: usize) -> Result<FeedSlice, FeedMiss>;
+
+    /// Its knowledge of the wrong times in its feed, up to now.
+    fn dating(&self) -> Dating {
+        Dating::default()
+    }
 
     /// A random number.
     fn random(&self) -> u32;
@@ -295,6 +300,8 @@ impl Archiver {
                 until_ms,
                 revision: last.revision,
             };
+            let place = (&*self.target, cursor.history.as_str());
+            origin.dating().record(place, cursor.until_ms, segment, &entries)?;
             let (name, directories) = (segment.object(&cursor.history), directories.clone());
             let head = Head { name, after, last, directories, ..Head::default() };
             let put = if origin.compresses() { object::put_compressed } else { object::put };

@@ -2,6 +2,7 @@
 
 mod inspect;
 mod lineage;
+mod moments;
 mod replay;
 mod seeded;
 mod world;

@@ -22,7 +22,8 @@ use quorate_etcd_proto::etcdserverpb as pb;
 use quorate_vfs::RealVfs;
 
 use crate::{
-    Archiver, Catalog, Census, Error, Goal, Moment, Origin, Restore, Writer, histories, write_base,
+    Archiver, Catalog, Census, Dating, DatingReading, Error, Goal, Moment, Origin, Restore, Writer,
+    histories, write_base,
 };
 
 pub(super) const START_MS: u64 = 1_800_000_000_000;
@@ -103,18 +104,42 @@ pub(super) struct Member {
     /// The most bytes that one read of the feed gives, and so the size of a segment.
     pub(super) segment_bytes: usize,
     random: Cell<u32>,
+    dating: RefCell<Dating>,
+    /// The wall and the monotonic clock when the wall clock was last set.
+    clocks: Cell<(u64, u64)>,
 }
 
 impl Member {
     /// Applies the log's entries, each at the time of its commit.
     pub(super) fn follow(&self) {
+        self.follow_at(None);
+    }
+
+    /// Applies the whole log again at `now_ms`, as after a crash.
+    pub(super) fn crash(&self, now_ms: u64) {
+        let first = FeedPosition::of(&self.log.borrow()[0].state);
+        self.feed.borrow_mut().skip_to(first);
+        self.dating.replace(Dating::after_start());
+        self.follow_at(Some(now_ms));
+    }
+
+    fn reading(&self) -> DatingReading {
+        let (wall_ms, steady_ms) = self.clocks.get();
+        DatingReading { index: self.head().index, wall_ms, steady_ms, ..DatingReading::default() }
+    }
+
+    fn follow_at(&self, late_ms: Option<u64>) {
         let mut feed = self.feed.borrow_mut();
         let (log, next) = (self.log.borrow(), feed.head().index + 1);
         for entry in log.iter().skip(next.try_into().unwrap()).filter(|_| !self.is_cut_off) {
             let FeedPosition { index, term, .. } = FeedPosition::of(&entry.state);
             let command = entry.command.as_deref();
             let committed = Committed { index, term, command, reply_bytes_max: 0 };
-            feed.record([(committed, entry.id)].into_iter(), &entry.output, entry.time_ms);
+            feed.record(
+                [(committed, entry.id)].into_iter(),
+                &entry.output,
+                late_ms.unwrap_or(entry.time_ms),
+            );
         }
     }
 
@@ -158,6 +183,10 @@ impl Origin for Member {
 
     fn catch_up(&self) -> impl Future<Output = Result<(), Error>> + Send {
         self.follow();
+        if !self.is_cut_off {
+            let now = self.reading();
+            self.dating.borrow_mut().caught_up(now, now);
+        }
         std::future::ready(if self.is_cut_off {
             Err(Error::Origin("no quorum".to_owned()))
         } else {
@@ -171,6 +200,10 @@ impl Origin for Member {
 
     fn read(&self, after: FeedPosition, bytes: usize) -> Result<FeedSlice, FeedMiss> {
         self.feed.borrow().read(after, bytes.min(self.segment_bytes))
+    }
+
+    fn dating(&self) -> Dating {
+        self.dating.borrow().clone()
     }
 
     fn random(&self) -> u32 {
@@ -223,6 +256,8 @@ impl World {
                 is_cut_off: false,
                 segment_bytes: usize::MAX,
                 random,
+                dating: RefCell::default(),
+                clocks: Cell::default(),
             };
             (member, Archiver::new(Arc::clone(&target) as _, recipients.clone()))
         };
@@ -260,6 +295,22 @@ impl World {
     pub(super) fn put(&mut self, value: impl Into<Bytes>) -> i64 {
         let put = pb::PutRequest { key: "key".into(), value: value.into(), ..Default::default() };
         self.commit(Some(&Command::Put(put)))
+    }
+
+    pub(super) fn pass(&mut self, duration_ms: u64) {
+        self.now_ms += duration_ms;
+    }
+
+    /// Sets the clock, which the members notice.
+    pub(super) fn set_clock(&mut self, time_ms: u64) {
+        for (member, _) in &self.members {
+            let (set_ms, steady_ms) = member.clocks.get();
+            for wall_ms in [self.now_ms, time_ms] {
+                member.clocks.set((wall_ms, steady_ms + (self.now_ms - set_ms)));
+                member.dating.borrow_mut().observe(member.reading());
+            }
+        }
+        self.now_ms = time_ms;
     }
 
     pub(super) fn revision(&self) -> i64 {

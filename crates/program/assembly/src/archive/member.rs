@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use quorate_etcd_api::backend::Backend;
-use quorate_etcd_archive::{Census, Error, Origin, Writer};
+use quorate_etcd_archive::{Census, Dating, Error, Origin, Writer};
 use quorate_etcd_kv::feed::{FeedMiss, FeedPosition, FeedSlice};
 use quorate_etcd_server::Handle;
 use quorate_host::RecoveredIdentity;
 use quorate_tasks::Runtime;
 
-use super::lineage::DirectoryFacts;
+use super::{dating::FeedDating, lineage::DirectoryFacts};
 use crate::Process;
 
 pub(super) struct Member {
@@ -18,6 +18,7 @@ pub(super) struct Member {
     directory: u64,
     facts: DirectoryFacts,
     runtime: Runtime,
+    pub(super) dating: FeedDating,
 }
 
 impl Member {
@@ -27,7 +28,8 @@ impl Member {
         let directory = own.context("read the data directory's id")?.directory.0;
         let runtime = process.ports.runtime.clone();
         let facts = DirectoryFacts::read(process, directory);
-        Ok(Self { handle, directory, facts, runtime })
+        let dating = FeedDating::new(&runtime, &handle);
+        Ok(Self { handle, directory, facts, runtime, dating })
     }
 
     pub(super) fn bytes_after(&self, index: u64) -> usize {
@@ -65,8 +67,12 @@ impl Origin for Member {
     }
 
     async fn catch_up(&self) -> Result<(), Error> {
-        let confirmed = self.handle.read_barrier().await;
+        let confirmed = self.dating.catch_up(self.handle.read_barrier()).await;
         confirmed.map_err(|error| Error::Origin(format!("catch up with the cluster: {error}")))
+    }
+
+    fn dating(&self) -> Dating {
+        self.dating.now()
     }
 
     fn head(&self) -> FeedPosition {

@@ -3,11 +3,13 @@
 
 mod audit;
 mod base;
+mod dating;
 mod health;
 mod lineage;
 mod member;
 mod own_cluster;
 mod regions;
+mod stop;
 
 use std::{sync::Arc, time::Duration};
 
@@ -16,13 +18,13 @@ use parking_lot::Mutex;
 use quorate_age::BackupRecipients;
 use quorate_archive_target::{Bounded, Target};
 use quorate_etcd_api::backend::{Backend, Status};
-use quorate_etcd_archive::{Archiver, SEGMENT_BYTES};
+use quorate_etcd_archive::{Archiver, Origin, SEGMENT_BYTES};
 use quorate_etcd_member::ArchiveSettings;
 use quorate_etcd_server::Handle;
 use quorate_tasks::{Moment, Runtime, Task};
 use tokio::sync::oneshot;
 
-use self::{audit::Audit, base::Bases, health::ArchiveHealth, member::Member};
+use self::{audit::Audit, base::Bases, health::ArchiveHealth, member::Member, stop::Stop};
 pub use self::{health::ArchiveMetrics, own_cluster::OwnCluster, regions::RegionArchiveMetrics};
 use crate::Process;
 
@@ -32,6 +34,8 @@ const TICK: Duration = Duration::from_millis(100);
 const CALL_TIME_MAX: Duration = Duration::from_mins(1);
 /// How long a new leader waits for another member to fill a gap.
 const FILL_WAIT: Duration = Duration::from_secs(3);
+/// The longest wait of one attempt to catch up after a start or a change of leader.
+const CATCH_UP_WAIT: Duration = Duration::from_secs(1);
 /// The leader inspects its history after this many intervals, or after this time if that is less.
 const INSPECT_INTERVALS: u32 = 30;
 const INSPECT_PAUSE_MAX: Duration = Duration::from_mins(1);
@@ -53,6 +57,7 @@ struct Archiving {
     metrics: Arc<ArchiveMetrics>,
     health: Arc<ArchiveHealth>,
     history: Mutex<Option<String>>,
+    stop: Stop,
 }
 
 impl Archiving {
@@ -71,16 +76,33 @@ impl Archiving {
     fn history(&self) -> Option<String> {
         self.history.lock().clone()
     }
+
+    fn has_stores(&self) -> bool {
+        !matches!(self.handle.reader().store_table(), Ok(None))
+    }
 }
 
 /// The running task.
-#[derive(Debug)]
 pub(super) struct ArchiveTask {
+    shared: Arc<Archiving>,
+    /// Given if the regions are archived.
+    cluster: Option<Arc<OwnCluster>>,
     stop: oneshot::Sender<()>,
     task: Task,
 }
 
+impl std::fmt::Debug for ArchiveTask {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("ArchiveTask").field("task", &self.task).finish_non_exhaustive()
+    }
+}
+
 impl ArchiveTask {
+    /// Archives both APIs up to now, while the member still serves.
+    pub(super) async fn archive_last_moment(&self) {
+        stop::archive_last_moment(&self.shared, self.cluster.clone()).await;
+    }
+
     /// Archives what the stopped member has applied, so that a restart leaves no gap.
     pub(super) async fn stop(self, runtime: &Runtime) {
         drop(self.stop);
@@ -112,18 +134,19 @@ pub(super) fn begin(process: &Process, handle: &Handle) -> anyhow::Result<Option
         metrics: metrics.registry.group(),
         health,
         history: Mutex::default(),
+        stop: Stop::default(),
     });
-    regions::begin(config, &shared, metrics)?;
+    let cluster = regions::begin(config, &shared, metrics)?;
     let segments = Segments {
         archiver: Archiver::new(shared.bounded_target(), shared.recipients.clone()),
         member: Member::new(process, handle.clone())?,
         bases: Bases::new(Arc::clone(&shared)),
         early_bytes: SEGMENT_BYTES.min(config.feed_buffer_bytes / 4),
-        shared,
+        shared: Arc::clone(&shared),
     };
     let (stop, stopping) = oneshot::channel();
     let task = ports.runtime.spawn("archive", segments.run(stopping)).context("start a thread")?;
-    Ok(Some(ArchiveTask { stop, task }))
+    Ok(Some(ArchiveTask { shared, cluster, stop, task }))
 }
 
 /// The task that writes segments. A standby archives nothing until it has taken over, since its
@@ -151,15 +174,23 @@ impl Segments {
         let (handle, interval) = (self.shared.handle.clone(), self.shared.settings.interval);
         let (mut known, mut leading, mut audit) = (None, None, None);
         while runtime.timeout(TICK.min(interval), &mut stopping).await.is_err() {
-            let Status { leader, raft_term, .. } = handle.status();
+            let Status { leader, raft_term, is_learner, .. } = handle.status();
             let is_standby = handle.reader().standby_refusal().is_some();
             self.shared.metrics.note_buffer(self.member.buffer_bytes());
+            if self.member.dating.is_late() && leader.is_some() && !is_standby && !is_learner {
+                // The next tick tries again.
+                drop(runtime.timeout(CATCH_UP_WAIT, self.member.catch_up()).await);
+            }
             let role = (raft_term, leader, is_standby);
             if known.replace(role) != Some(role) {
                 (leading, audit) = self.change_role(leader, is_standby).await;
             }
             if let Some(leading) = leading.as_mut().filter(|it| self.is_due(it)) {
                 self.lead(leading).await;
+            }
+            if leading.as_ref().is_some_and(|it| !it.is_failing) {
+                let round = self.archiver.lead(&self.member, runtime.wall_ms(), 0, false);
+                Stop::confirm(&self.shared, round).await;
             }
             if let Some(audit) = audit.as_mut().filter(|it| it.is_due(runtime.now())) {
                 // The audit reports a target that fails.

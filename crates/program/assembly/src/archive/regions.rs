@@ -13,16 +13,15 @@ use std::{
 use anyhow::{Context, ensure};
 use quorate_archive_target::Target;
 use quorate_cli_common::datadir::PENDING_REGIONS;
-use quorate_etcd_api::{
-    backend::Backend,
-    metrics::{Counter, Gauge, Metrics, families},
-};
+use quorate_etcd_api::metrics::{Counter, Gauge, Metrics, families};
 use quorate_etcd_server::ServerConfig;
 use quorate_tasks::{Job, Moment, Runtime};
 use quorate_tikv_backup::{ClusterClient, IncrementWriter, RegionArchive, RoundOutcome};
 use quorate_tikv_client::physical_ms;
 
-use super::{Archiving, OwnCluster, TICK, health::ArchiveHealth, milliseconds};
+use super::{
+    Archiving, OwnCluster, TICK, health::ArchiveHealth, milliseconds, stop::RecordedMember,
+};
 
 /// The least pause after a failed round.
 const ROUND_RETRY: Duration = Duration::from_secs(1);
@@ -47,20 +46,21 @@ families! {
     }
 }
 
-/// Starts the thread, which idles while the cluster has no stores.
+/// Starts the thread, which idles while the cluster has no stores. Returns its way to the cluster.
 pub(super) fn begin(
     config: &ServerConfig,
     shared: &Arc<Archiving>,
     metrics: &Metrics,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<Option<Arc<OwnCluster>>> {
     // The client of TiKV's API needs sockets.
     if !shared.settings.has_regions || shared.runtime.is_simulated() {
-        return Ok(());
+        return Ok(None);
     }
     let health = Arc::new(ArchiveHealth::of_regions(&shared.runtime, shared.settings.interval));
     metrics.subsystems.register(Arc::clone(&health) as _);
+    let cluster = Arc::new(OwnCluster::new(config, &shared.handle));
     let regions = Arc::new(Regions {
-        cluster: OwnCluster::new(config, &shared.handle),
+        cluster: Arc::clone(&cluster),
         pending: config.data_dir.join(PENDING_REGIONS),
         increments_target: shared.bounded_target(),
         bases_target: shared.bounded_target(),
@@ -72,13 +72,13 @@ pub(super) fn begin(
     let executor = executor()?;
     let work = move || executor.block_on(Box::pin(regions.run()));
     shared.runtime.spawn_blocking("archive-regions", work).context("start a thread")?;
-    Ok(())
+    Ok(Some(cluster))
 }
 
 /// What the two threads share.
 struct Regions {
     shared: Arc<Archiving>,
-    cluster: OwnCluster,
+    cluster: Arc<OwnCluster>,
     /// The file of a restored member's regions, which exists until they are loaded.
     pending: PathBuf,
     increments_target: Arc<dyn Target>,
@@ -127,8 +127,16 @@ impl Regions {
 
     /// The history, while this member leads a cluster with stores.
     fn history(&self) -> Option<String> {
-        let has_stores = || !matches!(self.shared.handle.reader().store_table(), Ok(None));
-        self.shared.history().filter(|_| has_stores())
+        self.shared.history().filter(|_| self.shared.has_stores() && !self.shared.stop.is_over())
+    }
+
+    /// Waits for the next round. A stop ends the wait, unless the last round has failed.
+    async fn pause(&self, pause: Duration, is_failing: bool) {
+        let (runtime, begun) = (&self.shared.runtime, self.shared.runtime.now());
+        let least = if is_failing { ROUND_RETRY } else { Duration::ZERO };
+        while runtime.elapsed(begun) < if self.shared.stop.has_begun() { least } else { pause } {
+            runtime.sleep(pause.saturating_sub(runtime.elapsed(begun)).min(TICK)).await;
+        }
     }
 
     async fn lead(self: &Arc<Self>, history: &str, bases: &mut Bases) {
@@ -164,7 +172,7 @@ impl Regions {
                     }
                 }
             }
-            self.shared.runtime.sleep(pause).await;
+            self.pause(pause, is_failing).await;
         }
     }
 
@@ -212,7 +220,8 @@ impl Regions {
         archive.expect_regions()?;
         ensure!(!self.pending.exists(), "the restored regions are not loaded yet");
         let (cluster, newest_base) = (self.cluster.connect().await?, archive.newest_base()?);
-        let writer = IncrementWriter::resume(archive)?;
+        let member = Arc::new(RecordedMember(Arc::clone(&self.shared)));
+        let writer = IncrementWriter::resume(archive)?.beside(member);
         Ok(Session { cluster, writer, newest_base, rounds: 0, lost_until: 0 })
     }
 

@@ -68,6 +68,9 @@ fn clean_stop_archives_the_last_write_and_runs_repeat_exactly() {
             catalog.stretches().pop().filter(|it| it.is_restorable).map(|it| it.to)
         };
         world.until(|| end().is_some());
+        let idle_ms = end().unwrap().time_ms;
+        world.run(member.archive_last_moment());
+        assert!(end().unwrap().time_ms > idle_ms, "the time of the stop is not restorable");
         let revision = put(&mut world, &front);
         assert!(world.run(member.stop_features(&|_| {})));
         assert!(end().unwrap().revision < revision);

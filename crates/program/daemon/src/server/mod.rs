@@ -296,9 +296,11 @@ impl Server {
         })
     }
 
-    /// Stops the clients first, so that their calls can finish; then leadership; then the disk.
-    /// Calls `step` with a description before each step.
+    /// Archives first, which needs the client port. Then stops the clients, so that their calls can
+    /// finish; then leadership; then the disk. Calls `step` with a description before each step.
     fn stop(mut self, step: &dyn Fn(&'static str)) {
+        step("archive the last changes");
+        let mut clean = block_on(self.member.archive_last_moment()).is_ok();
         drop(self.clocks);
         self.member.stop_observing();
         step("answer the clients' open calls");
@@ -306,7 +308,7 @@ impl Server {
             takeover.stop();
         }
         self.front.stop();
-        let mut clean = block_on(self.member.stop_features(step)).unwrap_or(false);
+        clean &= block_on(self.member.stop_features(step)).unwrap_or(false);
         self.tasks_stop.store(true, Relaxed);
         step("transfer leadership and close the log");
         self.handle.stop_raft();

@@ -1,6 +1,12 @@
 //! The archive of regions: restores to a time, and rounds of increments that a test drives.
 
-use std::{fs, ops::Range, path::Path, sync::Arc, thread};
+use std::{
+    fs,
+    ops::Range,
+    path::{Path, PathBuf},
+    sync::Arc,
+    thread,
+};
 
 use bytes::Bytes;
 use quorate_archive_target::Directory;
@@ -103,8 +109,9 @@ fn archived_bank_is_restored_to_times_between_splits_merges_moves_and_a_kill() {
         run(home, &format!("archive restore archive --to-time {} {more}", shown(time_ms)))
     };
     for (time_ms, phase, expected) in &moments {
+        // The kill may have delayed a round for long, which leaves only raw keys older.
         let prepare = |member: &str| {
-            restore(*time_ms, &format!("--decrypt-with a.key {member}")).unwrap();
+            restore(*time_ms, &format!("--decrypt-with a.key --accept-older {member}")).unwrap();
         };
         let target = Cluster::start_on(1, "", prepare);
         let pending = target.data_dirs()[0].join("member/quorate/restore.regions");
@@ -139,6 +146,52 @@ fn archived_bank_is_restored_to_times_between_splits_merges_moves_and_a_kill() {
     restore(moments[0].0, "--decrypt-with a.key --data-dir keys --skip-regions").unwrap();
 }
 
+/// The interval is so long that only the stop's round has the last write.
+#[test]
+fn clean_stop_archives_the_regions_and_older_ones_are_taken_only_on_purpose() {
+    let home = tempfile::tempdir().unwrap();
+    let home = home.path();
+    let flags = format!("--archive-to={}/archive --archive-interval=1h", text(home));
+    let mut source = Cluster::start(1, &flags);
+    let regions = |folder: &str| {
+        let listing = super::json(&run(home, "archive list archive -w json").ok()?);
+        let history = listing["histories"][0]["name"].as_str()?;
+        let objects =
+            fs::read_dir(home.join(format!("archive/{history}/regions/{folder}"))).ok()?;
+        let is_whole = |path: &PathBuf| !text(path.file_name().unwrap().as_ref()).starts_with('.');
+        objects.map(|it| it.unwrap().path()).filter(is_whole).max()
+    };
+    wait_until("the regions have a full copy", || regions("bases").is_some());
+    wait_until("the keys have one", || archived_until(home, "stretches").is_some());
+    source.ctl_at_last("put last 1");
+    source.ctl_at_last("raw put last 2");
+    assert!(source.members.remove(0).end(Signal::TERM).success());
+
+    let prepare = |member: &str| {
+        let said = run(home, &format!("archive restore archive --to-latest {member}")).unwrap();
+        assert!(said.contains("those of revision 2, at 2") && said.contains("raw keys"), "{said}");
+    };
+    let target = Cluster::start_on(1, "", prepare);
+    let pending = target.data_dirs()[0].join("member/quorate/restore.regions");
+    wait_until("the regions are loaded", || !pending.exists());
+    assert_eq!(target.ctl_at_last("get last"), "last\n1\n");
+    assert_eq!(target.client().raw_get(DataSpace::RawV1, "last").unwrap().0, "2");
+
+    // The keys' archive goes on without the regions. A restore reads no empty segment.
+    let stopped_ms =
+        archived_until(home, "stretches").unwrap().max(archived_until(home, "regions").unwrap());
+    let history = regions("changes").unwrap().ancestors().nth(3).unwrap().to_owned();
+    let last = fs::read_dir(history.join("changes")).unwrap().map(|it| it.unwrap().path()).max();
+    let name = text(last.as_ref().unwrap().file_name().unwrap().as_ref()).to_owned();
+    let [index, _, _, revision] = name.split('-').collect::<Vec<_>>()[..] else { panic!("{name}") };
+    let (after, later_ms) = (index.parse::<u64>().unwrap(), stopped_ms + 60_000);
+    fs::write(history.join(format!("changes/{index}-{later_ms}-{after}-{revision}")), "").unwrap();
+    let restore = format!("archive restore archive --to-time {} --data-dir older", shown(later_ms));
+    let error = run(home, &restore).unwrap_err();
+    assert!(error.contains("--accept-older") && error.contains("that have both:\n"), "{error}");
+    run(home, &format!("{restore} --accept-older")).unwrap();
+}
+
 /// An archive that only the test writes to.
 struct ManualArchive {
     client: Client,
@@ -168,7 +221,7 @@ impl ManualArchive {
     /// A client of a new cluster with the regions at `timestamp`.
     fn restored(&self, timestamp: u64) -> (Cluster, Client) {
         let target = Cluster::start(1, "");
-        let moment = self.archive.catalog().unwrap().moment(timestamp, 0).unwrap();
+        let moment = self.archive.catalog().unwrap().moment(timestamp).unwrap();
         self.archive.restore(&moment, None, &target.path("file"), &|| {}).unwrap();
         target.ctl(&format!("region backup restore {}", text(&target.path("file")))).unwrap();
         let client = target.client();

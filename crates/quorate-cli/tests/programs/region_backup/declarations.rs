@@ -73,5 +73,5 @@ fn backup_and_archive_carry_each_kind_of_row_as_declared() {
         }
     };
     check("backup restore saved", |rows| rows.backup);
-    check(&format!("archive restore archive --to-time {goal}"), |rows| rows.archive);
+    check(&format!("archive restore archive --to-time {goal} --accept-older"), |rows| rows.archive);
 }

@@ -3,6 +3,7 @@
 use std::ops::RangeInclusive;
 
 use quorate_archive_target::list_all;
+use quorate_tikv_client::physical_ms;
 
 use super::RegionArchive;
 use crate::error::Result;
@@ -63,6 +64,8 @@ pub struct RegionMoment {
     pub(super) sealed_max: u64,
     pub(super) base: Entry,
     pub(super) increments: Vec<Entry>,
+    /// The catalog with only the earlier bases.
+    pub(super) others: RegionCatalog,
 }
 
 impl RegionArchive {
@@ -113,6 +116,12 @@ impl RegionCatalog {
         self.increments.last().map(|last| last.timestamp).max(base)
     }
 
+    /// Leaves out what was read after `time_ms`, as when two clusters have written from then on.
+    pub fn cut_after(&mut self, time_ms: u64) {
+        self.bases.retain(|base| physical_ms(base.other) <= time_ms);
+        self.increments.retain(|increment| physical_ms(increment.timestamp) <= time_ms);
+    }
+
     /// Whether archiving has gone on after `timestamp`.
     pub fn has_increment_after(&self, timestamp: u64) -> bool {
         self.increments.last().is_some_and(|last| last.timestamp > timestamp)
@@ -120,43 +129,45 @@ impl RegionCatalog {
 
     /// The restorable timestamps, ascending, with a gap between any two ranges.
     pub fn ranges(&self) -> Vec<RangeInclusive<u64>> {
-        let mut ranges: Vec<RangeInclusive<u64>> = Vec::new();
-        for base in &self.bases {
-            if ranges.last().is_some_and(|last| base.timestamp < *last.end()) {
-                continue;
-            }
-            let end = self.chain(*base).last().map(|last| last.timestamp);
-            ranges.extend(end.filter(|end| base.other <= *end).map(|end| base.other..=end));
-        }
-        ranges
+        let range = |(base, chain): (Entry, Vec<Entry>)| Some(base.other..=chain.last()?.timestamp);
+        self.chains().into_iter().filter_map(range).collect()
     }
 
-    /// The way to `timestamp`, if it is in a range. With a `slack`, a timestamp that is at most so
-    /// far behind the archive's end stands for that end.
-    pub fn moment(&self, timestamp: u64, slack: u64) -> Option<RegionMoment> {
-        let (sealed_max, end) = (timestamp, self.increments.last()?.timestamp);
-        let timestamp =
-            if timestamp.saturating_sub(slack) <= end { timestamp.min(end) } else { timestamp };
+    /// The first base of each range, and its increments.
+    pub(super) fn chains(&self) -> Vec<(Entry, Vec<Entry>)> {
+        let (mut chains, mut covered) = (Vec::new(), 0);
+        for base in &self.bases {
+            if base.timestamp < covered {
+                continue;
+            }
+            let chain: Vec<_> = self.chain(*base).collect();
+            if let Some(last) = chain.last().filter(|last| base.other <= last.timestamp) {
+                covered = last.timestamp;
+                chains.push((*base, chain));
+            }
+        }
+        chains
+    }
+
+    /// The way to `timestamp`, if it is in a range.
+    pub fn moment(&self, timestamp: u64) -> Option<RegionMoment> {
         let base = *self.bases.iter().rfind(|base| base.other <= timestamp)?;
         let mut increments = Vec::new();
         for increment in self.chain(base) {
             increments.push(increment);
             if increment.timestamp >= timestamp {
-                return Some(RegionMoment { timestamp, sealed_max, base, increments });
+                let mut others = self.clone();
+                others.bases.retain(|other| *other < base);
+                let sealed_max = timestamp;
+                return Some(RegionMoment { timestamp, sealed_max, base, increments, others });
             }
         }
         None
     }
 
-    /// The way to the newest state, if etcd's keys end at `timestamp`. Timestamps never fall, so
-    /// they stay ahead of a clock that was set back: an archive that goes on for more than
-    /// `lead_max` is restored to its own end.
-    pub fn latest(&self, timestamp: u64, slack: u64, lead_max: u64) -> Option<RegionMoment> {
-        if self.has_increment_after(timestamp.saturating_add(lead_max)) {
-            self.moment(u64::MAX, u64::MAX)
-        } else {
-            self.moment(timestamp, slack)
-        }
+    #[cfg(test)]
+    pub(super) fn of(bases: Vec<Entry>, increments: Vec<Entry>) -> Self {
+        Self { bases, increments, is_expected: true }
     }
 
     /// The increments that follow a base without a gap. Those of two writers may overlap.
@@ -180,7 +191,7 @@ mod tests {
     fn catalog(bases: &[(u64, u64)], increments: &[(u64, u64)]) -> RegionCatalog {
         let bases = bases.iter().map(|&(timestamp, other)| Entry { timestamp, other }).collect();
         let increments = increments.iter().map(|&(other, timestamp)| Entry { timestamp, other });
-        RegionCatalog { bases, increments: increments.collect(), is_expected: true }
+        RegionCatalog::of(bases, increments.collect())
     }
 
     #[test]
@@ -191,11 +202,19 @@ mod tests {
         assert_eq!(ranges, [15..=40, 65..=80]);
         for timestamp in 0..100 {
             let is_inside = ranges.iter().any(|range| range.contains(&timestamp));
-            assert_eq!(catalog.moment(timestamp, 0).is_some(), is_inside, "{timestamp}");
+            assert_eq!(catalog.moment(timestamp).is_some(), is_inside, "{timestamp}");
         }
-        let moment = catalog.moment(35, 0).unwrap();
+        let moment = catalog.moment(35).unwrap();
         let ends: Vec<_> = moment.increments.iter().map(|it| it.timestamp).collect();
         assert_eq!((moment.base.timestamp, &ends[..]), (22, &[30, 33, 40][..]));
+    }
+
+    #[test]
+    fn regions_after_a_cut_are_not_restorable() {
+        let [a, b, c, d] = [1, 2, 3, 4].map(|time_ms| time_ms << 18);
+        let mut catalog = catalog(&[(a, a), (b, d)], &[(a, b), (b, c), (c, d)]);
+        catalog.cut_after(3);
+        assert_eq!((catalog.ranges(), catalog.bases.len()), (vec![a..=c], 1));
     }
 
     #[test]
@@ -204,21 +223,5 @@ mod tests {
         let oldest = |bases, retention| oldest_needed(bases, retention, 10).map(|it| it.timestamp);
         assert_eq!([10, 25, 41].map(|age| oldest(&bases, age)), [Some(40), Some(20), None]);
         assert_eq!(oldest(&bases[..4], 5), Some(20), "a base counts from its completion");
-    }
-
-    #[test]
-    fn latest_regions_are_not_cut_at_a_clock_that_is_behind() {
-        let increments = [(10, 20), (20, 900), (900, 910), (920, 930)];
-        let whole = catalog(&[(12, 15)], &increments[..3]);
-        let found = [30, 907, 915, 916].map(|end| whole.latest(end, 5, 3).map(|it| it.timestamp));
-        assert_eq!(found, [Some(910), Some(907), Some(910), None]);
-        assert!(catalog(&[(12, 15)], &increments).latest(30, 5, 3).is_none(), "it ends in a gap");
-    }
-
-    #[test]
-    fn slack_reaches_back_only_to_the_archives_end() {
-        let catalog = catalog(&[(12, 15), (51, 52)], &[(10, 20), (50, 60)]);
-        let found = [21, 55, 65, 66].map(|goal| catalog.moment(goal, 5).map(|it| it.timestamp));
-        assert_eq!(found, [None, Some(55), Some(60), None]);
     }
 }

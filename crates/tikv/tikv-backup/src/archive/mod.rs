@@ -8,15 +8,18 @@
 //! *sealed*, which is after they were read. So a restore never shows a change from after its time.
 //!
 //! `catalog` has the names, `bundle` the objects, `increment` their content, `writer` the rounds,
-//! and `replay` the restore. `docs/formats/archive-regions.md` lists every byte.
+//! `checkpoint` their records, `timeline` the times on offer, and `replay` the restore.
+//! `docs/formats/archive-regions.md` lists every byte.
 
 mod bundle;
 mod catalog;
+mod checkpoint;
 mod increment;
 mod overlay;
 mod replay;
 #[cfg(test)]
 mod tests;
+mod timeline;
 mod writer;
 
 use std::sync::Arc;
@@ -28,9 +31,12 @@ use quorate_archive_target::Target;
 use self::{
     bundle::{BundleWriter, Manifest},
     catalog::{BASES, CHANGES, EXPECTED, Entry, PARTS, oldest_needed},
+    checkpoint::{Checkpoint, MOMENTS},
 };
 pub use self::{
     catalog::{RegionCatalog, RegionMoment},
+    checkpoint::{ArchivingMember, MemberReading},
+    timeline::{RegionGoal, RegionGoalKind, RegionMiss, RegionPlan, RegionTimeline},
     writer::{IncrementWriter, RoundOutcome},
 };
 use crate::{ClusterClient, Error, error::Result};
@@ -70,6 +76,14 @@ impl RegionArchive {
     /// The target's.
     pub fn newest_base(&self) -> Result<Option<u64>> {
         Ok(self.entries(BASES, 0)?.last().map(|base| base.timestamp))
+    }
+
+    /// Whether an increment has all that was written up to `timestamp`.
+    ///
+    /// # Errors
+    /// The target's.
+    pub fn has_reached(&self, timestamp: u64) -> Result<bool> {
+        Ok(!self.entries(CHANGES, timestamp)?.is_empty())
     }
 
     /// Writes a base, and returns its timestamp and its size.
@@ -117,6 +131,7 @@ impl RegionArchive {
             self.target.delete(&self.name(&base.name(BASES)))?;
         }
         self.delete_before(CHANGES, kept.timestamp)?;
+        self.delete_before(MOMENTS, kept.timestamp)?;
         self.delete_before(PARTS, first_stamp)
     }
 
@@ -130,12 +145,16 @@ impl RegionArchive {
 
     fn delete_before(&self, folder: &str, timestamp: u64) -> Result<()> {
         let (prefix, mut after) = (self.name(folder), String::new());
+        let timestamp_of = |name: &str| match folder {
+            MOMENTS => Checkpoint::parse(name).map(|it| it.to),
+            _ => Entry::parse(name).map(|it| it.timestamp),
+        };
         loop {
             let page = self.target.list(&prefix, &after)?;
             let is_last = !page.is_truncated || page.names.is_empty();
             for name in page.names {
-                match name.strip_prefix(&prefix).and_then(Entry::parse) {
-                    Some(entry) if entry.timestamp >= timestamp => return Ok(()),
+                match name.strip_prefix(&prefix).and_then(timestamp_of) {
+                    Some(own) if own >= timestamp => return Ok(()),
                     Some(_) => self.target.delete(&name)?,
                     None => {}
                 }

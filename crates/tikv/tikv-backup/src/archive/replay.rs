@@ -30,7 +30,8 @@ const OVERLAY_BYTES_MAX: usize = 256 << 20;
 
 impl RegionArchive {
     /// Writes the regions of `moment` as a plain backup to `path`, and syncs that file. Meanwhile
-    /// it needs room for a second one beside it. `progress` is called after each increment.
+    /// it needs room for a second one beside it. `progress` is called after each increment. A
+    /// damaged base is replaced by the one before.
     ///
     /// # Errors
     /// An object is missing, damaged or encrypted to other keys; or the disk fails.
@@ -41,7 +42,19 @@ impl RegionArchive {
         path: &Path,
         progress: &dyn Fn(),
     ) -> Result<BackupFileInfo> {
-        self.restore_within(OVERLAY_BYTES_MAX, moment, identities, path, progress)
+        let mut moment = moment.clone();
+        loop {
+            let restored =
+                self.restore_within(OVERLAY_BYTES_MAX, &moment, identities, path, progress);
+            let Err(failure) = restored else { return restored };
+            // The failure may be an increment's, the key's or the disk's, which no base avoids.
+            let Some(earlier) = moment.others.moment(moment.timestamp) else { return Err(failure) };
+            let Err(error @ Error::Object { .. }) = self.verify(&moment.base.name(BASES)) else {
+                return Err(failure);
+            };
+            tracing::warn!(%error, "a full copy of the regions is unusable; replaying from the one before");
+            moment = RegionMoment { sealed_max: moment.sealed_max, ..earlier };
+        }
     }
 
     pub(super) fn restore_within(

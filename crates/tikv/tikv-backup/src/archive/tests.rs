@@ -61,7 +61,7 @@ impl Fixture {
     }
 
     fn restore(&self, timestamp: u64, overlay_bytes_max: usize) -> Result<Model> {
-        let moment = self.archive.catalog()?.moment(timestamp, 0).unwrap();
+        let moment = self.archive.catalog()?.moment(timestamp).unwrap();
         let path = self.home.path().join("restored");
         self.archive.restore_within(overlay_bytes_max, &moment, None, &path, &|| {})?;
         let (file, mut model) = (fs::read(path).unwrap(), Model::new());
@@ -183,6 +183,42 @@ fn damaged_newer_base_does_not_stop_the_regions_retention() {
 }
 
 #[test]
+fn damaged_base_of_regions_is_replaced_by_the_one_before() {
+    let (fixture, model) = (Fixture::new(), Model::from([((SPACES[1], "k".into()), "v".into())]));
+    for timestamp in [10, 25, 35] {
+        fixture.base(timestamp, &model);
+    }
+    for to in [20, 30, 40] {
+        fixture.increment(to, &[]);
+    }
+    let moment = fixture.archive.catalog().unwrap().moment(40).unwrap();
+    let restore = || fixture.archive.restore(&moment, None, &fixture.home.path().join("f"), &|| {});
+    let (intact, bases) = (restore().unwrap().checksum, fixture.names(BASES));
+    fixture.archive.target.put(&bases[2], "damaged".into()).unwrap();
+    fixture.archive.target.delete(&bases[1]).unwrap();
+    assert_eq!(restore().unwrap().checksum, intact);
+    fixture.archive.target.put(&bases[0], "damaged".into()).unwrap();
+    assert!(restore().unwrap_err().to_string().contains(&bases[0]));
+}
+
+#[test]
+fn checkpoints_are_listed_as_written_and_expire_with_their_increments() {
+    let fixture = Fixture::new();
+    let member =
+        MemberReading { index: 7, revision: 3, wall_ms: 9, interval_ms: 2, is_stopping: true };
+    let checkpoint =
+        |to| Checkpoint { to, sealed: to + 2, begun_ms: 8, member, has_states: to > 20 };
+    for to in [20, 30] {
+        fixture.archive.record(&checkpoint(to)).unwrap();
+        fixture.increment(to, &[]);
+        fixture.base(to - 5, &Model::new());
+    }
+    assert_eq!(fixture.archive.checkpoints().unwrap(), [20, 30].map(checkpoint));
+    fixture.archive.expire(0, 10).unwrap();
+    assert_eq!(fixture.archive.checkpoints().unwrap(), [checkpoint(30)]);
+}
+
+#[test]
 fn lost_base_or_increment_of_regions_is_noticed() {
     let fixture = Fixture::new();
     fixture.base(15, &Model::new());
@@ -280,7 +316,7 @@ fn archive_of_regions_of_version_1_is_restored() {
     };
     assert_eq!(shown(*range.start()), "txn:a=1 txn:b=1 raw-v1:r=1 raw-v1:s=1");
     assert_eq!(shown(*range.end()), "txn:a=2 txn:c=2 raw-v1:r=2 raw-v1:t=2");
-    let last = fixture.archive.catalog().unwrap().moment(*range.end(), 0).unwrap();
+    let last = fixture.archive.catalog().unwrap().moment(*range.end()).unwrap();
     let info = fixture.archive.restore(&last, None, &fixture.home.path().join("file"), &|| {});
     assert_eq!(info.unwrap().contents.keyspaces[&1], "later");
 }

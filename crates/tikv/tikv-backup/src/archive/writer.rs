@@ -3,14 +3,15 @@
 //! 1. Mark the journal of every store. A store that does not answer keeps its older cursor.
 //! 2. Take the increment's timestamp.
 //! 3. Ask each region's leader for the changes since that store's cursor in the last increment.
-//! 4. Store the increment with the new cursors, and move the hold on the GC safe point.
+//! 4. Store its checkpoint, then the increment with the new cursors, and move the hold on the GC
+//!    safe point.
 //!
 //! All that a store has listed before its mark was committed before step 3, which therefore has
 //! seen it, on whichever store. So the next round may read from the new cursor of any store that
 //! leads then. A leader whose journal does not reach back to its cursor sends all keys of its
 //! region.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use quorate_tikv_client::{Error as ClientError, Region, physical_ms};
@@ -28,6 +29,7 @@ use super::{
     RegionArchive,
     bundle::{BundleWriter, Manifest},
     catalog::{BASES, CHANGES, Entry, PARTS},
+    checkpoint::{ArchivingMember, Checkpoint, MemberReading},
     increment::{Item, ItemWriter},
 };
 use crate::{
@@ -61,6 +63,7 @@ pub struct IncrementWriter {
     bytes_max: usize,
     /// The base that was checked last, with its parts. Its manifest is too large to read each time.
     checked: Option<(Entry, Vec<Entry>)>,
+    member: Option<Arc<dyn ArchivingMember>>,
 }
 
 /// The end of a chain.
@@ -110,7 +113,14 @@ impl IncrementWriter {
             keyspaces: Vec::new(),
             bytes_max: INCREMENT_BYTES_MAX,
             checked: None,
+            member: None,
         })
+    }
+
+    /// Records for each increment where `member` was.
+    #[must_use]
+    pub fn beside(self, member: Arc<dyn ArchivingMember>) -> Self {
+        Self { member: Some(member), ..self }
     }
 
     /// Lowers the size above which an increment is given up.
@@ -161,14 +171,15 @@ impl IncrementWriter {
     /// The first increment of a chain covers no time, and only records the cursors.
     async fn append(&mut self, cluster: &ClusterClient, tip: Option<&Tip>) -> Result<RoundOutcome> {
         let cursors = mark(cluster, tip.map(|tip| &tip.cursors)).await?;
-        let to = timestamp_after_marks(cluster).await?;
+        let (to, begun) = timestamp_after_marks(cluster, || self.reading()).await?;
         let (chain_start, from) = tip.map_or((to, to), |tip| (tip.chain_start, tip.to));
         let (entry, archive) = (Entry { timestamp: to, other: from }, self.archive.clone());
         let mut bundle = BundleWriter::new(&archive, to);
         let mut out = bundle.encoder()?;
         let (mut items, mut keyspaces) = (ItemWriter::begin(&mut out, entry)?, Vec::new());
+        let mut has_states = true;
         if let Some(tip) = tip {
-            self.copy_changes(cluster, tip, to, &mut items).await?;
+            has_states = self.copy_changes(cluster, tip, to, &mut items).await?;
             keyspaces = all_keyspaces(cluster).await?;
         }
         for keyspace in keyspaces.iter().filter(|_| keyspaces != self.keyspaces) {
@@ -178,6 +189,16 @@ impl IncrementWriter {
         out.finish()?;
         let (sealed, listed) =
             (cluster.pd().timestamp().await?, cursors.values().copied().collect());
+        if let Some((begun, now)) = begun.zip(self.reading()) {
+            let member = MemberReading { is_stopping: begun.is_stopping, ..now };
+            archive.record(&Checkpoint {
+                to,
+                sealed,
+                begun_ms: begun.wall_ms,
+                member,
+                has_states,
+            })?;
+        }
         let manifest = Manifest { to, sealed, chain_start, cursors: listed, ..Manifest::default() };
         let size_bytes = bundle.commit(&entry.name(CHANGES), manifest)?;
         (self.tip, self.keyspaces) = (Some(Tip { chain_start, to, cursors }), keyspaces);
@@ -185,16 +206,21 @@ impl IncrementWriter {
         Ok(RoundOutcome { chain_start, timestamp: to, size_bytes, gap: None })
     }
 
+    fn reading(&self) -> Option<MemberReading> {
+        self.member.as_ref().map(|member| member.reading())
+    }
+
+    /// Returns whether there was anything but versions.
     async fn copy_changes(
         &self,
         cluster: &ClusterClient,
         tip: &Tip,
         to: u64,
         items: &mut ItemWriter<'_>,
-    ) -> Result<()> {
+    ) -> Result<bool> {
         let router = cluster.router(DataSpace::Txn);
         let mut scopes = vec![ChangeScope { end_space: SPACES, ..ChangeScope::default() }];
-        let mut bytes = 0;
+        let (mut bytes, mut has_states) = (0, false);
         while let Some(scope) = scopes.pop() {
             let resolver = Resolver { router, timestamp: to, commit_later: Vec::new() };
             let page = Box::pin(read_page(cluster, tip, &scope, resolver)).await?;
@@ -202,6 +228,8 @@ impl IncrementWriter {
                 return Err(Error::Restoring);
             }
             for section in page.sections {
+                has_states |= section.replaced.is_some()
+                    || section.changes.iter().any(|change| change.commit_ts == 0);
                 bytes += items.push(&Item::Section(section))?;
             }
             if bytes > self.bytes_max {
@@ -209,7 +237,7 @@ impl IncrementWriter {
             }
             scopes.extend(page.rest);
         }
-        Ok(())
+        Ok(has_states)
     }
 }
 
@@ -267,14 +295,21 @@ async fn mark(cluster: &ClusterClient, older: Option<&Cursors>) -> Result<Cursor
     Ok(join_all(stores.iter().map(|store| mark(store.id))).await.into_iter().flatten().collect())
 }
 
-async fn timestamp_after_marks(cluster: &ClusterClient) -> Result<u64> {
+/// Also returns what `read` gave just before the timestamp was taken.
+async fn timestamp_after_marks<T>(
+    cluster: &ClusterClient,
+    read: impl Fn() -> T,
+) -> Result<(u64, T)> {
     let mut now = cluster.pd().timestamp().await?;
     let due_ms = physical_ms(now) + MARK_LEAD_MS;
-    while physical_ms(now) < due_ms {
+    loop {
         sleep(Duration::from_millis(due_ms - physical_ms(now))).await;
+        let before = read();
         now = cluster.pd().timestamp().await?;
+        if physical_ms(now) >= due_ms {
+            return Ok((now, before));
+        }
     }
-    Ok(now)
 }
 
 async fn all_keyspaces(cluster: &ClusterClient) -> Result<Vec<KeyspaceMeta>> {

@@ -1,33 +1,35 @@
-//! The regions' part of `archive list` and `archive restore`.
+//! Both APIs in one history: the moments on offer, and the regions' part of a restore.
 
 use std::{ops::RangeInclusive, path::Path, sync::Arc};
 
-use anyhow::{Context, anyhow};
+use anyhow::{Context, bail};
 use quorate_age::BackupIdentities;
 use quorate_archive_target::Target;
 use quorate_cli_common::{
     datadir::PENDING_REGIONS,
     progress::{ProgressReporter, ProgressUnit},
 };
-use quorate_etcd_archive::{Catalog, Goal};
-use quorate_tikv_backup::{RegionArchive, RegionCatalog, RegionMoment};
+use quorate_etcd_archive::{Catalog, Error, Goal, Moment, Offer, Point, Restore, Timeline};
+use quorate_tikv_backup::{
+    RegionArchive, RegionCatalog, RegionGoal, RegionGoalKind, RegionMiss, RegionPlan,
+    RegionTimeline,
+};
 use quorate_tikv_client::physical_ms;
 use quorate_vfs::{RealVfs, Vfs};
 
 use super::shown_time;
 
-/// The bits of a timestamp below its milliseconds.
-const LOGICAL_BITS: u32 = 18;
-/// A restore without `--to-time` accepts regions whose archive ends this much before etcd's keys'.
-const REGIONS_SLACK_MS: u64 = 60_000;
-/// If the regions' archive ends more than this after etcd's keys', their clocks may differ.
-const REGIONS_LEAD_MS: u64 = 10_000;
+/// The offers that a refusal names, those nearest to the goal.
+const OFFERS_SHOWN: usize = 8;
+/// The context of a failure to read the regions.
+const WAYS_OUT: &str =
+    "restore the regions (choose an earlier time, or leave them out with --skip-regions)";
 
 /// A range of Unix milliseconds, and whether it is restorable or a gap.
-pub(super) type RegionStretch = (bool, RangeInclusive<u64>);
+pub(in crate::offline) type RegionStretch = (bool, RangeInclusive<u64>);
 
 /// The regions' restorable times in a history and the gaps after them; `None` without regions.
-pub(super) fn stretches(
+pub(in crate::offline) fn stretches(
     target: &Arc<dyn Target>,
     history: &str,
 ) -> anyhow::Result<Option<Vec<RegionStretch>>> {
@@ -50,95 +52,160 @@ fn stretches_of(catalog: &RegionCatalog) -> Vec<RegionStretch> {
     stretches
 }
 
-/// The last timestamp of a millisecond.
-fn timestamp_of(time_ms: u64) -> u64 {
-    time_ms.saturating_add(1).saturating_mul(1 << LOGICAL_BITS) - 1
+/// The moments of a history that can be restored for both APIs.
+pub(in crate::offline) fn offers(
+    target: &Arc<dyn Target>,
+    keys: &Catalog,
+) -> anyhow::Result<Vec<Offer>> {
+    let timeline = Timeline::read(&**target, keys)?;
+    let Some((_, regions)) = open(target, keys)? else { return Ok(timeline.offers()) };
+    let reaches = |Point { index, time_ms, .. }| {
+        let plan = regions.plan(RegionGoal { kind: RegionGoalKind::Revision, index, time_ms });
+        plan.is_ok_and(|plan| !plan.is_older())
+    };
+    Ok(timeline.offers_within(&regions.times(), reaches))
 }
 
-/// Warns if the regions' archive ends so much later than the keys' that a time may mean another
-/// moment in each.
-fn warn_of_lead(keys: &Catalog, regions: &RegionCatalog) {
-    let Some((last, end)) = keys.stretches().pop().zip(regions.end()) else { return };
-    let lead_ms = physical_ms(end).saturating_sub(last.to.time_ms);
-    if lead_ms > REGIONS_LEAD_MS {
+/// `None` if the history has no regions.
+fn open(
+    target: &Arc<dyn Target>,
+    keys: &Catalog,
+) -> anyhow::Result<Option<(RegionArchive, RegionTimeline)>> {
+    let archive = RegionArchive::new(Arc::clone(target), keys.history(), None);
+    let mut catalog = archive.catalog().context("list the archive of regions")?;
+    if !catalog.has_regions() {
+        return Ok(None);
+    }
+    if keys.is_forked() {
+        // Later increments may be those of either cluster.
+        catalog.cut_after(keys.stretches().pop().map_or(0, |last| last.to.time_ms));
+    }
+    let timeline = archive.timeline(catalog).context("list the archive of regions")?;
+    Ok(Some((archive, timeline)))
+}
+
+/// The lines of the offers nearest to `time_ms`.
+fn shown_offers(offers: &[Offer], time_ms: u64) -> String {
+    let next = offers.partition_point(|offer| *offer.times.end() < time_ms);
+    let first =
+        next.saturating_sub(OFFERS_SHOWN / 2).min(offers.len().saturating_sub(OFFERS_SHOWN));
+    let line = |Offer { times, .. }: &Offer| {
+        format!("\n  {} to {}", shown_time(*times.start()), shown_time(*times.end()))
+    };
+    let lines: String = offers.iter().skip(first).take(OFFERS_SHOWN).map(line).collect();
+    if lines.is_empty() { "\n  there are none yet".to_owned() } else { lines }
+}
+
+/// The true time of the keys that a restore leads to.
+pub(in crate::offline) fn keys_time(restore: &Restore<'_>) -> String {
+    let Moment { revision, time_ms, .. } = restore.moment();
+    let when = match restore.undated() {
+        Some(times) => format!(
+            "an unknown time between {} and {}",
+            shown_time(*times.start()),
+            shown_time(*times.end())
+        ),
+        None => shown_time(*time_ms),
+    };
+    format!("etcd's keys are those of revision {revision}, at {when}.")
+}
+
+/// The refusal of a time that the archive does not know, with the times around it.
+pub(in crate::offline) fn explain_time(error: &Error) -> Option<String> {
+    let Error::TimeUnknown { before_ms, after_ms, .. } = error else { return None };
+    let (before, after) = (shown_time(*before_ms), shown_time(*after_ms));
+    Some(format!("{error}\n  the unknown times lie between {before} and {after}"))
+}
+
+/// The regions of one restore.
+pub(in crate::offline) struct RegionRestore {
+    archive: RegionArchive,
+    plan: RegionPlan,
+}
+
+impl RegionRestore {
+    /// Finds the regions of the `moment` to which `goal` leads in `keys`; `None` if the history has
+    /// none.
+    pub(in crate::offline) fn plan(
+        target: &Arc<dyn Target>,
+        keys: &Catalog,
+        moment: &Moment,
+        goal: Goal,
+        accepts_older: bool,
+    ) -> anyhow::Result<Option<Self>> {
+        let Some((archive, timeline)) = open(target, keys)? else { return Ok(None) };
+        let kind = match goal {
+            Goal::Time(_) => RegionGoalKind::Time,
+            Goal::Revision(_) => RegionGoalKind::Revision,
+            Goal::Latest => RegionGoalKind::Latest,
+        };
+        let Moment { index, time_ms, .. } = *moment;
+        let why = match timeline.plan(RegionGoal { kind, index, time_ms }) {
+            Ok(mut plan) => {
+                archive.date_raw_keys(&mut plan).context(WAYS_OUT)?;
+                if accepts_older || !plan.is_older() {
+                    if !plan.is_recorded && goal != Goal::Latest {
+                        warn_of_lead(keys, &timeline);
+                    }
+                    return Ok(Some(Self { archive, plan }));
+                }
+                format!(
+                    ": the transactional keys would be those of {}, and the raw keys those of {}. \
+                     Take these with --accept-older, restore",
+                    shown_time(plan.transactions_ms()),
+                    shown_time(plan.raw_ms())
+                )
+            }
+            Err(RegionMiss::NothingBefore) => ", or before. Restore".to_owned(),
+            Err(RegionMiss::TimeRepeats) => {
+                ", since the clock showed that time twice. Use --to-revision, restore".to_owned()
+            }
+        };
+        bail!(
+            "the archive does not have the regions at {}{why} only etcd's keys with \
+             --skip-regions, or choose --to-time among the times that have both:{}",
+            shown_time(time_ms),
+            shown_offers(&offers(target, keys)?, time_ms)
+        )
+    }
+
+    /// Leaves the regions in a new member's directory, for its first start.
+    pub(in crate::offline) fn write(
+        &self,
+        identities: Option<&BackupIdentities>,
+        data_dir: &Path,
+    ) -> anyhow::Result<()> {
+        let (moment, path) = (&self.plan.moment, data_dir.join(PENDING_REGIONS));
+        let total = Some(moment.increments());
+        let progress =
+            ProgressReporter::begin("replay regions", ProgressUnit::Items("increments"), total);
+        let written = self.archive.restore(moment, identities, &path, &|| progress.add(1));
+        progress.end(written).context(WAYS_OUT)?;
+        Ok(RealVfs.sync_dir(data_dir)?)
+    }
+
+    /// What the operator is told at the end.
+    pub(in crate::offline) fn summary(&self, loader: &str) -> String {
+        format!(
+            "The regions are those of {}, timestamp {}. Start all members with --tikv. \
+             Member {loader} then loads them, and `quorate ctl doctor` reports restore-unfinished \
+             until they are verified.\nTheir raw keys have every write up to {}.",
+            shown_time(self.plan.transactions_ms()),
+            self.plan.moment.timestamp,
+            shown_time(self.plan.raw_ms())
+        )
+    }
+}
+
+/// Warns if regions without checkpoints end so much later than the keys that a time may mean
+/// another moment in each.
+fn warn_of_lead(keys: &Catalog, regions: &RegionTimeline) {
+    let end = keys.stretches().pop().map(|last| last.to.time_ms);
+    if let Some(lead_ms) = end.and_then(|end_ms| regions.unrecorded_lead_ms(end_ms)) {
         tracing::warn!(
             "the regions' archive ends {} s after that of etcd's keys: if their timestamps were \
              ahead of the clock at the chosen moment, the restored regions are older than the keys",
             lead_ms / 1000
         );
-    }
-}
-
-/// The regions of one restore.
-pub(super) struct RegionRestore {
-    archive: RegionArchive,
-    moment: RegionMoment,
-}
-
-impl RegionRestore {
-    /// Finds the regions at `time_ms`, where `goal` lies in `keys`; `None` if the history has none.
-    pub(super) fn plan(
-        target: &Arc<dyn Target>,
-        keys: &Catalog,
-        time_ms: u64,
-        goal: Goal,
-    ) -> anyhow::Result<Option<Self>> {
-        let archive = RegionArchive::new(Arc::clone(target), keys.history(), None);
-        let catalog = archive.catalog().context("list the archive of regions")?;
-        if !catalog.has_regions() {
-            return Ok(None);
-        }
-        if goal != Goal::Latest {
-            warn_of_lead(keys, &catalog);
-        }
-        let (timestamp, slack) = (timestamp_of(time_ms), REGIONS_SLACK_MS << LOGICAL_BITS);
-        let moment = match goal {
-            Goal::Time(_) => catalog.moment(timestamp, 0),
-            Goal::Revision(_) => catalog.moment(timestamp, slack),
-            Goal::Latest => catalog.latest(timestamp, slack, REGIONS_LEAD_MS << LOGICAL_BITS),
-        };
-        let moment = moment.ok_or_else(|| {
-            let ranges =
-                stretches_of(&catalog).into_iter().filter(|(is_restorable, _)| *is_restorable);
-            let shown = |(_, range): RegionStretch| {
-                format!("\n  {} to {}", shown_time(*range.start()), shown_time(*range.end()))
-            };
-            let ranges: String = ranges.map(shown).collect();
-            anyhow!(
-                "the archive does not have the regions at {}: choose --to-time in one of their \
-                 ranges, or restore only etcd's keys with --skip-regions{}",
-                shown_time(time_ms),
-                if ranges.is_empty() { "\n  they have no range yet" } else { &ranges }
-            )
-        })?;
-        Ok(Some(Self { archive, moment }))
-    }
-
-    /// Leaves the regions in a new member's directory, for its first start.
-    pub(super) fn write(
-        &self,
-        identities: Option<&BackupIdentities>,
-        data_dir: &Path,
-    ) -> anyhow::Result<()> {
-        let total = Some(self.moment.increments());
-        let progress =
-            ProgressReporter::begin("replay regions", ProgressUnit::Items("increments"), total);
-        let path = data_dir.join(PENDING_REGIONS);
-        let written = self.archive.restore(&self.moment, identities, &path, &|| progress.add(1));
-        progress.end(written).context(
-            "restore the regions (choose an earlier time, or leave them out with --skip-regions)",
-        )?;
-        Ok(RealVfs.sync_dir(data_dir)?)
-    }
-
-    /// What the operator is told at the end.
-    pub(super) fn summary(&self, loader: &str) -> String {
-        let timestamp = self.moment.timestamp;
-        format!(
-            "The regions are those of {}, timestamp {timestamp}. Start all members with --tikv. \
-             Member {loader} then loads them, and `quorate ctl doctor` reports restore-unfinished \
-             until they are verified.",
-            shown_time(physical_ms(timestamp))
-        )
     }
 }

@@ -16,7 +16,11 @@ use quorate_etcd_disk::backup::{Database, NewMember};
 use quorate_etcd_kv::Store;
 
 use super::{
-    lineage::Descent, list::Listing, regions::RegionRestore, shown_time, unnamed::UnnamedFile,
+    lineage::Descent,
+    list::Listing,
+    regions::{RegionRestore, explain_time, keys_time},
+    shown_time,
+    unnamed::UnnamedFile,
 };
 use crate::{args::bad_arguments, offline::restore::RestoreArgs};
 
@@ -31,6 +35,9 @@ pub(in crate::offline) struct ArchiveRestoreArgs {
     /// Restore only etcd's keys, although the backup has regions
     #[arg(long)]
     pub(in crate::offline) skip_regions: bool,
+    /// Restore the regions although they are older than the goal
+    #[arg(long, conflicts_with = "skip_regions")]
+    pub(in crate::offline) accept_older: bool,
     #[command(flatten)]
     pub(in crate::offline) restore: RestoreArgs,
 }
@@ -86,7 +93,7 @@ pub(in crate::offline) fn restore(
     let moment = restore.moment().clone();
     let (history, revision, time) = (&moment.history, moment.revision, shown_time(moment.time_ms));
     tracing::info!(history, revision, time, "restoring from the archive");
-    let data_dir = args.restore.member.data_dir();
+    let (data_dir, keys_time) = (args.restore.member.data_dir(), keys_time(&restore));
     let descent = Descent::plan(&*target, &moment, &mut member)?;
     let mut load = |engine| {
         // A Byzantine-safe member does not archive.
@@ -95,9 +102,10 @@ pub(in crate::offline) fn restore(
         }
         load(&mut restore, &data_dir, engine)
     };
-    let plan = || RegionRestore::plan(&target, catalog, moment.time_ms, goal);
+    let plan = || RegionRestore::plan(&target, catalog, &moment, goal, args.accept_older);
     let Some(regions) = (if args.skip_regions { None } else { plan()? }) else {
-        return Ok(args.restore.make_member(url, member, load)?);
+        args.restore.make_member(url, member, load)?;
+        return Ok(quorate_cli_common::output::line(format_args!("{keys_time}"))?);
     };
     if args.restore.is_for_bft() {
         return Err(bad_arguments(
@@ -114,7 +122,7 @@ pub(in crate::offline) fn restore(
         }
         load(engine)
     })?;
-    Ok(quorate_cli_common::output::line(format_args!("{}", regions.summary(&loader)))?)
+    Ok(quorate_cli_common::output::line(format_args!("{keys_time}\n{}", regions.summary(&loader)))?)
 }
 
 /// The base is copied to the data directory, where its plaintext belongs.
@@ -159,6 +167,9 @@ pub(in crate::offline) fn choose<'a>(
 }
 
 pub(in crate::offline) fn explain(error: Error, catalog: &Catalog) -> anyhow::Error {
+    if let Some(refusal) = explain_time(&error) {
+        return anyhow!(refusal);
+    }
     if !matches!(error, Error::NotCovered | Error::EndsInGap) {
         return error.into();
     }

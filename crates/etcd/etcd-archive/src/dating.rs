@@ -1,0 +1,227 @@
+//! The times that a member's feed does not tell truthfully, and their records in the archive.
+//!
+//! The feed dates a change when the member applies it. That is the time of its commit only while
+//! the member keeps up with its leader. After a start or a change of leader it is just an upper
+//! bound, until the member has caught up.
+
+use std::{collections::VecDeque, fmt};
+
+use bytes::Bytes;
+use prost::Message;
+use quorate_archive_target::Target;
+use quorate_etcd_kv::feed::{FeedBatch, FeedEntry};
+
+use crate::{Error, catalog::listed, clock::CLOCK_SKEW_MS_MAX, names::SegmentName};
+
+/// The spans of late entries that a member keeps apart. Beyond that, the oldest two are joined.
+const LATE_SPANS_MAX: usize = 16;
+
+/// A member's role, position and clocks at one instant.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DatingReading {
+    /// Its term.
+    pub term: u64,
+    /// The leader that it knows.
+    pub leader: Option<u64>,
+    /// The index of its feed's head.
+    pub index: u64,
+    /// The wall clock, in Unix milliseconds.
+    pub wall_ms: u64,
+    /// The monotonic clock, in milliseconds.
+    pub steady_ms: u64,
+}
+
+/// A member's knowledge of which times in its feed are wrong. The default trusts them all.
+#[derive(Clone, Debug, Default)]
+pub struct Dating {
+    last: Option<DatingReading>,
+    /// The entries after this index are late, and the member has not caught up since.
+    late_after: Option<u64>,
+    /// Earlier late entries: the index before each span, and its last.
+    late: VecDeque<(u64, u64)>,
+    /// The wall clock's last step forward, unless it was set back since.
+    jump: Option<Undated>,
+}
+
+/// The record of times at which the state is not known. Its name is all that it holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Undated {
+    /// The entries above `after`, up to this index, were applied late. If the two are equal, the
+    /// clock jumped instead.
+    pub(crate) last: u64,
+    pub(crate) after: u64,
+    /// The times above this one, up to `until_ms`, are unknown.
+    pub(crate) from_ms: u64,
+    pub(crate) until_ms: u64,
+}
+
+impl Dating {
+    /// For a member that has just started, and applies its log again.
+    pub fn after_start() -> Self {
+        Self { late_after: Some(0), ..Self::default() }
+    }
+
+    /// Whether the times are unknown until the member has [caught up](Self::caught_up).
+    pub fn is_late(&self) -> bool {
+        self.late_after.is_some()
+    }
+
+    /// Takes note of a reading. Frequent ones keep the unknown times short.
+    pub fn observe(&mut self, now: DatingReading) {
+        let Some(last) = self.last.replace(now) else { return };
+        if !last.has_role_of(now) {
+            self.distrust_after(last.index);
+        }
+        let expected_ms = last.wall_ms.saturating_add(now.steady_ms.saturating_sub(last.steady_ms));
+        if now.wall_ms.abs_diff(expected_ms) <= CLOCK_SKEW_MS_MAX {
+            return;
+        }
+        if now.wall_ms > expected_ms {
+            let until_ms = last.wall_ms + (now.wall_ms - expected_ms);
+            let (after, from_ms) = (last.index, last.wall_ms);
+            self.jump = Some(Undated { last: after, after, from_ms, until_ms });
+        } else if let Some(jump) = self.jump.take() {
+            // The entries in between are dated in the future.
+            self.distrust_after(jump.after);
+        }
+    }
+
+    /// Takes note that the member has applied all that was committed before the reading `asked`.
+    pub fn caught_up(&mut self, asked: DatingReading, now: DatingReading) {
+        self.observe(now);
+        let Some(after) = self.late_after.take_if(|_| asked.has_role_of(now)) else { return };
+        self.late.push_back((after, now.index));
+        if self.late.len() > LATE_SPANS_MAX
+            && let Some((oldest, _)) = self.late.pop_front()
+            && let Some((after, _)) = self.late.front_mut()
+        {
+            *after = oldest.min(*after);
+        }
+    }
+
+    fn distrust_after(&mut self, index: u64) {
+        self.late_after = Some(self.late_after.map_or(index, |after| after.min(index)));
+    }
+
+    /// Stores the records of a segment that follows the time `before_ms`. They precede the segment,
+    /// so that no restore finds it without them.
+    pub(crate) fn record(
+        &self,
+        (target, history): (&dyn Target, &str),
+        before_ms: u64,
+        segment: SegmentName,
+        entries: &Bytes,
+    ) -> Result<(), Error> {
+        let open = self.late_after.map(|after| (after, u64::MAX));
+        let mut late: Vec<_> = self.late.iter().copied().chain(open).collect();
+        late.retain(|&(after, last)| after.max(segment.after) < last.min(segment.last));
+        let batch = if late.is_empty() {
+            Ok(FeedBatch::default())
+        } else {
+            FeedBatch::decode(entries.clone())
+        };
+        let batch = batch.map_err(|error| Error::Origin(format!("read the feed: {error}")))?;
+        let late =
+            late.iter().filter_map(|span| of_late(*span, before_ms, segment, &batch.entries));
+        let jump = self.jump.and_then(|jump| of_jump(jump, before_ms, segment));
+        for record in late.chain(jump).filter(|it| it.from_ms < it.until_ms) {
+            target.put(&format!("{}{record}", folder(history)), Bytes::from_static(b"1\n"))?;
+        }
+        Ok(())
+    }
+}
+
+impl DatingReading {
+    fn has_role_of(self, other: Self) -> bool {
+        (self.term, self.leader) == (other.term, other.leader)
+    }
+}
+
+/// The record of the late entries above `after`, up to `last`, as far as the segment has them.
+fn of_late(
+    (after, last): (u64, u64),
+    before_ms: u64,
+    segment: SegmentName,
+    entries: &[FeedEntry],
+) -> Option<Undated> {
+    let (dated, rest) = entries.split_at(entries.partition_point(|it| it.index <= after));
+    let (late, _) = rest.split_at(rest.partition_point(|it| it.index <= last));
+    let from_ms = dated.last().map_or(before_ms, |it| it.time_ms.max(before_ms));
+    let after = late.first().map_or(after.max(segment.after), |it| it.index - 1);
+    let applied_ms = late.iter().map(|it| it.time_ms).max();
+    if segment.last < last {
+        // The member was still behind, so changes of the next segment may precede this one's time.
+        let until_ms = applied_ms.unwrap_or(0).max(segment.until_ms);
+        return Some(Undated { last: segment.last, after, from_ms, until_ms });
+    }
+    Some(Undated { last: late.last()?.index, after, from_ms, until_ms: applied_ms? })
+}
+
+/// The record of a jump, if this is the segment whose times span it.
+fn of_jump(jump: Undated, before_ms: u64, segment: SegmentName) -> Option<Undated> {
+    let middle_ms = jump.from_ms.midpoint(jump.until_ms);
+    let (from_ms, until_ms) = (jump.from_ms.max(before_ms), jump.until_ms.min(segment.until_ms));
+    let record = Undated { last: segment.last, after: segment.last, from_ms, until_ms };
+    (before_ms < middle_ms && middle_ms <= segment.until_ms).then_some(record)
+}
+
+fn folder(history: &str) -> String {
+    format!("{history}/undated/")
+}
+
+/// The names of the records that end before `index`.
+pub(crate) fn expired(
+    target: &dyn Target,
+    history: &str,
+    index: u64,
+) -> Result<Vec<String>, Error> {
+    let older = Undated::list(target, history)?.into_iter().filter(|it| it.last < index);
+    Ok(older.map(|record| format!("{}{record}", folder(history))).collect())
+}
+
+impl Undated {
+    pub(crate) fn list(target: &dyn Target, history: &str) -> Result<Vec<Self>, Error> {
+        listed(target, &folder(history), "", Self::parse)
+    }
+
+    fn parse(text: &str) -> Option<Self> {
+        let numbers: Option<Vec<u64>> = text.split('-').map(|it| it.parse().ok()).collect();
+        let [last, after, from_ms, until_ms] = numbers?.try_into().ok()?;
+        let record = Self { last, after, from_ms, until_ms };
+        (after <= last && from_ms < until_ms && record.to_string() == text).then_some(record)
+    }
+}
+
+impl fmt::Display for Undated {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:020}-{}-{}-{}", self.last, self.after, self.from_ms, self.until_ms)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn reading(term: u64, index: u64) -> DatingReading {
+        DatingReading { term, index, ..DatingReading::default() }
+    }
+
+    #[test]
+    fn oldest_spans_of_late_entries_are_joined() {
+        let mut dating = Dating::default();
+        for term in 1..=20 {
+            dating.observe(reading(term - 1, term * 10));
+            dating.caught_up(reading(term, term * 10), reading(term, term * 10 + 1));
+        }
+        assert_eq!((dating.late.len(), dating.late[0]), (LATE_SPANS_MAX, (10, 51)));
+    }
+
+    #[test]
+    fn answer_of_an_earlier_leader_does_not_end_late_entries() {
+        let mut dating = Dating::after_start();
+        dating.caught_up(reading(1, 5), reading(2, 6));
+        assert!(dating.is_late());
+        dating.caught_up(reading(2, 6), reading(2, 7));
+        assert!(!dating.is_late() && dating.late == [(0, 7)]);
+    }
+}
