@@ -1,11 +1,12 @@
 #!/usr/bin/env python3
-"""The continuous backup in a bucket of SeaweedFS: TLS, refusals, an outage, paged lists, a restore, the retention.
+"""The continuous backup in a bucket.
 
-usage: buckets.py QUORATE_BINARY [--silent]
+SeaweedFS: TLS, refusals, an outage, paged lists, a restore, the retention.
+MinIO: object lock, a session token that is limited to a prefix and may not delete, a policy that demands encryption.
 
-With --silent the server also stops answering, which takes half a minute more.
-Needs `weed` on PATH, and root: it runs in a network namespace of its own, on fixed ports.
+Needs `weed` and `minio` on PATH, and root: it runs in a network namespace of its own, on fixed ports.
 """
+import argparse
 import contextlib
 import json
 import os
@@ -18,11 +19,14 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
+import bucket_latency
+from harness import minio
 from harness.processes import listen_flags, until
 from sites import Proxy
 
 PATIENCE_SECONDS = 60
 S3, S3_TLS, FILER, PROXY, SOURCE, RESTORED, BRIEF = 8333, 8334, 8888, 8400, 2379, 2479, 2579
+LOCKED, UNLOCKED = 2679, 2779
 TARGET = f"s3://backups/prod?credentials=keys&cacert=s3.crt&endpoint=https://127.0.0.1:{S3_TLS}"
 KEY_ID, READER_ID, SECRET = "archiver", "reader", "a-secret-of-this-test"
 # More than the 1,000 names of a page.
@@ -32,9 +36,9 @@ LARGE_VALUES, LARGE = 75, os.urandom(60_000).hex()
 
 
 @contextlib.contextmanager
-def running(line: Sequence[object], log: str) -> Iterator[None]:
+def running(line: Sequence[object], log: str, **variables: str) -> Iterator[None]:
     with open(log, "wb") as out:
-        process = subprocess.Popen([str(part) for part in line], stdout=out, stderr=out)
+        process = subprocess.Popen([str(part) for part in line], stdout=out, stderr=out, env={**os.environ, **variables})
     try:
         yield
     except AssertionError:
@@ -197,22 +201,71 @@ def check_retention(quorate: Quorate) -> None:
     quorate.ok("archive", "restore", target, "--to-latest", "--data-dir=latest")
 
 
-def run(binary: Path, *flags: str) -> bool:
-    """Runs the checks in a new network namespace."""
+def check_minio(quorate: Quorate) -> None:
+    until(lambda: minio.create_locked_bucket("locked"), "MinIO creates a bucket")
+    objects = "arn:aws:s3:::locked/prod/*"
+    Path("session").write_text(minio.session_keys([
+        {"Effect": "Allow", "Action": ["s3:ListBucket"], "Resource": ["arn:aws:s3:::locked"], "Condition": {"StringLike": {"s3:prefix": ["prod/*"]}}},
+        {"Effect": "Allow", "Action": ["s3:GetObject", "s3:PutObject"], "Resource": [objects]},
+        {"Effect": "Deny", "Action": ["s3:PutObject"], "Resource": [objects], "Condition": {"Null": {"s3:x-amz-server-side-encryption": [True]}}},
+    ]))
+    plain = f"s3://locked/prod?credentials=session&endpoint=http://127.0.0.1:{minio.PORT}"
+    assert "403 AccessDenied" in quorate.attempt("archive", "list", plain.replace("prod", "other")).stderr
+    with quorate.member(LOCKED, f"--archive-to={plain}", "--archive-interval=200ms"):
+        until(lambda: "add sse=AES256" in quorate.ctl(LOCKED, "doctor"), "the doctor names the remedy")
+    target = f"{plain}&sse=aws:kms&sse-kms-key=backups"
+    with quorate.member(LOCKED, f"--archive-to={target}", "--archive-interval=200ms", "--archive-base-interval=1s", "--archive-retention=1s"):
+        until(lambda: minio.request("GET", "/locked?prefix=prod").count("/regions/bases/") > 3, "copies outlive their retention")
+        quorate.ok("ctl", f"--endpoints=127.0.0.1:{LOCKED}", "put", "key", "locked")
+        written = datetime.now(UTC)
+        until(lambda: quorate.has_archived(target, written), "the key is archived")
+        until(lambda: "archive-failing" not in quorate.ctl(LOCKED, "doctor"), "keys that may not delete are no failure")
+    marker = minio.request("HEAD", f"/locked/prod/histories/{quorate.history(target)['name']}")
+    assert "aws:kms" in marker and "COMPLIANCE" in marker, marker
+    quorate.ok("archive", "restore", plain, "--to-latest", *identity(UNLOCKED))
+    with quorate.member(UNLOCKED):
+        until(lambda: quorate.ctl(UNLOCKED, "get", "key") == "key\nlocked\n", "the key is restored")
+
+
+def inside(words: list[str], seconds: int | None) -> bool:
+    """Runs this script in a new network namespace."""
     variables = {name: value for name, value in os.environ.items() if not name.startswith("AWS_") and not name.lower().endswith("_proxy")}
-    line = ["unshare", "--net", sys.executable, __file__, str(binary), *flags, "--inside"]
-    return subprocess.run(line, check=False, env=variables, timeout=600).returncode == 0
+    line = ["unshare", "--net", sys.executable, __file__, *words, "--inside"]
+    return subprocess.run(line, check=False, env=variables, timeout=seconds).returncode == 0
+
+
+def run(binary: Path) -> bool:
+    return inside([str(binary)], 900)
 
 
 def main() -> None:
-    quorate, flags = Quorate(Path(sys.argv[1]).resolve()), sys.argv[2:]
-    if "--inside" not in flags:
-        sys.exit(0 if run(quorate.binary, *flags) else 1)
+    def path(text: str) -> Path:
+        return Path(text).resolve()
+
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("binary", type=path)
+    parser.add_argument("--only", choices=["seaweedfs", "minio"])
+    parser.add_argument("--silent", action="store_true", help="the server also stops answering, which takes half a minute more")
+    parser.add_argument("--latency", type=path, nargs="*", metavar="OLD_BINARY", help="instead, time restores of 10,000 segments with 30 ms for each request")
+    parser.add_argument("--archive", type=path, help="with --latency: keep the segments in this directory, and use them again")
+    parser.add_argument("--inside", action="store_true", help=argparse.SUPPRESS)
+    options = parser.parse_args()
+    if not options.inside:
+        sys.exit(0 if inside(sys.argv[1:], None) else 1)
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
-    with tempfile.TemporaryDirectory(prefix="quorate-buckets-") as home, contextlib.chdir(home), seaweed():
-        check_refusals(quorate)
-        check_restore(quorate, check_archive(quorate, "--silent" in flags))
-        check_retention(quorate)
+    quorate = Quorate(options.binary)
+    with tempfile.TemporaryDirectory(prefix="quorate-buckets-") as home, contextlib.chdir(home):
+        if options.latency is not None:
+            bucket_latency.measure([*options.latency, options.binary], options.archive or Path(home, "archive"))
+            return
+        if options.only != "minio":
+            with seaweed():
+                check_refusals(quorate)
+                check_restore(quorate, check_archive(quorate, options.silent))
+                check_retention(quorate)
+        if options.only != "seaweedfs":
+            with running(["minio", "server", f"--address=127.0.0.1:{minio.PORT}", "--certs-dir=certs", "minio"], "minio.log", **minio.VARIABLES):
+                check_minio(quorate)
 
 
 if __name__ == "__main__":

@@ -17,7 +17,8 @@ Jobs, all by default:
   recovery       leadership leaves a slow disk; --recovery picks the slow parts of recovery.py instead
   bft            four Byzantine-safe members: killed, behind, replaced, lied to; a checked history beside a liar; a share of etcd's tests, or with --bft-all those of keys, watches and leases, directly and signed
   sites          a parent and a site under TLS: etcdctl through a cut and the leader's death; a killed device; a term that runs out
-  buckets        the archive in a bucket of SeaweedFS: TLS, refusals, an outage, paged lists, a restore with regions, the retention
+  buckets        the archive in a bucket of SeaweedFS: TLS, refusals, an outage, paged lists, a restore with regions, the retention;
+                 and of MinIO: object lock, keys that may not delete, a policy that demands encryption
   proxy          etcdctl through grpc-proxy and gateway: a namespace, merged and slow watches, failover, users; one of etcd's tests, or with --proxy-all those of keys, watches and leases
   archive        restores to 100 random revisions after kills and compactions, and to a time; an absent and a hung target; the modes that refuse it
   mishaps        every mode meets a full disk, damage, lost and old directories, wrong clocks, expired certificates and a restore; the doctor names each, and the remedy works
