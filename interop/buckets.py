@@ -7,6 +7,7 @@ MinIO: object lock, a session token that is limited to a prefix and may not dele
 Needs `weed` and `minio` on PATH, and root: it runs in a network namespace of its own, on fixed ports.
 """
 import argparse
+import base64
 import contextlib
 import json
 import os
@@ -31,8 +32,8 @@ TARGET = f"s3://backups/prod?credentials=keys&cacert=s3.crt&endpoint=https://127
 KEY_ID, READER_ID, SECRET = "archiver", "reader", "a-secret-of-this-test"
 # More than the 1,000 names of a page.
 OLD_OBJECTS = 1050
-# More than the 8 MiB of a part.
-LARGE_VALUES, LARGE = 75, os.urandom(60_000).hex()
+# More than the 8 MiB of a part, also after compression.
+LARGE = [base64.b64encode(os.urandom(96_000)).decode() for _ in range(90)]
 
 
 @contextlib.contextmanager
@@ -142,8 +143,8 @@ def check_outages(quorate: Quorate, proxy: Proxy, is_silent: bool) -> None:
         until(lambda: quorate.has_archived(TARGET, resumed), "the archive catches up")
 
     proxy.is_cut = True
-    for number in range(LARGE_VALUES):
-        quorate.ok("ctl", f"--endpoints=127.0.0.1:{SOURCE}", "raw", "put", f"large{number}", LARGE)
+    for number, value in enumerate(LARGE):
+        quorate.ok("ctl", f"--endpoints=127.0.0.1:{SOURCE}", "raw", "put", f"large{number}", value)
     recovers("(attempts: 5)", lambda: setattr(proxy, "is_cut", False))
     write_keys(READER_ID)
     recovers("403 AccessDenied", lambda: write_keys(KEY_ID))
@@ -182,7 +183,7 @@ def check_restore(quorate: Quorate, moment: datetime) -> None:
     with quorate.member(RESTORED, "--archive-to=again", "--archive-interval=200ms"):
         until(lambda: not Path(f"m{RESTORED}/member/quorate/restore.regions").exists(), "the regions are loaded")
         assert quorate.ctl(RESTORED, "get", "key") == "key\nthen\n"
-        assert all(LARGE in quorate.ctl(RESTORED, "raw", "get", f"large{number}") for number in (0, LARGE_VALUES - 1))
+        assert all(LARGE[number] in quorate.ctl(RESTORED, "raw", "get", f"large{number}") for number in (0, len(LARGE) - 1))
         until(lambda: quorate.history("again").get("regions"), "the restored cluster is archived")
     assert "goes on after a gap" not in Path(f"{RESTORED}.log").read_text(), "the regions were archived before they were loaded"
 

@@ -1,5 +1,6 @@
 //! Archives of a simulated cluster, and their restores.
 
+mod compression;
 mod inspect;
 mod lineage;
 mod moments;

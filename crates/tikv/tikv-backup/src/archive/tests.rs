@@ -299,6 +299,17 @@ fn long_stream_is_stored_in_checked_parts() {
     assert!(read().unwrap_err().contains("is missing"));
 }
 
+/// `crates/etcd/etcd-archive/testdata/v2/write.sh` wrote the fixture.
+#[test]
+fn archive_of_regions_of_version_2_is_restored() {
+    let root = concat!(env!("CARGO_MANIFEST_DIR"), "/testdata");
+    let archive = RegionArchive::new(Arc::new(Directory::new(root.into())), "archive-v2", None);
+    let fixture = Fixture { home: tempfile::tempdir().unwrap(), archive };
+    let [range] = &fixture.archive.catalog().unwrap().ranges()[..] else { panic!("a gap") };
+    let pair = ((DataSpace::RawV1, "r".into()), "compressible ".repeat(40).into());
+    assert_eq!(fixture.restore(*range.end(), usize::MAX).unwrap(), Model::from([pair]));
+}
+
 /// A server wrote the fixture. Its base has the transactional keys `a` and `b` and the raw keys `r`
 /// and `s`. Later came a transaction, then raw writes and a keyspace.
 #[test]
