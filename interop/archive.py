@@ -293,6 +293,29 @@ def check_lost_objects(scene: Scene) -> None:
     scene.refuses("--history", "archive", "restore", "lossy", "--to-latest")
 
 
+def check_promise(scene: Scene) -> None:
+    """A new key begins a full copy, and a lost past is a finding until it is accepted."""
+    [member] = scene.cluster("k", 1, "--archive-to=promised", OFTEN, "--archive-retention=forever")
+    for key in ("lost", "fresh"):
+        scene.ok("snapshot", "keygen", key)
+        member.start(f"--backup-encrypt-to={key}.pub")
+        member.await_serving()
+        revision = member.put("key", key)
+        scene.await_archived("promised", revision)
+        if key == "lost":
+            member.process.terminate()
+            member.process.wait()
+    until(lambda: len(list(scene.home.glob("promised/*/bases/0*"))) > 1, "no full copy follows the new key")
+    scene.await_archived("promised", member.put("key"))
+    assert scene.restored_hash("promised", "--to-latest", "--decrypt-with=fresh.key") == member.hash()
+    assert "retention forever, encrypted" in member.ctl("archive", "status")
+    min(scene.home.glob("promised/*/bases/0*")).unlink()
+    member.await_finding("archive-lost")
+    assert "lost      keys" in member.ctl("archive", "accept-loss")
+    member.await_finding("Nothing is wrong")
+    member.kill()
+
+
 @contextlib.contextmanager
 def hanging(file: Path) -> Iterator[None]:
     """Makes the readers of a file wait. The one that waits at the end gets its content."""
@@ -346,6 +369,8 @@ def story(scene: Scene, dice: random.Random) -> Iterator[str]:
         # The two findings need about 20 s, which these fill.
         check_lost_objects(scene)
         yield "lost-objects"
+        check_promise(scene)
+        yield "promise"
         check_revisions(scene, dice, archive_under_kills(scene, dice))
         yield "revisions"
         follower.await_finding("The leader does not write")

@@ -13,7 +13,7 @@
 //! | `names` | the log's names of members | time, the disk |
 //! | `directories` | the data that is set aside | time, the disk |
 //! | `advice`, `advice-files` | the adviser; its files | time, peers; the disk |
-//! | `archive*` | the continuous backup | time, its target |
+//! | `archive*` | the continuous backup, and its promise | time, its target |
 //! | `sites` | a site's connection to its parent; a parent's terms | time, the parent |
 //! | `standby*` | a standby's connections to its source | time, the source |
 //! | `tikv`, `store*` | placement's and TiKV's timers; the store | time; peers, clients, the disk |

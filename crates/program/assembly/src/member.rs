@@ -57,6 +57,7 @@ impl Member {
         let aside =
             Arc::clone(&directories).follow(runtime, handle.clone()).context("start a thread")?;
         let archive = archive::begin(&process, handle).context("use --archive-to")?;
+        let promise = archive::keep_promise(&process, handle, archive.as_ref())?;
         let user =
             if config.tikv.is_enabled { DiskUser::KeysBesideRegions } else { DiskUser::Keys };
         let disk = space::watch(&process, &config.data_dir, user, handle.clone())?;
@@ -80,7 +81,7 @@ impl Member {
         if let Some((regions, adviser)) = regions.as_ref().zip(adviser.as_ref()) {
             regions.report_to(adviser);
         }
-        process.observers.extend([names, aside]);
+        process.observers.extend([names, aside].into_iter().chain(promise));
         process.tasks.push(disk);
         let handle = handle.clone();
         Ok(Self {

@@ -44,7 +44,8 @@ use quorate_age::{AgeFile, AgeInput, AgeWriter, BackupRecipients, ReadBackKey};
 pub use crate::{
     archive::{
         ArchivingMember, IncrementWriter, MemberReading, RegionArchive, RegionCatalog, RegionGoal,
-        RegionGoalKind, RegionMiss, RegionMoment, RegionPlan, RegionTimeline, RoundOutcome,
+        RegionGoalKind, RegionMiss, RegionMoment, RegionPlan, RegionSurvey, RegionTimeline,
+        RoundOutcome,
     },
     client::{ClusterClient, TransferPace, UnfinishedRestore},
     error::Error,

@@ -1,15 +1,15 @@
-//! Writes a base when one is due, and then applies the retention, in a job of its own.
+//! Writes a base when one is due, in a job of its own, and then asks for the retention.
 
 use std::{sync::Arc, time::Duration};
 
 use anyhow::{Context, ensure};
 use quorate_archive_target::Target;
 use quorate_etcd_api::backend::Backend;
-use quorate_etcd_archive::{Archiver, BaseName, expire, write_base};
+use quorate_etcd_archive::{Archiver, BaseName, promise::Mark, write_base};
 use quorate_etcd_kv::{Reader, feed::FeedPosition};
 use quorate_tasks::{Job, Moment};
 
-use super::{Archiving, CALL_TIME_MAX, Member, milliseconds};
+use super::{Archiving, Member, milliseconds};
 
 /// A base is given up after this time, since it keeps the state's replaced files on the disk.
 const BASE_TIME_MAX: Duration = Duration::from_hours(1);
@@ -26,27 +26,30 @@ pub(super) struct Bases {
     running: Option<(Moment, BaseJob)>,
     not_before: Moment,
     /// The last retention that followed a failed round.
-    expiring: Option<(Moment, Job<()>)>,
+    made_room: Option<Moment>,
+    /// The promise's demand for a full copy when the running one began, and when the last one did.
+    demands: [Option<Mark>; 2],
 }
 
 impl Bases {
     pub(super) fn new(shared: Arc<Archiving>) -> Self {
         let target = shared.bounded_target();
-        Self { shared, target, running: None, not_before: Moment::default(), expiring: None }
+        Self {
+            shared,
+            target,
+            running: None,
+            not_before: Moment::default(),
+            made_room: None,
+            demands: [None; 2],
+        }
     }
 
     /// Applies the retention after a failed round, since a full target takes no further base.
     pub(super) fn make_room(&mut self) {
-        let last = self.expiring.as_ref();
-        let may_begin = last.is_none_or(|(begun, it)| {
-            it.is_finished() && self.shared.runtime.elapsed(*begun) >= RETRY
-        });
-        let Some(history) = self.shared.history().filter(|_| may_begin) else { return };
-        let (shared, target) = (Arc::clone(&self.shared), Arc::clone(&self.target));
-        // The round's failure is reported, and this one has the same cause.
-        let work = move || drop(retain(&shared, &*target, &history));
-        let job = self.shared.runtime.spawn_blocking("archive-expire", work);
-        self.expiring = job.ok().map(|job| (self.shared.runtime.now(), job));
+        if self.made_room.is_none_or(|at| self.shared.runtime.elapsed(at) >= RETRY) {
+            self.made_room = Some(self.shared.runtime.now());
+            self.shared.promise.ask_for_expiry();
+        }
     }
 
     /// Takes note of a finished base, and begins one if it is due. The pause after a base is at
@@ -55,16 +58,23 @@ impl Bases {
         if let Some((begun, job)) = self.running.take_if(|(_, job)| job.is_finished()) {
             let mut pause = self.shared.runtime.elapsed(begun).min(BASE_TIME_MAX);
             match job.into_output().flatten() {
-                Some((history, base)) => archiver.note_base(&history, base),
+                Some((history, base)) => {
+                    archiver.note_base(&history, base);
+                    self.demands[1] = self.demands[0];
+                }
                 None => pause = pause.max(RETRY),
             }
             self.not_before = self.shared.runtime.now() + pause;
         }
         let interval_ms = milliseconds(self.shared.settings.base_interval);
+        // One copy serves a demand, even if the clock was set back.
+        let demand = self.shared.promise.keys_copy_after();
+        let open = demand.filter(|_| demand != self.demands[1]);
         // A time far in the future says nothing of a base's age.
-        let is_due = archiver
-            .base()
-            .is_none_or(|it| self.shared.runtime.wall_ms().abs_diff(it.time_ms) >= interval_ms);
+        let is_due = archiver.base().is_none_or(|it| {
+            self.shared.runtime.wall_ms().abs_diff(it.time_ms) >= interval_ms
+                || Some(Mark::from(it)) <= open
+        });
         let may_begin = self.running.is_none() && self.shared.runtime.now() >= self.not_before;
         let Some(history) = self.shared.history().filter(|_| is_due && may_begin) else {
             return Ok(());
@@ -73,6 +83,8 @@ impl Bases {
         // beginning.
         let state = (self.shared.handle.reader(), self.shared.runtime.wall_ms());
         archiver.flush(member)?;
+        self.shared.promise.note_own_copy(self.shared.handle.status().raft_term, state.1);
+        self.demands[0] = demand;
         let (shared, target) = (Arc::clone(&self.shared), Arc::clone(&self.target));
         let work = move || run(&shared, &*target, &history, state).map(|base| (history, base));
         let job = self.shared.runtime.spawn_blocking("archive-base", work);
@@ -88,20 +100,15 @@ fn run(
     state: (Reader, u64),
 ) -> Option<BaseName> {
     let base = write(shared, target, history, state).context("write a full copy");
-    let (written, retained) = (base.as_ref().ok().copied(), retain(shared, target, history));
-    let failure = base.and(retained).err().map(|error| format!("{error:#}"));
+    shared.promise.ask_for_expiry();
+    let written = base.as_ref().ok().copied();
+    let failure = base.err().map(|error| format!("{error:#}"));
     if let Some(error) = &failure {
         shared.metrics.failures.increment();
         tracing::error!(error, "archiving has failed");
     }
     shared.health.note_base(failure);
     written
-}
-
-fn retain(shared: &Archiving, target: &dyn Target, history: &str) -> anyhow::Result<usize> {
-    let step_max = shared.idle.saturating_mul(2).saturating_add(CALL_TIME_MAX);
-    expire(target, history, milliseconds(shared.settings.retention), milliseconds(step_max))
-        .context("remove expired objects")
 }
 
 fn write(

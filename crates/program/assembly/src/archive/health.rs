@@ -71,6 +71,8 @@ struct Leader {
     archived: Moment,
     failure: Option<String>,
     base_failure: Option<String>,
+    /// The failure of the last survey, or of the retention.
+    upkeep_failure: Option<String>,
     is_after_gap: bool,
 }
 
@@ -98,7 +100,13 @@ impl ArchiveHealth {
 
     pub(super) fn change_role(&self, leads: bool) {
         let archived = self.runtime.now();
-        let leader = Leader { archived, failure: None, base_failure: None, is_after_gap: false };
+        let leader = Leader {
+            archived,
+            failure: None,
+            base_failure: None,
+            upkeep_failure: None,
+            is_after_gap: false,
+        };
         *self.leader.lock() = leads.then_some(leader);
         *self.passive.lock() = None;
     }
@@ -124,15 +132,22 @@ impl ArchiveHealth {
         }
     }
 
+    pub(super) fn note_upkeep(&self, failure: Option<String>) {
+        if let Some(leader) = &mut *self.leader.lock() {
+            leader.upkeep_failure = failure;
+        }
+    }
+
     fn findings(&self, now: Moment) -> Vec<HealthFinding> {
         let Some(leader) = &*self.leader.lock() else {
             return self.passive.lock().iter().cloned().collect();
         };
         let lag = now.since(leader.archived);
         let (subject, slow) = (self.names.1, (lag > self.lag_max).then_some(self.slow));
-        let failing = match (leader.failure.as_deref().or(slow), &leader.base_failure) {
+        let aside = leader.base_failure.as_ref().or(leader.upkeep_failure.as_ref());
+        let failing = match (leader.failure.as_deref().or(slow), aside) {
             (Some(why), _) => Some(format!("The {subject} is {} s behind: {why}.", lag.as_secs())),
-            (None, why) => why.as_ref().map(|why| format!("The {subject} failed to {why}.")),
+            (None, why) => why.map(|why| format!("The {subject} failed to {why}.")),
         };
         let gap = format!("The {subject} has a gap, and no full copy after it yet.");
         let gap = leader.is_after_gap.then(|| ARCHIVE_GAP.finding(Severity::Warning, gap));

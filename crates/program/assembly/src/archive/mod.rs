@@ -8,6 +8,7 @@ mod health;
 mod lineage;
 mod member;
 mod own_cluster;
+mod promise;
 mod regions;
 mod stop;
 
@@ -24,6 +25,7 @@ use quorate_etcd_server::Handle;
 use quorate_tasks::{Moment, Runtime, Task};
 use tokio::sync::oneshot;
 
+pub(super) use self::promise::keep_promise;
 use self::{audit::Audit, base::Bases, health::ArchiveHealth, member::Member, stop::Stop};
 pub use self::{health::ArchiveMetrics, own_cluster::OwnCluster, regions::RegionArchiveMetrics};
 use crate::Process;
@@ -58,6 +60,7 @@ struct Archiving {
     health: Arc<ArchiveHealth>,
     history: Mutex<Option<String>>,
     stop: Stop,
+    promise: promise::Exchange,
 }
 
 impl Archiving {
@@ -135,6 +138,7 @@ pub(super) fn begin(process: &Process, handle: &Handle) -> anyhow::Result<Option
         health,
         history: Mutex::default(),
         stop: Stop::default(),
+        promise: promise::Exchange::default(),
     });
     let cluster = regions::begin(config, &shared, metrics)?;
     let segments = Segments {
@@ -240,6 +244,9 @@ impl Segments {
     }
 
     async fn fill(&mut self) {
+        if promise::check_encryption(&self.shared).is_err() {
+            return;
+        }
         if self.shared.handle.check_feature(quorate_duties::Feature::Archive).is_err() {
             return;
         }
@@ -255,6 +262,7 @@ impl Segments {
         let (begun, before) = (self.shared.runtime.now(), self.archiver.progress());
         leading.round = Some(begun);
         let outcome = self.round(leading).await;
+        self.shared.promise.note_round(&self.archiver);
         self.shared.metrics.count(before, self.archiver.progress());
         *self.shared.history.lock() = self.archiver.history().map(str::to_owned);
         let failure = outcome.err().map(|error| format!("{error:#}"));
@@ -273,6 +281,7 @@ impl Segments {
 
     async fn round(&mut self, leading: &mut Leading) -> anyhow::Result<()> {
         self.shared.handle.check_feature(quorate_duties::Feature::Archive)?;
+        promise::check_encryption(&self.shared).inspect_err(|_| self.archiver.forget())?;
         let pause = self.shared.settings.interval.saturating_mul(INSPECT_INTERVALS);
         if self.shared.runtime.elapsed(leading.inspected) >= pause.min(INSPECT_PAUSE_MAX) {
             self.archiver.inspect(&self.member, self.shared.runtime.wall_ms()).await?;

@@ -34,7 +34,7 @@ const EXPIRE_PAUSE: Duration = Duration::from_mins(1);
 /// The target's listing is compared with the chain once in this many rounds.
 const CHECK_ROUNDS: u64 = 30;
 /// The bits of a timestamp below its milliseconds.
-const LOGICAL_BITS: u32 = 18;
+pub(super) const LOGICAL_BITS: u32 = 18;
 
 families! {
     /// The continuous backup of regions. The leader writes it.
@@ -164,10 +164,9 @@ impl Regions {
                     let error = RegionArchive::without_keys(&error);
                     self.health.note_round(begun, Some(error), is_after_gap);
                     pause = pause.max(ROUND_RETRY);
-                    // A full target takes no base, after which the retention would run. The
-                    // round's failure is reported already.
+                    // A full target takes no base, after which the retention would run.
                     if expired.is_none_or(|at| self.shared.runtime.elapsed(at) >= EXPIRE_PAUSE) {
-                        drop(self.expire(&self.archive(&self.increments_target, history)));
+                        self.shared.promise.ask_for_expiry();
                         expired = Some(self.shared.runtime.now());
                     }
                 }
@@ -207,7 +206,8 @@ impl Regions {
             tracing::warn!("the target has lost objects of the regions' archive");
         }
         session.rounds += 1;
-        let age_ms = usable.map(|base| physical_ms(timestamp.saturating_sub(base)));
+        let current = usable.filter(|base| !self.shared.promise.replaces_regions(*base));
+        let age_ms = current.map(|base| physical_ms(timestamp.saturating_sub(base)));
         if age_ms.is_none_or(|age_ms| age_ms >= milliseconds(self.shared.settings.base_interval)) {
             bases.begin(self, history)?;
         }
@@ -225,7 +225,7 @@ impl Regions {
         Ok(Session { cluster, writer, newest_base, rounds: 0, lost_until: 0 })
     }
 
-    /// Writes a base and applies the retention. Returns the base's timestamp.
+    /// Writes a base and asks for the retention. Returns the base's timestamp.
     fn write_base(&self, history: &str) -> Option<u64> {
         let (archive, begun, mut written) =
             (self.archive(&self.bases_target, history), self.shared.runtime.now(), None);
@@ -239,7 +239,8 @@ impl Regions {
             tracing::info!(timestamp, size_bytes, ?took, "archived a full copy of the regions");
             anyhow::Ok(())
         };
-        let failure = write().and(self.expire(&archive)).err().map(|error| format!("{error:#}"));
+        let failure = write().err().map(|error| format!("{error:#}"));
+        self.shared.promise.ask_for_expiry();
         let was_failing = self.is_base_failing.swap(failure.is_some(), Relaxed);
         self.shared.metrics.failures.add(failure.is_some().into());
         if let Some(error) = failure.as_ref().filter(|_| !was_failing) {
@@ -247,13 +248,6 @@ impl Regions {
         }
         self.health.note_base(failure.as_deref().map(RegionArchive::without_keys));
         written
-    }
-
-    fn expire(&self, archive: &RegionArchive) -> anyhow::Result<()> {
-        let span = |duration| milliseconds(duration).saturating_mul(1 << LOGICAL_BITS);
-        let settings = &self.shared.settings;
-        let expired = archive.expire(span(settings.retention), span(settings.base_interval));
-        expired.context("remove expired objects")
     }
 
     fn archive(&self, target: &Arc<dyn Target>, history: &str) -> RegionArchive {

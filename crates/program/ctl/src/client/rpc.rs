@@ -13,7 +13,10 @@ use std::{
 
 use bytes::{Buf, BufMut, Bytes};
 use prost::Message;
-use quorate_etcd_kv::standby::{STANDBY_PATH, StandbyRequest, StandbyStatus};
+use quorate_etcd_kv::{
+    SETTING_PATH, Setting, SettingRequest,
+    standby::{STANDBY_PATH, StandbyRequest, StandbyStatus},
+};
 use quorate_etcd_proto::{etcdserverpb as pb, inspect, v3electionpb, v3lockpb};
 use quorate_sites::{ADMIN_PATH, AdminReply, AdminRequest};
 use tonic::{
@@ -111,6 +114,11 @@ methods! {
 impl Unary for AdminRequest {
     const PATH: &'static str = ADMIN_PATH;
     type Response = AdminReply;
+}
+
+impl Unary for SettingRequest {
+    const PATH: &'static str = SETTING_PATH;
+    type Response = Setting;
 }
 
 impl Unary for StandbyRequest {

@@ -20,6 +20,7 @@ use quorate_etcd_proto::{
     mvccpb::KeyValue,
 };
 use serde::Serialize;
+use time::{UtcDateTime, macros::format_description};
 
 use crate::{args::coded, exit};
 pub(crate) use table::Table;
@@ -73,6 +74,14 @@ pub(crate) trait Answer {
     fn protobuf(&self) -> Option<Vec<u8>> {
         None
     }
+}
+
+/// Unix milliseconds in the form of RFC 3339.
+pub(crate) fn shown_time(time_ms: u64) -> String {
+    let form =
+        format_description!("[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:3]Z");
+    let time = UtcDateTime::from_unix_timestamp_nanos(i128::from(time_ms) * 1_000_000).ok();
+    time.and_then(|time| time.format(form).ok()).unwrap_or_else(|| format!("{time_ms} ms"))
 }
 
 /// A response that has only a header.

@@ -8,6 +8,7 @@
 //! `docs/book/ctl.md` lists what differs.
 
 pub(crate) mod advice;
+mod archive;
 pub(crate) mod audit;
 mod auth;
 pub(crate) mod cluster;
@@ -56,7 +57,7 @@ const GROUPS: &[Group<'static>] = &[
     ("Keys", &["put", "get", "del", "txn", "watch", "lease", "lock", "elect"]),
     ("Cluster", &["member", "endpoint", "move-leader", "upgrade", "downgrade"]),
     ("Maintenance", &["doctor", "support-bundle", "alarm", "compaction", "defrag", "check"]),
-    ("Backups", &["backup", "snapshot", "make-mirror", "standby"]),
+    ("Backups", &["backup", "archive", "snapshot", "make-mirror", "standby"]),
     ("Security", &["auth", "user", "role", "audit"]),
     ("TiKV API", &["raw", "transaction", "region", "store", "settings"]),
     ("Sites and placement", &["site", "device", "place"]),
@@ -140,6 +141,9 @@ enum Verb {
     /// Save a backup of all data: etcd's keys and the regions
     #[command(subcommand)]
     Backup(whole_backup::WholeBackupVerb),
+    /// Show what the cluster has promised of its archive, and accept a loss
+    #[command(subcommand)]
+    Archive(archive::ArchiveVerb),
     /// Save a backup of etcd's keys
     #[command(subcommand, alias = "s")]
     Snapshot(snapshot::SnapshotVerb),
@@ -293,6 +297,7 @@ fn dispatch(session: &Session, verb: Verb) -> Work<'_> {
         Verb::Backup(verb) => {
             remedies::on_failure(session, Needs::Backup, Box::pin(whole_backup::run(session, verb)))
         }
+        Verb::Archive(verb) => Box::pin(archive::run(session, verb)),
         Verb::Snapshot(verb) => Box::pin(snapshot::run(session, verb)),
         Verb::Defrag(args) => Box::pin(maintenance::defrag(session, args)),
         Verb::Upgrade(verb) => Box::pin(upgrade::run(session, verb)),

@@ -50,8 +50,8 @@ pub(super) fn oldest_needed(bases: &[Entry], retention: u64, step_max: u64) -> O
 /// The regions' bases and increments in one history.
 #[derive(Clone, Debug)]
 pub struct RegionCatalog {
-    bases: Vec<Entry>,
-    increments: Vec<Entry>,
+    pub(super) bases: Vec<Entry>,
+    pub(super) increments: Vec<Entry>,
     is_expected: bool,
 }
 

@@ -17,6 +17,7 @@ mod checkpoint;
 mod increment;
 mod overlay;
 mod replay;
+mod survey;
 #[cfg(test)]
 mod tests;
 mod timeline;
@@ -36,6 +37,7 @@ use self::{
 pub use self::{
     catalog::{RegionCatalog, RegionMoment},
     checkpoint::{ArchivingMember, MemberReading},
+    survey::RegionSurvey,
     timeline::{RegionGoal, RegionGoalKind, RegionMiss, RegionPlan, RegionTimeline},
     writer::{IncrementWriter, RoundOutcome},
 };

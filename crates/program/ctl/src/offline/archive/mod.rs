@@ -13,8 +13,8 @@ use clap::Subcommand;
 use quorate_archive_target::{Target, TargetUrl};
 use quorate_cli_common::CliError;
 use quorate_etcd_archive::{Catalog, histories};
-use time::{UtcDateTime, macros::format_description};
 
+pub(super) use crate::print::shown_time;
 use crate::print::{self, Format};
 
 #[derive(Debug, Subcommand)]
@@ -47,12 +47,4 @@ fn open(url: &str) -> anyhow::Result<(Arc<dyn Target>, Vec<Catalog>)> {
         .with_context(|| format!("list {url}"))?;
     ensure!(!catalogs.is_empty(), "{url} holds no archive: give the cluster's --archive-to");
     Ok((target, catalogs))
-}
-
-/// Unix milliseconds in the form of RFC 3339.
-pub(super) fn shown_time(time_ms: u64) -> String {
-    let form =
-        format_description!("[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:3]Z");
-    let time = UtcDateTime::from_unix_timestamp_nanos(i128::from(time_ms) * 1_000_000).ok();
-    time.and_then(|time| time.format(form).ok()).unwrap_or_else(|| format!("{time_ms} ms"))
 }

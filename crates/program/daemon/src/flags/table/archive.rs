@@ -41,8 +41,8 @@ pub(super) const FLAGS: &[Flag] = &[
     duration(
         "archive-retention",
         "'168h'",
-        Modes::RAFT, Protects::Data, |draft, text| at_least(PERIOD_MIN, text).map(|it| draft.backups.archive.retention = it),
-        "How far back every archived moment stays restorable, not counting outages. At least 1s.",
+        Modes::RAFT, Protects::Data, retention,
+        "How far back every archived moment stays restorable, not counting outages. At least 1s, or `forever`. It is shortened only once all members have it.",
     )
     .own(),
     switch(
@@ -65,6 +65,12 @@ pub(super) const FLAGS: &[Flag] = &[
 fn to(draft: &mut Draft, text: &str) -> Result<(), ValueError> {
     let target = (!text.is_empty()).then(|| TargetUrl::parse(text).map(|_| text.to_owned()));
     draft.backups.archive.to = target.transpose()?;
+    Ok(())
+}
+
+fn retention(draft: &mut Draft, text: &str) -> Result<(), ValueError> {
+    draft.backups.archive.retention =
+        if text == "forever" { Duration::MAX } else { at_least(PERIOD_MIN, text)? };
     Ok(())
 }
 

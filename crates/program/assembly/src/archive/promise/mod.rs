@@ -1,0 +1,248 @@
+//! The task that keeps the cluster's [`Promise`]. Every member with data publishes its flags there,
+//! even one without `--archive-to`. The leader settles the terms, compares the promise with the
+//! target, and applies the retention.
+//!
+//! | Module | Topic |
+//! |---|---|
+//! | `record` | reads and changes the promise |
+//! | `upkeep` | the leader's surveys of the target, and the retention |
+//! | `scrub` | reads every object back, slowly |
+//! | `findings` | what the doctor says of the promise |
+
+mod findings;
+mod record;
+mod scrub;
+mod upkeep;
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use anyhow::{Context, ensure};
+use parking_lot::Mutex;
+use quorate_duties::{BackgroundTask, HealthFinding};
+use quorate_etcd_api::{backend::Backend, metrics::Metrics};
+use quorate_etcd_archive::{
+    Archiver,
+    promise::{Mark, Promise, Range, Terms},
+};
+use quorate_etcd_server::Handle;
+use quorate_raft::NodeId;
+use quorate_tasks::{Moment, Runtime, Task};
+
+use self::{record::Record, upkeep::Upkeep};
+use super::{ArchiveTask, Archiving, TICK, milliseconds, regions::LOGICAL_BITS};
+use crate::Process;
+
+/// How often a member without `--archive-to` looks whether its cluster has a promise.
+const BYSTANDER_TICK: Duration = Duration::from_secs(1);
+/// How long a leader waits for every member's flags before it seeds the terms from those it has.
+const SEED_WAIT: Duration = Duration::from_secs(30);
+
+/// What the writers of the archive and this task tell each other.
+#[derive(Debug, Default)]
+pub(super) struct Exchange {
+    wants_expiry: AtomicBool,
+    /// The leader's history, and the range that it has written since its newest full copy.
+    written: Mutex<Option<(String, Range)>>,
+    /// The term and the time of the last full copy that this member began.
+    own_copy: Mutex<Option<(u64, u64)>>,
+    /// The promise's demands for a full copy of the keys, and of the regions.
+    copies_after: Mutex<[Option<Mark>; 2]>,
+}
+
+impl Exchange {
+    /// Has the retention applied soon.
+    pub(super) fn ask_for_expiry(&self) {
+        self.wants_expiry.store(true, Relaxed);
+    }
+
+    pub(super) fn note_round(&self, archiver: &Archiver) {
+        let progress = archiver.progress();
+        let (position, revision) = (progress.position.index, progress.position.revision);
+        let end = Mark { position, time_ms: progress.until_ms, revision };
+        *self.written.lock() = archiver.history().zip(archiver.base()).map(|(history, base)| {
+            (history.to_owned(), Range { from: base.into(), to: end.max(base.into()) })
+        });
+    }
+
+    pub(super) fn note_own_copy(&self, term: u64, time_ms: u64) {
+        *self.own_copy.lock() = Some((term, time_ms));
+    }
+
+    /// A full copy of the keys is due unless the newest is later than this.
+    pub(super) fn keys_copy_after(&self) -> Option<Mark> {
+        let [keys, _] = *self.copies_after.lock();
+        keys
+    }
+
+    /// Whether the regions' full copy of this timestamp needs a successor at once.
+    pub(super) fn replaces_regions(&self, timestamp: u64) -> bool {
+        let [_, regions] = *self.copies_after.lock();
+        regions.is_some_and(|it| timestamp <= it.position)
+    }
+}
+
+/// Refuses to write plaintext while the cluster has promised encryption.
+pub(super) fn check_encryption(shared: &Archiving) -> anyhow::Result<()> {
+    if shared.recipients.is_none() {
+        let terms = Promise::read(&shared.handle.reader())?.terms;
+        ensure!(
+            terms.is_none_or(|it| it.recipients.is_empty()),
+            "the archive is encrypted: give this member --backup-encrypt-to, or restart all \
+             members without it and with a new --archive-to"
+        );
+    }
+    Ok(())
+}
+
+/// Starts the task, unless this member is a witness or its mode has no archive.
+pub(crate) fn keep_promise(
+    process: &Process,
+    handle: &Handle,
+    archive: Option<&ArchiveTask>,
+) -> anyhow::Result<Option<Task>> {
+    if handle.is_witness() || handle.feed().is_none() {
+        return Ok(None);
+    }
+    let shared = archive.map(|it| Arc::clone(&it.shared));
+    let own = shared.as_ref().map(|shared| {
+        let recipients = shared.recipients.as_ref().map(|it| it.fingerprint());
+        let target = shared.settings.to.as_deref().unwrap_or_default();
+        Terms::new(target, milliseconds(shared.settings.retention), recipients.unwrap_or_default())
+    });
+    let keeper = Keeper {
+        runtime: process.ports.runtime.clone(),
+        handle: handle.clone(),
+        metrics: Arc::clone(&process.metrics),
+        record: Record::new(handle.clone()),
+        own: own.unwrap_or_default(),
+        shared,
+        leading: None,
+        findings: None,
+    };
+    let task = process.ports.runtime.spawn("archive-promise", keeper.run());
+    task.map(Some).context("start a thread")
+}
+
+struct Keeper {
+    runtime: Runtime,
+    handle: Handle,
+    metrics: Arc<Metrics>,
+    record: Record,
+    /// The terms of this member's flags.
+    own: Terms,
+    /// `None` without `--archive-to`.
+    shared: Option<Arc<Archiving>>,
+    leading: Option<Leading>,
+    /// `None` until the cluster has had a promise, so that no other lists the subsystem.
+    findings: Option<Arc<Mutex<Vec<HealthFinding>>>>,
+}
+
+/// One term as the leader.
+struct Leading {
+    term: u64,
+    since: Moment,
+    upkeep: Option<Upkeep>,
+}
+
+impl Keeper {
+    async fn run(mut self) {
+        let tick = if self.shared.is_some() { TICK } else { BYSTANDER_TICK };
+        loop {
+            self.runtime.sleep(tick).await;
+            // A proposal fails during an election, and the next turn repeats it.
+            if let Err(error) = Box::pin(self.turn()).await {
+                tracing::debug!(error = format!("{error:#}"), "the promise was not updated");
+            }
+            if let Ok(promise) = self.record.read() {
+                self.show(&promise);
+            }
+        }
+    }
+
+    async fn turn(&mut self) -> anyhow::Result<()> {
+        let term = leading_term(&self.handle);
+        if term != self.leading.as_ref().map(|it| it.term) {
+            self.record.forget_target();
+            let upkeep = |term| Some(Upkeep::new(Arc::clone(self.shared.as_ref()?), term));
+            let since = self.runtime.now();
+            self.leading = term.map(|term| Leading { term, since, upkeep: upkeep(term) });
+        }
+        let before = self.record.read()?;
+        let is_unconcerned = self.shared.is_none() && before == Promise::default();
+        if is_unconcerned || self.handle.status().leader.is_none() {
+            return Ok(());
+        }
+        let promise = self.agree().await?;
+        if promise.terms != before.terms {
+            tracing::info!(terms = ?promise.terms, "the terms of the archive have changed");
+        }
+        self.show(&promise);
+        match self.leading.as_mut().and_then(|it| it.upkeep.as_mut()) {
+            Some(upkeep) => upkeep.tend(&mut self.record, &self.own.recipients).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Publishes this member's flags. The leader also settles the terms.
+    async fn agree(&mut self) -> anyhow::Result<Promise> {
+        let me = self.handle.identity().member_id;
+        let mut members: Vec<_> = self.handle.members().iter().map(|it| it.id).collect();
+        let is_replicated = self.record.is_replicated()?;
+        members.retain(|id| *id == me || (is_replicated && !NodeId(*id).is_witness()));
+        let waited = self.leading.as_ref().map(|it| self.runtime.elapsed(it.since));
+        let (own, handle, runtime) = (&self.own, &self.handle, &self.runtime);
+        let change = |promise: &mut Promise| {
+            if members.contains(&me) {
+                promise.publish(me, own);
+            }
+            let Some(waited) = waited else { return };
+            let recipients = |it: &Promise| it.terms.as_ref().map(|it| it.recipients.clone());
+            let before = recipients(promise);
+            promise.settle(&members, waited >= SEED_WAIT);
+            // Until now, a member with the old keys may have added a segment.
+            if before.zip(recipients(promise)).is_some_and(|(old, new)| old != new) {
+                let now = present_mark(handle, runtime);
+                let position = now.time_ms.saturating_mul(1 << LOGICAL_BITS);
+                let position = position.max(promise.regions.known_until);
+                promise.keys.copy_after = Some(now);
+                promise.regions.copy_after = Some(Mark { position, ..now });
+            }
+        };
+        self.record.update(change).await
+    }
+
+    fn show(&mut self, promise: &Promise) {
+        if let Some(shared) = &self.shared {
+            *shared.promise.copies_after.lock() =
+                [promise.keys.copy_after, promise.regions.copy_after];
+        }
+        if self.findings.is_none() && promise.terms.is_some() {
+            let findings = Arc::clone(self.findings.insert(Arc::default()));
+            self.metrics.subsystems.register(BackgroundTask::new("archive-promise", move |it| {
+                it.check("the archive's promise", findings.lock().clone());
+            }));
+        }
+        if let Some(findings) = &self.findings {
+            let mut found = Vec::from_iter(findings::of_flags(promise, &self.own));
+            found.extend(self.leading.iter().flat_map(|_| findings::of_target(promise)));
+            *findings.lock() = found;
+        }
+    }
+}
+
+fn leading_term(handle: &Handle) -> Option<u64> {
+    let status = handle.status();
+    (status.leader == Some(handle.identity().member_id)).then_some(status.raft_term)
+}
+
+fn present_mark(handle: &Handle, runtime: &Runtime) -> Mark {
+    let reader = handle.reader();
+    let (position, revision) = (reader.applied().index, reader.revision());
+    Mark { position, time_ms: runtime.wall_ms(), revision }
+}
