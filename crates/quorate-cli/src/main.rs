@@ -14,7 +14,7 @@ use std::{ffi::OsString, path::Path, process::ExitCode};
 
 use quorate_cli_common::{CliError, output};
 use quorate_ctl::{Program, bench, connect_discovery, log, offline, top, verbs};
-use quorate_daemon::{demo, pki, proxy, qkd, run_server, version};
+use quorate_daemon::{configured_member, demo, pki, proxy, qkd, run_server, version};
 
 // Built without transparent huge pages: they double a server's memory, and a request that touches a
 // fresh one waits while 2 MiB are zeroed (decision 25).
@@ -54,7 +54,7 @@ fn dispatch(program: &OsString, mut arguments: Vec<OsString>) -> Result<(), CliE
         return verbs::run(Program::Etcdctl, arguments, manual::grammar);
     }
     if Path::new(program).file_name().is_some_and(|name| name == "etcdutl") {
-        return offline::run("etcdutl", arguments);
+        return offline::run("etcdutl", arguments, configured_member);
     }
     if arguments.is_empty() {
         return Err(CliError::Usage(manual::usage()));
@@ -72,7 +72,7 @@ fn dispatch(program: &OsString, mut arguments: Vec<OsString>) -> Result<(), CliE
         Some("bench") => bench::run(arguments),
         Some("ctl") => verbs::run(Program::Quorate, arguments, manual::grammar),
         Some(name) if offline::VERBS.contains(&name) => {
-            offline::run("quorate", [vec![verb], arguments].concat())
+            offline::run("quorate", [vec![verb], arguments].concat(), configured_member)
         }
         Some("qkd") => qkd::run(arguments),
         Some("audit") => quorate_ctl::run_audit(arguments),

@@ -25,7 +25,7 @@ const GROUPS: &[help::Group<'_>] = &[
     ("Use and observe a cluster", &["ctl", "top", "bench", "log"]),
     (
         "Back up, restore and migrate",
-        &["backup", "archive", "snapshot", "import", "export", "hashkv", "defrag"],
+        &["backup", "snapshot", "import", "export", "hashkv", "defrag"],
     ),
     ("Keys and trust", &["pki", "audit", "qkd", "equivocate"]),
     ("Help", &["explain", "completion", "manual", "version"]),
@@ -85,8 +85,8 @@ pub(crate) fn usage() -> String {
 pub(crate) fn unknown_command(word: &str) -> String {
     let hint = if let Some(verb) = verb_meant_by(word) {
         format!("; did you mean quorate ctl {verb}?")
-    } else if word == "restore" {
-        "; did you mean quorate snapshot restore?".to_owned()
+    } else if ["restore", "verify"].contains(&word) {
+        format!("; did you mean quorate backup {word}?")
     } else if word.starts_with('-') {
         "; flags go after the command, as in quorate server --name n1".to_owned()
     } else {

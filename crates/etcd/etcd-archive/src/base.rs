@@ -15,7 +15,7 @@ use crate::{
 /// The parts that are read ahead, 4 TiB. It bounds the memory for a manifest that claims more.
 const PARTS_HINTED: u32 = 1 << 20;
 /// The plaintext of each part but the last.
-const PART_BYTES: usize = if cfg!(test) { 20 << 10 } else { 4 << 20 };
+pub(crate) const PART_BYTES: usize = if cfg!(test) { 20 << 10 } else { 4 << 20 };
 
 /// Writes `reader`'s state to a history, and returns the base's name and size.
 ///

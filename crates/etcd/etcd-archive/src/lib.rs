@@ -53,7 +53,7 @@ pub use crate::{
     error::Error,
     lineage::{Census, Lineage, Parent, REVISION_STEP, Raise, RestoreNote},
     names::BaseName,
-    restore::{Goal, Moment, Restore},
+    restore::{Goal, Leg, Moment, Restore},
     retention::{Expiry, expire},
     timeline::{Offer, Timeline},
     writers::{DirectoryBirth, Writer},

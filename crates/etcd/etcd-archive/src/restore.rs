@@ -1,5 +1,7 @@
 //! Finds a moment in a history, and replays the changes up to it onto a base.
 
+mod verify;
+
 use std::{
     fmt,
     fs::File,
@@ -16,6 +18,7 @@ use quorate_etcd_kv::{
     feed::{FeedBatch, FeedEntry, FeedPosition},
 };
 
+pub use self::verify::Leg;
 use crate::{
     BaseName, Catalog, Error, Point, Timeline, base,
     catalog::Step,

@@ -2,15 +2,26 @@
 
 use std::path::Path;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use quorate_archive_target::TargetUrl;
 use quorate_cli_common::progress::files;
 use quorate_etcd_disk::backup::Database;
-use quorate_vfs::{RealVfs, Vfs};
+use quorate_text::FileKind;
+use quorate_vfs::{Open, RealVfs, Vfs};
 use tempfile::NamedTempFile;
 
 /// The file that makes a directory a whole backup.
 pub(crate) const MANIFEST: &str = "manifest.json";
+
+/// The bytes of a page that show a magic number.
+const SIGN_BYTES: u64 = 20;
+/// The usual page size of a database.
+const PAGE_BYTES: u64 = 4096;
+/// A backup of etcd's keys is whole sectors, followed by a hash.
+const SECTOR_BYTES: u64 = 512;
+const HASH_BYTES: u64 = 32;
+/// The last 8 bytes of a block-based table (`kBlockBasedTableMagicNumber` in `RocksDB`).
+const ROCKSDB_TABLE_MAGIC: u64 = 0x88e2_41b7_85f4_cff7;
 
 /// The warning for a backup of etcd's keys from a cluster that also has stores.
 pub(crate) const LACKS_REGIONS: &str = "this backup holds etcd's keys only, and no data of TiKV's API: \
@@ -29,11 +40,48 @@ pub(crate) fn refuse_directory(file: &Path) -> anyhow::Result<()> {
         !file.join(MANIFEST).is_file(),
         "{shown} is the directory of a whole backup: `quorate backup` checks and restores it"
     );
+    ensure!(!file.join("backupmeta").is_file(), "{shown} holds {}", FileKind::BrMetadata);
+    ensure!(
+        !["histories", "copies"].iter().any(|name| file.join(name).is_dir()),
+        "{shown} is a repository of backups: `quorate backup` lists, checks and restores it"
+    );
     ensure!(
         !file.is_dir(),
         "{shown} is a directory, and a backup is a file: quorate export --data-dir {shown} FILE makes one of a stopped member"
     );
     Ok(())
+}
+
+/// Rejects a file that shows no sign of ever having been a backup of etcd's keys, which would
+/// otherwise be called damaged. Read errors are left for the file's reader to report.
+pub(crate) fn refuse_foreign(disk: &dyn Vfs, path: &Path) -> anyhow::Result<()> {
+    let Some(file) = path.is_file().then(|| disk.open(path, Open::Read).ok()).flatten() else {
+        return Ok(());
+    };
+    let Ok(size_bytes) = file.size_bytes() else { return Ok(()) };
+    let bytes_at = |offset: u64| {
+        let mut bytes = vec![0; size_bytes.saturating_sub(offset).min(SIGN_BYTES) as usize];
+        file.read_exact_at(&mut bytes, offset).map_or_else(|_| Vec::new(), |()| bytes)
+    };
+    let (start, shown) = (bytes_at(0), path.display());
+    // A database begins with the number of page 0, and has its magic number on page 1 too.
+    let may_be_backup = start.iter().take(8).all(|byte| *byte == 0)
+        || [0, PAGE_BYTES]
+            .iter()
+            .any(|it| FileKind::of(&bytes_at(*it)) == Some(FileKind::KeysBackup))
+        || (size_bytes > PAGE_BYTES && size_bytes % SECTOR_BYTES == HASH_BYTES);
+    if may_be_backup {
+        return Ok(());
+    }
+    ensure!(
+        !bytes_at(size_bytes.saturating_sub(8)).starts_with(&ROCKSDB_TABLE_MAGIC.to_le_bytes()),
+        "{shown} is a table file of RocksDB, as in TiKV's stores and the backups of its BR: copy \
+         the keys of a running TiKV with `quorate import tikv://PD`"
+    );
+    bail!(
+        "{shown} is no backup of etcd or Quorate: it does not begin as one. Give a file that \
+         `etcdctl snapshot save` or `quorate export` wrote"
+    )
 }
 
 /// Refuses a path at which no file can be [published](publish).

@@ -19,7 +19,7 @@ use quorate_text::FileKind;
 use quorate_vfs::{RealVfs, Vfs};
 use sha2::{Digest, Sha256};
 
-use crate::backup_file::refuse_directory;
+use crate::backup_file::{refuse_directory, refuse_foreign};
 
 const HASH_BYTES: usize = 32;
 
@@ -59,18 +59,32 @@ impl DecryptionArgs {
     /// Authenticates all of an encrypted file and returns its plaintext; `None` for an unencrypted
     /// file. A file of a known kind other than `wanted` is rejected with an error that names it.
     pub(crate) fn open(&self, path: &Path, wanted: FileKind) -> anyhow::Result<Option<AgeFile>> {
-        let (shown, kind) = (path.display(), kind_of(path));
         let refuse_other = |kind: Option<FileKind>| match kind.filter(|kind| *kind != wanted) {
-            Some(kind) => Err(anyhow!("{shown} is {kind}")),
+            Some(kind) => Err(anyhow!("{} is {kind}", path.display())),
             None => Ok(()),
         };
-        let is_encrypted = matches!(kind, Some(FileKind::Age | FileKind::ArmoredAge));
-        if !is_encrypted {
-            refuse_other(kind)?;
-        }
+        refuse_other(kind_of(path).filter(|kind| !is_age(*kind)))?;
+        let Some(mut file) = self.decrypt(path)? else { return Ok(None) };
+        refuse_other(kind_at_start(&mut file)).context("after decryption")?;
+        file.rewind()?;
+        Ok(Some(file))
+    }
+
+    /// The kind of an encrypted file's plaintext.
+    pub(crate) fn kind_inside(&self, path: &Path) -> anyhow::Result<Option<FileKind>> {
+        Ok(self.decrypt(path)?.and_then(|mut file| kind_at_start(&mut file)))
+    }
+
+    /// These flags if `is_needed`, and none otherwise.
+    pub(crate) fn only_if(&self, is_needed: bool) -> Self {
+        Self { decrypt_with: self.decrypt_with.clone().filter(|_| is_needed) }
+    }
+
+    fn decrypt(&self, path: &Path) -> anyhow::Result<Option<AgeFile>> {
+        let (shown, kind) = (path.display(), kind_of(path));
         let Some(key_file) = &self.decrypt_with else {
             ensure!(
-                !is_encrypted,
+                !kind.is_some_and(is_age),
                 "{shown} is encrypted: give its private key with --decrypt-with FILE"
             );
             return Ok(None);
@@ -87,20 +101,23 @@ impl DecryptionArgs {
         let progress =
             ProgressReporter::begin("authenticate", ProgressUnit::Bytes, files::size_bytes(path));
         let opened = AgeFile::open(Box::new(file), &identities, &|bytes| progress.add(bytes));
-        let mut file = progress.end(opened).with_context(|| format!("decrypt {shown}"))?;
-        refuse_other(kind_at_start(&mut file)).context("after decryption")?;
-        file.rewind()?;
-        Ok(Some(file))
+        Ok(Some(progress.end(opened).with_context(|| format!("decrypt {shown}"))?))
     }
 
     /// A metered disk on which `path`, a backup of etcd's keys, reads as its plaintext.
     pub(crate) fn disk_of_keys(&self, path: &Path) -> anyhow::Result<Box<dyn Vfs>> {
         refuse_directory(path)?;
-        Ok(match self.open(path, FileKind::KeysBackup)? {
+        let disk: Box<dyn Vfs> = match self.open(path, FileKind::KeysBackup)? {
             Some(file) => Box::new(Metered(DecryptingVfs::new(path, file))),
             None => Box::new(Metered(RealVfs)),
-        })
+        };
+        refuse_foreign(&*disk, path)?;
+        Ok(disk)
     }
+}
+
+fn is_age(kind: FileKind) -> bool {
+    matches!(kind, FileKind::Age | FileKind::ArmoredAge)
 }
 
 /// Detects a file's kind. Read errors are left for the file's reader to report. A pipe is not

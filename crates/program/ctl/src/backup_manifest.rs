@@ -192,8 +192,8 @@ impl WholeBackup {
         );
         let manifest = read_manifest(&path).with_context(|| {
             format!(
-                "{} cannot be used (`quorate snapshot restore` and `quorate ctl region backup \
-                 restore` take the parts without it)",
+                "{} cannot be used (`quorate backup restore` and `quorate ctl region backup \
+                 restore` take the parts' files without it)",
                 path.display()
             )
         })?;

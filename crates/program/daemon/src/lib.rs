@@ -26,7 +26,7 @@ use std::ffi::OsString;
 use quorate_cli_common::{CliError, discovery::DiscoveryConnector, error_code, logging, output};
 
 use consensus::Consensus;
-pub use flags::grammar as server_grammar;
+pub use flags::{configured_member, grammar as server_grammar};
 
 /// Runs a server until it stops, or prints its help or version. `program` is the name for messages.
 pub fn run_server(

@@ -249,7 +249,7 @@ fn directories(all: &Provoked) {
     with_bytes(&backup, 5000, b"damage", || {
         all.check(&restore(&other), "damaged", "backup-damaged");
     });
-    fs::write(&backup, "short").unwrap();
+    fs::File::options().write(true).open(&backup).unwrap().set_len(5000).unwrap();
     all.check(&restore(&other), "cut short", "backup-damaged");
     fs::remove_dir_all(other.join("member")).unwrap();
     fs::create_dir_all(other.join("member/snap")).unwrap();

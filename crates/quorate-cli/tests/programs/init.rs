@@ -45,8 +45,10 @@ fn init(scratch: &Path, names: &[&str]) -> PathBuf {
     fs::create_dir(&home).unwrap();
     let hosts: Vec<_> = names.iter().map(|it| format!("{it}=127.0.0.1:{}", free_ports())).collect();
     let (hosts, backups) = (hosts.join(","), scratch.join("backups"));
-    let line =
-        format!("init prod --in-place --clients=app --hosts={hosts} --backup-to={}", text(&backups));
+    let line = format!(
+        "init prod --in-place --clients=app --hosts={hosts} --backup-to={}",
+        text(&backups)
+    );
     run(&home, &line).unwrap();
     assert!(run(&home, &line).unwrap_err().contains("may hold the only keys"));
     home

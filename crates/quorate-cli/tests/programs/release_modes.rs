@@ -1,6 +1,9 @@
 //! Servers of this build start on the directories that the releases wrote in each mode, and their
 //! backups are restored. `testdata/modes/write_modes.py` describes their content.
 
+#[path = "backup_command.rs"]
+mod backup_command;
+
 use std::{
     fs,
     path::{Path, PathBuf},

@@ -19,7 +19,7 @@ fn a_mistake_is_answered_with_what_was_meant() {
     for (line, meant) in [
         ("snapshot save a", "quorate ctl snapshot save"),
         ("ctl snapshot restore a", "quorate snapshot restore"),
-        ("restore a", "quorate snapshot restore"),
+        ("restore a", "quorate backup restore"),
         ("status", "did you mean quorate ctl endpoint status?"),
         ("ctl set a b", "did you mean quorate ctl put?"),
         ("--name n1", "quorate server --name"),

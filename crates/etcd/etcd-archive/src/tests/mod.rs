@@ -6,6 +6,7 @@ mod lineage;
 mod moments;
 mod replay;
 mod seeded;
+mod verify;
 mod world;
 
 use std::{path::Path, sync::Arc};

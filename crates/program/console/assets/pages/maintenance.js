@@ -57,7 +57,7 @@ function backupCard() {
         h("progress", { value: 0, max: 1, "aria-label": "Received" }),
     ]);
     const text = "Downloads a consistent copy, in etcd's format, while the cluster serves. Check it, and restore it, with:";
-    const commands = h("pre", "quorate snapshot status FILE\nquorate snapshot restore FILE --data-dir DIR");
+    const commands = h("pre", "quorate backup verify FILE\nquorate backup restore FILE --data-dir DIR");
     return card(["Backup", button], h("div.padded.stack", h("p", text), commands, regions));
 }
 

@@ -5,8 +5,12 @@ use std::{any::TypeId, ffi::OsString, path::PathBuf};
 use clap::{
     Arg, ArgAction, Command, Parser,
     builder::{BoolishValueParser, PathBufValueParser, TypedValueParser},
+    parser::ValueSource,
 };
 use quorate_cli_common::{flags, terminal};
+
+/// The values that switch a flag off.
+const NO: [&str; 6] = ["false", "f", "0", "no", "n", "off"];
 
 /// The grammar of `T`: verbs may be abbreviated, the last of a repeated flag wins, and switches
 /// accept `=true` and `=false`.
@@ -16,7 +20,46 @@ pub(crate) fn grammar<T: Parser>() -> Command {
 
 /// Parses `words`, which do not include the program's name.
 pub(crate) fn parse<T: Parser>(grammar: Command, words: Vec<OsString>) -> Result<T, clap::Error> {
-    T::from_arg_matches(&grammar.no_binary_name(true).try_get_matches_from(words)?)
+    let grammar = grammar.no_binary_name(true);
+    let words = without_unset_switches(&grammar, words);
+    T::from_arg_matches(&grammar.try_get_matches_from(words)?)
+}
+
+/// Drops the switches whose last value is their default, `false`. For clap a switch that is given
+/// satisfies a requirement and causes a conflict, whatever its value.
+fn without_unset_switches(grammar: &Command, mut words: Vec<OsString>) -> Vec<OsString> {
+    let is_no = |word: &OsString| {
+        let value = word.to_str().and_then(|it| it.strip_prefix('-')?.split_once('='));
+        value.is_some_and(|(_, value)| NO.iter().any(|no| value.eq_ignore_ascii_case(no)))
+    };
+    let trial = || grammar.clone().ignore_errors(true).try_get_matches_from(&words).ok();
+    let Some(matches) = words.iter().any(is_no).then(trial).flatten() else { return words };
+    let (mut level, mut unset) = (Some((grammar, &matches)), Vec::new());
+    while let Some((command, matches)) = level {
+        for flag in command.get_arguments() {
+            // A variable would count again once the flag is gone.
+            let is_plain = flag.get_default_values() == ["false"] && flag.get_env().is_none();
+            let id = flag.get_id().as_str();
+            if is_plain
+                && matches!(matches.try_get_one::<bool>(id), Ok(Some(false)))
+                && matches.value_source(id) == Some(ValueSource::CommandLine)
+            {
+                let longs =
+                    flag.get_long().into_iter().chain(flag.get_all_aliases().unwrap_or_default());
+                unset.extend(longs.map(|long| format!("--{long}")));
+                unset.extend(flag.get_short().map(|short| format!("-{short}")));
+            }
+        }
+        let below = matches.subcommand();
+        level = below.and_then(|(name, matches)| Some((command.find_subcommand(name)?, matches)));
+    }
+    let mut are_operands = false;
+    words.retain(|word| {
+        are_operands |= word == "--";
+        let name = word.to_str().and_then(|it| it.split('=').next());
+        are_operands || !unset.iter().any(|it| Some(it.as_str()) == name)
+    });
+    words
 }
 
 fn lenient(command: Command) -> Command {
@@ -81,4 +124,50 @@ fn integer<T: TryFrom<i128>>(text: &str) -> Result<T, &'static str> {
     let number =
         flags::go_integer(text, terminal::stands_in_for_etcd()).ok_or("not a whole number")?;
     T::try_from(number).map_err(|_| "the number is out of range")
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{ArgGroup, Subcommand};
+
+    use super::*;
+
+    #[derive(Debug, Parser)]
+    struct Line {
+        #[command(subcommand)]
+        verb: Verb,
+    }
+
+    #[derive(Debug, Subcommand)]
+    enum Verb {
+        #[command(group = ArgGroup::new("goal").required(true))]
+        Go {
+            #[arg(long, short, group = "goal")]
+            latest: bool,
+            #[arg(long, group = "goal")]
+            revision: Option<i64>,
+            #[arg(long, default_value_t = true)]
+            fast: bool,
+            rest: Vec<String>,
+        },
+    }
+
+    #[test]
+    fn switch_that_is_false_counts_as_absent() {
+        let read = |line: &str| {
+            let parsed = parse(grammar::<Line>(), line.split(' ').map(Into::into).collect());
+            let Line { verb: Verb::Go { latest, revision, fast, rest } } = parsed.ok()?;
+            Some((latest, revision, fast, rest.join(" ")))
+        };
+        for line in
+            ["go --latest=false", "go -l=0", "go --latest --latest=No", "go -l --revision=1"]
+        {
+            assert_eq!(read(line), None, "{line}");
+        }
+        assert_eq!(read("go --latest=false --latest"), Some((true, None, true, String::new())));
+        assert_eq!(
+            read("go --latest=false --revision=0 --fast=false -- --latest=false"),
+            Some((false, Some(0), false, "--latest=false".to_owned()))
+        );
+    }
 }

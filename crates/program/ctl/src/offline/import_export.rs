@@ -19,6 +19,7 @@ use quorate_etcd_bft_server::StoppedBftMember;
 use quorate_etcd_disk::backup::{Database, Export, Provenance, Restored, hash_kv};
 use quorate_etcd_kv::{Applied, HashKv, Store};
 use quorate_etcd_proto::etcdserverpb::RangeRequest;
+use quorate_text::FileKind;
 use quorate_vfs::{RealVfs, Vfs};
 use tempfile::TempDir;
 
@@ -120,6 +121,7 @@ async fn cluster_revision(session: &Session) -> Result<i64, CliError> {
 fn import_files(path: &Path, wal_dir: Option<&Path>, member: &MemberArgs) -> Result<i64> {
     let shown = path.display();
     let source = if path.is_dir() && !WholeBackup::is_in(path) {
+        ensure!(!path.join("backupmeta").is_file(), "{shown} holds {}", FileKind::BrMetadata);
         let etcd = open_etcd(path, wal_dir)?;
         Source::Directory(etcd.with_context(|| {
             format!("{shown} holds no member of etcd; to copy a Quorate member, run quorate export and import that file")

@@ -25,6 +25,7 @@ use clap::{Parser, Subcommand};
 use clap_complete::Shell;
 use quorate_cli_common::{
     CliError,
+    configured_member::ConfigReader,
     datadir::member_dir,
     logging::{self, LogConfig, LogFormat},
     output,
@@ -66,11 +67,11 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Save (from stopped members), check and restore backups of all of a cluster's data
+    /// Save, list, verify and restore backups, in a directory or a bucket
     #[command(subcommand)]
     Backup(backup::BackupVerb),
     /// List and restore a continuous backup, to a revision or a time
-    #[command(subcommand)]
+    #[command(subcommand, hide = true)]
     Archive(archive::ArchiveVerb),
     /// Check and restore backups of etcd's keys
     #[command(subcommand)]
@@ -114,11 +115,15 @@ enum SnapshotVerb {
     Keygen(keygen::KeygenArgs),
 }
 
-/// Runs one command. `name` is `quorate` or `etcdutl`.
+/// Runs one command. `name` is `quorate` or `etcdutl`, and `read_config` is the server's parser.
 ///
 /// # Errors
 /// With etcdutl's exit code.
-pub fn run(name: &'static str, arguments: Vec<OsString>) -> Result<(), CliError> {
+pub fn run(
+    name: &'static str,
+    arguments: Vec<OsString>,
+    read_config: ConfigReader,
+) -> Result<(), CliError> {
     let grammar = || syntax::grammar::<Arguments>().name(name).bin_name(name);
     let Arguments { write_out, verb, .. } = match syntax::parse(grammar(), arguments) {
         Ok(arguments) => arguments,
@@ -128,7 +133,7 @@ pub fn run(name: &'static str, arguments: Vec<OsString>) -> Result<(), CliError>
     let format = print::format_named(&write_out)?;
     logging::start(&LogConfig { format: LogFormat::Console, ..LogConfig::default() })?;
     match verb {
-        Verb::Backup(verb) => backup::run(verb, format),
+        Verb::Backup(verb) => backup::run(verb, format, read_config),
         Verb::Archive(verb) => archive::run(verb, format),
         Verb::Snapshot(SnapshotVerb::Restore(args)) => restore::run(&args),
         Verb::Snapshot(SnapshotVerb::Status { file, decryption }) => {

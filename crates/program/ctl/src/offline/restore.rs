@@ -6,11 +6,13 @@ use std::{
 };
 
 use anyhow::{anyhow, ensure};
-use clap::Args;
+use clap::{Args, builder::BoolishValueParser};
 use quorate_cli_common::{
     CliError,
-    datadir::{etcd_dir::EtcdDir, member_dir::restore},
+    configured_member::ConfiguredMember,
+    datadir::{etcd_dir::EtcdDir, holds_member, member_dir::restore},
     flags, logging,
+    output::listed,
     progress::{files, stages},
 };
 use quorate_engine::Engine;
@@ -46,8 +48,10 @@ pub(super) struct RestoreArgs {
     #[arg(long)]
     drop_protections: bool,
     /// Implied whenever --bump-revision is above 0
-    #[arg(long)]
-    mark_compacted: bool,
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
+    #[arg(default_missing_value = "true", value_parser = BoolishValueParser::new())]
+    #[arg(hide_possible_values = true)]
+    mark_compacted: Option<bool>,
     /// No effect: the log is in the data directory
     #[arg(long, hide = true, default_value = "")]
     wal_dir: String,
@@ -96,8 +100,11 @@ pub(super) fn run(args: &RestoreArgs) -> Result<(), CliError> {
 impl RestoreArgs {
     /// Checks the flags, and returns the member that they name.
     pub(super) fn new_member(&self) -> Result<NewMember, CliError> {
-        if self.mark_compacted && self.bump_revision == 0 {
+        if self.mark_compacted == Some(true) && self.bump_revision == 0 {
             return Err(bad_arguments("--mark-compacted needs --bump-revision above 0"));
+        }
+        if self.mark_compacted == Some(false) && self.bump_revision > 0 {
+            return Err(bad_arguments("--mark-compacted=false needs --bump-revision 0"));
         }
         if self.is_for_bft() && self.member.feature_level.is_some() {
             return Err(bad_arguments("--consensus bft has no levels: leave out --feature-level"));
@@ -106,6 +113,37 @@ impl RestoreArgs {
             tracing::warn!("--wal-dir has no effect: the log is in --data-dir");
         }
         Ok(self.member.new_member(self.bump_revision)?)
+    }
+
+    /// Takes the place of the flags that a server reads from its configuration file. An
+    /// `--initial-cluster` prevails: a server ignores its own once the directory exists.
+    pub(super) fn configure(&mut self, file: ConfiguredMember) {
+        let peers = file.initial_cluster.iter();
+        let peers = listed(
+            peers.flat_map(|(name, urls)| urls.iter().map(move |url| format!("{name}={url}"))),
+        );
+        let member = &mut self.member;
+        member.initial_cluster =
+            member.initial_cluster.take().or((!peers.is_empty()).then_some(peers));
+        member.initial_advertise_peer_urls = listed(&file.peer_urls);
+        member.initial_cluster_token = file.initial_cluster_token;
+        (member.name, member.data_dir) = (file.name, Some(file.data_dir));
+        file.consensus.clone_into(&mut self.consensus);
+        if let Some(dir) = file.wal_dir {
+            self.wal_dir = dir.display().to_string();
+        }
+    }
+
+    /// Refuses a directory that holds a member, before a long download would precede that refusal.
+    pub(super) fn check_vacant(&self) -> anyhow::Result<()> {
+        let data_dir = self.member.data_dir();
+        ensure!(
+            !holds_member(&data_dir),
+            "data-dir \"{}\" not empty: it holds a member. Stop it and move the directory away, or \
+             give another",
+            data_dir.display()
+        );
+        Ok(())
     }
 
     /// Refuses a feature level at which the backup's regions cannot be loaded.
@@ -180,6 +218,17 @@ impl RestoreArgs {
     }
 }
 
+/// Opens a backup of etcd's keys.
+pub(super) fn open_keys(
+    file: &Path,
+    decryption: &DecryptionArgs,
+    skips_hash_check: bool,
+) -> anyhow::Result<Database> {
+    let disk = decryption.disk_of_keys(file)?;
+    let open = if skips_hash_check { Database::open } else { Database::open_backup };
+    Ok(files::measure("verify checksum", files::size_bytes(file), || open(&*disk, file))?)
+}
+
 pub(super) fn log_members(Restored { identity, .. }: &Restored) {
     logging::names::learn_first(identity);
     for member in identity.members.values() {
@@ -202,9 +251,7 @@ impl MemberArgs {
     }
 
     pub(super) fn open(&self, file: &Path) -> anyhow::Result<Database> {
-        let disk = self.decryption.disk_of_keys(file)?;
-        let open = if self.skip_hash_check { Database::open } else { Database::open_backup };
-        Ok(files::measure("verify checksum", files::size_bytes(file), || open(&*disk, file))?)
+        open_keys(file, &self.decryption, self.skip_hash_check)
     }
 
     /// The member that a server with these flags would be.

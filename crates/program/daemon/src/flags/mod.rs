@@ -12,6 +12,7 @@
 
 mod command_line;
 mod config_file;
+mod configured_member;
 mod consensus;
 mod effective;
 mod help;
@@ -46,6 +47,7 @@ use crate::{
 };
 use command_line::Given;
 use config_file::Setting;
+pub use configured_member::configured_member;
 pub use help::grammar;
 use settings::Draft;
 use table::{Effect, Flag, Protects};

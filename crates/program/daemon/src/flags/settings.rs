@@ -393,7 +393,7 @@ impl Draft {
         Ok(())
     }
 
-    fn data_dir(&self) -> PathBuf {
+    pub(super) fn data_dir(&self) -> PathBuf {
         if self.data_dir.is_empty() {
             PathBuf::from(format!("{}.etcd", self.name))
         } else {

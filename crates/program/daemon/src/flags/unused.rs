@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_cli_common::flags::values;
+use quorate_cli_common::flags::{human, values};
 
 use super::{
     config_file::keys,
@@ -132,7 +132,7 @@ fn means_the_same(one: &str, other: &str) -> bool {
     fn items(list: &str) -> BTreeSet<&str> {
         list.split(',').map(str::trim).collect()
     }
-    if let (Ok(one), Ok(other)) = (values::duration(one), values::duration(other)) {
+    if let (Ok(one), Ok(other)) = (human::duration(one), human::duration(other)) {
         return one == other;
     }
     match (values::boolean(one), values::boolean(other)) {

@@ -94,7 +94,7 @@ fn running_cluster_is_saved_and_restored_whole() {
     fs::write(home.join("packed"), b"\x1f\x8b\x08").unwrap();
     for (line, cause) in [
         ("backup restore all --data-dir new".to_owned(), "is encrypted"),
-        ("backup restore all/keys.db.age".to_owned(), "no directory of a whole backup"),
+        ("backup status all/keys.db.age".to_owned(), "no directory of a whole backup"),
         ("snapshot restore all".to_owned(), "`quorate backup` checks and restores it"),
         ("snapshot status packed".to_owned(), "gunzip"),
         ("ctl region backup status armored --decrypt-with a.key".to_owned(), "of etcd's keys"),

@@ -13,6 +13,7 @@
 
 mod bundle;
 mod catalog;
+mod check;
 mod checkpoint;
 mod increment;
 mod overlay;

@@ -10,12 +10,12 @@ use quorate_etcd_disk::backup::NewMember;
 use quorate_vfs::{RealVfs, Vfs};
 
 /// The note of one restore.
-pub(super) struct Descent(RestoreNote);
+pub(in crate::offline) struct Descent(RestoreNote);
 
 impl Descent {
     /// Raises the default bump of `member` above every history of the target. Any other is the
     /// operator's choice, and is kept.
-    pub(super) fn plan(
+    pub(in crate::offline) fn plan(
         target: &dyn Target,
         moment: &Moment,
         member: &mut NewMember,
@@ -54,7 +54,7 @@ impl Descent {
     }
 
     /// Leaves the note in the new member's directory.
-    pub(super) fn write(&self, data_dir: &Path) -> anyhow::Result<()> {
+    pub(in crate::offline) fn write(&self, data_dir: &Path) -> anyhow::Result<()> {
         let path = data_dir.join(RESTORED_FROM);
         let write = || {
             let mut file = File::create(&path)?;

@@ -1,6 +1,6 @@
 //! `quorate archive`: lists and restores a continuous backup.
 
-mod lineage;
+pub(super) mod lineage;
 mod list;
 pub(super) mod regions;
 pub(super) mod restore;

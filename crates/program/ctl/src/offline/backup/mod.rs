@@ -1,29 +1,48 @@
 //! `quorate backup`: one command for every kind of backup.
+//!
+//! `source` recognizes a location and reduces it to histories and full copies (`copy`, and
+//! `scheduled` for a `--backup-dir`). `choice` finds the one that a goal means, for `restore` and
+//! `verify`.
 
+mod choice;
+mod copy;
 mod expire;
+mod list;
+mod report;
+mod restore;
 mod save;
+mod scheduled;
+mod scratch;
+mod source;
+mod verify;
 
 use std::path::PathBuf;
 
 use clap::Subcommand;
-use quorate_cli_common::CliError;
+use quorate_cli_common::{CliError, configured_member::ConfigReader};
 
-use super::{restore::RestoreArgs, whole_backup};
 use crate::{
     backup_manifest::WholeBackup,
     print::{self, Format},
 };
+
+const SOURCE_HELP: &str =
+    "A repository (a directory or a bucket's URL), or an older backup's file or directory";
 
 /// `backup`
 #[derive(Debug, Subcommand)]
 pub(super) enum BackupVerb {
     /// Save a full copy of a running or a stopped cluster, in a directory or a bucket
     Save(Box<save::SaveArgs>),
-
+    /// List the histories and full copies of a source, and the moments that can be restored
+    List(list::ListArgs),
+    /// Restore into scratch space, and compare the result with the recorded hashes
+    Verify(Box<verify::VerifyArgs>),
     /// Restore a backup into the data directory of a new cluster's member; the regions are loaded
     /// at its first start
-    Restore(RestoreArgs),
+    Restore(Box<restore::BackupRestoreArgs>),
     /// Verify a backup's files against its manifest, and show its contents
+    #[command(hide = true)]
     Status { directory: PathBuf },
     /// Remove old backups from a repository
     Expire(expire::ExpireArgs),
@@ -31,11 +50,16 @@ pub(super) enum BackupVerb {
     Keygen(super::keygen::KeygenArgs),
 }
 
-pub(super) fn run(verb: BackupVerb, format: Format) -> Result<(), CliError> {
+pub(super) fn run(
+    verb: BackupVerb,
+    format: Format,
+    read_config: ConfigReader,
+) -> Result<(), CliError> {
     match verb {
         BackupVerb::Save(args) => save::run(*args, format),
-
-        BackupVerb::Restore(args) => whole_backup::restore::run(&args),
+        BackupVerb::List(args) => print::show(format, false, &list::run(&args)?),
+        BackupVerb::Verify(args) => verify::run(*args, format),
+        BackupVerb::Restore(args) => restore::run(*args, read_config),
         BackupVerb::Status { directory } => {
             print::show(format, false, &WholeBackup::open(&directory)?)
         }

@@ -1,4 +1,4 @@
-//! `backup restore`: creates a new member's directory, like `snapshot restore`.
+//! Creates a new member's directory from the files of a full copy, like `snapshot restore`.
 //!
 //! One member's directory also gets a copy of the regions, which its server writes into the new
 //! cluster. Every host picks the same member, so the command is the same on all.
@@ -7,7 +7,7 @@ use std::{
     fs::File,
     io::{self, Read},
     os::unix::fs::OpenOptionsExt,
-    path::Path,
+    path::{Path, PathBuf},
 };
 
 use anyhow::Context;
@@ -17,6 +17,7 @@ use quorate_cli_common::{
     output,
 };
 use quorate_duties::BackupPart;
+use quorate_etcd_disk::backup::NewMember;
 use quorate_etcd_kv::Store;
 use quorate_vfs::{RealVfs, Vfs};
 
@@ -24,39 +25,60 @@ use crate::{
     args::bad_arguments,
     backup_manifest::WholeBackup,
     backup_settings::RegionSettings,
-    offline::{load, restore::RestoreArgs},
+    offline::{archive::lineage::Descent, load, restore::RestoreArgs},
     verbs::tikv::backup as regions,
 };
 
-pub(in crate::offline) fn run(args: &RestoreArgs) -> Result<(), CliError> {
-    let [directory] = args.file.as_slice() else {
-        return Err(bad_arguments("backup restore takes one argument, the backup's directory"));
-    };
-    let (member, data_dir) = (args.new_member()?, args.member.data_dir());
-    let backup = WholeBackup::open(directory)?;
-    for note in backup.manifest.gaps.iter().chain(&backup.manifest.warnings) {
-        output::complain(format_args!("Warning: {note}"));
+/// The files of one moment.
+#[derive(Clone, Debug, Default)]
+pub(in crate::offline) struct BackupFiles {
+    pub(in crate::offline) keys: Option<PathBuf>,
+    pub(in crate::offline) regions: Option<PathBuf>,
+    /// The regions' settings and zone rules.
+    pub(in crate::offline) settings: Option<PathBuf>,
+}
+
+impl BackupFiles {
+    pub(in crate::offline) fn of(backup: &WholeBackup) -> Self {
+        let (keys, regions) = (backup.file(BackupPart::Keys), backup.file(BackupPart::Regions));
+        Self { keys, regions, settings: backup.settings_file() }
     }
-    let database = backup.file(BackupPart::Keys).map(|file| args.member.open(&file)).transpose()?;
-    let regions = backup.file(BackupPart::Regions);
+
+    pub(in crate::offline) fn alone(part: BackupPart, path: &Path) -> Self {
+        let file = |own| (own == part).then(|| path.to_owned());
+        Self { keys: file(BackupPart::Keys), regions: file(BackupPart::Regions), settings: None }
+    }
+}
+
+/// Creates the directory of `member` from `files`, which messages call `name`.
+pub(in crate::offline) fn restore(
+    args: &RestoreArgs,
+    member: NewMember,
+    name: &Path,
+    files: &BackupFiles,
+    descent: Option<&Descent>,
+) -> Result<(), CliError> {
+    let data_dir = args.member.data_dir();
+    let database = files.keys.as_ref().map(|file| args.member.open(file)).transpose()?;
+    let regions = files.regions.as_ref();
     if regions.is_some() && args.is_for_bft() {
         return Err(bad_arguments(
-            "the backup has regions, which --consensus bft does not serve: `quorate snapshot restore` \
-             takes its file of etcd's keys alone",
+            "the backup has regions, which --consensus bft does not serve: add --skip-regions",
         ));
     }
     if regions.is_some() {
         args.check_level_for_regions()?;
     }
-    let regions = regions.map(|file| regions::check(&file, &args.member.decryption)).transpose()?;
-    let settings = backup.settings_file().filter(|_| regions.is_some());
+    let regions = regions.map(|file| regions::check(file, &args.member.decryption)).transpose()?;
+    let settings = files.settings.as_ref().filter(|_| regions.is_some());
     let settings =
-        settings.map(|it| RegionSettings::read(&it, &args.member.decryption)).transpose()?;
+        settings.map(|it| RegionSettings::read(it, &args.member.decryption)).transpose()?;
     let loader = member.identity.members.values().find(|it| !it.id.is_witness());
     let loader = loader.map(|it| (it.name.clone(), it.id == member.identity.me));
     let (loader, is_loader) = loader.context("--initial-cluster has no member with data")?;
     let has_regions = regions.is_some();
-    args.make_member(directory, member, |engine| {
+    args.make_member(name, member, |engine| {
+        descent.map_or(Ok(()), |descent| descent.write(&data_dir))?;
         if let Some(regions) = regions.filter(|_| is_loader) {
             let path = data_dir.join(PENDING_REGIONS);
             let copied = copy(&mut regions.into_plaintext()?, &path, &data_dir);
@@ -72,7 +94,7 @@ pub(in crate::offline) fn run(args: &RestoreArgs) -> Result<(), CliError> {
             None => Ok(Store::open(engine)?),
         }
     })?;
-    output::line(format_args!("Restored {} into {}", directory.display(), data_dir.display()))?;
+    output::line(format_args!("Restored {} into {}", name.display(), data_dir.display()))?;
     if has_regions {
         output::line(format_args!(
             "Start all members with --tikv. Member {loader} then loads the regions, and `quorate ctl \

@@ -178,7 +178,7 @@ fn check(settings: &Settings) -> Result<()> {
     if holds_member(data_dir) || others.iter().any(|name| data_dir.join(name).exists()) {
         bail!(
             "{} holds a member that runs Raft, and a cluster's mode never changes: --consensus bft \
-             needs an empty directory, or one from `quorate snapshot restore --consensus bft`",
+             needs an empty directory, or one from `quorate backup restore --consensus bft`",
             data_dir.display()
         );
     }

@@ -1,0 +1,229 @@
+//! Decides which history or full copy of a source a goal means.
+//!
+//! A full copy stands only for its own moment. An older one is never taken in place of the moment
+//! that was asked for; the refusal names it.
+
+use std::{cmp::Ordering, sync::Arc};
+
+use anyhow::{Result, anyhow, bail, ensure};
+use quorate_archive_target::Target;
+use quorate_duties::BackupPart;
+use quorate_etcd_archive::{Catalog, Goal, Point};
+
+use super::{copy::SavedCopy, source::Source};
+use crate::offline::archive::shown_time;
+
+/// Members that save at about the same time finish in any order, and some lag behind.
+const SAME_ROUND_MS: u64 = 60_000;
+
+/// The flags that select a moment.
+#[derive(Clone, Copy)]
+pub(super) struct Wanted<'a> {
+    pub(super) goal: Option<Goal>,
+    pub(super) history: Option<&'a str>,
+    pub(super) copy: Option<&'a str>,
+}
+
+pub(super) enum Choice<'s> {
+    /// A moment in one of this repository's histories.
+    History(&'s Arc<dyn Target>, Goal),
+    Copy(&'s SavedCopy),
+}
+
+pub(super) fn choose<'s>(source: &'s Source, wanted: Wanted<'_>) -> Result<Choice<'s>> {
+    let Source { shown, histories, copies, unreadable, .. } = source;
+    if let Some(name) = wanted.copy {
+        return named(source, name).map(Choice::Copy);
+    }
+    ensure!(
+        wanted.history.is_none() || !histories.is_empty(),
+        "{shown} has no history: leave out --history"
+    );
+    let Some(goal) = wanted.goal else {
+        return match (copies.as_slice(), histories.len() + unreadable.len()) {
+            ([only], 0) => Ok(Choice::Copy(only)),
+            _ => bail!(
+                "{shown} offers several moments: choose one with --to-latest, --to-revision, \
+                 --to-time or --copy; `quorate backup list` shows them"
+            ),
+        };
+    };
+    let archive = source.target.as_ref().filter(|_| !histories.is_empty());
+    if let Some(target) =
+        archive.filter(|_| wanted.history.is_some() || is_in_histories(source, goal))
+    {
+        return Ok(Choice::History(target, goal));
+    }
+    if goal == Goal::Latest {
+        return newest(source).map(Choice::Copy);
+    }
+    // The sign of a copy's distance from the goal.
+    let order = |copy: &SavedCopy| match goal {
+        Goal::Revision(revision) => copy.revision.map(|own| own.cmp(&revision)),
+        Goal::Time(time_ms) => copy.time_ms.map(|own| own.cmp(&time_ms)),
+        Goal::Latest => None,
+    };
+    if let Some(exact) = copies.iter().rfind(|it| order(it).is_some_and(Ordering::is_eq)) {
+        refuse_several_clusters(source)?;
+        return Ok(Choice::Copy(exact));
+    }
+    if let Some(target) = archive {
+        // Its refusal lists the ranges.
+        return Ok(Choice::History(target, goal));
+    }
+    match copies.iter().rfind(|it| order(it).is_some_and(Ordering::is_lt)) {
+        Some(older) => bail!(
+            "{shown} has no backup of exactly that moment. The newest before it is {}: choose it \
+             with --copy {}",
+            described(older),
+            older.name
+        ),
+        None if copies.iter().all(|it| it.time_ms.is_none()) && unreadable.is_empty() => {
+            bail!("{shown} holds one moment: leave out --to-revision and --to-time")
+        }
+        None => bail!("{shown} has no backup that old; `quorate backup list` shows the copies"),
+    }
+}
+
+/// Whether a history has the goal; for the latest moment, whether no copy is newer.
+fn is_in_histories(source: &Source, goal: Goal) -> bool {
+    let stretches = || source.histories.iter().flat_map(Catalog::stretches);
+    let mut ranges = stretches().filter(|it| it.is_restorable);
+    match goal {
+        Goal::Revision(at) => ranges.any(|it| (it.from.revision..=it.to.revision).contains(&at)),
+        Goal::Time(at) => ranges.any(|it| (it.from.time_ms..=it.to.time_ms).contains(&at)),
+        Goal::Latest => {
+            let (end, copy) = (stretches().map(|it| it.to.time_ms).max(), source.copies.last());
+            // A history without a range may be the newest.
+            let is_unknown = source.histories.iter().any(|it| it.stretches().is_empty());
+            is_unknown || (end.is_some() && end >= copy.and_then(|it| it.keys_ms.or(it.time_ms)))
+        }
+    }
+}
+
+fn named<'s>(source: &'s Source, name: &str) -> Result<&'s SavedCopy> {
+    let has_name = |copy: &&SavedCopy| copy.name == name || copy.keep.as_deref() == Some(name);
+    match source.copies.iter().filter(has_name).collect::<Vec<_>>().as_slice() {
+        [only] => Ok(only),
+        [] => match source.unreadable.iter().find(|(own, _)| own == name) {
+            Some((_, why)) => bail!("{why}"),
+            None => {
+                bail!("{} has no copy {name:?}; `quorate backup list` shows them", source.shown)
+            }
+        },
+        several => {
+            let ids: Vec<_> = several.iter().map(|copy| copy.name.as_str()).collect();
+            bail!("several copies are kept as {name:?}: give --copy one of {}", ids.join(", "))
+        }
+    }
+}
+
+/// The newest copy, unless there is a reason to doubt that it has the newest data.
+fn newest(source: &Source) -> Result<&SavedCopy> {
+    let way_out = "choose one with --copy or --history; `quorate backup list` shows them";
+    let has_keys = |copy: &&SavedCopy| copy.parts.contains(&BackupPart::Keys);
+    let newest = source.copies.iter().rfind(has_keys).or(source.copies.last());
+    // The names of a repository's copies sort by time.
+    let may_be_newer = |(name, _): &&(String, String)| newest.is_none_or(|it| *name > it.name);
+    if let Some((_, why)) = source.unreadable.iter().rfind(may_be_newer) {
+        bail!("the newest copy cannot be used, since {why}: {way_out}");
+    }
+    let newest = newest.ok_or_else(|| anyhow!("{} has no full copy", source.shown))?;
+    refuse_several_clusters(source)?;
+    let since = newest.time_ms.map(|it| it.saturating_sub(SAME_ROUND_MS));
+    let round = source.copies.iter().filter(has_keys).filter(|it| it.time_ms >= since);
+    let newest = round.max_by_key(|it| it.revision).unwrap_or(newest);
+    if let Some(gap) =
+        newest.gaps.first().filter(|_| source.copies.len() + source.histories.len() > 1)
+    {
+        bail!("the newest copy, {}, is incomplete ({gap}): {way_out}", newest.name);
+    }
+    let ends = source.histories.iter().flat_map(Catalog::stretches).map(|it| it.to);
+    let revisions = source.copies.iter().filter_map(|it| it.revision);
+    let highest = revisions.chain(ends.map(|Point { revision, .. }| revision)).max();
+    // A member that has lost its data goes on to save an empty state.
+    if let Some((own, highest)) =
+        newest.revision.zip(highest).filter(|(own, highest)| own < highest)
+    {
+        bail!(
+            "the newest copy, {}, has revision {own}, but an older backup has revision {highest}: \
+             {way_out}",
+            newest.name
+        );
+    }
+    Ok(newest)
+}
+
+fn refuse_several_clusters(source: &Source) -> Result<()> {
+    let mut ids = source.copies.iter().filter_map(|copy| copy.cluster_id);
+    let first = ids.next();
+    ensure!(
+        ids.all(|id| Some(id) == first),
+        "{} has copies of several clusters: choose one with --copy; `quorate backup list` shows them",
+        source.shown
+    );
+    Ok(())
+}
+
+fn described(copy: &SavedCopy) -> String {
+    let time = copy.time_ms.map(|it| format!("of {}", shown_time(it)));
+    let revision = copy.revision.map(|it| format!("at revision {it}"));
+    time.into_iter().chain(revision).collect::<Vec<_>>().join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Copies `c0`, `c1` and so on, 100 seconds apart, with these revisions.
+    fn source(revisions: &[i64]) -> Source {
+        let copy = |(number, revision): (u64, &i64)| SavedCopy {
+            name: format!("c{number}"),
+            time_ms: Some(number * 100_000),
+            revision: Some(*revision),
+            parts: vec![BackupPart::Keys],
+            ..SavedCopy::default()
+        };
+        Source { copies: (0..).zip(revisions).map(copy).collect(), ..Source::default() }
+    }
+
+    fn chosen(source: &Source, goal: Option<Goal>, copy: Option<&str>) -> String {
+        match choose(source, Wanted { goal, history: None, copy }) {
+            Ok(Choice::Copy(copy)) => copy.name.clone(),
+            Ok(Choice::History(..)) => panic!("there is no history"),
+            Err(error) => error.to_string(),
+        }
+    }
+
+    #[test]
+    fn older_copy_is_named_but_not_taken_for_a_goal() {
+        let source = source(&[3, 5, 9]);
+        let of = |goal| chosen(&source, Some(goal), None);
+        assert_eq!([Goal::Latest, Goal::Revision(5), Goal::Time(0)].map(of), ["c2", "c1", "c0"]);
+        assert!(of(Goal::Revision(8)).ends_with("with --copy c1"));
+        assert!(of(Goal::Time(200_001)).ends_with("with --copy c2"));
+        assert!(of(Goal::Revision(2)).contains("no backup that old"));
+        assert!(chosen(&source, None, None).contains("offers several moments"));
+    }
+
+    #[test]
+    fn latest_copy_is_refused_if_it_may_not_have_the_latest_data() {
+        let latest = |source: &Source| chosen(source, Some(Goal::Latest), None);
+        let mut source = source(&[5, 9, 1]);
+        assert!(latest(&source).contains("an older backup has revision 9"));
+        source.copies[2].time_ms = Some(101_000);
+        assert_eq!(latest(&source), "c1", "the other is of a member that lags");
+        source.copies[1].gaps.push("no regions".to_owned());
+        assert!(latest(&source).contains("is incomplete (no regions)"));
+        source.copies[1].gaps.clear();
+        source.copies.pop();
+        source.unreadable.push(("c2".to_owned(), "it is damaged".to_owned()));
+        assert!(latest(&source).contains("since it is damaged"));
+        source.unreadable[0].0 = "c".to_owned();
+        assert_eq!(latest(&source), "c1");
+        (source.copies[0].cluster_id, source.copies[1].cluster_id) = (Some(1), Some(2));
+        assert!(latest(&source).contains("several clusters"));
+        source.copies[0].keep = Some("kept".to_owned());
+        assert_eq!(chosen(&source, None, Some("kept")), "c0");
+    }
+}

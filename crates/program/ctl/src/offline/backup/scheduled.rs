@@ -1,0 +1,128 @@
+//! The files in a member's `--backup-dir`, as full copies.
+//!
+//! etcd's keys and the regions are saved by two timers. A backup of keys is paired with the nearest
+//! backup of regions of its series, unless another backup of keys lies between them.
+
+use std::{
+    fs, io,
+    path::{Path, PathBuf},
+};
+
+use quorate_cli_common::progress::files;
+
+use super::copy::{Place, SavedCopy, parts};
+use crate::offline::whole_backup::restore::BackupFiles;
+
+/// `SERIES-SECONDS-REVISION.db` or `SERIES-SECONDS.regions`, with or without `.age`.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct ScheduledFile {
+    series: u64,
+    time_ms: u64,
+    /// `None` for regions.
+    revision: Option<i64>,
+    is_encrypted: bool,
+    name: String,
+}
+
+impl ScheduledFile {
+    fn parse(name: &str) -> Option<Self> {
+        let plain = name.strip_suffix(".age").unwrap_or(name);
+        let (series, rest) = plain.split_once('-').filter(|(series, _)| series.len() == 16)?;
+        let (seconds, revision) = if let Some(seconds) = rest.strip_suffix(".regions") {
+            (seconds, None)
+        } else {
+            let (seconds, revision) = rest.strip_suffix(".db")?.split_once('-')?;
+            (seconds, Some(revision.parse().ok()?))
+        };
+        Some(Self {
+            series: u64::from_str_radix(series, 16).ok()?,
+            time_ms: seconds.parse::<u64>().ok()?.checked_mul(1000)?,
+            revision,
+            is_encrypted: plain != name,
+            name: name.to_owned(),
+        })
+    }
+}
+
+pub(super) fn list(dir: &Path) -> io::Result<Vec<SavedCopy>> {
+    let mut found = Vec::new();
+    for entry in fs::read_dir(dir)? {
+        found.extend(entry?.file_name().to_str().and_then(ScheduledFile::parse));
+    }
+    found.sort();
+    let series = found.chunk_by(|one, other| one.series == other.series);
+    Ok(series.flat_map(|series| copies(dir, series)).collect())
+}
+
+fn copies(dir: &Path, series: &[ScheduledFile]) -> Vec<SavedCopy> {
+    let (keys, regions): (Vec<_>, Vec<_>) = series.iter().partition(|it| it.revision.is_some());
+    let partner = |own: &ScheduledFile| {
+        let alike = regions.iter().filter(|it| it.is_encrypted == own.is_encrypted);
+        let nearest = *alike.min_by_key(|it| it.time_ms.abs_diff(own.time_ms))?;
+        let between = own.time_ms.min(nearest.time_ms) + 1..own.time_ms.max(nearest.time_ms);
+        keys.iter().all(|it| !between.contains(&it.time_ms)).then_some(nearest)
+    };
+    let pairs: Vec<_> = keys.iter().map(|own| (*own, partner(own))).collect();
+    let paired = pairs.iter().map(|&(own, partner)| SavedCopy {
+        lacks_regions: partner.is_none() && !regions.is_empty(),
+        ..copy(dir, own, Some(own), partner)
+    });
+    let single = regions.iter().filter(|own| pairs.iter().all(|(_, it)| *it != Some(**own)));
+    paired.chain(single.map(|own| copy(dir, own, None, Some(own)))).collect()
+}
+
+fn copy(
+    dir: &Path,
+    named: &ScheduledFile,
+    keys: Option<&ScheduledFile>,
+    regions: Option<&ScheduledFile>,
+) -> SavedCopy {
+    let path = |file: &ScheduledFile| -> PathBuf { dir.join(&file.name) };
+    let both = || keys.into_iter().chain(regions);
+    SavedCopy {
+        name: named.name.clone(),
+        time_ms: both().map(|file| file.time_ms).max(),
+        keys_ms: keys.map(|file| file.time_ms),
+        regions_ms: regions.map(|file| file.time_ms),
+        revision: named.revision,
+        parts: parts(keys.is_some(), regions.is_some()),
+        size_bytes: both().filter_map(|file| files::size_bytes(&path(file))).sum(),
+        is_encrypted: named.is_encrypted,
+        place: Place::Files(BackupFiles {
+            keys: keys.map(path),
+            regions: regions.map(path),
+            settings: None,
+        }),
+        ..SavedCopy::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_are_paired_only_with_adjacent_regions_of_their_series() {
+        let home = tempfile::tempdir().unwrap();
+        let own =
+            ["10-1.db", "20-2.db", "30-3.db", "40-4.db", "21.regions", "5.regions", "1.regions"];
+        let names = own.map(|rest| format!("{:016x}-{rest}", 1));
+        let others = [format!("{:016x}-41-4.db.age", 2), format!(".{:016x}.part", 1)];
+        for name in names.iter().chain(&others) {
+            fs::write(home.path().join(name), "").unwrap();
+        }
+        let seconds = |time_ms: Option<u64>| time_ms.map_or(0, |it| it / 1000);
+        let row = |it: &SavedCopy| (seconds(it.keys_ms), seconds(it.regions_ms), it.lacks_regions);
+        assert_eq!(
+            list(home.path()).unwrap().iter().map(row).collect::<Vec<_>>(),
+            [
+                (10, 5, false),
+                (20, 21, false),
+                (30, 21, false),
+                (40, 0, true),
+                (0, 1, false),
+                (41, 0, false)
+            ]
+        );
+    }
+}

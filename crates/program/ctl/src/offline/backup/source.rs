@@ -1,0 +1,147 @@
+//! Recognizes a source by its content, and lists what it holds.
+//!
+//! Every format is reduced to two things: histories, which restore to any moment of a range, and
+//! [full copies](SavedCopy), which restore to one.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use anyhow::{Context, Result, anyhow, bail, ensure};
+use quorate_archive_target::{Target, TargetUrl};
+use quorate_cli_common::datadir::{JOINED_STORE_DIR, etcd_dir::EtcdDir, holds_member};
+use quorate_etcd_archive::{
+    Catalog, Error,
+    copies::{self, FullCopy},
+    histories,
+};
+use quorate_etcd_bft_server::StoppedBftMember;
+use quorate_text::FileKind;
+
+use super::{copy::SavedCopy, scheduled};
+use crate::{backup_file::MANIFEST, backup_keys::kind_of, backup_manifest::WholeBackup};
+
+/// The entries of a directory without backups that are inspected for a hint.
+const HINT_ENTRIES_MAX: usize = 64;
+
+/// The contents of a file, a directory or a bucket.
+#[derive(Default)]
+pub(super) struct Source {
+    /// Its location, without a bucket's settings.
+    pub(super) shown: String,
+    /// The repository, unless it is a single backup.
+    pub(super) target: Option<Arc<dyn Target>>,
+    /// Oldest first.
+    pub(super) histories: Vec<Catalog>,
+    /// Oldest first.
+    pub(super) copies: Vec<SavedCopy>,
+    /// The copies whose manifests are unusable, each with the reason.
+    pub(super) unreadable: Vec<(String, String)>,
+}
+
+impl Source {
+    /// Fails if `location` holds no backup, and names what it holds instead.
+    pub(super) fn open(location: &Path) -> Result<Self> {
+        let url = match location.to_str() {
+            Some(text) => TargetUrl::parse(text).map_err(|why| anyhow!(why))?,
+            None => TargetUrl::Directory(location.to_owned()),
+        };
+        let mut source = Self { shown: url.to_string(), ..Self::default() };
+        let path = if let TargetUrl::Directory(path) = &url { Some(path) } else { None };
+        if let Some(path) = path {
+            let exists = path.try_exists().with_context(|| format!("read {url}"))?;
+            ensure!(exists, "there is no file or directory {url}");
+            if !path.is_dir() {
+                return Ok(Self { copies: vec![SavedCopy::of_file(path)?], ..source });
+            }
+            if WholeBackup::is_in(path) {
+                source.copies.push(SavedCopy::of_whole(path, WholeBackup::open(path)?));
+            }
+            source.copies.extend(scheduled::list(path).with_context(|| format!("list {url}"))?);
+        }
+        source.read_repository(url.open()?).with_context(|| format!("list {url}"))?;
+        source.copies.sort_by_key(|copy| copy.time_ms);
+        if source.histories.is_empty() && source.copies.is_empty() && source.unreadable.is_empty() {
+            match path {
+                Some(dir) => bail!("{url} {}", instead_of_backups(dir)),
+                None => bail!(
+                    "{url} holds no backup: give the cluster's --archive-to or the target of \
+                     `quorate backup save`, or download a single file first"
+                ),
+            }
+        }
+        Ok(source)
+    }
+
+    fn read_repository(&mut self, target: Arc<dyn Target>) -> Result<(), Error> {
+        for history in histories(&*target)? {
+            self.histories.push(Catalog::read(&*target, &history)?);
+        }
+        for name in copies::names(&*target)? {
+            match FullCopy::read(&*target, &name) {
+                Ok(copy) => self.copies.push(SavedCopy::of_repository(&target, copy)),
+                // It has expired since the listing.
+                Err(Error::Missing(_)) => {}
+                Err(error @ (Error::Damaged { .. } | Error::Version { .. })) => {
+                    self.unreadable.push((name, error.to_string()));
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        self.target = Some(target);
+        Ok(())
+    }
+}
+
+/// Describes a directory without backups, as the predicate of a sentence.
+fn instead_of_backups(dir: &Path) -> String {
+    if EtcdDir::is_member(dir) || dir.join("snap/db").is_file() {
+        return "is a data directory of etcd, not a backup: `quorate import` moves it to Quorate, \
+                and `quorate export` makes a backup of it"
+            .to_owned();
+    }
+    if holds_member(dir) || StoppedBftMember::is_in(dir) || dir.join(JOINED_STORE_DIR).is_dir() {
+        return "is a data directory of Quorate, not a backup: `quorate backup save TARGET \
+                --data-dir` makes one of it"
+            .to_owned();
+    }
+    if dir.join("backupmeta").is_file() {
+        return format!("holds {}", FileKind::BrMetadata);
+    }
+    if is_repository(&dir.join("..")) {
+        return "is a part of a repository: give the directory above it".to_owned();
+    }
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten().take(HINT_ENTRIES_MAX);
+    let mut entries: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
+    entries.sort();
+    let hint = |path: &PathBuf| {
+        let (shown, kind) = (path.display(), kind_of(path));
+        if WholeBackup::is_in(path) || is_repository(path) {
+            Some(format!("holds no backup itself: give a directory in it, such as {shown}"))
+        } else if kind == Some(FileKind::EtcdLog) {
+            Some(format!("holds {}", FileKind::EtcdLog))
+        } else {
+            kind.filter(|it| {
+                [FileKind::KeysBackup, FileKind::RegionBackup, FileKind::Age].contains(it)
+            })
+            .map(|_| {
+                format!(
+                    "has no {MANIFEST}: it is not a whole backup, or saving it was \
+                         interrupted. A file in it can be given alone, such as {shown}"
+                )
+            })
+        }
+    };
+    entries.iter().rev().find_map(hint).unwrap_or_else(|| {
+        "holds no backup: give a backup's file or directory, or the cluster's --archive-to or \
+         --backup-dir"
+            .to_owned()
+    })
+}
+
+fn is_repository(dir: &Path) -> bool {
+    let target = TargetUrl::Directory(dir.to_owned()).open();
+    dir.is_dir() && target.is_ok_and(|it| copies::is_repository(&*it).unwrap_or(false))
+}

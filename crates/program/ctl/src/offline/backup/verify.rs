@@ -1,0 +1,297 @@
+//! `backup verify`: restores into scratch space, and compares the result with what was recorded.
+
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use anyhow::{Context, Result, ensure};
+use clap::Args;
+use quorate_age::BackupIdentities;
+use quorate_archive_target::Target;
+use quorate_cli_common::{
+    CliError,
+    datadir::PENDING_REGIONS,
+    progress::{ProgressReporter, ProgressUnit, stages},
+};
+use quorate_etcd_archive::{Catalog, Goal, Leg, Restore};
+use quorate_etcd_disk::backup::hash_kv;
+use quorate_etcd_kv::{HashKv, Store};
+use quorate_tikv_backup::{CheckedBackup, RegionArchive};
+use tempfile::TempDir;
+
+use super::{
+    choice::{Choice, Wanted, choose},
+    copy::SavedCopy,
+    report::{Outcome, Report},
+    scratch::{check_room, with_scratch},
+    source::Source,
+};
+use crate::{
+    backup_keys::DecryptionArgs,
+    backup_settings::RegionSettings,
+    offline::{
+        self,
+        archive::{
+            regions::{self, RegionRestore},
+            restore::{self as archive, GoalArgs},
+            shown_time,
+        },
+        restore::open_keys,
+    },
+    print::{self, Format},
+    verbs::tikv::backup as region_files,
+};
+
+const EXAMPLES: &str = "Without a goal, it checks everything that `quorate backup list` offers.
+Exit status: 0 if all restores, 1 if something does not, 7 if a check could not run.
+
+Examples:
+  quorate backup verify snapshot.db
+  quorate backup verify s3://saved/prod --decrypt-with backup.key --scratch-dir /var/tmp
+  quorate backup verify /srv/backups --to-latest";
+
+/// The room for a restored state, in sizes of its backup.
+const STATE_SIZE_FACTOR: u64 = 2;
+/// The unreadable objects that are named for one full copy and its changes, or a history's regions.
+const NAMED_OBJECTS_MAX: usize = 32;
+
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(in crate::offline) struct VerifyArgs {
+    #[arg(help = super::SOURCE_HELP)]
+    source: PathBuf,
+    #[command(flatten)]
+    goal: GoalArgs,
+    /// This full copy, by its id or the name that it is kept under
+    #[arg(long, value_name = "NAME", group = "goal", conflicts_with = "history")]
+    copy: Option<String>,
+    /// Where to restore; it holds unencrypted data until the command ends [default: $TMPDIR]
+    #[arg(long, value_name = "DIR")]
+    scratch_dir: Option<PathBuf>,
+    /// Accept a file whose hash is missing or wrong, such as a copy of etcd's member/snap/db
+    #[arg(long)]
+    skip_hash_check: bool,
+    #[command(flatten)]
+    decryption: DecryptionArgs,
+}
+
+struct Verifier<'a> {
+    args: &'a VerifyArgs,
+    identities: Option<BackupIdentities>,
+    scratch: &'a Path,
+}
+
+pub(super) fn run(args: VerifyArgs, format: Format) -> Result<(), CliError> {
+    let parent = args.scratch_dir.clone().unwrap_or_else(std::env::temp_dir);
+    with_scratch(&parent, move |scratch| {
+        let verifier = Verifier { args: &args, identities: args.decryption.identities()?, scratch };
+        let report = verifier.source(&Source::open(&args.source)?)?;
+        print::show(format, false, &report)?;
+        report.exit()
+    })
+}
+
+impl Verifier<'_> {
+    fn source(&self, source: &Source) -> Result<Report> {
+        let VerifyArgs { goal, copy, .. } = self.args;
+        let (history, copy) = (goal.history.as_deref(), copy.as_deref());
+        let (goal, mut report) = (goal.goal(), Report::default());
+        if goal.is_some() || copy.is_some() {
+            match choose(source, Wanted { goal, history, copy })? {
+                Choice::Copy(copy) => self.copy(copy, &mut report),
+                Choice::History(target, goal) => {
+                    let catalog = archive::choose(&source.histories, history)?;
+                    report.record(catalog.history(), self.moment(target, catalog, goal));
+                }
+            }
+            return Ok(report);
+        }
+        let histories = match history {
+            Some(_) => std::slice::from_ref(archive::choose(&source.histories, history)?),
+            None => &source.histories,
+        };
+        for (target, catalog) in source.target.iter().cycle().zip(histories) {
+            self.keys_of(target, catalog, &mut report);
+            if let Err(error) = self.regions_of(target, catalog, &mut report) {
+                report.record(catalog.history(), Err(error));
+            }
+        }
+        if history.is_none() {
+            for copy in &source.copies {
+                self.copy(copy, &mut report);
+            }
+            for (name, why) in &source.unreadable {
+                report.add(name, Outcome::Failed, why.clone());
+            }
+        }
+        Ok(report)
+    }
+
+    fn copy(&self, copy: &SavedCopy, report: &mut Report) {
+        if copy.is_encrypted && self.identities.is_none() {
+            let why = "it is encrypted: give its private key with --decrypt-with FILE";
+            return report.add(&copy.name, Outcome::Unchecked, why.to_owned());
+        }
+        match self.restore_copy(copy) {
+            Err(_) if copy.has_expired() => {
+                report.add(&copy.name, Outcome::Warning, EXPIRED.into());
+            }
+            restored => _ = report.record(&copy.name, restored),
+        }
+        for gap in &copy.gaps {
+            report.add(&copy.name, Outcome::Warning, format!("it is incomplete: {gap}"));
+        }
+    }
+
+    fn restore_copy(&self, copy: &SavedCopy) -> Result<String> {
+        // A directory may have backups from before encryption was switched on.
+        let decryption = &self.args.decryption.only_if(copy.is_encrypted);
+        let ((found, _download), mut details) = (copy.files(decryption, self.scratch)?, Vec::new());
+        if let Some(file) = &found.keys {
+            let database = open_keys(file, decryption, self.args.skip_hash_check)?;
+            check_room(self.scratch, database.size_bytes().saturating_mul(STATE_SIZE_FACTOR))?;
+            let (_home, engine) = offline::scratch(self.scratch)?;
+            let store = offline::load(&database, engine)?;
+            let (revision, recorded) = (store.revision(), copy.revision);
+            if let Some(recorded) = recorded {
+                ensure!(revision == recorded, "it restores to revision {revision}, not {recorded}");
+            }
+            details.push(described(&store)?);
+        }
+        if let Some(file) = &found.regions {
+            details.push(regions_described(&region_files::check(file, decryption)?));
+        }
+        if let Some(file) = &found.settings {
+            RegionSettings::read(file, decryption)?;
+        }
+        Ok(details.join("; "))
+    }
+
+    /// Restores one moment of a history, as `backup restore` would.
+    fn moment(&self, target: &Arc<dyn Target>, catalog: &Catalog, goal: Goal) -> Result<String> {
+        let identities = self.identities.as_ref();
+        let restore = Restore::plan(&**target, identities, catalog, goal);
+        let mut restore = restore.map_err(|error| archive::explain(error, catalog))?;
+        let moment = restore.moment().clone();
+        let regions = RegionRestore::plan(target, catalog, &moment, goal, false)?;
+        let leg = catalog.legs().into_iter().rfind(|leg| leg.base.index <= moment.index);
+        // The restore reports an unusable manifest, or falls back to an earlier one.
+        let base_bytes = leg.and_then(|leg| leg.base_bytes_max(&**target, catalog).ok());
+        let keys = self.replay(&mut restore, base_bytes.unwrap_or(0), |_| Ok(()))?;
+        let mut details = format!("{}: {keys}", shown_time(moment.time_ms));
+        if let Some(regions) = regions {
+            let home = TempDir::new_in(self.scratch)?;
+            regions.write(identities, home.path())?;
+            let file = home.path().join(PENDING_REGIONS);
+            let checked = region_files::check_written(&file, None)?;
+            details = format!("{details}; {}", regions_described(&checked));
+        }
+        Ok(details)
+    }
+
+    fn replay(
+        &self,
+        restore: &mut Restore<'_>,
+        base_bytes: u64,
+        compare: impl FnOnce(&Store) -> Result<()>,
+    ) -> Result<String> {
+        // The download, and the state.
+        check_room(self.scratch, base_bytes.saturating_mul(1 + STATE_SIZE_FACTOR))?;
+        let (_home, engine) = offline::scratch(self.scratch)?;
+        let store = archive::load(restore, self.scratch, engine)?;
+        compare(&store)?;
+        described(&store)
+    }
+
+    /// Restores each full copy of etcd's keys, and replays its changes up to the next one.
+    fn keys_of(&self, target: &Arc<dyn Target>, catalog: &Catalog, report: &mut Report) {
+        let (name, target, identities) = (catalog.history(), &**target, self.identities.as_ref());
+        for leg in catalog.legs() {
+            let restored =
+                leg.base_bytes_max(target, catalog).map_err(Into::into).and_then(|bytes| {
+                    let compare = |store: &Store| Ok(leg.compare(target, catalog, store)?);
+                    self.replay(&mut leg.restore(target, identities, catalog), bytes, compare)
+                });
+            if restored.is_err() && leg.has_expired(target, catalog).unwrap_or(false) {
+                report.add(name, Outcome::Warning, format!("{}: {EXPIRED}", span(&leg)));
+                continue;
+            }
+            let first = restored.as_ref().err().map(|error| format!("{error:#}"));
+            let restored = restored.map(|end| format!("{}: {end}", span(&leg)));
+            match report.record(name, restored.with_context(|| span(&leg))) {
+                Outcome::Ok | Outcome::Warning => continue,
+                Outcome::Unchecked => return,
+                Outcome::Failed => {}
+            }
+            // The replay has stopped at the first fault.
+            for error in leg.unreadable(target, identities, catalog).take(NAMED_OBJECTS_MAX) {
+                if !first.as_ref().is_some_and(|it| it.contains(&error.to_string())) {
+                    report.record(name, Err(error.into()));
+                }
+            }
+        }
+        let stretches = catalog.stretches();
+        for (number, gap) in (1..).zip(&stretches).filter(|(_, it)| !it.is_restorable) {
+            let (from, to) = (gap.from.revision, gap.to.revision);
+            let (outcome, detail) = if number == stretches.len() {
+                (Outcome::Failed, "and no full copy follows it")
+            } else {
+                (Outcome::Warning, "which cannot be restored")
+            };
+            report.add(name, outcome, format!("a gap from revision {from} to {to}, {detail}"));
+        }
+        if stretches.is_empty() {
+            report.add(name, Outcome::Warning, "its first full copy is not complete".to_owned());
+        }
+    }
+
+    /// Reads all full copies and increments of the regions, and restores the newest moment.
+    fn regions_of(
+        &self,
+        target: &Arc<dyn Target>,
+        catalog: &Catalog,
+        report: &mut Report,
+    ) -> Result<()> {
+        let (name, identities) = (catalog.history(), self.identities.as_ref());
+        let regions = RegionArchive::new(Arc::clone(target), name, None);
+        if !regions.catalog()?.has_regions() || catalog.stretches().is_empty() {
+            return Ok(());
+        }
+        if identities.is_none() && regions.is_encrypted()? {
+            let why = "its regions are encrypted: give the private key with --decrypt-with FILE";
+            report.add(name, Outcome::Unchecked, why.to_owned());
+            return Ok(());
+        }
+        let progress =
+            ProgressReporter::begin("read regions", ProgressUnit::Items("objects"), None);
+        let told = |done, total| progress.set(done, total);
+        let faults = regions.check_all(identities, NAMED_OBJECTS_MAX, &told);
+        for (object, error) in progress.end(faults)? {
+            report.record(name, Err(error).with_context(|| format!("read {object}")));
+        }
+        match regions::offers(target, catalog)?.last() {
+            Some(newest) => {
+                report.record(name, self.moment(target, catalog, Goal::Time(*newest.times.end())));
+            }
+            None => report.add(name, Outcome::Failed, "the regions are not restorable".to_owned()),
+        }
+        Ok(())
+    }
+}
+
+const EXPIRED: &str = "it has expired meanwhile";
+
+fn span(leg: &Leg) -> String {
+    format!("the full copy of {} and its changes", shown_time(leg.base.time_ms))
+}
+
+fn described(store: &Store) -> Result<String> {
+    let HashKv { hash, hash_revision, .. } = stages::follow(|meter| hash_kv(store, 0, meter))?;
+    Ok(format!("revision {hash_revision}, HashKV {hash}"))
+}
+
+fn regions_described(backup: &CheckedBackup) -> String {
+    let info = backup.info();
+    format!("{} keys of regions, checksum {}", info.contents.total().keys, info.checksum)
+}
