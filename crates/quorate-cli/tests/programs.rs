@@ -10,6 +10,9 @@ mod accountable_members;
 #[path = "programs/advice.rs"]
 mod advice;
 #[cfg(test)]
+#[path = "programs/backup_save.rs"]
+mod backup_save;
+#[cfg(test)]
 #[path = "programs/bench.rs"]
 mod bench;
 #[cfg(test)]

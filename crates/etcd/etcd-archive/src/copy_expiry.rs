@@ -16,13 +16,15 @@ use crate::{
 pub(crate) const ABANDONED_AFTER_MS: u64 = 24 * 3_600_000;
 
 /// Whether `newer` makes `older` needless. The revision guards against a later copy of older data,
-/// such as one of a stale directory, or of another cluster that has the same id.
+/// such as one of a stale directory, or of another cluster that has the same id. Regions have no
+/// revision, so those of stopped stores never replace those of a running cluster.
 fn replaces(newer: &FullCopy, older: &FullCopy) -> bool {
+    let has_regions = newer.has_regions() && (older.is_of_stopped || !newer.is_of_stopped);
     older.keep.is_empty()
         && older.cluster_id != 0
         && newer.cluster_id == older.cluster_id
         && newer.revision >= older.revision
-        && (newer.has_regions() || !older.has_regions())
+        && (has_regions || !older.has_regions())
         && (newer.gaps.is_empty() || !older.gaps.is_empty())
 }
 

@@ -1,6 +1,7 @@
 //! Archives of a simulated cluster, and their restores.
 
 mod compression;
+mod copies;
 mod inspect;
 mod lineage;
 mod moments;

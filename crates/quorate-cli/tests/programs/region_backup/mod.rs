@@ -3,6 +3,7 @@
 mod archive;
 mod bank;
 mod cluster;
+mod copies;
 mod declarations;
 mod encrypted;
 mod reads;

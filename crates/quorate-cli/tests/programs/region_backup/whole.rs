@@ -26,7 +26,7 @@ fn files_below(dir: &Path) -> BTreeMap<PathBuf, (u64, std::time::SystemTime)> {
 }
 
 /// A new cluster from a backup, once its regions are loaded.
-fn restored(home: &Path, size: usize, backup: &str) -> Cluster {
+pub(super) fn restored(home: &Path, size: usize, backup: &str) -> Cluster {
     let restore =
         |member: &str| drop(run(home, &format!("backup restore {backup} {member}")).unwrap());
     let cluster = Cluster::start_on(size, "--tikv-store-down-time=2h", restore);

@@ -1,0 +1,176 @@
+//! `backup save`, `expire` and `keygen`, and scheduled copies, in every mode without stores.
+
+use std::{fs, path::Path, process::Output};
+
+use quorate_test_support::{wait_for, wait_until};
+use serde_json::Value;
+
+use crate::process::{cluster, ctl, ctl_at_last, quorate, signing_flags, text, wait_logged};
+
+const COPIED: &str = "saved a copy and read it back";
+
+/// Standard output, or the error. `variables` are set for the command.
+fn run_with(home: &Path, variables: &[(&str, &str)], line: &str) -> Result<String, String> {
+    let mut command = quorate();
+    command.current_dir(home).envs(variables.iter().copied()).args(line.split_whitespace());
+    let Output { status, stdout, stderr } = command.output().unwrap();
+    let said = |bytes| String::from_utf8(bytes).unwrap();
+    if status.success() { Ok(said(stdout)) } else { Err(said(stderr)) }
+}
+
+fn run(home: &Path, line: &str) -> Result<String, String> {
+    run_with(home, &[], line)
+}
+
+fn names_in(dir: &Path) -> Vec<String> {
+    let entries = fs::read_dir(dir).into_iter().flatten();
+    let names = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap());
+    let mut names: Vec<_> = names.filter(|name| !name.starts_with('.')).collect();
+    names.sort();
+    names
+}
+
+/// The value of `key` in a new member that is restored from `source`.
+fn restored_value(home: &Path, name: &str, source: &str) -> String {
+    run(home, &format!("backup restore {source} --name {name} --data-dir {name} --initial-cluster {name}=http://localhost:2380")).unwrap();
+    run(home, &format!("export {name}.db --data-dir {name}")).unwrap();
+    let file = fs::read(home.join(format!("{name}.db"))).unwrap();
+    let has = |value: &&str| file.windows(value.len()).any(|it| it == value.as_bytes());
+    ["second-value", "first-value"].into_iter().find(has).unwrap_or_default().to_owned()
+}
+
+#[test]
+fn copies_of_a_running_and_a_stopped_member_lie_beside_its_archive() {
+    let home = tempfile::tempdir().unwrap();
+    let (home, flags) = (home.path(), "--data-dir=m --archive-to=all");
+    let (member, endpoint) = cluster(home, &["m"], |_| flags.to_owned());
+    ctl_at_last(&endpoint, &["put", "key", "first-value"]);
+    wait_logged(&home.join("m.log"), "archived a full copy");
+    run(home, "backup keygen a").unwrap();
+    let variables = [("ETCDCTL_ENDPOINTS", endpoint.as_str())];
+    let save = |line: &str| run_with(home, &variables, &format!("backup save {line}"));
+    assert!(save("all --keep first --encrypt-to a.pub").unwrap().contains("revision 2, kept as"));
+    assert!(save("all --keep first").unwrap_err().contains("already kept as first"));
+    ctl_at_last(&endpoint, &["put", "key", "second-value"]);
+    let old_way = format!("ctl --endpoints {endpoint} backup save file://{}/all", text(home));
+    assert!(run(home, &old_way).unwrap().contains("revision 3"));
+    let history = names_in(&home.join("all/histories")).remove(0);
+    let refusal = run(home, &format!("backup expire all --remove {history}")).unwrap_err();
+    assert!(refusal.contains("may still be being written"), "{refusal}");
+    drop(member);
+
+    let saved: Value = serde_json::from_str(&save("all --data-dir m -w json").unwrap()).unwrap();
+    let (copies, last) = (names_in(&home.join("all/copies")), saved["copy"].as_str().unwrap());
+    let cluster_id = history.split('-').nth(1).unwrap();
+    assert!(copies.len() == 3 && copies.iter().all(|it| it.contains(cluster_id)), "{copies:?}");
+    assert_eq!(restored_value(home, "r1", "all --copy first --decrypt-with a.key"), "first-value");
+    assert_eq!(restored_value(home, "r2", &format!("all --copy {last}")), "second-value");
+
+    // The arguments of 0.2.0 give its files and its output.
+    let single = run_with(home, &[("ETCDCTL_WRITE_OUT", "json")], "backup save one --data-dir m");
+    assert!(single.unwrap().starts_with("one holds a whole backup"));
+    assert_eq!(names_in(&home.join("one")), ["keys.db", "manifest.json"]);
+    assert!(save("one --data-dir m").unwrap_err().contains("no backup is overwritten"));
+    assert!(save("one --data-dir m --keep k").unwrap_err().contains("holds a single backup"));
+    let both = save(&format!("all --data-dir m --endpoints {endpoint}"));
+    assert!(both.unwrap_err().contains("leave out either"));
+
+    let expire = |line: &str| run(home, &format!("backup expire all {line}"));
+    assert_eq!(expire("--retention 30d").unwrap(), "Nothing has expired\n");
+    assert!(expire(&format!("--history {history}")).unwrap_err().contains("needs --retention"));
+    assert!(expire("--remove first --dry-run").unwrap().starts_with("Would remove"));
+    assert_eq!(names_in(&home.join("all/copies")), copies);
+    expire("--remove first").unwrap();
+    expire(&format!("--remove {history} --force")).unwrap();
+    expire(&format!("--remove {last}")).unwrap();
+    let only = names_in(&home.join("all/copies")).remove(0);
+    assert!(expire(&format!("--remove {only}")).unwrap_err().contains("last good backup"));
+    assert_eq!(restored_value(home, "r3", "all --to-latest"), "second-value");
+}
+
+#[test]
+fn url_never_becomes_a_local_directory() {
+    let home = tempfile::tempdir().unwrap();
+    let (_member, endpoint) = cluster(home.path(), &["m"], |_| "--data-dir=m".to_owned());
+    ctl_at_last(&endpoint, &["put", "key", "value"]);
+    let (before, client) = (names_in(home.path()), format!("--endpoints {endpoint}"));
+    for line in [
+        format!("backup save s3:/saved/prod {client}"),
+        format!("backup save ftp://saved/prod {client}"),
+        format!("ctl {client} backup save s3:/saved/prod"),
+        format!("ctl {client} snapshot save s3://saved/prod.db"),
+        format!("ctl {client} region backup save s3://saved/prod.regions"),
+        "backup save s3:saved --data-dir m".to_owned(),
+        "backup expire s3:/saved".to_owned(),
+        "backup keygen s3://saved/key".to_owned(),
+        "export s3://saved/prod.db --data-dir m".to_owned(),
+        "server --data-dir m --backup-dir s3:/saved".to_owned(),
+    ] {
+        let refusal = run(home.path(), &line).unwrap_err();
+        assert!(refusal.contains("for a local path of that name, write ./"), "{line}: {refusal}");
+    }
+    assert_eq!(names_in(home.path()), before);
+}
+
+/// Starts a cluster whose last member writes copies to the repository `all`, and saves one by hand
+/// too. Returns that one's name, once the cluster is stopped.
+fn save_both_ways(home: &Path, names: &[&str], flags: impl Fn(&str) -> String) -> String {
+    let (last, all) = (names.last().unwrap(), home.join("all"));
+    let schedule =
+        format!("--backup-dir=file://{} --backup-interval=1s --backup-keep=1", text(&all));
+    let (_members, endpoint) = cluster(home, names, |name| {
+        format!("--data-dir={name} {} {}", flags(name), if name == *last { &schedule } else { "" })
+    });
+    wait_logged(&home.join(format!("{last}.log")), COPIED);
+    let first = wait_for(|| names_in(&all.join("copies")).pop().ok_or("no copy"));
+    let saved = run(home, &format!("backup save all --endpoints {endpoint} -w json")).unwrap();
+    let saved: Value = serde_json::from_str(&saved).unwrap();
+    wait_until("the first copy is removed", || !all.join("copies").join(&first).exists());
+    let name = saved["copy"].as_str().unwrap().to_owned();
+    assert_eq!(name.split('-').nth(1), first.split('-').nth(1));
+    name
+}
+
+#[test]
+fn signed_modes_are_saved_to_a_repository_by_hand_and_on_a_schedule() {
+    for (mode, names) in [("accountable", &["a", "b", "c"][..]), ("bft", &["a", "b", "c", "d"])] {
+        let home = tempfile::tempdir().unwrap();
+        let home = home.path();
+        run(home, &format!("pki init pki --members={}", names.join(","))).unwrap();
+        let flags = |name: &str| format!("--consensus={mode} {}", signing_flags(name));
+        let by_hand = save_both_ways(home, names, flags);
+        let copies = names_in(&home.join("all/copies"));
+        assert!(copies.len() > 1 && copies.contains(&by_hand), "{copies:?}");
+        for copy in copies {
+            run(home, &format!("backup verify all --copy {copy}")).unwrap();
+        }
+    }
+}
+
+#[test]
+fn site_is_saved_to_a_repository_by_hand_and_on_a_schedule() {
+    let home = tempfile::tempdir().unwrap();
+    let (_parent, endpoint) = cluster(home.path(), &["hq"], |_| String::new());
+    ctl_at_last(&endpoint, &["site", "add", "shop"]);
+    let copy = save_both_ways(home.path(), &["shop"], |_| format!("--site-parent=shop={endpoint}"));
+    run(home.path(), &format!("backup verify all --copy {copy}")).unwrap();
+}
+
+#[test]
+fn failing_repository_is_a_finding_until_it_works() {
+    let home = tempfile::tempdir().unwrap();
+    let all = home.path().join("all");
+    fs::write(&all, "").unwrap();
+    let flags = format!("--backup-dir=file://{} --backup-interval=1s", text(&all));
+    let (_member, endpoint) = cluster(home.path(), &["m"], |_| flags.clone());
+    let is_failing = || {
+        let doctor = quorate().args(["ctl", "--endpoints", &endpoint, "doctor"]).output().unwrap();
+        String::from_utf8_lossy(&doctor.stdout).contains("The last backup of the cluster failed")
+    };
+    wait_until("the failure is a finding", is_failing);
+    ctl(&endpoint, &["put", "key", "value"]).unwrap();
+    fs::remove_file(&all).unwrap();
+    fs::create_dir_all(&all).unwrap();
+    wait_logged(&home.path().join("m.log"), COPIED);
+    wait_until("the finding ends", || !is_failing());
+}
