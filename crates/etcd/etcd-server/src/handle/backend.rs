@@ -37,7 +37,7 @@ use quorate_raft::NodeId;
 use super::forwarding::ASK_AGAIN_AFTER;
 use super::{Handle, layers::grows};
 use crate::maintenance::{defragment, space_alarm};
-use crate::members::{health_check, require_root, strict_reconfig};
+use crate::members::{health_check, promotion, require_root, strict_reconfig};
 use crate::messages::{Answer, Call, ChangeOutcome, ForwardedChange, Requester, TimeLeft};
 use crate::peer_calls::inspection;
 use crate::shared::{MachineInput, Shared, key_count, reply, server_error};
@@ -280,6 +280,7 @@ impl Backend for Handle {
         let requester = Requester::Client(caller.cloned());
         let call = Call::Members(ForwardedChange { id, change, requester, relies_on });
         let (clock, beats) = (&self.0.host.clock, self.0.config.heartbeat_interval * HEARD_WITHIN);
+        let awaiting = removes.then(|| members::awaiting_vote(&self.0));
         let asked_at = clock.now();
         let mut answer = self.ask_leader(&call).await?;
         if let Answer::Members(ChangeOutcome::Refused(
@@ -290,6 +291,12 @@ impl Backend for Handle {
             // A leader of release 0.1.3 refuses at once, by heartbeats that it counts anew with
             // each election timeout.
             clock.sleep_until(clock.now().after(nanoseconds(beats))).await;
+            answer = self.ask_leader(&call).await?;
+        }
+        if let Some(awaiting) = awaiting
+            && answer == Answer::Members(ChangeOutcome::Refused(MembersError::NotEnoughStarted))
+            && promotion::await_votes(&self.0, awaiting).await
+        {
             answer = self.ask_leader(&call).await?;
         }
         match answer {

@@ -11,6 +11,7 @@
 //! | `monitor` | telling the transport about peers; publishing this member's URLs |
 //! | `changes` | how the leader adds, removes, updates and promotes members |
 //! | `authorization`, `health_check`, `strict_reconfig` | the checks before a change |
+//! | `promotion` | waiting for the vote of a new member that serves already |
 //! | `replacement` | replacing a member whose files are damaged |
 
 mod authorization;
@@ -19,6 +20,7 @@ mod error;
 pub(crate) mod health_check;
 mod join;
 mod monitor;
+pub(crate) mod promotion;
 pub(crate) mod replacement;
 pub(crate) mod strict_reconfig;
 

@@ -143,3 +143,35 @@ fn health_checks_are_bounded_and_end() {
     cluster.pass_ms(1_300);
     cluster.wait(handle.move_leader(alive)).unwrap();
 }
+
+/// Source: etcd's `TestRestartRemoved`, whose heartbeats are shorter than the leader's ticks.
+#[test]
+fn only_voter_is_removed_as_soon_as_the_new_member_serves() {
+    let config = ServerConfig {
+        heartbeat_interval: std::time::Duration::from_millis(10),
+        election_timeout: std::time::Duration::from_millis(100),
+        advertise_client_urls: vec!["http://any:2379".into()],
+        changes_need_connections: false,
+        ..ServerConfig::default()
+    };
+    let mut served_as_learner = 0;
+    for (delay_ms, asked) in [(0, 0), (50, 1), (100, 0), (150, 1)] {
+        let mut cluster = Cluster::new(1, &config);
+        cluster.leader();
+        let old = id(&cluster, 0);
+        let added = add(&mut cluster, 0, "m1", false).unwrap();
+        // One that has never started is not waited for.
+        let began = cluster.now_ms();
+        let refusal = change(&mut cluster, 0, MembersChange::Remove(old));
+        assert_eq!(refusal, Err(MembersError::NotEnoughStarted));
+        assert!(cluster.now_ms() - began < 200);
+        cluster.pass_ms(delay_ms);
+        let new = cluster.join(0);
+        cluster.run_until(|cluster| cluster.handle(new).catching_up().is_none());
+        served_as_learner += membership(&cluster, 0).learners.len();
+        assert_eq!(change(&mut cluster, asked, MembersChange::Remove(old)), Ok(old), "{delay_ms}");
+        put(&mut cluster, new, 1);
+        assert_eq!(Vec::from_iter(membership(&cluster, new).voters), [NodeId(added)]);
+    }
+    assert!(served_as_learner > 0);
+}
