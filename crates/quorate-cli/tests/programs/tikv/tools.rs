@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::Members;
 use crate::{
     listeners::{connect, exchange},
-    process::quorate,
+    process::{Program, ctl_at_last, free_ports, local_url, quorate},
 };
 
 const CONFIG: &str = r#"
@@ -89,4 +89,28 @@ fn cluster_from_tikvs_files_is_restarted_and_scaled_in_as_its_tools_do() {
     });
     assert_eq!(get("stores?state=0&state=1&state=2")["count"], 2);
     assert_eq!(members.ctl("raw get key"), "key\nvalue\n");
+}
+
+#[test]
+fn command_for_a_file_that_relies_on_defaults_starts() {
+    let files = [
+        "name = 'one'\nadvertise-client-urls = ''\nadvertise-peer-urls = ''\n\
+         client-urls = 'http://CLIENT'\npeer-urls = 'http://PEER'\n\
+         initial-cluster = 'one=http://PEER'\ntick-interval = '300ms'",
+        "server.addr = 'CLIENT'\ninitial-cluster = 'pd=http://PEER'\nlog.level = 'off'\n\
+         election-interval = '10ms'\nschedule.max-store-down-time = '1s'\n\
+         auto-compaction-mode = 'revision'\nauto-compaction-retention = '1h'\n\
+         server.labels = { engine = 'tikv', Zone = 'a', zone = 'b', rack = 'a b' }",
+    ];
+    for file in files {
+        let (home, port) = (tempfile::tempdir().unwrap(), free_ports());
+        let [client, peer] = [port, port + 1].map(|port| format!("127.0.0.1:{port}"));
+        let path = home.path().join("pd.toml");
+        fs::write(&path, file.replace("CLIENT", &client).replace("PEER", &peer)).unwrap();
+        let printed = quorate().arg("import").arg(path).output().unwrap().stdout;
+        let printed = String::from_utf8(printed).unwrap().replace("\\\n", "");
+        let line = printed.lines().find_map(|line| line.strip_prefix("quorate ")).unwrap();
+        let _member = Program::start_in(home.path(), &format!("{line} --log-outputs=log"));
+        ctl_at_last(&local_url(port), &["put", "k", "v"]);
+    }
 }

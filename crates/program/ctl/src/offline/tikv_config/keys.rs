@@ -5,30 +5,32 @@
 pub(super) enum Form {
     /// A string, or a list of them.
     Text,
+    /// A list of URLs.
+    Urls,
     /// `HOST:PORT`, which becomes a URL.
     Address,
     /// A whole number in this range.
     Count(i64, i64),
     /// A size of at least so many bytes, such as `96MB`, in which `MB` and `MiB` are the same.
     Size(u64),
-    /// A duration.
-    Time,
+    /// A duration of at least so many seconds.
+    Time(u64),
     /// A duration, which becomes milliseconds.
     Millis,
     /// A log level.
     Level,
 }
 
-use Form::{Address, Count, Level, Millis, Size, Text, Time};
+use Form::{Address, Count, Level, Millis, Size, Text, Time, Urls};
 
 /// Keys with their flags of `quorate server`, or else their command of `quorate ctl`. Of two keys
 /// with the same target the first counts.
 pub(super) const EQUIVALENTS: &[(&str, Form, &str)] = &[
     ("name", Text, "--name"),
-    ("client-urls", Text, "--listen-client-urls"),
-    ("advertise-client-urls", Text, "--advertise-client-urls"),
-    ("peer-urls", Text, "--listen-peer-urls"),
-    ("advertise-peer-urls", Text, "--initial-advertise-peer-urls"),
+    ("client-urls", Urls, "--listen-client-urls"),
+    ("advertise-client-urls", Urls, "--advertise-client-urls"),
+    ("peer-urls", Urls, "--listen-peer-urls"),
+    ("advertise-peer-urls", Urls, "--initial-advertise-peer-urls"),
     ("initial-cluster", Text, "--initial-cluster"),
     ("initial-cluster-token", Text, "--initial-cluster-token"),
     ("tick-interval", Millis, "--heartbeat-interval"),
@@ -47,7 +49,7 @@ pub(super) const EQUIVALENTS: &[(&str, Form, &str)] = &[
     ("coprocessor.region-max-size", Size(1 << 10), "--tikv-region-split-size"),
     ("coprocessor.region-split-size", Size(1 << 10), "--tikv-region-split-size"),
     ("replication.max-replicas", Count(1, 7), "--tikv-replicas"),
-    ("schedule.max-store-down-time", Time, "--tikv-store-down-time"),
+    ("schedule.max-store-down-time", Time(5), "--tikv-store-down-time"),
     ("log.level", Level, "--log-level"),
     ("log-level", Level, "--log-level"),
     ("log.file.filename", Text, "--log-outputs"),

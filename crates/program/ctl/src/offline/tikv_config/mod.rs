@@ -3,6 +3,7 @@
 //! Every key is either translated or listed. The value of a listed key is never shown, since it may
 //! be a secret.
 
+mod complete;
 mod keys;
 
 use std::{collections::BTreeMap, fs::File, io::Read, path::Path};
@@ -11,12 +12,17 @@ use anyhow::{Context, Result, anyhow, ensure};
 use quorate_cli_common::flags::values;
 use toml_span::Value;
 
-use self::keys::{EQUIVALENTS, Form, REASONS};
+use self::{
+    complete::ServerFlags,
+    keys::{EQUIVALENTS, Form, REASONS},
+};
 
 /// The size of the file.
 const TOML_BYTES_MAX: u64 = 1 << 20;
 /// The length of a key with the names of its tables.
 const TOML_KEY_BYTES_MAX: usize = 256;
+/// What the server takes in `--tikv-labels`.
+const LABELS_BYTES: usize = 1 << 10;
 
 type Items<'v> = BTreeMap<String, &'v Value<'v>>;
 
@@ -38,7 +44,7 @@ fn translate(file: &[u8]) -> Result<String> {
     flatten("", &root, &mut items)?;
     let is_set = |key: &str| items.get(key).is_some_and(|value| value.as_str() != Some(""));
     let is_secure = is_set("security.ca-path") || is_set("security.cacert-path");
-    let (mut flags, mut commands) = (vec!["quorate server --tikv".to_owned()], Vec::new());
+    let (mut flags, mut commands) = (ServerFlags::default(), Vec::new());
     let (mut sources, mut left) = (BTreeMap::new(), BTreeMap::<String, String>::new());
     for &(key, form, target) in EQUIVALENTS {
         let Some(value) = items.remove(key) else { continue };
@@ -54,7 +60,7 @@ fn translate(file: &[u8]) -> Result<String> {
             Ok(value) => {
                 sources.insert(target, key);
                 if target.starts_with("--") {
-                    flags.extend(target.split(' ').map(|flag| format!("{flag}={}", word(&value))));
+                    flags.all.extend(target.split(' ').map(|flag| (flag, value.clone())));
                 } else {
                     commands.push(format!("quorate ctl {target} {}", word(&value)));
                 }
@@ -66,13 +72,20 @@ fn translate(file: &[u8]) -> Result<String> {
             }
         }
     }
+    flags.complete(&mut left)?;
+    let ServerFlags { all, notes } = flags;
+    let mut flags = vec!["quorate server --tikv".to_owned()];
+    flags.extend(all.iter().map(|(flag, value)| format!("{flag}={}", word(value))));
     if is_secure {
         flags.extend(["--client-cert-auth", "--peer-client-cert-auth"].map(str::to_owned));
     }
     let mut labels = Vec::new();
     for (key, value) in items {
         if let Some((name, value)) = key.strip_prefix("server.labels.").zip(value.as_str()) {
-            labels.push(format!("{name}={value}"));
+            match label(name, value, &labels) {
+                Ok(label) => labels.push(label),
+                Err(why) => drop(left.insert(key, why.to_owned())),
+            }
         } else {
             let reason = REASONS.iter().find(|it| it.0.iter().any(|start| key.starts_with(start)));
             left.insert(key, reason.map_or("no equivalent", |it| it.1).to_owned());
@@ -82,11 +95,33 @@ fn translate(file: &[u8]) -> Result<String> {
         flags.push(format!("--tikv-labels={}", word(&labels.join(","))));
     }
     let mut lines = vec![flags.join(" \\\n  ")];
+    lines.extend(notes.first().map(|_| "\n# Changed:".to_owned()));
+    lines.extend(notes.iter().map(|note| format!("#   {}", note.escape_debug())));
     lines.extend(commands.first().map(|_| "\n# Once the cluster runs:".to_owned()));
     lines.extend(commands);
     lines.extend(left.first_key_value().map(|_| "\n# Not carried over:".to_owned()));
     lines.extend(left.iter().map(|(key, why)| format!("#   {}: {why}", key.escape_debug())));
     Ok(lines.join("\n"))
+}
+
+/// `NAME=VALUE`, if the server takes it beside the `earlier` labels.
+fn label(name: &str, value: &str, earlier: &[String]) -> Result<String, &'static str> {
+    let is_word = |word: &str| {
+        !word.is_empty() && word.chars().all(|it| it.is_ascii_alphanumeric() || "-_./".contains(it))
+    };
+    let start = format!("{}=", name.to_ascii_lowercase());
+    let label = format!("{start}{value}");
+    if !is_word(name) || !is_word(value) {
+        Err("a label consists of letters, digits and the signs -_./")
+    } else if ["engine=", "quorate-version="].contains(&start.as_str()) {
+        Err("this label is reserved")
+    } else if earlier.iter().any(|it| it.starts_with(&start)) {
+        Err("another label differs only in case")
+    } else if earlier.iter().map(|it| it.len() + 1).sum::<usize>() + label.len() > LABELS_BYTES {
+        Err("the labels are too long")
+    } else {
+        Ok(label)
+    }
 }
 
 fn flatten<'v>(path: &str, value: &'v Value<'v>, items: &mut Items<'v>) -> Result<()> {
@@ -113,8 +148,15 @@ fn convert(value: &Value<'_>, form: Form, is_secure: bool) -> Result<String, Str
             }
             None => text()?.to_owned(),
         },
-        Form::Address if text()?.is_empty() => String::new(),
-        Form::Address => format!("{}://{}", if is_secure { "https" } else { "http" }, text()?),
+        Form::Urls | Form::Address if value.as_str() == Some("") => String::new(),
+        Form::Urls => {
+            let urls = values::urls(&convert(value, Form::Text, is_secure)?);
+            urls.map_err(|_| "URLs such as http://HOST:PORT")?.join(",")
+        }
+        Form::Address => {
+            let url = format!("{}://{}", if is_secure { "https" } else { "http" }, text()?);
+            values::urls(&url).map_err(|_| "HOST:PORT")?.join(",")
+        }
         Form::Count(least, most) => {
             let count = value.as_integer().filter(|count| (least..=most).contains(count));
             count.ok_or_else(|| format!("a number from {least} to {most}"))?.to_string()
@@ -124,13 +166,17 @@ fn convert(value: &Value<'_>, form: Form, is_secure: bool) -> Result<String, Str
             let bytes = plain.or_else(|| size(value.as_str()?)).filter(|bytes| *bytes >= least);
             bytes.ok_or_else(|| format!("a size of at least {least} bytes"))?.to_string()
         }
-        Form::Time => quorate_cli_common::go::duration(time()?),
+        Form::Time(least) if time()?.as_secs() < least => return Err(format!("at least {least}s")),
+        Form::Time(_) => quorate_cli_common::go::duration(time()?),
         Form::Millis => time()?.as_millis().to_string(),
         Form::Level => match &*text()?.to_lowercase() {
             "trace" => "debug".to_owned(),
             "warning" => "warn".to_owned(),
             "critical" => "fatal".to_owned(),
-            level => level.to_owned(),
+            level @ ("" | "debug" | "info" | "warn" | "error" | "panic" | "fatal") => {
+                level.to_owned()
+            }
+            _ => return Err("a level from debug to fatal".to_owned()),
         },
     })
 }
@@ -173,6 +219,8 @@ mod tests {
             snap-io-max-bytes-per-sec = "2MB"
             [security]
             ca-path = "ca.pem"
+            cert-path = "tls.pem"
+            key-path = "tls.key"
             encryption.master-key.secret = "hunter2"
         "#;
         let expected = r"quorate server --tikv \
@@ -184,6 +232,11 @@ mod tests {
   --log-outputs='it'\''s.log' \
   --trusted-ca-file=ca.pem \
   --peer-trusted-ca-file=ca.pem \
+  --cert-file=tls.pem \
+  --peer-cert-file=tls.pem \
+  --key-file=tls.key \
+  --peer-key-file=tls.key \
+  --advertise-client-urls=https://10.0.0.1:20160 \
   --client-cert-auth \
   --peer-client-cert-auth \
   --tikv-labels=host=h,zone=a
@@ -204,11 +257,27 @@ quorate ctl settings set tikv-snapshot-rate 2097152
     }
 
     #[test]
+    fn host_name_is_advertised_and_not_bound_to() {
+        let printed = translate(b"server.addr = 'http:20160'").unwrap();
+        let expected = [
+            "listen-client-urls=http://0.0.0.0:20160",
+            "advertise-client-urls=http://http:20160",
+            "# Changed:",
+        ];
+        assert!(expected.iter().all(|it| printed.contains(it)), "{printed}");
+    }
+
+    #[test]
     fn bad_or_oversized_toml_names_its_fault() {
         for (file, cause) in [
             ("a = 1\nb: 2".to_owned(), "line 2 is not valid TOML"),
             (format!("a = {}", "[".repeat(100_000)), "line 1 is not valid TOML"),
             ("security.cert-allowed-cn = 1".to_owned(), "needs a string"),
+            ("security.ca-path = 'ca.pem'".to_owned(), "needs both security.cert-path"),
+            ("client-urls = 'https://[::1]:1'".to_owned(), "needs both security.cert-path"),
+            ("initial-cluster = 'a=http://a:1,b=http://b:1'".to_owned(), "set name to"),
+            ("name = 'c'\ninitial-cluster = 'a=http://a:1'".to_owned(), "set name to"),
+            ("initial-cluster = 'a'".to_owned(), "a list of NAME=URL"),
             (format!("{} = 1", "k".repeat(257)), "more than 256"),
             (" ".repeat((1 << 20) + 1), "more than 1048576"),
         ] {
