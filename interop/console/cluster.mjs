@@ -208,6 +208,7 @@ export const failures = {
     await tab.open("cluster");
     await tab.seeRow("Members", /^node1 .* No answer/);
     await tab.seeRow("Services", /^TiKV's regions .* \d+ degraded/);
+    await tab.role("region", "Health").getByText("Critical").waitFor();
     await tab.audit("member-down");
     await tab.open("network");
     await tab.seeRow("Links", /^node3 node1 Down/);

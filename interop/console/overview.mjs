@@ -118,6 +118,22 @@ export default {
     assert.equal(await tab.role("navigation", "Sections").getByRole("link").count(), 8);
   },
 
+  async "a member that starts without a quorum shows its own findings"({ tab, demo, options }) {
+    const [own, absent] = [3, 4].map((more) => `http://127.0.0.1:${Number(options.port) + more}`);
+    await withServer(options, { name: "alone", "initial-cluster": `alone=${own},absent=${absent}` }, async (node) => {
+      tab.origins.push(node.origin);
+      await tab.page.goto(node.console);
+      try {
+        await tab.see("critical: no-majority");
+        await tab.see("warning: catching-up");
+        await tab.page.locator("#health").getByText("Critical").waitFor();
+      } finally {
+        await tab.page.goto(demo.console);
+      }
+    });
+    return /status of 503/;
+  },
+
   async "a support bundle has no secret or value, and is for root only"(context) {
     const { tab, options } = context;
     await withFolder((folder) =>

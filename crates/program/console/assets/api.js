@@ -60,6 +60,9 @@ export async function* stream(route, signal) {
 /** A call of the console's own. */
 export const call = (request, patienceMs) => post("api", request, { patienceMs });
 
+/** The codes and severities of the serving member's findings, which need neither a login nor a quorum. */
+export const ownFindings = (patienceMs) => post("findings", {}, { patienceMs });
+
 /** A question to any member. */
 export const ask = (member, question) => call({ ask: { member, question } });
 

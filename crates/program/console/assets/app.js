@@ -4,7 +4,7 @@
 // page is left, and gives its content.
 
 import { isCatchingUp, logOut, needsLogin } from "./api.js";
-import { banners } from "./banner.js";
+import { banners, ownBanners } from "./banner.js";
 import { fill, h, patch } from "./dom.js";
 import { clock, plural } from "./format.js";
 import { TITLES, menu, tabs } from "./menu.js";
@@ -87,6 +87,7 @@ function navigation() {
 }
 
 function health() {
+    if (state.findings.some(({ severity }) => severity === "critical")) return badge("bad", "Critical");
     if (isCatchingUp(state.error)) return badge("warn", "Catching up");
     if (state.error) return badge("bad", "Disconnected");
     const found = troubles();
@@ -125,7 +126,7 @@ function update() {
     const isLocked = needsLogin(state.error);
     patch(part("health"), !isLocked && health());
     patch(part("visitor"), !isLocked && state.visitor && visitor());
-    patch(part("outage"), !isLocked && (state.error ? outage() : banners()));
+    patch(part("outage"), !isLocked && (state.error ? [outage(), ownBanners()] : banners()));
     if (!present.name || isLocked !== (present.name === "login")) openPage();
     else navigation();
 }

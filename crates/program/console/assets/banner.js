@@ -3,7 +3,7 @@
 import { h } from "./dom.js";
 import { plural, whole } from "./format.js";
 import { leader, members, nameOf, state } from "./state.js";
-import { link } from "./widgets.js";
+import { link, prose } from "./widgets.js";
 
 /** An election takes a second or two, and is no outage. */
 const ELECTION_SECONDS = 5;
@@ -14,6 +14,25 @@ const listed = (names, type = "conjunction") => new Intl.ListFormat("en", { type
 /** @returns {Node[]} */
 export function banners() {
     return [votersBanner(), regionsBanner()].filter(Boolean);
+}
+
+/**
+ * What the serving member tells of itself while it refuses the cluster's picture, each code once at its gravest.
+ * @returns {Node[]}
+ */
+export function ownBanners() {
+    // The member sends the most urgent first.
+    const isFirst = ({ code }, index, all) => all.findIndex((other) => other.code === code) === index;
+    return state.findings
+        .filter(({ severity }) => severity !== "note")
+        .filter(isFirst)
+        .map(({ code, severity, what, remedy }) =>
+            h(
+                `div.notice.${severity === "critical" ? "bad" : "warn"}`,
+                h("p", h("strong", `${severity}: ${code}. `), prose(what)),
+                h("p", h("strong", "What to do: "), prose(remedy)),
+            ),
+        );
 }
 
 /** @type {(title: string, facts: string, remedy: string, ...links: Node[]) => Node} */

@@ -1,20 +1,22 @@
 // The newest picture of the cluster, which all pages share, and what follows from it.
 
-import { call } from "./api.js";
+import { call, needsLogin, ownFindings } from "./api.js";
 
 const PATIENCE_MS = 10_000;
+const FINDINGS_PATIENCE_MS = 2000;
 const COLORS = 6;
 
-/** `cluster` and `visitor` are those of the last answer; `error` is set while none comes. */
-export const state = { cluster: null, visitor: null, error: null, at: 0 };
+/** `cluster` and `visitor` are those of the last answer; `error` is set while none comes, and then `findings` has the member's own. */
+export const state = { cluster: null, visitor: null, error: null, findings: [], at: 0 };
 export const updates = new EventTarget();
 
 export async function refreshState() {
     try {
-        Object.assign(state, await call("cluster", PATIENCE_MS), { error: null, at: Date.now() });
+        Object.assign(state, await call("cluster", PATIENCE_MS), { error: null, findings: [], at: Date.now() });
         members().sort((one, other) => one.name.localeCompare(other.name, "en", { numeric: true }));
     } catch (error) {
-        state.error = error;
+        const findings = needsLogin(error) ? [] : await ownFindings(FINDINGS_PATIENCE_MS).catch(() => []);
+        Object.assign(state, { error, findings });
     }
     updates.dispatchEvent(new Event("update"));
 }

@@ -3,8 +3,8 @@
 import { whole } from "./format.js";
 import { answering, lagOf, leader, members, nameOf, state, total } from "./state.js";
 
-/** The findings that this page tells from its own view, with a button or with the reason. */
-const TOLD_HERE = new Set(["quota-alarm", "corrupt-alarm", "no-leader", "member-down"]);
+/** The findings that this page tells from its own view, with a button or with the reason, and at the same severity. */
+const TOLD_HERE = new Set(["critical quota-alarm", "critical corrupt-alarm", "critical no-leader", "warning member-down"]);
 /** A member is behind when it lacks so many entries, and more than were written in so many seconds. */
 const [LAG_ENTRIES_WARNED, LAG_SECONDS_WARNED] = [5000, 5];
 
@@ -72,7 +72,7 @@ function findings() {
     const older = (what) => ({ code: "older-release", severity: "warning", what, remedy: "Read the member's log." });
     for (const { name, report } of answering()) {
         for (const finding of report.health?.findings ?? report.faults.map(older)) {
-            if (finding.severity === "note" || TOLD_HERE.has(finding.code)) continue;
+            if (finding.severity === "note" || TOLD_HERE.has(`${finding.severity} ${finding.code}`)) continue;
             const key = `${finding.code} ${finding.what}`;
             merged.set(key, { ...finding, names: [...(merged.get(key)?.names ?? []), name] });
         }

@@ -294,6 +294,56 @@ fn cve_2018_16886_the_gateway_takes_no_user_from_a_certificate() {
 }
 
 #[test]
+fn console_takes_a_named_certificate_from_its_own_page_and_never_as_the_user() {
+    let (site, port) = (Site::new(), free_ports());
+    let (root, own) = (site.issue("root", &[], &[]), format!("localhost:{port}"));
+    site.issue("ann", &[], &[]);
+    let url = format!("https://127.0.0.1:{port}");
+    let _member = site.alone(&url, "--bcrypt-cost=4");
+    let run = |user: &str, line: &str| {
+        let words = site.words(&format!("--cacert @/ca --cert @/{user} --key @/{user} {line}"));
+        ctl(&url, &borrowed(&words))
+    };
+    for line in ["user add root:pw", "user add ann:pw", "user grant-role root root", "auth enable"]
+    {
+        run("root", line).unwrap();
+    }
+    // The headers go between the request's line and the helper's own.
+    let send = |route: &str, headers: &str, body: &str| {
+        let config = Tls::open(root.clone()).unwrap().client();
+        let tls = ClientConnection::new(config, "localhost".try_into().unwrap()).unwrap();
+        let head = format!("{route} HTTP/1.1\r\nhost: {own}\r\n{headers}x-end:");
+        exchange(StreamOwned::new(tls, connect(&format!("127.0.0.1:{port}"))), &head, body)
+    };
+    assert!(send("GET /ui/", "", "").starts_with("HTTP/1.1 200"));
+    let page = format!("origin: https://{own}\r\nx-quorate-console: 1\r\n");
+    let login = r#"{"name":"root","password":"pw"}"#;
+    let answer = send("POST /v3/auth/authenticate", &page, login);
+    let token = answer.split_once(r#""token":""#).unwrap().1.split('"').next().unwrap();
+    for (route, body) in [("POST /ui/api", r#""cluster""#), ("POST /v3/auth/user/list", "")] {
+        assert!(send(route, &page, body).contains("user name is empty"), "{route}");
+        let known = format!("{page}authorization: {token}\r\n");
+        assert!(send(route, &known, body).starts_with("HTTP/1.1 200"), "{route}");
+        for other in
+            ["https://other.example", "https://localhost:1", &format!("http://{own}"), "null"]
+        {
+            let foreign = known.replace(&format!("https://{own}"), other);
+            assert!(send(route, &foreign, body).contains("CommonName of client"), "{other}");
+        }
+    }
+    let preflight = send("OPTIONS /v3/auth/authenticate", "origin: https://other.example\r\n", "");
+    assert!(!preflight.contains("x-quorate-console"), "{preflight}");
+
+    assert!(run("ann", "support-bundle @/refused").unwrap_err().contains("permission denied"));
+    assert!(!site.path("refused").exists());
+    for (user, more) in [("root", ""), ("ann", "--user root:pw")] {
+        run(user, &format!("support-bundle @/{user}.json {more}")).unwrap();
+        let bundle = fs::read_to_string(site.path(&format!("{user}.json"))).unwrap();
+        assert!(bundle.contains("bcrypt-cost"), "{bundle}");
+    }
+}
+
+#[test]
 fn cve_2021_37219_a_clients_certificate_does_not_open_the_peer_port() {
     let site = Site::new();
     let _member = site.alone(CLIENT, "");

@@ -16,13 +16,17 @@ use crate::{
     grpc::method::Method,
 };
 
+/// The call that asks for a support bundle, here as at the console. Over gRPC a certificate names
+/// its user.
+pub const BUNDLE_CALL: &str = "\"support_bundle\"";
+
 /// The advisers of the members.
 pub trait AdviceService: Debug + Send + Sync {
     /// Answers with JSON. Without `may_change` it refuses what is not a plain read.
     fn call(self: Arc<Self>, request: AdviceRequest, may_change: bool) -> SiteAnswer;
 }
 
-/// Returns a member's health, or its adviser's reports.
+/// Returns a member's health, a support bundle, or its adviser's reports.
 ///
 /// Health needs no leader. A member that is catching up cannot authenticate users, so it returns
 /// only the codes, which `/metrics` exposes without authentication.
@@ -45,6 +49,7 @@ pub(crate) async fn read(
     let front = &front.for_call(Method::AdviceRead, credentials).await;
     front.enter(Method::AdviceRead).await?;
     let response = match (is_health, is_own) {
+        (false, true) if request.call == BUNDLE_CALL => support_bundle(front).await,
         (false, _) => ask(front, request, false).await,
         (true, true) => health_response(&own_health(front).await?),
         (true, false) => relay(front, request.member).await,
@@ -53,7 +58,16 @@ pub(crate) async fn read(
     response
 }
 
-async fn own_health(front: &Front) -> Result<ProcessHealth, ServerError> {
+async fn support_bundle(front: &Front) -> Result<AdviceResponse, Status> {
+    let console = front.settings.console.clone().filter(|_| front.settings.http.has_gateway);
+    let console = console.ok_or_else(|| Status::not_found("this member serves no console"))?;
+    let bundle = console.call(front.visitor().await?, BUNDLE_CALL.into()).await?;
+    // The role may have been revoked meanwhile.
+    front.permitted(|access| access.root()).map_err(ServerError::from)?;
+    Ok(AdviceResponse { header: None, answer: String::from_utf8_lossy(&bundle).into_owned() })
+}
+
+pub(crate) async fn own_health(front: &Front) -> Result<ProcessHealth, ServerError> {
     front.look_up(&(), |front, ()| member_health(&*front.backend, &front.metrics)).await
 }
 

@@ -99,7 +99,12 @@ fn refusal(front: &Front, request: &Parts, is_for_gateway: bool) -> Option<Respo
     }
     let names_user =
         front.connection.info.common_name.is_some() && front.settings.auth.client_cert_auth;
-    if names_user && front.backend.reader().auth().is_enabled() {
+    // The console knows that only its token counts. The refusal stays for other sites' pages, to
+    // which a browser would lend its certificate.
+    let is_console = || {
+        front.settings.console.is_some() && (site::is_file(request) || site::is_own_page(request))
+    };
+    if names_user && front.backend.reader().auth().is_enabled() && !is_console() {
         return Some(answer(StatusCode::BAD_REQUEST, TEXT, COMMON_NAME_IGNORED));
     }
     foreign_origin(front, request)

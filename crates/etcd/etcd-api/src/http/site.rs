@@ -3,7 +3,7 @@
 //!
 //! No other web page can make a call: it needs a header that a browser sends across origins only
 //! after a preflight, and no answer under `/ui` has CORS headers. Only a token identifies a user,
-//! never a cookie or a certificate.
+//! never a cookie or a certificate: an HTTP proxy would lend its own to all its clients.
 
 use std::{
     fmt::{Debug, Display},
@@ -13,7 +13,11 @@ use std::{
 };
 
 use bytes::Bytes;
-use http::{HeaderValue, Response, StatusCode, header::CACHE_CONTROL, request::Parts};
+use http::{
+    HeaderValue, Response, StatusCode,
+    header::{CACHE_CONTROL, HOST, ORIGIN},
+    request::Parts,
+};
 use http_body_util::BodyExt;
 use hyper::body::Body;
 use quorate_etcd_kv::auth::{AuthError, Caller};
@@ -22,7 +26,10 @@ use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 
 use super::{JSON, NOSNIFF, answer, gateway, redirect};
-use crate::{auth::gate::Credentials, backend::ServerError, front::Front, grpc::method::Method};
+use crate::{
+    auth::gate::Credentials, backend::ServerError, front::Front, grpc::method::Method,
+    handle::advice::own_health,
+};
 
 /// The header that every call has.
 const CALL_HEADER: &str = "x-quorate-console";
@@ -59,6 +66,24 @@ pub(super) fn owns(request: &Parts) -> bool {
     path == "/ui" || path.starts_with("/ui/") || (path == "/" && is_read)
 }
 
+/// Whether a request is for something that is the same for every caller.
+pub(super) fn is_file(request: &Parts) -> bool {
+    owns(request) && request.uri.path() != "/ui/api"
+}
+
+/// Whether a request under TLS comes from the console's own page, or from a program that says so.
+/// A browser names the page's origin in every POST and websocket, and lets no other page set the
+/// header.
+pub(super) fn is_own_page(request: &Parts) -> bool {
+    let Some(origin) = request.headers.get(ORIGIN) else {
+        return request.headers.contains_key(CALL_HEADER);
+    };
+    let host = request.uri.authority().map(|it| it.as_str().as_bytes());
+    let host = host.or_else(|| request.headers.get(HOST).map(HeaderValue::as_bytes));
+    let page = origin.as_bytes().strip_prefix(b"https://");
+    page.zip(host).is_some_and(|(page, host)| page.eq_ignore_ascii_case(host))
+}
+
 pub(super) async fn serve(
     front: &Front,
     site: &Arc<dyn Site>,
@@ -71,12 +96,23 @@ pub(super) async fn serve(
             Ok(json) => answer(StatusCode::OK, JSON, json),
             Err(status) => gateway::refusal(&status),
         },
+        Some("findings") => match findings(front).await {
+            Ok(json) => answer(StatusCode::OK, JSON, json),
+            Err(error) => gateway::refusal(&error.into()),
+        },
         Some(name) => site.file(name, head).map(ReplyBody::Plain),
     };
     let headers = response.headers_mut();
     headers.insert(NOSNIFF, HeaderValue::from_static("nosniff"));
     headers.entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
     response
+}
+
+/// The codes and severities of this member's findings, which `/metrics` tells anybody. The page
+/// shows them while the member cannot check users, as without a quorum.
+async fn findings(front: &Front) -> Result<String, ServerError> {
+    let findings = own_health(front).await?.codes_only().health.findings;
+    Ok(serde_json::json!(findings).to_string())
 }
 
 async fn call(
@@ -111,16 +147,22 @@ async fn admit(front: &Front, head: &Parts) -> Result<SiteVisitor, ServerError> 
     if let Some(reason) = front.backend.catching_up() {
         return Err(ServerError::CatchingUp(reason));
     }
-    // A witness has no keys, and cannot authorize access to other members' details.
-    if front.backend.is_witness() {
-        return Err(ServerError::Witness);
+    front.for_call(Method::Status, Credentials::of(&head.headers, None)).await.visitor().await
+}
+
+impl Front {
+    /// This call's caller, if it may use the console.
+    pub(crate) async fn visitor(&self) -> Result<SiteVisitor, ServerError> {
+        // A witness has no keys, and cannot authorize access to other members' details.
+        if self.backend.is_witness() {
+            return Err(ServerError::Witness);
+        }
+        self.enter(Method::Status).await?;
+        let is_root = self.permitted(|access| access.root()).is_ok();
+        let caller = self.caller.as_ref().filter(|_| self.backend.reader().auth().is_enabled());
+        let user = caller.map(|caller| caller.user.clone());
+        Ok(SiteVisitor { user, is_root, caller: self.caller.clone() })
     }
-    let front = front.for_call(Method::Status, Credentials::of(&head.headers, None)).await;
-    front.enter(Method::Status).await?;
-    let is_root = front.permitted(|access| access.root()).is_ok();
-    let caller = front.caller.as_ref().filter(|_| front.backend.reader().auth().is_enabled());
-    let user = caller.map(|caller| caller.user.clone());
-    Ok(SiteVisitor { user, is_root, caller: front.caller })
 }
 
 async fn read(

@@ -161,6 +161,7 @@ async fn metrics_have_etcds_names_and_true_values() {
         format!("grpc_server_msg_sent_total{{{labels}}} 1"),
         format!("grpc_server_handled_total{{grpc_code=\"OK\",{labels}}} 1"),
         format!("grpc_server_handled_total{{grpc_code=\"NotFound\",{labels}}} 1"),
+        format!("grpc_server_handled_total{{grpc_code=\"Unavailable\",{labels}}} 0"),
     ];
     for line in expected {
         assert!(page.lines().any(|found| found == line), "{line} is missing in\n{page}");

@@ -257,6 +257,7 @@ async fn member_that_is_catching_up_answers_only_probes_metrics_and_version() {
         ("/version", 200, "etcdserver"),
         ("/metrics", 200, "\nquorate_catching_up 1\n"),
         ("/ui/", 200, "a page"),
+        ("/ui/findings", 200, "[]"),
     ] {
         let answer = ask(home.address, "GET", target);
         assert!(answer.0 == status && answer.1.contains(words), "{target}: {answer:?}");

@@ -3,7 +3,7 @@
 import { logIn } from "../api.js";
 import { h } from "../dom.js";
 import { refreshState } from "../state.js";
-import { field, form, heading, textInput } from "../widgets.js";
+import { field, form, heading, note, prose, textInput } from "../widgets.js";
 
 export default () =>
     form(
@@ -14,4 +14,5 @@ export default () =>
         field("User", textInput("user", "", { required: true, autofocus: true, autocomplete: "username" })),
         field("Password", textInput("password", "", { type: "password", autocomplete: "current-password" })),
         h("button.primary", "Log in"),
+        note(prose("A certificate names no user here. For one with a password, run `quorate ctl user add NAME` and grant it a role.")),
     );

@@ -10,6 +10,8 @@ use anyhow::{Context, bail};
 use clap::Args;
 use hyper::StatusCode;
 use quorate_cli_common::{CliError, output};
+use quorate_etcd_api::handle::advice::BUNDLE_CALL;
+use quorate_etcd_proto::inspect::AdviceRequest;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -49,6 +51,12 @@ impl Gathered {
         if !gathered.message.is_empty() && status != StatusCode::NOT_FOUND {
             bail!("the member gathers no support bundle: {}", gathered.message.escape_debug());
         }
+        if body.starts_with(b"CommonName") {
+            bail!(
+                "this member takes no certificate with a common name at its console: upgrade it, \
+                 or give --user and a certificate of `quorate pki issue --proxy`"
+            );
+        }
         bail!(
             "this endpoint serves no console (HTTP status {status}): name a Quorate member's URL \
              that serves /ui, or use `quorate ctl doctor --full -w json`"
@@ -69,7 +77,19 @@ pub(crate) async fn run(session: &Session, args: SupportBundleArgs) -> Result<()
     let timeout = session.global.command_timeout.max(BUNDLE_TIMEOUT_MIN);
     let call = json!("support_bundle");
     let (status, body) = console::post(&channel, &call, timeout, BUNDLE_BYTES_MAX).await?;
-    let Gathered { file, missing, .. } = Gathered::of(status, &body)?;
+    let mut gathered = Gathered::of(status, &body);
+    if status == StatusCode::BAD_REQUEST || status.is_server_error() {
+        // Only over gRPC does a certificate name a user. The console refuses a caller without a
+        // token, and fails if it has no quorum to confirm that.
+        let request = AdviceRequest { member: 0, call: BUNDLE_CALL.to_owned() };
+        match channel.unary_within(timeout, &request).await {
+            Ok(it) => gathered = Gathered::of(StatusCode::OK, it.answer.as_bytes()),
+            Err(error) if error.cause.is_access_denied() => return Err(error.into()),
+            // Release 0.2.0 lacks this call, so the console's refusal says more.
+            Err(error) => session.debug(format_args!("no bundle over gRPC: {}", error.text)),
+        }
+    }
+    let Gathered { file, missing, .. } = gathered?;
     save(&args.file, &file)?;
     for part in &missing {
         output::complain(format_args!("the bundle lacks {}", part.replace(char::is_control, " ")));
