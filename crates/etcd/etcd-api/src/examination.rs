@@ -6,9 +6,10 @@ use std::time::UNIX_EPOCH;
 use bytes::Bytes;
 use quorate_duties::{
     HealthFinding, HealthReport, ListedMember, ProcessHealth, QuorumMember, QuorumView,
-    Severity::{Critical, Warning},
-    codes::members::{
-        CATCHING_UP, CORRUPT_ALARM, MEMBER_WIPED, PEER_REFUSED, QUOTA_ALARM, QUOTA_LOW,
+    Severity::{Critical, Note, Warning},
+    codes::{
+        members::{CATCHING_UP, CORRUPT_ALARM, MEMBER_WIPED, PEER_REFUSED, QUOTA_ALARM, QUOTA_LOW},
+        setup::COMPACTION_OFF,
     },
 };
 use quorate_etcd_proto::etcdserverpb::{AlarmMember, AlarmType, Member};
@@ -40,12 +41,20 @@ pub fn answer_peer(backend: &impl DynBackend, metrics: &Metrics, question: &[u8]
 pub fn member_health(backend: &(impl DynBackend + ?Sized), metrics: &Metrics) -> ProcessHealth {
     let table = backend.reader().store_table().ok().flatten();
     let joined = table.iter().flat_map(|table| &table.stores).filter(|row| row.member == 0);
+    let mut process = ProcessHealth::of(&metrics.subsystems);
+    if backend.reader().compact_revision() > 0 {
+        let findings = process.checklist.iter_mut().flat_map(|it| &mut it.findings);
+        for finding in findings.filter(|it| it.code == COMPACTION_OFF.name) {
+            let what = "Automatic compaction is off, but the history has been compacted before.";
+            *finding = COMPACTION_OFF.finding(Note, what);
+        }
+    }
     ProcessHealth {
         member: backend.identity().member_id,
         clock_ms: wall_clock_ms(),
         members: listed_members(&backend.members()),
         joined_stores: joined.map(|row| row.id).collect(),
-        ..ProcessHealth::of(&metrics.subsystems)
+        ..process
     }
 }
 

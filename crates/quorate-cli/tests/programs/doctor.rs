@@ -5,8 +5,10 @@ use std::{fs, path::Path};
 use quorate_test_support::Wait;
 use serde_json::Value;
 
+use crate::listeners::{connect, exchange};
 use crate::process::{
-    Program, cluster, cluster_flag, ctl, ctl_at_last, free_ports, local_url, quorate, wait_logged,
+    Program, cluster, cluster_flag, ctl, ctl_at_last, free_ports, local_url, quorate, url_flags,
+    wait_logged,
 };
 
 /// Waits for a diagnosis that `is_wanted` accepts, and returns it with the exit code.
@@ -76,6 +78,10 @@ fn member_that_is_catching_up_tells_only_codes() {
     let (found, exit) = diagnosis(&local_url(port), &[], |it| has(it, "no-majority"));
     assert!(has(&found, "catching-up") && !found.to_string().contains("absent"), "{found}");
     assert_eq!((exit, whole_reports(&found)), (1, 0));
+    let page = exchange(connect(&format!("127.0.0.1:{port}")), "GET /ui/findings", "");
+    let shown: Value = serde_json::from_str(page.split_once("\r\n\r\n").unwrap().1).unwrap();
+    let is_lost = |it: &Value| it["code"] == "no-majority" && it["severity"] == "critical";
+    assert!(shown.as_array().unwrap().iter().any(is_lost) && !page.contains("absent"), "{page}");
 }
 
 #[test]
@@ -125,4 +131,59 @@ fn byzantine_safe_members_are_examined() {
     assert_owned(&home.path().join("a"), &found["processes"]["a"]);
     members.drain(..2);
     assert_eq!(diagnosis(&endpoint, &[], |it| has(it, "no-majority")).1, 1);
+}
+
+#[test]
+fn missing_syncs_are_always_found_and_what_a_trial_lacks_only_for_production() {
+    let home = tempfile::tempdir().unwrap();
+    let (_member, endpoint) = cluster(home.path(), &["a"], |_| "--unsafe-no-fsync".into());
+    ctl_at_last(&endpoint, &["put", "k", "v"]);
+    let (strict, _) = diagnosis(&endpoint, &["--production"], |it| has(it, "authentication-off"));
+    let (plain, exit) = diagnosis(&endpoint, &[], |it| whole_reports(it) == 1);
+    assert!(has(&plain, "syncs-off") && exit == 1, "{plain}");
+    let lacks = "too-few-members tls-off peers-unverified origins-open compaction-off backups-off";
+    for code in lacks.split(' ') {
+        assert!(has(&strict, code) && !has(&plain, code), "{code}: {strict}");
+    }
+}
+
+#[test]
+fn production_findings_end_with_their_causes() {
+    let (home, port) = (tempfile::tempdir().unwrap(), free_ports());
+    let home = home.path();
+    assert!(Program::start_in(home, "pki init pki --members a --clients root").ended().0.success());
+    assert!(Program::start_in(home, "snapshot keygen backups").ended().0.success());
+    let [endpoint, peer] = [port, port + 1].map(|port| format!("https://127.0.0.1:{port}"));
+    let tls = ["--", "--peer-"].map(|start| {
+        format!(
+            "{start}cert-file=pki/members/a/tls.crt {start}key-file=pki/members/a/tls.key \
+             {start}trusted-ca-file=pki/ca.crt {start}client-cert-auth"
+        )
+    });
+    let _member = Program::start_in(
+        home,
+        &format!(
+            "server --name=a --log-outputs=a.log {} {} --peer-require-bound-cert \
+         --auto-compaction-retention=1h --backup-dir=kept --backup-encrypt-to=backups.pub",
+            url_flags(&endpoint, &peer),
+            tls.join(" ")
+        ),
+    );
+    let file = |flag, name| format!("--{flag}={}/pki/{name}", home.display());
+    let root = [
+        file("cacert", "ca.crt"),
+        file("cert", "clients/root/tls.crt"),
+        file("key", "clients/root/tls.key"),
+    ];
+    let root: Vec<_> = root.iter().map(String::as_str).collect();
+    for line in ["user add root --no-password", "user grant-role root root", "auth enable"] {
+        ctl_at_last(&endpoint, &line.split(' ').chain(root.clone()).collect::<Vec<_>>());
+    }
+    let flags = [&root[..], &["--production"]].concat();
+    let (found, exit) = diagnosis(&endpoint, &flags, |it| !has(it, "not-examined"));
+    let ended =
+        "tls-off peers-unverified authentication-off origins-open compaction-off backups-off";
+    assert!(!ended.split(' ').any(|code| has(&found, code)), "{found}");
+    assert!(has(&found, "backups-exposed") && exit == 1, "{found}");
+    assert!(!found["findings"].to_string().contains("not encrypted"), "{found}");
 }

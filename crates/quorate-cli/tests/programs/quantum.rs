@@ -118,3 +118,55 @@ fn quantum_flags_that_would_not_count_stop_the_start() {
         assert!(status.code() == Some(2) && said.contains(cause), "{said}");
     }
 }
+
+/// The samples that the alert rules read as counters, each as its name and a label that it has.
+fn alerted_counters() -> Vec<(&'static str, String)> {
+    let rules = include_str!("../../../../packaging/monitoring/alerts.yaml");
+    let mut counters = Vec::new();
+    for call in ["rate(", "increase("].into_iter().flat_map(|it| rules.split(it).skip(1)) {
+        let (name, rest) = call.split_at(call.find(['{', '[']).unwrap());
+        counters.push((name, String::new()));
+        let matchers = rest.split('[').next().unwrap().trim_matches(['{', '}']).split(',');
+        for (label, values) in matchers.filter_map(|it| it.trim().split_once('=')) {
+            // Prometheus adds `job`, and a pattern or a negation names no series.
+            let values = values.trim_matches(['~', '"']).split('|');
+            let named =
+                values.filter(|it| label != "job" && !label.ends_with('!') && !it.contains('.'));
+            counters.extend(named.map(|value| (name, format!("{label}=\"{value}\""))));
+        }
+    }
+    counters
+}
+
+/// It is here because quantum keys are the one feature whose counters need another process.
+#[test]
+fn every_counter_that_an_alert_reads_exists_before_its_first_event() {
+    let (home, port) = (tempfile::tempdir().unwrap(), free_ports());
+    let home = home.path();
+    assert!(Program::start_in(home, "pki init pki --members kme,a").ended().0.success());
+    let kme_port = port + 100;
+    let simulate = format!("qkd simulate --listen=127.0.0.1:{kme_port} {}", files("", "kme"));
+    let mut kme = Program::start_in(home, &simulate);
+    lines_until(&mut kme.stdout, "SIMULATED key manager");
+    let urls = url_flags(&local_url(port), &format!("https://127.0.0.1:{}", port + 1));
+    let _member = Program::start_in(
+        home,
+        &format!(
+            "server --name=a --log-outputs=a.log --tikv {urls} {} {} \
+         --qkd-kme-url=https://127.0.0.1:{kme_port} --qkd-peers=a --qkd-kme-id=kme",
+            files("peer-", "a"),
+            files("qkd-", "a")
+        ),
+    );
+    ctl_at_last(&local_url(port), &["raw", "put", "k", "v"]);
+    let counters = alerted_counters();
+    assert!(counters.iter().any(|it| !it.1.is_empty()), "{counters:?}");
+    let page = exchange(connect(&format!("127.0.0.1:{port}")), "GET /metrics", "");
+    for (name, label) in counters {
+        let mut samples = page.lines().filter_map(|line| line.strip_prefix(name));
+        assert!(
+            samples.any(|it| it.starts_with([' ', '{']) && it.contains(&label)),
+            "{name} {label}"
+        );
+    }
+}

@@ -163,6 +163,9 @@ enum Verb {
         /// With -w json, also print the list of checks and each process's report
         #[arg(long)]
         full: bool,
+        /// Also go through the checklist for production, and fail on a warning too
+        #[arg(long)]
+        production: bool,
     },
     /// Save the cluster's state, settings and events for a bug report, without secrets or values
     SupportBundle(support_bundle::SupportBundleArgs),
@@ -302,7 +305,7 @@ fn dispatch(session: &Session, verb: Verb) -> Work<'_> {
         Verb::Defrag(args) => Box::pin(maintenance::defrag(session, args)),
         Verb::Upgrade(verb) => Box::pin(upgrade::run(session, verb)),
         Verb::Downgrade(verb) => Box::pin(maintenance::downgrade(session, verb)),
-        Verb::Doctor { full } => Box::pin(doctor::run(session, full)),
+        Verb::Doctor { full, production } => Box::pin(doctor::run(session, full, production)),
         Verb::SupportBundle(args) => Box::pin(support_bundle::run(session, args)),
         Verb::Advice(verb) => Box::pin(advice::run(session, verb)),
         Verb::Tune(verb) => Box::pin(tune::run(session, verb)),

@@ -1,6 +1,8 @@
-//! The health checks of the machine: certificates, key sources, and the clocks of its peers.
+//! The health checks of the machine: certificates, key sources, the clocks of its peers, and the
+//! checklist for production.
 
 mod certificates;
+pub(crate) mod checklist;
 
 use std::{sync::Arc, time::Duration};
 

@@ -24,6 +24,7 @@ use super::{
 };
 use crate::{
     demo,
+    health::checklist,
     traces::{ExportOptions, Traces},
 };
 
@@ -48,6 +49,7 @@ pub(super) fn run(
     );
     let sockets = Arc::new(PeerSockets::default());
     let (process, traces) = system::start(config, Arc::default(), &sockets, export, exit)?;
+    checklist::register(&process.metrics.subsystems, config, false);
     let mut store = match JoinedStore::open(process, seeds.to_vec(), sd_notify::ready) {
         Err(error) if error.is::<Retired>() => {
             tracing::warn!(reason = %error, "not starting");

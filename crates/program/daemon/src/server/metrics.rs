@@ -7,7 +7,7 @@ use quorate_etcd_member::{BackupMetrics, ServerConfig};
 use quorate_etcd_server::RaftMetrics;
 
 use super::accountable::metrics::AccountMetrics;
-use crate::traces::TraceMetrics;
+use crate::{health::checklist, traces::TraceMetrics};
 
 families! {
     /// The families that describe the build.
@@ -24,6 +24,7 @@ families! {
 pub(super) fn of_member(config: &ServerConfig) -> Arc<Metrics> {
     let metrics = Arc::new(Metrics::default());
     *metrics.evidence.lock() = config.reporting.evidence;
+    checklist::register(&metrics.subsystems, config, true);
     let registry = &metrics.registry;
     let build = registry.group::<BuildMetrics>();
     build.breakable.set(cfg!(feature = "mutants").into());

@@ -1,5 +1,6 @@
 //! `doctor`: the findings of every process of the cluster, merged.
 
+mod checklist;
 mod survey;
 
 use std::{
@@ -10,12 +11,15 @@ use std::{
 
 use quorate_cli_common::CliError;
 use quorate_duties::{
-    ClockOffset, HealthFinding, ProcessHealth, Severity, clock_skew,
+    ClockOffset, HealthFinding, HealthReport, ProcessHealth, Severity, clock_skew,
     codes::process::{CERTIFICATE_EXPIRED, CLOCK_SKEW, NOT_EXAMINED},
 };
 use serde::Serialize;
 
-use self::survey::Survey;
+use self::{
+    checklist::{ClusterFacts, UNSEEN},
+    survey::Survey,
+};
 use super::advice::{Shown, plain};
 use crate::client::{
     cause::Cause,
@@ -47,24 +51,35 @@ struct MergedFinding {
     reported_by: Vec<String>,
 }
 
-/// `doctor`. It fails if a finding is critical.
-pub(crate) async fn run(session: &Session, is_full: bool) -> Result<(), CliError> {
+/// `doctor`. It fails if a finding is critical, and for production also on a warning.
+pub(crate) async fn run(
+    session: &Session,
+    is_full: bool,
+    is_production: bool,
+) -> Result<(), CliError> {
     let began = Instant::now();
-    let diagnosis = loop {
+    let mut diagnosis = loop {
         let diagnosis = Diagnosis::of(Survey::take(session).await?);
         if !diagnosis.is_critical() || began.elapsed() >= CRITICAL_AFTER {
             break diagnosis;
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     };
-    let is_critical = diagnosis.is_critical();
+    let mut fails_from = Severity::Critical;
+    if is_production {
+        diagnosis.add_checklist(&ClusterFacts::ask(session).await);
+        fails_from = Severity::Warning;
+    }
+    let fails = diagnosis.findings.iter().any(|it| it.finding.severity >= fails_from);
+    let text = diagnosis.text();
+    let text = if is_production { format!("{text}\n{UNSEEN}") } else { text };
     if is_full {
-        session.show(&Shown(diagnosis.text(), diagnosis))?;
+        session.show(&Shown(text, diagnosis))?;
     } else {
         // Every release prints this array as its JSON.
-        session.show(&Shown(diagnosis.text(), diagnosis.findings))?;
+        session.show(&Shown(text, diagnosis.findings))?;
     }
-    if is_critical { Err(CliError::Silent(1)) } else { Ok(()) }
+    if fails { Err(CliError::Silent(1)) } else { Ok(()) }
 }
 
 impl Diagnosis {
@@ -75,12 +90,7 @@ impl Diagnosis {
             if this.processes.contains_key(&name) {
                 name = format!("{name} ({:x})", process.member);
             }
-            for subject in &process.health.checked {
-                if !this.checked.contains(subject) {
-                    this.checked.push(subject.clone());
-                }
-            }
-            process.health.findings.iter().for_each(|it| this.add(it.clone(), Some(&name)));
+            this.add_report(process.health.clone(), Some(&name));
             if process.is_codes_only {
                 let what =
                     "Only codes were reported, since the caller's permission cannot be checked.";
@@ -112,6 +122,27 @@ impl Diagnosis {
         }
         this.findings.sort_by_key(|it| Reverse(it.finding.severity));
         this
+    }
+
+    fn add_checklist(&mut self, cluster: &ClusterFacts) {
+        self.add_report(cluster.examine(), None);
+        let processes = std::mem::take(&mut self.processes);
+        for (name, process) in &processes {
+            self.add_report(cluster.examine_process(process, processes.values()), Some(name));
+        }
+        self.processes = processes;
+        self.findings.sort_by_key(|it| Reverse(it.finding.severity));
+    }
+
+    fn add_report(&mut self, report: HealthReport, by: Option<&String>) {
+        for subject in report.checked {
+            if !self.checked.contains(&subject) {
+                self.checked.push(subject);
+            }
+        }
+        for finding in report.findings {
+            self.add(finding, by);
+        }
     }
 
     fn add(&mut self, finding: HealthFinding, by: Option<&String>) {

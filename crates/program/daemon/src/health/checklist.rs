@@ -1,0 +1,144 @@
+//! The checklist for production, as far as one process's configuration decides it.
+//! `ctl doctor --production` adds what only the whole cluster shows.
+
+use std::{os::unix::fs::MetadataExt, path::Path};
+
+use quorate_duties::{
+    BackgroundTask, HealthFinding, HealthReport,
+    Severity::{Critical, Note, Warning},
+    SubsystemRegistry,
+    codes::setup::{
+        AUTHENTICATION_OFF, BACKUPS_EXPOSED, BACKUPS_OFF, COMPACTION_OFF, DEBUG_BUILD,
+        DISK_VOLATILE, OPEN_FILES_LOW, ORIGINS_OPEN, PEERS_UNVERIFIED, SYNCS_OFF, TLS_OFF,
+    },
+};
+use quorate_etcd_api::serve::ListenAddress;
+use quorate_etcd_server::{AutoCompaction, ServerConfig};
+use rustix::process::{Resource, getrlimit};
+
+/// A lower limit of open files leaves clients fewer than about 6,000 connections.
+const OPEN_FILES_MIN: u64 = 8192;
+
+/// Records the checklist's findings. Missing syncs are reported as health, so they always show.
+pub(crate) fn register(registry: &SubsystemRegistry, config: &ServerConfig, is_member: bool) {
+    if config.unsafe_no_fsync {
+        let what = "--unsafe-no-fsync is set: a power cut loses acknowledged writes.";
+        registry.register(BackgroundTask::new("syncs", move |report| {
+            report.check("syncs", [SYNCS_OFF.finding(Critical, what)]);
+        }));
+    }
+    let mut report = HealthReport::default();
+    check_machine(config, &mut report);
+    check_ports(config, &mut report);
+    if is_member {
+        check_key_space(config, &mut report);
+    }
+    registry.set_checklist(report);
+}
+
+fn check_machine(config: &ServerConfig, report: &mut HealthReport) {
+    let debug = || DEBUG_BUILD.finding(Warning, "This is a debug build.");
+    report.check("build", cfg!(debug_assertions).then(debug));
+    let volatile = || DISK_VOLATILE.finding(Critical, "The data directory is in memory.");
+    report.check("kind of disk", is_in_memory(&config.data_dir).then(volatile));
+    // The process raises its own limit to the hard one.
+    let low = getrlimit(Resource::Nofile).maximum.filter(|limit| *limit < OPEN_FILES_MIN);
+    let low = low.map(|limit| format!("The limit of open files is {limit}."));
+    report.check("open files", low.map(|what| OPEN_FILES_LOW.finding(Warning, what)));
+}
+
+fn check_ports(config: &ServerConfig, report: &mut HealthReport) {
+    let plain = has_plain_client_port(config)
+        .then(|| TLS_OFF.finding(Warning, "Clients are served without TLS."));
+    report.check("TLS", plain);
+    report.check("peer certificates", unverified_peers(config));
+    let tikv = &config.tikv;
+    let is_open = tikv.is_enabled && tikv.ignores_auth && !requires_certificates(config);
+    let open = || {
+        AUTHENTICATION_OFF
+            .finding(Warning, "TiKV's API is served to clients without a certificate.")
+            .with_remedy("Drop --tikv-without-auth, and give TiKV's clients certificates.")
+    };
+    report.check("authentication", is_open.then(open));
+}
+
+fn has_plain_client_port(config: &ServerConfig) -> bool {
+    let ports = [&config.listen_client, &config.listen_client_http, &config.listen_takeover];
+    ports.into_iter().flatten().any(|it| matches!(it, ListenAddress::Tcp(_)))
+}
+
+fn requires_certificates(config: &ServerConfig) -> bool {
+    config.tikv.requires_certificates && !has_plain_client_port(config)
+}
+
+fn unverified_peers(config: &ServerConfig) -> Option<HealthFinding> {
+    let is_protected = |it: &String| it.starts_with("https://") || it.starts_with("unix");
+    let tls = config.peer_tls.as_ref().filter(|_| config.listen_peer.iter().all(is_protected));
+    let Some(tls) = tls.filter(|tls| tls.requires_client_cert()) else {
+        let what = "The peer port takes callers without a certificate.";
+        return Some(PEERS_UNVERIFIED.finding(Warning, what));
+    };
+    let what = "A peer's certificate need not be bound to its member.";
+    let remedy = "With the certificates of `quorate pki`, set --peer-require-bound-cert.";
+    (!tls.requires_binding()).then(|| PEERS_UNVERIFIED.finding(Note, what).with_remedy(remedy))
+}
+
+/// The doctor drops the findings about access once authentication is on, and the one about missing
+/// backups if another member takes them.
+fn check_key_space(config: &ServerConfig, report: &mut HealthReport) {
+    let anybody = if requires_certificates(config) {
+        let what = "Authentication is off: every accepted certificate may change everything.";
+        AUTHENTICATION_OFF.finding(Note, what)
+    } else {
+        AUTHENTICATION_OFF.finding(Warning, "Authentication is off.")
+    };
+    report.check("authentication", [anybody]);
+    let allows_all = |list: &[String]| list.is_empty() || list.iter().any(|it| it == "*");
+    let http = &config.http;
+    let rebinds = has_plain_client_port(config) && allows_all(&http.hosts);
+    let is_open = http.has_gateway && (allows_all(&http.origins) || rebinds);
+    let open = || ORIGINS_OPEN.finding(Warning, "Any site's page may use the JSON gateway.");
+    report.check("origins", is_open.then(open));
+    let unbounded = || COMPACTION_OFF.finding(Warning, "Automatic compaction is off.");
+    let is_off = matches!(config.auto_compaction, AutoCompaction::Off);
+    report.check("automatic compaction", is_off.then(unbounded));
+    report.check("scheduled backups", weak_backups(config));
+}
+
+fn weak_backups(config: &ServerConfig) -> Vec<HealthFinding> {
+    let (backups, mut findings) = (&config.backups, Vec::new());
+    let has_archive = backups.archive.to.is_some();
+    if backups.dir.is_none() && !has_archive {
+        let what = "Neither --backup-dir nor --archive-to is set.";
+        return vec![BACKUPS_OFF.finding(Warning, what)];
+    }
+    if backups.encrypt_to.is_none() {
+        let remedy = "Give --backup-encrypt-to a key of `quorate snapshot keygen`.";
+        let plain = BACKUPS_EXPOSED.finding(Warning, "Backups are not encrypted.");
+        findings.push(plain.with_remedy(remedy));
+    }
+    let device = |dir: &Path| nearest(dir, |it| Some(it.metadata().ok()?.dev()));
+    let of_backups = backups.dir.as_deref().and_then(device);
+    if of_backups.is_some() && of_backups == device(&config.data_dir) {
+        let what = "--backup-dir is on the file system of the data.";
+        let shared = BACKUPS_EXPOSED.finding(if has_archive { Note } else { Warning }, what);
+        findings.push(shared.with_remedy("Mount another disk there, or set --archive-to."));
+    }
+    findings
+}
+
+/// What `read` finds for `dir`, or for its nearest ancestor if it is still to be created.
+fn nearest<T>(dir: &Path, read: impl Fn(&Path) -> Option<T>) -> Option<T> {
+    std::path::absolute(dir).ok()?.ancestors().find_map(read)
+}
+
+#[cfg(target_os = "linux")]
+fn is_in_memory(dir: &Path) -> bool {
+    const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;
+    nearest(dir, |it| rustix::fs::statfs(it).ok()).is_some_and(|it| it.f_type == TMPFS_MAGIC)
+}
+
+#[cfg(not(target_os = "linux"))]
+fn is_in_memory(_: &Path) -> bool {
+    false
+}
