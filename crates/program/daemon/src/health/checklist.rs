@@ -118,13 +118,19 @@ fn weak_backups(config: &ServerConfig) -> Vec<HealthFinding> {
         findings.push(plain.with_remedy(remedy));
     }
     let device = |dir: &Path| nearest(dir, |it| Some(it.metadata().ok()?.dev()));
-    let of_backups = backups.dir.as_deref().and_then(device);
+    let of_backups = backups.dir.as_deref().and_then(local_path).and_then(device);
     if of_backups.is_some() && of_backups == device(&config.data_dir) {
         let what = "--backup-dir is on the file system of the data.";
         let shared = BACKUPS_EXPOSED.finding(if has_archive { Note } else { Warning }, what);
         findings.push(shared.with_remedy("Mount another disk there, or set --archive-to."));
     }
     findings
+}
+
+/// The directory that `--backup-dir` names; `None` for a bucket.
+fn local_path(dir: &Path) -> Option<&Path> {
+    let path = dir.to_str()?.trim_start_matches("file://");
+    (!path.contains("://")).then_some(Path::new(path))
 }
 
 /// What `read` finds for `dir`, or for its nearest ancestor if it is still to be created.
@@ -141,4 +147,15 @@ fn is_in_memory(dir: &Path) -> bool {
 #[cfg(not(target_os = "linux"))]
 fn is_in_memory(_: &Path) -> bool {
     false
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bucket_is_on_no_local_disk() {
+        let found = ["kept", "file:///kept", "s3://kept"].map(|it| local_path(Path::new(it)));
+        assert_eq!(found, [Some(Path::new("kept")), Some(Path::new("/kept")), None]);
+    }
 }
