@@ -150,7 +150,7 @@ impl Recipient {
         } else if line.starts_with("age1") || line.starts_with("ssh-") {
             Err("only post-quantum keys are accepted, which begin with age1pq1")
         } else {
-            Err("this is not a public key; `quorate snapshot keygen` makes one")
+            Err("this is not a public key; `quorate backup keygen` makes one")
         }
     }
 

@@ -6,7 +6,7 @@ codes! {
         "Remove the cause that the finding names; the next backup is tried automatically.";
     BACKUP_OVERDUE = "backup-overdue",
         "No scheduled backup has succeeded for more than twice `--backup-interval`.",
-        "Take one now with `quorate ctl backup save DIR`. Then check the disk of `--backup-dir`, and the member's log.";
+        "Take one now with `quorate backup save DIR`. Then check the disk of `--backup-dir`, and the member's log.";
     ARCHIVE_FAILING = "archive-failing",
         "The leader cannot write to `--archive-to`, so the newest changes cannot be restored. They wait in `--feed-buffer-bytes`; once that is full, the archive gets a gap.",
         "Remove the cause that the finding names; archiving resumes automatically.";

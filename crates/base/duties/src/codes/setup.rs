@@ -52,5 +52,5 @@ codes! {
 
     BACKUPS_EXPOSED = "backups-exposed",
         "Backups are not encrypted, or are on the disk of the data.",
-        "Encrypt them to a key of `quorate snapshot keygen`, and write them to another disk.";
+        "Encrypt them to a key of `quorate backup keygen`, and write them to another disk.";
 }
