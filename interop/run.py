@@ -36,6 +36,7 @@ Jobs, all by default:
   takeover       a standby takes over by force, and by --seed from etcd or Quorate under the Go client, or below kube-apiserver; --takeover-all: each, killed at every step
   kubelets       --nodes leases are renewed through kube-apiserver while each of three members restarts: no new list, no missed event
   packages       a release made twice, its unit judged by systemd; with --clean-root installed, run, upgraded and purged, and the image
+  setup          with --clean-root: three hosts on IPv6 are set up from the package, one is replaced, certificates are renewed, all are restored
   chart          the Helm chart validated, then installed, scaled and rolled on Kubernetes' own control plane
   monitoring     Prometheus scrapes the demo: dashboard and alert rules; traces reach the OpenTelemetry Collector's OTLP service
   damage         one bit flipped anywhere in a member's directory
@@ -90,7 +91,7 @@ import version_before
 from harness import jobs
 from harness.builds import BUILD, build, locked
 from harness.processes import member_flags, spawn, until
-from shipping import chart, clean_root, monitoring, packages, traces
+from shipping import chart, clean_root, monitoring, packages, setup, traces
 from shipping.programs import passes
 
 HERE = Path(__file__).resolve().parent
@@ -367,6 +368,11 @@ def job_packages(options):
             yield "packages/image", passes(clean_root.check_image, options.binary, options.clean_root.resolve(), Path(home))
 
 
+def job_setup(options):
+    if options.clean_root:
+        yield "setup", passes(setup.check, options.binary, options.clean_root.resolve())
+
+
 def job_chart(options):
     yield "chart", passes(chart.check, options.binary, go_program("kubeconform", "go", "github.com/yannh/kubeconform/cmd/kubeconform"))
 
@@ -460,7 +466,7 @@ def quake(line, seconds, tail=None):
     return done.returncode, done.stdout
 
 
-JOBS = {"clients": job_clients, "secured": job_secured, "post-quantum": job_post_quantum, "ctl": job_ctl, "differential": job_differential, "gateway": job_gateway, "console": job_console, "suite": job_suite, "members": job_members, "moving": job_moving, "packages": job_packages, "chart": job_chart, "monitoring": job_monitoring, "damage": job_damage, "syscalls": job_syscalls, "crowds": job_crowds, "load": job_load, "tikv": tikv_clients.job_bench, "book": job_book, "upgrade": job_upgrade, "kill": job_kill, "quake": job_quake, "broken": job_broken}
+JOBS = {"clients": job_clients, "secured": job_secured, "post-quantum": job_post_quantum, "ctl": job_ctl, "differential": job_differential, "gateway": job_gateway, "console": job_console, "suite": job_suite, "members": job_members, "moving": job_moving, "packages": job_packages, "setup": job_setup, "chart": job_chart, "monitoring": job_monitoring, "damage": job_damage, "syscalls": job_syscalls, "crowds": job_crowds, "load": job_load, "tikv": tikv_clients.job_bench, "book": job_book, "upgrade": job_upgrade, "kill": job_kill, "quake": job_quake, "broken": job_broken}
 JOBS["bft"] = functools.partial(bft.job, etcdctl=etcdctl, breakable=build_quorate, clients=lambda: go_program("history", "go", "./history"), suites=suites)
 JOBS["sites"] = lambda options: sites.run(options.binary, etcdctl(), options.port + 160)
 JOBS |= {"tikv-rust": tikv_clients.job_rust, "tikv-go": tikv_clients.job_go, "tikv-python": tikv_clients.job_python, "tikv-java": tikv_clients.job_java,
@@ -486,7 +492,7 @@ TURNS = {
     "failures": ["mishaps", "bft", "sites", "members", "damage", "recovery", "broken"],
     "tikv": ["tikv", "tikv-rust", "tikv-go", "tikv-python", "tikv-java", "ycsb", "quake-tikv", "balance"],
     "migration": ["upgrade", "moving", "standby", "takeover", "kubelets", "archive", "buckets"],
-    "shipping": ["packages", "chart", "monitoring", "console"],
+    "shipping": ["packages", "setup", "chart", "monitoring", "console"],
     "fuzz": [],
 }
 assert sorted(JOBS) == sorted(sum(TURNS.values(), EVERY_TURN)), "each job needs one turn"

@@ -1,8 +1,11 @@
 #!/bin/sh
-# usage: boot.sh ROOT
+# usage: boot.sh ROOT [FLAGS OF systemd-nspawn]
 # Boots ROOT without a network, until SIGTERM. Run it under `unshare --mount`.
 # The machine gets a control group and a /run of its own, so the host need not run systemd.
 set -eu
+
+root=$1
+shift
 
 mount -t tmpfs tmpfs /run
 mkdir /run/groups
@@ -22,6 +25,6 @@ trap exit TERM INT
     echo 0 >"$group/cgroup.procs"
     # shellcheck disable=SC2016
     exec unshare --cgroup --pid --fork --mount-proc sh -c 'mount -t tmpfs tmpfs /sys/fs/cgroup && mount -t cgroup2 cgroup2 /sys/fs/cgroup && exec "$@"' sh \
-        systemd-nspawn --directory "$1" --boot --private-network --register=no --keep-unit --link-journal=no --console=read-only
+        systemd-nspawn --directory "$root" --boot --private-network --register=no --keep-unit --link-journal=no --console=read-only "$@"
 ) &
 wait $!

@@ -7,12 +7,13 @@ import sys
 import tomllib
 from pathlib import Path
 from urllib.error import HTTPError
+from urllib.request import Request, urlopen
 
 from book import blocks_of_job
 from harness.processes import until
 from members import scratch
 
-from .control_plane import NAMESPACE, control_plane
+from .control_plane import NAMESPACE, SERVER, control_plane
 from .node import Node
 from .programs import PACKAGING, need, run, run_block, show_end
 
@@ -22,6 +23,13 @@ SECURED = f"{PLAIN},tls.clientSecret=client,tls.peerSecret=peer,rootPasswordSecr
 VALUES = {"image": {"repository": "quorate"}, "tls": {"clientSecret": "client", "peerSecret": "peer"}, "rootPasswordSecret": "root",
           "extraArgs": ["--bcrypt-cost=4"]}
 PASSWORD = "secret"
+EXTRAS = (f"{SECURED},fullnameOverride=kv,image.digest=sha256:{'0' * 64},serviceAccount.create=true,networkPolicy.enabled=true,"
+          "networkPolicy.clients[0].podSelector.matchLabels.app=a,networkPolicy.monitoring[0].ipBlock.cidr=10.0.0.0/8,extraLabels.team=a,"
+          "extraEnv[0].name=A,extraEnv[0].value=b,extraEnvFrom[0].secretRef.name=bucket,backup.to=s3://b/p,backup.publicKeySecret=key,"
+          "restore.from=s3://b/p,restore.privateKeySecret=key,tikv.enabled=true")
+BACKED_UP = {"image": {"repository": "quorate"}, "backup": {"to": "/var/lib/backups/db", "publicKeySecret": "backup"},
+             "extraVolumes": [{"name": "backups", "persistentVolumeClaim": {"claimName": "backups"}}],
+             "extraVolumeMounts": [{"name": "backups", "mountPath": "/var/lib/backups"}]}
 
 
 def validate(api, kubeconform, home):
@@ -29,15 +37,19 @@ def validate(api, kubeconform, home):
     assert f"appVersion: {version}\n" in (CHART / "Chart.yaml").read_text(), f"Chart.yaml is not of version {version}"
     manifests = ""
     for values in (PLAIN, SECURED, f"{SECURED},replicas=1,tls.requireClientCertificates=false,storage.className=fast,nodeSelector.disk=ssd",
-                   f"{SECURED},tikv.enabled=true,tikv.stores=2,tikv.storage.size=1Ti,tikv.extraArgs={{--tikv-replicas=5}}", f"{PLAIN},tikv=null"):
+                   f"{SECURED},tikv.enabled=true,tikv.stores=2,tikv.storage.size=1Ti,tikv.extraArgs={{--tikv-replicas=5}}", EXTRAS,
+                   f"{PLAIN},tikv=null,backup=null,restore=null,serviceAccount=null,serviceMonitor=null,networkPolicy=null,extraLabels=null"):
         run("helm", "lint", "--strict", CHART, "--set", values)
         manifests += run("helm", "template", "db", CHART, "--set", values) + "\n"
     forced = run("helm", "template", "db", CHART, "--set", f"{PLAIN},extraArgs={{--force-new-cluster}}", check=False)
     assert "a cluster of its own" in forced, "every pod would force a new cluster"
+    renamed = run("helm", "template", "db", CHART, "--set", f"{EXTRAS},serviceMonitor.enabled=true,tls.clientIssuer.name=a,tls.peerIssuer.name=b")
+    assert not re.search(r"\bdb[-.]", renamed), "an object has kept the release's name"
+    assert (renamed.count("\nkind: Certificate\n"), renamed.count("\nkind: ServiceMonitor\n")) == (2, 1)
     api.write_schemas(home, set(re.findall(r"^kind: (\w+)", manifests, re.MULTILINE)))
     conform = [kubeconform, "-strict", "-summary", "-schema-location", home / "{{.ResourceKind}}.json"]
     print(run(*conform, input=manifests), flush=True)
-    assert "Invalid: 6" in run(*conform, input=manifests.replace("readinessProbe", "readyProbe"), check=False), "kubeconform misses a typo"
+    assert "Invalid: 8" in run(*conform, input=manifests.replace("readinessProbe", "readyProbe"), check=False), "kubeconform misses a typo"
 
 
 def tls_secret(home, name):
@@ -113,6 +125,13 @@ class Release:
             assert error.code == 429, error
             return False
 
+    def passes_hook_before_install(self):
+        """As Argo CD does: the hook is rendered without the cluster, and runs before anything else exists."""
+        hook = run("helm", "template", "db", CHART, "--namespace", NAMESPACE, "--set", SECURED, "--show-only", "templates/shrink.yaml")
+        headers = {"Authorization": f"Bearer {self.api.token}", "Content-Type": "application/yaml"}
+        urlopen(Request(f"{SERVER}/apis/batch/v1/namespaces/{NAMESPACE}/jobs", hook.encode(), headers), context=self.api.tls).close()
+        until(lambda: self.api("jobs/db-shrink", group="apis/batch/v1")["status"].get("succeeded"), "the hook before an install")
+
     def installs(self):
         for name in ("client", "peer"):
             self.api("secrets", tls_secret(self.node.home, name))
@@ -172,6 +191,27 @@ class Release:
         self.helm("uninstall", "db")
         assert not self.api("configmaps")["items"], "a hook has outlived the release"
 
+    def restores(self):
+        """A new release with backups, which loses all its volumes."""
+        home = self.node.home
+        run(self.node.binary, "backup", "keygen", home / "backup")
+        self.api("secrets", {"metadata": {"name": "backup"}, "stringData": {name: (home / name).read_text() for name in ("backup.pub", "backup.key")}})
+        self.api("persistentvolumeclaims", {"metadata": {"name": "backups"},
+                                            "spec": {"accessModes": ["ReadWriteMany"], "resources": {"requests": {"storage": "1Gi"}}}})
+        self.written.clear()
+        restore = {"from": BACKED_UP["backup"]["to"], "args": ["--to-latest"], "privateKeySecret": "backup"}
+        for step, values in (("backed up", BACKED_UP), ("restored", BACKED_UP | {"restore": restore})):
+            self.lose(pods=[0, 1, 2], volumes=[0, 1, 2])
+            (home / "db.yaml").write_text(json.dumps(values))
+            self.install()
+            self.settles(3, step)
+            revision = json.loads(self.ctl("get", step, "-w", "json"))["header"]["revision"]
+            listing = [self.node.binary, "archive", "list", self.pod(0).volumes["backups"] / "db"]
+            until(lambda command=listing, end=revision: re.search(rf"restorable .* to {end}$", run(*command, check=False), re.MULTILINE), "the backup")
+            renamed = run("helm", "--kubeconfig", self.api.kubeconfig, "upgrade", "db", CHART, "--reuse-values", "--set", "fullnameOverride=kv", check=False)
+            assert "set fullnameOverride=db" in renamed, renamed
+            self.helm("uninstall", "db")
+
     def stores(self):
         """Those that are not retired, by id: the pod, the state and the number of regions."""
         rows = re.findall(r"^(\d+), address ([\w-]+)\..*, state (\w+), .*regions (\d+)", self.ctl("store", "list", check=False), re.MULTILINE)
@@ -228,12 +268,14 @@ def story(binary, kubeconform, home):
         node.start()
         try:
             release = Release(api, node)
+            release.passes_hook_before_install()
             release.installs()
             release.scales()
             release.restarts()
             release.keeps_budget()
             release.installs_again()
             release.never_founds_again()
+            release.restores()
             release.keeps_stores()
         except Exception:
             for log in sorted(home.glob("pod-*.log")):

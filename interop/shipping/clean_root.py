@@ -27,7 +27,7 @@ def bootstrap(base):
     unfinished = base.with_name(f"{base.name}.unfinished")
     shutil.rmtree(unfinished, ignore_errors=True)
     unfinished.mkdir(parents=True)
-    build(base.parent, "unshare", "--mount", "mmdebstrap", "--variant=essential", "--include=systemd,passwd", suite, unfinished, mirrors[0])
+    build(base.parent, "unshare", "--mount", "mmdebstrap", "--variant=essential", "--include=systemd,passwd,ca-certificates", suite, unfinished, mirrors[0])
     unfinished.rename(base)
 
 

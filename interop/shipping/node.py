@@ -45,12 +45,19 @@ class Pod:
         os.chown(directory, 0, self.spec["securityContext"]["fsGroup"])
         directory.chmod(0o2775)
         if secret := volume.get("secret"):
-            for name, text in self.secret(secret["secretName"]).items():
+            for name, text in self.read("secrets", secret["secretName"], secret).items():
                 (directory / name).write_text(text)
         return directory
 
-    def secret(self, name):
-        return {key: base64.b64decode(value).decode() for key, value in self.node.api(f"secrets/{name}")["data"].items()}
+    def read(self, kind, name, reference):
+        """The data of a Secret or ConfigMap; none if it is optional and missing."""
+        try:
+            data = self.node.api(f"{kind}/{name}")["data"]
+        except HTTPError as error:
+            if error.code == 404 and reference.get("optional"):
+                return {}
+            raise
+        return {key: base64.b64decode(value).decode() if kind == "secrets" else value for key, value in data.items()}
 
     def value(self, variable):
         match variable.get("valueFrom"):
@@ -60,11 +67,11 @@ class Pod:
                 return f"node-of-{self.name}"
             case {"fieldRef": {"fieldPath": "metadata.labels['topology.kubernetes.io/zone']"}}:
                 return self.metadata["labels"].get("topology.kubernetes.io/zone", "")
-            case {"configMapKeyRef": {"name": name, "key": key}}:
-                return self.node.api(f"configmaps/{name}")["data"][key]
-            case {"secretKeyRef": {"name": name, "key": key}}:
-                return self.secret(name)[key]
-        return variable["value"]
+            case {"configMapKeyRef": {"name": name, "key": key} as reference}:
+                return self.read("configmaps", name, reference).get(key, "")
+            case {"secretKeyRef": {"name": name, "key": key} as reference}:
+                return self.read("secrets", name, reference).get(key, "")
+        return variable.get("value", "")
 
     def environment(self):
         return {"PATH": "/opt:/usr/bin:/usr/sbin"} | {variable["name"]: self.value(variable) for variable in self.container["env"]}

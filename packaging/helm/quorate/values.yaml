@@ -5,11 +5,16 @@ replicas: 3
 # With `helm template`, set true for the first start and false afterwards.
 bootstrap: auto
 
+# The name of the objects, and so of the pods; by default the release's. It can't be changed after the install.
+fullnameOverride: ""
+
 image:
   # Required. No image is published: build one from the Containerfile and push it to your registry.
   repository: ""
   # By default the chart's appVersion.
   tag: ""
+  # Such as sha256:…; the tag is then only a name.
+  digest: ""
   pullPolicy: IfNotPresent
   pullSecrets: []
 
@@ -21,12 +26,58 @@ tls:
   requireClientCertificates: true
   # For *.RELEASE-members.NAMESPACE.svc, with the usages serverAuth and clientAuth.
   peerSecret: ""
+  # With cert-manager, the issuers that write those Secrets, such as {kind: Issuer, name: clients}. Each must be an authority of its own.
+  clientIssuer: {}
+  peerIssuer: {}
+
+# A continuous backup.
+backup:
+  # A bucket, or a directory on one of extraVolumes that all members share.
+  to: ""
+  retention: 7d
+  # A Secret with the backup.pub of `quorate backup keygen backup`.
+  publicKeySecret: ""
+
+# Pods that may found a cluster restore this backup instead.
+restore:
+  from: ""
+  # Further flags of `quorate backup restore`, such as --to-latest.
+  args: []
+  # A Secret with backup.key. Delete it once the cluster runs.
+  privateKeySecret: ""
+
+# For a cloud's identity. The pods still get no access to Kubernetes' API.
+serviceAccount:
+  create: false
+  # By default the name of the other objects.
+  name: ""
+  annotations: {}
+
+# For the Prometheus operator.
+serviceMonitor:
+  enabled: false
+  interval: 15s
+  labels: {}
+
+# Admits only the chart's own pods, and the peers that are listed, such as {namespaceSelector: {matchLabels: {team: a}}}.
+networkPolicy:
+  enabled: false
+  clients: []
+  monitoring: []
 
 # A Secret whose key `password` is root's. Once authentication is enabled, the chart needs it to change members.
 rootPasswordSecret: ""
 
 # Further flags of `quorate server`, such as --auto-compaction-retention=1h.
 extraArgs: []
+
+# For the pods of members and stores, as a container or a pod takes them.
+extraEnv: []
+extraEnvFrom: []
+extraVolumes: []
+extraVolumeMounts: []
+# For every object and pod.
+extraLabels: {}
 
 # The wildcard takes IPv4 and IPv6.
 listenAddress: 0.0.0.0

@@ -42,8 +42,8 @@ fn hook_with(replicas: u8, variables: &[(&str, &str)]) -> String {
         ])
         .envs([("TIKV", "true"), ("STORES", "1"), ("STORES_DOMAIN", "stores"), ("NEEDED", "none")])
         .env("REGION_REPLICAS", "2")
-        .envs(variables.iter().copied())
         .env("ETCDCTL_ENDPOINTS", "http://db:2379")
+        .envs(variables.iter().copied())
         .env("REPLICAS", replicas.to_string())
         .output()
         .unwrap();
@@ -62,6 +62,13 @@ fn upgrade_waits_until_every_remaining_voter_is_healthy() {
     assert_eq!(hook(5, "4"), "waits\n");
     assert_eq!(hook(3, "0"), "waits\n");
     assert_eq!(hook(3, "4"), "removes 4\nremoves 3\n");
+}
+
+#[test]
+fn hook_passes_without_a_majority_only_before_the_first_install() {
+    let unreachable = ("ETCDCTL_ENDPOINTS", "http://db-none.svc:2379");
+    assert_eq!(hook_with(3, &[unreachable]), "");
+    assert_eq!(hook_with(3, &[unreachable, ("FOUNDERS", "3")]), "waits\n");
 }
 
 #[test]

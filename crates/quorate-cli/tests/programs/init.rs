@@ -61,11 +61,19 @@ fn cluster_starts_with_users_and_encrypted_backups() {
     let members = start(&home, &names);
     assert!(ctl(&home, "auth status").unwrap().contains("Status: true"));
     wait_for(|| ctl(&home, "put greeting hello"));
-    let app = "--cert=prod/pki/clients/app/tls.crt --key=prod/pki/clients/app/tls.key";
+    let app = "--cert=prod/clients/app/tls.crt --key=prod/clients/app/tls.key";
     let refusal = ctl(&home, &format!("{app} get greeting")).unwrap_err();
     assert!(refusal.contains("permission denied"), "{refusal}");
     let backups = format!("archive list {}", text(&scratch.path().join("backups")));
     wait_until("a backup", || run(&home, &backups).is_ok_and(|it| it.contains("restorable")));
+
+    let certificates = || {
+        ["hosts/a", "clients/root"]
+            .map(|it| fs::read(home.join(format!("prod/{it}/tls.crt"))).unwrap())
+    };
+    let before = certificates();
+    run(&home, "init prod --renew --days=3650").unwrap();
+    assert!(certificates().iter().zip(&before).all(|(new, old)| new != old));
 
     // The same files serve the next start, which respects the operator's choice.
     wait_for(|| ctl(&home, "auth disable"));

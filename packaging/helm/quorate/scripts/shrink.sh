@@ -6,6 +6,11 @@
 
 trap 'exit 1' TERM
 
+if [ -z "${FOUNDERS:-}" ] && ! read_members; then
+    say "the release is not installed yet, so there is no cluster to guard"
+    exit 0
+fi
+
 last_ordinal() {
     echo "$members" | sed -n "s|.*://$SET_NAME-\([0-9]*\)\.$MEMBERS_DOMAIN:2380,.*|\1|p" | sort -n | tail -n 1
 }

@@ -48,9 +48,29 @@ is_expected() {
         [ -z "$(member_column "$ordinal" 5)" ]
 }
 
+# Each founder restores the same moment. The result is a new cluster, which refuses a pod with an earlier volume.
+restores() (
+    set -f
+    IFS='
+'
+    # shellcheck disable=SC2086
+    quorate backup restore "$RESTORE_FROM" $RESTORE_ARGS --data-dir "$ETCD_DATA_DIR" --name "$ETCD_NAME" --initial-cluster "$cluster" \
+        --initial-cluster-token "$MEMBERS_DOMAIN" --initial-advertise-peer-urls "$(peer_url "$ordinal")"
+)
+
 founds() {
     if [ "$ordinal" -ge "$FOUNDERS" ]; then
         say "waiting for a majority; if this cluster has never run, upgrade with --no-hooks --set bootstrap=true and delete the pods"
+        return 1
+    fi
+    cluster=$(for n in $(seq 0 $((FOUNDERS - 1))); do echo "$SET_NAME-$n=$(peer_url "$n")"; done | paste -sd ,)
+    if [ -n "${RESTORE_FROM:-}" ]; then
+        say "restoring a cluster of $FOUNDERS"
+        state=existing
+        restores && return 0
+        say "the restore has failed, and is tried again in a minute"
+        sleep 60 &
+        wait
         return 1
     fi
     # Every earlier cluster had a pod 0. If that has kept its volume, the empty pods must not make a majority without it.
@@ -60,7 +80,6 @@ founds() {
     fi
     say "founding a cluster of $FOUNDERS"
     state=new
-    cluster=$(for n in $(seq 0 $((FOUNDERS - 1))); do echo "$SET_NAME-$n=$(peer_url "$n")"; done | paste -sd ,)
 }
 
 # Succeeds once the cluster expects a new member at this pod's address; until then each call takes a step towards that.

@@ -1,10 +1,15 @@
+{{/* Any of the newer values may be absent: --reuse-values keeps those of an earlier chart. */}}
+{{- define "quorate.name" -}}
+{{ .Values.fullnameOverride | default .Release.Name }}
+{{- end }}
+
 {{/* Pods are found as POD.DOMAIN. The resolver's search path adds the cluster's own domain. */}}
 {{- define "quorate.domain" -}}
-{{ .Release.Name }}-members.{{ .Release.Namespace }}.svc
+{{ include "quorate.name" . }}-members.{{ .Release.Namespace }}.svc
 {{- end }}
 
 {{- define "quorate.storesDomain" -}}
-{{ .Release.Name }}-stores.{{ .Release.Namespace }}.svc
+{{ include "quorate.name" . }}-stores.{{ .Release.Namespace }}.svc
 {{- end }}
 
 {{- define "quorate.clientScheme" -}}
@@ -16,7 +21,7 @@ http{{ if .Values.tls.peerSecret }}s{{ end }}
 {{- end }}
 
 {{- define "quorate.endpoint" -}}
-{{ include "quorate.clientScheme" . }}://{{ .Release.Name }}.{{ .Release.Namespace }}.svc:2379
+{{ include "quorate.clientScheme" . }}://{{ include "quorate.name" . }}.{{ .Release.Namespace }}.svc:2379
 {{- end }}
 
 {{/* How many pods may found a cluster. */}}
@@ -49,6 +54,16 @@ labels:
   {{- include "quorate.selector" . | nindent 2 }}
   app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
   app.kubernetes.io/managed-by: {{ .Release.Service }}
+  {{- include "quorate.extraLabels" . | nindent 2 }}
+{{- end }}
+
+{{- define "quorate.extraLabels" -}}
+{{- range $key, $value := .Values.extraLabels }}
+{{- if has $key (list "app.kubernetes.io/name" "app.kubernetes.io/instance" "app.kubernetes.io/version" "app.kubernetes.io/managed-by") }}
+{{- fail (printf "extraLabels has %s, which the chart sets itself" $key) }}
+{{- end }}
+{{ quote $key }}: {{ quote $value }}
+{{- end }}
 {{- end }}
 
 {{/* What the pods of members and of hooks have in common. */}}
@@ -64,7 +79,7 @@ priorityClassName: {{ quote .Values.priorityClassName }}
 {{- end }}
 
 {{- define "quorate.container" -}}
-image: "{{ required "set image.repository to an image built from Quorate's Containerfile" .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+image: "{{ required "set image.repository to an image built from Quorate's Containerfile" .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}{{ with .Values.image.digest }}@{{ . }}{{ end }}"
 imagePullPolicy: {{ .Values.image.pullPolicy }}
 securityContext:
   allowPrivilegeEscalation: false
@@ -76,7 +91,7 @@ securityContext:
 {{/* What scripts/members.sh reads. */}}
 {{- define "quorate.scriptEnv" -}}
 - name: SET_NAME
-  value: {{ .Release.Name | quote }}
+  value: {{ include "quorate.name" . | quote }}
 - name: MEMBERS_DOMAIN
   value: {{ include "quorate.domain" . }}
 - name: PEER_SCHEME
@@ -93,11 +108,15 @@ securityContext:
   value: /etc/quorate/client/tls.key
 {{- end }}
 {{- end }}
-{{- with .Values.rootPasswordSecret }}
+{{- end }}
+
+{{/* Takes a dict of secret and isOptional. */}}
+{{- define "quorate.rootEnv" -}}
+{{- if .secret }}
 - name: ETCDCTL_USER
   value: root
 - name: ETCDCTL_PASSWORD
   valueFrom:
-    secretKeyRef: {name: {{ quote . }}, key: password}
+    secretKeyRef: {name: {{ quote .secret }}, key: password{{ if .isOptional }}, optional: true{{ end }}}
 {{- end }}
 {{- end }}

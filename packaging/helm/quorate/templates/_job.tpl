@@ -1,11 +1,11 @@
-{{/* A hook that runs the script of its name. Takes a dict of chart (the top context), name, hook and seconds. */}}
+{{/* A hook that runs the script of its name. Takes a dict of chart (the top context), name, hook, seconds and isOptional (of its Secrets). */}}
 {{- define "quorate.job" -}}
 {{- $job := . -}}
 {{- with .chart -}}
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: {{ .Release.Name }}-{{ $job.name }}
+  name: {{ include "quorate.name" . }}-{{ $job.name }}
   {{- include "quorate.metadata" . | nindent 2 }}
   annotations:
     helm.sh/hook: {{ $job.hook }}
@@ -19,6 +19,7 @@ spec:
       labels:
         app.kubernetes.io/name: {{ .Chart.Name }}-{{ $job.name }}
         app.kubernetes.io/instance: {{ .Release.Name | quote }}
+        {{- include "quorate.extraLabels" . | nindent 8 }}
     spec:
       {{- include "quorate.pod" . | nindent 6 }}
       restartPolicy: Never
@@ -48,13 +49,18 @@ spec:
               value: {{ regexFindAll "-tikv-replicas[= ][0-9]+" $flags -1 | last | default "3" | regexFind "[0-9]+" | quote }}
             - name: STORES_DOMAIN
               value: {{ include "quorate.storesDomain" . }}
+            # Argo CD runs the hook before a first install too, when neither this nor the Secrets exist.
+            - name: FOUNDERS
+              valueFrom:
+                configMapKeyRef: {name: {{ include "quorate.name" . }}-bootstrap, key: founders, optional: true}
             {{- include "quorate.scriptEnv" . | nindent 12 }}
+            {{- include "quorate.rootEnv" (dict "secret" .Values.rootPasswordSecret "isOptional" $job.isOptional) | nindent 12 }}
       {{- with .Values.tls.clientSecret }}
           volumeMounts:
             - {name: client-tls, mountPath: /etc/quorate/client, readOnly: true}
       volumes:
         - name: client-tls
-          secret: {secretName: {{ quote . }}}
+          secret: {secretName: {{ quote . }}, optional: {{ $job.isOptional }}}
       {{- end }}
 {{- end }}
 {{- end }}

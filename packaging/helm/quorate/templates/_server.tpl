@@ -34,9 +34,24 @@
     fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}
 {{- end }}
 {{ include "quorate.scriptEnv" . }}
+{{- include "quorate.rootEnv" (dict "secret" .Values.rootPasswordSecret) }}
+{{- with .Values.extraEnv }}
+{{ toYaml . }}
+{{- end }}
+{{- end }}
+
+{{- define "quorate.serviceAccount" -}}
+{{- with .Values.serviceAccount }}
+{{- if or .create .name }}
+serviceAccountName: {{ .name | default (include "quorate.name" $) | quote }}
+{{- end }}
+{{- end }}
 {{- end }}
 
 {{- define "quorate.serverContainer" -}}
+{{- with .Values.extraEnvFrom -}}
+envFrom: {{ toJson . }}
+{{ end -}}
 ports:
   - {name: client, containerPort: 2379}
   - {name: peer, containerPort: 2380}
@@ -65,6 +80,15 @@ volumeMounts:
   {{- if .Values.tls.peerSecret }}
   - {name: peer-tls, mountPath: /etc/quorate/peer, readOnly: true}
   {{- end }}
+  {{- if (.Values.backup).publicKeySecret }}
+  - {name: backup-key, mountPath: /etc/quorate/backup, readOnly: true}
+  {{- end }}
+  {{- if (.Values.restore).privateKeySecret }}
+  - {name: restore-key, mountPath: /etc/quorate/restore, readOnly: true}
+  {{- end }}
+  {{- range .Values.extraVolumeMounts }}
+  - {{ toJson . }}
+  {{- end }}
 {{- end }}
 
 {{- define "quorate.serverVolumes" -}}
@@ -78,6 +102,18 @@ volumes:
   {{- with .Values.tls.peerSecret }}
   - name: peer-tls
     secret: {secretName: {{ quote . }}}
+  {{- end }}
+  {{- with (.Values.backup).publicKeySecret }}
+  - name: backup-key
+    secret: {secretName: {{ quote . }}}
+  {{- end }}
+  {{- with (.Values.restore).privateKeySecret }}
+  # Optional, so that it can be deleted after the restore.
+  - name: restore-key
+    secret: {secretName: {{ quote . }}, optional: true}
+  {{- end }}
+  {{- range .Values.extraVolumes }}
+  - {{ toJson . }}
   {{- end }}
 {{- end }}
 

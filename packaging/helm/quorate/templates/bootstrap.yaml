@@ -2,7 +2,7 @@
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: {{ .Release.Name }}-bootstrap
+  name: {{ include "quorate.name" . }}-bootstrap
   {{- include "quorate.metadata" . | nindent 2 }}
 data:
   founders: {{ include "quorate.founders" . | quote }}

@@ -3,7 +3,7 @@
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: {{ .Release.Name | quote }}
+  name: {{ include "quorate.name" . | quote }}
   {{- include "quorate.metadata" . | nindent 2 }}
 spec:
   maxUnavailable: 1

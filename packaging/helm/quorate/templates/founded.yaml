@@ -3,12 +3,12 @@ Ends the time in which pods may found a cluster: a Job waits for a majority, and
 bootstrap.yaml, so no pod needs access to Kubernetes' API. A rollback to this revision would bring the first one back.
 */}}
 {{- if and .Release.IsInstall (eq (toString .Values.bootstrap) "auto") }}
-{{ include "quorate.job" (dict "chart" . "name" "founded" "hook" "post-install" "seconds" 1800) }}
+{{ include "quorate.job" (dict "chart" . "name" "founded" "hook" "post-install" "seconds" 1800 "isOptional" false) }}
 ---
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: {{ .Release.Name }}-bootstrap
+  name: {{ include "quorate.name" . }}-bootstrap
   {{- include "quorate.metadata" . | nindent 2 }}
   annotations:
     helm.sh/hook: post-install,post-rollback

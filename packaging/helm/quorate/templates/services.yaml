@@ -2,7 +2,7 @@
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ .Release.Name | quote }}
+  name: {{ include "quorate.name" . | quote }}
   {{- include "quorate.metadata" . | nindent 2 }}
 spec:
   selector:
@@ -14,7 +14,7 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ .Release.Name }}-members
+  name: {{ include "quorate.name" . }}-members
   {{- include "quorate.metadata" . | nindent 2 }}
 spec:
   clusterIP: None

@@ -1,2 +1,9 @@
+{{- /* The hook would look for the cluster under the new name, and find nothing to guard. */}}
+{{- range (lookup "apps/v1" "StatefulSet" .Release.Namespace "").items }}
+{{- $labels := .metadata.labels | default dict }}
+{{- if and (eq (get $labels "app.kubernetes.io/instance") $.Release.Name) (eq (get $labels "app.kubernetes.io/name") $.Chart.Name) (ne .metadata.name (include "quorate.name" $)) }}
+{{- fail (printf "a new name would replace the cluster by an empty one: set fullnameOverride=%s" .metadata.name) }}
+{{- end }}
+{{- end }}
 {{- $seconds := ternary ((.Values.tikv).drainSeconds | default 3600) 240 ((.Values.tikv).enabled | default false) }}
-{{ include "quorate.job" (dict "chart" . "name" "shrink" "hook" "pre-upgrade,pre-rollback" "seconds" (int $seconds)) }}
+{{ include "quorate.job" (dict "chart" . "name" "shrink" "hook" "pre-upgrade,pre-rollback" "seconds" (int $seconds) "isOptional" .Release.IsInstall) }}

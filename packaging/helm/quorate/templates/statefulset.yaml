@@ -1,11 +1,11 @@
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: {{ .Release.Name | quote }}
+  name: {{ include "quorate.name" . | quote }}
   {{- include "quorate.metadata" . | nindent 2 }}
 spec:
   replicas: {{ .Values.replicas }}
-  serviceName: {{ .Release.Name }}-members
+  serviceName: {{ include "quorate.name" . }}-members
   # No member is ready before a majority runs. Updates still go one pod at a time.
   podManagementPolicy: Parallel
   selector:
@@ -15,9 +15,11 @@ spec:
     metadata:
       labels:
         {{- include "quorate.selector" . | nindent 8 }}
+        {{- include "quorate.extraLabels" . | nindent 8 }}
       annotations: {{ toJson .Values.podAnnotations }}
     spec:
       {{- include "quorate.pod" . | nindent 6 }}
+      {{- include "quorate.serviceAccount" . | nindent 6 }}
       terminationGracePeriodSeconds: 60
       topologySpreadConstraints: {{ toJson .Values.topologySpreadConstraints }}
       affinity:
@@ -54,6 +56,13 @@ spec:
             - {{ quote . }}
             {{- end }}
             {{- end }}
+            {{- with (.Values.backup).to }}
+            - {{ printf "--archive-to=%s" . | quote }}
+            - {{ printf "--archive-retention=%s" ($.Values.backup.retention | default "7d") | quote }}
+            {{- end }}
+            {{- if (.Values.backup).publicKeySecret }}
+            - --backup-encrypt-to=/etc/quorate/backup/backup.pub
+            {{- end }}
             {{- range .Values.extraArgs }}
             {{- if and (contains "force-new-cluster" .) (gt (int $.Values.replicas) 1) }}
             {{- fail "--force-new-cluster in extraArgs would make each pod a cluster of its own" }}
@@ -63,7 +72,15 @@ spec:
           env:
             - name: FOUNDERS
               valueFrom:
-                configMapKeyRef: {name: {{ .Release.Name }}-bootstrap, key: founders}
+                configMapKeyRef: {name: {{ include "quorate.name" . }}-bootstrap, key: founders}
+            {{- with (.Values.restore).from }}
+            - name: RESTORE_FROM
+              value: {{ quote . }}
+            # One on each line.
+            - name: RESTORE_ARGS
+              {{- $key := ternary (list "--decrypt-with=/etc/quorate/restore/backup.key") list (not (empty $.Values.restore.privateKeySecret)) }}
+              value: {{ concat ($.Values.restore.args | default list) $key | join "\n" | quote }}
+            {{- end }}
             {{- include "quorate.serverEnv" . | nindent 12 }}
           {{- include "quorate.serverContainer" . | nindent 10 }}
       {{- include "quorate.serverVolumes" . | nindent 6 }}

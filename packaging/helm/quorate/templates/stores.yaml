@@ -3,7 +3,7 @@
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ .Release.Name }}-stores
+  name: {{ include "quorate.name" . }}-stores
   {{- include "quorate.metadata" . | nindent 2 }}
 spec:
   clusterIP: None
@@ -18,11 +18,11 @@ spec:
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: {{ .Release.Name }}-store
+  name: {{ include "quorate.name" . }}-store
   {{- include "quorate.metadata" . | nindent 2 }}
 spec:
   replicas: {{ .Values.tikv.stores | default 0 }}
-  serviceName: {{ .Release.Name }}-stores
+  serviceName: {{ include "quorate.name" . }}-stores
   podManagementPolicy: Parallel
   selector:
     matchLabels:
@@ -31,9 +31,11 @@ spec:
     metadata:
       labels:
         {{- include "quorate.storeSelector" . | nindent 8 }}
+        {{- include "quorate.extraLabels" . | nindent 8 }}
       annotations: {{ toJson .Values.podAnnotations }}
     spec:
       {{- include "quorate.pod" . | nindent 6 }}
+      {{- include "quorate.serviceAccount" . | nindent 6 }}
       terminationGracePeriodSeconds: 60
       topologySpreadConstraints: {{ toJson (.Values.tikv.topologySpreadConstraints | default list) }}
       affinity:

@@ -5,16 +5,18 @@
 //! | `pki/` | the authority, as `quorate pki init` writes it |
 //! | `backup.key`, `backup.pub` | the key pair of the backups |
 //! | `ctl.env` | the variables with which `ctl` and etcdctl act as root |
+//! | `clients/NAME/` | one user's certificate, with the authority's |
 //! | `hosts/NAME/` | one host's keys, configuration and unit, and the script that installs them |
 
 mod hosts;
+mod renew;
 mod texts;
 
 use std::{
     ffi::OsString,
     fs::{self, File, Permissions},
     io::Write,
-    os::unix::fs::{OpenOptionsExt, PermissionsExt},
+    os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -35,7 +37,8 @@ const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
 const EXAMPLES: &str = "Examples:
   quorate init prod --hosts a=10.0.0.1,b=10.0.0.2,c=10.0.0.3 --backup-to s3://backups/prod
-  quorate init prod --hosts db1.example,db2.example,db3.example --backup-to /mnt/nfs/prod";
+  quorate init prod --hosts db1.example,db2.example,db3.example --backup-to /mnt/nfs/prod
+  quorate init prod --renew";
 
 /// Write the keys, configurations and units of a new cluster, with TLS, users and backups
 #[derive(Debug, Parser)]
@@ -45,11 +48,11 @@ struct Arguments {
     directory: PathBuf,
     /// The members, as HOST or NAME=HOST. Clients use port 2379, or the one in HOST:PORT, and peers
     /// the next
-    #[arg(long, required = true, value_delimiter = ',', value_parser = Host::parse)]
+    #[arg(long, required_unless_present = "renew", value_delimiter = ',', value_parser = Host::parse)]
     hosts: Vec<Host>,
     /// A bucket, or the absolute path of a directory that all hosts share
-    #[arg(long, value_name = "TARGET")]
-    backup_to: String,
+    #[arg(long, required_unless_present = "renew", value_name = "TARGET")]
+    backup_to: Option<String>,
     /// Further names and addresses at which clients reach any member, such as a load balancer's
     #[arg(long, value_delimiter = ',', value_name = "HOSTS")]
     shared_hosts: Vec<String>,
@@ -63,6 +66,15 @@ struct Arguments {
     /// units
     #[arg(long)]
     in_place: bool,
+    /// Renew all certificates of members and users in a directory that this command has written
+    #[arg(long, conflicts_with_all = ["hosts", "backup_to", "shared_hosts", "clients", "in_place"])]
+    renew: bool,
+}
+
+impl Arguments {
+    fn validity(&self) -> Duration {
+        Duration::from_hours(24 * self.days)
+    }
 }
 
 /// Its flags, for completion and the manual.
@@ -78,15 +90,18 @@ pub fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
         Err(error) if error.use_stderr() => return Err(CliError::Usage(error.to_string())),
         Err(help) => return Ok(output::line(help)?),
     };
+    let Some(backup_to) = arguments.backup_to.as_deref().filter(|_| !arguments.renew) else {
+        return Ok(output::line(renew::all(&arguments.directory, arguments.validity())?)?);
+    };
     hosts::check(&arguments.hosts, &arguments.clients).map_err(CliError::Usage)?;
-    let backup_directory = backup_directory(&arguments.backup_to)
+    let backup_directory = backup_directory(backup_to)
         .map_err(|problem| CliError::Usage(format!("--backup-to: {problem}")))?;
     let directory = std::path::absolute(&arguments.directory).context("find the directory")?;
     let plan = Plan {
         home: directory.to_str().context("the directory's path is not UTF-8")?,
         hosts: &arguments.hosts,
         token: format!("quorate-{:016x}", RealVfs.random().context("draw a cluster token")?),
-        backup_to: &arguments.backup_to,
+        backup_to,
         backup_directory,
         is_in_place: arguments.in_place,
     };
@@ -135,24 +150,21 @@ fn create(directory: &Path, fill: impl FnOnce(&Path) -> anyhow::Result<()>) -> a
 
 fn write(draft: &Path, arguments: &Arguments, plan: &Plan<'_>) -> anyhow::Result<()> {
     let pki = draft.join("pki");
-    PkiDirectory::init(&pki, &plan.token, false, &applicants(arguments))?;
+    let applicants = applicants(arguments);
+    PkiDirectory::init(&pki, &plan.token, false, &applicants)?;
+    for Applicant { role, name, .. } in &applicants {
+        let (issued, own) =
+            if role.is_server() { ("members", "hosts") } else { ("clients", "clients") };
+        let certificate = pki.join(issued).join(name).join("tls.crt");
+        hand_out(&pki, &certificate, &draft.join(own).join(name))?;
+    }
     let pair = BackupKeyPair::generate(BackupKeySuite::Hybrid).context("generate a key")?;
     put(&draft.join("backup.key"), pair.private.as_bytes(), 0o600)?;
     put(&draft.join("backup.pub"), pair.public.as_bytes(), 0o644)?;
     put(&draft.join("ctl.env"), plan.profile().as_bytes(), 0o644)?;
     for host in plan.hosts {
         let home = draft.join("hosts").join(&host.name);
-        fs::create_dir_all(&home).with_context(|| format!("create {}", home.display()))?;
-        let own = pki.join("members").join(&host.name);
-        for (from, name, mode) in [
-            (&*own, "tls.key", 0o600),
-            (&own, "tls.crt", 0o644),
-            (&pki, "ca.crt", 0o644),
-            (draft, "backup.pub", 0o644),
-        ] {
-            let content = fs::read(from.join(name)).with_context(|| format!("read {name}"))?;
-            put(&home.join(name), &content, mode)?;
-        }
+        put(&home.join("backup.pub"), pair.public.as_bytes(), 0o644)?;
         put(&home.join("quorate.yaml"), plan.configuration(host).as_bytes(), 0o644)?;
         if !plan.is_in_place {
             put(&home.join("quorate.service"), texts::UNIT.as_bytes(), 0o644)?;
@@ -161,7 +173,24 @@ fn write(draft: &Path, arguments: &Arguments, plan: &Plan<'_>) -> anyhow::Result
         }
         sync(&home)?;
     }
+    sync(&draft.join("clients"))?;
     sync(&draft.join("hosts"))
+}
+
+/// Copies a certificate of `pki`, its key and the authority's certificate to their holder's `home`.
+fn hand_out(pki: &Path, certificate: &Path, home: &Path) -> anyhow::Result<()> {
+    fs::create_dir_all(home).with_context(|| format!("create {}", home.display()))?;
+    let renewals = (2..u32::MAX).map(|serial| pki.join(format!("ca-{serial}.crt")));
+    let authority = renewals.take_while(|it| it.exists()).last().unwrap_or(pki.join("ca.crt"));
+    for (from, name, mode) in [
+        (&*certificate.with_extension("key"), "tls.key", 0o600),
+        (certificate, "tls.crt", 0o644),
+        (&authority, "ca.crt", 0o644),
+    ] {
+        let content = fs::read(from).with_context(|| format!("read {}", from.display()))?;
+        put(&home.join(name), &content, mode)?;
+    }
+    sync(home)
 }
 
 fn applicants(arguments: &Arguments) -> Vec<Applicant> {
@@ -170,7 +199,7 @@ fn applicants(arguments: &Arguments) -> Vec<Applicant> {
         name: name.to_owned(),
         member_id: None,
         hosts,
-        validity: Duration::from_hours(24 * arguments.days),
+        validity: arguments.validity(),
         suite: None,
     };
     let members = arguments.hosts.iter().map(|host| {
@@ -185,9 +214,17 @@ fn applicants(arguments: &Arguments) -> Vec<Applicant> {
 }
 
 fn put(path: &Path, content: &[u8], mode: u32) -> anyhow::Result<()> {
-    let file = File::options().write(true).create_new(true).mode(mode).open(path);
-    file.and_then(|mut file| file.write_all(content).and_then(|()| file.sync_all()))
-        .with_context(|| format!("write {}", path.display()))
+    let write = || -> anyhow::Result<()> {
+        let parent = path.parent().context("it has no directory")?;
+        let mut draft = tempfile::Builder::new()
+            .permissions(Permissions::from_mode(mode))
+            .tempfile_in(parent)?;
+        draft.write_all(content)?;
+        draft.as_file().sync_all()?;
+        draft.persist(path)?;
+        Ok(())
+    };
+    write().with_context(|| format!("write {}", path.display()))
 }
 
 fn sync(directory: &Path) -> anyhow::Result<()> {

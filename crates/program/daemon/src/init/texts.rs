@@ -98,14 +98,14 @@ backup-encrypt-to: {recipients}
 
     /// The variables with which `ctl` acts as root.
     pub(super) fn profile(&self) -> String {
-        let file = |name: &str| shell(&format!("{}/pki/{name}", self.home));
+        let file = |name: &str| shell(&format!("{}/clients/root/{name}", self.home));
         format!(
             "export ETCDCTL_ENDPOINTS={}\nexport ETCDCTL_CACERT={}\n\
              export ETCDCTL_CERT={}\nexport ETCDCTL_KEY={}\n",
             shell(&listed(self.hosts.iter().map(Host::client_url))),
             file("ca.crt"),
-            file("clients/root/tls.crt"),
-            file("clients/root/tls.key")
+            file("tls.crt"),
+            file("tls.key")
         )
     }
 
@@ -134,7 +134,7 @@ backup-encrypt-to: {recipients}
         let here = if directory.starts_with(['/', '.']) { "" } else { "./" };
         format!(
             "Wrote {at}, for the members {}.\n{start}\nThen check the cluster:\n  \
-             . {here}{at}/ctl.env\n  quorate ctl doctor\n\
+             . {here}{at}/ctl.env\n  quorate ctl doctor --production\n\
              Keep {at} off the members, and keep a copy: no backup can be restored without its \
              backup.key.",
             listed(self.hosts.iter().map(|host| &host.name))

@@ -1,0 +1,31 @@
+{{- if (.Values.networkPolicy).enabled }}
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: {{ include "quorate.name" . | quote }}
+  {{- include "quorate.metadata" . | nindent 2 }}
+spec:
+  podSelector:
+    {{- include "quorate.serverSelector" . | nindent 4 }}
+  policyTypes: [Ingress]
+  ingress:
+    - ports: [{port: 2379}, {port: 2380}]
+      from:
+        - podSelector:
+            {{- include "quorate.serverSelector" . | nindent 12 }}
+    - ports: [{port: 2379}]
+      from:
+        - podSelector:
+            matchLabels:
+              app.kubernetes.io/instance: {{ .Release.Name | quote }}
+            matchExpressions:
+              - {key: app.kubernetes.io/name, operator: In, values: [{{ .Chart.Name }}-founded, {{ .Chart.Name }}-shrink]}
+        {{- range .Values.networkPolicy.clients }}
+        - {{ toJson . }}
+        {{- end }}
+    {{- /* A rule with an empty list would admit everybody. */}}
+    {{- with .Values.networkPolicy.monitoring }}
+    - ports: [{port: 2381}]
+      from: {{ toJson . }}
+    {{- end }}
+{{- end }}
