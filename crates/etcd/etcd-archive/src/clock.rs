@@ -9,6 +9,8 @@ use crate::{Error, catalog::Step, names::SegmentName};
 pub(crate) const CLOCK_SKEW_MS_MAX: u64 = 10_000;
 /// A longer step between two segments is an outage, or a clock that was set.
 const STEADY_STEP_MS_MAX: u64 = 3_600_000;
+/// The longest step that counts as archived time for a member with the default interval.
+const DEFAULT_STEP_MS_MAX: u64 = 80_000;
 
 /// The time after `before_ms` when a clock reads `read_ms`: it goes back only if the clock was set.
 pub(crate) fn advance(before_ms: u64, read_ms: u64) -> u64 {
@@ -36,6 +38,16 @@ pub(crate) fn step_at(steps: impl Iterator<Item = Step>, time_ms: u64) -> Result
         }
         [first, ..] => Ok(first),
     }
+}
+
+/// The longest step that a healthy writer of these segments makes, for a reader that does not know
+/// its interval. An idle cluster pauses for five intervals, and a member tolerates twice that.
+pub(crate) fn usual_step_ms_max(segments: &[SegmentName]) -> u64 {
+    let pairs = segments.iter().zip(segments.iter().skip(1));
+    let mut steps: Vec<_> = pairs.map(|(from, to)| to.until_ms.abs_diff(from.until_ms)).collect();
+    steps.sort_unstable();
+    let median = steps.get(steps.len().saturating_sub(1) / 2).copied().unwrap_or(0);
+    median.saturating_mul(10).clamp(DEFAULT_STEP_MS_MAX, STEADY_STEP_MS_MAX)
 }
 
 /// The newest segment after which the cluster has archived for `duration_ms`. Steps of more than

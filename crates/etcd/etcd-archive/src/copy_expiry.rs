@@ -14,6 +14,9 @@ use crate::{
 
 /// An unfinished copy counts as abandoned this long after it was begun.
 pub(crate) const ABANDONED_AFTER_MS: u64 = 24 * 3_600_000;
+/// A [`Jump`] is longer than this many times any other pause, and than this time.
+const JUMP_PAUSES: u64 = 10;
+const JUMP_MS_MIN: u64 = 24 * 3_600_000;
 
 /// Whether `newer` makes `older` needless. The revision guards against a later copy of older data,
 /// such as one of a stale directory, or of another cluster that has the same id. Regions have no
@@ -108,11 +111,40 @@ impl CopySeries {
     }
 }
 
+/// A pause between two copies that is far longer than all others: an outage, or a writer whose
+/// clock was set ahead. Were it counted, the next copy would expire all but one of the earlier ones.
+#[derive(Default)]
+struct Jump {
+    from_ms: u64,
+    /// Its length beyond that of the next longest pause.
+    excess_ms: u64,
+}
+
+impl Jump {
+    /// The jump among ascending times. If there is none, it shifts nothing.
+    fn among(times: &[u64]) -> Self {
+        let pauses = times.iter().zip(times.iter().skip(1)).map(|(from, to)| (to - from, *from));
+        let mut pauses: Vec<_> = pauses.collect();
+        pauses.sort_unstable();
+        let [.., (usual_ms, _), (longest_ms, from_ms)] = *pauses else { return Self::default() };
+        if longest_ms <= usual_ms.saturating_mul(JUMP_PAUSES).max(JUMP_MS_MIN) {
+            return Self::default();
+        }
+        Self { from_ms, excess_ms: longest_ms - usual_ms }
+    }
+
+    /// The time as if the jump had been a usual pause.
+    fn shifted(&self, time_ms: u64) -> u64 {
+        if time_ms <= self.from_ms { time_ms.saturating_add(self.excess_ms) } else { time_ms }
+    }
+}
+
 /// The copies that no moment of the retention needs. Each cluster keeps its copies of the last
 /// `retention_ms`, and the newest intact one before them.
 ///
 /// The retention is counted back from the cluster's newest complete copy, or from `now_ms` if that
-/// is earlier. So a clock that is ahead removes nothing, and neither does the end of backups.
+/// is earlier. So a clock that is ahead removes nothing, and neither does the end of backups. One
+/// unusually long pause between two copies counts as a usual one.
 pub fn expired_copies(
     target: &dyn Target,
     retention_ms: u64,
@@ -127,7 +159,10 @@ pub fn expired_copies(
         copies.sort_by_key(FullCopy::time_ms);
         let complete = || copies.iter().rev().filter(|copy| copy.gaps.is_empty());
         let end_ms = complete().next().map_or(0, FullCopy::time_ms).min(now_ms);
-        let is_old = |copy: &&FullCopy| copy.time_ms().saturating_add(retention_ms) <= end_ms;
+        let times: Vec<_> = complete().rev().map(|copy| copy.time_ms().min(end_ms)).collect();
+        let jump = Jump::among(&times);
+        let is_old =
+            |copy: &&FullCopy| jump.shifted(copy.time_ms()).saturating_add(retention_ms) <= end_ms;
         for kept in complete().filter(is_old) {
             let older = copies.iter().filter(|it| it.time_ms() < kept.time_ms());
             let older: Vec<_> = older.filter(|it| replaces(kept, it)).collect();
@@ -151,4 +186,33 @@ pub fn abandoned_copies(
     let is_abandoned =
         |name: &String| seconds_of(name) < now_ms.saturating_sub(ABANDONED_AFTER_MS) / 1000;
     Ok(copies::unfinished(target)?.into_iter().partition(is_abandoned))
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_archive_target::Directory;
+
+    use super::*;
+    use crate::copies::CopyWriter;
+
+    const DAY_MS: u64 = 86_400_000;
+
+    #[test]
+    fn host_whose_clock_jumps_ahead_saves_and_expires_as_on_any_day() {
+        let home = tempfile::tempdir().unwrap();
+        let target = &Directory::new(home.path().into());
+        let save = |day: u64| {
+            let facts = FullCopy { cluster_id: 1, ended_ms: day * DAY_MS, ..FullCopy::default() };
+            let name = copies::new_name(facts.ended_ms, 1, 0);
+            CopyWriter::begin(target, name, false).finish(facts).unwrap().name
+        };
+        let expired = |day: u64| expired_copies(target, 3 * DAY_MS, day * DAY_MS).unwrap();
+        let names = [1, 2, 3, 4, 5, 400].map(save);
+        assert_eq!(expired(5), names[..1]);
+        assert_eq!(expired(400), names[..2]);
+        for day in 401..=403 {
+            save(day);
+        }
+        assert_eq!(expired(403), names[..5]);
+    }
 }

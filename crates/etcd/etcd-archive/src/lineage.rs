@@ -7,7 +7,9 @@ use prost::Message;
 use quorate_archive_target::Target;
 
 use crate::{
-    Catalog, Error, histories,
+    Catalog, Error,
+    copy_expiry::usable_copies,
+    histories,
     object::{self, Head, Object},
 };
 
@@ -165,8 +167,22 @@ impl RestoreNote {
         if let Some((bump, false, history)) = repeats.into_iter().max() {
             return Ok(Raise { bump, highest, joins: Some(history) });
         }
+        Ok(self.above(highest))
+    }
+
+    /// The raise above the target's full copies, if this note's `bump` stays below one of them.
+    ///
+    /// It is only advice. A copy does not tell which members its cluster awaits, so it may come from
+    /// the other hosts of this same restore, whose number this host must take.
+    pub fn raise_above_copies(&self, target: &dyn Target) -> Result<Option<Raise>, Error> {
+        let highest = usable_copies(target)?.iter().map(|copy| copy.revision).max();
+        let first = self.revision.saturating_add_unsigned(self.bump);
+        Ok(highest.filter(|highest| *highest >= first).map(|highest| self.above(highest)))
+    }
+
+    fn above(&self, highest: i64) -> Raise {
         let steps = (highest.abs_diff(self.revision) + REVISION_STEP / 2) / REVISION_STEP + 1;
-        Ok(Raise { bump: steps.saturating_mul(REVISION_STEP), highest, joins: None })
+        Raise { bump: steps.saturating_mul(REVISION_STEP), highest, joins: None }
     }
 }
 

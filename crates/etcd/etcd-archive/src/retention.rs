@@ -38,6 +38,17 @@ impl Expiry {
         Self::before(target, &catalog, oldest_needed(&catalog, retention_ms, step_ms_max, |_| true))
     }
 
+    /// Like [`plan`](Self::plan), for a caller that does not know the writer's interval.
+    pub fn plan_at_usual_pace(
+        target: &dyn Target,
+        history: &str,
+        retention_ms: u64,
+    ) -> Result<Self, Error> {
+        let catalog = Catalog::read(target, history)?;
+        let step_ms_max = clock::usual_step_ms_max(&catalog.segments);
+        Self::before(target, &catalog, oldest_needed(&catalog, retention_ms, step_ms_max, |_| true))
+    }
+
     pub(crate) fn before(
         target: &dyn Target,
         catalog: &Catalog,
@@ -85,4 +96,29 @@ pub(crate) fn oldest_needed(
     let since = clock::archived_since(&catalog.segments, retention_ms, step_ms_max)?;
     let is_old = |base: &BaseName| (base.index, base.time_ms) <= (since.last, since.until_ms);
     catalog.bases.iter().copied().rfind(|base| is_old(base) && is_intact(*base))
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use quorate_archive_target::Directory;
+
+    use super::*;
+    use crate::names::SegmentName;
+
+    #[test]
+    fn history_with_a_long_interval_ages_but_not_by_an_outage() {
+        let home = tempfile::tempdir().unwrap();
+        let target = Directory::new(home.path().into());
+        for (index, minute) in (1..).zip([5, 10, 15, 20, 9000]) {
+            let (time_ms, revision) = (minute * 60_000, 1);
+            let segment =
+                SegmentName { last: index, after: index - 1, until_ms: time_ms, revision };
+            for name in [segment.object("h"), BaseName { index, time_ms, revision }.manifest("h")] {
+                target.put(&name, Bytes::new()).unwrap();
+            }
+        }
+        let expiry = Expiry::plan_at_usual_pace(&target, "h", 10 * 60_000).unwrap();
+        assert_eq!(expiry.kept.map(|(_, base)| base.index), Some(2));
+    }
 }

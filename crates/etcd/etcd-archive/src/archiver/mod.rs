@@ -439,7 +439,7 @@ impl Archiver {
                 revision,
                 "began a new history in the archive: the data directory is a copy, a copy of it \
                  has written to the parent, or the parent's end is damaged. The parent stays \
-                 until `quorate backup expire --history` removes it"
+                 until `quorate backup expire --remove` removes it"
             );
         } else {
             tracing::info!(history, revision, "began a new history in the archive");

@@ -68,6 +68,12 @@ pub struct PromisedHistory {
     /// The log index and the time at which the cluster had gone on in another.
     #[prost(message, optional, tag = "2")]
     pub left: Option<Mark>,
+    /// The last promised moment of the keys at that time. Later ones may be another cluster's.
+    #[prost(message, optional, tag = "3")]
+    pub keys_end: Option<Mark>,
+    /// The same for the regions.
+    #[prost(message, optional, tag = "4")]
+    pub regions_end: Option<Mark>,
 }
 
 /// A damaged object. A full copy is named by its manifest, whichever part is damaged.
@@ -105,8 +111,9 @@ impl Promise {
         self.histories.retain(|it| it.name != history);
         if let Some(last) = self.histories.last_mut() {
             last.left = Some(now);
+            (last.keys_end, last.regions_end) = (self.keys.newest(), self.regions.newest());
         }
-        self.histories.push(PromisedHistory { name: history.to_owned(), left: None });
+        self.histories.push(PromisedHistory { name: history.to_owned(), ..<_>::default() });
         keep_last(&mut self.histories, PROMISED_HISTORIES_MAX);
         (self.keys.copy_after, self.regions.copy_after) = (None, None);
     }

@@ -35,6 +35,14 @@ pub struct Range {
     pub to: Mark,
 }
 
+impl Range {
+    /// Its moments up to `end`. Without an end there are none.
+    pub fn until(self, end: Option<Mark>) -> Option<Self> {
+        let end = end.filter(|end| self.from.position <= end.position)?;
+        Some(Self { from: self.from, to: self.to.min(end).max(self.from) })
+    }
+}
+
 /// The promise for etcd's keys, or for the regions.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Part {
@@ -56,6 +64,10 @@ impl Part {
     /// The oldest promised moment.
     pub fn oldest(&self) -> Option<Mark> {
         self.promised.first().map(|it| it.from)
+    }
+
+    pub(super) fn newest(&self) -> Option<Mark> {
+        self.promised.last().map(|it| it.to)
     }
 
     /// Promises the new moments of a range that the leader has `written`. It may not know of a

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use quorate_archive_target::Target;
 
-use super::{Mark, Range};
+use super::{Mark, PromisedHistory, Range};
 use crate::{
     BaseName, Catalog, Error, Expiry, Point, histories,
     names::{self, SegmentName},
@@ -46,7 +46,7 @@ impl Survey {
     /// objects before the cut. The retention's arguments are those of [`expire`](crate::expire).
     pub fn of_keys(
         target: &dyn Target,
-        (present, former): (&str, &[String]),
+        (present, former): (&str, &[PromisedHistory]),
         damaged: &[String],
         (retention_ms, step_ms_max): (u64, u64),
         plans_expiry: bool,
@@ -61,8 +61,11 @@ impl Survey {
         survey.damaged_end = last_damaged.filter(|it| Some(*it) > survey.newest_copy);
         // No restore finds a history without its marker. The leader replaces only its own.
         let listed = if former.is_empty() { Vec::new() } else { histories(target)? };
-        for history in former.iter().filter(|it| listed.contains(it)) {
-            survey.add(&mut Catalog::read(target, history)?, damaged);
+        for history in former.iter().filter(|it| listed.contains(&it.name)) {
+            let known = survey.offered.len();
+            survey.add(&mut Catalog::read(target, &history.name)?, damaged);
+            let added = survey.offered.split_off(known);
+            survey.offered.extend(added.iter().filter_map(|it| it.until(history.keys_end)));
         }
         Ok((survey, expiry))
     }

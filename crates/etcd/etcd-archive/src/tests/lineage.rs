@@ -9,7 +9,10 @@ use super::{
     world::{IDLE_MS, World, at_once, restored},
 };
 use crate::{
-    Catalog, DirectoryBirth, Goal, Lineage, Parent, REVISION_STEP, RestoreNote, histories,
+    Catalog, DirectoryBirth, Goal, Lineage, Parent, REVISION_STEP, RestoreNote,
+    copies::{self, CopyWriter, FullCopy},
+    histories,
+    promise::{Mark, Promise, Survey},
 };
 
 /// A cluster at the same position as the original, which has revision 3.
@@ -96,6 +99,44 @@ fn copied_files_begin_a_child_while_the_original_is_down() {
         }
         assert_copy_leaves_no_trace(&mut original, &mut copy);
     }
+}
+
+#[test]
+fn later_changes_of_the_original_hide_no_loss_of_its_copy() {
+    let survey = |promise: &mut Promise, world: &World| {
+        let (present, former) = promise.histories.split_last().unwrap();
+        let (histories, forever) = ((present.name.as_str(), former), (u64::MAX, IDLE_MS));
+        let (keys, _) = Survey::of_keys(&*world.target, histories, &[], forever, false).unwrap();
+        promise.compare(&keys, &Survey::default());
+        (promise.keys.promised.last().unwrap().to.revision, promise.keys.lost.len())
+    };
+    let (mut original, mut promise) = (original(), Promise::default());
+    promise.enter(&history(&original), Mark::default());
+    assert_eq!(survey(&mut promise, &original), (3, 0));
+    let mut copy = copy_of(&original);
+    set_birth(&mut copy, 1);
+    copy.elect(0);
+    copy.base().unwrap();
+    copy.archive_puts(2);
+    original.archive_puts(9);
+    promise.enter(&history(&copy), Mark::default());
+    assert_eq!(survey(&mut promise, &copy), (5, 0));
+    let bases = format!("{}/bases/", history(&copy));
+    copy.target.objects().by_name.retain(|name, _| !name.starts_with(&bases));
+    assert_eq!(survey(&mut promise, &copy), (5, 1));
+}
+
+#[test]
+fn restore_below_a_full_copy_is_told_the_bump_that_passes_it() {
+    let target = &*original().target;
+    let advice = |bump| {
+        let note = RestoreNote { revision: 2, bump, ..RestoreNote::default() };
+        note.raise_above_copies(target).unwrap().map(|it| it.bump)
+    };
+    assert_eq!(advice(REVISION_STEP), None);
+    let facts = FullCopy { revision: 1_000_000_005, ..FullCopy::default() };
+    CopyWriter::begin(target, copies::new_name(0, 1, 0), false).finish(facts).unwrap();
+    assert_eq!([1, 2].map(|steps| advice(steps * REVISION_STEP)), [Some(2 * REVISION_STEP), None]);
 }
 
 #[test]

@@ -13,7 +13,7 @@ use quorate_archive_target::{Error::Denied, Target};
 use quorate_etcd_api::backend::Backend;
 use quorate_etcd_archive::{
     Error, Expiry,
-    promise::{Mark, Promise, Range, Survey},
+    promise::{Mark, Promise, PromisedHistory, Range, Survey},
 };
 use quorate_tasks::Moment;
 use quorate_tikv_backup::{Error as RegionError, RegionArchive};
@@ -176,8 +176,8 @@ impl Upkeep {
         let found = verdicts.iter().filter(|(_, is_intact)| !**is_intact).map(|(name, _)| name);
         let damaged: Vec<_> =
             known.filter(|it| !verdicts.contains_key(*it)).chain(found).cloned().collect();
-        let former = promise.histories.iter().map(|it| it.name.clone());
-        let former: Vec<_> = former.filter(|name| name != history).collect();
+        let former: Vec<_> =
+            promise.histories.iter().filter(|it| it.name != history).cloned().collect();
         let step_max = self.shared.idle.saturating_mul(2).saturating_add(CALL_TIME_MAX);
         let retention = (self.retention_ms.unwrap_or(u64::MAX), milliseconds(step_max));
         let (target, histories) = (&*self.target, (history, former.as_slice()));
@@ -195,18 +195,18 @@ impl Upkeep {
     fn list_regions(
         &self,
         history: &str,
-        former: &[String],
+        former: &[PromisedHistory],
         damaged: &[String],
     ) -> anyhow::Result<Survey> {
         let mark = |position| Mark { position, time_ms: physical_ms(position), revision: 0 };
         let ((retention, step_max), mut survey) = (self.regions_retention(), Survey::default());
         // The present history comes last, and decides the single values.
-        for name in former.iter().map(String::as_str).chain([history]) {
+        let former = former.iter().map(|it| (it.name.as_str(), it.regions_end));
+        for (name, end) in former.chain([(history, Some(mark(u64::MAX)))]) {
             let found = self.regions(name).survey(damaged, retention, step_max)?;
             let ranges = found.ranges.iter();
-            survey
-                .offered
-                .extend(ranges.map(|it| Range { from: mark(*it.start()), to: mark(*it.end()) }));
+            let ranges = ranges.map(|it| Range { from: mark(*it.start()), to: mark(*it.end()) });
+            survey.offered.extend(ranges.filter_map(|it| it.until(end)));
             survey.damaged.extend(found.damaged);
             survey.objects += found.objects;
             [survey.cut, survey.newest_copy, survey.damaged_end] =

@@ -40,7 +40,7 @@ impl Descent {
             }
             return Ok(Self(note));
         }
-        if let Some(history) = joins {
+        if let Some(history) = &joins {
             tracing::info!(
                 history,
                 "the other members were restored already, and this one takes their revision; \
@@ -50,7 +50,18 @@ impl Descent {
             tracing::info!(highest, "raising the revision above that of another history");
         }
         member.bump_revisions = bump;
-        Ok(Self(RestoreNote { bump, ..note }))
+        let note = RestoreNote { bump, ..note };
+        if joins.is_none()
+            && let Some(Raise { bump, highest, .. }) =
+                note.raise_above_copies(target).context("read the full copies' revisions")?
+        {
+            tracing::warn!(
+                "a full copy has revision {highest}, so clients may see revisions twice: unless \
+                 it comes from the other hosts of this restore, restore all hosts with \
+                 --bump-revision {bump}"
+            );
+        }
+        Ok(Self(note))
     }
 
     /// Leaves the note in the new member's directory.

@@ -15,9 +15,9 @@ use clap::Args;
 use quorate_archive_target::{Error, Page, Target};
 use quorate_cli_common::{CliError, flags::human};
 use quorate_etcd_archive::{
-    copies,
+    Expiry, copies,
     copy_expiry::{abandoned_copies, expired_copies},
-    expire, histories,
+    histories,
     removal::remove_named,
 };
 use quorate_tikv_backup::RegionArchive;
@@ -29,10 +29,8 @@ use crate::{
     print::{self, Answer, Format, Lines},
 };
 
-/// A longer pause between two segments does not count as archived time. This and the next value are
-/// those of a member with the default intervals.
-const SEGMENT_STEP_MS_MAX: u64 = 80_000;
-/// The time between two full copies of the regions counts as this much at most.
+/// The time between two full copies of the regions counts as this much at most, as for a member
+/// with the default interval.
 const REGIONS_STEP_MS_MAX: u64 = 6 * 3_600_000;
 /// The bits of a timestamp below its milliseconds.
 const LOGICAL_BITS: u32 = 18;
@@ -142,7 +140,7 @@ fn remove(args: &ExpireArgs, report: &mut Report) -> Result<()> {
 }
 
 fn expire_history(target: Arc<dyn Target>, history: &str, retention_ms: u64) -> Result<()> {
-    expire(&*target, history, retention_ms, SEGMENT_STEP_MS_MAX)?;
+    Expiry::plan_at_usual_pace(&*target, history, retention_ms)?.carry_out(&*target)?;
     let span = |time_ms: u64| time_ms.saturating_mul(1 << LOGICAL_BITS);
     let regions = RegionArchive::new(target, history, None);
     Ok(regions.expire(span(retention_ms), span(REGIONS_STEP_MS_MAX))?)
