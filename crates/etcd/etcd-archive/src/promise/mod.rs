@@ -29,6 +29,8 @@ pub const PROMISE_SETTING: &str = "archive";
 const PROMISED_HISTORIES_MAX: usize = 16;
 /// The most damaged objects in the record. The newest finds stay.
 const DAMAGED_OBJECTS_MAX: usize = 64;
+/// The bits of a regions' timestamp below its milliseconds.
+const LOGICAL_BITS: u32 = 18;
 
 /// The record. It is empty in a cluster that does not archive.
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -68,7 +70,7 @@ pub struct PromisedHistory {
     /// The log index and the time at which the cluster had gone on in another.
     #[prost(message, optional, tag = "2")]
     pub left: Option<Mark>,
-    /// The last promised moment of the keys at that time. Later ones may be another cluster's.
+    /// The cluster's last moment of the keys at that time. Later ones may be another cluster's.
     #[prost(message, optional, tag = "3")]
     pub keys_end: Option<Mark>,
     /// The same for the regions.
@@ -111,7 +113,10 @@ impl Promise {
         self.histories.retain(|it| it.name != history);
         if let Some(last) = self.histories.last_mut() {
             last.left = Some(now);
-            (last.keys_end, last.regions_end) = (self.keys.newest(), self.regions.newest());
+            // The newest moments there may not be promised yet.
+            let position = now.time_ms.saturating_mul(1 << LOGICAL_BITS);
+            last.keys_end = self.keys.newest().max(Some(now));
+            last.regions_end = self.regions.newest().max(Some(Mark { position, ..now }));
         }
         self.histories.push(PromisedHistory { name: history.to_owned(), ..<_>::default() });
         keep_last(&mut self.histories, PROMISED_HISTORIES_MAX);
@@ -200,6 +205,15 @@ mod tests {
         assert_eq!(sizes, [PROMISED_HISTORIES_MAX, DAMAGED_OBJECTS_MAX, PROMISED_RANGES_MAX]);
         assert!(!promise.keys.lost.is_empty() && promise.encoded_len() < SETTING_BYTES_MAX);
         assert_eq!(Promise::parse(&promise.encode_to_vec()), promise);
+    }
+
+    #[test]
+    fn former_history_counts_until_it_was_left() {
+        let mut promise = Promise::default();
+        promise.enter("former", Mark::default());
+        promise.keys.extend(range(5, 9, 3));
+        promise.enter("present", range(12, 12, 3).to);
+        assert_eq!(range(5, 20, 3).until(promise.histories[0].keys_end), Some(range(5, 12, 3)));
     }
 
     #[test]
