@@ -43,7 +43,7 @@ pub use crate::{
     archive::{ArchiveMetrics, OwnCluster, RegionArchiveMetrics},
     directories::{REPLACED_FILE, REPLACED_FILES, superseded_stores},
     member::Member,
-    memory::MemoryNetwork,
+    memory::{BucketFault, BucketFaults, MemoryNetwork},
     peers::peer_hints,
     ports::{Dialer, Ports, StoreInbox, StorePeers},
     process::Process,

@@ -164,6 +164,8 @@ const OUTSIDE_THE_CORE: &[KnownBug] = &[
     of(310, "a restore lowers the feature level", "Quorate, 0.2.0"),
     of(311, "adding a site ends the archive and the standby", "Quorate, 0.2.0"),
     of(312, "a recovery gives out a keyspace's id again", "Quorate, 0.2.0"),
+    of(313, "the archive dates a change by its replay after a crash", "Quorate, 0.2.0"),
+    of(314, "the archive's lost past is not reported", "Quorate, 0.2.0"),
 ];
 
 /// The detection of a mutant.

@@ -6,7 +6,7 @@ use anyhow::Context;
 use quorate_etcd_api::backend::Backend;
 use quorate_etcd_archive::{Census, Dating, Error, Origin, Writer};
 use quorate_etcd_kv::feed::{FeedMiss, FeedPosition, FeedSlice};
-use quorate_etcd_server::Handle;
+use quorate_etcd_server::{Bug, Handle};
 use quorate_host::RecoveredIdentity;
 use quorate_tasks::Runtime;
 
@@ -19,6 +19,8 @@ pub(super) struct Member {
     facts: DirectoryFacts,
     runtime: Runtime,
     pub(super) dating: FeedDating,
+    /// An injected bug.
+    infers_times: bool,
 }
 
 impl Member {
@@ -29,7 +31,8 @@ impl Member {
         let runtime = process.ports.runtime.clone();
         let facts = DirectoryFacts::read(process, directory);
         let dating = FeedDating::new(&runtime, &handle);
-        Ok(Self { handle, directory, facts, runtime, dating })
+        let infers_times = process.config.makes(Bug::ArchiveTimesInferred);
+        Ok(Self { handle, directory, facts, runtime, dating, infers_times })
     }
 
     pub(super) fn bytes_after(&self, index: u64) -> usize {
@@ -72,7 +75,7 @@ impl Origin for Member {
     }
 
     fn dating(&self) -> Dating {
-        self.dating.now()
+        if self.infers_times { Dating::default() } else { self.dating.now() }
     }
 
     fn head(&self) -> FeedPosition {

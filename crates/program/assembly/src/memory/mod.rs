@@ -22,7 +22,8 @@ use quorate_rpc::{ClientInfo, Code};
 use quorate_sites::{LinkReply, LinkRequest};
 use quorate_tasks::TaskThread;
 
-use self::bucket::Bucket;
+use self::bucket::FaultyBucket;
+pub use self::bucket::{BucketFault, BucketFaults};
 use crate::{
     BoxFuture, CallError, Dialer, JoinedPeer, Member, ParentLink, Runtime, SiteDriver,
     SourceDialer, StoreAdmission,
@@ -40,7 +41,7 @@ struct Routes {
     /// By the addresses of their client and peer URLs.
     members: BTreeMap<String, Arc<Served>>,
     stores: BTreeMap<String, JoinedPeer>,
-    archives: BTreeMap<String, Arc<Bucket>>,
+    archives: BTreeMap<String, Arc<FaultyBucket>>,
 }
 
 /// The ports of a member.
@@ -59,9 +60,23 @@ impl MemoryNetwork {
         Arc::new(MemoryDialer(Arc::downgrade(&self.0)))
     }
 
-    /// The archive with this URL.
+    /// The archive with this URL, without the faults that members meet.
     pub fn archive(&self, url: &str) -> Arc<dyn Target> {
-        Arc::clone(self.0.lock().archives.entry(url.to_owned()).or_default()) as _
+        Arc::clone(&self.bucket(url).sound) as _
+    }
+
+    /// Makes the members' calls of that archive go wrong, or with `None` right again.
+    pub fn set_archive_faults(&self, url: &str, faults: Option<BucketFaults>) {
+        *self.bucket(url).faults.lock() = faults;
+    }
+
+    /// Lets the abandoned calls of all archives take effect.
+    pub fn land_late_calls(&self) {
+        self.0.lock().archives.values().for_each(|bucket| bucket.land_late_calls());
+    }
+
+    fn bucket(&self, url: &str) -> Arc<FaultyBucket> {
+        Arc::clone(self.0.lock().archives.entry(url.to_owned()).or_default())
     }
 
     /// Opens the ports of `member` at its advertised URLs. A standby calls as the caller of `front`.
@@ -145,7 +160,7 @@ impl Dialer for MemoryDialer {
     }
 
     fn archive(&self, url: &str) -> anyhow::Result<Arc<dyn Target>> {
-        Ok(MemoryNetwork(self.0.upgrade().context(REFUSED)?).archive(url))
+        Ok(MemoryNetwork(self.0.upgrade().context(REFUSED)?).bucket(url))
     }
 
     fn parent(&self, config: &UplinkConfig) -> Arc<dyn ParentLink> {

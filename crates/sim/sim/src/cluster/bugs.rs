@@ -58,9 +58,23 @@ pub(super) const FEATURES_UNCHECKED: u16 = 311;
 /// A recovery takes no floors of ids from the surviving data.
 pub(super) const RECOVERY_IGNORES_DATA: u16 = 312;
 
+/// The archive dates a change by the time at which it was applied again.
+pub(super) const ARCHIVE_TIMES_INFERRED: u16 = 313;
+
+/// The archive's lost and damaged objects are no finding.
+pub(super) const ARCHIVE_LOSS_UNREPORTED: u16 = 314;
+
+/// The bugs that only a faulty target exposes.
+pub(super) const OF_ARCHIVES: [u16; 2] = [ARCHIVE_TIMES_INFERRED, ARCHIVE_LOSS_UNREPORTED];
+
 /// The bugs that only an operator's acts expose.
-pub(super) const OF_OPERATIONS: [u16; 3] =
-    [RESTORE_STORES_NO_LEVEL, FEATURES_UNCHECKED, RECOVERY_IGNORES_DATA];
+pub(super) const OF_OPERATIONS: [u16; 5] = [
+    RESTORE_STORES_NO_LEVEL,
+    FEATURES_UNCHECKED,
+    RECOVERY_IGNORES_DATA,
+    ARCHIVE_TIMES_INFERRED,
+    ARCHIVE_LOSS_UNREPORTED,
+];
 
 /// The focus that a bug needs.
 pub(super) fn focus(mutant: u16) -> Option<Focus> {
@@ -145,6 +159,8 @@ const BUGS: &[(u16, Bug)] = &[
     (303, Bug::Host(HostBug::MovedBasePatched)),
     (304, Bug::RemovalUnchecked),
     (FEATURES_UNCHECKED, Bug::FeaturesUnchecked),
+    (ARCHIVE_TIMES_INFERRED, Bug::ArchiveTimesInferred),
+    (ARCHIVE_LOSS_UNREPORTED, Bug::ArchiveLossUnreported),
 ];
 
 /// Enables a bug, in a build with the `mutants` feature.

@@ -30,7 +30,7 @@ use quorate_etcd_archive::{
     Archiver,
     promise::{Mark, Promise, Range, Terms},
 };
-use quorate_etcd_server::Handle;
+use quorate_etcd_server::{Bug, Handle};
 use quorate_raft::NodeId;
 use quorate_tasks::{Moment, Runtime, Task};
 
@@ -124,6 +124,7 @@ pub(crate) fn keep_promise(
         shared,
         leading: None,
         findings: None,
+        hides_losses: process.config.makes(Bug::ArchiveLossUnreported),
     };
     let task = process.ports.runtime.spawn("archive-promise", keeper.run());
     task.map(Some).context("start a thread")
@@ -141,6 +142,8 @@ struct Keeper {
     leading: Option<Leading>,
     /// `None` until the cluster has had a promise, so that no other lists the subsystem.
     findings: Option<Arc<Mutex<Vec<HealthFinding>>>>,
+    /// An injected bug.
+    hides_losses: bool,
 }
 
 /// One term as the leader.
@@ -230,7 +233,9 @@ impl Keeper {
         }
         if let Some(findings) = &self.findings {
             let mut found = Vec::from_iter(findings::of_flags(promise, &self.own));
-            found.extend(self.leading.iter().flat_map(|_| findings::of_target(promise)));
+            if self.leading.is_some() && !self.hides_losses {
+                found.extend(findings::of_target(promise));
+            }
             *findings.lock() = found;
         }
     }

@@ -51,6 +51,10 @@ pub(super) enum Act {
     ForceNewCluster,
     TakeOver,
     RecoverStores,
+    /// The archive's target goes wrong for a while, and members crash or are cut off meanwhile.
+    FailTarget,
+    /// The target loses or damages an object.
+    HarmObject,
 }
 
 impl Deployment {
@@ -112,6 +116,8 @@ impl Deployment {
             Act::ForceNewCluster => self.force_new_cluster(),
             Act::TakeOver => self.take_over(),
             Act::RecoverStores => self.lose_placement(),
+            Act::FailTarget => self.fail_target(),
+            Act::HarmObject => self.harm_object(),
         }?;
         self.check()
     }
@@ -141,7 +147,7 @@ impl Deployment {
         Ok(())
     }
 
-    fn compact(&mut self) -> Result<()> {
+    pub(super) fn compact(&mut self) -> Result<()> {
         self.call("compact", async |front| {
             // A fresh revision makes the request safe to repeat.
             let revision = super::invariants::put(front, "compacted").await?;

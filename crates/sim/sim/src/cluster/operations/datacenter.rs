@@ -36,6 +36,8 @@ use crate::{
 
 /// The resolution of timers. An idle datacenter skips to the next multiple.
 const TIMER_NS: u64 = 50 * MS;
+/// The longest time until an abandoned call of an archive's target takes effect.
+const LATE_NS: u64 = 2 * SECOND;
 /// The time after which a client gives up a call.
 const CALL_NS: u64 = 30 * SECOND;
 
@@ -87,7 +89,16 @@ impl Datacenter {
     pub(super) fn add(&mut self, flags: Flags, peers: Vec<usize>, identity: Identity) {
         let number = self.next_number();
         let disk = MemoryVfs::with_seed(self.rng.draw());
-        let node = Node { number, peers, flags, identity, disk, is_isolated: false, running: None };
+        let node = Node {
+            number,
+            peers,
+            flags,
+            identity,
+            disk,
+            is_isolated: false,
+            clock_error_ms: 0,
+            running: None,
+        };
         self.nodes.push(node);
     }
 
@@ -176,6 +187,9 @@ impl Datacenter {
         let has_passed = |period: u64| before / period < now / period;
         if has_passed(TIMER_NS) {
             self.connect();
+        }
+        if has_passed(LATE_NS) {
+            self.network.land_late_calls();
         }
         for number in 0..self.nodes.len() {
             let Some(Node { running: Some(running), .. }) = self.nodes.get_mut(number) else {

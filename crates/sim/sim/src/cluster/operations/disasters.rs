@@ -31,6 +31,16 @@ fn open_backup(content: &[u8]) -> Result<Database> {
     Ok(Database::open_backup(&disk, path)?)
 }
 
+/// The full copy from which a restore replays.
+pub(super) fn download(plan: &mut Restore<'_>) -> Result<Database> {
+    let mut content = Vec::new();
+    plan.download_into(&mut content, |content| {
+        content.clear();
+        Ok(())
+    })?;
+    open_backup(&content)
+}
+
 impl Deployment {
     pub(super) fn restore_snapshot(&mut self) -> Result<()> {
         let content = self.call("save a snapshot", async |front| {
@@ -49,12 +59,7 @@ impl Deployment {
         let catalog = self.current_archive()?;
         let target = self.datacenter.network.archive(ARCHIVE);
         let mut plan = Restore::plan(&*target, None, &catalog, Goal::Latest)?;
-        let mut content = Vec::new();
-        plan.download_into(&mut content, |content| {
-            content.clear();
-            Ok(())
-        })?;
-        let base = open_backup(&content)?;
+        let base = download(&mut plan)?;
         self.restore(|engine| {
             let mut store = base.load(engine)?;
             plan.replay(&mut store, &mut |_| {})?;

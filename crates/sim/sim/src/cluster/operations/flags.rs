@@ -37,6 +37,8 @@ pub(super) struct Flags {
     pub(super) forces_new_cluster: bool,
     /// The seed of the lowered limits.
     limits: Option<u64>,
+    /// The retention of an archive with short intervals.
+    brisk_retention: Option<Duration>,
     pub(super) mutant: u16,
 }
 
@@ -65,12 +67,24 @@ impl Flags {
             role: Role::Main,
             forces_new_cluster: false,
             limits: rng.chance(600_000).then(|| rng.draw()),
+            brisk_retention: None,
             mutant,
         };
         if rng.chance(250_000) {
             flags.level = flags.draw_earlier_level(rng);
         }
         flags
+    }
+
+    /// Makes them the flags of a cluster without regions whose archive does much in a short run.
+    pub(super) fn archive_briskly(&mut self, retention: Duration) {
+        (self.has_archive, self.has_regions, self.size) = (true, false, self.size.min(3));
+        self.brisk_retention = Some(retention);
+    }
+
+    /// The retention of such an archive; `None` if it keeps everything.
+    pub(super) fn retention_ns(&self) -> Option<u64> {
+        self.brisk_retention?.as_nanos().try_into().ok()
     }
 
     pub(super) fn draw_advice(rng: &mut Rng) -> &'static str {
@@ -129,6 +143,11 @@ impl Flags {
         }
         if let Some(seed) = self.limits {
             lower_limits(&mut config, &mut Rng::new(seed));
+        }
+        if let Some(retention) = self.brisk_retention {
+            let archive = &mut config.backups.archive;
+            (archive.interval, archive.retention) = (Duration::from_millis(200), retention);
+            archive.base_interval = Duration::from_secs(6);
         }
         bugs::switch_on(&mut config, self.mutant);
         config

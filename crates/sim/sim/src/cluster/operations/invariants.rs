@@ -17,7 +17,7 @@ use quorate_etcd_archive::{Catalog, histories};
 use quorate_etcd_kv::Reader;
 use quorate_etcd_proto::etcdserverpb::{PutRequest, RangeRequest};
 
-use super::{Deployment, flags::ARCHIVE};
+use super::{Deployment, flags::ARCHIVE, offers::ToldWrite};
 use crate::core::world::{Judge, Violation, hold};
 
 /// The prefix that the site owns.
@@ -133,9 +133,13 @@ impl Deployment {
     pub(super) fn write(&mut self) -> Result<()> {
         for _ in 0..self.rng.within(1, WRITES_MAX) {
             let key = format!("k{}", self.expected.keys.len());
+            let (after, begun_ns) =
+                (self.expected.floor(Counter::Revision).cast_signed(), self.datacenter.now());
             let revision = self.call("write", async |front| put(front, &key).await)?;
             self.expected.allocate(Counter::Revision, revision.unsigned_abs())?;
-            self.expected.keys.insert(key);
+            self.expected.keys.insert(key.clone());
+            let told_ns = self.datacenter.now();
+            self.told.writes.push(ToldWrite { key, after, revision, begun_ns, told_ns });
         }
         Ok(())
     }

@@ -13,13 +13,16 @@
 //! | `disasters` | restores, forced clusters and take-overs |
 //! | `regions` | TiKV's clients, and the recovery of stores |
 //! | `invariants` | what no act may break |
+//! | `faulty_target`, `offers` | a run with a faulty archive's target; the archive's invariant |
 
 mod acts;
 mod datacenter;
 mod disasters;
+mod faulty_target;
 mod flags;
 mod invariants;
 mod node;
+mod offers;
 mod regions;
 #[cfg(test)]
 mod tests;
@@ -29,8 +32,12 @@ use std::sync::Arc;
 use anyhow::{Context, Result};
 use quorate_etcd_api::Front;
 
-use self::{acts::Act, datacenter::Datacenter, flags::Flags, invariants::Expected, node::Running};
+use self::{
+    acts::Act, datacenter::Datacenter, flags::Flags, invariants::Expected, node::Running,
+    offers::Told,
+};
 use super::{
+    bugs,
     plan::{MS, SECOND},
     world::World,
 };
@@ -41,6 +48,8 @@ use crate::{
 
 /// The number of acts in a run.
 const ACTS: usize = 6;
+/// The share of the runs that have a faulty target in place of those acts, in a million.
+const FAULTY_TARGET_SHARE: u32 = 125_000;
 /// The time in which a request must succeed, or a copy catch up.
 const PATIENCE_NS: u64 = 90 * SECOND;
 /// The pause between two attempts.
@@ -60,6 +69,9 @@ struct Deployment {
     standby: Option<usize>,
     site: Option<usize>,
     expected: Expected,
+    told: Told,
+    /// The errors from which a member's clock is set at a start.
+    clock_errors_ms: &'static [i64],
     /// The acts so far, with the times at which they began.
     acts: Vec<(u64, Act)>,
 }
@@ -68,7 +80,12 @@ impl World {
     /// Runs the operator's acts of this seed, on clusters and a clock of their own.
     pub(super) fn operate(&mut self) -> Result<(), Violation> {
         let mut deployment = Deployment::new(self.plan.seed, self.plan.mutant);
-        let outcome = deployment.run();
+        let has_faulty_target = match self.plan.mutant {
+            0 => Rng::fork(self.plan.seed, 0xa2c1).chance(FAULTY_TARGET_SHARE),
+            mutant => bugs::OF_ARCHIVES.contains(&mutant),
+        };
+        let outcome =
+            if has_faulty_target { deployment.run_on_faulty_target() } else { deployment.run() };
         let Deployment { datacenter, acts, flags, .. } = deployment;
         self.events += datacenter.steps;
         self.hash = datacenter.hash;
@@ -101,6 +118,8 @@ impl Deployment {
             standby: None,
             site: None,
             expected: Expected::default(),
+            told: Told::default(),
+            clock_errors_ms: &[],
             acts: Vec::new(),
         }
     }

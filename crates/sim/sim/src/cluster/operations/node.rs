@@ -26,6 +26,8 @@ pub(super) struct Node {
     pub(super) disk: MemoryVfs,
     /// Neither its peers nor the operator's clients reach it.
     pub(super) is_isolated: bool,
+    /// The time by which the wall clock of its next process is ahead.
+    pub(super) clock_error_ms: i64,
     pub(super) running: Option<Running>,
 }
 
@@ -57,7 +59,8 @@ impl Node {
         let tasks = SteppedTasks::default();
         let outbox = Arc::new(Outbox::default());
         let backlog = OwnBacklog(Arc::default());
-        let ports = outbox.ports(tasks.runtime(clock, WALL_ZERO_MS, seed), &self.disk, network);
+        let wall_zero_ms = WALL_ZERO_MS.saturating_add_signed(self.clock_error_ms);
+        let ports = outbox.ports(tasks.runtime(clock, wall_zero_ms, seed), &self.disk, network);
         let process = Process::start(&self.config(), Arc::default(), ports)?;
         let metrics = Arc::clone(&process.metrics);
         let (loops, ()) = process.open_member(

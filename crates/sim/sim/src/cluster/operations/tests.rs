@@ -58,3 +58,32 @@ fn each_injected_bug_violates_its_invariant() {
         assert_eq!(violation.judge, judge, "{violation}");
     }
 }
+
+fn run_on_faulty_target(seed: u64, mutant: u16) -> Result<Deployment> {
+    let mut deployment = Deployment::new(seed, mutant);
+    deployment.run_on_faulty_target()?;
+    Ok(deployment)
+}
+
+#[test]
+fn archive_on_a_faulty_target_offers_only_true_moments_and_the_run_repeats() {
+    let hash = || run_on_faulty_target(0, 0).unwrap().datacenter.hash.value();
+    assert_eq!(hash(), hash());
+}
+
+#[cfg(feature = "mutants")]
+#[test]
+fn each_injected_bug_of_the_archive_violates_its_invariant() {
+    use crate::{
+        cluster::bugs,
+        core::world::{Judge, Violation},
+    };
+    for (mutant, judge) in [
+        (bugs::ARCHIVE_TIMES_INFERRED, Judge::History),
+        (bugs::ARCHIVE_LOSS_UNREPORTED, Judge::Protection),
+    ] {
+        let error = (5..45).find_map(|seed| run_on_faulty_target(seed, mutant).err());
+        let violation: Violation = error.unwrap().downcast().unwrap();
+        assert_eq!(violation.judge, judge, "{violation}");
+    }
+}
