@@ -114,10 +114,8 @@ def kills(both: Clusters, load: Load) -> None:
     assert both.logged(both.standbys, "loaded a base") >= 2
     until(lambda: both.metric(both.standbys[0], "quorate_standby_members_agreeing") == 3, "the metric")
     both.must(both.leader(both.sources), "cluster/member/promote", ID=learner)
-    until(lambda: "as a voter" in both.ctl("doctor") and both.logged(both.standbys, "was promoted"), "the finding")
-    until(lambda: "promoted standby" in both.ctl("standby", "take-over", "--own-addresses", "--dry-run"), "the refusal")
-    both.must(0, "cluster/member/remove", ID=learner)
-    until(lambda: "etcd has no member" in both.ctl("standby", "status"), "the removal")
+    until(lambda: "has removed itself" in both.ctl("doctor") and both.logged(both.standbys, "was promoted"), "the finding")
+    until(lambda: len(both.must(0, "cluster/member/list")["members"]) == len(both.sources), "the removal")
 
 
 def mishaps(both: Clusters, load: Load) -> None:

@@ -45,6 +45,7 @@ impl StandbyDriver {
         let record = reader.standby().map_err(|error| local(&error))?;
         let record = record.filter(|it| it.is_loaded() && !it.is_written);
         let record = record.ok_or_else(|| local(&"the standby holds no state of its source"))?;
+        source.recall(&record);
         let revision = reader.revision();
         // Asked for its compacted revision, etcd refuses, or gives the hash from before.
         let asked = if revision == reader.compact_revision() { 0 } else { revision };

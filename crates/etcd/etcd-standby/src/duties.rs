@@ -43,7 +43,7 @@ families! {
 /// The result of the last examination.
 #[derive(Debug, Default)]
 pub(crate) struct Report {
-    /// `None`: this cluster does not stand by.
+    /// `None`: this cluster does not stand by, and no former source of it runs.
     findings: Option<Vec<HealthFinding>>,
     base_bytes: u64,
 }
@@ -63,7 +63,9 @@ impl StandbyDriver {
                 metrics.set(record);
             }
             let findings = match record {
-                Some(record) if record.phase() == Phase::Serving => None,
+                Some(record) if record.phase() == Phase::Serving => {
+                    source_returned(&self.returned.lock()).map(|finding| vec![finding])
+                }
                 Some(record) => {
                     Some(findings(&record, self.runtime.wall_ms(), self.compare_interval))
                 }
@@ -100,6 +102,11 @@ fn members_with(record: &StandbyRecord, verdict: Verdict) -> Vec<&str> {
 fn not_following(why: &str) -> HealthFinding {
     let what = format!("the standby does not follow its source: {why}");
     codes::STANDBY_NOT_FOLLOWING.finding(Severity::Warning, what)
+}
+
+fn source_returned(urls: &[String]) -> Option<HealthFinding> {
+    let what = format!("etcd runs again after the take-over, at {}", urls.join(", "));
+    (!urls.is_empty()).then(|| codes::STANDBY_SOURCE_RETURNED.finding(Severity::Critical, what))
 }
 
 fn findings(record: &StandbyRecord, now_ms: u64, compare_interval: Duration) -> Vec<HealthFinding> {

@@ -29,6 +29,7 @@ pub(crate) struct Link {
     pub(crate) source_index: u64,
     pub(crate) version: String,
     pub(crate) learner_id: u64,
+    pub(crate) peer_urls: Vec<String>,
     pub(crate) fault: Option<SourceError>,
 }
 
@@ -87,7 +88,7 @@ impl StandbyDriver {
         }
         match self.record() {
             None => self.commit(StandbyChange::Begin(source.kind().to_owned())).await?,
-            Some(record) if record.source_kind == source.kind() => {}
+            Some(record) if record.source_kind == source.kind() => source.recall(&record),
             Some(record) => {
                 let text = format!(
                     "the standby was begun for a source of the kind {}",
@@ -123,6 +124,9 @@ impl StandbyDriver {
             }
             let old = record.observation.unwrap_or_default();
             let mut new = link.observation(&old, record.position);
+            if !self.records_source_details() {
+                new.peer_urls.clear();
+            }
             let is_news = new != old;
             if new.fault != old.fault {
                 log_fault(&new);
@@ -138,9 +142,7 @@ impl StandbyDriver {
 
 fn log_fault(new: &Observation) {
     let why = &new.fault_text;
-    if new.fault() == Fault::Promoted {
-        tracing::error!(why, "the standby was promoted: remove it from its source now");
-    } else if new.fault() == Fault::None {
+    if new.fault() == Fault::None {
         tracing::info!("the standby follows its source");
     } else {
         tracing::warn!(why, "the standby does not follow its source");
@@ -160,7 +162,11 @@ impl Link {
             learner_id: if was_heard { self.learner_id } else { old.learner_id },
             fault: self.fault.as_ref().map_or(Fault::None, |it| it.fault).into(),
             fault_text: self.fault.map(|it| shortened(&it.text)).unwrap_or_default(),
-            peer_urls: old.peer_urls.clone(),
+            peer_urls: if self.peer_urls.is_empty() {
+                old.peer_urls.clone()
+            } else {
+                self.peer_urls
+            },
         }
     }
 }

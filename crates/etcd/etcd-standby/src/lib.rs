@@ -4,7 +4,7 @@
 //! - `source`: the interface of a source, and the [`Sink`] that takes its log;
 //! - `etcd`, `quorate`: the two kinds of source;
 //! - `follower`: the leader's loop; `base`: merging a backup; `compare`: comparing hashes;
-//! - `service`: the operator's RPC; `duties`: findings and metrics.
+//! - `service`: the operator's RPC; `rehearsal`: its part of a dry run; `duties`: findings and metrics.
 //!
 //! Only the standby's leader follows. All that it learns goes through the standby's log, its
 //! reports too, so any member can answer for the standby and a new leader continues exactly.
@@ -16,6 +16,7 @@ mod duties;
 mod etcd;
 mod follower;
 mod quorate;
+mod rehearsal;
 mod service;
 mod source;
 
@@ -27,12 +28,17 @@ use quorate_etcd_api::{
     metrics::Metrics,
     standby::{SourceConfig, StandbyConfig},
 };
-use quorate_etcd_kv::standby::{StandbyRecord, StandbyRefusal};
+use quorate_etcd_kv::{
+    FEATURE_LEVEL_PROMISES,
+    standby::{StandbyRecord, StandbyRefusal},
+};
 use quorate_etcd_server::{Handle, ServerConfig};
 use quorate_tasks::{Runtime, TaskThread};
 use quorate_vfs::Vfs;
 
-use crate::{duties::Report, etcd::EtcdSource, follower::Link, quorate::QuorateSource};
+use crate::{
+    duties::Report, etcd::EtcdSource, follower::Link, quorate::QuorateSource, rehearsal::Rehearsal,
+};
 pub use crate::{
     duties::StandbyMetrics,
     quorate::{GrpcDialer, SourceCall, SourceChannel, SourceDialer},
@@ -59,6 +65,9 @@ pub struct StandbyDriver {
     /// Held by the comparison that runs.
     comparing: tokio::sync::Mutex<()>,
     report: Mutex<Report>,
+    rehearsal: Rehearsal,
+    /// The URLs at which the source answers although this cluster has taken over.
+    returned: Mutex<Vec<String>>,
 }
 
 impl StandbyDriver {
@@ -103,12 +112,17 @@ impl StandbyDriver {
             link: Mutex::default(),
             comparing: tokio::sync::Mutex::default(),
             report: Mutex::default(),
+            rehearsal: Rehearsal::new(server),
+            returned: Mutex::default(),
         });
         driver.remove_base();
         if let Some(source) = &driver.source {
             thread.spawn(Arc::clone(&driver).follow(Arc::clone(source)));
             thread.spawn(Arc::clone(&driver).keep_observation());
             thread.spawn(Arc::clone(&driver).keep_comparing());
+            if let Some(guard) = Arc::clone(source).guard(Sink(Arc::clone(&driver))) {
+                thread.spawn(guard);
+            }
         }
         thread.spawn(Arc::clone(&driver).keep_report(metrics.registry.group()));
         metrics.subsystems.register(driver.subsystem());
@@ -118,6 +132,11 @@ impl StandbyDriver {
     /// The applied record. A state that cannot be read is damage, which its own subsystem reports.
     fn record(&self) -> Option<StandbyRecord> {
         self.handle.reader().standby().ok().flatten()
+    }
+
+    /// Whether every member keeps the position's term and etcd's peer URLs in the record.
+    fn records_source_details(&self) -> bool {
+        self.handle.reader().feature_level().is_ok_and(|level| level >= FEATURE_LEVEL_PROMISES)
     }
 
     fn leads(&self) -> bool {

@@ -41,7 +41,8 @@ impl StandbyDriver {
             compact_revision: reader.compact_revision(),
             now_ms: self.runtime.wall_ms(),
             takeover_urls: self.handle.takeover_urls(),
-            ..StandbyStatus::default()
+            terms: Some(self.rehearsal.terms),
+            obstacles: self.rehearsal.obstacles(),
         })
     }
 }

@@ -30,6 +30,14 @@ pub trait Source: Debug + Send + Sync {
 
     /// `HashKV` at `revision` of every voter; with 0, at each one's newest. Any member may call it.
     fn hashes(self: Arc<Self>, revision: i64) -> BoxFuture<Result<Vec<SourceHash>, SourceError>>;
+
+    /// Takes what the standby's record knows of the source, before the source is called.
+    fn recall(&self, _record: &StandbyRecord) {}
+
+    /// The task that looks for the source's members after a take-over, if this kind has one.
+    fn guard(self: Arc<Self>, _sink: Sink) -> Option<BoxFuture<()>> {
+        None
+    }
 }
 
 /// The reason why a standby cannot follow now.

@@ -8,6 +8,7 @@
 //! Invariants:
 //! - the held entries follow the position without a gap, and each is committed or from the current
 //!   leader, so they match that leader's log without a comparison of terms;
+//! - no entry is taken from a leader whose entry at the position has another term;
 //! - no response names an index that the current leader has not sent;
 //! - at most one rejection leaves per tick, and none to a leader that cannot act on it.
 
@@ -18,7 +19,10 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 
-use crate::wire::{APPEND, APPEND_RESPONSE, Entry, HEARTBEAT, HEARTBEAT_RESPONSE, Message};
+use crate::wire::{
+    ADD_VOTER, APPEND, APPEND_RESPONSE, Entry, HEARTBEAT, HEARTBEAT_RESPONSE, MemberChange,
+    Message, PRE_VOTE, PRE_VOTE_RESPONSE, PROPOSAL, REMOVE_MEMBER, VOTE, VOTE_RESPONSE,
+};
 
 /// The most bytes of entries that are not applied yet, and again of appends that came early. One
 /// message may exceed it. Further ones are dropped, and the leader sends them again.
@@ -29,6 +33,8 @@ const GAP_TICKS: u32 = 2;
 /// A deposed leader steps down within this many ticks, so one that stays behind the position for
 /// longer has another log.
 const OTHER_LOG_TICKS: u32 = 400;
+/// A promoted member proposes its removal again after this many ticks.
+const REMOVAL_TICKS: u32 = 40;
 
 /// One learner of an etcd cluster.
 #[derive(Debug)]
@@ -36,6 +42,8 @@ pub struct Learner {
     id: u64,
     /// The last entry that the standby has applied.
     position: u64,
+    /// The term of that entry; 0 if unknown.
+    position_term: u64,
     held: VecDeque<Entry>,
     held_bytes: usize,
     /// The highest commit index that any leader has named.
@@ -46,6 +54,9 @@ pub struct Learner {
     /// The standby has a part of a snapshot, which no entry continues.
     needs_snapshot: bool,
     is_promoted: bool,
+    /// etcd's only voter apart from this member, if it has just one.
+    sole_voter: Option<u64>,
+    owed_vote: Option<Message>,
     leader: Leader,
 }
 
@@ -66,6 +77,10 @@ struct Leader {
     gap: Option<(u64, u32)>,
     /// It holds an acknowledgement beyond the position, and never sends those entries again.
     is_ahead: bool,
+    /// Its entry at the position has another term.
+    contradicts: bool,
+    /// The ticks until the next proposal to remove this member.
+    removal_ticks: u32,
     owes_acknowledgement: bool,
     owed_rejection: Option<u64>,
     owed_heartbeat: Option<Bytes>,
@@ -82,6 +97,7 @@ impl Learner {
         Self {
             id,
             position,
+            position_term: 0,
             held: VecDeque::new(),
             held_bytes: 0,
             source_commit: position,
@@ -89,8 +105,22 @@ impl Learner {
             is_loading: false,
             needs_snapshot: false,
             is_promoted: false,
+            sole_voter: None,
+            owed_vote: None,
             leader: Leader::default(),
         }
+    }
+
+    /// Sets the term of the entry at the position, which every leader's log must share.
+    pub fn set_position_term(&mut self, term: u64) {
+        self.position_term = term;
+    }
+
+    /// Names etcd's only voter, which alone gets this member's vote. After a promotion it could not
+    /// be elected otherwise, and so not commit the removal. It has no rival, so the vote need not
+    /// be durable. Two or more real voters are a quorum without this member.
+    pub fn set_sole_voter(&mut self, id: u64) {
+        self.sole_voter = Some(id);
     }
 
     /// Rejects all entries until a snapshot arrives, which makes a leader send one.
@@ -100,6 +130,9 @@ impl Learner {
 
     /// Takes a message. Call [`Learner::next_response`] and [`Learner::committed`] afterwards.
     pub fn receive(&mut self, message: Message) {
+        if matches!(message.kind, VOTE | PRE_VOTE) {
+            return self.vote(&message);
+        }
         if !matches!(message.kind, APPEND | HEARTBEAT) || !self.heed(&message) || self.is_loading {
             return;
         }
@@ -112,6 +145,11 @@ impl Learner {
             self.leader.is_ahead |= message.commit > self.last();
             self.leader.owed_heartbeat = Some(message.context);
             return self.advance_commit(message.commit.min(self.leader.matched));
+        }
+        let differs = |term| self.position_term != 0 && term != self.position_term;
+        self.leader.contradicts |= message.term_at(self.position).is_some_and(differs);
+        if self.leader.contradicts {
+            return;
         }
         if message.index > self.last() || self.needs_snapshot {
             return self.hold_early(message);
@@ -146,8 +184,16 @@ impl Learner {
 
     /// Notes that the standby has durably applied the log up to `position`.
     pub fn applied(&mut self, position: u64) {
+        if position > self.position {
+            self.position_term = 0;
+        }
+        let promotion = Some(MemberChange { kind: ADD_VOTER, member: self.id });
         while let Some(entry) = self.held.pop_front_if(|entry| entry.index <= position) {
             self.held_bytes -= entry.held_bytes();
+            self.is_promoted |= entry.member_change() == promotion;
+            if entry.index == position {
+                self.position_term = entry.term;
+            }
         }
         self.position = self.position.max(position);
         self.commit = self.commit.max(position);
@@ -161,18 +207,25 @@ impl Learner {
         (self.is_loading, self.needs_snapshot) = (false, false);
     }
 
-    /// Notes whether etcd counts this member as a voter. Its commits may then need this member's
-    /// acknowledgements, also the commit of its removal, so entries are acknowledged on arrival.
-    /// That loses none: this member never votes, so any quorum of an election shares a real member
-    /// with any quorum of a commit.
+    /// Notes whether etcd counts this member as a voter, which the log shows too.
+    ///
+    /// A voter without a log lowers the failures that etcd tolerates, so it proposes its removal.
+    /// That commit may need its acknowledgement, so it acknowledges entries on arrival. That loses
+    /// none: any quorum of an election shares a real member with any quorum of a commit.
     pub fn set_promoted(&mut self, is_promoted: bool) {
         self.is_promoted = is_promoted;
+    }
+
+    /// Whether etcd counts this member as a voter, or did until it left.
+    pub fn is_promoted(&self) -> bool {
+        self.is_promoted
     }
 
     /// Advances time by one tick, which should exceed the usual reordering of messages.
     pub fn tick(&mut self) {
         let leader = &mut self.leader;
         leader.silent_ticks = leader.silent_ticks.saturating_add(1);
+        leader.removal_ticks = leader.removal_ticks.saturating_sub(1);
         if let Some(ticks) = leader.established_ticks.as_mut() {
             *ticks = ticks.saturating_add((leader.silent_ticks <= OTHER_LOG_TICKS / 10).into());
         }
@@ -202,8 +255,8 @@ impl Learner {
         let (last, leader) = (self.position + self.held.len() as u64, &mut self.leader);
         let blank =
             Message { to: leader.id, from: self.id, term: leader.term, ..Message::default() };
-        if self.is_loading {
-            return None;
+        if self.is_loading || self.owed_vote.is_some() {
+            return self.owed_vote.take();
         }
         if let Some(context) = leader.owed_heartbeat.take() {
             return Some(Message { kind: HEARTBEAT_RESPONSE, context, ..blank });
@@ -212,6 +265,12 @@ impl Learner {
         if std::mem::take(&mut leader.owes_acknowledgement) || index > leader.acknowledged {
             leader.acknowledged = index;
             return Some(Message { kind: APPEND_RESPONSE, index, ..blank });
+        }
+        if self.is_promoted && leader.term > 0 && leader.removal_ticks == 0 {
+            leader.removal_ticks = REMOVAL_TICKS;
+            let entries = vec![MemberChange { kind: REMOVE_MEMBER, member: self.id }.into()];
+            // Raft forwards only a proposal without a term.
+            return Some(Message { kind: PROPOSAL, term: 0, entries, ..blank });
         }
         let index = leader.owed_rejection.take()?;
         let reject_hint = if self.needs_snapshot { 0 } else { last };
@@ -239,11 +298,23 @@ impl Learner {
         self.leader.is_ahead
     }
 
-    /// Whether the leader has committed less than the standby has applied, as after etcd was
-    /// restored from a backup.
+    /// Whether the leader has committed less than the standby has applied, or another entry at the
+    /// position, as after etcd was restored from a backup. A deposed leader may hold another entry
+    /// there too, but never commits it.
     pub fn has_other_log(&self) -> bool {
-        self.leader.established_ticks >= Some(OTHER_LOG_TICKS)
-            && self.leader.named_commit < self.position
+        if self.leader.named_commit < self.position {
+            self.leader.established_ticks >= Some(OTHER_LOG_TICKS)
+        } else {
+            self.leader.contradicts
+        }
+    }
+
+    fn vote(&mut self, request: &Message) {
+        let &Message { to, from, term, index, .. } = request;
+        if to == self.id && self.sole_voter == Some(from) && index >= self.commit {
+            let kind = if request.kind == VOTE { VOTE_RESPONSE } else { PRE_VOTE_RESPONSE };
+            self.owed_vote = Some(Message { kind, to: from, from: to, term, ..Message::default() });
+        }
     }
 
     fn last(&self) -> u64 {

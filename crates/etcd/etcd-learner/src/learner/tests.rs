@@ -42,6 +42,56 @@ fn promoted_member_acknowledges_on_arrival() {
 }
 
 #[test]
+fn promoted_member_proposes_its_removal_until_it_has_left() {
+    let proposals = |learner: &mut Learner| -> Vec<_> {
+        let all = std::iter::from_fn(|| learner.next_response()).filter(|it| it.kind == PROPOSAL);
+        all.map(|it| (it.to, it.term, it.entries[0].member_change().unwrap())).collect()
+    };
+    let mut learner = Learner::new(ME, 0);
+    for (index, member) in [(1, ME + 1), (2, ME)] {
+        assert_eq!(proposals(&mut learner), []);
+        let promotion = Entry { index, term: 1, ..MemberChange { kind: ADD_VOTER, member }.into() };
+        learner.receive(Message { entries: vec![promotion], ..append(1, index - 1, 0, index) });
+        assert!(!learner.is_promoted());
+        learner.applied(index);
+    }
+    for _ in 0..2 {
+        let removal = MemberChange { kind: REMOVE_MEMBER, member: ME };
+        assert_eq!(proposals(&mut learner), [(1, 0, removal)]);
+        (0..REMOVAL_TICKS).for_each(|_| learner.tick());
+    }
+}
+
+#[test]
+fn only_a_sole_voter_with_every_commit_gets_a_vote() {
+    let vote = |sole_voter: Option<u64>, kind, index| {
+        let mut learner = Learner::new(ME, 50);
+        if let Some(id) = sole_voter {
+            learner.set_sole_voter(id);
+        }
+        learner.receive(Message { index, ..from_leader(kind, 3, 0) });
+        learner.next_response().map(|it| (it.kind, it.to, it.term, it.reject))
+    };
+    assert_eq!(vote(Some(3), VOTE, 50), Some((VOTE_RESPONSE, 3, 3, false)));
+    assert_eq!(vote(Some(3), PRE_VOTE, 51), Some((PRE_VOTE_RESPONSE, 3, 3, false)));
+    assert_eq!([vote(None, VOTE, 50), vote(Some(4), VOTE, 50), vote(Some(3), VOTE, 49)], [None; 3]);
+}
+
+#[test]
+fn longer_log_with_another_term_at_the_position_is_not_applied() {
+    let after = |message| {
+        let mut learner = Learner::new(ME, 50);
+        learner.set_position_term(2);
+        learner.receive(message);
+        (learner.committed(usize::MAX).len(), learner.has_other_log())
+    };
+    assert_eq!(after(Message { log_term: 2, ..append(3, 50, 5, 55) }), (5, false));
+    assert_eq!(after(Message { log_term: 3, ..append(3, 50, 5, 55) }), (0, true));
+    assert_eq!(after(append(3, 45, 10, 55)), (0, true));
+    assert_eq!(after(append(3, 45, 10, 45)), (0, false), "a deposed leader");
+}
+
+#[test]
 fn stale_leader_is_not_told_of_entries_that_it_lacks() {
     let mut learner = Learner::new(ME, 50);
     learner.receive(append(1, 10, 2, 10));

@@ -4,17 +4,18 @@ use std::{sync::Arc, time::Duration};
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
-use hyper::Request;
+use futures_util::future::join_all;
+use hyper::{Request, StatusCode, http::request::Builder};
 use quorate_etcd_kv::{HashKv, standby::Fault};
 use quorate_etcd_learner::Release;
 use serde::Deserialize;
-use tokio::task::JoinSet;
+use tokio::{task::JoinSet, time::timeout};
 
 use super::{
     EtcdSource,
     peer::{ANSWER_TIMEOUT, CLUSTER_ID, Peer},
 };
-use crate::{SourceError, SourceHash};
+use crate::{SourceError, SourceHash, follower::shortened};
 
 /// The most members of a source.
 const SOURCE_MEMBERS_MAX: usize = 64;
@@ -60,16 +61,13 @@ struct HashHeader {
 }
 
 impl Cluster {
-    /// Asks the configured members in turn, then those that were last listed.
+    /// Asks the source's members in turn.
     pub(super) async fn list(source: &EtcdSource) -> Result<Self, SourceError> {
-        let mut urls = source.config.source_urls.clone();
-        urls.extend(source.known_urls.lock().iter().cloned());
         let mut failure = None;
-        for url in urls {
-            match Self::list_at(source, url).await {
+        for url in source.urls() {
+            match Self::list_at(source, &url).await {
                 Ok(cluster) => {
-                    let others = cluster.others(source).flat_map(|it| it.peer_urls.clone());
-                    *source.known_urls.lock() = others.collect();
+                    *source.known_urls.lock() = cluster.peer_urls(source);
                     return Ok(cluster);
                 }
                 Err(error) => failure = failure.or(Some(format!("{error:#}"))),
@@ -79,9 +77,8 @@ impl Cluster {
         Err(SourceError::new(Fault::Unreachable, text))
     }
 
-    async fn list_at(source: &EtcdSource, url: String) -> Result<Self> {
-        let mut peer = Peer::connect(std::slice::from_ref(&url), source.tls.as_ref()).await?;
-        let answer = peer.ask(Request::get("/members"), Bytes::new(), ANSWER_TIMEOUT).await?;
+    pub(super) async fn list_at(source: &EtcdSource, url: &str) -> Result<Self> {
+        let answer = source.get(&[url.to_owned()], "/members").await?;
         let id = answer.headers().get(CLUSTER_ID).and_then(|id| id.to_str().ok());
         let id = id.and_then(|id| u64::from_str_radix(id, 16).ok());
         Self::parse(id, answer.body()).with_context(|| format!("{url} is not a peer URL of etcd"))
@@ -122,15 +119,67 @@ impl Cluster {
         self.members.iter().filter(move |member| !member.name.is_empty() && !is_own(member))
     }
 
+    /// The peer URLs of the members that have started, as the record keeps them.
+    pub(super) fn peer_urls(&self, source: &EtcdSource) -> Vec<String> {
+        let urls = self.others(source).flat_map(|member| &member.peer_urls);
+        urls.take(SOURCE_MEMBERS_MAX).map(|url| shortened(url)).collect()
+    }
+
+    fn has(&self, id: u64) -> bool {
+        self.members.iter().any(|member| member.id == id)
+    }
+
+    /// Adds the headers that etcd requires of its member `from`.
+    pub(super) fn identified(&self, request: Builder, from: u64, release: Release) -> Builder {
+        request
+            .header(CLUSTER_ID, format!("{:x}", self.id))
+            .header("x-server-from", format!("{from:x}"))
+            .header("x-server-version", release.to_string())
+            .header("x-min-cluster-version", "3.0.0")
+    }
+
+    /// Whether the cluster, which lists the learner `new`, has never had the learner `old`. etcd
+    /// remembers a removed member for good, and a restore forgets all members, even though it may
+    /// keep the cluster's id.
+    pub(super) async fn has_forgotten(
+        &self,
+        source: &EtcdSource,
+        old: u64,
+        new: u64,
+        release: Release,
+    ) -> Result<bool, SourceError> {
+        if self.has(old) {
+            return Ok(false);
+        }
+        let urls = self.peer_urls(source);
+        let answers = urls.iter().map(|url| async move {
+            // A member that lags may have heard of neither.
+            let listed = Self::list_at(source, url).await.ok()?;
+            (listed.id == self.id && listed.has(new) && !listed.has(old)).then_some(())?;
+            let mut peer =
+                Peer::connect(std::slice::from_ref(url), source.tls.as_ref()).await.ok()?;
+            let request = Request::get(format!("/raft/stream/message/{old:x}"));
+            let answer = peer.send(self.identified(request, old, release), Bytes::new());
+            Some(timeout(ANSWER_TIMEOUT, answer).await.ok()?.ok()?.status())
+        });
+        let statuses = join_all(answers).await;
+        if statuses.contains(&Some(StatusCode::GONE)) {
+            Ok(false)
+        } else if statuses.contains(&Some(StatusCode::NOT_FOUND)) {
+            Ok(true)
+        } else {
+            let text = format!("no member of etcd says whether it once had the learner {old:x}");
+            Err(SourceError::new(Fault::Unreachable, text))
+        }
+    }
+
     /// The oldest release among the members that answer. All of them must be known.
     pub(super) async fn release(&self, source: &Arc<EtcdSource>) -> Result<Release, SourceError> {
         let mut asked = JoinSet::new();
         for member in self.others(source) {
             let (source, urls) = (Arc::clone(source), member.peer_urls.clone());
             asked.spawn(async move {
-                let mut peer = Peer::connect(&urls, source.tls.as_ref()).await?;
-                let answer =
-                    peer.ask(Request::get("/version"), Bytes::new(), ANSWER_TIMEOUT).await?;
+                let answer = source.get(&urls, "/version").await?;
                 anyhow::Ok(serde_json::from_slice::<VersionAnswer>(answer.body())?.etcdserver)
             });
         }
@@ -188,12 +237,14 @@ async fn hash_of(
 #[cfg(test)]
 mod tests {
     use quorate_etcd_api::standby::LearnerConfig;
+    use quorate_etcd_kv::standby::{Observation, StandbyRecord};
     use tokio::{
         io::{AsyncReadExt, AsyncWriteExt},
         net::TcpListener,
     };
 
     use super::*;
+    use crate::Source;
 
     /// A member that answers one request with this version.
     async fn member_of(version: &str) -> Member {
@@ -239,6 +290,15 @@ mod tests {
             Cluster { id: 1, members }.own(&source()).map(drop).map_err(|error| error.fault)
         };
         assert_eq!([own(""), own("etcd3")], [Ok(()), Err(Fault::NotMember)]);
+    }
+
+    #[tokio::test]
+    async fn recorded_urls_are_tried_after_the_listed_ones() {
+        let source = source();
+        *source.known_urls.lock() = vec!["b".into()];
+        let seen = Observation { peer_urls: vec!["a".into(), "b".into()], ..<_>::default() };
+        source.recall(&StandbyRecord { observation: Some(seen), ..<_>::default() });
+        assert_eq!(source.urls(), ["b", "a"]);
     }
 
     #[test]

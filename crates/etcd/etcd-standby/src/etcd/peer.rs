@@ -27,7 +27,7 @@ const ANSWER_BYTES_MAX: usize = 1 << 20;
 /// A connection, which is closed when it is dropped.
 #[derive(Debug)]
 pub(super) struct Peer {
-    url: String,
+    pub(super) url: String,
     host: String,
     sender: SendRequest<Full<Bytes>>,
     _connection: JoinSet<hyper::Result<()>>,
@@ -56,15 +56,24 @@ impl Peer {
         Ok(Self { url: url.to_owned(), host, sender, _connection: tasks })
     }
 
-    /// Sends a request, and returns the head of a successful answer.
-    pub(super) async fn begin(
+    /// Sends a request, and returns the head of any answer.
+    pub(super) async fn send(
         &mut self,
         request: Builder,
         body: Bytes,
     ) -> Result<Response<Incoming>> {
         let request = request.header(HOST, &self.host).body(Full::new(body))?;
         self.sender.ready().await?;
-        let response = self.sender.send_request(request).await?;
+        Ok(self.sender.send_request(request).await?)
+    }
+
+    /// Sends a request, and returns the head of a successful answer.
+    pub(super) async fn begin(
+        &mut self,
+        request: Builder,
+        body: Bytes,
+    ) -> Result<Response<Incoming>> {
+        let response = self.send(request, body).await?;
         let status = response.status();
         if !status.is_success() {
             let text = collect(response).await?.into_body();

@@ -3,7 +3,12 @@
 //! It opens a stream to every member, since any may lead, and posts its responses. Messages go
 //! into the [`Learner`] as they arrive, so a slow standby never holds up a connection of etcd.
 
-use std::{convert::Infallible, path::PathBuf, sync::Arc, time::Duration};
+use std::{
+    convert::Infallible,
+    path::PathBuf,
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
 
 use anyhow::{Result, anyhow};
 use bytes::Bytes;
@@ -22,7 +27,7 @@ use super::{
     EtcdSource,
     cluster::{Cluster, Member},
     listener::Inbox,
-    peer::{ANSWER_TIMEOUT, BodyReader, CLUSTER_ID, Peer},
+    peer::{ANSWER_TIMEOUT, BodyReader, Peer},
 };
 use crate::{Sink, SourceError};
 
@@ -40,6 +45,9 @@ const STREAM_SILENCE_MAX: Duration = Duration::from_secs(5);
 const BATCH_BYTES: usize = 1 << 20;
 /// The pause after a batch, which makes the next one larger and so saves syncs and responses.
 const BATCH_PAUSE: Duration = Duration::from_millis(2);
+
+/// The fault of a standby that has left etcd. The record keeps it across restarts.
+const HAS_LEFT: &str = "etcd promoted the standby, which is no full member and so has removed itself: stop whatever promotes learners, as k3s and RKE2 do, before you add it again";
 
 /// The state of one exchange. A change of the source's members or release starts another.
 #[derive(Debug)]
@@ -89,13 +97,34 @@ impl Session {
             );
             return Err(SourceError::new(Fault::OtherSource, text));
         }
+        sink.0.link.lock().peer_urls = cluster.peer_urls(&source);
         let release = cluster.release(&source).await?;
-        let own = cluster.own(&source)?.clone();
+        let seen = record.observation.unwrap_or_default();
+        let has_left = source.was_promoted.load(Relaxed) || seen.fault_text == HAS_LEFT;
+        let own = cluster.own(&source).cloned().map_err(|error| {
+            if has_left { SourceError::new(Fault::NotMember, HAS_LEFT) } else { error }
+        })?;
+        let is_added_again = record.position > 0 && ![0, own.id].contains(&seen.learner_id);
+        if is_added_again
+            && cluster.has_forgotten(&source, seen.learner_id, own.id, release).await?
+        {
+            let why = format!(
+                "etcd never had the learner {:x} that this standby was, so it was restored or has started over",
+                seen.learner_id
+            );
+            return Err(sink.halt(why).await);
+        }
         if own.is_learner {
+            source.was_promoted.store(false, Relaxed);
             sink.check_room(0)?;
         }
         let mut learner = Learner::new(own.id, record.position);
+        learner.set_position_term(record.position_term);
         learner.set_promoted(!own.is_learner);
+        let mut voters = cluster.members.iter().filter(|it| !it.is_learner && it.id != own.id);
+        if let (Some(sole), None) = (voters.next(), voters.next()) {
+            learner.set_sole_voter(sole.id);
+        }
         if record.loading.is_some() {
             learner.require_snapshot();
         }
@@ -157,6 +186,7 @@ impl Session {
     async fn batch(&self, entries: Vec<Entry>) -> Result<Option<FollowedBatch>, SourceError> {
         let Some((first, last)) = entries.first().zip(entries.last()) else { return Ok(None) };
         let (after_index, last_index) = (first.index - 1, last.index);
+        let last_term = if self.sink.0.records_source_details() { last.term } else { 0 };
         let (release, members) = (self.release, self.cluster.others(&self.source).count());
         let cost = self.sink.0.bcrypt_cost;
         let translated = spawn_blocking(move || commands(&entries, release, members, cost)).await;
@@ -165,19 +195,14 @@ impl Session {
             source_id: self.cluster.id,
             after_index,
             last_index,
-            last_term: 0,
+            last_term,
             etcd_rules: Some(release.rules()),
             entries: translated.map_err(|error| SourceError::new(Fault::Local, error))??,
         }))
     }
 
-    /// The headers that etcd requires of a peer.
     fn identified(&self, request: Builder) -> Builder {
-        request
-            .header(CLUSTER_ID, format!("{:x}", self.cluster.id))
-            .header("x-server-from", format!("{:x}", self.own.id))
-            .header("x-server-version", self.release.to_string())
-            .header("x-min-cluster-version", "3.0.0")
+        self.cluster.identified(request, self.own.id, self.release)
     }
 
     async fn keep_stream(self: Arc<Self>, member: Member) -> Infallible {
@@ -205,7 +230,7 @@ impl Session {
     async fn respond(&self) -> Infallible {
         let mut open: Option<(u64, Peer)> = None;
         loop {
-            if self.own.is_learner && self.source.is_silent() {
+            if self.source.is_silent() && !self.learner.lock().is_promoted() {
                 sleep(TICK).await;
                 continue;
             }
@@ -246,6 +271,9 @@ impl Session {
             was_heard |= learner.silent_ticks() == 0 && learner.knows_leader();
             learner.tick();
             self.has_responses.notify_one();
+            if learner.is_promoted() && !self.source.was_promoted.swap(true, Relaxed) {
+                tracing::error!("the standby was promoted, and asks etcd to remove it");
+            }
             let fault = self.fault(&learner);
             // An earlier fault stands until a leader is heard.
             if was_heard {
@@ -255,13 +283,14 @@ impl Session {
                 self.sink.report(fault);
             }
         }
-        let why = "etcd has committed fewer entries than the standby holds, as after a restore";
+        let why =
+            "etcd has committed fewer or other entries than the standby holds, as after a restore";
         self.sink.halt(why.to_owned()).await
     }
 
     fn fault(&self, learner: &Learner) -> Option<SourceError> {
         let id = self.own.id;
-        let (fault, text) = if !self.own.is_learner {
+        let (fault, text) = if learner.is_promoted() {
             (Fault::Promoted, format!("etcd counts the standby, its member {id:x}, as a voter"))
         } else if learner.has_lost_entries() {
             let text = format!(

@@ -2,7 +2,10 @@
 //!
 //! Some answers make etcd stop or raise an alarm: 403 to a message, 410 or a malformed version to a
 //! stream, any hash at `/members/hashkv`. So an [`Answer`] is one of three statuses, without a
-//! body or a header of etcd's.
+//! body or a header of etcd's, or an idle stream.
+//!
+//! Each member of etcd reads two streams from each peer, and dials again every 100 ms while it
+//! lacks one. So the member that follows keeps them open, and the others are slow to refuse.
 //!
 //! etcd's leader keeps its log and a view of its database while it sends a snapshot. So a snapshot
 //! goes straight into a file, and its connection is closed as soon as that falters.
@@ -19,17 +22,19 @@ use std::{
 
 use anyhow::{Context, Result, anyhow};
 use bytes::Bytes;
-use http_body_util::{BodyExt, Empty, Limited};
+use futures_util::stream;
+use http_body_util::{BodyExt, Empty, Limited, StreamBody, combinators::UnsyncBoxBody};
 use hyper::{
-    Method, Request, Response, StatusCode,
-    body::{Body, Incoming},
-    header::{CONNECTION, HeaderValue},
+    HeaderMap, Method, Request, Response, StatusCode,
+    body::{Body, Frame, Incoming},
+    header::{CONNECTION, HeaderName, HeaderValue},
+    http::request::Parts,
     server::conn::http1,
     service::service_fn,
 };
 use hyper_util::rt::{TokioIo, TokioTimer};
 use parking_lot::Mutex;
-use quorate_etcd_learner::Message;
+use quorate_etcd_learner::{Message, Release};
 use quorate_tls::Tls;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
@@ -46,6 +51,13 @@ use super::peer::{BodyReader, CLUSTER_ID, MESSAGE_BYTES_MAX};
 const LEARNER_CONNECTIONS_MAX: usize = 128;
 /// The longest wait for a handshake, a request, the next bytes of a snapshot, or their write.
 const STALL_MAX: Duration = Duration::from_secs(5);
+/// The time between heartbeats on a stream, and before a stream is refused. etcd waits 5 s.
+const STREAM_PAUSE: Duration = Duration::from_millis(1500);
+/// The header that names a member's release.
+const VERSION: &str = "x-server-version";
+/// etcd's `linkHeartbeatMessage` after its length, and `msgTypeLinkHeartbeat`.
+const MESSAGE_HEARTBEAT: &[u8] = &[0, 0, 0, 0, 0, 0, 0, 2, 8, 8];
+const APPEND_HEARTBEAT: &[u8] = &[0];
 
 /// The receiver of etcd's messages.
 pub(super) trait Inbox: std::fmt::Debug + Send + Sync {
@@ -69,6 +81,8 @@ enum Answer {
     NotFound,
     /// etcd tries the learner's next URL, which is another member of the standby.
     Unavailable,
+    /// A stream of this heartbeat alone, from a peer of the caller's own release.
+    Stream(Release, &'static [u8]),
 }
 
 #[derive(Debug)]
@@ -128,7 +142,7 @@ async fn connection(socket: TcpStream, tls: Option<Arc<Tls>>, routes: Arc<Routes
 
 async fn serve(stream: impl AsyncRead + AsyncWrite + Unpin, routes: Arc<Routes>) -> Result<()> {
     let service = service_fn(|request: Request<Incoming>| async {
-        Ok::<_, Infallible>(routes.answer(request).await.response())
+        Ok::<_, Infallible>(routes.answer(request).await.response(&routes))
     });
     let mut builder = http1::Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(STALL_MAX);
@@ -136,9 +150,20 @@ async fn serve(stream: impl AsyncRead + AsyncWrite + Unpin, routes: Arc<Routes>)
 }
 
 impl Answer {
-    fn response(self) -> Response<Empty<Bytes>> {
-        let mut response = Response::new(Empty::new());
+    fn response(self, routes: &Arc<Routes>) -> Response<UnsyncBoxBody<Bytes, Infallible>> {
+        let mut response = Response::new(Empty::new().boxed_unsync());
+        if let Self::Stream(release, heartbeat) = self {
+            let version = HeaderValue::try_from(release.to_string()).ok();
+            response.headers_mut().extend(version.map(|it| (HeaderName::from_static(VERSION), it)));
+            let beats = stream::unfold(Arc::clone(routes), move |routes| async move {
+                sleep(STREAM_PAUSE).await;
+                let follows = routes.session.lock().strong_count() > 0;
+                follows.then(|| (Ok(Frame::data(Bytes::from_static(heartbeat))), routes))
+            });
+            *response.body_mut() = StreamBody::new(beats).boxed_unsync();
+        }
         *response.status_mut() = match self {
+            Self::Stream(..) => StatusCode::OK,
             Self::Taken => StatusCode::NO_CONTENT,
             Self::NotFound => StatusCode::NOT_FOUND,
             Self::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
@@ -162,19 +187,31 @@ impl Routes {
         let is_snapshot = match (request.method(), request.uri().path()) {
             (&Method::POST, "/raft") => false,
             (&Method::POST, "/raft/snapshot") => true,
+            (&Method::GET, _) => return self.stream(request.into_parts().0).await,
             _ => return Answer::NotFound,
         };
         let session = self.session.lock().clone();
-        let is_ours = session.upgrade().is_some_and(|inbox| {
-            let cluster_id = format!("{:x}", inbox.cluster_id());
-            request.headers().get(CLUSTER_ID).is_some_and(|id| *id == cluster_id)
-        });
-        let taken = match (is_ours, is_snapshot) {
+        let taken = match (is_ours(&session, request.headers()), is_snapshot) {
             (false, _) => None,
             (true, false) => message(request.into_body(), &session).await,
             (true, true) => self.snapshot(request.into_body(), &session).await,
         };
         taken.map_or(Answer::Unavailable, |()| Answer::Taken)
+    }
+
+    async fn stream(&self, request: Parts) -> Answer {
+        let heartbeat = match request.uri.path().rsplit_once('/') {
+            Some(("/raft/stream/message", _)) => MESSAGE_HEARTBEAT,
+            Some(("/raft/stream/msgapp", _)) => APPEND_HEARTBEAT,
+            _ => return Answer::NotFound,
+        };
+        let release = request.headers.get(VERSION).and_then(|it| Release::parse(it.to_str().ok()?));
+        let session = self.session.lock().clone();
+        if let Some(release) = release.filter(|_| is_ours(&session, &request.headers)) {
+            return Answer::Stream(release, heartbeat);
+        }
+        sleep(STREAM_PAUSE).await;
+        Answer::NotFound
     }
 
     async fn snapshot<B>(&self, body: B, session: &Weak<dyn Inbox>) -> Option<()>
@@ -191,6 +228,14 @@ impl Routes {
         }
         is_whole.then_some(())
     }
+}
+
+/// Whether this member follows the caller's cluster.
+fn is_ours(session: &Weak<dyn Inbox>, headers: &HeaderMap) -> bool {
+    session.upgrade().is_some_and(|inbox| {
+        let cluster_id = format!("{:x}", inbox.cluster_id());
+        headers.get(CLUSTER_ID).is_some_and(|id| *id == cluster_id)
+    })
 }
 
 /// Removes a file that is not needed, also when its request is cancelled.

@@ -51,7 +51,31 @@ fn routes_of(inbox: &Arc<Unwritable>) -> Arc<Routes> {
     Routes::new(Arc::new(Mutex::new(weak)))
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
+async fn stream_carries_heartbeats_while_the_member_follows() {
+    let inbox = Arc::default();
+    let routes = routes_of(&inbox);
+    let open = async |kind: &str| {
+        let request = Request::get(format!("/raft/stream/{kind}/1")).header(CLUSTER_ID, "c1");
+        let request = request.header(VERSION, "3.6.4-x").body(Empty::<Bytes>::new()).unwrap();
+        routes.answer(request).await.response(&routes)
+    };
+    let (messages, mut appends) = (open("message").await, open("msgapp").await);
+    assert_eq!(messages.status(), 200);
+    assert_eq!(messages.headers()[VERSION], "3.6.4");
+    let mut messages = BodyReader::new(messages.into_body(), STALL_MAX);
+    for _ in 0..3 {
+        assert_eq!(messages.message().await.unwrap().to, 0);
+        assert_eq!(appends.frame().await.unwrap().unwrap().into_data().unwrap(), [0][..]);
+    }
+    drop(inbox);
+    assert_eq!(messages.chunk().await.unwrap(), None);
+    let asked = tokio::time::Instant::now();
+    assert_eq!(open("message").await.status(), 404);
+    assert!(asked.elapsed() >= STREAM_PAUSE);
+}
+
+#[tokio::test(start_paused = true)]
 async fn etcd_gets_no_answer_that_harms_it() {
     let inbox = Arc::default();
     let routes = routes_of(&inbox);
