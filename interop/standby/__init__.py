@@ -1,4 +1,4 @@
-"""A standby beside a real etcd or Quorate: `stories`, `mistakes` and `of_quorate` check it, and `rate` measures it."""
+"""A standby beside a real etcd or Quorate: `stories`, `mistakes`, `guards` and `of_quorate` check it, and `rate` measures it."""
 import argparse
 import time
 from collections.abc import Callable, Iterator
@@ -7,7 +7,7 @@ from pathlib import Path
 
 from members import scratch
 
-from . import mistakes, of_quorate, rate, stories
+from . import guards, mistakes, of_quorate, rate, stories
 from .clusters import Clusters
 
 
@@ -31,6 +31,7 @@ def job(options: argparse.Namespace, etcd: Path, differential: Callable[[], Path
         return name, True
 
     plans = [(stories.kills, Clusters, 3, port), (stories.mishaps, Clusters, 1, port + 20), (mistakes.mistakes, Clusters, 1, port + 50)]
+    plans += [(guards.rehearsal, Clusters, 1, port + 56), (guards.learner_life, Clusters, 1, port + 62)]
     if not options.standby_etcd:
         plans.append((of_quorate.mirror, of_quorate.QuorateClusters, 3, port + 30))
     # They mostly wait.

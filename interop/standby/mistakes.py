@@ -34,7 +34,7 @@ def mistakes(both: Clusters, _: Load) -> None:
     both.must(standby, "maintenance/alarm", action="DEACTIVATE", **alarm)
 
     # etcd is unfenced by hand, where the standby does not see it.
-    until(lambda: "--stop-hook failed" in take_over("--stop-hook=false"), "the last stage")
+    until(lambda: "stage Drained" in take_over("--stop-hook=kill -9 $PPID"), "the last stage")
     both.kill([standby])
     both.must(0, "cluster/member/remove", ID=learner)
     (fence,) = both.must(0, "maintenance/alarm")["alarms"]

@@ -148,6 +148,14 @@ impl Session {
         Self { credentials: Arc::new(self.credentials.for_other_cluster()), ..self.clone() }
     }
 
+    /// A copy with other flags for its connections. Its credentials are the same.
+    pub(crate) fn with_flags(&self, change: impl FnOnce(&mut Global)) -> anyhow::Result<Self> {
+        let mut global = Global::clone(&self.global);
+        change(&mut global);
+        let Ok(tls) = global.tls() else { anyhow::bail!("the TLS files can no longer be read") };
+        Ok(Self { tls: tls.map(Arc::new), global: Arc::new(global), ..self.clone() })
+    }
+
     /// A message if the client certificate has expired. A server may close such a connection before
     /// its alert arrives.
     pub(crate) fn expired_certificate(&self) -> Option<String> {

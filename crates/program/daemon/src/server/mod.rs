@@ -274,8 +274,9 @@ impl Server {
         backups::begin(config, &handle, &metrics).context("use --backup-dir")?;
         let front = open_front(&member, traces.as_ref())?;
         let addresses = config.listen_takeover.clone();
-        let takeover = takeover::TakeoverListener::start(handle.clone(), front.port(), addresses)
-            .context("use --listen-takeover-urls")?;
+        let takeover =
+            takeover::TakeoverListener::start(handle.clone(), front.port(), addresses, &metrics);
+        let takeover = takeover.context("use --listen-takeover-urls")?;
         member.open_store()?;
         // Readiness is announced only once the client listeners are open, which may be later.
         let me = handle.membership().me.0;

@@ -2,14 +2,20 @@
 
 use std::{
     io,
-    sync::mpsc::{self, RecvTimeoutError},
+    sync::{
+        Arc,
+        mpsc::{self, RecvTimeoutError},
+    },
     thread::{self, JoinHandle},
     time::Duration,
 };
 
+use parking_lot::Mutex;
 use quorate_cli_common::output::listed;
+use quorate_duties::{BackgroundTask, Severity, codes::standby::STANDBY_ADDRESS_UNSERVED};
 use quorate_etcd_api::{
     backend::Backend,
+    metrics::Metrics,
     serve::{ClientPort, ListenAddress},
 };
 use quorate_etcd_kv::standby::{Phase, StandbyRefusal};
@@ -34,6 +40,7 @@ impl TakeoverListener {
         handle: Handle,
         port: ClientPort,
         addresses: Vec<ListenAddress>,
+        metrics: &Metrics,
     ) -> io::Result<Option<Self>> {
         if addresses.is_empty() {
             return Ok(None);
@@ -43,6 +50,7 @@ impl TakeoverListener {
                 "this cluster has data of its own and was never a standby, as after a restore: to serve at these URLs, move them to --listen-client-urls",
             ));
         }
+        let failure = report_failure(metrics);
         let (alive, dropped) = mpsc::channel();
         let follow = move || {
             let (mut running, mut failures) = (None, 0);
@@ -54,14 +62,15 @@ impl TakeoverListener {
                 if serves && running.is_none() && handle.serves() {
                     running = port.open(addresses.clone()).map_or_else(
                         |error| {
+                            let error = format!("{:#}", anyhow::Error::new(error));
                             if failures % FAILURES_PER_LINE == 0 {
-                                let error = format!("{:#}", anyhow::Error::new(error));
                                 tracing::error!(
                                     error,
                                     "free the addresses of --listen-takeover-urls"
                                 );
                             }
                             failures += 1;
+                            *failure.lock() = Some(error);
                             None
                         },
                         |opened| {
@@ -76,6 +85,9 @@ impl TakeoverListener {
                 } else if running.is_some() && record.is_some_and(|it| it.is_written) {
                     // The phase is final. This returns when the server stops.
                     let _ = dropped.recv();
+                }
+                if running.is_some() || !serves {
+                    *failure.lock() = None;
                 }
             }
             if let Some(opened) = running {
@@ -93,4 +105,16 @@ impl TakeoverListener {
             tracing::error!("the thread of --listen-takeover-urls panicked");
         }
     }
+}
+
+/// Returns the place for the reason why the addresses are not served, which is then a finding.
+fn report_failure(metrics: &Metrics) -> Arc<Mutex<Option<String>>> {
+    let failure = Arc::new(Mutex::new(None));
+    let reported = Arc::clone(&failure);
+    metrics.subsystems.register(BackgroundTask::new("takeover", move |report| {
+        let what = reported.lock().as_ref().map(|why| format!("after the take-over, it {why}"));
+        let finding = |what| STANDBY_ADDRESS_UNSERVED.finding(Severity::Critical, what);
+        report.check("the source's client addresses", what.map(finding));
+    }));
+    failure
 }

@@ -2,12 +2,11 @@
 
 use std::net::SocketAddr;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, anyhow, bail};
 use quorate_etcd_api::serve::ListenAddress;
-use quorate_etcd_kv::standby::{SourceMember, StandbyCall, StandbyRequest, StatusCall};
-use quorate_etcd_proto::etcdserverpb::MemberListRequest;
+use quorate_etcd_kv::standby::SourceMember;
 
-use super::source::{address, failed};
+use super::{rehearsal::StandbyMember, source::address};
 use crate::client::session::Session;
 
 /// A client URL of the source, and the addresses that its host stands for.
@@ -18,19 +17,20 @@ struct Wanted<'a> {
     resolved: Vec<SocketAddr>,
 }
 
-/// Asks every member of the standby for its `--listen-takeover-urls`.
-pub(super) async fn check(standby: &Session, source: &[SourceMember]) -> anyhow::Result<()> {
-    let list = standby.unary(&MemberListRequest { linearizable: false }).await.map_err(failed)?;
+/// Checks the `--listen-takeover-urls` and the certificate of every member of the standby.
+pub(super) async fn check(
+    session: &Session,
+    standby: &[StandbyMember],
+    source: &[SourceMember],
+) -> anyhow::Result<()> {
     let mut offered = Vec::new();
-    for member in &list.members {
-        let Some(url) = member.client_ur_ls.first() else { continue };
-        let ask = async {
-            let call = Some(StandbyCall::Status(StatusCall { compare: false }));
-            standby.connect_to(url).await?.unary(&StandbyRequest { call }).await
-        };
-        let silent = || format!("the standby's member {:?} does not answer; start it", member.name);
-        let urls = ask.await.map_err(failed).with_context(silent)?.takeover_urls;
-        offered.push(urls.iter().filter_map(|url| url.parse().ok()).collect());
+    for StandbyMember { name, status, .. } in standby {
+        if let Some(obstacle) = status.obstacles.first() {
+            bail!(
+                "the standby's member {name:?} cannot listen at {obstacle}; correct its --listen-takeover-urls"
+            );
+        }
+        offered.push(status.takeover_urls.iter().filter_map(|url| url.parse().ok()).collect());
     }
     let mut wanted = Vec::new();
     for member in source {
@@ -46,7 +46,54 @@ pub(super) async fn check(standby: &Session, source: &[SourceMember]) -> anyhow:
              --own-addresses if clients are sent to the standby in another way"
         );
     }
+    for it in wanted.iter().filter(|it| it.url.starts_with("https:")) {
+        let is_heir = |own: &[ListenAddress]| it.is_among(own, true) || it.is_among(own, false);
+        let heirs = standby.iter().zip(&offered).filter(|(_, own)| is_heir(own));
+        let heirs: Vec<_> = heirs.map(|(member, _)| member).collect();
+        check_certificate(session, it.url, &heirs).await?;
+    }
     Ok(())
+}
+
+/// Checks that one of the members that may listen at `url` has a certificate for its host. A member
+/// shows the same one at its own `https` URL, if it has any.
+async fn check_certificate(
+    session: &Session,
+    url: &str,
+    heirs: &[&StandbyMember],
+) -> anyhow::Result<()> {
+    let host = session.global.server_name().or_else(|| Some(address(url)?.0));
+    let mut outcome = Ok(());
+    for StandbyMember { name, urls, .. } in heirs {
+        let Some(own) = urls.iter().find(|own| own.starts_with("https:")) else { return Ok(()) };
+        let target =
+            session.target(own).map_err(anyhow::Error::msg)?.with_server_name(host.clone());
+        match tokio::time::timeout(session.global.dial_timeout, target.connect()).await {
+            Ok(Err(error)) => {
+                outcome = Err(anyhow!(
+                    "clients of {url} would refuse the standby's member {name:?} ({error}): give it the source's server certificate"
+                ));
+            }
+            Ok(Ok(_)) => return Ok(()),
+            Err(_) => bail!("the standby's member {name:?} does not answer at {own}"),
+        }
+    }
+    outcome
+}
+
+impl Wanted<'_> {
+    /// Whether one of `addresses` has its scheme and port, and its IP or else `0.0.0.0`.
+    fn is_among(&self, addresses: &[ListenAddress], is_exact: bool) -> bool {
+        addresses.iter().any(|address| match (address, self.url.starts_with("https:")) {
+            (ListenAddress::Tcp(own), false) | (ListenAddress::Tls(own), true) => {
+                self.resolved.iter().any(|theirs| {
+                    let is_any = own.ip().is_unspecified() && own.port() == theirs.port();
+                    if is_exact { own == theirs } else { is_any }
+                })
+            }
+            _ => false,
+        })
+    }
 }
 
 /// `offered` has each standby member's addresses. The host of a member that listens at `0.0.0.0`
@@ -54,20 +101,9 @@ pub(super) async fn check(standby: &Session, source: &[SourceMember]) -> anyhow:
 fn first_missing<'a>(wanted: &[Wanted<'a>], offered: &[Vec<ListenAddress>]) -> Option<&'a str> {
     let mut stands_for = vec![None; offered.len()];
     let is_covered = |it: &&Wanted<'a>, stands_for: &mut [Option<u64>]| {
-        let listens = |addresses: &[ListenAddress], is_exact: bool| {
-            addresses.iter().any(|address| match (address, it.url.starts_with("https:")) {
-                (ListenAddress::Tcp(own), false) | (ListenAddress::Tls(own), true) => {
-                    it.resolved.iter().any(|theirs| {
-                        let is_any = own.ip().is_unspecified() && own.port() == theirs.port();
-                        if is_exact { own == theirs } else { is_any }
-                    })
-                }
-                _ => false,
-            })
-        };
-        offered.iter().any(|addresses| listens(addresses, true))
+        offered.iter().any(|addresses| it.is_among(addresses, true))
             || offered.iter().zip(stands_for).any(|(addresses, member)| {
-                listens(addresses, false) && *member.get_or_insert(it.member) == it.member
+                it.is_among(addresses, false) && *member.get_or_insert(it.member) == it.member
             })
     };
     wanted.iter().find(|it| !is_covered(it, &mut stands_for)).map(|it| it.url)

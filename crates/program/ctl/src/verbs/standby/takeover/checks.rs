@@ -8,8 +8,8 @@ use quorate_etcd_proto::etcdserverpb::AlarmRequest;
 use tonic::Code;
 
 use super::{
-    Command, FORCED_REVISIONS, addresses, look, say,
-    source::{Probe, Source, failed},
+    Command, FORCED_REVISIONS, look, say,
+    source::{Probe, Source, drop_shared_urls, failed},
     until,
 };
 use crate::{client::session::CallError, verbs::standby::ask};
@@ -30,22 +30,18 @@ impl Command<'_> {
         let own = self.session.unary(&AlarmRequest::default()).await.map_err(failed)?;
         ensure!(own.alarms.is_empty(), "the standby has an alarm: see `alarm list`, and clear it");
         let comparison = self.agreement().await?;
+        for url in drop_shared_urls(&mut listed_members(Some(&comparison))) {
+            say(&format!("several members advertise {url}: see that it will lead to the standby"));
+        }
         let members = self.source.members(&compared_members(Some(&comparison))).await?;
         // The hook would run for it, and a promoted standby would never stop listening.
         if let Some(SourceMember { id, .. }) = members.iter().find(|it| it.name.is_empty()) {
             bail!("the source's voter {id:x} has not started, or is a promoted standby: remove it");
         }
-        if !self.args.own_addresses {
-            addresses::check(self.session, &members).await?;
-        }
-        let (mut revision, mut index) = (0, 0);
-        for member in &members {
-            let name = &member.name;
-            let way_out = || format!("member {name:?} cannot be checked; start it or remove it");
-            let status = self.source.identify(member).await.with_context(way_out)?;
-            revision = status.header.unwrap_or_default().revision.max(revision);
-            index = status.raft_index.max(index);
-        }
+        self.identify_all(&members).await?;
+        Box::pin(self.rehearse(&members)).await?;
+        // The rehearsal takes time, which must not count towards --max-lag.
+        let (revision, index) = self.identify_all(&members).await?;
         let caught_up = async || {
             let (record, status) = self.look().await?;
             let own = status.revision;
@@ -59,6 +55,22 @@ impl Command<'_> {
         say(&format!("hashes agree with every voter at revision {}", comparison.revision));
         self.takeover.members = members;
         Ok(())
+    }
+
+    /// Checks that every member runs at its URLs. Returns their highest revision and index.
+    pub(super) async fn identify_all(
+        &self,
+        members: &[SourceMember],
+    ) -> anyhow::Result<(i64, u64)> {
+        let (mut revision, mut index) = (0, 0);
+        for member in members {
+            let name = &member.name;
+            let way_out = || format!("member {name:?} cannot be checked; start it or remove it");
+            let status = self.source.identify(member).await.with_context(way_out)?;
+            revision = status.header.unwrap_or_default().revision.max(revision);
+            index = status.raft_index.max(index);
+        }
+        Ok((revision, index))
     }
 
     async fn agreement(&self) -> anyhow::Result<Comparison> {
@@ -226,8 +238,8 @@ fn check_unreached(compared: Result<(), CallError>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The source's voters, as of a comparison of hashes.
-fn compared_members(comparison: Option<&Comparison>) -> Vec<SourceMember> {
+/// The source's voters with all their client URLs, as of a comparison of hashes.
+fn listed_members(comparison: Option<&Comparison>) -> Vec<SourceMember> {
     let members = comparison.iter().flat_map(|it| &it.members).map(|it| SourceMember {
         id: it.id,
         name: it.name.clone(),
@@ -235,6 +247,13 @@ fn compared_members(comparison: Option<&Comparison>) -> Vec<SourceMember> {
         peer_urls: Vec::new(),
     });
     members.collect()
+}
+
+/// The same, with only the URLs of their own.
+fn compared_members(comparison: Option<&Comparison>) -> Vec<SourceMember> {
+    let mut members = listed_members(comparison);
+    drop_shared_urls(&mut members);
+    members
 }
 
 /// The source's voters, as far as a standby knows them without asking.

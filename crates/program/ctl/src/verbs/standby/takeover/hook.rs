@@ -27,6 +27,30 @@ impl Drop for Running {
     }
 }
 
+/// Fails if `$1` has wrong syntax, or if the word `$2` is given and names no command.
+const EXAMINE: &str = r#"/bin/sh -n -c "$1" && case $2 in
+    '') ;;
+    */*) [ -f "$2" ] && [ -x "$2" ] ;;
+    *) command -v "$2" >/dev/null ;;
+esac"#;
+
+/// Checks, without running `script`, that the shell can read it and finds its first command.
+pub(super) fn examine(flag: &str, script: &str) -> anyhow::Result<()> {
+    // Any other word needs the shell's expansion, or is no command. `name (` defines a function.
+    let is_plain = |word: &&str| word.chars().all(|it| it.is_alphanumeric() || "_-./".contains(it));
+    let mut words = script.split_whitespace();
+    let first = words.next().filter(is_plain);
+    let first = first.filter(|_| !words.next().is_some_and(|word| word.starts_with('(')));
+    let mut shell = Command::new("/bin/sh");
+    shell.args(["-c", EXAMINE, "sh", script, first.unwrap_or_default()]);
+    let output = shell.output().with_context(|| format!("examine {flag}"))?;
+    match String::from_utf8_lossy(&output.stderr).trim() {
+        _ if output.status.success() => Ok(()),
+        "" => bail!("{flag} cannot run: {} is no executable command", first.unwrap_or_default()),
+        complaint => bail!("{flag} cannot run: {complaint}"),
+    }
+}
+
 /// Runs `script` for all `members` side by side. `flag` names it in errors.
 pub(super) async fn run(
     flag: &str,
@@ -89,6 +113,18 @@ mod tests {
         );
         run("--stop-hook", &script, &[member(name)], LONG).await.unwrap();
         assert_eq!(std::fs::read_to_string(out).unwrap(), format!("{name}|ab|::1|"));
+    }
+
+    #[test]
+    fn examination_finds_typos_and_runs_nothing() {
+        let fine =
+            ["exit 1", "/bin/sh -c 'exit 1'", "A=1 $B", "if true; then :; fi", "f () { :; }"];
+        for script in fine {
+            examine("--stop-hook", script).unwrap();
+        }
+        for script in ["./no-such-hook", "no-such-hook a", "/bin", "./Cargo.toml", "true 'open"] {
+            assert!(examine("--stop-hook", script).is_err(), "{script}");
+        }
     }
 
     #[tokio::test]

@@ -4,9 +4,11 @@
 
 mod addresses;
 mod checks;
+mod differences;
 mod hook;
 mod leases;
 mod plan;
+mod rehearsal;
 mod source;
 
 use std::{
@@ -24,6 +26,7 @@ use quorate_etcd_kv::standby::{
 use quorate_etcd_proto::etcdserverpb::alarm_request::AlarmAction;
 
 use self::{
+    differences::Difference,
     leases::LeaseReader,
     plan::{Goal, Plan, Standby, Step},
     source::{Source, failed},
@@ -50,6 +53,13 @@ pub(crate) struct TakeOverArgs {
     /// followers and then for the leader, with `SOURCE_NAME`, `SOURCE_ID` and `SOURCE_HOST` set
     #[arg(long, value_name = "COMMAND")]
     stop_hook: Option<String>,
+    /// Shell command that must succeed for every member of the source before the fence, such as a
+    /// login to its host; it has the variables of --stop-hook, and also runs with --dry-run
+    #[arg(long, value_name = "COMMAND")]
+    check_hook: Option<String>,
+    /// Take over although the standby differs from its source in these
+    #[arg(long, value_name = "DIFFERENCES", value_delimiter = ',')]
+    accept: Vec<Difference>,
     /// Make the checks, and change nothing
     #[arg(long)]
     dry_run: bool,
@@ -92,7 +102,7 @@ pub(crate) async fn take_over(session: &Session, args: TakeOverArgs) -> Result<(
         }
         return Ok(output::line(format_args!("stage {:?}; nothing was changed", command.stage()))?);
     }
-    command.hook = command.args.stop_hook.take();
+    command.hook = command.args.stop_hook.clone();
     if goal == Goal::Force && command.stage() == Phase::Stopping {
         say("a change that the fence let through, such as one of users, may be missing");
     }
@@ -176,13 +186,14 @@ impl<'a> Command<'a> {
             let Err(error) = self.act(step).await else { continue };
             let mut undo = Plan::after_failure(step, self.stage());
             while let Some(step) = undo.next_step() {
-                if let Err(error) = self.act(step).await {
+                let Err(error) = self.act(step).await else { continue };
+                if step != Step::CheckUp {
                     output::complain(format_args!(
                         "the fence may still be raised: {error:#}. If the standby is down, run \
                          `alarm disarm` at the source"
                     ));
-                    break;
                 }
+                break;
             }
             let (code, state) = match (step, self.stage()) {
                 (Step::AwaitAddresses, _) => (
@@ -190,7 +201,7 @@ impl<'a> Command<'a> {
                     "This cluster has taken over. Correct its --listen-takeover-urls, send clients \
                      to its own addresses, or run `standby go-back`",
                 ),
-                (Step::DrainLeader, _) => (
+                (Step::DrainLeader, Phase::Stopping) => (
                     1,
                     "Neither side is serving: run `standby go-back`. --force goes on, and may lose \
                      what the fence let through, such as a last change of users",
@@ -216,6 +227,7 @@ impl<'a> Command<'a> {
         let timeout = self.args.timeout;
         match step {
             Step::Check => self.check().await?,
+            Step::CheckUp => _ = self.identify_all(&members).await?,
             Step::CheckLost => self.check_lost().await?,
             Step::Enter(stage) => self.enter(stage, 0).await?,
             Step::EnterForced => {

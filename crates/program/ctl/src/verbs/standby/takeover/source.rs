@@ -1,6 +1,6 @@
 //! A take-over's calls to the source, and its probes of the source's addresses.
 
-use std::{io::ErrorKind, time::Duration};
+use std::{collections::BTreeSet, io::ErrorKind, time::Duration};
 
 use anyhow::{Context, anyhow, bail, ensure};
 use quorate_etcd_kv::standby::{SourceMember, Takeover};
@@ -29,7 +29,7 @@ pub(super) enum Probe {
 #[derive(Debug)]
 pub(super) struct Source {
     /// It has tokens of its own, since the standby's do not count there.
-    session: Session,
+    pub(super) session: Session,
     cluster_id: u64,
 }
 
@@ -49,14 +49,31 @@ pub(super) fn host(member: &SourceMember) -> String {
     urls.find_map(|url| address(url)).unwrap_or_default().0
 }
 
+/// Removes and returns the client URLs that several members advertise, such as a balancer's. Any
+/// member may answer there, and a connection shows nothing about one. A member without a URL of
+/// its own keeps them, and fails its check.
+pub(super) fn drop_shared_urls(members: &mut [SourceMember]) -> BTreeSet<String> {
+    let urls = members.iter().flat_map(|member| &member.client_urls);
+    let is_shared =
+        |url: &&String| members.iter().filter(|it| it.client_urls.contains(url)).count() > 1;
+    let shared: BTreeSet<_> = urls.filter(is_shared).cloned().collect();
+    for member in members {
+        if member.client_urls.iter().any(|url| !shared.contains(url)) {
+            member.client_urls.retain(|url| !shared.contains(url));
+        }
+    }
+    shared
+}
+
 impl Source {
     pub(super) fn new(standby: &Session, cluster_id: u64) -> Self {
         Self { session: standby.for_other_cluster(), cluster_id }
     }
 
-    /// The status of the server at `url`, and whether it belongs to the source.
+    /// The status of the server at `url`, and whether it belongs to the source. It may be the
+    /// standby, whose token must not be kept: etcd waits for the index in a token.
     pub(super) async fn status(&self, url: &str) -> anyhow::Result<(pb::StatusResponse, bool)> {
-        let channel = self.session.connect_to(url).await.map_err(failed)?;
+        let channel = self.session.for_other_cluster().connect_to(url).await.map_err(failed)?;
         self.status_on(&channel).await.with_context(|| url.to_owned())
     }
 
@@ -82,6 +99,9 @@ impl Source {
         let channel = self.session.connect_to(url).await.map_err(failed)?;
         let (status, is_source) = self.status_on(&channel).await.with_context(|| url.to_owned())?;
         let is_member = status.header.as_ref().is_some_and(|it| it.member_id == member.id);
+        if !is_source {
+            self.session.credentials.forget_token();
+        }
         ensure!(is_source && is_member, "another server answers at {url}");
         Ok((channel, status))
     }
@@ -113,7 +133,8 @@ impl Source {
         Self::list(&channel, true).await
     }
 
-    /// Lists the members, without learners that serve no client, such as a standby.
+    /// Lists the members with their own URLs, without learners that serve no client, such as a
+    /// standby.
     pub(super) async fn list(
         channel: &Channel,
         linearizable: bool,
@@ -127,7 +148,9 @@ impl Source {
             client_urls: client_ur_ls,
             peer_urls: peer_ur_ls,
         };
-        Ok(members.map(member).collect())
+        let mut members: Vec<_> = members.map(member).collect();
+        drop_shared_urls(&mut members);
+        Ok(members)
     }
 
     /// Checks that `member` is at each of its URLs, so that a later refusal there proves its end.
@@ -194,6 +217,23 @@ impl Source {
     ) -> anyhow::Result<()> {
         let (action, alarm) = (action.into(), AlarmType::Corrupt.into());
         let request = pb::AlarmRequest { action, member_id: fence, alarm };
-        self.connect(members).await?.0.unary(&request).await.map(drop).map_err(failed)
+        let call = async { self.connect(members).await?.0.unary(&request).await.map_err(failed) };
+        // The token may be from before a restart of the source.
+        call.await.map(drop).inspect_err(|_| _ = self.session.credentials.forget_token())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn members_keep_only_their_own_urls() {
+        let mut members = ["lb a", "b lb", "lb"].map(|urls| SourceMember {
+            client_urls: urls.split(' ').map(str::to_owned).collect(),
+            ..SourceMember::default()
+        });
+        assert_eq!(Vec::from_iter(drop_shared_urls(&mut members)), ["lb"]);
+        assert_eq!(members.map(|member| member.client_urls), [["a"], ["b"], ["lb"]]);
     }
 }

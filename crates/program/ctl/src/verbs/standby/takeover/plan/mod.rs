@@ -44,6 +44,8 @@ pub(super) struct Standby {
 pub(super) enum Step {
     /// Checks that every member of the source answers, the hashes agree and the lag is small.
     Check,
+    /// Checks that every member of the source still runs.
+    CheckUp,
     /// Checks that the source has no leader, and reports what the standby may lack.
     CheckLost,
     /// Enters a phase, unless another command has changed the phase or the attempt.
@@ -172,9 +174,20 @@ impl Plan {
     /// The steps that follow a failure of `step` in `phase`. While no member was stopped, the fence
     /// is lifted without waiting for the operator.
     pub(super) fn after_failure(step: Step, phase: Phase) -> Self {
-        let undo = [&[Step::Enter(Phase::Returning)][..], &UNFENCING].concat();
-        let is_fencing = FENCING.contains(&step) || step == Step::Enter(Phase::Stopping);
-        let is_undone = phase == Phase::Fencing && is_fencing;
-        Self { steps: if is_undone { undo.into() } else { VecDeque::new() } }
+        let is_forward =
+            [&FENCING[..], &[Step::RecallLeader], &STOPPING, &DRAINED].concat().contains(&step);
+        let first: &[Step] = match phase {
+            Phase::Fencing if is_forward => &[Step::Enter(Phase::Returning)],
+            Phase::Stopping | Phase::Drained if is_forward => {
+                &[Step::CheckUp, Step::Enter(Phase::Returning)]
+            }
+            Phase::Following
+            | Phase::Fencing
+            | Phase::Stopping
+            | Phase::Drained
+            | Phase::Serving
+            | Phase::Returning => return Self { steps: VecDeque::new() },
+        };
+        Self { steps: [first, &UNFENCING].concat().into() }
     }
 }

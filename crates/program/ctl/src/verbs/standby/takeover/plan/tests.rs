@@ -76,7 +76,7 @@ impl World {
     fn act(&mut self, command: &mut Command, step: Step) -> bool {
         let is_up = self.is_up == [true; 2];
         match step {
-            Step::Check | Step::FindLeader => return is_up,
+            Step::Check | Step::CheckUp | Step::FindLeader => return is_up,
             Step::RecallLeader | Step::ReadLeases => {}
             Step::StopFollowers => self.is_up[1] = false,
             Step::AwaitFollowersDown => return !self.is_up[1],
@@ -247,6 +247,28 @@ fn force_raises_the_revision_unless_the_standby_has_every_write() {
         let has_every_write = matches!(world.phase, Phase::Stopping | Phase::Drained);
         assert_eq!(forced.is_written, !has_every_write, "{world:?}");
         assert!(forced.is_written || !forced.lags, "{world:?}");
+    }
+}
+
+#[test]
+fn failure_lifts_the_fence_unless_a_member_has_stopped() {
+    for failing in [&FENCING[..], &STOPPING, &DRAINED].concat() {
+        let mut world = World::new();
+        let mut command = world.command(Goal::TakeOver).unwrap();
+        while let Some(step) = command.plan.next_step().filter(|step| *step != failing) {
+            world.replicate();
+            assert!(world.act(&mut command, step));
+        }
+        let (before, mut undo) = (world.clone(), Plan::after_failure(failing, command.phase));
+        while undo.next_step().is_some_and(|step| world.act(&mut command, step)) {}
+        if before.is_up == [true; 2] {
+            assert!(
+                world.source_accepts_writes() && world.phase == Phase::Following,
+                "{failing:?}"
+            );
+        } else {
+            assert_eq!(world, before, "{failing:?}");
+        }
     }
 }
 
