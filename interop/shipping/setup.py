@@ -2,15 +2,16 @@
 import contextlib
 import itertools
 import os
+import re
 import subprocess
 import sys
+import tempfile
 import threading
 from collections.abc import Iterator
 from pathlib import Path
 
 from book import blocks_of_job
 from harness.processes import until
-from members import scratch
 
 from .clean_root import Machine, bootstrap, descendant
 from .packages import release
@@ -98,16 +99,28 @@ class Site:
         until(lambda: self.ctl("member", "list").count(", false") == len(ADDRESSES), "three voters")
         print(f"{step}: {len(expected)} keys on each member", flush=True)
 
+    def assert_fit(self, block: str) -> None:
+        """The doctor may object only to the build that is tested."""
+        def is_fit() -> bool:
+            report = run("sh", "-c", f". ./prod/ctl.env\n{block}", cwd=self.home, check=False)
+            codes = set(re.findall(r"^(?:critical|warning): .*\[([a-z-]+)[],]", report, re.MULTILINE)) - {"debug-build"}
+            if codes:
+                print(f"the doctor reports {sorted(codes)}", flush=True)
+            return "Check by hand" in report and not codes
+
+        until(is_fit, "the doctor's consent")
+
     def served_certificates(self) -> set[str]:
         return {run("openssl", "x509", "-noout", "-serial", check=False,
                     input=run("openssl", "s_client", "-connect", f"{host}:2379", input="", check=False)) for host in ADDRESSES}
 
     def walk(self) -> None:
-        write, start, check, grant, replace, renew, restore = blocks_of_job("setup.md", "setup")
+        write, start, wait, check, grant, replace, renew, restore = blocks_of_job("setup.md", "setup")
         for host in ADDRESSES:
             self.boot(host)
-        for block in (write, start, check, grant):
+        for block in (write, start, wait, grant):
             self.follow(block)
+        self.assert_fit(check)
         with self.load():
             self.await_writes()
             self.assert_whole("set up")
@@ -125,10 +138,10 @@ class Site:
             assert processes == [machine.unit("MainPID") for machine in self.machines.values()], "a member has restarted"
             self.await_writes()
             self.assert_whole("renewed")
-        self.follow(check)
+        self.assert_fit(check)
         self.follow(restore)
         self.assert_whole("restored")
-        self.follow(check)
+        self.assert_fit(check)
 
 
 def story(binary: Path, base: Path, home: Path) -> None:
@@ -158,7 +171,8 @@ def check(binary: Path, base: Path) -> None:
     """Tells the story in a network of its own."""
     need("Debian's systemd-container and iproute2", "systemd-nspawn", "ip")
     bootstrap(base)
-    with scratch("quorate-setup-") as name:
+    # On a disk, or the doctor objects.
+    with tempfile.TemporaryDirectory(prefix="quorate-setup-", dir="/var/tmp") as name:
         home = Path(name)
         release(binary, home / "packages")
         for package in (home / "packages").glob("*.deb"):

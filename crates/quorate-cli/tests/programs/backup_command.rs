@@ -112,7 +112,6 @@ fn archive_is_listed_and_restored_to_a_time_as_people_type_it() {
     let restore = format!("restore archive {KEY} --data-dir=b --to-latest=false");
     says(&fixture, &format!("backup {restore}"), 1, &["offers several moments"]);
     says(&fixture, &format!("archive {restore}"), 2, &["--to-revision"]);
-    says(&fixture, "backup restore whole --mark-compacted=false", 128, &["--bump-revision 0"]);
     assert!(!fixture.path("b").exists());
     run(&fixture, &format!("backup {restore} --to-revision=3"), 0);
 }

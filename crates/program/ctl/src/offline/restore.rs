@@ -12,7 +12,7 @@ use quorate_cli_common::{
     configured_member::ConfiguredMember,
     datadir::{etcd_dir::EtcdDir, holds_member, member_dir::restore},
     flags, logging,
-    output::listed,
+    output::{self, listed},
     progress::{files, stages},
 };
 use quorate_engine::Engine;
@@ -104,7 +104,9 @@ impl RestoreArgs {
             return Err(bad_arguments("--mark-compacted needs --bump-revision above 0"));
         }
         if self.mark_compacted == Some(false) && self.bump_revision > 0 {
-            return Err(bad_arguments("--mark-compacted=false needs --bump-revision 0"));
+            output::complain(
+                "warning: --mark-compacted=false has no effect without --bump-revision 0",
+            );
         }
         if self.is_for_bft() && self.member.feature_level.is_some() {
             return Err(bad_arguments("--consensus bft has no levels: leave out --feature-level"));
