@@ -15,6 +15,8 @@ use crate::offline::archive::shown_time;
 
 /// Members that save at about the same time finish in any order, and some lag behind.
 const SAME_ROUND_MS: u64 = 60_000;
+/// The end of each refusal of `--to-latest`.
+const WAY_OUT: &str = "choose one with --copy or --history; `quorate backup list` shows them";
 
 /// The flags that select a moment.
 #[derive(Clone, Copy)]
@@ -52,6 +54,9 @@ pub(super) fn choose<'s>(source: &'s Source, wanted: Wanted<'_>) -> Result<Choic
     if let Some(target) =
         archive.filter(|_| wanted.history.is_some() || is_in_histories(source, goal))
     {
+        if let ([only], None, Goal::Latest) = (histories.as_slice(), wanted.history, goal) {
+            refuse_newer_copy(source, only)?;
+        }
         return Ok(Choice::History(target, goal));
     }
     if goal == Goal::Latest {
@@ -101,6 +106,30 @@ fn is_in_histories(source: &Source, goal: Goal) -> bool {
     }
 }
 
+/// Refuses the end of a history as the latest moment, if a copy may have newer data.
+fn refuse_newer_copy(source: &Source, history: &Catalog) -> Result<()> {
+    // The restore itself refuses a history without a range.
+    let Some(end) = history.stretches().pop().map(|last| last.to) else { return Ok(()) };
+    // A copy's name begins with its time in seconds.
+    let may_be_newer = |(name, _): &&(String, String)| {
+        let seconds = name.split('-').next().and_then(|it| it.parse::<u64>().ok());
+        seconds.is_none_or(|seconds| seconds >= end.time_ms / 1000)
+    };
+    if let Some((_, why)) = source.unreadable.iter().rfind(may_be_newer) {
+        bail!("a copy from after the history's end cannot be used, since {why}: {WAY_OUT}");
+    }
+    // A copy is dated by the clock of the host that has saved it.
+    if let Some(copy) = source.copies.iter().rfind(|it| it.revision > Some(end.revision)) {
+        bail!(
+            "the history ends at revision {}, but the copy {} is {}: {WAY_OUT}",
+            end.revision,
+            copy.name,
+            described(copy)
+        );
+    }
+    Ok(())
+}
+
 fn named<'s>(source: &'s Source, name: &str) -> Result<&'s SavedCopy> {
     let has_name = |copy: &&SavedCopy| copy.name == name || copy.keep.as_deref() == Some(name);
     match source.copies.iter().filter(has_name).collect::<Vec<_>>().as_slice() {
@@ -120,13 +149,12 @@ fn named<'s>(source: &'s Source, name: &str) -> Result<&'s SavedCopy> {
 
 /// The newest copy, unless there is a reason to doubt that it has the newest data.
 fn newest(source: &Source) -> Result<&SavedCopy> {
-    let way_out = "choose one with --copy or --history; `quorate backup list` shows them";
     let has_keys = |copy: &&SavedCopy| copy.parts.contains(&BackupPart::Keys);
     let newest = source.copies.iter().rfind(has_keys).or(source.copies.last());
     // The names of a repository's copies sort by time.
     let may_be_newer = |(name, _): &&(String, String)| newest.is_none_or(|it| *name > it.name);
     if let Some((_, why)) = source.unreadable.iter().rfind(may_be_newer) {
-        bail!("the newest copy cannot be used, since {why}: {way_out}");
+        bail!("the newest copy cannot be used, since {why}: {WAY_OUT}");
     }
     let newest = newest.ok_or_else(|| anyhow!("{} has no full copy", source.shown))?;
     refuse_several_clusters(source)?;
@@ -136,10 +164,11 @@ fn newest(source: &Source) -> Result<&SavedCopy> {
     if let Some(gap) =
         newest.gaps.first().filter(|_| source.copies.len() + source.histories.len() > 1)
     {
-        bail!("the newest copy, {}, is incomplete ({gap}): {way_out}", newest.name);
+        bail!("the newest copy, {}, is incomplete ({gap}): {WAY_OUT}", newest.name);
     }
     let ends = source.histories.iter().flat_map(Catalog::stretches).map(|it| it.to);
-    let revisions = source.copies.iter().filter_map(|it| it.revision);
+    let others = || source.copies.iter().filter(|it| it.name != newest.name);
+    let revisions = others().filter_map(|it| it.revision);
     let highest = revisions.chain(ends.map(|Point { revision, .. }| revision)).max();
     // A member that has lost its data goes on to save an empty state.
     if let Some((own, highest)) =
@@ -147,8 +176,25 @@ fn newest(source: &Source) -> Result<&SavedCopy> {
     {
         bail!(
             "the newest copy, {}, has revision {own}, but an older backup has revision {highest}: \
-             {way_out}",
+             {WAY_OUT}",
             newest.name
+        );
+    }
+    // Regions, users and leases change without the revision, so an equal one proves nothing.
+    let is_alone = source.histories.is_empty() && others().next().is_none();
+    ensure!(
+        !newest.is_of_stopped || is_alone || newest.revision > highest,
+        "the newest copy, {}, was read from stopped members, whose data may be older than another \
+         backup's: {WAY_OUT}",
+        newest.name
+    );
+    let own = newest.cluster_id.map(|id| format!("-{id:016x}-"));
+    if let Some((own, last)) = own.zip(source.histories.last()) {
+        ensure!(
+            last.history().contains(&own),
+            "the newest copy, {}, is of another cluster than the history {}: {WAY_OUT}",
+            newest.name,
+            last.history()
         );
     }
     Ok(newest)
@@ -190,9 +236,52 @@ mod tests {
     fn chosen(source: &Source, goal: Option<Goal>, copy: Option<&str>) -> String {
         match choose(source, Wanted { goal, history: None, copy }) {
             Ok(Choice::Copy(copy)) => copy.name.clone(),
-            Ok(Choice::History(..)) => panic!("there is no history"),
+            Ok(Choice::History(..)) => "history".to_owned(),
             Err(error) => error.to_string(),
         }
+    }
+
+    /// Adds a history of cluster 1 that ends at revision 7, after 150 seconds.
+    fn add_history(source: &mut Source, home: &std::path::Path) {
+        let target = Arc::new(quorate_archive_target::Directory::new(home.to_owned()));
+        let history = "0000000000-0000000000000001-00000000";
+        target.put(&format!("{history}/bases/{:020}-{:013}-7", 9, 150_000), "base".into()).unwrap();
+        source.histories.push(Catalog::read(&*target, history).unwrap());
+        source.target = Some(target);
+    }
+
+    #[test]
+    fn end_of_a_history_is_not_latest_if_a_copy_may_be_newer() {
+        let latest = |source: &Source| chosen(source, Some(Goal::Latest), None);
+        let (mut source, home) = (source(&[5, 7]), tempfile::tempdir().unwrap());
+        add_history(&mut source, home.path());
+        source.unreadable.push(("0000000149-a".to_owned(), "it is damaged".to_owned()));
+        assert_eq!(latest(&source), "history");
+        source.unreadable[0].0 = "0000000151-a".to_owned();
+        assert!(latest(&source).contains("since it is damaged"));
+        source.unreadable.clear();
+        source.copies[1].revision = Some(8);
+        assert!(latest(&source).contains("ends at revision 7, but the copy c1"));
+        let wanted = Wanted { goal: Some(Goal::Latest), history: Some("any"), copy: None };
+        assert!(matches!(choose(&source, wanted), Ok(Choice::History(..))));
+    }
+
+    #[test]
+    fn time_of_saving_does_not_make_old_or_foreign_data_the_latest() {
+        let latest = |source: &Source| chosen(source, Some(Goal::Latest), None);
+        let mut alone = source(&[7]);
+        alone.copies[0].is_of_stopped = true;
+        assert_eq!(latest(&alone), "c0");
+        let (mut source, home) = (source(&[3, 5, 7]), tempfile::tempdir().unwrap());
+        add_history(&mut source, home.path());
+        source.copies[2].cluster_id = Some(1);
+        assert_eq!(latest(&source), "c2");
+        source.copies[2].is_of_stopped = true;
+        assert!(latest(&source).contains("read from stopped members"));
+        source.copies[2].revision = Some(8);
+        assert_eq!(latest(&source), "c2");
+        source.copies[2].cluster_id = Some(2);
+        assert!(latest(&source).contains("of another cluster"));
     }
 
     #[test]

@@ -113,6 +113,13 @@ impl Verifier<'_> {
         };
         for (target, catalog) in source.target.iter().cycle().zip(histories) {
             self.keys_of(target, catalog, &mut report);
+            if catalog.stretches().is_empty() {
+                // An earlier history may have been given up before its first full copy.
+                let is_newest =
+                    source.histories.last().map(Catalog::history) == Some(catalog.history());
+                let outcome = if is_newest { Outcome::Failed } else { Outcome::Warning };
+                report.add(catalog.history(), outcome, NO_FULL_COPY.to_owned());
+            }
             if let Err(error) = self.regions_of(target, catalog, &mut report) {
                 report.record(catalog.history(), Err(error));
             }
@@ -141,6 +148,10 @@ impl Verifier<'_> {
         }
         for gap in &copy.gaps {
             report.add(&copy.name, Outcome::Warning, format!("it is incomplete: {gap}"));
+        }
+        if copy.lacks_regions {
+            let why = "no backup of the regions was taken with it: a restore needs --skip-regions";
+            report.add(&copy.name, Outcome::Warning, why.to_owned());
         }
     }
 
@@ -241,9 +252,6 @@ impl Verifier<'_> {
             };
             report.add(name, outcome, format!("a gap from revision {from} to {to}, {detail}"));
         }
-        if stretches.is_empty() {
-            report.add(name, Outcome::Warning, "its first full copy is not complete".to_owned());
-        }
     }
 
     /// Reads all full copies and increments of the regions, and restores the newest moment.
@@ -281,6 +289,8 @@ impl Verifier<'_> {
 }
 
 const EXPIRED: &str = "it has expired meanwhile";
+const NO_FULL_COPY: &str =
+    "it restores nothing: its first full copy is not complete yet, or all of them are lost";
 
 fn span(leg: &Leg) -> String {
     format!("the full copy of {} and its changes", shown_time(leg.base.time_ms))
@@ -294,4 +304,25 @@ fn described(store: &Store) -> Result<String> {
 fn regions_described(backup: &CheckedBackup) -> String {
     let info = backup.info();
     format!("{} keys of regions, checksum {}", info.contents.total().keys, info.checksum)
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::FromArgMatches;
+    use quorate_archive_target::Directory;
+
+    use super::*;
+
+    #[test]
+    fn newest_history_without_a_full_copy_fails() {
+        let home = tempfile::tempdir().unwrap();
+        let grammar = VerifyArgs::augment_args(clap::Command::new("verify"));
+        let args = VerifyArgs::from_arg_matches(&grammar.get_matches_from(["verify", "."]));
+        let target = Arc::new(Directory::new(home.path().to_owned()));
+        let histories = ["old", "new"].map(|name| Catalog::read(&*target, name).unwrap()).into();
+        let source = Source { histories, target: Some(target), ..Source::default() };
+        let verifier = Verifier { args: &args.unwrap(), identities: None, scratch: home.path() };
+        let report = serde_json::to_value(verifier.source(&source).unwrap()).unwrap();
+        assert_eq!([0, 1].map(|at| &report["checks"][at]["outcome"]), ["warning", "failed"]);
+    }
 }
