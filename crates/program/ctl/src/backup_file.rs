@@ -79,8 +79,8 @@ pub(crate) fn refuse_foreign(disk: &dyn Vfs, path: &Path) -> anyhow::Result<()> 
          the keys of a running TiKV with `quorate import tikv://PD`"
     );
     bail!(
-        "{shown} is no backup of etcd or Quorate: it does not begin as one. Give a file that \
-         `etcdctl snapshot save` or `quorate export` wrote"
+        "{shown} is no backup of etcd or Quorate: it does not begin as one. Give what \
+         `quorate backup save`, `etcdctl snapshot save` or `quorate export` wrote"
     )
 }
 

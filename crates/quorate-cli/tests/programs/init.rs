@@ -127,7 +127,12 @@ fn hosts_get_no_key_but_their_own() {
     fs::write(host.join("moved.yaml"), moved.replace("/var/lib", text(&host))).unwrap();
     assert_eq!(run(&host, "check-config moved.yaml").unwrap(), "moved.yaml is valid\n");
 
-    for (target, words) in [("backups", "absolute"), ("/mnt/%h", "'%'"), ("s3:/x", "s3:")] {
+    for (target, words) in [
+        ("backups", "absolute"),
+        ("/mnt/%h", "'%'"),
+        ("s3:/x", "s3:"),
+        ("/var/tmp/b", "would not last"),
+    ] {
         let refusal = run(home.path(), &format!("init other --hosts=h --backup-to={target}"));
         assert!(refusal.unwrap_err().contains(words), "{target}");
     }

@@ -113,7 +113,7 @@ fn weak_backups(config: &ServerConfig) -> Vec<HealthFinding> {
         return vec![BACKUPS_OFF.finding(Warning, what)];
     }
     if backups.encrypt_to.is_none() {
-        let remedy = "Give --backup-encrypt-to a key of `quorate snapshot keygen`.";
+        let remedy = "Give --backup-encrypt-to a key of `quorate backup keygen`.";
         let plain = BACKUPS_EXPOSED.finding(Warning, "Backups are not encrypted.");
         findings.push(plain.with_remedy(remedy));
     }

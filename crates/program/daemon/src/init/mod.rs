@@ -35,6 +35,10 @@ use self::{hosts::Host, texts::Plan};
 /// Every certificate of a member is also valid for these, so that tools work on its host.
 const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
+/// The unit hides these or makes them private, or they are the member's own.
+const UNFIT_FOR_BACKUPS: [&str; 7] =
+    ["/tmp", "/var/tmp", "/dev", "/run", "/home", "/root", "/var/lib/quorate"];
+
 const EXAMPLES: &str = "Examples:
   quorate init prod --hosts a=10.0.0.1,b=10.0.0.2,c=10.0.0.3 --backup-to s3://backups/prod
   quorate init prod --hosts db1.example,db2.example,db3.example --backup-to /mnt/nfs/prod
@@ -94,7 +98,7 @@ pub fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
         return Ok(output::line(renew::all(&arguments.directory, arguments.validity())?)?);
     };
     hosts::check(&arguments.hosts, &arguments.clients).map_err(CliError::Usage)?;
-    let backup_directory = backup_directory(backup_to)
+    let backup_directory = backup_directory(backup_to, arguments.in_place)
         .map_err(|problem| CliError::Usage(format!("--backup-to: {problem}")))?;
     let directory = std::path::absolute(&arguments.directory).context("find the directory")?;
     let plan = Plan {
@@ -113,13 +117,17 @@ pub fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
 }
 
 /// The directory that the unit must allow, if the target is one.
-fn backup_directory(target: &str) -> Result<Option<String>, String> {
+fn backup_directory(target: &str, is_in_place: bool) -> Result<Option<String>, String> {
     let TargetUrl::Directory(path) = TargetUrl::parse(target)? else { return Ok(None) };
     let text = path.to_string_lossy();
     // These need no quoting in a unit.
     let is_plain = |c: char| c.is_alphanumeric() || "/._-+@=,".contains(c);
     if !path.is_absolute() {
         Err("give the directory's absolute path on the hosts".to_owned())
+    } else if let Some(unfit) =
+        UNFIT_FOR_BACKUPS.iter().find(|it| !is_in_place && path.starts_with(it))
+    {
+        Err(format!("backups below {unfit} would not last: give a directory on a shared volume"))
     } else if let Some(other) = text.chars().find(|c| !is_plain(*c)) {
         Err(format!("the path has {other:?}: choose one of letters, digits and ._-+@=,"))
     } else {

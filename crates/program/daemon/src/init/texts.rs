@@ -93,7 +93,7 @@ backup-encrypt-to: {recipients}
                      EnvironmentFile=-/etc/quorate/bucket.env"
                 .to_owned(),
         };
-        format!("[Service]\n{setting}\n")
+        format!("[Unit]\nAfter=remote-fs.target\n\n[Service]\n{setting}\n")
     }
 
     /// The variables with which `ctl` acts as root.
