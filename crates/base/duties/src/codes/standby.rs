@@ -8,7 +8,7 @@ codes! {
         "The standby met an entry that it cannot apply as its source did, and follows no further.",
         "Remove the learner from the source. Compact the source beyond that entry, and start the standby again from empty data directories.";
     STANDBY_PROMOTED = "standby-promoted",
-        "The source counts the standby as a voter. A standby never votes, so the source tolerates fewer failures than its size suggests.",
+        "The source counts the standby as a voter. A standby votes only for an etcd of one member, so the source tolerates fewer failures than its size suggests.",
         "The standby asks the source to remove it. If this finding stays, remove it with `etcdctl member remove`. Stop whatever promotes learners before you add it again.";
     STANDBY_SOURCE_RETURNED = "standby-source-returned",
         "A member of the source runs again after the take-over. It serves old data, and accepts writes if its alarm is cleared.",
