@@ -35,7 +35,7 @@ if [ -n "$(ls -A /var/lib/quorate 2>/dev/null)" ]; then
     echo "/var/lib/quorate holds data, which may need the keys in /etc/quorate: move both aside first" >&2
     exit 1
 fi
-if [ -e /etc/quorate/has-served ] && [ $state = new ]; then
+if [ -e /etc/quorate/has-served ] && [ "$state" = new ]; then
     echo "this host has been a member: give --join to replace that member, or move /etc/quorate aside" >&2
     exit 1
 fi
