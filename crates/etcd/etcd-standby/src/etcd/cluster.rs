@@ -61,17 +61,28 @@ struct HashHeader {
 }
 
 impl Cluster {
-    /// Asks the source's members in turn.
+    /// Asks the source's members in turn. Another cluster may have one of their URLs by now: its
+    /// members must not be recorded, since a forced take-over stops the recorded ones.
     pub(super) async fn list(source: &EtcdSource) -> Result<Self, SourceError> {
-        let mut failure = None;
+        let recorded_id = *source.recorded_id.lock();
+        let (mut failure, mut other) = (None, None);
         for url in source.urls() {
             match Self::list_at(source, &url).await {
+                Ok(Self { id, .. }) if ![0, id].contains(&recorded_id) => {
+                    other = other.or(Some((id, url)));
+                }
                 Ok(cluster) => {
                     *source.known_urls.lock() = cluster.peer_urls(source);
                     return Ok(cluster);
                 }
                 Err(error) => failure = failure.or(Some(format!("{error:#}"))),
             }
+        }
+        if let Some((id, url)) = other {
+            let text = format!(
+                "the standby has the data of cluster {recorded_id:x}, and etcd is cluster {id:x} at {url}: correct --standby-of-etcd, or start from empty data directories"
+            );
+            return Err(SourceError::new(Fault::OtherSource, text));
         }
         let text = format!("no member of etcd lists its members: {}", failure.unwrap_or_default());
         Err(SourceError::new(Fault::Unreachable, text))
@@ -246,11 +257,10 @@ mod tests {
     use super::*;
     use crate::Source;
 
-    /// A member that answers one request with this version.
-    async fn member_of(version: &str) -> Member {
+    /// The URL of a server that gives `answer` to one request.
+    async fn answering(answer: String) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let peer_urls = vec![format!("http://{}", listener.local_addr().unwrap())];
-        let answer = format!("HTTP/1.1 200 OK\r\n\r\n{{\"etcdserver\":\"{version}\"}}");
+        let url = format!("http://{}", listener.local_addr().unwrap());
         tokio::spawn(async move {
             let (mut socket, mut request) = (listener.accept().await.unwrap().0, Vec::new());
             while !request.ends_with(b"\r\n\r\n") {
@@ -258,7 +268,13 @@ mod tests {
             }
             socket.write_all(answer.as_bytes()).await.unwrap();
         });
-        Member { name: "etcd".into(), peer_urls, ..Member::default() }
+        url
+    }
+
+    /// A member that answers one request with this version.
+    async fn member_of(version: &str) -> Member {
+        let answer = format!("HTTP/1.1 200 OK\r\n\r\n{{\"etcdserver\":\"{version}\"}}");
+        Member { name: "etcd".into(), peer_urls: vec![answering(answer).await], ..<_>::default() }
     }
 
     fn source() -> Arc<EtcdSource> {
@@ -299,6 +315,24 @@ mod tests {
         let seen = Observation { peer_urls: vec!["a".into(), "b".into()], ..<_>::default() };
         source.recall(&StandbyRecord { observation: Some(seen), ..<_>::default() });
         assert_eq!(source.urls(), ["b", "a"]);
+    }
+
+    #[tokio::test]
+    async fn members_of_another_cluster_are_never_listed() {
+        let list = async |source_id, answers: &[u64]| {
+            let (source, mut seen) = (source(), Observation::default());
+            for id in answers {
+                let members = format!(r#"[{{"name":"etcd","peerURLs":["of {id}"]}}]"#);
+                let answer = format!("HTTP/1.1 200 OK\r\n{CLUSTER_ID}: {id:x}\r\n\r\n{members}");
+                seen.peer_urls.push(answering(answer).await);
+            }
+            source.recall(&StandbyRecord { source_id, observation: Some(seen), ..<_>::default() });
+            let listed = Cluster::list(&source).await.map(|it| it.id).map_err(|it| it.fault);
+            (listed, source.known_urls.lock().concat())
+        };
+        assert_eq!(list(1, &[2, 1]).await, (Ok(1), "of 1".to_owned()));
+        assert_eq!(list(1, &[2]).await, (Err(Fault::OtherSource), String::new()));
+        assert_eq!(list(0, &[2]).await, (Ok(2), "of 2".to_owned()));
     }
 
     #[test]

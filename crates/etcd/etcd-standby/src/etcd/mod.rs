@@ -48,6 +48,8 @@ const SNAPSHOT_PAUSE_MAX: Duration = Duration::from_mins(5);
 pub(crate) struct EtcdSource {
     config: LearnerConfig,
     tls: Option<Arc<Tls>>,
+    /// The cluster whose data the standby has, or 0 before it has any.
+    recorded_id: Mutex<u64>,
     /// The peer URLs of the members that were last listed.
     known_urls: Mutex<Vec<String>>,
     /// Those in the standby's record, which outlast a restart and a change of its leader.
@@ -79,6 +81,7 @@ impl EtcdSource {
         Ok(Arc::new(Self {
             config,
             tls,
+            recorded_id: Mutex::new(0),
             known_urls,
             recorded_urls,
             idle,
@@ -145,6 +148,7 @@ impl Source for EtcdSource {
     }
 
     fn recall(&self, record: &StandbyRecord) {
+        *self.recorded_id.lock() = record.source_id;
         let observed = record.observation.iter().flat_map(|it| &it.peer_urls);
         // Below feature level 6, only a take-over records them.
         let takeover = record.takeover.iter().filter(|_| record.phase() == Phase::Serving);

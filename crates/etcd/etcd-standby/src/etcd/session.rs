@@ -29,7 +29,7 @@ use super::{
     listener::Inbox,
     peer::{ANSWER_TIMEOUT, BodyReader, Peer},
 };
-use crate::{Sink, SourceError};
+use crate::{Sink, Source, SourceError};
 
 /// One tick of the learner.
 const TICK: Duration = Duration::from_millis(25);
@@ -88,15 +88,9 @@ impl Session {
     }
 
     async fn begin(source: Arc<EtcdSource>, sink: Sink) -> Result<Self, SourceError> {
+        source.recall(&sink.record());
         let cluster = Cluster::list(&source).await?;
         let record = sink.record();
-        if record.source_id != 0 && record.source_id != cluster.id {
-            let text = format!(
-                "the standby has the data of cluster {:x}, and etcd is cluster {:x}: correct --standby-of-etcd, or start from empty data directories",
-                record.source_id, cluster.id
-            );
-            return Err(SourceError::new(Fault::OtherSource, text));
-        }
         sink.0.link.lock().peer_urls = cluster.peer_urls(&source);
         let release = cluster.release(&source).await?;
         let seen = record.observation.unwrap_or_default();
@@ -311,8 +305,12 @@ impl Session {
     async fn await_change(&self) -> Result<(), SourceError> {
         loop {
             sleep(LISTING_INTERVAL).await;
-            // The silence of the leader shows an outage.
-            let Ok(cluster) = Cluster::list(&self.source).await else { continue };
+            let cluster = match Cluster::list(&self.source).await {
+                Ok(cluster) => cluster,
+                Err(error) if error.fault == Fault::OtherSource => return Err(error),
+                // The silence of the leader shows an outage.
+                Err(_) => continue,
+            };
             let has_other_rules = match cluster.release(&self.source).await {
                 Ok(release) => release != self.release,
                 Err(error) if error.fault == Fault::Unsupported => return Err(error),

@@ -2,15 +2,19 @@
 //!
 //! etcd reports almost none of its settings, so each member is probed, with reads alone.
 
+use std::{io::ErrorKind, time::Duration};
+
 use anyhow::{Context, bail};
 use bytes::Bytes;
 use clap::ValueEnum;
 use hyper::{Request, StatusCode, client::conn::http1, header::HOST};
 use hyper_util::rt::TokioIo;
 use prost::Message;
+use quorate_dial::Target;
 use quorate_etcd_api::{MESSAGE_OVERHEAD_BYTES, errors::EtcdError};
 use quorate_etcd_kv::standby::{ClientTerms, SourceMember};
 use quorate_etcd_proto::etcdserverpb::{self as pb, compare, request_op};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tonic::body::Body;
 
 use super::{Command, rehearsal::StandbyMember, say, source::failed};
@@ -22,6 +26,8 @@ const LARGEST_PROBE_BYTES: usize = 64 << 20;
 const OPERATION_BYTES: usize = 256;
 /// The key that probes read.
 const KEY: Bytes = Bytes::from_static(&[0]);
+/// HTTP/2's preface and an empty `SETTINGS` frame (RFC 9113, section 3.4).
+const GREETING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 
 /// A way in which the standby may treat clients otherwise than its source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
@@ -129,8 +135,11 @@ impl Probes<'_> {
         let stranger = self.source.anonymous().with_flags(|flags| {
             (flags.cert, flags.key, flags.insecure_transport) = (None, None, false);
         });
+        let target = stranger?.target(url).map_err(anyhow::Error::msg)?;
         // The member has just answered this command's own certificate.
-        let requires = stranger?.connect_to(url).await.is_err();
+        let requires = refuses(&target, self.source.global.dial_timeout)
+            .await
+            .context("connect without a certificate; repeat this, or raise --dial-timeout")?;
         if let Some(name) = self.member_that(|own| own.requires_certificate != requires) {
             let text = if requires {
                 format!(
@@ -207,6 +216,22 @@ impl Probes<'_> {
     }
 }
 
+/// Whether the server ends a connection before it speaks. TLS 1.3 refuses a client only after the
+/// handshake. Any other failure, such as a timeout, shows nothing about the server's terms.
+async fn refuses(target: &Target, timeout: Duration) -> anyhow::Result<bool> {
+    use ErrorKind::{BrokenPipe, ConnectionReset, InvalidData, NotConnected, UnexpectedEof};
+    let greet = async {
+        let mut stream = target.connect().await?;
+        stream.write_all(GREETING).await?;
+        stream.flush().await?;
+        stream.read_u8().await
+    };
+    let Err(error) = tokio::time::timeout(timeout, greet).await? else { return Ok(false) };
+    // A TLS alert arrives as invalid data.
+    let refusals = [InvalidData, BrokenPipe, ConnectionReset, NotConnected, UnexpectedEof];
+    if refusals.contains(&error.kind()) { Ok(true) } else { Err(error.into()) }
+}
+
 fn read() -> pb::RangeRequest {
     pb::RangeRequest { key: KEY, serializable: true, count_only: true, ..<_>::default() }
 }
@@ -255,7 +280,25 @@ async fn serves_v2(session: &Session, url: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use tokio::net::TcpListener;
+
     use super::*;
+
+    #[tokio::test]
+    async fn closed_connection_is_a_refusal_and_silence_is_not() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let target = Target::parse(&listener.local_addr().unwrap().to_string(), None).unwrap();
+        for (answer, is_refusal) in [(&[0_u8][..], false), (&[], true)] {
+            let serve = async {
+                let mut socket = listener.accept().await.unwrap().0;
+                socket.read_exact(&mut [0; GREETING.len()]).await.unwrap();
+                socket.write_all(answer).await.unwrap();
+            };
+            let (refused, ()) = tokio::join!(refuses(&target, Duration::from_mins(1)), serve);
+            assert_eq!(refused.unwrap(), is_refusal);
+        }
+        assert!(refuses(&target, Duration::from_millis(10)).await.is_err());
+    }
 
     #[test]
     fn probes_exceed_their_limit_by_the_least() {

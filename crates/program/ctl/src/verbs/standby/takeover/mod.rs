@@ -115,12 +115,14 @@ pub(crate) async fn take_over(session: &Session, args: TakeOverArgs) -> Result<(
 /// Makes the source serve again, unless the standby has been written to.
 pub(crate) async fn go_back(session: &Session, args: GoBackArgs) -> Result<(), CliError> {
     let timeouts = TakeOverArgs { timeout: args.timeout, ..TakeOverArgs::default() };
-    let (mut command, plan) = Command::begin(session, Goal::GoBack, timeouts).await?;
+    let (mut command, mut plan) = Command::begin(session, Goal::GoBack, timeouts).await?;
     if command.takeover.fence == 0 {
         return Ok(output::line("no take-over has begun")?);
     }
     command.hook = args.start_hook;
-    if plan.includes(Step::Start) && command.hook.is_none() {
+    if command.hook.is_some() {
+        plan.use_start_hook(command.stage());
+    } else if plan.includes(Step::Start) {
         return Err(bad_arguments("give --start-hook, which starts a member of the source"));
     }
     command.run(plan).await
@@ -209,6 +211,14 @@ impl<'a> Command<'a> {
                 (Step::Enter(Phase::Returning), Phase::Serving) => {
                     (1, "See `standby status`, and repeat this command")
                 }
+                (
+                    Step::StopFollowers | Step::AwaitFollowersDown | Step::Stop | Step::AwaitDown,
+                    Phase::Following,
+                ) => (
+                    1,
+                    "The standby has not taken over. If the hook still stops a member of the \
+                     source, run `standby go-back --start-hook COMMAND`",
+                ),
                 (_, Phase::Following) => (1, "The standby has not taken over"),
                 (_, Phase::Returning) => (1, "Neither side may be serving: run `standby go-back`"),
                 _ => (

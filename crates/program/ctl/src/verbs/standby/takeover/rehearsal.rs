@@ -1,6 +1,6 @@
 //! Tries beforehand, on every member, what a take-over needs after the fence.
 
-use anyhow::Context;
+use anyhow::ensure;
 use quorate_etcd_kv::standby::{
     SourceMember, StandbyCall, StandbyRequest, StandbyStatus, StatusCall,
 };
@@ -36,20 +36,63 @@ impl Command<'_> {
         Ok(())
     }
 
+    /// With `--own-addresses`, no member must listen anywhere, so some may be out of reach.
     async fn standby_members(&self) -> anyhow::Result<Vec<StandbyMember>> {
-        let list = self.session.unary(&MemberListRequest { linearizable: false }).await;
-        let mut members = Vec::new();
-        for member in list.map_err(failed)?.members {
-            let (name, urls) = (member.name, member.client_ur_ls);
+        let endpoint = self.session.connect().await.map_err(failed)?;
+        let list = endpoint.unary(&MemberListRequest { linearizable: false }).await;
+        let list = list.map_err(failed)?;
+        let asked_id = list.header.unwrap_or_default().member_id;
+        let (mut members, mut silent, mut has_asked) = (Vec::new(), 0, false);
+        for member in list.members {
+            let (name, urls, is_asked) = (member.name, member.client_ur_ls, member.id == asked_id);
             let Some(url) = urls.first() else { continue };
             let ask = async {
+                // The endpoint may be a tunnel, and the only way to that member.
+                let channel = if is_asked && self.args.own_addresses {
+                    endpoint.clone()
+                } else {
+                    self.session.connect_to(url).await?
+                };
                 let call = Some(StandbyCall::Status(StatusCall { compare: false }));
-                self.session.connect_to(url).await?.unary(&StandbyRequest { call }).await
+                channel.unary(&StandbyRequest { call }).await
             };
-            let silent = || format!("the standby's member {name:?} does not answer; start it");
-            let status = ask.await.map_err(failed).with_context(silent)?;
-            members.push(StandbyMember { name, urls, status });
+            match ask.await.map_err(failed) {
+                Ok(status) => {
+                    has_asked |= is_asked;
+                    members.push(StandbyMember { name, urls, status });
+                }
+                Err(error) if self.args.own_addresses => {
+                    silent += 1;
+                    say(&format!("the standby's member {name:?} was not compared: {error}"));
+                }
+                Err(error) => {
+                    let text = format!("the standby's member {name:?} does not answer; start it");
+                    return Err(error.context(text));
+                }
+            }
         }
+        check_enough(members.len(), silent, has_asked)?;
         Ok(members)
+    }
+}
+
+/// `has_asked`: the member at the command's endpoint is among those that `answered`.
+fn check_enough(answered: usize, silent: usize, has_asked: bool) -> anyhow::Result<()> {
+    ensure!(
+        has_asked || answered > silent,
+        "too few members of the standby answer: start them, or give --endpoints one that does"
+    );
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn majority_or_the_asked_member_must_be_compared() {
+        assert!(check_enough(2, 1, false).is_ok());
+        assert!(check_enough(1, 2, true).is_ok());
+        assert!(check_enough(1, 1, false).is_err());
     }
 }

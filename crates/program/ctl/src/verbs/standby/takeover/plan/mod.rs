@@ -161,6 +161,14 @@ impl Plan {
         Ok(Self { steps: parts.concat().into() })
     }
 
+    /// Adapts the way back from `phase` to a start hook that was given. A stop hook may take effect
+    /// after its failure has led back to `Following`, as when its connection timed out.
+    pub(super) fn use_start_hook(&mut self, phase: Phase) {
+        if phase == Phase::Following {
+            self.steps.push_front(Step::Start);
+        }
+    }
+
     /// Removes and returns the next step. The step before it must have succeeded.
     pub(super) fn next_step(&mut self) -> Option<Step> {
         self.steps.pop_front()

@@ -273,6 +273,18 @@ fn failure_lifts_the_fence_unless_a_member_has_stopped() {
 }
 
 #[test]
+fn going_back_starts_a_member_that_stopped_after_the_fence_was_lifted() {
+    let mut world = World { fence: 1, is_up: [true, false], ..World::new() };
+    let mut command = world.command(Goal::GoBack).unwrap();
+    assert!(!command.plan.includes(Step::Start), "without a hook, it only clears the fence");
+    command.plan.use_start_hook(world.phase);
+    while let Some(step) = command.plan.next_step() {
+        assert!(world.act(&mut command, step), "{step:?}");
+    }
+    assert!(world.source_accepts_writes());
+}
+
+#[test]
 fn cleared_fence_stops_the_take_over_before_the_hook() {
     let standby = Standby { phase: Phase::Stopping, holds_fence: false, is_written: false };
     assert_eq!(Plan::new(Goal::TakeOver, standby), Err(Refusal::FenceLifted));
