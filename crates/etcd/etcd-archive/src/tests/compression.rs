@@ -27,5 +27,7 @@ fn nothing_is_compressed_below_its_feature_level() {
     world.put(vec![7; 5000]);
     world.base().unwrap();
     let objects = world.target.objects();
-    assert!(objects.by_name.values().all(|object| object.starts_with(b"QUORARCH\x01")));
+    // A writer's claim is only a name.
+    let mut framed = objects.by_name.values().filter(|object| !object.is_empty());
+    assert!(framed.all(|object| object.starts_with(b"QUORARCH\x01")));
 }
