@@ -86,6 +86,13 @@ fn copies_of_a_running_and_a_stopped_member_lie_beside_its_archive() {
     let only = names_in(&home.join("all/copies")).remove(0);
     assert!(expire(&format!("--remove {only}")).unwrap_err().contains("last good backup"));
     assert_eq!(restored_value(home, "r3", "all --to-latest"), "second-value");
+
+    // A second restore would begin at the revision that the first one has reached.
+    save("all --data-dir r3").unwrap();
+    let refusal = run(home, &format!("backup restore all --copy {only} --data-dir r4"));
+    assert!(refusal.unwrap_err().contains("--bump-revision 2000000000"));
+    let higher = format!("all --copy {only} --bump-revision 2000000000");
+    assert_eq!(restored_value(home, "r4", &higher), "second-value");
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use std::{fs::File, io::Write, path::Path};
 
-use anyhow::Context;
+use anyhow::{Context, bail};
 use quorate_archive_target::Target;
 use quorate_cli_common::datadir::RESTORED_FROM;
 use quorate_etcd_archive::{Moment, REVISION_STEP, Raise, RestoreNote};
@@ -55,10 +55,11 @@ impl Descent {
             && let Some(Raise { bump, highest, .. }) =
                 note.raise_above_copies(target).context("read the full copies' revisions")?
         {
-            tracing::warn!(
-                "a full copy has revision {highest}, so clients may see revisions twice: unless \
-                 it comes from the other hosts of this restore, restore all hosts with \
-                 --bump-revision {bump}"
+            // A higher number cannot be chosen here: a late host would not arrive at the others'.
+            bail!(
+                "a full copy has revision {highest}, so clients would see revisions twice: restore \
+                 all hosts with --bump-revision {bump}. If the other hosts of this restore saved \
+                 it, let this one join them instead, with `quorate ctl member replace`"
             );
         }
         Ok(Self(note))
