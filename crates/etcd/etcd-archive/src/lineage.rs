@@ -172,8 +172,8 @@ impl RestoreNote {
 
     /// The raise above the target's full copies, if this note's `bump` stays below one of them.
     ///
-    /// It is only advice. A copy does not tell which members its cluster awaits, so it may come from
-    /// the other hosts of this same restore, whose number this host must take.
+    /// Only the operator can take it. A copy does not tell which members its cluster awaits, so it
+    /// may come from the other hosts of this same restore, whose number this host must take.
     pub fn raise_above_copies(&self, target: &dyn Target) -> Result<Option<Raise>, Error> {
         let highest = usable_copies(target)?.iter().map(|copy| copy.revision).max();
         let first = self.revision.saturating_add_unsigned(self.bump);
