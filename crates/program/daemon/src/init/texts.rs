@@ -4,8 +4,8 @@ use quorate_cli_common::output::listed;
 
 use super::hosts::{Host, url};
 
-/// The package's unit, for hosts without the package.
-pub(super) const UNIT: &str = include_str!("../../../../../packaging/debian/quorate.service");
+/// The Debian package's unit, for hosts without it: a link, which `cargo package` follows.
+pub(super) const UNIT: &str = include_str!("quorate.service");
 pub(super) const INSTALL: &str = include_str!("install.sh");
 
 /// The cluster that is set up.
