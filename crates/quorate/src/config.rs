@@ -1,11 +1,7 @@
 //! The configuration of a member.
 
 use std::{
-    collections::BTreeMap,
-    panic::AssertUnwindSafe,
-    path::{Path, PathBuf},
-    sync::Arc,
-    time::Duration,
+    collections::BTreeMap, panic::AssertUnwindSafe, path::PathBuf, sync::Arc, time::Duration,
 };
 
 use quorate_host::{HostConfig, Identity, MemberConfig, nanoseconds};
@@ -13,14 +9,14 @@ use quorate_node::{GroupConfig, NodeConfig};
 use quorate_raft::{Core, LEASE_MS_MAX, Mono, NodeId, Recovered, SnapshotMeta};
 use quorate_storage::{WalConfig, snapshot::CHUNK_BYTES};
 
-use crate::{
-    FatalError, Member, PeerTransport, RestoreOptions, StateMachine, command, startup, threads,
-};
+use crate::{PeerTransport, command};
 
 /// The longest address, in bytes.
 const ADDRESS_BYTES_MAX: usize = 300;
 
-/// The settings of one member of a cluster.
+/// The builder of one member of a cluster: begin with [`founder`](Self::founder) or
+/// [`join`](Self::join), change any settings, and end with [`open`](Self::open). The same
+/// configuration works at every start of the member.
 #[derive(Clone, Debug)]
 pub struct Config {
     pub(crate) data_dir: PathBuf,
@@ -55,11 +51,11 @@ impl Config {
     /// Configures the founder `me`. `founders` lists the cluster's first members: their numbers,
     /// and the addresses (`host:port`) at which they listen for peers. The list must be the same on
     /// every founder and at every start, except that addresses may change. Later members are
-    /// [added](Member::add_voter), and then [join](Self::join).
+    /// [added](crate::Member::add_voter), and then [join](Self::join).
     ///
-    /// `data_dir` holds all durable state. An empty one founds the cluster only after
-    /// [`bootstrap`](Self::bootstrap). Otherwise the start fails, unless the other founders say
-    /// that this member was [replaced](Member::replace_member).
+    /// `data_dir` holds all durable state. An empty one founds the cluster only with
+    /// [`Start::Found`](crate::Start::Found). Otherwise the start fails, unless the other founders
+    /// say that this member was [replaced](crate::Member::replace_member).
     pub fn founder<A: Into<String>>(
         data_dir: impl Into<PathBuf>,
         me: u64,
@@ -96,30 +92,7 @@ impl Config {
         }
     }
 
-    /// As [`founder`](Self::founder), but every empty directory counts as
-    /// [bootstrapped](Self::bootstrap). Founders that have lost their disks, and reach no other
-    /// founder, therefore begin a second cluster. They end when a member of the old one calls, and
-    /// the commands that they acknowledged until then are not in the old cluster.
-    #[deprecated = "takes a lost disk for a first start: use `Config::founder`, and `bootstrap` once"]
-    pub fn new<A: Into<String>>(
-        data_dir: impl Into<PathBuf>,
-        me: u64,
-        members: impl IntoIterator<Item = (u64, A)>,
-    ) -> Self {
-        Self { founds_implicitly: true, ..Self::founder(data_dir, me, members) }
-    }
-
-    /// Creates the directory of a [founder](Self::founder), so that its next [start](Self::start)
-    /// founds the cluster. Call it once in the cluster's life on each founder, on an operator's
-    /// command. Never call it because the directory is empty: so is that of a lost disk.
-    ///
-    /// # Errors
-    /// A member has run in the directory, a setting is invalid, or the disk failed.
-    pub fn bootstrap(&self) -> Result<(), FatalError> {
-        startup::bootstrap(self).map_err(FatalError::new)
-    }
-
-    /// Configures the member `me` at `address`, which was [added](Member::add_voter) to a running
+    /// Configures the member `me` at `address`, which was [added](crate::Member::add_voter) to a running
     /// cluster. `seeds` are addresses of other members; one that answers is enough. They are
     /// contacted only while `data_dir` is empty or damaged, so the same configuration works at
     /// every start.
@@ -161,7 +134,7 @@ impl Config {
         Self { session_timeout, ..self }
     }
 
-    /// Lets a leader confirm [reads](Member::read) without a round trip to the others while it
+    /// Lets a leader confirm [reads](crate::Replica::read) without a round trip to the others while it
     /// holds a lease; off by default. Only the leader's setting counts, so set it on all members,
     /// with the same election timeout.
     ///
@@ -177,47 +150,6 @@ impl Config {
     #[must_use]
     pub fn replace_if_damaged(self, replaces_damaged: bool) -> Self {
         Self { replaces_damaged, ..self }
-    }
-
-    /// Makes this member the only one of a new cluster, with all the data in its directory. Use it
-    /// when a majority is permanently lost; commands that never reached this member are lost too.
-    /// Members of the old cluster are refused from then on; add new ones.
-    ///
-    /// It has no effect if the previous start had it too. Remove it once the member runs.
-    #[must_use]
-    pub fn force_new_cluster(self) -> Self {
-        Self { forces_new_cluster: true, ..self }
-    }
-
-    /// Fills the empty directory of a founder of a new cluster from a backup: the file of
-    /// [`Member::backup`], or the directory of [`Member::backup_all`]. Do this on every founder in
-    /// place of [`bootstrap`](Self::bootstrap), with the same backup, options and list of founders,
-    /// and then [start](Self::start) them. Every founder gets every group.
-    ///
-    /// Several founders need [`RestoreOptions::began_at`]. Indexes go on from that time, above all
-    /// that the backup's cluster and earlier restores gave out.
-    ///
-    /// # Errors
-    /// The backup is damaged, lacks a group or has one under another's name; the time is missing or
-    /// not recent; the directory holds a member; the disk failed. An interrupted restore can be run
-    /// again.
-    pub fn restore(
-        &self,
-        backup: impl AsRef<Path>,
-        options: RestoreOptions,
-    ) -> Result<(), FatalError> {
-        startup::restore(self, backup.as_ref(), options).map_err(FatalError::new)
-    }
-
-    /// As [`restore`](Self::restore), but several founders need no common time. Their indexes then
-    /// depend on the backup alone, so two restores give out the same ones, and two of one backup
-    /// have the same cluster id.
-    ///
-    /// # Errors
-    /// Those of `restore`, except for the time.
-    #[deprecated = "a second restore of several founders repeats indexes: use `Config::restore`"]
-    pub fn restore_backup(&self, backup: impl AsRef<Path>) -> Result<(), FatalError> {
-        self.restore(backup, RestoreOptions::lenient())
     }
 
     /// The cluster's name, which must be the same on every member and at every start; empty by
@@ -261,24 +193,14 @@ impl Config {
         Self { wal_segment_bytes, ..self }
     }
 
-    /// Starts the member: recovers its directory, listens for peers, and runs in the background.
-    /// `machine` is the state machine in its initial state, before any command.
-    ///
-    /// # Errors
-    /// The directory is damaged, in use or another member's, the address cannot be bound, or a
-    /// setting is invalid. A failed first start does not claim the directory.
-    pub fn start<M: StateMachine>(self, machine: M) -> Result<Member<M>, FatalError> {
-        threads::start(&self, machine).map_err(FatalError::new)
+    /// Lets an empty directory found the cluster.
+    pub(crate) fn founding(self) -> Self {
+        Self { founds_implicitly: true, ..self }
     }
 
-    /// As [`start`](Self::start), without blocking the executor.
-    ///
-    /// # Cancel safety
-    /// If the future is dropped, the start is completed and the member is stopped again. The
-    /// directory is in use until then.
-    pub async fn start_async<M: StateMachine>(self, machine: M) -> Result<Member<M>, FatalError> {
-        let start = move || threads::start(&self, machine);
-        threads::unblock(&quorate_host::JobThreads, "start", start).await.map_err(FatalError::new)
+    /// Makes this member the only one of a new cluster.
+    pub(crate) fn forcing(self) -> Self {
+        Self { forces_new_cluster: true, ..self }
     }
 
     /// This member's identity. The cluster's id derives from its name and its members' numbers.

@@ -9,18 +9,17 @@ use std::{
 };
 
 use super::{
-    BatchStateMachine, BoxError, Codec, FrozenState, LogPosition,
-    batch::{DEFAULT_BATCH_COMMANDS, SYNC_MISSING},
+    Batch, BoxError, Codec, DEFAULT_BATCH_COMMANDS, FrozenState, LogPosition, Machine, SYNC_MISSING,
 };
 
-/// A [`BatchStateMachine`] whose functions are `async`, with the same rules. Start it as [`Async`].
+/// A [`Machine`] whose functions are `async`, with the same rules. Open it as [`OnRuntime`].
 ///
 /// Each future runs to its end on a thread of the member. So it need not be `Send`, is never
 /// cancelled, and may block, as it does when it reads or writes a snapshot.
 ///
-/// For an `async` query, let [`Member::read`](crate::Member::read) return a handle of the database,
-/// and query that. It then sees at least every command that was acknowledged before the read.
-pub trait AsyncStateMachine: Send + Sync + 'static {
+/// For an `async` query, let [`Replica::read`](crate::Replica::read) return a handle of the
+/// database, and query that. It sees every command that was acknowledged before the read.
+pub trait AsyncMachine: Send + Sync + 'static {
     /// The commands that clients propose.
     type Command;
     /// The result of a command, returned to its proposer.
@@ -30,14 +29,13 @@ pub trait AsyncStateMachine: Send + Sync + 'static {
     /// A view of the state that later commands do not change, such as a read transaction.
     type Snapshot: Send + 'static;
 
-    /// See [`BatchStateMachine::BATCH_COMMANDS_MAX`].
+    /// See [`Machine::BATCH_COMMANDS_MAX`].
     const BATCH_COMMANDS_MAX: usize = DEFAULT_BATCH_COMMANDS;
 
-    /// See [`BatchStateMachine::apply`].
+    /// See [`Machine::apply`].
     fn apply(
         &mut self,
-        batch: Vec<(u64, Self::Command)>,
-        position: LogPosition,
+        batch: Batch<Self::Command>,
     ) -> impl Future<Output = Result<Vec<Self::Answer>, BoxError>>;
 
     /// Freezes the state. Commands wait meanwhile.
@@ -49,48 +47,47 @@ pub trait AsyncStateMachine: Send + Sync + 'static {
         to: &mut dyn Write,
     ) -> impl Future<Output = Result<(), BoxError>>;
 
-    /// See [`BatchStateMachine::restore`].
+    /// See [`Machine::restore`].
     fn restore(
         &mut self,
         from: &mut dyn Read,
         position: LogPosition,
     ) -> impl Future<Output = Result<(), BoxError>>;
 
-    /// See [`BatchStateMachine::position`]. Read it when you open the state, and keep it current.
+    /// See [`Machine::position`]. Read it when you open the state, and keep it current.
     fn position(&self) -> Option<LogPosition> {
         None
     }
 
-    /// See [`BatchStateMachine::sync`].
+    /// See [`Machine::sync`].
     fn sync(&self) -> impl Future<Output = Result<(), BoxError>> {
         async { Err(SYNC_MISSING.into()) }
     }
 }
 
-type BlockOn = dyn Fn(Pin<&mut dyn Future<Output = ()>>) + Send + Sync;
+pub(crate) type BlockOn = dyn Fn(Pin<&mut dyn Future<Output = ()>>) + Send + Sync;
 
-/// Makes an [`AsyncStateMachine`] a [`BatchStateMachine`], given a runtime's `block_on`.
+/// Makes an [`AsyncMachine`] a [`Machine`], given a runtime's `block_on`.
 ///
-/// The runtime must keep running while the member starts and stops, so use
-/// [`Config::start_async`](crate::Config::start_async) and
+/// The runtime must keep running while the member stops, so use
 /// [`Member::stop_async`](crate::Member::stop_async). Dropping the last handle stops the member
 /// without waiting for it.
 ///
 /// ```
-/// # use quorate::{Async, AsyncStateMachine, Batched, Config, FatalError};
-/// # async fn run(config: Config, machine: impl AsyncStateMachine) -> Result<(), FatalError> {
+/// # use quorate::{AsyncMachine, Config, FatalError, OnRuntime, Start};
+/// # async fn run(config: Config, machine: impl AsyncMachine) -> Result<(), FatalError> {
 /// let runtime = tokio::runtime::Handle::current();
-/// let machine = Async::new(machine, move |future| runtime.block_on(future));
-/// let member = config.start_async(Batched::new(machine)).await?;
-/// member.stop_async().await
+/// let machine = OnRuntime::new(machine, move |future| runtime.block_on(future));
+/// let replica = config.open(Start::Resume, machine).await?;
+/// replica.stop_async().await
 /// # }
 /// ```
-pub struct Async<M> {
+pub struct OnRuntime<M> {
     machine: M,
     block_on: Arc<BlockOn>,
 }
 
-impl<M: AsyncStateMachine> Async<M> {
+impl<M: AsyncMachine> OnRuntime<M> {
     /// `block_on` runs a future to its end on the calling thread, which is none of the runtime's.
     pub fn new(
         machine: M,
@@ -101,7 +98,7 @@ impl<M: AsyncStateMachine> Async<M> {
 }
 
 /// `call` runs inside the runtime too, since creating a future may need its context.
-fn run<T>(
+pub(crate) fn run<T>(
     block_on: &BlockOn,
     call: impl AsyncFnOnce() -> Result<T, BoxError>,
 ) -> Result<T, BoxError> {
@@ -110,20 +107,17 @@ fn run<T>(
     outcome.ok_or("`block_on` returned before its future had ended")?
 }
 
-impl<M: AsyncStateMachine> BatchStateMachine for Async<M> {
+impl<M: AsyncMachine> Machine for OnRuntime<M> {
     type Answer = M::Answer;
     type Codec = M::Codec;
     type Command = M::Command;
+    type Snapshot = FrozenState;
 
     const BATCH_COMMANDS_MAX: usize = M::BATCH_COMMANDS_MAX;
     const NEEDS_EXECUTOR: bool = true;
 
-    fn apply(
-        &mut self,
-        batch: Vec<(u64, M::Command)>,
-        position: LogPosition,
-    ) -> Result<Vec<M::Answer>, BoxError> {
-        run(&*self.block_on, async || self.machine.apply(batch, position).await)
+    fn apply(&mut self, batch: Batch<M::Command>) -> Result<Vec<M::Answer>, BoxError> {
+        run(&*self.block_on, async || self.machine.apply(batch).await)
     }
 
     fn snapshot(&self) -> Result<FrozenState, BoxError> {
@@ -147,13 +141,13 @@ impl<M: AsyncStateMachine> BatchStateMachine for Async<M> {
     }
 }
 
-impl<M: fmt::Debug> fmt::Debug for Async<M> {
+impl<M: fmt::Debug> fmt::Debug for OnRuntime<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Async").field("machine", &self.machine).finish_non_exhaustive()
+        f.debug_struct("OnRuntime").field("machine", &self.machine).finish_non_exhaustive()
     }
 }
 
-impl<M> Deref for Async<M> {
+impl<M> Deref for OnRuntime<M> {
     type Target = M;
 
     fn deref(&self) -> &M {

@@ -2,11 +2,10 @@
 
 use super::{BoxError, StateMachine};
 
-/// The state machine of a [witness](crate::Member::add_witness), for [`Config::start`] and for each
-/// of its groups. It holds nothing and takes no commands. A witness starts with no other state
-/// machine, and no other member starts with this one.
-///
-/// [`Config::start`]: crate::Config::start
+/// The state machine of a [witness](crate::Member::add_witness), which
+/// [`Config::open_witness`](crate::Config::open_witness) starts, and of each of its groups. It holds
+/// nothing and takes no commands. A witness starts with no other state machine, and no other member
+/// starts with this one.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Witness;
 

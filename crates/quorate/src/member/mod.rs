@@ -31,6 +31,7 @@ pub use self::{
 };
 use crate::{
     Error, FatalError, StateMachine, command,
+    machine::Encoded,
     process::Process,
     replicated::SharedState,
     threads::{Threads, as_own},
@@ -38,9 +39,14 @@ use crate::{
 
 /// The size of the largest command, in bytes: half of the largest message between members.
 pub const COMMAND_BYTES_MAX: usize = 32 << 20;
+/// The command version of the first release that decodes a nil inside of `Some`.
+const EXTENSION_VERSION: u8 = 3;
 
-/// A handle on a running member. Clones share the member, which ends when it is
-/// [stopped](Member::stop) or the last handle is dropped.
+/// The calls that run a cluster: members, sessions, groups, backups and monitoring. A
+/// [`Replica`](crate::Replica) dereferences to it.
+///
+/// Clones share the member, which ends when it is [stopped](Member::stop) or the last handle is
+/// dropped.
 pub struct Member<M: StateMachine>(Arc<Running<M>>);
 
 /// The state that the handles of one group share.
@@ -84,20 +90,27 @@ impl<M: StateMachine> Member<M> {
         &self.0.owner.process
     }
 
-    /// Replicates a command, and returns the answer of this member's state machine. By then the
-    /// command is on the disks of a majority.
-    ///
-    /// Any member accepts commands; a follower forwards them to the leader. While there is no
-    /// leader they wait, for [`Config::request_timeout`](crate::Config::request_timeout) at most.
-    ///
-    /// # Cancel safety
-    /// The first poll proposes the command. Dropping the future after that loses only the answer:
-    /// the command may still be applied, as after a timeout.
-    ///
-    /// # Errors
-    /// [`Error`]; its [`has_no_effect`](Error::has_no_effect) tells whether the command may be
-    /// proposed again.
-    pub async fn propose(&self, command: impl AsRef<[u8]>) -> Result<M::Answer, Error> {
+    /// Proposes a typed command, in a session if it has a `request`.
+    pub(crate) async fn replicate(
+        &self,
+        request: Option<RequestId>,
+        command: Encoded,
+    ) -> Result<M::Answer, Error> {
+        let process = self.process();
+        if command.has_extension {
+            let began = process.host.clock.now();
+            while process.host.command_version() < EXTENSION_VERSION {
+                process.wait_for_founders(EXTENSION_VERSION, began).await?;
+            }
+        }
+        match request {
+            Some(request) => self.submit_once(request, command.bytes).await,
+            None => self.submit(command.bytes).await,
+        }
+    }
+
+    /// Proposes a command outside of any session.
+    pub(crate) async fn submit(&self, command: impl AsRef<[u8]>) -> Result<M::Answer, Error> {
         let SharedState { group, pending, .. } = &*self.0.state;
         Self::check(command.as_ref())?;
         let slot = Slot::anywhere();
@@ -128,17 +141,27 @@ impl<M: StateMachine> Member<M> {
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.
+    #[cfg_attr(not(quorate_api), doc(hidden))]
     pub async fn read<T>(&self, look: impl FnOnce(&M) -> T) -> Result<T, Error> {
         let began = self.process().host.clock.now();
         self.0.state.group.barrier().await?;
-        self.look_when_free(began, look).await
+        self.look_when_free(began, 0, look).await
     }
 
-    /// Calls `look` once no command is being applied, for a request that `began` then.
-    async fn look_when_free<T>(&self, began: Mono, look: impl FnOnce(&M) -> T) -> Result<T, Error> {
+    /// Calls `look` once `index` is applied and no command is being applied, for a request that
+    /// `began` then.
+    pub(crate) async fn look_when_free<T>(
+        &self,
+        began: Mono,
+        index: u64,
+        look: impl FnOnce(&M) -> T,
+    ) -> Result<T, Error> {
         let SharedState { machine, readers, is_incomplete, .. } = &*self.0.state;
         let (process, mut look) = (self.process(), Some(look));
         let mut attempt = move || {
+            if self.applied() < index {
+                return None;
+            }
             let looking = Looking::begin();
             let state =
                 if looking.is_nested { machine.try_read_recursive() } else { machine.try_read() }?;
@@ -158,17 +181,8 @@ impl<M: StateMachine> Member<M> {
         process.until(left, attempt_in_turn).await?
     }
 
-    /// Reads this member's state as it is now. It may lack acknowledged commands, by as much as
-    /// this member lags. No command is applied here while `look` runs. Once the member has
-    /// [ended](Self::ended) by itself, the state is whatever its state machine left behind, perhaps
-    /// a half-restored snapshot.
-    ///
-    /// It blocks while a command is applied or a snapshot is restored.
-    ///
-    /// # Panics
-    /// If the state machine calls it while applying a command or restoring a snapshot, which would
-    /// deadlock.
-    pub fn read_stale<T>(&self, look: impl FnOnce(&M) -> T) -> T {
+    /// Calls `look` with the local state, and blocks while that is changed.
+    pub(crate) fn look_blocking<T>(&self, look: impl FnOnce(&M) -> T) -> T {
         let machine = &self.0.state.machine;
         let is_changing = CHANGES.get() == address(machine);
         assert!(!is_changing, "a state machine cannot read its own member in apply or restore");
@@ -215,7 +229,7 @@ impl<M: StateMachine> Member<M> {
     /// [`Error::Stopped`]. Acknowledged commands are already durable.
     ///
     /// On one of the member's own threads, such as in its state machine, it only requests the stop
-    /// and returns. Do not call it from the closure of [`read`](Self::read).
+    /// and returns. Do not call it from the closure of [`read`](crate::Replica::read).
     ///
     /// # Errors
     /// The reason, if the member had already ended by itself. Every caller gets it.

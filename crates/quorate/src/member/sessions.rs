@@ -62,14 +62,13 @@ impl<'de> serde::Deserialize<'de> for RequestId {
 }
 
 impl<M: StateMachine> Member<M> {
-    /// Opens a session, and returns the id for its first command.
+    /// Opens a session, and returns the id for its [first command](crate::Proposal::session).
     ///
     /// It expires after [`Config::session_timeout`](crate::Config::session_timeout) without a
     /// command. A group keeps 16,384 sessions; one more closes the least recently used.
     ///
     /// # Errors
-    /// Those of [`propose`](Self::propose), after which it is safe to open another;
-    /// [`Error::Invalid`] if the state machine has no [`AnswerCodec`](crate::AnswerCodec).
+    /// Those of [`propose`](crate::Replica::propose), after which it is safe to open another.
     ///
     /// # Cancel safety
     /// Dropping the future may leave an unused session, which expires.
@@ -83,18 +82,8 @@ impl<M: StateMachine> Member<M> {
         Ok(RequestId { session: self.0.state.group.control(&open).await?, sequence: 1 })
     }
 
-    /// As [`propose`](Self::propose), but the command is applied at most once. After a time-out or
-    /// a crash, call it again with the same `request` and command, at any member: if the command
-    /// was applied, it returns the first answer. The command must have the same bytes each time, so
-    /// it must not be encoded anew from a `HashMap`.
-    ///
-    /// # Errors
-    /// Those of `propose`; [`Error::SessionExpired`]; [`Error::AnswerLost`]; [`Error::Invalid`] if
-    /// `request` was used for another command.
-    ///
-    /// # Cancel safety
-    /// Dropping the future is like a timeout: call it again with the same request and command.
-    pub async fn propose_once(
+    /// Proposes a command in the session of `request`.
+    pub(crate) async fn submit_once(
         &self,
         request: RequestId,
         command: impl AsRef<[u8]>,
@@ -112,7 +101,7 @@ impl<M: StateMachine> Member<M> {
     /// Closes the session of `request`, if it is open.
     ///
     /// # Errors
-    /// Those of [`propose`](Self::propose).
+    /// Those of [`propose`](crate::Replica::propose).
     ///
     /// # Cancel safety
     /// If the future is dropped, the session may still be closed. The call can be repeated.

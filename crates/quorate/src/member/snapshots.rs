@@ -61,7 +61,7 @@ impl<M: StateMachine> Member<M> {
     }
 
     /// Writes this group's state and sessions to the file `path`, for
-    /// [`Config::restore`](crate::Config::restore), while commands go on. The backup
+    /// [`Start::Restore`](crate::Start::Restore), while commands go on. The backup
     /// holds everything that was acknowledged before this call. Returns its index. A cluster with
     /// further groups needs [`backup_all`](Self::backup_all).
     ///
@@ -84,7 +84,7 @@ impl<M: StateMachine> Member<M> {
     /// give equal snapshots for that: no order of a `HashMap`.
     ///
     /// # Errors
-    /// Those of [`propose`](Self::propose).
+    /// Those of [`propose`](crate::Replica::propose).
     ///
     /// # Cancel safety
     /// If the future is dropped, the members finish their hashes, and are `missing` from another

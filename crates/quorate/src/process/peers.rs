@@ -196,23 +196,7 @@ impl Process {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{BoxError, Config, TryStateMachine, threads, transport};
-
-    struct Empty;
-
-    impl TryStateMachine for Empty {
-        type Answer = ();
-
-        fn apply(&mut self, _: u64, _: &[u8]) {}
-
-        fn snapshot(&self) -> Result<Vec<u8>, BoxError> {
-            Ok(Vec::new())
-        }
-
-        fn restore(&mut self, _: &[u8]) -> Result<(), BoxError> {
-            Ok(())
-        }
-    }
+    use crate::{Config, threads, transport};
 
     #[test]
     fn sole_founder_dials_no_caller_before_it_leads() {
@@ -220,10 +204,10 @@ mod tests {
             let dir = tempfile::tempdir().unwrap();
             let config =
                 Config::founder(dir.path(), 1, (1..=founders).map(|id| (id, "127.0.0.1:0")));
-            config.bootstrap().unwrap();
+            let config = config.founding();
             // No thread drives it, so it has no leader.
             let recovered = threads::recover(&config, &transport::open(&config).unwrap());
-            let process = recovered.unwrap().attach(Empty).unwrap().process;
+            let process = recovered.unwrap().process;
             process.found_at(NodeId(9), "host:9".into());
             assert_eq!(process.peers.lock().callers.len(), callers);
         }

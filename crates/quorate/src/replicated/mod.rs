@@ -230,6 +230,8 @@ impl<M: StateMachine> HostMachine for Replicated<M> {
         let Answers { plain, once, control, is_news } = &mut self.answers;
         let mut woken = WakeBatch::default();
         let batch = &mut woken;
+        // Before the answers, so that a proposer finds its command's index applied.
+        group.replica.set_applied(self.applied.index.0);
         pending.answer(plain.drain(..), batch);
         if !once.is_empty() {
             pending_once.answer(once.drain(..), batch);
@@ -237,7 +239,6 @@ impl<M: StateMachine> HostMachine for Replicated<M> {
         if !control.is_empty() {
             group.waiters.control.answer(control.drain(..), batch);
         }
-        group.replica.set_applied(self.applied.index.0);
         if std::mem::take(is_news) {
             group.news.announce();
         }

@@ -98,7 +98,7 @@ pub(crate) fn admission(config: &Config, link: &dyn Link) -> anyhow::Result<Opti
             ensure!(
                 config.seeds.is_some(),
                 "{} holds no member, and no running cluster awaits a new member {me}{silent}. If \
-                 it has never run, call `Config::bootstrap` once. If its disk is lost, \
+                 it has never run, open it once with `Start::Found`. If its disk is lost, \
                  {REPLACE_ADVICE}; use `Config::join` if no other founder runs",
                 config.data_dir.display()
             );

@@ -39,7 +39,7 @@ const FIRST_COMMAND_VERSION: u8 = 1;
 /// A member whose first group has no state machine yet.
 #[derive(Debug)]
 pub(crate) struct Recovered {
-    process: Arc<Process>,
+    pub(crate) process: Arc<Process>,
     raft: RaftLoop,
     log: LogLoop,
     /// Whether the log has no record of the first group.

@@ -10,7 +10,7 @@ use super::{cluster::*, *};
 async fn only_a_bootstrapped_directory_founds_a_cluster() {
     let cluster = Cluster::new(28201, 1);
     let config = || Config::founder(cluster.dir(1), 1, [(1, cluster.address(1))]);
-    assert!(refusal(config()).contains("`Config::bootstrap` once"));
+    assert!(refusal(config()).contains("once with `Start::Found`"));
     config().bootstrap().unwrap();
     add(&started(config()), 0..2).await;
     assert!(config().bootstrap().unwrap_err().to_string().contains("holds a member already"));

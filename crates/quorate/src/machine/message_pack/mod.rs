@@ -22,14 +22,24 @@ use super::{BoxError, Codec};
 /// The extension type of a nil inside of `Some`s. Its one byte is their number.
 const SOME_NIL: u8 = 0x51;
 
-/// The [`Codec`] of serde's types. [`TypedStateMachine`](crate::TypedStateMachine) has the rules
-/// for changing them.
+/// The [`Codec`] of serde's types.
+///
+/// Structs are encoded by the order of their fields, and variants by name. So a later version may
+/// add variants, and add fields at the end with `#[serde(default)]`. A member that cannot decode a
+/// command ends with an error, and never skips it: upgrade all members before you propose one.
+///
+/// Values come back as serde described them, `Some(None)` and `skip_serializing_if` included. Serde
+/// does not describe fields with `#[serde(skip)]`, nor the variant of an untagged enum.
 #[derive(Clone, Copy, Debug)]
 pub struct MessagePack;
 
 impl<T: Serialize + DeserializeOwned> Codec<T> for MessagePack {
     fn encode(value: &T) -> Result<Vec<u8>, BoxError> {
         Ok(to_vec(value)?.bytes)
+    }
+
+    fn encode_for_log(value: &T) -> Result<(Vec<u8>, bool), BoxError> {
+        to_vec(value).map(|encoded| (encoded.bytes, encoded.has_extension))
     }
 
     fn decode(mut bytes: &[u8]) -> Result<T, BoxError> {

@@ -1,46 +1,11 @@
 //! State machines whose snapshots are streams, in memory or on their own disk.
 
-use std::{
-    fmt,
-    io::{Read, Write},
-    ops::Deref,
-};
+use std::{io::Read, ops::Deref};
 
-use super::{AnswerCodec, BoxError, StateMachine};
+use crate::{AnswerCodec, BoxError, FrozenState, StateMachine, machine::unstreamed};
 
 /// A state machine whose snapshots are streamed, and written while commands go on. Start it as
 /// [`Streamed`]. The rules of [`TryStateMachine`](crate::TryStateMachine) hold for it too.
-///
-/// ```
-/// use std::{io::{BufRead, BufReader, Read}, sync::Arc};
-/// use quorate::{BoxError, FrozenState, StreamingStateMachine};
-///
-/// /// Lines are shared with snapshots, so freezing the state copies only pointers.
-/// #[derive(Default)]
-/// struct Lines(Vec<Arc<str>>);
-///
-/// impl StreamingStateMachine for Lines {
-///     type Answer = usize;
-///
-///     fn apply(&mut self, _index: u64, command: &[u8]) -> Result<usize, BoxError> {
-///         self.0.push(command.escape_ascii().to_string().into());
-///         Ok(self.0.len())
-///     }
-///
-///     fn snapshot(&self) -> Result<FrozenState, BoxError> {
-///         let lines = self.0.clone();
-///         Ok(FrozenState::new(move |to| Ok(lines.iter().try_for_each(|it| writeln!(to, "{it}"))?)))
-///     }
-///
-///     fn restore(&mut self, _index: u64, from: &mut dyn Read) -> Result<(), BoxError> {
-///         self.0.clear();
-///         for line in BufReader::new(from).lines() {
-///             self.0.push(line?.into());
-///         }
-///         Ok(())
-///     }
-/// }
-/// ```
 pub trait StreamingStateMachine: Send + Sync + 'static {
     /// The result of a command, returned to its proposer.
     type Answer: Send + 'static;
@@ -99,35 +64,6 @@ pub trait OnDiskStateMachine: StreamingStateMachine {
     fn sync(&self) -> Result<(), BoxError>;
 }
 
-type WriteState = dyn FnOnce(&mut dyn Write) -> Result<(), BoxError> + Send;
-
-/// A point-in-time view of the state, which another thread writes while commands are applied.
-pub struct FrozenState(Box<WriteState>);
-
-impl FrozenState {
-    /// `write` writes the state to a buffered stream. Later commands must not change what it
-    /// writes. Its error ends the member, or fails the backup or comparison that asked for it.
-    pub fn new(
-        write: impl FnOnce(&mut dyn Write) -> Result<(), BoxError> + Send + 'static,
-    ) -> Self {
-        Self(Box::new(write))
-    }
-
-    /// Writes the state.
-    ///
-    /// # Errors
-    /// Those of the function given to [`new`](Self::new).
-    pub fn write_to(self, to: &mut dyn Write) -> Result<(), BoxError> {
-        (self.0)(to)
-    }
-}
-
-impl fmt::Debug for FrozenState {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("FrozenState").finish_non_exhaustive()
-    }
-}
-
 /// Makes a [`StreamingStateMachine`] a [`StateMachine`]: `config.start(Streamed(machine))`.
 #[derive(Debug, Default)]
 pub struct Streamed<M>(pub M);
@@ -135,37 +71,6 @@ pub struct Streamed<M>(pub M);
 /// Makes an [`OnDiskStateMachine`] a [`StateMachine`]: `config.start(OnDisk(machine))`.
 #[derive(Debug, Default)]
 pub struct OnDisk<M>(pub M);
-
-/// The functions of [`StateMachine`] that a member does not call, in terms of those that it does.
-macro_rules! unstreamed {
-    () => {
-        fn apply(&mut self, index: u64, command: &[u8]) -> Self::Answer {
-            let answer = self.try_apply(index, command);
-            answer.unwrap_or_else(|error| panic!("cannot apply a command: {error}"))
-        }
-
-        fn snapshot(&self) -> Vec<u8> {
-            self.try_snapshot().unwrap_or_else(|error| panic!("cannot make a snapshot: {error}"))
-        }
-
-        fn restore(&mut self, snapshot: &[u8]) {
-            if let Err(error) = self.try_restore(snapshot) {
-                panic!("cannot restore a snapshot: {error}");
-            }
-        }
-
-        fn try_snapshot(&self) -> Result<Vec<u8>, BoxError> {
-            let mut snapshot = Vec::new();
-            self.freeze_state()?.write_to(&mut snapshot)?;
-            Ok(snapshot)
-        }
-
-        fn try_restore(&mut self, mut snapshot: &[u8]) -> Result<(), BoxError> {
-            self.restore_from(0, &mut snapshot)
-        }
-    };
-}
-pub(super) use unstreamed;
 
 /// The functions of [`StateMachine`] that a wrapped [`StreamingStateMachine`] supplies.
 macro_rules! streamed {
