@@ -100,13 +100,13 @@ pub(crate) fn outside(install_from: &[String]) -> Result<()> {
 
     // Git gives the last commit, without uncommitted changes.
     let url = format!("file://{}", source::root().canonicalize()?.display());
-    place.run_example("from-git", &format!("{{ git = {url:?} }}"))?;
+    place.run_example("from-git", &format!("git = {url:?}"))?;
     if installs("git") {
         place.install(&["--locked", "--git", &url, "quorate-cli"])?;
     }
 
     place.unpack()?;
-    place.run_example("from-packages", "\"*\"")?;
+    place.run_example("from-packages", "version = \"*\"")?;
     if installs("packages") {
         place.install(&["--path", "packages/quorate-cli"])?;
     }
@@ -153,7 +153,8 @@ impl Outside<'_> {
         fs::create_dir_all(project.join("src"))?;
         let manifest = format!(
             "[package]\nname = {name:?}\nedition = \"2024\"\n\n[dependencies]\n\
-             quorate = {source}\nquorate-testkit = {source}\ntempfile = \"3\"\n\
+             quorate = {{ {source}, features = [\"serde\"] }}\nquorate-testkit = {{ {source} }}\n\
+             serde = {{ version = \"1\", features = [\"derive\"] }}\ntempfile = \"3\"\n\
              tokio = {{ version = \"1\", features = [\"macros\", \"rt\"] }}\n"
         );
         fs::write(project.join("Cargo.toml"), manifest)?;

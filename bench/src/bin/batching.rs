@@ -5,6 +5,8 @@
 //!
 //! usage: cargo run --release --bin batching [-- DIRECTORY [SECONDS]]
 
+#![allow(deprecated, reason = "the measured program is that of release 0.2.0")]
+
 use std::net::TcpListener;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};

@@ -1,6 +1,8 @@
 //! Clients with sessions. Each retries a command until it is answered, and sometimes again after
 //! that, as if the answer had been lost.
 
+#![allow(deprecated, reason = "the commands of a test are bytes")]
+
 use quorate::{Error, RequestId};
 
 use crate::{

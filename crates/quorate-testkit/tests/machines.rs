@@ -1,5 +1,6 @@
 //! A correct state machine passes, and each planted bug breaks the expected promise.
 
+#![allow(deprecated, reason = "the kit tests the state machines of releases too")]
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 #[path = "machines/batches.rs"]

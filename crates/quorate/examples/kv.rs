@@ -1,8 +1,7 @@
 //! A key-value store over TCP, in three processes. Run each in its own terminal, then a client:
 //!
 //! ```sh
-//! cargo run -p quorate --example kv -- init /tmp/kv  # once
-//! cargo run -p quorate --example kv -- 1 /tmp/kv     # and the same with 2 and 3
+//! cargo run -p quorate --example kv -- 1 /tmp/kv found  # 2 and 3 too; later without `found`
 //! cargo run -p quorate --example kv -- ask 127.0.0.1:7201 set greeting hello
 //! cargo run -p quorate --example kv -- ask 127.0.0.1:7203 get greeting
 //! ```
@@ -14,62 +13,68 @@
 
 use std::{collections::BTreeMap, env, error::Error, io};
 
-use quorate::{BoxError, Config, Member, TryStateMachine};
+use quorate::{Batch, BoxError, Config, Machine, MessagePack, Replica, Start};
+use serde::{Deserialize, Serialize};
 use tokio::{
     io::{AsyncBufReadExt, AsyncWriteExt, BufReader},
     net::{TcpListener, TcpStream},
 };
 
-#[derive(Default)]
+#[derive(Serialize, Deserialize)]
+enum Command {
+    Set(String, String),
+    Delete(String),
+    SetIfNotExists(String, String),
+    DeleteIfEquals(String, String),
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
 struct Store(BTreeMap<String, String>);
 
-impl TryStateMachine for Store {
-    type Answer = String;
+impl Machine for Store {
+    type Command = Command;
+    /// Whether the command took effect.
+    type Answer = bool;
+    type Codec = MessagePack;
+    type Snapshot = Self;
 
-    fn apply(&mut self, _index: u64, command: &[u8]) -> String {
-        let line = String::from_utf8_lossy(command);
-        let (verb, rest) = line.split_once(' ').unwrap_or((&line, ""));
-        let (key, value) = rest.split_once(' ').unwrap_or((rest, ""));
-        let old = self.0.get(key).cloned();
-        let done = match verb {
-            "set" => true,
-            "delete" => old.is_some(),
-            "set-if-not-exists" => old.is_none(),
-            "delete-if-equals" => old.as_deref() == Some(value),
-            _ => return format!("there is no command {verb:?}"),
-        };
-        if done && verb.starts_with("set") {
-            self.0.insert(key.to_owned(), value.to_owned());
-        } else if done {
-            self.0.remove(key);
-        }
-        if done { "ok".to_owned() } else { "no".to_owned() }
-    }
-
-    fn snapshot(&self) -> Result<Vec<u8>, BoxError> {
-        Ok(serde_json::to_vec(&self.0)?)
-    }
-
-    fn restore(&mut self, snapshot: &[u8]) -> Result<(), BoxError> {
-        self.0 = serde_json::from_slice(snapshot)?;
-        Ok(())
+    fn apply(&mut self, batch: Batch<Command>) -> Result<Vec<bool>, BoxError> {
+        Ok(batch.map(|_index, command| match command {
+            Command::SetIfNotExists(key, _) if self.0.contains_key(&key) => false,
+            Command::DeleteIfEquals(key, value) if self.0.get(&key) != Some(&value) => false,
+            Command::Set(key, value) | Command::SetIfNotExists(key, value) => {
+                self.0.insert(key, value);
+                true
+            }
+            Command::Delete(key) | Command::DeleteIfEquals(key, _) => self.0.remove(&key).is_some(),
+        }))
     }
 }
 
-/// Serves one client, line by line. Reads are linearizable: they see every acknowledged write.
-async fn serve(member: Member<Store>, client: TcpStream) -> io::Result<()> {
+/// Answers one line. Reads are linearizable: they see every acknowledged write.
+async fn answer(store: &Replica<Store>, line: &str) -> Result<String, quorate::Error> {
+    let (verb, rest) = line.split_once(' ').unwrap_or((line, ""));
+    let (key, value) = rest.split_once(' ').unwrap_or((rest, ""));
+    let (key, value) = (key.to_owned(), value.to_owned());
+    let command = match verb {
+        "get" => return store.read(|store| format!("{:?}", store.0.get(&key))).await,
+        "scan" => return store.read(|store| format!("{:?}", store.0.range(key..))).await,
+        "set" => Command::Set(key, value),
+        "delete" => Command::Delete(key),
+        "set-if-not-exists" => Command::SetIfNotExists(key, value),
+        "delete-if-equals" => Command::DeleteIfEquals(key, value),
+        _ => return Ok(format!("there is no command {verb:?}")),
+    };
+    Ok(if store.propose(&command).await? { "ok" } else { "no" }.to_owned())
+}
+
+/// Serves one client, line by line.
+async fn serve(store: Replica<Store>, client: TcpStream) -> io::Result<()> {
     let (from, mut to) = client.into_split();
     let mut lines = BufReader::new(from).lines();
     while let Some(line) = lines.next_line().await? {
-        let answer = match line.split_once(' ') {
-            Some(("get", key)) => member.read(|store| format!("{:?}", store.0.get(key))).await,
-            Some(("scan", from)) => {
-                member.read(|store| format!("{:?}", store.0.range(from.to_owned()..))).await
-            }
-            _ => member.propose(&line).await,
-        };
-        let line = answer.unwrap_or_else(|error| format!("error: {error}")) + "\n";
-        to.write_all(line.as_bytes()).await?;
+        let line = answer(&store, &line).await.unwrap_or_else(|error| format!("error: {error}"));
+        to.write_all((line + "\n").as_bytes()).await?;
     }
     Ok(())
 }
@@ -85,21 +90,21 @@ async fn main() -> Result<(), Box<dyn Error>> {
         println!("{}", BufReader::new(server).lines().next_line().await?.unwrap_or_default());
         return Ok(());
     }
-    let [id, directory] = &arguments[..] else { return Err("kv init|ID DIRECTORY".into()) };
+    let (id, directory, start) = match &arguments[..] {
+        [id, directory] => (id.parse()?, directory, Start::Resume),
+        [id, directory, word] if word == "found" => (id.parse()?, directory, Start::Found),
+        _ => return Err("kv ID DIRECTORY [found] | ask ADDRESS COMMAND".into()),
+    };
     let members = [1, 2, 3].map(|id| (id, format!("127.0.0.1:{}", 7110 + id)));
-    let config = |id| Config::founder(format!("{directory}/{id}"), id, members.clone());
-    if id == "init" {
-        return Ok((1..=3).try_for_each(|id| config(id).bootstrap())?);
-    }
-    let id: u64 = id.parse()?;
-    let member = config(id).start(Store::default())?;
+    let config = Config::founder(format!("{directory}/{id}"), id, members);
+    let store = config.open(start, Store::default()).await?;
     let clients = TcpListener::bind(format!("127.0.0.1:{}", 7200 + id)).await?;
     println!("member {id} serves {}", clients.local_addr()?);
     loop {
         let (client, _) = tokio::select! {
             client = clients.accept() => client?,
-            () = member.ended() => return Ok(member.stop()?),
+            () = store.ended() => return Ok(store.stop_async().await?),
         };
-        tokio::spawn(serve(member.clone(), client));
+        tokio::spawn(serve(store.clone(), client));
     }
 }

@@ -8,44 +8,38 @@
 
 use std::collections::BTreeMap;
 
-use quorate::{BoxError, Config, TryStateMachine};
+use quorate::{Batch, BoxError, Config, Machine, MessagePack, Start};
+use serde::{Deserialize, Serialize};
+
+#[derive(Serialize, Deserialize)]
+enum Command {
+    Acquire { lock: String, owner: String },
+    Release { lock: String, token: u64 },
+}
 
 /// The owner and the fencing token of each held lock.
-#[derive(Default)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 struct Locks(BTreeMap<String, (String, u64)>);
 
-impl TryStateMachine for Locks {
+impl Machine for Locks {
+    type Command = Command;
     /// The token, if the lock was granted or released.
     type Answer = Option<u64>;
+    type Codec = MessagePack;
+    type Snapshot = Self;
 
-    /// `acquire LOCK OWNER`, `release LOCK OWNER`.
-    fn apply(&mut self, index: u64, command: &[u8]) -> Option<u64> {
-        let line = String::from_utf8_lossy(command);
-        let mut words = line.split(' ').map(str::to_owned);
-        let (verb, lock, owner) = (words.next()?, words.next()?, words.next()?);
-        let held = self.0.get(&lock).cloned();
-        match (verb.as_str(), held) {
+    fn apply(&mut self, batch: Batch<Command>) -> Result<Vec<Option<u64>>, BoxError> {
+        Ok(batch.map(|index, command| match command {
             // The command's index is the token: it is unique, and later grants have greater ones.
-            ("acquire", None) => {
-                self.0.insert(lock, (owner, index));
-                Some(index)
+            Command::Acquire { lock, owner } => {
+                let (holder, token) = self.0.entry(lock).or_insert((owner.clone(), index));
+                (*holder == owner).then_some(*token)
             }
-            ("acquire", Some((holder, token))) if holder == owner => Some(token),
-            ("release", Some((holder, token))) if holder == owner => {
-                self.0.remove(&lock);
-                Some(token)
+            Command::Release { lock, token } => {
+                self.0.get(&lock).filter(|(_, held)| *held == token)?;
+                self.0.remove(&lock).map(|_| token)
             }
-            _ => None,
-        }
-    }
-
-    fn snapshot(&self) -> Result<Vec<u8>, BoxError> {
-        Ok(serde_json::to_vec(&self.0)?)
-    }
-
-    fn restore(&mut self, snapshot: &[u8]) -> Result<(), BoxError> {
-        self.0 = serde_json::from_slice(snapshot)?;
-        Ok(())
+        }))
     }
 }
 
@@ -69,17 +63,19 @@ impl Printer {
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let directory = tempfile::tempdir()?;
     let config = Config::founder(directory.path(), 1, [(1, "127.0.0.1:7121")]);
-    config.bootstrap()?;
-    let locks = config.start(Locks::default())?;
+    let locks = config.open(Start::Found, Locks::default()).await?;
+    let acquire = |owner: &str| {
+        locks.propose(&Command::Acquire { lock: "printer".into(), owner: owner.into() })
+    };
     let mut printer = Printer::default();
 
-    let ann = locks.propose("acquire printer ann").await?.ok_or("the lock was not granted")?;
-    println!("ben gets {:?} while ann has it", locks.propose("acquire printer ben").await?);
+    let ann = acquire("ann").await?.ok_or("the lock was not granted")?;
+    println!("ben gets {:?} while ann has it", acquire("ben").await?);
     println!("{}", printer.print(ann, "ann's page"));
 
     // Ann stalls. An operator releases her lock, and Ben acquires it.
-    locks.propose("release printer ann").await?;
-    let ben = locks.propose("acquire printer ben").await?.ok_or("the lock was not granted")?;
+    locks.propose(&Command::Release { lock: "printer".into(), token: ann }).await?;
+    let ben = acquire("ben").await?.ok_or("the lock was not granted")?;
     println!("{}", printer.print(ben, "ben's page"));
     println!("{}", printer.print(ann, "ann's late page"));
     Ok(())

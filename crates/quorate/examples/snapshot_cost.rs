@@ -18,7 +18,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use quorate::{BoxError, Config, FrozenState, Member, Streamed, StreamingStateMachine};
+use quorate::{
+    Batch, BoxError, Config, FrozenState, LogPosition, Machine, MessagePack, Replica, Start,
+};
+use serde::{Deserialize, Serialize};
 
 const BLOCK_BYTES: usize = 1 << 20;
 /// The duration of the baseline measurement.
@@ -28,22 +31,36 @@ const USUAL: Duration = Duration::from_secs(3);
 #[derive(Default)]
 struct Blocks(Vec<Arc<Vec<u8>>>);
 
-impl StreamingStateMachine for Blocks {
-    type Answer = ();
+#[derive(Serialize, Deserialize)]
+enum Command {
+    Grow,
+    Ignore(String),
+}
 
-    fn apply(&mut self, index: u64, command: &[u8]) -> Result<(), BoxError> {
-        if command == b"grow" {
-            let noise = || {
-                let next =
-                    |x: &u64| Some(x.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1));
-                let numbers = std::iter::successors(Some(index), next).take(BLOCK_BYTES / 4);
-                numbers.flat_map(|x| x.to_be_bytes().into_iter().take(4)).collect()
-            };
-            let mut block: Vec<u8> = self.0.last().map_or_else(noise, |last| last.to_vec());
-            block.rotate_left(4099);
-            self.0.push(Arc::new(block));
-        }
-        Ok(())
+impl Blocks {
+    fn grow(&mut self, seed: u64) {
+        let noise = || {
+            let next = |x: &u64| Some(x.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1));
+            let numbers = std::iter::successors(Some(seed), next).take(BLOCK_BYTES / 4);
+            numbers.flat_map(|x| x.to_be_bytes().into_iter().take(4)).collect()
+        };
+        let mut block: Vec<u8> = self.0.last().map_or_else(noise, |last| last.to_vec());
+        block.rotate_left(4099);
+        self.0.push(Arc::new(block));
+    }
+}
+
+impl Machine for Blocks {
+    type Command = Command;
+    type Answer = ();
+    type Codec = MessagePack;
+    type Snapshot = FrozenState;
+
+    fn apply(&mut self, batch: Batch<Command>) -> Result<Vec<()>, BoxError> {
+        Ok(batch.map(|index, command| match command {
+            Command::Grow => self.grow(index),
+            Command::Ignore(_) => {}
+        }))
     }
 
     fn snapshot(&self) -> Result<FrozenState, BoxError> {
@@ -53,7 +70,7 @@ impl StreamingStateMachine for Blocks {
         }))
     }
 
-    fn restore(&mut self, _index: u64, from: &mut dyn Read) -> Result<(), BoxError> {
+    fn restore(&mut self, from: &mut dyn Read, _: LogPosition) -> Result<(), BoxError> {
         self.0.clear();
         loop {
             let mut block = vec![0; BLOCK_BYTES];
@@ -77,13 +94,14 @@ fn memory(name: &str) -> Result<u64, BoxError> {
 /// Proposes commands of 128 bytes, one at a time, and prints their latency. Returns its p99.
 async fn measure(
     name: &str,
-    member: &Member<Streamed<Blocks>>,
+    member: &Replica<Blocks>,
     is_over: impl Fn() -> bool,
 ) -> Result<Duration, BoxError> {
     let (mut times, start) = (Vec::new(), Instant::now());
+    let command = Command::Ignore("x".repeat(128));
     while times.is_empty() || !is_over() {
         let began = Instant::now();
-        member.propose([0; 128]).await?;
+        member.propose(&command).await?;
         times.push(began.elapsed());
     }
     times.sort_unstable();
@@ -104,20 +122,25 @@ async fn main() -> Result<(), BoxError> {
     let (directory, before) = (tempfile::tempdir()?, memory("VmRSS")?);
     let address = |id: u64| format!("127.0.0.1:{}", port + id);
     let path = |id: u64| directory.path().join(id.to_string());
-    // No automatic snapshot becomes due, so the baseline is measured without one.
     let config = |id| Config::founder(path(id), id, (1..=count).map(|id| (id, address(id))));
-    (1..=count).try_for_each(|id| config(id).bootstrap())?;
-    let start = |config: Config| config.start(Streamed(Blocks::default()));
-    let members = (1..=count).map(|id| start(config(id).snapshot_count(1 << 40)));
-    let members = members.collect::<Result<Vec<_>, _>>()?;
+    let open_all = async |start: Start, snapshot_count| {
+        let mut members = Vec::new();
+        for id in 1..=count {
+            let config = config(id).snapshot_count(snapshot_count);
+            members.push(config.open(start.clone(), Blocks::default()).await?);
+        }
+        Ok::<_, BoxError>(members)
+    };
+    // No automatic snapshot becomes due, so the baseline is measured without one.
+    let members = open_all(Start::Found, 1 << 40).await?;
     let first = members.first().ok_or("there are no members")?;
     first.try_transfer_leader(1).await?;
     for _ in 0..size {
-        first.propose("grow").await?;
+        first.propose(&Command::Grow).await?;
     }
     let began = Instant::now();
     let usual = measure("usual", first, || began.elapsed() >= USUAL).await?;
-    let snapshot = |member: Member<_>| tokio::spawn(async move { member.take_snapshot().await });
+    let snapshot = |member: Replica<_>| tokio::spawn(async move { member.take_snapshot().await });
     let snapshots: Vec<_> = members.iter().cloned().map(snapshot).collect();
     let are_written = || snapshots.iter().all(tokio::task::JoinHandle::is_finished);
     let during = measure("during the snapshot", first, are_written).await?;
@@ -130,8 +153,7 @@ async fn main() -> Result<(), BoxError> {
 
     // A restart with a small snapshot count compacts the log, so a new member needs the snapshot.
     drop(members);
-    let members = (1..=count).map(|id| start(config(id).snapshot_count(2)));
-    let members = members.collect::<Result<Vec<_>, _>>()?;
+    let members = open_all(Start::Resume, 2).await?;
     let (first, new) = (members.first().ok_or("there are no members")?, count + 1);
     first.add_learner(new, address(new)).await?;
     for member in &members {
@@ -139,9 +161,10 @@ async fn main() -> Result<(), BoxError> {
         member.take_snapshot().await?;
     }
     let began = Instant::now();
-    let joining = Config::join(path(new), new, address(new), [address(1)]);
-    let joined = start(joining.request_timeout(Duration::from_mins(10)))?;
-    let blocks = joined.read(|state| state.0.0.len()).await?;
+    let joining = Config::join(path(new), new, address(new), [address(1)])
+        .request_timeout(Duration::from_mins(10));
+    let joined = joining.open(Start::Resume, Blocks::default()).await?;
+    let blocks = joined.read(|state| state.0.len()).await?;
     let installs = joined.metrics().into_iter().find(|it| it.name.ends_with("installed_total"));
     let (took, installs) = (began.elapsed(), installs.map_or(0.0, |metric| metric.value));
     println!("a new member has {blocks} MiB after {took:.1?}, from {installs} snapshot");

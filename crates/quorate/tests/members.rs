@@ -1,10 +1,11 @@
 //! Three members in one process, over real sockets and disks.
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
-#![allow(deprecated, reason = "released calls must keep working; `founding` tests the new ones")]
 
 #[path = "members/cluster.rs"]
 mod cluster;
+#[path = "members/deprecated.rs"]
+mod deprecated;
 #[path = "members/examples.rs"]
 mod examples;
 #[path = "members/founding.rs"]
@@ -15,6 +16,8 @@ mod groups;
 mod machines;
 #[path = "members/membership.rs"]
 mod membership;
+#[path = "members/options.rs"]
+mod options;
 #[path = "members/recovery.rs"]
 mod recovery;
 #[path = "members/releases.rs"]
@@ -33,47 +36,87 @@ mod transports;
 mod watching;
 
 use std::{
+    io::Read,
     net::TcpListener,
     path::Path,
     pin::{Pin, pin},
     process,
-    sync::{Arc, Mutex, OnceLock, mpsc::channel},
+    str::FromStr,
+    sync::{Arc, Mutex, mpsc::channel},
     task::{Context, Poll, Wake, Waker},
     time::{Duration, Instant},
 };
 
-use quorate::{Config, Member, StateMachine};
+use quorate::{
+    Batch, BoxError, Codec, Config, FatalError, FrozenState, LogPosition, Machine, Member,
+    MessagePack, Replica, Start, StateMachine,
+};
 use quorate_test_support::{PATIENCE, wait_for};
 use tempfile::TempDir;
 
-/// Remembers every command.
+/// Remembers every command. Its encodings are those of the directory in `testdata/91dd2a3`.
 #[derive(Default)]
 struct Journal(Vec<Vec<u8>>);
 
-impl StateMachine for Journal {
+/// Commands as they are, and answers in decimal.
+struct Text;
+
+impl<T: ToString + FromStr<Err: Into<BoxError>>> Codec<T> for Text {
+    fn encode(value: &T) -> Result<Vec<u8>, BoxError> {
+        Ok(value.to_string().into_bytes())
+    }
+
+    fn decode(bytes: &[u8]) -> Result<T, BoxError> {
+        str::from_utf8(bytes)?.parse().map_err(Into::into)
+    }
+}
+
+impl Machine for Journal {
+    type Command = String;
     type Answer = usize;
+    type Codec = Text;
+    type Snapshot = FrozenState;
 
-    fn apply(&mut self, _index: u64, command: &[u8]) -> usize {
-        assert_ne!(command, b"panic", "as it was told to");
-        self.0.push(command.to_vec());
-        self.0.len()
+    fn apply(&mut self, batch: Batch<String>) -> Result<Vec<usize>, BoxError> {
+        Ok(batch.map(|_index, command| {
+            assert_ne!(command, "panic", "as it was told to");
+            self.0.push(command.into_bytes());
+            self.0.len()
+        }))
     }
 
-    fn snapshot(&self) -> Vec<u8> {
-        let lines = self.0.iter().flat_map(|line| {
-            let length = u32::try_from(line.len()).unwrap().to_le_bytes();
-            length.into_iter().chain(line.iter().copied())
-        });
-        lines.collect()
+    fn snapshot(&self) -> Result<FrozenState, BoxError> {
+        let lines = self.0.clone();
+        Ok(FrozenState::new(move |to| {
+            for line in lines {
+                to.write_all(&u32::try_from(line.len())?.to_le_bytes())?;
+                to.write_all(&line)?;
+            }
+            Ok(())
+        }))
     }
 
-    fn restore(&mut self, mut snapshot: &[u8]) {
+    fn restore(&mut self, from: &mut dyn Read, _: LogPosition) -> Result<(), BoxError> {
         self.0.clear();
-        while let Some((length, rest)) = snapshot.split_first_chunk() {
-            let (line, rest) = rest.split_at(u32::from_le_bytes(*length) as usize);
-            self.0.push(line.to_vec());
-            snapshot = rest;
+        let mut length = [0; 4];
+        while from.read_exact(&mut length).is_ok() {
+            let mut line = vec![0; u32::from_le_bytes(length) as usize];
+            from.read_exact(&mut line)?;
+            self.0.push(line);
         }
+        Ok(())
+    }
+}
+
+/// Starts members outside of an async function too.
+trait Launch {
+    /// Founds the cluster, if the directory is a founder's and is empty.
+    fn launch<M: Machine>(self, machine: M) -> Result<Replica<M>, FatalError>;
+}
+
+impl Launch for Config {
+    fn launch<M: Machine>(self, machine: M) -> Result<Replica<M>, FatalError> {
+        block_on(self.open(Start::Found, machine))
     }
 }
 
@@ -85,12 +128,12 @@ fn address(id: u64) -> String {
     format!("127.{}.{low}.{id}:2380", 100 + high % 100)
 }
 
-fn start(root: &Path, id: u64, snapshot_count: u64) -> Member<Journal> {
+fn start(root: &Path, id: u64, snapshot_count: u64) -> Replica<Journal> {
     let members = (1..=3).map(|id| (id, address(id)));
-    let config = Config::new(root.join(id.to_string()), id, members)
+    let config = Config::founder(root.join(id.to_string()), id, members)
         .request_timeout(PATIENCE)
         .snapshot_count(snapshot_count);
-    config.start(Journal::default()).unwrap()
+    config.launch(Journal::default()).unwrap()
 }
 
 #[tokio::test]
@@ -98,13 +141,13 @@ async fn what_was_answered_is_there_at_all_members_and_after_their_restarts() {
     let root = tempfile::tempdir().unwrap();
     let mut members: Vec<_> = (1..=3).map(|id| start(root.path(), id, 40)).collect();
     for number in 0..60_usize {
-        let answer = members[number % 3].propose(number.to_string()).await.unwrap();
+        let answer = members[number % 3].propose(&number.to_string()).await.unwrap();
         assert_eq!(answer, number + 1);
     }
     // One member is down while the log is compacted, so it needs a snapshot.
     members.pop().unwrap().stop().unwrap();
     for number in 60..200_usize {
-        assert_eq!(members[number % 2].propose(number.to_string()).await.unwrap(), number + 1);
+        assert_eq!(members[number % 2].propose(&number.to_string()).await.unwrap(), number + 1);
     }
     members.push(start(root.path(), 3, 40));
     let expected: Vec<_> = (0..200_usize).map(|number| number.to_string().into_bytes()).collect();
@@ -113,7 +156,7 @@ async fn what_was_answered_is_there_at_all_members_and_after_their_restarts() {
     }
     for member in members.drain(..) {
         member.stop().unwrap();
-        assert_eq!(member.propose("late").await, Err(quorate::Error::Stopped));
+        assert_eq!(member.propose(&"late".into()).await, Err(quorate::Error::Stopped));
         assert_eq!(member.read(|_| ()).await, Err(quorate::Error::Stopped));
     }
     let members: Vec<_> = (1..=3).map(|id| start(root.path(), id, 40)).collect();
@@ -123,20 +166,22 @@ async fn what_was_answered_is_there_at_all_members_and_after_their_restarts() {
 #[test]
 fn a_member_that_makes_no_sense_does_not_start() {
     let root = tempfile::tempdir().unwrap();
-    let refused = |config: Config| config.start(Journal::default()).unwrap_err().to_string();
-    let stranger = refused(Config::new(root.path(), 4, [(1, "127.0.0.1:0")]));
+    let refused = |config: Config| config.launch(Journal::default()).unwrap_err().to_string();
+    let stranger = refused(Config::founder(root.path(), 4, [(1, "127.0.0.1:0")]));
     assert!(stranger.contains("member 4 is not among"), "{stranger}");
-    let taken = Config::new(root.path().join("one"), 1, [(1, "127.0.0.1:0"), (2, "127.0.0.1:1")]);
-    let member = taken.clone().start(Journal::default()).unwrap();
+    let taken =
+        Config::founder(root.path().join("one"), 1, [(1, "127.0.0.1:0"), (2, "127.0.0.1:1")]);
+    let member = taken.clone().launch(Journal::default()).unwrap();
     member.stop().unwrap();
     drop(member);
-    let other = Config::new(root.path().join("one"), 2, [(1, "127.0.0.1:1"), (2, "127.0.0.1:0")]);
+    let other =
+        Config::founder(root.path().join("one"), 2, [(1, "127.0.0.1:1"), (2, "127.0.0.1:0")]);
     let other = refused(other);
     assert!(other.contains("is the directory of member 1, and this is member 2"), "{other}");
-    let nowhere = refused(Config::new(root.path(), 1, [(1, "no such place:1")]));
+    let nowhere = refused(Config::founder(root.path(), 1, [(1, "no such place:1")]));
     assert!(nowhere.contains("listen for peers on no such place:1"), "{nowhere}");
     // The failed start has stopped its threads and released the directory.
-    Config::new(root.path(), 1, [(1, "127.0.0.1:0")]).start(Journal::default()).unwrap();
+    Config::founder(root.path(), 1, [(1, "127.0.0.1:0")]).launch(Journal::default()).unwrap();
 }
 
 /// The corrected configuration must not be refused as another cluster's.
@@ -144,7 +189,7 @@ fn a_member_that_makes_no_sense_does_not_start() {
 fn a_first_start_that_fails_leaves_the_directory_to_the_next() {
     let root = tempfile::tempdir().unwrap();
     let config = |count: u64, address: &str| {
-        Config::new(root.path(), 1, (1..=count).map(|id| (id, address.to_owned())))
+        Config::founder(root.path(), 1, (1..=count).map(|id| (id, address.to_owned())))
     };
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let taken = listener.local_addr().unwrap().to_string();
@@ -156,10 +201,10 @@ fn a_first_start_that_fails_leaves_the_directory_to_the_next() {
         (usual().election_timeout(Duration::ZERO), "heartbeat_interval_ns is zero"),
         (usual().election_timeout(centuries), "election_timeout_ns is too long"),
     ] {
-        let refused = config.cluster_name("mistaken").start(Journal::default()).unwrap_err();
+        let refused = config.cluster_name("mistaken").launch(Journal::default()).unwrap_err();
         assert!(refused.to_string().contains(why), "{refused}");
     }
-    usual().start(Journal::default()).unwrap();
+    usual().launch(Journal::default()).unwrap();
 }
 
 /// An address that ends in a line break would make the directory unreadable if it were stored.
@@ -168,7 +213,7 @@ fn an_address_that_is_none_is_refused() {
     let root = tempfile::tempdir().unwrap();
     let start = |other: &str| {
         let members = [(1, "127.0.0.1:0"), (2, other)];
-        Config::new(root.path(), 1, members).start(Journal::default())
+        Config::founder(root.path(), 1, members).launch(Journal::default())
     };
     for other in ["127.0.0.1:1\n", "127.0.0.1 :1", "127.0.0.1,127.0.0.1:1", "127.0.0.1", ":1"] {
         let refused = start(other).unwrap_err().to_string();
@@ -183,7 +228,7 @@ async fn a_directory_keeps_its_cluster_and_finds_it_at_other_addresses() {
     let root = tempfile::tempdir().unwrap();
     let config = |id: u64, members: &[u64], port: u16| {
         let address = |id: u64| address(id).replace("2380", &port.to_string());
-        Config::new(
+        Config::founder(
             root.path().join(id.to_string()),
             id,
             members.iter().map(|id| (*id, address(*id))),
@@ -191,34 +236,34 @@ async fn a_directory_keeps_its_cluster_and_finds_it_at_other_addresses() {
         .request_timeout(PATIENCE)
     };
     let start =
-        |port| [1, 2, 3].map(|id| config(id, &[1, 2, 3], port).start(Journal::default()).unwrap());
+        |port| [1, 2, 3].map(|id| config(id, &[1, 2, 3], port).launch(Journal::default()).unwrap());
     let before = start(2381);
-    assert_eq!(before[0].propose("before").await, Ok(1));
+    assert_eq!(before[0].propose(&"before".into()).await, Ok(1));
     for member in &before {
         member.stop().unwrap();
     }
     drop(before);
     for members in [&[1][..], &[1, 2], &[1, 2, 3, 4]] {
-        let refused = config(1, members, 2381).start(Journal::default()).unwrap_err().to_string();
+        let refused = config(1, members, 2381).launch(Journal::default()).unwrap_err().to_string();
         assert!(refused.contains("the cluster [1, 2, 3]"), "{refused}");
     }
-    let renamed = config(1, &[1, 2, 3], 2381).cluster_name("another").start(Journal::default());
+    let renamed = config(1, &[1, 2, 3], 2381).cluster_name("another").launch(Journal::default());
     assert!(renamed.unwrap_err().to_string().contains("a cluster with another name"));
     let moved = start(2382);
-    assert_eq!(moved[1].propose("after").await, Ok(2));
+    assert_eq!(moved[1].propose(&"after".into()).await, Ok(2));
 }
 
 /// A single member, and its directory.
-fn alone() -> (Member<Journal>, TempDir) {
+fn alone() -> (Replica<Journal>, TempDir) {
     let root = tempfile::tempdir().unwrap();
-    let member = Config::new(root.path(), 1, [(1, "127.0.0.1:0")]).start(Journal::default());
+    let member = Config::founder(root.path(), 1, [(1, "127.0.0.1:0")]).launch(Journal::default());
     (member.unwrap(), root)
 }
 
 #[test]
 fn a_directory_in_use_is_told_as_such() {
     let (_member, root) = alone();
-    let second = Config::new(root.path(), 1, [(1, "127.0.0.1:0")]).start(Journal::default());
+    let second = Config::founder(root.path(), 1, [(1, "127.0.0.1:0")]).launch(Journal::default());
     let why = second.unwrap_err().to_string();
     assert!(why.starts_with(&format!("{} is in use by another", root.path().display())), "{why}");
 }
@@ -250,38 +295,16 @@ fn calls_end_on_any_executor() {
     let (member, _root) = alone();
     let runtime = || tokio::runtime::Builder::new_current_thread().build().unwrap();
     let (first, second) = (runtime(), runtime());
-    assert_eq!(first.block_on(member.propose("a")), Ok(1));
-    assert_eq!(second.block_on(member.propose("b")), Ok(2));
-    first.block_on(async { assert_eq!(block_on(member.propose("c")), Ok(3)) });
+    assert_eq!(first.block_on(member.propose(&"a".into())), Ok(1));
+    assert_eq!(second.block_on(member.propose(&"b".into())), Ok(2));
+    first.block_on(async { assert_eq!(block_on(member.propose(&"c".into())), Ok(3)) });
     assert_eq!(block_on(member.read(|journal| journal.0.len())), Ok(3));
-}
-
-#[test]
-fn a_look_within_a_look_does_not_wait_for_a_command() {
-    let (member, _root) = alone();
-    let proposing = member.clone();
-    let proposed = member.read_stale(|_| {
-        let proposed = std::thread::spawn(move || block_on(proposing.propose("a")));
-        // Spin until the command waits for the write lock, and new readers queue behind it.
-        let others_look = || {
-            let (looking, (looked, heard)) = (member.clone(), channel());
-            std::thread::spawn(move || {
-                let _: () = looking.read_stale(|_| ());
-                looked.send(())
-            });
-            heard.recv_timeout(Duration::from_millis(200)).is_ok()
-        };
-        while others_look() {}
-        assert_eq!(member.read_stale(|journal| journal.0.len()), 0);
-        proposed
-    });
-    assert_eq!(proposed.join().unwrap(), Ok(1));
 }
 
 #[test]
 fn a_program_hears_that_its_member_has_ended_and_why() {
     let (member, _root) = alone();
-    assert_eq!(block_on(member.propose("panic")), Err(quorate::Error::Stopped));
+    assert_eq!(block_on(member.propose(&"panic".into())), Err(quorate::Error::Stopped));
     block_on(member.ended());
     for asks in [&member, &member.clone()] {
         let why = asks.stop().unwrap_err().to_string();
@@ -302,75 +325,40 @@ fn who_waits_for_a_members_end_no_more_is_forgotten() {
     assert_eq!(Arc::strong_count(&unpark), 1);
 }
 
-/// Reads its own member's state in `apply`.
-struct Curious(Arc<OnceLock<Member<Self>>>);
-
-impl StateMachine for Curious {
-    type Answer = ();
-
-    fn apply(&mut self, _index: u64, _command: &[u8]) {
-        if let Some(member) = self.0.get() {
-            member.read_stale(|_| ());
-        }
-    }
-
-    fn snapshot(&self) -> Vec<u8> {
-        Vec::new()
-    }
-
-    fn restore(&mut self, _snapshot: &[u8]) {}
-}
-
-/// The read must panic instead of deadlocking.
-#[test]
-fn a_state_machine_that_looks_at_its_own_member_ends_it() {
-    let (root, own) = (tempfile::tempdir().unwrap(), Arc::new(OnceLock::new()));
-    let config = Config::new(root.path(), 1, [(1, "127.0.0.1:0")]);
-    let member = config.start(Curious(Arc::clone(&own))).unwrap();
-    own.set(member.clone()).unwrap();
-    assert_eq!(block_on(member.propose("a")), Err(quorate::Error::Stopped));
-    assert!(member.stop().is_err());
-}
-
-#[test]
-fn a_state_machine_may_look_at_another_member() {
-    let roots = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
-    let start = |root: &TempDir, seen| {
-        Config::new(root.path(), 1, [(1, "127.0.0.1:0")]).start(Curious(seen)).unwrap()
-    };
-    let seen = start(&roots[0], Arc::default());
-    let curious = start(&roots[1], Arc::new(seen.into()));
-    assert_eq!(block_on(curious.propose("a")), Ok(()));
-}
-
 /// Stops its own member as soon as it can.
-struct Tired(Arc<Mutex<Option<Member<Self>>>>);
+struct Tired(Arc<Mutex<Option<Replica<Self>>>>);
 
-impl StateMachine for Tired {
+impl Machine for Tired {
+    type Command = String;
     type Answer = ();
+    type Codec = MessagePack;
+    type Snapshot = FrozenState;
 
-    fn apply(&mut self, _index: u64, _command: &[u8]) {
+    fn apply(&mut self, batch: Batch<String>) -> Result<Vec<()>, BoxError> {
         if let Some(member) = self.0.lock().unwrap().take() {
             member.stop().unwrap();
         }
+        Ok(batch.map(|_, _| ()))
     }
 
-    fn snapshot(&self) -> Vec<u8> {
-        Vec::new()
+    fn snapshot(&self) -> Result<FrozenState, BoxError> {
+        Ok(FrozenState::new(|_| Ok(())))
     }
 
-    fn restore(&mut self, _snapshot: &[u8]) {}
+    fn restore(&mut self, _: &mut dyn Read, _: LogPosition) -> Result<(), BoxError> {
+        Ok(())
+    }
 }
 
 /// The thread that stops the member must not wait for itself.
 #[test]
 fn whoever_hears_of_the_end_may_drop_the_last_handle() {
     let (root, own) = (tempfile::tempdir().unwrap(), Arc::new(Mutex::new(None)));
-    let config = Config::new(root.path(), 1, [(1, "127.0.0.1:0")]);
-    let member = config.start(Tired(Arc::clone(&own))).unwrap();
+    let config = Config::founder(root.path(), 1, [(1, "127.0.0.1:0")]);
+    let member = config.launch(Tired(Arc::clone(&own))).unwrap();
     let cx = &mut Context::from_waker(Waker::noop());
     let mut held = own.lock().unwrap();
-    assert!(Box::pin(member.propose("a")).as_mut().poll(cx).is_pending());
+    assert!(Box::pin(member.propose(&"a".into())).as_mut().poll(cx).is_pending());
     *held = Some(member.clone());
     let task = Arc::new(Abandoned(Mutex::new(None)));
     let mut waiting: Pin<Box<dyn Future<Output = ()> + Send>> =
@@ -387,19 +375,19 @@ fn a_call_waits_for_as_long_as_it_is_told_to() {
     let root = tempfile::tempdir().unwrap();
     let config = |directory, others: &[(u64, &str)]| {
         let members = [(1, "127.0.0.1:0")].into_iter().chain(others.iter().copied());
-        Config::new(root.path().join(directory), 1, members)
+        Config::founder(root.path().join(directory), 1, members)
     };
     // No member runs at the other address, so there is no leader.
     let hasty = config("hasty", &[(2, "127.0.0.1:1")]).request_timeout(Duration::from_millis(300));
-    let hasty = hasty.start(Journal::default()).unwrap();
+    let hasty = hasty.launch(Journal::default()).unwrap();
     let since = Instant::now();
-    assert_eq!(block_on(hasty.propose("a")), Err(quorate::Error::NoLeader));
+    assert_eq!(block_on(hasty.propose(&"a".into())), Err(quorate::Error::NoLeader));
     assert_eq!(block_on(hasty.read(|_| ())), Err(quorate::Error::NoLeader));
     // The default timeout.
     assert!(since.elapsed() < Duration::from_secs(7));
     let patient = config("patient", &[]).request_timeout(Duration::MAX);
-    let patient = patient.start(Journal::default()).unwrap();
-    assert_eq!(block_on(patient.propose("a")), Ok(1));
+    let patient = patient.launch(Journal::default()).unwrap();
+    assert_eq!(block_on(patient.propose(&"a".into())), Ok(1));
 }
 
 /// A task that no executor polls any more, and that is dropped when it is woken.
@@ -432,7 +420,7 @@ fn a_member_whose_own_thread_drops_the_last_handle_ends() {
 
 /// Waits until another member can open the directory.
 fn is_free_soon(root: &TempDir) {
-    let again = || Config::new(root.path(), 1, [(1, "127.0.0.1:0")]).start(Journal::default());
+    let again = || Config::founder(root.path(), 1, [(1, "127.0.0.1:0")]).launch(Journal::default());
     drop(wait_for(again));
 }
 
@@ -443,27 +431,35 @@ struct Versioned {
     count: u64,
 }
 
-impl quorate::TryStateMachine for Versioned {
+impl Machine for Versioned {
+    type Command = String;
     type Answer = u64;
+    type Codec = MessagePack;
+    type Snapshot = FrozenState;
 
-    fn apply(&mut self, _index: u64, _command: &[u8]) -> u64 {
-        self.count += 1;
-        self.count
+    fn apply(&mut self, batch: Batch<String>) -> Result<Vec<u64>, BoxError> {
+        Ok(batch.map(|_, _| {
+            self.count += 1;
+            self.count
+        }))
     }
 
-    fn snapshot(&self) -> Result<Vec<u8>, quorate::BoxError> {
-        if self.version == 0 {
+    fn snapshot(&self) -> Result<FrozenState, BoxError> {
+        let Self { version, count } = *self;
+        if version == 0 {
             return Err("no version".into());
         }
-        Ok([&[self.version][..], &self.count.to_le_bytes()].concat())
+        Ok(FrozenState::new(move |to| Ok(write!(to, "{version} {count}")?)))
     }
 
-    fn restore(&mut self, snapshot: &[u8]) -> Result<(), quorate::BoxError> {
+    fn restore(&mut self, from: &mut dyn Read, _: LogPosition) -> Result<(), BoxError> {
         self.count = 0;
-        if snapshot[0] != self.version {
-            return Err(format!("version {} is unknown", snapshot[0]).into());
+        let text = std::io::read_to_string(from)?;
+        let (version, count) = text.split_once(' ').unwrap();
+        if version != self.version.to_string() {
+            return Err(format!("version {version} is unknown").into());
         }
-        self.count = u64::from_le_bytes(snapshot[1..].try_into()?);
+        self.count = count.parse()?;
         Ok(())
     }
 }
@@ -472,15 +468,15 @@ impl quorate::TryStateMachine for Versioned {
 fn failed_snapshots_and_restores_stop_the_member_and_lose_nothing() {
     let root = tempfile::tempdir().unwrap();
     let start = |version| {
-        let config = Config::new(root.path(), 1, [(1, "127.0.0.1:0")]).snapshot_count(2);
-        config.start(Versioned { version, count: 0 })
+        let config = Config::founder(root.path(), 1, [(1, "127.0.0.1:0")]).snapshot_count(2);
+        config.launch(Versioned { version, count: 0 })
     };
     let member = start(0).unwrap();
-    assert_eq!(block_on(member.propose("a")), Ok(1));
+    assert_eq!(block_on(member.propose(&"a".into())), Ok(1));
     let unwritten = member.stop().unwrap_err().to_string();
     assert!(unwritten.contains("cannot make a snapshot") && unwritten.ends_with("no version"));
     let member = start(2).unwrap();
-    assert_eq!(block_on(member.propose("b")), Ok(2));
+    assert_eq!(block_on(member.propose(&"b".into())), Ok(2));
     member.stop().unwrap();
     let unread = start(1).unwrap_err().to_string();
     assert!(unread.contains("cannot restore") && unread.ends_with("version 2 is unknown"));
@@ -492,13 +488,14 @@ fn follower_that_refuses_the_leaders_snapshot_ends_and_answers_no_read() {
     let root = tempfile::tempdir().unwrap();
     let start = |id: u64, version| {
         let members = (11..=13).map(|id| (id, address(id)));
-        let config = Config::new(root.path().join(id.to_string()), id, members).snapshot_count(2);
-        config.start(Versioned { version, count: 0 }).unwrap()
+        let config =
+            Config::founder(root.path().join(id.to_string()), id, members).snapshot_count(2);
+        config.launch(Versioned { version, count: 0 }).unwrap()
     };
     // A stop writes a snapshot, and the log is cut behind it.
     let majority = [start(11, 2), start(12, 2)];
     for _ in 0..20 {
-        block_on(majority[0].propose("a")).unwrap();
+        block_on(majority[0].propose(&"a".into())).unwrap();
     }
     block_on(majority[1].read(|_| ())).unwrap();
     drop(majority);

@@ -7,6 +7,8 @@
 //!
 //! usage: cargo run --release --bin libraries [-- DIRECTORY [SECONDS]]
 
+#![allow(deprecated, reason = "the measured programs are those of release 0.2.0")]
+
 mod on_disk;
 
 use std::net::TcpListener;

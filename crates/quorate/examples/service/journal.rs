@@ -6,7 +6,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use quorate::{BatchStateMachine, BoxError, FrozenState, LogPosition, MessagePack};
+use quorate::{Batch, BoxError, FrozenState, LogPosition, Machine, MessagePack};
 use rusqlite::{Connection, OptionalExtension, Transaction};
 use serde::{Deserialize, Serialize};
 
@@ -71,20 +71,20 @@ impl Journal {
     }
 }
 
-impl BatchStateMachine for Journal {
+impl Machine for Journal {
     type Command = Command;
     type Answer = i64;
     type Codec = MessagePack;
+    type Snapshot = FrozenState;
 
-    fn apply(&mut self, batch: Vec<(u64, Command)>, at: LogPosition) -> Result<Vec<i64>, BoxError> {
-        self.commit(at, |transaction| {
+    fn apply(&mut self, batch: Batch<Command>) -> Result<Vec<i64>, BoxError> {
+        self.commit(batch.position(), |transaction| {
             let mut append = transaction.prepare("INSERT INTO lines (tag, line) VALUES (?, ?)")?;
             let mut delete = transaction.prepare("DELETE FROM lines WHERE line = ?")?;
-            let apply = |(_index, command)| match command {
+            batch.try_map(|_index, command| match command {
                 Command::Append { tag, line } => Ok(append.insert([tag, line])?),
                 Command::Delete(line) => Ok(delete.execute([line])?.try_into()?),
-            };
-            batch.into_iter().map(apply).collect()
+            })
         })
     }
 

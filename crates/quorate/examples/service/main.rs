@@ -4,7 +4,7 @@
 //! ```sh
 //! alias service='cargo run -q -p quorate --features serde,tls --example service -- /tmp/journal'
 //! service init 127.0.0.1 7300   # certificates; the members use the ports 7301-7305 and 7311-7315
-//! service serve 1               # and 2 and 3, each in a terminal of its own
+//! service found 1               # and 2 and 3, each in a terminal of its own; later `serve 1`
 //! seq 1000 | service append     # kill -9 any member meanwhile
 //! rm -r /tmp/journal/2          # member 2 is killed, and loses its disk
 //! service replace 2             # then `service serve 2`, and `service await-voters`
@@ -24,7 +24,7 @@ mod sqlite_log;
 
 use std::{env, fs, io, ops::RangeInclusive, path::PathBuf, time::Duration};
 
-use quorate::{Batched, BoxError, Config, Error, Member, MemberRole, RequestId, TlsFiles};
+use quorate::{BoxError, Config, Error, MemberRole, Replica, RequestId, Start, TlsFiles};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
@@ -84,7 +84,6 @@ impl Cluster {
     }
 
     /// Creates a certificate authority for this cluster alone, and a certificate for each member.
-    /// Founds the cluster, once: a member that later loses its disk must not found another.
     fn init(&self) -> Result<(), BoxError> {
         if self.directory.join("cluster.json").try_exists()? {
             return Err("the cluster exists already: `replace` a member that lost its disk".into());
@@ -102,9 +101,6 @@ impl Cluster {
             write(format!("{id}.pem"), member.signed_by(&key, &authority)?.pem())?;
             write(format!("{id}.key"), key.serialize_pem())?;
         }
-        for id in FOUNDERS {
-            self.config(id).bootstrap()?;
-        }
         Ok(write("cluster.json".into(), serde_json::to_string(self)?)?)
     }
 
@@ -118,7 +114,7 @@ impl Cluster {
         }
     }
 
-    async fn serve(&self, id: u64, has_sqlite_log: bool) -> Result<(), BoxError> {
+    async fn serve(&self, id: u64, start: Start, has_sqlite_log: bool) -> Result<(), BoxError> {
         let file = |name: String| self.directory.join(name);
         let tls = TlsFiles::new(
             file(format!("{id}.pem")),
@@ -133,7 +129,7 @@ impl Cluster {
             config = config.log_storage(move || SqliteLog::open(&path));
         }
         let journal = Journal::open(home.join("journal.db"))?;
-        let member = config.start_async(Batched::new(journal)).await?;
+        let member = config.open(start, journal).await?;
         let clients = TcpListener::bind(self.client_address(id)).await?;
         println!("member {id} serves {}", clients.local_addr()?);
         loop {
@@ -146,11 +142,7 @@ impl Cluster {
         Ok(member.stop_async().await.map_err(|why| why.to_string())?)
     }
 
-    async fn reply(
-        self,
-        member: Member<Batched<Journal>>,
-        client: TcpStream,
-    ) -> Result<(), BoxError> {
+    async fn reply(self, member: Replica<Journal>, client: TcpStream) -> Result<(), BoxError> {
         let (mut client, mut line) = (BufReader::new(client), String::new());
         (&mut client).take(REQUEST_BYTES).read_line(&mut line).await?;
         let reply = match self.answer(&member, serde_json::from_str(&line)?).await {
@@ -164,15 +156,11 @@ impl Cluster {
         Ok(client.write_all(format!("{}\n", json!(reply)).as_bytes()).await?)
     }
 
-    async fn answer(
-        &self,
-        member: &Member<Batched<Journal>>,
-        request: Request,
-    ) -> Result<Value, BoxError> {
+    async fn answer(&self, member: &Replica<Journal>, request: Request) -> Result<Value, BoxError> {
         Ok(match request {
             Request::OpenSession => json!(member.open_session().await?),
             Request::Propose(id, command) => {
-                match (member.propose_command_once(id, &command).await, command) {
+                match (member.propose(&command).session(id).await, command) {
                     // The database had the command before a restart, so it has the answer too.
                     (Err(Error::AnswerLost), Command::Append { tag, .. }) => {
                         let found = member.read(|journal| journal.find(&tag)).await??;
@@ -181,7 +169,7 @@ impl Cluster {
                     (answer, _) => json!(answer?),
                 }
             }
-            Request::List => json!(member.read(|journal| journal.lines()).await??),
+            Request::List => json!(member.read(Journal::lines).await??),
             Request::Add(id) | Request::Replace(id) if !MEMBERS.contains(&id) => {
                 return Err(format!("only the members {MEMBERS:?} have certificates").into());
             }
@@ -237,8 +225,8 @@ impl Cluster {
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), BoxError> {
-    const USAGE: &str = "service DIR init HOST PORT | serve ID [sqlite-log] | append | delete LINE \
-        | list | add ID | remove ID | replace ID | await-voters | compare";
+    const USAGE: &str = "service DIR init HOST PORT | found|serve ID [sqlite-log] | append \
+        | delete LINE | list | add ID | remove ID | replace ID | await-voters | compare";
     let arguments: Vec<String> = env::args().skip(1).collect();
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     let (directory, command) = arguments.split_first().ok_or(USAGE)?;
@@ -247,9 +235,11 @@ async fn main() -> Result<(), BoxError> {
         return Cluster { directory, host, port: port.parse::<u16>()?.into() }.init();
     }
     let cluster: Cluster = serde_json::from_slice(&fs::read(format!("{directory}/cluster.json"))?)?;
+    // Only on the operator's word: a member that has lost its disk must not found another cluster.
+    let start = if command.first() == Some(&"found") { Start::Found } else { Start::Resume };
     match command {
-        ["serve", id] => cluster.serve(id.parse()?, false).await,
-        ["serve", id, "sqlite-log"] => cluster.serve(id.parse()?, true).await,
+        ["found" | "serve", id] => cluster.serve(id.parse()?, start, false).await,
+        ["found" | "serve", id, "sqlite-log"] => cluster.serve(id.parse()?, start, true).await,
         ["append"] => cluster.append().await,
         ["add", id] => cluster.ask(&Request::Add(id.parse()?)).await,
         ["remove", id] => cluster.ask(&Request::Remove(id.parse()?)).await,

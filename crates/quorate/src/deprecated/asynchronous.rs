@@ -24,6 +24,8 @@ use crate::{
 ///
 /// For an `async` query, let [`Member::read`](crate::Member::read) return a handle of the database,
 /// and query that. It then sees at least every command that was acknowledged before the read.
+#[cfg_attr(not(quorate_api), doc(hidden))]
+#[deprecated = "implement `AsyncMachine`"]
 pub trait AsyncStateMachine: Send + Sync + 'static {
     /// The commands that clients propose.
     type Command;
@@ -77,6 +79,8 @@ pub trait AsyncStateMachine: Send + Sync + 'static {
 /// [`Config::start_async`](crate::Config::start_async) and
 /// [`Member::stop_async`](crate::Member::stop_async). Dropping the last handle stops the member
 /// without waiting for it.
+#[cfg_attr(not(quorate_api), doc(hidden))]
+#[deprecated = "implement `AsyncMachine`, and use `OnRuntime`"]
 pub struct Async<M> {
     machine: M,
     block_on: Arc<BlockOn>,

@@ -14,6 +14,8 @@ use crate::{
 ///
 /// A state on disk also implements [`position`](Self::position) and [`sync`](Self::sync), as
 /// `examples/service` does.
+#[cfg_attr(not(quorate_api), doc(hidden))]
+#[deprecated = "implement `Machine`"]
 pub trait BatchStateMachine: Send + Sync + 'static {
     /// The commands that clients propose.
     type Command;
@@ -67,6 +69,8 @@ pub trait BatchStateMachine: Send + Sync + 'static {
 
 /// Makes a [`BatchStateMachine`] a [`StateMachine`]: `config.start(Batched::new(machine))`.
 #[derive(Debug, Default)]
+#[cfg_attr(not(quorate_api), doc(hidden))]
+#[deprecated = "implement `Machine`, which needs no wrapper"]
 pub struct Batched<M>(Hosted<Adapter<M>>);
 
 /// Makes a [`BatchStateMachine`] a [`Machine`].
@@ -126,12 +130,16 @@ impl<M: BatchStateMachine> Batched<M> {
 
 impl<M: BatchStateMachine> Member<Batched<M>> {
     /// [`propose`](Self::propose) with a typed command; errors and cancellation are the same.
+    #[cfg_attr(not(quorate_api), doc(hidden))]
+    #[deprecated = "use `Replica::propose`"]
     pub async fn propose_command(&self, command: &M::Command) -> Result<M::Answer, Error> {
         self.propose(Batched::<M>::encode(command)?).await
     }
 
     /// [`propose_once`](Self::propose_once) with a typed command; errors and cancellation are the
     /// same.
+    #[cfg_attr(not(quorate_api), doc(hidden))]
+    #[deprecated = "use `Replica::propose`, and its option `session`"]
     pub async fn propose_command_once(
         &self,
         request: RequestId,

@@ -12,6 +12,8 @@ use crate::{AnswerCodec, BoxError, StateMachine};
 ///
 /// Every type with this trait is a [`StateMachine`], which is what
 /// [`Config::start`](crate::Config::start) takes.
+#[cfg_attr(not(quorate_api), doc(hidden))]
+#[deprecated = "implement `Machine`"]
 pub trait TryStateMachine: Send + Sync + 'static {
     /// The result of a command, returned to its proposer. It never leaves the member where the
     /// command was proposed.

@@ -16,6 +16,8 @@ impl<M: StateMachine> Member<M> {
     /// # Errors
     /// [`Error`]; its [`has_no_effect`](Error::has_no_effect) tells whether the command may be
     /// proposed again.
+    #[cfg_attr(not(quorate_api), doc(hidden))]
+    #[deprecated = "use `Replica::propose`"]
     pub async fn propose(&self, command: impl AsRef<[u8]>) -> Result<M::Answer, Error> {
         self.submit(command).await
     }
@@ -31,6 +33,8 @@ impl<M: StateMachine> Member<M> {
     ///
     /// # Cancel safety
     /// Dropping the future is like a timeout: call it again with the same request and command.
+    #[cfg_attr(not(quorate_api), doc(hidden))]
+    #[deprecated = "use `Replica::propose`, and its option `session`"]
     pub async fn propose_once(
         &self,
         request: RequestId,
@@ -49,6 +53,8 @@ impl<M: StateMachine> Member<M> {
     /// # Panics
     /// If the state machine calls it while applying a command or restoring a snapshot, which would
     /// deadlock.
+    #[cfg_attr(not(quorate_api), doc(hidden))]
+    #[deprecated = "blocks its thread: use `Replica::read`, and its option `local`"]
     pub fn read_stale<T>(&self, look: impl FnOnce(&M) -> T) -> T {
         self.look_blocking(look)
     }

@@ -10,6 +10,7 @@ impl Config {
     /// founder, therefore begin a second cluster. They end when a member of the old one calls, and
     /// the commands that they acknowledged until then are not in the old cluster.
     #[deprecated = "takes a lost disk for a first start: use `Config::founder` and `Start`"]
+    #[cfg_attr(not(quorate_api), doc(hidden))]
     pub fn new<A: Into<String>>(
         data_dir: impl Into<PathBuf>,
         me: u64,
@@ -24,6 +25,8 @@ impl Config {
     ///
     /// # Errors
     /// A member has run in the directory, a setting is invalid, or the disk failed.
+    #[cfg_attr(not(quorate_api), doc(hidden))]
+    #[deprecated = "use `Config::open` with `Start::Found`"]
     pub fn bootstrap(&self) -> Result<(), FatalError> {
         startup::bootstrap(self).map_err(FatalError::new)
     }
@@ -34,6 +37,8 @@ impl Config {
     ///
     /// It has no effect if the previous start had it too. Remove it once the member runs.
     #[must_use]
+    #[cfg_attr(not(quorate_api), doc(hidden))]
+    #[deprecated = "use `Config::open` with `Start::Force`"]
     pub fn force_new_cluster(self) -> Self {
         self.forcing()
     }
@@ -50,6 +55,8 @@ impl Config {
     /// The backup is damaged, lacks a group or has one under another's name; the time is missing or
     /// not recent; the directory holds a member; the disk failed. An interrupted restore can be run
     /// again.
+    #[cfg_attr(not(quorate_api), doc(hidden))]
+    #[deprecated = "use `Config::open` with `Start::Restore`"]
     pub fn restore(
         &self,
         backup: impl AsRef<Path>,
@@ -65,6 +72,7 @@ impl Config {
     /// # Errors
     /// Those of `restore`, except for the time.
     #[deprecated = "a second restore of several founders repeats indexes: use `Start::Restore`"]
+    #[cfg_attr(not(quorate_api), doc(hidden))]
     pub fn restore_backup(&self, backup: impl AsRef<Path>) -> Result<(), FatalError> {
         self.restore(backup, RestoreOptions::lenient())
     }
@@ -75,6 +83,8 @@ impl Config {
     /// # Errors
     /// The directory is damaged, in use or another member's, the address cannot be bound, or a
     /// setting is invalid. A failed first start does not claim the directory.
+    #[cfg_attr(not(quorate_api), doc(hidden))]
+    #[deprecated = "use `Config::open`"]
     pub fn start<M: StateMachine>(self, machine: M) -> Result<Member<M>, FatalError> {
         threads::start(&self, machine).map_err(FatalError::new)
     }
@@ -84,6 +94,8 @@ impl Config {
     /// # Cancel safety
     /// If the future is dropped, the start is completed and the member is stopped again. The
     /// directory is in use until then.
+    #[cfg_attr(not(quorate_api), doc(hidden))]
+    #[deprecated = "use `Config::open`"]
     pub async fn start_async<M: StateMachine>(self, machine: M) -> Result<Member<M>, FatalError> {
         let start = move || threads::start(&self, machine);
         threads::unblock(&quorate_host::JobThreads, "start", start).await.map_err(FatalError::new)

@@ -6,6 +6,8 @@ use crate::{AnswerCodec, BoxError, FrozenState, StateMachine, machine::unstreame
 
 /// A state machine whose snapshots are streamed, and written while commands go on. Start it as
 /// [`Streamed`]. The rules of [`TryStateMachine`](crate::TryStateMachine) hold for it too.
+#[cfg_attr(not(quorate_api), doc(hidden))]
+#[deprecated = "implement `Machine`, with `type Snapshot = FrozenState`"]
 pub trait StreamingStateMachine: Send + Sync + 'static {
     /// The result of a command, returned to its proposer.
     type Answer: Send + 'static;
@@ -46,6 +48,8 @@ pub trait StreamingStateMachine: Send + Sync + 'static {
 /// `apply` must store the command's index atomically with its effects, even if it has none, and
 /// `restore` must store the snapshot's. Neither needs to sync. An interrupted `restore` is repeated
 /// at the next start.
+#[cfg_attr(not(quorate_api), doc(hidden))]
+#[deprecated = "implement `Machine`, with `position` and `sync`"]
 pub trait OnDiskStateMachine: StreamingStateMachine {
     /// The index that the last `apply` or `restore` stored; 0 for an empty state.
     fn applied(&self) -> u64;
@@ -66,10 +70,14 @@ pub trait OnDiskStateMachine: StreamingStateMachine {
 
 /// Makes a [`StreamingStateMachine`] a [`StateMachine`]: `config.start(Streamed(machine))`.
 #[derive(Debug, Default)]
+#[cfg_attr(not(quorate_api), doc(hidden))]
+#[deprecated = "implement `Machine`, which needs no wrapper"]
 pub struct Streamed<M>(pub M);
 
 /// Makes an [`OnDiskStateMachine`] a [`StateMachine`]: `config.start(OnDisk(machine))`.
 #[derive(Debug, Default)]
+#[cfg_attr(not(quorate_api), doc(hidden))]
+#[deprecated = "implement `Machine`, which needs no wrapper"]
 pub struct OnDisk<M>(pub M);
 
 /// The functions of [`StateMachine`] that a wrapped [`StreamingStateMachine`] supplies.

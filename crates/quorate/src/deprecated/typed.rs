@@ -16,6 +16,8 @@ use crate::{
 /// state behind `Arc`s, so that a clone is quick.
 ///
 /// [`MessagePack`] has the rules for changing the types.
+#[cfg_attr(not(quorate_api), doc(hidden))]
+#[deprecated = "implement `Machine`, with `type Snapshot = Self`"]
 pub trait TypedStateMachine: Clone + Serialize + DeserializeOwned + Send + Sync + 'static {
     /// The commands that clients propose.
     type Command: Serialize + DeserializeOwned;
@@ -28,6 +30,8 @@ pub trait TypedStateMachine: Clone + Serialize + DeserializeOwned + Send + Sync 
 
 /// Makes a [`TypedStateMachine`] a [`StateMachine`]: `config.start(Typed(machine))`.
 #[derive(Debug, Default)]
+#[cfg_attr(not(quorate_api), doc(hidden))]
+#[deprecated = "implement `Machine`, which needs no wrapper"]
 pub struct Typed<M>(pub M);
 
 impl<M: TypedStateMachine> Typed<M> {
@@ -45,6 +49,8 @@ impl<M: TypedStateMachine> Member<Typed<M>> {
     ///
     /// # Errors
     /// Those of `propose`; [`Error::Invalid`] if the encoded command cannot be decoded again.
+    #[cfg_attr(not(quorate_api), doc(hidden))]
+    #[deprecated = "use `Replica::propose`"]
     pub async fn propose_typed(&self, command: &M::Command) -> Result<M::Answer, Error> {
         self.replicate(None, encode_command::<MessagePack, _>(command)?).await
     }
@@ -53,6 +59,8 @@ impl<M: TypedStateMachine> Member<Typed<M>> {
     ///
     /// # Errors
     /// Those of `propose_once`; [`Error::Invalid`] if the encoded command cannot be decoded again.
+    #[cfg_attr(not(quorate_api), doc(hidden))]
+    #[deprecated = "use `Replica::propose`, and its option `session`"]
     pub async fn propose_typed_once(
         &self,
         request: RequestId,

@@ -22,7 +22,7 @@ use crate::{
 
 impl<M: StateMachine> Member<M> {
     /// Writes a [backup](Self::backup) of every group into the new directory `dir`, for
-    /// [`Config::restore`](crate::Config::restore). Returns each group's index. Each
+    /// [`Start::Restore`](crate::Start::Restore). Returns each group's index. Each
     /// holds everything that was acknowledged before this call; groups have no common order, so
     /// they are not of one instant.
     ///

@@ -38,7 +38,7 @@ const UNTIMED_STEP: u64 = 1 << 40;
 /// The name of a group's file in the directory of a backup, before its id.
 const FILE_PREFIX: &str = "group-";
 
-/// The options of [`Config::restore`], which must be the same on every founder.
+/// The options of a [restore](crate::Start::Restore), which must be the same on every founder.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RestoreOptions {
     began: Option<SystemTime>,
@@ -142,7 +142,7 @@ fn base_index(
     let usable = PLAUSIBLE_MICROS.start.max(highest.saturating_add(1))..PLAUSIBLE_MICROS.end;
     let is_clock_usable = usable.contains(&micros(now));
     if options.is_lenient && !(is_sole_founder && is_clock_usable) {
-        tracing::warn!("another restore of this cluster may repeat indexes: use `Config::restore`");
+        tracing::warn!("another restore of this cluster may repeat indexes: use `Start::Restore`");
         let base = highest.saturating_add(UNTIMED_STEP / 2).checked_next_multiple_of(UNTIMED_STEP);
         return base.context("the backup's index is too high");
     }

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use quorate::{MemberRole, Typed, TypedStateMachine};
+use quorate::{Hosted, MemberRole, RestoreOptions};
 use quorate_test_support::{PATIENCE, Wait};
 use serde::{Deserialize, Serialize};
 
@@ -12,17 +12,21 @@ use super::*;
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Numbers(pub(crate) Vec<u64>);
 
-impl TypedStateMachine for Numbers {
+impl Machine for Numbers {
     type Command = u64;
     type Answer = usize;
+    type Codec = MessagePack;
+    type Snapshot = Self;
 
-    fn apply(&mut self, _index: u64, number: u64) -> usize {
-        self.0.push(number);
-        self.0.len()
+    fn apply(&mut self, batch: Batch<u64>) -> Result<Vec<usize>, BoxError> {
+        Ok(batch.map(|_index, number| {
+            self.0.push(number);
+            self.0.len()
+        }))
     }
 }
 
-pub(crate) type Node = Member<Typed<Numbers>>;
+pub(crate) type Node = Replica<Numbers>;
 
 pub(crate) struct Cluster {
     pub(crate) root: TempDir,
@@ -46,7 +50,7 @@ impl Cluster {
     /// A later member joins through the last founder.
     pub(crate) fn config(&self, id: u64) -> Config {
         let config = if id <= self.founders {
-            Config::new(self.dir(id), id, (1..=self.founders).map(|id| (id, self.address(id))))
+            Config::founder(self.dir(id), id, (1..=self.founders).map(|id| (id, self.address(id))))
         } else {
             Config::join(self.dir(id), id, self.address(id), [self.address(self.founders)])
         };
@@ -63,29 +67,41 @@ impl Cluster {
 }
 
 pub(crate) fn started(config: Config) -> Node {
-    config.start(Typed(Numbers::default())).unwrap()
+    config.launch(Numbers::default()).unwrap()
+}
+
+pub(crate) fn forced(config: Config) -> Node {
+    block_on(config.open(Start::Force, Numbers::default())).unwrap()
+}
+
+pub(crate) fn restored(
+    config: Config,
+    backup: &Path,
+    options: RestoreOptions,
+) -> Result<Node, FatalError> {
+    block_on(config.open(Start::Restore(backup.into(), options), Numbers::default()))
 }
 
 /// The error of a start that fails, with a short timeout for asking the other members.
 pub(crate) fn refusal(config: Config) -> String {
     let config = config.request_timeout(Duration::from_millis(300));
-    config.start(Typed(Numbers::default())).unwrap_err().to_string()
+    config.launch(Numbers::default()).unwrap_err().to_string()
 }
 
 pub(crate) async fn add(member: &Node, numbers: std::ops::Range<u64>) {
     for number in numbers {
-        member.propose_typed(&number).await.unwrap();
+        member.propose(&number).await.unwrap();
     }
 }
 
 /// Asserts that the member has exactly the numbers below `count`.
 pub(crate) async fn has(member: &Node, count: u64) {
-    let numbers = member.read(|numbers| numbers.0.0.clone()).await.unwrap();
+    let numbers = member.read(|numbers| numbers.0.clone()).await.unwrap();
     assert_eq!(numbers, (0..count).collect::<Vec<_>>(), "member {}", member.id());
 }
 
 /// Cuts these members' logs, so that a member that is far behind needs a snapshot.
-pub(crate) async fn cut<M: StateMachine>(members: &[Member<M>]) {
+pub(crate) async fn cut<M: Machine>(members: &[Replica<M>]) {
     for member in members {
         member.read(|_| ()).await.unwrap();
         member.take_snapshot().await.unwrap();
@@ -114,7 +130,15 @@ pub(crate) fn metric<M: StateMachine>(member: &Member<M>, name: &str) -> u64 {
 }
 
 pub(crate) async fn open(member: &Node, group: u64) -> Node {
-    member.open_group(group, Typed(Numbers::default())).await.unwrap()
+    open_as(member, group, Numbers::default()).await.unwrap()
+}
+
+pub(crate) async fn open_as<M: Machine>(
+    member: &Node,
+    group: u64,
+    machine: M,
+) -> Result<Replica<M>, FatalError> {
+    member.open_group(group, Hosted::new(machine)).await.map(Replica::from)
 }
 
 /// Waits until the member ends by itself, and returns why.

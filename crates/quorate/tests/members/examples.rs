@@ -58,8 +58,8 @@ fn a_late_holder_of_a_lock_is_refused_by_its_token() {
 struct Process(Child);
 
 impl Process {
-    fn start(id: u64, directory: &Path) -> Self {
-        Self::serving(example("kv").arg(id.to_string()).arg(directory))
+    fn start(id: u64, directory: &Path, words: &[&str]) -> Self {
+        Self::serving(example("kv").arg(id.to_string()).arg(directory).args(words))
     }
 
     fn serving(command: &mut Command) -> Self {
@@ -92,8 +92,8 @@ fn ask(id: u64, command: &str) -> String {
 #[test]
 fn the_store_keeps_what_it_acknowledged_when_any_process_is_killed() {
     let directory = tempfile::tempdir().unwrap();
-    assert!(example("kv").arg("init").arg(directory.path()).status().unwrap().success());
-    let mut processes: Vec<_> = (1..=3).map(|id| Process::start(id, directory.path())).collect();
+    let mut processes: Vec<_> =
+        (1..=3).map(|id| Process::start(id, directory.path(), &["found"])).collect();
     for killed in 1..=3 {
         let other = killed % 3 + 1;
         assert_eq!(ask(killed, &format!("set k{killed} v")), "ok");
@@ -101,7 +101,8 @@ fn the_store_keeps_what_it_acknowledged_when_any_process_is_killed() {
         assert_eq!(ask(other, &format!("get k{killed}")), r#"Some("v")"#);
         assert_eq!(ask(other, &format!("set-if-not-exists k{killed} w")), "no");
         assert_eq!(ask(other, &format!("set-if-not-exists n{killed} w")), "ok");
-        processes[usize::try_from(killed).unwrap() - 1] = Process::start(killed, directory.path());
+        processes[usize::try_from(killed).unwrap() - 1] =
+            Process::start(killed, directory.path(), &[]);
     }
     assert_eq!(ask(2, "delete-if-equals k1 w"), "no");
     assert_eq!(ask(2, "delete-if-equals k1 v"), "ok");
@@ -123,11 +124,12 @@ fn the_service_applies_each_acknowledged_command_once_under_kill_9() {
     let host = super::address(1).replace(":2380", "");
     assert!(service(&["init", &host, "28700"]).status().unwrap().success());
     assert!(!service(&["init", &host, "28700"]).output().unwrap().status.success());
-    let serve = |id: usize| {
+    let run = |verb, id: usize| {
         let log = id.is_multiple_of(2).then_some("sqlite-log");
-        Process::serving(service(&["serve", &id.to_string()]).args(log))
+        Process::serving(service(&[verb, &id.to_string()]).args(log))
     };
-    let mut members = Vec::from([1, 2, 3].map(serve));
+    let serve = |id| run("serve", id);
+    let mut members = Vec::from([1, 2, 3].map(|id| run("found", id)));
     let mut clients = ["ann", "ben", "cem"].map(|name| {
         let mut command = service(&["append"]);
         let mut client = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();

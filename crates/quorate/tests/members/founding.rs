@@ -1,4 +1,4 @@
-//! Bootstraps, lost disks, and clusters that begin from a backup.
+//! Foundings, lost disks, and clusters that begin from a backup.
 
 use std::{fs, time::SystemTime};
 
@@ -7,18 +7,25 @@ use quorate::RestoreOptions;
 use super::{cluster::*, *};
 
 #[tokio::test]
-async fn only_a_bootstrapped_directory_founds_a_cluster() {
-    let cluster = Cluster::new(28201, 1);
-    let config = || Config::founder(cluster.dir(1), 1, [(1, cluster.address(1))]);
-    assert!(refusal(config()).contains("once with `Start::Found`"));
-    config().bootstrap().unwrap();
-    add(&started(config()), 0..2).await;
-    assert!(config().bootstrap().unwrap_err().to_string().contains("holds a member already"));
-    assert!(!cluster.dir(1).join("bootstrap").exists());
-    has(&started(config()), 2).await;
-    fs::remove_dir_all(cluster.dir(1)).unwrap();
-    assert!(refusal(config()).contains("holds no member"));
-    assert!(cluster.config(2).bootstrap().is_err());
+async fn only_the_operators_word_founds_a_cluster() {
+    let cluster = Cluster::new(28401, 1);
+    let open = |start| cluster.config(1).open(start, Numbers::default());
+    for is_disk_lost in [false, true] {
+        for start in [Start::Resume, Start::Force] {
+            let why = open(start).await.unwrap_err().to_string();
+            assert!(why.contains("once with `Start::Found`"), "{is_disk_lost}: {why}");
+        }
+        add(&open(Start::Found).await.unwrap(), 0..2).await;
+        for start in [Start::Resume, Start::Found] {
+            has(&open(start).await.unwrap(), 2).await;
+        }
+        fs::remove_dir_all(cluster.dir(1)).unwrap();
+    }
+    // A founding that fails leaves no permission behind.
+    let hasty = cluster.config(1).election_timeout(Duration::ZERO);
+    assert!(hasty.open(Start::Found, Numbers::default()).await.is_err());
+    assert!(open(Start::Resume).await.is_err());
+    assert!(refusal(cluster.config(2)).contains("cannot join"));
 }
 
 #[tokio::test]
@@ -75,19 +82,17 @@ async fn restore_has_all_groups_and_repeats_no_index() {
     assert!(member.backup_all(path("all")).await.is_err());
 
     let (new, usual) = (Cluster::new(28205, 1), RestoreOptions::default());
-    let restore = |name, options| new.config(1).restore(path(name), options);
+    let restore = |name, options| restored(new.config(1), &path(name), options);
     assert!(
         restore("all/group-0", usual).unwrap_err().to_string().contains("lacks the groups [7]")
     );
-    restore("all/group-0", usual.allow_missing_groups()).unwrap();
-    new.start(1).backup_all(path("partial")).await.unwrap();
+    let lacking = usual.allow_missing_groups();
+    restore("all/group-0", lacking).unwrap().backup_all(path("partial")).await.unwrap();
     fs::remove_dir_all(new.dir(1)).unwrap();
-    restore("partial", usual).unwrap();
-    let given_up = new.start(1).applied();
+    let given_up = restore("partial", usual).unwrap().applied();
     fs::remove_dir_all(new.dir(1)).unwrap();
 
-    restore("all", usual).unwrap();
-    let first = new.start(1);
+    let first = restore("all", usual).unwrap();
     first.add_voter(2, new.address(2)).await.unwrap();
     let second = new.start(2);
     for (group, count) in [(open(&first, 7).await, 3), (open(&second, 7).await, 3), (second, 2)] {
@@ -101,15 +106,12 @@ async fn second_restore_of_several_founders_repeats_no_index_or_cluster_id() {
     let (source, cluster) = (Cluster::new(28251, 1), Cluster::new(28252, 2));
     let (backup, usual) = (source.root.path().join("backup"), RestoreOptions::default());
     source.start(1).backup(&backup).await.unwrap();
-    let untimed = cluster.config(1).restore(&backup, usual).unwrap_err();
+    let untimed = restored(cluster.config(1), &backup, usual).unwrap_err();
     assert!(untimed.to_string().contains("`RestoreOptions::began_at`"), "{untimed}");
     let mut earlier = (0, Vec::new());
     for _ in 0..2 {
         let options = usual.began_at(SystemTime::now());
-        for id in [1, 2] {
-            cluster.config(id).restore(&backup, options).unwrap();
-        }
-        let members = cluster.start_all();
+        let members = [1, 2].map(|id| restored(cluster.config(id), &backup, options).unwrap());
         let identity = fs::read(cluster.dir(1).join("identity")).unwrap();
         assert!(members[0].applied() > earlier.0 && identity != earlier.1);
         add(&members[0], 0..3).await;
@@ -132,14 +134,10 @@ async fn backup_under_another_groups_name_is_refused() {
     let (config, usual) = (new.config(1), RestoreOptions::default());
     let lacking = usual.allow_missing_groups();
     for (name, options) in [("all", usual), ("all", lacking), ("all/group-7", usual)] {
-        let refused = config.restore(path(name), options).unwrap_err();
+        let refused = restored(config.clone(), &path(name), options).unwrap_err();
         assert!(refused.to_string().contains("is a backup of group 7"), "{refused}");
     }
-    config.restore(path("all/group-7"), lacking).unwrap();
-    has(&new.start(1), 3).await;
-    fs::remove_dir_all(new.dir(1)).unwrap();
-    config.restore_backup(path("all/group-7")).unwrap();
-    has(&new.start(1), 3).await;
+    has(&restored(config, &path("all/group-7"), lacking).unwrap(), 3).await;
 }
 
 #[tokio::test]
@@ -147,10 +145,9 @@ async fn member_of_an_earlier_restore_does_not_end_the_new_cluster() {
     let (source, cluster) = (Cluster::new(28206, 1), Cluster::new(28207, 3));
     let backup = source.root.path().join("backup");
     source.start(1).backup(&backup).await.unwrap();
-    let restore = |id| {
-        cluster.config(id).restore_backup(&backup).unwrap();
-        cluster.start(id)
-    };
+    // With the same time, both restores have the same cluster id.
+    let options = RestoreOptions::default().began_at(SystemTime::now());
+    let restore = |id| restored(cluster.config(id), &backup, options).unwrap();
     let earlier = [1, 2, 3].map(restore);
     add(&earlier[2], 5..6).await;
     for id in [1, 2] {

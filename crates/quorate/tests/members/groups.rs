@@ -1,13 +1,13 @@
 //! Many groups in one member.
 
-use quorate::{Error, MemberRole, Typed};
+use quorate::{Error, MemberRole};
 
 use super::{cluster::*, *};
 
 async fn open_all(member: &Node) -> Vec<Node> {
     let mut groups = Vec::new();
     for id in 1..=4 {
-        groups.push(member.open_group(id, Typed(Numbers::default())).await.unwrap());
+        groups.push(open(member, id).await);
     }
     groups
 }
@@ -21,7 +21,7 @@ async fn groups_have_their_own_states_and_follow_the_clusters_members() {
         add(group, 0..3 * group.group()).await;
     }
     for id in [0, 1] {
-        let again = members[0].open_group(id, Journal::default()).await.unwrap_err().to_string();
+        let again = open_as(&members[0], id, Journal::default()).await.unwrap_err().to_string();
         assert!(again.contains("opened here before"), "{again}");
     }
     has(&members[1], 0).await;
@@ -47,7 +47,7 @@ async fn groups_have_their_own_states_and_follow_the_clusters_members() {
 #[tokio::test]
 async fn a_removed_member_stays_until_its_groups_have_other_voters() {
     let cluster = Cluster::new(28042, 1);
-    let open = async |member: &Node| member.open_group(5, Typed(Numbers::default())).await.unwrap();
+    let open = async |member: &Node| open(member, 5).await;
     let first = cluster.start(1);
     add(&open(&first).await, 0..3).await;
     first.add_voter(2, cluster.address(2)).await.unwrap();
@@ -77,7 +77,7 @@ async fn cancelled_open_group_can_be_repeated() {
     let polled = pin!(open(&member, 7)).poll(&mut Context::from_waker(Waker::noop()));
     let group = if let Poll::Ready(group) = polled { group } else { open(&member, 7).await };
     has(&group, 2).await;
-    assert!(member.open_group(7, Typed(Numbers::default())).await.is_err());
+    assert!(open_as(&member, 7, Numbers::default()).await.is_err());
 }
 
 #[tokio::test]
@@ -131,7 +131,7 @@ async fn group_moves_between_members_and_is_removed() {
     }
     let has_snapshot = |id: u64| cluster.dir(id).join(format!("snapshots/{id:016x}-7")).exists();
     members[2].create_group(7, &[1]).await.unwrap();
-    assert!(members[1].open_group(7, Journal::default()).await.is_err());
+    assert!(open_as(&members[1], 7, Journal::default()).await.is_err());
     let first = open(&members[0], 7).await;
     add(&first, 0..9).await;
     first.take_snapshot().await.unwrap();
@@ -161,13 +161,13 @@ async fn group_moves_between_members_and_is_removed() {
     cut(&members).await;
     drop((members.pop(), third));
     second.remove_group(7).await.unwrap();
-    assert_eq!(second.propose_typed(&0).await, Err(Error::GroupRemoved));
+    assert_eq!(second.propose(&0).await, Err(Error::GroupRemoved));
     assert_eq!(second.take_snapshot().await, Err(Error::GroupRemoved));
     assert!(!has_snapshot(2) && has_snapshot(3));
     let third = cluster.start(3);
     until(async || !has_snapshot(3)).await;
     assert_eq!(third.groups(), [(0, [1, 2, 3].into())].into());
     drop(third);
-    let again = cluster.start(3).open_group(7, Journal::default()).await.unwrap_err();
+    let again = open_as(&cluster.start(3), 7, Journal::default()).await.unwrap_err();
     assert!(again.to_string().contains("removed"), "{again}");
 }

@@ -1,17 +1,15 @@
 //! Batches, async state machines, and state machines that hang, panic or belong to another log.
 
 use std::{
-    io::{Read, Write},
+    io::Write,
     sync::atomic::{AtomicBool, Ordering::SeqCst},
 };
 
 use parking_lot::{Condvar, Mutex};
-use quorate::{
-    Async, AsyncStateMachine, BatchStateMachine, Batched, BoxError, Error, FatalKind, FrozenState,
-    LogPosition, MemoryLog, MessagePack, Typed, TypedStateMachine,
-};
+use quorate::{AsyncMachine, Error, FatalKind, MemoryLog, OnRuntime};
 use quorate_test_support::wait_until;
 use serde::{Deserialize, Serialize};
+use tokio::sync::Barrier;
 
 use super::{cluster::*, *};
 
@@ -25,6 +23,7 @@ struct Disk {
     hangs_from: Mutex<usize>,
     released: Condvar,
     snapshot_panics: AtomicBool,
+    snapshot_fails: AtomicBool,
 }
 
 impl Disk {
@@ -53,18 +52,20 @@ enum Command {
 
 struct Counter(Arc<Disk>);
 
-fn counter(disk: &Arc<Disk>) -> Batched<Counter> {
-    Batched::new(Counter(Arc::clone(disk)))
+fn counter(disk: &Arc<Disk>) -> Counter {
+    Counter(Arc::clone(disk))
 }
 
-impl BatchStateMachine for Counter {
+impl Machine for Counter {
     type Answer = u64;
     type Codec = MessagePack;
     type Command = Command;
+    type Snapshot = FrozenState;
 
     const BATCH_COMMANDS_MAX: usize = 3;
 
-    fn apply(&mut self, batch: Vec<(u64, Command)>, at: LogPosition) -> Result<Vec<u64>, BoxError> {
+    fn apply(&mut self, batch: Batch<Command>) -> Result<Vec<u64>, BoxError> {
+        let (at, batch) = (batch.position(), Vec::from_iter(batch));
         let Disk { stored, batches, hangs_from, released, .. } = &*self.0;
         batches.lock().push(batch.len());
         let (number, began) = (batches.lock().len(), Instant::now());
@@ -80,6 +81,9 @@ impl BatchStateMachine for Counter {
 
     fn snapshot(&self) -> Result<FrozenState, BoxError> {
         assert!(!self.0.snapshot_panics.swap(false, SeqCst), "as it was told to");
+        if self.0.snapshot_fails.swap(false, SeqCst) {
+            return Err("as it was told to".into());
+        }
         let count = self.0.stored.lock().1;
         Ok(FrozenState::new(move |to| Ok(write!(to, "{count}")?)))
     }
@@ -114,20 +118,20 @@ fn eventually(holds: impl FnMut() -> bool) {
     wait_until("the condition holds", holds);
 }
 
-fn commit(member: &Member<Batched<Counter>>) -> u64 {
+fn commit(member: &Replica<Counter>) -> u64 {
     block_on(member.status()).unwrap().commit
 }
 
 #[test]
 fn batch_is_answered_while_a_later_one_hangs() {
     let (cluster, disk) = (Cluster::new(28361, 1), Arc::<Disk>::default());
-    let member = cluster.config(1).start(counter(&disk)).unwrap();
+    let member = cluster.config(1).launch(counter(&disk)).unwrap();
     let _release = Release(&disk);
     disk.hang_from(1);
-    drop(begin(member.propose_command(&Command::Count)));
+    drop(begin(member.propose(&Command::Count)));
     eventually(|| !disk.batches.lock().is_empty());
     let before = commit(&member);
-    let [.., third, _, fifth] = [(); 5].map(|()| begin(member.propose_command(&Command::Slow)));
+    let [.., third, _, fifth] = [(); 5].map(|()| begin(member.propose(&Command::Slow)));
     eventually(|| commit(&member) == before + 5);
     // A later round of Raft, so the committed entries are in the apply queue.
     commit(&member);
@@ -141,14 +145,14 @@ fn batch_is_answered_while_a_later_one_hangs() {
 #[test]
 fn retry_in_the_same_run_gets_the_first_answer() {
     let (cluster, disk) = (Cluster::new(28362, 1), Arc::<Disk>::default());
-    let member = cluster.config(1).start(counter(&disk)).unwrap();
+    let member = cluster.config(1).launch(counter(&disk)).unwrap();
     let (_release, request) = (Release(&disk), block_on(member.open_session()).unwrap());
     disk.hang_from(1);
-    drop(begin(member.propose_command(&Command::Count)));
+    drop(begin(member.propose(&Command::Count)));
     eventually(|| !disk.batches.lock().is_empty());
     let before = commit(&member);
     let calls = [request, request, request.next()]
-        .map(|request| begin(member.propose_command_once(request, &Command::Count)));
+        .map(|request| begin(member.propose(&Command::Count).session(request)));
     eventually(|| commit(&member) >= before + 3);
     disk.hang_from(0);
     assert_eq!(calls.map(block_on), [Ok(2), Ok(2), Ok(3)]);
@@ -157,7 +161,7 @@ fn retry_in_the_same_run_gets_the_first_answer() {
 #[test]
 fn confirmed_read_does_not_block_on_a_hung_apply() {
     let (cluster, disk) = (Cluster::new(28363, 1), Arc::<Disk>::default());
-    let member = cluster.config(1).start(counter(&disk)).unwrap();
+    let member = cluster.config(1).launch(counter(&disk)).unwrap();
     let _release = Release(&disk);
     let read = || Box::pin(member.read(|counter| counter.0.stored.lock().1));
     let mut confirmed = read();
@@ -166,7 +170,7 @@ fn confirmed_read_does_not_block_on_a_hung_apply() {
     }
     assert_eq!(block_on(read()), Ok(0));
     disk.hang_from(1);
-    drop(begin(member.propose_command(&Command::Count)));
+    drop(begin(member.propose(&Command::Count)));
     eventually(|| !disk.batches.lock().is_empty());
     assert!(poll(&mut confirmed).is_pending());
     disk.hang_from(0);
@@ -181,12 +185,13 @@ fn read_is_send_with_a_result_that_is_not() {
     }
     let (member, _root) = alone();
     assert_eq!(sent(member.read(|_| std::rc::Rc::new(1))), Ok(1.into()));
+    assert_eq!(sent(Member::read(&member, |_| std::rc::Rc::new(1))), Ok(1.into()));
 }
 
 #[tokio::test]
 async fn hung_leader_hands_over_and_is_removed() {
     let (cluster, disks) = (Cluster::new(28364, 3), [(); 3].map(|()| Arc::<Disk>::default()));
-    let start = |(id, disk)| cluster.config(id).start(counter(disk)).unwrap();
+    let start = |(id, disk)| cluster.config(id).launch(counter(disk)).unwrap();
     let members: Vec<_> = (1..).zip(&disks).map(start).collect();
     for member in &members {
         member.read(|_| ()).await.unwrap();
@@ -194,33 +199,34 @@ async fn hung_leader_hands_over_and_is_removed() {
     let leader = members.iter().position(|it| it.leader() == Some(it.id())).unwrap();
     let (_release, other) = (Release(&disks[leader]), &members[(leader + 1) % 3]);
     disks[leader].hang_from(1);
-    assert_eq!(other.propose_command(&Command::Count).await, Ok(1));
+    assert_eq!(other.propose(&Command::Count).await, Ok(1));
     other.remove_member(members[leader].id()).await.unwrap();
-    assert_eq!(other.propose_command(&Command::Count).await, Ok(2));
+    assert_eq!(other.propose(&Command::Count).await, Ok(2));
 }
 
 #[tokio::test]
 async fn snapshot_for_a_peer_is_repeated_after_a_panic() {
     let (cluster, disk) = (Cluster::new(28365, 1), Arc::<Disk>::default());
-    let member = cluster.config(1).start(counter(&disk)).unwrap();
+    let member = cluster.config(1).launch(counter(&disk)).unwrap();
     for _ in 0..10 {
-        member.propose_command(&Command::Count).await.unwrap();
+        member.propose(&Command::Count).await.unwrap();
         cut(std::slice::from_ref(&member)).await;
     }
     disk.snapshot_panics.store(true, SeqCst);
+    disk.snapshot_fails.store(true, SeqCst);
     member.add_learner(2, cluster.address(2)).await.unwrap();
-    let second = cluster.config(2).start(counter(&Arc::default())).unwrap();
+    let second = cluster.config(2).launch(counter(&Arc::default())).unwrap();
     assert_eq!(second.read(|counter| counter.0.stored.lock().1).await, Ok(10));
-    assert!(!disk.snapshot_panics.load(SeqCst));
+    assert!(!disk.snapshot_panics.load(SeqCst) && !disk.snapshot_fails.load(SeqCst));
 }
 
 #[tokio::test]
 async fn panic_is_reported_with_its_group_index_and_message() {
     let (cluster, disk) = (Cluster::new(28366, 1), Arc::<Disk>::default());
-    let group = cluster.start(1).open_group(7, counter(&disk)).await.unwrap();
-    group.propose_command(&Command::Count).await.unwrap();
+    let group = open_as(&cluster.start(1), 7, counter(&disk)).await.unwrap();
+    group.propose(&Command::Count).await.unwrap();
     assert!(!cluster.dir(1).join("groups/7/state").exists(), "a further group has no engine");
-    assert_eq!(group.propose_command(&Command::Panic).await, Err(Error::Stopped));
+    assert_eq!(group.propose(&Command::Panic).await, Err(Error::Stopped));
     let (error, index) = (group.stop().unwrap_err(), disk.stored.lock().0.index + 1);
     assert_eq!(
         (error.kind(), error.group(), error.index(), error.panic_message()),
@@ -233,14 +239,14 @@ async fn state_on_disk_of_another_log_is_refused() {
     let clusters = [Cluster::new(28367, 1), Cluster::new(28368, 1)];
     let start = |cluster: usize, position| {
         let disk = Arc::new(Disk { stored: Mutex::new((position, 1)), ..Disk::default() });
-        clusters[cluster].config(1).snapshot_count(1_000).start(counter(&disk))
+        clusters[cluster].config(1).snapshot_count(1_000).launch(counter(&disk))
     };
     let mut positions = Vec::new();
     for cluster in 0..2 {
         let member = start(cluster, LogPosition::default()).unwrap();
-        member.propose_command(&Command::Count).await.unwrap();
+        member.propose(&Command::Count).await.unwrap();
         member.open_session().await.unwrap();
-        positions.push(member.read_stale(|counter| counter.position().unwrap()));
+        positions.push(member.read(|counter| counter.position().unwrap()).local().await.unwrap());
     }
     let ahead = |by| LogPosition { index: positions[0].index + by, owner: 0 };
     for (position, why) in [(positions[1], "another data directory"), (ahead(900), "the log ends")]
@@ -252,63 +258,77 @@ async fn state_on_disk_of_another_log_is_refused() {
     let member = start(0, ahead(1)).unwrap();
     assert_eq!(member.read(|_| ()).await, Err(Error::Stopped));
     assert_eq!(member.stop().unwrap_err().kind(), FatalKind::Mismatch);
-    assert_eq!(start(0, positions[0]).unwrap().propose_command(&Command::Count).await, Ok(2));
+    assert_eq!(start(0, positions[0]).unwrap().propose(&Command::Count).await, Ok(2));
+}
+
+#[tokio::test]
+async fn forced_cluster_refuses_a_state_on_disk_that_is_ahead_of_its_log() {
+    let (cluster, disk) = (Cluster::new(28402, 1), Arc::<Disk>::default());
+    let open = |start| cluster.config(1).open(start, counter(&disk));
+    open(Start::Found).await.unwrap().propose(&Command::Count).await.unwrap();
+    disk.stored.lock().0.index += 30;
+    assert_eq!(open(Start::Force).await.unwrap_err().kind(), FatalKind::Mismatch);
 }
 
 #[tokio::test]
 async fn successor_of_a_damaged_member_keeps_its_state_on_disk() {
     let (cluster, disks) = (Cluster::new(28369, 3), [(); 3].map(|()| Arc::<Disk>::default()));
-    let start = |(id, disk)| cluster.config(id).snapshot_count(1_000).start(counter(disk)).unwrap();
+    let start =
+        |(id, disk)| cluster.config(id).snapshot_count(1_000).launch(counter(disk)).unwrap();
     let mut members: Vec<_> = (1..).zip(&disks).map(start).collect();
-    assert_eq!(members[2].propose_command(&Command::Count).await, Ok(1));
+    assert_eq!(members[2].propose(&Command::Count).await, Ok(1));
     cut(&members).await;
     drop(members.pop());
     recovery::damage_snapshot(&cluster.dir(3));
     for count in [2, 3] {
         let third = start((3, &disks[2]));
         third.read(|_| ()).await.unwrap();
-        assert_eq!(third.propose_command(&Command::Count).await, Ok(count));
+        assert_eq!(third.propose(&Command::Count).await, Ok(count));
     }
     // Its log is filled now, so the state must fit it again.
     disks[2].stored.lock().0.index += 900;
-    let error = cluster.config(3).start(counter(&disks[2])).unwrap_err();
+    let error = cluster.config(3).launch(counter(&disks[2])).unwrap_err();
     assert!(error.to_string().contains("the log ends"), "{error}");
 }
 
 #[tokio::test]
 async fn group_whose_state_was_refused_can_be_removed() {
     let (cluster, disk) = (Cluster::new(28374, 1), Arc::<Disk>::default());
-    let group = cluster.start(1).open_group(7, counter(&disk)).await.unwrap();
-    group.propose_command(&Command::Count).await.unwrap();
+    let group = open_as(&cluster.start(1), 7, counter(&disk)).await.unwrap();
+    group.propose(&Command::Count).await.unwrap();
     drop(group);
     disk.stored.lock().0.index += 900;
     let member = cluster.start(1);
-    assert_eq!(member.open_group(7, counter(&disk)).await.unwrap_err().kind(), FatalKind::Mismatch);
+    assert_eq!(open_as(&member, 7, counter(&disk)).await.unwrap_err().kind(), FatalKind::Mismatch);
     member.remove_group(7).await.unwrap();
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Flag(Option<()>);
 
-impl TypedStateMachine for Flag {
-    type Answer = Option<()>;
+impl Machine for Flag {
     type Command = Option<()>;
+    type Answer = Option<()>;
+    type Codec = MessagePack;
+    type Snapshot = Self;
 
-    fn apply(&mut self, _: u64, value: Option<()>) -> Option<()> {
-        self.0 = value;
-        value
+    fn apply(&mut self, batch: Batch<Option<()>>) -> Result<Vec<Option<()>>, BoxError> {
+        Ok(batch.map(|_, value| {
+            self.0 = value;
+            value
+        }))
     }
 }
 
 #[tokio::test]
 async fn nil_inside_some_survives_the_log_a_snapshot_and_a_retry() {
     let cluster = Cluster::new(28370, 1);
-    let start = || cluster.config(1).start(Typed(Flag::default())).unwrap();
+    let start = || cluster.config(1).launch(Flag::default()).unwrap();
     let request = start().open_session().await.unwrap();
     for _ in 0..2 {
         let member = start();
-        assert_eq!(member.propose_typed_once(request, &Some(())).await, Ok(Some(())));
-        assert_eq!(member.read(|flag| flag.0.0).await, Ok(Some(())));
+        assert_eq!(member.propose(&Some(())).session(request).await, Ok(Some(())));
+        assert_eq!(member.read(|flag| flag.0).await, Ok(Some(())));
         member.take_snapshot().await.unwrap();
     }
 }
@@ -316,35 +336,37 @@ async fn nil_inside_some_survives_the_log_a_snapshot_and_a_retry() {
 #[tokio::test]
 async fn late_founder_is_not_taken_for_an_older_release() {
     let cluster = Cluster::new(28375, 3);
-    let start = |id| cluster.config(id).start(Typed(Flag::default())).unwrap();
+    let start = |id| cluster.config(id).launch(Flag::default()).unwrap();
     let [first, _second] = [1, 2].map(start);
     let late = async {
         until(async || metric(&first, "quorate_proposals_failed_total") > 0).await;
         start(3)
     };
     let (answer, created, _third) =
-        tokio::join!(first.propose_typed(&Some(())), first.create_group(7, &[1]), late);
+        tokio::join!(first.propose(&Some(())), first.create_group(7, &[1]), late);
     assert_eq!((answer, created), (Ok(Some(())), Ok(())));
 }
 
-/// A sum whose every function needs a task of the runtime.
-struct Remote(u64);
+/// A sum whose every function needs a task of the runtime. `apply` first meets the test twice at
+/// the barrier, if it has one.
+#[derive(Default)]
+struct Remote(u64, Option<Arc<Barrier>>);
 
 async fn by_task(value: u64) -> Result<u64, BoxError> {
     Ok(tokio::spawn(async move { value }).await?)
 }
 
-impl AsyncStateMachine for Remote {
+impl AsyncMachine for Remote {
     type Answer = u64;
     type Codec = MessagePack;
     type Command = u64;
     type Snapshot = u64;
 
-    async fn apply(
-        &mut self,
-        batch: Vec<(u64, u64)>,
-        _: LogPosition,
-    ) -> Result<Vec<u64>, BoxError> {
+    async fn apply(&mut self, batch: Batch<u64>) -> Result<Vec<u64>, BoxError> {
+        if let Some(barrier) = &self.1 {
+            barrier.wait().await;
+            barrier.wait().await;
+        }
         let mut answers = Vec::new();
         for (_, added) in batch {
             self.0 += by_task(added).await?;
@@ -373,13 +395,28 @@ async fn async_machine_shares_the_only_thread_of_a_runtime() {
     let cluster = Cluster::new(28371, 1);
     for sum in [2, 4] {
         let runtime = tokio::runtime::Handle::current();
-        let machine = Batched::new(Async::new(Remote(0), move |future| runtime.block_on(future)));
-        let member = cluster.config(1).snapshot_count(2).start_async(machine).await.unwrap();
-        assert_eq!(member.propose_command(&2).await, Ok(sum));
+        let machine = OnRuntime::new(Remote::default(), move |future| runtime.block_on(future));
+        let member = cluster.config(1).snapshot_count(2).open(Start::Found, machine).await.unwrap();
+        assert_eq!(member.propose(&2).await, Ok(sum));
         if sum == 2 {
             member.stop_async().await.unwrap();
         }
     }
+}
+
+#[tokio::test]
+async fn local_read_does_not_deadlock_an_async_state_machine() {
+    let (cluster, barrier) = (Cluster::new(28403, 1), Arc::new(Barrier::new(2)));
+    let (runtime, remote) =
+        (tokio::runtime::Handle::current(), Remote(0, Some(Arc::clone(&barrier))));
+    let machine = OnRuntime::new(remote, move |future| runtime.block_on(future));
+    let member = cluster.config(1).open(Start::Found, machine).await.unwrap();
+    let proposed = tokio::spawn(member.propose(&5));
+    barrier.wait().await;
+    let read = begin(member.read(|remote| remote.0).local());
+    barrier.wait().await;
+    assert_eq!((read.await, proposed.await.unwrap()), (Ok(5), Ok(5)));
+    member.stop_async().await.unwrap();
 }
 
 #[tokio::test]
@@ -405,7 +442,7 @@ async fn own_log_storage_takes_over_a_log_and_serves_a_new_member() {
 #[tokio::test]
 async fn fatal_errors_have_kinds() {
     let cluster = Cluster::new(28373, 1);
-    let kind = |config: Config| config.start(Journal::default()).unwrap_err().kind();
+    let kind = |config: Config| config.launch(Journal::default()).unwrap_err().kind();
     let first = cluster.start(1);
     let beside = || cluster.config(1).listen_on("127.0.0.1:0");
     assert_eq!(kind(cluster.config(1)), FatalKind::Listen);

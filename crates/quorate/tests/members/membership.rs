@@ -50,7 +50,6 @@ async fn changes_that_make_no_sense_are_refused() {
     assert!(is_invalid(member.add_voter(0, cluster.address(2)).await));
     assert!(is_invalid(member.add_voter(2, cluster.address(1)).await));
     assert_eq!(member.add_voter(1, cluster.address(2)).await, Err(Error::AlreadyAMember(1)));
-    assert_eq!(member.propose(vec![0; quorate::COMMAND_BYTES_MAX + 1]).await, Err(Error::TooLarge));
     assert_eq!(member.promote(2).await, Err(Error::NotAMember(2)));
     assert!(refusal(cluster.config(2)).contains("Call `Member::add_voter`"));
     assert!(!cluster.dir(2).exists());

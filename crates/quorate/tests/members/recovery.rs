@@ -1,6 +1,8 @@
 //! Damaged files, backups, and a lost majority.
 
-use std::fs;
+use std::{fs, time::SystemTime};
+
+use quorate::RestoreOptions;
 
 use super::{cluster::*, *};
 
@@ -38,11 +40,14 @@ async fn a_backup_founds_a_cluster_of_other_members_with_its_sessions() {
     member.add_learner(7, old.address(7)).await.unwrap();
     add(&member, 0..4).await;
     let request = member.open_session().await.unwrap();
-    assert_eq!(member.propose_typed_once(request, &4).await, Ok(5));
+    assert_eq!(member.propose(&4).session(request).await, Ok(5));
     assert!(member.backup(old.root.path().join("missing/backup")).await.is_err());
     member.backup(&backup).await.unwrap();
     add(&member, 100..101).await;
-    assert!(old.config(1).restore_backup(&backup).is_err());
+    drop(member);
+    let options = RestoreOptions::default().began_at(SystemTime::now());
+    let used = restored(old.config(1), &backup, options).unwrap_err().to_string();
+    assert!(used.contains("`Start::Resume`") && used.contains("holds a member"), "{used}");
 
     let new = Cluster::new(28013, 2);
     let whole = fs::read(&backup).unwrap();
@@ -52,15 +57,12 @@ async fn a_backup_founds_a_cluster_of_other_members_with_its_sessions() {
         flipped[place] ^= 0x10;
         for bytes in [&flipped[..], &whole[..place]] {
             fs::write(&broken, bytes).unwrap();
-            assert!(new.config(1).restore_backup(&broken).is_err(), "byte {place}");
+            assert!(restored(new.config(1), &broken, options).is_err(), "byte {place}");
         }
     }
     assert!(!new.dir(1).exists());
-    for id in [1, 2] {
-        new.config(id).restore_backup(&backup).unwrap();
-    }
-    let members = new.start_all();
-    assert_eq!(members[1].propose_typed_once(request, &4).await, Ok(5));
+    let members = [1, 2].map(|id| restored(new.config(id), &backup, options).unwrap());
+    assert_eq!(members[1].propose(&4).session(request).await, Ok(5));
     members[0].add_voter(3, new.address(3)).await.unwrap();
     let third = new.start(3);
     has(&third, 5).await;
@@ -71,12 +73,12 @@ async fn a_backup_founds_a_cluster_of_other_members_with_its_sessions() {
 async fn a_forced_cluster_keeps_all_groups_and_takes_new_members() {
     let cluster = Cluster::new(28014, 3);
     let members = cluster.start_all();
-    let open = async |member: &Node| member.open_group(5, quorate::Typed(Numbers::default())).await;
+    let open = async |member: &Node| open_as(member, 5, Numbers::default()).await;
     let groups = [open(&members[0]).await.unwrap(), open(&members[2]).await.unwrap()];
     add(&members[2], 0..3).await;
     add(&groups[1], 0..2).await;
     drop((members, groups));
-    let third = started(cluster.config(3).force_new_cluster());
+    let third = forced(cluster.config(3));
     add(&third, 3..4).await;
     voters(&third, &[3]).await;
     fs::remove_dir_all(cluster.dir(1)).unwrap();
@@ -90,7 +92,7 @@ async fn a_forced_cluster_keeps_all_groups_and_takes_new_members() {
     has(&groups[0], 2).await;
     // Leaving the setting in place does not remove the new member.
     drop((first, third, groups));
-    let members = [cluster.start(1), started(cluster.config(3).force_new_cluster())];
+    let members = [cluster.start(1), forced(cluster.config(3))];
     has(&members[0], 4).await;
 }
 

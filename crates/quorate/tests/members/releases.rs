@@ -33,9 +33,9 @@ fn unpack(from: &Path, to: &Path) {
 async fn a_directory_of_a_release_is_served() {
     let home = tempfile::tempdir().unwrap();
     unpack(&Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/91dd2a3"), home.path());
-    let config = Config::new(home.path(), 1, [(1, address(191))]);
-    let member = config.start(Journal::default()).unwrap();
-    assert_eq!(member.propose("23").await.unwrap(), 24);
+    let config = Config::founder(home.path(), 1, [(1, address(191))]);
+    let member = config.launch(Journal::default()).unwrap();
+    assert_eq!(member.propose(&"23".into()).await.unwrap(), 24);
     let expected: Vec<_> = (0..24).map(|number| format!("{number}").into_bytes()).collect();
     assert_eq!(member.read(|journal| journal.0.clone()).await.unwrap(), expected);
     member.stop().unwrap();
@@ -47,11 +47,12 @@ async fn a_directory_of_a_release_takes_a_new_member() {
     let home = tempfile::tempdir().unwrap();
     let dirs = ["1", "2"].map(|name| home.path().join(name));
     unpack(&Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/91dd2a3"), &dirs[0]);
-    let start = || Config::new(&dirs[0], 1, [(1, address(192))]).start(Journal::default()).unwrap();
+    let start =
+        || Config::founder(&dirs[0], 1, [(1, address(192))]).launch(Journal::default()).unwrap();
     drop(start());
     let member = start();
     member.add_voter(2, address(193)).await.unwrap();
-    let second = Config::join(&dirs[1], 2, address(193), [address(192)]).start(Journal::default());
+    let second = Config::join(&dirs[1], 2, address(193), [address(192)]).launch(Journal::default());
     assert_eq!(second.unwrap().read(|journal| journal.0.len()).await, Ok(23));
 }
 
@@ -62,9 +63,10 @@ async fn snapshot_file_and_session_of_a_release_are_served() {
         unpack(&Path::new(env!("CARGO_MANIFEST_DIR")).join(release), home.path());
         let request = fs::read_to_string(home.path().join("request")).unwrap();
         let request: quorate::RequestId = request.parse().unwrap();
-        let member = cluster::started(Config::new(home.path().join("1"), 1, [(1, address(194))]));
-        assert_eq!(member.propose_typed_once(request, &0).await, Ok(1));
-        assert_eq!(member.propose_typed_once(request.next(), &11).await, Ok(12));
+        let member =
+            cluster::started(Config::founder(home.path().join("1"), 1, [(1, address(194))]));
+        assert_eq!(member.propose(&0).session(request).await, Ok(1));
+        assert_eq!(member.propose(&11).session(request.next()).await, Ok(12));
         cluster::has(&member, 12).await;
         member.stop().unwrap();
     }
@@ -76,9 +78,10 @@ async fn groups_of_a_release_are_served_from_its_directory_and_its_backup() {
     unpack(&Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/710ba911"), home.path());
     let config = |dir: &str| Config::founder(home.path().join(dir), 1, [(1, address(195))]);
     let backup = home.path().join("backup");
-    config("restored").restore(backup, quorate::RestoreOptions::default()).unwrap();
-    for dir in ["1", "restored"] {
-        let member = cluster::started(config(dir).request_timeout(PATIENCE));
+    let restore = Start::Restore(backup, quorate::RestoreOptions::default());
+    for (dir, start) in [("1", Start::Resume), ("restored", restore)] {
+        let config = config(dir).request_timeout(PATIENCE);
+        let member = config.open(start, cluster::Numbers::default()).await.unwrap();
         cluster::has(&member, 11).await;
         let group = cluster::open(&member, 7).await;
         cluster::add(&group, 4..5).await;

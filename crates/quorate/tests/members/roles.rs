@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use quorate::{Error, MemberRole, Witness};
+use quorate::{Error, MemberRole};
 
 use super::{cluster::*, transports::Channels, *};
 
@@ -37,27 +37,28 @@ async fn witness_makes_a_majority_without_the_data() {
     let (cluster, secret) = (Cluster::new(28212, 2), u64::from_be_bytes(*b"a secret"));
     let mut members = cluster.start_all();
     let request = members[0].open_session().await.unwrap();
-    members[0].propose_typed_once(request, &secret).await.unwrap();
+    members[0].propose(&secret).session(request).await.unwrap();
     add(&members[0], 0..10).await;
     members[0].add_witness(3, cluster.address(3)).await.unwrap();
     cut(&members).await;
-    let why = cluster.config(3).start(Journal::default()).unwrap_err().to_string();
+    let why = cluster.config(3).launch(Journal::default()).unwrap_err().to_string();
     assert!(why.contains("is a witness"), "{why}");
-    let witness = cluster.config(3).start(Witness).unwrap();
+    let witness = cluster.config(3).open_witness().await.unwrap();
     until(async || witness.members()[2].role == MemberRole::Witness).await;
     assert!(metric(&witness, "quorate_snapshots_installed_total") > 0);
-    assert!(matches!(witness.propose("x").await, Err(Error::Invalid(_))));
     assert!(witness.backup(cluster.root.path().join("backup")).await.is_err());
     assert!(!members[0].compare_states().await.unwrap().has_diverged());
     members[0].try_transfer_leader(1).await.unwrap();
     drop(members.pop());
-    assert_eq!(members[0].propose_typed(&secret).await, Ok(12));
+    assert_eq!(members[0].propose(&secret).await, Ok(12));
     drop((members, witness));
     let session = u64::from_str_radix(&request.to_string()[..16], 16).unwrap();
     for bytes in [secret.to_be_bytes(), session.to_le_bytes()] {
         assert!(holds(&cluster.dir(1), &bytes) && !holds(&cluster.dir(3), &bytes));
     }
-    assert!(cluster.config(2).start(Witness).unwrap_err().to_string().contains("not a witness"));
+    assert!(
+        cluster.config(2).open_witness().await.unwrap_err().to_string().contains("not a witness")
+    );
 }
 
 #[tokio::test]
@@ -67,7 +68,7 @@ async fn leader_with_a_lease_reads_without_its_peers() {
         [1, 2].map(|id| started(cluster.config(id).transport(channels.clone()).read_leases(true)));
     // The lease begins some time after the election, and a stalled machine may outlast one.
     until(async || {
-        let is_renewed = members[0].propose_typed(&0).await.is_ok();
+        let is_renewed = members[0].propose(&0).await.is_ok();
         let leader = &members[usize::from(members[0].leader() == Some(2))];
         let links = std::mem::take(&mut *channels.0.lock().unwrap());
         let read = tokio::time::timeout(Duration::from_millis(300), leader.read(|_| ())).await;

@@ -1,14 +1,8 @@
 //! Streamed snapshots, and state machines on disk.
 
-use std::{
-    io::Read,
-    sync::mpsc::{Receiver, Sender},
-};
+use std::sync::mpsc::{Receiver, Sender};
 
-use quorate::{
-    AnswerCodec, BoxError, Error, FrozenState, OnDisk, OnDiskStateMachine, Streamed,
-    StreamingStateMachine,
-};
+use quorate::Error;
 
 use super::{cluster::*, *};
 
@@ -16,7 +10,7 @@ use super::{cluster::*, *};
 #[derive(Clone, Debug, Default)]
 struct Stored {
     bytes: Vec<u8>,
-    applied: u64,
+    position: LogPosition,
     applies: u64,
     snapshots: u64,
 }
@@ -29,16 +23,24 @@ type Gate = (Sender<()>, Receiver<bool>);
 struct Bytes {
     stored: Arc<Mutex<Stored>>,
     gate: Mutex<Option<Gate>>,
+    is_on_disk: bool,
 }
 
-impl StreamingStateMachine for Bytes {
+impl Machine for Bytes {
+    type Command = String;
     type Answer = usize;
+    type Codec = Text;
+    type Snapshot = FrozenState;
 
-    fn apply(&mut self, index: u64, command: &[u8]) -> Result<usize, BoxError> {
+    fn apply(&mut self, batch: Batch<String>) -> Result<Vec<usize>, BoxError> {
         let mut stored = self.stored.lock().unwrap();
-        stored.bytes.extend(command);
-        (stored.applied, stored.applies) = (index, stored.applies + 1);
-        Ok(stored.bytes.len())
+        // No owner is stored, as by programs of earlier releases.
+        stored.position.index = batch.position().index;
+        Ok(batch.map(|_index, command| {
+            stored.bytes.extend(command.bytes());
+            stored.applies += 1;
+            stored.bytes.len()
+        }))
     }
 
     fn snapshot(&self) -> Result<FrozenState, BoxError> {
@@ -53,21 +55,14 @@ impl StreamingStateMachine for Bytes {
         }))
     }
 
-    fn restore(&mut self, index: u64, from: &mut dyn Read) -> Result<(), BoxError> {
+    fn restore(&mut self, from: &mut dyn Read, position: LogPosition) -> Result<(), BoxError> {
         let mut stored = self.stored.lock().unwrap();
-        (stored.applied, stored.bytes) = (index, Vec::new());
+        (stored.position.index, stored.bytes) = (position.index, Vec::new());
         Ok(from.read_to_end(&mut stored.bytes).map(drop)?)
     }
 
-    fn answer_codec(&self) -> Option<AnswerCodec<usize>> {
-        let decode = |bytes: &[u8]| Ok(usize::from_le_bytes(bytes.try_into()?));
-        Some(AnswerCodec::new(|answer| Ok(answer.to_le_bytes().to_vec()), decode))
-    }
-}
-
-impl OnDiskStateMachine for Bytes {
-    fn applied(&self) -> u64 {
-        self.stored.lock().unwrap().applied
+    fn position(&self) -> Option<LogPosition> {
+        self.is_on_disk.then(|| self.stored.lock().unwrap().position)
     }
 
     fn sync(&self) -> Result<(), BoxError> {
@@ -87,15 +82,15 @@ fn commands_go_on_while_a_snapshot_is_written_and_its_failure_loses_nothing() {
     for (size, succeeds) in [(0, true), (65_535, true), (1, false), (200_000, true), (1, true)] {
         let ((begun, has_begun), (verdict, waits)) = (channel(), channel());
         let machine = Bytes { gate: Mutex::new(Some((begun, waits))), ..Bytes::default() };
-        let member = cluster.config(1).snapshot_count(1_000).start(Streamed(machine)).unwrap();
-        assert!(block_on(member.read(|machine| content(machine))).unwrap() == expected);
-        let command: Vec<u8> = (0..=250).cycle().take(size).collect();
+        let member = cluster.config(1).snapshot_count(1_000).launch(machine).unwrap();
+        assert!(block_on(member.read(content)).unwrap() == expected);
+        let command: String = (' '..='~').cycle().take(size).collect();
         block_on(member.propose(&command)).unwrap();
         let mut snapshot = pin!(member.take_snapshot());
         assert!(snapshot.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
         has_begun.recv().unwrap();
-        expected.extend(command.iter().chain(b"!"));
-        assert_eq!(block_on(member.propose("!")), Ok(expected.len()));
+        expected.extend(command.bytes().chain(*b"!"));
+        assert_eq!(block_on(member.propose(&"!".into())), Ok(expected.len()));
         verdict.send(succeeds).unwrap();
         assert_eq!(block_on(snapshot).is_ok(), succeeds);
         let why = member.stop().err().map(|error| error.to_string());
@@ -109,28 +104,28 @@ async fn a_state_on_disk_gets_only_what_it_lacks_and_is_streamed_only_on_demand(
     let cluster = Cluster::new(28032, 1);
     let disks = [(); 2].map(|()| Arc::<Mutex<Stored>>::default());
     let start = |config: Config, disk: &Arc<Mutex<Stored>>| {
-        config.start(OnDisk(Bytes { stored: Arc::clone(disk), ..Bytes::default() }))
+        config.launch(Bytes { stored: Arc::clone(disk), is_on_disk: true, ..Bytes::default() })
     };
     let unhurried = || cluster.config(1).snapshot_count(1_000);
     let member = start(unhurried(), &disks[0]).unwrap();
-    member.propose("a").await.unwrap();
+    member.propose(&"a".into()).await.unwrap();
     let old = disks[0].lock().unwrap().clone();
-    member.propose("b").await.unwrap();
+    member.propose(&"b".into()).await.unwrap();
     member.take_snapshot().await.unwrap();
     let request = member.open_session().await.unwrap();
-    assert_eq!(member.propose_once(request, "c").await, Ok(3));
+    assert_eq!(member.propose(&"c".into()).session(request).await, Ok(3));
     let flushed = disks[0].lock().unwrap().clone();
-    member.propose("d").await.unwrap();
+    member.propose(&"d".into()).await.unwrap();
     drop(member);
 
     let why = start(unhurried(), &Arc::new(Mutex::new(old))).unwrap_err().to_string();
     assert!(why.contains("but had synced index"), "{why}");
-    let why = unhurried().start(Streamed(Bytes::default())).unwrap_err().to_string();
+    let why = unhurried().launch(Bytes::default()).unwrap_err().to_string();
     assert!(why.contains("belongs to an on-disk state machine"), "{why}");
     // The last command was not synced.
     *disks[0].lock().unwrap() = flushed;
     let member = start(cluster.config(1), &disks[0]).unwrap();
-    assert_eq!(member.propose_once(request, "c").await, Err(Error::AnswerLost));
+    assert_eq!(member.propose(&"c".into()).session(request).await, Err(Error::AnswerLost));
     member.add_learner(2, cluster.address(2)).await.unwrap();
     cut(std::slice::from_ref(&member)).await;
     let stored = disks[0].lock().unwrap().clone();
@@ -141,7 +136,7 @@ async fn a_state_on_disk_gets_only_what_it_lacks_and_is_streamed_only_on_demand(
     for length in [5, 6] {
         let second = start(cluster.config(2), &disks[1]).unwrap();
         second.read(|_| ()).await.unwrap();
-        assert_eq!(second.propose("e").await, Ok(length));
+        assert_eq!(second.propose(&"e".into()).await, Ok(length));
     }
     assert_eq!(disks[1].lock().unwrap().applies, 2);
     assert_eq!(disks[1].lock().unwrap().bytes, b"abcdee");

@@ -7,7 +7,7 @@ mod sqlite_log;
 
 use std::{cell::Cell, path::PathBuf};
 
-use quorate::{Batched, Codec, MessagePack};
+use quorate::{Codec, Hosted, MessagePack};
 use quorate_test_support::cases;
 use quorate_testkit::{LogStorageTest, Model, Plan, Random, Test, crash_point};
 use rusqlite::Connection;
@@ -35,20 +35,20 @@ fn crash_at_commits(database: &mut Connection) {
     database.commit_hook(Some(|| crash_point().is_err())).unwrap();
 }
 
-fn open_journal(path: PathBuf) -> Batched<Journal> {
+fn open_journal(path: PathBuf) -> Hosted<Journal> {
     let mut journal = Journal::open(path).unwrap();
     crash_at_commits(journal.database.get_mut());
-    Batched::new(journal)
+    Hosted::new(journal)
 }
 
 impl Test for Databases {
-    type Machine = Batched<Journal>;
+    type Machine = Hosted<Journal>;
 
-    fn machine(&self) -> Batched<Journal> {
+    fn machine(&self) -> Hosted<Journal> {
         open_journal(self.new_path())
     }
 
-    fn after_crash(&self, crashed: Batched<Journal>, _: &mut Random) -> Batched<Journal> {
+    fn after_crash(&self, crashed: Hosted<Journal>, _: &mut Random) -> Hosted<Journal> {
         open_journal(crashed.into_inner().path)
     }
 
@@ -56,10 +56,10 @@ impl Test for Databases {
         let (tag, line) = (random.below(3).to_string(), format!("line\n{}", random.below(5)));
         let command =
             if random.percent(20) { Command::Delete(line) } else { Command::Append { tag, line } };
-        Batched::<Journal>::encode(&command).unwrap()
+        Hosted::<Journal>::encode(&command).unwrap()
     }
 
-    fn read(&self, journal: &Batched<Journal>, _: &mut Random) -> String {
+    fn read(&self, journal: &Hosted<Journal>, _: &mut Random) -> String {
         format!("{:?} {:?}", journal.find("0").unwrap(), journal.lines().unwrap())
     }
 

@@ -28,33 +28,30 @@ async fn any_member_tells_of_a_new_leader_and_of_a_peer_that_lags() {
 }
 
 /// Adds a number that is not in the command.
-struct Biased(u8, u8);
+#[derive(Clone, serde::Serialize, serde::Deserialize)]
+struct Biased(u8, #[serde(skip)] u8);
 
-impl StateMachine for Biased {
+impl Machine for Biased {
+    type Command = ();
     type Answer = ();
+    type Codec = MessagePack;
+    type Snapshot = Self;
 
-    fn apply(&mut self, _index: u64, _command: &[u8]) {
-        self.0 += self.1;
-    }
-
-    fn snapshot(&self) -> Vec<u8> {
-        vec![self.0]
-    }
-
-    fn restore(&mut self, snapshot: &[u8]) {
-        self.0 = snapshot[0];
+    fn apply(&mut self, batch: Batch<()>) -> Result<Vec<()>, BoxError> {
+        Ok(batch.map(|_, ()| self.0 += self.1))
     }
 }
 
 #[tokio::test]
 async fn a_comparison_finds_the_member_whose_state_differs() {
     let cluster = Cluster::new(28052, 3);
-    let start = |id, bias| cluster.config(id).snapshot_count(1_000).start(Biased(0, bias)).unwrap();
+    let start =
+        |id, bias| cluster.config(id).snapshot_count(1_000).launch(Biased(0, bias)).unwrap();
     let members = [start(1, 1), start(2, 1)];
     let before = members[0].compare_states().await.unwrap();
     assert!(!before.has_diverged() && before.missing == [3], "{before:?}");
     let third = start(3, 2);
-    third.propose("").await.unwrap();
+    third.propose(&()).await.unwrap();
     // It hashes for the first comparison too, when it replays that.
     let mut found = members[0].compare_states().await.unwrap();
     while !found.missing.is_empty() {
