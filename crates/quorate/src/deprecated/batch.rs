@@ -71,7 +71,9 @@ pub trait BatchStateMachine: Send + Sync + 'static {
 #[derive(Debug, Default)]
 #[cfg_attr(not(quorate_api), doc(hidden))]
 #[deprecated = "implement `Machine`, which needs no wrapper"]
-pub struct Batched<M>(Hosted<Adapter<M>>);
+pub struct Batched<M> {
+    hosted: Hosted<Adapter<M>>,
+}
 
 /// Makes a [`BatchStateMachine`] a [`Machine`].
 #[derive(Debug, Default)]
@@ -111,12 +113,12 @@ impl<M: BatchStateMachine> Machine for Adapter<M> {
 impl<M: BatchStateMachine> Batched<M> {
     /// Wraps `machine`.
     pub fn new(machine: M) -> Self {
-        Self(Hosted::new(Adapter(machine)))
+        Self { hosted: Hosted::new(Adapter(machine)) }
     }
 
     /// Returns the wrapped state machine.
     pub fn into_inner(self) -> M {
-        self.0.into_inner().0
+        self.hosted.into_inner().0
     }
 
     /// Encodes a command as the log holds it, for a test's clients.
@@ -156,11 +158,11 @@ impl<M: BatchStateMachine> StateMachine for Batched<M> {
     unstreamed!();
 
     fn try_apply(&mut self, index: u64, command: &[u8]) -> Result<M::Answer, BoxError> {
-        self.0.try_apply(index, command)
+        self.hosted.try_apply(index, command)
     }
 
     fn batch_commands_max(&self) -> usize {
-        self.0.batch_commands_max()
+        self.hosted.batch_commands_max()
     }
 
     fn try_apply_batch(
@@ -168,7 +170,7 @@ impl<M: BatchStateMachine> StateMachine for Batched<M> {
         batch: &[(u64, &[u8])],
         answers: &mut Vec<M::Answer>,
     ) -> Result<(), BoxError> {
-        self.0.try_apply_batch(batch, answers)
+        self.hosted.try_apply_batch(batch, answers)
     }
 
     fn check_command(command: &[u8]) -> Result<(), BoxError> {
@@ -176,31 +178,31 @@ impl<M: BatchStateMachine> StateMachine for Batched<M> {
     }
 
     fn freeze_state(&self) -> Result<FrozenState, BoxError> {
-        self.0.freeze_state()
+        self.hosted.freeze_state()
     }
 
     fn restore_from(&mut self, index: u64, from: &mut dyn Read) -> Result<(), BoxError> {
-        self.0.restore_from(index, from)
+        self.hosted.restore_from(index, from)
     }
 
     fn applied_on_disk(&self) -> Option<u64> {
-        self.0.applied_on_disk()
+        self.hosted.applied_on_disk()
     }
 
     fn claim_on_disk(&mut self, owner: u64) -> u64 {
-        self.0.claim_on_disk(owner)
+        self.hosted.claim_on_disk(owner)
     }
 
     fn sync_to_disk(&self) -> Result<(), BoxError> {
-        self.0.sync_to_disk()
+        self.hosted.sync_to_disk()
     }
 
     fn needs_executor(&self) -> bool {
-        self.0.needs_executor()
+        self.hosted.needs_executor()
     }
 
     fn answer_codec(&self) -> Option<AnswerCodec<M::Answer>> {
-        self.0.answer_codec()
+        self.hosted.answer_codec()
     }
 }
 
@@ -208,6 +210,6 @@ impl<M> Deref for Batched<M> {
     type Target = M;
 
     fn deref(&self) -> &M {
-        &self.0.0
+        &self.hosted.0
     }
 }

@@ -38,6 +38,23 @@ impl fmt::Debug for FrozenState {
 
 /// The choices for [`Machine::Snapshot`](super::Machine::Snapshot): the state machine `M` itself,
 /// with the feature `serde`, and [`FrozenState`].
+///
+/// With `FrozenState`, a program that lacks `snapshot` or `restore` does not build:
+///
+/// ```compile_fail,E0080
+/// # use quorate::{Batch, BoxError, FrozenState, Machine, RawBytes};
+/// # struct Echo;
+/// impl Machine for Echo {
+///     type Snapshot = FrozenState;
+/// #   type Command = Vec<u8>;
+/// #   type Answer = Vec<u8>;
+/// #   type Codec = RawBytes;
+///     fn apply(&mut self, batch: Batch<Vec<u8>>) -> Result<Vec<Vec<u8>>, BoxError> {
+///         Ok(batch.map(|_index, command| command))
+///     }
+/// }
+/// # drop(Echo.snapshot());
+/// ```
 #[diagnostic::on_unimplemented(
     note = "`type Snapshot = Self` needs `Clone`, `Serialize`, `Deserialize` and the feature `serde` \
             of quorate; otherwise use `FrozenState`, and implement `snapshot` and `restore`"
