@@ -17,6 +17,7 @@ mod consensus;
 mod effective;
 mod help;
 mod modes;
+pub(crate) mod of_etcd;
 mod post_quantum;
 mod quantum;
 mod settings;
@@ -47,6 +48,7 @@ use crate::{
 };
 use command_line::Given;
 use config_file::Setting;
+pub(crate) use config_file::{read_text, yaml_documents};
 pub use configured_member::configured_member;
 pub use help::grammar;
 use settings::Draft;

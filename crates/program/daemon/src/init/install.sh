@@ -2,51 +2,111 @@
 # Installs this host's keys, configuration and unit. Run it as root, with quorate in /usr/bin.
 # With --join, the host takes the place of a member that `quorate ctl member replace` has replaced.
 # With --renew, only the certificates are installed, and the running member takes them.
+# With --finish, a standby that has taken over from etcd restarts as an ordinary member.
 set -eu
 cd "$(dirname "$0")"
 
+fail() {
+    echo "$1" >&2
+    exit 1
+}
+
 install_certificates() {
-    install -b -m 640 -g quorate tls.key /etc/quorate/
-    install -b -m 644 tls.crt ca.crt /etc/quorate/
+    if [ -e tls.key ]; then
+        install -b -m 640 -g quorate tls.key /etc/quorate/
+        install -b -m 644 tls.crt ca.crt /etc/quorate/
+    elif [ -e copy-keys ]; then
+        install -m 755 copy-keys /etc/quorate/
+        /etc/quorate/copy-keys
+    fi
     sync /etc/quorate/* /etc/quorate
-    runuser -u quorate -- /usr/bin/quorate check-config /etc/quorate/quorate.yaml
+}
+
+check_configuration() {
+    if [ ! -e quorate.json ]; then
+        runuser -u quorate -- /usr/bin/quorate check-config "$1"
+    elif [ -x /usr/bin/quorate ]; then
+        /usr/bin/quorate check-config "$1"
+    fi
+}
+
+check_host() {
+    for key in name initial-cluster-token; do
+        grep -qxF "$(grep "^$key: " quorate.yaml)" /etc/quorate/quorate.yaml ||
+            fail "/etc/quorate/quorate.yaml has another $key: copy this host's own directory"
+    done
+}
+
+# The kubelet starts the pod, or restarts it for its new label. It skips names that begin with a dot.
+install_pod() {
+    sed "s/\"stage\": \"standby\"/\"stage\": \"$1\"/" quorate.json >/etc/kubernetes/manifests/.quorate.json
+    chmod 600 /etc/kubernetes/manifests/.quorate.json
+    mv /etc/kubernetes/manifests/.quorate.json /etc/kubernetes/manifests/quorate.json
+    sync /etc/kubernetes/manifests/quorate.json /etc/kubernetes/manifests
+}
+
+finish() {
+    [ -e finished.yaml ] || fail "--finish is for a move from etcd"
+    check_host
+    ./etcd is-stopped ||
+        fail "the hook has not stopped this host's etcd: take over first, or run /etc/quorate/etcd stop"
+    install -m 644 finished.yaml /etc/quorate/
+    check_configuration /etc/quorate/finished.yaml
+    mv -b /etc/quorate/finished.yaml /etc/quorate/quorate.yaml
+    sync /etc/quorate/quorate.yaml /etc/quorate
+    if [ -e quorate.json ]; then install_pod finished; else systemctl restart quorate; fi
 }
 
 case "$*" in
 "") state=new ;;
 --join) state=existing ;;
 --renew)
-    for key in name initial-cluster-token; do
-        if ! grep -qxF "$(grep "^$key: " quorate.yaml)" /etc/quorate/quorate.yaml; then
-            echo "/etc/quorate/quorate.yaml has another $key: copy this host's own directory" >&2
-            exit 1
-        fi
-    done
+    check_host
     install_certificates
+    check_configuration /etc/quorate/quorate.yaml
     exit
     ;;
-*) echo "usage: install.sh [--join | --renew]" >&2 && exit 2 ;;
+--finish)
+    finish
+    exit
+    ;;
+*) echo "usage: install.sh [--join | --renew | --finish]" >&2 && exit 2 ;;
 esac
-if [ ! -x /usr/bin/quorate ]; then
-    echo "/usr/bin/quorate is missing: install the package, or copy the program there" >&2
-    exit 1
+if [ ! -x /usr/bin/quorate ] && [ ! -e quorate.json ]; then
+    fail "/usr/bin/quorate is missing: install the package, or copy the program there"
 fi
 if [ -n "$(ls -A /var/lib/quorate 2>/dev/null)" ]; then
-    echo "/var/lib/quorate holds data, which may need the keys in /etc/quorate: move both aside first" >&2
-    exit 1
+    fail "/var/lib/quorate holds data, which may need the keys in /etc/quorate: move both aside first"
 fi
 if [ -e /etc/quorate/has-served ] && [ "$state" = new ]; then
-    echo "this host has been a member: give --join to replace that member, or move /etc/quorate aside" >&2
-    exit 1
+    fail "this host has been a member: give --join to replace that member, or move /etc/quorate aside"
+fi
+
+install -d -m 755 /etc/quorate
+configuration=quorate.yaml
+if [ -e etcd ] && { [ "$state" = new ] || ! ./etcd is-stopped; }; then
+    ./etcd install
+    install -m 755 etcd /etc/quorate/
+elif [ -e etcd ]; then
+    echo "this host has no etcd, so the member joins as after the move, at etcd's addresses"
+    configuration=finished.yaml
+fi
+install -b -m 644 backup.pub /etc/quorate/
+install -b -m 644 $configuration /etc/quorate/quorate.yaml
+sed -i "s/^initial-cluster-state: .*/initial-cluster-state: $state/" /etc/quorate/quorate.yaml
+if [ -e quorate.json ]; then
+    install -d -m 700 /var/lib/quorate
+    install_certificates
+    check_configuration /etc/quorate/quorate.yaml
+    if [ $configuration = quorate.yaml ]; then install_pod standby; else install_pod finished; fi
+    exit
 fi
 
 getent group quorate >/dev/null || groupadd --system quorate
 getent passwd quorate >/dev/null ||
     useradd --system --gid quorate --home-dir /var/lib/quorate --shell /usr/sbin/nologin quorate
 
-install -d -m 755 /etc/quorate /etc/systemd/system/quorate.service.d
-install -b -m 644 backup.pub quorate.yaml /etc/quorate/
-sed -i "s/^initial-cluster-state: .*/initial-cluster-state: $state/" /etc/quorate/quorate.yaml
+install -d -m 755 /etc/systemd/system/quorate.service.d
 install -m 644 backups.conf /etc/systemd/system/quorate.service.d/
 # The package's own unit gets the package's upgrades.
 if [ ! -e /usr/lib/systemd/system/quorate.service ] && [ ! -e /lib/systemd/system/quorate.service ]; then
@@ -56,3 +116,8 @@ if [ -d /run/systemd/system ]; then
     systemctl daemon-reload
 fi
 install_certificates
+if [ -e copy-keys ]; then
+    install -m 644 quorate-keys.path quorate-keys.service /etc/systemd/system/
+    systemctl enable --now quorate-keys.path
+fi
+check_configuration /etc/quorate/quorate.yaml

@@ -7,7 +7,10 @@
 //! | `ctl.env` | the variables with which `ctl` and etcdctl act as root |
 //! | `clients/NAME/` | one user's certificate, with the authority's |
 //! | `hosts/NAME/` | one host's keys, configuration and unit, and the script that installs them |
+//!
+//! [`from_etcd`] writes the same for a cluster that takes etcd's place, with etcd's certificates.
 
+mod from_etcd;
 mod hosts;
 mod renew;
 mod texts;
@@ -30,7 +33,10 @@ use quorate_etcd_kv::auth::ROOT;
 use quorate_keys::pki::{Applicant, HolderRole, PkiDirectory};
 use quorate_vfs::{RealVfs, Vfs};
 
-use self::{hosts::Host, texts::Plan};
+use self::{
+    hosts::Host,
+    texts::{Backups, Plan},
+};
 
 /// Every certificate of a member is also valid for these, so that tools work on its host.
 const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
@@ -42,9 +48,10 @@ const UNFIT_FOR_BACKUPS: [&str; 7] =
 const EXAMPLES: &str = "Examples:
   quorate init prod --hosts a=10.0.0.1,b=10.0.0.2,c=10.0.0.3 --backup-to s3://backups/prod
   quorate init prod --hosts db1.example,db2.example,db3.example --backup-to /mnt/nfs/prod
-  quorate init prod --renew";
+  quorate init prod --renew
+  quorate init prod --from-etcd db1/etcd.service db2/etcd.service db3/etcd.service --backup-to /mnt/nfs/prod";
 
-/// Write the keys, configurations and units of a new cluster, with TLS, users and backups
+/// Write the keys, configurations and units of a new cluster, or plan the move from etcd
 #[derive(Debug, Parser)]
 #[command(name = "quorate init", after_help = EXAMPLES)]
 struct Arguments {
@@ -52,7 +59,7 @@ struct Arguments {
     directory: PathBuf,
     /// The members, as HOST or NAME=HOST. Clients use port 2379, or the one in HOST:PORT, and peers
     /// the next
-    #[arg(long, required_unless_present = "renew", value_delimiter = ',', value_parser = Host::parse)]
+    #[arg(long, required_unless_present_any = ["renew", "from_etcd"], value_delimiter = ',', value_parser = Host::parse)]
     hosts: Vec<Host>,
     /// A bucket, or the absolute path of a directory that all hosts share
     #[arg(long, required_unless_present = "renew", value_name = "TARGET")]
@@ -73,6 +80,8 @@ struct Arguments {
     /// Renew all certificates of members and users in a directory that this command has written
     #[arg(long, conflicts_with_all = ["hosts", "backup_to", "shared_hosts", "clients", "in_place"])]
     renew: bool,
+    #[command(flatten)]
+    etcd: from_etcd::Options,
 }
 
 impl Arguments {
@@ -98,17 +107,20 @@ pub fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
         return Ok(output::line(renew::all(&arguments.directory, arguments.validity())?)?);
     };
     hosts::check(&arguments.hosts, &arguments.clients).map_err(CliError::Usage)?;
-    let backup_directory = backup_directory(backup_to, arguments.in_place)
+    let backups = backup_directory(backup_to, arguments.in_place)
+        .map(|directory| Backups { target: backup_to, directory })
         .map_err(|problem| CliError::Usage(format!("--backup-to: {problem}")))?;
     let directory = std::path::absolute(&arguments.directory).context("find the directory")?;
-    let plan = Plan {
-        home: directory.to_str().context("the directory's path is not UTF-8")?,
-        hosts: &arguments.hosts,
-        token: format!("quorate-{:016x}", RealVfs.random().context("draw a cluster token")?),
-        backup_to,
-        backup_directory,
-        is_in_place: arguments.in_place,
-    };
+    let home = directory.to_str().context("the directory's path is not UTF-8")?;
+    let token = format!("quorate-{:016x}", RealVfs.random().context("draw a cluster token")?);
+    if arguments.etcd.is_given() {
+        let plan = from_etcd::Move::plan(&arguments.etcd, home, token, backups);
+        let plan = plan.map_err(CliError::Usage)?;
+        create(&directory, |draft| write_move(draft, &plan))?;
+        return Ok(output::line(plan.report(&arguments.directory.to_string_lossy()))?);
+    }
+    let (hosts, is_in_place) = (&*arguments.hosts, arguments.in_place);
+    let plan = Plan { home, hosts, token, backups, is_in_place };
     create(&directory, |draft| write(draft, &arguments, &plan))?;
     if plan.hosts.len() < 3 {
         output::complain("warning: a cluster of fewer than three members survives no failure");
@@ -166,18 +178,41 @@ fn write(draft: &Path, arguments: &Arguments, plan: &Plan<'_>) -> anyhow::Result
         let certificate = pki.join(issued).join(name).join("tls.crt");
         hand_out(&pki, &certificate, &draft.join(own).join(name))?;
     }
+    let hosts = plan.hosts.iter().map(|host| {
+        let mut files = vec![("quorate.yaml", plan.configuration(host))];
+        if !plan.is_in_place {
+            files.push(("quorate.service", texts::UNIT.to_owned()));
+            files.push(("backups.conf", plan.backups.drop_in()));
+            files.push(("install.sh", texts::INSTALL.to_owned()));
+        }
+        (&*host.name, files)
+    });
+    write_hosts(draft, &plan.profile(), hosts)
+}
+
+fn write_move(draft: &Path, plan: &from_etcd::Move<'_>) -> anyhow::Result<()> {
+    fs::create_dir_all(draft.join("clients/root")).context("create clients/root")?;
+    put(&draft.join("hook"), plan.hook().as_bytes(), 0o755)?;
+    write_hosts(draft, &plan.profile(), plan.hosts())
+}
+
+/// Writes the backups' keys, the profile, and the files of each named host.
+fn write_hosts<'h>(
+    draft: &Path,
+    profile: &str,
+    hosts: impl Iterator<Item = (&'h str, Vec<(&'static str, String)>)>,
+) -> anyhow::Result<()> {
     let pair = BackupKeyPair::generate(BackupKeySuite::Hybrid).context("generate a key")?;
     put(&draft.join("backup.key"), pair.private.as_bytes(), 0o600)?;
     put(&draft.join("backup.pub"), pair.public.as_bytes(), 0o644)?;
-    put(&draft.join("ctl.env"), plan.profile().as_bytes(), 0o644)?;
-    for host in plan.hosts {
-        let home = draft.join("hosts").join(&host.name);
+    put(&draft.join("ctl.env"), profile.as_bytes(), 0o644)?;
+    for (host, files) in hosts {
+        let home = draft.join("hosts").join(host);
+        fs::create_dir_all(&home).with_context(|| format!("create {}", home.display()))?;
         put(&home.join("backup.pub"), pair.public.as_bytes(), 0o644)?;
-        put(&home.join("quorate.yaml"), plan.configuration(host).as_bytes(), 0o644)?;
-        if !plan.is_in_place {
-            put(&home.join("quorate.service"), texts::UNIT.as_bytes(), 0o644)?;
-            put(&home.join("backups.conf"), plan.unit_for_backups().as_bytes(), 0o644)?;
-            put(&home.join("install.sh"), texts::INSTALL.as_bytes(), 0o755)?;
+        for (name, text) in files {
+            let mode = if text.starts_with("#!") { 0o755 } else { 0o644 };
+            put(&home.join(name), text.as_bytes(), mode)?;
         }
         sync(&home)?;
     }

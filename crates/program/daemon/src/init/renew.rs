@@ -10,6 +10,10 @@ use super::hand_out;
 /// Returns what the operator does next. The earlier certificates stay in `pki/`, and stay valid.
 pub(super) fn all(directory: &Path, validity: Duration) -> anyhow::Result<String> {
     let (shown, pki_path) = (directory.display(), directory.join("pki"));
+    anyhow::ensure!(
+        !directory.join("hook").exists(),
+        "{shown} is for a move from etcd, and has no authority: renew the certificates as for etcd"
+    );
     let mut pki = PkiDirectory::open(&pki_path)
         .with_context(|| format!("{shown} is not a directory that `quorate init` has written"))?;
     // Otherwise the new certificates would end early, with the authority.

@@ -8,15 +8,55 @@ use super::hosts::{Host, url};
 pub(super) const UNIT: &str = include_str!("quorate.service");
 pub(super) const INSTALL: &str = include_str!("install.sh");
 
+/// A user's files, each after its variable.
+pub(super) const CLIENT_FILES: [(&str, &str); 3] =
+    [("CACERT", "ca.crt"), ("CERT", "tls.crt"), ("KEY", "tls.key")];
+
+/// The place of the continuous backup.
+pub(super) struct Backups<'a> {
+    pub(super) target: &'a str,
+    /// The path of that target, unless it is a bucket.
+    pub(super) directory: Option<String>,
+}
+
+impl Backups<'_> {
+    /// The lines of a configuration. `recipients` is the path of the public key.
+    pub(super) fn settings(&self, recipients: &str) -> String {
+        let (target, recipients) = (yaml(self.target), yaml(recipients));
+        format!("archive-to: {target}\narchive-retention: 7d\nbackup-encrypt-to: {recipients}\n")
+    }
+
+    /// What the unit needs in order to reach the target.
+    pub(super) fn drop_in(&self) -> String {
+        let setting = match &self.directory {
+            Some(path) => {
+                format!("# A missing one does not stop the member.\nReadWritePaths=-{path}")
+            }
+            None => "# The bucket's keys, unless the host has an identity.\n\
+                     EnvironmentFile=-/etc/quorate/bucket.env"
+                .to_owned(),
+        };
+        format!("[Unit]\nAfter=remote-fs.target\n\n[Service]\n{setting}\n")
+    }
+
+    /// What the operator does so that units reach the target.
+    pub(super) fn next_step(&self) -> String {
+        match &self.directory {
+            Some(path) => format!("Let the user quorate write to {path} on every host."),
+            None => "Put the bucket's keys into /etc/quorate/bucket.env, unless the hosts have an \
+                     identity."
+                .to_owned(),
+        }
+    }
+}
+
 /// The cluster that is set up.
 pub(super) struct Plan<'a> {
     /// The absolute path of the output directory.
     pub(super) home: &'a str,
     pub(super) hosts: &'a [Host],
     pub(super) token: String,
-    pub(super) backup_to: &'a str,
-    /// The path of that target, unless it is a bucket.
-    pub(super) backup_directory: Option<String>,
+    pub(super) backups: Backups<'a>,
     pub(super) is_in_place: bool,
 }
 
@@ -66,10 +106,7 @@ peer-require-bound-cert: true
 quota-backend-bytes: 8GiB
 auto-compaction-retention: 1h
 
-archive-to: {backup_to}
-archive-retention: 7d
-backup-encrypt-to: {recipients}
-",
+{backups}",
             name = yaml(&host.name),
             data = yaml(&data),
             listen_client = yaml(&url(listened, host.port)),
@@ -78,35 +115,13 @@ backup-encrypt-to: {recipients}
             peer = yaml(&host.peer_url()),
             members = yaml(&members),
             token = self.token,
-            backup_to = yaml(self.backup_to),
-            recipients = file("backup.pub"),
+            backups = self.backups.settings(&format!("{files}/backup.pub")),
         )
-    }
-
-    /// What the unit needs in order to reach the backups' target.
-    pub(super) fn unit_for_backups(&self) -> String {
-        let setting = match &self.backup_directory {
-            Some(path) => {
-                format!("# A missing one does not stop the member.\nReadWritePaths=-{path}")
-            }
-            None => "# The bucket's keys, unless the host has an identity.\n\
-                     EnvironmentFile=-/etc/quorate/bucket.env"
-                .to_owned(),
-        };
-        format!("[Unit]\nAfter=remote-fs.target\n\n[Service]\n{setting}\n")
     }
 
     /// The variables with which `ctl` acts as root.
     pub(super) fn profile(&self) -> String {
-        let file = |name: &str| shell(&format!("{}/clients/root/{name}", self.home));
-        format!(
-            "export ETCDCTL_ENDPOINTS={}\nexport ETCDCTL_CACERT={}\n\
-             export ETCDCTL_CERT={}\nexport ETCDCTL_KEY={}\n",
-            shell(&listed(self.hosts.iter().map(Host::client_url))),
-            file("ca.crt"),
-            file("tls.crt"),
-            file("tls.key")
-        )
+        profile(self.home, &listed(self.hosts.iter().map(Host::client_url)), &CLIENT_FILES)
     }
 
     /// What the operator does next. `directory` is the output directory as it was typed.
@@ -117,14 +132,7 @@ backup-encrypt-to: {recipients}
                 "Start each member:\n  quorate server --config-file {at}/hosts/NAME/quorate.yaml"
             )
         } else {
-            let target = match &self.backup_directory {
-                Some(path) => format!("Let the user quorate write to {path} on every host."),
-                None => {
-                    "Put the bucket's keys into /etc/quorate/bucket.env, unless the hosts have \
-                         an identity."
-                        .to_owned()
-                }
-            };
+            let target = self.backups.next_step();
             format!(
                 "Copy {at}/hosts/NAME to each host, and run there, as root:\n  NAME/install.sh\n  \
                  systemctl enable --now --no-block quorate\n{target}"
@@ -142,14 +150,22 @@ backup-encrypt-to: {recipients}
     }
 }
 
+/// The variables for `ctl` and etcdctl, with `files` of `CLIENT_FILES` below `home`.
+pub(super) fn profile(home: &str, endpoints: &str, files: &[(&str, &str)]) -> String {
+    let files = files.iter().map(|(name, file)| (*name, format!("{home}/clients/root/{file}")));
+    let all = [("ENDPOINTS", endpoints.to_owned())].into_iter().chain(files);
+    let lines = all.map(|(name, value)| format!("export ETCDCTL_{name}={}\n", shell(&value)));
+    lines.collect::<Vec<_>>().concat()
+}
+
 /// Text as a value of YAML, which takes JSON's strings.
-fn yaml(text: &str) -> String {
+pub(super) fn yaml(text: &str) -> String {
     serde_json::Value::from(text).to_string()
 }
 
 /// Text as one word of a shell.
-fn shell(text: &str) -> String {
-    if text.chars().all(|c| c.is_ascii_alphanumeric() || "/._-:,".contains(c)) {
+pub(super) fn shell(text: &str) -> String {
+    if !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || "/._-:,".contains(c)) {
         text.to_owned()
     } else {
         format!("'{}'", text.replace('\'', r"'\''"))

@@ -114,6 +114,12 @@ pub(super) fn flag_by_name(block: &str, key: &str) -> Option<&'static Flag> {
     }
 }
 
+/// Whether etcd's file has the setting of `flag` only inside a block, or not at all.
+pub(super) fn is_nested(flag: &str) -> bool {
+    flag.ends_with("crl-file")
+        || KEYS.iter().any(|row| matches!(row.2, Meaning::Flag(name) if name == flag))
+}
+
 /// The keys of `block`, for a suggestion.
 pub(super) fn of_block(block: &str) -> impl Iterator<Item = String> {
     let own = KEYS.iter().filter(move |row| row.0 == block).map(|row| row.1);

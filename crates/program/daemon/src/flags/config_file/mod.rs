@@ -34,6 +34,8 @@ pub(super) struct File {
     pub(super) settings: BTreeMap<&'static str, Setting>,
     /// The ignored keys, each with the reason.
     pub(super) unused: Vec<(Protects, String)>,
+    /// Those of them that are unknown and have a value: the key, its text, and the reason.
+    pub(super) unknown: Vec<(String, String, String)>,
 }
 
 impl File {
@@ -75,7 +77,13 @@ enum Rank {
 /// # Errors
 /// A message with the file, the line and the problem.
 pub(super) fn read(path: &Path) -> Result<File, String> {
-    let problem = |why: &dyn std::fmt::Display| format!("--config-file {}: {why}", path.display());
+    let text = read_text(path).map_err(|problem| format!("--config-file {problem}"))?;
+    parse(&text, &path.display().to_string())
+}
+
+/// The text of a file of settings, in any usual encoding. An error begins with the path.
+pub(crate) fn read_text(path: &Path) -> Result<String, String> {
+    let problem = |why: &dyn std::fmt::Display| format!("{}: {why}", path.display());
     let mut bytes = Vec::new();
     fs::File::open(path)
         .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
@@ -83,11 +91,25 @@ pub(super) fn read(path: &Path) -> Result<File, String> {
     if bytes.len() as u64 > FILE_BYTES_MAX {
         return Err(problem(&format_args!("too large, at most {FILE_BYTES_MAX} bytes are read")));
     }
-    let text = quorate_text::decode(&bytes).map_err(|error| problem(&error))?;
-    parse(&text, &path.display().to_string())
+    quorate_text::decode(&bytes).map_err(|error| problem(&error))
 }
 
-fn parse(text: &str, name: &str) -> Result<File, String> {
+/// The documents of any YAML or JSON file, in which every scalar is text.
+pub(crate) fn yaml_documents(text: &str, name: &str) -> Result<Vec<serde_json::Value>, String> {
+    fn convert(node: &Node) -> serde_json::Value {
+        match &node.value {
+            Value::Null => serde_json::Value::Null,
+            Value::Plain(text) | Value::Text(text) => text.as_str().into(),
+            Value::List(items) => items.iter().map(|item| convert(item)).collect(),
+            Value::Map(entries) => entries.iter().map(|it| (&*it.key, convert(&it.node))).collect(),
+        }
+    }
+    let documents =
+        yaml::documents(text).map_err(|(line, what)| format!("{name}:{line}: {what}"))?;
+    Ok(documents.iter().map(|document| convert(document)).collect())
+}
+
+pub(super) fn parse(text: &str, name: &str) -> Result<File, String> {
     let documents =
         yaml::documents(text).map_err(|(line, what)| format!("{name}:{line}: {what}"))?;
     let mut walk = Walk::new(name);
@@ -168,7 +190,11 @@ impl<'n> Walk<'n> {
         let Some(flag) = flag else {
             let hint = suggestion(&key, keys::of_block(block));
             let loss = loss_of_unknown(block, entry, siblings);
-            self.note(loss, format!("{place}: no such setting{hint}"));
+            let text = format!("{place}: no such setting{hint}");
+            if !node.is_zero() && !node.is_anchored {
+                self.file.unknown.push((key, scalar(entry).unwrap_or_default(), text.clone()));
+            }
+            self.note(loss, text);
             return Ok(());
         };
         let (value, items) = value(flag, node).map_err(|problem| format!("{place}: {problem}"))?;
@@ -221,6 +247,15 @@ impl<'n> Walk<'n> {
 }
 
 impl Setting {
+    /// Whether etcd reads the key where it stands. This server reads more.
+    pub(super) fn is_read_by_etcd(&self) -> bool {
+        match self.rank {
+            Rank::KeyOfBlock => true,
+            Rank::FlagAtTop => !self.flag.is_own && !keys::is_nested(self.flag.name),
+            Rank::FlagInBlock => false,
+        }
+    }
+
     /// An empty cluster token is a valid token, and an empty name is an error.
     fn is_unset(&self) -> bool {
         let flag = self.flag;
@@ -303,14 +338,17 @@ fn is_unset(node: &Node) -> bool {
     node.is_zero() && !matches!(&node.value, Value::Map(entries) if entries.iter().any(is_block))
 }
 
-fn loss_of_unknown(block: &str, entry: &Entry, siblings: &[Entry]) -> Protects {
-    let text = |entry: &Entry| match &entry.node.value {
+fn scalar(entry: &Entry) -> Option<String> {
+    match &entry.node.value {
         Value::Plain(text) | Value::Text(text) => Some(text.clone()),
         Value::Null | Value::List(_) | Value::Map(_) => None,
-    };
+    }
+}
+
+fn loss_of_unknown(block: &str, entry: &Entry, siblings: &[Entry]) -> Protects {
     // Files from before etcd 3.4 often name the CA under both keys.
     let repeats_authority = &*entry.key == "ca-file"
-        && siblings.iter().any(|it| &*it.key == "trusted-ca-file" && text(it) == text(entry));
+        && siblings.iter().any(|it| &*it.key == "trusted-ca-file" && scalar(it) == scalar(entry));
     match block {
         _ if repeats_authority => Protects::Nothing,
         _ if entry.node.is_zero() => loss_of_entry(entry),

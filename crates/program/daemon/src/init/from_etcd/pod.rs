@@ -1,0 +1,127 @@
+//! Static pods: etcd's manifest, as kubeadm writes it, and the one for Quorate.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+};
+
+use serde_json::{Value, json};
+
+use super::source::{Source, Supervisor, arguments_of_etcd, beside};
+use crate::flags::of_etcd::EtcdSettings;
+
+fn text<'v>(value: &'v Value, pointer: &str) -> Option<&'v str> {
+    value.pointer(pointer)?.as_str()
+}
+
+fn list<'v>(value: &'v Value, pointer: &str) -> &'v [Value] {
+    value.pointer(pointer).and_then(Value::as_array).map_or(&[], Vec::as_slice)
+}
+
+/// Reads etcd's manifest.
+pub(super) fn read(file: &Path, pod: &Value) -> Result<Source, String> {
+    if text(pod, "/kind") != Some("Pod") {
+        return Err("its kind is not Pod: give /etc/kubernetes/manifests/etcd.yaml".to_owned());
+    }
+    if !text(pod, "/spec/hostNetwork").is_some_and(|it| it.eq_ignore_ascii_case("true")) {
+        return Err("the pod lacks hostNetwork, so no other pod can take its addresses".to_owned());
+    }
+    let ([container], []) = (list(pod, "/spec/containers"), list(pod, "/spec/initContainers"))
+    else {
+        return Err("other containers are not carried over: leave only etcd's in the copy".into());
+    };
+    if !list(container, "/envFrom").is_empty() {
+        return Err("envFrom: in the copy, write the variables".to_owned());
+    }
+    let mut environment = BTreeMap::new();
+    for variable in list(container, "/env") {
+        let name = text(variable, "/name").unwrap_or_default();
+        let value = text(variable, "/value").unwrap_or_default();
+        if name.starts_with("ETCD_")
+            && (variable.get("valueFrom").is_some() || value.contains("$("))
+        {
+            return Err(format!("{name} is set by the kubelet: in the copy, write its value"));
+        }
+        environment.insert(name.to_owned(), value.to_owned());
+    }
+    let command = list(container, "/command").iter().chain(list(container, "/args"));
+    let command = command.map(|word| word.as_str().filter(|it| !it.contains("$(")));
+    let command: Vec<_> = command
+        .map(|it| it.map(str::to_owned))
+        .collect::<Option<_>>()
+        .ok_or("an argument is no text, or has a $(VARIABLE): in the copy, write its value")?;
+    let settings = EtcdSettings::of_command(arguments_of_etcd(&command)?, &environment, |it| {
+        beside(file, it)
+    })?;
+    let mount = |mount: &Value| {
+        let volumes = list(pod, "/spec/volumes");
+        let volume = volumes.iter().find(|it| it.get("name") == mount.get("name"))?;
+        let host = Path::new(text(volume, "/hostPath/path")?);
+        let host = text(mount, "/subPath").map_or(host.to_owned(), |part| host.join(part));
+        Some((text(mount, "/mountPath")?.to_owned(), host.to_str()?.to_owned()))
+    };
+    let supervisor = Supervisor::Pod {
+        container: text(container, "/name").ok_or("the container has no name")?.to_owned(),
+        namespace: text(pod, "/metadata/namespace").unwrap_or("default").to_owned(),
+        mounts: list(container, "/volumeMounts").iter().filter_map(mount).collect(),
+    };
+    Ok(Source { settings, supervisor })
+}
+
+/// The host's path of a file in the container, and that of the mount which holds it.
+pub(super) fn on_host<'m>(
+    mounts: &'m BTreeMap<String, String>,
+    path: &str,
+) -> Option<(String, &'m str)> {
+    // The innermost mount sorts last.
+    mounts.iter().rev().find_map(|(inside, host)| {
+        let rest = Path::new(path).strip_prefix(inside).ok()?.to_str()?;
+        let whole = Path::new(host).join(rest).components().as_path().to_str()?.to_owned();
+        Some((whole, &**host))
+    })
+}
+
+/// Quorate's manifest. Each path is mounted at its own place, so that one configuration is right
+/// on the host and in the pod. It runs as root, like etcd, whose keys it reads.
+pub(super) fn manifest(image: &str, keys: &BTreeSet<String>, backups: Option<&str>) -> String {
+    let read = keys.iter().map(|it| (&**it, true, "")).chain([("/etc/quorate", true, "Directory")]);
+    let written = backups.into_iter().chain(["/var/lib/quorate"]);
+    let paths = read.chain(written.map(|it| (it, false, "DirectoryOrCreate")));
+    let (mounts, volumes): (Vec<_>, Vec<_>) = (paths.enumerate())
+        .map(|(number, (path, is_read_only, kind))| {
+            let name = format!("host-{number}");
+            (
+                json!({"name": name, "mountPath": path, "readOnly": is_read_only}),
+                json!({"name": name, "hostPath": {"path": path, "type": kind}}),
+            )
+        })
+        .unzip();
+    let pod = json!({
+        "apiVersion": "v1",
+        "kind": "Pod",
+        "metadata": {
+            "name": "quorate",
+            "namespace": "kube-system",
+            // install.sh changes the stage, so that the kubelet restarts the pod.
+            "labels": {"component": "quorate", "tier": "control-plane", "stage": "standby"},
+        },
+        "spec": {
+            "hostNetwork": true,
+            "priority": 2_000_001_000,
+            "priorityClassName": "system-node-critical",
+            "securityContext": {"runAsUser": 0, "seccompProfile": {"type": "RuntimeDefault"}},
+            "containers": [{
+                "name": "quorate",
+                "image": image,
+                "command": ["/usr/bin/quorate", "server", "--config-file", "/etc/quorate/quorate.yaml"],
+                // The image's own value would contradict the file.
+                "env": [{"name": "ETCD_DATA_DIR", "value": ""}],
+                "resources": {"requests": {"cpu": "100m", "memory": "100Mi"}},
+                "securityContext": {"allowPrivilegeEscalation": false},
+                "volumeMounts": mounts,
+            }],
+            "volumes": volumes,
+        },
+    });
+    format!("{pod:#}\n")
+}

@@ -1,0 +1,252 @@
+use std::{collections::BTreeMap, fs, process::Command};
+
+use super::*;
+
+/// Debian's unit, as `systemctl cat` prints it with a drop-in.
+const DEBIAN: &str = "# /lib/systemd/system/etcd.service
+[Unit]
+Description=etcd
+
+[Service]
+Environment=DAEMON_ARGS=
+Environment=ETCD_NAME=%H
+Environment=ETCD_DATA_DIR=/var/lib/etcd/default
+EnvironmentFile=-/etc/default/%p
+#ExecStart=/bin/sh -c \"GOMAXPROCS=$(nproc) /usr/bin/etcd $DAEMON_ARGS\"
+ExecStart=/usr/bin/etcd $DAEMON_ARGS
+
+# /etc/systemd/system/etcd.service.d/limits.conf
+[Service]
+Environment=\"ETCD_MAX_TXN_OPS=0x100\" ETCD_QUOTA_BACKEND_BYTES=1
+";
+
+/// With the leftovers that kubespray's file has.
+const VARIABLES: &str = "# etcd's settings
+ETCD_LISTEN_CLIENT_URLS=\"https://10.0.0.1:2379,https://127.0.0.1:2379\"
+ETCD_ADVERTISE_CLIENT_URLS=https://10.0.0.1:2379
+ETCD_LISTEN_PEER_URLS=https://10.0.0.1:2380
+ETCD_INITIAL_ADVERTISE_PEER_URLS=https://10.0.0.1:2380
+ETCD_INITIAL_CLUSTER=db1=https://10.0.0.1:2380
+ETCD_PROXY=off
+ETCD_ENABLE_V2=False
+ETCD_QUOTA_BACKEND_BYTES=8000000000
+ETCD_CLIENT_CERT_AUTH=True
+ETCD_CERT_FILE=/pki/server.crt
+ETCD_KEY_FILE=/pki/server.key
+ETCD_TRUSTED_CA_FILE=/pki/ca.crt
+ETCD_PEER_CERT_FILE=/pki/peer.crt
+ETCD_PEER_KEY_FILE=/pki/peer.key
+ETCD_PEER_TRUSTED_CA_FILE=/pki/ca.crt
+ETCDCTL_CERT=/pki/admin.crt
+DAEMON_ARGS=\"--listen-metrics-urls http://127.0.0.1:2381 --auto-compaction-retention=8\"
+";
+
+const POD: &str = "apiVersion: v1
+kind: Pod
+metadata: {name: etcd, namespace: kube-system}
+spec:
+  hostNetwork: true
+  containers:
+  - name: etcd
+    command:
+    - etcd
+    - --name=db1
+    - --listen-client-urls=https://[fd00::1]:2379
+    - --advertise-client-urls=https://[fd00::1]:2379
+    - --listen-peer-urls=https://[fd00::1]:2380
+    - --initial-advertise-peer-urls=https://[fd00::1]:2380
+    - --cert-file=/pki/server.crt
+    - --key-file=/pki/server.key
+    - --trusted-ca-file=/pki/ca.crt
+    - --peer-cert-file=/pki/peer.crt
+    - --peer-key-file=/pki/peer.key
+    - --peer-trusted-ca-file=/pki/ca.crt
+    - --experimental-watch-progress-notify-interval=5s
+    volumeMounts: [{name: certs, mountPath: /pki}]
+  volumes: [{name: certs, hostPath: {path: /etc/kubernetes/pki/etcd}}]
+";
+
+/// The first host's files and the hook, for `files`, of which the first is given to the command.
+fn plan(
+    files: &[(&str, &str)],
+    image: Option<&str>,
+) -> Result<BTreeMap<&'static str, String>, String> {
+    let home = tempfile::tempdir().unwrap();
+    for (name, text) in files {
+        fs::create_dir_all(home.path().join(name).parent().unwrap()).unwrap();
+        fs::write(home.path().join(name), text).unwrap();
+    }
+    let options = Options {
+        from_etcd: vec![home.path().join(files[0].0)],
+        etcd_unit: None,
+        image: image.map(str::to_owned),
+        port_offset: 100,
+        source_cacert: None,
+        source_cert: None,
+        source_key: None,
+        source_credentials: None,
+    };
+    let backups = Backups { target: "/mnt/b", directory: Some("/mnt/b".to_owned()) };
+    let plan = Move::plan(&options, "/prod", "token".to_owned(), backups)?;
+    let files = plan.hosts().next().unwrap().1;
+    Ok(files.into_iter().chain([("hook", plan.hook())]).collect())
+}
+
+fn of_debian(unit: &str, variables: &str) -> Result<BTreeMap<&'static str, String>, String> {
+    plan(&[("copy.txt", unit), ("etcd", variables), ("hostname", "db1\n")], None)
+}
+
+fn assert_has(text: &str, lines: &[&str]) {
+    for line in lines {
+        assert!(text.lines().any(|it| it.trim() == *line), "{line} is not in\n{text}");
+    }
+}
+
+#[test]
+fn settings_of_a_unit_carry_over() {
+    let files = of_debian(DEBIAN, VARIABLES).unwrap();
+    let carried = [
+        r#"name: "db1""#,
+        r#"client-cert-auth: "True""#,
+        r#"trusted-ca-file: "/etc/quorate/keys/trusted-ca-file""#,
+        r#"max-txn-ops: "256""#,
+        r#"quota-backend-bytes: "8000000000""#,
+        r#"auto-compaction-retention: "8""#,
+        r#"archive-to: "/mnt/b""#,
+    ];
+    assert_has(&files["quorate.yaml"], &carried);
+    assert_has(&files["finished.yaml"], &carried);
+    assert_has(
+        &files["quorate.yaml"],
+        &[
+            r#"listen-client-urls: "https://10.0.0.1:2479,https://127.0.0.1:2479""#,
+            r#"listen-takeover-urls: "https://10.0.0.1:2379,https://127.0.0.1:2379""#,
+            r#"listen-metrics-urls: "http://127.0.0.1:2481""#,
+            r#"standby-listen-peer-url: "https://10.0.0.1:2580""#,
+        ],
+    );
+    let metrics = r#"listen-metrics-urls: "http://127.0.0.1:2381,http://127.0.0.1:2481""#;
+    assert_has(&files["finished.yaml"], &[metrics]);
+    assert!(!files["finished.yaml"].contains("standby"));
+    assert_has(&files["etcd"], &["unit=etcd.service", "drop_ins=limits.conf"]);
+    assert_has(&files["hook"], &["db1) host=10.0.0.1 ;;"]);
+
+    let windows = |text: &str| format!("\u{feff}{}", text.replace('\n', "\r\n"));
+    assert_eq!(of_debian(&windows(DEBIAN), &windows(VARIABLES)).unwrap(), files);
+}
+
+#[test]
+fn drop_in_replaces_the_command_with_one_that_reads_a_file() {
+    let unit = "[Service]\nEnvironment=ETCD_MAX_TXN_OPS=9\nExecStart=/usr/bin/etcd --name old\n";
+    let drop_in =
+        "[Service]\nExecStart=\nExecStart=/opt/etcd \\\n# why\n  --config-file /etc/e.yml\n";
+    let file = "name: new\nproxy: 'off'\nproxy-read-timeout: 0\nwatch-progress-notify-interval: 5000000000\n\
+                client-transport-security:\n  allowed-cn: ['Example, Inc.']\n";
+    let mut files = vec![("etcd3.service", unit), ("etcd3.service.d/a.conf", drop_in)];
+    assert!(plan(&files, None).unwrap_err().contains("/etc/e.yml is needed"));
+    files.push(("etc/e.yml", file));
+    let files = plan(&files, None).unwrap();
+    let carried = [
+        r#"name: "new""#,
+        r#"watch-progress-notify-interval: "5000000000ns""#,
+        r#"client-cert-allowed-cn: ["Example, Inc."]"#,
+    ];
+    assert_has(&files["quorate.yaml"], &carried);
+    assert!(!files["quorate.yaml"].contains("max-txn-ops"));
+    assert_has(&files["etcd"], &["unit=etcd3.service", "drop_ins=a.conf"]);
+}
+
+#[test]
+fn pod_reads_etcds_keys_from_the_host() {
+    assert!(plan(&[("etcd.yaml", POD)], None).unwrap_err().contains("--image"));
+    let files = plan(&[("etcd.yaml", POD)], Some("image")).unwrap();
+    let carried = [
+        r#"key-file: "/etc/kubernetes/pki/etcd/server.key""#,
+        r#"watch-progress-notify-interval: "5s""#,
+        r#"initial-cluster: "db1=https://[fd00::1]:2480""#,
+    ];
+    assert_has(&files["quorate.yaml"], &carried);
+    let pod: serde_json::Value = serde_json::from_str(&files["quorate.json"]).unwrap();
+    let mount = &pod["spec"]["containers"][0]["volumeMounts"][0];
+    assert_eq!(
+        (&mount["mountPath"], &mount["readOnly"]),
+        (&"/etc/kubernetes/pki/etcd".into(), &true.into())
+    );
+    for (from, to, words) in [
+        ("hostNetwork: true", "hostNetwork: false", "hostNetwork"),
+        ("=db1", "=$(NAME)", "$(VARIABLE)"),
+        ("/pki/server.key", "/server.key", "no hostPath"),
+        ("    - etcd\n", "    - sh\n", "not etcd"),
+        ("kind: Pod", "kind: StatefulSet", "not Pod"),
+    ] {
+        let refusal = plan(&[("etcd.yaml", &POD.replace(from, to))], Some("image")).unwrap_err();
+        assert!(refusal.contains(words), "{to}: {refusal}");
+    }
+}
+
+#[test]
+fn what_cannot_be_carried_over_is_refused_by_name() {
+    for (line, words) in [
+        ("ETCD_CLIENT_CERT_AUHT=true", "ETCD_CLIENT_CERT_AUHT: no such setting"),
+        ("ETCD_TIKV=true", "ETCD_TIKV"),
+        ("ETCD_PROXY=on", "ETCD_PROXY"),
+        ("ETCD_ENABLE_V2=true", "ETCD_ENABLE_V2"),
+        ("ETCD_FORCE_NEW_CLUSTER=true", "ETCD_FORCE_NEW_CLUSTER"),
+        ("ETCD_PEER_CERT_ALLOWED_CN=a", "ETCD_PEER_CERT_ALLOWED_CN"),
+        ("ETCD_PEER_TRUSTED_CA_FILE=/other.crt", "--source-cacert"),
+        ("ETCD_KEY_FILE=server.key", "ETCD_KEY_FILE: in the copy, write the file's absolute"),
+        ("ETCD_ELECTION_TIMEOUT=5000 # slow", "ETCD_ELECTION_TIMEOUT"),
+        ("ETCD_ELECTION_TIMEOUT=100", "--election-timeout"),
+        ("ETCD_AUTO_COMPACTION_RETENTION=1", "contradicts"),
+        ("ETCD_ADVERTISE_CLIENT_URLS=https://0.0.0.0:2379", "no address of this member"),
+        ("ETCD_LISTEN_CLIENT_URLS=unixs://socket:1", "Unix socket"),
+        ("ETCD_LISTEN_CLIENT_HTTP_URLS=https://10.0.0.1:2479", "--port-offset"),
+        ("ETCD_NAME='a;b'", "\"a;b\""),
+        ("export ETCD_NAME=a", "systemd ignores"),
+        ("ETCD_NAME=\"a", "not closed"),
+    ] {
+        let refusal = of_debian(DEBIAN, &format!("{VARIABLES}{line}\n")).unwrap_err();
+        assert!(refusal.contains(words), "{line}: {refusal}");
+    }
+    for (line, words) in [
+        ("IPAddressDeny=any", "IPAddressDeny"),
+        ("EnvironmentFile=-/etc/more.env", "/etc/more.env is needed"),
+        ("EnvironmentFile=/etc/sysconfig/etcd", "two files"),
+        ("Environment=ETCD_NAME=%m", "%m"),
+        ("ExecStop=/usr/bin/docker stop etcd1", "container"),
+        ("ExecStart=\nExecStart=/bin/sh -c etcd", "not etcd"),
+        ("ExecStart=\nExecStart=/usr/bin/etcd --name=${NAME}", "${NAME}"),
+        ("ExecStart=\nExecStart=/usr/bin/etcd --new-flag", "--new-flag"),
+        ("ExecStart=\nExecStart=/usr/bin/etcd\n  --client-cert-auth=true", "--client-cert-auth"),
+    ] {
+        let refusal = of_debian(&format!("{DEBIAN}{line}\n"), VARIABLES).unwrap_err();
+        assert!(refusal.contains(words), "{line}: {refusal}");
+    }
+    for (file, words) in [
+        ("max-txn-opps: 5", "max-txn-opps"),
+        ("client-cert-auth: true", "etcd does not read this key"),
+        ("client-transport-security: {auto-tls: true}", "auto-tls"),
+        ("ETCD_NAME=a", "give the unit"),
+        ("", "empty"),
+    ] {
+        let refusal = plan(&[("etcd.yml", file)], None).unwrap_err();
+        assert!(refusal.contains(words), "{file}: {refusal}");
+    }
+    let refusal = plan(&[("etcd.service", DEBIAN), ("etcd", VARIABLES)], None).unwrap_err();
+    assert!(refusal.contains("/etc/hostname"), "{refusal}");
+}
+
+#[test]
+fn names_and_paths_stay_text() {
+    let path = "/pki/it's $(exit 3); 100%.key";
+    let files = of_debian(DEBIAN, &format!("{VARIABLES}ETCD_KEY_FILE={path}\n")).unwrap();
+    assert_has(&files["quorate-keys.path"], &["PathChanged=/pki/it's $(exit 3); 100%%.key"]);
+    let shell = |script: &str| {
+        let mut shell = Command::new("sh");
+        shell.args(["-c", script, "sh", "stop"]).env("SOURCE_NAME", "$(exit 3) *").output().unwrap()
+    };
+    let copy = files["copy-keys"].lines().find(|line| line.ends_with(" key-file")).unwrap();
+    assert_eq!(shell(&format!("copy() {{ printf %s \"$1\"; }}; {copy}")).stdout, path.as_bytes());
+    let complaint = String::from_utf8(shell(&files["hook"]).stderr).unwrap();
+    assert!(complaint.contains("lacks etcd's member $(exit 3) *:"), "{complaint}");
+}
