@@ -17,7 +17,10 @@ use crate::{
 pub(crate) const VERSION: u8 = 2;
 /// The version of the changes for demotion, witnesses, and the members and removal of groups. Only
 /// a program's call proposes one, so a cluster can return to version 2 until then.
-pub(crate) const NEWEST_VERSION: u8 = 3;
+pub(crate) const PLACING_VERSION: u8 = 3;
+/// The version of placement epochs, and of the recovery of one group. Only a program's call, or a
+/// member with a factory, proposes such a change.
+pub(crate) const NEWEST_VERSION: u8 = 4;
 
 /// The prefix of library commands. It is random, so that no command logged by a release without
 /// them begins with it.
@@ -63,8 +66,7 @@ pub(crate) fn port() -> CommandPort {
 
 impl<'a> Command<'a> {
     pub(crate) fn version(&self) -> u8 {
-        let is_new = matches!(self, Self::Change(_, change) if change.needs_newest_version());
-        if is_new { NEWEST_VERSION } else { VERSION }
+        if let Self::Change(_, change) = self { change.version() } else { VERSION }
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
@@ -126,7 +128,10 @@ mod tests {
             assert_eq!(version_of(&entry[..length]), None, "{length}");
         }
         let demotion = Command::Change(Records::default(), Change::Demote(3)).encode();
-        assert_eq!(version_of(&demotion), Some(NEWEST_VERSION));
+        assert_eq!(version_of(&demotion), Some(PLACING_VERSION));
+        let fact = Change::Group(7, crate::replicated::GroupChange::Settle(2));
+        let fact = Command::Change(Records::default(), fact).encode();
+        assert_eq!(version_of(&fact), Some(NEWEST_VERSION));
         assert_eq!(version_of(&[&MARK[..], &[9, 9]].concat()), Some(9));
     }
 }

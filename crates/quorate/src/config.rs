@@ -44,6 +44,7 @@ pub struct Config {
     request_timeout: Option<Duration>,
     pub(crate) snapshot_count: u64,
     wal_segment_bytes: u64,
+    pub(crate) groups: crate::process::GroupSettings,
     pub(crate) log_storage: Option<crate::log::Opener>,
 }
 
@@ -88,6 +89,7 @@ impl Config {
             request_timeout: None,
             snapshot_count: 10_000,
             wal_segment_bytes: 16 << 20,
+            groups: crate::process::GroupSettings::default(),
             log_storage: None,
         }
     }
@@ -322,21 +324,29 @@ impl Config {
             heartbeat_interval_ns: nanoseconds(self.heartbeat_interval),
             election_timeout_ns: nanoseconds(self.election_timeout),
             adaptive_timeout: true,
+            quiesces: self.groups.factory.is_some(),
             ..quorate_raft::Config::default()
         }
     }
 
     pub(crate) fn node(&self, me: NodeId, incarnation: u64) -> NodeConfig {
         let request_timeout_ns = nanoseconds(self.call_timeout());
-        NodeConfig { request_timeout_ns, ..NodeConfig::new(self.raft(me), incarnation) }
+        let shared_flight_bytes_max = GroupConfig::default().flight_bytes_max;
+        NodeConfig {
+            request_timeout_ns,
+            shared_flight_bytes_max,
+            ..NodeConfig::new(self.raft(me), incarnation)
+        }
     }
 
-    pub(crate) fn group(&self) -> GroupConfig {
+    /// Further groups take turns with a few flight recorders.
+    pub(crate) fn group(&self, id: quorate_raft::GroupId) -> GroupConfig {
+        let usual = GroupConfig::default();
         GroupConfig {
+            flight_bytes_max: if id.0 == 0 { usual.flight_bytes_max } else { 0 },
             commands: command::port(),
             snapshot_count: self.snapshot_count,
             snapshot_catchup_entries: self.snapshot_count / 2,
-            ..GroupConfig::default()
         }
     }
 }

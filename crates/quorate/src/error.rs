@@ -123,6 +123,22 @@ pub enum Error {
     /// unknown.
     #[error("the group was removed")]
     GroupRemoved,
+    /// The group is not on this member, or has moved away. Nothing was done. If it moves back, take
+    /// a new handle.
+    #[error("the group is not on this member: `Member::group_status` lists its members")]
+    NotHere,
+    /// The group's state machine has failed on this member, or could not be opened. A command's
+    /// outcome is unknown.
+    #[error(
+        "this member's replica of the group has failed: use another member, or mend the cause that `Member::group_status` gives and open the group again"
+    )]
+    GroupFailed,
+    /// A forced cluster has no current replica of the group, or its restore has not ended. Nothing
+    /// was done.
+    #[error(
+        "the cluster has no current copy of the group: call `Member::restore_group`, `Member::give_up_group` or `Member::remove_group`"
+    )]
+    GroupLost,
 }
 
 impl Error {
@@ -131,8 +147,8 @@ impl Error {
         match self {
             Self::NoLeader | Self::Overloaded | Self::Faulted | Self::TooLarge => true,
             Self::Invalid(_) | Self::NotAMember(_) | Self::AlreadyAMember(_) => true,
-            Self::OlderRelease => true,
-            Self::Timeout | Self::Unknown(_) | Self::Stopped => false,
+            Self::OlderRelease | Self::NotHere | Self::GroupLost => true,
+            Self::Timeout | Self::Unknown(_) | Self::Stopped | Self::GroupFailed => false,
             Self::SessionExpired | Self::AnswerLost | Self::GroupRemoved => false,
         }
     }
@@ -152,6 +168,9 @@ impl From<quorate_host::Error> for Error {
                 // `ProposeError` may gain variants.
                 ProposeError::Timeout | _ => Self::Timeout,
             },
+            quorate_host::Error::MachineFailed => Self::GroupFailed,
+            quorate_host::Error::MachineClosed => Self::Unknown("the group has moved away"),
+            quorate_host::Error::NoMachine => Self::NotHere,
             // `quorate_host::Error` may gain variants.
             quorate_host::Error::Stopped | _ => Self::Stopped,
         }

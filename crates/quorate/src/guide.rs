@@ -1,5 +1,5 @@
 //! The manual, from a first cluster to its operation. Read it in this order: [`start`],
-//! [`machines`], [`running`], [`storage`], [`comparison`].
+//! [`machines`], [`running`], [`groups`], [`storage`], [`comparison`].
 
 // The pages are symbolic links to the book's, which `cargo package` copies. A link's first
 // definition counts, so those here replace the ones at the end of each page.
@@ -21,9 +21,12 @@ pub mod machines {}
 pub mod storage {}
 
 #[doc = "[embed the library]: crate::guide::start"]
-#[doc = "[further group]: crate::guide::machines#many-groups"]
+#[doc = "[further group]: crate::guide::groups"]
 #[doc = include_str!("../guide/embed-running.md")]
 pub mod running {}
+
+#[doc = include_str!("../guide/embed-groups.md")]
+pub mod groups {}
 
 #[doc = include_str!("../guide/embed-comparison.md")]
 pub mod comparison {}

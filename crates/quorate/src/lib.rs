@@ -69,7 +69,7 @@
 //! | other members | [`Member::add_voter`], [`Member::replace_member`], [`Config::join`] |
 //! | disasters | [`Member::backup_all`], [`Start::Restore`], [`Start::Force`] |
 //! | monitoring | [`Member::subscribe`], [`Member::status`], [`Member::metrics`], [`Member::compare_states`] |
-//! | many state machines | [`Member::open_group`], [`Member::create_group`] |
+//! | many state machines | [`Config::groups`], [`Member::create_group`], [`Member::replica`] |
 //! | cheaper reads, or a cheaper third member | [`Config::read_leases`], [`Member::add_witness`] |
 //! | encryption, or another network | `Config::tls` (feature `tls`), [`PeerTransport`] |
 
@@ -86,6 +86,7 @@ mod fatal;
 #[cfg(all(doc, not(doctest), not(quorate_api)))]
 #[cfg_attr(docsrs, doc(auto_cfg = false))]
 pub mod guide;
+mod jobs;
 mod log;
 mod machine;
 mod member;
@@ -122,8 +123,8 @@ pub use machine::{
     OnRuntime, RawBytes, SnapshotOf, StateMachine, Witness,
 };
 pub use member::{
-    COMMAND_BYTES_MAX, ClusterView, Member, MemberDetails, MemberRole, MemberStatus, MetricKind,
-    MetricSample, PeerLag, RequestId, StateComparison, Subscription,
+    COMMAND_BYTES_MAX, ClusterView, GroupStatus, Member, MemberDetails, MemberRole, MemberStatus,
+    MetricKind, MetricSample, PeerLag, ReplicaState, RequestId, StateComparison, Subscription,
 };
 pub use replica::{PendingRead, Proposal, Replica, Start};
 pub use startup::RestoreOptions;

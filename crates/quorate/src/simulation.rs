@@ -72,6 +72,32 @@ pub fn deliver<M: StateMachine>(member: &Member<M>, from: NodeId, message: PeerM
     member.process().take_message(from, message);
 }
 
+/// As [`Config::groups`], for state machines that take bytes.
+pub fn with_groups<S: StateMachine>(
+    config: Config,
+    open: impl Fn(u64) -> Result<S, crate::BoxError> + Send + Sync + 'static,
+) -> Config {
+    config.byte_groups(open)
+}
+
+/// The handle of the member's replica of `group`, if that is open and has such a state machine.
+pub fn replica<M: StateMachine, S: StateMachine>(
+    member: &Member<M>,
+    group: u64,
+) -> Option<Member<S>> {
+    member.handle_of(&*member.process().group(quorate_raft::GroupId(group))?)?.ok()
+}
+
+/// Whether the apply loop of a further group has work.
+pub fn groups_ready<M: StateMachine>(member: &Member<M>) -> bool {
+    member.process().appliers.is_ready()
+}
+
+/// Runs one round of one further group's apply loop. Returns whether any had work.
+pub fn apply_groups<M: StateMachine>(member: &Member<M>) -> bool {
+    member.process().appliers.step()
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::atomic::{AtomicU64, Ordering::SeqCst};

@@ -3,7 +3,8 @@
 //! | Thread | What it does |
 //! |---|---|
 //! | `raft`, `raft-standby` | run Raft, write the log and sync it, for all groups |
-//! | `apply`, one for each group | applies committed entries |
+//! | `apply` | applies the committed entries of group 0 |
+//! | `apply-groups`, a few | do the same for all further groups, in turn |
 //! | `tick` | looks after peers, memberships, sessions and snapshots in flight |
 //! | `peer-*` | connections to the other members; a quick write of the entries that they receive |
 
@@ -13,13 +14,13 @@ use std::{
     hash::{BuildHasher, Hasher},
     sync::Arc,
     thread::{self, JoinHandle},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use anyhow::{Context as _, ensure};
-use parking_lot::{ReentrantMutex, ReentrantMutexGuard};
+use parking_lot::{Mutex, ReentrantMutex, ReentrantMutexGuard};
 use quorate_host::{
-    ApplyLoop, Clock, Env, JobThreads, Jobs, NeverYield, RaftThreads, Unanswered, is_damage,
+    ApplyLoop, Clock, Env, Jobs, NeverYield, RaftThreads, Unanswered, is_damage,
     oneshot::{Slot, Wait, WakeBatch},
 };
 use quorate_vfs::RealVfs;
@@ -28,6 +29,7 @@ use crate::{
     Config, FatalError, FatalKind, Member, StateMachine,
     error::REPLACE_ADVICE,
     fatal::catch,
+    jobs::JobPool,
     process::Process,
     replicated::Replicated,
     simulation::Sides,
@@ -37,6 +39,9 @@ use crate::{
 
 /// The interval of the periodic work.
 const TICK: Duration = Duration::from_millis(200);
+/// With further groups, the tick thread rests this many times as long as it has worked. Its work
+/// grows with the groups, and so does the news that wakes it.
+const TICK_REST: u32 = 8;
 
 thread_local! {
     /// Whether this thread is one of those that drive a member.
@@ -70,6 +75,8 @@ pub(crate) struct Threads {
     link: Arc<dyn Link>,
     /// The threads in the order in which they are joined. `None` once they have ended.
     running: ReentrantMutex<Handles>,
+    /// The threads of the further groups' apply loops. Only the tick thread adds some.
+    appliers: Arc<Mutex<Vec<JoinHandle<()>>>>,
 }
 
 type Handles = RefCell<Option<Vec<JoinHandle<()>>>>;
@@ -86,7 +93,8 @@ pub(crate) fn start<M: StateMachine>(config: &Config, machine: M) -> anyhow::Res
     process.host.tune(tuning);
     let Sides { raft, log, apply, .. } = sides;
     let running = ReentrantMutex::new(RefCell::new(Some(Vec::new())));
-    let threads = Arc::new(Threads { process: Arc::clone(&process), link, running });
+    let appliers = Arc::default();
+    let threads = Arc::new(Threads { process: Arc::clone(&process), link, running, appliers });
     // From here on an error drops the member, which stops the threads started so far.
     let member = Member::new(Arc::clone(&process), state, Some(Arc::clone(&threads)));
     let raft = RaftThreads::new(raft, log, config.heartbeat_interval);
@@ -96,18 +104,36 @@ pub(crate) fn start<M: StateMachine>(config: &Config, machine: M) -> anyhow::Res
     threads.spawn_apply(apply)?;
     startup::end_bootstrap(config)?;
     link.connect(&process)?;
+    let appliers = Arc::clone(&threads.appliers);
     let tick = move || {
         process.news.ticker.get_or_init(thread::current);
         while !process.ended.is_over() {
+            let began = Instant::now();
             process.tick()?;
             process.look_for_old_cluster(&link)?;
             link.tick();
-            thread::park_timeout(TICK);
+            add_appliers(&process, &mut appliers.lock())?;
+            let rests = process.group_count() > 1;
+            let rest = if rests { TICK.min(began.elapsed() * TICK_REST) } else { Duration::ZERO };
+            thread::sleep(rest);
+            thread::park_timeout(TICK.saturating_sub(rest));
         }
         Ok(())
     };
     threads.spawn("tick", tick)?;
     Ok(member)
+}
+
+/// Starts the threads that the further groups' apply loops ask for. They at most double, since a
+/// new one may end the wait of all.
+fn add_appliers(process: &Process, threads: &mut Vec<JoinHandle<()>>) -> anyhow::Result<()> {
+    for _ in (0..=threads.len()).take_while(|_| process.appliers.takes_thread()) {
+        let appliers = Arc::clone(&process.appliers);
+        let work = move || as_own(|| appliers.work());
+        let thread = thread::Builder::new().name("apply-groups".into()).spawn(work);
+        threads.push(thread.context("start a thread")?);
+    }
+    Ok(())
 }
 
 /// Recovers the member. That claims the directory permanently, so the address is bound first.
@@ -116,7 +142,7 @@ pub(crate) fn recover(config: &Config, link: &Arc<dyn Link>) -> anyhow::Result<R
         vfs: Arc::new(RealVfs),
         clock: Clock::start(),
         peers: Arc::clone(link) as _,
-        jobs: Arc::new(JobThreads),
+        jobs: Arc::new(JobPool::default()),
         turns: Arc::new(NeverYield),
         // An unpredictable number, from the system's source.
         random: Box::new(|| RandomState::new().build_hasher().finish()),
@@ -143,8 +169,8 @@ pub(crate) fn recover(config: &Config, link: &Arc<dyn Link>) -> anyhow::Result<R
 }
 
 impl Threads {
-    /// Runs a group's apply loop.
-    pub(crate) fn spawn_apply<M: StateMachine>(
+    /// Runs the first group's apply loop.
+    fn spawn_apply<M: StateMachine>(
         &self,
         mut apply: ApplyLoop<Replicated<M>>,
     ) -> anyhow::Result<()> {
@@ -183,15 +209,12 @@ impl Threads {
         let running = self.hold()?;
         let thread = thread::Builder::new().name(name.into()).spawn(guarded);
         let mut running = running.borrow_mut();
-        let threads = running.get_or_insert_default();
-        // The apply threads of removed groups have ended.
-        threads.retain(|thread| !thread.is_finished());
-        threads.push(thread.context("start a thread")?);
+        running.get_or_insert_default().push(thread.context("start a thread")?);
         Ok(())
     }
 
-    /// Keeps the member from stopping, and another group from opening, until the guard is dropped.
-    pub(crate) fn hold(&self) -> anyhow::Result<ReentrantMutexGuard<'_, Handles>> {
+    /// Keeps the member from stopping until the guard is dropped.
+    fn hold(&self) -> anyhow::Result<ReentrantMutexGuard<'_, Handles>> {
         let running = self.running.lock();
         ensure!(running.borrow().is_some(), "the member has ended");
         Ok(running)
@@ -223,13 +246,18 @@ impl Threads {
             self.process.host.stop_raft();
             join(raft);
             self.process.announce_end();
+            drop(self.process.working.write());
             let groups = self.process.groups();
             for group in &groups {
                 group.replica.stop_apply();
             }
             join(others);
+            self.process.appliers.close();
+            join(std::mem::take(&mut *self.appliers.lock()));
+            self.process.appliers.clear();
             self.link.close();
             for group in &groups {
+                group.store.close();
                 group.replica.close();
             }
             fail_waiters(&self.process);

@@ -1,11 +1,6 @@
-//! A backup of all groups.
+//! Backups of many groups, and of a group without a majority.
 
-use std::{
-    collections::BTreeMap,
-    fs,
-    path::Path,
-    sync::{Arc, Weak},
-};
+use std::{collections::BTreeMap, fs, path::Path, sync::Arc};
 
 use anyhow::{Context, ensure};
 use quorate_host::SYSTEM_GROUP;
@@ -14,7 +9,7 @@ use quorate_vfs::{RealVfs, Vfs};
 
 use super::Member;
 use crate::{
-    BoxError, FatalError, StateMachine,
+    BoxError, Error, FatalError, StateMachine,
     process::{AnyState, Process},
     replicated::Change,
     startup::backup_file,
@@ -26,7 +21,7 @@ impl<M: StateMachine> Member<M> {
     /// holds everything that was acknowledged before this call; groups have no common order, so
     /// they are not of one instant.
     ///
-    /// If no member holds all groups, gather their backups in one directory as `group-ID`.
+    /// It writes all or nothing. [`backup_each`](Self::backup_each) writes what it can.
     ///
     /// # Errors
     /// Those of `backup`; `dir` exists; a group is not open here, or was created meanwhile.
@@ -41,20 +36,83 @@ impl<M: StateMachine> Member<M> {
             self.change(|| Ok(Change::Promote(self.id()))).await?;
         }
         let mut states = BTreeMap::new();
-        for (id, members) in self.groups() {
-            let group = process.group(GroupId(id)).filter(|_| members.contains(&self.id()));
-            let state = group.as_ref().and_then(|it| it.state.get().and_then(Weak::upgrade));
-            let (group, state) = group.zip(state).ok_or_else(|| {
+        for (id, state) in self.current_states().await {
+            let state = state.map_err(|error| {
                 format!(
-                    "group {id} is not open on this member: open it, or gather the groups' backups \
-                     in one directory as `group-ID`"
+                    "group {id} cannot be backed up here ({error}): `Member::backup_each` writes \
+                     the others, and the files of several members can be gathered in one directory"
                 )
             })?;
-            group.barrier().await?;
             states.insert(GroupId(id), state);
         }
         let written = self.process().beside("backup", move || write_all(&process, &states, &dir));
         Ok(written.await.map_err(FatalError::new)?)
+    }
+
+    /// Writes a [backup](Self::backup) of each group into `dir`, as `group-ID`, and returns each
+    /// one's index or error. A group that is elsewhere, has failed or has no majority keeps no
+    /// other from being written. The files of several members may be gathered for a restore.
+    ///
+    /// # Errors
+    /// The directory cannot be created.
+    ///
+    /// # Cancel safety
+    /// As [`backup`](Self::backup), for each file.
+    pub async fn backup_each(
+        &self,
+        dir: impl AsRef<Path>,
+    ) -> Result<BTreeMap<u64, Result<u64, BoxError>>, BoxError> {
+        // Group 0 may have no majority either, and its error is then among the results.
+        let _ = self.process().first.barrier().await;
+        let (states, dir) = (self.current_states().await, dir.as_ref().to_owned());
+        let write = move || {
+            RealVfs.create_dir_all(&dir).with_context(|| format!("create {}", dir.display()))?;
+            let write = |id, state: Result<Arc<dyn AnyState>, Error>| -> Result<u64, BoxError> {
+                Ok(state?.back_up(&backup_file(&dir, GroupId(id))).map_err(FatalError::new)?)
+            };
+            Ok(states.into_iter().map(|(id, state)| (id, write(id, state))).collect())
+        };
+        Ok(self.process().beside("backup", write).await.map_err(FatalError::new)?)
+    }
+
+    /// As [`backup`](Self::backup), of the state that is applied here now. It needs no majority,
+    /// and may lack acknowledged commands. It is for [`restore_group`](Self::restore_group).
+    ///
+    /// # Errors
+    /// The state machine fails, or the file cannot be written.
+    pub async fn backup_stale(&self, path: impl AsRef<Path>) -> Result<u64, BoxError> {
+        let (state, path) = (Arc::clone(&self.0.state), path.as_ref().to_owned());
+        let written = self.process().beside("backup", move || state.back_up(&path));
+        Ok(written.await.map_err(FatalError::new)?)
+    }
+
+    /// Each group's state, once it has all that was acknowledged. The groups wait side by side.
+    async fn current_states(&self) -> BTreeMap<u64, Result<Arc<dyn AnyState>, Error>> {
+        let (process, records) = (self.process(), self.process().records_or_seed());
+        let find = |&id: &u64| {
+            let group = process.group(GroupId(id)).filter(|_| records.places(id, self.id()));
+            (
+                id,
+                if records.is_lost(id) {
+                    Err(Error::GroupLost)
+                } else {
+                    group.ok_or(Error::NotHere)
+                },
+            )
+        };
+        let groups: Vec<_> = records.groups.keys().chain(&[0]).map(find).collect();
+        let (mut barriers, mut states) = (Vec::new(), BTreeMap::new());
+        for (id, group) in &groups {
+            match group {
+                // A later state machine might not have caught up when the barrier ends.
+                Ok(group) => barriers.push((*id, group.open_state(), group.begin_barrier())),
+                Err(error) => drop(states.insert(*id, Err(*error))),
+            }
+        }
+        for (id, state, barrier) in barriers {
+            states.insert(id, barrier.await.and_then(|()| state.ok_or(Error::NotHere)));
+        }
+        states
     }
 }
 

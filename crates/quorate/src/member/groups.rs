@@ -3,38 +3,80 @@
 use std::{
     any::Any,
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Weak, atomic::Ordering::SeqCst, mpsc},
+    sync::{Arc, atomic::Ordering::SeqCst},
 };
 
 use anyhow::{Context, ensure};
-use quorate_host::Waiter;
 use quorate_raft::{GroupId, Membership};
 
 use super::{Member, Running};
 use crate::{
     Error, FatalError, StateMachine,
-    fatal::catch,
-    process::{Group, Process},
-    replicated::{Change, SharedState},
+    process::{Group, Life, Process, attach},
+    replicated::{Change, GroupChange},
     startup,
-    threads::Threads,
 };
 
 impl<M: StateMachine> Member<M> {
-    /// Opens the group `id` with `machine`. If the cluster does not have it, it is created on all
-    /// members, later ones too; [`create_group`](Self::create_group) names the members instead.
+    /// Waits until the factory's replica of the group `id` is open.
+    pub(crate) async fn byte_replica<G: StateMachine>(&self, id: u64) -> Result<Member<G>, Error> {
+        let process = self.process();
+        self.check_factory()?;
+        if let Some(handle) = process.group(GroupId(id)).and_then(|it| self.handle_of(&it)) {
+            return handle;
+        }
+        let look = || {
+            let (records, group) = (process.records_or_seed(), process.group(GroupId(id)));
+            let has_failed = match group.as_ref().map(|group| group.life()) {
+                Some(life) => matches!(life, Life::Failed { .. }),
+                None => process.creation_failure(id).is_some(),
+            };
+            let refusal = match records.check_listed(id) {
+                Err(error) => error,
+                Ok(()) if records.is_lost(id) => Error::GroupLost,
+                Ok(()) if !process.needs_replica(&records, id) => Error::NotHere,
+                Ok(()) if has_failed => Error::GroupFailed,
+                Ok(()) => return self.handle_of(&*group?),
+            };
+            Some(Err(refusal))
+        };
+        // The group may just have been created or moved here, by a call at another member.
+        if matches!(look(), Some(Err(error)) if error != Error::GroupFailed) {
+            process.first.barrier().await?;
+        }
+        process.until(process.config.call_timeout(), look).await?
+    }
+
+    pub(super) fn check_factory(&self) -> Result<(), Error> {
+        let factory = self.process().config.groups.factory.as_ref();
+        factory.map(drop).ok_or(Error::Invalid("start the member with `Config::groups` first"))
+    }
+
+    /// A handle of `group`, if it is open.
+    pub(crate) fn handle_of<G: StateMachine>(
+        &self,
+        group: &Group,
+    ) -> Option<Result<Member<G>, Error>> {
+        let state = (group.open_state()? as Arc<dyn Any + Send + Sync>).downcast().ok();
+        let state = state.ok_or(Error::Invalid("the group has a state machine of another type"));
+        Some(
+            state
+                .map(|state| Member(Arc::new(Running { state, owner: Arc::clone(&self.0.owner) }))),
+        )
+    }
+
+    /// Opens the group `id` with `machine`, on a member without a [factory](crate::Config::groups).
+    /// If the cluster does not have it, it is created on all members, later ones too;
+    /// [`create_group`](Self::create_group) names the members instead.
     ///
-    /// All groups share this member's log, its syncs and its connections. Each has its own leader,
-    /// sessions and snapshots. The state machine given to [`Config::start`](crate::Config::start)
-    /// is group 0.
-    ///
-    /// A member should open [its groups](Self::groups) at each start: a group works once a majority
-    /// of its voters has opened it. It stays open until the member ends or the group is removed.
+    /// Such a member must open [its groups](Self::groups) at each start and after each move: a
+    /// group works once a majority of its voters has opened it. It stays open until the member
+    /// ends, its state machine fails, or the group is removed.
     ///
     /// # Errors
-    /// The group was opened here before, was removed, or is not for this member, or the state
-    /// machine cannot restore its snapshot. A group that is new to this member needs a majority of
-    /// the cluster, and may be tried again.
+    /// The group is open here already, was removed, is lost, or is not for this member, or the
+    /// state machine cannot restore its snapshot. A group that is new to this member needs a
+    /// majority of the cluster. A failed call may be repeated.
     ///
     /// # Cancel safety
     /// A cancelled call may still open the group. The next call then returns its handle, with the
@@ -44,88 +86,158 @@ impl<M: StateMachine> Member<M> {
         id: u64,
         machine: G,
     ) -> Result<Member<G>, FatalError> {
-        let opened = self.try_open_group(GroupId(id), machine).await;
-        let state = opened.with_context(|| format!("open group {id}")).map_err(FatalError::new)?;
-        Ok(Member(Arc::new(Running { state, owner: Arc::clone(&self.0.owner) })))
+        let failed =
+            |error: anyhow::Error| FatalError::new(error.context(format!("open group {id}")));
+        self.prepare_opening::<G>(id).await.map_err(failed)?;
+        let process = Arc::clone(self.process());
+        let opened = self.process().beside("open-group", move || open(&process, id, machine));
+        let group = opened.await.map_err(failed)??;
+        let look = || {
+            if let Life::Failed { error, .. } = group.life() {
+                return Some(Err(error));
+            }
+            let is_gone = self.process().group(GroupId(id)).is_none();
+            let handle = if is_gone { Err(Error::GroupRemoved) } else { self.handle_of(&group)? };
+            Some(Ok(handle))
+        };
+        let outcome = self.process().until(std::time::Duration::MAX, look).await;
+        match outcome.map_err(|error| failed(error.into()))?? {
+            Ok(handle) if !group.has_handle.swap(true, SeqCst) => Ok(handle),
+            Err(error @ Error::GroupRemoved) => Err(failed(error.into())),
+            _ => Err(failed(anyhow::anyhow!("it was opened here before"))),
+        }
     }
 
-    async fn try_open_group<G: StateMachine>(
-        &self,
-        id: GroupId,
-        machine: G,
-    ) -> anyhow::Result<Arc<SharedState<G>>> {
-        let threads = self.0.owner.threads.clone().context("a simulation has one group")?;
-        let process = Arc::clone(self.process());
-        startup::check_role::<G>(&process)?;
-        if process.group(id).is_none() {
-            let records = || process.records().unwrap_or_default();
-            if !records().groups.contains_key(&id.0) || !records().places(id.0, self.id()) {
-                let voters = || process.first.replica.members().voters;
-                self.change(|| Ok(Change::AddGroup(id.0, voters()))).await?;
-            }
-            ensure!(
-                records().places(id.0, self.id()),
-                "it is not for this member: call `Member::set_group_members` first"
-            );
+    /// Makes sure that the records have the group, and allow it here.
+    async fn prepare_opening<G: StateMachine>(&self, id: u64) -> anyhow::Result<()> {
+        let process = self.process();
+        ensure!(self.0.owner.threads.is_some(), "a simulation needs a factory");
+        ensure!(self.check_factory().is_err(), "the member has a factory: call `Member::replica`");
+        startup::check_role::<G>(process)?;
+        let voters = || process.first.replica.members().voters;
+        let is_needed = || process.records().is_some_and(|it| process.needs_replica(&it, id));
+        let is_new = process.group(GroupId(id)).is_none();
+        if is_new && !is_needed() {
+            self.change(|| Ok(Change::AddGroup(id, voters()))).await?;
+        } else if process.records().is_none() && process.first.began_alone.load(SeqCst) {
+            // A forced member learns from its own log whether its replica is current.
+            process.first.barrier().await?;
         }
-        let opened =
-            self.process().beside("open-group", move || open(&process, &threads, id, machine));
-        let state = opened.await?;
-        ensure!(!state.group.has_handle.swap(true, SeqCst), "it was opened here before");
-        Ok(state)
+        ensure!(!process.records_or_seed().is_lost(id), Error::GroupLost);
+        ensure!(
+            !is_new || is_needed(),
+            "it is not for this member: call `Member::set_group_members` first"
+        );
+        Ok(())
     }
 
     /// The cluster's groups as this member knows them, including group 0, each with the numbers of
     /// the members that are to hold it. A [`read`](Self::read) of group 0 brings it up to date.
+    ///
+    /// A member without a factory also lists itself for a group that it must still open, so that
+    /// the group can move away. [`group_statuses`](Self::group_statuses) says more.
     pub fn groups(&self) -> BTreeMap<u64, BTreeSet<u64>> {
-        let records = self.process().records().unwrap_or_else(|| Arc::new(self.process().seed()));
+        let (process, records) = (self.process(), self.process().records_or_seed());
+        let must_open = |group| {
+            let is_due = |it: Arc<Group>| {
+                !it.is_open() && it.replica.members().contains(process.host.identity.me)
+            };
+            self.check_factory().is_err()
+                && process.needs_replica(&records, group)
+                && process.group(GroupId(group)).is_none_or(is_due)
+        };
         let live = || records.members.iter().filter(|it| it.is_live()).map(|it| it.id);
-        let members = |group| live().filter(|id| records.places(group, *id)).collect();
+        let holds = |group, id| records.places(group, id) || (id == self.id() && must_open(group));
+        let members = |group| live().filter(|id| holds(group, *id)).collect();
         records.groups.keys().chain(&[0]).map(|group| (*group, members(*group))).collect()
     }
 
-    /// Creates the group `id` on these members, which [open](Self::open_group) it next. Each has
-    /// the role there that it has in the cluster. The call is safe to repeat and to cancel.
+    /// Creates the group `id` on these members, whose [factories](crate::Config::groups) open it
+    /// next. Each has the role there that it has in the cluster. The call is safe to repeat and to
+    /// cancel.
     ///
     /// # Errors
-    /// [`Error::NotAMember`]; [`Error::GroupRemoved`]; [`Error::Invalid`] if the group exists with
-    /// other members, a number is given twice, or too few of the members are voters with data.
+    /// [`Error::NotAMember`]; [`Error::GroupRemoved`]; [`Error::GroupLost`]; [`Error::Invalid`] if
+    /// the group exists with other members, a number is given twice, or too few of the members are
+    /// voters with data.
     pub async fn create_group(&self, id: u64, members: &[u64]) -> Result<(), Error> {
-        self.change(|| Ok(Change::CreateGroup(id, distinct(members)?))).await
+        self.change(|| Ok(Change::CreateGroup(id, self.members_for(id, members)?))).await
     }
 
-    /// Moves the group `id` to these members, and returns once that is recorded. The new ones
-    /// [open](Self::open_group) it next, and the old ones leave when all new voters have caught up.
-    /// A member that has left keeps its replica, which gets no more commands, until it
-    /// [discards](Self::discard_group) it. The call is safe to repeat and to cancel.
+    /// Moves the group `id` to these members, and returns once that is recorded. The new ones open
+    /// it next, and the old ones leave when all new voters have caught up:
+    /// [`group_moved`](Self::group_moved) waits for that. A member that has left keeps its replica,
+    /// which gets no more commands, until it [discards](Self::discard_group) it. The call is safe
+    /// to repeat and to cancel.
     ///
     /// # Errors
     /// Those of [`create_group`](Self::create_group); [`Error::Invalid`] for group 0, an unknown
     /// group, or a member that has discarded this one.
     pub async fn set_group_members(&self, id: u64, members: &[u64]) -> Result<(), Error> {
-        self.change(|| Ok(Change::PlaceGroup(id, distinct(members)?))).await
+        self.change(|| Ok(Change::PlaceGroup(id, self.members_for(id, members)?))).await
     }
 
-    /// Waits until the group `id` has [moved](Self::set_group_members) away from this member, and
-    /// deletes its log and snapshot here. That forgets this member's votes, so the group can return
-    /// only to its [replacement](Self::replace_member). The call is safe to repeat and to cancel.
+    fn members_for(&self, group: u64, members: &[u64]) -> Result<BTreeSet<u64>, Error> {
+        if self.process().records_or_seed().is_lost(group) {
+            return Err(Error::GroupLost);
+        }
+        let set: BTreeSet<_> = members.iter().copied().collect();
+        (set.len() == members.len())
+            .then_some(set)
+            .ok_or(Error::Invalid("a member is listed twice"))
+    }
+
+    /// Waits until the group `id` has exactly the members of its last move, and the cluster has
+    /// recorded that. The call is safe to repeat and to cancel.
     ///
     /// # Errors
-    /// [`Error::Invalid`] if the group is meant to be here; [`Error::Timeout`] during the move.
+    /// [`Error::Timeout`] during the move; [`Error::GroupRemoved`]; [`Error::Invalid`] for an
+    /// unknown group; [`Error::OlderRelease`].
+    pub async fn group_moved(&self, id: u64) -> Result<(), Error> {
+        self.until_placed(id, |records| records.placements.get(&id).is_none_or(|it| it.is_settled))
+            .await
+    }
+
+    /// Waits for a fact about the placement of a group, which needs its moves to be counted.
+    async fn until_placed(
+        &self,
+        id: u64,
+        holds: impl Fn(&crate::replicated::Records) -> bool,
+    ) -> Result<(), Error> {
+        let process = self.process();
+        process.first.barrier().await?;
+        if process.records_or_seed().placements.get(&id).is_some_and(|it| it.epoch == 0) {
+            self.change(|| Ok(Change::Group(id, GroupChange::Count))).await?;
+        }
+        let look = || {
+            let records = process.records_or_seed();
+            records.check_listed(id).map(|()| holds(&records).then_some(())).transpose()
+        };
+        process.until(process.config.call_timeout(), look).await?
+    }
+
+    /// Waits until the cluster has recorded that the group `id` has [moved](Self::group_moved) away
+    /// from this member. Then it deletes the log here, and
+    /// [sets the last snapshot aside](crate::Config::keep_set_aside). That forgets this member's
+    /// votes, so the group can return only to its [replacement](Self::replace_member). The call is
+    /// safe to repeat and to cancel.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] if the group is meant to be here; those of `group_moved`.
     pub async fn discard_group(&self, id: u64) -> Result<(), Error> {
         let (process, me) = (self.process(), self.process().host.identity.me);
         process.first.barrier().await?;
-        process.records().unwrap_or_else(|| Arc::new(process.seed())).check_discard(id, me)?;
-        let has_moved = || process.is_settled(GroupId(id)).then_some(());
-        process.until(process.config.call_timeout(), has_moved).await?;
-        self.change(|| Ok(Change::DiscardReplica(id, me))).await?;
+        process.records_or_seed().check_discard(id, me)?;
+        self.until_placed(id, |records| records.has_left(id, self.id())).await?;
+        self.change(|| Ok(Change::Group(id, GroupChange::Discard(me)))).await?;
         self.until_deleted(id).await
     }
 
-    /// Removes the group `id` from the cluster for good, and waits until its log and snapshot are
-    /// deleted here. The other members delete theirs when they learn of it, and their calls then
-    /// return [`Error::GroupRemoved`]. The files of an on-disk state machine are the program's to
-    /// delete. The id cannot be used again. The call is safe to repeat and to cancel.
+    /// Removes the group `id` from the cluster for good, and waits until its log is deleted here
+    /// and its last snapshot is [set aside](crate::Config::keep_set_aside). The other members do
+    /// the same when they learn of it, and their calls then return [`Error::GroupRemoved`]. The
+    /// group needs no majority for that. The id cannot be used again. The call is safe to repeat
+    /// and to cancel.
     ///
     /// # Errors
     /// [`Error::Invalid`] for group 0, or an unknown group.
@@ -146,53 +258,26 @@ impl<M: StateMachine> Member<M> {
     }
 }
 
-fn distinct(members: &[u64]) -> Result<BTreeSet<u64>, Error> {
-    let set: BTreeSet<_> = members.iter().copied().collect();
-    (set.len() == members.len()).then_some(set).ok_or(Error::Invalid("a member is listed twice"))
-}
-
-/// Starts the group's apply loop, unless an earlier call has.
+/// Begins to open the group, unless an earlier call has. The inner error is that of the opening.
 fn open<G: StateMachine>(
     process: &Process,
-    threads: &Threads,
-    id: GroupId,
+    id: u64,
     machine: G,
-) -> anyhow::Result<Arc<SharedState<G>>> {
-    let _running = threads.hold()?;
-    let is_retired = process.records().is_some_and(|it| it.retires(id.0, process.host.identity.me));
-    ensure!(!is_retired, Error::GroupRemoved);
-    let group = if let Some(group) = process.group(id) {
+) -> anyhow::Result<Result<Arc<Group>, FatalError>> {
+    let (_running, alone) = (process.hold()?, process.opening.lock());
+    let records = process.records_or_seed();
+    ensure!(!records.retires(id, process.host.identity.me), Error::GroupRemoved);
+    let group = if let Some(group) = process.group(GroupId(id)) {
         group
     } else {
         startup::check_empty(process, &machine)?;
-        create(process, id)?
+        let voters = records.groups.get(&id).context("the cluster has no record of it")?;
+        process.create(GroupId(id), Membership::of_voters(voters.iter().copied()))?
     };
-    if group.is_claimed.swap(true, SeqCst) {
-        let state = group.state.get().and_then(Weak::upgrade);
-        let state = state.and_then(|it| (it as Arc<dyn Any + Send + Sync>).downcast().ok());
-        return state.context("it was opened here before");
+    if !group.begin_opening(|_| true) {
+        return Ok(Ok(group));
     }
-    // No apply loop will close the store, which the group's removal waits for.
-    let apply =
-        catch(|| startup::attach(process, &group, machine)).inspect_err(|_| group.store.close())?;
-    let state = Arc::clone(apply.machine().state());
-    threads.spawn_apply(apply)?;
-    process.news.announce();
-    // A thread that failed meanwhile may have missed this group's waiters.
-    ensure!(!process.ended.is_over(), "the member has ended");
-    Ok(state)
-}
-
-/// Every member begins the group with the voters in its record. Its leader adds later members.
-fn create(process: &Process, id: GroupId) -> anyhow::Result<Arc<Group>> {
-    let voters = process.records().and_then(|records| records.groups.get(&id.0).cloned());
-    let first = Membership::of_voters(voters.context("the cluster has no record of it")?);
-    let (host, number) = (&process.host, process.draw()?);
-    let (group, _) = Group::new(host, id, first, host.make_bare_state(id)?, &process.news, number)?;
-    let (added, outcome) = mpsc::channel();
-    let waiter = Waiter::Call(Box::new(move |outcome| added.send(outcome).unwrap_or_default()));
-    host.add_group(Arc::clone(&group.replica), process.config.group(), waiter);
-    outcome.recv()??;
-    process.insert(&group);
-    Ok(group)
+    group.has_handle.store(false, SeqCst);
+    drop(alone);
+    Ok(process.open(&group, || attach(process, &group, machine)).map(|()| group))
 }

@@ -141,6 +141,10 @@ impl<M: StateMachine> Member<M> {
     /// Removes a member, and waits until it has left. It then [ends](Self::ended) by itself. A
     /// member that removes itself does not wait.
     ///
+    /// A member that is down while a further group has no leader only loses its vote in group 0,
+    /// and the call returns then. It stays [`Leaving`](MemberRole::Leaving), since its directory
+    /// may be that group's way back to a majority.
+    ///
     /// # Errors
     /// [`Error::NotAMember`]; [`Error::Invalid`] for the last voter; [`Error::Timeout`] while no
     /// majority of the other voters runs, or a further group cannot do without the member yet.
@@ -151,7 +155,9 @@ impl<M: StateMachine> Member<M> {
         self.change(|| node().map(Change::Remove).ok_or(Error::NotAMember(id))).await?;
         let (process, first) = (self.process(), &self.process().first.replica);
         let is_in = |it: Record| {
-            first.members().contains(it.node) || self.nodes().iter().any(|one| one.0 == it.node)
+            let is_listed = first.members().contains(it.node)
+                || self.nodes().iter().any(|one| one.0 == it.node);
+            is_listed && !process.only_lingers(it.node)
         };
         let has_left = || (id == self.id() || !known().any(is_in)).then_some(());
         process.until(process.config.call_timeout(), has_left).await

@@ -5,7 +5,7 @@ use std::{
     sync::atomic::{AtomicU64, Ordering::Relaxed},
 };
 
-use super::Member;
+use super::{GroupStatus, Member, ReplicaState};
 use crate::StateMachine;
 
 /// The current value of one metric. `Display` gives it in Prometheus's text format.
@@ -28,7 +28,7 @@ pub struct MetricSample {
 pub enum MetricKind {
     /// A total over all of the member's groups since its start. It only increases.
     Counter,
-    /// A current value of one group.
+    /// A current value of one group, or a number of groups.
     Gauge,
 }
 
@@ -63,7 +63,30 @@ impl<M: StateMachine> Member<M> {
             "Time spent syncing the log.",
             &counts.log_sync_ns,
         );
+        let groups = self.group_statuses();
+        let count =
+            |holds: fn(&GroupStatus) -> bool| groups.iter().filter(|it| holds(it)).count() as u64;
         vec![
+            gauge(
+                "quorate_groups_open",
+                "Further groups that are open here.",
+                count(|it| it.replica == ReplicaState::Open),
+            ),
+            gauge(
+                "quorate_groups_failed",
+                "Further groups whose replica here has failed, or that are lost.",
+                count(|it| matches!(it.replica, ReplicaState::Failed | ReplicaState::Lost)),
+            ),
+            gauge(
+                "quorate_groups_leaderless",
+                "Further groups that are open here and know no leader.",
+                count(|it| it.replica == ReplicaState::Open && it.leader.is_none()),
+            ),
+            gauge(
+                "quorate_groups_moving",
+                "Further groups whose move has not ended.",
+                count(|it| it.is_moving),
+            ),
             gauge(
                 "quorate_has_leader",
                 "1 if a leader is known.",

@@ -1,6 +1,8 @@
 //! A program's handle on a running member.
 
 mod backup;
+mod group_recovery;
+mod group_status;
 mod groups;
 mod membership;
 mod metrics;
@@ -23,6 +25,7 @@ use quorate_node::Scope;
 use quorate_raft::Mono;
 
 pub use self::{
+    group_status::{GroupStatus, ReplicaState},
     membership::{MemberDetails, MemberRole},
     metrics::{MetricKind, MetricSample},
     sessions::RequestId,
@@ -159,6 +162,9 @@ impl<M: StateMachine> Member<M> {
         let SharedState { machine, readers, is_incomplete, .. } = &*self.0.state;
         let (process, mut look) = (self.process(), Some(look));
         let mut attempt = move || {
+            if let Some(refusal) = self.0.state.refusal.get() {
+                return Some(Err(*refusal));
+            }
             if self.applied() < index {
                 return None;
             }
@@ -167,7 +173,7 @@ impl<M: StateMachine> Member<M> {
                 if looking.is_nested { machine.try_read_recursive() } else { machine.try_read() }?;
             // The apply thread may have failed since the barrier.
             let look = look.take().filter(|_| !is_incomplete.load(Relaxed));
-            Some(look.map(|look| look(&state)).ok_or(Error::Stopped))
+            Some(look.map(|look| look(&state)).ok_or_else(|| self.0.state.why_incomplete()))
         };
         if let Some(outcome) = attempt() {
             return outcome;
@@ -219,8 +225,15 @@ impl<M: StateMachine> Member<M> {
     /// state machine panicked or failed, or it was removed from its cluster. `stop` then returns
     /// the reason. A server should await this alongside its own work, and exit. It is safe to
     /// cancel.
+    ///
+    /// The failure of a further group's state machine ends only that replica. It also ends this
+    /// wait on that group's handles.
     pub async fn ended(&self) {
-        self.process().ended.wait().await;
+        let (process, state) = (self.process(), &self.0.state);
+        if state.group.is_first() {
+            return process.ended.wait().await;
+        }
+        let _ = process.until(std::time::Duration::MAX, || state.failure.get().map(drop)).await;
     }
 
     /// Stops the member with all its groups, and releases the directory. A leader first transfers
@@ -232,9 +245,11 @@ impl<M: StateMachine> Member<M> {
     /// and returns. Do not call it from the closure of [`read`](crate::Replica::read).
     ///
     /// # Errors
-    /// The reason, if the member had already ended by itself. Every caller gets it.
+    /// The reason, if the member or this handle's replica had already ended by itself. Every caller
+    /// gets it.
     pub fn stop(&self) -> Result<(), FatalError> {
-        self.0.owner.stop()
+        self.0.owner.stop()?;
+        self.0.state.failure.get().cloned().map_or(Ok(()), Err)
     }
 
     /// As [`stop`](Self::stop), without blocking the executor. The member's own state machine must
@@ -243,8 +258,8 @@ impl<M: StateMachine> Member<M> {
     /// # Cancel safety
     /// After the first poll the member stops, even if the future is dropped.
     pub async fn stop_async(&self) -> Result<(), FatalError> {
-        let owner = Arc::clone(&self.0.owner);
-        self.process().beside("stop", move || Ok(owner.stop())).await.map_err(FatalError::new)?
+        let this = self.clone();
+        self.process().beside("stop", move || Ok(this.stop())).await.map_err(FatalError::new)?
     }
 }
 

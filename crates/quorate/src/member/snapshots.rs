@@ -54,10 +54,8 @@ impl<M: StateMachine> Member<M> {
         group.snapshot_wanted.fetch_max(wanted, SeqCst);
         group.replica.wake_machine();
         let kept = || Some(group.store.applied().index.0).filter(|index| *index >= wanted);
-        let process = self.process();
-        let removed =
-            || process.group(group.replica.group).is_none().then_some(Err(Error::GroupRemoved));
-        process.until(Duration::MAX, || removed().or_else(|| kept().map(Ok))).await?
+        let refusal = || self.0.state.refusal.get().copied().map(Err);
+        self.process().until(Duration::MAX, || refusal().or_else(|| kept().map(Ok))).await?
     }
 
     /// Writes this group's state and sessions to the file `path`, for

@@ -67,12 +67,14 @@ impl<M: StateMachine> fmt::Debug for Subscription<M> {
 
 impl<M: StateMachine> Subscription<M> {
     /// The current view at the first call, and then the next one that differs. A slow subscriber
-    /// skips views, and always gets the newest. `None` once the member has ended.
+    /// skips views, and always gets the newest. `None` once the member or its replica of the group
+    /// has ended.
     ///
     /// Dropping the future loses nothing.
     pub async fn next(&mut self) -> Option<ClusterView> {
         let look = || {
             let member = self.member.upgrade().filter(|_| !self.process.ended.is_over());
+            let member = member.filter(|running| running.state.refusal.get().is_none());
             let view = member.map(|running| Member(running).view());
             (view.is_none() || view != self.seen).then_some(view)
         };

@@ -107,6 +107,9 @@ impl Process {
 
     /// Handles a peer's message. It blocks only to store the directory of a new node.
     pub(crate) fn take_message(self: &Arc<Self>, from: NodeId, message: PeerMessage) {
+        if message.group().is_some_and(|it| it.0 != 0 && self.muted.load().contains(&it)) {
+            return;
+        }
         match self.host.take_peer_message(from, message) {
             None => {}
             Some(ServiceMessage::Request { body, .. }) if body.first() == Some(&reports::KIND) => {

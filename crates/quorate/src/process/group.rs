@@ -1,16 +1,16 @@
-//! One group on this member, without its state machine: it votes and keeps its log before the
-//! program has opened it.
+//! One group on this member, without its state machine: it votes and keeps its log while it is
+//! closed or has failed.
 
 use std::{
     any::Any,
     path::Path,
     sync::{
-        Arc, OnceLock, Weak,
+        Arc, Weak,
         atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::SeqCst},
     },
 };
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use parking_lot::Mutex;
 use quorate_host::{
     Host, Inspection, OpenState, Parts, Pending, Replica, SYSTEM_GROUP, Unanswered, Waiter,
@@ -19,7 +19,7 @@ use quorate_host::{
 use quorate_node::Scope;
 use quorate_raft::{GroupId, Membership, Mono, NodeId, SnapshotMeta};
 
-use super::{removals::Deletion, signal::News, stall::Watchdog};
+use super::{Life, leader::Pause, signal::News, stall::Watchdog};
 use crate::{
     Error, StateMachine,
     command::Command,
@@ -57,20 +57,25 @@ pub(crate) struct Group {
     pub(crate) watchdog: Watchdog,
     /// The last index of its log when the member started.
     pub(crate) log_end: AtomicU64,
+    /// The commit index at which its last state machine of this run ended.
+    pub(crate) reached: AtomicU64,
+    /// Whether this member was its only voter at the start.
+    pub(crate) began_alone: AtomicBool,
+    /// Whether its log was empty when the cluster was forced.
+    pub(crate) is_forced_empty: AtomicBool,
     /// Whether the newest membership in that log had this member.
     pub(crate) began_as_member: AtomicBool,
     /// The program waits for a snapshot that holds this index.
     pub(crate) snapshot_wanted: AtomicU64,
     pub(crate) news: Arc<News>,
-    /// Whether the program has given it a state machine, which it can do only once.
-    pub(crate) is_claimed: AtomicBool,
     /// Whether the program got its handle. A cancelled call leaves the group open without one.
     pub(crate) has_handle: AtomicBool,
     /// The state that its apply loop owns.
-    pub(crate) state: OnceLock<Weak<dyn AnyState>>,
-    pub(super) deletion: Mutex<Deletion>,
-    /// Whether its apply loop runs.
-    pub(crate) is_open: AtomicBool,
+    pub(crate) state: Mutex<Option<Weak<dyn AnyState>>>,
+    pub(super) life: Mutex<Life>,
+    pub(super) pause: Mutex<Pause>,
+    /// Whether `life` is [`Life::Open`].
+    pub(super) is_open: AtomicBool,
     /// Whether this leader has a membership step in flight.
     pub(super) is_changing: AtomicBool,
     /// The time at which this leader's last tick was applied or counting began; `u64::MAX` while a
@@ -111,10 +116,13 @@ impl Group {
             began_as_member: AtomicBool::new(false),
             snapshot_wanted: AtomicU64::new(0),
             news: Arc::clone(news),
-            is_claimed: AtomicBool::new(id == SYSTEM_GROUP),
+            began_alone: AtomicBool::new(false),
+            reached: AtomicU64::new(0),
+            is_forced_empty: AtomicBool::new(false),
             has_handle: AtomicBool::new(id == SYSTEM_GROUP),
-            state: OnceLock::new(),
-            deletion: Mutex::default(),
+            state: Mutex::default(),
+            life: Mutex::new(Life::Closed),
+            pause: Mutex::default(),
             is_open: AtomicBool::new(false),
             is_changing: AtomicBool::new(false),
             ticked_at: AtomicU64::new(0),
@@ -124,9 +132,47 @@ impl Group {
 
     /// Waits until everything that was acknowledged before this call is applied here.
     pub(crate) async fn barrier(&self) -> Result<(), Error> {
+        self.begin_barrier().await
+    }
+
+    /// As [`Self::barrier`], but it begins before the first poll.
+    pub(crate) fn begin_barrier(&self) -> impl Future<Output = Result<(), Error>> {
         let slot = Slot::anywhere();
-        self.replica.read(Waiter::Task(Arc::clone(&slot)));
-        Ok(Wait(slot).await?)
+        let begun = self.check_open().map(|()| self.replica.read(Waiter::Task(Arc::clone(&slot))));
+        async move {
+            begun?;
+            Wait(slot).await.map_err(|error| self.check_open().err().unwrap_or(error.into()))
+        }
+    }
+
+    /// Without a state machine, a request could only time out.
+    fn check_open(&self) -> Result<(), Error> {
+        if self.is_open() {
+            return Ok(());
+        }
+        match self.life() {
+            Life::Open => Ok(()),
+            Life::Failed { .. } => Err(Error::GroupFailed),
+            Life::Closed | Life::Opening | Life::Closing(quorate_host::Error::MachineClosed) => {
+                Err(Error::NotHere)
+            }
+            Life::Closing(_) | Life::Deleting | Life::Forgotten => Err(Error::GroupRemoved),
+        }
+    }
+
+    /// Its state, while it is open.
+    pub(crate) fn open_state(&self) -> Option<Arc<dyn AnyState>> {
+        let life = self.life.lock();
+        self.state.lock().as_ref().filter(|_| matches!(*life, Life::Open))?.upgrade()
+    }
+
+    pub(crate) fn is_first(&self) -> bool {
+        self.replica.group == SYSTEM_GROUP
+    }
+
+    /// Tells of a new leader, membership or snapshot.
+    pub(crate) fn announce(&self) {
+        if self.is_first() { self.news.announce() } else { self.news.note() }
     }
 
     pub(crate) async fn inspect(&self) -> Result<Inspection, Error> {
@@ -137,6 +183,7 @@ impl Group {
 
     /// Proposes one of the library's commands, and returns its index or the id of a new session.
     pub(crate) async fn control(&self, command: &Command<'_>) -> Result<u64, Error> {
+        self.check_open()?;
         let slot = Slot::anywhere();
         self.propose(command, Scope::Anywhere, Some(Waiter::Task(Arc::clone(&slot))));
         Wait(slot).await?
@@ -162,10 +209,11 @@ impl Group {
 #[derive(Debug)]
 pub(crate) struct Waiters {
     me: NodeId,
-    first: u64,
+    /// The first sequence number of the next state machine's queues.
+    next: AtomicU64,
     pub(crate) control: Pending<Result<u64, Error>>,
-    /// The queues for the state machine's answers, once the group is open.
-    typed: OnceLock<[Arc<dyn Unanswered>; 2]>,
+    /// The queues for the state machine's answers, while the group is open.
+    typed: ArcSwapOption<[Arc<dyn Unanswered>; 2]>,
 }
 
 /// The queues of plain commands and of those in sessions.
@@ -173,36 +221,45 @@ type TypedQueues<A> = (Arc<Pending<A>>, Arc<Pending<Result<A, Error>>>);
 
 impl Waiters {
     fn new(me: NodeId, first: u64) -> Self {
-        Self { me, first, control: Pending::new(me, first), typed: OnceLock::new() }
+        Self { me, next: first.into(), control: Pending::new(me, first), typed: None.into() }
     }
 
     pub(crate) fn open<A: Send + 'static>(&self) -> TypedQueues<A> {
-        let plain = Arc::new(Pending::new(self.me, self.first ^ 1 << 62));
-        let once = Arc::new(Pending::new(self.me, self.first ^ 1 << 63));
-        self.typed.get_or_init(|| [Arc::clone(&plain) as _, Arc::clone(&once) as _]);
+        // A replay must not answer a new proposal for one that an earlier state machine took.
+        let first = self.next.fetch_add(1 << 40, SeqCst);
+        let plain = Arc::new(Pending::new(self.me, first ^ 1 << 62));
+        let once = Arc::new(Pending::new(self.me, first ^ 1 << 63));
+        self.typed.store(Some(Arc::new([Arc::clone(&plain) as _, Arc::clone(&once) as _])));
         (plain, once)
     }
 
-    fn all(&self) -> impl Iterator<Item = &dyn Unanswered> {
-        let typed = self.typed.get().into_iter().flatten().map(|queue| &**queue);
-        typed.chain([&self.control as &dyn Unanswered])
+    /// Takes the queues of a state machine that has ended. The caller must stop them.
+    pub(super) fn take_typed(&self) -> Option<Arc<[Arc<dyn Unanswered>; 2]>> {
+        self.typed.swap(None)
+    }
+
+    fn each(&self, mut visit: impl FnMut(&dyn Unanswered)) {
+        self.typed.load().iter().flat_map(|it| it.iter()).for_each(|queue| visit(&**queue));
+        visit(&self.control);
     }
 }
 
 impl Unanswered for Waiters {
     fn fail(&self, sequence: u64, error: quorate_host::Error, batch: &mut WakeBatch) {
-        self.all().for_each(|queue| queue.fail(sequence, error, batch));
+        self.each(|queue| queue.fail(sequence, error, batch));
     }
 
     fn oldest(&self) -> Option<Mono> {
-        self.all().filter_map(Unanswered::oldest).min()
+        let mut oldest = None;
+        self.each(|queue| oldest = oldest.into_iter().chain(queue.oldest()).min());
+        oldest
     }
 
     fn expire(&self, limit: Mono, batch: &mut WakeBatch) {
-        self.all().for_each(|queue| queue.expire(limit, batch));
+        self.each(|queue| queue.expire(limit, batch));
     }
 
     fn stop(&self, error: quorate_host::Error) {
-        self.all().for_each(|queue| queue.stop(error));
+        self.each(|queue| queue.stop(error));
     }
 }

@@ -1,5 +1,9 @@
 //! The leader's background work: it moves the membership towards the records, one safe step at a
-//! time, and proposes the ticks by which sessions expire.
+//! time, records the end of a group's move, and proposes the ticks by which sessions expire.
+//!
+//! The end of a move is final. The leader confirms its term before it records one, and every leader
+//! of a further group reads the records anew before it adds a member. So no leader can act on an
+//! epoch before one that has ended.
 
 use std::{
     collections::BTreeSet,
@@ -11,17 +15,26 @@ use std::{
 
 use quorate_host::{Inspection, SYSTEM_GROUP, Waiter};
 use quorate_node::{MembershipChange, Scope};
-use quorate_raft::{GroupId, Membership, NodeId, PeerView, Role, Term};
+use quorate_raft::{GroupId, Membership, Mono, NodeId, PeerView, Role, Term};
 
 use super::{Group, Process, reports::GroupView};
 use crate::{
     command::{self, Command},
-    replicated::{Goal, Record, Records},
+    replicated::{Change, Goal, GroupChange, Record, Records},
 };
 
 /// A peer that is this close to the commit index, in entries, counts as caught up.
 const CAUGHT_UP_ENTRIES: u64 = 1_000;
 const TICK_NS: u64 = 1_000_000_000;
+/// The shortest and the longest pause of a further group's leader that could take no step.
+const PAUSE_NS: (u64, u64) = (20_000_000, 1_000_000_000);
+
+/// Spaces the attempts at a move that is stuck, of which there may be a thousand.
+#[derive(Debug, Default)]
+pub(super) struct Pause {
+    length_ns: u64,
+    until: Mono,
+}
 
 #[derive(Debug, PartialEq, Eq)]
 enum Step {
@@ -85,7 +98,7 @@ fn lease_ms(process: &Process, membership: &Membership) -> u32 {
     if lease_ms > 0 && process.host.command_version() < command::VERSION { 0 } else { lease_ms }
 }
 
-/// One turn of a leader's work. With `keeps_removed`, removed nodes stay in the group.
+/// One turn of a leader's work. With `keeps_removed`, removed nodes stay in the group as learners.
 pub(super) fn tend(
     process: &Arc<Process>,
     group: &Arc<Group>,
@@ -100,50 +113,120 @@ pub(super) fn tend(
     } else {
         restart_count(group);
     }
-    let from = group.replica.members();
-    let mut targets = targets(records, group.replica.group, &from);
-    // A removed leader still hands over, since it may hear no more of the groups that it left.
-    targets.retain(|it| !(keeps_removed && it.is_final) || it.node == process.host.identity.me);
-    let unreached = || targets.iter().filter(|it| !it.is_reached(&from));
-    let is_settled = group.is_open()
+    let (id, from) = (group.replica.group, group.replica.members());
+    let mut aims = targets(records, id, &from);
+    if keeps_removed {
+        // A removed leader still hands over, since it may hear no more of the groups that it left.
+        let demotes = process.host.command_version() >= command::PLACING_VERSION;
+        let is_kept = |it: &Target| it.is_final && it.node != process.host.identity.me;
+        aims.retain(|it| !is_kept(it) || (demotes && from.voters.contains(&it.node)));
+        aims.iter_mut().filter(|it| is_kept(it)).for_each(|it| it.goal = Goal::Learner);
+    }
+    let unreached = || aims.iter().filter(|it| !it.is_reached(&from));
+    let is_reached = group.is_open()
         && unreached().next().is_none()
         && from.lease_ms == lease_ms(process, &from);
-    if is_settled || !from.voters_outgoing.is_empty() || group.is_changing.swap(true, SeqCst) {
+    let fact = due_fact(process, records, id).filter(|_| is_reached);
+    if (is_reached && fact.is_none())
+        || !from.voters_outgoing.is_empty()
+        || process.host.clock.now() < group.pause.lock().until
+        || group.is_changing.swap(true, SeqCst)
+    {
         return;
     }
-    let may_be_stale =
-        unreached().any(|it| !it.is_final && it.goal != Goal::Voter && from.contains(it.node));
+    let takes_vote = |it: &Target| it.goal != Goal::Voter && from.contains(it.node);
+    let may_be_stale = unreached().any(|it| !it.is_final && (!group.is_first() || takes_vote(it)));
     let (this, group, records) = (Arc::clone(process), Arc::clone(group), Arc::clone(records));
-    if !may_be_stale || !group.is_open() {
-        return plan(this, group, from, targets);
+    if let Some(fact) = fact {
+        return record(this, group, (term, from), fact);
     }
-    let confirmed = move |read: Result<(), _>| {
-        if read.is_ok() && this.records().is_some_and(|now| Arc::ptr_eq(&now, &records)) {
-            plan(this, group, from, targets);
-        } else {
-            take(group, from, None);
+    if !may_be_stale || !group.is_open() {
+        return plan(this, group, (term, from), aims);
+    }
+    let confirmed = move |read: Result<(), _>| match this.records().filter(|_| read.is_ok()) {
+        Some(now) if group.is_first() && now.members == records.members => {
+            plan(this, group, (term, from), aims);
         }
+        Some(now) if now.groups.contains_key(&id.0) => {
+            let aims = targets(&now, id, &from);
+            plan(this, group, (term, from), aims);
+        }
+        _ => take(group, from, None),
     };
     process.first.replica.read(Waiter::Call(Box::new(confirmed)));
 }
 
-/// Looks at the peers' progress, and takes the next step that is safe.
-fn plan(process: Arc<Process>, group: Arc<Group>, from: Membership, targets: Vec<Target>) {
+/// What the records lack about a group that has the members they ask for.
+fn due_fact(process: &Process, records: &Records, group: GroupId) -> Option<GroupChange> {
+    let placement = records.placements.get(&group.0).filter(|it| !it.is_settled)?;
+    if placement.epoch > 0 {
+        return Some(GroupChange::Settle(placement.epoch));
+    }
+    // A program that uses nothing new keeps its way back to release 0.2.0.
+    let counts = process.config.groups.factory.is_some()
+        && process.host.command_version() >= command::NEWEST_VERSION;
+    counts.then_some(GroupChange::Count)
+}
+
+/// Proposes `fact`, if this member still leads in `term`, and `from` is committed and the newest.
+fn record(
+    process: Arc<Process>,
+    group: Arc<Group>,
+    (term, from): (Term, Membership),
+    fact: GroupChange,
+) {
+    let (reader, inspector) = (Arc::clone(&group.replica), Arc::clone(&group.replica));
+    let inspected = move |seen: Result<Inspection, quorate_host::Error>| {
+        let holds = seen.is_ok_and(|seen| {
+            (seen.role, seen.term) == (Role::Leader, term)
+                && seen.voters_since <= seen.applied
+                && group.replica.members() == from
+        });
+        if !holds {
+            return take(group, from, None);
+        }
+        let change = Command::Change(process.seed(), Change::Group(group.replica.group.0, fact));
+        let done = move |outcome: Result<Result<u64, _>, _>| {
+            if !matches!(outcome, Ok(Ok(_))) {
+                return take(group, from, None);
+            }
+            group.is_changing.store(false, SeqCst);
+        };
+        process.first.propose(&change, Scope::Anywhere, Some(Waiter::Call(Box::new(done))));
+    };
+    reader.read(Waiter::Call(Box::new(move |read| match read {
+        Ok(()) => inspector.inspect(Waiter::Call(Box::new(inspected))),
+        Err(error) => inspected(Err(error)),
+    })));
+}
+
+/// Looks at the peers' progress, and takes the next step that is safe in `term`.
+fn plan(
+    process: Arc<Process>,
+    group: Arc<Group>,
+    (term, from): (Term, Membership),
+    targets: Vec<Target>,
+) {
     let replica = Arc::clone(&group.replica);
     let inspected = move |seen: Result<Inspection, _>| {
-        let step = seen.ok().filter(|seen| seen.role == Role::Leader).and_then(|seen| {
+        let seen = seen.ok().filter(|seen| (seen.role, seen.term) == (Role::Leader, term));
+        let step = seen.and_then(|seen| {
+            let id = group.replica.group;
+            let is_open = |node| id == SYSTEM_GROUP || process.may_have_open(node, id);
             let is_ready = |peer: &&PeerView| {
                 let matched = peer.match_index.0;
-                peer.recent_active && matched > 0 && matched + CAUGHT_UP_ENTRIES >= seen.commit.0
+                let is_level = matched > 0 && matched + CAUGHT_UP_ENTRIES >= seen.commit.0;
+                // A closed or failed replica acknowledges too, but must not take a voter's place.
+                peer.recent_active
+                    && is_level
+                    && (from.voters.contains(&peer.node) || is_open(peer.node))
             };
             let ready: BTreeSet<_> = seen.peers.iter().filter(is_ready).map(|it| it.node).collect();
             // A successor without a state machine would hand over again, and so on for ever.
-            let id = group.replica.group;
             let may_lead = |node: &NodeId| {
-                let is_open = id == SYSTEM_GROUP || process.may_have_open(*node, id);
                 let is_reachable =
                     seen.peers.iter().any(|it| it.node == *node && it.is_replicating());
-                is_open && is_reachable && ready.contains(node) && !node.is_witness()
+                is_open(*node) && is_reachable && ready.contains(node) && !node.is_witness()
             };
             if !group.is_open() {
                 // This leader would soon refuse all proposals.
@@ -160,6 +243,14 @@ fn plan(process: Arc<Process>, group: Arc<Group>, from: Membership, targets: Vec
 }
 
 fn take(group: Arc<Group>, from: Membership, step: Option<Step>) {
+    let mut pause = group.pause.lock();
+    if matches!(step, Some(Step::Change(_))) || group.is_first() {
+        *pause = Pause::default();
+    } else {
+        pause.length_ns = (2 * pause.length_ns).clamp(PAUSE_NS.0, PAUSE_NS.1);
+        pause.until = group.replica.host.clock.now().after(pause.length_ns);
+    }
+    drop(pause);
     match step {
         Some(Step::Change(to)) => {
             let replica = Arc::clone(&group.replica);

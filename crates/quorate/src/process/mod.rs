@@ -1,11 +1,14 @@
 //! The state that a member's groups share, whether threads or a simulator drive it.
 
+mod appliers;
 mod calls;
+mod factory;
 mod group;
 mod leader;
 mod other_clusters;
 mod peers;
 mod removals;
+mod replicas;
 mod reports;
 mod roster;
 mod signal;
@@ -21,16 +24,20 @@ use std::{
 };
 
 use anyhow::Context;
+use arc_swap::ArcSwap;
 use parking_lot::{Mutex, RwLock};
 use quorate_host::{Activity, Host, Observed, Observer, SYSTEM_GROUP, nanoseconds};
 use quorate_raft::{GroupId, Mono, NodeId};
 
 use self::{
-    calls::Calls, other_clusters::OtherClusters, peers::PeerBook, reports::Reports, signal::Ended,
+    appliers::Appliers, calls::Calls, other_clusters::OtherClusters, peers::PeerBook,
+    replicas::Absent, reports::Reports, signal::Ended,
 };
 pub(crate) use self::{
     calls::{Question, decode_hash, decode_progress},
+    factory::GroupSettings,
     group::{AnyState, Group},
+    replicas::{Life, attach},
     roster::{Roster, successor},
     signal::News,
 };
@@ -44,6 +51,14 @@ pub(crate) struct Process {
     /// The group that holds the records.
     pub(crate) first: Arc<Group>,
     groups: RwLock<BTreeMap<GroupId, Arc<Group>>>,
+    pub(crate) appliers: Arc<Appliers>,
+    absent: Mutex<Absent>,
+    /// The groups whose messages are dropped, because this member has left them.
+    muted: ArcSwap<BTreeSet<GroupId>>,
+    /// Read-locked by jobs that change a replica's files, so that the member's end can wait.
+    pub(crate) working: RwLock<()>,
+    /// Held by a program's call that creates or opens a replica.
+    pub(crate) opening: Mutex<()>,
     pub(crate) local: Mutex<LocalFile>,
     peers: Mutex<PeerBook>,
     calls: Calls,
@@ -72,6 +87,11 @@ impl Process {
             config,
             host: Arc::clone(&first.replica.host),
             news: Arc::clone(&first.news),
+            appliers: Arc::new(Appliers::new(first.replica.host.clock.clone())),
+            absent: Mutex::default(),
+            muted: ArcSwap::default(),
+            working: RwLock::default(),
+            opening: Mutex::default(),
             first,
             groups: RwLock::new(groups),
             local: Mutex::new(local),
@@ -95,8 +115,8 @@ impl Process {
         self.groups.read().values().cloned().collect()
     }
 
-    pub(crate) fn insert(&self, group: &Arc<Group>) {
-        self.groups.write().insert(group.replica.group, Arc::clone(group));
+    pub(crate) fn group_count(&self) -> usize {
+        self.groups.read().len()
     }
 
     /// Does the periodic work. One thread calls it, every 200 ms and when [`News`] wakes it.
@@ -105,14 +125,15 @@ impl Process {
     /// This member was removed, or the disk failed.
     pub(crate) fn tick(self: &Arc<Self>) -> anyhow::Result<()> {
         self.host.tick();
-        self.groups().iter().for_each(stall::tend);
+        let groups = self.groups();
+        let further = groups.get(1..).unwrap_or_default();
+        groups.iter().for_each(stall::tend);
         self.meet()?;
+        self.reconcile(self.host.clock.now(), further);
         self.exchange_reports();
         let records = self.records().unwrap_or_default();
-        for group in self.groups().iter().skip(1) {
-            if records.retires(group.replica.group.0, self.host.identity.me) {
-                self.delete_replica(group);
-            } else {
+        for group in further {
+            if !records.retires(group.replica.group.0, self.host.identity.me) {
                 leader::tend(self, group, &records, false);
             }
         }

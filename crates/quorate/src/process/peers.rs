@@ -6,16 +6,16 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::Arc,
+    sync::{Arc, atomic::Ordering::SeqCst},
 };
 
 use quorate_host::{KnownMembers, nanoseconds};
-use quorate_raft::{Mono, NodeId};
+use quorate_raft::{GroupId, Mono, NodeId};
 
 use super::Process;
 use crate::{
     Error, FatalKind,
-    replicated::{Goal, Record, Records},
+    replicated::{Goal, NOBODY, Record, Records},
     startup::LocalFile,
 };
 
@@ -100,8 +100,29 @@ impl Process {
         members.retain(|record| voters.contains(&record.node));
         // Only a forced or restored cluster has groups and no records.
         let groups = self.groups().into_iter().skip(1);
-        let groups = groups.map(|group| (group.replica.group.0, voters.clone())).collect();
+        let mut groups: BTreeMap<_, _> =
+            groups.map(|group| (group.replica.group.0, voters.clone())).collect();
+        if voters.len() == 1 {
+            self.mark_lost(&mut groups);
+        }
         Records { cluster_id, members, groups, ..Records::default() }
+    }
+
+    /// Marks the old cluster's groups of which a forced member has no current replica.
+    fn mark_lost(&self, groups: &mut BTreeMap<u64, BTreeSet<NodeId>>) {
+        let inherited = self.first.records.load();
+        for &id in inherited.groups.keys() {
+            let is_filled =
+                self.group(GroupId(id)).is_some_and(|it| !it.is_forced_empty.load(SeqCst));
+            if !is_filled || !inherited.places(id, self.config.me) || inherited.is_lost(id) {
+                groups.entry(id).or_default().insert(NOBODY);
+            }
+        }
+    }
+
+    /// The cluster's records, or those with which its first change would begin.
+    pub(crate) fn records_or_seed(&self) -> Arc<Records> {
+        self.records().unwrap_or_else(|| Arc::new(self.seed()))
     }
 
     /// Waits for the next tick, for a request that `began` then and needs all members to have the

@@ -1,26 +1,11 @@
-//! The end of a removal: when a removed node may be cut off, and how a replica is deleted.
+//! The end of a removal: when a removed node may be cut off.
 
-use std::{
-    collections::BTreeSet,
-    sync::{Arc, atomic::Ordering::SeqCst},
-};
+use std::collections::BTreeSet;
 
-use quorate_host::Waiter;
 use quorate_raft::{GroupId, Membership, NodeId};
 
-use super::{Group, Process};
+use super::Process;
 use crate::replicated::{Record, Records};
-
-/// The progress of a replica's deletion.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) enum Deletion {
-    #[default]
-    NotBegun,
-    /// The host was asked to remove the group.
-    Requested,
-    /// The log has forgotten the group, and its apply loop is ending.
-    Forgotten,
-}
 
 /// Whether the voters that stay are a majority.
 fn keeps_majority(voters: &BTreeSet<NodeId>, stays: impl Fn(NodeId) -> bool) -> bool {
@@ -76,16 +61,31 @@ impl Process {
                     .iter()
                     .any(|it| lacks_majority(&it.voters) || lacks_majority(&it.voters_outgoing))
         };
-        !leaving.is_empty() && records.groups.iter().any(needs_them)
+        let mut groups = records.groups.iter().filter(|(id, _)| !records.is_lost(**id));
+        !leaving.is_empty() && groups.any(needs_them)
+    }
+
+    /// Whether a removed node is only listed in case it returns: it is down and has no vote in the
+    /// first group, and a further group has no leader.
+    pub(crate) fn only_lingers(&self, node: NodeId) -> bool {
+        let (first, records) = (self.first.replica.members(), self.records().unwrap_or_default());
+        let has_leader = |id: &u64| self.views(GroupId(*id)).iter().any(|(_, view)| view.leads);
+        first.learners.contains(&node)
+            && first.voters_outgoing.is_empty()
+            && self.is_silent(node)
+            && !records.groups.keys().all(|id| has_leader(id) || records.is_lost(*id))
     }
 
     /// Whether no further group needs the files of `member`. The records alone do not tell: a group
     /// that is moving, or that later members have not opened, may have its only copy there.
     pub(super) fn groups_can_spare(&self, member: &Record) -> bool {
-        let records = self.records().unwrap_or_else(|| Arc::new(self.seed()));
-        records.groups_can_spare(member.id)
-            && records.placements.keys().all(|group| self.is_settled(GroupId(*group)))
-            && records.groups.keys().all(|group| self.runs_without(GroupId(*group), member.node))
+        let records = self.records_or_seed();
+        let mut held = records.groups.keys().filter(|id| !records.has_left(**id, member.id));
+        held.all(|&id| {
+            let is_placed = records.placements.contains_key(&id);
+            (!is_placed || (records.can_spare(id, member.id) && self.is_settled(GroupId(id))))
+                && self.runs_without(GroupId(id), member.node)
+        })
     }
 
     /// Whether `group` has a majority without `node`, and another leader, which holds every
@@ -103,40 +103,6 @@ impl Process {
         leaders.iter().any(|(leader, it)| {
             *leader != node && is_spare(&it.voters) && is_spare(&it.voters_outgoing)
         })
-    }
-
-    /// Takes the next step in deleting this member's replica of a group.
-    pub(super) fn delete_replica(&self, group: &Arc<Group>) {
-        let (id, progress) = (group.replica.group, *group.deletion.lock());
-        match progress {
-            Deletion::NotBegun => {
-                *group.deletion.lock() = Deletion::Requested;
-                // No apply loop will close the store of a group that was never opened.
-                if !group.is_claimed.swap(true, SeqCst) {
-                    group.store.close();
-                }
-                let group = Arc::clone(group);
-                let done = move |outcome: Result<(), _>| {
-                    *group.deletion.lock() =
-                        outcome.map_or(Deletion::NotBegun, |()| Deletion::Forgotten);
-                };
-                self.host.remove_group(id, Waiter::Call(Box::new(done)));
-            }
-            Deletion::Forgotten if group.store.is_closed() => {
-                group.replica.close();
-                let deleted = group.store.delete().map_err(anyhow::Error::from);
-                if let Err(error) = deleted.and_then(|()| self.host.remove_state(id)) {
-                    let error = format!("{error:#}");
-                    tracing::warn!(
-                        group = id.0,
-                        error,
-                        "a group's files stay until the next start"
-                    );
-                }
-                self.groups.write().remove(&id);
-            }
-            Deletion::Requested | Deletion::Forgotten => {}
-        }
     }
 }
 

@@ -2,21 +2,24 @@
 //!
 //! A directory is stored like one from a handshake, so a wiped member is also refused by members
 //! that never met it. Unlike a log entry, that holds before any replay, and an older release can
-//! ignore it. The groups are advice for leaders: they never decide a vote or a commit.
+//! ignore it. The groups are advice for leaders: they never decide a vote, a commit or a deletion.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::atomic::Ordering::SeqCst};
 
 use bytes::Bytes;
+use quorate_host::Waiter;
 use quorate_node::{DirectoryId, PeerInfo, PeerMessage};
 use quorate_raft::{GroupId, Membership, Mono, NodeId};
 
-use super::{Group, Process};
+use super::{Group, Process, leader::Pause};
 use crate::codec::{Decoder, Encoder};
 
 /// The kind of the service request that carries a report. It has no reply.
 pub(super) const KIND: u8 = 16;
 /// An unchanged report is sent again after this time, and counts for three times as long.
 const INTERVAL_NS: u64 = 2_000_000_000;
+/// A changed report waits this long for each group, so that its traffic does not grow with them.
+const GAP_PER_GROUP_NS: u64 = 250_000;
 
 /// An open group, as one member has applied it.
 #[derive(Clone, Debug)]
@@ -35,6 +38,8 @@ impl GroupView {
 #[derive(Debug, Default)]
 pub(super) struct Reports {
     sent: (Mono, Bytes),
+    /// The number of peers in that report.
+    peers: usize,
     received: BTreeMap<NodeId, (Mono, BTreeMap<GroupId, GroupView>)>,
 }
 
@@ -62,15 +67,25 @@ impl Process {
 
     /// Sends a report to all peers if it has changed or is due, and forgets stale ones.
     pub(super) fn exchange_reports(&self) {
-        let (now, body) = (self.host.clock.now(), self.report());
+        let (now, peers) = (self.host.clock.now(), self.host.admitted_peers());
+        let gap_ns = (self.group_count() as u64 - 1) * GAP_PER_GROUP_NS;
         let mut reports = self.reports.lock();
         reports.received.retain(|_, (at, _)| now.since(*at) < 3 * INTERVAL_NS);
-        if reports.sent.1 == body && now.since(reports.sent.0) < INTERVAL_NS {
+        let age_ns = now.since(reports.sent.0);
+        let is_due = age_ns >= INTERVAL_NS || reports.peers != peers.len();
+        if !is_due && age_ns < gap_ns {
             return;
         }
-        reports.sent = (now, body.clone());
+        if !self.news.is_unreported.swap(false, SeqCst) && !is_due {
+            return;
+        }
+        let body = self.report();
+        if !is_due && reports.sent.1 == body {
+            return;
+        }
+        (reports.sent, reports.peers) = ((now, body.clone()), peers.len());
         drop(reports);
-        for (peer, _) in self.host.admitted_peers() {
+        for (peer, _) in peers {
             self.host.send(peer, PeerMessage::ServiceRequest { id: 0, body: body.clone() });
         }
     }
@@ -83,7 +98,7 @@ impl Process {
                 let (node, directory) = (from.node()?, DirectoryId(from.u64()?));
                 Some((node, PeerInfo { directory, command_version: from.u8()? }))
             })?;
-            let groups = from.list(|from| {
+            let groups: BTreeMap<_, _> = from.list(|from| {
                 let (id, leads) = (GroupId(from.u64()?), from.flag()?);
                 Some((id, GroupView { leads, membership: Membership::from_bytes(from.bytes()?)? }))
             })?;
@@ -96,7 +111,23 @@ impl Process {
                 self.host.admits(node, info);
             }
         }
-        self.reports.lock().received.insert(sender, (self.host.clock.now(), groups));
+        let mut reports = self.reports.lock();
+        let before = reports.received.remove(&sender).unwrap_or_default().1;
+        let opened: Vec<_> = groups.keys().filter(|id| !before.contains_key(id)).copied().collect();
+        reports.received.insert(sender, (self.host.clock.now(), groups));
+        drop(reports);
+        for group in opened.into_iter().filter_map(|id| self.group(id)) {
+            if group.replica.status.leads().is_some() && group.is_open() {
+                // A quiet leader has left the new replica behind, and any request wakes it.
+                group.replica.read(Waiter::Call(Box::new(drop)));
+                *group.pause.lock() = Pause::default();
+            }
+        }
+    }
+
+    /// Whether `node` has sent no report of late.
+    pub(super) fn is_silent(&self, node: NodeId) -> bool {
+        !self.reports.lock().received.contains_key(&node)
     }
 
     /// Whether `node` has `group` open. A node of an older release does not report, and may have.

@@ -75,9 +75,17 @@ pub(crate) struct News {
     /// Also fires at each tick, so that waits time out.
     pub(crate) signal: Signal,
     pub(crate) ticker: OnceLock<Thread>,
+    /// Whether a further group has changed since the last report was made.
+    pub(super) is_unreported: AtomicBool,
 }
 
 impl News {
+    /// Leaves it to the next tick to wake the tasks, once for the news of any number of groups.
+    pub(crate) fn note(&self) {
+        self.is_unreported.store(true, SeqCst);
+        self.ticker.get().into_iter().for_each(Thread::unpark);
+    }
+
     pub(crate) fn announce(&self) {
         self.ticker.get().into_iter().for_each(Thread::unpark);
         self.signal.fire();

@@ -1,5 +1,6 @@
 //! A program's typed handle on its state machine.
 
+mod groups;
 mod open;
 mod proposal;
 mod read;

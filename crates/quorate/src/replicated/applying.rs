@@ -19,6 +19,8 @@ pub(super) struct Batch<'a, A> {
     commands: Vec<(u64, &'a [u8])>,
     origins: Vec<Origin>,
     answers: Vec<A>,
+    /// The records as this run has changed them. They are copied once for all its changes.
+    pub(super) records: Option<Records>,
 }
 
 /// The recipients of a command's answer.
@@ -31,7 +33,7 @@ struct Origin {
 
 impl<A> Batch<'_, A> {
     pub(super) fn new() -> Self {
-        Self { commands: Vec::new(), origins: Vec::new(), answers: Vec::new() }
+        Self { commands: Vec::new(), origins: Vec::new(), answers: Vec::new(), records: None }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -91,9 +93,8 @@ impl<'a, M: StateMachine> Applying<'a, M> {
                 Ok(index)
             }
             Command::Change(seed, change) => {
-                let mut records = Records::clone(&self.state.group.records.load());
-                let outcome = records.apply(seed, change);
-                self.state.group.records.store(Arc::new(records));
+                let published = || Records::clone(&self.state.group.records.load());
+                let outcome = self.batch.records.get_or_insert_with(published).apply(seed, change);
                 self.answers.is_news = true;
                 outcome.map(|()| index)
             }
@@ -118,7 +119,7 @@ impl<'a, M: StateMachine> Applying<'a, M> {
 
     /// Applies the batch.
     pub(super) fn flush(&mut self) -> anyhow::Result<()> {
-        let Batch { commands, origins, answers } = &mut self.batch;
+        let Batch { commands, origins, answers, .. } = &mut self.batch;
         let (action, index) = match commands.as_slice() {
             [] => return Ok(()),
             [(index, _)] => ("apply the command at", *index),

@@ -8,6 +8,8 @@ use crate::codec::{Decoder, Encoder};
 const FIRST_VERSION: u8 = 1;
 /// Written only for records that version 1 cannot hold, so that the way back stays open.
 const PLACED_VERSION: u8 = 2;
+/// Written only once a group has an epoch, which needs command version 4.
+const EPOCHS_VERSION: u8 = 3;
 
 pub(super) fn encode(records: &Records, sessions: &Sessions) -> Vec<u8> {
     let Records { members, placements, removed_groups, .. } = records;
@@ -16,9 +18,15 @@ pub(super) fn encode(records: &Records, sessions: &Sessions) -> Vec<u8> {
         if placements.is_empty() && removed_groups.is_empty() && !has_witness {
             records.encode(to.u8(FIRST_VERSION));
         } else {
-            records.encode(to.u8(PLACED_VERSION)).numbers(removed_groups);
-            to.list(placements, |to, (id, it)| {
-                to.u64(*id).numbers(&it.members).nodes(&it.discarded)
+            let has_epochs = placements.values().any(|it| it.epoch > 0);
+            to.u8(if has_epochs { EPOCHS_VERSION } else { PLACED_VERSION });
+            records.encode(to).numbers(removed_groups).list(placements, |to, (id, it)| {
+                to.u64(*id).numbers(&it.members).nodes(&it.discarded);
+                if has_epochs {
+                    to.u64(it.epoch).flag(it.is_settled).numbers(&it.leaving)
+                } else {
+                    to
+                }
             });
         }
         sessions.encode(to)
@@ -29,16 +37,22 @@ pub(super) fn encode(records: &Records, sessions: &Sessions) -> Vec<u8> {
 pub(super) fn decode(bytes: &[u8]) -> anyhow::Result<(Records, Sessions)> {
     let Some((&version, rest)) = bytes.split_first() else { return Ok(Default::default()) };
     ensure!(
-        matches!(version, FIRST_VERSION | PLACED_VERSION),
+        matches!(version, FIRST_VERSION..=EPOCHS_VERSION),
         "the snapshot's sessions and members have version {version}, and need a later release"
     );
     Decoder::whole(rest, |from| {
         let mut records = Records::decode(from)?;
-        if version == PLACED_VERSION {
+        if version >= PLACED_VERSION {
             records.removed_groups = from.list(Decoder::u64)?;
             records.placements = from.list(|from| {
                 let (id, members) = (from.u64()?, from.list(Decoder::u64)?);
-                Some((id, Placement { members, discarded: from.list(Decoder::node)? }))
+                let discarded = from.list(Decoder::node)?;
+                let mut placement = Placement { members, discarded, ..Placement::default() };
+                if version >= EPOCHS_VERSION {
+                    (placement.epoch, placement.is_settled) = (from.u64()?, from.flag()?);
+                    placement.leaving = from.list(Decoder::u64)?;
+                }
+                Some((id, placement))
             })?;
         }
         Some((records, Sessions::decode(from)?))
@@ -49,6 +63,16 @@ pub(super) fn decode(bytes: &[u8]) -> anyhow::Result<(Records, Sessions)> {
 /// The records in an encoded state.
 pub(crate) fn records(bytes: &[u8]) -> anyhow::Result<Records> {
     Ok(decode(bytes)?.0)
+}
+
+/// An encoded state for a restored cluster, which has only the groups that it `keeps`, on all
+/// founders.
+pub(crate) fn for_restore(bytes: &[u8], keeps: impl Fn(u64) -> bool) -> anyhow::Result<Vec<u8>> {
+    let (mut records, sessions) = decode(bytes)?;
+    records.groups.retain(|group, _| keeps(*group));
+    records.groups.values_mut().for_each(std::collections::BTreeSet::clear);
+    records.placements.clear();
+    Ok(encode(&records, &sessions))
 }
 
 /// An encoded state without its sessions, whose answers are the program's data.

@@ -37,6 +37,7 @@ use self::{
 };
 pub(crate) use self::{
     hashes::{Hashes, StateHash},
+    placement::{GroupChange, NOBODY},
     records::{Change, Goal, Record, Records, later_node},
     shared::SharedState,
 };
@@ -218,6 +219,9 @@ impl<M: StateMachine> HostMachine for Replicated<M> {
             }
         }
         applying.flush()?;
+        if let Some(records) = applying.batch.records.take() {
+            state.group.records.store(Arc::new(records));
+        }
         drop(applying);
         position.applied = self.applied;
         state.group.sessions.store(position.sessions.len(), Relaxed);
@@ -240,16 +244,18 @@ impl<M: StateMachine> HostMachine for Replicated<M> {
             group.waiters.control.answer(control.drain(..), batch);
         }
         if std::mem::take(is_news) {
-            group.news.announce();
+            group.announce();
         }
         drop(woken);
         readers.give_turn(|| group.news.signal.fire());
         true
     }
 
-    /// Writes a new snapshot, if one is due and none is being written.
+    /// Writes a new snapshot, if one is due and none is being written, or the replica is closing.
     fn checkpoint(&mut self) -> anyhow::Result<Index> {
-        if self.writing.is_none() && self.is_due() {
+        let group = &self.state.group;
+        let is_last = group.is_closing() && self.applied.index > group.store.applied().index;
+        if is_last || (self.writing.is_none() && self.is_due()) {
             let (head, state) = self.capture()?;
             self.state.group.store.save(head, state, Pace::Full)?;
         }
@@ -304,6 +310,9 @@ impl<M: StateMachine> HostMachine for Replicated<M> {
 
 impl<M: StateMachine> Drop for Replicated<M> {
     fn drop(&mut self) {
-        self.state.group.store.close();
+        // A further group may get another state machine.
+        if self.state.group.is_first() {
+            self.state.group.store.close();
+        }
     }
 }

@@ -38,7 +38,8 @@ impl Provenance {
             group: id,
             owner: owner(successor(me, process.host.peer_info().directory)),
             inherited: is_successor.then(|| owner(me)),
-            log_end: (!is_filling).then(|| group.log_end.load(SeqCst)),
+            log_end: (!is_filling)
+                .then(|| group.log_end.load(SeqCst).max(group.reached.load(SeqCst))),
         }
     }
 

@@ -1,16 +1,27 @@
 //! The records of further groups: which exist, and on which members.
+//!
+//! Each move of a group begins a new epoch. The group's leader ends it with
+//! [`GroupChange::Settle`], once the group has committed exactly the members of that epoch. Only
+//! that fact lets a member close or delete its replica.
 
 use std::collections::BTreeSet;
 
 use quorate_raft::NodeId;
 
 use super::records::{Goal, Record, Records};
-use crate::Error;
+use crate::{
+    Error,
+    codec::{Decoder, Encoder},
+};
 
-/// The most groups beside the first. Each has a thread.
+/// The most groups beside the first.
 pub(super) const OPENED_GROUPS_MAX: usize = 1024;
 /// The most groups in a cluster's life, since the id of each is remembered.
 pub(super) const GROUP_IDS_MAX: usize = 65_536;
+
+/// Stands among the first voters of a group whose data is lost or in doubt, beside the one node
+/// that has or restores a replica. No node has this id, so no release can run such a group.
+pub(crate) const NOBODY: NodeId = NodeId(0);
 
 /// The members of one group. Each has the role that it has in the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -19,6 +30,51 @@ pub(crate) struct Placement {
     pub(crate) members: BTreeSet<u64>,
     /// The nodes that deleted their replicas. They have forgotten their votes, and cannot return.
     pub(crate) discarded: BTreeSet<NodeId>,
+    /// Rises with each move. It is 0 until [`GroupChange::Count`], since release 0.2.0 counts none.
+    pub(crate) epoch: u64,
+    /// Whether the move of this epoch has ended.
+    pub(crate) is_settled: bool,
+    /// The earlier members that the group may need until then.
+    pub(crate) leaving: BTreeSet<u64>,
+}
+
+/// A change of one group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum GroupChange {
+    /// Begins the first epoch, in which any member may still be needed.
+    Count,
+    /// The group has committed exactly the members of this epoch.
+    Settle(u64),
+    /// A node that has left the group deletes its replica.
+    Discard(NodeId),
+    /// Reserves a new or lost group for a node that restores it.
+    Claim(NodeId),
+    /// A lost or claimed group goes on with what this node has of it.
+    Found(NodeId),
+}
+
+impl GroupChange {
+    pub(super) fn encode(self, to: &mut Encoder) -> &mut Encoder {
+        let (kind, argument) = match self {
+            Self::Count => (0, 0),
+            Self::Settle(epoch) => (1, epoch),
+            Self::Discard(node) => (2, node.0),
+            Self::Claim(node) => (3, node.0),
+            Self::Found(node) => (4, node.0),
+        };
+        to.u8(kind).u64(argument)
+    }
+
+    pub(super) fn decode(from: &mut Decoder<'_>) -> Option<Self> {
+        Some(match (from.u8()?, from.u64()?) {
+            (0, 0) => Self::Count,
+            (1, epoch) => Self::Settle(epoch),
+            (2, node) => Self::Discard(NodeId(node)),
+            (3, node) => Self::Claim(NodeId(node)),
+            (4, node) => Self::Found(NodeId(node)),
+            _ => return None,
+        })
+    }
 }
 
 impl Records {
@@ -27,17 +83,26 @@ impl Records {
         self.placements.get(&group).is_none_or(|it| it.members.contains(&id))
     }
 
+    /// Whether it is a committed fact that `group` does not need the member `id`.
+    pub(crate) fn has_left(&self, group: u64, id: u64) -> bool {
+        let lacks = |it: &Placement| !it.members.contains(&id) && !it.leaving.contains(&id);
+        self.placements.get(&group).is_some_and(|it| it.epoch > 0 && lacks(it))
+    }
+
+    /// Whether `group` waits to be restored or given up.
+    pub(crate) fn is_lost(&self, group: u64) -> bool {
+        self.groups.get(&group).is_some_and(|voters| voters.contains(&NOBODY))
+    }
+
     /// Whether `node` is to delete its replica of `group`. That is final.
     pub(crate) fn retires(&self, group: u64, node: NodeId) -> bool {
         self.removed_groups.contains(&group)
             || self.placements.get(&group).is_some_and(|it| it.discarded.contains(&node))
     }
 
-    /// Whether each group with its own members has a majority of voters without the member `id`.
-    pub(crate) fn groups_can_spare(&self, id: u64) -> bool {
-        self.placements.keys().all(|group| {
-            2 * self.voters(*group).filter(|it| it.id != id).count() > self.voters(*group).count()
-        })
+    /// Whether `group` has a majority of voters without the member `id`.
+    pub(crate) fn can_spare(&self, group: u64, id: u64) -> bool {
+        2 * self.voters(group).filter(|it| it.id != id).count() > self.voters(group).count()
     }
 
     fn voters(&self, group: u64) -> impl Iterator<Item = &Record> {
@@ -82,7 +147,13 @@ impl Records {
                 ));
             }
         }
-        self.placements.entry(group).or_default().members = members;
+        let placement = self.placements.entry(group).or_default();
+        if placement.epoch > 0 && placement.members != members {
+            placement.leaving.extend(&placement.members);
+            placement.leaving.retain(|id| !members.contains(id));
+            (placement.epoch, placement.is_settled) = (placement.epoch + 1, false);
+        }
+        placement.members = members;
         let has_data = self.voters(group).any(Record::may_lead);
         has_data.then_some(()).ok_or(Error::Invalid("a group needs a voter with data"))
     }
@@ -112,7 +183,75 @@ impl Records {
         Ok(())
     }
 
-    fn check_listed(&self, group: u64) -> Result<(), Error> {
+    pub(super) fn change_group(&mut self, group: u64, change: GroupChange) -> Result<(), Error> {
+        if matches!(change, GroupChange::Claim(_)) && group != 0 {
+            self.add_group(group, [NOBODY].into())?;
+        }
+        self.check_listed(group)?;
+        let live = self.members.iter().filter(|record| record.is_live());
+        match (change, self.placements.get_mut(&group)) {
+            (GroupChange::Count, Some(placement)) if placement.epoch == 0 => {
+                let others = live.map(|it| it.id).filter(|id| !placement.members.contains(id));
+                (placement.leaving, placement.epoch) = (others.collect(), 1);
+            }
+            (GroupChange::Settle(epoch @ 1..), Some(placement)) if epoch == placement.epoch => {
+                placement.is_settled = true;
+                placement.leaving.clear();
+            }
+            // It is repeated, or a later move has overtaken it.
+            (GroupChange::Count | GroupChange::Settle(_), _) => {}
+            (GroupChange::Discard(node), _) => {
+                if !live.filter(|it| it.node == node).any(|it| self.has_left(group, it.id)) {
+                    return Err(Error::Invalid(
+                        "the group may still need this member: move it away, and wait for that",
+                    ));
+                }
+                self.discard_replica(group, node)?;
+            }
+            (GroupChange::Claim(node), _) => self.refound(group, node, [NOBODY, node].into())?,
+            (GroupChange::Found(node), _) if self.groups.get(&group) == Some(&[node].into()) => {}
+            (GroupChange::Found(node), _) => self.refound(group, node, [node].into())?,
+        }
+        Ok(())
+    }
+
+    /// Puts a lost group on `node` alone.
+    fn refound(&mut self, group: u64, node: NodeId, voters: BTreeSet<NodeId>) -> Result<(), Error> {
+        if !self.is_lost(group) {
+            return Err(Error::Invalid("the group exists: restore the backup under a new id"));
+        }
+        if self.groups.get(&group).into_iter().flatten().any(|it| ![NOBODY, node].contains(it)) {
+            return Err(Error::Invalid(
+                "another member has a replica of this lost group: make the call there",
+            ));
+        }
+        let record = self.members.iter().find(|it| it.node == node && it.may_lead());
+        let id = record.ok_or(Error::Invalid("make the call at a voter with data"))?.id;
+        self.groups.insert(group, voters);
+        let placement = self.placements.entry(group).or_default();
+        (placement.members, placement.leaving) = ([id].into(), BTreeSet::new());
+        (placement.epoch, placement.is_settled) = (placement.epoch + 1, true);
+        Ok(())
+    }
+
+    /// Makes a `change` of `group` whole or not at all, without a copy of the other groups.
+    pub(super) fn change_one_group(
+        &mut self,
+        group: u64,
+        change: impl FnOnce(&mut Self) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let before = (self.groups.get(&group).cloned(), self.placements.get(&group).cloned());
+        let outcome = change(self).and_then(|()| self.settle_placement(group));
+        if outcome.is_err() {
+            self.groups.remove(&group);
+            self.groups.extend(before.0.map(|voters| (group, voters)));
+            self.placements.remove(&group);
+            self.placements.extend(before.1.map(|placement| (group, placement)));
+        }
+        outcome
+    }
+
+    pub(crate) fn check_listed(&self, group: u64) -> Result<(), Error> {
         if group == 0 {
             Err(Error::Invalid("group 0 is always on all members"))
         } else if self.removed_groups.contains(&group) {
@@ -124,20 +263,92 @@ impl Records {
 
     /// Takes removed members out of the groups, and checks the share of witnesses in each.
     pub(super) fn settle_placements(&mut self) -> Result<(), Error> {
-        let live: Vec<_> = self.members.iter().filter(|record| record.is_live()).collect();
-        for Placement { members, discarded } in self.placements.values_mut() {
-            members.retain(|id| live.iter().any(|record| record.id == *id));
-            discarded.retain(|node| live.iter().any(|record| record.node == *node));
+        let groups: Vec<_> = self.placements.keys().copied().chain([0]).collect();
+        groups.into_iter().try_for_each(|group| self.settle_placement(group))
+    }
+
+    fn settle_placement(&mut self, group: u64) -> Result<(), Error> {
+        let live = || self.members.iter().filter(|record| record.is_live());
+        if let Some(placement) = self.placements.get_mut(&group) {
+            placement.members.retain(|id| live().any(|record| record.id == *id));
+            placement.leaving.retain(|id| live().any(|record| record.id == *id));
+            placement.discarded.retain(|node| live().any(|record| record.node == *node));
         }
-        for &group in self.placements.keys().chain(&[0]) {
-            if 2 * self.voters(group).filter(|it| it.may_lead()).count()
-                < self.voters(group).count()
-            {
-                return Err(Error::Invalid(
-                    "more than half of a group's voters would be witnesses",
-                ));
-            }
+        if 2 * self.voters(group).filter(|it| it.may_lead()).count() < self.voters(group).count() {
+            return Err(Error::Invalid("more than half of a group's voters would be witnesses"));
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{GroupChange::*, *};
+    use crate::replicated::{Change, library_state, sessions::Sessions};
+
+    fn three_members() -> Records {
+        let voter = |id| {
+            let address = format!("host-{id}:1");
+            Record { node: NodeId(id), id, address, goal: Goal::Voter, follows_config: false }
+        };
+        Records { members: (1..=3).map(voter).collect(), ..Records::default() }
+    }
+
+    fn apply(records: &mut Records, change: Change) -> bool {
+        records.apply(Records::default(), change).is_ok()
+    }
+
+    /// Group 7, which has moved from 1 to 2 and is moving back, after 3 has discarded its replica.
+    fn moving() -> Records {
+        let mut records = three_members();
+        for change in [
+            Change::CreateGroup(7, [1].into()),
+            Change::PlaceGroup(7, [2].into()),
+            Change::Group(7, Count),
+            Change::Group(7, Settle(1)),
+            Change::Group(7, Discard(NodeId(3))),
+            Change::PlaceGroup(7, [1].into()),
+        ] {
+            assert!(apply(&mut records, change));
+        }
+        records
+    }
+
+    #[test]
+    fn replica_is_discarded_only_after_the_move_of_its_epoch() {
+        let mut records = moving();
+        let discard = || Change::Group(7, Discard(NodeId(2)));
+        for stale in [Count, Settle(0), Settle(1), Settle(3)] {
+            assert!(apply(&mut records, Change::Group(7, stale)));
+            assert!(!apply(&mut records, discard()), "{stale:?}");
+        }
+        assert_eq!(records, moving());
+        assert!(apply(&mut records, Change::Group(7, Settle(2))));
+        assert!(apply(&mut records, discard()));
+        assert!(records.retires(7, NodeId(2)) && !records.retires(7, NodeId(1)));
+    }
+
+    #[test]
+    fn only_the_node_that_claimed_a_group_founds_it() {
+        let mut records = moving();
+        let mut change = |group, change| apply(&mut records, Change::Group(group, change));
+        assert!(!change(7, Claim(NodeId(2))) && !change(0, Claim(NodeId(2))));
+        assert!(!change(8, Found(NodeId(2))) && !change(8, Claim(NodeId(9))));
+        assert!(change(8, Claim(NodeId(2))) && change(8, Claim(NodeId(2))));
+        assert!(!change(8, Claim(NodeId(1))) && !change(8, Found(NodeId(1))));
+        assert!(change(8, Found(NodeId(2))) && change(8, Found(NodeId(2))));
+        assert!(!records.is_lost(8) && records.places(8, 2) && records.has_left(8, 1));
+    }
+
+    /// Release 0.2.0 reads up to version 2.
+    #[test]
+    fn snapshot_has_version_3_only_with_an_epoch() {
+        let mut uncounted = three_members();
+        assert!(apply(&mut uncounted, Change::CreateGroup(7, [1].into())));
+        assert_eq!(library_state::encode(&uncounted, &Sessions::default()).first(), Some(&2));
+        let fixture = include_bytes!("../../testdata/library-state-3");
+        assert_eq!(library_state::records(fixture).unwrap(), moving());
+        let encoded = library_state::encode(&moving(), &Sessions::default());
+        assert_eq!(library_state::records(&encoded).unwrap(), moving());
     }
 }

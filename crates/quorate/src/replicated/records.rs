@@ -9,10 +9,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_raft::{NodeId, VOTERS_MAX};
 
-use super::placement::Placement;
+use super::placement::{GroupChange, Placement};
 use crate::{
     Error,
     codec::{Decoder, Encoder},
+    command,
 };
 
 /// The number of removed members that are remembered, so that they learn of it if they return.
@@ -75,8 +76,10 @@ pub(crate) enum Change {
     /// Moves a group to the members with these numbers.
     PlaceGroup(u64, BTreeSet<u64>),
     RemoveGroup(u64),
-    /// A node that has left a group deletes its replica.
+    /// A node deletes its replica. Only release 0.2.0 proposes it: it rests on no committed fact.
     DiscardReplica(u64, NodeId),
+    /// A change of one group that needs command version 4.
+    Group(u64, GroupChange),
 }
 
 /// Derives a non-founder's node id from a random number. No store has such an id.
@@ -121,6 +124,9 @@ impl Records {
     pub(crate) fn apply(&mut self, seed: Self, change: Change) -> Result<(), Error> {
         if !self.are_of(seed.cluster_id) {
             *self = seed;
+        }
+        if let Some(group) = change.group() {
+            return self.change_one_group(group, |records| records.change(change));
         }
         let mut changed = self.clone();
         changed.change(change)?;
@@ -171,6 +177,7 @@ impl Records {
             Change::PlaceGroup(group, members) => self.place_group(group, members),
             Change::RemoveGroup(group) => self.remove_group(group),
             Change::DiscardReplica(group, node) => self.discard_replica(group, node),
+            Change::Group(group, change) => self.change_group(group, change),
         }
     }
 
@@ -244,20 +251,40 @@ impl Records {
 }
 
 impl Change {
-    /// Whether members of command version 2 lack this change.
-    pub(crate) fn needs_newest_version(&self) -> bool {
+    /// The oldest command version that has this change.
+    pub(crate) fn version(&self) -> u8 {
         match self {
-            Self::Add(record) => record.node.is_witness(),
-            Self::Promote(_)
+            Self::Add(record) if record.node.is_witness() => command::PLACING_VERSION,
+            Self::Add(_)
+            | Self::Promote(_)
             | Self::Remove(_)
             | Self::Replace { .. }
             | Self::Move(..)
-            | Self::AddGroup(..) => false,
+            | Self::AddGroup(..) => command::VERSION,
             Self::Demote(_)
             | Self::CreateGroup(..)
             | Self::PlaceGroup(..)
             | Self::RemoveGroup(_)
-            | Self::DiscardReplica(..) => true,
+            | Self::DiscardReplica(..) => command::PLACING_VERSION,
+            Self::Group(..) => command::NEWEST_VERSION,
+        }
+    }
+
+    /// The group, if the change concerns one alone.
+    fn group(&self) -> Option<u64> {
+        match self {
+            Self::Add(_)
+            | Self::Promote(_)
+            | Self::Remove(_)
+            | Self::Replace { .. }
+            | Self::Move(..)
+            | Self::Demote(_) => None,
+            Self::AddGroup(group, _)
+            | Self::CreateGroup(group, _)
+            | Self::PlaceGroup(group, _)
+            | Self::RemoveGroup(group)
+            | Self::DiscardReplica(group, _)
+            | Self::Group(group, _) => Some(*group),
         }
     }
 
@@ -274,6 +301,7 @@ impl Change {
             Self::PlaceGroup(group, members) => to.u8(8).u64(*group).numbers(members),
             Self::RemoveGroup(group) => to.u8(9).u64(*group),
             Self::DiscardReplica(group, node) => to.u8(10).u64(*group).u64(node.0),
+            Self::Group(group, change) => change.encode(to.u8(11).u64(*group)),
         }
     }
 
@@ -290,6 +318,7 @@ impl Change {
             8 => Self::PlaceGroup(from.u64()?, from.list(Decoder::u64)?),
             9 => Self::RemoveGroup(from.u64()?),
             10 => Self::DiscardReplica(from.u64()?, from.node()?),
+            11 => Self::Group(from.u64()?, GroupChange::decode(from)?),
             _ => return None,
         })
     }

@@ -1,7 +1,7 @@
 //! A group's state machine and the library's state beside it, as handles and jobs share them.
 
 use std::sync::{
-    Arc,
+    Arc, OnceLock,
     atomic::{AtomicBool, Ordering::Relaxed},
 };
 
@@ -12,7 +12,7 @@ use quorate_raft::EntryId;
 
 use super::{library_state, readers::Readers, sessions::Sessions};
 use crate::{
-    AnswerCodec, Error, FatalKind, FrozenState, StateMachine,
+    AnswerCodec, Error, FatalError, FatalKind, FrozenState, StateMachine,
     fatal::MachineCall,
     member::Changing,
     process::Group,
@@ -29,6 +29,10 @@ pub(crate) struct SharedState<M: StateMachine> {
     /// A change of `machine` has begun and not ended. Written under its write lock, so a reader
     /// that finds it set has a state that an error or a panic left half changed.
     pub(crate) is_incomplete: AtomicBool,
+    /// The error of all calls, once the replica of a further group is closed or has failed.
+    pub(crate) refusal: OnceLock<Error>,
+    /// The cause, if it has failed.
+    pub(crate) failure: OnceLock<FatalError>,
     pub(crate) pending: Arc<Pending<M::Answer>>,
     /// The pending commands in sessions.
     pub(crate) pending_once: Arc<Pending<Result<M::Answer, Error>>>,
@@ -55,16 +59,24 @@ impl<M: StateMachine> SharedState<M> {
             readers: Readers::default(),
             position: Mutex::default(),
             is_incomplete: AtomicBool::new(false),
+            refusal: OnceLock::new(),
+            failure: OnceLock::new(),
             group,
             pending,
             pending_once,
         }
     }
 
+    /// The error of a read that finds the state incomplete.
+    pub(crate) fn why_incomplete(&self) -> Error {
+        let further = (!self.group.is_first()).then_some(Error::GroupFailed);
+        self.refusal.get().copied().or(further).unwrap_or(Error::Stopped)
+    }
+
     /// Freezes the whole state, for a snapshot or a backup.
     pub(crate) fn freeze(&self) -> anyhow::Result<(Head, FrozenState)> {
         let machine = self.machine.read();
-        ensure!(!self.is_incomplete.load(Relaxed), "the state machine has failed");
+        ensure!(!self.is_incomplete.load(Relaxed), "the state machine has failed, or is closed");
         let (head, on_disk) = (self.head(), self.position.lock().on_disk);
         let index = head.applied.index;
         ensure!(on_disk <= index.0, "the log is not replayed up to the state on disk yet");

@@ -3,11 +3,14 @@
 //! The first group has an engine too. It stays empty, except in a directory of an earlier
 //! release, whose snapshot moves into the file at the first start.
 
+mod by_name;
 mod draft;
 mod file;
 mod incoming;
+pub(crate) mod set_aside;
 
 use std::{
+    collections::BTreeSet,
     fmt, io,
     path::{Path, PathBuf},
     sync::{
@@ -25,11 +28,12 @@ use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use quorate_engine::{Direction, Error, KeyBounds, Table, View, Visitor};
-use quorate_host::{Clock, Host, NewestState, Replica, StateSource};
+use quorate_host::{Clock, Host, NewestState, Replica, SYSTEM_GROUP, StateSource};
 use quorate_raft::{EntryId, GroupId, NodeId, SnapshotMeta};
 use quorate_vfs::{Open, Vfs};
 
 use self::{
+    by_name::ByName,
     draft::Temporary,
     file::{HEAD, PIECES, WITNESS_HEAD},
 };
@@ -58,21 +62,35 @@ fn is_own(name: &str) -> bool {
     name.split_once('-').is_some_and(|(node, group)| is_id(node) && group.parse::<u64>().is_ok())
 }
 
-/// Removes the library's files except the snapshots of these groups. A program's files stay.
+/// Removes the library's files except the snapshots of these groups. A program's files stay. The
+/// snapshot of a replica whose deletion was interrupted is set aside.
 pub(crate) fn tidy(host: &Host, groups: &[GroupId]) -> anyhow::Result<()> {
     let (data_dir, vfs) = (&host.config.data_dir, &host.vfs);
-    let kept: Vec<_> =
+    let kept: BTreeSet<_> =
         groups.iter().map(|group| path(data_dir, host.identity.me, *group)).collect();
     let dir = data_dir.join("snapshots");
     let tidy = || {
         vfs.create_dir_all(&dir)?;
-        let found =
-            vfs.list(&dir)?.into_iter().filter(|name| is_own(name)).map(|name| dir.join(name));
-        found.filter(|path| !kept.contains(path)).try_for_each(|path| vfs.remove(&path))?;
+        let mine = format!("{:016x}-", host.identity.me.0);
+        for name in vfs.list(&dir)?.into_iter().filter(|name| is_own(name)) {
+            let path = dir.join(&name);
+            match name.strip_prefix(&mine).and_then(|group| group.parse().ok()) {
+                _ if kept.contains(&path) => {}
+                Some(group) => set_aside::put(host, GroupId(group), &path)?,
+                None => vfs.remove(&path)?,
+            }
+        }
         // A killed process may have renamed a snapshot without a sync.
         vfs.sync_dir(&dir)
     };
     tidy().with_context(|| format!("tidy up {}", dir.display()))
+}
+
+/// Closes the descriptor of a further group's file.
+fn release(vfs: &Arc<dyn Vfs>, group: GroupId, file: &mut SnapshotFile) -> Option<ByName> {
+    let by_name = (group != SYSTEM_GROUP).then(|| ByName::new(vfs, &file.path))?;
+    file.file = Box::new(by_name.clone());
+    Some(by_name)
 }
 
 /// The snapshots of one group.
@@ -83,13 +101,13 @@ pub(crate) struct SnapshotStore {
     /// A simulated disk needs no pauses.
     is_paced: bool,
     newest: ArcSwapOption<SnapshotFile>,
-    /// Held while the newest file is replaced.
-    replacing: Mutex<()>,
+    /// Held while the newest file is replaced. It has that file, if the group is a further one.
+    replacing: Mutex<Option<ByName>>,
     /// Read-locked by every writer, so that `close` can wait for them.
     writers: RwLock<()>,
     is_closed: Arc<AtomicBool>,
     /// Freezes an on-disk state machine.
-    export: OnceLock<Box<Export>>,
+    export: Mutex<Option<Arc<Export>>>,
     pub(crate) replica: OnceLock<Weak<Replica>>,
 }
 
@@ -104,7 +122,7 @@ impl SnapshotStore {
     /// machine is half restored.
     pub(crate) fn open(host: &Host, group: GroupId) -> anyhow::Result<Self> {
         let path = path(&host.config.data_dir, host.identity.me, group);
-        let newest = match host.vfs.open(&path, Open::Existing) {
+        let mut newest = match host.vfs.open(&path, Open::Existing) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             opened => {
                 let file = opened.with_context(|| format!("open {}", path.display()))?;
@@ -113,16 +131,17 @@ impl SnapshotStore {
                 Some(file)
             }
         };
+        let by_name = newest.as_mut().and_then(|file| release(&host.vfs, group, file));
         Ok(Self {
             vfs: Arc::clone(&host.vfs),
             group,
             path,
             is_paced: matches!(host.clock, Clock::System { .. }),
             newest: ArcSwapOption::from_pointee(newest),
-            replacing: Mutex::default(),
+            replacing: Mutex::new(by_name),
             writers: RwLock::default(),
             is_closed: Arc::default(),
-            export: OnceLock::new(),
+            export: Mutex::default(),
             replica: OnceLock::new(),
         })
     }
@@ -155,7 +174,7 @@ impl SnapshotStore {
         &self,
         export: impl Fn() -> anyhow::Result<(Head, FrozenState)> + Send + Sync + 'static,
     ) {
-        self.export.get_or_init(|| Box::new(export));
+        *self.export.lock() = Some(Arc::new(export));
     }
 
     /// Writes a snapshot durably. It becomes the newest, unless a later one was installed
@@ -190,15 +209,11 @@ impl SnapshotStore {
         drop(self.writers.write());
     }
 
-    /// Whether it was closed, as it is when the group's apply loop ends.
-    pub(crate) fn is_closed(&self) -> bool {
-        self.is_closed.load(SeqCst)
-    }
-
-    /// Deletes the snapshot of a group that the log has forgotten.
-    pub(crate) fn delete(&self) -> io::Result<()> {
+    /// Sets the snapshot of a group aside that the log has forgotten.
+    pub(crate) fn set_aside(&self, host: &Host) -> io::Result<()> {
         self.close();
-        self.newest.swap(None).map_or(Ok(()), |_| self.vfs.remove(&self.path))
+        self.newest.store(None);
+        set_aside::put(host, self.group, &self.path)
     }
 
     fn draft(&self, path: &Path, pace: Pace) -> anyhow::Result<Draft> {
@@ -208,11 +223,14 @@ impl SnapshotStore {
     }
 
     fn replace(&self, mut file: SnapshotFile, name: Temporary, pace: Pace) -> anyhow::Result<()> {
-        let replacing = self.replacing.lock();
+        let mut replacing = self.replacing.lock();
         if file.head.applied.index < self.applied().index {
             return Ok(());
         }
+        let pinned = replacing.as_ref().map_or(Ok(()), ByName::pin);
+        pinned.with_context(|| format!("open {}", self.path.display()))?;
         name.rename(&mut file, &self.path)?;
+        *replacing = release(&self.vfs, self.group, &mut file);
         let old = self.newest.swap(Some(Arc::new(file)));
         drop(replacing);
         if let Some(old) = old.and_then(Arc::into_inner)
@@ -238,7 +256,8 @@ impl SnapshotStore {
 
     /// Writes the state of an on-disk state machine to a file that lasts as long as it is open.
     fn export(&self) -> anyhow::Result<SnapshotFile> {
-        let (head, state) = self.export.get().context("the group is not open here")?()?;
+        let export = self.export.lock().clone();
+        let (head, state) = export.context("the group is not open here")?()?;
         let _writer = self.writers.read_recursive();
         Ok(self.draft(&self.path, Pace::Background)?.fill(self.group, head, Some(state))?.0)
     }

@@ -22,12 +22,12 @@ pub(crate) use self::{
     founding::{bootstrap, check_founded_once, end_bootstrap, mark_founded_twice},
     join::{Admitted, admission, admit, replace_damaged},
     local_file::LocalFile,
-    restore::{backup_file, restore},
+    restore::{backup_file, check_group_backup, group_of_file, restore, restore_group},
 };
 use crate::{
     Config, FatalKind, StateMachine, Witness, command,
     error::REPLACE_ADVICE,
-    process::{Counters, Group, Process},
+    process::{Counters, Group, Life, Process},
     replicated::{Replicated, SharedState},
     simulation::Sides,
     snapshot,
@@ -62,6 +62,7 @@ impl Recovered {
             check_empty(&process, &machine)?;
         }
         let apply = attach(&process, &process.first, machine)?;
+        process.first.set_life(Life::Open);
         let state = Arc::clone(apply.machine().state());
         let (machine, pending) = (Arc::clone(&state.machine), Arc::clone(&state.pending));
         let replica = Arc::clone(&process.first.replica);
@@ -76,8 +77,7 @@ pub(crate) fn attach<M: StateMachine>(
     machine: M,
 ) -> anyhow::Result<ApplyLoop<Replicated<M>>> {
     let replicated = Replicated::open(process, Arc::clone(group), machine)?;
-    group.state.get_or_init(|| Arc::downgrade(replicated.state()) as _);
-    group.is_open.store(true, SeqCst);
+    *group.state.lock() = Some(Arc::downgrade(replicated.state()) as _);
     Ok(ApplyLoop::new(Arc::clone(&group.replica), replicated))
 }
 
@@ -182,15 +182,19 @@ pub(crate) fn open(
             &news,
             number,
         )?;
-        opening.add(&group.replica, group.store.applied(), installed, config.group());
+        opening.add(&group.replica, group.store.applied(), installed, config.group(id));
         groups.insert(id, group);
     }
     let process = Process::new(config.clone(), groups, local, counters, opening.draw())?;
+    process.find_set_aside()?;
     let (node, seed) = (config.node(host.identity.me, opening.draw()), opening.draw());
     let (raft, log) = opening.start(node, seed)?;
     for group in process.groups() {
         let Some(view) = raft.view(group.replica.group) else { continue };
         group.log_end.store(view.last.index.0, SeqCst);
+        let is_forced_empty = view.membership_index.is_some_and(|index| index.0 == 1);
+        group.is_forced_empty.store(is_forced_empty, SeqCst);
+        group.began_alone.store(view.membership.voters == [host.identity.me].into(), SeqCst);
         group.began_as_member.store(view.membership.contains(host.identity.me), SeqCst);
     }
     Ok(Recovered { process: Arc::new(process), raft, log, is_new })

@@ -15,8 +15,8 @@ use std::{
 };
 
 use anyhow::{Context, ensure};
-use quorate_host::{Bootstrap, SYSTEM_GROUP};
-use quorate_raft::{EntryId, GroupId, Index};
+use quorate_host::{Bootstrap, Host, SYSTEM_GROUP};
+use quorate_raft::{EntryId, GroupId, Index, Term};
 use quorate_vfs::{Open, RealVfs, Vfs};
 
 use super::LocalFile;
@@ -75,6 +75,11 @@ pub(crate) fn backup_file(dir: &Path, group: GroupId) -> PathBuf {
     dir.join(format!("{FILE_PREFIX}{}", group.0))
 }
 
+/// The group whose file has this name.
+pub(crate) fn group_of_file(name: &str) -> Option<GroupId> {
+    name.strip_prefix(FILE_PREFIX)?.parse().ok().map(GroupId)
+}
+
 fn open(path: &Path) -> anyhow::Result<SnapshotFile> {
     let file =
         RealVfs.open(path, Open::Read).with_context(|| format!("open {}", path.display()))?;
@@ -95,8 +100,8 @@ fn find_files(
         (backup.to_owned(), Vec::new())
     };
     let records = library_state::records(&open(&first)?.head.library)?;
-    let ids = names.iter().filter_map(|name| name.strip_prefix(FILE_PREFIX)?.parse().ok());
-    let ids = ids.filter(|id| !records.removed_groups.contains(id)).map(GroupId);
+    let ids = names.iter().filter_map(|name| group_of_file(name));
+    let ids = ids.filter(|id| !records.removed_groups.contains(&id.0));
     let mut files: BTreeMap<_, _> = ids.map(|id| (id, backup_file(backup, id))).collect();
     files.insert(SYSTEM_GROUP, first);
     let may_renumber = !backup.is_dir() && (options.allows_missing_groups || options.is_lenient);
@@ -119,9 +124,10 @@ fn find_files(
     ensure!(
         missing.is_empty() || options.allows_missing_groups,
         FatalKind::Mismatch.error(format!(
-            "{} lacks the groups {missing:?}: restore a directory with a file `{FILE_PREFIX}ID` \
-             for each group, as `Member::backup_all` writes it, or give them up with \
-             `RestoreOptions::allow_missing_groups`",
+            "{} lacks the groups {missing:?}. Put it into a directory as `{FILE_PREFIX}0`, with \
+             each other group's backup as `{FILE_PREFIX}ID`, and restore that directory. Or give \
+             them up, as release 0.1.4 did: start with `Start::Restore` and \
+             `RestoreOptions::allow_missing_groups`, since `Config::restore_backup` takes no options",
             backup.display()
         ))
     );
@@ -169,6 +175,47 @@ fn base_index(
     Ok(micros(began))
 }
 
+/// Copies a backup to `path`, as a snapshot at `index`. Returns its last entry.
+fn copy(
+    vfs: &Arc<dyn Vfs>,
+    (file, source): (SnapshotFile, &Path),
+    path: &Path,
+    index: Index,
+) -> anyhow::Result<EntryId> {
+    if let Some(parent) = path.parent() {
+        vfs.create_dir_all(parent).with_context(|| format!("create {}", parent.display()))?;
+    }
+    let mut draft = Draft::create(vfs, path, Pace::Full, Arc::default())?;
+    file.read_state(|from| Ok(io::copy(from, &mut draft).map(drop)?))
+        .with_context(|| format!("copy {} to {}", source.display(), path.display()))?;
+    let applied = EntryId { index, ..file.head.applied };
+    let (mut copy, name) =
+        draft.finish(Head { applied, installed: None, backup_of: None, ..file.head }, true)?;
+    name.rename(&mut copy, path)?;
+    Ok(applied)
+}
+
+/// Checks the backup of one further group.
+pub(crate) fn check_group_backup(backup: &Path) -> anyhow::Result<()> {
+    let file = open(backup)?;
+    ensure!(
+        file.head.backup_of != Some(SYSTEM_GROUP),
+        "{} is a backup of group 0, which is restored as a new cluster",
+        backup.display()
+    );
+    Ok(file.verify().map(drop)?)
+}
+
+/// Makes a backup the snapshot of `group`, which has no replica on `host` yet.
+pub(crate) fn restore_group(host: &Host, group: GroupId, backup: &Path) -> anyhow::Result<()> {
+    let (mut file, now) = (open(backup)?, SystemTime::now());
+    // The backup of a group that never had a leader has term 0, which no entry can have.
+    file.head.applied.term = file.head.applied.term.max(Term(1));
+    let index = base_index(file.head.applied.index.0, RestoreOptions::lenient(), true, now)?;
+    let path = snapshot::path(&host.config.data_dir, host.identity.me, group);
+    copy(&host.vfs, (file, backup), &path, Index(index)).map(drop)
+}
+
 /// The cluster's id derives from the backup and the base index, so its members refuse those of the
 /// old cluster and of other restores.
 pub(crate) fn restore(
@@ -199,18 +246,11 @@ pub(crate) fn restore(
     let (bootstrap, engine) = Bootstrap::begin(&vfs, dir)?;
     drop(engine);
     let mut groups = Vec::new();
-    for (group, source) in files {
-        let (file, path) = (open(&source)?, snapshot::path(dir, identity.me, group));
-        let parent = path.parent().unwrap_or(dir);
-        vfs.create_dir_all(parent).with_context(|| format!("create {}", parent.display()))?;
-        let mut draft = Draft::create(&vfs, &path, Pace::Full, Arc::default())?;
-        file.read_state(|from| Ok(io::copy(from, &mut draft).map(drop)?))
-            .with_context(|| format!("copy {} to {}", source.display(), path.display()))?;
-        let applied = EntryId { index, ..file.head.applied };
-        let (mut copy, name) =
-            draft.finish(Head { applied, installed: None, backup_of: None, ..file.head }, true)?;
-        name.rename(&mut copy, &path)?;
-        groups.push((group, applied));
+    for (&group, source) in &files {
+        let (mut file, path) = (open(source)?, snapshot::path(dir, identity.me, group));
+        let keeps = |id| files.contains_key(&GroupId(id));
+        file.head.library = library_state::for_restore(&file.head.library, keeps)?.into();
+        groups.push((group, copy(&vfs, (file, source), &path, index)?));
     }
     let local = LocalFile {
         id: config.me,

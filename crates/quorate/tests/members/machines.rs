@@ -226,7 +226,7 @@ async fn panic_is_reported_with_its_group_index_and_message() {
     let group = open_as(&cluster.start(1), 7, counter(&disk)).await.unwrap();
     group.propose(&Command::Count).await.unwrap();
     assert!(!cluster.dir(1).join("groups/7/state").exists(), "a further group has no engine");
-    assert_eq!(group.propose(&Command::Panic).await, Err(Error::Stopped));
+    assert_eq!(group.propose(&Command::Panic).await, Err(Error::GroupFailed));
     let (error, index) = (group.stop().unwrap_err(), disk.stored.lock().0.index + 1);
     assert_eq!(
         (error.kind(), error.group(), error.index(), error.panic_message()),

@@ -30,6 +30,15 @@ pub enum Error {
     /// The process is stopping. The outcome of a proposal is unknown.
     #[error("the process is stopping")]
     Stopped,
+    /// The group's state machine has failed here. The outcome of a proposal is unknown.
+    #[error("the group's state machine has failed")]
+    MachineFailed,
+    /// The group's state machine was closed meanwhile. The outcome of a proposal is unknown.
+    #[error("the group's state machine was closed")]
+    MachineClosed,
+    /// The group's state machine was closed before the request. Nothing was done.
+    #[error("the group has no state machine here")]
+    NoMachine,
 }
 
 impl Error {
@@ -38,7 +47,7 @@ impl Error {
         if self == Self::Refused(ProposeError::GroupRemoved) {
             return ProposeError::NoGroup.into();
         }
-        self
+        if self == Self::MachineClosed { Self::NoMachine } else { self }
     }
 
     /// Whether the proposal certainly has no effect, now or later.
@@ -47,7 +56,8 @@ impl Error {
             Self::Refused(error) => error.has_no_effect(),
             Self::Change(error) => error.has_no_effect(),
             Self::Exists | Self::Removed | Self::InUse | Self::Disk | Self::First => true,
-            Self::Stopped => false,
+            Self::NoMachine => true,
+            Self::Stopped | Self::MachineFailed | Self::MachineClosed => false,
         }
     }
 }

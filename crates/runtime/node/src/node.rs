@@ -6,7 +6,7 @@ mod tuning;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 
-use quorate_raft::{Broken, Core, EntryId, GroupId, Mono, NodeId, RecoverError, Role, View};
+use quorate_raft::{Broken, Core, EntryId, GroupId, Index, Mono, NodeId, RecoverError, Role, View};
 
 pub use self::shard::NodeShard;
 use crate::api::{
@@ -254,6 +254,20 @@ impl Node {
         if self.pacer.has_news(group) {
             self.visit(group, &mut Call { now, log, out }, |_, _| {});
         }
+    }
+
+    /// Has `group` dispatch its committed entries again, to a new state machine that begins at
+    /// `applied`. That must be at or after the last checkpoint.
+    pub fn rewind(
+        &mut self,
+        now: Mono,
+        group: GroupId,
+        applied: Index,
+        log: &mut dyn LogStore,
+        out: &mut NodeEffects,
+    ) {
+        out.apply.retain(|apply| apply.group != group);
+        self.visit(group, &mut Call { now, log, out }, |group, _| group.rewind(applied));
     }
 
     /// Ends a round and batches what was queued. Call it before executing the effects. Its cost is

@@ -147,6 +147,17 @@ impl<M: StateMachine> ApplyLoop<M> {
         self.finish_round()
     }
 
+    /// Ends a loop that has stopped, or whose state machine has failed, while the group goes on.
+    /// Another may [take over](Replica::rewind).
+    pub fn abandon(self) {
+        if self.installed {
+            self.replica.host.raft.put(RaftInput::Installed(self.replica.group));
+        }
+        for install in self.inputs.into_iter().filter(|it| matches!(it, ApplyInput::Install(_))) {
+            self.replica.apply.put(install);
+        }
+    }
+
     /// The first half of a round.
     pub(crate) fn take_inputs(&mut self) {
         self.replica.apply.take(&mut self.taken);
@@ -270,9 +281,12 @@ impl<M: StateMachine> ApplyLoop<M> {
         members.begin(snapshot.last.index, snapshot.membership.clone());
         let mut counted = ActivityGuard::begin(Activity::Installing, &host.observer, &host.clock);
         let (replaced, mut is_new_file) = (&mut self.replaced, false);
+        let installed = &mut self.installed;
         let install = |old| {
             let (new, old) = snapshot::install(&dir, arrived, old, replica)?;
             snapshots.installed();
+            // It is durable now, even if the state machine then fails to take it.
+            *installed = true;
             is_new_file = old.is_some();
             replaced.extend(old.filter(|_| !host.makes(Bug::ReplacedStateCloses)));
             Ok(new)
@@ -287,7 +301,6 @@ impl<M: StateMachine> ApplyLoop<M> {
         let group = self.replica.group.0;
         tracing::info!(group, last = %snapshot.last, is_new_file, "installed a snapshot");
         counted.done();
-        self.installed = true;
         Ok(())
     }
 

@@ -1,11 +1,11 @@
 //! Opens the state directory of one group.
 
-use std::{path::Path, sync::Arc};
+use std::{io, path::Path, sync::Arc};
 
 use quorate_engine::{Engine, Error, MemoryEngine};
 use quorate_raft::{EntryId, Index, Membership, SnapshotMeta, Term};
 use quorate_storage::{EngineConfig, StateDir, snapshot::SnapshotHead};
-use quorate_vfs::Vfs;
+use quorate_vfs::{Vfs, VfsLock, forward_vfs};
 
 use super::DataDirError;
 use crate::snapshot::read_head;
@@ -36,13 +36,31 @@ pub(crate) fn open_state(
     open_state_of(vfs, path, config, open_redb, None)
 }
 
-/// Locks a state directory that only receives snapshots. Its engine is empty and has no file.
+/// A file system on which a lock holds no descriptor, and keeps nobody out.
+#[derive(Debug)]
+struct Unlocked(Arc<dyn Vfs>);
+
+#[derive(Debug)]
+struct NoLock;
+
+impl VfsLock for NoLock {}
+
+impl Vfs for Unlocked {
+    forward_vfs!(self => self.0; open, create_dir_all, list, rename, remove, sync_dir, random, free_bytes);
+
+    fn lock(&self, _: &Path) -> io::Result<Box<dyn VfsLock>> {
+        Ok(Box::new(NoLock))
+    }
+}
+
+/// Opens a state directory that only receives snapshots. Its engine is empty and has no file. The
+/// log's lock keeps other processes out, so a thousand of these need no descriptor.
 pub(crate) fn open_bare_state(
     vfs: &Arc<dyn Vfs>,
     path: &Path,
     config: EngineConfig,
 ) -> Result<OpenState, DataDirError> {
-    let dir = StateDir::lock_bare(Arc::clone(vfs), path, config)
+    let dir = StateDir::lock_bare(Arc::new(Unlocked(Arc::clone(vfs))), path, config)
         .map_err(|source| DataDirError::State { action: "open the state".to_owned(), source })?;
     Ok(OpenState { dir, engine: Box::new(MemoryEngine::new()), installed: None })
 }

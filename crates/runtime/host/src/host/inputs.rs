@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use quorate_node::{Apply, GroupConfig, MembershipChange, NodeEvent, PeerMessage, RoleChange};
-use quorate_raft::{GroupId, NodeId, SnapshotMeta};
+use quorate_raft::{EntryId, GroupId, Index, NodeId, SnapshotMeta};
 
 use super::{Inspection, Replica};
 use crate::{log::CompletedJob, requests::Waiter};
@@ -25,6 +25,8 @@ pub(crate) enum RaftInput {
     Add(Box<NewGroup>, Waiter<()>),
     /// Removes a group from this process.
     Remove(GroupId, Waiter<()>),
+    /// The group's new state machine has applied the entries up to this index.
+    Rewind(GroupId, Index, Waiter<()>),
     /// The outcome of writing a group's tombstone.
     Retired(GroupId, anyhow::Result<()>),
     /// Wakes the loop, usually because entries were applied that it waits for.
@@ -63,6 +65,8 @@ impl RaftInput {
 pub(crate) struct NewGroup {
     pub(crate) replica: Arc<Replica>,
     pub(crate) config: GroupConfig,
+    /// The last entry of the state that it begins with; the default for an empty one.
+    pub(crate) applied: EntryId,
 }
 
 /// An input of an apply loop. Inputs are processed in order.

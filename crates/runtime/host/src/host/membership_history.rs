@@ -26,9 +26,13 @@ impl MembershipHistory {
         *self.0.lock() = VecDeque::from([(index, membership)]);
     }
 
-    /// Records the committed membership entry at `index`.
+    /// Records the committed membership entry at `index`, unless a replay repeats it.
     pub(crate) fn change(&self, index: Index, membership: Membership) {
         let mut known = self.0.lock();
+        if known.back().is_some_and(|(last, _)| index < *last) {
+            return;
+        }
+        known.pop_back_if(|(last, _)| *last == index);
         known.push_back((index, membership));
         if known.len() > CHANGES_MAX {
             known.pop_front();

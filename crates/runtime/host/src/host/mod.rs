@@ -25,7 +25,7 @@ use std::{
 use anyhow::Context;
 use parking_lot::Mutex;
 use quorate_node::{GroupConfig, ProposeError};
-use quorate_raft::GroupId;
+use quorate_raft::{EntryId, GroupId};
 use quorate_vfs::Vfs;
 
 pub use self::{
@@ -106,7 +106,8 @@ impl Host {
         self.create_state(group).map_err(DataDirError::into_anyhow)
     }
 
-    /// As [`Host::make_state`], for a program that keeps the state itself: no engine is created.
+    /// As [`Host::make_state`], for a program that keeps the state itself: no engine is created,
+    /// and no lock is held, so the caller must not create one group twice at a time.
     ///
     /// # Errors
     /// As [`Host::make_state`].
@@ -140,7 +141,19 @@ impl Host {
     ///
     /// `waiter` is answered when the group runs, or with the error that its id is or was in use.
     pub fn add_group(&self, replica: Arc<Replica>, config: GroupConfig, waiter: Waiter<()>) {
-        self.ask(RaftInput::Add(Box::new(NewGroup { replica, config }), waiter));
+        self.add_group_at(replica, EntryId::default(), config, waiter);
+    }
+
+    /// As [`Host::add_group`], for a group whose durable state has the entries up to `applied`. Its
+    /// log begins there, so every other member gets the state by a snapshot.
+    pub fn add_group_at(
+        &self,
+        replica: Arc<Replica>,
+        applied: EntryId,
+        config: GroupConfig,
+        waiter: Waiter<()>,
+    ) {
+        self.ask(RaftInput::Add(Box::new(NewGroup { replica, config, applied }), waiter));
     }
 
     /// Removes a group from this process for good; its id is never reused here. Its pending
@@ -263,6 +276,7 @@ impl Host {
         if let Err(
             RaftInput::Add(_, waiter)
             | RaftInput::Remove(_, waiter)
+            | RaftInput::Rewind(_, _, waiter)
             | RaftInput::Read(_, waiter)
             | RaftInput::Change(_, _, waiter),
         ) = self.raft.put_awaited(input)

@@ -189,6 +189,19 @@ impl Replica {
         self.apply.put(ApplyInput::Look);
     }
 
+    /// Has `wake` called whenever the apply loop gets input after it has taken all. It is for a
+    /// driver that runs many loops on few threads, and must be quick. The first one stays.
+    pub fn on_apply_input(&self, wake: impl Fn() + Send + Sync + 'static) {
+        self.apply.listen(Box::new(wake));
+    }
+
+    /// Prepares the group for a new apply loop, whose state machine has applied the entries up to
+    /// `applied`: at least the last checkpoint. The loop may run once `waiter` is answered, and an
+    /// earlier one must have been [abandoned](crate::ApplyLoop::abandon).
+    pub fn rewind(&self, applied: Index, waiter: Waiter<()>) {
+        self.host.ask(RaftInput::Rewind(self.group, applied, waiter));
+    }
+
     /// Asks the apply loop to make a checkpoint and stop.
     pub fn stop_apply(&self) {
         self.apply.put(ApplyInput::Stop);

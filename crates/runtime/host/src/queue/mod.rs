@@ -12,7 +12,7 @@
 
 mod blocking;
 
-use std::{cell::Cell, time::Instant};
+use std::{cell::Cell, fmt, sync::OnceLock, time::Instant};
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
@@ -47,6 +47,16 @@ pub(crate) struct Queue<T> {
     filled: Condvar,
     filled_for_standby: Condvar,
     limits: (usize, u64),
+    listener: OnceLock<Listener>,
+}
+
+/// Stands in for a consumer that has no thread of its own to sleep on.
+struct Listener(Box<dyn Fn() + Send + Sync>);
+
+impl fmt::Debug for Listener {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Listener")
+    }
 }
 
 #[derive(Debug)]
@@ -120,7 +130,14 @@ impl<T> Queue<T> {
             filled: Condvar::new(),
             filled_for_standby: Condvar::new(),
             limits: (items_max, bytes_max),
+            listener: OnceLock::new(),
         }
+    }
+
+    /// Has `listener` called whenever an item is [put](Queue::put) into the empty queue. The first
+    /// listener stays.
+    pub(crate) fn listen(&self, listener: Box<dyn Fn() + Send + Sync>) {
+        self.listener.get_or_init(|| Listener(listener));
     }
 
     /// Queues an item of the process itself.
@@ -145,8 +162,12 @@ impl<T> Queue<T> {
         if state.closed {
             return Err(item);
         }
+        let was_empty = state.items.is_empty();
         state.items.push(item);
         self.notify(state);
+        if was_empty && let Some(Listener(listener)) = self.listener.get() {
+            listener();
+        }
         Ok(())
     }
 

@@ -1,15 +1,15 @@
-//! Adds and removes groups while the process runs.
+//! Adds, rewinds and removes groups while the process runs.
 
 use std::sync::Arc;
 
 use quorate_node::{GroupLog, GroupStart, NodeIo, ProposeError};
-use quorate_raft::{EntryId, GroupId, Mono, SnapshotMeta};
+use quorate_raft::{GroupId, HardState, Index, IoToken, Mono, SnapshotMeta};
 
 use super::RaftLoop;
 use crate::{
     Error,
     datadir::{SYSTEM_GROUP, group_files},
-    host::{NewGroup, RaftInput},
+    host::{ApplyInput, NewGroup, RaftInput},
     oneshot::WakeBatch,
     requests::Waiter,
 };
@@ -29,25 +29,55 @@ impl RaftLoop {
 
     /// A group's first record in the log is its membership.
     fn try_add(&mut self, now: Mono, new: NewGroup) -> Result<(), Error> {
-        let NewGroup { replica, config } = new;
+        let NewGroup { replica, config, applied } = new;
         let (group, membership) = (replica.group, replica.first_membership.clone());
         self.host.replicas.check_free(group)?;
+        let base = SnapshotMeta { last: applied, membership: membership.clone() };
+        let hard_state = HardState { term: applied.term, vote: None, commit: applied.index };
+        let has_state = applied.index.0 > 0;
         let start = GroupStart {
             group,
-            log: GroupLog::default(),
+            log: GroupLog { hard_state, base: has_state.then(|| base.clone()), entries: vec![] },
             memberships: Vec::new(),
-            applied: EntryId::default(),
+            applied,
             installed: None,
-            first_membership: membership.clone(),
+            first_membership: membership,
             config,
         };
         self.node.add_group(start, now, self.seed).map_err(|_| Error::Exists)?;
-        let base = SnapshotMeta { membership, ..SnapshotMeta::default() };
-        self.effects.io.push(NodeIo::Compacted { group, base });
+        if has_state {
+            // The core's own tokens begin at 1, and the state is in place already.
+            let install = NodeIo::Install { group, token: IoToken(0), hard_state, snapshot: base };
+            self.log.stage(&mut vec![install]);
+            self.log.installed(group);
+        } else {
+            self.effects.io.push(NodeIo::Compacted { group, base });
+        }
         self.host.replicas.insert(&replica);
         self.active.note(&replica, &self.node);
         self.replicas.insert(group, replica);
         tracing::info!(group = group.0, "a group is started");
+        Ok(())
+    }
+
+    /// Drops the input of a group's earlier apply loop, except a snapshot that waits for its
+    /// install, and has the node hand over the entries after `applied`.
+    pub(super) fn rewind(
+        &mut self,
+        now: Mono,
+        group: GroupId,
+        applied: Index,
+    ) -> Result<(), Error> {
+        let replica = self.replicas.get(&group).ok_or(ProposeError::NoGroup)?;
+        let mut inputs = Vec::new();
+        replica.apply.take(&mut inputs);
+        for install in inputs.into_iter().filter(|it| matches!(it, ApplyInput::Install(_))) {
+            replica.apply.put(install);
+        }
+        replica.status.set_applied(applied.0);
+        self.node.rewind(now, group, applied, &mut self.log, &mut self.effects);
+        self.active.forget(group);
+        self.active.note(replica, &self.node);
         Ok(())
     }
 

@@ -339,6 +339,9 @@ impl RaftLoop {
                 waiter.give(self.add_group(now, *new), &mut WakeBatch::default());
             }
             RaftInput::Remove(group, waiter) => self.remove_group(group, waiter),
+            RaftInput::Rewind(group, applied, waiter) => {
+                waiter.give(self.rewind(now, group, applied), &mut WakeBatch::default());
+            }
             RaftInput::Retired(group, outcome) => self.retired(group, outcome),
             RaftInput::LogDone(written) => {
                 for (group, token) in self.log.take_back(*written)? {

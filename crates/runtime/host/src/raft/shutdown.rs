@@ -97,6 +97,7 @@ impl RaftLoop {
                 }
                 RaftInput::Read(_, waiter)
                 | RaftInput::Remove(_, waiter)
+                | RaftInput::Rewind(_, _, waiter)
                 | RaftInput::Change(_, _, waiter) => {
                     waiter.give(Err(Error::Stopped), &mut batch);
                 }

@@ -14,7 +14,7 @@
 //! | `hibernation` | the compact form of an idle group |
 //!
 //! Invariant: `applied <= handed <= committed`. `handed` is the last entry given to the state
-//! machine, which receives every entry once and in order.
+//! machine, which receives every entry once and in order. Only a new state machine rewinds it.
 
 mod effects;
 mod hibernation;
@@ -400,6 +400,15 @@ impl Group {
         }
         self.dispatch_committed(round);
         self.release_reads(round);
+    }
+
+    /// Dispatches the entries after `applied` again. If the log begins later, a snapshot waits for
+    /// its install, and counts as dispatched.
+    pub(crate) fn rewind(&mut self, applied: Index) {
+        self.applied = applied.min(self.handed);
+        self.handed = self.applied.max(self.core.view().compacted.index);
+        self.at_machine.clear();
+        self.bytes_at_machine = 0;
     }
 
     fn io_done(&mut self, token: IoToken, round: &mut Round<'_>) {
