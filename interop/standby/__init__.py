@@ -1,5 +1,6 @@
-"""A standby beside a real etcd or Quorate: `stories`, `mistakes`, `guards` and `of_quorate` check it, and `rate` measures it."""
+"""A standby beside a real etcd or Quorate: `stories`, `mistakes`, `guards`, `trial` and `of_quorate` check it, and `rate` measures it."""
 import argparse
+import subprocess
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -7,7 +8,7 @@ from pathlib import Path
 
 from members import scratch
 
-from . import guards, mistakes, of_quorate, rate, stories
+from . import guards, mistakes, of_quorate, rate, stories, trial
 from .clusters import Clusters
 
 
@@ -32,6 +33,8 @@ def job(options: argparse.Namespace, etcd: Path, differential: Callable[[], Path
 
     plans = [(stories.kills, Clusters, 3, port), (stories.mishaps, Clusters, 1, port + 20), (mistakes.mistakes, Clusters, 1, port + 50)]
     plans += [(guards.rehearsal, Clusters, 1, port + 56), (guards.learner_life, Clusters, 1, port + 62)]
+    if " 3.4." not in subprocess.check_output([etcd, "--version"], text=True):
+        plans += [(trial.as_client, Clusters, 1, port + 68), (trial.client_refusals, Clusters, 1, port + 74)]
     if not options.standby_etcd:
         plans.append((of_quorate.mirror, of_quorate.QuorateClusters, 3, port + 30))
     # They mostly wait.

@@ -83,6 +83,9 @@ func (t *trial) start() {
 		if *etcd != "" {
 			learner = append(learner, fmt.Sprintf("%s127.0.0.1:%d", t.scheme, *port+12+i))
 			program, follows = []string{*etcd}, []string{"--standby-of-etcd", strings.Replace(member.Peer, "http://", t.scheme, 1), "--standby-listen-peer-url", learner[i]}
+			if *asClient {
+				follows = append(follows, "--standby-etcd-client-urls", t.scheme+member.Client, "--standby-credentials-file=credentials")
+			}
 		}
 		line := strings.Join(slices.Concat(program, member.Args, common, files("peer-")), "\n")
 		must(os.WriteFile(member.Name+".args", []byte(strings.ReplaceAll(line, "http://", t.scheme)), 0o600))
@@ -94,7 +97,7 @@ func (t *trial) start() {
 	t.awaitSource()
 	client, ctx := t.connect(t.source), context.Background()
 	defer client.Close()
-	if *etcd != "" {
+	if *etcd != "" && !*asClient {
 		_, err := client.MemberAddAsLearner(ctx, learner)
 		must(err)
 	}

@@ -16,6 +16,7 @@ var (
 	port     = flag.Int("port", 25700, "the first of 16 ports")
 	usesTLS  = flag.Bool("tls", false, "clients and the source's peers need certificates")
 	usesAuth = flag.Bool("auth", false, "enable authentication")
+	asClient = flag.Bool("client", false, "the standby follows etcd as a client, and the take-over adds the learner")
 	seed     = flag.Int("seed", 1, "chooses the step at which the command is killed")
 	all      = flag.Bool("all", false, "kill at every step, wait out a lease, and require a pause under 3 s")
 )

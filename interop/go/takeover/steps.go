@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"net"
 	"slices"
@@ -92,6 +93,12 @@ func (t *trial) goesBack() {
 	_, err := t.do(t.standby, clientv3.OpPut("probe", ""))
 	check(err != nil && strings.Contains(err.Error(), "is a standby"), "a write to the standby: %v", err)
 	t.awaitAgreement()
+	if *asClient {
+		client := t.connect(t.source)
+		defer client.Close()
+		listed, err := client.MemberList(context.Background())
+		check(err == nil && len(listed.Members) == len(t.source.Members), "the learner is left: %v, %v", listed, err)
+	}
 }
 
 // forced loses the source. A watch must learn that its history has ended.

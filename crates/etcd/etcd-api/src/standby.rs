@@ -37,7 +37,7 @@ pub enum SourceConfig {
     Quorate(FeedConfig),
 }
 
-/// The way to a Quorate cluster's feed.
+/// The way to a source's client port.
 #[derive(Clone, Debug)]
 pub struct FeedConfig {
     /// Client URLs of some of its members.
@@ -57,6 +57,17 @@ pub struct LearnerConfig {
     pub listens_securely: bool,
     /// The peer URL under which etcd lists this member.
     pub advertised_url: String,
+    /// With this, the standby follows as a client whenever etcd does not list it.
+    pub trial: Option<TrialConfig>,
+}
+
+/// The way to etcd as a client.
+#[derive(Clone, Debug)]
+pub struct TrialConfig {
+    /// The addresses and the user.
+    pub port: FeedConfig,
+    /// The certificates, if any URL is secure.
+    pub tls: Option<Arc<Tls>>,
 }
 
 pub(crate) fn status_of(refusal: StandbyRefusal) -> Status {
@@ -71,7 +82,7 @@ pub async fn call(front: &Front, request: StandbyRequest) -> Result<StandbyStatu
     let layer = layer.ok_or_else(|| refused("a standby needs --consensus raft"))?;
     let call = request.call.ok_or_else(|| refused("this call of a standby is not known"))?;
     front.confirm_root().await?;
-    let is_read = matches!(call, StandbyCall::Status(_));
+    let is_read = matches!(call, StandbyCall::Status(_) | StandbyCall::Probe(_));
     let status = layer.answer(call).await?;
     let permitted = front.permitted(|access| access.root()).map_err(ServerError::from);
     permitted.map_err(|error| if is_read { error } else { error.after_apply() })?;

@@ -10,7 +10,7 @@ use quorate_duties::{
     Subsystem, UnsafeStep, codes::standby as codes, span_text,
 };
 use quorate_etcd_api::metrics::{Gauge, families};
-use quorate_etcd_kv::standby::{Fault, Phase, StandbyRecord, Verdict};
+use quorate_etcd_kv::standby::{Fault, Phase, StandbyRecord, TakeoverStage, Verdict};
 use quorate_vfs::Open;
 
 use crate::{BASE_FILE, StandbyDriver, follower::OBSERVATION_REPEAT_MS};
@@ -46,6 +46,7 @@ pub(crate) struct Report {
     /// `None`: this cluster does not stand by, and no former source of it runs.
     findings: Option<Vec<HealthFinding>>,
     base_bytes: u64,
+    is_watched: bool,
 }
 
 impl StandbyDriver {
@@ -62,12 +63,16 @@ impl StandbyDriver {
             if let Some(record) = &record {
                 metrics.set(record);
             }
+            let is_watched =
+                record.as_ref().is_some_and(|it| it.phase() == Phase::Following && it.is_watched());
             let findings = match record {
                 Some(record) if record.phase() == Phase::Serving => {
                     source_returned(&self.returned.lock()).map(|finding| vec![finding])
                 }
                 Some(record) => {
-                    Some(findings(&record, self.runtime.wall_ms(), self.compare_interval))
+                    let mut all = findings(&record, self.runtime.wall_ms(), self.compare_interval);
+                    all.extend(self.learner_url().and_then(|_| left_learner(&record)));
+                    Some(all)
                 }
                 // Without a record, only the leader knows the obstacle.
                 None => self.link.lock().fault.as_ref().map(|it| vec![not_following(&it.text)]),
@@ -75,7 +80,7 @@ impl StandbyDriver {
             let stands_by = findings.is_some();
             let base = stands_by.then(|| self.vfs.open(&self.base_path, Open::Read).ok()).flatten();
             let base_bytes = base.and_then(|it| it.size_bytes().ok()).unwrap_or(0);
-            *self.report.lock() = Report { findings, base_bytes };
+            *self.report.lock() = Report { findings, base_bytes, is_watched };
         }
     }
 }
@@ -104,6 +109,14 @@ fn not_following(why: &str) -> HealthFinding {
     codes::STANDBY_NOT_FOLLOWING.finding(Severity::Warning, what)
 }
 
+/// For a standby that is a learner only for the take-over.
+fn left_learner(record: &StandbyRecord) -> Option<HealthFinding> {
+    let id = record.observation.as_ref()?.learner_id;
+    let what = format!("the standby is etcd's learner {id:x}, as at the start of a take-over");
+    let is_left = id != 0 && record.stage() == TakeoverStage::Following;
+    is_left.then(|| codes::STANDBY_TAKING_OVER.finding(Severity::Warning, what))
+}
+
 fn source_returned(urls: &[String]) -> Option<HealthFinding> {
     let what = format!("etcd runs again after the take-over, at {}", urls.join(", "));
     (!urls.is_empty()).then(|| codes::STANDBY_SOURCE_RETURNED.finding(Severity::Critical, what))
@@ -125,7 +138,7 @@ fn link_finding(record: &StandbyRecord, now_ms: u64) -> Option<HealthFinding> {
         let what = format!("the standby has halted: {}", record.halt);
         return Some(codes::STANDBY_HALTED.finding(Severity::Critical, what));
     }
-    if record.stage() != quorate_etcd_kv::standby::TakeoverStage::Following {
+    if record.stage() != TakeoverStage::Following {
         let what = format!("a take-over is in the stage {:?}", record.stage());
         return Some(codes::STANDBY_TAKING_OVER.finding(Severity::Critical, what));
     }
@@ -178,7 +191,12 @@ impl Subsystem for StandbyDuties {
     }
 
     fn examine(&self, report: &mut HealthReport) {
-        if let Some(findings) = self.0.upgrade().and_then(|it| it.report.lock().findings.clone()) {
+        let Some(driver) = self.0.upgrade() else { return };
+        let last = driver.report.lock();
+        let Some(findings) = last.findings.clone() else { return };
+        if last.is_watched {
+            report.check("the standby's lag and agreement, as a client of etcd", findings);
+        } else {
             report.check("the standby's lag and agreement", findings);
         }
     }
@@ -225,6 +243,15 @@ mod tests {
         };
         change(&mut record);
         findings(&record, age_ms, Duration::from_mins(1)).into_iter().map(|it| it.code).collect()
+    }
+
+    #[test]
+    fn learner_outside_a_take_over_is_reported() {
+        let found = |learner_id| {
+            let observation = Some(Observation { learner_id, ..<_>::default() });
+            left_learner(&StandbyRecord { observation, ..<_>::default() }).is_some()
+        };
+        assert_eq!([found(0), found(7)], [false, true]);
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //! files that the key space lacks.
 //!
 //! - `source`: the interface of a source, and the [`Sink`] that takes its log;
-//! - `etcd`, `quorate`: the two kinds of source;
+//! - `etcd`, `trial`, `quorate`: the sources; `client`: the client port, which the last two use;
 //! - `follower`: the leader's loop; `base`: merging a backup; `compare`: comparing hashes;
 //! - `service`: the operator's RPC; `rehearsal`: its part of a dry run; `duties`: findings and metrics.
 //!
@@ -11,6 +11,7 @@
 
 mod backoff;
 mod base;
+mod client;
 mod compare;
 mod duties;
 mod etcd;
@@ -19,6 +20,7 @@ mod quorate;
 mod rehearsal;
 mod service;
 mod source;
+mod trial;
 
 use std::{io, path::PathBuf, sync::Arc, time::Duration};
 
@@ -36,13 +38,14 @@ use quorate_etcd_server::{Handle, ServerConfig};
 use quorate_tasks::{Runtime, TaskThread};
 use quorate_vfs::Vfs;
 
+pub use crate::{
+    client::{GrpcDialer, SourceCall, SourceChannel, SourceDialer},
+    duties::StandbyMetrics,
+    source::{BoxFuture, Sink, Source, SourceError, SourceHash},
+};
 use crate::{
     duties::Report, etcd::EtcdSource, follower::Link, quorate::QuorateSource, rehearsal::Rehearsal,
-};
-pub use crate::{
-    duties::StandbyMetrics,
-    quorate::{GrpcDialer, SourceCall, SourceChannel, SourceDialer},
-    source::{BoxFuture, Sink, Source, SourceError, SourceHash},
+    trial::TrialSource,
 };
 
 /// The file in the member's directory that holds a base until it is loaded.
@@ -91,9 +94,12 @@ impl StandbyDriver {
         let open_source = |config: &StandbyConfig| -> io::Result<Arc<dyn Source>> {
             let _entered = thread.enter();
             Ok(match &config.source {
-                SourceConfig::Etcd(learner) => {
-                    EtcdSource::open(runtime, learner.clone(), config.tls.clone())?
-                }
+                SourceConfig::Etcd(learner) => match learner.trial.clone() {
+                    Some(trial) => {
+                        TrialSource::open(runtime, learner.clone(), config.tls.clone(), trial)?
+                    }
+                    None => EtcdSource::open(runtime, learner.clone(), config.tls.clone())?,
+                },
                 SourceConfig::Quorate(feed) => {
                     QuorateSource::new(runtime, feed.clone(), dialer(config))
                 }
@@ -137,6 +143,11 @@ impl StandbyDriver {
     /// Whether every member keeps the position's term and etcd's peer URLs in the record.
     fn records_source_details(&self) -> bool {
         self.handle.reader().feature_level().is_ok_and(|level| level >= FEATURE_LEVEL_PROMISES)
+    }
+
+    /// This member's peer URL for etcd, if the standby is a learner only for the take-over.
+    fn learner_url(&self) -> Option<&str> {
+        self.source.as_ref()?.learner_url()
     }
 
     fn leads(&self) -> bool {

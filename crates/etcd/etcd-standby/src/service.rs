@@ -6,7 +6,7 @@ use quorate_etcd_api::{
     backend::{Backend, ServerError},
     standby::{StandbyAnswer, StandbyLayer},
 };
-use quorate_etcd_kv::standby::{StandbyCall, StandbyChange, StandbyStatus, StatusCall};
+use quorate_etcd_kv::standby::{ProbeCall, StandbyCall, StandbyChange, StandbyStatus, StatusCall};
 
 use crate::StandbyDriver;
 
@@ -24,7 +24,16 @@ impl StandbyDriver {
             return Err(ServerError::Witness);
         }
         self.handle.read_barrier().await?;
+        let mut obstacles = None;
         match call {
+            StandbyCall::Probe(ProbeCall { learner_urls }) => {
+                let source = self.source.clone();
+                let source = source.ok_or_else(|| {
+                    ServerError::Refused("this member runs without a source".to_owned())
+                })?;
+                source.recall(&self.record().unwrap_or_default());
+                obstacles = Some(source.probe(learner_urls).await);
+            }
             StandbyCall::Advance(advance) => {
                 self.handle.propose_for_standby(StandbyChange::Advance(advance)).await?;
             }
@@ -42,7 +51,8 @@ impl StandbyDriver {
             now_ms: self.runtime.wall_ms(),
             takeover_urls: self.handle.takeover_urls(),
             terms: Some(self.rehearsal.terms),
-            obstacles: self.rehearsal.obstacles(),
+            obstacles: obstacles.unwrap_or_else(|| self.rehearsal.obstacles()),
+            learner_url: self.learner_url().unwrap_or_default().to_owned(),
         })
     }
 }

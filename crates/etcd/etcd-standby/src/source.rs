@@ -38,6 +38,16 @@ pub trait Source: Debug + Send + Sync {
     fn guard(self: Arc<Self>, _sink: Sink) -> Option<BoxFuture<()>> {
         None
     }
+
+    /// This member's peer URL, if a take-over has to add it to the source as a learner.
+    fn learner_url(&self) -> Option<&str> {
+        None
+    }
+
+    /// The reasons why this member could not follow as a learner with these peer URLs.
+    fn probe(self: Arc<Self>, _learner_urls: Vec<String>) -> BoxFuture<Vec<String>> {
+        Box::pin(std::future::ready(Vec::new()))
+    }
 }
 
 /// The reason why a standby cannot follow now.

@@ -81,7 +81,7 @@ pub struct FollowedBatch {
     /// The entries that concern the key space, ascending.
     #[prost(message, repeated, tag = "5")]
     pub entries: Vec<FollowedEntry>,
-    /// The position after it, in the feed of a Quorate source.
+    /// The position after it, in the feed of a Quorate source or in a watch of etcd.
     #[prost(message, optional, tag = "6")]
     pub feed_position: Option<crate::feed::FeedPosition>,
     /// The term of etcd's entry `last_index`; 0 if unknown, and below feature level 6.

@@ -28,7 +28,9 @@ pub use command::{
 pub use record::{
     Comparison, Fault, Loading, MemberHash, Observation, Phase, StandbyRecord, Verdict,
 };
-pub use rpc::{ClientTerms, STANDBY_PATH, StandbyCall, StandbyRequest, StandbyStatus, StatusCall};
+pub use rpc::{
+    ClientTerms, ProbeCall, STANDBY_PATH, StandbyCall, StandbyRequest, StandbyStatus, StatusCall,
+};
 pub use takeover::{Advance, SourceMember, Takeover, TakeoverStage};
 
 pub(crate) use record::{StandbyGate, read};

@@ -33,7 +33,8 @@ pub struct StandbyRecord {
     /// The source's cluster id; 0 before the first batch or base.
     #[prost(uint64, tag = "3")]
     pub source_id: u64,
-    /// The index of the source's last entry that is applied.
+    /// The index of the source's last entry that is applied; a lower bound of it while the state
+    /// [is watched](Self::is_watched).
     #[prost(uint64, tag = "4")]
     pub position: u64,
     /// The term of that entry at etcd; 0 if unknown.
@@ -60,7 +61,8 @@ pub struct StandbyRecord {
     /// The last comparison of hashes in which a member of the source answered.
     #[prost(message, optional, tag = "10")]
     pub comparison: Option<Comparison>,
-    /// The position in the feed of a Quorate source, if it has the index `position`.
+    /// The position in the feed of a Quorate source, or in a watch of etcd, if it has the index
+    /// `position`.
     #[prost(message, optional, tag = "11")]
     pub feed_position: Option<crate::feed::FeedPosition>,
     /// The latest attempt to take over.
@@ -195,6 +197,12 @@ impl StandbyRecord {
     /// Whether the state is one that the source had.
     pub fn is_loaded(&self) -> bool {
         self.position > 0 && self.loading.is_none()
+    }
+
+    /// Whether a watch of etcd has continued the state since the last base or entry. No entry of
+    /// etcd's log may then be applied to it: a watch shows neither indices nor every change.
+    pub fn is_watched(&self) -> bool {
+        self.source_kind == "etcd" && self.feed_position.is_some_and(|it| it.index == self.position)
     }
 
     pub(super) fn write(&self, staged: &mut Staged) {

@@ -11,7 +11,7 @@ pub const STANDBY_PATH: &str = "/quorate.Standby/Call";
 #[derive(Clone, PartialEq, Message)]
 pub struct StandbyRequest {
     /// The call.
-    #[prost(oneof = "StandbyCall", tags = "1, 15")]
+    #[prost(oneof = "StandbyCall", tags = "1, 2, 15")]
     pub call: Option<StandbyCall>,
 }
 
@@ -21,6 +21,9 @@ pub enum StandbyCall {
     /// Changes nothing but the recorded comparison.
     #[prost(message, tag = "1")]
     Status(StatusCall),
+    /// Changes nothing, and tries the connections that a learner of etcd needs.
+    #[prost(message, tag = "2")]
+    Probe(ProbeCall),
     /// Advances a take-over.
     #[prost(message, tag = "15")]
     Advance(super::Advance),
@@ -32,6 +35,14 @@ pub struct StatusCall {
     /// Compares hashes with the source's members first.
     #[prost(bool, tag = "1")]
     pub compare: bool,
+}
+
+/// Asks a member to reach etcd's peer ports and the standby's own, as a peer of etcd.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct ProbeCall {
+    /// The [`StandbyStatus::learner_url`] of every member.
+    #[prost(string, repeated, tag = "1")]
+    pub learner_urls: Vec<String>,
 }
 
 /// A linearizable view of a standby.
@@ -58,6 +69,9 @@ pub struct StandbyStatus {
     /// The reasons why it could not listen at `takeover_urls`, even if they were free.
     #[prost(string, repeated, tag = "17")]
     pub obstacles: Vec<String>,
+    /// The member's peer URL for etcd, if it follows as a client and joins only for a take-over.
+    #[prost(string, tag = "18")]
+    pub learner_url: String,
 }
 
 /// The settings of one member that decide which clients and requests it admits.

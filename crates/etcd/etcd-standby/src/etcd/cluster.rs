@@ -18,7 +18,7 @@ use super::{
 use crate::{SourceError, SourceHash, follower::shortened};
 
 /// The most members of a source.
-const SOURCE_MEMBERS_MAX: usize = 64;
+pub(super) const SOURCE_MEMBERS_MAX: usize = 64;
 /// The time that a member gets to hash its history.
 const HASH_TIMEOUT: Duration = Duration::from_mins(2);
 
@@ -283,6 +283,7 @@ mod tests {
             listen_address: "127.0.0.1:0".into(),
             listens_securely: false,
             advertised_url: "http://standby".into(),
+            trial: None,
         };
         EtcdSource::open(&quorate_tasks::Runtime::system(), config, None).unwrap()
     }

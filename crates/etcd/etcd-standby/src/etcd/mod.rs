@@ -4,7 +4,8 @@
 //!
 //! - `peer`: requests to a member; `cluster`: its members, their release and their hashes;
 //! - `session`: the exchange of Raft messages; `listener`: the routes that etcd calls;
-//! - `guard`: the search for members that run again after a take-over.
+//! - `guard`: the search for members that run again after a take-over;
+//! - `probe`: the dry run's test of the connections.
 //!
 //! Source: etcd `server/etcdserver/api/rafthttp`, `server/etcdserver/api/etcdhttp/peer.go`.
 
@@ -12,6 +13,7 @@ mod cluster;
 mod guard;
 mod listener;
 mod peer;
+mod probe;
 mod session;
 
 use std::{
@@ -158,5 +160,9 @@ impl Source for EtcdSource {
 
     fn guard(self: Arc<Self>, sink: Sink) -> Option<BoxFuture<()>> {
         Some(Box::pin(guard::keep(self, sink)))
+    }
+
+    fn probe(self: Arc<Self>, learner_urls: Vec<String>) -> BoxFuture<Vec<String>> {
+        Box::pin(probe::obstacles(self, learner_urls))
     }
 }

@@ -91,6 +91,10 @@ impl Session {
         source.recall(&sink.record());
         let cluster = Cluster::list(&source).await?;
         let record = sink.record();
+        if record.is_watched() {
+            let text = "the standby has followed etcd as a client, and needs a snapshot from its client port: give every member --standby-etcd-client-urls";
+            return Err(SourceError::new(Fault::Unsupported, text));
+        }
         sink.0.link.lock().peer_urls = cluster.peer_urls(&source);
         let release = cluster.release(&source).await?;
         let seen = record.observation.unwrap_or_default();

@@ -1,37 +1,25 @@
 //! Another Quorate cluster as a source, whose [feed](quorate_etcd_kv::feed) the standby reads.
 //!
 //! The standby is a client with the `root` role, and no member, so the source never waits for it.
-//!
-//! - `dialer`: connections; `member`: calls to one member; `members`: finding and asking all of them;
-//! - `session`: reading the feed; `download`: fetching a base.
+//! `session` reads the feed.
 
-mod dialer;
-mod download;
-mod member;
-mod members;
 mod session;
 
-use std::{collections::HashMap, convert::Infallible, sync::Arc};
+use std::{convert::Infallible, sync::Arc};
 
-use parking_lot::Mutex;
 use quorate_etcd_api::standby::FeedConfig;
+use quorate_etcd_kv::standby::StandbyRecord;
 use quorate_tasks::Runtime;
 
-pub use self::dialer::{GrpcDialer, SourceCall, SourceChannel, SourceDialer};
-use self::{download::Pacing, member::Member};
-use crate::{BoxFuture, Sink, Source, SourceError, SourceHash};
+use crate::{
+    BoxFuture, Sink, Source, SourceError, SourceHash,
+    client::{ClientPort, Server, SourceDialer},
+};
 
 /// A Quorate cluster.
 #[derive(Debug)]
 pub(crate) struct QuorateSource {
-    config: FeedConfig,
-    runtime: Runtime,
-    dialer: Arc<dyn SourceDialer>,
-    /// The client URLs of the members that were last listed.
-    known_urls: Mutex<Vec<String>>,
-    /// The connections by URL, kept so that a change of member needs no login.
-    connections: Mutex<HashMap<String, Member>>,
-    pacing: Mutex<Pacing>,
+    port: Arc<ClientPort>,
 }
 
 impl QuorateSource {
@@ -40,14 +28,7 @@ impl QuorateSource {
         config: FeedConfig,
         dialer: Arc<dyn SourceDialer>,
     ) -> Arc<Self> {
-        Arc::new(Self {
-            config,
-            runtime: runtime.clone(),
-            dialer,
-            known_urls: Mutex::default(),
-            connections: Mutex::default(),
-            pacing: Mutex::default(),
-        })
+        Arc::new(Self { port: ClientPort::new(Server::Quorate, runtime, config, dialer) })
     }
 }
 
@@ -60,13 +41,17 @@ impl Source for QuorateSource {
         Box::pin(async move {
             tokio::select! {
                 biased;
-                never = self.keep_feeds_started(&sink) => match never {},
+                never = self.port.keep_feeds_started(&sink) => match never {},
                 failed = self.read_feed(&sink) => failed,
             }
         })
     }
 
     fn hashes(self: Arc<Self>, revision: i64) -> BoxFuture<Result<Vec<SourceHash>, SourceError>> {
-        Box::pin(async move { self.hashes_of_voters(revision).await })
+        Box::pin(async move { self.port.hashes_of_voters(revision).await })
+    }
+
+    fn recall(&self, record: &StandbyRecord) {
+        *self.port.recorded_id.lock() = record.source_id;
     }
 }

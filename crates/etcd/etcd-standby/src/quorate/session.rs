@@ -7,8 +7,8 @@ use quorate_etcd_kv::{
     standby::{Fault, FollowedBatch, FollowedEntry, StandbyRecord},
 };
 
-use super::{QuorateSource, member::Member};
-use crate::{Sink, SourceError};
+use super::QuorateSource;
+use crate::{Sink, SourceError, client::Member};
 
 /// Why a member's feed is not read any further.
 #[derive(Debug)]
@@ -41,7 +41,7 @@ impl QuorateSource {
     pub(super) async fn read_feed(&self, sink: &Sink) -> Result<Infallible, SourceError> {
         'round: loop {
             let (mut failures, mut giver) = (Vec::new(), None);
-            for url in self.urls() {
+            for url in self.port.urls() {
                 let mut was_heard = false;
                 let Err(end) = self.read_at(&url, sink, &mut was_heard).await;
                 match end {
@@ -55,7 +55,8 @@ impl QuorateSource {
             }
             let text = || format!("no member of the source answers: {}", failures.join("; "));
             let giver = giver.ok_or_else(|| SourceError::new(Fault::Unreachable, text()))?;
-            let last = match self.take_base(&giver, sink).await {
+            self.port.await_turn().await;
+            let last = match self.port.take_base(&giver, sink).await {
                 // Only a whole state can prove that the base has another history.
                 Err(error) if error.fault == Fault::OtherSource && sink.record().is_loaded() => {
                     return Err(sink.halt(error.text).await);
@@ -73,14 +74,14 @@ impl QuorateSource {
         sink: &Sink,
         was_heard: &mut bool,
     ) -> Result<Infallible, End> {
-        let member = self.member(url).await?;
+        let member = self.port.member(url).await?;
         let record = sink.record();
         let mut reply = member.read(position(&record)).await?;
         loop {
             check(&record, &reply, url)?;
             let Some(batch) = reply.batch else { return Err(End::Gone(member.into())) };
             *was_heard = true;
-            self.pacing.lock().note_progress();
+            self.port.pacing.lock().note_progress();
             sink.observe(reply.head.index, &member.version, 0);
             let last = batch.last;
             let apply = async {

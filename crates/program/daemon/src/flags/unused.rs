@@ -35,6 +35,7 @@ fn prerequisites(flag: &str) -> Option<&'static [&'static str]> {
         "backup-encrypt-to" => &["backup-dir", "archive-to"],
         "site-trusted-ca-file" => &["site-parent"],
         "standby-trusted-ca-file" => &["standby-of-etcd", "standby-of-quorate"],
+        "standby-client-trusted-ca-file" => &["standby-etcd-client-urls"],
         "discovery-cacert" | "discovery-insecure-transport" => &["discovery-endpoints"],
         _ => return None,
     })

@@ -18,13 +18,13 @@ pub(super) fn show(
     status: StandbyStatus,
     must_agree: bool,
 ) -> Result<(), CliError> {
-    let StandbyStatus { record, revision, now_ms, .. } = status;
+    let StandbyStatus { record, revision, now_ms, learner_url, .. } = status;
     let record = record.ok_or_else(|| {
         anyhow::anyhow!(
             "this cluster is not a standby; if it was started as one, see `quorate ctl doctor`"
         )
     })?;
-    let shown = Shown { record, revision, now_ms };
+    let shown = Shown { record, revision, now_ms, is_trial: !learner_url.is_empty() };
     session.show(&shown)?;
     if must_agree && !shown.agrees() {
         return Err(
@@ -38,6 +38,8 @@ struct Shown {
     record: StandbyRecord,
     revision: i64,
     now_ms: u64,
+    /// It is a learner only for the take-over.
+    is_trial: bool,
 }
 
 impl Shown {
@@ -52,6 +54,13 @@ impl Shown {
             },
             Phase::Serving => "serving",
         }
+    }
+
+    /// How it is connected to its source.
+    fn follows_as(&self) -> &'static str {
+        let is_learner = self.record.observation.as_ref().is_some_and(|it| it.learner_id != 0);
+        let may_be_client = self.is_trial || self.record.source_kind != "etcd";
+        if may_be_client && !is_learner { "client" } else { "learner" }
     }
 
     fn members(&self) -> &[MemberHash] {
@@ -96,6 +105,7 @@ impl Answer for Shown {
         if self.record.phase() == Phase::Serving {
             return;
         }
+        out.line(format_args!("follows as: {}", self.follows_as()));
         if let Some(seen) = self.record.observation.as_ref().filter(|it| !it.version.is_empty()) {
             let (age, version) = (self.age(seen.time_ms), &seen.version);
             out.line(format_args!("version: {version}"));
@@ -144,6 +154,7 @@ impl Answer for Shown {
         json!({
             "phase": self.phase(),
             "source_kind": self.record.source_kind,
+            "follows_as": self.follows_as(),
             "source_id": self.record.source_id,
             "position": self.record.position,
             "revision": self.revision,

@@ -5,7 +5,9 @@
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use quorate_cli_common::flags::values::{self, ValueError, is_secure};
-use quorate_etcd_api::standby::{FeedConfig, LearnerConfig, SourceConfig, StandbyConfig};
+use quorate_etcd_api::standby::{
+    FeedConfig, LearnerConfig, SourceConfig, StandbyConfig, TrialConfig,
+};
 use quorate_tls::{CertificateFiles, Policy, Tls, TlsConfig};
 
 use super::{Flag, Modes, Protects, text};
@@ -24,6 +26,14 @@ pub(super) const FLAGS: &[Flag] = &[
     )
     .own(),
     text(
+        "standby-etcd-client-urls",
+        "URLS",
+        "''",
+        Modes::RAFT, Protects::Cluster, |draft, text| urls(&mut draft.standby.etcd_client_urls, text),
+        "Follow the etcd of --standby-of-etcd as a client at these URLs, and join it as a learner only for the take-over.",
+    )
+    .own(),
+    text(
         "standby-of-quorate",
         "URLS",
         "''",
@@ -36,7 +46,7 @@ pub(super) const FLAGS: &[Flag] = &[
         "FILE",
         "''",
         Modes::RAFT, Protects::Nothing, |draft, text| file(&mut draft.standby.credentials_file, text),
-        "A file with USER:PASSWORD of a user with the root role, for --standby-of-quorate.",
+        "A file with USER:PASSWORD of a user with the root role, for --standby-of-quorate or --standby-etcd-client-urls.",
     )
     .own(),
     text(
@@ -59,7 +69,7 @@ pub(super) const FLAGS: &[Flag] = &[
         "standby-cert-file",
         "FILE",
         "''",
-        Modes::RAFT, Protects::Nothing, |draft, text| file(&mut draft.standby.cert_file, text),
+        Modes::RAFT, Protects::Nothing, |draft, text| file(&mut draft.standby.files.cert, text),
         "The certificate towards the source; for etcd, a peer certificate.",
     )
     .own(),
@@ -67,7 +77,7 @@ pub(super) const FLAGS: &[Flag] = &[
         "standby-key-file",
         "FILE",
         "''",
-        Modes::RAFT, Protects::Nothing, |draft, text| file(&mut draft.standby.key_file, text),
+        Modes::RAFT, Protects::Nothing, |draft, text| file(&mut draft.standby.files.key, text),
         "The private key of --standby-cert-file.",
     )
     .own(),
@@ -75,8 +85,32 @@ pub(super) const FLAGS: &[Flag] = &[
         "standby-trusted-ca-file",
         "FILE",
         "''",
-        Modes::RAFT, Protects::Access, |draft, text| file(&mut draft.standby.trusted_ca_file, text),
+        Modes::RAFT, Protects::Access, |draft, text| file(&mut draft.standby.files.trusted_ca, text),
         "CAs that verify the source's members, also when they call this member.",
+    )
+    .own(),
+    text(
+        "standby-client-cert-file",
+        "FILE",
+        "''",
+        Modes::RAFT, Protects::Nothing, |draft, text| file(&mut draft.standby.client_files.cert, text),
+        "The certificate towards --standby-etcd-client-urls; by default --standby-cert-file, unless a CA is given for them.",
+    )
+    .own(),
+    text(
+        "standby-client-key-file",
+        "FILE",
+        "''",
+        Modes::RAFT, Protects::Nothing, |draft, text| file(&mut draft.standby.client_files.key, text),
+        "The private key of --standby-client-cert-file.",
+    )
+    .own(),
+    text(
+        "standby-client-trusted-ca-file",
+        "FILE",
+        "''",
+        Modes::RAFT, Protects::Access, |draft, text| file(&mut draft.standby.client_files.trusted_ca, text),
+        "CAs that verify etcd at --standby-etcd-client-urls; by default --standby-trusted-ca-file.",
     )
     .own(),
     text(
@@ -93,23 +127,38 @@ pub(super) const FLAGS: &[Flag] = &[
 #[derive(Clone, Debug, Default)]
 pub(in crate::flags) struct StandbyFlags {
     etcd_urls: Vec<String>,
+    etcd_client_urls: Vec<String>,
     quorate_urls: Vec<String>,
     credentials_file: Option<PathBuf>,
     listen_url: Option<String>,
     advertised_url: Option<String>,
-    cert_file: Option<PathBuf>,
-    key_file: Option<PathBuf>,
-    trusted_ca_file: Option<PathBuf>,
+    files: TlsFiles,
+    client_files: TlsFiles,
     compare_interval: Option<Duration>,
+}
+
+/// The files of TLS towards one port of the source.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct TlsFiles {
+    cert: Option<PathBuf>,
+    key: Option<PathBuf>,
+    trusted_ca: Option<PathBuf>,
 }
 
 impl StandbyFlags {
     /// Checks the flags, and reads their files.
     pub(in crate::flags) fn open(&self, policy: Policy) -> Result<Option<StandbyConfig>, String> {
-        let tls_files = [&self.cert_file, &self.key_file, &self.trusted_ca_file];
+        let tls_files = [&self.files.cert, &self.files.key, &self.files.trusted_ca];
         let has_files = tls_files.iter().any(|it| it.is_some());
-        if self.credentials_file.is_some() && self.quorate_urls.is_empty() {
-            return Err("--standby-credentials-file needs --standby-of-quorate".to_owned());
+        let is_trial = !self.etcd_client_urls.is_empty();
+        if self.credentials_file.is_some() && self.quorate_urls.is_empty() && !is_trial {
+            return Err("--standby-credentials-file needs --standby-of-quorate or --standby-etcd-client-urls".to_owned());
+        }
+        if is_trial && self.etcd_urls.is_empty() {
+            return Err("--standby-etcd-client-urls needs etcd's peer URLs in --standby-of-etcd, for the take-over".to_owned());
+        }
+        if !is_trial && self.client_files != TlsFiles::default() {
+            return Err("the --standby-client-* flags need --standby-etcd-client-urls".to_owned());
         }
         if self.etcd_urls.is_empty() && self.quorate_urls.is_empty() {
             let is_unused = has_files || self.listen_url.is_some() || self.advertised_url.is_some();
@@ -123,10 +172,10 @@ impl StandbyFlags {
         if !self.quorate_urls.is_empty() {
             let source = SourceConfig::Quorate(self.feed(has_files)?);
             let uses_tls = self.quorate_urls.iter().any(|url| is_secure(url));
-            let tls = uses_tls.then(|| self.tls(policy)).transpose()?;
+            let tls = uses_tls.then(|| self.files.open(policy)).transpose()?;
             return Ok(Some(StandbyConfig { source, tls, compare_interval }));
         }
-        let learner = self.learner()?;
+        let learner = self.learner(&policy)?;
         let uses_tls = learner.listens_securely || self.etcd_urls.iter().any(|url| is_secure(url));
         if learner.listens_securely && tls_files.iter().any(|it| it.is_none()) {
             return Err("an https URL in --standby-listen-peer-url needs --standby-cert-file, --standby-key-file and --standby-trusted-ca-file".to_owned());
@@ -136,7 +185,7 @@ impl StandbyFlags {
         }
         Ok(Some(StandbyConfig {
             source: SourceConfig::Etcd(learner),
-            tls: uses_tls.then(|| self.tls(policy)).transpose()?,
+            tls: uses_tls.then(|| self.files.open(policy)).transpose()?,
             compare_interval,
         }))
     }
@@ -154,18 +203,42 @@ impl StandbyFlags {
                 "with a standby's TLS files, --standby-of-quorate needs https URLs".to_owned()
             );
         }
-        if self.cert_file.is_some() != self.key_file.is_some() {
+        if self.files.cert.is_some() != self.files.key.is_some() {
             return Err("--standby-cert-file and --standby-key-file need each other".to_owned());
         }
+        self.client_port(&self.quorate_urls)
+    }
+
+    fn trial(&self, policy: &Policy) -> Result<TrialConfig, String> {
+        let (urls, own) = (&self.etcd_client_urls, &self.client_files);
+        if own.cert.is_some() != own.key.is_some() {
+            return Err("--standby-client-cert-file and --standby-client-key-file need each other"
+                .to_owned());
+        }
+        let has_own = *own != TlsFiles::default();
+        if has_own && !urls.iter().all(|url| is_secure(url)) {
+            return Err(
+                "with the --standby-client-* files, --standby-etcd-client-urls needs https URLs"
+                    .to_owned(),
+            );
+        }
+        // A port with a CA of its own would refuse the peer certificate.
+        let mut files = if has_own { own } else { &self.files }.clone();
+        files.trusted_ca = files.trusted_ca.or_else(|| self.files.trusted_ca.clone());
+        let tls = urls.iter().any(|url| is_secure(url)).then(|| files.open(policy.clone()));
+        Ok(TrialConfig { port: self.client_port(urls)?, tls: tls.transpose()? })
+    }
+
+    fn client_port(&self, urls: &[String]) -> Result<FeedConfig, String> {
         if let Some(path) = &self.credentials_file {
             let named = |error| format!("--standby-credentials-file {}: {error}", path.display());
             std::fs::File::open(path).map_err(named)?;
         }
         let credentials_file = self.credentials_file.clone();
-        Ok(FeedConfig { urls: self.quorate_urls.clone(), credentials_file })
+        Ok(FeedConfig { urls: urls.to_vec(), credentials_file })
     }
 
-    fn learner(&self) -> Result<LearnerConfig, String> {
+    fn learner(&self, policy: &Policy) -> Result<LearnerConfig, String> {
         let listen_url =
             self.listen_url.as_ref().ok_or("--standby-of-etcd needs --standby-listen-peer-url")?;
         Ok(LearnerConfig {
@@ -175,15 +248,18 @@ impl StandbyFlags {
                 .to_owned(),
             listens_securely: is_secure(listen_url),
             advertised_url: self.advertised_url.as_ref().unwrap_or(listen_url).clone(),
+            trial: (!self.etcd_client_urls.is_empty()).then(|| self.trial(policy)).transpose()?,
         })
     }
+}
 
-    fn tls(&self, policy: Policy) -> Result<Arc<Tls>, String> {
-        let files = self.cert_file.clone().zip(self.key_file.clone());
+impl TlsFiles {
+    fn open(&self, policy: Policy) -> Result<Arc<Tls>, String> {
+        let files = self.cert.clone().zip(self.key.clone());
         let config = TlsConfig {
             identity: files.map(|(cert_file, key_file)| CertificateFiles { cert_file, key_file }),
-            trusted_ca_file: self.trusted_ca_file.clone(),
-            requires_client_cert: self.trusted_ca_file.is_some(),
+            trusted_ca_file: self.trusted_ca.clone(),
+            requires_client_cert: self.trusted_ca.is_some(),
             policy,
             ..TlsConfig::default()
         };
@@ -217,4 +293,30 @@ fn compare_interval(draft: &mut Draft, text: &str) -> Result<(), ValueError> {
     let interval = Some(values::duration(text)?).filter(|it| *it >= Duration::from_secs(1));
     draft.standby.compare_interval = Some(interval.ok_or("expected at least 1s")?);
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn client_urls_make_a_trial_and_need_the_learners_flags() {
+        let is_trial = |change: fn(&mut StandbyFlags)| {
+            let mut flags = StandbyFlags {
+                etcd_urls: vec!["http://127.0.0.1:2380".into()],
+                etcd_client_urls: vec!["http://127.0.0.1:2379".into()],
+                listen_url: Some("http://127.0.0.1:2390".into()),
+                ..StandbyFlags::default()
+            };
+            change(&mut flags);
+            let source = flags.open(Policy::default())?.unwrap().source;
+            Ok::<_, String>(matches!(source, SourceConfig::Etcd(it) if it.trial.is_some()))
+        };
+        assert_eq!(is_trial(|_| ()), Ok(true));
+        assert_eq!(is_trial(|it| it.etcd_client_urls.clear()), Ok(false));
+        assert!(is_trial(|it| it.etcd_urls.clear()).unwrap_err().contains("peer URLs"));
+        assert!(is_trial(|it| it.listen_url = None).unwrap_err().contains("listen-peer-url"));
+        let with_ca = is_trial(|it| it.client_files.trusted_ca = Some("ca.pem".into()));
+        assert!(with_ca.unwrap_err().contains("https"));
+    }
 }

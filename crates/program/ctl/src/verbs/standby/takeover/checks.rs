@@ -18,6 +18,9 @@ use crate::{client::session::CallError, verbs::standby::ask};
 /// compared revision for a moment, or be compacting.
 const COMPARISONS_MAX: usize = 5;
 
+/// The pause between them. A standby that is etcd's client learns of a compaction within a second.
+const COMPARISON_PAUSE: Duration = Duration::from_millis(400);
+
 /// A leader with a source repeats its report every 10 s. One that stays for this long is left over.
 const REPORT_LIFE: Duration = Duration::from_secs(30);
 
@@ -25,11 +28,12 @@ const STILL_REACHES: &str = "the standby still reaches its source: stop every me
                              over without --force from a host that reaches them";
 
 impl Command<'_> {
-    /// Checks all that can be checked before the fence, and notes the source's members.
+    /// Checks all that can be checked before the fence, and notes the source's members. A standby
+    /// that follows as a client then joins as a learner, unless this is a dry run.
     pub(super) async fn check(&mut self) -> anyhow::Result<()> {
         let own = self.session.unary(&AlarmRequest::default()).await.map_err(failed)?;
         ensure!(own.alarms.is_empty(), "the standby has an alarm: see `alarm list`, and clear it");
-        let comparison = self.agreement().await?;
+        let mut comparison = self.agreement().await?;
         for url in drop_shared_urls(&mut listed_members(Some(&comparison))) {
             say(&format!("several members advertise {url}: see that it will lead to the standby"));
         }
@@ -39,9 +43,25 @@ impl Command<'_> {
             bail!("the source's voter {id:x} has not started, or is a promoted standby: remove it");
         }
         self.identify_all(&members).await?;
-        Box::pin(self.rehearse(&members)).await?;
+        let learner_urls = Box::pin(self.rehearse(&members)).await?;
+        self.takeover.members = members;
+        if !learner_urls.is_empty() {
+            check_link(&self.look().await?.0)?;
+            if !self.args.dry_run {
+                self.has_joined = true;
+                Box::pin(self.join(&learner_urls)).await?;
+                comparison = self.agreement().await?;
+            }
+        }
+        self.check_lag(learner_urls.is_empty() || self.has_joined).await?;
+        say(&format!("hashes agree with every voter at revision {}", comparison.revision));
+        Ok(())
+    }
+
+    /// Without `has_log`, the standby knows only revisions.
+    async fn check_lag(&self, has_log: bool) -> anyhow::Result<()> {
         // The rehearsal takes time, which must not count towards --max-lag.
-        let (revision, index) = self.identify_all(&members).await?;
+        let (revision, index) = self.identify_all(&self.takeover.members).await?;
         let caught_up = async || {
             let (record, status) = self.look().await?;
             let own = status.revision;
@@ -49,12 +69,9 @@ impl Command<'_> {
                 own >= revision,
                 "the standby lags by more than --max-lag: revision {own} of {revision}"
             );
-            check_position(&record, index)
+            if has_log { check_position(&record, index) } else { Ok(()) }
         };
-        until(self.args.max_lag, caught_up).await?;
-        say(&format!("hashes agree with every voter at revision {}", comparison.revision));
-        self.takeover.members = members;
-        Ok(())
+        until(self.args.max_lag, caught_up).await
     }
 
     /// Checks that every member runs at its URLs. Returns their highest revision and index.
@@ -90,7 +107,33 @@ impl Command<'_> {
                 made < COMPARISONS_MAX,
                 "member {name:?} gives no hash ({note}); start it or remove it"
             );
+            tokio::time::sleep(COMPARISON_PAUSE).await;
         }
+    }
+
+    /// The members at whose client URL another cluster answers. Their hosts run something else now,
+    /// which no hook may stop.
+    pub(super) async fn replaced_members(&self) -> anyhow::Result<Vec<SourceMember>> {
+        let mut replaced = Vec::new();
+        for member in &self.takeover.members {
+            let mut answers = Vec::new();
+            for (url, probe) in self.source.probe(member).await {
+                if probe == Probe::Accepts && member.client_urls.iter().any(|it| it == url) {
+                    answers.extend(self.source.status(url).await.map(|(_, is_source)| is_source));
+                }
+            }
+            if answers.contains(&false) && !answers.contains(&true) {
+                let name = &member.name;
+                ensure!(
+                    self.args.own_addresses,
+                    "another cluster answers at the address of the source's member {name:?}, so the \
+                     standby cannot listen there: move that cluster, or add --own-addresses"
+                );
+                say(&format!("another cluster answers in place of {name:?}, and is left alone"));
+                replaced.push(member.clone());
+            }
+        }
+        Ok(replaced)
     }
 
     pub(super) async fn check_lost(&self) -> anyhow::Result<()> {
@@ -206,6 +249,15 @@ impl Command<'_> {
 
     fn client_urls(&self) -> impl Iterator<Item = &String> {
         self.takeover.members.iter().flat_map(|member| &member.client_urls)
+    }
+}
+
+/// Fails with the standby's own reason if it does not follow.
+pub(super) fn check_link(record: &StandbyRecord) -> anyhow::Result<()> {
+    ensure!(record.halt.is_empty(), "the standby has halted: {}", record.halt);
+    match record.observation.as_ref().filter(|it| it.fault() != Fault::None) {
+        Some(seen) => bail!("the standby does not follow its source: {}", seen.fault_text),
+        None => Ok(()),
     }
 }
 

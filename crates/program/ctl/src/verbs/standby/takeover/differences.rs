@@ -76,7 +76,7 @@ impl Command<'_> {
         source: &[SourceMember],
     ) -> anyhow::Result<Found> {
         let mut terms = Vec::new();
-        for StandbyMember { name, urls, status } in standby {
+        for StandbyMember { name, urls, status, .. } in standby {
             let Some(mut own) = status.terms else {
                 say(&format!("the standby's member {name:?} is too old to report its settings"));
                 continue;

@@ -6,6 +6,7 @@ mod addresses;
 mod checks;
 mod differences;
 mod hook;
+mod learner;
 mod leases;
 mod plan;
 mod rehearsal;
@@ -75,7 +76,7 @@ pub(crate) struct TakeOverArgs {
     /// Least time that a lease has left afterwards, for its holder to reconnect
     #[arg(long, default_value = "5s", value_parser = flags::duration)]
     min_lease_time: Duration,
-    /// Timeout for the comparison of hashes, the hook, and the members' end
+    /// Timeout for the comparison of hashes, the learner's start, the hook, and the members' end
     #[arg(long, default_value = "60s", value_parser = flags::duration)]
     timeout: Duration,
 }
@@ -99,6 +100,9 @@ pub(crate) async fn take_over(session: &Session, args: TakeOverArgs) -> Result<(
     if command.args.dry_run {
         if let Some(check @ (Step::Check | Step::CheckLost)) = plan.next_step() {
             command.act(check).await?;
+            if check == Step::CheckLost {
+                command.replaced_members().await?;
+            }
         }
         return Ok(output::line(format_args!("stage {:?}; nothing was changed", command.stage()))?);
     }
@@ -117,6 +121,7 @@ pub(crate) async fn go_back(session: &Session, args: GoBackArgs) -> Result<(), C
     let timeouts = TakeOverArgs { timeout: args.timeout, ..TakeOverArgs::default() };
     let (mut command, mut plan) = Command::begin(session, Goal::GoBack, timeouts).await?;
     if command.takeover.fence == 0 {
+        command.leave().await?;
         return Ok(output::line("no take-over has begun")?);
     }
     command.hook = args.start_hook;
@@ -125,7 +130,8 @@ pub(crate) async fn go_back(session: &Session, args: GoBackArgs) -> Result<(), C
     } else if plan.includes(Step::Start) {
         return Err(bad_arguments("give --start-hook, which starts a member of the source"));
     }
-    command.run(plan).await
+    command.run(plan).await?;
+    Ok(command.leave().await?)
 }
 
 /// One run of either verb.
@@ -138,6 +144,14 @@ struct Command<'a> {
     takeover: Takeover,
     /// The members for which this command has run the stop hook.
     stopped: Vec<SourceMember>,
+    /// The members that another cluster has replaced, which a forced take-over leaves alone.
+    replaced: Vec<SourceMember>,
+    /// The source's voters, as of the standby's last comparison.
+    compared: Vec<SourceMember>,
+    /// A peer URL of the standby, if it is a learner only for the take-over.
+    learner_url: String,
+    /// The learner may have been added for this take-over, and must not outlast its failure.
+    has_joined: bool,
     /// A connection to the source's leader, through which the leases are read.
     leader_channel: Option<Channel>,
     leases: LeaseReader,
@@ -172,6 +186,10 @@ impl<'a> Command<'a> {
             hook: None,
             takeover,
             stopped: Vec::new(),
+            replaced: Vec::new(),
+            compared: checks::known_members(&record),
+            learner_url: status.learner_url,
+            has_joined: goal == Goal::TakeOver && phase != Phase::Following,
             leader_channel: None,
             leases: LeaseReader::default(),
             quorum_lost: Instant::now(),
@@ -196,6 +214,12 @@ impl<'a> Command<'a> {
                     ));
                 }
                 break;
+            }
+            if self.has_joined
+                && self.stage() == Phase::Following
+                && let Err(error) = self.leave().await
+            {
+                output::complain(format_args!("{error:#}"));
             }
             let (code, state) = match (step, self.stage()) {
                 (Step::AwaitAddresses, _) => (
@@ -232,7 +256,11 @@ impl<'a> Command<'a> {
     }
 
     async fn act(&mut self, step: Step) -> anyhow::Result<()> {
-        let Takeover { members, fence, leader, .. } = self.takeover.clone();
+        if step == Step::TryStop {
+            self.replaced = self.replaced_members().await?;
+        }
+        let Takeover { mut members, fence, leader, .. } = self.takeover.clone();
+        members.retain(|member| !self.replaced.contains(member));
         let followers: Vec<_> = members.iter().filter(|it| it.id != leader).cloned().collect();
         let timeout = self.args.timeout;
         match step {

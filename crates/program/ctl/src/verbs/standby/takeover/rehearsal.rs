@@ -7,6 +7,7 @@ use quorate_etcd_kv::standby::{
 use quorate_etcd_proto::etcdserverpb::MemberListRequest;
 
 use super::{Command, addresses, differences, hook, say, source::failed};
+use crate::client::channel::Channel;
 
 /// A member of the standby that serves clients, with its own answer.
 #[derive(Debug)]
@@ -15,11 +16,13 @@ pub(super) struct StandbyMember {
     /// The client URLs that it advertises.
     pub(super) urls: Vec<String>,
     pub(super) status: StandbyStatus,
+    pub(super) channel: Channel,
 }
 
 impl Command<'_> {
-    /// Checks the standby's addresses, its terms for clients, and the hooks.
-    pub(super) async fn rehearse(&self, source: &[SourceMember]) -> anyhow::Result<()> {
+    /// Checks the standby's addresses, its terms for clients, the learner's path and the hooks.
+    /// Returns the peer URLs of the learner that the take-over has to add, if any.
+    pub(super) async fn rehearse(&self, source: &[SourceMember]) -> anyhow::Result<Vec<String>> {
         if let Some(script) = &self.args.stop_hook {
             hook::examine("--stop-hook", script)?;
         }
@@ -29,11 +32,12 @@ impl Command<'_> {
         }
         let found = self.differences(&standby, source).await?;
         differences::judge(found, &self.args.accept)?;
+        let learner_urls = self.rehearse_learner(&standby, source).await?;
         if let Some(script) = &self.args.check_hook {
             hook::run("--check-hook", script, source, self.args.timeout).await?;
             say("ran --check-hook");
         }
-        Ok(())
+        Ok(learner_urls)
     }
 
     /// With `--own-addresses`, no member must listen anywhere, so some may be out of reach.
@@ -54,12 +58,12 @@ impl Command<'_> {
                     self.session.connect_to(url).await?
                 };
                 let call = Some(StandbyCall::Status(StatusCall { compare: false }));
-                channel.unary(&StandbyRequest { call }).await
+                channel.unary(&StandbyRequest { call }).await.map(|status| (status, channel))
             };
             match ask.await.map_err(failed) {
-                Ok(status) => {
+                Ok((status, channel)) => {
                     has_asked |= is_asked;
-                    members.push(StandbyMember { name, urls, status });
+                    members.push(StandbyMember { name, urls, status, channel });
                 }
                 Err(error) if self.args.own_addresses => {
                     silent += 1;

@@ -43,6 +43,7 @@ pub(super) struct Standby {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Step {
     /// Checks that every member of the source answers, the hashes agree and the lag is small.
+    /// Makes a standby that follows as a client a learner.
     Check,
     /// Checks that every member of the source still runs.
     CheckUp,
@@ -70,7 +71,8 @@ pub(super) enum Step {
     DrainLeader,
     /// Runs the stop hook for the members that this command has not stopped.
     Stop,
-    /// Runs the stop hook for every member. It may fail for those whose hosts are lost.
+    /// Runs the stop hook for every member that no other cluster has replaced. It may fail for
+    /// those whose hosts are lost.
     TryStop,
     /// Waits until every member refuses connections.
     AwaitDown,

@@ -10,7 +10,7 @@ use quorate_etcd_kv::{Applied, feed::FeedPosition, standby::Fault};
 use quorate_tasks::Moment;
 use quorate_vfs::{Open, Vfs, VfsFile};
 
-use super::{QuorateSource, member::Member};
+use super::{ClientPort, member::Member};
 use crate::{Sink, SourceError, StandbyDriver};
 
 /// The longest silence of a member within its snapshot.
@@ -19,20 +19,20 @@ const STALL_MAX: Duration = Duration::from_secs(30);
 const WRITE_BYTES: usize = 1 << 20;
 /// The free space below which a download ends, so that the standby's log can still grow.
 const FREE_BYTES_MIN: u64 = 64 << 20;
-/// The pauses between bases that do not lead to the feed, which double.
+/// The pauses between bases that do not lead to the feed or a watch, which double.
 const BASE_PAUSE_MIN: Duration = Duration::from_secs(1);
 const BASE_PAUSE_MAX: Duration = Duration::from_mins(5);
 
 /// Spares the source a snapshot after a snapshot.
 #[derive(Debug, Default)]
-pub(super) struct Pacing {
+pub(crate) struct Pacing {
     pause: Duration,
     not_before: Option<Moment>,
 }
 
 impl Pacing {
-    /// The feed was read, so the last base has served.
-    pub(super) fn note_progress(&mut self) {
+    /// The feed or the watch was read, so the last base has served.
+    pub(crate) fn note_progress(&mut self) {
         *self = Self::default();
     }
 
@@ -42,15 +42,19 @@ impl Pacing {
     }
 }
 
-impl QuorateSource {
-    /// Merges the snapshot of a member that records its changes, and returns its position.
-    pub(super) async fn take_base(
+impl ClientPort {
+    /// Waits until the source may be asked for another base.
+    pub(crate) async fn await_turn(&self) {
+        let not_before = self.pacing.lock().not_before;
+        self.runtime.sleep_until(not_before.unwrap_or_default()).await;
+    }
+
+    /// Merges a member's snapshot, and returns its position.
+    pub(crate) async fn take_base(
         &self,
         member: &Member,
         sink: &Sink,
     ) -> Result<FeedPosition, SourceError> {
-        let not_before = self.pacing.lock().not_before;
-        self.runtime.sleep_until(not_before.unwrap_or_default()).await;
         let taken = async {
             let Applied { index, term } = download(member, &sink.0).await.map_err(|it| {
                 SourceError::new(

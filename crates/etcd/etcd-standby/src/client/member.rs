@@ -11,7 +11,7 @@ use std::{
 
 use anyhow::{Context, Result, bail, ensure};
 use prost::Message;
-use quorate_dial::grpc::{CallError, Code, decode, frame};
+use quorate_dial::grpc::{Call, CallError, Code, decode, frame};
 use quorate_etcd_kv::{
     feed::{FEED_READ_PATH, FeedPosition, FeedReply, FeedRequest},
     standby::{Phase, STANDBY_PATH, StandbyCall, StandbyRequest, StandbyStatus, StatusCall},
@@ -19,7 +19,7 @@ use quorate_etcd_kv::{
 use quorate_etcd_proto::etcdserverpb as pb;
 use quorate_tasks::Runtime;
 
-use super::{QuorateSource, SourceChannel};
+use super::{ClientPort, Server, SourceChannel};
 
 /// The time that a member gets to accept a connection, or to answer a simple call.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -30,19 +30,19 @@ const FEED_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A connection with the `root` role, which is closed when it is dropped.
 #[derive(Clone, Debug)]
-pub(super) struct Member {
-    pub(super) url: String,
-    pub(super) channel: Arc<dyn SourceChannel>,
+pub(crate) struct Member {
+    pub(crate) url: String,
+    pub(crate) channel: Arc<dyn SourceChannel>,
     runtime: Runtime,
-    pub(super) id: u64,
-    pub(super) cluster_id: u64,
-    pub(super) version: String,
+    pub(crate) id: u64,
+    pub(crate) cluster_id: u64,
+    pub(crate) version: String,
     /// A call has failed, perhaps because the token has expired.
     has_failed: Arc<AtomicBool>,
 }
 
 impl Member {
-    pub(super) async fn connect(source: &QuorateSource, url: &str) -> Result<Self> {
+    pub(crate) async fn connect(source: &ClientPort, url: &str) -> Result<Self> {
         let channel = source.runtime.timeout(ANSWER_TIMEOUT, source.dialer.connect(url)).await;
         let mut member = Self {
             url: url.to_owned(),
@@ -56,7 +56,9 @@ impl Member {
         if let Some(path) = &source.config.credentials_file {
             member.log_in(path).await.context("log in with --standby-credentials-file")?;
         }
-        member.check_serves().await?;
+        if source.server == Server::Quorate {
+            member.check_serves().await?;
+        }
         let status = member.status().await?;
         let pb::ResponseHeader { member_id: id, cluster_id, .. } =
             status.header.unwrap_or_default();
@@ -64,12 +66,26 @@ impl Member {
     }
 
     /// Whether the connection can be used again. It takes no quorum, unlike a new one.
-    pub(super) async fn is_usable(&self) -> bool {
+    pub(crate) async fn is_usable(&self) -> bool {
         !self.has_failed.load(Relaxed) && self.status().await.is_ok()
     }
 
-    async fn status(&self) -> Result<pb::StatusResponse> {
+    pub(crate) async fn status(&self) -> Result<pb::StatusResponse> {
         self.call("/etcdserverpb.Maintenance/Status", &pb::StatusRequest {}).await
+    }
+
+    pub(crate) async fn members(&self, linearizable: bool) -> Result<Vec<pb::Member>> {
+        let request = pb::MemberListRequest { linearizable };
+        let listed: pb::MemberListResponse =
+            self.call("/etcdserverpb.Cluster/MemberList", &request).await?;
+        Ok(listed.members)
+    }
+
+    /// Opens a stream of watches with its first request.
+    pub(crate) async fn watch(&self, request: pb::WatchRequest) -> Result<Call> {
+        let channel = self.channel.socket().context("the connection cannot watch")?;
+        let call = channel.stream("/etcdserverpb.Watch/Watch", &request);
+        self.runtime.timeout(ANSWER_TIMEOUT, call).await.context("timed out")?.map_err(explained)
     }
 
     /// Reads the file anew, so that a password can change without a restart.
@@ -86,7 +102,7 @@ impl Member {
         }
     }
 
-    pub(super) async fn call<A: Message + Default>(
+    pub(crate) async fn call<A: Message + Default>(
         &self,
         path: &'static str,
         request: &impl Message,
@@ -94,7 +110,7 @@ impl Member {
         self.call_within(ANSWER_TIMEOUT, path, request).await
     }
 
-    pub(super) async fn call_within<A: Message + Default>(
+    pub(crate) async fn call_within<A: Message + Default>(
         &self,
         patience: Duration,
         path: &'static str,
@@ -105,11 +121,15 @@ impl Member {
         let answer = answer
             .context("timed out")
             .and_then(|answer| answer.and_then(decode).map_err(explained));
-        answer.inspect_err(|_| self.has_failed.store(true, Relaxed))
+        // A compacted revision is an answer.
+        if answer.as_ref().is_err_and(|error| code(error) != Some(Code::OutOfRange)) {
+            self.has_failed.store(true, Relaxed);
+        }
+        answer
     }
 
     /// The changes after a position. Without one, it only makes the member record its changes.
-    pub(super) async fn read(&self, after: Option<FeedPosition>) -> Result<FeedReply> {
+    pub(crate) async fn read(&self, after: Option<FeedPosition>) -> Result<FeedReply> {
         let request = FeedRequest { after, wait_ms: FEED_WAIT_MS };
         self.call_within(FEED_TIMEOUT, FEED_READ_PATH, &request).await
     }
@@ -124,7 +144,8 @@ impl Member {
     }
 }
 
-fn code(error: &anyhow::Error) -> Option<Code> {
+/// The status with which the member has refused a call.
+pub(crate) fn code(error: &anyhow::Error) -> Option<Code> {
     match error.downcast_ref() {
         Some(CallError::Status { code, .. }) => Some(*code),
         Some(_) | None => None,
@@ -139,7 +160,9 @@ fn explained(error: CallError) -> anyhow::Error {
             error.context("it is not Quorate 0.2.0 or later; for etcd, use --standby-of-etcd")
         }
         Some(Code::PermissionDenied | Code::Unauthenticated | Code::InvalidArgument) => error
-            .context("the standby needs the root role, by --standby-credentials-file or --standby-cert-file"),
+            .context(
+                "the standby needs the root role, by --standby-credentials-file or its certificate",
+            ),
         Some(_) | None => error,
     }
 }

@@ -8,7 +8,7 @@ use quorate_etcd_kv::{HashKv, standby::Fault};
 use quorate_etcd_proto::etcdserverpb as pb;
 use quorate_raft::NodeId;
 
-use super::{QuorateSource, member::Member};
+use super::{ClientPort, Server, member::Member};
 use crate::{Sink, SourceError, SourceHash};
 
 /// The time that a member gets to hash its history.
@@ -16,17 +16,27 @@ const HASH_TIMEOUT: Duration = Duration::from_mins(2);
 /// How often the members are listed, and those that have restarted are made to record again.
 const LISTING_INTERVAL: Duration = Duration::from_secs(5);
 
-impl QuorateSource {
+impl ClientPort {
     /// The configured URLs, then those that were last listed.
-    pub(super) fn urls(&self) -> Vec<String> {
+    pub(crate) fn urls(&self) -> Vec<String> {
         let mut urls = self.config.urls.clone();
         let known = self.known_urls.lock();
         urls.extend(known.iter().filter(|url| !self.config.urls.contains(url)).cloned());
         urls
     }
 
+    /// Replaces the listed URLs, unless there are none.
+    pub(crate) fn note_urls<'a>(&self, listed: impl Iterator<Item = &'a String>) {
+        let listed: Vec<_> = listed.filter(|url| self.allows(url)).cloned().collect();
+        if !listed.is_empty() {
+            *self.known_urls.lock() = listed;
+        }
+        let urls = self.urls();
+        self.connections.lock().retain(|url, _| urls.contains(url));
+    }
+
     /// The connection to a URL, made anew if it has failed.
-    pub(super) async fn member(&self, url: &str) -> Result<Member> {
+    pub(crate) async fn member(&self, url: &str) -> Result<Member> {
         let kept = self.connections.lock().get(url).cloned();
         if let Some(kept) = kept
             && kept.is_usable().await
@@ -52,10 +62,11 @@ impl QuorateSource {
 
     async fn list_at(&self, url: &str) -> Result<(u64, Vec<pb::Member>)> {
         let member = self.member(url).await?;
-        let request = pb::MemberListRequest { linearizable: true };
-        let pb::MemberListResponse { mut members, .. } =
-            member.call("/etcdserverpb.Cluster/MemberList", &request).await?;
-        members.retain(|it| !NodeId(it.id).is_witness());
+        // A forced take-over stops the members that a comparison has recorded.
+        let recorded_id = *self.recorded_id.lock();
+        ensure!([0, member.cluster_id].contains(&recorded_id), "another cluster answers");
+        let mut members = member.members(true).await?;
+        members.retain(|it| self.server == Server::Etcd || !NodeId(it.id).is_witness());
         Ok((member.cluster_id, members))
     }
 
@@ -68,7 +79,7 @@ impl QuorateSource {
 
     /// Connects to a listed member, at the first of its URLs at which it answers.
     async fn connect_to(&self, cluster_id: u64, listed: &pb::Member) -> Result<Member> {
-        let mut failure = anyhow!("it has no client URL as secure as --standby-of-quorate");
+        let mut failure = anyhow!("it has no client URL as secure as the given ones");
         for url in listed.client_ur_ls.iter().filter(|url| self.allows(url)) {
             let connected = self.member(url).await.and_then(|member| {
                 let is_listed = (member.cluster_id, member.id) == (cluster_id, listed.id);
@@ -84,7 +95,7 @@ impl QuorateSource {
     }
 
     /// Has every member record its changes, so that any can continue when the one in use fails.
-    pub(super) async fn keep_feeds_started(self: &Arc<Self>, sink: &Sink) -> Infallible {
+    pub(crate) async fn keep_feeds_started(self: &Arc<Self>, sink: &Sink) -> Infallible {
         loop {
             // The session reports what fails.
             if let Ok((cluster_id, members)) = self.list().await
@@ -99,18 +110,14 @@ impl QuorateSource {
                     });
                 }
                 let urls: Vec<_> = join_all(asked).await.into_iter().flatten().collect();
-                if !urls.is_empty() {
-                    *self.known_urls.lock() = urls;
-                }
-                let urls = self.urls();
-                self.connections.lock().retain(|url, _| urls.contains(url));
+                self.note_urls(urls.iter());
             }
             self.runtime.sleep(LISTING_INTERVAL).await;
         }
     }
 
     /// Asks all voters for their hashes at once.
-    pub(super) async fn hashes_of_voters(
+    pub(crate) async fn hashes_of_voters(
         self: &Arc<Self>,
         revision: i64,
     ) -> Result<Vec<SourceHash>, SourceError> {
@@ -152,7 +159,8 @@ mod tests {
     fn listed_urls_never_lower_the_security_of_the_given_ones() {
         let allowed = |given: &str| {
             let config = FeedConfig { urls: vec![given.to_owned()], credentials_file: None };
-            let source = QuorateSource::new(
+            let source = ClientPort::new(
+                Server::Quorate,
                 &quorate_tasks::Runtime::system(),
                 config,
                 Arc::new(crate::GrpcDialer(None)),

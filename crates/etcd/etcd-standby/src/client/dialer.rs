@@ -16,7 +16,7 @@ use crate::BoxFuture;
 /// The largest reply. A batch is below 1 MiB, or one request of any size that the source allows.
 const REPLY_BYTES_MAX: usize = 256 << 20;
 
-/// Connects to the client ports of a Quorate cluster.
+/// Connects to the client ports of a source.
 pub trait SourceDialer: Debug + Send + Sync {
     /// Opens a connection, which is closed when it is dropped.
     fn connect(&self, url: &str) -> BoxFuture<Result<Arc<dyn SourceChannel>>>;
@@ -32,6 +32,11 @@ pub trait SourceChannel: Debug + Send + Sync {
 
     /// Asks for the member's snapshot.
     fn snapshot(&self) -> BoxFuture<Result<Box<dyn SourceCall>, CallError>>;
+
+    /// The connection itself, if it is a socket. Only such a one can watch etcd.
+    fn socket(&self) -> Option<&Channel> {
+        None
+    }
 }
 
 /// A snapshot that is being received.
@@ -70,6 +75,10 @@ impl SourceChannel for Channel {
             let call = channel.request("/etcdserverpb.Maintenance/Snapshot", &SnapshotRequest {});
             Ok(Box::new(call.await?) as _)
         })
+    }
+
+    fn socket(&self) -> Option<&Channel> {
+        Some(self)
     }
 }
 
