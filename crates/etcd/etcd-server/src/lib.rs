@@ -29,6 +29,7 @@
 //! | `upgrade`, `new_cluster` | the feature level |
 //! | `peer_calls` | serves calls between members |
 //! | `readiness`, `diagnostics` | when a member serves clients, and reports of why it cannot |
+//! | `initial_auth` | turns authentication on before the first client is served |
 //! | `leases`, `members`, `maintenance` | the leader's work on leases, membership, upkeep |
 //! | `screen` | what a member of an accountable cluster refuses of its peers |
 //! | `shared` | the state that the sides share |
@@ -42,6 +43,7 @@ mod apply;
 mod diagnostics;
 mod forced_revision;
 mod handle;
+mod initial_auth;
 pub mod invariants;
 mod leader_tasks;
 mod leases;

@@ -5,8 +5,9 @@
 //! served from it, however long catching up takes. The member serves once
 //!
 //! 1. a linearizable read of its own has completed, so it has applied all that was committed when
-//!    it started (under certified commits, that must have its certificate too), and
-//! 2. the member list shows its name and client URLs, from which clients take their endpoints.
+//!    it started (under certified commits, that must have its certificate too),
+//! 2. authentication is on, if [`initial_auth`] is to turn it on, and
+//! 3. the member list shows its name and client URLs, from which clients take their endpoints.
 //!
 //! Until then a request waits for [`cluster_ready_wait`](crate::ServerConfig::cluster_ready_wait),
 //! which covers an election, and is then refused. A member that has had a leader for that long is
@@ -30,7 +31,7 @@ use quorate_host::{
 use quorate_node::Scope;
 
 use crate::shared::Shared;
-use crate::{members, new_cluster};
+use crate::{initial_auth, members, new_cluster};
 
 /// Resolves once the member serves clients.
 ///
@@ -56,6 +57,11 @@ pub(crate) fn obstacle(shared: &Shared) -> Option<String> {
     let status = &shared.replica.status;
     Some(if shared.replica.receives_snapshot() {
         "it is receiving a snapshot".to_owned()
+    } else if status.leader().is_some()
+        && shared.readiness.has_caught_up()
+        && initial_auth::due(shared).is_some()
+    {
+        "it is enabling authentication, as --initial-auth asks".to_owned()
     } else if status.leader().is_some() {
         format!("it has applied the log up to index {}", status.applied())
     } else if let Some(count) = founders(shared) {
@@ -139,12 +145,29 @@ fn publish(shared: &Arc<Shared>) {
     let server = Arc::clone(shared);
     let then = move |may_read| {
         if may_read {
-            publish_attributes(&server);
+            enable_auth(&server);
         } else {
             server.readiness.is_busy.store(false, SeqCst);
         }
     };
     new_cluster::raise(shared, Box::new(then));
+}
+
+/// Proposes the changes of `--initial-auth` one by one, and then publishes.
+fn enable_auth(shared: &Arc<Shared>) {
+    let Some(change) = initial_auth::due(shared) else {
+        initial_auth::warn_if_off(shared);
+        return publish_attributes(shared);
+    };
+    let (server, command) = (Arc::clone(shared), Command::from(change.clone()));
+    let then = move |applied: Result<_, _>| {
+        // The change is refused if another member was quicker, so only the state tells of progress.
+        if applied.is_ok() && initial_auth::due(&server) != Some(change) {
+            return enable_auth(&server);
+        }
+        server.readiness.is_busy.store(false, SeqCst);
+    };
+    shared.propose(&command, Scope::Anywhere, Some(Waiter::Call(Box::new(then))));
 }
 
 fn publish_attributes(shared: &Arc<Shared>) {

@@ -27,7 +27,6 @@ mod console;
 mod duties;
 mod features;
 mod forwarding;
-mod initial_auth;
 mod layers;
 mod peers;
 mod settings;

@@ -26,7 +26,6 @@ pub(crate) mod descriptors;
 mod dialer;
 mod directories;
 mod engines;
-mod initial_auth;
 mod joined;
 mod metrics;
 mod peers;
@@ -281,7 +280,7 @@ impl Server {
         // Readiness is announced only once the client listeners are open, which may be later.
         let me = handle.membership().me.0;
         let cluster = handle.membership().cluster_id;
-        initial_auth::before_ready(config, &handle, exit, move || log_ready(me, cluster));
+        handle.announce_when_ready(move || log_ready(me, cluster));
         Ok(Self {
             handle,
             front,
