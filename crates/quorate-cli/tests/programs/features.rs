@@ -1,8 +1,13 @@
 //! Features that do not combine are refused or reported, and a mistake can be undone.
 
+use std::{
+    io::{Read, Write},
+    net::TcpStream,
+};
+
 use rustix::process::Signal;
 
-use crate::process::{cluster, ctl, ctl_at_last, wait_logged};
+use crate::process::{cluster, ctl, ctl_at_last, free_ports, local_url, wait_logged};
 
 #[test]
 fn archive_and_standby_return_after_the_last_site_and_then_keep_sites_out() {
@@ -29,4 +34,20 @@ fn archive_and_standby_return_after_the_last_site_and_then_keep_sites_out() {
     quorate_test_support::wait_until("the source refuses a site for its standby", || {
         ctl(&endpoint, &["site", "add", "shop"]).unwrap_err().contains("the source of a standby")
     });
+}
+
+/// A Go client that hears so drops its token, and is then refused at every endpoint.
+#[test]
+fn standby_without_users_does_not_say_that_authentication_is_off() {
+    let home = tempfile::tempdir().unwrap();
+    let flags = format!("--standby-of-quorate={}", local_url(free_ports()));
+    let (_standby, endpoint) = cluster(home.path(), &["copy"], |_| flags.clone());
+    ctl_at_last(&endpoint, &["--user=root:secret", "standby", "status"]);
+    let mut stream = TcpStream::connect(endpoint.trim_start_matches("http://")).unwrap();
+    let request = "POST /v3/auth/authenticate HTTP/1.1\r\nHost: copy\r\nConnection: close\r\n\
+                   Content-Length: 2\r\n\r\n{}";
+    stream.write_all(request.as_bytes()).unwrap();
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).unwrap();
+    assert!(answer.contains("has not loaded its source's data"), "{answer}");
 }

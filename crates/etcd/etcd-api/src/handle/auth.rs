@@ -66,6 +66,13 @@ pub async fn authenticate(
 ) -> Result<pb::AuthenticateResponse, ServerError> {
     let password = passwords::significant(request.password);
     front.settle(false).await?;
+    // A standby that awaits its source's users must not say that authentication is off: Go clients
+    // would drop their token, and then count as their certificate's user at every endpoint.
+    if let Some(layers) = front.backend.layers()
+        && !front.backend.reader().auth().is_enabled()
+    {
+        layers.admit_read(true)?;
+    }
     let (hash, revision) = stored_hash(front, &request.name)?;
     let mut user = request.name;
     if hash.is_none() {

@@ -7,6 +7,7 @@ use quorate_etcd_api::{
     backend::ServerError,
     errors::{AWAITS_APPROVALS, EtcdError, NO_PEER_REPORT},
 };
+use quorate_etcd_kv::standby::StandbyRefusal;
 use tonic::{Code, Status};
 
 /// The prefix of etcd's error texts.
@@ -97,6 +98,11 @@ impl Cause {
         use EtcdError::{AuthFailed, InvalidAuthToken, PermissionDenied, UserEmpty};
         matches!(self, Self::Etcd(AuthFailed | InvalidAuthToken | PermissionDenied | UserEmpty))
     }
+}
+
+/// Whether a standby has refused the call because it lacks its source's data.
+pub(crate) fn is_standby_loading(status: &Status) -> bool {
+    status.message().ends_with(&StandbyRefusal::Loading.to_string())
 }
 
 #[cfg(test)]

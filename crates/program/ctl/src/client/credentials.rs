@@ -109,6 +109,8 @@ async fn authenticate(connection: Connection, login: AuthenticateRequest) -> Res
         }
         // The call itself gets the same error, and then fails over.
         Err(refusal) if Cause::of(&refusal) == Cause::WrongMember => Ok(Token::Unknown),
+        // It has no users yet, and tells its status to anybody.
+        Err(refusal) if super::cause::is_standby_loading(&refusal) => Ok(Token::Unknown),
         Err(refusal) => Err(refusal),
     }
 }
