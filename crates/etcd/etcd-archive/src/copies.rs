@@ -7,12 +7,13 @@ use std::io::{self, Write};
 
 use prost::Message;
 use quorate_archive_target::{Target, list_all};
+use quorate_etcd_disk::backup::MemberHome;
 use sha2::{Digest, Sha256};
 
 use crate::{
     Error,
-    catalog::listed,
-    names::{HISTORIES, cluster_of, new_history},
+    catalog::{histories, listed},
+    names::{HISTORIES, cluster_of, marker, new_history},
     object::{self, Head, Object},
 };
 
@@ -66,6 +67,9 @@ pub struct FullCopy {
     /// Other facts that an operator should know before relying on it.
     #[prost(string, repeated, tag = "13")]
     pub warnings: Vec<String>,
+    /// They tell its cluster from others with the same id; none if they are unknown.
+    #[prost(message, repeated, tag = "14")]
+    pub homes: Vec<MemberHome>,
 }
 
 /// One file of a [`FullCopy`].
@@ -119,6 +123,22 @@ pub fn is_repository(target: &dyn Target) -> Result<bool, Error> {
         }
     }
     Ok(false)
+}
+
+/// Whether a target has backups, and its newest history and its newest copy are encrypted.
+pub fn is_encrypted(target: &dyn Target) -> Result<bool, Error> {
+    let history = histories(target)?.pop().map(|history| {
+        Object::get(target, &marker(&history)).map(|object| object.head.is_encrypted)
+    });
+    let copy = names(target)?.pop().map(|it| FullCopy::read(target, &it).map(|it| it.is_encrypted));
+    let mut known = Vec::new();
+    for newest in history.into_iter().chain(copy) {
+        match newest {
+            Err(Error::Missing(_) | Error::Damaged { .. } | Error::Version { .. }) => {}
+            is_encrypted => known.push(is_encrypted?),
+        }
+    }
+    Ok(!known.is_empty() && !known.contains(&false))
 }
 
 /// The names of the finished copies, ascending.

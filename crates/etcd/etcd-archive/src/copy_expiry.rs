@@ -3,7 +3,7 @@
 //! A copy goes only if a newer one of its cluster replaces it, and was just read back. A kept copy
 //! never goes, and neither does one whose manifest has a later format.
 
-use std::{collections::BTreeMap, num::NonZeroUsize};
+use std::{collections::BTreeSet, num::NonZeroUsize};
 
 use quorate_archive_target::Target;
 
@@ -18,9 +18,9 @@ pub(crate) const ABANDONED_AFTER_MS: u64 = 24 * 3_600_000;
 const JUMP_PAUSES: u64 = 10;
 const JUMP_MS_MIN: u64 = 24 * 3_600_000;
 
-/// Whether `newer` makes `older` needless. The revision guards against a later copy of older data,
-/// such as one of a stale directory, or of another cluster that has the same id. Regions have no
-/// revision, so those of stopped stores never replace those of a running cluster.
+/// Whether `newer` makes `older` of the same cluster needless. The revision guards against a later
+/// copy of older data, such as one of a stale directory. Regions have no revision, so those of
+/// stopped stores never replace those of a running cluster.
 fn replaces(newer: &FullCopy, older: &FullCopy) -> bool {
     let has_regions = newer.has_regions() && (older.is_of_stopped || !newer.is_of_stopped);
     older.keep.is_empty()
@@ -43,6 +43,27 @@ pub(crate) fn read_usable(target: &dyn Target, name: &str) -> Result<Option<Full
 pub fn usable_copies(target: &dyn Target) -> Result<Vec<FullCopy>, Error> {
     let names = copies::names(target)?;
     names.iter().filter_map(|name| read_usable(target, name).transpose()).collect()
+}
+
+/// Sorts copies into their clusters. Several may have one id, so copies belong together only if a
+/// chain of common [homes](FullCopy::homes) links them, or if neither has any.
+pub(crate) fn by_cluster(copies: Vec<FullCopy>) -> Vec<Vec<FullCopy>> {
+    let mut clusters: Vec<(BTreeSet<_>, Vec<FullCopy>)> = Vec::new();
+    for copy in copies {
+        let homes =
+            copy.homes.iter().copied().map(Some).chain(copy.homes.is_empty().then_some(None));
+        let own: BTreeSet<_> = homes.map(|home| (copy.cluster_id, home)).collect();
+        let mut linked = clusters.extract_if(.., |(known, _)| !known.is_disjoint(&own));
+        let (mut known, mut all) = linked.next().unwrap_or_default();
+        for (more, copies) in linked {
+            known.extend(more);
+            all.extend(copies);
+        }
+        known.extend(own);
+        all.push(copy);
+        clusters.push((known, all));
+    }
+    clusters.into_iter().map(|(_, copies)| copies).collect()
 }
 
 /// Turns the outcome of reading objects back into whether they are intact.
@@ -150,12 +171,8 @@ pub fn expired_copies(
     retention_ms: u64,
     now_ms: u64,
 ) -> Result<Vec<String>, Error> {
-    let mut clusters = BTreeMap::<u64, Vec<FullCopy>>::new();
-    for copy in usable_copies(target)? {
-        clusters.entry(copy.cluster_id).or_default().push(copy);
-    }
     let mut expired = Vec::new();
-    for copies in clusters.values_mut() {
+    for mut copies in by_cluster(usable_copies(target)?) {
         copies.sort_by_key(FullCopy::time_ms);
         let complete = || copies.iter().rev().filter(|copy| copy.gaps.is_empty());
         let end_ms = complete().next().map_or(0, FullCopy::time_ms).min(now_ms);

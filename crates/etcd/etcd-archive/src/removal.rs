@@ -6,8 +6,9 @@ use crate::{
     Catalog, Error, base,
     catalog::{histories, listed},
     copies::{self, FullCopy, seconds_of},
-    copy_expiry::{ABANDONED_AFTER_MS, is_intact, usable_copies},
+    copy_expiry::{ABANDONED_AFTER_MS, by_cluster, is_intact, usable_copies},
     names::{self, SegmentName},
+    object::Object,
 };
 
 /// A history counts as ended once it has had no segment for this long.
@@ -111,13 +112,26 @@ impl Contents<'_> {
     fn require_other(&self, name: &str, needs_regions: bool) -> Result<(), RemovalError> {
         let Self { target, histories, copies } = self;
         let is_other = |it: &str| it != name && names::cluster_of(it) == names::cluster_of(name);
-        for copy in copies.iter().rev().filter(|it| is_other(&it.name) && it.gaps.is_empty()) {
+        let is_named = |copy: &FullCopy| copy.name == name;
+        let own = by_cluster(copies.clone()).into_iter().find(|all| all.iter().any(is_named));
+        let known = match &own {
+            Some(own) => own.iter().flat_map(directories_of_copy).collect(),
+            None => directories_of_history(*target, name)?,
+        };
+        // Another cluster may have the same id. Without the directories, only the id can tell.
+        let is_kin = |other: Vec<u64>| {
+            known.is_empty() || other.is_empty() || other.iter().any(|it| known.contains(it))
+        };
+        let copies = own.as_ref().filter(|_| !known.is_empty()).unwrap_or(copies).iter().rev();
+        let copies = copies.filter(|it| is_kin(directories_of_copy(it)));
+        for copy in copies.filter(|it| is_other(&it.name) && it.gaps.is_empty()) {
             if (copy.has_regions() || !needs_regions) && is_intact(copy.check(*target))? {
                 return Ok(());
             }
         }
         for history in histories.iter().rev().filter(|it| is_other(it)) {
             if let Some(&newest) = Catalog::read(*target, history)?.bases.last()
+                && is_kin(directories_of_history(*target, history)?)
                 && (has_regions(*target, history)? || !needs_regions)
                 && is_intact(base::check(*target, history, newest))?
             {
@@ -126,6 +140,25 @@ impl Contents<'_> {
         }
         Err(RemovalError::Last(name.to_owned()))
     }
+}
+
+fn directories_of_copy(copy: &FullCopy) -> Vec<u64> {
+    copy.homes.iter().map(|home| home.directory).collect()
+}
+
+/// The data directories that a history's marker and its last segment name, if they can be read.
+fn directories_of_history(target: &dyn Target, history: &str) -> Result<Vec<u64>, Error> {
+    let folder = names::changes(history);
+    let last =
+        listed(target, &folder, "", |it| SegmentName::parse(it).map(|_| it.to_owned()))?.pop();
+    let mut directories = Vec::new();
+    for name in [names::marker(history)].into_iter().chain(last.map(|it| format!("{folder}{it}"))) {
+        match Object::get(target, &name) {
+            Err(Error::Missing(_) | Error::Damaged { .. } | Error::Version { .. }) => {}
+            object => directories.extend(object?.head.directories),
+        }
+    }
+    Ok(directories)
 }
 
 /// The latest time in a history's names, and the pause before it.

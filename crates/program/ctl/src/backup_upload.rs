@@ -71,7 +71,7 @@ pub(crate) struct CopyUpload {
 
 impl CopyUpload {
     /// Finds what would fail the upload, before a long backup is taken.
-    pub(crate) fn check(&self) -> Result<()> {
+    pub(crate) fn check(&self, is_encrypted: bool) -> Result<()> {
         let url = &self.url;
         if let TargetUrl::Directory(dir) = url {
             ensure!(!dir.is_file(), "{url} is a file: give a directory or a bucket");
@@ -82,6 +82,11 @@ impl CopyUpload {
         }
         let (target, listing) = (url.open()?, || format!("list {url}"));
         copies::is_repository(&*target).with_context(listing)?;
+        ensure!(
+            is_encrypted || !copies::is_encrypted(&*target).with_context(listing)?,
+            "the backups in {url} are encrypted, and this one would not be: give their public key \
+             with --encrypt-to FILE, or save to another repository"
+        );
         let Some(keep) = &self.keep else { return Ok(()) };
         let copies = usable_copies(&*target).with_context(listing)?;
         if let Some(copy) = copies.iter().find(|copy| copy.keep == *keep) {

@@ -85,7 +85,8 @@ fn copies_of_a_running_and_a_stopped_member_lie_beside_its_archive() {
     expire(&format!("--remove {last}")).unwrap();
     let only = names_in(&home.join("all/copies")).remove(0);
     assert!(expire(&format!("--remove {only}")).unwrap_err().contains("last good backup"));
-    assert_eq!(restored_value(home, "r3", "all --to-latest"), "second-value");
+    // The key does no harm if the newest backup needs none.
+    assert_eq!(restored_value(home, "r3", "all --to-latest --decrypt-with a.key"), "second-value");
 
     // A second restore would begin at the revision that the first one has reached.
     save("all --data-dir r3").unwrap();
@@ -93,6 +94,36 @@ fn copies_of_a_running_and_a_stopped_member_lie_beside_its_archive() {
     assert!(refusal.unwrap_err().contains("--bump-revision 2000000000"));
     let higher = format!("all --copy {only} --bump-revision 2000000000");
     assert_eq!(restored_value(home, "r4", &higher), "second-value");
+}
+
+#[test]
+fn copy_of_a_cluster_with_the_same_id_stands_in_for_no_other() {
+    let home = tempfile::tempdir().unwrap();
+    let home = home.path();
+    let (member, endpoint) = cluster(home, &["m"], |_| "--data-dir=m".to_owned());
+    ctl_at_last(&endpoint, &["put", "key", "first-value"]);
+    let save = |line: &str| run(home, &format!("backup save file://{}/all {line}", text(home)));
+    // The leader records the members' directories a moment after its election.
+    wait_until("the directory is recorded", || {
+        run(home, &format!("ctl --endpoints {endpoint} snapshot save now.db")).unwrap();
+        fs::read(home.join("now.db")).unwrap().windows(13).any(|it| it == b"quorate/homes")
+    });
+    save(&format!("--endpoints {endpoint} --keep running")).unwrap();
+    drop(member);
+
+    // The same peer URLs and token give the same id.
+    let founders = fs::read(home.join("now.db")).unwrap();
+    let founders = String::from_utf8_lossy(&founders);
+    let peer = founders.split_once("\"peerURLs\":[\"").unwrap().1.split_once('"').unwrap().0;
+    let flags = format!("--name m --initial-advertise-peer-urls {peer} --initial-cluster m={peer}");
+    run(home, &format!("backup restore now.db --data-dir twin {flags}")).unwrap();
+    save("--data-dir twin").unwrap();
+    let copies = names_in(&home.join("all/copies"));
+    assert_eq!(copies[0].split('-').nth(1), copies[1].split('-').nth(1));
+    let remove = || run(home, "backup expire all --remove running");
+    assert!(remove().unwrap_err().contains("last good backup"));
+    save("--data-dir m").unwrap();
+    remove().unwrap();
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use std::{io::Write, path::Path};
 
 use quorate_archive_target::{Directory, Target};
-use quorate_etcd_disk::backup::Database;
+use quorate_etcd_disk::backup::{Database, MemberHome};
 use quorate_vfs::RealVfs;
 
 use super::{
@@ -60,6 +60,33 @@ fn lose_part(target: &dyn Target, name: &str) {
 
 fn with_gap(facts: FullCopy) -> FullCopy {
     FullCopy { gaps: vec!["the regions are missing".to_owned()], ..facts }
+}
+
+/// With these homes, each a directory and an address.
+fn at(homes: &[(u64, u32)], facts: FullCopy) -> FullCopy {
+    let homes = homes.iter().map(|&(directory, address)| MemberHome { directory, address });
+    FullCopy { homes: homes.collect(), ..facts }
+}
+
+#[test]
+fn cluster_with_the_same_id_replaces_no_copy() {
+    // Founded by the same flags; started from a copied directory; of unknown homes.
+    for twin in [&[(8, 1), (9, 2)][..], &[(1, 8), (2, 9)], &[]] {
+        let target = &MemoryTarget::default();
+        // The members are replaced one by one.
+        let own = [(1, [(1, 1), (2, 2)]), (2, [(3, 1), (2, 2)]), (4, [(3, 1), (4, 2)])];
+        let own = own.map(|(day, homes)| write(target, at(&homes, on(day))));
+        write(target, at(&[(3, 1), (4, 2)], on(5)));
+        let others = [10, 11, 12].map(|day| write(target, at(twin, on(day))));
+        let mut expired = expired_copies(target, DAY_MS, u64::MAX).unwrap();
+        expired.sort();
+        assert_eq!(expired, [&own[..2], &others[..1]].concat());
+
+        let remove = |name: &String| remove_named(target, name, u64::MAX, false);
+        let last = copies::names(target).unwrap().remove(own.len());
+        assert!(own.iter().all(|name| remove(name).is_ok()));
+        assert!(matches!(remove(&last), Err(RemovalError::Last(_))));
+    }
 }
 
 #[test]
@@ -205,7 +232,12 @@ fn history_is_removed_once_it_has_ended_and_its_cluster_has_another_backup() {
     write(target, later.clone());
     assert!(matches!(remove(world.now_ms), Err(RemovalError::InUse(_))));
     assert!(matches!(remove(u64::MAX), Err(RemovalError::Last(_))));
-    write(target, FullCopy { cluster_id: cluster_of(history).unwrap(), ..later });
+    let later = FullCopy { cluster_id: cluster_of(history).unwrap(), ..later };
+    let twin = write(target, at(&[(2, 0)], later.clone()));
+    assert!(matches!(remove(u64::MAX), Err(RemovalError::Last(_))));
+    assert!(matches!(remove_named(target, &twin, u64::MAX, false), Err(RemovalError::Last(_))));
+    remove_named(target, &twin, u64::MAX, true).unwrap();
+    write(target, at(&[(1, 0)], later));
     remove(u64::MAX).unwrap();
     assert!(target.objects().by_name.keys().all(|name| name.starts_with("cop")));
     assert_eq!(copies::names(target).unwrap().len(), 2);

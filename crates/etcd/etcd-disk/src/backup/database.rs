@@ -19,7 +19,7 @@ use serde::Serialize;
 use sha2::{Digest, Sha256, digest::Output};
 
 use crate::backup::{
-    Error, Provenance,
+    Error, MemberHome, Provenance,
     bolt::{BoltFile, Item},
     error::During,
     schema::{self, CLUSTER_BUCKETS, MEMBERS, META, MemberRow},
@@ -56,6 +56,7 @@ pub(crate) struct Head {
     pub(crate) applied: Applied,
     pub(crate) members: Vec<MemberRow>,
     pub(crate) has_auth: bool,
+    homes: Vec<MemberHome>,
     compacted: Option<i64>,
     version: String,
     has_meta: bool,
@@ -212,6 +213,11 @@ impl Database {
         Ok(loader.finish(self.head.applied)?)
     }
 
+    /// The homes of its cluster's members, if it records them.
+    pub fn homes(&self) -> &[MemberHome] {
+        &self.head.homes
+    }
+
     /// Its compacted revision, if it has one.
     pub fn compact_revision(&self) -> Option<i64> {
         self.head.compacted
@@ -296,6 +302,9 @@ impl Head {
             // A compaction that is only scheduled was already acknowledged.
             schema::SCHEDULED_COMPACTION | schema::FINISHED_COMPACTION => {
                 self.compacted = self.compacted.max(Some(parse_revision(value)?.0));
+            }
+            schema::HOMES => {
+                self.homes = MemberHome::of_row(value).take(DATABASE_MEMBERS_MAX).collect();
             }
             schema::STORAGE_VERSION => self.version = value.escape_ascii().to_string(),
             _ => {}

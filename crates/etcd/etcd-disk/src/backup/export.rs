@@ -17,7 +17,7 @@ use quorate_vfs::{Open, Vfs, VfsFile};
 use sha2::{Digest, Sha256};
 
 use crate::backup::{
-    Meter, Stage,
+    MemberHome, Meter, Stage,
     bolt::{BoltWriter, Layout},
     error::During,
     schema::{self, CLUSTER, CLUSTER_BUCKETS, MEMBERS, META, MemberRow},
@@ -148,6 +148,10 @@ fn cluster_rows(reader: &Reader, Provenance { members, version, protections }: P
     // etcd and earlier releases pass over unknown keys of this bucket.
     for (key, value) in &protections {
         put(META, key, value);
+    }
+    let homes = MemberHome::all(reader);
+    if !homes.is_empty() {
+        put(META, schema::HOMES, &MemberHome::to_row(&homes));
     }
     let known = schema::minor_version(&version).filter(|it| *it <= schema::VERSION_NEWEST);
     let (major, minor) = known.unwrap_or(schema::VERSION_NEWEST);

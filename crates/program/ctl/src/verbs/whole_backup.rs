@@ -94,21 +94,26 @@ async fn save_copy(
     recipients: Option<BackupRecipients>,
     pace: regions::PaceArgs,
 ) -> Result<(), CliError> {
-    let upload = spawn_blocking(move || upload.check().map(|()| upload));
+    let is_encrypted = recipients.is_some();
+    let upload = spawn_blocking(move || upload.check(is_encrypted).map(|()| upload));
     let (upload, staging) = (upload.await.context("check the target")??, staging_dir()?);
     let dir = staging.path().join("backup");
     let Saved { backup, facts, keys_key, mut stop } =
         Box::pin(save(session, &dir, recipients.as_ref(), pace)).await?;
     let stored = spawn_blocking(move || {
         let keys = backup.file(BackupPart::Keys).context("the backup lacks etcd's keys")?;
-        let revision = revision_of(&keys, keys_key.as_ref()).context("read etcd's keys back")?;
-        upload.store(&backup, FullCopy { revision, ..facts })
+        let facts = with_facts_of(&keys, keys_key.as_ref(), facts);
+        upload.store(&backup, facts.context("read etcd's keys back")?)
     });
     session.show(&stop.cancels(async { Ok(stored.await.context("store the copy")??) }).await?)
 }
 
-/// The revision of a file of etcd's keys. A snapshot's stream does not state it.
-fn revision_of(path: &Path, key: Option<&ReadBackKey>) -> anyhow::Result<i64> {
+/// Adds the revision and the homes of a file of etcd's keys. A snapshot's stream states neither.
+fn with_facts_of(
+    path: &Path,
+    key: Option<&ReadBackKey>,
+    facts: FullCopy,
+) -> anyhow::Result<FullCopy> {
     let database = match key {
         Some(key) => {
             let plaintext = AgeFile::read_back(Box::new(File::open(path)?), key)?;
@@ -122,7 +127,7 @@ fn revision_of(path: &Path, key: Option<&ReadBackKey>) -> anyhow::Result<i64> {
         revision = revision.max(i64::from_be_bytes(*main));
         Ok(())
     })?;
-    Ok(revision)
+    Ok(FullCopy { revision, homes: database.homes().to_vec(), ..facts })
 }
 
 /// A whole backup that was just written.

@@ -72,7 +72,7 @@ pub(super) fn run(mut args: BackupRestoreArgs, read_config: ConfigReader) -> Res
         has_store = member.has_store;
         args.archive.restore.configure(member);
     }
-    let (copy, args) = (args.copy.as_deref(), &args.archive);
+    let (copy, mut args) = (args.copy.as_deref(), args.archive);
     let mut member = args.restore.new_member()?;
     let source = Source::open(&location)?;
     let wanted = Wanted { goal: args.goal.goal(), history: args.goal.history.as_deref(), copy };
@@ -80,7 +80,7 @@ pub(super) fn run(mut args: BackupRestoreArgs, read_config: ConfigReader) -> Res
         Choice::Copy(copy) => copy,
         Choice::History(target, goal) => {
             let at = (Path::new(&source.shown), Arc::clone(target));
-            return archive::restore::restore(args, member, at, &source.histories, goal);
+            return archive::restore::restore(&args, member, at, &source.histories, goal);
         }
     };
     if copy.lacks_regions && !args.skip_regions {
@@ -96,6 +96,11 @@ pub(super) fn run(mut args: BackupRestoreArgs, read_config: ConfigReader) -> Res
     }
     if matches!(copy.place, Place::Repository(..)) {
         args.restore.check_vacant()?;
+    }
+    // A repository or a schedule may have both kinds, and the operator has not named this file.
+    if copy.time_ms.is_some() && !copy.is_encrypted && args.restore.member.decryption.is_given() {
+        output::complain(format_args!("Warning: {} is not encrypted", copy.name));
+        args.restore.member.decryption = args.restore.member.decryption.only_if(false);
     }
     let (decryption, data_dir) = (&args.restore.member.decryption, args.restore.member.data_dir());
     if copy.is_encrypted && !decryption.is_given() {

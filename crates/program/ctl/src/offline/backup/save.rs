@@ -111,7 +111,7 @@ pub(super) fn run(args: SaveArgs, format: Format) -> Result<(), CliError> {
         return print::show(format, false, &stopped.write_to(&target)?.0);
     }
     let upload = CopyUpload { url: location(&target)?, keep };
-    upload.check()?;
+    upload.check(recipients.is_some())?;
     let staging = staging_dir()?;
     let (backup, facts) = stopped.write_to(&staging.path().join("backup"))?;
     print::show(format, false, &upload.store(&backup, facts)?)

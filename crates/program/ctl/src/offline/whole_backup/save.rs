@@ -11,7 +11,7 @@ use quorate_cli_common::progress::{ProgressReporter, ProgressUnit, stages};
 use quorate_duties::BackupPart;
 use quorate_etcd_archive::copies::FullCopy;
 use quorate_etcd_bft_server::StoppedBftMember;
-use quorate_etcd_disk::backup::{Provenance, StoppedMember};
+use quorate_etcd_disk::backup::{MemberHome, Provenance, StoppedMember};
 use quorate_tikv_api::{StoppedRegions, TikvMachine};
 use quorate_tikv_backup::{DataSpace, RegionBackupWriter};
 use quorate_tikv_store::StoppedStore;
@@ -40,28 +40,28 @@ impl StoppedSave<'_> {
     /// Writes the backup to a new directory. Returns it, and its cluster, revision and times.
     pub(in crate::offline) fn write_to(&self, dir: &Path) -> Result<(WholeBackup, FullCopy)> {
         let cluster = StoppedCluster::open(self.data_dirs)?;
-        let (cluster_id, read_ms, mut revision) = (cluster.cluster_id(), now_ms(), 0);
-        let backup = write(self, cluster, dir, &mut revision)?;
+        let (cluster_id, read_ms, mut facts) =
+            (cluster.cluster_id(), now_ms(), FullCopy::default());
+        let backup = write(self, cluster, dir, &mut facts)?;
         let time_of = |part| backup.file(part).map_or(0, |_| read_ms);
         let facts = FullCopy {
             cluster_id,
-            revision,
             keys_ms: time_of(BackupPart::Keys),
             regions_ms: time_of(BackupPart::Regions),
             ended_ms: read_ms,
             is_of_stopped: true,
-            ..FullCopy::default()
+            ..facts
         };
         Ok((backup, facts))
     }
 }
 
-/// Sets `revision` to that of etcd's keys, if they are saved.
+/// Sets the revision and the homes in `facts` to those of etcd's keys, if they are saved.
 fn write(
     args: &StoppedSave<'_>,
     cluster: StoppedCluster,
     dir: &Path,
-    revision: &mut i64,
+    facts: &mut FullCopy,
 ) -> Result<WholeBackup> {
     let recipients = args.recipients;
     let mut draft = WholeBackupDraft::begin(dir, recipients.is_some())?;
@@ -81,10 +81,10 @@ fn write(
         let path = draft.path_of(BackupPart::Keys);
         let provenance = newest.provenance(&cluster.bft_members, &mut draft.manifest.warnings)?;
         write_backup(newest.store(), provenance, &path, recipients)?;
-        *revision = newest.store().reader().revision();
+        facts.revision = newest.store().reader().revision();
         return draft.publish();
     }
-    let has_table = write_keys(cluster.members, is_damaged, recipients, &mut draft, revision);
+    let has_table = write_keys(cluster.members, is_damaged, recipients, &mut draft, facts);
     let has_regions = cluster.has_stores || has_table == Some(true);
 
     let (dirs, stores): (Vec<_>, Vec<_>) = cluster.stores.into_iter().unzip();
@@ -131,7 +131,7 @@ fn write_keys(
     mut is_damaged: bool,
     recipients: Option<&BackupRecipients>,
     draft: &mut WholeBackupDraft,
-    revision: &mut i64,
+    facts: &mut FullCopy,
 ) -> Option<bool> {
     let (path, manifest) = (draft.path_of(BackupPart::Keys), &mut draft.manifest);
     let newest = members.last().map(|(.., member)| member.last());
@@ -142,7 +142,8 @@ fn write_keys(
             let store = stages::follow(|meter| member.newest(engine, meter))?;
             let has_table = store.reader().store_table()?.is_some();
             write_backup(&store, Provenance::default(), &path, recipients)?;
-            *revision = store.reader().revision();
+            let reader = store.reader();
+            (facts.revision, facts.homes) = (reader.revision(), MemberHome::all(&reader));
             Ok(has_table)
         });
         let has_table = match written {

@@ -23,7 +23,7 @@ use quorate_etcd_archive::{
     copies::{CopyFileKind, CopyWriter, FullCopy},
     copy_expiry::CopySeries,
 };
-use quorate_etcd_disk::backup::Export;
+use quorate_etcd_disk::backup::{Export, MemberHome};
 use quorate_etcd_server::ServerConfig;
 use quorate_tikv_backup::RegionArchive;
 use tokio::runtime::Runtime;
@@ -171,6 +171,7 @@ impl<M: SavedMember> CopySchedule<M> {
         ensure!(!reader.is_corrupt(), "the alarm CORRUPT is raised, and earlier backups are kept");
         handle.check_complete(&reader)?;
         let (revision, cluster_id) = (reader.revision(), self.series.cluster_id);
+        let facts = FullCopy { homes: MemberHome::all(&reader), ..facts };
         let export = Export::new(reader, handle.provenance()?);
         self.write_file(&mut out, CopyFileKind::Keys, |out| Ok(export.write_to(out)?))?;
         let facts =

@@ -1,0 +1,48 @@
+//! What tells a cluster from another that has the same id.
+//!
+//! The id follows from the founding members' URLs and the token, so equal configurations give equal
+//! ids. The numbers of the members' data directories are random.
+
+use bytes::Buf;
+use quorate_etcd_kv::Reader;
+
+const HOME_BYTES: usize = 12;
+
+/// The place of one member. Backups that have one in common are of the same cluster.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, prost::Message)]
+pub struct MemberHome {
+    /// The number of its data directory.
+    #[prost(fixed64, tag = "1")]
+    pub directory: u64,
+    /// The CRC-32C of its name and client URLs, which differ where a copy of that directory runs.
+    #[prost(fixed32, tag = "2")]
+    pub address: u32,
+}
+
+impl MemberHome {
+    /// Those that a state records: none in the signed modes, or if they cannot be read.
+    pub fn all(reader: &Reader) -> Vec<Self> {
+        let infos = reader.member_infos().unwrap_or_default();
+        let directories = reader.member_directories().unwrap_or_default();
+        let homes = directories.iter().filter_map(|known| {
+            let own = infos.iter().find(|info| info.id == known.member)?.attributes.as_ref()?;
+            let address = format!("{} {}", own.name, own.client_urls.join(","));
+            Some(Self { directory: known.directory, address: crc32c::crc32c(address.as_bytes()) })
+        });
+        homes.collect()
+    }
+
+    /// The value of their row in a backup.
+    pub(crate) fn to_row(homes: &[Self]) -> Vec<u8> {
+        let bytes =
+            |it: &Self| [&it.directory.to_be_bytes()[..], &it.address.to_be_bytes()].concat();
+        homes.iter().flat_map(bytes).collect()
+    }
+
+    pub(crate) fn of_row(row: &[u8]) -> impl Iterator<Item = Self> {
+        row.as_chunks::<HOME_BYTES>().0.iter().map(|bytes| {
+            let mut bytes = &bytes[..];
+            Self { directory: bytes.get_u64(), address: bytes.get_u32() }
+        })
+    }
+}
