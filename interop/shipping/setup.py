@@ -115,7 +115,7 @@ class Site:
                     input=run("openssl", "s_client", "-connect", f"{host}:2379", input="", check=False)) for host in ADDRESSES}
 
     def walk(self) -> None:
-        write, start, wait, check, grant, replace, renew, restore = blocks_of_job("setup.md", "setup")
+        write, start, wait, check, grant, replace, renew, restore, resume = blocks_of_job("setup.md", "setup")
         for host in ADDRESSES:
             self.boot(host)
         for block in (write, start, wait, grant):
@@ -140,6 +140,7 @@ class Site:
             self.assert_whole("renewed")
         self.assert_fit(check)
         self.follow(restore)
+        self.follow(resume)
         self.assert_whole("restored")
         self.assert_fit(check)
 

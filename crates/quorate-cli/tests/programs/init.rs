@@ -66,6 +66,9 @@ fn cluster_starts_with_users_and_encrypted_backups() {
     assert!(refusal.contains("permission denied"), "{refusal}");
     let backups = format!("archive list {}", text(&scratch.path().join("backups")));
     wait_until("a backup", || run(&home, &backups).is_ok_and(|it| it.contains("restorable")));
+    let save = format!("backup save file://{}", text(&scratch.path().join("backups")));
+    assert!(ctl(&home, &save).unwrap_err().contains("are encrypted, and this one would not be"));
+    ctl(&home, &format!("{save} --encrypt-to prod/backup.pub")).unwrap();
 
     let certificates = || {
         ["hosts/a", "clients/root"]
@@ -132,9 +135,26 @@ fn hosts_get_no_key_but_their_own() {
         ("/mnt/%h", "'%'"),
         ("s3:/x", "s3:"),
         ("/var/tmp/b", "would not last"),
+        ("/mnt/../tmp/b", "without .."),
+        ("/", "shared volume"),
+        ("/etc/quorate", "shared volume"),
     ] {
         let refusal = run(home.path(), &format!("init other --hosts=h --backup-to={target}"));
         assert!(refusal.unwrap_err().contains(words), "{target}");
     }
     assert!(!home.path().join("other").exists());
+
+    fs::create_dir(home.path().join("empty")).unwrap();
+    let refusal = run(&home.path().join("empty"), "init . --hosts=h --backup-to=/mnt/b");
+    assert!(refusal.unwrap_err().contains("the working directory"));
+
+    // Renewal names the holders that it passes over, and is not stopped by other directories.
+    run(home.path(), "pki issue prod/pki --client late").unwrap();
+    fs::create_dir(home.path().join("prod/hosts/a.orig")).unwrap();
+    let said = run(home.path(), "init prod --renew").unwrap();
+    assert!(
+        said.contains("pki/clients/late is not renewed")
+            && said.contains("hosts/a.orig is not renewed"),
+        "{said}"
+    );
 }

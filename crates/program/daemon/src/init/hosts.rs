@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv6Addr};
 use quorate_etcd_kv::auth::ROOT;
 
 const CLIENT_PORT: u16 = 2379;
+const UNPRIVILEGED_PORT_MIN: u16 = 1024;
 
 /// One member. Its name and address need no quoting in a shell, a path or a URL.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,7 +36,13 @@ impl Host {
             None if is_plain(address) => address.to_ascii_lowercase(),
             None => return Err(format!("{address:?} is not a host name or an IP address")),
         };
-        if address.parse::<IpAddr>().is_ok_and(|address| address.is_unspecified()) {
+        let parsed = address.parse::<IpAddr>();
+        // A resolver reads 010.0.0.1 as 8.0.0.1, which no certificate would name.
+        if parsed.is_err() && address.chars().all(|c| c.is_ascii_digit() || c == '.') {
+            return Err(format!("{address:?} is not a host name or an IP address"));
+        }
+        let is_scoped = |it| matches!(it, IpAddr::V6(it) if it.is_unicast_link_local());
+        if parsed.is_ok_and(|it| it.is_unspecified() || it.is_multicast() || is_scoped(it)) {
             return Err("give the address at which the others reach this host".to_owned());
         }
         let name = name.unwrap_or(&address).to_owned();
@@ -97,6 +104,25 @@ pub(super) fn check(hosts: &[Host], users: &[String]) -> Result<(), String> {
     Ok(())
 }
 
+/// Refuses members that cannot run as units, each on a host of its own.
+pub(super) fn check_installed(hosts: &[Host]) -> Result<(), String> {
+    for (count, Host { name, address, port }) in hosts.iter().enumerate() {
+        let is_loopback =
+            address == "localhost" || address.parse::<IpAddr>().is_ok_and(|it| it.is_loopback());
+        let problem = if is_loopback && hosts.len() > 1 {
+            format!("no other host reaches {name} at {address}")
+        } else if hosts.iter().take(count).any(|other| other.address == *address) {
+            format!("{address} would have two members, and has room for one unit")
+        } else if *port < UNPRIVILEGED_PORT_MIN {
+            return Err(format!("the unit may not bind {port}: give {name} a port from 1024"));
+        } else {
+            continue;
+        };
+        return Err(format!("{problem}: give another host, or rehearse with --in-place"));
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -125,6 +151,9 @@ mod tests {
             ("a=", "not a host"),
             ("a=h;reboot", "not a host"),
             ("a=0.0.0.0", "others reach"),
+            ("a=fe80::1", "others reach"),
+            ("a=10.0.0.300", "not a host"),
+            ("a=010.0.0.1", "not a host"),
             ("fd00::1", "NAME=HOST"),
             ("../a=h", "NAME=HOST"),
         ] {
@@ -135,9 +164,13 @@ mod tests {
             ("a=h,b=h:2380", "share a port"),
             ("root=h", "act as"),
             ("app=h", "act as"),
+            ("a=localhost,b=h", "no other host"),
+            ("a=h,b=h:3000", "two members"),
+            ("a=h:443", "from 1024"),
         ] {
             let hosts: Vec<_> = texts.split(',').map(|text| Host::parse(text).unwrap()).collect();
-            assert!(check(&hosts, &["app".to_owned()]).unwrap_err().contains(words), "{texts}");
+            let checked = check(&hosts, &["app".to_owned()]).and_then(|()| check_installed(&hosts));
+            assert!(checked.unwrap_err().contains(words), "{texts}");
         }
     }
 }

@@ -75,7 +75,8 @@ esac
 if [ ! -x /usr/bin/quorate ] && [ ! -e quorate.json ]; then
     fail "/usr/bin/quorate is missing: install the package, or copy the program there"
 fi
-if [ -n "$(ls -A /var/lib/quorate 2>/dev/null)" ]; then
+# A new disk that is mounted there has lost+found.
+if [ -n "$(ls -A --ignore=lost+found /var/lib/quorate 2>/dev/null)" ]; then
     fail "/var/lib/quorate holds data, which may need the keys in /etc/quorate: move both aside first"
 fi
 if [ -e /etc/quorate/has-served ] && [ "$state" = new ]; then

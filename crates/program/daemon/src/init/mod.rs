@@ -41,9 +41,9 @@ use self::{
 /// Every certificate of a member is also valid for these, so that tools work on its host.
 const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
-/// The unit hides these or makes them private, or they are the member's own.
-const UNFIT_FOR_BACKUPS: [&str; 7] =
-    ["/tmp", "/var/tmp", "/dev", "/run", "/home", "/root", "/var/lib/quorate"];
+/// The unit hides or protects these or makes them private, or they are the member's own.
+const UNFIT_FOR_BACKUPS: &str = "/tmp /var/tmp /dev /run /var/run /home /root /boot /etc /proc /sys \
+                                 /usr /var/lib/quorate /var/log/quorate";
 
 const EXAMPLES: &str = "Examples:
   quorate init prod --hosts a=10.0.0.1,b=10.0.0.2,c=10.0.0.3 --backup-to s3://backups/prod
@@ -107,6 +107,9 @@ pub fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
         return Ok(output::line(renew::all(&arguments.directory, arguments.validity())?)?);
     };
     hosts::check(&arguments.hosts, &arguments.clients).map_err(CliError::Usage)?;
+    if !arguments.in_place {
+        hosts::check_installed(&arguments.hosts).map_err(CliError::Usage)?;
+    }
     let backups = backup_directory(backup_to, arguments.in_place)
         .map(|directory| Backups { target: backup_to, directory })
         .map_err(|problem| CliError::Usage(format!("--backup-to: {problem}")))?;
@@ -134,11 +137,14 @@ fn backup_directory(target: &str, is_in_place: bool) -> Result<Option<String>, S
     let text = path.to_string_lossy();
     // These need no quoting in a unit.
     let is_plain = |c: char| c.is_alphanumeric() || "/._-+@=,".contains(c);
+    let all_unfit = || UNFIT_FOR_BACKUPS.split(' ').filter(|_| !is_in_place);
     if !path.is_absolute() {
         Err("give the directory's absolute path on the hosts".to_owned())
-    } else if let Some(unfit) =
-        UNFIT_FOR_BACKUPS.iter().find(|it| !is_in_place && path.starts_with(it))
-    {
+    } else if path.iter().any(|part| part == "..") {
+        Err("give the directory's path without ..".to_owned())
+    } else if let Some(unfit) = all_unfit().find(|it| Path::new(it).starts_with(&path)) {
+        Err(format!("the member could write to {unfit}: give a directory on a shared volume"))
+    } else if let Some(unfit) = all_unfit().find(|it| path.starts_with(it)) {
         Err(format!("backups below {unfit} would not last: give a directory on a shared volume"))
     } else if let Some(other) = text.chars().find(|c| !is_plain(*c)) {
         Err(format!("the path has {other:?}: choose one of letters, digits and ._-+@=,"))
@@ -153,6 +159,10 @@ fn create(directory: &Path, fill: impl FnOnce(&Path) -> anyhow::Result<()>) -> a
     ensure!(
         !directory.exists() || fs::read_dir(directory).is_ok_and(|mut it| it.next().is_none()),
         "{shown} exists, and may hold the only keys of a cluster: choose another directory"
+    );
+    ensure!(
+        directory.canonicalize().ok().is_none_or(|it| std::env::current_dir().ok() != Some(it)),
+        "{shown} is the working directory, which would be replaced: name one below it"
     );
     let parent = directory.parent().context("the directory has no parent")?;
     let made = fs::create_dir_all(parent).and_then(|()| {

@@ -1,8 +1,9 @@
 //! `quorate init --renew`: new certificates for all members and users, in place of their last.
 
-use std::{fs, path::Path, time::Duration};
+use std::{collections::BTreeSet, fs, path::Path, time::Duration};
 
 use anyhow::Context;
+use quorate_cli_common::output;
 use quorate_keys::pki::{Applicant, HolderRole, PkiDirectory};
 
 use super::hand_out;
@@ -20,14 +21,24 @@ pub(super) fn all(directory: &Path, validity: Duration) -> anyhow::Result<String
     if pki.authority_validity() < validity {
         pki.renew_authority()?;
     }
-    for (role, folder) in [(HolderRole::Member, "hosts"), (HolderRole::Client, "clients")] {
-        let folder = directory.join(folder);
-        let failed = || format!("list {}", folder.display());
-        for entry in fs::read_dir(&folder).with_context(failed)? {
-            let home = entry.with_context(failed)?.path();
-            let name = home.file_name().and_then(|name| name.to_str());
-            let Some(name) = name.filter(|_| home.is_dir()).map(str::to_owned) else { continue };
-            let hosts = Vec::new();
+    for (role, issued, own) in
+        [(HolderRole::Member, "members", "hosts"), (HolderRole::Client, "clients", "clients")]
+    {
+        let (holders, homes) = (folders(&pki_path.join(issued))?, folders(&directory.join(own))?);
+        for name in holders.difference(&homes) {
+            output::complain(format_args!(
+                "warning: {shown}/pki/{issued}/{name} is not renewed: to include it, make the \
+                 directory {shown}/{own}/{name}"
+            ));
+        }
+        for name in homes.difference(&holders) {
+            output::complain(format_args!(
+                "warning: {shown}/{own}/{name} is not renewed, since {shown}/pki has no such \
+                 holder: see `quorate pki issue`"
+            ));
+        }
+        for name in homes.intersection(&holders).cloned() {
+            let (home, hosts) = (directory.join(own).join(&name), Vec::new());
             let holder = Applicant { role, name, member_id: None, hosts, validity, suite: None };
             hand_out(&pki_path, &pki.renew(&holder)?.certificate, &home)?;
         }
@@ -37,4 +48,14 @@ pub(super) fn all(directory: &Path, validity: Duration) -> anyhow::Result<String
          Copy {shown}/hosts/NAME to each host, and run there, as root:\n  NAME/install.sh --renew\n\
          The members need no restart. Give each user its {shown}/clients/NAME."
     ))
+}
+
+/// The names of the directories in `parent`.
+fn folders(parent: &Path) -> anyhow::Result<BTreeSet<String>> {
+    let paths = fs::read_dir(parent).and_then(Iterator::collect::<Result<Vec<_>, _>>);
+    let paths = paths.with_context(|| format!("list {}", parent.display()))?.into_iter();
+    Ok(paths
+        .filter(|it| it.path().is_dir())
+        .filter_map(|it| it.file_name().into_string().ok())
+        .collect())
 }
