@@ -45,3 +45,27 @@ fn leases_end_while_authentication_is_on() {
     assert!(cluster.handle(leader).reader().lease(1).unwrap().is_some());
     cluster.run_until(|cluster| cluster.handle(leader).reader().lease(1).unwrap().is_none());
 }
+
+#[test]
+fn initial_auth_is_on_before_any_member_serves() {
+    let config = ServerConfig { has_initial_auth: true, ..ServerConfig::default() };
+    let all_serve = |cluster: &Cluster| {
+        let serving = (0..3).map(|number| cluster.handle(number)).filter(crate::Handle::serves);
+        serving.inspect(|it| assert!(it.reader().auth().is_enabled())).count() == 3
+    };
+    // A power cut after each of the changes leaves the rest to the next start.
+    for revision in 1..=3 {
+        let mut cluster = Cluster::new(3, &config);
+        cluster.run_until(|cluster| {
+            all_serve(cluster) || cluster.handle(0).reader().auth().revision() >= revision
+        });
+        cluster.crash_all();
+        cluster.run_until(all_serve);
+
+        let leader = cluster.leader();
+        cluster.propose(leader, &AuthChange::Enable(false).into()).unwrap();
+        cluster.crash_all();
+        cluster.run_until(|cluster| (0..3).all(|number| cluster.handle(number).serves()));
+        assert!(!cluster.handle(leader).reader().auth().is_enabled());
+    }
+}
