@@ -312,13 +312,13 @@ def job_moving(options):
 def job_takeover(options):
     program, of_etcd = go_program("takeover", "go", "./takeover"), ["-etcd", etcd()]
     turns = {
-        "etcd": [*of_etcd, "-client", "-tls", "-auth", "refusals", "steps", "load"],
+        "etcd": [*of_etcd, "-tls", "-auth", "refusals", "steps", "load"],
         "quorate": ["-tls", "-auth", "refusals", "steps", "load"],
         "kubernetes": [*of_etcd, "-tls", "steps", "kubernetes"],
     }
     runs = {"forced": [*of_etcd, "forced"]} | dict([list(turns.items())[options.seed % len(turns)]])
     if options.takeover_all:
-        runs |= turns | {"learner": [*of_etcd, "-tls", "-auth", "refusals", "steps", "load"], "client-forced": [*of_etcd, "-client", "forced"]}
+        runs |= turns | {"client": [*of_etcd, "-client", "-tls", "-auth", "refusals", "steps", "load"], "client-forced": [*of_etcd, "-client", "forced"]}
         runs |= {"quorate-forced": ["forced"], "kubernetes-forced": [*of_etcd, "-tls", "kubernetes-forced"]}
     for name, more in runs.items():
         with members.scratch("quorate-takeover-") as home:
