@@ -16,12 +16,16 @@ mod groups;
 mod machines;
 #[path = "members/membership.rs"]
 mod membership;
+#[path = "members/old_copies.rs"]
+mod old_copies;
 #[path = "members/options.rs"]
 mod options;
 #[path = "members/recovery.rs"]
 mod recovery;
 #[path = "members/releases.rs"]
 mod releases;
+#[path = "members/retries.rs"]
+mod retries;
 #[path = "members/roles.rs"]
 mod roles;
 #[path = "members/sessions.rs"]

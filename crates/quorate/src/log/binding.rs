@@ -7,6 +7,9 @@
 //! 2. The directory gets a marker file with the number. From here on the storage counts.
 //! 3. The storage is marked as complete, and is never overwritten by another move.
 //! 4. The write-ahead log's files are removed.
+//!
+//! Every start draws a new number, so an older copy of either one is refused too. The directory has
+//! both markers until the storage has the new number.
 
 use std::{collections::BTreeMap, path::Path, sync::Arc};
 
@@ -44,6 +47,12 @@ impl Owner {
         format!("{EXTERNAL_LOG_MARKER}{:016x}", self.number)
     }
 
+    fn mark(self, vfs: &dyn Vfs, dir: &Path) -> anyhow::Result<()> {
+        let marker = dir.join(self.marker());
+        let made = vfs.open(&marker, Open::Create).and_then(|_| vfs.sync_dir(dir));
+        made.with_context(|| format!("create {}", marker.display()))
+    }
+
     fn store(self, log: &mut StoredLog) -> Result<(), LogError> {
         let Self { number, is_complete } = self;
         log.set(OWNER, Encoder::collect(|to| to.u8(VERSION).u64(number).flag(is_complete).seal()));
@@ -78,11 +87,15 @@ pub(crate) fn open(config: &Config, vfs: &Arc<dyn Vfs>, wal: WalConfig) -> anyho
     let lock = vfs.lock(&dir.join(LOCK_FILE)).map_err(failed)?;
     let (mut log, owner) = moved.map_or_else(|| open_storage(opener), Ok)?;
     let names = vfs.list(&dir).map_err(failed)?;
-    let owner = owner.filter(|it| names.contains(&it.marker())).ok_or_else(|| foreign(data_dir))?;
+    owner.filter(|it| names.contains(&it.marker())).ok_or_else(|| foreign(data_dir))?;
     let groups = log.recover()?;
-    // At every start, so that a killed process's last write is durable before it is relied on.
-    Owner { is_complete: true, ..owner }.store(&mut log)?;
-    for name in names.iter().filter(|name| is_wal_file(name)) {
+    let owner = Owner { number: vfs.random().map_err(failed)?, is_complete: true };
+    owner.mark(&**vfs, &dir)?;
+    // This write also makes a killed process's last one durable before it is relied on.
+    owner.store(&mut log)?;
+    let is_old_marker =
+        |name: &str| name.starts_with(EXTERNAL_LOG_MARKER) && name != owner.marker();
+    for name in names.iter().filter(|name| is_wal_file(name) || is_old_marker(name)) {
         vfs.remove(&dir.join(name)).map_err(failed)?;
     }
     vfs.sync_dir(&dir).map_err(failed)?;
@@ -139,17 +152,14 @@ fn move_wal(
     }
     log.sync()?;
     ensure!(log.recover()? == groups, corrupt("it differs from what was written".into()));
-    let dir = data_dir.join("wal");
-    let marker = dir.join(owner.marker());
-    let made = vfs.open(&marker, Open::Create).and_then(|_| vfs.sync_dir(&dir));
-    made.with_context(|| format!("create {}", marker.display()))?;
+    owner.mark(&**vfs, &data_dir.join("wal"))?;
     Ok((log, Some(owner)))
 }
 
 fn foreign(data_dir: &Path) -> anyhow::Error {
     FatalKind::Mismatch.error(format!(
-        "the log storage does not belong to {}: one of them is new, or another member's. Give the \
-         two that last ran together, or empty the storage and {REPLACE_ADVICE}",
+        "the log storage does not belong to {}: one of them is new, an old copy, or another \
+         member's. Give the two that last ran together, or empty the storage and {REPLACE_ADVICE}",
         data_dir.display()
     ))
 }

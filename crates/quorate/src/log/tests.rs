@@ -120,6 +120,21 @@ fn foreign_empty_or_damaged_storage_is_refused() {
 }
 
 #[test]
+fn storage_or_directory_from_before_the_last_start_is_refused() {
+    let (vfs, mut storage) = (MemoryVfs::with_seed(1), MemoryLog::default());
+    open(&vfs, Some(&storage)).unwrap();
+    let (old_vfs, mut old_storage) =
+        (vfs.crashed_copy(CrashStyle::KeepAll, 0), MemoryLog::default());
+    let set = |(name, value)| LogChange::Set { name, value: Some(value) };
+    old_storage.write(storage.values().unwrap().into_iter().map(set).collect()).unwrap();
+    open(&vfs, Some(&storage)).unwrap();
+    for (vfs, storage) in [(&old_vfs, &storage), (&vfs, &old_storage)] {
+        assert!(open(vfs, Some(storage)).unwrap_err().to_string().contains("an old copy"));
+    }
+    open(&vfs, Some(&storage)).unwrap();
+}
+
+#[test]
 fn move_removes_only_the_files_of_the_write_ahead_log() {
     let (vfs, dir) = (MemoryVfs::new(), Path::new("data/wal"));
     write(&mut *open(&vfs, None).unwrap().0, &mut MemoryLogStore::new(), 1, 20);

@@ -259,6 +259,7 @@ impl<M: StateMachine> Member<M> {
     /// After the first poll the member stops, even if the future is dropped.
     pub async fn stop_async(&self) -> Result<(), FatalError> {
         let this = self.clone();
+        self.process().stops_async.store(true, Relaxed);
         self.process().beside("stop", move || Ok(this.stop())).await.map_err(FatalError::new)?
     }
 }

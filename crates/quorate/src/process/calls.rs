@@ -14,7 +14,7 @@ use quorate_host::{Inspection, ServiceMessage, Waiter};
 use quorate_node::PeerMessage;
 use quorate_raft::{GroupId, NodeId};
 
-use super::{Process, reports};
+use super::{Process, old_copy, reports};
 use crate::{
     codec::{Decoder, Encoder},
     replicated::StateHash,
@@ -105,15 +105,19 @@ impl Process {
         true
     }
 
-    /// Handles a peer's message. It blocks only to store the directory of a new node.
+    /// Handles a peer's message. It blocks only to store a peer's new directory or start.
     pub(crate) fn take_message(self: &Arc<Self>, from: NodeId, message: PeerMessage) {
         if message.group().is_some_and(|it| it.0 != 0 && self.muted.load().contains(&it)) {
             return;
         }
+        let Some(message) = self.screen(from, message) else { return };
         match self.host.take_peer_message(from, message) {
             None => {}
             Some(ServiceMessage::Request { body, .. }) if body.first() == Some(&reports::KIND) => {
                 self.take_report(from, &body);
+            }
+            Some(ServiceMessage::Request { body, .. }) if body.first() == Some(&old_copy::KIND) => {
+                self.take_statement(from, &body);
             }
             Some(ServiceMessage::Request { id, body }) => {
                 let this = Arc::downgrade(self);

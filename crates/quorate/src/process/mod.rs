@@ -5,6 +5,7 @@ mod calls;
 mod factory;
 mod group;
 mod leader;
+mod old_copy;
 mod other_clusters;
 mod peers;
 mod removals;
@@ -64,12 +65,15 @@ pub(crate) struct Process {
     calls: Calls,
     reports: Mutex<Reports>,
     other_clusters: Mutex<OtherClusters>,
+    old_copy: old_copy::Guard,
     /// The removed nodes that are still in the first group, and since when these are the ones.
     leaving: Mutex<(Mono, BTreeSet<NodeId>)>,
     pub(crate) news: Arc<News>,
     pub(crate) ended: Ended,
     /// Whether one of its state machines waits for an async runtime.
     pub(crate) needs_executor: AtomicBool,
+    /// Whether it is stopped by a call that leaves that runtime running.
+    pub(crate) stops_async: Arc<AtomicBool>,
     pub(crate) counters: Arc<Counters>,
 }
 
@@ -99,9 +103,11 @@ impl Process {
             calls: Calls::new(number),
             reports: Mutex::default(),
             other_clusters: Mutex::default(),
+            old_copy: old_copy::Guard::default(),
             leaving: Mutex::default(),
             ended: Ended::default(),
             needs_executor: AtomicBool::new(false),
+            stops_async: Arc::default(),
             counters,
         })
     }
@@ -129,6 +135,7 @@ impl Process {
         let further = groups.get(1..).unwrap_or_default();
         groups.iter().for_each(stall::tend);
         self.meet()?;
+        self.tend_generation()?;
         self.reconcile(self.host.clock.now(), further);
         self.exchange_reports();
         let records = self.records().unwrap_or_default();
@@ -195,9 +202,15 @@ pub(crate) struct Counters {
     pub(crate) snapshots_sent: AtomicU64,
     pub(crate) snapshots_installed: AtomicU64,
     pub(crate) state_mismatches: AtomicU64,
+    /// The groups whose leaders have found this member's log shorter than it had acknowledged.
+    shortened: Mutex<BTreeSet<GroupId>>,
 }
 
 impl Observer for Counters {
+    fn lost_acknowledged(&self, group: GroupId) {
+        self.shortened.lock().insert(group);
+    }
+
     #[allow(clippy::wildcard_enum_match_arm, reason = "the library counts only these")]
     fn observe(&self, observed: Observed) {
         let counter = match observed {

@@ -60,6 +60,7 @@ impl Process {
 
     /// Greets a peer with a report, and has the others told of that peer.
     pub(crate) fn peer_connected(&self, peer: NodeId) {
+        self.send_statement(peer);
         self.host.send(peer, PeerMessage::ServiceRequest { id: 0, body: self.report() });
         self.host.peer_connected(peer);
         self.news.ticker.get().into_iter().for_each(std::thread::Thread::unpark);

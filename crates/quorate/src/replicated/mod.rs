@@ -19,7 +19,10 @@ use std::{
     marker::PhantomData,
     sync::{
         Arc,
-        atomic::Ordering::{Relaxed, SeqCst},
+        atomic::{
+            AtomicBool,
+            Ordering::{Relaxed, SeqCst},
+        },
         mpsc::{self, Receiver, TryRecvError},
     },
     thread,
@@ -73,6 +76,8 @@ pub struct Replicated<M: StateMachine> {
     writing: Option<Receiver<anyhow::Result<()>>>,
     /// The last index for which `work` has made the loop consider a requested snapshot.
     noticed: u64,
+    /// For an async state machine: whether its runtime runs while the member stops.
+    stops_async: Option<Arc<AtomicBool>>,
     /// The promised interface says that this type is not `Sync`.
     not_sync: PhantomData<Cell<()>>,
 }
@@ -115,6 +120,7 @@ impl<M: StateMachine> Replicated<M> {
         if !group.store.newest_file().is_some_and(|file| file.has_state) {
             provenance.check_start(on_disk.unwrap_or(0), owner)?;
         }
+        let stops_async = machine.needs_executor().then(|| Arc::clone(&process.stops_async));
         let state = Arc::new(SharedState::new(group, machine));
         state.position.lock().on_disk = on_disk.unwrap_or(0);
         let store = Arc::clone(&state.group.store);
@@ -128,6 +134,7 @@ impl<M: StateMachine> Replicated<M> {
             bytes_since: 0,
             writing: None,
             noticed: 0,
+            stops_async,
             not_sync: PhantomData,
         };
         if let Some(file) = store.newest_file() {
@@ -260,6 +267,21 @@ impl<M: StateMachine> HostMachine for Replicated<M> {
             self.state.group.store.save(head, state, Pace::Full)?;
         }
         Ok(self.state.group.store.applied().index)
+    }
+
+    /// The replay skips the commands that a state on disk has, so only a snapshot brings their
+    /// answers back.
+    fn finish(&mut self) -> anyhow::Result<()> {
+        let store = Arc::clone(&self.state.group.store);
+        // A blocking stop may hold the thread that an async `sync` needs.
+        let can_sync = self.stops_async.as_ref().is_none_or(|it| it.load(SeqCst));
+        let is_wanted = self.is_on_disk && can_sync && !store.is_closed();
+        let kept = store.applied().index.0;
+        if is_wanted && self.state.position.lock().sessions.has_answer_after(kept) {
+            let (head, state) = self.capture()?;
+            store.save(head, state, Pace::Full)?;
+        }
+        Ok(())
     }
 
     fn wants_checkpoint(&self) -> bool {

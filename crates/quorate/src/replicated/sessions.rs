@@ -129,6 +129,11 @@ impl Sessions {
         }
     }
 
+    /// Whether an answer is kept that a snapshot at `index` lacks.
+    pub(crate) fn has_answer_after(&self, index: u64) -> bool {
+        self.answers.last_key_value().is_some_and(|(last, _)| *last > index)
+    }
+
     fn insert(&mut self, id: u64, session: Session) {
         self.by_use.insert(session.used_index, id);
         self.open.insert(id, session);

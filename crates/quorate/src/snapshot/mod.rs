@@ -203,6 +203,10 @@ impl SnapshotStore {
         name.rename(&mut file, path)
     }
 
+    pub(crate) fn is_closed(&self) -> bool {
+        self.is_closed.load(SeqCst)
+    }
+
     /// Cancels all writes, and waits until none touches the directory.
     pub(crate) fn close(&self) {
         self.is_closed.store(true, SeqCst);

@@ -1,6 +1,7 @@
 //! Opens a member's directory, and recovers its groups.
 
 mod founding;
+mod generations;
 mod join;
 mod local_file;
 mod restore;
@@ -20,6 +21,7 @@ use quorate_vfs::Vfs;
 pub use self::restore::RestoreOptions;
 pub(crate) use self::{
     founding::{bootstrap, check_founded_once, end_bootstrap, mark_founded_twice},
+    generations::{Generation, Generations},
     join::{Admitted, admission, admit, replace_damaged},
     local_file::LocalFile,
     restore::{backup_file, check_group_backup, group_of_file, restore, restore_group},
@@ -159,6 +161,7 @@ pub(crate) fn open(
         ))
     );
     let host = Arc::clone(opening.host());
+    let generations = Generations::read(&host, config)?;
     if local.cluster_id != host.identity.cluster_id {
         (local.cluster_id, local.hints) = (host.identity.cluster_id, Vec::new());
     }
@@ -189,6 +192,7 @@ pub(crate) fn open(
     process.find_set_aside()?;
     let (node, seed) = (config.node(host.identity.me, opening.draw()), opening.draw());
     let (raft, log) = opening.start(node, seed)?;
+    process.begin_generation(generations, seed)?;
     for group in process.groups() {
         let Some(view) = raft.view(group.replica.group) else { continue };
         group.log_end.store(view.last.index.0, SeqCst);

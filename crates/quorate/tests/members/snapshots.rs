@@ -2,8 +2,6 @@
 
 use std::sync::mpsc::{Receiver, Sender};
 
-use quorate::Error;
-
 use super::{cluster::*, *};
 
 /// The state that a [`Bytes`] keeps across a restart.
@@ -111,9 +109,9 @@ async fn a_state_on_disk_gets_only_what_it_lacks_and_is_streamed_only_on_demand(
     member.propose(&"a".into()).await.unwrap();
     let old = disks[0].lock().unwrap().clone();
     member.propose(&"b".into()).await.unwrap();
-    member.take_snapshot().await.unwrap();
     let request = member.open_session().await.unwrap();
     assert_eq!(member.propose(&"c".into()).session(request).await, Ok(3));
+    member.take_snapshot().await.unwrap();
     let flushed = disks[0].lock().unwrap().clone();
     member.propose(&"d".into()).await.unwrap();
     drop(member);
@@ -125,7 +123,7 @@ async fn a_state_on_disk_gets_only_what_it_lacks_and_is_streamed_only_on_demand(
     // The last command was not synced.
     *disks[0].lock().unwrap() = flushed;
     let member = start(cluster.config(1), &disks[0]).unwrap();
-    assert_eq!(member.propose(&"c".into()).session(request).await, Err(Error::AnswerLost));
+    assert_eq!(member.propose(&"c".into()).session(request).await, Ok(3));
     member.add_learner(2, cluster.address(2)).await.unwrap();
     cut(std::slice::from_ref(&member)).await;
     let stored = disks[0].lock().unwrap().clone();

@@ -185,6 +185,7 @@ impl<M: StateMachine> ApplyLoop<M> {
                 self.machine.end_round();
                 self.drop_replaced();
                 if self.stopping {
+                    self.machine.finish().context(NOT_DURABLE)?;
                     self.checkpoint()?;
                 }
                 return Ok(self.stopping);

@@ -133,4 +133,12 @@ pub trait StateMachine: fmt::Debug + Send {
 
     /// Called at the end of a round, when all queued entries are applied and visible.
     fn end_round(&mut self) {}
+
+    /// Called when the loop was asked to stop, before its last checkpoint.
+    ///
+    /// # Errors
+    /// The disk failed.
+    fn finish(&mut self) -> anyhow::Result<()> {
+        Ok(())
+    }
 }

@@ -543,6 +543,9 @@ impl RaftLoop {
                 (notice, replica)
             {
                 replica.losses.note(member, acknowledged, last);
+                if member == self.host.identity.me {
+                    self.host.observer.lost_acknowledged(group);
+                }
             } else {
                 self.notices.log(&*self.host.observer, now, group, notice);
             }
