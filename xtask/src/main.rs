@@ -3,7 +3,8 @@
 //! `check` only reads; `fix` writes. Each check has a file: [`layers`] for the dependencies between
 //! crates, [`purity`] for the APIs that pure code may use, [`tidy`] for recurring review comments,
 //! [`pages`] for references between pages and code, [`folders`] for import cycles inside a crate,
-//! [`api`] for the public API. Only Rust needs to be installed.
+//! [`lean`] for the library's smallest build, [`api`] for the public API. Only Rust needs to be
+//! installed.
 
 #![allow(clippy::print_stdout, reason = "a tool for a terminal says what it does")]
 
@@ -11,6 +12,7 @@ mod api;
 mod cargo;
 mod folders;
 mod layers;
+mod lean;
 mod links;
 mod packages;
 mod pages;
@@ -26,7 +28,7 @@ use anyhow::{Result, bail};
 
 const USAGE: &str = "Usage: cargo xtask <task>
 
-  check [NAME...]  Read only: layers, folders, purity, tidy, pages, locks, fmt, package, api, clippy, doc; with --codegen also whether generated code is current
+  check [NAME...]  Read only: layers, folders, purity, tidy, pages, locks, fmt, package, lean, api, clippy, doc; with --codegen also whether generated code is current
   folders CRATE    Print the imports between the top-level modules of a crate, and refuse a cycle
   fix              Format, apply clippy's fixes, and list the libraries' public API in docs/api
   api              Only list the libraries' public API in docs/api
@@ -43,7 +45,7 @@ struct Check {
 }
 
 /// From the quickest to the slowest.
-const CHECKS: [Check; 11] = [
+const CHECKS: [Check; 12] = [
     Check { name: "layers", run: layers::check },
     Check { name: "folders", run: folders::check },
     Check { name: "purity", run: purity::check },
@@ -52,6 +54,7 @@ const CHECKS: [Check; 11] = [
     Check { name: "locks", run: cargo::locks },
     Check { name: "fmt", run: cargo::fmt_check },
     Check { name: "package", run: packages::check },
+    Check { name: "lean", run: lean::check },
     Check { name: "api", run: api::check },
     Check { name: "clippy", run: cargo::clippy },
     Check { name: "doc", run: cargo::doc },

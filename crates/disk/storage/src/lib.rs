@@ -1,5 +1,6 @@
 //! Disks: the write-ahead log, snapshots, and the on-disk engine over checksummed blocks.
 
+#[cfg(feature = "redb")]
 mod blocks;
 mod engine;
 pub mod snapshot;
@@ -11,6 +12,9 @@ pub use engine::{EngineConfig, INSTALLED_KEY, LIVE_BYTES_KEY, OWN_TABLE, RedbEng
 pub use quorate_vfs as vfs;
 pub use quorate_vfs::forward_vfs;
 pub use wal::{Wal, WalConfig, WalStats};
+
+/// Whether this build has the feature `redb`, without which no [`RedbEngine`] opens.
+pub const HAS_REDB: bool = cfg!(feature = "redb");
 
 #[cfg(test)]
 mod tests {

@@ -5,6 +5,8 @@ mod generations;
 mod join;
 mod local_file;
 mod restore;
+#[cfg(test)]
+mod tests;
 
 use std::{
     any::TypeId,
@@ -135,6 +137,15 @@ pub(crate) fn open(
     let stored = RecoveredIdentity::find(&env.vfs, &config.data_dir).map(|it| it.identity);
     let found = if is_used { LocalFile::read(&*env.vfs, &config.data_dir)? } else { None };
     check_owner(config, stored.as_ref(), found.as_ref()).map_err(|it| FatalKind::Config.or(it))?;
+    // Releases without the file `library` kept their snapshot in the engine.
+    ensure!(
+        config.uses_redb || !is_used || found.is_some(),
+        FatalKind::Config.error(format!(
+            "{} is from release 0.1.3 or earlier, and needs redb: start it once with a build \
+             without `--cfg quorate_lean`",
+            config.data_dir.display()
+        ))
+    );
     let mut local = found.clone().unwrap_or_else(|| LocalFile {
         id: config.me,
         name_hash: config.name_hash(),
@@ -176,7 +187,7 @@ pub(crate) fn open(
     let (mut groups, news) = (BTreeMap::new(), Arc::default());
     for id in ids {
         let logged = opening.membership(id).filter(|_| id != SYSTEM_GROUP).cloned();
-        let (state, number) = (opening.open_bare_state(id)?, opening.draw());
+        let (state, number) = (opening.open_bare_state(id, config.uses_redb)?, opening.draw());
         let (group, installed) = Group::new(
             &host,
             id,

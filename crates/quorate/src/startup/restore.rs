@@ -243,8 +243,7 @@ pub(crate) fn restore(
         origin.push(vfs.random()?);
     }
     identity.cluster_id = config.cluster_id(origin);
-    let (bootstrap, engine) = Bootstrap::begin(&vfs, dir)?;
-    drop(engine);
+    let bootstrap = Bootstrap::begin_bare(&vfs, dir, config.uses_redb)?;
     let mut groups = Vec::new();
     for (&group, source) in &files {
         let (mut file, path) = (open(source)?, snapshot::path(dir, identity.me, group));

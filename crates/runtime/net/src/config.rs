@@ -43,7 +43,7 @@ pub struct Limits {
     /// compresses on all.
     pub compressed_round_trip_min: Duration,
     /// Sends messages as HTTP requests with JSON bodies. Both encodings are then accepted from
-    /// peers.
+    /// peers. It needs the feature `http`.
     pub speaks_http: bool,
     /// The maximum number of messages queued for one connection.
     pub queue_messages_max: usize,

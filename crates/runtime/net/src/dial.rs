@@ -32,7 +32,7 @@ use crate::{
     refusals::Unauthentic,
     scheme::{dial_by_scheme, is_hang_up},
     shared::{Peer, Shared},
-    slow_link::SlowLink,
+    slow_link::{NO_COMPRESSION_PONG, SlowLink},
     stats::Counters,
     stream::PeerStream,
     wire::{self, Body},
@@ -299,7 +299,7 @@ fn read_pongs(
         let round_trip_ns = shared.now_ns().saturating_sub(sent_ns);
         let is_slow = link.note(Duration::from_nanos(round_trip_ns), slow);
         peer.connection(lane).is_slow.store(is_slow, Relaxed);
-        if lane == Lane::Urgent {
+        if lane == Lane::Urgent && sent_ns != NO_COMPRESSION_PONG {
             peer.counters.round_trips.lock().note(round_trip_ns);
         }
     }

@@ -20,6 +20,7 @@ use std::fmt;
 
 use quorate_node::{Admission, DirectoryId, PeerInfo};
 use quorate_raft::NodeId;
+#[cfg(feature = "http")]
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::Damaged;
@@ -37,7 +38,8 @@ pub const ADDRESS_BYTES_MAX: usize = 260;
 const MAGIC: [u8; 8] = *b"QUORATEp";
 
 /// One of the two connections to a peer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[cfg_attr(feature = "http", derive(Serialize, Deserialize))]
 pub enum Lane {
     /// Votes, heartbeats, reads: small, and never queued behind bulk data.
     Urgent,
@@ -55,7 +57,8 @@ impl fmt::Display for Lane {
 }
 
 /// The dialling side's handshake.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "http", derive(Serialize, Deserialize))]
 pub struct Hello {
     /// Version of the peer protocol; both sides must speak the same.
     pub version: u16,
@@ -64,7 +67,7 @@ pub struct Hello {
     /// The sender's id.
     pub from: NodeId,
     /// The sender's peer info.
-    #[serde(rename = "card")]
+    #[cfg_attr(feature = "http", serde(rename = "card"))]
     pub peer_info: PeerInfo,
     /// The intended receiver.
     pub to: NodeId,
@@ -76,7 +79,8 @@ pub struct Hello {
 }
 
 /// The accepting side's reply.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "http", derive(Serialize, Deserialize))]
 pub struct Welcome {
     /// Version of the peer protocol; both sides must speak the same.
     pub version: u16,
@@ -85,14 +89,15 @@ pub struct Welcome {
     /// The sender's id.
     pub from: NodeId,
     /// The sender's peer info.
-    #[serde(rename = "card")]
+    #[cfg_attr(feature = "http", serde(rename = "card"))]
     pub peer_info: PeerInfo,
     /// Whether the connection is accepted.
     pub verdict: HandshakeResult,
 }
 
 /// Whether a connection is accepted, and if not, why.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "http", derive(Serialize, Deserialize))]
 pub enum HandshakeResult {
     /// Messages may follow.
     Accepted,
@@ -228,6 +233,7 @@ impl Hello {
     /// # Errors
     /// Every input that [`Hello::encode`] does not write in this version is an error.
     pub fn decode(bytes: &[u8]) -> Result<Self, HandshakeError> {
+        #[cfg(feature = "http")]
         if bytes.starts_with(b"{") {
             return of_json(bytes);
         }
@@ -270,6 +276,7 @@ impl Welcome {
     /// # Errors
     /// Every input that [`Welcome::encode`] does not write in this version is an error.
     pub fn decode(bytes: &[u8]) -> Result<Self, HandshakeError> {
+        #[cfg(feature = "http")]
         if bytes.starts_with(b"{") {
             return of_json(bytes);
         }
@@ -332,6 +339,7 @@ pub fn judge(
 }
 
 /// Decodes a JSON handshake of this version.
+#[cfg(feature = "http")]
 fn of_json<T: DeserializeOwned>(json: &[u8]) -> Result<T, HandshakeError> {
     #[derive(Deserialize)]
     struct Opening {

@@ -41,9 +41,11 @@ mod address;
 mod compression;
 mod config;
 mod dial;
+#[cfg_attr(not(feature = "zstd"), path = "no_dictionary.rs")]
 mod dictionary;
 pub mod frame;
 pub mod handshake;
+#[cfg_attr(not(feature = "http"), path = "no_http.rs")]
 mod http;
 mod inquiry;
 mod joined_stores;

@@ -25,6 +25,7 @@ use crate::{
     http, is_store_node,
     outgoing::Outgoing,
     shared::{Peer, Shared},
+    slow_link::NO_COMPRESSION_PONG,
     stats::Counters,
     stream::PeerStream,
     wire::{self, Body},
@@ -172,6 +173,10 @@ impl Reader {
                         peer.counters.arrivals.lock().note(shared.now_ns());
                     }
                     wire::encode(&Body::Pong(sent_ns), answers).map_err(wire::too_large)?;
+                    if !cfg!(feature = "zstd") {
+                        let pong = Body::Pong(NO_COMPRESSION_PONG);
+                        wire::encode(&pong, answers).map_err(wire::too_large)?;
+                    }
                     continue;
                 }
                 Body::Pong(_) => continue,

@@ -11,6 +11,11 @@ const SLOW_PONGS_MIN: u32 = 2;
 /// A link stays slow for this many fast round trips, since compression itself relieves it.
 const QUICK_PONGS_MAX: u32 = 60;
 
+/// The number of a pong that answers no ping, and follows each true one from a build without
+/// dictionaries. It lies in the future, so every release takes it for a round trip of zero, never
+/// finds the link slow, and compresses nothing.
+pub(crate) const NO_COMPRESSION_PONG: u64 = u64::MAX;
+
 /// One connection's recent history of slow round trips.
 #[derive(Debug, Default)]
 pub(crate) struct SlowLink {
@@ -42,5 +47,14 @@ mod tests {
         let mut note = |ms| link.note(Duration::from_millis(ms), Duration::from_millis(10));
         assert_eq!([50, 9, 10, 10].map(&mut note), [false, false, false, true]);
         assert_eq!((1..99).find(|_| !note(1)), Some(60));
+    }
+
+    #[test]
+    fn link_to_a_build_without_dictionaries_is_never_slow() {
+        let (mut link, now_ns) = (SlowLink::default(), 5_000_000_000_u64);
+        for sent_ns in [0, NO_COMPRESSION_PONG].repeat(10) {
+            let round_trip = Duration::from_nanos(now_ns.saturating_sub(sent_ns));
+            assert!(!link.note(round_trip, Duration::from_millis(10)));
+        }
     }
 }

@@ -19,6 +19,7 @@ use std::{
 
 use bytes::Bytes;
 use quorate_node::PeerMessage;
+#[cfg(feature = "http")]
 use serde::{Deserialize, Serialize};
 
 pub(crate) use decode::decode_next;
@@ -34,7 +35,8 @@ use crate::{
 };
 
 /// A frame body after the handshake.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "http", derive(Serialize, Deserialize))]
 pub enum Body {
     /// A keep-alive, with the sender's own clock; answered by `Pong`.
     Ping(u64),

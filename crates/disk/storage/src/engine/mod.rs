@@ -10,22 +10,32 @@
 //!
 //! Freed pages are reused. They return to the file system when the file is rewritten.
 
+mod config;
+#[cfg(feature = "redb")]
 mod error;
+#[cfg(feature = "redb")]
 mod flusher;
 #[cfg(test)]
 mod hung_disk;
 mod load;
+mod marker;
+mod own_table;
+#[cfg_attr(not(feature = "redb"), path = "no_redb.rs")]
 mod redb_engine;
+#[cfg(feature = "redb")]
 mod rewrite;
 mod state_dir;
+#[cfg(feature = "redb")]
 mod state_file;
 mod table_files;
 #[cfg(test)]
 mod tests;
+#[cfg(feature = "redb")]
 mod view;
 
 pub use self::{
-    redb_engine::{EngineConfig, INSTALLED_KEY, RedbEngine},
+    config::EngineConfig,
+    own_table::{INSTALLED_KEY, LIVE_BYTES_KEY, OWN_TABLE},
+    redb_engine::RedbEngine,
     state_dir::StateDir,
-    state_file::{LIVE_BYTES_KEY, OWN_TABLE},
 };

@@ -14,10 +14,11 @@ use quorate_engine::{
 };
 
 use super::{
-    StateDir,
+    EngineConfig, INSTALLED_KEY, OWN_TABLE, StateDir,
     flusher::Flusher,
+    own_table::origin,
     rewrite::FileRewrite,
-    state_file::{Flushed, OWN_TABLE, StateFile},
+    state_file::{Flushed, StateFile},
     view::EngineView,
 };
 use crate::{
@@ -25,29 +26,6 @@ use crate::{
     snapshot::SnapshotHead,
 };
 use quorate_vfs::{Open, Vfs, VfsFile};
-
-/// Key in [`OWN_TABLE`]: index and term of the snapshot the state began with, two little-endian
-/// `u64`, and its header.
-pub const INSTALLED_KEY: &[u8] = b"installed-snapshot";
-
-/// The memory limits of a [`RedbEngine`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct EngineConfig {
-    /// The size of the page cache, in bytes; at most half of it holds dirty pages. Staged blocks
-    /// are extra: usually 1 MiB, and at most that half plus 16 MiB. So are the cached sums: a
-    /// thousandth of the file, at most 16 MiB.
-    pub cache_bytes: usize,
-    /// The size of relaxed commits in memory at which the engine asks for a flush, in bytes. At
-    /// twice this size the next commit waits for the disk. The largest commit and the memtable
-    /// being flushed are not counted.
-    pub memtable_bytes: usize,
-}
-
-impl Default for EngineConfig {
-    fn default() -> Self {
-        Self { cache_bytes: 16 << 20, memtable_bytes: 4 << 20 }
-    }
-}
 
 /// An [`Engine`] on disk. Dropping it makes relaxed commits durable if it can; views that outlive
 /// it return errors for reads that need the file.
@@ -207,15 +185,6 @@ impl RedbEngine {
     fn refuse(&self, what: &str) -> Error {
         Error::Backend { location: self.report.location().to_owned(), what: what.into() }
     }
-}
-
-/// Encodes the engine's record of an installed snapshot.
-pub(super) fn origin(head: &SnapshotHead) -> Bytes {
-    let mut bytes = Vec::with_capacity(16 + head.header.len());
-    bytes.extend_from_slice(&head.index.to_le_bytes());
-    bytes.extend_from_slice(&head.term.to_le_bytes());
-    bytes.extend_from_slice(&head.header);
-    bytes.into()
 }
 
 impl Engine for RedbEngine {

@@ -3,7 +3,7 @@
 //! | Name | Content |
 //! |---|---|
 //! | `LOCK` | held by the process that has the directory open |
-//! | `state` | the engine's file, or the marker that the state is in table files |
+//! | `state` | the engine's file, or a marker (`marker.rs`): the state is in table files, or there is none |
 //! | `manifest`, `*.table` | the table files (`table_files.rs`); removed at open without the marker |
 //! | `state.new` | an engine being built; removed at open |
 //! | `state.rewritten` | a copy of the engine without its free space, being made; removed at open |
@@ -25,7 +25,7 @@ use quorate_engine::{Engine, Error, IMPORTED_SUFFIX, Table, View};
 use super::{
     EngineConfig, INSTALLED_KEY, OWN_TABLE, RedbEngine,
     load::{load, read_pairs},
-    redb_engine::origin,
+    own_table::origin,
     table_files,
 };
 use crate::snapshot::{

@@ -2,17 +2,13 @@
 
 use std::{ops::Bound, sync::Arc};
 
-use quorate_engine::{Error, Table, View, Write};
+use quorate_engine::{Error, View, Write};
 use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition};
 
-use super::{error::translate, view::FileView};
+use super::{LIVE_BYTES_KEY, OWN_TABLE, error::translate, view::FileView};
 use crate::blocks::{BlockFile, Report, SharedBlocks, Start};
 use quorate_vfs::VfsFile;
 
-/// The engine's own table; no other may have its name.
-pub const OWN_TABLE: Table = Table("quorate.engine");
-/// Key in [`OWN_TABLE`]: bytes of all keys and values, as a little-endian `u64`.
-pub const LIVE_BYTES_KEY: &[u8] = b"live-bytes";
 /// The number of writes that are checked together for falling between the same two keys of the
 /// table.
 const STRETCH_WRITES: usize = 32;

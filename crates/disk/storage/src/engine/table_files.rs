@@ -6,20 +6,12 @@
 
 use quorate_engine::Error;
 
-use super::{
-    StateDir,
-    state_dir::{NEW_NAME, STATE_NAME, io_error},
-};
-use quorate_vfs::Open;
+use super::{StateDir, state_dir::io_error};
 
 /// The name and the version, as at the start of a block file.
 const MAGIC: [u8; 8] = *b"QRSTATE\x03";
 /// A note for humans, after the magic.
 const NOTE: &[u8] = b"\nThe state is in the files manifest and *.table of this directory.\n";
-/// The marker has the shape of a block file's header. Release 0.1.3 treats a shorter file as
-/// corrupt, and would have the member replaced.
-const BLOCKS: usize = 4;
-const BLOCK_BYTES: usize = 4096;
 
 pub(super) fn is_table_file(name: &str) -> bool {
     ["manifest", "manifest.new"].contains(&name)
@@ -32,14 +24,7 @@ impl StateDir {
     /// # Errors
     /// [`Error::Io`]; [`Error::Corrupt`] if the marker is present but the manifest is missing.
     pub fn is_in_tables(&self) -> Result<bool, Error> {
-        let (path, mut marker) = (self.dir.join(STATE_NAME), vec![0; BLOCKS * BLOCK_BYTES]);
-        let file = self.vfs.open(&path, Open::Read).map_err(io_error(&path, "open"))?;
-        if file.size_bytes().map_err(io_error(&path, "size"))? != marker.len() as u64 {
-            return Ok(false);
-        }
-        file.read_exact_at(&mut marker, 0).map_err(io_error(&path, "read"))?;
-        // Tolerate one damaged block.
-        if marker.chunks(BLOCK_BYTES).filter(|block| !block.starts_with(&MAGIC)).count() > 1 {
+        if !self.has_marker(MAGIC)? {
             return Ok(false);
         }
         if !self.table_files()?.iter().any(|name| name == "manifest") {
@@ -54,14 +39,7 @@ impl StateDir {
     /// # Errors
     /// [`Error::Io`]. The next opening finds either state, so both must be left as they are.
     pub fn switch_to_tables(&self) -> Result<(), Error> {
-        self.remove_if_there(NEW_NAME)?;
-        let path = self.dir.join(NEW_NAME);
-        let file = self.vfs.open(&path, Open::CreateNew).map_err(io_error(&path, "create"))?;
-        let mut block = [&MAGIC, NOTE].concat();
-        block.resize(BLOCK_BYTES, 0);
-        file.write_all_at(&block.repeat(BLOCKS), 0).map_err(io_error(&path, "write"))?;
-        file.sync_data().map_err(io_error(&path, "sync"))?;
-        self.switch(NEW_NAME)
+        self.write_marker(MAGIC, NOTE)
     }
 
     /// Removes table files that have not become the state.

@@ -16,13 +16,13 @@ use std::{
 use quorate_engine::Engine;
 use quorate_node::{LogRecord, LogStore};
 use quorate_raft::{EntryId, GroupId, HardState, SnapshotMeta};
-use quorate_storage::{Wal, WalConfig};
+use quorate_storage::{EngineConfig, Wal, WalConfig};
 use quorate_vfs::{Open, Vfs, VfsLock};
 
 use super::{
     DataDirError, Identity, SYSTEM_GROUP,
     directory::{self, DataDir, IDENTITY_FILE},
-    group_files, members_file, open_state, replacement,
+    group_files, members_file, open_first_bare_state, open_state, replacement,
 };
 
 const MARK_FILE: &str = "restoring";
@@ -53,6 +53,27 @@ impl Bootstrap {
     /// The directory holds a member or part of one, another process is using it, or the disk
     /// failed.
     pub fn begin(vfs: &Arc<dyn Vfs>, dir: &Path) -> Result<(Self, Box<dyn Engine>), DataDirError> {
+        let this = Self::clear(vfs, dir)?;
+        let state =
+            open_state(vfs, &group_files::state(dir, SYSTEM_GROUP), EngineConfig::default())?;
+        Ok((this, state.engine))
+    }
+
+    /// As [`begin`](Self::begin), for a program that keeps its states itself. `uses_redb` is as for
+    /// [`open_bare_state`](crate::HostBuilder::open_bare_state).
+    ///
+    /// # Errors
+    /// As [`begin`](Self::begin).
+    pub fn begin_bare(
+        vfs: &Arc<dyn Vfs>,
+        dir: &Path,
+        uses_redb: bool,
+    ) -> Result<Self, DataDirError> {
+        let (this, path) = (Self::clear(vfs, dir)?, group_files::state(dir, SYSTEM_GROUP));
+        open_first_bare_state(vfs, &path, EngineConfig::default(), uses_redb, None).map(|_| this)
+    }
+
+    fn clear(vfs: &Arc<dyn Vfs>, dir: &Path) -> Result<Self, DataDirError> {
         let held = mark(&**vfs, dir)?;
         let identity = dir.join(IDENTITY_FILE);
         match vfs.remove(&identity) {
@@ -60,12 +81,7 @@ impl Bootstrap {
             removed => removed.map_err(DataDirError::io("remove", &identity))?,
         }
         replacement::clear(&**vfs, dir, || Ok(true))?;
-        let state = open_state(
-            vfs,
-            &group_files::state(dir, SYSTEM_GROUP),
-            quorate_storage::EngineConfig::default(),
-        )?;
-        Ok((Self { vfs: Arc::clone(vfs), dir: dir.to_owned(), _held: held }, state.engine))
+        Ok(Self { vfs: Arc::clone(vfs), dir: dir.to_owned(), _held: held })
     }
 
     /// Gives the directory to `identity`. The engine must durably hold the state after the entry

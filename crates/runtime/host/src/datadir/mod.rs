@@ -41,5 +41,5 @@ pub use self::{
 };
 pub(crate) use self::{
     directory::{DataDir, PriorUse},
-    state::{open_bare_state, open_redb, open_state, open_state_of},
+    state::{open_bare_state, open_first_bare_state, open_redb, open_state, open_state_of},
 };

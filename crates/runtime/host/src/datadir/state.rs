@@ -65,6 +65,26 @@ pub(crate) fn open_bare_state(
     Ok(OpenState { dir, engine: Box::new(MemoryEngine::new()), installed: None })
 }
 
+/// Opens the first group's state directory for a program that keeps its states itself. With
+/// `uses_redb` it has an engine, as earlier releases require. Otherwise a new one gets a marker,
+/// and an existing engine is neither read nor changed.
+pub(crate) fn open_first_bare_state(
+    vfs: &Arc<dyn Vfs>,
+    path: &Path,
+    config: EngineConfig,
+    uses_redb: bool,
+    first: Option<Membership>,
+) -> Result<OpenState, DataDirError> {
+    let unopened = |source| DataDirError::State { action: "open the state".to_owned(), source };
+    if uses_redb {
+        let open = |dir: &StateDir| dir.unmark_no_engine().and_then(|()| open_redb(dir));
+        return open_state_of(vfs, path, config, open, first);
+    }
+    let state = open_bare_state(vfs, path, config)?;
+    state.dir.mark_no_engine().map_err(unopened)?;
+    Ok(state)
+}
+
 /// Releases with a fixed membership left it out of a snapshot's head, which was empty or held only
 /// the state's size. Such a snapshot has the `first` membership.
 pub(crate) fn open_state_of(

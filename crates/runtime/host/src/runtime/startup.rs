@@ -27,8 +27,8 @@ use crate::{
     bugs::Bug,
     datadir::{
         DataDir, DataDirError, Identity, OpenEngine, OpenState, PriorUse, SYSTEM_GROUP,
-        force_new_cluster, group_files, members_file, open_bare_state, open_redb, open_state_of,
-        open_wal,
+        force_new_cluster, group_files, members_file, open_bare_state, open_first_bare_state,
+        open_redb, open_state_of, open_wal,
     },
     env::{Env, Observed, Observer},
     host::{Host, HostConfig, RaftInput, Replica, Replicas},
@@ -194,17 +194,23 @@ impl HostBuilder {
     }
 
     /// Opens the state directory of a group that the log knows, or of the first group, for a
-    /// program that keeps its states itself. Only the first group has an engine: earlier releases
-    /// refuse a data directory without it.
+    /// program that keeps its states itself. Only the first group has an engine, and only with
+    /// `uses_redb`: earlier releases refuse a data directory without it.
     ///
     /// # Errors
     /// As [`HostBuilder::open_state`].
-    pub fn open_bare_state(&self, group: GroupId) -> Result<OpenState, DataDirError> {
-        if group == SYSTEM_GROUP {
-            return self.open_state(group);
+    pub fn open_bare_state(
+        &self,
+        group: GroupId,
+        uses_redb: bool,
+    ) -> Result<OpenState, DataDirError> {
+        let Host { vfs, config, identity, .. } = &*self.host;
+        let path = group_files::state(&config.data_dir, group);
+        if group != SYSTEM_GROUP {
+            return open_bare_state(vfs, &path, config.engine);
         }
-        let Host { vfs, config, .. } = &*self.host;
-        open_bare_state(vfs, &group_files::state(&config.data_dir, group), config.engine)
+        let first = self.membership(group).cloned().unwrap_or_else(|| identity.membership());
+        open_first_bare_state(vfs, &path, config.engine, uses_redb, Some(first))
     }
 
     /// Opens the state of the first group with `open`, for a program that may keep it in another
