@@ -37,6 +37,7 @@ Jobs, all by default:
   kubelets       --nodes leases are renewed through kube-apiserver while each of three members restarts: no new list, no missed event
   packages       a release made twice, its unit judged by systemd; with --clean-root installed, run, upgraded and purged, and the image
   setup          with --clean-root: three hosts on IPv6 are set up from the package, one is replaced, certificates are renewed, all are restored
+  migrate        with --clean-root: three hosts move from etcd's units under writes, and go on as in setup; then from kubeadm's static pods
   chart          the Helm chart validated, then installed, scaled and rolled on Kubernetes' own control plane
   monitoring     Prometheus scrapes the demo: dashboard and alert rules; traces reach the OpenTelemetry Collector's OTLP service
   damage         one bit flipped anywhere in a member's directory
@@ -91,7 +92,7 @@ import version_before
 from harness import jobs
 from harness.builds import BUILD, build, locked
 from harness.processes import member_flags, spawn, until
-from shipping import chart, clean_root, monitoring, packages, setup, traces
+from shipping import chart, clean_root, migrate, monitoring, packages, setup, traces
 from shipping.programs import passes
 
 HERE = Path(__file__).resolve().parent
@@ -374,6 +375,12 @@ def job_setup(options):
         yield "setup", passes(setup.check, options.binary, options.clean_root.resolve())
 
 
+def job_migrate(options):
+    for release in (options.migrate_etcd or ETCD_RELEASES) if options.clean_root else ():
+        server = etcd() if release == ETCD_RELEASES[-1] else older_etcd(release)
+        yield f"migrate/{release}", passes(migrate.check, options.binary, options.clean_root.resolve(), server)
+
+
 def job_chart(options):
     yield "chart", passes(chart.check, options.binary, go_program("kubeconform", "go", "github.com/yannh/kubeconform/cmd/kubeconform"))
 
@@ -476,6 +483,7 @@ JOBS["buckets"] = lambda options: [("buckets", buckets.run(options.binary))]
 JOBS["proxy"] = functools.partial(proxy.job, etcdctl=etcdctl, suites=suites)
 JOBS["standby"] = lambda options: standby.job(options, options.standby_etcd or etcd(), lambda: rust_program("differential"))
 JOBS["takeover"] = job_takeover
+JOBS["migrate"] = job_migrate
 JOBS["kubelets"] = job_kubelets
 JOBS["archive"] = lambda options: archive.run(options.binary, options.port + 180, options.seed)
 JOBS["recovery"] = job_recovery
@@ -492,7 +500,7 @@ TURNS = {
     "tools": ["ctl", "gateway", "crowds", "proxy", "load", "book", "syscalls"],
     "failures": ["mishaps", "bft", "sites", "members", "damage", "recovery", "broken"],
     "tikv": ["tikv", "tikv-rust", "tikv-go", "tikv-python", "tikv-java", "ycsb", "quake-tikv", "balance"],
-    "migration": ["upgrade", "moving", "standby", "takeover", "kubelets", "archive", "buckets"],
+    "migration": ["upgrade", "moving", "standby", "takeover", "migrate", "kubelets", "archive", "buckets"],
     "shipping": ["packages", "setup", "chart", "monitoring", "console"],
     "fuzz": [],
 }
@@ -545,6 +553,7 @@ def main():
     parser.add_argument("--turn", action="append", default=[], choices=TURNS, help="the jobs of every turn of CI, and those of this one; may be repeated")
     parser.add_argument("--differential-etcd", action="append", choices=ETCD_RELEASES,
                         help="a release to compare with; may be repeated; all by default")
+    parser.add_argument("--migrate-etcd", action="append", choices=ETCD_RELEASES, help="a release to move from; may be repeated; all by default")
     parser.add_argument("--lanes", type=int, default=1,
                         help="how many jobs run side by side, each in a network namespace; needs root")
     parser.add_argument("--inside", nargs=2, help=argparse.SUPPRESS)

@@ -17,9 +17,8 @@ from .clean_root import Machine, bootstrap, descendant
 from .packages import release
 from .programs import need, run, run_block, running
 
-ADDRESSES = {"db1": "fd00::1", "db2": "fd00::2", "db3": "fd00::3"}
-HOSTS_FILE = "::1 localhost\n" + "".join(f"{address} {host}\n" for host, address in ADDRESSES.items())
-# Each host's first process is in the file of its name, beside these.
+HOSTS = ("db1", "db2", "db3")
+# Each host's first process is in the files of its name and its address, beside these.
 TOOLS = {
     "ssh": """host=${1#root@}; shift
 exec nsenter --all --target "$(cat "${0%/*}/$host")" env -i PATH=/usr/sbin:/usr/bin sh -c "cd /root && $*"
@@ -30,35 +29,59 @@ for file; do
 done
 """,
 }
-AS_APP = ("--cert", "prod/clients/app/tls.crt", "--key", "prod/clients/app/tls.key")
 
 
 class Site:
     """The operator's directory, and the hosts."""
 
-    def __init__(self, base: Path, home: Path, stack: contextlib.ExitStack) -> None:
-        self.base, self.home, self.stack = base, home, stack
+    # A host's number completes its address.
+    network = "fd00::"
+    as_app: tuple[str, ...] = ("--cert", "prod/clients/app/tls.crt", "--key", "prod/clients/app/tls.key")
+
+    def __init__(self, binary: Path, base: Path, home: Path) -> None:
+        self.binary, self.base, self.home, self.stack = binary, base, home, contextlib.ExitStack()
+        self.binds = [f"--bind={home}/backups:/mnt/backups"]
+        self.roots: dict[str, Path] = {}
         self.machines: dict[str, Machine] = {}
         self.numbers = itertools.count()
         self.acknowledged: set[str] = set()
 
+    def address(self, host: str) -> str:
+        return f"{self.network}{host[-1]}"
+
+    def on_link(self, address: str) -> str:
+        return f"{address}/64 nodad" if ":" in address else f"{address}/24"
+
     def boot(self, host: str) -> None:
         """A new machine, in place of any other of that name."""
-        link = f"host{next(self.numbers)}"
-        root = self.home / link
+        root = self.roots[host] = self.home / f"root{next(self.numbers)}"
         run("cp", "--archive", self.base, root)
-        (root / "etc/hosts").write_text(HOSTS_FILE)
-        script, shared = Path(__file__).with_name("boot.sh"), f"--bind={self.home}/backups:/mnt/backups"
-        boot = self.stack.enter_context(running(self.home / f"{link}.log", "unshare", "--mount", "sh", script, root, shared))
+        run("cp", self.home / "hosts", root / "etc/hosts")
+        (root / "etc/hostname").write_text(f"{host}\n")
+        self.power_on(host)
+
+    def power_off(self, host: str) -> None:
+        init = self.machines.pop(host).init
+        run("kill", "-KILL", init)
+        until(lambda: not Path(f"/proc/{init}").exists(), f"the end of {host}")
+
+    def power_on(self, host: str) -> None:
+        link, script = f"host{next(self.numbers)}", Path(__file__).with_name("boot.sh")
+        line = ["unshare", "--mount", "sh", script, self.roots[host], f"--hostname={host}", *self.binds]
+        boot = self.stack.enter_context(running(self.home / f"{link}.log", *line))
         init = until(lambda: descendant(boot.pid, "unshare", "systemd-nspawn", "systemd"), "systemd")
         machine = self.machines[host] = Machine(init)
-        until(lambda: machine.sh("systemctl is-active multi-user.target", check=False) == "active", "the boot")
+        # An enabled member holds up the rest of the boot until it has its network.
+        until(lambda: machine.sh("systemctl is-active basic.target", check=False) == "active", "the boot")
         # The address keeps its link address, so that no neighbour's entry is stale.
         mac = f"02:00:00:00:00:0{host[-1]}"
         run("ip", "link", "add", link, "up", "master", "site", "type", "veth", "peer", "eth0", "address", mac, "netns", init)
+        no_ipv4 = "address delete 127.0.0.1/8 dev lo\n" if ":" in self.network else ""
         run("nsenter", "--net", "--target", init, "ip", "-batch", "-",
-            input=f"address add {ADDRESSES[host]}/64 dev eth0 nodad\nlink set eth0 up\naddress delete 127.0.0.1/8 dev lo\n")
-        (self.home / "tools" / host).write_text(init)
+            input=f"address add {self.on_link(self.address(host))} dev eth0\nlink set eth0 up\n{no_ipv4}")
+        until(lambda: machine.sh("systemctl is-active multi-user.target", check=False) == "active", "the boot's end")
+        for name in (host, self.address(host)):
+            (self.home / "tools" / name).write_text(init)
 
     def follow(self, block: str) -> None:
         run_block(f"[ ! -e prod ] || . ./prod/ctl.env\n{block}", self.home)
@@ -75,7 +98,7 @@ class Site:
         def write() -> None:
             while not ended.is_set():
                 key = f"/app/{next(self.numbers)}"
-                if self.ctl(*AS_APP, "put", key, "value", check=False) == "OK":
+                if self.ctl(*self.as_app, "put", key, "value", check=False) == "OK":
                     self.acknowledged.add(key)
 
         writer = threading.Thread(target=write)
@@ -92,12 +115,15 @@ class Site:
 
     def assert_whole(self, step: str) -> None:
         expected = set(self.acknowledged)
-        for host in ADDRESSES:
+        for host in HOSTS:
             listing = ("--endpoints", f"https://{host}:2379", "get", "/app/", "--prefix", "--keys-only")
             until(lambda call=listing: expected <= set(self.ctl(*call, check=False).split()), f"every key at {host}")
-        assert "permission denied" in self.ctl(*AS_APP, "get", "/other", check=False)
-        until(lambda: self.ctl("member", "list").count(", false") == len(ADDRESSES), "three voters")
+        self.assert_closed()
+        until(lambda: self.ctl("member", "list").count(", false") == len(HOSTS), "three voters")
         print(f"{step}: {len(expected)} keys on each member", flush=True)
+
+    def assert_closed(self) -> None:
+        assert "permission denied" in self.ctl(*self.as_app, "get", "/other", check=False)
 
     def assert_fit(self, block: str) -> None:
         """The doctor may object only to the build that is tested."""
@@ -112,11 +138,22 @@ class Site:
 
     def served_certificates(self) -> set[str]:
         return {run("openssl", "x509", "-noout", "-serial", check=False,
-                    input=run("openssl", "s_client", "-connect", f"{host}:2379", input="", check=False)) for host in ADDRESSES}
+                    input=run("openssl", "s_client", "-connect", f"{host}:2379", input="", check=False)) for host in HOSTS}
+
+    @contextlib.contextmanager
+    def renewal(self) -> Iterator[None]:
+        """Afterwards each member shows a new certificate, without a restart."""
+        processes, before = [machine.unit("MainPID") for machine in self.machines.values()], self.served_certificates()
+        assert len(before) == len(HOSTS), before
+        yield
+        until(lambda: len(self.served_certificates() - before) == len(HOSTS), "the new certificates")
+        assert processes == [machine.unit("MainPID") for machine in self.machines.values()], "a member has restarted"
+        self.await_writes()
+        self.assert_whole("renewed")
 
     def walk(self) -> None:
         write, start, wait, check, grant, replace, renew, restore, resume = blocks_of_job("setup.md", "setup")
-        for host in ADDRESSES:
+        for host in HOSTS:
             self.boot(host)
         for block in (write, start, wait, grant):
             self.follow(block)
@@ -125,19 +162,14 @@ class Site:
             self.await_writes()
             self.assert_whole("set up")
 
-            run("kill", "-KILL", self.machines["db3"].init)
+            self.power_off("db3")
             self.await_writes()
             self.boot("db3")
             self.follow(replace)
             self.assert_whole("replaced")
 
-            processes, before = [machine.unit("MainPID") for machine in self.machines.values()], self.served_certificates()
-            assert len(before) == len(ADDRESSES), before
-            self.follow(renew)
-            until(lambda: len(self.served_certificates() - before) == len(ADDRESSES), "the new certificates")
-            assert processes == [machine.unit("MainPID") for machine in self.machines.values()], "a member has restarted"
-            self.await_writes()
-            self.assert_whole("renewed")
+            with self.renewal():
+                self.follow(renew)
         self.assert_fit(check)
         self.follow(restore)
         self.follow(resume)
@@ -145,10 +177,11 @@ class Site:
         self.assert_fit(check)
 
 
-def story(binary: Path, base: Path, home: Path) -> None:
+def story(site: Site) -> None:
     os.umask(0o022)
-    run("ip", "-batch", "-", input="link set lo up\nlink add site up type bridge\naddress add fd00::100/64 dev site nodad\n")
-    (home / "hosts").write_text(HOSTS_FILE)
+    home, address = site.home, site.on_link(f"{site.network}100")
+    run("ip", "-batch", "-", input=f"link set lo up\nlink add site up type bridge\naddress add {address} dev site\n")
+    (home / "hosts").write_text("::1 localhost\n" + "".join(f"{site.address(host)} {host}\n" for host in HOSTS))
     run("mount", "--bind", home / "hosts", "/etc/hosts")
     tools = home / "tools"
     for folder in (tools, home / "backups"):
@@ -156,20 +189,19 @@ def story(binary: Path, base: Path, home: Path) -> None:
     for name, text in TOOLS.items():
         (tools / name).write_text(f"#!/bin/sh\nset -eu\n{text}")
         (tools / name).chmod(0o755)
-    (tools / "quorate").symlink_to(binary)
+    (tools / "quorate").symlink_to(site.binary)
     os.environ["PATH"] = f"{tools}:{os.environ['PATH']}"
-    with contextlib.ExitStack() as stack:
-        site = Site(base, home, stack)
+    with site.stack:
         try:
             site.walk()
         except Exception:
             for machine in site.machines.values():
-                print(machine.sh("journalctl --unit quorate --lines 10 | cut -c -300", check=False), flush=True)
+                print(machine.sh("journalctl --unit 'quorate*' --unit 'etcd*' --lines 10 | cut -c -300", check=False), flush=True)
             raise
 
 
-def check(binary: Path, base: Path) -> None:
-    """Tells the story in a network of its own."""
+def check(binary: Path, base: Path, *more: Path, module: str = __name__) -> None:
+    """Tells the story of `module` in a network of its own."""
     need("Debian's systemd-container and iproute2", "systemd-nspawn", "ip")
     bootstrap(base)
     # On a disk, or the doctor objects.
@@ -178,9 +210,9 @@ def check(binary: Path, base: Path) -> None:
         release(binary, home / "packages")
         for package in (home / "packages").glob("*.deb"):
             package.rename(home / package.name)
-        apart = ["unshare", "--net", "--mount", sys.executable, "-m", __name__]
-        subprocess.run([*apart, binary, base, home], cwd=Path(__file__).parents[1], check=True)
+        apart = ["unshare", "--net", "--mount", sys.executable, "-m", module]
+        subprocess.run([*apart, binary, base, home, *more], cwd=Path(__file__).parents[1], check=True)
 
 
 if __name__ == "__main__":
-    story(*map(Path, sys.argv[1:]))
+    story(Site(*map(Path, sys.argv[1:])))

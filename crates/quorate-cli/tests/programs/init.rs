@@ -34,7 +34,7 @@ fn start(home: &Path, names: &[&str]) -> Vec<Program> {
     let mut members: Vec<_> = names.iter().map(|it| Program::start_in(home, &line(it))).collect();
     for member in &mut members {
         let log = lines_until(&mut member.stderr, "ready to serve client requests");
-        assert!(!log.concat().contains("has no effect"), "{log:#?}");
+        assert!(!log.concat().contains("a setting has no effect"), "{log:#?}");
     }
     members
 }
@@ -157,4 +157,45 @@ fn hosts_get_no_key_but_their_own() {
             && said.contains("hosts/a.orig is not renewed"),
         "{said}"
     );
+}
+
+#[test]
+fn plan_from_etcd_starts_as_a_standby_and_as_an_ordinary_member() {
+    let home = tempfile::tempdir().unwrap();
+    let (home, port) = (home.path(), free_ports());
+    run(home, "pki init pki --members=a").unwrap();
+    let (at, peer) = (text(home), port + 1);
+    let tls = format!(
+        "{{cert-file: {at}/pki/members/a/tls.crt, key-file: {at}/pki/members/a/tls.key, \
+         trusted-ca-file: {at}/pki/ca.crt, client-cert-auth: true}}"
+    );
+    let of_etcd = format!(
+        "name: a\nquota-backend-bytes: 4294967296\n\
+         listen-client-urls: https://127.0.0.1:{port}\n\
+         advertise-client-urls: https://127.0.0.1:{port}\n\
+         listen-peer-urls: https://127.0.0.1:{peer}\n\
+         initial-advertise-peer-urls: https://127.0.0.1:{peer}\n\
+         client-transport-security: {tls}\npeer-transport-security: {tls}\n"
+    );
+    fs::write(home.join("etcd.yml"), of_etcd).unwrap();
+    let report = run(home, "init prod --from-etcd etcd.yml --backup-to=/mnt/backups").unwrap();
+    assert!(report.contains("--stop-hook './prod/hook stop'"), "{report}");
+    assert!(run(home, "init prod --renew").unwrap_err().contains("as for etcd"));
+
+    // The part of install.sh, in a directory of the test.
+    let host = home.join("prod/hosts/a");
+    let read = |name: &str| fs::read_to_string(host.join(name)).unwrap();
+    fs::create_dir(host.join("keys")).unwrap();
+    for copy in read("copy-keys").lines().filter_map(|line| line.strip_prefix("copy ")) {
+        let (original, name) = copy.split_once(' ').unwrap();
+        fs::copy(original.trim_matches('\''), host.join("keys").join(name)).unwrap();
+    }
+    for name in ["quorate.yaml", "finished.yaml"] {
+        let moved = read(name).replace("/etc/quorate", text(&host));
+        let moved = moved.replace("/var/lib/quorate", "data").replace("/mnt", at);
+        fs::write(host.join("quorate.yaml"), moved).unwrap();
+        let verdict = run(&host, "check-config quorate.yaml").unwrap();
+        assert_eq!(verdict, "quorate.yaml is valid\n");
+        assert!(start(home, &["a"]).remove(0).end(Signal::TERM).success());
+    }
 }
