@@ -18,8 +18,11 @@ use crate::{FatalError, FatalKind, StateMachine, fatal::catch, replicated::Repli
 const APPLY_THREADS_LEAST: usize = 4;
 /// The most threads, and so the most state machines that may hang before others wait.
 const APPLY_THREADS_MAX: usize = 64;
-/// A thread is added when a loop has waited this long for one.
+/// A thread is added when a loop has waited this long for one, unless most rounds are quick.
 const APPLY_WAIT_MAX: Duration = Duration::from_millis(50);
+/// Loops that wait behind rounds this short lack a processor, and more threads would only take it
+/// from the Raft loop.
+const QUICK_ROUND: Duration = Duration::from_micros(500);
 
 /// An apply loop, whatever its state machine.
 pub(crate) trait Applier: Send {
@@ -100,6 +103,8 @@ struct Turns {
     seats: BTreeMap<GroupId, Seat>,
     /// The loops that wait for a thread, each once, and since when.
     ready: VecDeque<(GroupId, Mono)>,
+    /// The quick rounds less the slow ones, since the last look at the threads.
+    quick_rounds: i64,
     threads: usize,
     sleeping: usize,
     /// A woken thread has not looked at `ready` yet. It wakes the next one if that is needed.
@@ -179,9 +184,13 @@ impl Appliers {
         let Some(seat) = turns.seats.get_mut(&group) else { return true };
         let Some(mut applier) = seat.applier.take() else { return true };
         seat.is_woken = false;
-        let outcome = MutexGuard::unlocked(turns, || {
-            catch(|| Ok((!applier.round()?).then(|| (applier.is_ready(), applier.next_deadline()))))
+        let (outcome, took) = MutexGuard::unlocked(turns, || {
+            let began = self.clock.now();
+            let round =
+                || Ok((!applier.round()?).then(|| (applier.is_ready(), applier.next_deadline())));
+            (catch(round), self.clock.elapsed(began))
         });
+        turns.quick_rounds += if took < QUICK_ROUND { 1 } else { -1 };
         if let Ok(Some((is_ready, deadline))) = outcome
             && let Some(seat) = turns.seats.get_mut(&group)
         {
@@ -201,7 +210,8 @@ impl Appliers {
     pub(crate) fn takes_thread(&self) -> bool {
         let mut turns = self.turns.lock();
         let is_late = |(_, since): &(_, Mono)| self.clock.elapsed(*since) >= APPLY_WAIT_MAX;
-        let is_stuck = turns.sleeping == 0 && turns.ready.front().is_some_and(is_late);
+        let is_slow = std::mem::take(&mut turns.quick_rounds) <= 0;
+        let is_stuck = is_slow && turns.sleeping == 0 && turns.ready.front().is_some_and(is_late);
         let most = if is_stuck { APPLY_THREADS_MAX } else { APPLY_THREADS_LEAST };
         let takes = turns.threads < most.min(turns.seats.len());
         turns.threads += usize::from(takes);
@@ -277,7 +287,8 @@ mod tests {
             |holds: fn(&Appliers) -> bool| (0..).take_while(|_: &u32| holds(&appliers)).count();
         assert_eq!(count(Appliers::takes_thread), APPLY_THREADS_LEAST);
         now.store(quorate_host::nanoseconds(APPLY_WAIT_MAX), SeqCst);
+        assert!(appliers.step() && !appliers.takes_thread(), "the rounds are quick");
         assert_eq!(count(Appliers::takes_thread), APPLY_THREADS_MAX - APPLY_THREADS_LEAST);
-        assert_eq!(count(Appliers::step), 1_000);
+        assert_eq!(count(Appliers::step), 999);
     }
 }
