@@ -69,7 +69,7 @@ mod tests {
 
     #[test]
     fn jobs_beyond_the_limit_wait_for_a_thread() {
-        let (pool, gate) = (JobPool::default(), Arc::new(Mutex::new(())));
+        let (pool, gate) = (JobPool::default(), Arc::new(Mutex::new(1_u32)));
         let (closed, (done, outcomes)) = (gate.lock(), mpsc::channel());
         for _ in 0..100 {
             let (gate, done) = (Arc::clone(&gate), done.clone());
@@ -77,6 +77,6 @@ mod tests {
         }
         assert_eq!(pool.0.lock()["test"].waiting.len(), 100 - JOB_THREADS_MAX);
         drop((closed, done));
-        assert_eq!(outcomes.iter().count(), 100);
+        assert_eq!(outcomes.iter().sum::<u32>(), 100);
     }
 }

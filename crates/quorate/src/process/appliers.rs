@@ -283,8 +283,9 @@ mod tests {
             appliers.insert(group, Box::new(Idle));
             appliers.wake(group);
         }
-        let count =
-            |holds: fn(&Appliers) -> bool| (0..).take_while(|_: &u32| holds(&appliers)).count();
+        let count = |holds: fn(&Appliers) -> bool| {
+            (0..2_000).take_while(|_: &u32| holds(&appliers)).count()
+        };
         assert_eq!(count(Appliers::takes_thread), APPLY_THREADS_LEAST);
         now.store(quorate_host::nanoseconds(APPLY_WAIT_MAX), SeqCst);
         assert!(appliers.step() && !appliers.takes_thread(), "the rounds are quick");
