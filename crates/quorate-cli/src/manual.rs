@@ -21,14 +21,14 @@ use quorate_daemon::{check_config, demo, init, pki, proxy, qkd, server_grammar, 
 
 /// The commands under their headings, in the order of the help.
 const GROUPS: &[help::Group<'_>] = &[
-    ("Run a cluster", &["demo", "init", "server", "check-config", "grpc-proxy", "gateway"]),
+    ("Run a cluster", &["demo", "init", "server", "check-config", "pki", "grpc-proxy", "gateway"]),
     ("Use and observe a cluster", &["ctl", "top", "bench", "log"]),
     (
         "Back up, restore and migrate",
         &["backup", "snapshot", "import", "export", "hashkv", "defrag"],
     ),
-    ("Keys and trust", &["pki", "audit", "qkd", "equivocate"]),
     ("Help", &["explain", "completion", "manual", "version"]),
+    ("Experimental", &["audit", "equivocate", "qkd"]),
 ];
 
 #[derive(Debug, Subcommand)]

@@ -100,19 +100,6 @@ pub(crate) struct Global {
     #[arg(long, global = true, env = "ETCDCTL_AUTH_JWT_TOKEN", default_value = "")]
     #[arg(help_heading = "Authentication")]
     pub(crate) auth_jwt_token: String,
-    /// Sign requests to a Byzantine-safe cluster with this key, and accept only replies that f+1
-    /// members confirm; --endpoints must name every member
-    #[arg(long, global = true, env = "ETCDCTL_SIGNING_KEY_FILE", value_name = "FILE")]
-    #[arg(help_heading = "Signed requests")]
-    pub(crate) signing_key_file: Option<PathBuf>,
-    /// The root's certificate for that key; by default the key's file with the extension .crt
-    #[arg(long, global = true, env = "ETCDCTL_SIGNING_CERT_FILE", value_name = "FILE")]
-    #[arg(help_heading = "Signed requests")]
-    pub(crate) signing_cert_file: Option<PathBuf>,
-    /// The root public key that certifies users and members: root.pub
-    #[arg(long, global = true, env = "ETCDCTL_TRUSTED_ROOT_FILE", value_name = "FILE")]
-    #[arg(help_heading = "Signed requests")]
-    pub(crate) trusted_root_file: Option<PathBuf>,
     /// Maximum size of a request in bytes; 0 means 2 MiB
     #[arg(long, global = true, env = "ETCDCTL_MAX_REQUEST_BYTES", default_value_t = 0)]
     #[arg(help_heading = "Connection")]
@@ -145,6 +132,19 @@ pub(crate) struct Global {
     #[arg(long, global = true, env = "ETCDCTL_INSECURE_DISCOVERY", default_value_t = true)]
     #[arg(help_heading = "DNS discovery")]
     pub(crate) insecure_discovery: bool,
+    /// Sign requests to a Byzantine-safe cluster with this key, and accept only replies that f+1
+    /// members confirm; --endpoints must name every member
+    #[arg(long, global = true, env = "ETCDCTL_SIGNING_KEY_FILE", value_name = "FILE")]
+    #[arg(help_heading = "Signed requests")]
+    pub(crate) signing_key_file: Option<PathBuf>,
+    /// The root's certificate for that key; by default the key's file with the extension .crt
+    #[arg(long, global = true, env = "ETCDCTL_SIGNING_CERT_FILE", value_name = "FILE")]
+    #[arg(help_heading = "Signed requests")]
+    pub(crate) signing_cert_file: Option<PathBuf>,
+    /// The root public key that certifies users and members: root.pub
+    #[arg(long, global = true, env = "ETCDCTL_TRUSTED_ROOT_FILE", value_name = "FILE")]
+    #[arg(help_heading = "Signed requests")]
+    pub(crate) trusted_root_file: Option<PathBuf>,
 }
 
 impl Global {

@@ -13,6 +13,7 @@ pub(crate) mod audit;
 mod auth;
 pub(crate) mod cluster;
 mod doctor;
+mod examples;
 mod forecast;
 pub(crate) mod hints;
 mod keys;
@@ -58,11 +59,12 @@ const GROUPS: &[Group<'static>] = &[
     ("Cluster", &["member", "endpoint", "move-leader", "upgrade", "downgrade"]),
     ("Maintenance", &["doctor", "support-bundle", "alarm", "compaction", "defrag", "check"]),
     ("Backups", &["backup", "archive", "snapshot", "make-mirror", "standby"]),
-    ("Security", &["auth", "user", "role", "audit"]),
+    ("Security", &["auth", "user", "role"]),
     ("TiKV API", &["raw", "transaction", "region", "store", "settings"]),
     ("Sites and placement", &["site", "device", "place"]),
-    ("Advice", &["advice", "recovery", "tune", "forecast"]),
+    ("Advice", &["advice", "recovery"]),
     ("Other", &["version", "completion", "options"]),
+    ("Experimental", &["audit", "tune", "forecast"]),
 ];
 
 impl Program {
@@ -107,24 +109,28 @@ enum Task {
 #[derive(Debug, Subcommand)]
 enum Verb {
     /// Write a key
-    #[command(alias = "p")]
+    #[command(alias = "p", after_help = examples::PUT)]
     Put(kv::PutArgs),
     /// Read a key or a range of keys
+    #[command(after_help = examples::GET)]
     Get(kv::GetArgs),
     /// Delete a key or a range of keys
+    #[command(after_help = examples::DEL)]
     Del(kv::DelArgs),
     /// Run a transaction read from standard input
     // The aliases keep abbreviations that the verbs of TiKV's API would make ambiguous.
     #[command(alias = "t")]
     Txn(txn::TxnArgs),
     /// Watch keys or prefixes for changes
+    #[command(after_help = examples::WATCH)]
     Watch(watch::WatchArgs),
     /// Grant, renew, list and revoke leases
-    #[command(subcommand)]
+    #[command(subcommand, after_help = examples::LEASE)]
     Lease(lease::LeaseVerb),
     /// Compact the history up to a revision
     Compaction(kv::CompactionArgs),
     /// Show the health, status, hashes and links of endpoints
+    #[command(after_help = examples::ENDPOINT)]
     Endpoint(endpoint::EndpointArgs),
     /// Acquire a named lock
     Lock(concurrency::LockArgs),
@@ -134,7 +140,7 @@ enum Verb {
     #[command(subcommand)]
     Alarm(alarm::AlarmVerb),
     /// List, add, remove and replace members
-    #[command(subcommand)]
+    #[command(subcommand, after_help = examples::MEMBER)]
     Member(member::MemberVerb),
     /// Transfer leadership to another member
     MoveLeader(move_leader::MoveLeaderArgs),
@@ -159,6 +165,7 @@ enum Verb {
     #[command(subcommand)]
     Standby(standby::StandbyVerb),
     /// Diagnose current and impending problems, and suggest remedies
+    #[command(after_help = examples::DOCTOR)]
     Doctor {
         /// With -w json, also print the list of checks and each process's report
         #[arg(long)]
@@ -338,6 +345,21 @@ mod tests {
     #[test]
     fn every_verb_is_in_one_help_group() {
         assert_eq!(help::misplaced(&grammar(), GROUPS), [""; 0]);
+    }
+
+    #[test]
+    fn examples_are_valid_command_lines() {
+        let grammar = grammar();
+        let texts = grammar.get_subcommands().filter_map(clap::Command::get_after_help);
+        let text: String = texts.map(|text| text.to_string() + "\n").collect();
+        let lines: Vec<_> =
+            text.lines().filter_map(|it| it.strip_prefix("  quorate ctl ")).collect();
+        assert!(lines.contains(&"doctor"), "{text}");
+        for line in lines {
+            let words = line.split(' ').take_while(|word| *word != "<").map(Into::into).collect();
+            let parsed = syntax::parse::<Arguments>(Program::Quorate.grammar(), words);
+            assert!(parsed.is_ok(), "{line}: {parsed:?}");
+        }
     }
 
     #[test]

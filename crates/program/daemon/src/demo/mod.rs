@@ -60,9 +60,14 @@ txn.commit()
 print(client.snapshot(client.current_timestamp(), pessimistic=False).get(b"hello"))
 "#;
 
+const EXAMPLES: &str = "Examples:
+  quorate demo
+  quorate demo --nodes 5 --data-dir demo
+  quorate demo --tikv --port 12379";
+
 /// Start a local cluster to try Quorate
 #[derive(Debug, Parser)]
-#[command(name = "quorate demo")]
+#[command(name = "quorate demo", after_help = EXAMPLES)]
 struct Arguments {
     /// Number of members; the default is 4 with --consensus bft
     #[arg(long, default_value_t = 3, default_value_if("consensus", "bft", "4"), value_parser = clap::value_parser!(u16).range(1..=9))]

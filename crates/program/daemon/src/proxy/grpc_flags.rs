@@ -69,17 +69,6 @@ pub(super) struct Flags {
     #[arg(long, default_value_t = 2_147_483_647, value_name = "BYTES", help_heading = MEMBERS)]
     pub(super) max_recv_bytes: usize,
 
-    /// Sign all calls with this user's key, and accept only replies that f+1 members confirm;
-    /// --endpoints must name every member
-    #[arg(long, value_name = "FILE", help_heading = SIGNED)]
-    pub(super) signing_key_file: Option<PathBuf>,
-    /// The root's certificate for that key [default: the key's file with the extension .crt]
-    #[arg(long, value_name = "FILE", help_heading = SIGNED)]
-    pub(super) signing_cert_file: Option<PathBuf>,
-    /// The root public key that certifies users and members: root.pub
-    #[arg(long, value_name = "FILE", help_heading = SIGNED)]
-    pub(super) trusted_root_file: Option<PathBuf>,
-
     /// Certificate for clients
     #[arg(long, value_parser = path_or_empty(), value_name = "FILE", help_heading = CLIENTS)]
     pub(super) cert_file: Option<PathBuf>,
@@ -113,6 +102,17 @@ pub(super) struct Flags {
     /// Open calls of one connection; 0 for the most
     #[arg(long, default_value_t = 1 << 20, value_name = "COUNT", help_heading = CLIENTS)]
     pub(super) max_concurrent_streams: u32,
+
+    /// Sign all calls with this user's key, and accept only replies that f+1 members confirm;
+    /// --endpoints must name every member
+    #[arg(long, value_name = "FILE", help_heading = SIGNED)]
+    pub(super) signing_key_file: Option<PathBuf>,
+    /// The root's certificate for that key [default: the key's file with the extension .crt]
+    #[arg(long, value_name = "FILE", help_heading = SIGNED)]
+    pub(super) signing_cert_file: Option<PathBuf>,
+    /// The root public key that certifies users and members: root.pub
+    #[arg(long, value_name = "FILE", help_heading = SIGNED)]
+    pub(super) trusted_root_file: Option<PathBuf>,
 
     #[command(flatten)]
     unsupported: Unsupported,

@@ -50,9 +50,11 @@ pub(super) fn short() -> String {
     )
 }
 
-/// The text of `--help`: all flags, by topic.
+/// The text of `--help`: the examples, and all flags by topic.
 pub(super) fn long(program: &str) -> String {
-    let mut lines = vec![format!("{ABOUT}\nUsage: {program} [flags]\n"), wrapped(0, SYNTAX)];
+    let examples = EXAMPLES.replace("quorate server", program);
+    let mut lines =
+        vec![format!("{ABOUT}\nUsage: {program} [flags]\n\n{examples}\n"), wrapped(0, SYNTAX)];
     for (heading, flags) in TOPICS {
         lines.push(format!("\n{heading}:"));
         for flag in flags.iter().filter(|flag| !is_old_name(flag)) {

@@ -54,9 +54,9 @@ pub(super) const TOPICS: &[(&str, &[Flag])] = &[
     ("Advice and leader placement", advice::FLAGS),
     ("Sites", sites::FLAGS),
     ("Standby", standby::FLAGS),
+    ("Discovery", discovery::FLAGS),
     ("Consensus mode", consensus::FLAGS),
     ("Quantum keys and entropy", quantum::FLAGS),
-    ("Discovery", discovery::FLAGS),
     #[cfg(feature = "mutants")]
     (INJECTED_BUGS, mutants::FLAGS),
 ];

@@ -1,0 +1,38 @@
+//! The examples in the help of the common verbs. Each works against `quorate demo`.
+
+pub(super) const PUT: &str = "Examples:
+  quorate ctl put /app/mode fast
+  quorate ctl put /app/mode safe --prev-kv
+  quorate ctl put /app/config < config.yaml";
+
+pub(super) const GET: &str = "Examples:
+  quorate ctl get /app/mode
+  quorate ctl get /app/ --prefix --keys-only
+  quorate ctl get /app/mode --rev 2 -w json";
+
+pub(super) const DEL: &str = "Examples:
+  quorate ctl del /app/mode
+  quorate ctl del /app/ --prefix --prev-kv";
+
+pub(super) const WATCH: &str = "Examples:
+  quorate ctl watch /app/ --prefix
+  quorate ctl watch /app/mode --rev 2 --prev-kv";
+
+pub(super) const LEASE: &str = "Examples:
+  quorate ctl lease grant 60
+  quorate ctl lease list";
+
+pub(super) const ENDPOINT: &str = "Examples:
+  quorate ctl endpoint health --cluster
+  quorate ctl endpoint status --cluster -w table";
+
+pub(super) const MEMBER: &str = "Examples:
+  quorate ctl member list -w table
+  quorate ctl member add node4 --peer-urls http://127.0.0.1:2680 --learner
+  quorate ctl member replace node3
+  quorate ctl member remove node2";
+
+pub(super) const DOCTOR: &str = "Examples:
+  quorate ctl doctor
+  quorate ctl doctor --production
+  quorate ctl doctor -w json --full";
