@@ -180,8 +180,12 @@ impl Process {
     fn create_missing(self: &Arc<Self>, now: Mono, records: &Records) {
         // Under this lock a finished job's replica is either listed as in work, or in the process.
         let mut absent = self.absent.lock();
-        let needs =
-            |id: &u64| self.group(GroupId(*id)).is_none() && self.needs_replica(records, *id);
+        // Records that are being replayed may still place a group here that was deleted since.
+        let needs = |id: &u64| {
+            self.group(GroupId(*id)).is_none()
+                && self.needs_replica(records, *id)
+                && !self.host.has_removed(GroupId(*id))
+        };
         let stays = |id: &u64, (_, retry_at): &(_, Mono)| now < *retry_at && needs(id);
         absent.creating.retain(|id, failed| failed.as_ref().is_none_or(|it| stays(id, it)));
         let is_due = |id: &u64| !absent.creating.contains_key(id) && needs(id);

@@ -91,6 +91,11 @@ impl Host {
         self.replicas.get(group)
     }
 
+    /// Whether this directory has the tombstone of `group`.
+    pub fn has_removed(&self, group: GroupId) -> bool {
+        self.replicas.check_free(group) == Err(Error::Removed)
+    }
+
     /// Creates the empty state of a group that is to be [added](Self::add_group), and removes what
     /// a crash left of an earlier attempt.
     ///
