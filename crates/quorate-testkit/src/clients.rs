@@ -1,11 +1,9 @@
 //! Simulated clients. Each sends one request at a time, and tries the next member after a failure.
 
-use std::sync::Arc;
+use std::{rc::Rc, sync::Arc};
 
 use parking_lot::Mutex;
-use quorate::{Error, RequestId};
-use quorate_host::Waiter;
-use quorate_node::Scope;
+use quorate::{Error, RequestId, StateMachine, simulation};
 
 use crate::{
     AnswerOf, Random, Test,
@@ -13,7 +11,8 @@ use crate::{
     failure::Breach,
     judge::Read,
     sessions::ClientSession,
-    witness::{Told, Witness, seal},
+    story::in_group,
+    witness::{Held, Told, Witness, seal},
     world::{Event, World},
 };
 
@@ -25,19 +24,27 @@ const AGAIN_NS: u64 = 50 * MS;
 const INSISTED: u64 = 1 << 40;
 /// The first label of the random streams that belong to operations.
 const OPERATIONS: u64 = 1 << 20;
+/// The first label of the random streams that choose the operations' groups.
+const ROUTES: u64 = 1 << 50;
+/// The share of a further group's operations that go to a member that has or had it, in percent.
+const WELL_ROUTED: u64 = 90;
 
 /// The replies that clients have yet to process, each with its request's number.
-pub(crate) type Heard<T> = Arc<Mutex<Vec<(u64, Reply<AnswerOf<T>>)>>>;
+pub(crate) type Heard<T> = Arc<Mutex<Vec<(u64, Reply<<T as Test>::Machine>)>>>;
+
+/// A member's handle of one group.
+type Handle<T> = quorate::Member<Witness<<T as Test>::Machine>>;
 
 /// A reply from the library.
-#[derive(Debug)]
-pub(crate) enum Reply<A> {
-    Command(Result<Told<A>, quorate_host::Error>),
-    /// The read barrier has passed, so the state may be read.
-    Read(Result<(), quorate_host::Error>),
-    Opened(Result<RequestId, Error>),
+pub(crate) enum Reply<M: StateMachine> {
+    Command(Told<M::Answer>),
+    /// The read barrier has passed, so this state may be read.
+    Read(Held<M>),
+    Opened(RequestId),
     /// The reply to a command in a session.
-    Once(Result<Told<A>, Error>),
+    Once(Told<M::Answer>),
+    /// The error of any request of a client.
+    Failed(Error),
     Operator(Result<(), Error>),
 }
 
@@ -46,8 +53,8 @@ pub(crate) enum Reply<A> {
 pub(crate) struct Client {
     /// The member that gets its requests.
     pub(crate) member: usize,
-    /// Whether it retries at the same member until a request succeeds.
-    insists: bool,
+    /// The group that it asks at the same member until a request succeeds.
+    insists: Option<u64>,
     pub(crate) question: Option<Question>,
     pub(crate) session: Option<ClientSession>,
 }
@@ -56,6 +63,7 @@ pub(crate) struct Client {
 #[derive(Clone, Debug)]
 pub(crate) struct Question {
     pub(crate) number: u64,
+    pub(crate) group: u64,
     /// The index of the newest acknowledged command when the request was sent.
     floor: u64,
     /// The random stream that selects the query, if this is a read.
@@ -67,20 +75,20 @@ impl Client {
     pub(crate) fn new(member: usize, has_session: bool) -> Self {
         Self {
             member,
-            insists: false,
+            insists: None,
             question: None,
             session: has_session.then(ClientSession::default),
         }
     }
 
-    /// A client that retries at this member until a request succeeds.
-    pub(crate) fn insisting(member: usize) -> Self {
-        Self { insists: true, ..Self::new(member, false) }
+    /// A client that asks this member and group until a request succeeds.
+    pub(crate) fn insisting(member: usize, group: u64) -> Self {
+        Self { insists: Some(group), ..Self::new(member, false) }
     }
 
     /// Whether the client has no request in flight or to retry.
     pub(crate) fn is_idle(&self) -> bool {
-        !self.insists && self.question.is_none() && !self.repeats()
+        self.insists.is_none() && self.question.is_none() && !self.repeats()
     }
 
     /// Whether it has a command to send again.
@@ -109,62 +117,95 @@ impl<T: Test> World<'_, T> {
         if client.repeats() {
             return self.ask_once(number);
         }
-        let insisted = client.insists.then_some(INSISTED + number as u64);
+        let group = client.insists;
+        let insisted = group.map(|_| INSISTED + number as u64);
         let Some(operation) = insisted.or_else(|| self.operations.pop_front()) else {
             return Ok(());
         };
         let mut random = Random::fork(self.draft.seed, OPERATIONS + operation);
         let is_read = random.percent(READS) && insisted.is_none();
-        self.ask(number, is_read, random)
+        let group = group.unwrap_or_else(|| self.route(number, operation));
+        self.ask(number, group, is_read, random)
     }
 
-    fn ask(&mut self, number: usize, is_read: bool, mut random: Random) -> Result<(), Breach> {
+    /// Chooses the group of an operation, and usually takes the client to a member that has it.
+    fn route(&mut self, number: usize, operation: u64) -> u64 {
+        let mut random = Random::fork(self.draft.seed, ROUTES + operation);
+        let group = random.below(self.draft.groups + 1);
+        let members = self.members.iter().enumerate();
+        let holders: Vec<_> = members.filter(|(_, it)| it.index(group).is_some()).collect();
+        if let Some((member, _)) = holders.get(random.position(holders.len()))
+            && let Some(client) = self.clients.get_mut(number)
+            && group != 0
+            && random.percent(WELL_ROUTED)
+        {
+            client.member = *member;
+        }
+        group
+    }
+
+    #[allow(deprecated, reason = "the recorder's commands are bytes")]
+    fn ask(
+        &mut self,
+        number: usize,
+        group: u64,
+        is_read: bool,
+        mut random: Random,
+    ) -> Result<(), Breach> {
         self.proposals += 1;
-        let question = self.proposals;
+        let asked = self.proposals;
         let Some(client) = self.clients.get_mut(number) else { return Ok(()) };
         let at = client.member;
-        let floor = self.judge.acknowledged();
-        let asked = Question { number: question, floor, random: random.clone() };
+        let floor = self.judges.of(group).acknowledged();
+        let question = Question { number: asked, group, floor, random: random.clone() };
         if let Some(session) = client.session.as_mut().filter(|_| !is_read) {
-            session.unanswered = Some((asked, self.test.command(&mut random)));
+            session.unanswered = Some((question, self.test.command(&mut random)));
             return self.ask_once(number);
         }
-        client.question = Some(asked);
-        let Some(member) = self.members.get(at) else { return Ok(()) };
-        member.tell_time(self.now);
-        let Some(running) = &member.running else { return Ok(()) };
-        let heard = Arc::clone(&self.heard);
-        let who = format!("client {} asks member {}", number + 1, at + 1);
+        client.question = Some(question);
+        let who = format!("client {} asks member {}{}", number + 1, at + 1, in_group(group));
         if is_read {
             self.story.tell(self.now, format!("{who} to read"));
-            let tell = move |outcome| heard.lock().push((question, Reply::Read(outcome)));
-            running.sides.replica.read(Waiter::Call(Box::new(tell)));
+            self.call(at, group, asked, async |member| {
+                member.read(|witness| Reply::Read(Arc::clone(&witness.state))).await
+            });
         } else {
             let command = self.test.command(&mut random);
             self.story.tell(self.now, format!("{who}: {}", self.test.show(&command)));
-            let tell = move |outcome| heard.lock().push((question, Reply::Command(outcome)));
-            let waiter = Some((Waiter::Call(Box::new(tell)), None));
-            let (replica, pending) = (&running.sides.replica, &running.sides.pending);
-            replica.propose(pending, &seal(question, &command), Scope::Anywhere, waiter);
+            self.call(at, group, asked, async move |member| {
+                member.propose(seal(asked, &command)).await.map(Reply::Command)
+            });
         }
         self.settle(at)
     }
 
-    /// Starts a call of the library's API at a running member. The reply is recorded under the
-    /// request number `asked`.
+    /// Starts a call of the library's API, with a running member's handle of `group`. The reply is
+    /// recorded under the request number `asked`.
     pub(crate) fn call(
         &mut self,
         at: usize,
+        group: u64,
         asked: u64,
-        call: impl AsyncFnOnce(quorate::Member<Witness<T::Machine>>) -> Reply<AnswerOf<T>> + 'static,
+        call: impl AsyncFnOnce(Handle<T>) -> Result<Reply<T::Machine>, Error> + 'static,
     ) {
         let Some(member) = self.members.get_mut(at) else { return };
         member.tell_time(self.now);
         let Some(running) = &mut member.running else { return };
-        let (heard, handle) = (Arc::clone(&self.heard), running.member.clone());
+        let (heard, first) = (Arc::clone(&self.heard), running.member.clone());
+        let handles = Rc::clone(&running.handles);
         running.calls.push(Box::pin(async move {
-            let reply = call(handle).await;
-            heard.lock().push((asked, reply));
+            let attempt = async {
+                let kept = handles.borrow().get(&group).cloned();
+                let handle = match kept {
+                    _ if group == 0 => first,
+                    Some(handle) => handle,
+                    None => simulation::replica(&first, group).ok_or(Error::NotHere)?,
+                };
+                handles.borrow_mut().insert(group, handle.clone());
+                call(handle).await
+            };
+            let reply = attempt.await.inspect_err(|_| drop(handles.borrow_mut().remove(&group)));
+            heard.lock().push((asked, reply.unwrap_or_else(Reply::Failed)));
         }));
     }
 
@@ -176,41 +217,16 @@ impl<T: Test> World<'_, T> {
                 self.operated(outcome)?;
                 continue;
             }
-            let waits = |client: &Client| {
-                client.question.as_ref().is_some_and(|question| question.number == asked)
-            };
-            let Some(number) = self.clients.iter().position(waits) else { continue };
-            let client = self.clients.get_mut(number);
-            let Some((at, question)) =
-                client.and_then(|client| Some((client.member, client.question.take()?)))
-            else {
-                continue;
-            };
-            let outcome = match reply {
-                Reply::Command(Ok(told)) => Ok(self.answered(&question, &told)?),
-                Reply::Read(Ok(())) => Ok(self.look(at, question)?),
-                Reply::Command(Err(error)) => {
-                    let error = Error::from(error);
-                    if error.has_no_effect() {
-                        self.judge.refuse(asked)?;
-                    }
-                    Err(error)
-                }
-                Reply::Read(Err(error)) => Err(Error::from(error)),
-                Reply::Opened(opened) => {
-                    let client = self.clients.get_mut(number);
-                    if let Some(session) = client.and_then(|client| client.session.as_mut()) {
-                        session.request = opened.ok();
-                    }
-                    opened.map(|request| request.to_string())
-                }
-                Reply::Once(reply) => self.heard_once(number, &question, reply)?,
-                Reply::Operator(_) => continue,
-            };
+            let question = self.clients.iter_mut().enumerate().find_map(|(number, client)| {
+                Some((number, client.question.take_if(|question| question.number == asked)?))
+            });
+            let Some((number, question)) = question else { continue };
+            let group = question.group;
+            let outcome = self.check(number, question, reply).map_err(|it| it.of_group(group))?;
             let words = outcome.as_ref().map_or_else(ToString::to_string, Clone::clone);
             self.story.tell(self.now, format!("client {} receives: {words}", number + 1));
             if let Some(client) = self.clients.get_mut(number).filter(|_| outcome.is_ok()) {
-                client.insists = false;
+                client.insists = None;
                 self.answered_at = self.now;
             }
             self.go_on(number, outcome.is_err());
@@ -218,27 +234,54 @@ impl<T: Test> World<'_, T> {
         Ok(())
     }
 
+    /// Checks a reply against its group's history, and returns the outcome that the client sees.
+    fn check(
+        &mut self,
+        number: usize,
+        question: Question,
+        reply: Reply<T::Machine>,
+    ) -> Result<Result<String, Error>, Breach> {
+        let repeats = self.clients.get(number).is_some_and(Client::repeats);
+        Ok(match reply {
+            Reply::Command(told) => Ok(self.answered(&question, &told)?),
+            Reply::Read(state) => Ok(self.look(&state, question)?),
+            Reply::Opened(request) => {
+                let client = self.clients.get_mut(number);
+                if let Some(session) = client.and_then(|client| client.session.as_mut()) {
+                    session.requests.insert(question.group, request);
+                }
+                Ok(request.to_string())
+            }
+            Reply::Once(told) => self.heard_once(number, &question, Ok(told))?,
+            Reply::Failed(error) if repeats => self.heard_once(number, &question, Err(error))?,
+            Reply::Failed(error) => {
+                if error.has_no_effect() {
+                    self.judges.of_mut(question.group).refuse(question.number)?;
+                }
+                Err(error)
+            }
+            Reply::Operator(outcome) => outcome.map(|()| String::new()),
+        })
+    }
+
     pub(crate) fn answered(
         &mut self,
         question: &Question,
         told: &Told<AnswerOf<T>>,
     ) -> Result<String, Breach> {
-        let answer = self.judge.answer_of(told)?;
-        self.judge.answered(question.number, question.floor, told.index, &answer)?;
+        let judge = self.judges.of_mut(question.group);
+        let answer = judge.answer_of(told)?;
+        judge.answered(question.number, question.floor, told.index, &answer)?;
         Ok(format!("{answer:?} (index {})", told.index))
     }
 
-    /// Reads the state of a member whose read barrier has passed.
-    fn look(&mut self, at: usize, question: Question) -> Result<String, Breach> {
-        let member = self.members.get(at).and_then(|member| member.running.as_ref());
-        let Some(running) = member else { return Ok(String::new()) };
-        let Question { floor, random, .. } = question;
-        let machine = running.sides.machine.read();
-        let said = self.test.read(&machine.machine, &mut random.clone());
-        let index = machine.index;
-        drop(machine);
+    /// Reads a state whose read barrier has passed.
+    fn look(&mut self, state: &Held<T::Machine>, question: Question) -> Result<String, Breach> {
+        let Question { group, floor, random, .. } = question;
+        let state = state.lock();
+        let (said, index) = (self.test.read(&state.machine, &mut random.clone()), state.index);
         let words = format!("{said:?} (after index {index})");
-        self.judge.read(Read { index, random, said, floor })?;
+        self.judges.of_mut(group).read(Read { index, random, said, floor })?;
         Ok(words)
     }
 
@@ -246,7 +289,7 @@ impl<T: Test> World<'_, T> {
     fn go_on(&mut self, number: usize, is_disappointed: bool) {
         let count = self.members.len();
         let Some(client) = self.clients.get_mut(number) else { return };
-        if is_disappointed && !client.insists {
+        if is_disappointed && client.insists.is_none() {
             client.member = (client.member + 1) % count;
         }
         let wait = if is_disappointed { AGAIN_NS } else { self.random.below(2 * self.draft.pause) };

@@ -23,6 +23,7 @@ struct Cutter<'a, T> {
 pub(crate) fn cut<T: Test>(test: &T, whole: Draft, breach: Breach, story: Story) -> Failure {
     let mut cutter = Cutter { test, runs: 0, best: (whole.clone(), breach, story) };
     cutter.fewer_members();
+    cutter.fewer_groups();
     cutter.maybe(|draft| draft.network = Network::CALM);
     cutter.thin(|draft| &mut draft.faults);
     cutter.maybe(|draft| draft.clients = 1);
@@ -52,6 +53,14 @@ impl<T: Test> Cutter<'_, T> {
     fn fewer_members(&mut self) {
         for members in 1..self.best.0.members {
             if self.maybe(|draft| draft.members = members) {
+                return;
+            }
+        }
+    }
+
+    fn fewer_groups(&mut self) {
+        for groups in 0..self.best.0.groups {
+            if self.maybe(|draft| draft.groups = groups) {
                 return;
             }
         }

@@ -34,6 +34,19 @@ pub(crate) enum Kind {
     OneWay(usize, usize),
     /// A member is replaced after losing its disk, or else removed and added again.
     Change { member: usize, loses_disk: bool },
+    /// The further group of this number changes.
+    Group(u64, GroupChange),
+}
+
+/// A change of a group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum GroupChange {
+    /// It moves to the members whose bit is set. One that it leaves may discard its replica.
+    Move {
+        to: u64,
+        discards: bool,
+    },
+    Remove,
 }
 
 /// A fault with its start and duration, in nanoseconds.
@@ -63,6 +76,12 @@ impl fmt::Display for Fault {
             Kind::Change { member, .. } => {
                 return write!(f, "the replacement of member {} begins", member + 1);
             }
+            Kind::Group(group, GroupChange::Move { .. }) => {
+                return write!(f, "group {group} is to move");
+            }
+            Kind::Group(group, GroupChange::Remove) => {
+                return write!(f, "group {group} is to be removed");
+            }
         }?;
         write!(f, ", for {seconds}.{millis:03} s")
     }
@@ -91,6 +110,8 @@ impl Network {
 pub(crate) struct Draft {
     pub(crate) seed: u64,
     pub(crate) members: usize,
+    /// The number of groups beside the first.
+    pub(crate) groups: u64,
     pub(crate) clients: usize,
     /// The operations' numbers. An operation is derived from its number and the seed.
     pub(crate) operations: Vec<u64>,
@@ -103,11 +124,15 @@ pub(crate) struct Draft {
 
 impl fmt::Display for Draft {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { members, clients, operations, faults, .. } = self;
+        let Self { members, groups, clients, operations, faults, .. } = self;
         let network = if self.network == Network::CALM { "good" } else { "bad" };
+        write!(f, "members: {members}, ")?;
+        if *groups > 0 {
+            write!(f, "further groups: {groups}, ")?;
+        }
         write!(
             f,
-            "members: {members}, clients: {clients}, operations: {}, faults: {}, network: {network}",
+            "clients: {clients}, operations: {}, faults: {}, network: {network}",
             operations.len(),
             faults.len()
         )
@@ -142,7 +167,26 @@ impl Draft {
         let pause = if random.percent(50) { spread } else { spread / 4 };
         let snapshot_count = random.within(2, 30);
         let operations = (0..plan.operations).collect();
-        Self { seed, members, clients, operations, pause, faults, network, snapshot_count }
+        let groups = 0;
+        Self { seed, members, groups, clients, operations, pause, faults, network, snapshot_count }
+    }
+
+    /// Adds further groups, with up to three changes for each.
+    pub(crate) fn with_groups(mut self, groups: u64) -> Self {
+        let random = &mut Random::fork(self.seed, 4);
+        for group in 1..=groups {
+            for _ in 0..random.below(4) {
+                let change = if random.percent(15) {
+                    GroupChange::Remove
+                } else {
+                    GroupChange::Move { to: random.draw(), discards: random.percent(40) }
+                };
+                let kind = Kind::Group(group, change);
+                self.faults.push(Fault { at: random.below(FAULTS_NS), lasts: 0, kind });
+            }
+        }
+        self.faults.sort_by_key(|fault| fault.at);
+        Self { groups, ..self }
     }
 
     /// The time at which the last fault ends.

@@ -18,7 +18,8 @@ pub enum Promise {
     Linearizable,
     /// An acknowledged command stays in the log, at its index, and is applied exactly once.
     Durable,
-    /// After the last fault every member answers again, and all reach the same state.
+    /// After the last fault every member answers again, all reach the same state, and every move
+    /// and removal ends.
     Progress,
     /// No command, snapshot or crash makes a member panic or stop with an error.
     Survives,
@@ -52,6 +53,14 @@ impl Breach {
     pub(crate) fn new(promise: Promise, evidence: impl Into<String>) -> Self {
         Self { promise, evidence: evidence.into() }
     }
+
+    /// Names the group in whose history it was found, unless that is the first.
+    pub(crate) fn of_group(self, group: u64) -> Self {
+        if group == 0 {
+            return self;
+        }
+        Self::new(self.promise, format!("In group {group}: {}", self.evidence))
+    }
 }
 
 /// A run that broke a promise, after shrinking.
@@ -74,11 +83,7 @@ impl fmt::Display for Failure {
         writeln!(f, "seed {seed} breaks a promise: {promise}\n\n{evidence}\n")?;
         writeln!(f, "Shrunk to {cut}; the original run had {whole}.\n")?;
         writeln!(f, "{story}")?;
-        write!(
-            f,
-            "To repeat this run: `Plan {{ seeds: {seed}..{}, ..plan }}`, with the plan of this test",
-            seed + 1
-        )
+        write!(f, "To repeat this run, set the seeds of this test to `{seed}..{}`", seed + 1)
     }
 }
 

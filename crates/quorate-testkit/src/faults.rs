@@ -32,7 +32,10 @@ impl<T: Test> World<'_, T> {
             Kind::Isolate(member) => self.cut(until, |from, to| (from == member) != (to == member)),
             Kind::Split(side) => self.cut(until, |from, to| side >> from & 1 != side >> to & 1),
             Kind::OneWay(from, to) => self.cut(until, |one, other| (one, other) == (from, to)),
-            Kind::Change { member, loses_disk } => self.plan_change(member, loses_disk),
+            Kind::Change { member, loses_disk } => {
+                self.plan(|it| it.change_member(member, loses_disk));
+            }
+            Kind::Group(group, change) => self.plan(|it| it.change_group(group, change)),
         }
     }
 
@@ -55,11 +58,10 @@ impl<T: Test> World<'_, T> {
         let Some(running) = &member.running else { return };
         // Crash the disk first, so that no destructor can still write to it.
         member.disk.crash(style, seed);
-        let crashed = self.judge.is_on_disk().then(|| {
-            std::mem::replace(&mut running.sides.machine.write().machine, self.test.machine())
-        });
+        let crashed = running.machines.take_survivors(|| self.test.machine());
         (member.running, member.paused_until) = (None, 0);
-        member.survivor = crashed.map(|crashed| self.test.after_crash(crashed, &mut self.random));
+        let survive = |(group, it)| (group, self.test.after_crash(it, &mut self.random));
+        member.survivors = crashed.into_iter().map(survive).collect();
         self.lose_operator(number);
         self.lose_clients(number);
         for peer in (0..self.members.len()).filter(|peer| *peer != number) {

@@ -3,68 +3,46 @@
 //!
 //! ## What you write
 //!
-//! Implement [`Test`], which creates your [state machine](quorate::TryStateMachine) and generates
-//! the clients' commands and reads. Then make one call in a `#[test]`:
+//! Implement [`Workload`], which creates your [state machine](quorate::Machine) and generates the
+//! clients' commands and reads. Then run a [`Simulation`] in a `#[test]`:
 //!
 //! ```
-//! use quorate::{BoxError, TryStateMachine};
-//! use quorate_testkit::{Model, Plan, Random, Test};
+//! use quorate::{Batch, BoxError, Machine, MessagePack};
+//! use quorate_testkit::{Random, Simulation, Workload};
 //!
 //! /// A sum that every client adds to.
-//! #[derive(Default)]
+//! #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
 //! struct Sum(u64);
 //!
-//! impl TryStateMachine for Sum {
+//! impl Machine for Sum {
+//!     type Command = u64;
 //!     type Answer = u64;
-//!     fn apply(&mut self, _index: u64, command: &[u8]) -> u64 {
-//!         self.0 += command.len() as u64;
-//!         self.0
-//!     }
-//!     fn snapshot(&self) -> Result<Vec<u8>, BoxError> {
-//!         Ok(self.0.to_le_bytes().to_vec())
-//!     }
-//!     fn restore(&mut self, snapshot: &[u8]) -> Result<(), BoxError> {
-//!         self.0 = u64::from_le_bytes(snapshot.try_into()?);
-//!         Ok(())
+//!     type Codec = MessagePack;
+//!     type Snapshot = Self;
+//!     fn apply(&mut self, batch: Batch<u64>) -> Result<Vec<u64>, BoxError> {
+//!         Ok(batch.map(|_index, added| {
+//!             self.0 += added;
+//!             self.0
+//!         }))
 //!     }
 //! }
 //!
 //! struct Adding;
 //!
-//! impl Test for Adding {
+//! impl Workload for Adding {
 //!     type Machine = Sum;
 //!     fn machine(&self) -> Sum {
 //!         Sum::default()
 //!     }
-//!     fn command(&self, random: &mut Random) -> Vec<u8> {
-//!         vec![b'+'; random.below(4) as usize]
+//!     fn command(&self, random: &mut Random) -> u64 {
+//!         random.below(4)
 //!     }
 //!     fn read(&self, sum: &Sum, _: &mut Random) -> String {
 //!         sum.0.to_string()
 //!     }
-//!     fn model(&self) -> Box<dyn Model<u64>> {
-//!         Box::new(All::default())
-//!     }
 //! }
 //!
-//! /// An independent model. Without one, only disagreements between members are found.
-//! #[derive(Default)]
-//! struct All(Vec<u8>);
-//!
-//! impl Model<u64> for All {
-//!     fn apply(&mut self, _index: u64, command: &[u8]) -> u64 {
-//!         self.0.extend(command);
-//!         self.0.len() as u64
-//!     }
-//!     fn read(&self, _: &mut Random) -> Option<String> {
-//!         Some(self.0.len().to_string())
-//!     }
-//! }
-//!
-//! // #[test]
-//! // fn sum_survives_bad_worlds() {
-//! quorate_testkit::check(Plan { seeds: 0..5, ..Plan::default() }, Adding);
-//! // }
+//! Simulation::new(Adding).seeds(0..2).check();
 //! ```
 //!
 //! A thousand seeds take a minute with `cargo test --release`, and more than ten without.
@@ -78,9 +56,15 @@
 //! snapshots. Every [`Promise`] is checked throughout.
 //!
 //! An operator removes members, adds them again, and replaces those whose disks are lost. Snapshots
-//! are written after later commands were applied, and read in short pieces. If the state machine
-//! has an [`AnswerCodec`](quorate::AnswerCodec), some clients retry their commands in sessions. An
-//! on-disk state machine goes through [`Test::after_crash`] at each crash.
+//! are written after later commands were applied, and read in short pieces. Some clients retry
+//! their commands in sessions. An on-disk state machine goes through [`Workload::after_crash`] at
+//! each crash.
+//!
+//! With [`Simulation::groups`] the cluster has further groups, which the library opens through its
+//! factory. The operator moves them, also while they still move, discards the replicas that they
+//! leave, and removes groups and their members. Each group's history is checked by itself, so a
+//! replica that lost a command or answers from an empty state is found. After the last fault every
+//! move must end, and no replica of a removed group may remain.
 //!
 //! After each run its log is replayed in batches of other sizes. An on-disk state machine then also
 //! crashes inside `apply` and `restore`, at each [`crash_point`]. [`check_log_storage`] does the
@@ -92,11 +76,12 @@
 //!
 //! ## What it can't see
 //!
-//! It misses a wrong answer or read that all members agree on, unless a [`Model`] contradicts it.
-//! It misses a dependency on something that is constant during a test, such as the host name, and
-//! usually on a clock that is read in whole seconds. Disks fail only by losing their unsynced
-//! writes, or all data. A call without a [`crash_point`] is never interrupted. A cluster has one
-//! group.
+//! It misses a wrong answer or read that all members agree on, unless a [`ReferenceModel`]
+//! contradicts it. It misses a dependency on something that is constant during a test, such as the
+//! host name, and usually on a clock that is read in whole seconds. Disks fail only by losing their
+//! unsynced writes, or all data. A call without a [`crash_point`] is never interrupted.
+
+#![allow(unexpected_cfgs, reason = "only the listing of promised items sets `quorate_api`")]
 
 mod clients;
 mod crash_point;
@@ -105,17 +90,22 @@ mod draft;
 mod evidence;
 mod failure;
 mod faults;
+mod groups;
 mod judge;
 mod log_storage;
+mod machines;
 mod member;
 mod network;
 mod operator;
+mod placement;
 mod ports;
 mod random;
 mod sessions;
+mod simulation;
 mod story;
 mod test;
 mod witness;
+mod workload;
 mod world;
 
 use std::ops::{Range, RangeInclusive};
@@ -124,9 +114,12 @@ pub use crash_point::crash_point;
 pub use failure::{Failure, Promise};
 pub use log_storage::{LogStorageFailure, LogStorageTest, check_log_storage, judge_log_storage};
 pub use random::Random;
+pub use simulation::Simulation;
 pub use test::{AnswerOf, Model, Test};
+pub use workload::{ReferenceModel, Workload};
 
 /// The seeds to run, and the size of each run.
+#[cfg_attr(not(quorate_api), doc(hidden))]
 #[derive(Clone, Debug)]
 pub struct Plan {
     /// The seeds, one run each.
@@ -150,11 +143,13 @@ impl Default for Plan {
 ///
 /// # Panics
 /// If a promise is broken. The message is the [`Failure`].
+#[cfg_attr(not(quorate_api), doc(hidden))]
+#[deprecated = "implement `Workload`, and call `Simulation::check`"]
 #[track_caller]
 #[allow(clippy::panic, reason = "this is how a test fails")]
 #[allow(clippy::needless_pass_by_value, reason = "a call in a test is one line")]
 pub fn check<T: Test>(plan: Plan, test: T) {
-    if let Err(failure) = judge(&plan, &test) {
+    if let Err(failure) = simulation::run_all(&plan, 0, &test) {
         panic!("{failure}");
     }
 }
@@ -163,13 +158,8 @@ pub fn check<T: Test>(plan: Plan, test: T) {
 ///
 /// # Errors
 /// The first run that breaks a promise.
+#[cfg_attr(not(quorate_api), doc(hidden))]
+#[deprecated = "implement `Workload`, and call `Simulation::judge`"]
 pub fn judge<T: Test>(plan: &Plan, test: &T) -> Result<(), Box<Failure>> {
-    for seed in plan.seeds.clone() {
-        let draft = draft::Draft::new(plan, seed);
-        let (outcome, story) = world::run(test, &draft);
-        if let Err(breach) = outcome {
-            return Err(Box::new(cut::cut(test, draft, breach, story)));
-        }
-    }
-    Ok(())
+    simulation::run_all(plan, 0, test)
 }

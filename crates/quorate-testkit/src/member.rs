@@ -1,17 +1,20 @@
 //! A simulated member: the real library on an in-memory disk, with a simulated clock.
 
 use std::{
+    cell::RefCell,
     collections::BTreeMap,
     pin::Pin,
+    rc::Rc,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering::SeqCst},
     },
     task::{Context, Waker},
+    time::Duration,
 };
 
 use quorate::{
-    Config, StateMachine,
+    Config, ReplicaState, StateMachine,
     simulation::{self, Sides},
 };
 use quorate_host::{Clock, Env, Host, NeverYield};
@@ -21,29 +24,35 @@ use quorate_vfs::MemoryVfs;
 use crate::{
     Random,
     draft::Draft,
+    machines::Machines,
     ports::{Outbox, OwnBacklog},
     witness::Witness,
 };
 
 /// The size of a WAL segment.
 const SEGMENT_BYTES: u64 = 64 << 10;
+/// The time for which a deleted replica is kept.
+const SET_ASIDE: Duration = Duration::from_secs(2);
 
 /// The address of the member with this number in its configuration.
 pub(crate) fn address(id: u64) -> String {
     format!("member-{id}:7100")
 }
 
-/// A loop of a member that the simulator schedules. `Beside` runs its background jobs.
+/// A loop of a member that the simulator schedules. `Beside` runs its background jobs, and `Groups`
+/// the apply loops of its further groups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Side {
     Raft,
     Log,
     Apply,
     Beside,
+    Groups,
 }
 
 impl Side {
-    pub(crate) const ALL: [Self; 4] = [Self::Raft, Self::Log, Self::Apply, Self::Beside];
+    pub(crate) const ALL: [Self; 5] =
+        [Self::Raft, Self::Log, Self::Apply, Self::Beside, Self::Groups];
 }
 
 /// A member, running or not. Members are numbered from 0.
@@ -52,12 +61,13 @@ pub(crate) struct Member<M: StateMachine<Answer: Clone>> {
     pub(crate) id: NodeId,
     label: u64,
     snapshot_count: u64,
+    has_groups: bool,
     /// Whether it has lost a disk, and so starts by joining instead of as a founder.
     joins: bool,
     /// The rosters received since the loss. It can start again only once they admit it.
     pub(crate) rosters: Vec<Vec<u8>>,
-    /// An on-disk state machine, between a crash and the next start.
-    pub(crate) survivor: Option<M>,
+    /// The on-disk state machine of each group, between a crash and the next start.
+    pub(crate) survivors: Vec<(u64, M)>,
     founders: u64,
     pub(crate) disk: MemoryVfs,
     now: Arc<AtomicU64>,
@@ -75,11 +85,16 @@ pub(crate) struct Member<M: StateMachine<Answer: Clone>> {
 pub(crate) struct Running<M: StateMachine<Answer: Clone>> {
     pub(crate) sides: Sides<Witness<M>>,
     pub(crate) member: quorate::Member<Witness<M>>,
+    pub(crate) machines: Arc<Machines<M>>,
+    /// The handles of further groups. Each is kept until a call fails, even if its group has left.
+    pub(crate) handles: Rc<RefCell<BTreeMap<u64, quorate::Member<Witness<M>>>>>,
+    /// The state of each further replica at the last check, and whether it led.
+    pub(crate) replicas: BTreeMap<u64, (ReplicaState, bool)>,
     /// The calls of clients and of the operator that are in flight here.
     pub(crate) calls: Vec<Pin<Box<dyn Future<Output = ()>>>>,
     pub(crate) outbox: Arc<Outbox>,
     /// The time for which each side's next round is scheduled.
-    planned: [Option<u64>; 4],
+    planned: [Option<u64>; 5],
     /// The connected peers.
     pub(crate) connected: BTreeMap<usize, NodeId>,
     /// Whether it was the leader at the last check.
@@ -97,9 +112,10 @@ impl<M: StateMachine<Answer: Clone>> Member<M> {
             id: NodeId(label),
             label,
             snapshot_count: draft.snapshot_count,
+            has_groups: draft.groups > 0,
             joins: false,
             rosters: Vec::new(),
-            survivor: None,
+            survivors: Vec::new(),
             founders: draft.members as u64,
             disk: MemoryVfs::with_seed(random.draw()),
             now: Arc::default(),
@@ -111,23 +127,30 @@ impl<M: StateMachine<Answer: Clone>> Member<M> {
         }
     }
 
-    fn config(&self) -> Config {
+    fn config(&self, machines: &Arc<Machines<M>>) -> Config {
         let config = if self.joins {
             Config::join("data", self.label, address(self.label), [address(0)])
         } else {
             Config::founder("data", self.label, (1..=self.founders).map(|id| (id, address(id))))
         };
-        config.snapshot_count(self.snapshot_count).wal_segment_bytes(SEGMENT_BYTES)
+        let config = config.snapshot_count(self.snapshot_count).wal_segment_bytes(SEGMENT_BYTES);
+        if !self.has_groups {
+            return config;
+        }
+        let (opens, deletes) = (Arc::clone(machines), Arc::clone(machines));
+        simulation::with_groups(config, move |group| opens.open(group))
+            .on_group_deleted(move |group| deletes.delete(group))
+            .keep_set_aside(SET_ASIDE)
     }
 
     /// Replaces the disk with an empty one. The member must join to run again.
     pub(crate) fn lose_disk(&mut self) {
         self.disk = MemoryVfs::with_seed(self.random.draw());
-        (self.joins, self.rosters, self.survivor) = (true, Vec::new(), None);
+        (self.joins, self.rosters, self.survivors) = (true, Vec::new(), Vec::new());
     }
 
     /// Starts the process from its disk, unless the member is still waiting to be admitted.
-    pub(crate) fn start(&mut self, now: u64, machine: Witness<M>) -> anyhow::Result<()> {
+    pub(crate) fn start(&mut self, now: u64, machines: Arc<Machines<M>>) -> anyhow::Result<()> {
         self.boots += 1;
         self.tell_time(now);
         let (outbox, jobs) = (Arc::<Outbox>::default(), OwnBacklog::default());
@@ -140,12 +163,24 @@ impl<M: StateMachine<Answer: Clone>> Member<M> {
             turns: Arc::new(NeverYield),
             random: Box::new(move || random.draw()),
         };
-        let opened = simulation::open(&self.config(), machine, env, &self.rosters)?;
+        let machine = machines.open(0).map_err(anyhow::Error::from_boxed)?;
+        let config = self.config(&machines);
+        let opened = simulation::open(&config, machine, env, &self.rosters)?;
         let Some((sides, member)) = opened else { return Ok(()) };
         self.id = sides.replica.host.identity.me;
-        let (planned, connected, calls) = ([None; 4], BTreeMap::new(), Vec::new());
-        self.running =
-            Some(Running { sides, member, calls, outbox, planned, connected, leads: false, jobs });
+        self.running = Some(Running {
+            sides,
+            member,
+            machines,
+            handles: Rc::default(),
+            replicas: BTreeMap::new(),
+            calls: Vec::new(),
+            outbox,
+            planned: [None; 5],
+            connected: BTreeMap::new(),
+            leads: false,
+            jobs,
+        });
         Ok(())
     }
 
@@ -159,9 +194,9 @@ impl<M: StateMachine<Answer: Clone>> Member<M> {
         Some(&self.running.as_ref()?.sides.replica.host)
     }
 
-    /// The index of the last command in its state, if it runs.
-    pub(crate) fn index(&self) -> Option<u64> {
-        Some(self.running.as_ref()?.sides.machine.read().index)
+    /// The index of the last command in its state of `group`, if it runs and has one.
+    pub(crate) fn index(&self, group: u64) -> Option<u64> {
+        self.running.as_ref()?.machines.index(group)
     }
 }
 
@@ -180,6 +215,7 @@ impl<M: StateMachine<Answer: Clone>> Running<M> {
             Side::Log => (log.is_ready(), None),
             Side::Apply => (apply.is_ready(), apply.next_deadline()),
             Side::Beside => (!self.jobs.0.is_empty(), None),
+            Side::Groups => (simulation::groups_ready(&self.member), None),
         };
         if is_ready { Some(now) } else { deadline.map(|deadline| deadline.0.max(now)) }
     }
@@ -212,6 +248,10 @@ impl<M: StateMachine<Answer: Clone>> Running<M> {
             Side::Apply => apply.round().map(drop),
             Side::Beside => {
                 self.jobs.0.take().into_iter().for_each(|job| job());
+                Ok(())
+            }
+            Side::Groups => {
+                simulation::apply_groups(&self.member);
                 Ok(())
             }
         }

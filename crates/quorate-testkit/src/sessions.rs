@@ -1,7 +1,7 @@
 //! Clients with sessions. Each retries a command until it is answered, and sometimes again after
 //! that, as if the answer had been lost.
 
-#![allow(deprecated, reason = "the commands of a test are bytes")]
+use std::collections::BTreeMap;
 
 use quorate::{Error, RequestId};
 
@@ -9,6 +9,7 @@ use crate::{
     AnswerOf, Test,
     clients::{Question, Reply},
     failure::{Breach, Promise},
+    story::in_group,
     witness::{Told, seal},
     world::World,
 };
@@ -16,32 +17,35 @@ use crate::{
 /// The share of answers that are treated as lost, in percent.
 const LOST_ANSWERS: u64 = 25;
 
-/// A client's session.
+/// A client's sessions.
 #[derive(Debug, Default)]
 pub(crate) struct ClientSession {
-    /// The id of its current command, once the session is open.
-    pub(crate) request: Option<RequestId>,
+    /// The id of its current or next command, in each group where it has a session.
+    pub(crate) requests: BTreeMap<u64, RequestId>,
     /// The current command, with the request as it was first sent.
     pub(crate) unanswered: Option<(Question, Vec<u8>)>,
 }
 
 impl<T: Test> World<'_, T> {
     /// Sends a client's unanswered command, after opening a session if it has none.
+    #[allow(deprecated, reason = "the recorder's commands are bytes")]
     pub(crate) fn ask_once(&mut self, number: usize) -> Result<(), Breach> {
         let Some(client) = self.clients.get_mut(number) else { return Ok(()) };
-        let Some(ClientSession { request, unanswered: Some((question, command)) }) =
+        let Some(ClientSession { requests, unanswered: Some((question, command)) }) =
             &client.session
         else {
             return Ok(());
         };
-        let (at, asked, request) = (client.member, question.number, *request);
+        let (at, asked, group) = (client.member, question.number, question.group);
+        let request = requests.get(&group).copied();
         let (shown, sealed) = (self.test.show(command), seal(asked, command));
         client.question = Some(question.clone());
         let what = request.map_or("to open a session".into(), |it| format!("as {it}: {shown}"));
-        self.story.tell(self.now, format!("client {} asks member {} {what}", number + 1, at + 1));
-        self.call(at, asked, async move |member| match request {
-            Some(request) => Reply::Once(member.propose_once(request, sealed).await),
-            None => Reply::Opened(member.open_session().await),
+        let who = format!("client {} asks member {}{}", number + 1, at + 1, in_group(group));
+        self.story.tell(self.now, format!("{who} {what}"));
+        self.call(at, group, asked, async move |member| match request {
+            Some(request) => member.propose_once(request, sealed).await.map(Reply::Once),
+            None => member.open_session().await.map(Reply::Opened),
         });
         self.settle(at)
     }
@@ -55,7 +59,7 @@ impl<T: Test> World<'_, T> {
     ) -> Result<Result<String, Error>, Breach> {
         let outcome = match reply {
             Ok(told) => Ok(self.answered(question, &told)?),
-            Err(Error::AnswerLost) if !self.judge.is_on_disk() => {
+            Err(Error::AnswerLost) if !self.judges.first.is_on_disk() => {
                 let evidence = "a retry in a session gets no answer: does the `AnswerCodec` fail?";
                 return Err(Breach::new(Promise::RoundTrip, evidence));
             }
@@ -63,12 +67,15 @@ impl<T: Test> World<'_, T> {
         };
         let is_over = match outcome {
             Ok(_) => !self.random.percent(LOST_ANSWERS),
+            Err(_) if self.operator.gives_up(question.group) => true,
             Err(error) => matches!(error, Error::AnswerLost | Error::SessionExpired),
         };
         let session = self.clients.get_mut(number).and_then(|client| client.session.as_mut());
         if let Some(session) = session.filter(|_| is_over) {
-            let request = session.request.filter(|_| outcome != Err(Error::SessionExpired));
-            *session = ClientSession { request: request.map(RequestId::next), unanswered: None };
+            let request = session.requests.remove(&question.group);
+            let request = request.filter(|_| outcome != Err(Error::SessionExpired));
+            session.requests.extend(request.map(|request| (question.group, request.next())));
+            session.unanswered = None;
         }
         Ok(outcome)
     }

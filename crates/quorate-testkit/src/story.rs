@@ -5,6 +5,11 @@ use std::fmt;
 /// The most lines that are printed. Earlier ones are omitted.
 const LINES_MAX: usize = 200;
 
+/// The words that name a group in a line, unless it is the first.
+pub(crate) fn in_group(group: u64) -> String {
+    if group == 0 { String::new() } else { format!(" in group {group}") }
+}
+
 /// Lines with their time in nanoseconds.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Story(Vec<(u64, String)>);

@@ -1,4 +1,5 @@
-//! The traits that a program implements to have its state machine tested.
+//! The byte-level form of a [`Workload`](crate::Workload), which the simulator runs. Programs that
+//! were written against earlier releases implement it directly.
 
 use std::fmt;
 
@@ -7,10 +8,12 @@ use quorate::StateMachine;
 use crate::Random;
 
 /// The answer type of a test's state machine.
+#[cfg_attr(not(quorate_api), doc(hidden))]
 pub type AnswerOf<T> = <<T as Test>::Machine as StateMachine>::Answer;
 
 /// A reference model, written independently of the state machine. A closure that answers commands
 /// is a model that does not check reads.
+#[cfg_attr(not(quorate_api), doc(hidden))]
 pub trait Model<A> {
     /// The expected answer to the next command, which has this log index.
     fn apply(&mut self, index: u64, command: &[u8]) -> A;
@@ -30,6 +33,7 @@ impl<A, F: FnMut(u64, &[u8]) -> A> Model<A> for F {
 }
 
 /// A state machine under test, and its clients' workload.
+#[cfg_attr(not(quorate_api), doc(hidden))]
 pub trait Test {
     /// The state machine to be tested.
     type Machine: StateMachine<Answer: Clone + fmt::Debug + PartialEq>;
@@ -37,7 +41,7 @@ pub trait Test {
     /// Creates the state machine in its initial state. Each on-disk one needs its own disk.
     fn machine(&self) -> Self::Machine;
 
-    /// An [on-disk](quorate::OnDiskStateMachine) state machine as the next start finds it after a
+    /// An on-disk state machine as the next start finds it after a
     /// power cut: open it again, or drop some of what it has not synced. By default it loses
     /// nothing. The crash may have come inside a call, at a [`crash_point`](crate::crash_point).
     fn after_crash(&self, crashed: Self::Machine, _random: &mut Random) -> Self::Machine {

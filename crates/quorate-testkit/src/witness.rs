@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use parking_lot::Mutex;
+use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use quorate::{AnswerCodec, BoxError, FrozenState, StateMachine};
 
 /// One change of a member's state.
@@ -45,23 +45,41 @@ pub(crate) struct Told<A> {
     pub(crate) encoded: Option<Vec<u8>>,
 }
 
-/// The recording wrapper of one member's state machine.
-pub(crate) struct Witness<M: StateMachine> {
+/// A state machine, and the index of the last command that it has applied.
+pub(crate) struct State<M> {
     pub(crate) machine: M,
-    /// The index of the last applied command.
     pub(crate) index: u64,
+}
+
+impl<M: StateMachine> State<M> {
+    pub(crate) fn is_on_disk(&self) -> bool {
+        self.machine.applied_on_disk().is_some()
+    }
+}
+
+/// A state that the simulator shares with the library, since one on disk outlives its replica.
+pub(crate) type Held<M> = Arc<Mutex<State<M>>>;
+
+/// The recording wrapper of one replica's state machine.
+pub(crate) struct Witness<M: StateMachine> {
+    pub(crate) state: Held<M>,
     member: usize,
     restored: Option<u64>,
     records: Records<M::Answer>,
 }
 
 impl<M: StateMachine> Witness<M> {
-    pub(crate) fn new(machine: M, index: u64, member: usize, records: Records<M::Answer>) -> Self {
-        Self { machine, index, member, restored: None, records }
+    pub(crate) fn new(state: Held<M>, member: usize, records: Records<M::Answer>) -> Self {
+        Self { state, member, restored: None, records }
     }
 
-    fn note(&mut self, index: u64, what: What<M::Answer>, snapshot: Option<Vec<u8>>) {
-        let before = std::mem::replace(&mut self.index, index);
+    fn machine(&self) -> MappedMutexGuard<'_, M> {
+        MutexGuard::map(self.state.lock(), |state| &mut state.machine)
+    }
+
+    fn note(&mut self, index: u64, what: What<M::Answer>, has_snapshot: bool) {
+        let snapshot = has_snapshot.then(|| self.machine().snapshot());
+        let before = std::mem::replace(&mut self.state.lock().index, index);
         let Self { member, restored, .. } = *self;
         self.records.lock().push(Record { member, before, index, restored, what, snapshot });
     }
@@ -82,11 +100,11 @@ impl<M: StateMachine<Answer: Clone>> StateMachine for Witness<M> {
 
     /// A member calls `try_apply_batch` instead.
     fn apply(&mut self, index: u64, sealed: &[u8]) -> Told<M::Answer> {
-        Told { index, answer: Some(self.machine.apply(index, open(sealed).1)), encoded: None }
+        Told { index, answer: Some(self.machine().apply(index, open(sealed).1)), encoded: None }
     }
 
     fn batch_commands_max(&self) -> usize {
-        self.machine.batch_commands_max()
+        self.machine().batch_commands_max()
     }
 
     fn try_apply_batch(
@@ -96,29 +114,32 @@ impl<M: StateMachine<Answer: Clone>> StateMachine for Witness<M> {
     ) -> Result<(), BoxError> {
         let opened: Vec<_> = batch.iter().map(|(index, sealed)| (*index, open(sealed).1)).collect();
         let mut answers = Vec::new();
-        self.machine.try_apply_batch(&opened, &mut answers)?;
+        self.machine().try_apply_batch(&opened, &mut answers)?;
         for (&(index, sealed), answer) in batch.iter().zip(answers) {
             let (proposal, command) = open(sealed);
             let is_last = batch.last().is_some_and(|last| last.0 == index);
             let what = What::Applied(proposal, command.to_vec(), answer.clone());
-            self.note(index, what, is_last.then(|| self.machine.snapshot()));
-            let encoded = self.machine.answer_codec().and_then(|codec| codec.encode(&answer).ok());
+            self.note(index, what, is_last);
+            let encoded =
+                self.machine().answer_codec().and_then(|codec| codec.encode(&answer).ok());
             told.push(Told { index, answer: Some(answer), encoded });
         }
         Ok(())
     }
 
     fn snapshot(&self) -> Vec<u8> {
-        seal(self.index, &self.machine.snapshot())
+        let state = self.state.lock();
+        seal(state.index, &state.machine.snapshot())
     }
 
     /// A member calls `restore_from` instead.
     fn restore(&mut self, snapshot: &[u8]) {
-        self.machine.restore(open(snapshot).1);
+        self.machine().restore(open(snapshot).1);
     }
 
     fn freeze_state(&self) -> Result<FrozenState, BoxError> {
-        let (index, frozen) = (self.index, self.machine.freeze_state()?);
+        let frozen = self.machine().freeze_state()?;
+        let index = self.state.lock().index;
         Ok(FrozenState::new(move |to| {
             to.write_all(&index.to_le_bytes())?;
             frozen.write_to(to)
@@ -129,22 +150,22 @@ impl<M: StateMachine<Answer: Clone>> StateMachine for Witness<M> {
         let mut sealed = Vec::new();
         from.read_to_end(&mut sealed)?;
         let (index, snapshot) = open(&sealed);
-        self.machine.restore_from(last, &mut ShortReads { rest: snapshot, reads: 0 })?;
+        self.machine().restore_from(last, &mut ShortReads { rest: snapshot, reads: 0 })?;
         self.restored = Some(index);
-        self.note(index, What::Restored(snapshot.to_vec()), Some(self.machine.snapshot()));
+        self.note(index, What::Restored(snapshot.to_vec()), true);
         Ok(())
     }
 
     fn applied_on_disk(&self) -> Option<u64> {
-        self.machine.applied_on_disk()
+        self.machine().applied_on_disk()
     }
 
     fn claim_on_disk(&mut self, owner: u64) -> u64 {
-        self.machine.claim_on_disk(owner)
+        self.machine().claim_on_disk(owner)
     }
 
     fn sync_to_disk(&self) -> Result<(), BoxError> {
-        self.machine.sync_to_disk()
+        self.machine().sync_to_disk()
     }
 
     fn answer_codec(&self) -> Option<AnswerCodec<Self::Answer>> {
@@ -155,7 +176,7 @@ impl<M: StateMachine<Answer: Clone>> StateMachine for Witness<M> {
             let (index, encoded) = open(sealed);
             Ok(Told { index, answer: None, encoded: Some(encoded.to_vec()) })
         };
-        self.machine.answer_codec().map(|_| AnswerCodec::new(encode, decode))
+        self.machine().answer_codec().map(|_| AnswerCodec::new(encode, decode))
     }
 }
 

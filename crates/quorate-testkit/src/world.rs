@@ -17,11 +17,12 @@ use crate::{
     clients::{Client, Heard},
     draft::{Draft, MS, Network, SECOND},
     failure::{Breach, Promise},
-    judge::Judge,
+    judge::Judges,
+    machines::Machines,
     member::{Member, Side},
     operator::Operator,
-    story::Story,
-    witness::Witness,
+    story::{Story, in_group},
+    witness::State,
 };
 
 /// The interval of a member's tick, which drives snapshots in flight.
@@ -34,7 +35,8 @@ const SYNC_NS: u64 = 2 * MS;
 const SLOW_SYNC_NS: u64 = 800 * MS;
 /// After this long without a successful reply, the operations not yet started are dropped.
 const SILENCE_NS_MAX: u64 = 60 * SECOND;
-/// After the last fault, every client must get an answer within this time.
+/// After the last fault, and the operator's last step, every client must get an answer within this
+/// time.
 const PROGRESS_NS: u64 = 60 * SECOND;
 
 /// A scheduled event.
@@ -83,9 +85,11 @@ pub(crate) struct World<'a, T: Test> {
     pub(crate) proposals: u64,
     /// The time of the last successful reply.
     pub(crate) answered_at: u64,
-    pub(crate) judge: Judge<'a, T>,
+    pub(crate) judges: Judges<'a, T>,
     pub(crate) story: Story,
     healed_at: Option<u64>,
+    /// Whether the last clients of the further groups have begun.
+    asks_replicas: bool,
 }
 
 /// Runs a draft until it ends or a promise breaks. Returns the outcome and the trace.
@@ -124,14 +128,15 @@ impl<'a, T: Test> World<'a, T> {
             last_arrivals: BTreeMap::new(),
             members: (0..draft.members).map(|number| Member::new(draft, number)).collect(),
             clients: Vec::new(),
-            operator: Operator::default(),
+            operator: Operator::new(draft),
             heard: Heard::<T>::default(),
             operations: draft.operations.iter().copied().collect(),
             proposals: 0,
             answered_at: 0,
-            judge: Judge::new(test, Random::fork(draft.seed, 2)),
+            judges: Judges::new(test, draft),
             story: Story::default(),
             healed_at: None,
+            asks_replicas: false,
         };
         for member in 0..draft.members {
             let at = world.random.below(50 * MS);
@@ -141,8 +146,11 @@ impl<'a, T: Test> World<'a, T> {
             world.put(fault.at, Event::Fault(number));
         }
         for number in 0..draft.clients {
-            let has_session = world.judge.has_sessions() && number % 2 == 0;
+            let has_session = world.judges.first.has_sessions() && number % 2 == 0;
             world.add_client(Client::new(number % draft.members, has_session), SECOND);
+        }
+        if !world.operator.is_idle() {
+            world.put(0, Event::Operator);
         }
         world
     }
@@ -154,22 +162,33 @@ impl<'a, T: Test> World<'a, T> {
 
     fn run(&mut self) -> Result<(), Breach> {
         while !self.is_over() {
-            if self.healed_at.is_none() && self.is_calm() {
-                self.heal();
-            }
-            let is_late = self.healed_at.is_some_and(|at| self.now > at + PROGRESS_NS);
-            let next = self.queue.pop().filter(|_| !is_late);
-            let Some((at, event)) = next else { return Err(self.no_progress()) };
-            self.now = at;
-            match event {
-                Event::Member(member, boot, what) => self.happen(member, boot, what)?,
-                Event::Client(client) => self.turn(client)?,
-                Event::Fault(number) => self.begin_fault(number),
-                Event::Start(member) => self.start(member)?,
-                Event::Operator => self.operate()?,
-            }
+            self.step()?;
         }
-        self.judge.finish()
+        self.judges.finish()
+    }
+
+    /// Handles the next event.
+    fn step(&mut self) -> Result<(), Breach> {
+        if self.healed_at.is_none() && self.is_calm() {
+            self.heal();
+        }
+        if self.healed_at.is_some() && self.operator.is_idle() && !self.asks_replicas {
+            self.asks_replicas = true;
+            self.ask_all_replicas();
+        }
+        let since = self.healed_at.map(|at| at.max(self.operator.done_at));
+        let is_late = since.is_some_and(|at| self.now > at + PROGRESS_NS);
+        let next = self.queue.pop().filter(|_| !is_late);
+        let Some((at, event)) = next else { return Err(self.no_progress()) };
+        self.now = at;
+        match event {
+            Event::Member(member, boot, what) => self.happen(member, boot, what)?,
+            Event::Client(client) => self.turn(client)?,
+            Event::Fault(number) => self.begin_fault(number),
+            Event::Start(member) => self.start(member)?,
+            Event::Operator => self.operate()?,
+        }
+        Ok(())
     }
 
     /// Whether the faults are over, and the clients have finished or are stalled.
@@ -196,17 +215,19 @@ impl<'a, T: Test> World<'a, T> {
                 (member.paused_until, member.slow_until) = (0, 0);
             }
             self.put(self.now + MS, Event::Start(number));
-            self.add_client(Client::insisting(number), self.now + SECOND);
+            self.add_client(Client::insisting(number, 0), self.now + SECOND);
         }
+        self.plan(|placement| placement.await_all());
     }
 
     /// Whether all clients have their answers, and all members have applied the whole log.
     fn is_over(&self) -> bool {
-        let last = self.judge.last();
-        self.healed_at.is_some()
+        let last = self.judges.first.last();
+        self.asks_replicas
             && self.operator.is_idle()
             && self.clients.iter().all(Client::is_idle)
-            && self.members.iter().all(|member| member.index() == Some(last))
+            && self.members.iter().all(|member| member.index(0) == Some(last))
+            && self.unsettled_replicas().is_empty()
     }
 
     fn no_progress(&self) -> Breach {
@@ -216,10 +237,14 @@ impl<'a, T: Test> World<'a, T> {
         };
         let waiting = self.clients.iter().enumerate().filter_map(waits);
         let shows = |(number, member): (usize, &Member<T::Machine>)| {
-            format!("member {} is at index {}", number + 1, member.index().unwrap_or(0))
+            format!("member {} is at index {}", number + 1, member.index(0).unwrap_or(0))
         };
         let states = self.members.iter().enumerate().map(shows);
-        let all: Vec<_> = waiting.chain(self.operator.waits()).chain(states).collect();
+        let all: Vec<_> = waiting
+            .chain(self.operator.waits())
+            .chain(states)
+            .chain(self.unsettled_replicas())
+            .collect();
         let seconds = PROGRESS_NS / SECOND;
         let evidence = format!("{seconds} s after the last fault: {}", all.join(", "));
         Breach::new(Promise::Progress, evidence)
@@ -237,6 +262,9 @@ impl<'a, T: Test> World<'a, T> {
             return Ok(());
         }
         member.tell_time(now);
+        if let Some(running) = member.running.as_ref().filter(|_| self.draft.groups > 0) {
+            running.machines.restock(|| self.test.machine());
+        }
         let outcome = match what {
             Happening::Round(side) => {
                 member.running.as_mut().map_or(Ok(()), |running| running.round(side, now))
@@ -250,6 +278,7 @@ impl<'a, T: Test> World<'a, T> {
                     self.crash(number, CrashStyle::LoseAll, now + SECOND);
                     return Ok(());
                 }
+                self.watch_replicas(number)?;
                 ticked
             }
             Happening::Message(from, message) => {
@@ -275,12 +304,17 @@ impl<'a, T: Test> World<'a, T> {
         if let Some(running) = self.members.get_mut(number).and_then(|it| it.running.as_mut()) {
             running.poll_calls();
         }
-        let outcome = self.judge.look();
-        for (member, index) in std::mem::take(&mut self.judge.restores) {
-            let told = format!("member {} restores a snapshot of index {index}", member + 1);
-            self.story.tell(self.now, told);
+        for (group, judge) in self.judges.all() {
+            let outcome = judge.look();
+            for (member, index) in std::mem::take(&mut judge.restores) {
+                let (id, of) = (member + 1, in_group(group));
+                self.story.tell(
+                    self.now,
+                    format!("member {id} restores a snapshot of index {index}{of}"),
+                );
+            }
+            outcome.map_err(|breach| breach.of_group(group))?;
         }
-        outcome?;
         self.send_all(number);
         self.hear()?;
         self.plan_rounds(number);
@@ -307,7 +341,7 @@ impl<'a, T: Test> World<'a, T> {
             let lasts = match side {
                 Side::Log if member.slow_until > now => SLOW_SYNC_NS,
                 Side::Log | Side::Beside => SYNC_NS,
-                Side::Raft | Side::Apply => THREAD_DELAY_NS,
+                Side::Raft | Side::Apply | Side::Groups => THREAD_DELAY_NS,
             };
             let Some(running) = &mut member.running else { return };
             let Some(due) = running.due(side, now) else { continue };
@@ -325,16 +359,21 @@ impl<'a, T: Test> World<'a, T> {
         else {
             return Ok(());
         };
-        let machine = member.survivor.take().unwrap_or_else(|| self.test.machine());
-        let index = self.judge.reopened(&format!("member {} starts", number + 1), &machine)?;
-        let machine = Witness::new(machine, index, number, self.judge.records.clone());
-        let outcome = member.start(now, machine);
+        let (who, mut survivors) = (format!("member {} starts", number + 1), BTreeMap::new());
+        for (group, machine) in std::mem::take(&mut member.survivors) {
+            let index = self.judges.of(group).reopened(&who, &machine);
+            let index = index.map_err(|breach| breach.of_group(group))?;
+            survivors.insert(group, State { machine, index });
+        }
+        let machines = Machines::new(number, self.judges.records(), survivors);
+        machines.restock(|| self.test.machine());
+        let outcome = member.start(now, machines);
         let boot = member.boots;
         outcome.map_err(|error| ended(number, &error))?;
         if member.running.is_none() {
             return Ok(());
         }
-        self.story.tell(now, format!("member {} starts", number + 1));
+        self.story.tell(now, who);
         self.put(now + TICK_NS, Event::Member(number, boot, Happening::Tick));
         for peer in (0..self.members.len()).filter(|peer| *peer != number) {
             self.introduce(number, peer);
@@ -345,86 +384,4 @@ impl<'a, T: Test> World<'a, T> {
 }
 
 #[cfg(test)]
-mod tests {
-    use quorate::StateMachine;
-
-    use super::*;
-    use crate::Plan;
-
-    /// Counts the commands.
-    struct Count(u64);
-
-    impl StateMachine for Count {
-        type Answer = u64;
-
-        fn apply(&mut self, _: u64, _: &[u8]) -> u64 {
-            self.0 += 1;
-            self.0
-        }
-
-        fn snapshot(&self) -> Vec<u8> {
-            self.0.to_le_bytes().to_vec()
-        }
-
-        fn restore(&mut self, snapshot: &[u8]) {
-            self.0 = u64::from_le_bytes(snapshot.try_into().unwrap());
-        }
-
-        fn answer_codec(&self) -> Option<quorate::AnswerCodec<u64>> {
-            let decode = |bytes: &[u8]| Ok(u64::from_le_bytes(bytes.try_into()?));
-            Some(quorate::AnswerCodec::new(|count| Ok(count.to_le_bytes().to_vec()), decode))
-        }
-    }
-
-    struct Counting;
-
-    impl Test for Counting {
-        type Machine = Count;
-
-        fn machine(&self) -> Count {
-            Count(0)
-        }
-
-        fn command(&self, _: &mut Random) -> Vec<u8> {
-            Vec::new()
-        }
-    }
-
-    fn story(seed: u64) -> Story {
-        let (outcome, story) = run(&Counting, &Draft::new(&Plan::default(), seed));
-        assert_eq!(outcome, Ok(()), "seed {seed}\n{story}");
-        story
-    }
-
-    #[test]
-    fn a_seed_is_one_run() {
-        assert_eq!(story(7).to_string(), story(7).to_string());
-    }
-
-    #[test]
-    fn operations_are_all_carried_out_however_long_they_take() {
-        let plan = Plan { operations: 500, faults: 0, members: 3..=3, ..Plan::default() };
-        let network = Network { delay: 200 * MS, ..Network::CALM };
-        let draft = Draft { clients: 1, network, ..Draft::new(&plan, 7) };
-        let mut world = World::new(&Counting, &draft);
-        assert_eq!(world.run(), Ok(()), "{}", world.story);
-        assert!(world.now > 60 * SECOND);
-        assert!(world.proposals >= 500, "only {}", world.proposals);
-    }
-
-    #[test]
-    fn runs_have_leaders_crashes_and_snapshots() {
-        let stories: Vec<Story> = (0..10).map(story).collect();
-        for what in [
-            "leads term 2",
-            "loses power",
-            "restores a snapshot",
-            "is paused",
-            "Replace is done",
-            "Promote is done",
-            "to open a session",
-        ] {
-            assert!(stories.iter().any(|story| story.tells(what)), "never: {what}");
-        }
-    }
-}
+mod tests;

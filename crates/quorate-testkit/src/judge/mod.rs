@@ -4,6 +4,7 @@
 //! answers match a single state machine that applies the log, and the log's order agrees with real
 //! time: an operation that begins after another was acknowledged comes after it.
 
+mod groups;
 mod replay;
 
 use std::{
@@ -13,6 +14,7 @@ use std::{
 
 use quorate::StateMachine;
 
+pub(crate) use self::groups::Judges;
 use crate::{
     AnswerOf, Model, Random, Test,
     evidence::{difference, state_difference},

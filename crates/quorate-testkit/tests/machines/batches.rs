@@ -2,9 +2,9 @@
 
 use std::io::Read;
 
-use quorate::{BatchStateMachine, Batched, BoxError, FrozenState, LogPosition, RawBytes};
+use quorate::{Batch, BoxError, FrozenState, LogPosition, Machine, MessagePack};
 use quorate_test_support::cases;
-use quorate_testkit::{Plan, Promise, Random, Test, crash_point, judge};
+use quorate_testkit::{Promise, Random, ReferenceModel, Simulation, Workload, crash_point};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Bug {
@@ -15,6 +15,8 @@ enum Bug {
     ReadsCommitted,
     /// `restore` fails on the leftovers of an interrupted one.
     KeepsDraft,
+    /// All members agree on a wrong sum.
+    Wraps,
 }
 
 struct Sum {
@@ -24,21 +26,19 @@ struct Sum {
     has_draft: bool,
 }
 
-impl BatchStateMachine for Sum {
-    type Answer = Vec<u8>;
-    type Codec = RawBytes;
-    type Command = Vec<u8>;
+impl Machine for Sum {
+    type Answer = u64;
+    type Codec = MessagePack;
+    type Command = u64;
+    type Snapshot = FrozenState;
 
-    fn apply(
-        &mut self,
-        batch: Vec<(u64, Vec<u8>)>,
-        at: LogPosition,
-    ) -> Result<Vec<Vec<u8>>, BoxError> {
+    fn apply(&mut self, batch: Batch<u64>) -> Result<Vec<u64>, BoxError> {
+        let at = batch.position();
         let (mut total, mut answers) = (self.total, Vec::new());
         for (_, command) in batch {
             let before = if self.bug == Bug::ReadsCommitted { self.total } else { total };
-            answers.push(before.to_le_bytes().to_vec());
-            total += u64::from(command[0]);
+            answers.push(before);
+            total = if self.bug == Bug::Wraps { (total + command) % 256 } else { total + command };
         }
         crash_point()?;
         self.total = total;
@@ -74,37 +74,60 @@ impl BatchStateMachine for Sum {
     }
 }
 
-impl Test for Bug {
-    type Machine = Batched<Sum>;
+impl Workload for Bug {
+    type Machine = Sum;
 
-    fn machine(&self) -> Batched<Sum> {
-        Batched::new(Sum {
-            bug: *self,
-            total: 0,
-            position: LogPosition::default(),
-            has_draft: false,
-        })
+    fn machine(&self) -> Sum {
+        Sum { bug: *self, total: 0, position: LogPosition::default(), has_draft: false }
     }
 
-    fn command(&self, random: &mut Random) -> Vec<u8> {
-        vec![random.within(1, 200).try_into().unwrap()]
+    fn command(&self, random: &mut Random) -> u64 {
+        random.within(1, 200)
+    }
+
+    fn read(&self, sum: &Sum, _: &mut Random) -> String {
+        sum.total.to_string()
+    }
+
+    fn model(&self) -> Option<Box<dyn ReferenceModel<Sum>>> {
+        Some(Box::new(Added(Vec::new())))
+    }
+}
+
+struct Added(Vec<u64>);
+
+impl ReferenceModel<Sum> for Added {
+    fn apply(&mut self, _: u64, command: u64) -> u64 {
+        let before = self.0.iter().sum();
+        self.0.push(command);
+        before
+    }
+
+    fn read(&self, _: &mut Random) -> Option<String> {
+        Some(self.0.iter().sum::<u64>().to_string())
     }
 }
 
 #[test]
 fn correct_batched_machine_passes() {
-    quorate_testkit::check(Plan { seeds: 0..cases(1, 8), ..Plan::default() }, Bug::None);
+    Simulation::new(Bug::None).seeds(0..cases(1, 8)).check();
+}
+
+#[test]
+fn correct_machine_passes_in_groups_that_move() {
+    Simulation::new(Bug::None).groups(3).members(3..=5).seeds(0..2).check();
 }
 
 #[test]
 fn planted_bugs_of_batches_and_transactions_are_found() {
-    let plan = Plan { seeds: 0..1, members: 1..=1, operations: 12, faults: 0 };
     for (bug, promise, evidence) in [
         (Bug::SecondTransaction, Promise::Durable, "crashed inside `apply` (point 2"),
         (Bug::ReadsCommitted, Promise::Deterministic, "The answers differ"),
         (Bug::KeepsDraft, Promise::Survives, "the draft exists"),
+        (Bug::Wraps, Promise::Linearizable, "the model's"),
     ] {
-        let failure = judge(&plan, &bug).expect_err("the bug is not found");
+        let simulation = Simulation::new(bug).seeds(0..1).members(1..=1).operations(12).faults(0);
+        let failure = simulation.judge().expect_err("the bug is not found");
         let is_expected = failure.promise == promise && failure.evidence.contains(evidence);
         assert!(is_expected, "{bug:?}: {failure}");
     }

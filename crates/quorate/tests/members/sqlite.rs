@@ -7,9 +7,8 @@ mod sqlite_log;
 
 use std::{cell::Cell, path::PathBuf};
 
-use quorate::{Codec, Hosted, MessagePack};
 use quorate_test_support::cases;
-use quorate_testkit::{LogStorageTest, Model, Plan, Random, Test, crash_point};
+use quorate_testkit::{LogStorageTest, Random, ReferenceModel, Simulation, Workload, crash_point};
 use rusqlite::Connection;
 use tempfile::TempDir;
 
@@ -35,46 +34,51 @@ fn crash_at_commits(database: &mut Connection) {
     database.commit_hook(Some(|| crash_point().is_err())).unwrap();
 }
 
-fn open_journal(path: PathBuf) -> Hosted<Journal> {
+fn open_journal(path: PathBuf) -> Journal {
     let mut journal = Journal::open(path).unwrap();
     crash_at_commits(journal.database.get_mut());
-    Hosted::new(journal)
+    journal
 }
 
-impl Test for Databases {
-    type Machine = Hosted<Journal>;
+impl Workload for Databases {
+    type Machine = Journal;
 
-    fn machine(&self) -> Hosted<Journal> {
+    fn machine(&self) -> Journal {
         open_journal(self.new_path())
     }
 
-    fn after_crash(&self, crashed: Hosted<Journal>, _: &mut Random) -> Hosted<Journal> {
-        open_journal(crashed.into_inner().path)
+    fn after_crash(&self, crashed: Journal, _: &mut Random) -> Journal {
+        open_journal(crashed.path)
     }
 
-    fn command(&self, random: &mut Random) -> Vec<u8> {
+    fn command(&self, random: &mut Random) -> Command {
         let (tag, line) = (random.below(3).to_string(), format!("line\n{}", random.below(5)));
-        let command =
-            if random.percent(20) { Command::Delete(line) } else { Command::Append { tag, line } };
-        Hosted::<Journal>::encode(&command).unwrap()
+        if random.percent(20) { Command::Delete(line) } else { Command::Append { tag, line } }
     }
 
-    fn read(&self, journal: &Hosted<Journal>, _: &mut Random) -> String {
+    fn read(&self, journal: &Journal, _: &mut Random) -> String {
         format!("{:?} {:?}", journal.find("0").unwrap(), journal.lines().unwrap())
     }
 
-    fn model(&self) -> Box<dyn Model<i64>> {
-        let mut lines = Vec::<(i64, String)>::new();
-        Box::new(move |_: u64, command: &[u8]| match MessagePack::decode(command).unwrap() {
+    fn model(&self) -> Option<Box<dyn ReferenceModel<Journal>>> {
+        Some(Box::new(Lines(Vec::new())))
+    }
+}
+
+struct Lines(Vec<(i64, String)>);
+
+impl ReferenceModel<Journal> for Lines {
+    fn apply(&mut self, _: u64, command: Command) -> i64 {
+        match command {
             Command::Append { line, .. } => {
-                let number = lines.last().map_or(1, |last| last.0 + 1);
-                lines.push((number, line));
+                let number = self.0.last().map_or(1, |last| last.0 + 1);
+                self.0.push((number, line));
                 number
             }
             Command::Delete(line) => {
-                lines.extract_if(.., |it| it.1 == line).count().try_into().unwrap()
+                self.0.extract_if(.., |it| it.1 == line).count().try_into().unwrap()
             }
-        })
+        }
     }
 }
 
@@ -98,8 +102,7 @@ impl LogStorageTest for Databases {
 
 #[test]
 fn journal_passes_the_simulation() {
-    let plan = Plan { seeds: 0..cases(1, 4), members: 3..=3, operations: 50, ..Plan::default() };
-    quorate_testkit::check(plan, Databases::new());
+    Simulation::new(Databases::new()).seeds(0..cases(1, 4)).members(3..=3).operations(50).check();
 }
 
 #[test]

@@ -1,0 +1,129 @@
+//! Runs are repeatable, contain what the documentation promises, and catch a lost replica.
+
+use quorate::StateMachine;
+use quorate_host::Waiter;
+use quorate_raft::GroupId;
+use quorate_vfs::Vfs;
+
+use super::*;
+use crate::Plan;
+
+/// Counts the commands.
+struct Count(u64);
+
+impl StateMachine for Count {
+    type Answer = u64;
+
+    fn apply(&mut self, _: u64, _: &[u8]) -> u64 {
+        self.0 += 1;
+        self.0
+    }
+
+    fn snapshot(&self) -> Vec<u8> {
+        self.0.to_le_bytes().to_vec()
+    }
+
+    fn restore(&mut self, snapshot: &[u8]) {
+        self.0 = u64::from_le_bytes(snapshot.try_into().unwrap());
+    }
+
+    fn answer_codec(&self) -> Option<quorate::AnswerCodec<u64>> {
+        let decode = |bytes: &[u8]| Ok(u64::from_le_bytes(bytes.try_into()?));
+        Some(quorate::AnswerCodec::new(|count| Ok(count.to_le_bytes().to_vec()), decode))
+    }
+}
+
+struct Counting;
+
+impl Test for Counting {
+    type Machine = Count;
+
+    fn machine(&self) -> Count {
+        Count(0)
+    }
+
+    fn command(&self, _: &mut Random) -> Vec<u8> {
+        Vec::new()
+    }
+}
+
+fn story(seed: u64) -> Story {
+    let (outcome, story) = run(&Counting, &Draft::new(&Plan::default(), seed));
+    assert_eq!(outcome, Ok(()), "seed {seed}\n{story}");
+    story
+}
+
+#[test]
+fn a_seed_is_one_run() {
+    assert_eq!(story(7).to_string(), story(7).to_string());
+}
+
+#[test]
+fn operations_are_all_carried_out_however_long_they_take() {
+    let plan = Plan { operations: 500, faults: 0, members: 3..=3, ..Plan::default() };
+    let network = Network { delay: 200 * MS, ..Network::CALM };
+    let draft = Draft { clients: 1, network, ..Draft::new(&plan, 7) };
+    let mut world = World::new(&Counting, &draft);
+    assert_eq!(world.run(), Ok(()), "{}", world.story);
+    assert!(world.now > 60 * SECOND);
+    assert!(world.proposals >= 500, "only {}", world.proposals);
+}
+
+#[test]
+fn runs_have_leaders_crashes_and_snapshots() {
+    let stories: Vec<Story> = (0..10).map(story).collect();
+    for what in [
+        "leads term 2",
+        "loses power",
+        "restores a snapshot",
+        "is paused",
+        "Replace is done",
+        "Promote is done",
+        "to open a session",
+    ] {
+        assert!(stories.iter().any(|story| story.tells(what)), "never: {what}");
+    }
+}
+
+fn story_of_groups(seed: u64) -> Story {
+    let plan = Plan { members: 2..=5, operations: 60, ..Plan::default() };
+    let (outcome, story) = run(&Counting, &Draft::new(&plan, seed).with_groups(3));
+    assert_eq!(outcome, Ok(()), "seed {seed}\n{story}");
+    story
+}
+
+/// In the first two, a member that had deleted its replica tried to create it again.
+#[test]
+fn runs_with_groups_are_repeatable_and_have_moves_and_removals() {
+    let stories: Vec<Story> = [4, 6, 45].map(story_of_groups).into();
+    for what in ["Move to", "Discard at", "is Closed", "is to be removed", "AddLearner is done"] {
+        assert!(stories.iter().any(|story| story.tells(what)), "never: {what}");
+    }
+    assert_eq!(stories.first().unwrap().to_string(), story_of_groups(4).to_string());
+}
+
+/// The planted fault deletes the log and the tombstone of a group's only voter, which then begins
+/// the group again.
+#[test]
+fn group_that_answers_after_losing_its_log_is_found() {
+    let plan = Plan { members: 1..=1, faults: 0, ..Plan::default() };
+    let draft =
+        Draft { groups: 1, snapshot_count: 1_000, network: Network::CALM, ..Draft::new(&plan, 0) };
+    let mut world = World::new(&Counting, &draft);
+    while world.judges.of(1).acknowledged() == 0 {
+        world.step().unwrap();
+    }
+    let (done, is_done) = std::sync::mpsc::channel();
+    let waiter = Waiter::Call(Box::new(move |outcome| done.send(outcome).unwrap()));
+    world.members.first().unwrap().host().unwrap().remove_group(GroupId(1), waiter);
+    world.settle(0).unwrap();
+    while is_done.try_recv().is_err() {
+        world.step().unwrap();
+    }
+    world.crash(0, CrashStyle::LoseAll, world.now);
+    let disk = &world.members.first().unwrap().disk;
+    disk.remove("data/groups/1.removed".as_ref()).unwrap();
+    let Breach { promise, evidence } = world.run().unwrap_err();
+    assert!(matches!(promise, Promise::Durable | Promise::Linearizable), "{evidence}");
+    assert!(evidence.starts_with("In group 1: "), "{evidence}");
+}
