@@ -30,6 +30,8 @@ mod retries;
 mod roles;
 #[path = "members/sessions.rs"]
 mod sessions;
+#[path = "members/sharded.rs"]
+mod sharded;
 #[path = "members/snapshots.rs"]
 mod snapshots;
 #[path = "members/sqlite.rs"]

@@ -10,7 +10,7 @@ use std::{
 
 /// Builds the examples with these tests' profile, which takes a moment unless all tests are run,
 /// and returns a command for one of them.
-fn example(name: &str) -> Command {
+pub(super) fn example(name: &str) -> Command {
     static BUILT: OnceLock<PathBuf> = OnceLock::new();
     let directory = BUILT.get_or_init(|| {
         let tests = env::current_exe().unwrap();
@@ -55,14 +55,14 @@ fn a_late_holder_of_a_lock_is_refused_by_its_token() {
 }
 
 /// One process of an example; it dies with the test.
-struct Process(Child);
+pub(super) struct Process(Child);
 
 impl Process {
     fn start(id: u64, directory: &Path, words: &[&str]) -> Self {
         Self::serving(example("kv").arg(id.to_string()).arg(directory).args(words))
     }
 
-    fn serving(command: &mut Command) -> Self {
+    pub(super) fn serving(command: &mut Command) -> Self {
         let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
         let mut line = String::new();
         BufReader::new(child.stdout.as_mut().unwrap()).read_line(&mut line).unwrap();
@@ -70,7 +70,7 @@ impl Process {
         Self(child)
     }
 
-    fn kill(&mut self) -> io::Result<()> {
+    pub(super) fn kill(&mut self) -> io::Result<()> {
         self.0.kill()?;
         self.0.wait().map(drop)
     }

@@ -1,0 +1,92 @@
+//! The sharded example as four processes. The `sharded` job of `interop` runs it with 1,000 shards.
+
+use std::{
+    collections::BTreeSet,
+    io::{self, BufRead, BufReader, Write},
+    net::TcpStream,
+    sync::{
+        Mutex,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    thread,
+};
+
+use quorate_test_support::{PATIENCE, wait_for, wait_until};
+
+use super::examples::{Process, example};
+
+const SHARDS: u64 = 16;
+const WRITERS: u64 = 4;
+/// The writes of each round. The kill comes after a quarter of them.
+const WRITES: u64 = 60;
+
+fn host() -> String {
+    super::address(1).replace(":2380", "")
+}
+
+fn ask_member(id: u64, line: &str) -> io::Result<String> {
+    let mut member = TcpStream::connect(format!("{}:{}", host(), 7400 + id))?;
+    member.set_read_timeout(Some(PATIENCE))?;
+    member.write_all(format!("{line}\n").as_bytes())?;
+    let answer = BufReader::new(member).lines().next().ok_or(io::ErrorKind::UnexpectedEof)??;
+    if answer.starts_with("error") { Err(io::Error::other(answer)) } else { Ok(answer) }
+}
+
+/// Asks the members in turn until one answers.
+fn ask(line: &str) -> String {
+    static TURN: AtomicU64 = AtomicU64::new(0);
+    let first = TURN.fetch_add(1, Relaxed);
+    wait_for(|| {
+        let mut errors = Vec::new();
+        let mut answers = (first..first + 4).map(|turn| ask_member(turn % 4 + 1, line));
+        let answer = answers.find_map(|answer| answer.map_err(|error| errors.push(error)).ok());
+        answer.ok_or_else(|| format!("{line}: {errors:?}"))
+    })
+}
+
+#[test]
+fn sharded_store_keeps_acknowledged_writes_under_kill_9_and_moves() {
+    let directory = tempfile::tempdir().unwrap();
+    let start = |id: u64, found: Option<&str>| {
+        let arguments = [host(), SHARDS.to_string(), id.to_string()];
+        Process::serving(example("sharded").arg(directory.path()).args(arguments).args(found))
+    };
+    let mut members = [1, 2, 3, 4].map(|id| start(id, Some("found")));
+    ask("create");
+    let acknowledged = Mutex::new(Vec::new());
+    let count = || acknowledged.lock().unwrap().len() as u64;
+    for (id, member) in (1..).zip(&mut members) {
+        thread::scope(|scope| {
+            for writer in 0..WRITERS {
+                let acknowledged = &acknowledged;
+                scope.spawn(move || {
+                    for key in (0..WRITES / WRITERS).map(|it| format!("{id}-{writer}-{it}")) {
+                        let shard = ask(&format!("set {key} {key}"));
+                        acknowledged.lock().unwrap().push((key, shard));
+                    }
+                });
+            }
+            wait_until("writes are acknowledged", || count() >= (id - 1) * WRITES + WRITES / 4);
+            // The killed member gains some of these shards, and loses others.
+            for shard in (id % 2 + 1..=SHARDS).step_by(2) {
+                let [one, two, three] = [0, 1, 2].map(|place| (shard + id + place) % 4 + 1);
+                ask(&format!("move {shard} {one} {two} {three}"));
+            }
+            member.kill().unwrap();
+            // A move waits for a member that is down, but its shard takes writes meanwhile.
+            ask(&format!("set without-{id} x"));
+            *member = start(id, None);
+        });
+    }
+    drop(members);
+    let _members = [1, 2, 3, 4].map(|id| start(id, None));
+    for shard in 1..=SHARDS {
+        ask(&format!("moved {shard}"));
+    }
+    let acknowledged = acknowledged.into_inner().unwrap();
+    for (key, _) in &acknowledged {
+        assert_eq!(ask(&format!("get {key}")), format!("{:?}", Some(key)));
+    }
+    let written: BTreeSet<_> = acknowledged.iter().map(|(_, shard)| shard).collect();
+    assert_eq!(written.len() as u64, SHARDS);
+}
