@@ -1,6 +1,6 @@
 // Command go measures one Go library for bench's program "libraries", which describes the method.
 //
-// usage: go run . hashicorp|dragonboat|dragonboat-tan DIRECTORY WRITERS SECONDS memory|disk
+// usage: go run . hashicorp|dragonboat[-tan|-WORKERS] DIRECTORY WRITERS SECONDS memory|disk GROUPS
 package main
 
 import (
@@ -10,6 +10,7 @@ import (
 	"os"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -19,7 +20,7 @@ const (
 	members      = 3
 	commandBytes = 256
 	warmUp       = time.Second
-	timeout      = 10 * time.Second
+	timeout      = 120 * time.Second
 )
 
 // propose returns once the leader has applied the command.
@@ -33,33 +34,36 @@ func main() {
 }
 
 func run(arguments []string) error {
-	if len(arguments) != 5 || !slices.Contains([]string{"memory", "disk"}, arguments[4]) {
-		return errors.New("usage: hashicorp|dragonboat|dragonboat-tan DIRECTORY WRITERS SECONDS memory|disk")
+	if len(arguments) != 6 || !slices.Contains([]string{"memory", "disk"}, arguments[4]) {
+		return errors.New("usage: hashicorp|dragonboat[-tan|-WORKERS] DIRECTORY WRITERS SECONDS memory|disk GROUPS")
 	}
 	writers, writersErr := strconv.Atoi(arguments[2])
 	seconds, secondsErr := strconv.Atoi(arguments[3])
-	if err := errors.Join(writersErr, secondsErr); err != nil {
+	groups, groupsErr := strconv.Atoi(arguments[5])
+	if err := errors.Join(writersErr, secondsErr, groupsErr); err != nil {
 		return err
 	}
 	onDisk := arguments[4] == "disk"
-	var leader propose
+	leaders := make([]propose, 1)
 	var err error
-	switch library, directory := arguments[0], arguments[1]; library {
-	case "hashicorp":
-		leader, err = startHashicorp(directory, onDisk)
-	case "dragonboat", "dragonboat-tan":
-		leader, err = startDragonboat(directory, library == "dragonboat-tan", onDisk)
+	switch library, setup, _ := strings.Cut(arguments[0], "-"); {
+	case library == "hashicorp" && groups == 1:
+		leaders[0], err = startHashicorp(arguments[1], onDisk)
+	case setup == "tan" && groups > 1:
+		err = errors.New("tan preallocates a log for each replica, which may fill the disk: use dragonboat-1")
+	case library == "dragonboat" && groups > 0:
+		leaders, err = startDragonboat(arguments[1], setup, groups, onDisk)
 	default:
-		err = fmt.Errorf("unknown library %q", library)
+		err = fmt.Errorf("cannot run %d groups with %q", groups, arguments[0])
 	}
 	if err != nil {
 		return err
 	}
-	if _, err := write(leader, writers, warmUp); err != nil {
+	if _, err := write(leaders, writers, warmUp); err != nil {
 		return err
 	}
 	began, cpuBefore := time.Now(), cpuTime()
-	latencies, err := write(leader, writers, time.Duration(seconds)*time.Second)
+	latencies, err := write(leaders, writers, time.Duration(seconds)*time.Second)
 	if err != nil {
 		return err
 	}
@@ -73,15 +77,17 @@ func run(arguments []string) error {
 	return nil
 }
 
-// write lets each writer propose one command after another, and returns all latencies.
-func write(leader propose, writers int, duration time.Duration) ([]time.Duration, error) {
+// write lets each writer propose one command after another, each to a random group, and returns all latencies.
+func write(leaders []propose, writers int, duration time.Duration) ([]time.Duration, error) {
 	end := time.Now().Add(duration)
 	latencies, failures := make([][]time.Duration, writers), make([]error, writers)
 	var running sync.WaitGroup
 	for writer := range writers {
 		running.Go(func() {
+			random := uint64(writer)
 			for began := time.Now(); began.Before(end) && failures[writer] == nil; began = time.Now() {
-				failures[writer] = leader(make([]byte, commandBytes))
+				random = random*6364136223846793005 + 1442695040888963407
+				failures[writer] = leaders[(random>>33)%uint64(len(leaders))](make([]byte, commandBytes))
 				latencies[writer] = append(latencies[writer], time.Since(began))
 			}
 		})
@@ -113,7 +119,7 @@ func freeAddresses() ([]string, error) {
 
 // awaitLeader asks until a leader has committed a command.
 func awaitLeader(find func() propose) (propose, error) {
-	for end := time.Now().Add(timeout); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
+	for end := time.Now().Add(timeout); time.Now().Before(end); time.Sleep(200 * time.Millisecond) {
 		if leader := find(); leader != nil && leader([]byte{0}) == nil {
 			return leader, nil
 		}

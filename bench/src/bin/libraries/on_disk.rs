@@ -5,7 +5,7 @@ use std::io::Read;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use quorate::{BatchStateMachine, BoxError, FrozenState, LogPosition, RawBytes};
+use quorate::{Batch, BoxError, FrozenState, LogPosition, Machine, RawBytes};
 
 /// A file that holds the applied index, the count of commands and the last batch. Each run begins
 /// with a new one.
@@ -31,20 +31,19 @@ impl DiskCount {
     }
 }
 
-impl BatchStateMachine for DiskCount {
+impl Machine for DiskCount {
     type Command = Vec<u8>;
     type Answer = Vec<u8>;
     type Codec = RawBytes;
+    type Snapshot = FrozenState;
 
     /// As hashicorp/raft is configured.
     const BATCH_COMMANDS_MAX: usize = 1024;
 
-    fn apply(
-        &mut self,
-        batch: Vec<(u64, Vec<u8>)>,
-        at: LogPosition,
-    ) -> Result<Vec<Vec<u8>>, BoxError> {
-        self.commit(&batch, at)?;
+    fn apply(&mut self, batch: Batch<Vec<u8>>) -> Result<Vec<Vec<u8>>, BoxError> {
+        let position = batch.position();
+        let batch: Vec<_> = batch.into_iter().collect();
+        self.commit(&batch, position)?;
         Ok(vec![Vec::new(); batch.len()])
     }
 
