@@ -42,6 +42,7 @@ Jobs, all by default:
   monitoring     Prometheus scrapes the demo: dashboard and alert rules; traces reach the OpenTelemetry Collector's OTLP service
   damage         one bit flipped anywhere in a member's directory
   syscalls       strace on real members, a backup and a restore: every sync comes where docs/formats says
+  sharded        the library's sharded example: 1,000 groups in four processes, under kill -9 and moves
   crowds         one Go client with 20,000 leases, 100,000 watches, 20,000 streams: all of them served
   book           the commands of docs/book and the README's first ones, beside a demo on the default ports, and what they print
   upgrade        from an earlier release to this build and back, member by member, under load, also with regions; then the feature level is raised
@@ -84,6 +85,7 @@ import recovery
 import post_quantum
 import proxy
 import secured
+import sharded
 import sites
 import standby
 import syscalls
@@ -401,6 +403,10 @@ def job_syscalls(options):
     yield "syscalls", passes(syscalls.run, options.binary, options.port + 44)
 
 
+def job_sharded(options):
+    yield "sharded", passes(sharded.check, options.sharded or build_quorate("--example", "sharded").parent / "examples" / "sharded")
+
+
 def job_crowds(options):
     """Each crowd has to be served whole; the program says how many were."""
     program = go_program("crowds", "go", "./crowds")
@@ -484,6 +490,7 @@ JOBS["proxy"] = functools.partial(proxy.job, etcdctl=etcdctl, suites=suites)
 JOBS["standby"] = lambda options: standby.job(options, options.standby_etcd or etcd(), lambda: rust_program("differential"))
 JOBS["takeover"] = job_takeover
 JOBS["migrate"] = job_migrate
+JOBS["sharded"] = job_sharded
 JOBS["kubelets"] = job_kubelets
 JOBS["archive"] = lambda options: archive.run(options.binary, options.port + 180, options.seed)
 JOBS["recovery"] = job_recovery
@@ -491,14 +498,14 @@ JOBS["mishaps"] = lambda options: mishaps.run(options.binary, options.mishap_onl
 
 # These keep the processors busy, or check how soon something happens.
 HEAVY = {"suite", "crowds", "load", "tikv", "upgrade", "kill", "quake", "broken", "tikv-rust", "tikv-go", "ycsb",
-         "quake-tikv", "balance", "recovery", "kubelets"}
+         "quake-tikv", "balance", "recovery", "kubelets", "sharded"}
 
 # Continuous integration runs these at every commit, and those of one turn. The jobs of a turn share their builds.
 EVERY_TURN = ["suite", "kill"]
 TURNS = {
     "clients": ["clients", "secured", "differential", "quake", "post-quantum"],
     "tools": ["ctl", "gateway", "crowds", "proxy", "load", "book", "syscalls"],
-    "failures": ["mishaps", "bft", "sites", "members", "damage", "recovery", "broken"],
+    "failures": ["mishaps", "bft", "sites", "members", "damage", "recovery", "broken", "sharded"],
     "tikv": ["tikv", "tikv-rust", "tikv-go", "tikv-python", "tikv-java", "ycsb", "quake-tikv", "balance"],
     "migration": ["upgrade", "moving", "standby", "takeover", "migrate", "kubelets", "archive", "buckets"],
     "shipping": ["packages", "setup", "chart", "monitoring", "console"],
@@ -519,6 +526,7 @@ def main():
     parser.add_argument("--before", action="append", metavar="RELEASE", help="a commit of version-before.txt, or a quorate binary, to upgrade from; may be repeated; --seed picks a commit when not given")
     parser.add_argument("--simulator", type=Path, help="quorate-sim, for the book; built when not given")
     parser.add_argument("--counter", type=Path, help="the library's example of that name, for the book; built when not given")
+    parser.add_argument("--sharded", type=Path, help="the library's example of that name; built when not given")
     parser.add_argument("--book-only", default="", metavar="REGEX", help="only the pages with such a path")
     parser.add_argument("--clean-root", type=Path, metavar="DIR", help="a minimal Debian for the packages job; mmdebstrap makes it if it is not there")
     parser.add_argument("--otelcol", type=Path, help="an OpenTelemetry Collector, through which the monitoring job sends its traces")
