@@ -112,9 +112,11 @@ pub enum Error {
         "a member runs an older release of the library, or has not been seen since: upgrade and start all members"
     )]
     OlderRelease,
-    /// The session was closed, or has expired. This attempt did nothing, but an earlier attempt of
-    /// the same request may have been applied.
-    #[error("the session has expired")]
+    /// The session was closed, has expired, or is of another group. This attempt did nothing, but
+    /// an earlier attempt of the same request may have been applied.
+    #[error(
+        "the session has expired, was closed, or is of another group: later commands need a new one"
+    )]
     SessionExpired,
     /// The command was applied, once, and its answer is no longer kept.
     #[error("the command was applied before, and its answer is no longer kept")]

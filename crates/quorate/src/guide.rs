@@ -4,8 +4,10 @@
 // The pages are symbolic links to the book's, which `cargo package` copies. A link's first
 // definition counts, so those here replace the ones at the end of each page.
 
-#[doc = "[State machines]: crate::guide::machines"]
-#[doc = "[Run a cluster]: crate::guide::running"]
+#[doc = "[state machines]: crate::guide::machines"]
+#[doc = "[running a cluster]: crate::guide::running"]
+#[doc = "[many groups]: crate::guide::groups"]
+#[doc = "[a log of your own]: crate::guide::storage"]
 #[doc = "[session]: crate::guide::machines#exactly-once"]
 #[doc = include_str!("../guide/embed.md")]
 pub mod start {}

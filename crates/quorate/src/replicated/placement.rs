@@ -127,9 +127,9 @@ impl Records {
     pub(super) fn create_group(&mut self, group: u64, members: BTreeSet<u64>) -> Result<(), Error> {
         if group == 0 || self.groups.contains_key(&group) {
             let is_same = self.placements.get(&group).is_some_and(|it| it.members == members);
-            return is_same
-                .then_some(())
-                .ok_or(Error::Invalid("the group exists, with other members"));
+            return is_same.then_some(()).ok_or(Error::Invalid(
+                "the group exists, with other members: move it, or take another id",
+            ));
         }
         let voters =
             self.voters(0).filter(|it| members.contains(&it.id)).map(|it| it.node).collect();

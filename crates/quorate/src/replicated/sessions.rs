@@ -100,7 +100,9 @@ impl Sessions {
             return Err(Error::Unknown("a later request of its session was applied"));
         }
         if sequence == before.sequence && sum != before.sum {
-            return Err(Error::Invalid("this request id was used for another command"));
+            return Err(Error::Invalid(
+                "this request id was used for another command: take the next one",
+            ));
         }
         self.by_use.remove(&before.used_index);
         let answer = self.take_answer(before.used_index);

@@ -121,13 +121,13 @@ fn find_files(
     }
     let missing: Vec<_> =
         records.groups.keys().filter(|id| !files.contains_key(&GroupId(**id))).collect();
+    let aside = if options.is_lenient { ", in place of `Config::restore_backup`" } else { "" };
     ensure!(
         missing.is_empty() || options.allows_missing_groups,
         FatalKind::Mismatch.error(format!(
-            "{} lacks the groups {missing:?}. Put it into a directory as `{FILE_PREFIX}0`, with \
-             each other group's backup as `{FILE_PREFIX}ID`, and restore that directory. Or give \
-             them up, as release 0.1.4 did: start with `Start::Restore` and \
-             `RestoreOptions::allow_missing_groups`, since `Config::restore_backup` takes no options",
+            "{} lacks the groups {missing:?}. Gather each group's backup in one directory, as \
+             `{FILE_PREFIX}0` and `{FILE_PREFIX}ID`, and restore that. Or give them up: start with \
+             `Start::Restore` and `RestoreOptions::allow_missing_groups`{aside}",
             backup.display()
         ))
     );
@@ -197,6 +197,11 @@ fn copy(
 
 /// Checks the backup of one further group.
 pub(crate) fn check_group_backup(backup: &Path) -> anyhow::Result<()> {
+    ensure!(
+        !backup.is_dir(),
+        "{} is a directory: name one group's file in it, `{FILE_PREFIX}ID`",
+        backup.display()
+    );
     let file = open(backup)?;
     ensure!(
         file.head.backup_of != Some(SYSTEM_GROUP),
