@@ -158,14 +158,22 @@ pub(crate) fn recover(config: &Config, link: &Arc<dyn Link>) -> anyhow::Result<R
     };
     let advice = format!("the files of this member are damaged: {REPLACE_ADVICE}");
     // Only the program can empty a storage of its own.
-    if !config.replaces_damaged || config.log_storage.is_some() {
-        return Err(damage.context(advice));
+    let refusal = if !config.replaces_damaged || config.log_storage.is_some() {
+        damage.context(advice)
+    } else {
+        tracing::warn!(damage = format!("{damage:#}"), "asking peers to replace this member");
+        match startup::replace_damaged(config, &**link) {
+            Ok(admitted) => return startup::open(config, env(), Some(admitted)),
+            Err(why) => damage.context(format!("{advice}. Automatic replacement failed: {why:#}")),
+        }
+    };
+    if config.groups.factory.is_none() {
+        return Err(refusal);
     }
-    tracing::warn!(damage = format!("{damage:#}"), "asking peers to replace this member");
-    match startup::replace_damaged(config, &**link) {
-        Ok(admitted) => startup::open(config, env(), Some(admitted)),
-        Err(why) => Err(damage.context(format!("{advice}. Automatic replacement failed: {why:#}"))),
-    }
+    // If only further groups' states are damaged, the others can run. This may be their only copy.
+    let mut config = config.clone();
+    config.groups.bears_damage = true;
+    startup::open(&config, env(), None).map_err(|_| refusal)
 }
 
 impl Threads {

@@ -13,7 +13,10 @@ mod status;
 use std::{
     cell::Cell,
     fmt,
-    sync::{Arc, atomic::Ordering::Relaxed},
+    sync::{
+        Arc,
+        atomic::Ordering::{Relaxed, SeqCst},
+    },
 };
 
 use parking_lot::RwLock;
@@ -110,6 +113,12 @@ impl<M: StateMachine> Member<M> {
             Some(request) => self.submit_once(request, command.bytes).await,
             None => self.submit(command.bytes).await,
         }
+    }
+
+    /// An index at or after every command that was answered here. A new state machine of the group
+    /// takes `applied` back.
+    pub(crate) fn reached(&self) -> u64 {
+        self.applied().max(self.0.state.group.reached.load(SeqCst))
     }
 
     /// Proposes a command outside of any session.

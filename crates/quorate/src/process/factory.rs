@@ -19,6 +19,8 @@ pub(crate) struct GroupSettings {
     pub(crate) factory: Option<Arc<Open>>,
     pub(super) on_deleted: Option<Arc<dyn Fn(u64) + Send + Sync>>,
     pub(super) keeps_set_aside: Duration,
+    /// A damaged state in a group's snapshot fails that replica, and not the start.
+    pub(crate) bears_damage: bool,
 }
 
 // `Config` promises these traits. A panic of either function concerns one group alone.
@@ -27,7 +29,12 @@ impl RefUnwindSafe for GroupSettings {}
 
 impl Default for GroupSettings {
     fn default() -> Self {
-        Self { factory: None, on_deleted: None, keeps_set_aside: Duration::from_hours(24) }
+        Self {
+            factory: None,
+            on_deleted: None,
+            keeps_set_aside: Duration::from_hours(24),
+            bears_damage: false,
+        }
     }
 }
 
@@ -65,7 +72,8 @@ impl Config {
     }
 
     /// How long the last snapshot of a removed or discarded replica stays in the folder `set-aside`
-    /// of the data directory; a day by default. The time begins again at each start.
+    /// of the data directory; a day by default. The time begins again at each start. That of a
+    /// [lost](crate::Error::GroupLost) group stays until the group is restored, given up or removed.
     #[must_use]
     pub fn keep_set_aside(mut self, time: Duration) -> Self {
         self.groups.keeps_set_aside = time;

@@ -28,12 +28,22 @@ const CAUGHT_UP_ENTRIES: u64 = 1_000;
 const TICK_NS: u64 = 1_000_000_000;
 /// The shortest and the longest pause of a further group's leader that could take no step.
 const PAUSE_NS: (u64, u64) = (20_000_000, 1_000_000_000);
+/// The most groups that one member moves at a time. Each move costs reads of the records, changes
+/// of members, an election and perhaps a snapshot.
+pub(super) const MOVES_MAX: usize = 32;
 
 /// Spaces the attempts at a move that is stuck, of which there may be a thousand.
 #[derive(Debug, Default)]
 pub(super) struct Pause {
     length_ns: u64,
     until: Mono,
+}
+
+impl Pause {
+    /// Takes one of the `turns` for a move. One that is stuck needs none, and so delays no other.
+    fn takes_turn(&self, turns: &mut usize) -> bool {
+        self.length_ns == PAUSE_NS.1 || turns.checked_sub(1).map(|left| *turns = left).is_some()
+    }
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -99,11 +109,13 @@ fn lease_ms(process: &Process, membership: &Membership) -> u32 {
 }
 
 /// One turn of a leader's work. With `keeps_removed`, removed nodes stay in the group as learners.
+/// `turns` is the number of groups that may still move in this tick.
 pub(super) fn tend(
     process: &Arc<Process>,
     group: &Arc<Group>,
     records: &Arc<Records>,
     keeps_removed: bool,
+    turns: &mut usize,
 ) {
     let Some(term) = group.replica.status.leads() else {
         return restart_count(group);
@@ -128,6 +140,7 @@ pub(super) fn tend(
         && from.lease_ms == lease_ms(process, &from);
     let fact = due_fact(process, records, id).filter(|_| is_reached);
     if (is_reached && fact.is_none())
+        || (group.is_open() && !group.pause.lock().takes_turn(turns))
         || !from.voters_outgoing.is_empty()
         || process.host.clock.now() < group.pause.lock().until
         || group.is_changing.swap(true, SeqCst)
@@ -349,6 +362,14 @@ mod tests {
         let targets: Vec<_> = (1..).zip(goals).map(target).collect();
         let ready: BTreeSet<_> = ready.iter().copied().map(NodeId).collect();
         next_step(NodeId(1), from, &targets, &ready, &|node| ready.contains(node))
+    }
+
+    #[test]
+    fn moves_beyond_the_limit_wait_unless_they_are_stuck() {
+        let (mut turns, stuck) = (MOVES_MAX, Pause { length_ns: PAUSE_NS.1, until: Mono(0) });
+        assert!(stuck.takes_turn(&mut turns));
+        assert_eq!((0..100).filter(|_| Pause::default().takes_turn(&mut turns)).count(), MOVES_MAX);
+        assert!(stuck.takes_turn(&mut turns));
     }
 
     #[test]

@@ -139,12 +139,13 @@ impl Process {
         self.reconcile(self.host.clock.now(), further);
         self.exchange_reports();
         let records = self.records().unwrap_or_default();
+        let mut turns = leader::MOVES_MAX;
         for group in further {
             if !records.retires(group.replica.group.0, self.host.identity.me) {
-                leader::tend(self, group, &records, false);
+                leader::tend(self, group, &records, false, &mut turns);
             }
         }
-        leader::tend(self, &self.first, &records, self.needs_removed_nodes(&records));
+        leader::tend(self, &self.first, &records, self.needs_removed_nodes(&records), &mut 1);
         self.news.signal.fire();
         Ok(())
     }

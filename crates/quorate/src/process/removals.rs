@@ -45,8 +45,12 @@ impl Process {
             if leaders.peek().is_some() {
                 return leaders.all(|(_, view)| has_leaving(&view.membership));
             }
-            // Without one, a node that runs the group may be needed to elect one.
+            // Without one, a node that runs the group may be needed to elect one. So may one that
+            // the group has not left yet, whatever the replicas that lag behind remember.
+            let is_source =
+                |it: &Record| leaving.contains(&it.node) && records.is_leaving(*id, it.id);
             if awaits_reports
+                || records.members.iter().any(is_source)
                 || views
                     .iter()
                     .any(|(node, it)| leaving.contains(node) && it.membership.contains(*node))

@@ -79,8 +79,10 @@ impl Process {
         }
         let is_here = || self.groups.read().contains_key(&GroupId(group));
         if self.was_removed(records) {
-            // The placements no longer tell which groups wait for it.
-            let is_in = |it: Arc<Group>| it.is_open() || it.replica.members().contains(me);
+            // Without an epoch, a placement no longer tells whether the group waits for it.
+            let is_in = |it: Arc<Group>| {
+                records.is_leaving(group, id) || it.is_open() || it.replica.members().contains(me)
+            };
             return self.group(GroupId(group)).map_or(first_voters.contains(&me), is_in);
         }
         records.places(group, id)
@@ -304,10 +306,15 @@ impl Process {
 
     fn expire_set_aside(self: &Arc<Self>, now: Mono) {
         let kept_ns = nanoseconds(self.config.groups.keeps_set_aside);
-        let mut absent = self.absent.lock();
-        let over: Vec<_> =
-            absent.set_aside.extract_if(.., |_, at| now.since(*at) >= kept_ns).collect();
-        drop(absent);
+        let is_over = |at: &Mono| now.since(*at) >= kept_ns;
+        let is_replayed = self.first.replica.status.applied() >= self.first.log_end.load(SeqCst);
+        if !is_replayed || !self.absent.lock().set_aside.values().any(is_over) {
+            return;
+        }
+        // The file may be the last copy of a lost group.
+        let records = self.records_or_seed();
+        let expires = |id: &GroupId, at: &mut Mono| is_over(at) && !records.is_lost(id.0);
+        let over: Vec<_> = self.absent.lock().set_aside.extract_if(.., expires).collect();
         for (id, _) in over {
             self.in_job("delete-group", move |this| {
                 let deleted = catch(|| {

@@ -68,7 +68,7 @@ impl<M: Machine, T> Future for Proposal<M, T> {
             let (request, timeout) = (this.request, this.timeout);
             this.begun = Some(Box::pin(async move {
                 let call = replica.replicate(request, command?);
-                Ok((within(replica.process(), timeout, call).await?, replica.applied()))
+                Ok((within(replica.process(), timeout, call).await?, replica.reached()))
             }));
         }
         let polled = this.begun.as_mut().map_or(Poll::Pending, |call| call.as_mut().poll(cx));

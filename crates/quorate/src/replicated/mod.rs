@@ -114,6 +114,7 @@ impl<M: StateMachine> Replicated<M> {
     }
 
     fn recover(process: &Process, group: Arc<Group>, mut machine: M) -> anyhow::Result<Self> {
+        group.store.check()?;
         let (provenance, on_disk) = (Provenance::of(process, &group), machine.applied_on_disk());
         let owner = machine.claim_on_disk(provenance.owner);
         // A snapshot that holds a state replaces whatever is on disk.
@@ -264,7 +265,14 @@ impl<M: StateMachine> HostMachine for Replicated<M> {
         let is_last = group.is_closing() && self.applied.index > group.store.applied().index;
         if is_last || (self.writing.is_none() && self.is_due()) {
             let (head, state) = self.capture()?;
-            self.state.group.store.save(head, state, Pace::Full)?;
+            match self.state.group.store.save(head, state, Pace::Full) {
+                // A group may be removed or moved because the disk is nearly full.
+                Err(error) if is_last => {
+                    let (group, error) = (self.state.group.replica.group.0, format!("{error:#}"));
+                    tracing::warn!(group, error, "a replica is closed without a last snapshot");
+                }
+                saved => saved?,
+            }
         }
         Ok(self.state.group.store.applied().index)
     }

@@ -34,7 +34,7 @@ pub(crate) struct Placement {
     pub(crate) epoch: u64,
     /// Whether the move of this epoch has ended.
     pub(crate) is_settled: bool,
-    /// The earlier members that the group may need until then.
+    /// The earlier members that the group may need until then, removed and replaced ones too.
     pub(crate) leaving: BTreeSet<u64>,
 }
 
@@ -87,6 +87,11 @@ impl Records {
     pub(crate) fn has_left(&self, group: u64, id: u64) -> bool {
         let lacks = |it: &Placement| !it.members.contains(&id) && !it.leaving.contains(&id);
         self.placements.get(&group).is_some_and(|it| it.epoch > 0 && lacks(it))
+    }
+
+    /// Whether the move of `group` has not ended, and may need the replica of the member `id`.
+    pub(crate) fn is_leaving(&self, group: u64, id: u64) -> bool {
+        self.placements.get(&group).is_some_and(|it| it.leaving.contains(&id))
     }
 
     /// Whether `group` waits to be restored or given up.
@@ -150,12 +155,20 @@ impl Records {
         let placement = self.placements.entry(group).or_default();
         if placement.epoch > 0 && placement.members != members {
             placement.leaving.extend(&placement.members);
-            placement.leaving.retain(|id| !members.contains(id));
             (placement.epoch, placement.is_settled) = (placement.epoch + 1, false);
         }
         placement.members = members;
         let has_data = self.voters(group).any(Record::may_lead);
         has_data.then_some(()).ok_or(Error::Invalid("a group needs a voter with data"))
+    }
+
+    /// Begins a move of the groups that are on the member `id`, whose node is being removed.
+    pub(super) fn vacate(&mut self, id: u64) {
+        let placements = self.placements.values_mut();
+        for placement in placements.filter(|it| it.epoch > 0 && it.members.contains(&id)) {
+            placement.leaving.insert(id);
+            (placement.epoch, placement.is_settled) = (placement.epoch + 1, false);
+        }
     }
 
     pub(super) fn remove_group(&mut self, group: u64) -> Result<(), Error> {
@@ -220,7 +233,8 @@ impl Records {
         if !self.is_lost(group) {
             return Err(Error::Invalid("the group exists: restore the backup under a new id"));
         }
-        if self.groups.get(&group).into_iter().flatten().any(|it| ![NOBODY, node].contains(it)) {
+        let mut others = self.members.iter().filter(|it| it.is_live() && it.node != node);
+        if others.any(|other| self.groups.get(&group).is_some_and(|it| it.contains(&other.node))) {
             return Err(Error::Invalid(
                 "another member has a replica of this lost group: make the call there",
             ));
@@ -271,7 +285,6 @@ impl Records {
         let live = || self.members.iter().filter(|record| record.is_live());
         if let Some(placement) = self.placements.get_mut(&group) {
             placement.members.retain(|id| live().any(|record| record.id == *id));
-            placement.leaving.retain(|id| live().any(|record| record.id == *id));
             placement.discarded.retain(|node| live().any(|record| record.node == *node));
         }
         if 2 * self.voters(group).filter(|it| it.may_lead()).count() < self.voters(group).count() {
@@ -338,6 +351,30 @@ mod tests {
         assert!(!change(8, Claim(NodeId(1))) && !change(8, Found(NodeId(1))));
         assert!(change(8, Found(NodeId(2))) && change(8, Found(NodeId(2))));
         assert!(!records.is_lost(8) && records.places(8, 2) && records.has_left(8, 1));
+    }
+
+    #[test]
+    fn removal_or_replacement_of_a_member_is_a_move() {
+        let replace = Change::Replace { old: NodeId(2), new: NodeId(9), address: "new:1".into() };
+        for change in [Change::Remove(NodeId(2)), replace] {
+            let mut records = moving();
+            assert!(apply(&mut records, Change::PlaceGroup(7, [1, 2].into())));
+            assert!(apply(&mut records, Change::Group(7, Settle(3))));
+            assert!(apply(&mut records, change));
+            for (epoch, is_needed) in [(3, true), (4, false)] {
+                assert!(apply(&mut records, Change::Group(7, Settle(epoch))));
+                assert_eq!(records.is_leaving(7, 2), is_needed);
+            }
+        }
+    }
+
+    #[test]
+    fn removed_node_does_not_hold_a_lost_group() {
+        let mut records = three_members();
+        records.groups.insert(7, [NOBODY, NodeId(1)].into());
+        assert!(!apply(&mut records, Change::Group(7, Claim(NodeId(2)))));
+        assert!(apply(&mut records, Change::Remove(NodeId(1))));
+        assert!(apply(&mut records, Change::Group(7, Claim(NodeId(2)))));
     }
 
     /// Release 0.2.0 reads up to version 2.

@@ -207,6 +207,7 @@ impl Records {
         let place = place.ok_or(Error::Invalid("the member was removed or replaced meanwhile"))?;
         self.check_spare(node, "the last voter cannot be removed or replaced")?;
         let old = self.members.remove(place);
+        self.vacate(old.id);
         self.members.push(Record { goal: Goal::Removed, ..old.clone() });
         if self.members.iter().filter(|record| !record.is_live()).count() > REMOVED_RECORDS_MAX
             && let Some(oldest) = self.members.iter().position(|record| !record.is_live())

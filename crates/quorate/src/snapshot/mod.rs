@@ -119,7 +119,7 @@ impl fmt::Debug for SnapshotStore {
 
 impl SnapshotStore {
     /// Opens a group's file, if there is one, and checks all of it: damage must show before a state
-    /// machine is half restored.
+    /// machine is half restored. Damage to the state is left to [`Self::check`].
     pub(crate) fn open(host: &Host, group: GroupId) -> anyhow::Result<Self> {
         let path = path(&host.config.data_dir, host.identity.me, group);
         let mut newest = match host.vfs.open(&path, Open::Existing) {
@@ -127,7 +127,11 @@ impl SnapshotStore {
             opened => {
                 let file = opened.with_context(|| format!("open {}", path.display()))?;
                 let file = SnapshotFile::open(file, &path)?;
-                file.verify()?;
+                if let Err(error) = file.verify()
+                    && !file.is_damaged.load(Relaxed)
+                {
+                    return Err(error.into());
+                }
                 Some(file)
             }
         };
@@ -161,6 +165,14 @@ impl SnapshotStore {
 
     pub(crate) fn is_damaged(&self) -> bool {
         self.newest.load().as_ref().is_some_and(|file| file.is_damaged.load(Relaxed))
+    }
+
+    /// Fails if the newest snapshot was found damaged, and still is.
+    pub(crate) fn check(&self) -> anyhow::Result<()> {
+        if let Some(file) = self.newest_file().filter(|_| self.is_damaged()) {
+            file.verify()?;
+        }
+        Ok(())
     }
 
     /// The newest snapshot, if a leader sent it.

@@ -196,12 +196,16 @@ pub(crate) fn open(
             &news,
             number,
         )?;
+        if id == SYSTEM_GROUP || !config.groups.bears_damage {
+            group.store.check()?;
+        }
         opening.add(&group.replica, group.store.applied(), installed, config.group(id));
         groups.insert(id, group);
     }
     let process = Process::new(config.clone(), groups, local, counters, opening.draw())?;
     process.find_set_aside()?;
     let (node, seed) = (config.node(host.identity.me, opening.draw()), opening.draw());
+    opening.free_inherited_ids()?;
     let (raft, log) = opening.start(node, seed)?;
     process.begin_generation(generations, seed)?;
     for group in process.groups() {

@@ -77,3 +77,24 @@ async fn forced_member_opens_no_replica_that_was_never_filled() {
     forced.give_up_group(7).await.unwrap();
     has(&open(&forced, 7).await, 0).await;
 }
+
+#[tokio::test]
+async fn index_of_a_proposal_does_not_go_back_with_a_new_state_machine() {
+    let cluster = Cluster::new(28524, 1);
+    let member = start(cluster.plain(1).snapshot_count(1_000)).await;
+    let faults = Arc::clone(&cluster.faults);
+    let machine = Faulty(Numbers::default(), Box::new(move || !faults.lock().unwrap().is_empty()));
+    let group: Node = member.open_group(7, Hosted::new(machine)).await.unwrap().into();
+    let mut proposal = std::pin::pin!(group.propose(&0).with_index());
+    {
+        let _not_applied = cluster.faults.lock().unwrap();
+        let mut context = std::task::Context::from_waker(std::task::Waker::noop());
+        assert!(proposal.as_mut().poll(&mut context).is_pending());
+    }
+    let (_, after) = group.propose(&1).with_index().await.unwrap();
+    cluster.set_fault(1, 7, true);
+    assert_eq!(group.propose(&2).await, Err(Error::GroupFailed));
+    // It fails in its replay, before or after the call returns.
+    drop(member.open_group(7, Hosted::new(Faulty(Numbers::default(), Box::new(|| true)))).await);
+    assert!(proposal.await.unwrap().1 >= after - 1);
+}

@@ -163,3 +163,56 @@ async fn restored_cluster_opens_its_groups_and_a_lone_first_group_names_the_way(
     assert!(why.contains("allow_missing_groups") && !why.contains("restore_backup"), "{why}");
     has(&replica(&restore("each").await.unwrap(), 7).await, 2).await;
 }
+
+#[tokio::test]
+async fn forced_member_keeps_a_lost_group_set_aside_and_takes_its_id_again() {
+    let cluster = Cluster::new(28517, 2);
+    let members = cluster.start_with(Cluster::config).await;
+    for group in [7, 8] {
+        members[0].create_group(group, &[1]).await.unwrap();
+        add(&replica(&members[0], group).await, 0..2).await;
+    }
+    members[0].set_group_members(7, &[2]).await.unwrap();
+    members[0].discard_group(7).await.unwrap();
+    members[0].remove_group(8).await.unwrap();
+    drop(members);
+
+    let config = cluster.config(1).keep_set_aside(Duration::ZERO);
+    let forced = config.open(Start::Force, sound()).await.unwrap();
+    until(async || !cluster.path("1/set-aside/group-8").exists()).await;
+    forced.create_group(8, &[1]).await.unwrap();
+    has(&replica(&forced, 8).await, 0).await;
+    forced.restore_group(7, cluster.path("1/set-aside/group-7")).await.unwrap();
+    has(&replica(&forced, 7).await, 2).await;
+}
+
+#[tokio::test]
+async fn damaged_state_fails_one_replica_of_a_member_that_cannot_be_replaced() {
+    let cluster = Cluster::new(28518, 1);
+    let member = start(cluster.config(1)).await;
+    for group in [7, 8] {
+        member.create_group(group, &[1]).await.unwrap();
+        let group = replica(&member, group).await;
+        add(&group, 0..3).await;
+        group.take_snapshot().await.unwrap();
+    }
+    drop(member);
+    let path = cluster.path("1/snapshots/0000000000000001-7");
+    let intact = std::fs::read(&path).unwrap();
+    let state = <MessagePack as quorate::Codec<Numbers>>::encode(&Numbers { all: vec![0, 1, 2] });
+    let state = state.unwrap();
+    let mut damaged = intact.clone();
+    damaged[intact.windows(state.len()).position(|it| it == state).unwrap()] ^= 1;
+    std::fs::write(&path, damaged).unwrap();
+
+    let member = start(cluster.config(1)).await;
+    has(&replica(&member, 8).await, 3).await;
+    becomes(&member, 7, ReplicaState::Failed).await;
+    // The opening is tried again by itself, and has no failure meanwhile.
+    let kind = || member.group_status(7)?.failure.map(|it| it.kind());
+    until(async || kind() == Some(FatalKind::Damaged)).await;
+    std::fs::write(&path, intact).unwrap();
+    member.reopen_group(7).unwrap();
+    becomes(&member, 7, ReplicaState::Open).await;
+    has(&replica(&member, 7).await, 3).await;
+}

@@ -111,3 +111,62 @@ async fn groups_hold_no_descriptors() {
     assert!(own.len() < 15, "{own:?}");
     assert_eq!(metric(&member, "quorate_groups_open"), "20");
 }
+
+#[tokio::test]
+async fn removed_member_with_the_only_copy_can_end_the_move() {
+    let cluster = Cluster::new(28505, 3);
+    let members = cluster.start_with(Cluster::config).await;
+    members[0].create_group(7, &[3]).await.unwrap();
+    members[0].set_group_members(7, &[1]).await.unwrap();
+    members[0].group_moved(7).await.unwrap();
+    add(&replica(&members[0], 7).await, 0..3).await;
+    drop(members);
+
+    // The new replica knows only the first voter, which is alive and has left long ago.
+    let (second, _third) = (start(cluster.config(2)).await, start(cluster.config(3)).await);
+    second.read(|_| ()).await.unwrap();
+    second.set_group_members(7, &[2]).await.unwrap();
+    let new = replica(&second, 7).await;
+    second.try_transfer_leader(2).await.unwrap();
+    second.remove_member(1).await.unwrap();
+    // That is longer than the leader waits for reports.
+    assert!(new.read(|_| ()).timeout(Duration::from_secs(3)).await.is_err());
+    assert_eq!(second.members()[0].role, MemberRole::Leaving);
+    let _first = start(cluster.config(1)).await;
+    second.group_moved(7).await.unwrap();
+    has(&new, 3).await;
+    roles(&second, &[(2, MemberRole::Voter), (3, MemberRole::Voter)]).await;
+}
+
+#[tokio::test]
+async fn group_is_removed_although_its_last_snapshot_cannot_be_written() {
+    let cluster = Cluster::new(28506, 1);
+    let member = start(cluster.config(1).snapshot_count(1_000)).await;
+    member.create_group(7, &[1]).await.unwrap();
+    add(&replica(&member, 7).await, 0..1).await;
+    std::fs::remove_dir(cluster.path("1/snapshots")).unwrap();
+    member.remove_group(7).await.unwrap();
+    add(&member, 0..1).await;
+}
+
+#[tokio::test]
+async fn discarded_group_returns_to_a_successor_in_the_same_directory() {
+    let cluster = Cluster::new(28507, 3);
+    let mut members = cluster.start_with(Cluster::config).await;
+    members[0].create_group(7, &[1]).await.unwrap();
+    add(&replica(&members[0], 7).await, 0..2).await;
+    members[0].set_group_members(7, &[2]).await.unwrap();
+    members[0].discard_group(7).await.unwrap();
+    members[0].take_snapshot().await.unwrap();
+    members[1].try_transfer_leader(2).await.unwrap();
+    drop(members.remove(0));
+    let snapshot = cluster.path("1/snapshots/0000000000000001-0");
+    let mut bytes = std::fs::read(&snapshot).unwrap();
+    *bytes.last_mut().unwrap() ^= 1;
+    std::fs::write(snapshot, bytes).unwrap();
+
+    let successor = start(cluster.config(1)).await;
+    members[0].set_group_members(7, &[1, 2]).await.unwrap();
+    successor.group_moved(7).await.unwrap();
+    has(&replica(&successor, 7).await, 2).await;
+}

@@ -13,7 +13,8 @@
 //!
 //! `N.removed` is durable before the node forgets the group, and stays, like `TiKV`'s tombstone of
 //! a removed peer: the group's votes and acknowledgements are forgotten, so no other group may use
-//! its id. The empty directory `groups/N/` stays too.
+//! its id. The empty directory `groups/N/` stays too. A successor or a forced cluster in the same
+//! directory has cast none of those votes, and may drop the tombstones.
 
 use std::{
     io,
@@ -68,6 +69,20 @@ pub(crate) fn make(vfs: &dyn Vfs, data_dir: &Path, group: GroupId) -> Result<(),
 pub(crate) fn retire(vfs: &dyn Vfs, data_dir: &Path, group: GroupId) -> Result<(), DataDirError> {
     let mark = mark(data_dir, group, REMOVED);
     put(vfs, &mark).map_err(DataDirError::io("make", &mark))
+}
+
+/// Removes the tombstones of `groups` durably.
+pub(crate) fn drop_tombstones(
+    vfs: &dyn Vfs,
+    data_dir: &Path,
+    groups: &[GroupId],
+) -> Result<(), DataDirError> {
+    for group in groups {
+        let mark = mark(data_dir, *group, REMOVED);
+        vfs.remove(&mark).map_err(DataDirError::io("remove", &mark))?;
+    }
+    let dir = data_dir.join("groups");
+    vfs.sync_dir(&dir).map_err(DataDirError::io("sync", &dir))
 }
 
 /// Removes a group's state. The marker goes only when the removal is durable, because a power cut

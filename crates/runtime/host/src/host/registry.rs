@@ -64,6 +64,13 @@ impl Replicas {
         self.0.write().insert(group, Registration::Live(Weak::new()));
     }
 
+    /// Frees the ids that have tombstones, and returns them.
+    pub(crate) fn take_tombstones(&self) -> Vec<GroupId> {
+        let mut all = self.0.write();
+        let taken = all.extract_if(.., |_, it| matches!(it, Registration::Tombstone));
+        taken.map(|(group, _)| group).collect()
+    }
+
     /// Records that the log has forgotten the group.
     pub(crate) fn forgotten(&self, group: GroupId) {
         self.0.write().insert(group, Registration::Tombstone);

@@ -308,6 +308,26 @@ impl HostBuilder {
         Ok(true)
     }
 
+    /// Frees the ids of removed groups, if this start forces a new cluster or is a successor's
+    /// first: no peer counts the votes that were forgotten with them. Call it when all groups are
+    /// added.
+    ///
+    /// # Errors
+    /// Those of [`HostBuilder::start`].
+    pub fn free_inherited_ids(&mut self) -> Result<(), StartError> {
+        let is_heir = self.forces || self.logs.is_empty();
+        let removed = if is_heir { self.host.replicas.take_tombstones() } else { Vec::new() };
+        if removed.is_empty() {
+            return Ok(());
+        }
+        self.claim()?;
+        // After a crash, the old cluster must not go on without them.
+        if self.forces {
+            self.directory.begin_forcing(self.host.identity.cluster_id)?;
+        }
+        Ok(group_files::drop_tombstones(&*self.host.vfs, &self.host.config.data_dir, &removed)?)
+    }
+
     /// Recovers the node and returns the loops, ready to be driven. `seed` drives the cores' random
     /// choices and must differ at each start.
     ///
