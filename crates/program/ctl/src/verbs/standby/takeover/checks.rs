@@ -59,7 +59,7 @@ impl Command<'_> {
     }
 
     /// Without `has_log`, the standby knows only revisions.
-    async fn check_lag(&self, has_log: bool) -> anyhow::Result<()> {
+    pub(super) async fn check_lag(&self, has_log: bool) -> anyhow::Result<()> {
         // The rehearsal takes time, which must not count towards --max-lag.
         let (revision, index) = self.identify_all(&self.takeover.members).await?;
         let caught_up = async || {

@@ -50,7 +50,7 @@ impl Command<'_> {
         Ok(urls)
     }
 
-    /// Adds the learner unless etcd has it, and waits until it has etcd's log.
+    /// Adds the learner unless etcd has it, and waits until it is within `--max-lag`.
     pub(super) async fn join(&self, urls: &[String]) -> anyhow::Result<()> {
         let members = &self.takeover.members;
         let add = async || {
@@ -66,8 +66,12 @@ impl Command<'_> {
         let id = self.change(add).await.context("add the standby to etcd as a learner")?;
         say(&format!("joined etcd as the learner {id:x}; waiting for a snapshot and the log"));
         let (_, index) = self.identify_all(members).await?;
-        let has_log = async || check_joined(&self.look().await?.0, id, index);
-        until(self.args.timeout, has_log).await
+        let has_caught_up = async || {
+            check_joined(&self.look().await?.0, id, index)?;
+            // The entries that etcd has committed during the snapshot are still to come.
+            self.check_lag(true).await
+        };
+        until(self.args.timeout, has_caught_up).await
     }
 
     /// Removes the learner, if the take-over adds one and no other command has gone on with it.
