@@ -105,6 +105,15 @@ def client_refusals(both: Clusters, _: Load) -> None:
     says(both, "follows as: client", "status")
     await_agreement(both)
 
+    # No snapshot can be stored, so the users stay behind, and the keys must not.
+    blocked = both.home / f"n{both.standbys[0]}" / "standby-base"
+    blocked.mkdir()
+    both.must(0, "auth/role/add", name="late")
+    says(both, "lacks a change of etcd's users", "status")
+    says(both, f"revision {both.must(0, 'kv/put', key=encoded('k'))['header']['revision']}\n", "status")
+    blocked.rmdir()
+    until(lambda: "late" in both.ask(both.standbys[0], "auth/role/list").get("roles", []), "the role")
+
     # etcd starts over with the same cluster id, and outgrows the standby while that is down.
     position = both.source_index()
     both.kill(both.standbys)

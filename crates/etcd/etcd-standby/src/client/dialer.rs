@@ -14,6 +14,7 @@ use quorate_tls::Tls;
 use crate::BoxFuture;
 
 /// The largest reply. A batch is below 1 MiB, or one request of any size that the source allows.
+/// A response of etcd's watch has up to 1,000 revisions.
 const REPLY_BYTES_MAX: usize = 256 << 20;
 
 /// Connects to the client ports of a source.

@@ -10,34 +10,37 @@
 //! index, and a base that is taken after the learner's addition lies beyond it.
 //!
 //! - `session`: the exchange with one member; `revisions`: a watch's events as commands;
-//! - `polls`: the changes that no watch shows.
+//! - `polls`: the changes that no watch shows; `users`: when a change of users is fetched.
 
 mod polls;
 mod revisions;
 mod session;
+mod users;
 
 use std::{convert::Infallible, io, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
+use quorate_dial::grpc::Code;
 use quorate_etcd_api::standby::{LearnerConfig, TrialConfig};
 use quorate_etcd_kv::{
     FEATURE_LEVEL_PROMISES,
     standby::{Fault, StandbyRecord, TakeoverStage},
 };
-use quorate_tasks::{Moment, Runtime};
+use quorate_tasks::Runtime;
 use quorate_tls::Tls;
 
-use self::session::{End, Session};
+use self::{
+    session::{End, Session},
+    users::UserFetches,
+};
 use crate::{
     BoxFuture, Sink, Source, SourceError, SourceHash,
-    client::{ClientPort, GrpcDialer, Member, Server},
+    client::{ClientPort, GrpcDialer, Member, Server, code},
     etcd::EtcdSource,
 };
 
 /// The pause before the peer port is asked for the learner, which some member may not know yet.
 const JOIN_PAUSE: Duration = Duration::from_millis(100);
-/// A change of users is fetched only after this many times the duration of the last base.
-const USERS_PAUSE_FACTOR: u32 = 20;
 
 /// An etcd cluster, by both of its ports.
 #[derive(Debug)]
@@ -45,8 +48,7 @@ pub(crate) struct TrialSource {
     port: Arc<ClientPort>,
     learner: Arc<EtcdSource>,
     learner_url: String,
-    /// The earliest time of a base for a change of users, which only a base can carry.
-    users_not_before: Mutex<Moment>,
+    users: Mutex<UserFetches>,
 }
 
 impl TrialSource {
@@ -61,7 +63,7 @@ impl TrialSource {
             port: ClientPort::new(Server::Etcd, runtime, port, Arc::new(GrpcDialer(tls))),
             learner_url: config.advertised_url.clone(),
             learner: EtcdSource::open(runtime, config, peer_tls)?,
-            users_not_before: Mutex::default(),
+            users: Mutex::default(),
         }))
     }
 
@@ -91,45 +93,75 @@ impl TrialSource {
 
     /// Tries each member in turn. Returns when etcd lists the learner, and a base is loaded.
     async fn follow_until_listed(&self, sink: &Sink) -> Result<(), SourceError> {
+        let mut has_base = false;
         'round: loop {
             let (mut failures, mut other) = (Vec::new(), None);
+            let (follows_base, mut fault) = (std::mem::take(&mut has_base), Fault::Unreachable);
             for url in self.port.urls() {
                 let mut has_followed = false;
-                let Err(end) = Session::run(self, sink, &url, &mut has_followed).await;
+                let Err(end) =
+                    Session::run(self, sink, &url, follows_base, &mut has_followed).await;
                 match end {
                     End::Listed => return Ok(()),
                     End::Refused(error) => return Err(error),
                     End::Diverged(why) => return Err(sink.halt(why).await),
                     End::OtherCluster(error) => other = other.or(Some(error)),
                     End::NeedsBase(member) => {
+                        self.port.await_turn().await;
                         self.take_base(&member, sink).await?;
+                        has_base = true;
+                        continue 'round;
+                    }
+                    End::NeedsUsers(member) => {
+                        has_base = self.take_users(&member, sink).await?;
                         continue 'round;
                     }
                     // It may only need a new token.
                     End::Failed(_) if has_followed => continue 'round,
-                    End::Failed(error) => failures.push(format!("{url}: {error:#}")),
+                    End::Failed(error) => {
+                        if is_denial(&error) {
+                            fault = Fault::Local;
+                        }
+                        failures.push(format!("{url}: {error:#}"));
+                    }
                 }
             }
             let text = format!("no member of etcd serves the standby: {}", failures.join("; "));
-            return Err(other.unwrap_or_else(|| SourceError::new(Fault::Unreachable, text)));
+            return Err(other.unwrap_or_else(|| SourceError::new(fault, text)));
         }
     }
 
     async fn take_base(&self, member: &Member, sink: &Sink) -> Result<(), SourceError> {
         sink.check_room(0)?;
-        self.port.await_turn().await;
-        let began = self.port.runtime.now();
         match self.port.take_base(member, sink).await {
             // Only a whole state can prove that the base has another history.
             Err(error) if error.fault == Fault::OtherSource && sink.record().is_loaded() => {
-                return Err(sink.halt(error.text).await);
+                Err(sink.halt(error.text).await)
             }
-            taken => taken?,
-        };
-        let now = self.port.runtime.now();
-        *self.users_not_before.lock() = now + now.since(began) * USERS_PAUSE_FACTOR;
-        Ok(())
+            taken => taken.map(drop),
+        }
     }
+
+    /// Returns whether a base was loaded. A failure must not keep the standby from the keys.
+    async fn take_users(&self, member: &Member, sink: &Sink) -> Result<bool, SourceError> {
+        let began = self.port.runtime.now();
+        let taken = self.take_base(member, sink).await;
+        self.users.lock().note(began, self.port.runtime.now(), taken.clone().err());
+        match taken {
+            Err(error) if error.fault == Fault::Local && sink.record().is_loaded() => {
+                sink.0.remove_base();
+                Ok(false)
+            }
+            taken => taken.map(|()| true),
+        }
+    }
+}
+
+/// Whether etcd has refused the standby's user. Unlike an outage, that is retried ever more rarely,
+/// since each login makes etcd hash a password.
+fn is_denial(error: &anyhow::Error) -> bool {
+    let denials = [Code::InvalidArgument, Code::PermissionDenied, Code::Unauthenticated];
+    code(error).is_some_and(|code| denials.contains(&code))
 }
 
 /// Whether the state is etcd's at the position, so that its log may continue it.
@@ -178,5 +210,21 @@ impl Source for TrialSource {
 
     fn probe(self: Arc<Self>, learner_urls: Vec<String>) -> BoxFuture<Vec<String>> {
         Arc::clone(&self.learner).probe(learner_urls)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_dial::grpc::CallError;
+
+    use super::*;
+
+    #[test]
+    fn wrong_password_is_no_outage() {
+        let denies = |code| {
+            let error = anyhow::Error::from(CallError::Status { code, message: String::new() });
+            is_denial(&error.context("log in"))
+        };
+        assert_eq!([Code::InvalidArgument, Code::Unavailable].map(denies), [true, false]);
     }
 }

@@ -28,12 +28,18 @@ pub(super) struct Polls {
     /// to etcd's log, so an idle etcd is not asked.
     settled_index: u64,
     has_other_users: bool,
+    lacks_auth: bool,
 }
 
 impl Polls {
     /// Whether etcd's users or roles differed at the last listing.
     pub(super) fn has_other_users(&self) -> bool {
         self.has_other_users
+    }
+
+    /// Whether only etcd had authentication on at the last listing.
+    pub(super) fn lacks_auth(&self) -> bool {
+        self.lacks_auth
     }
 
     /// The commands that bring `reader` closer to a member that has applied `index`. None of them
@@ -59,6 +65,7 @@ impl Polls {
             member.call("/etcdserverpb.Auth/AuthStatus", &pb::AuthStatusRequest {}).await?;
         let own = (reader.auth().is_enabled(), reader.auth().revision());
         self.has_other_users = (auth.enabled, auth.auth_revision) != own;
+        self.lacks_auth = auth.enabled && !own.0;
 
         let listed: pb::LeaseLeasesResponse =
             member.call("/etcdserverpb.Lease/LeaseLeases", &pb::LeaseLeasesRequest {}).await?;

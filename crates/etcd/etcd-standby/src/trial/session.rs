@@ -4,6 +4,7 @@ use std::{collections::BTreeSet, convert::Infallible, time::Duration};
 
 use anyhow::anyhow;
 use futures_util::{StreamExt, stream};
+use quorate_dial::grpc::CallError;
 use quorate_etcd_api::backend::Backend;
 use quorate_etcd_kv::{
     Command, ReadError, Reader,
@@ -38,6 +39,8 @@ pub(super) enum End {
     Listed,
     /// No watch can continue the state. The member has applied all that the standby has.
     NeedsBase(Box<Member>),
+    /// etcd has other users, which only a base can carry. A watch can continue without it.
+    NeedsUsers(Box<Member>),
     /// The member failed, and another may not.
     Failed(anyhow::Error),
     /// The URL leads to another cluster, and another URL may not.
@@ -83,11 +86,13 @@ pub(super) struct Session<'a> {
 }
 
 impl<'a> Session<'a> {
-    /// Sets `has_followed` once a watch has lasted until a poll that succeeded.
+    /// Sets `has_followed` once a watch has lasted until a poll that succeeded. `follows_base`: a
+    /// base has just shown that etcd continues the standby's history.
     pub(super) async fn run(
         source: &'a TrialSource,
         sink: &'a Sink,
         url: &str,
+        follows_base: bool,
         has_followed: &mut bool,
     ) -> Result<Infallible, End> {
         let member = source.port.member(url).await?;
@@ -98,7 +103,11 @@ impl<'a> Session<'a> {
         }
         // Marked first, the state is never taken for exact while a change is on its way to it.
         session.apply(Vec::new(), 0).await?;
-        session.watch(has_followed).await
+        // The standby's last revision comes again, and shows whether the histories have branched.
+        // It may be the one that was too large for a watch.
+        let revision = session.reader().revision();
+        let revisions = if follows_base { Revisions::after(revision) } else { revision.into() };
+        session.watch(revisions, has_followed).await
     }
 
     fn reader(&self) -> Reader {
@@ -151,9 +160,11 @@ impl<'a> Session<'a> {
         if is_refused { Err(SourceError::new(Fault::NotMember, text)) } else { Ok(()) }
     }
 
-    async fn watch(&mut self, has_followed: &mut bool) -> Result<Infallible, End> {
-        // The standby's last revision comes again, and shows whether the histories have branched.
-        let mut revisions = Revisions::from(self.reader().revision());
+    async fn watch(
+        &mut self,
+        mut revisions: Revisions,
+        has_followed: &mut bool,
+    ) -> Result<Infallible, End> {
         let call = self.member.watch(revisions.request()).await?;
         // A read that a poll interrupts goes on within the stream.
         let responses = stream::unfold(Some(call), |call| async {
@@ -171,7 +182,10 @@ impl<'a> Session<'a> {
             {
                 let mut whole = Vec::new();
                 for response in arrived.ok_or_else(|| anyhow!("the watch has ended"))? {
-                    let response = response.map_err(anyhow::Error::from)?;
+                    let response = match response {
+                        Err(CallError::TooLarge(_)) => return Err(self.needs_base()),
+                        response => response.map_err(anyhow::Error::from)?,
+                    };
                     if response.canceled && response.compact_revision == 0 {
                         return Err(anyhow!("watch: {}", response.cancel_reason).into());
                     }
@@ -197,14 +211,22 @@ impl<'a> Session<'a> {
     async fn poll(&mut self, polls: &mut Polls) -> Result<bool, End> {
         let (head, reader) = (self.look().await?, self.reader());
         let lag = head.revision.abs_diff(reader.revision());
-        self.sink.observe(self.position + lag, &self.member.version, 0);
         let commands = polls.changes(&self.member, &reader, head.index).await?;
         let revision = reader.revision();
         if !commands.is_empty() {
             self.apply(commands.iter().map(|it| entry(it, revision)).collect(), 0).await?;
         }
-        let may_fetch = self.source.port.runtime.now() >= *self.source.users_not_before.lock();
-        if polls.has_other_users() && may_fetch { Err(self.needs_base()) } else { Ok(lag == 0) }
+        self.sink.observe(self.position + lag, &self.member.version, 0);
+        if polls.has_other_users() {
+            let users = self.source.users.lock();
+            if let Some(failure) = users.failure() {
+                self.sink.report(failure.clone());
+            }
+            if users.is_due(self.source.port.runtime.now(), polls.lacks_auth()) {
+                return Err(End::NeedsUsers(self.member.clone().into()));
+            }
+        }
+        Ok(lag == 0)
     }
 
     async fn apply_revisions(&mut self, mut revisions: Vec<Revision>) -> Result<(), End> {
