@@ -45,5 +45,6 @@ pub fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
     check(&settings.tls.client).context("set up TLS for clients")?;
     check(&settings.tls.peer).context("set up TLS between members")?;
     server::check_data_dir(&settings.server.data_dir)?;
+    settings.log.check_files()?;
     Ok(output::line(format_args!("{} is valid", file.display()))?)
 }

@@ -105,6 +105,11 @@ fn check_names_what_would_stop_the_start_and_writes_nothing() {
         ("a/tls.key", "a/absent.key", "absent.key"),
         ("hosts/a/tls.key", "pki/clients/app/tls.key", "TLS for clients"),
         ("a/data", "a/ca.crt", "not a directory"),
+        (
+            "client-cert-auth: true",
+            "client-cert-auth: true\nlog-outputs: [absent/log]",
+            "absent/log",
+        ),
         ("client-cert-auth: true", "client-cert-auth: false", "--initial-auth needs"),
     ] {
         let refusal = check(from, to).unwrap_err();

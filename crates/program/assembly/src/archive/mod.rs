@@ -20,6 +20,7 @@ use quorate_age::BackupRecipients;
 use quorate_archive_target::{Bounded, Target};
 use quorate_etcd_api::backend::{Backend, Status};
 use quorate_etcd_archive::{Archiver, Origin, SEGMENT_BYTES};
+use quorate_etcd_kv::standby::StandbyRefusal;
 use quorate_etcd_member::ArchiveSettings;
 use quorate_etcd_server::Handle;
 use quorate_tasks::{Moment, Runtime, Task};
@@ -78,6 +79,11 @@ impl Archiving {
     /// The cluster's history, while this member leads and knows it.
     fn history(&self) -> Option<String> {
         self.history.lock().clone()
+    }
+
+    /// Also before its first contact with the source, when its empty state must not be offered.
+    fn is_standby(&self) -> bool {
+        self.handle.standby_refusal().is_some_and(|it| it != StandbyRefusal::NotEmpty)
     }
 
     fn has_stores(&self) -> bool {
@@ -179,7 +185,7 @@ impl Segments {
         let (mut known, mut leading, mut audit) = (None, None, None);
         while runtime.timeout(TICK.min(interval), &mut stopping).await.is_err() {
             let Status { leader, raft_term, is_learner, .. } = handle.status();
-            let is_standby = handle.reader().standby_refusal().is_some();
+            let is_standby = self.shared.is_standby();
             self.shared.metrics.note_buffer(self.member.buffer_bytes());
             if self.member.dating.is_late() && leader.is_some() && !is_standby && !is_learner {
                 // The next tick tries again.
@@ -244,7 +250,7 @@ impl Segments {
     }
 
     async fn fill(&mut self) {
-        if promise::check_encryption(&self.shared).is_err() {
+        if self.shared.is_standby() || promise::check_encryption(&self.shared).is_err() {
             return;
         }
         if self.shared.handle.check_feature(quorate_duties::Feature::Archive).is_err() {

@@ -156,6 +156,27 @@ fn standby_loads_a_base_follows_and_compares() {
 }
 
 #[test]
+fn standby_that_has_not_reached_its_source_archives_nothing() {
+    let mut world = World::default();
+    let feed = FeedConfig { urls: vec!["http://a:2379".into()], credentials_file: None };
+    let compare_interval = Duration::from_secs(1);
+    let standby =
+        Some(StandbyConfig { source: SourceConfig::Quorate(feed), tls: None, compare_interval });
+    let mut config = ServerConfig { standby, ..config("b") };
+    config.backups.archive.to = Some("bucket".into());
+    let (mut standby, _) = world.start(&config, &disk(256)).unwrap();
+    // A cluster of the same age has archived its first state by then.
+    let mut config = world::config("c");
+    config.backups.archive.to = Some("other".into());
+    let _other = world.start(&config, &disk(257)).unwrap();
+    let other = world.network.archive("other");
+    world.until(|| !histories(&*other).unwrap().is_empty());
+    assert!(world.run(standby.stop_features(&|_| {})));
+    world.run(standby.finish());
+    assert_eq!(list_all(&*world.network.archive("bucket"), "", "").unwrap(), [""; 0]);
+}
+
+#[test]
 fn site_reports_the_answer_of_its_parent() {
     let mut world = World::default();
     let _parent = world.start(&config("a"), &disk(256)).unwrap();

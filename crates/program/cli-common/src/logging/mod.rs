@@ -57,6 +57,23 @@ impl LogConfig {
         }
         Ok(())
     }
+
+    /// Looks at the files among the outputs, without creating one.
+    ///
+    /// # Errors
+    /// One cannot be opened, or its directory is missing.
+    pub fn check_files(&self) -> anyhow::Result<()> {
+        for output in &self.outputs {
+            let LogOutput::File(path) = output else { continue };
+            let found = if path.is_file() || path.is_dir() {
+                OpenOptions::new().append(true).open(path).map(drop)
+            } else {
+                path.with_file_name(".").metadata().map(drop)
+            };
+            found.with_context(|| format!("--log-outputs {}", path.display()))?;
+        }
+        Ok(())
+    }
 }
 
 /// The format of a line.

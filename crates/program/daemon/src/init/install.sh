@@ -30,9 +30,14 @@ check_configuration() {
     fi
 }
 
+# Prints the value of a key, however it is quoted.
+value() {
+    sed -n "s/^$1: *//p" "$2" | tr -d "\"'\r"
+}
+
 check_host() {
     for key in name initial-cluster-token; do
-        grep -qxF "$(grep "^$key: " quorate.yaml)" /etc/quorate/quorate.yaml ||
+        [ "$(value "$key" quorate.yaml)" = "$(value "$key" /etc/quorate/quorate.yaml)" ] ||
             fail "/etc/quorate/quorate.yaml has another $key: copy this host's own directory"
     done
 }

@@ -149,7 +149,9 @@ enable-console: false
             "Wrote {at}, for the members {members}.\n{notes}\
              Let the firewall treat the ports {ports} like etcd's own.\n\
              Copy {at}/hosts/NAME to each host, and run there, as root:\n  NAME/install.sh\n\
-             {start}{files}Then rehearse, and repeat without --dry-run:\n  . {at}/ctl.env\n  \
+             {start}{files}\
+             If authentication is on and no certificate names a root user, export ETCDCTL_USER=root:PASSWORD.\n\
+             Then rehearse, and repeat without --dry-run:\n  . {at}/ctl.env\n  \
              quorate ctl standby take-over --check-hook {check} --stop-hook {stop} --dry-run\n\
              Keep {at} off the members, and keep a copy: no backup can be restored without its \
              backup.key.",

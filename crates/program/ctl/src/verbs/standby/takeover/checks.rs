@@ -33,6 +33,13 @@ impl Command<'_> {
     pub(super) async fn check(&mut self) -> anyhow::Result<()> {
         let own = self.session.unary(&AlarmRequest::default()).await.map_err(failed)?;
         ensure!(own.alarms.is_empty(), "the standby has an alarm: see `alarm list`, and clear it");
+        let (record, _) = self.look().await?;
+        if !record.is_loaded() {
+            check_link(&record)?;
+            bail!(
+                "the standby is still loading its source's data: see `standby status`, and repeat"
+            );
+        }
         let mut comparison = self.agreement().await?;
         for url in drop_shared_urls(&mut listed_members(Some(&comparison))) {
             say(&format!("several members advertise {url}: see that it will lead to the standby"));
@@ -93,7 +100,8 @@ impl Command<'_> {
     async fn agreement(&self) -> anyhow::Result<Comparison> {
         let mut made = 0;
         loop {
-            let (record, _) = look(self.session, true, self.args.timeout).await?;
+            let way_out = "compare with the source (`standby status` shows what the standby lacks)";
+            let (record, _) = look(self.session, true, self.args.timeout).await.context(way_out)?;
             ensure!(record.halt.is_empty(), "the standby has halted: {}", record.halt);
             let comparison = record.comparison.context("no hashes were compared")?;
             let with = |verdict| comparison.members.iter().find(|it| it.verdict() == verdict);

@@ -383,7 +383,9 @@ async fn look(
     timeout: Duration,
 ) -> anyhow::Result<(StandbyRecord, StandbyStatus)> {
     let mut status = super::ask(session, compare, timeout).await.map_err(failed)?;
-    Ok((status.record.take().context("--endpoints must name a standby")?, status))
+    let way_out = "--endpoints must name a standby; a new one may not have reached its source yet: \
+                   see `standby status`";
+    Ok((status.record.take().context(way_out)?, status))
 }
 
 /// Repeats `attempt` until it succeeds, or returns its last error after `timeout`.

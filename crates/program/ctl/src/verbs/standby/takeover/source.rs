@@ -34,6 +34,13 @@ pub(super) struct Source {
 }
 
 pub(super) fn failed(error: CallError) -> anyhow::Error {
+    let refuses_user = ["user name not found", "user name is empty", "permission denied"];
+    if refuses_user.iter().any(|it| error.text.ends_with(it)) {
+        return anyhow!(
+            "{}; give a user that has the role root on both sides, with --user or ETCDCTL_USER",
+            error.text
+        );
+    }
     anyhow!(error.text)
 }
 
