@@ -49,6 +49,9 @@ mod fake_etcd;
 #[path = "programs/features.rs"]
 mod features;
 #[cfg(test)]
+#[path = "programs/history.rs"]
+mod history;
+#[cfg(test)]
 #[path = "programs/init.rs"]
 mod init;
 #[cfg(test)]

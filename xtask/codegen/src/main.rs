@@ -14,7 +14,7 @@ use std::{
 
 use anyhow::{Context, Result, bail};
 
-const FILES: [&str; 8] = [
+const FILES: [&str; 9] = [
     "etcdserverpb/rpc.proto",
     "v3lockpb/v3lock.proto",
     "v3electionpb/v3election.proto",
@@ -22,6 +22,7 @@ const FILES: [&str; 8] = [
     "grpc/reflection/v1/reflection.proto",
     "quorate/advice.proto",
     "quorate/inspect.proto",
+    "quorate/keys.proto",
     "quorate/upgrade.proto",
 ];
 

@@ -69,6 +69,15 @@ impl Feed {
         self.clock.get_or_init(|| clock);
     }
 
+    /// The time of a change that is made now, in Unix milliseconds.
+    pub fn wall_ms(&self) -> u64 {
+        let system_ms = || {
+            let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+            u64::try_from(now.as_millis()).unwrap_or(u64::MAX)
+        };
+        self.clock.get().map_or_else(system_ms, |it| it.wall_ms())
+    }
+
     /// Locks the buffer. The apply thread waits meanwhile.
     pub fn buffer(&self) -> MutexGuard<'_, FeedBuffer> {
         self.buffer.lock()
@@ -85,11 +94,7 @@ impl Feed {
         if !buffer.is_started() {
             return buffer.skip_to(head);
         }
-        let system_ms = || {
-            let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-            u64::try_from(now.as_millis()).unwrap_or(u64::MAX)
-        };
-        buffer.record(run, output, self.clock.get().map_or_else(system_ms, |it| it.wall_ms()));
+        buffer.record(run, output, self.wall_ms());
         drop(buffer);
         self.advanced.notify_waiters();
     }

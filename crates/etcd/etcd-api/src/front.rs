@@ -371,7 +371,11 @@ impl Front {
         // they are read afterwards.
         let told = usize::try_from(cost.reply_bytes).unwrap_or(usize::MAX);
         let reply_bytes_max = told.saturating_add(self.settings.max_request_bytes);
+        let ClientInfo { remote, common_name, .. } = &self.connection.info;
+        let is_named = self.caller.as_ref().is_some_and(|it| !it.user.is_empty());
         Admitted {
+            address: *remote,
+            common_name: common_name.as_ref().filter(|_| !is_named).cloned(),
             _room: room,
             _heavy: heavy,
             reply_bytes_max,

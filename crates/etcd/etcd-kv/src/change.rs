@@ -318,6 +318,7 @@ impl<'r> Change<'r> {
                 &*self.staged,
                 &mut scan,
                 part_bytes / SLICES_PER_PART,
+                &self.known.author,
                 number,
             )?;
             self.staged.append(writes);
@@ -383,7 +384,7 @@ impl<'r> Change<'r> {
 
     /// Writes a change that replaces the live version `old`.
     fn write(&mut self, pair: &KeyValue, meta: KeyMeta, old: Option<KeyMeta>) {
-        let Known { scratch, coming_bytes, caches, .. } = self.known;
+        let Known { scratch, coming_bytes, caches, author, .. } = self.known;
         let parts = schema::pair_parts(pair, scratch);
         *coming_bytes = coming_bytes.saturating_sub(meta.pair_bytes);
         self.staged.put_parts(REV, &meta.rev_key(), &parts, *coming_bytes);
@@ -391,7 +392,7 @@ impl<'r> Change<'r> {
         schema::push_index_prefix(&pair.key, scratch);
         scratch.extend_from_slice(&schema::index_suffix(meta.rev.main));
         let key_bytes = scratch.len();
-        meta.encode_into(scratch);
+        meta.encode_into(author, scratch);
         let (index_key, entry) = scratch.split_at(key_bytes);
         self.staged.put(IDX, index_key, entry);
         caches.keys.set(&pair.key, meta, old.map(|old| old.rev));

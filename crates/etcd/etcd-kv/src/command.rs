@@ -235,6 +235,14 @@ impl Command {
         }
     }
 
+    /// Whether its changes of keys record their [author](crate::Requester).
+    pub fn has_author(&self) -> bool {
+        matches!(
+            self.without_caller(),
+            Self::Put(_) | Self::DeleteRange(_) | Self::Txn(_) | Self::LeaseRevoke(_)
+        )
+    }
+
     /// Whether it is a client's request that may put a key or grant a lease.
     pub fn takes_space(&self) -> bool {
         let command = self.without_caller();
@@ -277,10 +285,11 @@ impl Command {
     pub fn version_with_sites(bytes: &Bytes, is_valid: fn(&Bytes) -> bool) -> Option<u8> {
         let applies =
             |command: &Self| !matches!(command.without_caller(), Self::Sites(it) if !is_valid(it));
+        let (alone, _) = crate::split_author(bytes);
         match bytes.first() {
             Some(version) if *version > COMMAND_VERSION => Some(*version),
-            _ if plain_put(bytes).is_some() => Some(COMMAND_VERSION_FIRST),
-            _ if is_plain_txn(bytes) => {
+            _ if plain_put(alone).is_some() => Some(COMMAND_VERSION_FIRST),
+            _ if is_plain_txn(alone) => {
                 SkimmedRecord::decode(bytes.slice(1..)).is_ok().then_some(COMMAND_VERSION_FIRST)
             }
             _ => Self::decode_shared(bytes).ok().filter(applies).map(|command| command.version()),

@@ -74,6 +74,7 @@ pub(crate) fn next_slice(
     view: &dyn View,
     scan: &mut Scan,
     mut bytes: usize,
+    author: &[u8],
     mut number: impl FnMut(&[u8]) -> Rev,
 ) -> Result<(Batch, bool), Error> {
     let (mut pair, mut index_key, mut value) = (Vec::new(), Vec::new(), Vec::new());
@@ -95,7 +96,7 @@ pub(crate) fn next_slice(
         found.prefix.clone_into(&mut index_key);
         index_key = schema::index_key(std::mem::take(&mut index_key), rev.main);
         value.clear();
-        KeyMeta::deletion(rev).encode_into(&mut value);
+        KeyMeta::deletion(rev).encode_into(author, &mut value);
         entries.put(IDX, &index_key, &value);
         bytes = bytes.saturating_sub(rev_key.len() + pair.len() + index_key.len() + value.len());
         Ok(if bytes == 0 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })

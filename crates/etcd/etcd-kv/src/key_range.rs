@@ -1,5 +1,7 @@
 //! etcd's way to name keys: a key alone, a half-open range, everything from a key on.
 
+use bytes::Bytes;
+
 /// The keys that a `key` and a `range_end` name together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeyRange<'a> {
@@ -28,6 +30,20 @@ impl<'a> KeyRange<'a> {
             end => End::Before(end),
         };
         Self { start: key, end }
+    }
+
+    /// The `key` and the `range_end` that select all keys with this prefix.
+    pub fn of_prefix(prefix: &[u8]) -> (Bytes, Bytes) {
+        let open = || Bytes::from_static(&[0]);
+        let first = if prefix.is_empty() { open() } else { Bytes::copy_from_slice(prefix) };
+        let mut end = prefix.to_vec();
+        while let Some(last) = end.pop() {
+            if last < u8::MAX {
+                end.push(last + 1);
+                return (first, end.into());
+            }
+        }
+        (first, open())
     }
 
     /// The first key it could hold.

@@ -35,6 +35,8 @@ pub(crate) struct Known {
     /// A buffer for encoding.
     pub(crate) scratch: Vec<u8>,
     pub(crate) event_bytes: EventBytes,
+    /// The encoded [author](crate::author) of the current command; empty if it has none.
+    pub(crate) author: Vec<u8>,
     /// An empty transaction, into whose lists the next one is decoded.
     pub(crate) spare_txn: pb::TxnRequest,
 }
@@ -53,6 +55,7 @@ impl Known {
             coming_bytes: 0,
             scratch: Vec::new(),
             event_bytes: EventBytes::default(),
+            author: Vec::new(),
             spare_txn: pb::TxnRequest::default(),
         }
     }

@@ -22,6 +22,7 @@ pub mod feed;
 
 mod account;
 mod alarm;
+mod author;
 mod budget;
 mod cache;
 mod change;
@@ -56,6 +57,7 @@ mod point;
 mod prefetch;
 mod protections;
 mod purge;
+mod questions;
 mod range;
 mod read_view;
 mod reader;
@@ -74,6 +76,7 @@ mod work;
 mod writer;
 
 pub use account::AccountRecords;
+pub use author::{AUTHOR_FIELD_BYTES_MAX, Requester, split_author};
 pub use budget::Budget;
 pub use change_search::{ChangeSearch, LargeRevision, TakeEvent};
 pub use command::{COMMAND_VERSION, COMMAND_VERSION_FIRST, Command};
@@ -97,6 +100,7 @@ pub use output::{
     Reply, RevisionEvents,
 };
 pub use purge::PURGE_CHANGE_STEPS;
+pub use questions::{Dated, LongHistory, LongUsage};
 pub use reader::Reader;
 pub use schema::{INSERT_ONLY_TABLES, REPLICATED, TABLES, VERSIONED_TABLES, WITNESS_TABLES};
 pub use settings::{SETTING_BYTES_MAX, SETTING_PATH, Setting, SettingChange, SettingRequest};

@@ -80,6 +80,8 @@ impl<'s> Run<'s> {
             return Err(Error::Gap { applied, found: entry.index });
         }
         if let Some(command) = entry.command {
+            let (command, author) = crate::split_author(command);
+            author.clone_into(&mut self.known.author);
             let Known { spare_txn, event_bytes, .. } = self.known;
             let in_place =
                 source.buffer.and_then(|it| Command::decode_in_place(command, it, spare_txn));

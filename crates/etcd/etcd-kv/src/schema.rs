@@ -8,7 +8,7 @@
 //! | | `setting/` and a name | protobuf [`Setting`](crate::Setting) |
 //! | | `chain`, `signing_keys` | [`AccountRecords`](crate::AccountRecords) |
 //! | `rev` | main 8 bytes, sub 4 bytes, big-endian, then `t` if a deletion | protobuf `KeyValue`, byte for byte etcd's |
-//! | `idx` | escaped user key, `00 00`, inverted main 8 bytes big-endian | [`KeyMeta`]: flags, sub, create revision, version, lease, size |
+//! | `idx` | escaped user key, `00 00`, inverted main 8 bytes big-endian | [`KeyMeta`]: flags, sub, create revision, version, lease, size; the author |
 //! | `lease` | id, sign flipped, 8 bytes big-endian | protobuf `{1: ttl, 2: remaining_ttl}` |
 //! | `lease_key` | lease id as above, user key | nothing |
 //! | `alarm` | kind 4 bytes, member 8 bytes, big-endian | nothing |
@@ -338,19 +338,22 @@ impl KeyMeta {
     /// The value of an `idx` entry.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(24);
-        self.encode_into(&mut out);
+        self.encode_into(&[], &mut out);
         out
     }
 
-    pub(crate) fn encode_into(&self, out: &mut Vec<u8>) {
+    pub(crate) fn encode_into(&self, author: &[u8], out: &mut Vec<u8>) {
         out.push(if self.tombstone { TOMBSTONE_FLAG } else { 0 });
         encode_varint(u64::from(self.rev.sub), out);
         if !self.tombstone {
             for field in [self.create_revision, self.version, self.lease] {
                 encode_varint(field.cast_unsigned(), out);
             }
+        }
+        if !self.tombstone || !author.is_empty() {
             encode_varint(self.pair_bytes as u64, out);
         }
+        out.extend_from_slice(author);
     }
 
     /// Decodes the value of an `idx` entry whose key has the revision `main`.
@@ -384,6 +387,13 @@ impl KeyMeta {
     pub(crate) fn rev_key(&self) -> RevKey {
         rev_key(self.rev, self.tombstone)
     }
+}
+
+/// The encoded [author](crate::author) in the value of an `idx` entry; empty if it has none.
+pub(crate) fn author_in(value: &[u8]) -> &[u8] {
+    let numbers = if is_tombstone(value) { 2 } else { 5 };
+    let mut rest = value.get(1..).unwrap_or_default();
+    if (0..numbers).all(|_| decode_varint(&mut rest).is_ok()) { rest } else { &[] }
 }
 
 /// Whether the value of an `idx` entry describes a deletion.

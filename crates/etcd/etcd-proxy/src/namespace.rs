@@ -14,8 +14,13 @@ use tonic::Status;
 const MESSAGE_DEPTH_MAX: usize = 200;
 
 /// The services whose keys are in the namespace. As in etcd, those of permissions are not.
-const SERVICES: [&str; 4] =
-    ["/etcdserverpb.KV/", "/etcdserverpb.Lease/", "/v3lockpb.Lock/", "/v3electionpb.Election/"];
+const SERVICES: [&str; 5] = [
+    "/etcdserverpb.KV/",
+    "/quorate.Keys/",
+    "/etcdserverpb.Lease/",
+    "/v3lockpb.Lock/",
+    "/v3electionpb.Election/",
+];
 
 /// The prefix; empty for none.
 #[derive(Clone, Debug, Default)]
@@ -104,13 +109,13 @@ impl Namespace {
                 (FieldKind::Message(inner), ..) => {
                     put(&mut out, number, &self.rewrite(inner, value, direction, depth_left)?);
                 }
-                (FieldKind::Bytes, "key" | "keys" | "name", Direction::Response) => {
+                (FieldKind::Bytes, "key" | "keys" | "name" | "prefix", Direction::Response) => {
                     if let Some(stripped) = self.strip(value) {
                         put(&mut out, number, stripped);
                     }
                 }
                 (FieldKind::Bytes, "key", Direction::Request) => key = value,
-                (FieldKind::Bytes, "name", Direction::Request) => name = value,
+                (FieldKind::Bytes, "name" | "prefix", Direction::Request) => name = value,
                 (FieldKind::Bytes, "range_end", Direction::Request) => {
                     put(&mut out, number, &self.range_end(value));
                 }
@@ -124,7 +129,9 @@ impl Namespace {
                     return Err(Status::invalid_argument("etcdserver: key is not provided"));
                 }
                 (FieldKind::Bytes, "key") => put(&mut out, field.number, &self.key(key)),
-                (FieldKind::Bytes, "name") => put(&mut out, field.number, &self.key(name)),
+                (FieldKind::Bytes, "name" | "prefix") => {
+                    put(&mut out, field.number, &self.key(name))
+                }
                 _ => {}
             }
         }
@@ -200,6 +207,15 @@ mod tests {
         assert_eq!(sent("/v3lockpb.Lock/Lock", &LockRequest::default()).unwrap().name, "ns/");
         let revoke = AuthRoleRevokePermissionRequest { key: "k".into(), ..Default::default() };
         assert_eq!(sent("/etcdserverpb.Auth/RoleRevokePermission", &revoke).unwrap(), revoke);
+    }
+
+    #[test]
+    fn history_and_usage_stay_inside_the_prefix() {
+        use quorate_etcd_proto::inspect::{HistoryRequest, UsageRequest};
+        let all = HistoryRequest { key: "\0".into(), range_end: "\0".into(), ..<_>::default() };
+        let history = sent("/quorate.Keys/History", &all).unwrap();
+        assert_eq!((history.key, history.range_end), ("ns/\0".into(), "ns0".into()));
+        assert_eq!(sent("/quorate.Keys/Usage", &UsageRequest::default()).unwrap().prefix, "ns/");
     }
 
     #[test]

@@ -266,7 +266,8 @@ fn commands(config: &ServerConfig) -> CommandPort {
 fn published(store: &Store) -> Result<Published, ServerStartError> {
     let size = store.size().map_err(ServerStartError::MeasureState)?;
     let sizes = Sizes { total: size.total.into(), live: size.in_use.into(), ..Sizes::default() };
-    Ok(Published { reader: ArcSwap::from_pointee(store.reader()), sizes })
+    let level = store.feature_level().into();
+    Ok(Published { reader: ArcSwap::from_pointee(store.reader()), sizes, level })
 }
 
 fn share(

@@ -41,6 +41,7 @@ impl Method {
             | Self::AdviceRead
             | Self::UpgradeStatus
             | Self::LeaseGrant
+            | Self::KeysRevisionAt
             | Self::InspectRaft
             | Self::InspectNetwork => MethodPolicy::User,
             Self::Compact
@@ -75,6 +76,8 @@ impl Method {
             | Self::RoleRevokePermission => MethodPolicy::Root,
             Self::Range
             | Self::RangeStream
+            | Self::KeysHistory
+            | Self::KeysUsage
             | Self::Put
             | Self::DeleteRange
             | Self::Txn

@@ -12,7 +12,7 @@ use std::{future::Future, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use quorate_etcd_kv::{
-    Command, HashKv, Reader, Reply,
+    Command, HashKv, Reader, Reply, Requester,
     auth::{Caller, ROOT},
 };
 use quorate_etcd_proto::{
@@ -346,9 +346,22 @@ pub struct Admitted {
     pub(crate) reply_bytes_max: usize,
     pub(crate) kept_bytes: u64,
     pub(crate) trace: Option<Arc<SpanParent>>,
+    pub(crate) address: Option<std::net::SocketAddr>,
+    /// The name in the connection's certificate, unless the command names its caller.
+    pub(crate) common_name: Option<Arc<str>>,
 }
 
 impl Admitted {
+    /// The author of `command`, for which this was admitted.
+    pub fn requester<'a>(&'a self, command: &'a Command, time_ms: u64) -> Requester<'a> {
+        let (user, is_certificate) = match (&self.common_name, command) {
+            (Some(name), _) => (&**name, true),
+            (None, Command::By(caller, _)) => (&*caller.user, caller.is_certified()),
+            (None, _) => ("", false),
+        };
+        Requester { time_ms, user, is_certificate, address: self.address, is_expiry: false }
+    }
+
     /// The span of its call, if that is sampled.
     pub fn trace(&self) -> Option<Arc<SpanParent>> {
         self.trace.clone()

@@ -34,7 +34,7 @@ use crate::{
     handle::{
         advice, auth, cluster, election, get, health, inspect, kv,
         lease::{self, KeepAlives},
-        lock, maintenance, range_stream,
+        lock, maintenance, questions, range_stream,
         reflection::Reflection,
         settings, snapshot, tikv_clients, upgrade,
         watch::WatchSession,
@@ -273,6 +273,15 @@ impl EtcdCall<'_, '_> {
                 front.audit(format_args!("snapshot save"));
                 let pieces = snapshot::snapshot(front, self.message().await?).await?;
                 stream(front, method, pieces, guard)
+            }
+            Method::KeysHistory => {
+                done_roomy(front, questions::history(front, self.message().await?).await?)
+            }
+            Method::KeysRevisionAt => {
+                done(&questions::revision_at(front, self.message().await?).await?)
+            }
+            Method::KeysUsage => {
+                done_roomy(front, questions::usage(front, self.message().await?).await?)
             }
             Method::Lock => done(&lock::lock(front, self.message().await?).await?),
             Method::Unlock => done(&lock::unlock(front, self.message().await?).await?),

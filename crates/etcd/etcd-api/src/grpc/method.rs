@@ -66,6 +66,7 @@ impl Method {
                 | "etcdserverpb.Watch"
                 | "etcdserverpb.Lease"
                 | "etcdserverpb.Auth"
+                | "quorate.Keys"
                 | "v3lockpb.Lock"
                 | "v3electionpb.Election"
         );
@@ -170,6 +171,11 @@ methods! {
     "quorate.Inspect" {
         InspectRaft "Raft" unary;
         InspectNetwork "Network" unary;
+    }
+    "quorate.Keys" {
+        KeysHistory "History" unary;
+        KeysRevisionAt "RevisionAt" unary;
+        KeysUsage "Usage" unary;
     }
     "quorate.Settings" {
         SettingsCall "Call" unary;

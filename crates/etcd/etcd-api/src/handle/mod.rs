@@ -15,6 +15,7 @@ pub mod kv;
 pub mod lease;
 pub mod lock;
 pub mod maintenance;
+pub(crate) mod questions;
 pub mod range_stream;
 pub(crate) mod reflection;
 pub mod settings;

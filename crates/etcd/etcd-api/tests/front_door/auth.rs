@@ -96,7 +96,7 @@ fn by_request(name: &str) -> (Vec<u8>, &'static str) {
     let leader = Some(LeaderKey { name: "k".into(), key: KEY.into(), rev: 2, lease: LEASE });
     let compare = vec![pb::Compare { key: KEY.into(), ..Default::default() }];
     match name {
-        "Range" | "RangeStream" => (first(KEY), "owner reader"),
+        "Range" | "RangeStream" | "History" | "Usage" => (first(KEY), "owner reader"),
         "Put" | "DeleteRange" | "Unlock" => (first(KEY), "owner writer"),
         "Txn" => (pb::TxnRequest { compare, ..Default::default() }.encode_to_vec(), "owner reader"),
         "Watch" => (watch().encode_to_vec(), "owner reader"),

@@ -431,7 +431,7 @@ impl Machine {
             .map(|(queued, index)| Committed {
                 index,
                 term: 1,
-                command: Some(&queued.command),
+                command: Some(without_authors(&queued.command)),
                 reply_bytes_max: (queued.slot.map(|slot| slot.reply_bytes_max))
                     .or(queued.waiter.map(|(_, room)| room))
                     .unwrap_or(0),
@@ -474,6 +474,17 @@ impl Machine {
             self.layers.commit(batch, Durability::Relaxed)?;
         }
         Ok(())
+    }
+}
+
+/// A member's word on who sent a command, and when, counts for nothing here.
+fn without_authors(mut command: &[u8]) -> &[u8] {
+    loop {
+        let (alone, _) = quorate_etcd_kv::split_author(command);
+        if alone.len() == command.len() {
+            return command;
+        }
+        command = alone;
     }
 }
 

@@ -51,6 +51,11 @@ impl Caller {
     pub fn certified(user: &str) -> Self {
         Self { user: user.to_owned(), revision: Self::TIMELESS }
     }
+
+    /// Whether it was authenticated without a password.
+    pub fn is_certified(&self) -> bool {
+        self.revision == Self::TIMELESS
+    }
 }
 
 /// The reason for refusing an access or a change to users and roles. The texts are etcd's.

@@ -10,10 +10,10 @@ use super::{
     require,
 };
 use crate::{
-    Command, Error, ReadError, RequestError,
+    Command, Error, FEATURE_LEVEL_PROMISES, ReadError, RequestError,
     auth::{AuthChange, AuthCommand, AuthError, EtcdAccess},
     change::ReplyRoom,
-    check,
+    check, feature_level,
     layers::{Admitted, Applier, Applying, alarms::Raised},
     read_view,
 };
@@ -40,7 +40,10 @@ impl Applying<'_, '_> {
         (record.source_id, record.position_term) = (batch.source_id, 0);
         // No client waits for the replies.
         self.run.reply = ReplyRoom::new(0);
+        let keeps_authors = feature_level::read(&self.run.staged)? >= FEATURE_LEVEL_PROMISES;
         for entry in &batch.entries {
+            let author = if keeps_authors { crate::split_author(&entry.command).1 } else { &[] };
+            author.clone_into(&mut self.run.known.author);
             if let Some(why) = self.follow_entry(record, batch.etcd_rules, entry)? {
                 record.halt = format!("entry {} of the source {why}", entry.index);
                 record.position = record.position.max(entry.index.saturating_sub(1));

@@ -144,6 +144,180 @@ impl Role {
         }
     }
 }
+/// Who made a change, as the member that took the request saw it.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Author {
+    /// By that member's clock, in Unix milliseconds.
+    #[prost(uint64, tag = "1")]
+    pub time_ms: u64,
+    /// Empty: the request named none.
+    #[prost(string, tag = "2")]
+    pub user: ::prost::alloc::string::String,
+    /// The name is that of the connection's certificate, and not of a login.
+    #[prost(bool, tag = "3")]
+    pub is_certificate: bool,
+    /// The client's address and port. Empty: it did not come over TCP.
+    #[prost(string, tag = "4")]
+    pub address: ::prost::alloc::string::String,
+    /// The cluster deleted the key, since its lease had expired.
+    #[prost(bool, tag = "5")]
+    pub is_expiry: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HistoryRequest {
+    /// The range, as in etcd's requests. The caller must be allowed to read all of it.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub range_end: ::prost::bytes::Bytes,
+    /// Where to continue: `next` of the response before.
+    #[prost(message, optional, tag = "3")]
+    pub from: ::core::option::Option<HistoryCursor>,
+    /// The most changes in the response, up to 1,000; 0: that many. There may be fewer, and yet more to come.
+    #[prost(uint32, tag = "4")]
+    pub limit: u32,
+    #[prost(bool, tag = "5")]
+    pub with_values: bool,
+    /// Only changes from this revision on; 0: all.
+    #[prost(int64, tag = "6")]
+    pub min_revision: i64,
+    /// Answer from the member's own state, without a quorum.
+    #[prost(bool, tag = "7")]
+    pub serializable: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HistoryCursor {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(int64, tag = "2")]
+    pub revision: i64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct HistoryResponse {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<super::etcdserverpb::ResponseHeader>,
+    #[prost(message, repeated, tag = "2")]
+    pub changes: ::prost::alloc::vec::Vec<KeyChange>,
+    /// Absent at the end.
+    #[prost(message, optional, tag = "3")]
+    pub next: ::core::option::Option<HistoryCursor>,
+    /// Of the changes before this revision, only the last one of each key that still existed is left. 0: none is gone.
+    #[prost(int64, tag = "4")]
+    pub compact_revision: i64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KeyChange {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(int64, tag = "2")]
+    pub revision: i64,
+    #[prost(bool, tag = "3")]
+    pub is_deletion: bool,
+    #[prost(int64, tag = "4")]
+    pub version: i64,
+    #[prost(int64, tag = "5")]
+    pub lease: i64,
+    /// The size of the key with its value.
+    #[prost(uint64, tag = "6")]
+    pub bytes: u64,
+    #[prost(bytes = "bytes", tag = "7")]
+    pub value: ::prost::bytes::Bytes,
+    /// Absent if it is not known.
+    #[prost(message, optional, tag = "8")]
+    pub author: ::core::option::Option<Author>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RevisionAtRequest {
+    /// In Unix milliseconds.
+    #[prost(uint64, tag = "1")]
+    pub time_ms: u64,
+    #[prost(bool, tag = "2")]
+    pub serializable: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RevisionAtResponse {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<super::etcdserverpb::ResponseHeader>,
+    #[prost(int64, tag = "2")]
+    pub revision: i64,
+    /// The time of that revision; 0 for the empty first one.
+    #[prost(uint64, tag = "3")]
+    pub time_ms: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UsageRequest {
+    /// Only keys that begin with it count. The caller must be allowed to read them all.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub prefix: ::prost::bytes::Bytes,
+    /// The byte that ends a prefix; empty: a slash.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub separator: ::prost::bytes::Bytes,
+    /// The levels of prefixes below `prefix`, up to 16; 0: two. A separator that begins a key is no level.
+    #[prost(uint32, tag = "3")]
+    pub depth: u32,
+    /// The most prefixes in the response, up to 2,000; 0: 40.
+    #[prost(uint32, tag = "4")]
+    pub prefixes_max: u32,
+    /// The most keys in each list, up to 100; 0: 5.
+    #[prost(uint32, tag = "5")]
+    pub keys_max: u32,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct UsageResponse {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<super::etcdserverpb::ResponseHeader>,
+    #[prost(message, optional, tag = "2")]
+    pub total: ::core::option::Option<Usage>,
+    /// The largest prefixes, in the order of keys. Each one's parent is among them.
+    #[prost(message, repeated, tag = "3")]
+    pub prefixes: ::prost::alloc::vec::Vec<PrefixUsage>,
+    /// By their bytes with history, descending.
+    #[prost(message, repeated, tag = "4")]
+    pub largest: ::prost::alloc::vec::Vec<KeyUsage>,
+    /// By their old versions, descending.
+    #[prost(message, repeated, tag = "5")]
+    pub most_rewritten: ::prost::alloc::vec::Vec<KeyUsage>,
+    /// 0: nothing was compacted.
+    #[prost(int64, tag = "6")]
+    pub compact_revision: i64,
+    /// The prefixes that were too small to be listed.
+    #[prost(uint64, tag = "7")]
+    pub prefixes_omitted: u64,
+}
+/// Bytes are those of the stored rows, before compression.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Usage {
+    #[prost(uint64, tag = "1")]
+    pub live_keys: u64,
+    #[prost(uint64, tag = "2")]
+    pub live_bytes: u64,
+    /// Replaced and deleted versions, and the deletions themselves. A compaction frees them.
+    #[prost(uint64, tag = "3")]
+    pub old_versions: u64,
+    #[prost(uint64, tag = "4")]
+    pub old_bytes: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PrefixUsage {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub prefix: ::prost::bytes::Bytes,
+    /// 1 for those directly below the request's.
+    #[prost(uint32, tag = "2")]
+    pub depth: u32,
+    #[prost(message, optional, tag = "3")]
+    pub usage: ::core::option::Option<Usage>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KeyUsage {
+    /// Its first 1,024 bytes.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(message, optional, tag = "2")]
+    pub usage: ::core::option::Option<Usage>,
+    /// Of its last change; absent if it is not known.
+    #[prost(message, optional, tag = "3")]
+    pub author: ::core::option::Option<Author>,
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UpgradeStatusRequest {}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -609,6 +609,83 @@ static QUORATE_ENTRYID: MessageType = MessageType { name: "quorate.EntryId", fie
     Field { number: 2, name: "term", json_name: "term", kind: FieldKind::Uint64, is_repeated: false, oneof: None },
 ] };
 const QUORATE_ROLE: &[(&str, i32)] = &[("FOLLOWER", 0), ("PRE_CANDIDATE", 1), ("CANDIDATE", 2), ("LEADER", 3)];
+static QUORATE_AUTHOR: MessageType = MessageType { name: "quorate.Author", fields: &[
+    Field { number: 1, name: "time_ms", json_name: "timeMs", kind: FieldKind::Uint64, is_repeated: false, oneof: None },
+    Field { number: 2, name: "user", json_name: "user", kind: FieldKind::String, is_repeated: false, oneof: None },
+    Field { number: 3, name: "is_certificate", json_name: "isCertificate", kind: FieldKind::Bool, is_repeated: false, oneof: None },
+    Field { number: 4, name: "address", json_name: "address", kind: FieldKind::String, is_repeated: false, oneof: None },
+    Field { number: 5, name: "is_expiry", json_name: "isExpiry", kind: FieldKind::Bool, is_repeated: false, oneof: None },
+] };
+static QUORATE_HISTORYREQUEST: MessageType = MessageType { name: "quorate.HistoryRequest", fields: &[
+    Field { number: 1, name: "key", json_name: "key", kind: FieldKind::Bytes, is_repeated: false, oneof: None },
+    Field { number: 2, name: "range_end", json_name: "rangeEnd", kind: FieldKind::Bytes, is_repeated: false, oneof: None },
+    Field { number: 3, name: "from", json_name: "from", kind: FieldKind::Message(&QUORATE_HISTORYCURSOR), is_repeated: false, oneof: None },
+    Field { number: 4, name: "limit", json_name: "limit", kind: FieldKind::Uint32, is_repeated: false, oneof: None },
+    Field { number: 5, name: "with_values", json_name: "withValues", kind: FieldKind::Bool, is_repeated: false, oneof: None },
+    Field { number: 6, name: "min_revision", json_name: "minRevision", kind: FieldKind::Int64, is_repeated: false, oneof: None },
+    Field { number: 7, name: "serializable", json_name: "serializable", kind: FieldKind::Bool, is_repeated: false, oneof: None },
+] };
+static QUORATE_HISTORYCURSOR: MessageType = MessageType { name: "quorate.HistoryCursor", fields: &[
+    Field { number: 1, name: "key", json_name: "key", kind: FieldKind::Bytes, is_repeated: false, oneof: None },
+    Field { number: 2, name: "revision", json_name: "revision", kind: FieldKind::Int64, is_repeated: false, oneof: None },
+] };
+static QUORATE_HISTORYRESPONSE: MessageType = MessageType { name: "quorate.HistoryResponse", fields: &[
+    Field { number: 1, name: "header", json_name: "header", kind: FieldKind::Message(&ETCDSERVERPB_RESPONSEHEADER), is_repeated: false, oneof: None },
+    Field { number: 2, name: "changes", json_name: "changes", kind: FieldKind::Message(&QUORATE_KEYCHANGE), is_repeated: true, oneof: None },
+    Field { number: 3, name: "next", json_name: "next", kind: FieldKind::Message(&QUORATE_HISTORYCURSOR), is_repeated: false, oneof: None },
+    Field { number: 4, name: "compact_revision", json_name: "compactRevision", kind: FieldKind::Int64, is_repeated: false, oneof: None },
+] };
+static QUORATE_KEYCHANGE: MessageType = MessageType { name: "quorate.KeyChange", fields: &[
+    Field { number: 1, name: "key", json_name: "key", kind: FieldKind::Bytes, is_repeated: false, oneof: None },
+    Field { number: 2, name: "revision", json_name: "revision", kind: FieldKind::Int64, is_repeated: false, oneof: None },
+    Field { number: 3, name: "is_deletion", json_name: "isDeletion", kind: FieldKind::Bool, is_repeated: false, oneof: None },
+    Field { number: 4, name: "version", json_name: "version", kind: FieldKind::Int64, is_repeated: false, oneof: None },
+    Field { number: 5, name: "lease", json_name: "lease", kind: FieldKind::Int64, is_repeated: false, oneof: None },
+    Field { number: 6, name: "bytes", json_name: "bytes", kind: FieldKind::Uint64, is_repeated: false, oneof: None },
+    Field { number: 7, name: "value", json_name: "value", kind: FieldKind::Bytes, is_repeated: false, oneof: None },
+    Field { number: 8, name: "author", json_name: "author", kind: FieldKind::Message(&QUORATE_AUTHOR), is_repeated: false, oneof: None },
+] };
+static QUORATE_REVISIONATREQUEST: MessageType = MessageType { name: "quorate.RevisionAtRequest", fields: &[
+    Field { number: 1, name: "time_ms", json_name: "timeMs", kind: FieldKind::Uint64, is_repeated: false, oneof: None },
+    Field { number: 2, name: "serializable", json_name: "serializable", kind: FieldKind::Bool, is_repeated: false, oneof: None },
+] };
+static QUORATE_REVISIONATRESPONSE: MessageType = MessageType { name: "quorate.RevisionAtResponse", fields: &[
+    Field { number: 1, name: "header", json_name: "header", kind: FieldKind::Message(&ETCDSERVERPB_RESPONSEHEADER), is_repeated: false, oneof: None },
+    Field { number: 2, name: "revision", json_name: "revision", kind: FieldKind::Int64, is_repeated: false, oneof: None },
+    Field { number: 3, name: "time_ms", json_name: "timeMs", kind: FieldKind::Uint64, is_repeated: false, oneof: None },
+] };
+static QUORATE_USAGEREQUEST: MessageType = MessageType { name: "quorate.UsageRequest", fields: &[
+    Field { number: 1, name: "prefix", json_name: "prefix", kind: FieldKind::Bytes, is_repeated: false, oneof: None },
+    Field { number: 2, name: "separator", json_name: "separator", kind: FieldKind::Bytes, is_repeated: false, oneof: None },
+    Field { number: 3, name: "depth", json_name: "depth", kind: FieldKind::Uint32, is_repeated: false, oneof: None },
+    Field { number: 4, name: "prefixes_max", json_name: "prefixesMax", kind: FieldKind::Uint32, is_repeated: false, oneof: None },
+    Field { number: 5, name: "keys_max", json_name: "keysMax", kind: FieldKind::Uint32, is_repeated: false, oneof: None },
+] };
+static QUORATE_USAGERESPONSE: MessageType = MessageType { name: "quorate.UsageResponse", fields: &[
+    Field { number: 1, name: "header", json_name: "header", kind: FieldKind::Message(&ETCDSERVERPB_RESPONSEHEADER), is_repeated: false, oneof: None },
+    Field { number: 2, name: "total", json_name: "total", kind: FieldKind::Message(&QUORATE_USAGE), is_repeated: false, oneof: None },
+    Field { number: 3, name: "prefixes", json_name: "prefixes", kind: FieldKind::Message(&QUORATE_PREFIXUSAGE), is_repeated: true, oneof: None },
+    Field { number: 4, name: "largest", json_name: "largest", kind: FieldKind::Message(&QUORATE_KEYUSAGE), is_repeated: true, oneof: None },
+    Field { number: 5, name: "most_rewritten", json_name: "mostRewritten", kind: FieldKind::Message(&QUORATE_KEYUSAGE), is_repeated: true, oneof: None },
+    Field { number: 6, name: "compact_revision", json_name: "compactRevision", kind: FieldKind::Int64, is_repeated: false, oneof: None },
+    Field { number: 7, name: "prefixes_omitted", json_name: "prefixesOmitted", kind: FieldKind::Uint64, is_repeated: false, oneof: None },
+] };
+static QUORATE_USAGE: MessageType = MessageType { name: "quorate.Usage", fields: &[
+    Field { number: 1, name: "live_keys", json_name: "liveKeys", kind: FieldKind::Uint64, is_repeated: false, oneof: None },
+    Field { number: 2, name: "live_bytes", json_name: "liveBytes", kind: FieldKind::Uint64, is_repeated: false, oneof: None },
+    Field { number: 3, name: "old_versions", json_name: "oldVersions", kind: FieldKind::Uint64, is_repeated: false, oneof: None },
+    Field { number: 4, name: "old_bytes", json_name: "oldBytes", kind: FieldKind::Uint64, is_repeated: false, oneof: None },
+] };
+static QUORATE_PREFIXUSAGE: MessageType = MessageType { name: "quorate.PrefixUsage", fields: &[
+    Field { number: 1, name: "prefix", json_name: "prefix", kind: FieldKind::Bytes, is_repeated: false, oneof: None },
+    Field { number: 2, name: "depth", json_name: "depth", kind: FieldKind::Uint32, is_repeated: false, oneof: None },
+    Field { number: 3, name: "usage", json_name: "usage", kind: FieldKind::Message(&QUORATE_USAGE), is_repeated: false, oneof: None },
+] };
+static QUORATE_KEYUSAGE: MessageType = MessageType { name: "quorate.KeyUsage", fields: &[
+    Field { number: 1, name: "key", json_name: "key", kind: FieldKind::Bytes, is_repeated: false, oneof: None },
+    Field { number: 2, name: "usage", json_name: "usage", kind: FieldKind::Message(&QUORATE_USAGE), is_repeated: false, oneof: None },
+    Field { number: 3, name: "author", json_name: "author", kind: FieldKind::Message(&QUORATE_AUTHOR), is_repeated: false, oneof: None },
+] };
 static QUORATE_UPGRADESTATUSREQUEST: MessageType = MessageType { name: "quorate.UpgradeStatusRequest", fields: &[
 ] };
 static QUORATE_UPGRADEFINALIZEREQUEST: MessageType = MessageType { name: "quorate.UpgradeFinalizeRequest", fields: &[
@@ -918,6 +995,32 @@ pub(super) static FILES: &[File] = &[
             Rpc { path: "/quorate.Inspect/Network", request: &QUORATE_NETWORKREQUEST, response: &QUORATE_NETWORKRESPONSE },
         ],
         descriptor: b"\n\x15quorate/inspect.proto\x12\x07quorate\x1a\x16etcdserverpb/rpc.proto\"\x10\n\x0eNetworkRequest\"p\n\x0fNetworkResponse\x124\n\x06header\x18\x01 \x01(\x0b2\x1c.etcdserverpb.ResponseHeaderR\x06header\x12\'\n\x05peers\x18\x02 \x03(\x0b2\x11.quorate.PeerLinkR\x05peers\"\xb5\x01\n\x08PeerLink\x12\x12\n\x04peer\x18\x01 \x01(\x04R\x04peer\x12\x1c\n\tconnected\x18\x02 \x01(\x08R\tconnected\x12\"\n\rround_trip_ns\x18\x03 \x01(\x04R\x0broundTripNs\x12\x1b\n\tjitter_ns\x18\x04 \x01(\x04R\x08jitterNs\x12\x19\n\x08late_ppm\x18\x05 \x01(\x04R\x07latePpm\x12\x1b\n\tphi_milli\x18\x06 \x01(\x04R\x08phiMilli\"\'\n\x0bRaftRequest\x12\x18\n\x07witness\x18\x01 \x01(\x04R\x07witness\"\xc1\x04\n\x0cRaftResponse\x124\n\x06header\x18\x01 \x01(\x0b2\x1c.etcdserverpb.ResponseHeaderR\x06header\x12 \n\x0bincarnation\x18\x02 \x01(\x04R\x0bincarnation\x12!\n\x04role\x18\x03 \x01(\x0e2\r.quorate.RoleR\x04role\x12\x12\n\x04term\x18\x04 \x01(\x04R\x04term\x12\x12\n\x04vote\x18\x05 \x01(\x04R\x04vote\x12\x16\n\x06leader\x18\x06 \x01(\x04R\x06leader\x12\x16\n\x06commit\x18\x07 \x01(\x04R\x06commit\x12\x18\n\x07durable\x18\x08 \x01(\x04R\x07durable\x12\x18\n\x07applied\x18\t \x01(\x04R\x07applied\x12$\n\x04base\x18\n \x01(\x0b2\x10.quorate.EntryIdR\x04base\x12$\n\x04last\x18\x0b \x01(\x0b2\x10.quorate.EntryIdR\x04last\x12$\n\x04runs\x18\x0c \x03(\x0b2\x10.quorate.EntryIdR\x04runs\x12\x16\n\x06voters\x18\r \x03(\x04R\x06voters\x12\x16\n\x06broken\x18\x0e \x01(\tR\x06broken\x12!\n\x0cvoters_since\x18\x0f \x01(\x04R\x0bvotersSince\x12#\n\rawaiting_vote\x18\x10 \x03(\x04R\x0cawaitingVote\x12\x14\n\x05build\x18\x1e \x01(\tR\x05build\x12*\n\x11feature_level_max\x18\x1f \x01(\rR\x0ffeatureLevelMax\"3\n\x07EntryId\x12\x14\n\x05index\x18\x01 \x01(\x04R\x05index\x12\x12\n\x04term\x18\x02 \x01(\x04R\x04term*B\n\x04Role\x12\x0c\n\x08FOLLOWER\x10\x00\x12\x11\n\rPRE_CANDIDATE\x10\x01\x12\r\n\tCANDIDATE\x10\x02\x12\n\n\x06LEADER\x10\x032|\n\x07Inspect\x123\n\x04Raft\x12\x14.quorate.RaftRequest\x1a\x15.quorate.RaftResponse\x12<\n\x07Network\x12\x17.quorate.NetworkRequest\x1a\x18.quorate.NetworkResponseb\x06proto3",
+    },
+    File {
+        name: "quorate/keys.proto",
+        imports: &["etcdserverpb/rpc.proto"],
+        services: &["quorate.Keys"],
+        enums: &[],
+        messages: &[
+            &QUORATE_AUTHOR,
+            &QUORATE_HISTORYREQUEST,
+            &QUORATE_HISTORYCURSOR,
+            &QUORATE_HISTORYRESPONSE,
+            &QUORATE_KEYCHANGE,
+            &QUORATE_REVISIONATREQUEST,
+            &QUORATE_REVISIONATRESPONSE,
+            &QUORATE_USAGEREQUEST,
+            &QUORATE_USAGERESPONSE,
+            &QUORATE_USAGE,
+            &QUORATE_PREFIXUSAGE,
+            &QUORATE_KEYUSAGE,
+        ],
+        rpcs: &[
+            Rpc { path: "/quorate.Keys/History", request: &QUORATE_HISTORYREQUEST, response: &QUORATE_HISTORYRESPONSE },
+            Rpc { path: "/quorate.Keys/RevisionAt", request: &QUORATE_REVISIONATREQUEST, response: &QUORATE_REVISIONATRESPONSE },
+            Rpc { path: "/quorate.Keys/Usage", request: &QUORATE_USAGEREQUEST, response: &QUORATE_USAGERESPONSE },
+        ],
+        descriptor: b"\n\x12quorate/keys.proto\x12\x07quorate\x1a\x16etcdserverpb/rpc.proto\"\x93\x01\n\x06Author\x12\x17\n\x07time_ms\x18\x01 \x01(\x04R\x06timeMs\x12\x12\n\x04user\x18\x02 \x01(\tR\x04user\x12%\n\x0eis_certificate\x18\x03 \x01(\x08R\risCertificate\x12\x18\n\x07address\x18\x04 \x01(\tR\x07address\x12\x1b\n\tis_expiry\x18\x05 \x01(\x08R\x08isExpiry\"\xe9\x01\n\x0eHistoryRequest\x12\x10\n\x03key\x18\x01 \x01(\x0cR\x03key\x12\x1b\n\trange_end\x18\x02 \x01(\x0cR\x08rangeEnd\x12*\n\x04from\x18\x03 \x01(\x0b2\x16.quorate.HistoryCursorR\x04from\x12\x14\n\x05limit\x18\x04 \x01(\rR\x05limit\x12\x1f\n\x0bwith_values\x18\x05 \x01(\x08R\nwithValues\x12!\n\x0cmin_revision\x18\x06 \x01(\x03R\x0bminRevision\x12\"\n\x0cserializable\x18\x07 \x01(\x08R\x0cserializable\"=\n\rHistoryCursor\x12\x10\n\x03key\x18\x01 \x01(\x0cR\x03key\x12\x1a\n\x08revision\x18\x02 \x01(\x03R\x08revision\"\xcc\x01\n\x0fHistoryResponse\x124\n\x06header\x18\x01 \x01(\x0b2\x1c.etcdserverpb.ResponseHeaderR\x06header\x12,\n\x07changes\x18\x02 \x03(\x0b2\x12.quorate.KeyChangeR\x07changes\x12*\n\x04next\x18\x03 \x01(\x0b2\x16.quorate.HistoryCursorR\x04next\x12)\n\x10compact_revision\x18\x04 \x01(\x03R\x0fcompactRevision\"\xdf\x01\n\tKeyChange\x12\x10\n\x03key\x18\x01 \x01(\x0cR\x03key\x12\x1a\n\x08revision\x18\x02 \x01(\x03R\x08revision\x12\x1f\n\x0bis_deletion\x18\x03 \x01(\x08R\nisDeletion\x12\x18\n\x07version\x18\x04 \x01(\x03R\x07version\x12\x14\n\x05lease\x18\x05 \x01(\x03R\x05lease\x12\x14\n\x05bytes\x18\x06 \x01(\x04R\x05bytes\x12\x14\n\x05value\x18\x07 \x01(\x0cR\x05value\x12\'\n\x06author\x18\x08 \x01(\x0b2\x0f.quorate.AuthorR\x06author\"P\n\x11RevisionAtRequest\x12\x17\n\x07time_ms\x18\x01 \x01(\x04R\x06timeMs\x12\"\n\x0cserializable\x18\x02 \x01(\x08R\x0cserializable\"\x7f\n\x12RevisionAtResponse\x124\n\x06header\x18\x01 \x01(\x0b2\x1c.etcdserverpb.ResponseHeaderR\x06header\x12\x1a\n\x08revision\x18\x02 \x01(\x03R\x08revision\x12\x17\n\x07time_ms\x18\x03 \x01(\x04R\x06timeMs\"\x98\x01\n\x0cUsageRequest\x12\x16\n\x06prefix\x18\x01 \x01(\x0cR\x06prefix\x12\x1c\n\tseparator\x18\x02 \x01(\x0cR\tseparator\x12\x14\n\x05depth\x18\x03 \x01(\rR\x05depth\x12!\n\x0cprefixes_max\x18\x04 \x01(\rR\x0bprefixesMax\x12\x19\n\x08keys_max\x18\x05 \x01(\rR\x07keysMax\"\xda\x02\n\rUsageResponse\x124\n\x06header\x18\x01 \x01(\x0b2\x1c.etcdserverpb.ResponseHeaderR\x06header\x12$\n\x05total\x18\x02 \x01(\x0b2\x0e.quorate.UsageR\x05total\x120\n\x08prefixes\x18\x03 \x03(\x0b2\x14.quorate.PrefixUsageR\x08prefixes\x12+\n\x07largest\x18\x04 \x03(\x0b2\x11.quorate.KeyUsageR\x07largest\x128\n\x0emost_rewritten\x18\x05 \x03(\x0b2\x11.quorate.KeyUsageR\rmostRewritten\x12)\n\x10compact_revision\x18\x06 \x01(\x03R\x0fcompactRevision\x12)\n\x10prefixes_omitted\x18\x07 \x01(\x04R\x0fprefixesOmitted\"\x83\x01\n\x05Usage\x12\x1b\n\tlive_keys\x18\x01 \x01(\x04R\x08liveKeys\x12\x1d\n\nlive_bytes\x18\x02 \x01(\x04R\tliveBytes\x12!\n\x0cold_versions\x18\x03 \x01(\x04R\x0boldVersions\x12\x1b\n\told_bytes\x18\x04 \x01(\x04R\x08oldBytes\"a\n\x0bPrefixUsage\x12\x16\n\x06prefix\x18\x01 \x01(\x0cR\x06prefix\x12\x14\n\x05depth\x18\x02 \x01(\rR\x05depth\x12$\n\x05usage\x18\x03 \x01(\x0b2\x0e.quorate.UsageR\x05usage\"k\n\x08KeyUsage\x12\x10\n\x03key\x18\x01 \x01(\x0cR\x03key\x12$\n\x05usage\x18\x02 \x01(\x0b2\x0e.quorate.UsageR\x05usage\x12\'\n\x06author\x18\x03 \x01(\x0b2\x0f.quorate.AuthorR\x06author2\xc3\x01\n\x04Keys\x12<\n\x07History\x12\x17.quorate.HistoryRequest\x1a\x18.quorate.HistoryResponse\x12E\n\nRevisionAt\x12\x1a.quorate.RevisionAtRequest\x1a\x1b.quorate.RevisionAtResponse\x126\n\x05Usage\x12\x15.quorate.UsageRequest\x1a\x16.quorate.UsageResponseb\x06proto3",
     },
     File {
         name: "quorate/upgrade.proto",

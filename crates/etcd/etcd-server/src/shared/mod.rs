@@ -37,19 +37,21 @@ use std::{
     collections::BTreeMap,
     sync::{
         Arc, OnceLock, Weak,
-        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
 };
 
 use arc_swap::ArcSwap;
+use bytes::BytesMut;
 use parking_lot::Mutex;
 use quorate_engine::{FileImport, Table};
 use quorate_etcd_api::{
     backend::Admitted, metrics::Metrics, open_views::OpenViews, watches::Watches,
 };
 use quorate_etcd_kv::{
-    Command, FEATURE_LEVEL_FIRST, Lessor, Reader, Reply, RequestError, WITNESS_TABLES,
+    AUTHOR_FIELD_BYTES_MAX, Command, FEATURE_LEVEL_FIRST, FEATURE_LEVEL_PROMISES, Lessor, Reader,
+    Reply, RequestError, Requester, WITNESS_TABLES,
     auth::{Caller, ROOT},
 };
 use quorate_etcd_member::{Bug, Respondent, ServerConfig};
@@ -154,11 +156,17 @@ impl Shared {
         let waiter = waiter.map(|waiter| (waiter, None));
         // A command that races with the entry that enables authentication is refused, and retried
         // like a lost one.
-        let bytes = if command.needs_caller() && self.state.reader.load().auth().is_enabled() {
-            Command::By(Caller::certified(ROOT), Box::new(command.clone())).encode()
+        let mut bytes = BytesMut::new();
+        if command.needs_caller() && self.state.reader.load().auth().is_enabled() {
+            Command::By(Caller::certified(ROOT), Box::new(command.clone())).encode_into(&mut bytes);
         } else {
-            command.encode()
-        };
+            command.encode_into(&mut bytes);
+        }
+        if let Some(time_ms) = self.author_time_ms(command) {
+            let is_expiry = matches!(command, Command::LeaseRevoke(_));
+            let author = Requester { time_ms, is_expiry, ..Requester::default() };
+            bytes.extend_from_slice(author.encode(&mut [0; AUTHOR_FIELD_BYTES_MAX]));
+        }
         self.replica.propose(&self.pending, &bytes, scope, waiter);
     }
 
@@ -174,6 +182,10 @@ impl Shared {
             return None;
         }
         let trace = admitted.trace();
+        let mut author = [0; AUTHOR_FIELD_BYTES_MAX];
+        let author = self
+            .author_time_ms(command)
+            .map_or(&[][..], |time_ms| admitted.requester(command, time_ms).encode(&mut author));
         let mut room = Some(admitted);
         if self.makes(Bug::RoomGivenBackEarly) {
             room = None;
@@ -187,12 +199,23 @@ impl Shared {
         }
         let waiter = Some((waiter, room));
         let Some(call) = trace else {
-            let write = |entry: &mut _| command.encode_into(entry);
-            self.replica.propose_in_place(&self.pending, command.encoded_len(), write, waiter);
+            let write = |entry: &mut BytesMut| {
+                command.encode_into(entry);
+                entry.extend_from_slice(author);
+            };
+            let bytes = command.encoded_len() + author.len();
+            self.replica.propose_in_place(&self.pending, bytes, write, waiter);
             return None;
         };
-        let stopwatch = self.replica.propose_timed(&self.pending, &command.encode(), waiter)?;
+        let bytes = [&command.encode(), author].concat();
+        let stopwatch = self.replica.propose_timed(&self.pending, &bytes, waiter)?;
         Some(Box::new(ProposalTrace { call, stopwatch }))
+    }
+
+    /// The time for the author of `command`, if that is recorded.
+    fn author_time_ms(&self, command: &Command) -> Option<u64> {
+        let has_level = self.state.level.load(Relaxed) >= FEATURE_LEVEL_PROMISES;
+        (has_level && command.has_author()).then(|| self.feed.wall_ms())
     }
 
     /// Whether the cluster's feature level allows a command. The level never falls, so this
@@ -224,6 +247,8 @@ fn refuse(waiter: Waiter<Answered>) {
 pub(crate) struct Published {
     pub(crate) reader: ArcSwap<Reader>,
     pub(crate) sizes: Sizes,
+    /// The feature level, without a read.
+    pub(crate) level: AtomicU8,
 }
 
 /// How large the state is, as the apply side last saw it, in bytes.

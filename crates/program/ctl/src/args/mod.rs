@@ -289,20 +289,12 @@ pub(crate) fn no_more(verb: &str, surplus: Option<Bytes>) -> Result<(), CliError
 
 /// The key and range end that select all keys with this prefix.
 pub(crate) fn prefix_range(prefix: &[u8]) -> (Bytes, Bytes) {
-    let first = if prefix.is_empty() { no_end() } else { Bytes::copy_from_slice(prefix) };
-    (first, prefix_end(prefix))
+    quorate_etcd_kv::KeyRange::of_prefix(prefix)
 }
 
 /// The first key after all keys with this prefix, or [`no_end`] if there is none.
 pub(crate) fn prefix_end(prefix: &[u8]) -> Bytes {
-    let mut end = prefix.to_vec();
-    while let Some(last) = end.pop() {
-        if last < u8::MAX {
-            end.push(last + 1);
-            return end.into();
-        }
-    }
-    no_end()
+    prefix_range(prefix).1
 }
 
 /// The range end that means "no upper bound".

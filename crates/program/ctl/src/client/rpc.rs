@@ -104,6 +104,9 @@ methods! {
     "/quorate.Advice/Read": inspect::AdviceRequest => inspect::AdviceResponse;
     "/quorate.Inspect/Raft": inspect::RaftRequest => inspect::RaftResponse;
     "/quorate.Inspect/Network": inspect::NetworkRequest => inspect::NetworkResponse;
+    "/quorate.Keys/History": inspect::HistoryRequest => inspect::HistoryResponse;
+    "/quorate.Keys/RevisionAt": inspect::RevisionAtRequest => inspect::RevisionAtResponse;
+    "/quorate.Keys/Usage": inspect::UsageRequest => inspect::UsageResponse;
     "/quorate.Upgrade/Status": inspect::UpgradeStatusRequest => inspect::UpgradeResponse;
     "/quorate.Upgrade/Finalize": inspect::UpgradeFinalizeRequest => inspect::UpgradeResponse;
     "/v3electionpb.Election/Campaign":

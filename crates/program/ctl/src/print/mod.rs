@@ -4,6 +4,7 @@
 
 pub(crate) mod json;
 mod table;
+pub(crate) mod units;
 
 use std::{
     fmt::{self, Write as _},
@@ -82,6 +83,14 @@ pub(crate) fn shown_time(time_ms: u64) -> String {
         format_description!("[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:3]Z");
     let time = UtcDateTime::from_unix_timestamp_nanos(i128::from(time_ms) * 1_000_000).ok();
     time.and_then(|time| time.format(form).ok()).unwrap_or_else(|| format!("{time_ms} ms"))
+}
+
+/// A key or a name as one word of a line: as it is, or quoted if it could be misread.
+pub(crate) fn shown_text(bytes: &[u8]) -> String {
+    let quoted = go::quoted(bytes);
+    let inner = quoted.get(1..quoted.len().saturating_sub(1)).unwrap_or_default();
+    let is_plain = inner.as_bytes() == bytes && !inner.contains(' ') && !inner.starts_with('(');
+    if is_plain && !bytes.is_empty() { inner.to_owned() } else { quoted }
 }
 
 /// A response that has only a header.

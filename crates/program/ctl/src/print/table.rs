@@ -35,6 +35,19 @@ impl Table {
         Self { columns: head.iter().enumerate().map(column).collect(), rows }
     }
 
+    /// The headers and each row as one line, aligned left and without rules.
+    pub(crate) fn plain(&self) -> Vec<String> {
+        let line = |cells: &mut dyn Iterator<Item = &str>| {
+            let pad = |(cell, column): (&str, &Column)| {
+                [cell, &" ".repeat(column.width.saturating_sub(cell.width()) + 2)].concat()
+            };
+            cells.zip(&self.columns).map(pad).collect::<String>().trim_end().to_owned()
+        };
+        let head = line(&mut self.columns.iter().map(|it| it.title));
+        let rows = self.rows.iter().map(|row| line(&mut row.iter().map(String::as_str)));
+        std::iter::once(head).chain(rows).collect()
+    }
+
     /// Renders the table. Without a screen, its width is unlimited.
     pub(super) fn draw(&self, screen: Option<Screen>) -> String {
         let parts = self.split(screen.map_or(usize::MAX, |screen| screen.columns));

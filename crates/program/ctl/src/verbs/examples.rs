@@ -18,6 +18,14 @@ pub(super) const WATCH: &str = "Examples:
   quorate ctl watch /app/ --prefix
   quorate ctl watch /app/mode --rev 2 --prev-kv";
 
+pub(super) const HISTORY: &str = "Examples:
+  quorate ctl history /app/mode --values
+  quorate ctl history /app/ --prefix --since 2026-12-28T13:05:00Z";
+
+pub(super) const DU: &str = "Examples:
+  quorate ctl du
+  quorate ctl du /app/ --depth 3 --top 10";
+
 pub(super) const LEASE: &str = "Examples:
   quorate ctl lease grant 60
   quorate ctl lease list";

@@ -40,7 +40,7 @@ use quorate_cli_common::{
 use self::{
     auth::{role, user},
     cluster::{endpoint, member, move_leader, upgrade},
-    keys::{concurrency, kv, lease, mirror, txn, watch},
+    keys::{concurrency, du, history, kv, lease, mirror, txn, watch},
     maintenance::{alarm, check, snapshot},
     remedies::Needs,
     tikv::{backup, raw, settings, store, transaction},
@@ -56,6 +56,7 @@ use crate::{
 /// The headings of `--help`.
 const GROUPS: &[Group<'static>] = &[
     ("Keys", &["put", "get", "del", "txn", "watch", "lease", "lock", "elect"]),
+    ("Who and what", &["history", "du"]),
     ("Cluster", &["member", "endpoint", "move-leader", "upgrade", "downgrade"]),
     ("Maintenance", &["doctor", "support-bundle", "alarm", "compaction", "defrag", "check"]),
     ("Backups", &["backup", "archive", "snapshot", "make-mirror", "standby"]),
@@ -124,6 +125,12 @@ enum Verb {
     /// Watch keys or prefixes for changes
     #[command(after_help = examples::WATCH)]
     Watch(watch::WatchArgs),
+    /// Show who changed or deleted a key, and when
+    #[command(after_help = examples::HISTORY)]
+    History(history::HistoryArgs),
+    /// Show what takes the space: live data and history by prefix, and the largest keys
+    #[command(after_help = examples::DU)]
+    Du(du::DuArgs),
     /// Grant, renew, list and revoke leases
     #[command(subcommand, after_help = examples::LEASE)]
     Lease(lease::LeaseVerb),
@@ -296,6 +303,8 @@ fn dispatch(session: &Session, verb: Verb) -> Work<'_> {
         Verb::Del(args) => Box::pin(kv::del(session, args)),
         Verb::Txn(args) => Box::pin(async move { txn::run(session, &args).await }),
         Verb::Watch(args) => Box::pin(watch::run(session, args)),
+        Verb::History(args) => Box::pin(history::run(session, args)),
+        Verb::Du(args) => Box::pin(du::run(session, args)),
         Verb::Lease(verb) => Box::pin(lease::run(session, verb)),
         Verb::Compaction(args) => Box::pin(kv::compaction(session, args)),
         Verb::Endpoint(args) => Box::pin(endpoint::run(session, args)),

@@ -1,7 +1,7 @@
 //! The mapping from gateway paths to methods.
 //!
 //! Source: the `google.api.http` options in etcd's `rpc.proto`, `v3lock.proto` and
-//! `v3election.proto`. `RangeStream` has none.
+//! `v3election.proto`. `RangeStream` has none. Those below `quorate/` are our own.
 
 use crate::grpc::method::Method;
 
@@ -61,6 +61,9 @@ pub(super) fn method(route: &str) -> Option<Method> {
         "election/leader" => Method::Leader,
         "election/observe" => Method::Observe,
         "election/resign" => Method::Resign,
+        "quorate/keys/history" => Method::KeysHistory,
+        "quorate/keys/revision-at" => Method::KeysRevisionAt,
+        "quorate/keys/usage" => Method::KeysUsage,
         _ => return None,
     })
 }

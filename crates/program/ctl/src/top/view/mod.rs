@@ -2,7 +2,6 @@
 //! says.
 
 mod tables;
-mod units;
 
 use std::{
     cmp::Reverse,
@@ -20,8 +19,8 @@ use ratatui::{
     widgets::{RenderDirection, Sparkline, Widget},
 };
 
-use self::units::latency;
 use super::cluster::{Cluster, Leadership, Sample};
+use crate::print::units::latency;
 
 /// The width of a plot's label.
 const LABEL_COLUMNS: u16 = 32;

@@ -10,7 +10,7 @@ use ratatui::{
     text::{Line, Span},
 };
 
-use super::units::{latency, size};
+use crate::print::units::{latency, size};
 use crate::{
     top::{cluster::Cluster, probe::Report},
     verbs::cluster::endpoint::network,

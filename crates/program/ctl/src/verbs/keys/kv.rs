@@ -20,6 +20,7 @@ use quorate_etcd_proto::{
 };
 use serde::Serialize;
 
+use super::moment::{self, Moment};
 use crate::{
     args::{bad_arguments, bytes, coded, lease_id, no_end, no_more, no_number, prefix_end},
     client::{
@@ -108,6 +109,9 @@ pub(crate) struct GetArgs {
     /// Read at this revision
     #[arg(long, default_value_t = 0)]
     rev: i64,
+    /// Read as of this time, such as 2026-12-28T13:05:00Z or "10m ago" (not in etcdctl)
+    #[arg(long, value_name = "TIME", value_parser = moment::time_ms, conflicts_with_all = ["rev", "verify"])]
+    at: Option<u64>,
     /// Get only the keys
     #[arg(long)]
     keys_only: bool,
@@ -140,8 +144,11 @@ pub(crate) struct GetArgs {
 impl GetArgs {
     /// Builds the request.
     pub(crate) fn request(self) -> Result<RangeRequest, CliError> {
-        if self.verify {
-            return Err(bad_arguments("--verify is not for the operations of a transaction"));
+        if self.verify || self.at.is_some() {
+            let flag = if self.verify { "--verify" } else { "--at" };
+            return Err(bad_arguments(format!(
+                "{flag} is not for the operations of a transaction"
+            )));
         }
         let serializable = is_serializable(&self.consistency)?;
         check_bounds("Create", self.min_create_rev, self.max_create_rev)?;
@@ -306,7 +313,11 @@ pub(crate) async fn get(session: &Session, mut args: GetArgs) -> Result<(), CliE
     args.check(session.format)?;
     let (stream, print_value_only) = (args.stream, args.print_value_only);
     let verify = std::mem::take(&mut args.verify);
-    let request = args.request()?;
+    let at = args.at.take();
+    let mut request = args.request()?;
+    if let Some(time_ms) = at {
+        request.revision = Moment::Time(time_ms).revision(session, request.serializable).await?;
+    }
     let answer = if verify {
         super::verified::range(session, request).await?
     } else if stream {

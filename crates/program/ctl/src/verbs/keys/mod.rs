@@ -1,10 +1,13 @@
 //! The verbs on keys: [`kv`] (`put`, `get`, `del`, `compaction`), [`txn`], [`watch`], [`lease`],
-//! [`concurrency`] (`lock`, `elect`) and [`mirror`].
+//! [`concurrency`] (`lock`, `elect`), [`mirror`], [`history`] and [`du`].
 
 pub(super) mod concurrency;
+pub(super) mod du;
+pub(super) mod history;
 pub(super) mod kv;
 pub(super) mod lease;
 pub(super) mod mirror;
+mod moment;
 pub(super) mod txn;
 mod verified;
 pub(super) mod watch;

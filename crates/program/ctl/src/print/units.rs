@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-pub(super) fn size(bytes: u64) -> String {
+pub(crate) fn size(bytes: u64) -> String {
     let units = ["B", "KiB", "MiB", "GiB", "TiB"].into_iter().zip((0..).step_by(10));
     let fitting = units.take_while(|(_, shift)| bytes >> shift > 0).last();
     let (unit, shift) = fitting.unwrap_or(("B", 0));
@@ -12,7 +12,7 @@ pub(super) fn size(bytes: u64) -> String {
 }
 
 /// Formats a latency. Zero means that nothing was measured, and is shown as a dash.
-pub(super) fn latency(time: Duration) -> String {
+pub(crate) fn latency(time: Duration) -> String {
     match time.as_secs_f64() {
         _ if time.is_zero() => "-".to_owned(),
         seconds if seconds < 1.0 => format!("{} ms", figure(seconds * 1000.0)),

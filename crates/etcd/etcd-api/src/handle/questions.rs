@@ -1,0 +1,108 @@
+//! Quorate's own requests about keys: their history, the revision of a time, and their space.
+
+use bytes::Bytes;
+use quorate_etcd_kv::{
+    Budget, Dated, KeyRange, LongHistory, LongUsage, ReadError,
+    auth::{Access, Right},
+};
+use quorate_etcd_proto::{
+    etcdserverpb::RangeRequest,
+    inspect::{
+        HistoryRequest, HistoryResponse, RevisionAtRequest, RevisionAtResponse, UsageRequest,
+        UsageResponse,
+    },
+};
+
+use crate::{
+    admission::long_work::{Roomy, Slices},
+    backend::ServerError,
+    front::Front,
+    layers::{self, KeyRead},
+};
+
+/// Answers with a page of a range's changes.
+pub(crate) async fn history(
+    front: &Front,
+    request: HistoryRequest,
+) -> Result<Roomy<HistoryResponse>, ServerError> {
+    let (key, range_end) = (request.key.clone(), request.range_end.clone());
+    let range = RangeRequest { key, range_end, ..RangeRequest::default() };
+    let wanted = |access: Access<'_>| access.keys(Right::Read, &range.key, &range.range_end);
+    let ticket = front.settle_keys(request.serializable, KeyRead::Range(&range), wanted).await?;
+    let mut page = front.short_or_long(|| front.permitted(wanted)?.long_history(&request)).await?;
+    layers::confirm(ticket).await?;
+    front.complete(&mut page.answer.header);
+    Ok(page)
+}
+
+/// Finds the revision that was the newest at a time.
+pub(crate) async fn revision_at(
+    front: &Front,
+    RevisionAtRequest { time_ms, serializable }: RevisionAtRequest,
+) -> Result<RevisionAtResponse, ServerError> {
+    front.settle(serializable).await?;
+    if let Some(layers) = front.backend.layers() {
+        layers.admit_read(serializable)?;
+    }
+    let find = |front: &Front, time_ms: &u64| front.permitted(|_| Ok(()))?.revision_at(*time_ms);
+    let why = match front.look_up(&time_ms, find).await?? {
+        Dated::Known { revision, time_ms } => {
+            return Ok(RevisionAtResponse { header: Some(front.header()), revision, time_ms });
+        }
+        Dated::Compacted { oldest_ms: Some(oldest_ms) } => format!(
+            "that time is compacted: the history begins {} s after it. Use a later time, or a backup",
+            oldest_ms.saturating_sub(time_ms).div_ceil(1000)
+        ),
+        Dated::Compacted { oldest_ms: None } => {
+            "that time is compacted, or not known. Give a revision, or use a backup".to_owned()
+        }
+        Dated::Unknown { revision } => format!(
+            "the time of revision {revision} is not known, since it was restored or copied, or \
+             made before feature level 6. Give a revision, or use a backup"
+        ),
+    };
+    Err(ServerError::Refused(why))
+}
+
+/// Measures a prefix in this member's own state, so it needs no quorum.
+pub(crate) async fn usage(
+    front: &Front,
+    request: UsageRequest,
+) -> Result<Roomy<UsageResponse>, ServerError> {
+    if request.separator.len() > 1 {
+        return Err(ServerError::Refused("a separator is one byte".to_owned()));
+    }
+    let (key, range_end): (Bytes, Bytes) = KeyRange::of_prefix(&request.prefix);
+    let range = RangeRequest { key, range_end, ..RangeRequest::default() };
+    let wanted = |access: Access<'_>| access.keys(Right::Read, &range.key, &range.range_end);
+    let ticket = front.settle_keys(true, KeyRead::Range(&range), wanted).await?;
+    let mut usage =
+        front.short_or_long(|| Ok(front.permitted(wanted)?.long_usage(&request))).await?;
+    layers::confirm(ticket).await?;
+    front.complete(&mut usage.answer.header);
+    Ok(usage)
+}
+
+impl Slices for LongHistory {
+    type Answer = HistoryResponse;
+
+    fn advance(&mut self, budget: &mut Budget) -> Result<Option<HistoryResponse>, ReadError> {
+        self.advance(budget)
+    }
+
+    fn held_bytes(&self) -> usize {
+        self.held_bytes()
+    }
+}
+
+impl Slices for LongUsage {
+    type Answer = UsageResponse;
+
+    fn advance(&mut self, budget: &mut Budget) -> Result<Option<UsageResponse>, ReadError> {
+        self.advance(budget)
+    }
+
+    fn held_bytes(&self) -> usize {
+        self.held_bytes()
+    }
+}

@@ -1,0 +1,181 @@
+//! `history`: the changes of a key or a prefix, with who made each, when, and from where.
+
+use std::ffi::OsString;
+
+use clap::Args;
+use prost::Message;
+use quorate_cli_common::{CliError, output};
+use quorate_etcd_proto::inspect::{Author, HistoryRequest, HistoryResponse, KeyChange};
+use serde::Serialize;
+
+use super::{kv::is_serializable, moment::Moment};
+use crate::{
+    args::{bytes, prefix_range},
+    client::session::Session,
+    print::{Answer, Lines, Table, json, shown_text, shown_time, units},
+};
+
+const UNKNOWN: &str = "unknown";
+const HEAD: [&str; 7] = ["REVISION", "TIME", "CHANGE", "SIZE", "USER", "ADDRESS", "KEY"];
+
+/// `history`
+#[derive(Debug, Args)]
+pub(crate) struct HistoryArgs {
+    /// The key
+    #[arg(value_name = "KEY")]
+    name: OsString,
+    /// Show all keys with this prefix, one after the other
+    #[arg(long)]
+    prefix: bool,
+    /// Show only changes after this revision or time, such as "10m ago"
+    #[arg(long, value_name = "REVISION|TIME", value_parser = Moment::parse)]
+    since: Option<Moment>,
+    /// Maximum number of changes; 0 is all
+    #[arg(long, default_value_t = 0)]
+    limit: u32,
+    /// Also print the values
+    #[arg(long)]
+    values: bool,
+    /// Consistency: l (linearizable) or s (serializable)
+    #[arg(long, default_value = "l")]
+    consistency: String,
+}
+
+/// Prints the changes page by page: by key, and each key's newest first.
+pub(crate) async fn run(session: &Session, args: HistoryArgs) -> Result<(), CliError> {
+    let serializable = is_serializable(&args.consistency)?;
+    let key = bytes(args.name);
+    let (key, range_end) = if args.prefix { prefix_range(&key) } else { (key, <_>::default()) };
+    let since = match args.since {
+        Some(moment) => moment.revision(session, serializable).await?,
+        None => 0,
+    };
+    let mut request = HistoryRequest {
+        key,
+        range_end,
+        from: None,
+        limit: args.limit,
+        with_values: args.values,
+        min_revision: since.saturating_add(1),
+        serializable,
+    };
+    let (mut left, mut is_first) = (args.limit as usize, true);
+    let compacted = loop {
+        let response = session.unary(&request).await?;
+        left = left.saturating_sub(response.changes.len());
+        request.limit = u32::try_from(left).unwrap_or(u32::MAX);
+        request.from.clone_from(&response.next);
+        let page = Page { response, is_first, with_values: args.values };
+        session.show(&page)?;
+        if request.from.is_none() || (args.limit > 0 && left == 0) {
+            break page.response.compact_revision;
+        }
+        is_first = false;
+    };
+    if compacted > since.max(1) {
+        output::complain(format_args!(
+            "note: changes before revision {compacted} are compacted, but for the last of each key \
+             that still existed"
+        ));
+    }
+    Ok(())
+}
+
+#[derive(Debug)]
+struct Page {
+    response: HistoryResponse,
+    is_first: bool,
+    with_values: bool,
+}
+
+/// The time, the user and the address of a change.
+pub(super) fn shown_author(author: Option<&Author>) -> [String; 3] {
+    let Some(author) = author else { return [UNKNOWN; 3].map(str::to_owned) };
+    let name = shown_text(author.user.as_bytes());
+    let user = match author {
+        Author { is_expiry: true, .. } => "(lease expired)".to_owned(),
+        Author { user, .. } if user.is_empty() => "(no user)".to_owned(),
+        Author { is_certificate: true, .. } => format!("{name} (certificate)"),
+        Author { .. } => name,
+    };
+    let address = match author.address.as_bytes() {
+        [] => "-".to_owned(),
+        address => shown_text(address),
+    };
+    [shown_time(author.time_ms), user, address]
+}
+
+fn row(change: &KeyChange) -> Vec<String> {
+    let [time, user, address] = shown_author(change.author.as_ref());
+    let (kind, size) = match (change.is_deletion, change.version) {
+        (true, _) => ("delete", "-".to_owned()),
+        (false, 1) => ("create", units::size(change.bytes)),
+        (false, _) => ("update", units::size(change.bytes)),
+    };
+    let revision = change.revision.to_string();
+    vec![revision, time, kind.to_owned(), size, user, address, shown_text(&change.key)]
+}
+
+impl Answer for Page {
+    fn simple(&self, out: &mut Lines) {
+        let changes = &self.response.changes;
+        if changes.is_empty() {
+            return;
+        }
+        let mut lines = Table::new(&HEAD, changes.iter().map(row)).plain().into_iter();
+        lines.next().filter(|_| self.is_first).into_iter().for_each(|head| out.line(head));
+        for (line, change) in lines.zip(changes) {
+            out.line(line);
+            if self.with_values && !change.is_deletion {
+                out.line(format_args!("  {}", shown_text(&change.value)));
+            }
+        }
+    }
+
+    fn fields(&self, out: &mut Lines) {
+        out.header(self.response.header.as_ref());
+        for change in &self.response.changes {
+            out.quoted("Key", &change.key);
+            out.field("ModRevision", change.revision);
+            out.field("IsDeletion", change.is_deletion);
+            out.field("Version", change.version);
+            out.lease("Lease", change.lease);
+            if self.with_values {
+                out.quoted("Value", &change.value);
+            }
+            if let Some(author) = &change.author {
+                out.quoted("Time", shown_time(author.time_ms).as_bytes());
+                out.quoted("User", author.user.as_bytes());
+                out.quoted("Address", author.address.as_bytes());
+                out.field("IsExpiry", author.is_expiry);
+            }
+        }
+    }
+
+    fn json(&self) -> impl Serialize {
+        json::message("quorate.HistoryResponse", &self.response)
+    }
+
+    fn table(&self) -> Option<Table> {
+        Some(Table::new(&HEAD, self.response.changes.iter().map(row)))
+    }
+
+    fn protobuf(&self) -> Option<Vec<u8>> {
+        Some(self.response.encode_to_vec())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn name_cannot_pose_as_another_author() {
+        let shown =
+            |user: &str| shown_author(Some(&Author { user: user.into(), ..<_>::default() }));
+        assert_eq!(shown("")[1], "(no user)");
+        assert_eq!(shown("(no user)")[1], "\"(no user)\"");
+        assert_eq!(shown("a\n9 root\x1b[A")[1], "\"a\\n9 root\\x1b[A\"");
+        assert_eq!(shown_author(None), [UNKNOWN; 3]);
+    }
+}
