@@ -34,7 +34,8 @@ Jobs, all by default:
   moving         from etcd to Quorate and back, backups and restores, with equal HashKV
   standby        a standby follows etcd under the differential job's requests, kills, alarms, a full disk and a promotion, and harms no member
   takeover       a standby takes over by force, and by --seed from etcd or Quorate under the Go client, or below kube-apiserver; --takeover-all: each, killed at every step
-  kubelets       --nodes leases are renewed through kube-apiserver while each of three members restarts: no new list, no missed event
+  kubelets       --nodes leases are renewed through kube-apiserver while each of three members restarts: no new list, no missed event;
+                 deleted ConfigMaps return by `ctl undo`, and an open watch sees it
   packages       a release made twice, its unit judged by systemd; with --clean-root installed, run, upgraded and purged, and the image
   setup          with --clean-root: three hosts on IPv6 are set up from the package, one is replaced, certificates are renewed, all are restored
   migrate        with --clean-root: three hosts move from etcd's units under writes, and go on as in setup; then from kubeadm's static pods
@@ -94,7 +95,7 @@ import version_before
 from harness import jobs
 from harness.builds import BUILD, build, locked
 from harness.processes import member_flags, spawn, until
-from shipping import chart, clean_root, migrate, monitoring, packages, setup, traces
+from shipping import chart, clean_root, migrate, monitoring, packages, setup, traces, undo
 from shipping.programs import passes
 
 HERE = Path(__file__).resolve().parent
@@ -335,6 +336,7 @@ def job_kubelets(options):
         line = [go_program("kubelets", "go", "./kubelets"), "-binary", options.binary, "-dir", home, "-port", options.port + 20,
                 "-nodes", options.nodes, "-rate", options.renewals]
         yield "kubelets", subprocess.run([str(part) for part in line], timeout=3000).returncode == 0
+    yield "kubelets/undo", passes(undo.check, options.binary, etcdctl())
 
 
 def job_book(options):

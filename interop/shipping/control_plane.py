@@ -47,7 +47,7 @@ class Api:
 
 
 @contextlib.contextmanager
-def control_plane(binary, home):
+def control_plane(binary, home, store_flags=(), server_flags=()):
     """Its namespace admits only pods that meet the Pod Security Standard `restricted`."""
     api, key = Api(home), home / "key.pem"
     (home / "tokens").write_text(f"{api.token},test,test,system:masters\n")
@@ -56,13 +56,14 @@ def control_plane(binary, home):
         "--service-cluster-ip-range=10.2.0.0/24", f"--tls-cert-file={api.certificate}", f"--tls-private-key-file={key}",
         f"--token-auth-file={home}/tokens", f"--service-account-key-file={api.certificate}", f"--service-account-signing-key-file={key}",
         f"--service-account-issuer={SERVER}", "--disable-admission-plugins=ServiceAccount,StorageObjectInUseProtection",
+        *server_flags,
     ]
     controllers = [
         "kube-controller-manager", f"--kubeconfig={api.kubeconfig}", "--leader-elect=false", "--secure-port=0",
         "--controllers=statefulset,job,disruption",
     ]
     with contextlib.ExitStack() as stack:
-        stack.enter_context(running(home / "store.log", binary, "server", "--data-dir", home / "store"))
+        stack.enter_context(running(home / "store.log", binary, "server", "--data-dir", home / "store", *store_flags))
         stack.callback(stack.enter_context(running(home / "apiserver.log", *server)).kill)
         until(lambda: api("/api/v1/namespaces/default/services/kubernetes"), "the API server")
         api("/api/v1/namespaces", {"metadata": {"name": NAMESPACE, "labels": {"pod-security.kubernetes.io/enforce": "restricted"}}})

@@ -13,7 +13,7 @@ mod manual;
 use std::{ffi::OsString, path::Path, process::ExitCode};
 
 use quorate_cli_common::{CliError, output};
-use quorate_ctl::{Program, bench, connect_discovery, log, offline, top, verbs};
+use quorate_ctl::{Program, bench, connect_discovery, log, offline, run_ctl, top};
 use quorate_daemon::{configured_member, demo, pki, proxy, qkd, run_server, version};
 
 // Built without transparent huge pages: they double a server's memory, and a request that touches a
@@ -51,7 +51,7 @@ fn dispatch(program: &OsString, mut arguments: Vec<OsString>) -> Result<(), CliE
         return run_server("etcd", arguments, connect_discovery);
     }
     if Path::new(program).file_name().is_some_and(|name| name == "etcdctl") {
-        return verbs::run(Program::Etcdctl, arguments, manual::grammar);
+        return run_ctl(Program::Etcdctl, arguments, manual::grammar);
     }
     if Path::new(program).file_name().is_some_and(|name| name == "etcdutl") {
         return offline::run("etcdutl", arguments, configured_member);
@@ -70,7 +70,7 @@ fn dispatch(program: &OsString, mut arguments: Vec<OsString>) -> Result<(), CliE
         }
         Some("pki") => pki::run(arguments),
         Some("bench") => bench::run(arguments),
-        Some("ctl") => verbs::run(Program::Quorate, arguments, manual::grammar),
+        Some("ctl") => run_ctl(Program::Quorate, arguments, manual::grammar),
         Some(name) if offline::VERBS.contains(&name) => {
             offline::run("quorate", [vec![verb], arguments].concat(), configured_member)
         }

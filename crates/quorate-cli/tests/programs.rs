@@ -109,5 +109,8 @@ mod tikv;
 #[path = "programs/tikv_gate.rs"]
 mod tikv_gate;
 #[cfg(test)]
+#[path = "programs/undo.rs"]
+mod undo;
+#[cfg(test)]
 #[path = "programs/watchers.rs"]
 mod watchers;

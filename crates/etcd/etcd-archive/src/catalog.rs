@@ -95,6 +95,11 @@ impl Catalog {
         &self.history
     }
 
+    /// The id of the cluster that wrote it, which is a part of its name.
+    pub fn cluster_id(&self) -> Option<u64> {
+        names::cluster_of(&self.history)
+    }
+
     /// Whether two clusters have written to it, so that it ends where they parted.
     pub fn is_forked(&self) -> bool {
         self.fork.is_some()

@@ -64,6 +64,7 @@ pub struct Restore<'a> {
     manifest: Head,
     moment: Moment,
     undated: Option<RangeInclusive<u64>>,
+    skips_compactions: bool,
 }
 
 /// The reader of a history's segments.
@@ -119,7 +120,24 @@ impl<'a> Restore<'a> {
         let mut bases = catalog.bases.clone();
         bases.retain(|base| (range.from.index..=index).contains(&base.index));
         let moment = Moment { history: catalog.history.clone(), index, revision, time_ms };
-        Ok(Self { archive, bases, manifest: Head::default(), moment, undated })
+        Ok(Self {
+            archive,
+            bases,
+            manifest: Head::default(),
+            moment,
+            undated,
+            skips_compactions: false,
+        })
+    }
+
+    /// Makes the restored state keep every change after `since`, or of the moment's whole range,
+    /// with its author. It begins at an earlier base, and leaves the compactions out, so the result
+    /// is only for reading.
+    pub fn keep_changes(&mut self, since: Option<Goal>) {
+        let is_early =
+            |base: &&BaseName| since.is_some_and(|it| !it.is_before(base.revision, base.time_ms));
+        self.bases.truncate(self.bases.iter().take_while(is_early).count().max(1));
+        self.skips_compactions = true;
     }
 
     /// The moment that it leads to.
@@ -185,6 +203,9 @@ impl<'a> Restore<'a> {
                 return Err(mismatch(position.revision, "another cluster wrote it".to_owned()));
             }
             entries.retain(|entry| entry.index <= self.moment.index);
+            if self.skips_compactions {
+                entries.retain(|entry| !is_compaction(entry));
+            }
             unsynced_bytes += entries.iter().map(|entry| entry.command.len()).sum::<usize>();
             apply(store, entries, &mismatch)?;
             while store.purge(PURGED_CHANGES)? {}
@@ -252,6 +273,13 @@ fn split(batch: &FeedBatch, position: FeedPosition) -> (FeedPosition, Vec<&FeedE
     let is_first = position.index == batch.after.index;
     let term = if is_first { batch.after.term } else { position.term };
     (FeedPosition { index: position.index, term, revision, mark }, after)
+}
+
+fn is_compaction(entry: &FeedEntry) -> bool {
+    match Command::decode(&entry.command) {
+        Ok(Command::By(_, command)) => matches!(*command, Command::Compaction(_)),
+        command => matches!(command, Ok(Command::Compaction(_))),
+    }
 }
 
 /// Applies entries under the store's own indexes. Checkpoints of leases are left out, so that each

@@ -10,6 +10,7 @@
 //! | `backup_file` | checking backup files, and writing them atomically |
 //! | `backup_keys` | the flags that encrypt and decrypt backups, and opening one by them |
 //! | `backup_manifest` | the directory of a whole backup |
+//! | `backup_scratch`, `backup_source` | scratch space for restores, and `--from BACKUP` |
 //! | `backup_settings` | the regions' settings and zone rules in a whole backup |
 //! | `client` | connections, credentials and calls |
 //! | `print` | output formats |
@@ -19,7 +20,9 @@ mod backup_copy;
 mod backup_file;
 mod backup_keys;
 mod backup_manifest;
+mod backup_scratch;
 mod backup_settings;
+mod backup_source;
 mod backup_upload;
 pub mod bench;
 mod client;
@@ -30,7 +33,7 @@ mod signals;
 pub mod top;
 pub mod verbs;
 
-use std::pin::Pin;
+use std::{ffi::OsString, pin::Pin};
 
 use anyhow::Context;
 use clap::Command;
@@ -68,6 +71,19 @@ pub enum Program {
     Quorate,
     /// A link named `etcdctl`, which behaves as etcdctl wherever scripts could see a difference.
     Etcdctl,
+}
+
+/// Runs one command of `quorate ctl`. `whole_grammar` returns the grammar of all of `quorate`, for
+/// `ctl completion`.
+///
+/// # Errors
+/// With etcdctl's exit code.
+pub fn run_ctl(
+    program: Program,
+    arguments: Vec<OsString>,
+    whole_grammar: fn() -> Command,
+) -> Result<(), CliError> {
+    verbs::run(program, arguments, whole_grammar, offline::restore_keys)
 }
 
 /// Prints the completion script for `grammar`.

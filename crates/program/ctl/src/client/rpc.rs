@@ -137,6 +137,8 @@ pub(crate) struct Call {
     pub(crate) metadata: MetadataMap,
     /// `None`: `--command-timeout`.
     timeout: Option<Duration>,
+    /// A limit for the response below that of `--max-recv-bytes`.
+    pub(crate) answer_bytes_max: Option<usize>,
 }
 
 impl Call {
@@ -148,7 +150,7 @@ impl Call {
     /// A call of the method at `path`.
     pub(crate) fn new(path: &'static str, request: &impl Message) -> Self {
         let message = request.encode_to_vec().into();
-        Self { path, message, metadata: MetadataMap::new(), timeout: None }
+        Self { path, message, metadata: MetadataMap::new(), timeout: None, answer_bytes_max: None }
     }
 
     fn on(self, channel: Channel) -> Pending<'static, Result<Bytes, CallError>> {
@@ -161,7 +163,7 @@ impl Call {
     }
 
     async fn send(self, channel: Channel) -> Result<Bytes, Status> {
-        let limit = channel.answer_bytes_max();
+        let limit = channel.answer_bytes_max().min(self.answer_bytes_max.unwrap_or(usize::MAX));
         let mut grpc = Grpc::new(channel);
         // Only these can return bulk data. The others keep tonic's limit of 4 MiB.
         if self.path.starts_with("/etcdserverpb.") || self.path == ADMIN_PATH {

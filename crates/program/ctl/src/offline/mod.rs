@@ -41,6 +41,7 @@ use quorate_storage::{EngineConfig, RedbEngine};
 use quorate_vfs::{RealVfs, Vfs};
 use tempfile::TempDir;
 
+pub(crate) use self::backup::keys::restore_keys;
 use crate::{
     Program,
     args::{bad_arguments, syntax},

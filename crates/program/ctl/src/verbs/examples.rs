@@ -22,6 +22,12 @@ pub(super) const HISTORY: &str = "Examples:
   quorate ctl history /app/mode --values
   quorate ctl history /app/ --prefix --since 2026-12-28T13:05:00Z";
 
+pub(super) const UNDO: &str = "It shows the difference, and writes nothing until you confirm it.
+
+Examples:
+  quorate ctl undo --prefix /app/ --to 2
+  quorate ctl undo --prefix /app/ --to 2 --only-deleted -w json";
+
 pub(super) const DU: &str = "Examples:
   quorate ctl du
   quorate ctl du /app/ --depth 3 --top 10";

@@ -40,7 +40,7 @@ use quorate_cli_common::{
 use self::{
     auth::{role, user},
     cluster::{endpoint, member, move_leader, upgrade},
-    keys::{concurrency, du, history, kv, lease, mirror, txn, watch},
+    keys::{concurrency, du, history, kv, lease, mirror, txn, undo, watch},
     maintenance::{alarm, check, snapshot},
     remedies::Needs,
     tikv::{backup, raw, settings, store, transaction},
@@ -48,6 +48,7 @@ use self::{
 use crate::{
     ETCDCTL_VERSION, Program, Work,
     args::{Global, syntax},
+    backup_source::RestoreKeys,
     block_on,
     client::session::Session,
     not_run, print_completion,
@@ -56,7 +57,7 @@ use crate::{
 /// The headings of `--help`.
 const GROUPS: &[Group<'static>] = &[
     ("Keys", &["put", "get", "del", "txn", "watch", "lease", "lock", "elect"]),
-    ("Who and what", &["history", "du"]),
+    ("Who and what", &["history", "undo", "du"]),
     ("Cluster", &["member", "endpoint", "move-leader", "upgrade", "downgrade"]),
     ("Maintenance", &["doctor", "support-bundle", "alarm", "compaction", "defrag", "check"]),
     ("Backups", &["backup", "archive", "snapshot", "make-mirror", "standby"]),
@@ -128,6 +129,9 @@ enum Verb {
     /// Show who changed or deleted a key, and when
     #[command(after_help = examples::HISTORY)]
     History(history::HistoryArgs),
+    /// Bring a prefix back to an earlier revision or time, from the history or from a backup
+    #[command(after_help = examples::UNDO)]
+    Undo(undo::UndoArgs),
     /// Show what takes the space: live data and history by prefix, and the largest keys
     #[command(after_help = examples::DU)]
     Du(du::DuArgs),
@@ -233,14 +237,12 @@ enum Verb {
     Transaction(transaction::TransactionArgs),
 }
 
-/// Runs one command. `whole_grammar` returns the grammar of all of `quorate`, for `ctl completion`.
-///
-/// # Errors
-/// With etcdctl's exit code.
-pub fn run(
+/// See [`crate::run_ctl`].
+pub(crate) fn run(
     program: Program,
     arguments: Vec<OsString>,
     whole_grammar: fn() -> clap::Command,
+    restore: RestoreKeys,
 ) -> Result<(), CliError> {
     let parse = |arguments| syntax::parse(program.grammar(), arguments);
     let parsed = parse(arguments.clone()).or_else(|error| {
@@ -264,7 +266,7 @@ pub fn run(
             } else {
                 global
             };
-            block_on(dispatch(&Session::new(program, global, "Password: ")?, *verb))
+            block_on(dispatch(&Session::new(program, global, "Password: ")?, *verb, restore))
         }
         Task::Version => Ok(output::line(ETCDCTL_VERSION)?),
         Task::Completion { shell } => match program {
@@ -296,14 +298,15 @@ pub fn grammar() -> clap::Command {
 }
 
 /// Each verb is boxed on its own, so that no future holds the states of all of them.
-fn dispatch(session: &Session, verb: Verb) -> Work<'_> {
+fn dispatch(session: &Session, verb: Verb, restore: RestoreKeys) -> Work<'_> {
     match verb {
         Verb::Put(args) => Box::pin(kv::put(session, args)),
         Verb::Get(args) => Box::pin(kv::get(session, args)),
         Verb::Del(args) => Box::pin(kv::del(session, args)),
         Verb::Txn(args) => Box::pin(async move { txn::run(session, &args).await }),
         Verb::Watch(args) => Box::pin(watch::run(session, args)),
-        Verb::History(args) => Box::pin(history::run(session, args)),
+        Verb::History(args) => Box::pin(history::run(session, args, restore)),
+        Verb::Undo(args) => Box::pin(undo::run(session, args, restore)),
         Verb::Du(args) => Box::pin(du::run(session, args)),
         Verb::Lease(verb) => Box::pin(lease::run(session, verb)),
         Verb::Compaction(args) => Box::pin(kv::compaction(session, args)),

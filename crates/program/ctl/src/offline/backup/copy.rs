@@ -14,12 +14,12 @@ use quorate_text::FileKind;
 use quorate_vfs::{RealVfs, Vfs};
 use tempfile::TempDir;
 
-use super::scratch::check_room;
 use crate::{
     backup_copy,
     backup_file::refuse_foreign,
     backup_keys::{DecryptionArgs, kind_of},
     backup_manifest::WholeBackup,
+    backup_scratch::check_room,
     offline::whole_backup::restore::BackupFiles,
 };
 

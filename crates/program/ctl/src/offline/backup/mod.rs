@@ -1,18 +1,18 @@
 //! `quorate backup`: one command for every kind of backup.
 //!
 //! `source` recognizes a location and reduces it to histories and full copies (`copy`, and
-//! `scheduled` for a `--backup-dir`). `choice` finds the one that a goal means, for `restore` and
-//! `verify`.
+//! `scheduled` for a `--backup-dir`). `choice` finds the one that a goal means, for `restore`,
+//! `verify` and `keys`.
 
 mod choice;
 mod copy;
 mod expire;
+pub(super) mod keys;
 mod list;
 mod report;
 mod restore;
 mod save;
 mod scheduled;
-mod scratch;
 mod source;
 mod verify;
 

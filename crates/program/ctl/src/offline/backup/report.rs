@@ -7,7 +7,7 @@ use quorate_etcd_archive::Error as KeysError;
 use quorate_tikv_backup::Error as RegionsError;
 use serde::Serialize;
 
-use super::scratch::NoRoom;
+use crate::backup_scratch::NoRoom;
 use crate::{
     args::coded,
     exit,

@@ -24,11 +24,11 @@ use super::{
     choice::{Choice, Wanted, choose},
     copy::SavedCopy,
     report::{Outcome, Report},
-    scratch::{check_room, with_scratch},
     source::Source,
 };
 use crate::{
     backup_keys::DecryptionArgs,
+    backup_scratch::{check_room, with_scratch},
     backup_settings::RegionSettings,
     offline::{
         self,
@@ -52,7 +52,7 @@ Examples:
   quorate backup verify /srv/backups --to-latest";
 
 /// The room for a restored state, in sizes of its backup.
-const STATE_SIZE_FACTOR: u64 = 2;
+pub(super) const STATE_SIZE_FACTOR: u64 = 2;
 /// The unreadable objects that are named for one full copy and its changes, or a history's regions.
 const NAMED_OBJECTS_MAX: usize = 32;
 

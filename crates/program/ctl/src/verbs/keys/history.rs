@@ -5,16 +5,21 @@ use std::ffi::OsString;
 use clap::Args;
 use prost::Message;
 use quorate_cli_common::{CliError, output};
+use quorate_etcd_kv::{Budget, Dated, Reader};
 use quorate_etcd_proto::inspect::{Author, HistoryRequest, HistoryResponse, KeyChange};
 use serde::Serialize;
 
 use super::{kv::is_serializable, moment::Moment};
 use crate::{
     args::{bytes, prefix_range},
+    backup_source::{Reach, RestoreKeys, SourceArgs},
     client::session::Session,
     print::{Answer, Lines, Table, json, shown_text, shown_time, units},
+    signals::StopSignals,
 };
 
+/// The work in a backup between two looks for a signal: some milliseconds.
+const SLICE_STEPS: usize = 50_000;
 const UNKNOWN: &str = "unknown";
 const HEAD: [&str; 7] = ["REVISION", "TIME", "CHANGE", "SIZE", "USER", "ADDRESS", "KEY"];
 
@@ -39,16 +44,66 @@ pub(crate) struct HistoryArgs {
     /// Consistency: l (linearizable) or s (serializable)
     #[arg(long, default_value = "l")]
     consistency: String,
+    #[command(flatten)]
+    source: SourceArgs,
+}
+
+/// Prints the changes that the cluster has, or those in a backup.
+pub(crate) async fn run(
+    session: &Session,
+    args: HistoryArgs,
+    restore: RestoreKeys,
+) -> Result<(), CliError> {
+    // Only a backup leaves files to remove.
+    let stop = args.source.from.is_some().then(StopSignals::listen).transpose()?;
+    let work = async {
+        let backup = args.source.open(restore, Reach::Changes(args.since.map(Into::into))).await?;
+        for warning in backup.iter().flat_map(|it| &it.keys.warnings) {
+            output::complain(format_args!("Warning: {warning}"));
+        }
+        list(session, args, backup.as_ref().map(|it| it.keys.store.reader())).await
+    };
+    match stop {
+        Some(mut stop) => stop.cancels(work).await,
+        None => work.await,
+    }
+}
+
+/// The revision of a time. If a backup does not know it, all its changes may be later.
+fn revision_in(backup: &Reader, moment: Moment) -> anyhow::Result<i64> {
+    Ok(match moment {
+        Moment::Revision(revision) => revision,
+        Moment::Time(time_ms) => match backup.revision_at(time_ms)? {
+            Dated::Known { revision, .. } => revision,
+            Dated::Compacted { .. } | Dated::Unknown { .. } => 0,
+        },
+    })
+}
+
+async fn page_in(backup: &Reader, request: &HistoryRequest) -> anyhow::Result<HistoryResponse> {
+    let mut page = backup.long_history(request)?;
+    loop {
+        // A signal is noticed only while the task waits.
+        tokio::task::yield_now().await;
+        if let Some(response) = page.advance(&mut Budget::new(SLICE_STEPS))? {
+            return Ok(response);
+        }
+    }
 }
 
 /// Prints the changes page by page: by key, and each key's newest first.
-pub(crate) async fn run(session: &Session, args: HistoryArgs) -> Result<(), CliError> {
+async fn list(
+    session: &Session,
+    args: HistoryArgs,
+    backup: Option<Reader>,
+) -> Result<(), CliError> {
     let serializable = is_serializable(&args.consistency)?;
     let key = bytes(args.name);
     let (key, range_end) = if args.prefix { prefix_range(&key) } else { (key, <_>::default()) };
-    let since = match args.since {
-        Some(moment) => moment.revision(session, serializable).await?,
-        None => 0,
+    let since = match (args.since, &backup) {
+        (Some(moment), Some(backup)) => revision_in(backup, moment)?,
+        (Some(moment), None) => moment.revision(session, serializable).await?,
+        (None, _) => 0,
     };
     let mut request = HistoryRequest {
         key,
@@ -61,7 +116,10 @@ pub(crate) async fn run(session: &Session, args: HistoryArgs) -> Result<(), CliE
     };
     let (mut left, mut is_first) = (args.limit as usize, true);
     let compacted = loop {
-        let response = session.unary(&request).await?;
+        let response = match &backup {
+            Some(backup) => page_in(backup, &request).await?,
+            None => session.unary(&request).await?,
+        };
         left = left.saturating_sub(response.changes.len());
         request.limit = u32::try_from(left).unwrap_or(u32::MAX);
         request.from.clone_from(&response.next);
@@ -73,9 +131,10 @@ pub(crate) async fn run(session: &Session, args: HistoryArgs) -> Result<(), CliE
         is_first = false;
     };
     if compacted > since.max(1) {
+        let hint = if backup.is_none() { "; an archive has them: give --from BACKUP" } else { "" };
         output::complain(format_args!(
             "note: changes before revision {compacted} are compacted, but for the last of each key \
-             that still existed"
+             that still existed{hint}"
         ));
     }
     Ok(())

@@ -1,5 +1,5 @@
 //! The verbs on keys: [`kv`] (`put`, `get`, `del`, `compaction`), [`txn`], [`watch`], [`lease`],
-//! [`concurrency`] (`lock`, `elect`), [`mirror`], [`history`] and [`du`].
+//! [`concurrency`] (`lock`, `elect`), [`mirror`], [`history`], [`undo`] and [`du`].
 
 pub(super) mod concurrency;
 pub(super) mod du;
@@ -9,5 +9,6 @@ pub(super) mod lease;
 pub(super) mod mirror;
 mod moment;
 pub(super) mod txn;
+pub(super) mod undo;
 mod verified;
 pub(super) mod watch;

@@ -3,6 +3,7 @@
 use std::time::SystemTime;
 
 use quorate_cli_common::{CliError, flags::human};
+use quorate_etcd_archive::Goal;
 use quorate_etcd_proto::inspect::RevisionAtRequest;
 
 use crate::client::session::Session;
@@ -36,6 +37,15 @@ impl Moment {
             Self::Time(time_ms) => {
                 Ok(session.unary(&RevisionAtRequest { time_ms, serializable }).await?.revision)
             }
+        }
+    }
+}
+
+impl From<Moment> for Goal {
+    fn from(moment: Moment) -> Self {
+        match moment {
+            Moment::Revision(revision) => Self::Revision(revision),
+            Moment::Time(time_ms) => Self::Time(time_ms),
         }
     }
 }

@@ -1,0 +1,144 @@
+//! Restores etcd's keys of any source into scratch space, for `ctl undo` and `ctl history`.
+
+use std::path::Path;
+
+use anyhow::{Context, Result, anyhow, bail, ensure};
+use quorate_archive_target::Target;
+use quorate_cli_common::logging::{self, LogConfig, LogFormat};
+use quorate_engine::Engine;
+use quorate_etcd_archive::{Catalog, Goal, Restore, Stretch};
+use quorate_storage::{EngineConfig, RedbEngine};
+
+use super::{
+    choice::{Choice, Wanted, choose},
+    copy::SavedCopy,
+    source::Source,
+    verify::STATE_SIZE_FACTOR,
+};
+use crate::{
+    backup_scratch::check_room,
+    backup_source::{Origin, Reach, RestoredKeys, SourceArgs},
+    offline::{self, archive::restore as archive, restore::open_keys},
+};
+
+/// See [`RestoreKeys`](crate::backup_source::RestoreKeys).
+pub(crate) fn restore_keys(args: &SourceArgs, reach: Reach, dir: &Path) -> Result<RestoredKeys> {
+    logging::start(&LogConfig { format: LogFormat::Console, ..LogConfig::default() })?;
+    let source = Source::open(args.from.as_deref().context("give --from BACKUP")?)?;
+    let (history, copy) = (args.history.as_deref(), args.copy.as_deref());
+    let is_single =
+        source.copies.len() == 1 && source.histories.len() + source.unreadable.len() == 0;
+    let goal = match (reach, &source.target) {
+        (Reach::Changes(_), Some(target)) if copy.is_none() && !source.histories.is_empty() => {
+            let catalog = archive::choose(&source.histories, history)?;
+            return of_history(args, &**target, catalog, reach, dir);
+        }
+        // A copy has older revisions too, which the caller may read.
+        _ if is_single || copy.is_some() => None,
+        (Reach::State(Some(goal)), _) => Some(goal),
+        (Reach::State(None), _) => bail!(
+            "{} offers several moments: choose one with --to or --copy; `quorate backup list` \
+             shows them",
+            source.shown
+        ),
+        (Reach::Changes(_), _) => Some(Goal::Latest),
+    };
+    match choose(&source, Wanted { goal, history, copy })? {
+        Choice::History(target, _) => {
+            of_history(args, &**target, archive::choose(&source.histories, history)?, reach, dir)
+        }
+        Choice::Copy(copy) => {
+            if let Reach::State(Some(Goal::Time(time_ms))) = reach {
+                ensure!(
+                    copy.time_ms == Some(time_ms),
+                    "{} is a full copy, which has no times of changes: leave out --to, or give a \
+                     revision",
+                    copy.name
+                );
+            }
+            of_copy(args, copy, dir)
+        }
+    }
+}
+
+fn engine(dir: &Path) -> Result<Box<dyn Engine>> {
+    Ok(Box::new(RedbEngine::open(offline::disk(), dir, EngineConfig::default())?))
+}
+
+fn of_copy(args: &SourceArgs, copy: &SavedCopy, dir: &Path) -> Result<RestoredKeys> {
+    let name = copy.name.clone();
+    ensure!(
+        !copy.is_encrypted || args.decryption.is_given(),
+        "{name} is encrypted: give its private key with --decrypt-with FILE"
+    );
+    let mut warnings: Vec<_> = copy.gaps.iter().chain(&copy.warnings).cloned().collect();
+    if !copy.is_encrypted && args.decryption.is_given() {
+        warnings.push(format!("{name} is not encrypted"));
+    }
+    let decryption = args.decryption.only_if(copy.is_encrypted);
+    let (files, _download) = copy.files(&decryption, dir)?;
+    let file =
+        files.keys.with_context(|| format!("{name} has only regions, and none of etcd's keys"))?;
+    let database = open_keys(&file, &decryption, false)?;
+    check_room(dir, database.size_bytes().saturating_mul(STATE_SIZE_FACTOR))?;
+    let members =
+        || Origin::Members(database.provenance().members.iter().map(|it| it.id).collect());
+    let origin = copy.cluster_id.map_or_else(members, Origin::Cluster);
+    Ok(RestoredKeys { store: offline::load(&database, engine(dir)?)?, name, origin, warnings })
+}
+
+fn of_history(
+    args: &SourceArgs,
+    target: &dyn Target,
+    catalog: &Catalog,
+    reach: Reach,
+    dir: &Path,
+) -> Result<RestoredKeys> {
+    let (identities, mut warnings) = (args.decryption.identities()?, Vec::new());
+    let goal = match reach {
+        Reach::State(goal) => goal.unwrap_or(Goal::Latest),
+        Reach::Changes(since) => end_of_range(catalog, since, &mut warnings),
+    };
+    let mut restore =
+        Restore::plan(target, identities.as_ref(), catalog, goal).map_err(|error| {
+            anyhow!(
+                format!("{:#}", archive::explain(error, catalog)).replace("--to-revision", "--to")
+            )
+        })?;
+    if let Reach::Changes(since) = reach {
+        restore.keep_changes(since);
+    }
+    let leg = catalog.legs().into_iter().rfind(|leg| leg.base.index <= restore.moment().index);
+    let base_bytes = leg.and_then(|leg| leg.base_bytes_max(target, catalog).ok()).unwrap_or(0);
+    check_room(dir, base_bytes.saturating_mul(1 + STATE_SIZE_FACTOR))?;
+    Ok(RestoredKeys {
+        store: archive::load(&mut restore, dir, engine(dir)?)?,
+        name: catalog.history().to_owned(),
+        origin: catalog.cluster_id().map_or(Origin::Members(Vec::new()), Origin::Cluster),
+        warnings,
+    })
+}
+
+/// The end of the restorable range that follows `since`, or of the newest one. A replay cannot
+/// cross a gap.
+fn end_of_range(catalog: &Catalog, since: Option<Goal>, warnings: &mut Vec<String>) -> Goal {
+    let all = catalog.stretches();
+    let ranges = || all.iter().filter(|it| it.is_restorable);
+    let follows = |range: &&Stretch| match since {
+        Some(Goal::Revision(revision)) => range.to.revision > revision,
+        Some(Goal::Time(time_ms)) => range.to.time_ms > time_ms,
+        Some(Goal::Latest) | None => false,
+    };
+    let Some(Stretch { from, to, .. }) = ranges().find(follows).or_else(|| ranges().next_back())
+    else {
+        return Goal::Latest;
+    };
+    if all.len() > 1 {
+        warnings.push(format!(
+            "the archive has a gap, and only its revisions {} to {} are read: choose another range \
+             with --since; `quorate backup list` shows them",
+            from.revision, to.revision
+        ));
+    }
+    Goal::Revision(to.revision)
+}

@@ -1,0 +1,219 @@
+//! The file that holds an undo between showing and writing.
+//!
+//! After [`MAGIC`] come records: a state byte, a length of 32 bits, and that many bytes. The first
+//! is the [`Head`], each further one a [`Step`], and the last the SHA-256 of all before it, without
+//! their states. Only states are written later. They are not synced: a step that is repeated fails
+//! its guard, and finds its value there.
+
+use std::{
+    fs::File,
+    io::{self, BufReader, BufWriter, Read, Seek, SeekFrom, Write},
+    os::unix::fs::FileExt,
+    path::Path,
+};
+
+use anyhow::{Context, Result, bail, ensure};
+use bytes::Bytes;
+use prost::Message;
+use sha2::{Digest, Sha256};
+use tempfile::NamedTempFile;
+
+const MAGIC: &[u8] = b"quorate undo plan 1\n";
+const PENDING: u8 = b'p';
+const DONE: u8 = b'd';
+const END: u8 = b'e';
+const RECORD_HEAD_BYTES: u64 = 5;
+
+/// The cluster that the difference was shown for.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub(super) struct Head {
+    #[prost(uint64, tag = "1")]
+    pub(super) cluster_id: u64,
+    #[prost(int64, tag = "2")]
+    pub(super) revision: i64,
+}
+
+/// The change of one key.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(super) struct Step {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub(super) key: Bytes,
+    /// The key's revision as it was shown; 0 if it was absent.
+    #[prost(int64, tag = "2")]
+    pub(super) mod_revision: i64,
+    #[prost(bool, tag = "3")]
+    pub(super) is_deletion: bool,
+    #[prost(bytes = "bytes", tag = "4")]
+    pub(super) value: Bytes,
+    #[prost(int64, tag = "5")]
+    pub(super) lease: i64,
+    /// The lease was gone when the difference was shown.
+    #[prost(bool, tag = "6")]
+    pub(super) is_lease_gone: bool,
+}
+
+/// A step as it is read.
+#[derive(Debug)]
+pub(super) struct Entry {
+    pub(super) step: Step,
+    pub(super) is_done: bool,
+    offset: u64,
+}
+
+/// A plan that is being written. Only its owner can read it, and it is removed unless it is kept.
+pub(super) struct PlanWriter {
+    out: BufWriter<NamedTempFile>,
+    hash: Sha256,
+}
+
+impl PlanWriter {
+    pub(super) fn create(dir: &Path, head: Head) -> Result<Self> {
+        let made =
+            tempfile::Builder::new().prefix("quorate-undo-").suffix(".plan").tempfile_in(dir);
+        let file = made.with_context(|| {
+            format!("make a file in {} (choose another with --scratch-dir)", dir.display())
+        })?;
+        let mut writer = Self { out: BufWriter::new(file), hash: Sha256::new() };
+        writer.out.write_all(MAGIC)?;
+        writer.record(PENDING, &head.encode_to_vec())?;
+        Ok(writer)
+    }
+
+    pub(super) fn add(&mut self, step: &Step) -> Result<()> {
+        self.record(PENDING, &step.encode_to_vec())
+    }
+
+    pub(super) fn finish(mut self) -> Result<NamedTempFile> {
+        self.record(END, &self.hash.clone().finalize())?;
+        let file = self.out.into_inner().map_err(io::IntoInnerError::into_error);
+        file.and_then(|file| file.as_file().sync_all().map(|()| file)).context(WRITING)
+    }
+
+    fn record(&mut self, state: u8, body: &[u8]) -> Result<()> {
+        let length = u32::try_from(body.len())?.to_be_bytes();
+        self.hash.update(length);
+        self.hash.update(body);
+        [&[state][..], &length, body]
+            .iter()
+            .try_for_each(|it| self.out.write_all(it))
+            .context(WRITING)
+    }
+}
+
+const WRITING: &str = "write the plan (choose another disk with --scratch-dir)";
+
+/// A whole plan, read from its first step on.
+#[derive(Debug)]
+pub(super) struct Plan {
+    pub(super) head: Head,
+    pub(super) steps: u64,
+    input: BufReader<File>,
+    offset: u64,
+}
+
+impl Plan {
+    /// Reads all of it once, so that no step of a damaged plan is written.
+    pub(super) fn open(path: &Path) -> Result<Self> {
+        let shown = path.display();
+        let file = match File::options().read(true).write(true).open(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => bail!(
+                "there is no plan {shown}. A plan is removed once it is all written: run undo \
+                 without --apply to see whether a difference is left"
+            ),
+            file => file.with_context(|| format!("open {shown}"))?,
+        };
+        Self::check(file).with_context(|| {
+            format!("{shown} is not a whole plan of this release: run undo without --apply for a new one")
+        })
+    }
+
+    fn check(file: File) -> Result<Self> {
+        let (mut input, mut magic) = (BufReader::new(file), [0; MAGIC.len()]);
+        input.read_exact(&mut magic)?;
+        ensure!(magic == MAGIC, "it has another format");
+        let mut plan = Self { head: Head::default(), steps: 0, input, offset: MAGIC.len() as u64 };
+        let (state, mut body) = plan.record()?;
+        ensure!(state == PENDING, "it is damaged");
+        plan.head = Head::decode(body.clone())?;
+        let (first_step, mut hash) = (plan.offset, Sha256::new());
+        loop {
+            hash.update(u32::try_from(body.len())?.to_be_bytes());
+            hash.update(&body);
+            let state;
+            (state, body) = plan.record()?;
+            if state == END {
+                break;
+            }
+            plan.steps += 1;
+        }
+        ensure!(*hash.finalize() == *body, "its checksum is wrong");
+        plan.offset = plan.input.seek(SeekFrom::Start(first_step))?;
+        Ok(plan)
+    }
+
+    /// The key of the next step, which stays the next.
+    pub(super) fn first_key(&mut self) -> Result<Bytes> {
+        let Entry { step, offset, .. } = self.next()?;
+        self.offset = self.input.seek(SeekFrom::Start(offset))?;
+        Ok(step.key)
+    }
+
+    /// The next of its [`Self::steps`].
+    pub(super) fn next(&mut self) -> Result<Entry> {
+        let offset = self.offset;
+        let (state, body) = self.record().context("read the plan")?;
+        Ok(Entry { step: Step::decode(body)?, is_done: state == DONE, offset })
+    }
+
+    /// Records that a step needs no repetition, whatever becomes of its key.
+    pub(super) fn mark_done(&self, entry: &Entry) -> Result<()> {
+        self.input.get_ref().write_all_at(&[DONE], entry.offset).context("update the plan")
+    }
+
+    fn record(&mut self) -> Result<(u8, Bytes)> {
+        let mut head = [0; 5];
+        self.input.read_exact(&mut head)?;
+        let [state, length @ ..] = head;
+        let (length, mut body) = (u64::from(u32::from_be_bytes(length)), Vec::new());
+        let read = self.input.by_ref().take(length).read_to_end(&mut body)?;
+        ensure!(read as u64 == length && [PENDING, DONE, END].contains(&state), "it is damaged");
+        self.offset += RECORD_HEAD_BYTES + length;
+        Ok((state, body.into()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn plan_keeps_its_marks_and_refuses_any_damage() {
+        let home = tempfile::tempdir().unwrap();
+        let head = Head { cluster_id: 7, revision: 9 };
+        let steps = ["a", "b"].map(|key| Step { key: key.into(), lease: 3, ..Step::default() });
+        let mut writer = PlanWriter::create(home.path(), head).unwrap();
+        for step in &steps {
+            writer.add(step).unwrap();
+        }
+        let file = writer.finish().unwrap();
+        let mut plan = Plan::open(file.path()).unwrap();
+        let first = plan.next().unwrap();
+        plan.mark_done(&first).unwrap();
+
+        let mut plan = Plan::open(file.path()).unwrap();
+        let read = [(); 2].map(|()| plan.next().unwrap());
+        assert_eq!((plan.head, plan.steps), (head, 2));
+        assert_eq!(read.each_ref().map(|it| it.is_done), [true, false]);
+        assert_eq!(read.map(|it| it.step), steps);
+
+        let whole = std::fs::read(file.path()).unwrap();
+        for at in 0..whole.len() {
+            let mut flipped = whole.clone();
+            flipped[at] ^= 1;
+            for damaged in [&flipped[..], &whole[..at]] {
+                std::fs::write(file.path(), damaged).unwrap();
+                assert!(Plan::open(file.path()).is_err(), "{at}");
+            }
+        }
+    }
+}

@@ -1,0 +1,295 @@
+//! Carries out a plan by transactions that compare each key's revision with the one that was shown.
+//!
+//! A step whose comparison fails is done if its key has the planned value, as after an unknown
+//! outcome. Otherwise it is refused, and the rest of its batch is sent again.
+
+use std::time::Instant;
+
+use bytes::Bytes;
+use quorate_cli_common::{
+    CliError,
+    progress::{ProgressReporter, ProgressUnit},
+};
+use quorate_etcd_api::errors::EtcdError;
+use quorate_etcd_proto::{
+    etcdserverpb::{
+        Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, ResponseOp, TxnRequest,
+        compare::{CompareResult, CompareTarget, TargetUnion},
+        request_op::Request,
+        response_op::Response,
+    },
+    mvccpb::KeyValue,
+};
+use serde::Serialize;
+use tonic::Code;
+
+use super::{
+    difference::base64,
+    plan::{Entry, Plan, Step},
+};
+use crate::{
+    args::coded,
+    client::{
+        cause::Cause,
+        channel::Channel,
+        session::{CallError, Session},
+    },
+    print::{Answer, Lines, shown_text},
+};
+
+/// The most keys of a transaction. It is half of etcd's default, and is halved whenever the server
+/// refuses a batch for its size.
+const UNDO_BATCH_KEYS_MAX: usize = 64;
+/// The most bytes of keys and values in a transaction of more than one key.
+const UNDO_BATCH_BYTES_MAX: usize = 256 << 10;
+
+/// The counts of a run's steps.
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Outcome {
+    written: u64,
+    /// Written by an earlier run, or given the same value by another client.
+    already_done: u64,
+    left_out: u64,
+    pub(super) refused: u64,
+    /// The cluster's revision at the last response.
+    revision: i64,
+}
+
+#[derive(Debug, Serialize)]
+struct Refusal {
+    #[serde(serialize_with = "base64")]
+    refused_key: Bytes,
+    reason: String,
+}
+
+pub(super) struct Writer<'s> {
+    session: &'s Session,
+    channel: Channel,
+    plan: Plan,
+    without_lease: bool,
+    batch_keys_max: usize,
+    outcome: Outcome,
+}
+
+impl<'s> Writer<'s> {
+    /// Connects, and refuses a cluster that the plan was not made for.
+    pub(super) async fn connect(
+        session: &'s Session,
+        mut plan: Plan,
+        without_lease: bool,
+    ) -> Result<Self, CliError> {
+        let channel = session.connect().await?;
+        // The user may read this key, if any.
+        let key = plan.first_key()?;
+        let probe = RangeRequest { key, count_only: true, ..RangeRequest::default() };
+        let header = channel.unary(&probe).await?.header.unwrap_or_default();
+        if header.cluster_id != plan.head.cluster_id || header.revision < plan.head.revision {
+            let text = format!(
+                "the plan is for cluster {:x} at revision {}, and this is cluster {:x} at revision \
+                 {}: give the same --endpoints, or run undo without --apply",
+                plan.head.cluster_id, plan.head.revision, header.cluster_id, header.revision
+            );
+            return Err(coded(1, text));
+        }
+        let outcome = Outcome { revision: header.revision, ..Outcome::default() };
+        let batch_keys_max = UNDO_BATCH_KEYS_MAX;
+        Ok(Self { session, channel, plan, without_lease, batch_keys_max, outcome })
+    }
+
+    pub(super) async fn run(mut self) -> Result<Outcome, CliError> {
+        let steps = self.plan.steps;
+        let progress = ProgressReporter::begin("write", ProgressUnit::Items("keys"), Some(steps));
+        let (mut batch, mut batch_bytes) = (Vec::new(), 0);
+        for _ in 0..steps {
+            let mut entry = self.plan.next()?;
+            progress.add(1);
+            if entry.is_done {
+                self.outcome.already_done += 1;
+                continue;
+            }
+            if entry.step.is_lease_gone {
+                if !self.without_lease {
+                    self.outcome.left_out += 1;
+                    continue;
+                }
+                entry.step.lease = 0;
+            }
+            // The key is in the comparison, and in both branches.
+            let bytes = 3 * entry.step.key.len() + entry.step.value.len();
+            if batch.len() >= self.batch_keys_max || batch_bytes + bytes > UNDO_BATCH_BYTES_MAX {
+                self.write(std::mem::take(&mut batch)).await?;
+                batch_bytes = 0;
+            }
+            batch.push(entry);
+            batch_bytes += bytes;
+        }
+        self.write(batch).await?;
+        progress.finish();
+        Ok(self.outcome)
+    }
+
+    /// Ends each step of `batch` as done or refused.
+    async fn write(&mut self, batch: Vec<Entry>) -> Result<(), CliError> {
+        // The last is sent next. Every turn shortens or splits it, or drops a lease.
+        let mut parts = vec![batch];
+        while let Some(mut part) = parts.pop() {
+            if part.is_empty() {
+                continue;
+            }
+            let began = Instant::now();
+            let reply = self.channel.unary(&transaction(&part)).await;
+            // The cluster is left to its other clients for at least half of the time.
+            let resume = Instant::now() + began.elapsed();
+            match reply {
+                Ok(response) => {
+                    self.outcome.revision = response.header.unwrap_or_default().revision;
+                    if response.succeeded {
+                        self.outcome.written += part.len() as u64;
+                        part.iter().try_for_each(|entry| self.plan.mark_done(entry))?;
+                    } else {
+                        parts.push(self.unchanged(part, &response.responses).await?);
+                    }
+                }
+                Err(error) => {
+                    let is_lease_gone = error.cause == Cause::Etcd(EtcdError::LeaseNotFound);
+                    if !is_lease_gone && !is_too_large(&error) {
+                        return Err(error.into());
+                    }
+                    match part.as_mut_slice() {
+                        [only] if !is_lease_gone => self.refuse(&only.step, error.text)?,
+                        [only] if self.without_lease && only.step.lease != 0 => {
+                            only.step.lease = 0;
+                            parts.push(part);
+                        }
+                        [only] => {
+                            let why = "its lease has ended since; --without-lease writes it";
+                            self.refuse(&only.step, why.to_owned())?;
+                        }
+                        _ => {
+                            let second = part.split_off(part.len() / 2);
+                            if !is_lease_gone {
+                                self.batch_keys_max = self.batch_keys_max.min(second.len());
+                            }
+                            parts.extend([second, part]);
+                        }
+                    }
+                }
+            }
+            tokio::time::sleep_until(resume.into()).await;
+        }
+        Ok(())
+    }
+
+    /// Ends the steps whose comparisons have failed, and returns the others.
+    async fn unchanged(
+        &mut self,
+        part: Vec<Entry>,
+        responses: &[ResponseOp],
+    ) -> Result<Vec<Entry>, CliError> {
+        let (sent, mut rest) = (part.len(), Vec::new());
+        for (entry, response) in part.into_iter().zip(responses) {
+            let Some(Response::ResponseRange(found)) = &response.response else { break };
+            if found.kvs.first().map_or(0, |it| it.mod_revision) == entry.step.mod_revision {
+                rest.push(entry);
+                continue;
+            }
+            // One value at a time: together they may be large.
+            let read = RangeRequest { key: entry.step.key.clone(), ..RangeRequest::default() };
+            let now = self.channel.unary(&read).await?.kvs.pop();
+            if self.is_as_planned(&entry.step, now.as_ref()) {
+                self.outcome.already_done += 1;
+                self.plan.mark_done(&entry)?;
+            } else {
+                let how = now.map_or("deleted".to_owned(), |it| {
+                    format!("written at revision {},", it.mod_revision)
+                });
+                self.refuse(&entry.step, format!("it was {how} after the difference was shown"))?;
+            }
+        }
+        let is_range = |it: &ResponseOp| matches!(it.response, Some(Response::ResponseRange(_)));
+        if rest.len() == sent || responses.len() != sent || !responses.iter().all(is_range) {
+            return Err(coded(1, "the server has failed a transaction, and shows no changed key"));
+        }
+        Ok(rest)
+    }
+
+    fn is_as_planned(&self, step: &Step, now: Option<&KeyValue>) -> bool {
+        now.map_or(step.is_deletion, |now| {
+            let has_lease = now.lease == step.lease || (self.without_lease && now.lease == 0);
+            !step.is_deletion && now.value == step.value && has_lease
+        })
+    }
+
+    fn refuse(&mut self, step: &Step, reason: String) -> Result<(), CliError> {
+        self.outcome.refused += 1;
+        self.session.show(&Refusal { refused_key: step.key.clone(), reason })
+    }
+}
+
+/// Whether the server, or gRPC on either side, has refused a request for its size.
+fn is_too_large(error: &CallError) -> bool {
+    let is_exhausted = error.status.as_ref().is_some_and(|it| it.code() == Code::ResourceExhausted);
+    matches!(error.cause, Cause::Etcd(EtcdError::TooManyOps | EtcdError::RequestTooLarge))
+        || (error.cause == Cause::Other && is_exhausted)
+}
+
+/// Writes all steps if no key has changed, and else reads the keys' revisions.
+fn transaction(entries: &[Entry]) -> TxnRequest {
+    let mut txn = TxnRequest::default();
+    for Entry { step, .. } in entries {
+        let (key, op) = (|| step.key.clone(), |request| RequestOp { request: Some(request) });
+        txn.compare.push(Compare {
+            key: key(),
+            result: CompareResult::Equal.into(),
+            target: CompareTarget::Mod.into(),
+            target_union: Some(TargetUnion::ModRevision(step.mod_revision)),
+            ..Compare::default()
+        });
+        txn.success.push(op(if step.is_deletion {
+            Request::RequestDeleteRange(DeleteRangeRequest { key: key(), ..<_>::default() })
+        } else {
+            let (value, lease) = (step.value.clone(), step.lease);
+            Request::RequestPut(PutRequest { key: key(), value, lease, ..<_>::default() })
+        }));
+        let read = RangeRequest { key: key(), keys_only: true, ..<_>::default() };
+        txn.failure.push(op(Request::RequestRange(read)));
+    }
+    txn
+}
+
+impl Answer for Refusal {
+    fn simple(&self, out: &mut Lines) {
+        out.line(format_args!("Refused {}: {}", shown_text(&self.refused_key), self.reason));
+    }
+
+    fn fields(&self, out: &mut Lines) {
+        out.quoted("RefusedKey", &self.refused_key);
+        out.quoted("Reason", self.reason.as_bytes());
+    }
+
+    fn json(&self) -> impl Serialize {
+        self
+    }
+}
+
+impl Answer for Outcome {
+    fn simple(&self, out: &mut Lines) {
+        let Self { written, already_done, left_out, refused, revision } = self;
+        out.line(format_args!(
+            "Written: {written}. Already done: {already_done}. Left out: {left_out}. Refused: \
+             {refused}. The revision is {revision}."
+        ));
+    }
+
+    fn fields(&self, out: &mut Lines) {
+        out.field("Written", self.written);
+        out.field("AlreadyDone", self.already_done);
+        out.field("LeftOut", self.left_out);
+        out.field("Refused", self.refused);
+        out.field("Revision", self.revision);
+    }
+
+    fn json(&self) -> impl Serialize {
+        self
+    }
+}

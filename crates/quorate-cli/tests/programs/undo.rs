@@ -1,0 +1,239 @@
+//! `ctl undo`, and `ctl history --from`, on a real member.
+
+use std::{
+    fs,
+    io::{Seek, Write},
+    os::unix::fs::PermissionsExt,
+    path::PathBuf,
+};
+
+use quorate_test_support::wait_until;
+use serde_json::Value;
+use tempfile::TempDir;
+
+use crate::{
+    command_line::called,
+    process::{Program, cluster, ctl_at_last, lines_until, quorate},
+};
+
+/// One member. Commands run in its `home`, and keep their temporary files in `home/tmp`.
+struct Member {
+    _process: Vec<Program>,
+    endpoint: String,
+    home: TempDir,
+}
+
+impl Member {
+    fn start(flags: &str) -> Self {
+        Self::start_in(tempfile::tempdir().unwrap(), flags)
+    }
+
+    fn start_in(home: TempDir, flags: &str) -> Self {
+        fs::create_dir(home.path().join("tmp")).unwrap();
+        let (process, endpoint) = cluster(home.path(), &["a"], |_| flags.to_owned());
+        ctl_at_last(&endpoint, &["get", "any"]);
+        Self { _process: process, endpoint, home }
+    }
+
+    /// The exit code, the output and the errors of `quorate LINE`.
+    fn call(&self, line: &str, input: &str) -> (Option<i32>, String, String) {
+        let mut stdin = tempfile::tempfile().unwrap();
+        stdin.write_all(input.as_bytes()).and_then(|()| stdin.rewind()).unwrap();
+        let mut command = quorate();
+        command.current_dir(&self.home).env("TMPDIR", self.home.path().join("tmp"));
+        called(command.env("ETCDCTL_ENDPOINTS", &self.endpoint).args(line.split(' ')).stdin(stdin))
+    }
+
+    #[track_caller]
+    fn ctl_with(&self, line: &str, input: &str) -> String {
+        let (exit, stdout, stderr) = self.call(&format!("ctl {line}"), input);
+        assert_eq!(exit, Some(0), "{line}: {stdout}{stderr}");
+        stdout
+    }
+
+    #[track_caller]
+    fn ctl(&self, line: &str) -> String {
+        self.ctl_with(line, "")
+    }
+
+    /// Runs commands that are separated by semicolons.
+    #[track_caller]
+    fn all(&self, lines: &str) {
+        for line in lines.split("; ") {
+            self.ctl(line);
+        }
+    }
+
+    /// All that a failing command prints.
+    #[track_caller]
+    fn refusal(&self, line: &str) -> String {
+        let (exit, stdout, stderr) = self.call(&format!("ctl {line}"), "");
+        assert_ne!(exit, Some(0), "{line}: {stdout}");
+        stdout + &stderr
+    }
+
+    #[track_caller]
+    fn json(&self, line: &str) -> Value {
+        serde_json::from_str(&self.ctl(&format!("{line} -w json"))).unwrap()
+    }
+
+    fn revision(&self) -> i64 {
+        self.json("get any")["header"]["revision"].as_i64().unwrap()
+    }
+
+    /// The keys and values of a prefix, as words.
+    fn pairs(&self, prefix: &str) -> String {
+        self.ctl(&format!("get {prefix} --prefix")).trim_end().replace('\n', " ")
+    }
+
+    fn lease(&self) -> String {
+        self.ctl("lease grant 3600").split(' ').nth(1).unwrap().to_owned()
+    }
+
+    fn temporary_files(&self) -> Vec<PathBuf> {
+        fs::read_dir(self.home.path().join("tmp")).unwrap().map(|it| it.unwrap().path()).collect()
+    }
+}
+
+/// The arguments of the command that a difference ends with.
+fn command_of(shown: &str) -> &str {
+    shown.lines().last().unwrap().strip_prefix("  quorate ctl ").unwrap()
+}
+
+#[track_caller]
+fn assert_has(text: &str, parts: &[&str]) {
+    for part in parts {
+        assert!(text.contains(part), "no {part:?} in:\n{text}");
+    }
+}
+
+#[test]
+fn undo_writes_what_was_shown_across_a_compaction_and_refuses_changed_keys() {
+    let member = Member::start("");
+    member.all("put /p/a 1; put /p/b 1; put /p/c 1; put /p/same 1; put /p/z\x1b 1; put /q 1");
+    member.all("del /p/a; put /p/b 2; put /p/c 2; put /p/new 2; del /p/z\x1b; put /q 2");
+    let shown = member.ctl("undo --prefix /p/ --to 7");
+    assert_has(&shown, &["Bring back: 2\nChange back: 2\nDELETE: 1,", r#""/p/z\x1b""#]);
+    assert_eq!(member.revision(), 13);
+    let [plan] = &member.temporary_files()[..] else { panic!("one plan") };
+    assert_eq!(fs::metadata(plan).unwrap().permissions().mode() & 0o777, 0o600);
+    let unmarked = fs::read(plan).unwrap();
+    let only = member.json("undo --prefix /p/ --to 7 --only-deleted");
+    assert_eq!(["bring_back", "change_back", "delete"].map(|it| &only[it]), [2, 0, 0]);
+
+    member.all("put /p/c 3; compaction 14");
+    assert_has(&member.refusal("undo --prefix /p/ --to 7"), &["is compacted", "--from BACKUP"]);
+    let endpoint = &member.endpoint;
+    let mut watch =
+        Program::start_line(&format!("ctl --endpoints {endpoint} watch /p/ --prefix --rev 15"));
+    let outcome = member.refusal(command_of(&shown));
+    assert_has(&outcome, &["Refused /p/c: it was written at revision 14", "Written: 4."]);
+    assert_eq!(member.pairs("/"), "/p/a 1 /p/b 1 /p/c 3 /p/same 1 /p/z\x1b 1 /q 2");
+    assert_eq!(
+        lines_until(&mut watch.stdout, "/p/new").join(" "),
+        "PUT /p/a 1 PUT /p/b 1 DELETE /p/new"
+    );
+
+    // A run whose outcome was unknown has left no marks.
+    fs::write(plan, unmarked).unwrap();
+    assert_has(&member.refusal(command_of(&shown)), &["Written: 0. Already done: 4."]);
+    member.all("del /p/a; put /p/c 1");
+    assert_has(&member.ctl(command_of(&shown)), &["Written: 0. Already done: 5."]);
+    assert_eq!((member.pairs("/p/a").as_str(), plan.exists()), ("", false));
+
+    for (line, way_out) in [
+        (command_of(&shown), "without --apply"),
+        ("undo --prefix= --to 15", "--all-keys"),
+        ("undo --prefix /p/", "give --to"),
+        ("undo --prefix /p/ --to 99", "only at revision 17"),
+        ("undo --prefix /p/ --to @1", "backup with --from BACKUP"),
+    ] {
+        assert_has(&member.refusal(line), &[way_out]);
+    }
+    assert_has(&member.ctl("undo --all-keys --to 17"), &["nothing to undo"]);
+}
+
+#[test]
+fn undo_attaches_living_leases_and_obeys_permissions() {
+    let member = Member::start("--bcrypt-cost=4");
+    let [alive, gone, ending] = [(); 3].map(|()| member.lease());
+    for (key, lease) in [("alive", &alive), ("gone", &gone), ("ending", &ending)] {
+        member.ctl(&format!("put /p/{key} 1 --lease {lease}"));
+    }
+    member.all(&format!("del /p/ --prefix; lease revoke {gone}"));
+    let shown = member.ctl("undo --prefix /p/ --to 4");
+    assert_has(&shown, &["Bring back: 2\nLeave out: 1,", &format!("{gone} (gone)")]);
+    member.ctl(&format!("lease revoke {ending}"));
+    let outcome = member.refusal(command_of(&shown));
+    assert_has(&outcome, &["Refused /p/ending: its lease", "Left out: 1. Refused: 1."]);
+    assert_has(&member.ctl(&format!("{} --without-lease", command_of(&shown))), &["Written: 2."]);
+    member.ctl(&format!("lease revoke {alive}"));
+    assert_eq!(member.pairs("/p/"), "/p/ending 1 /p/gone 1");
+
+    let line = format!("undo --prefix /p/ --to {} --user ann:pw", member.revision());
+    member.all(
+        "del /p/ --prefix; user add root:pw; user add ann:pw; role add r; user grant-role ann r; \
+         user grant-role root root; auth enable",
+    );
+    assert_has(&member.refusal(&line), &["permission denied"]);
+    member.ctl("--user root:pw role grant-permission r read /p/ --prefix");
+    let shown = member.ctl(&line);
+    assert_has(command_of(&shown), &["--user ann undo"]);
+    let apply = format!("{} --password pw", command_of(&shown));
+    assert_has(&member.refusal(&apply), &["permission denied", "To resume it"]);
+    member.ctl("--user root:pw role grant-permission r readwrite /p/ --prefix");
+    assert_has(&member.ctl(&apply), &["Written: 2."]);
+}
+
+#[test]
+fn undo_keeps_within_its_limits_and_the_servers() {
+    let member = Member::start("--max-txn-ops=2000");
+    let puts: Vec<_> = (0..2000).map(|number| format!("put /p/{number:04} v")).collect();
+    member.ctl_with("txn", &format!("\n{}\n\n\n", puts.join("\n")));
+    for number in 0..9 {
+        member.ctl_with(&format!("put /p/large{number}"), &"v".repeat(1 << 20));
+    }
+    let before = member.pairs("/p/");
+    member.ctl("del /p/ --prefix");
+    let shown = member.ctl("undo --prefix /p/ --to 11");
+    assert_has(&shown, &["Not listed: 1989;", "Bring back: 2009\n"]);
+    member.ctl(command_of(&shown));
+    assert!(member.pairs("/p/") == before);
+    assert_eq!(member.revision(), 12 + 32 + 9, "batches of 64 keys, and large keys alone");
+
+    let strict = Member::start("--max-txn-ops=5 --max-request-bytes=2000");
+    member.all("del /p/large1 /p/m; del /p/0020 /p/l; snapshot save a.db");
+    let from = format!("undo --prefix /p/ --from {}/a.db", member.home.path().display());
+    let shown = strict.ctl(&from);
+    assert_has(&shown, &["ANOTHER CLUSTER"]);
+    let elsewhere = format!("undo --apply {}", shown.split_whitespace().last().unwrap());
+    assert_has(&member.refusal(&elsewhere), &["the plan is for cluster"]);
+    assert_has(&strict.refusal(command_of(&shown)), &["Refused /p/large0", "Written: 20."]);
+    assert_has(&strict.ctl(&format!("{from} --to 2")), &["Bring back: 1980\n"]);
+    assert_has(&strict.refusal(&format!("{from} --to 99")), &["has the revisions 1 to 55"]);
+}
+
+#[test]
+fn archive_has_the_compacted_changes_with_their_authors() {
+    let home = tempfile::tempdir().unwrap();
+    assert_eq!(called(quorate().current_dir(&home).args(["backup", "keygen", "k"])).0, Some(0));
+    let flags = "--archive-to=archive --archive-interval=200ms --backup-encrypt-to=k.pub";
+    let member = Member::start_in(home, flags);
+    let lists = |text| member.call("backup list archive", "").1.contains(text);
+    wait_until("the archive begins", || lists("revision 1 to"));
+    member.all("put /p/a 1; put /p/a 2; del /p/a");
+    let changes = member.ctl("history /p/a --values");
+    member.all("put /q 1; compaction 5; put /q 2");
+    wait_until("the archive has all", || lists("to 6\n"));
+    assert_eq!(member.ctl("history /p/a"), "");
+
+    assert_has(&member.refusal("history /p/a --from archive"), &["--decrypt-with"]);
+    let from = "--from archive --decrypt-with k.key";
+    assert_eq!(member.ctl(&format!("history /p/a --values {from}")), changes);
+    assert_eq!(member.ctl(&format!("history /p/a --since 3 {from}")).lines().count(), 2);
+    assert_has(&member.refusal(&format!("undo --prefix /p/ {from}")), &["with --to or --copy"]);
+    let shown = member.ctl(&format!("undo --prefix /p/ --to 3 {from}"));
+    assert!(!shown.contains("Warning"), "{shown}");
+    member.ctl(command_of(&shown));
+    assert_eq!((member.pairs("/p/").as_str(), member.temporary_files().len()), ("/p/a 2", 0));
+}
