@@ -13,6 +13,7 @@
 //! | `backup_scratch`, `backup_source` | scratch space for restores, and `--from BACKUP` |
 //! | `backup_settings` | the regions' settings and zone rules in a whole backup |
 //! | `client` | connections, credentials and calls |
+//! | `kubernetes` | decoding the values that kube-apiserver stores |
 //! | `print` | output formats |
 
 mod args;
@@ -26,6 +27,7 @@ mod backup_source;
 mod backup_upload;
 pub mod bench;
 mod client;
+mod kubernetes;
 pub mod log;
 pub mod offline;
 mod print;

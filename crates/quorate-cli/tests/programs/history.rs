@@ -53,6 +53,21 @@ fn history_says_who_and_when_and_obeys_permissions() {
 }
 
 #[test]
+fn get_decodes_only_when_asked() {
+    let home = tempfile::tempdir().unwrap();
+    let (_members, endpoint) = cluster(home.path(), &["a"], |_| String::new());
+    let get = |flags: &[&str]| ctl(&endpoint, &[&["get", "key"], flags].concat());
+    let value = r#"{"apiVersion":"v1","kind":"Widget"}"#;
+    ctl_at_last(&endpoint, &["put", "key", value]);
+    assert_eq!(get(&[]).unwrap(), format!("key\n{value}\n"));
+    assert_eq!(get(&["--decode"]).unwrap(), "key\n  kind: Widget\n  apiVersion: v1\n");
+    let json = get(&["--decode", "-w", "json"]).unwrap();
+    let decoded = r#""decoded":{"encoding":"json","content":{"kind":"Widget","apiVersion":"v1"}}"#;
+    assert!(json.contains(decoded) && json.contains(r#""key":"a2V5""#), "{json}");
+    assert!(get(&["--decode", "-w", "fields"]).unwrap_err().contains("--decode is only for"));
+}
+
+#[test]
 fn expiry_is_named_and_authors_survive_a_kill() {
     let home = tempfile::tempdir().unwrap();
     let (mut members, endpoint) = cluster(home.path(), &["a"], |_| String::new());

@@ -8,7 +8,8 @@ pub(super) const PUT: &str = "Examples:
 pub(super) const GET: &str = "Examples:
   quorate ctl get /app/mode
   quorate ctl get /app/ --prefix --keys-only
-  quorate ctl get /app/mode --rev 2 -w json";
+  quorate ctl get /app/mode --rev 2 -w json
+  quorate ctl get /registry/configmaps/ --prefix --decode";
 
 pub(super) const DEL: &str = "Examples:
   quorate ctl del /app/mode

@@ -20,7 +20,10 @@ use quorate_etcd_proto::{
 };
 use serde::Serialize;
 
-use super::moment::{self, Moment};
+use super::{
+    decoded::DecodedRange,
+    moment::{self, Moment},
+};
 use crate::{
     args::{bad_arguments, bytes, coded, lease_id, no_end, no_more, no_number, prefix_end},
     client::{
@@ -121,6 +124,9 @@ pub(crate) struct GetArgs {
     /// Print only the values (simple output format only)
     #[arg(long)]
     print_value_only: bool,
+    /// Print Kubernetes' values in readable form (not in etcdctl)
+    #[arg(long, conflicts_with_all = ["keys_only", "count_only"])]
+    decode: bool,
     /// Minimum modification revision
     #[arg(long, default_value_t = 0)]
     min_mod_rev: i64,
@@ -144,8 +150,9 @@ pub(crate) struct GetArgs {
 impl GetArgs {
     /// Builds the request.
     pub(crate) fn request(self) -> Result<RangeRequest, CliError> {
-        if self.verify || self.at.is_some() {
-            let flag = if self.verify { "--verify" } else { "--at" };
+        let own =
+            [("--verify", self.verify), ("--at", self.at.is_some()), ("--decode", self.decode)];
+        if let Some((flag, _)) = own.iter().find(|(_, is_given)| *is_given) {
             return Err(bad_arguments(format!(
                 "{flag} is not for the operations of a transaction"
             )));
@@ -179,6 +186,8 @@ impl GetArgs {
             "--count-only is only for `--write-out=fields`"
         } else if self.print_value_only && format != Format::Simple {
             "print-value-only is only for `--write-out=simple`"
+        } else if self.decode && !matches!(format, Format::Simple | Format::Json) {
+            "--decode is only for `--write-out=simple` and `--write-out=json`"
         } else {
             return Ok(());
         };
@@ -313,6 +322,7 @@ pub(crate) async fn get(session: &Session, mut args: GetArgs) -> Result<(), CliE
     args.check(session.format)?;
     let (stream, print_value_only) = (args.stream, args.print_value_only);
     let verify = std::mem::take(&mut args.verify);
+    let decode = std::mem::take(&mut args.decode);
     let at = args.at.take();
     let mut request = args.request()?;
     if let Some(time_ms) = at {
@@ -326,6 +336,9 @@ pub(crate) async fn get(session: &Session, mut args: GetArgs) -> Result<(), CliE
     } else {
         session.unary(&request).await?
     };
+    if decode {
+        return session.show(&DecodedRange { response: answer, is_value_only: print_value_only });
+    }
     if print_value_only {
         let mut out = Lines::new(session.global.hex);
         answer.kvs.iter().for_each(|kv| out.bytes(&kv.value));

@@ -2,6 +2,7 @@
 //! [`concurrency`] (`lock`, `elect`), [`mirror`], [`history`], [`undo`] and [`du`].
 
 pub(super) mod concurrency;
+mod decoded;
 pub(super) mod du;
 pub(super) mod history;
 pub(super) mod kv;

@@ -1,0 +1,162 @@
+//! The envelope behind `k8s\0`, and the object in it.
+
+use prost::encoding::decode_varint;
+use serde_json::Value;
+
+use super::{
+    Budget, DECODED_DEPTH_MAX, DECODED_FIELDS_MAX,
+    schema::{self, Schema, Shape},
+    too_many_fields,
+    tree::{Node, plain_text},
+};
+use crate::print::shown_time;
+
+/// The last second of the year 9999.
+const SECONDS_MAX: u64 = 253_402_300_799;
+
+/// A field's number and content.
+type Field<'a> = (u64, Wire<'a>);
+
+#[derive(Clone, Copy, Debug)]
+enum Wire<'a> {
+    Number(u64),
+    Bytes(&'a [u8]),
+}
+
+/// Decodes the object in an envelope.
+pub(super) fn object(envelope: &[u8]) -> Result<Node, String> {
+    let envelope = fields(envelope)?;
+    let types = fields(bytes_of(&envelope, 1))?;
+    let api_version = bytes_of(&types, 1);
+    let kind = bytes_of(&types, 2);
+    if kind.is_empty() {
+        return Err("its envelope names no kind".to_owned());
+    }
+    if !bytes_of(&envelope, 3).is_empty() {
+        return Err("its envelope names a content encoding".to_owned());
+    }
+    let mut object = vec![
+        ("kind".to_owned(), Node::of_bytes(kind)),
+        ("apiVersion".to_owned(), Node::of_bytes(api_version)),
+    ];
+    let schema = schema::of_object(api_version, kind);
+    let budget = &mut Budget(DECODED_FIELDS_MAX);
+    object.extend(message(&fields(bytes_of(&envelope, 2))?, schema, 0, budget)?);
+    Ok(Node::Map(object))
+}
+
+/// Splits a message into its fields, by ascending number.
+fn fields(mut rest: &[u8]) -> Result<Vec<Field<'_>>, String> {
+    let varint = |rest: &mut &[u8]| {
+        decode_varint(rest).map_err(|_| "a number is cut off or too long".to_owned())
+    };
+    let mut fields = Vec::new();
+    while !rest.is_empty() {
+        if fields.len() == DECODED_FIELDS_MAX {
+            return Err(too_many_fields());
+        }
+        let tag = varint(&mut rest)?;
+        let number = tag >> 3;
+        if !(1..1 << 29).contains(&number) {
+            return Err(format!("a field has the number {number}"));
+        }
+        let length = match tag & 7 {
+            0 => {
+                fields.push((number, Wire::Number(varint(&mut rest)?)));
+                continue;
+            }
+            1 => 8,
+            2 => usize::try_from(varint(&mut rest)?).unwrap_or(usize::MAX),
+            5 => 4,
+            other => return Err(format!("field {number} has the unknown wire type {other}")),
+        };
+        let bytes = rest.split_off(..length).ok_or_else(|| format!("field {number} is cut off"))?;
+        let fixed = || bytes.iter().rev().fold(0, |sum, byte| (sum << 8) | u64::from(*byte));
+        let wire = if tag & 7 == 2 { Wire::Bytes(bytes) } else { Wire::Number(fixed()) };
+        fields.push((number, wire));
+    }
+    fields.sort_by_key(|(number, _)| *number);
+    Ok(fields)
+}
+
+/// Empty if the field is absent.
+fn bytes_of<'a>(fields: &[Field<'a>], wanted: u64) -> &'a [u8] {
+    match fields.iter().rfind(|(number, _)| *number == wanted) {
+        Some((_, Wire::Bytes(bytes))) => bytes,
+        Some((_, Wire::Number(_))) | None => &[],
+    }
+}
+
+fn message(
+    fields: &[Field<'_>],
+    schema: Schema,
+    depth: usize,
+    budget: &mut Budget,
+) -> Result<Vec<(String, Node)>, String> {
+    budget.spend(fields.len())?;
+    let mut named = Vec::new();
+    for run in fields.chunk_by(|one, other| one.0 == other.0) {
+        let number = run.first().map_or(0, |(number, _)| *number);
+        let known = schema.iter().find(|(known, ..)| *known == number);
+        let shape = known.map(|(.., shape)| *shape);
+        let mut nodes = Vec::new();
+        let mut pairs = Vec::new();
+        for (_, wire) in run {
+            match (shape, *wire) {
+                (Some(Shape::Omitted), _)
+                | (Some(Shape::Scalar | Shape::Time), Wire::Number(0) | Wire::Bytes([])) => {}
+                (Some(Shape::Pairs), Wire::Bytes(bytes)) => pairs.push(pair(bytes)?),
+                (_, wire) => nodes.push(node(wire, shape, depth + 1, budget)?),
+            }
+        }
+        if !pairs.is_empty() {
+            nodes.push(Node::Map(pairs));
+        }
+        let is_list = nodes.len() > 1 || matches!(shape, Some(Shape::Texts | Shape::Messages(_)));
+        let name = known.map_or_else(|| number.to_string(), |(_, name, _)| (*name).to_owned());
+        let node = if is_list { Some(Node::List(nodes)) } else { nodes.pop() };
+        named.extend(node.map(|node| (name, node)));
+    }
+    Ok(named)
+}
+
+fn pair(entry: &[u8]) -> Result<(String, Node), String> {
+    let entry = fields(entry)?;
+    let name = String::from_utf8_lossy(bytes_of(&entry, 1)).into_owned();
+    Ok((name, Node::of_bytes(bytes_of(&entry, 2))))
+}
+
+/// A field without a `shape`, or that does not fit it, is guessed.
+fn node(
+    wire: Wire<'_>,
+    shape: Option<Shape>,
+    depth: usize,
+    budget: &mut Budget,
+) -> Result<Node, String> {
+    let bytes = match (wire, shape) {
+        (Wire::Number(flag), Some(Shape::Flag)) => {
+            return Ok(Node::Literal(Value::Bool(flag != 0)));
+        }
+        (Wire::Number(number), _) => return Ok(Node::Literal(number.cast_signed().into())),
+        (Wire::Bytes(bytes), _) => bytes,
+    };
+    let inner = match shape {
+        Some(Shape::Scalar | Shape::Texts) => None,
+        Some(Shape::Message(_) | Shape::Messages(_) | Shape::Time) => Some(fields(bytes)?),
+        Some(Shape::Flag | Shape::Pairs | Shape::Omitted) | None => {
+            // The tag of a first field that is a string or a message reads as a line feed.
+            let may_be_message = bytes.starts_with(b"\n") || plain_text(bytes).is_none();
+            (may_be_message && depth < DECODED_DEPTH_MAX).then(|| fields(bytes).ok()).flatten()
+        }
+    };
+    Ok(match (inner.as_deref(), shape) {
+        (None, _) => Node::of_bytes(bytes),
+        (Some([(1, Wire::Number(seconds @ ..=SECONDS_MAX)), ..]), Some(Shape::Time)) => {
+            Node::Text(shown_time(seconds * 1000).replace(".000Z", "Z"))
+        }
+        (Some(inner), _) => {
+            let schema = shape.map(Shape::inner).unwrap_or_default();
+            Node::Map(message(inner, schema, depth, budget)?)
+        }
+    })
+}

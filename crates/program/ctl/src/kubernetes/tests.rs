@@ -1,0 +1,106 @@
+use std::{fs, path::PathBuf};
+
+use prost::encoding::encode_varint;
+use serde_json::json;
+
+use super::*;
+
+/// Values as kube-apiserver stored them. `NAME.txt` is what `NAME.bin` decodes to.
+const FIXTURES: [&str; 5] = ["configmap", "secret", "pod", "custom", "encrypted"];
+
+fn path(name: &str, extension: &str) -> PathBuf {
+    PathBuf::from(format!("{}/testdata/kubernetes/{name}.{extension}", env!("CARGO_MANIFEST_DIR")))
+}
+
+fn fixture(name: &str) -> Vec<u8> {
+    fs::read(path(name, "bin")).unwrap()
+}
+
+fn text(value: &[u8]) -> String {
+    Decoded::new(value).lines(0).join("\n")
+}
+
+fn field(number: u64, content: &[u8]) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    encode_varint((number << 3) | 2, &mut bytes);
+    encode_varint(content.len() as u64, &mut bytes);
+    [&bytes, content].concat()
+}
+
+fn enveloped(object: &[u8]) -> Vec<u8> {
+    [b"k8s\0".to_vec(), field(1, &[field(1, b"v1"), field(2, b"Pod")].concat()), field(2, object)]
+        .concat()
+}
+
+#[test]
+fn real_values_are_decoded() {
+    for name in FIXTURES {
+        let decoded = text(&fixture(name)) + "\n";
+        if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
+            fs::write(path(name, "txt"), &decoded).unwrap();
+        }
+        assert_eq!(decoded, fs::read_to_string(path(name, "txt")).unwrap(), "{name}");
+    }
+}
+
+#[test]
+fn json_output_has_the_same_metadata_for_both_encodings() {
+    for (name, encoding) in [("configmap", "protobuf"), ("custom", "json")] {
+        let decoded = serde_json::to_value(Decoded::new(&fixture(name))).unwrap();
+        let at = |path: &str| decoded.pointer(path).unwrap();
+        assert_eq!(at("/encoding"), encoding);
+        assert_eq!(at("/content/metadata/namespace"), "shop");
+        assert_eq!(at("/content/metadata/labels"), &json!({"app": "web"}));
+        assert_eq!(at("/content/metadata/finalizers"), &json!(["example.com/keep"]));
+    }
+}
+
+#[test]
+fn damaged_value_is_decoded_or_shown_with_the_reason() {
+    for name in FIXTURES {
+        let whole = fixture(name);
+        for at in 0..whole.len() {
+            let mut flipped = whole.clone();
+            *flipped.get_mut(at).unwrap() ^= 0x9b;
+            for value in [whole.get(..at).unwrap(), &flipped] {
+                let shown = text(value);
+                assert!(
+                    !shown.contains(|c: char| c.is_control() && !"\n\t".contains(c)),
+                    "{shown}"
+                );
+            }
+        }
+    }
+    assert_eq!(text(b"k8s\0\x0a\x05v"), "(not decoded: field 1 is cut off)\n\"k8s\\x00\\n\\x05v\"");
+    assert!(text(b"k8s\0").contains("names no kind"));
+    assert!(text(b"k8s:enc:aescbc").contains("names no provider and key"));
+    assert!(text(b"{\"apiVersion\":").contains("not valid JSON"));
+}
+
+#[test]
+fn text_stays_text() {
+    for plain in ["fast", "two\nlines", "{\"apiVersion\": 1}", "{\"a\": [", "k8s"] {
+        assert_eq!(text(plain.as_bytes()), plain);
+    }
+    assert_eq!(text(b"\x1b[2J"), "\"\\x1b[2J\"");
+    // These letters also read as field 13 with a number.
+    assert!(text(&enveloped(&field(2, b"hi"))).ends_with("\n2: hi"));
+    let posing = br#"{"kind":"A\u001b","apiVersion":"v1","a\nkind":"1"}"#;
+    assert_eq!(text(posing), "kind: \"A\\x1b\"\napiVersion: v1\n\"a\\nkind\": \"1\"");
+}
+
+#[test]
+fn decoding_is_bounded_in_depth_fields_and_size() {
+    let nested = (0..1000).fold(Vec::new(), |inner, _| field(2, &inner));
+    assert_eq!(Decoded::new(&enveloped(&nested)).lines(0).len(), 2 + DECODED_DEPTH_MAX);
+    let deep =
+        format!(r#"{{"kind":"A","apiVersion":"v1","a":{}{}}}"#, "[".repeat(99), "]".repeat(99));
+    let half = field(2, &[8, 1].repeat(DECODED_FIELDS_MAX / 2));
+    for (value, reason) in [
+        (deep.into_bytes(), "64 levels"),
+        (enveloped(&half.repeat(2)), "100000 fields"),
+        (enveloped(&field(2, &vec![b'a'; DECODED_BYTES_MAX])), "4 MiB"),
+    ] {
+        assert!(Decoded::new(&value).problem.unwrap().contains(reason), "{reason}");
+    }
+}
