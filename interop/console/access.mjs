@@ -3,6 +3,7 @@
 import assert from "node:assert/strict";
 import { until, withServer } from "./demo.mjs";
 
+const HOSTILE_USER = "<img src=x>\u202e(lease expired)";
 const CALL = { "x-quorate-console": "1" };
 const post = (demo, body, headers, signal) =>
   fetch(`${demo.console}/api`, { method: "POST", headers, signal, body: JSON.stringify(body) });
@@ -23,8 +24,11 @@ async function enableAuthentication(demo) {
       perm: { permType, key: btoa(`${stem}/`), range_end: btoa(`${stem}0`) },
     });
   }
+  await demo.call("auth/user/add", { name: HOSTILE_USER, password: HOSTILE_USER });
+  await demo.call("auth/user/grant", { user: HOSTILE_USER, role: "reader" });
   await demo.call("auth/enable");
   const token = async (name) => (await demo.call("auth/authenticate", { name, password: name })).token;
+  await demo.call("kv/put", { key: btoa("/team/own/note") }, { token: await token(HOSTILE_USER) });
   return { root: await token("root"), reader: await token("reader") };
 }
 
@@ -82,7 +86,7 @@ async function logIn(tab, user, password) {
   await tab.press("Log in");
 }
 
-async function walkAsReader(tab) {
+async function walkAsReader(tab, beforeTeam) {
   await tab.seeRow("Keys", /\/team\/ 2 keys/);
   await tab.role("heading", "2 keys").waitFor();
   await tab.press("Export all");
@@ -98,6 +102,26 @@ async function walkAsReader(tab) {
   await tab.open("keys", { key: "/team/own/note" });
   await tab.press("Delete");
   await tab.submit("Delete");
+  await tab.see(String.raw`by <img src=x>\xe2\x80\xae(lease expired) from 127.0.0.1:`);
+  await tab.audit("authors");
+  await tab.open("space");
+  await tab.see("only the prefixes that your roles permit");
+  await tab.seeRow("Most rewritten keys", /^\/team\/own\/note deleted .* reader /);
+  assert.doesNotMatch(await tab.front.innerText(), /hidden/);
+  await tab.open("space", { prefix: "/other/" });
+  await tab.see("no whole prefix here");
+  await tab.open("keys", { prefix: "/team/own/" });
+  await tab.seeRow("Deleted keys", /^\/team\/own\/note .* reader 127/);
+  await tab.role("button", /^Undo revision/).click();
+  await tab.press("Preview");
+  await tab.submit("Undo");
+  await tab.role("button", "Edit").waitFor();
+  await tab.open("keys");
+  await tab.press("Undo…");
+  await tab.type("Back to", beforeTeam);
+  await tab.press("Preview");
+  await tab.see("Your roles do not permit writing /team/plan");
+  await tab.press("Cancel");
   await tab.open("keys", { key: "/hidden" });
   await tab.see("permission denied");
   await tab.open("watch");
@@ -169,6 +193,7 @@ export default {
   },
 
   async "users get what their roles permit"({ tab, demo }) {
+    const beforeTeam = await demo.put("/hidden", "");
     for (const key of ["/team/plan", "/team/own/note", "/hidden"]) await demo.put(key, "value");
     await demo.put("/hidden-lease", "", (await demo.call("lease/grant", { TTL: 3600 })).ID);
     await tab.open("keys");
@@ -180,7 +205,7 @@ export default {
       await tab.see("authentication failed");
       await tab.audit("login");
       await logIn(tab, "reader", "reader");
-      await walkAsReader(tab);
+      await walkAsReader(tab, beforeTeam);
       await tab.open("keys");
       await tab.press("Log out");
       await logIn(tab, "root", "root");

@@ -182,6 +182,8 @@ export const monitoring = {
     await tab.open("alarms");
     await tab.see("Raised for member node1");
     await tab.audit("alarms");
+    await tab.follow("See what takes the space");
+    await tab.role("group", "Treemap").waitFor();
     await tab.open("advice");
     await tab.role("group", "Findings").locator("code").first().waitFor();
     assert.doesNotMatch(await tab.front.innerText(), /`/);

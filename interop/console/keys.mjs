@@ -56,7 +56,9 @@ export default {
     for (let version = 0; version < 12; version++) revisions.push(await demo.put("/app/motd", `hello ${version}`));
     const restore = async (version) => {
       await tab.press(`Restore revision ${revisions[version]}`);
-      await tab.submit("Restore");
+      await tab.press("Preview");
+      await tab.see(`+ hello ${version}`);
+      await tab.submit("Undo");
       assert.equal(await demo.get("/app/motd"), `hello ${version}`);
     };
     await tab.open("keys", { key: "/app/motd" });
@@ -65,13 +67,11 @@ export default {
     await tab.press("Delete");
     await tab.submit("Delete");
     assert.equal(await demo.get("/app/motd"), undefined);
-    await tab.press("Search for deleted versions");
     await restore(11);
     await demo.call("kv/compaction", { revision: await demo.put("/app/motd", "Welcome") });
     await tab.open("keys", { key: "/app/motd" });
-    await tab.see("Older revisions are compacted");
-    await tab.open("cluster");
-    return /status of 400/;
+    await tab.see(/^Changes before revision [\d,]+ are compacted/);
+    assert.equal(await tab.page.locator(".revision").count(), 1);
   },
 
   async "formats are recognised, and markup is only text"({ tab, demo }) {
@@ -121,17 +121,6 @@ export default {
     await tab.press("Revoke");
     await tab.see("No lease.");
     assert.deepEqual(await values(), [undefined, undefined, allBytes]);
-  },
-
-  async "a restore says that it drops a lease"({ tab, demo }) {
-    const { ID } = await demo.call("lease/grant", { TTL: 3600 });
-    const revision = await demo.put("/app/holder", "host-7", ID);
-    await demo.call("lease/revoke", { ID });
-    await tab.open("keys", { key: "/app/holder" });
-    await tab.press("Search for deleted versions");
-    await tab.press(`Restore revision ${revision}`);
-    await tab.see("never expires");
-    await tab.press("Cancel");
   },
 
   async "what was typed outlasts Escape, the browser's Back and a lost answer"({ tab, demo }) {

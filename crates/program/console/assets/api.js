@@ -80,23 +80,22 @@ export function logOut() {
 }
 
 /**
- * Runs watches until `signal` aborts or `onResult(result, send)` returns true. Rejects when the member ends one.
+ * Runs watches until `signal` aborts. Rejects when the member ends one.
  * A websocket takes none of the six connections that a browser allows itself for all tabs of a host.
  */
 export function watch(requests, signal, onResult) {
     const url = new URL("../v3/watch", location.href).href.replace(/^http/, "ws");
     const socket = new WebSocket(url, token() ? ["Bearer", token()] : []);
-    const send = (request) => socket.readyState === WebSocket.OPEN && socket.send(JSON.stringify(request));
     const ended = new Promise((resolve, reject) => {
         signal.addEventListener("abort", resolve);
-        socket.onopen = () => requests.forEach((create_request) => send({ create_request }));
+        socket.onopen = () => requests.forEach((create_request) => socket.send(JSON.stringify({ create_request })));
         socket.onclose = () => reject(new Error("The connection was lost."));
         socket.onmessage = ({ data }) => {
             const { result, error } = JSON.parse(data);
             if (error) reject(new Error(error.message));
             else if (result.canceled)
                 reject(new Error(result.cancel_reason ?? `Revisions before ${result.compact_revision} are compacted.`));
-            else if (onResult(result, send)) resolve();
+            else onResult(result);
         };
     });
     return ended.finally(() => socket.close());

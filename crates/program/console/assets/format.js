@@ -29,6 +29,9 @@ export function duration(seconds) {
 /** The local time of day. */
 export const clock = (epochMs) => new Date(epochMs).toTimeString().slice(0, 8);
 
+/** The local date and time, as a field for a time takes it. */
+export const dateTime = (epochMs) => new Date(epochMs).toLocaleString("sv-SE");
+
 /** The time of day; on an axis of a day or more, the date too. */
 export const moment = (epochMs, seconds) =>
     seconds < 86400 ? clock(epochMs) : `${new Date(epochMs).toDateString().slice(4, 10)} ${clock(epochMs).slice(0, 5)}`;

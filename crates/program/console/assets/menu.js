@@ -24,7 +24,7 @@ const SECTIONS = [
     {
         title: "Key space",
         icon: "M5 8a3 3 0 1 0 0 6 3 3 0 0 0 0-6M7.2 8.8L14 2M11.5 4.5l2 2",
-        pages: { keys: "Keys", watch: "Watch", leases: "Leases", locks: "Locks and elections" },
+        pages: { keys: "Keys", space: "Space", watch: "Watch", leases: "Leases", locks: "Locks and elections" },
     },
     {
         title: "TiKV",

@@ -1,7 +1,9 @@
 // What is wrong with the cluster, and what to do about it: the members' findings, and what only a view of all members shows.
 
+import { h } from "./dom.js";
 import { whole } from "./format.js";
 import { answering, lagOf, leader, members, nameOf, state, total } from "./state.js";
+import { link } from "./widgets.js";
 
 /** The findings that this page tells from its own view, with a button or with the reason, and at the same severity. */
 const TOLD_HERE = new Set(["critical quota-alarm", "critical corrupt-alarm", "critical no-leader", "warning member-down"]);
@@ -11,6 +13,7 @@ const [LAG_ENTRIES_WARNED, LAG_SECONDS_WARNED] = [5000, 5];
 const ADVICE = {
     NOSPACE: {
         tone: "bad",
+        code: "quota-alarm",
         title: "Out of quota (NOSPACE)",
         effect: "Puts are refused. Reads and deletes go on.",
         remedy: "Delete keys that are not needed and compact the history. The alarm clears by itself at 90 % of the quota, unless it was raised by hand. Or restart the members with a larger --quota-backend-bytes, and disarm it.",
@@ -62,6 +65,9 @@ export function troubles() {
         ...findings(),
     ].filter(Boolean);
 }
+
+/** For the findings whose cause the Space page shows, a link to it. */
+export const spaceLink = (code) => ["quota-low", "quota-alarm"].includes(code) && h("p", link("See what takes the space", "space"));
 
 /** What the members have examined. */
 export const checked = () => [...new Set(answering().flatMap(({ report }) => report.health?.checked ?? []))];

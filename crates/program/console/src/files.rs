@@ -25,16 +25,21 @@ const FILES: &[(&str, &str)] = embedded![
     "icon.svg",
     "index.html",
     "keys/bulk.js",
+    "keys/deleted.js",
     "keys/detail.js",
     "keys/diff.js",
     "keys/edit.js",
     "keys/formats.js",
     "keys/history.js",
     "keys/importfile.js",
+    "keys/kubernetes.js",
+    "keys/past.js",
     "keys/rights.js",
     "keys/selection.js",
     "keys/store.js",
     "keys/transfer.js",
+    "keys/treemap.js",
+    "keys/undo.js",
     "menu.js",
     "overview/answers.js",
     "overview/figures.js",
@@ -62,6 +67,7 @@ const FILES: &[(&str, &str)] = embedded![
     "pages/regions.js",
     "pages/settings.js",
     "pages/sites.js",
+    "pages/space.js",
     "pages/stores.js",
     "pages/transactions.js",
     "pages/users.js",
@@ -123,8 +129,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_files_together_are_under_300_kb() {
-        assert!(FILES.iter().map(|(_, text)| text.len()).sum::<usize>() < 300_000);
+    fn all_files_together_are_under_350_kb() {
+        assert!(FILES.iter().map(|(_, text)| text.len()).sum::<usize>() < 350_000);
     }
 
     #[test]

@@ -1,6 +1,7 @@
 // Changing many keys: a preview, then one transaction after another. Each is refused unless its keys are still as in the preview.
 //
 // A change is `{ key, label, tone, detail }` for the preview, and `{ compare, success }` for its transaction.
+// A `detail` is a text, or a function that draws it.
 
 import { spell, unspell } from "../bytes.js";
 import { h } from "../dom.js";
@@ -8,7 +9,7 @@ import { plural, size, whole } from "../format.js";
 import { state } from "../state.js";
 import { badge, dialog, field, table, textInput, toast, warning } from "../widgets.js";
 import { mayWrite } from "./rights.js";
-import { batches, bytesOf, commit, get, lookUp, presentRevision, put, remove, scan, unchanged } from "./store.js";
+import { Conflict, batches, bytesOf, commit, get, lookUp, presentRevision, put, remove, scan, unchanged } from "./store.js";
 
 const TRANSFER_KEYS_MAX = 100_000;
 const TRANSFER_BYTES_MAX = 64 << 20;
@@ -109,7 +110,7 @@ function toNewPrefix(words, entries, writes, caution) {
 }
 
 /** The innermost folder that holds all entries, or is the only one. */
-function commonFolder(entries) {
+export function commonFolder(entries) {
     const outer = (folder) => folder.slice(0, folder.lastIndexOf("/") + 1);
     let folder = outer(entries[0].key);
     while (!entries.every(({ key }) => key.startsWith(folder))) folder = outer(folder.slice(0, -1));
@@ -120,7 +121,11 @@ function commonFolder(entries) {
 export function review({ column, done, ...words }, changes, summary) {
     const progress = h("progress", { max: changes.length, value: 0, hidden: true, "aria-label": "Keys written" });
     const row = ({ key, label, tone, detail }) =>
-        [h("code.bytes", spell(key)), badge(tone, label), column && h("code.bytes", detail)].filter(Boolean);
+        [
+            h("code.bytes", spell(key)),
+            badge(tone, label),
+            column && (detail instanceof Function ? detail() : h("code.bytes", detail)),
+        ].filter(Boolean);
     const isWarned = ({ tone }) => tone === "warn";
     const shown = changes.toSorted((one, other) => isWarned(other) - isWarned(one)).slice(0, CHANGES_SHOWN);
     const submit = async (_, closed) => {
@@ -136,6 +141,16 @@ export function review({ column, done, ...words }, changes, summary) {
     );
 }
 
+/** Throws the error of a transaction, with the first key whose condition does not hold. */
+async function nameConflict(error, compare) {
+    const guarded = error instanceof Conflict ? compare.map((condition) => ({ ...condition, key: atob(condition.key) })) : [];
+    for await (const [{ key, mod_revision }, present] of lookUp(guarded)) {
+        if (unchanged(key, present).mod_revision !== mod_revision)
+            throw new Conflict(`${spell(key)} has changed since the preview.`);
+    }
+    throw error;
+}
+
 /** Goes on where the last attempt stopped. */
 async function write(changes, progress, signal) {
     const lengthMax = Math.floor(state.cluster.txn_ops_max / (changes[0]?.compare.length ?? 1));
@@ -145,7 +160,7 @@ async function write(changes, progress, signal) {
         for (const batch of batches(changes.slice(progress.value), lengthMax, weigh)) {
             signal.throwIfAborted();
             const [compare, success] = ["compare", "success"].map((part) => batch.flatMap((change) => change[part]));
-            await commit(compare, success, "a key has changed since the preview.");
+            await commit(compare, success, "a key has changed since the preview.").catch((error) => nameConflict(error, compare));
             progress.value += batch.length;
         }
     } catch (error) {

@@ -1,8 +1,10 @@
 // The difference between two values, line by line.
 
+import { fromText } from "../bytes.js";
 import { h } from "../dom.js";
 import { plural, size, whole } from "../format.js";
 import { SHOWN_BYTES_MAX, isText, plain } from "./formats.js";
+import { decode, described } from "./kubernetes.js";
 
 /** A changed part with more pairs of lines is shown as removed and added whole. */
 const PAIRS_MAX = 4_000_000;
@@ -30,6 +32,25 @@ export function changes(before, after) {
     });
     const rest = kept.length > LINES_SHOWN ? [[" ", `and ${plural(kept.length - LINES_SHOWN, "more line")}`]] : [];
     return marked([...kept.slice(0, LINES_SHOWN), ...rest]);
+}
+
+/** As `changes`, but Kubernetes' values are compared by their fields. */
+export function decodedChanges(before, after, isRevealed) {
+    const [old, fresh] = [before, after].map((bytes) => {
+        const decoded = bytes && decode(bytes);
+        const text = decoded && described(decoded, isRevealed);
+        return text ? { text: fromText(text), hidden: isRevealed ? "" : hiddenLines(decoded) } : { text: bytes };
+    });
+    if (before !== after && old.text === fresh.text) return "The values differ only in what is hidden or encrypted.";
+    const remark = old.hidden && fresh.hidden && old.hidden !== fresh.hidden;
+    return changes(old.text, remark ? `${fresh.text}\n(what is hidden differs too)` : fresh.text);
+}
+
+function hiddenLines(decoded) {
+    if (!decoded.isSecret) return "";
+    const [shown, all] = [false, true].map((isRevealed) => described(decoded, isRevealed)?.split("\n") ?? []);
+    const visible = new Set(shown);
+    return all.filter((line) => !visible.has(line)).join("\n");
 }
 
 export function drawn(lines) {
@@ -92,8 +113,7 @@ function compare(old, fresh) {
 
 /** By the longest common subsequence: `common[i][j]` is its length from line i of the old and line j of the new on. */
 function align(old, fresh) {
-    if (!old.length || !fresh.length || old.length * fresh.length > PAIRS_MAX)
-        return [...signed("-", old), ...signed("+", fresh)];
+    if (!old.length || !fresh.length || old.length * fresh.length > PAIRS_MAX) return [...signed("-", old), ...signed("+", fresh)];
     const common = Array.from({ length: old.length + 1 }, () => new Uint16Array(fresh.length + 1));
     for (let i = old.length - 1; i >= 0; i--) {
         for (let j = fresh.length - 1; j >= 0; j--) {

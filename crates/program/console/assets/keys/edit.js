@@ -46,7 +46,7 @@ function editor(title, firstKey, pair) {
         if (!pair && (await get(key))) throw new Error("This key exists already.");
         signal.throwIfAborted();
         const rebase = (theirs) => (base = pair && theirs);
-        return preview({ title: "Preview", verb: "Save", dismiss: "Back" }, { key, value, base, oldLease: pair?.lease }, rebase);
+        return preview({ key, value, base, oldLease: pair?.lease }, rebase);
     };
     const formats = Object.keys(FORMATS).map((name) => [name, FORMAT_LABELS[name] ?? name]);
     return dialog(
@@ -69,14 +69,14 @@ function converted(text, from, to) {
 }
 
 /** Shows a change and makes it. After a conflict it shows the other change too, and tells `rebase` what the key has become. */
-function preview(words, { key, value, base, oldLease }, rebase) {
+function preview({ key, value, base, oldLease }, rebase) {
     const other = h("div.stack");
     const submit = async () => {
         try {
             await commit(
                 [unchanged(key, base)],
                 [put(key, value, base?.lease)],
-                `${CHANGED} ${rebase ? "Go back and preview" : "Cancel and restore"} again to write over their change.`,
+                `${CHANGED} Go back and preview again to write over their change.`,
             );
             finish(key, "Saved.");
         } catch (error) {
@@ -85,19 +85,14 @@ function preview(words, { key, value, base, oldLease }, rebase) {
                 // A first attempt whose answer was lost.
                 if (theirs?.value === value && value !== base?.value) return finish(key, "The key has this value already.");
                 fill(other, h("h3", "Their change"), difference(base?.value, theirs?.value));
-                rebase?.(theirs);
+                rebase(theirs);
             }
             throw error;
         }
     };
     const unleased = oldLease && !base?.lease && warning("This value had a lease. It is written without one, and never expires.");
+    const words = { title: "Preview", verb: "Save", dismiss: "Back" };
     return dialog({ ...words, submit }, h("code.bytes", spell(key)), unleased, difference(base?.value, value), other);
-}
-
-/** Writes an old value as a new revision. */
-export async function restore({ key, value, mod_revision, lease }) {
-    const change = { key, value, base: await get(key), oldLease: lease };
-    return preview({ title: `Restore revision ${mod_revision}`, verb: "Restore" }, change);
 }
 
 export function rename(pair) {

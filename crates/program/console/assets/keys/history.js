@@ -1,107 +1,95 @@
-// The revisions of one key, newest first. Each is found by reading the key just before the next one was written.
+// The revisions of one key, newest first, with their authors.
 
-import { watch } from "../api.js";
 import { h } from "../dom.js";
 import { size, whole } from "../format.js";
-import { state } from "../state.js";
-import { badge, button, card, note, repeat } from "../widgets.js";
-import { changes, drawn } from "./diff.js";
-import { restore } from "./edit.js";
+import { badge, button, card, empty, note, problem } from "../widgets.js";
+import { decodedChanges, drawn } from "./diff.js";
+import { authorParts, historyPage } from "./past.js";
 import { mayWrite } from "./rights.js";
-import { get } from "./store.js";
+import { undo } from "./undo.js";
 
 const PAGE_REVISIONS = 10;
-const PROGRESS_MS = 200;
-const COMPACTED = Symbol("compacted");
 
 export class KeyHistory {
     length = PAGE_REVISIONS;
-    /** For each revision that is shown, what the key was before and how that differs. Neither ever changes. */
-    earlier = new Map();
-    /** The revisions that deleted the key, ascending; null until they are searched for. */
-    deletions = null;
+    /** The values of the revisions that are shown, and their differences. Neither ever changes. */
+    values = new Map();
+    differences = new Map();
 
-    constructor(key, signal, redraw) {
-        Object.assign(this, { key, signal, redraw });
+    constructor(key, redraw) {
+        Object.assign(this, { key, redraw, span: [key, `${key}\0`] });
     }
 
-    /** `present` is the key's pair now, if it exists. */
-    async render(present) {
-        // It may have been deleted once more since the search.
-        if (present?.create_revision !== this.created) this.deletions = null;
-        this.created = present?.create_revision;
-        const [rows, earlier] = [[], new Map()];
-        let entry = present ?? this.deletionBefore(Infinity);
-        while (entry && entry !== COMPACTED && rows.length < this.length) {
-            const known = this.earlier.get(entry.mod_revision);
-            const before = await this.before(entry, known);
-            const lines = known?.lines ?? (entry.version && changes(before?.value, entry.value));
-            earlier.set(entry.mod_revision, { before, lines });
-            rows.push(this.row(entry, lines, entry === present));
-            entry = before;
-        }
-        this.earlier = earlier;
-        return card("History", rows, this.foot(entry));
+    /** `isRevealed`: a Secret's data is shown. */
+    render(isRevealed) {
+        return this.rows(isRevealed).catch((error) => card("History", h("div.padded", problem(error))));
     }
 
-    async before({ version, mod_revision }, known) {
-        if (version === "1") return this.deletionBefore(BigInt(mod_revision));
-        try {
-            return known?.before ?? (await get(this.key, String(BigInt(mod_revision) - 1n)));
-        } catch (error) {
-            if (error.message.includes("compacted")) return COMPACTED;
-            throw error;
-        }
-    }
-
-    deletionBefore(revision) {
-        const mod_revision = this.deletions?.findLast((deleted) => BigInt(deleted) < revision);
-        return mod_revision && { mod_revision };
-    }
-
-    /** Only a watch tells of deletions, and the member reads all revisions for it. It reports progress once it is through. */
-    async searchDeletions() {
-        const [found, searching] = [[], new AbortController()];
-        const { compacted } = state.cluster;
-        const request = { key: btoa(this.key), start_revision: compacted > 0 ? compacted : "1", filters: ["NOPUT"] };
-        const take = ({ created, events }, send) => {
-            if (created) repeat(searching.signal, PROGRESS_MS, () => send({ progress_request: {} }));
-            events?.forEach(({ kv }) => found.push(kv.mod_revision));
-            return !created && !events;
-        };
-        await watch([request], this.signal, take).finally(() => searching.abort());
-        this.deletions = found;
-        await this.redraw();
-    }
-
-    row(entry, lines, isPresent) {
-        const { mod_revision, version, value } = entry;
-        const restoring =
-            version &&
-            mayWrite(this.key) &&
-            button("Restore", () => restore(entry), { "aria-label": `Restore revision ${mod_revision}` });
-        const what = h("span.quiet.grow", version ? `version ${whole(version)}, ${size(value.length)}` : "deleted");
-        const head = h(
-            "div.row",
-            h("h3", `Revision ${whole(mod_revision)}`),
-            what,
-            isPresent ? badge("good", "Current") : restoring,
-        );
-        return h("div.revision", { "data-id": mod_revision }, head, lines && drawn(lines));
-    }
-
-    foot(next) {
-        if (next === COMPACTED) return note("Older revisions are compacted.");
-        if (!next)
-            return note(
-                this.deletions
-                    ? "No older revision is kept."
-                    : button("Search for deleted versions", () => this.searchDeletions()),
-            );
+    async rows(isRevealed) {
+        // One more is read, for the difference of the last that is shown.
+        const { changes, compacted } = await this.read({}, this.length + 1);
+        if (!changes.length) return card("History", empty(compacted ? "No revision is kept." : "It never existed."));
+        const values = await this.valuesOf(changes);
+        const differences = new Map();
+        const rows = changes.slice(0, this.length).map((change, index) => {
+            const [id, before] = [`${change.revision} ${isRevealed}`, changes[index + 1]];
+            const [old, fresh] = [before, change].map((one) => values.get(one?.revision));
+            const lines = this.differences.get(id) ?? (fresh !== undefined && decodedChanges(old, fresh, isRevealed));
+            differences.set(id, lines);
+            return this.row(change, fresh, lines, index === 0, compacted);
+        });
+        Object.assign(this, { values, differences });
         const more = () => {
             this.length += PAGE_REVISIONS;
             return this.redraw();
         };
-        return note(button("Older revisions", more));
+        if (changes.length > this.length) return card("History", rows, note(button("Older revisions", more)));
+        return card("History", rows, compacted > 1n && note(`Changes before revision ${whole(compacted)} are compacted.`));
+    }
+
+    async read(options, length) {
+        const changes = [];
+        for (let { from } = options; ;) {
+            const {
+                changes: more,
+                next,
+                compacted,
+            } = await historyPage(this.span, { ...options, from, limit: length - changes.length });
+            changes.push(...more);
+            if (!next || changes.length >= length) return { changes, compacted };
+            from = next;
+        }
+    }
+
+    /** Fetches only those that are new. */
+    async valuesOf(changes) {
+        const puts = changes.filter(({ is_deletion }) => !is_deletion);
+        const values = new Map(puts.map(({ revision }) => [revision, this.values.get(revision)]));
+        const isMissing = ({ revision, is_deletion }) => !is_deletion && values.get(revision) === undefined;
+        const [first, last] = [changes.findIndex(isMissing), changes.findLastIndex(isMissing)];
+        if (first < 0) return values;
+        const from = { key: btoa(this.key), revision: changes[first].revision };
+        const fetched = await this.read({ from, with_values: true }, last - first + 1);
+        fetched.changes.filter(isMissing).forEach(({ revision, value }) => values.set(revision, value));
+        return values;
+    }
+
+    row({ revision, version, is_deletion, author }, value, lines, isNewest, compacted) {
+        // The last value before a compaction can be read only from the compaction's revision on.
+        const readable = BigInt(revision) < compacted ? String(compacted) : revision;
+        const restoring =
+            !is_deletion &&
+            mayWrite(this.key) &&
+            button("Restore", () => undo({ key: this.key }, readable), { "aria-label": `Restore revision ${revision}` });
+        const what = is_deletion ? badge("bad", "Deleted") : h("span.quiet", `version ${whole(version)}, ${size(value?.length)}`);
+        const head = h(
+            "div.row",
+            h("h3", `Revision ${whole(revision)}`),
+            h("span.grow", what),
+            isNewest && !is_deletion ? badge("good", "Current") : restoring,
+        );
+        const [time, user, address] = authorParts(author);
+        const origin = author ? [time, " by ", user, author.address && [" from ", address]] : "Time, user and address are unknown.";
+        return h("div.revision", { "data-id": revision }, head, h("p.author", origin), lines && drawn(lines));
     }
 }

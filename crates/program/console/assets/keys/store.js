@@ -28,7 +28,7 @@ function unlessTooLarge(error) {
 }
 
 /** Without a leader a member can still tell what it has. So can a parent or a site, of keys with several owners. */
-const consistency = () => ({ serializable: !leader() || Boolean(state.cluster.has_sites) });
+export const consistency = () => ({ serializable: !leader() || Boolean(state.cluster.has_sites) });
 
 /** By a read under this prefix: an empty transaction would be answered from a state that lags. */
 export async function presentRevision(prefix) {
@@ -52,13 +52,13 @@ export async function get(key, revision) {
     return kvs && pairOf(kvs[0]);
 }
 
-/** Each item with the present pair of its `key`, if there is one. */
-export async function* lookUp(items, lengthMax = Infinity) {
+/** Each item with the pair of its `key` at a revision, or now, if there is one. */
+export async function* lookUp(items, lengthMax = Infinity, revision = undefined) {
     for (const batch of batches(items, Math.min(lengthMax, state.cluster.txn_ops_max), ({ key }) => key.length)) {
-        const request = { success: batch.map(({ key }) => ({ request_range: { key: btoa(key), ...consistency() } })) };
+        const request = { success: batch.map(({ key }) => ({ request_range: { key: btoa(key), revision, ...consistency() } })) };
         const answer = await etcd("kv/txn", request, batch.length > 1 ? ANSWER_BYTES_MAX : Infinity).catch(unlessTooLarge);
         if (answer) yield* answer.responses.map(({ response_range: { kvs } }, index) => [batch[index], kvs && pairOf(kvs[0])]);
-        else yield* lookUp(batch, Math.ceil(batch.length / 4));
+        else yield* lookUp(batch, Math.ceil(batch.length / 4), revision);
     }
 }
 
@@ -78,8 +78,8 @@ export function* batches(items, lengthMax, weigh) {
 }
 
 /** Adds the values to pairs that were read without, until they turn out to be large. */
-export async function addValues(pairs) {
-    for await (const [pair, present] of lookUp(pairs, VALUES_AT_ONCE)) {
+export async function addValues(pairs, revision) {
+    for await (const [pair, present] of lookUp(pairs, VALUES_AT_ONCE, revision)) {
         Object.assign(pair, present);
         if (bytesOf(pairs) > PAGE_BYTES) return;
     }
@@ -105,9 +105,9 @@ export async function* scan(prefix, options) {
  * A page of the keys and folders right under a prefix, how many keys there are from `from` on, and where the next page begins.
  * A folder is skipped, not read: its size is the difference between the counts of the ranges before and behind it.
  */
-export async function list(prefix, from) {
+export async function list(prefix, from, revision) {
     const entries = [];
-    let [count, revision] = [0, undefined];
+    let count = 0;
     for (let [start, end] of readable(prefix, from)) {
         let unread = null;
         do {

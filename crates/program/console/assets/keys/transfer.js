@@ -1,11 +1,11 @@
 // Export and import, as the JSON of `etcdctl get -w json`: `{"kvs": [{"key": BASE64, "value": BASE64}]}`.
 
-import { excerpt } from "../bytes.js";
 import { h } from "../dom.js";
 import { plural, whole } from "../format.js";
 import { checkbox, dialog, download, field, toast, warning } from "../widgets.js";
 import { checkSize, checkWritable, gather, review } from "./bulk.js";
 import { readImport } from "./importfile.js";
+import { glimpse } from "./kubernetes.js";
 import { bytesOf, lookUp, put, unchanged } from "./store.js";
 
 /** Saves keys and folders as a file. */
@@ -67,5 +67,5 @@ function change(key, value, base) {
     checkWritable(key);
     const [label, tone] = base ? ["Overwrite", "warn"] : ["New", "good"];
     const transaction = { compare: [unchanged(key, base)], success: [put(key, value, base?.lease)] };
-    return { key, label, tone, detail: excerpt(value, 32), ...transaction };
+    return { key, label, tone, detail: glimpse(value, 32), ...transaction };
 }

@@ -82,7 +82,7 @@ function capacity(details) {
     const tone = share >= 1 ? "bad" : share >= QUOTA_WARNED ? "warn" : "accent";
     return answer(
         "Capacity",
-        link("Maintenance", "maintenance"),
+        link("What fills it", "space"),
         h("p.value", size(keys + (state.cluster.sharding?.census?.bytes ?? 0)), h("span.unit", " of data")),
         share === undefined
             ? "No quota"

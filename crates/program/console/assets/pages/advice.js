@@ -3,6 +3,7 @@
 import { ask } from "../api.js";
 import { h } from "../dom.js";
 import { leader, state } from "../state.js";
+import { spaceLink } from "../troubles.js";
 import { badge, card, empty, heading, memberChoice, polled, prose, table } from "../widgets.js";
 
 /**
@@ -36,9 +37,9 @@ const tag = (word) => badge(TONES[word] ?? "neutral", word);
 
 /** @type {(findings: Finding[]) => Node} */
 function doctor(findings) {
-    const rows = findings.map(({ severity, what, remedy }) => [
+    const rows = findings.map(({ code, severity, what, remedy }) => [
         tag(severity),
-        [h("p.prose", prose(what)), h("small.prose", prose(remedy))],
+        [h("p.prose", prose(what)), h("small.prose", prose(remedy)), spaceLink(code)],
     ]);
     return card("Doctor", rows.length ? table("Findings", ["Severity", "Finding"], rows) : empty("Nothing is wrong."));
 }

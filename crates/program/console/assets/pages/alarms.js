@@ -4,7 +4,7 @@ import { etcd } from "../api.js";
 import { bundleButton } from "../bundle.js";
 import { h } from "../dom.js";
 import { state } from "../state.js";
-import { checked, troubles } from "../troubles.js";
+import { checked, spaceLink, troubles } from "../troubles.js";
 import { badge, button, card, dialog, heading, live, prose } from "../widgets.js";
 
 export default (_, signal) => {
@@ -15,7 +15,7 @@ export default (_, signal) => {
     ];
 };
 
-function raised({ tone, title, detail, effect, remedy, command, alarm }) {
+function raised({ tone, code, title, detail, effect, remedy, command, alarm }) {
     return card(
         [
             title,
@@ -26,6 +26,7 @@ function raised({ tone, title, detail, effect, remedy, command, alarm }) {
             "div.padded.stack",
             h("p", prose(`${detail} ${effect}`)),
             h("p", h("strong", "What to do: "), prose(remedy)),
+            spaceLink(code),
             command && h("pre", command),
         ),
     );

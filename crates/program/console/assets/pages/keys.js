@@ -1,14 +1,18 @@
 // Keys by prefix, with `/` between folders; search; and what is done with a selection.
 
-import { excerpt, spell, unspell } from "../bytes.js";
+import { spell, unspell } from "../bytes.js";
 import { h, patch } from "../dom.js";
 import { plural, size, whole } from "../format.js";
+import { deletedKeys } from "../keys/deleted.js";
 import { crumbs, detail, keyLink } from "../keys/detail.js";
 import { create } from "../keys/edit.js";
+import { glimpse } from "../keys/kubernetes.js";
+import { momentField, momentName, parseMoment, revisionAt } from "../keys/past.js";
 import { mayWriteSome } from "../keys/rights.js";
 import { Selection } from "../keys/selection.js";
 import { addValues, list, scan } from "../keys/store.js";
 import { importKeys } from "../keys/transfer.js";
+import { undo } from "../keys/undo.js";
 import {
     badge,
     button,
@@ -32,17 +36,24 @@ const MATCHES_MAX = 200;
 /** How much of a value is shown before a match. */
 const LEAD_BYTES = 20;
 
-export default (params, signal) => {
-    if (params.key) return detail(unspell(params.key), signal);
+export default async (params, signal) => {
+    const past = await pastOf(params);
+    if (params.key) return detail(unspell(params.key), past, signal);
     const [prefix, from, search] = [params.prefix, params.from, params.search].map((text) => unspell(text ?? ""));
-    const selection = new Selection(params, signal);
-    const results = search
-        ? searching({ prefix, search, inValues: Boolean(params.values) }, selection, signal)
-        : browsing(prefix, from, selection, signal);
-    const exporting = button("Export all", () => selection.exportAll());
-    const writing = [button("Import", importKeys), button("New key", () => create(prefix), { class: "primary" })];
+    const { revision } = past;
+    // A selection is exported and changed as it is now, so the past has none.
+    const selection = past.text ? null : new Selection(params, signal);
+    const results = () =>
+        search
+            ? searching({ prefix, search, inValues: Boolean(params.values), revision }, selection, signal)
+            : browsing({ prefix, from, revision }, selection, signal);
+    const exporting = selection && button("Export all", () => selection.exportAll());
+    const writing = [
+        button("Undo…", () => undo({ key: prefix, isFolder: true }, revision ?? past.text)),
+        selection && [button("Import", importKeys), button("New key", () => create(prefix), { class: "primary" })],
+    ];
     return [
-        heading("Keys", crumbs(prefix), exporting, mayWriteSome() ? writing : badge("neutral", "Read-only")),
+        heading("Keys", crumbs(prefix, "keys", revision), exporting, mayWriteSome() ? writing : badge("neutral", "Read-only")),
         staleness(signal),
         form(
             "filters",
@@ -50,47 +61,67 @@ export default (params, signal) => {
             field("Prefix", textInput("prefix", params.prefix)),
             field("Containing", textInput("search", params.search)),
             checkbox("In values too", { name: "values", checked: Boolean(params.values) }),
+            momentField("As of", past.text),
             h("button", "Find"),
         ),
-        results,
-        selection.bar,
+        past.notice,
+        !past.isRefused && results(),
+        selection?.bar,
     ];
 };
 
-function browsing(prefix, from, selection, signal) {
-    selection.all = [{ key: prefix, isFolder: true }];
-    return polled(signal, REFRESH_MS, async () => {
-        const { entries, count, next } = await list(prefix, from);
-        await addValues(entries.filter((entry) => !entry.isFolder));
-        const page = (text, start) => link(text, "keys", { prefix: spell(prefix), from: spell(start) });
+/** The `revision` that the parameter `at` means, and a `notice` that says so, or why it means none. */
+async function pastOf({ at: text, ...rest }) {
+    if (!text) return {};
+    try {
+        const moment = parseMoment(text);
+        const revision = await revisionAt(moment);
+        const notice = h("p.notice.accent.row", `As of ${momentName(revision, moment)}.`, link("Show the present", "keys", rest));
+        return { text, revision, notice };
+    } catch (error) {
+        return { text, notice: problem(error), isRefused: true };
+    }
+}
+
+function browsing({ prefix, from, revision }, selection, signal) {
+    if (selection) selection.all = [{ key: prefix, isFolder: true }];
+    const deleted = !revision && !from && deletedKeys(prefix, signal);
+    let wasEmpty = false;
+    const area = polled(signal, REFRESH_MS, async () => {
+        const { entries, count, next } = await list(prefix, from, revision);
+        await addValues(
+            entries.filter((entry) => !entry.isFolder),
+            revision,
+        );
+        // A folder that is empty, or has just become so, says why.
+        if (deleted && !count && !wasEmpty) deleted.search();
+        wasEmpty = !count;
+        const page = (text, start) => link(text, "keys", { prefix: spell(prefix), from: spell(start), at: revision });
         const title = [
             plural(count, "key") + (from && " from here on"),
             from && page("First page", ""),
             next && page("Next page", next),
         ];
-        return card(
-            title,
-            entries.length
-                ? listing(
-                      entries.map((entry) => brief(entry)),
-                      prefix,
-                      selection,
-                  )
-                : empty("No keys here."),
-        );
+        const briefs = entries.map((entry) => brief(entry));
+        return card(title, entries.length ? listing(briefs, { prefix, revision }, selection) : empty("No keys here."));
     });
+    return [area, deleted];
 }
 
-function searching({ prefix, search, inValues }, selection, signal) {
+function searching({ prefix, search, inValues, revision }, selection, signal) {
     const [area, matches] = [h("div.stack"), []];
-    let [searched, isStopped] = [0, false];
+    let [searched, isStopped, isComplete] = [0, false, false];
     const show = (status, error) => {
         const title = [`${whole(matches.length)} found in ${plural(searched, "key")}`, status];
-        const none = empty(selection.all ? "No match." : "No match so far.");
-        patch(area, error && problem(error), card(title, matches.length ? listing(matches, prefix, selection) : none));
+        const none = empty(isComplete ? "No match." : "No match so far.");
+        patch(
+            area,
+            error && problem(error),
+            card(title, matches.length ? listing(matches, { prefix, revision }, selection) : none),
+        );
     };
     const run = async () => {
-        for await (const pairs of scan(prefix, { keys_only: !inValues })) {
+        for await (const pairs of scan(prefix, { keys_only: !inValues, revision })) {
             for (const pair of pairs) {
                 if (matches.length === MATCHES_MAX) return show(badge("warn", "Stopped: narrow the search"));
                 if (pair.key.includes(search) || pair.value?.includes(search)) matches.push(brief(pair, search));
@@ -99,9 +130,10 @@ function searching({ prefix, search, inValues }, selection, signal) {
             if (isStopped || signal.aborted) return show(badge("warn", "Stopped"));
             show(button("Stop", () => (isStopped = true)));
         }
-        selection.all = matches;
+        isComplete = true;
+        if (selection) selection.all = matches;
         if (!inValues) {
-            await addValues(matches);
+            await addValues(matches, revision);
             matches.forEach((match) => Object.assign(match, brief(match, search)));
         }
         show(badge("good", "Complete"));
@@ -114,15 +146,15 @@ function searching({ prefix, search, inValues }, selection, signal) {
 function brief({ value, ...entry }, search = "") {
     if (value === undefined) return entry;
     const from = Math.max(0, value.indexOf(search) - LEAD_BYTES);
-    return { ...entry, value: undefined, bytes: value.length, text: excerpt(value, 80, from) };
+    return { ...entry, value: undefined, bytes: value.length, text: glimpse(value, 80, from) };
 }
 
-function listing(entries, prefix, selection) {
+function listing(entries, { prefix, revision }, selection) {
     const rows = entries.map((entry) => {
         const { key, isFolder } = entry;
         const name = spell(key.slice(prefix.lastIndexOf("/") + 1) || key);
-        const target = isFolder ? h("code.bytes.folder", link(name, "keys", { prefix: spell(key) })) : keyLink(key, name);
-        const first = h("div.check", selection.checkbox(entry), target);
+        const folder = () => h("code.bytes.folder", link(name, "keys", { prefix: spell(key), at: revision }));
+        const first = h("div.check", selection?.checkbox(entry), isFolder ? folder() : keyLink(key, name, revision));
         if (isFolder) return [first, h("span.quiet", plural(entry.count, "key"))];
         return [first, h("code.excerpt", entry.text), size(entry.bytes), whole(entry.version), whole(entry.mod_revision)];
     });

@@ -1,10 +1,11 @@
 // Changes under a prefix, as they happen.
 
 import { watch } from "../api.js";
-import { excerpt, unspell } from "../bytes.js";
+import { unspell } from "../bytes.js";
 import { h, patch } from "../dom.js";
 import { clock, plural, whole } from "../format.js";
 import { keyLink } from "../keys/detail.js";
+import { glimpse } from "../keys/kubernetes.js";
 import { readable } from "../keys/rights.js";
 import { rangeOf } from "../keys/store.js";
 import { badge, button, card, empty, field, form, go, heading, problem, repeat, table, textInput } from "../widgets.js";
@@ -54,7 +55,7 @@ function summary({ type, kv }) {
         isDelete: type === "DELETE",
         key: atob(kv.key),
         revision: kv.mod_revision,
-        value: excerpt(atob(kv.value ?? "")),
+        value: glimpse(atob(kv.value ?? "")),
     };
 }
 
