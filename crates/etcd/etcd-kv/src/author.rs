@@ -7,7 +7,7 @@
 //!
 //! Left out: backups, which are etcd's databases and have no index.
 
-use std::net::{IpAddr, SocketAddr};
+use core::net::{IpAddr, SocketAddr};
 
 use bytes::{Buf, BufMut};
 use prost::encoding::{

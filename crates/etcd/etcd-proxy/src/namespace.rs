@@ -130,7 +130,7 @@ impl Namespace {
                 }
                 (FieldKind::Bytes, "key") => put(&mut out, field.number, &self.key(key)),
                 (FieldKind::Bytes, "name" | "prefix") => {
-                    put(&mut out, field.number, &self.key(name))
+                    put(&mut out, field.number, &self.key(name));
                 }
                 _ => {}
             }
