@@ -56,6 +56,7 @@ async function checkCalls(demo, { root, reader }) {
       { steps: { recording: 1, from: 0 } },
       { ranking: samples },
       { heat: samples },
+      { clients: { order: "CALLS" } },
     ].map(ask),
     ...["support_bundle", handOver, { move_leader: { to: cluster.serving } }, { regions: {} }, { locks: { from: "" } }],
     ...[undefined, { mode: "paused" }].map((body) => ({ placement: { route: "quorate/scheduler", body } })),
@@ -126,7 +127,7 @@ async function walkAsReader(tab, beforeTeam) {
   await tab.see("permission denied");
   await tab.open("watch");
   await tab.see("Watching");
-  for (const page of ["settings", "workload", "regions", "users"]) {
+  for (const page of ["settings", "workload", "clients", "regions", "users"]) {
     await tab.open(page);
     await tab.see("needs the role root");
   }

@@ -9,6 +9,7 @@ import { parseArgs } from "node:util";
 import access from "./access.mjs";
 import actions from "./actions.mjs";
 import answers from "./answers.mjs";
+import clients from "./clients.mjs";
 import { failures, monitoring } from "./cluster.mjs";
 import { Demo } from "./demo.mjs";
 import importFile from "./importfile.mjs";
@@ -53,7 +54,7 @@ try {
   demo.load();
   await tab.start(browser, demo, options);
   await tab.page.goto(demo.console);
-  const steps = [keys, answers, selection, importFile, monitoring, overview, workload, actions, regions, access, failures];
+  const steps = [keys, answers, selection, importFile, monitoring, overview, workload, clients, actions, regions, access, failures];
   for (const [name, step] of steps.flatMap(Object.entries)) {
     if (name.match(options.only)) await run(name, step);
   }

@@ -22,6 +22,9 @@ mod bft_recovery;
 #[path = "programs/chart.rs"]
 mod chart;
 #[cfg(test)]
+#[path = "programs/clients.rs"]
+mod clients;
+#[cfg(test)]
 #[path = "programs/command_line.rs"]
 mod command_line;
 #[cfg(test)]

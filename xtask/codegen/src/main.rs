@@ -14,13 +14,14 @@ use std::{
 
 use anyhow::{Context, Result, bail};
 
-const FILES: [&str; 9] = [
+const FILES: [&str; 10] = [
     "etcdserverpb/rpc.proto",
     "v3lockpb/v3lock.proto",
     "v3electionpb/v3election.proto",
     "grpc/health/v1/health.proto",
     "grpc/reflection/v1/reflection.proto",
     "quorate/advice.proto",
+    "quorate/clients.proto",
     "quorate/inspect.proto",
     "quorate/keys.proto",
     "quorate/upgrade.proto",

@@ -12,6 +12,7 @@
 //! for the mapping.
 
 use quorate_etcd_kv::{RequestError, auth::AuthError};
+use quorate_rpc::activity::RefusalKind;
 use tonic::{Code, Status};
 
 use crate::backend::{MembersError, ServerError};
@@ -198,6 +199,28 @@ pub fn status_of(error: &ServerError) -> Status {
     named.into()
 }
 
+/// The kind of refusal that `status` is; `None` for a mistake in a request, and for a failure of the
+/// cluster. As for clients, its text identifies an error.
+pub(crate) fn refusal_kind(status: &Status) -> Option<RefusalKind> {
+    use EtcdError::{AuthFailed, NoSpace, RequestTooLarge, TooManyOps, TooManyRequests, UserEmpty};
+    let is = |errors: &[EtcdError]| errors.iter().any(|it| it.text() == status.message());
+    let is_exhausted = status.code() == Code::ResourceExhausted;
+    let is_denied = matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated);
+    let is_full = || {
+        let full = [ServerError::TooManyLeases, ServerError::TooManyAlarms, AuthError::Full.into()];
+        full.iter().any(|error| status_of(error).message() == status.message())
+    };
+    if is_denied || is(&[UserEmpty, AuthFailed]) {
+        Some(RefusalKind::Denied)
+    } else if is(&[NoSpace]) {
+        Some(RefusalKind::OverQuota)
+    } else if is(&[TooManyRequests]) || (is_exhausted && is_full()) {
+        Some(RefusalKind::TooMany)
+    } else {
+        (is_exhausted || is(&[RequestTooLarge, TooManyOps])).then_some(RefusalKind::TooLarge)
+    }
+}
+
 fn auth_refusal(error: AuthError) -> Status {
     Status::from(match error {
         AuthError::RootUserMissing => EtcdError::RootUserNotExist,
@@ -277,6 +300,23 @@ mod tests {
             .collect();
         let expected: Vec<&str> = WIRE.lines().filter(|line| !line.starts_with('#')).collect();
         assert_eq!(table, expected);
+    }
+
+    #[test]
+    fn refusals_are_told_from_mistakes_and_failures() {
+        for (error, kind) in [
+            (AuthError::PermissionDenied.into(), Some(RefusalKind::Denied)),
+            (AuthError::Failed.into(), Some(RefusalKind::Denied)),
+            (ServerError::Request(RequestError::NoSpace), Some(RefusalKind::OverQuota)),
+            (ServerError::RequestTooLarge, Some(RefusalKind::TooLarge)),
+            (ServerError::TxnTooHeavy(1), Some(RefusalKind::TooLarge)),
+            (ServerError::TooManyRequests, Some(RefusalKind::TooMany)),
+            (ServerError::TooManyLeases, Some(RefusalKind::TooMany)),
+            (ServerError::Request(RequestError::Compacted), None),
+            (ServerError::NoLeader, None),
+        ] {
+            assert_eq!(refusal_kind(&status_of(&error)), kind, "{error}");
+        }
     }
 
     #[test]

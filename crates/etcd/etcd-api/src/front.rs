@@ -14,7 +14,8 @@ use parking_lot::Mutex;
 use quorate_etcd_kv::{Command, Cost, Reply, auth::Caller};
 use quorate_etcd_proto::etcdserverpb::ResponseHeader;
 use quorate_rpc::{
-    CallReporting, ClientConnection, ClientInfo, ClientTransport, ServiceLimits,
+    CallReporting, ClientConnection, ClientInfo, ClientTransport, ServiceLimits, Status,
+    activity::RequestFacts,
     admission::{ClientId, Load, Permit},
     trace::OpenSpan,
 };
@@ -27,7 +28,7 @@ use crate::{
     auth::{AuthSettings, Authenticator, audit::Subject},
     backend::{Admitted, Backend, ServerError},
     dyn_backend::DynBackend,
-    errors::EtcdError,
+    errors::{EtcdError, refusal_kind},
     handle::{advice::AdviceService, freshness::Freshness, tikv_clients::TikvSide},
     http::{HttpAccess, Site},
     layers::{self, LevelMetadata, WriteRoute},
@@ -238,6 +239,19 @@ impl Front {
     /// A front for the client of `connection`.
     pub(crate) fn on_connection(&self, connection: Arc<ClientConnection>) -> Self {
         Self { client: connection.id, connection, leases: Arc::default(), ..self.for_caller(None) }
+    }
+
+    /// The caller's name; empty if the call names none.
+    pub(crate) fn user(&self) -> &str {
+        self.caller.as_ref().map_or("", |caller| &caller.user)
+    }
+
+    /// Counts and logs the error of a call whose key is not known, if it is a refusal.
+    pub(crate) fn report_refusal(&self, method: &'static str, user: &str, status: &Status) {
+        if let Some(kind) = refusal_kind(status) {
+            let request = RequestFacts { method, user, ..RequestFacts::default() };
+            self.connection.report_refusal(kind, request, status.message());
+        }
     }
 
     /// Begins a step of this call, if the call is sampled.

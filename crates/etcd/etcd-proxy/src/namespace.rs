@@ -59,6 +59,12 @@ impl Namespace {
 
     /// Adds the prefix to the keys of an encoded request.
     pub(crate) fn request(&self, rpc: &Rpc, request: Bytes) -> Result<Bytes, Status> {
+        // The answer names the keys, users and addresses of all namespaces.
+        if !self.0.is_empty() && rpc.path.starts_with("/quorate.Clients/") {
+            return Err(Status::permission_denied(
+                "a proxy with --namespace does not list a member's clients: connect to the member",
+            ));
+        }
         self.apply(rpc, rpc.request, request, Direction::Request)
     }
 
@@ -216,6 +222,14 @@ mod tests {
         let history = sent("/quorate.Keys/History", &all).unwrap();
         assert_eq!((history.key, history.range_end), ("ns/\0".into(), "ns0".into()));
         assert_eq!(sent("/quorate.Keys/Usage", &UsageRequest::default()).unwrap().prefix, "ns/");
+    }
+
+    #[test]
+    fn clients_are_not_listed_through_a_namespace() {
+        let rpc = schema::rpc("/quorate.Clients/List").unwrap();
+        let refusal = Namespace::new("ns/").request(rpc, Bytes::new()).unwrap_err();
+        assert_eq!(refusal.code(), tonic::Code::PermissionDenied);
+        assert!(Namespace::default().request(rpc, Bytes::new()).is_ok());
     }
 
     #[test]

@@ -19,7 +19,7 @@ const SECTIONS = [
     {
         title: "Performance",
         icon: "M2 2v12h12M5 10l3-4 2 2 4-5",
-        pages: { load: "Load and latency", workload: "Workload", heatmap: "Heat map" },
+        pages: { load: "Load and latency", workload: "Workload", heatmap: "Heat map", clients: "Clients" },
     },
     {
         title: "Key space",

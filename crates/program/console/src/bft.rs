@@ -123,6 +123,19 @@ impl BftConsole {
                 self.handle.confirm_root(visitor.caller.as_ref()).await?;
                 Ok(json!(self.settings))
             }
+            Call::Ask { member, question: Question::Clients { order } }
+                if calls::member_id(&member)? == self.handle.identity().member_id =>
+            {
+                self.handle.confirm_root(visitor.caller.as_ref()).await?;
+                let list = move || {
+                    let (metrics, watches) = (&console.metrics, console.handle.watches());
+                    quorate_etcd_api::handle::clients::as_json(metrics, watches, &order)
+                };
+                let list = async { tokio::task::spawn_blocking(list).await };
+                let list = self.turns.questions.turn(user, list).await?;
+                let list = list.map_err(|_| Status::internal("the list was not finished"))?;
+                list.map_err(Status::invalid_argument)
+            }
             Call::Ask { member, question } => {
                 let ask = console.ask(calls::member_id(&member)?, question);
                 self.turns.questions.turn(user, ask).await?.map_err(Status::unavailable)
@@ -239,7 +252,7 @@ impl Respondent for BftConsole {
                 Ok(history.lock().samples(now, Duration::from_secs(seconds)))
             }
             Ok(Question::Events) => Ok(json!(self.events.recent())),
-            Ok(Question::Settings | Question::Process) => {
+            Ok(Question::Settings | Question::Process | Question::Clients { .. }) => {
                 Err("with --consensus bft, open that member's own console")
             }
             Ok(_) | Err(_) => Err(NOT_SERVED),

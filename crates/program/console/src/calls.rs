@@ -107,7 +107,8 @@ pub(crate) fn rights(handle: &impl Backend, visitor: &SiteVisitor) -> Value {
 pub(crate) fn audit(visitor: &SiteVisitor, subject: &str, outcome: &Result<Value, Status>) {
     let (user, error) = (visitor.user.as_deref(), outcome.as_ref().err().map(Status::message));
     let subject = format!("{subject:.COMPLAINT_CHARS_MAX$}");
-    tracing::info!(method = "Console", user, subject, error, "audit");
+    let remote = visitor.remote.map(tracing::field::display);
+    tracing::info!(method = "Console", user, remote, subject, error, "audit");
 }
 
 impl Console {

@@ -48,6 +48,7 @@ const FILES: &[(&str, &str)] = embedded![
     "pages.css",
     "pages/advice.js",
     "pages/alarms.js",
+    "pages/clients.js",
     "pages/cluster.js",
     "pages/consensus.js",
     "pages/events.js",

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use quorate_duties::DiskRoom;
 use quorate_etcd_api::{
     backend::Backend,
+    handle::clients,
     metrics::{Gauge, Labelled, Metrics, PeerMetrics},
 };
 use quorate_etcd_member::BackupMetrics;
@@ -49,6 +50,8 @@ pub(crate) enum Question {
     Ranking(SampleQuery),
     /// Its part of the heat map.
     Heat(SampleQuery),
+    /// Its clients' connections, in an order of `quorate.ClientsRequest`.
+    Clients { order: String },
     /// The transactions that wait for a lock at its store.
     LockWaits,
     /// Asks the leader to transfer leadership, on behalf of this user and auth revision. A browser
@@ -72,7 +75,7 @@ impl Question {
             | Self::Settings
             | Self::Process
             | Self::LockWaits => 5,
-            Self::Ranking(_) | Self::Heat(_) => 10,
+            Self::Ranking(_) | Self::Heat(_) | Self::Clients { .. } => 10,
             Self::Record | Self::Steps { .. } | Self::HandOver { .. } => 60,
         })
     }
@@ -147,6 +150,9 @@ impl Console {
             Question::Heat(query) => {
                 let samples = self.workload.lock().clone();
                 workload::heat(&samples, self.opened.elapsed(), &query)
+            }
+            Question::Clients { order } => {
+                clients::as_json(&self.metrics, self.handle.watches(), &order)
             }
             Question::LockWaits => Ok(self.store().map_or(json!([]), |store| store.lock_waits())),
             Question::HandOver { to, caller } => self.hand_over(to, caller),

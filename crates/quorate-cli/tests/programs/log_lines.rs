@@ -1,4 +1,5 @@
-//! Every line that members log through elections and membership changes is readable by people.
+//! Every line that members log through elections and membership changes is readable by people,
+//! and one about a request says whose it was.
 
 use std::{fs, path::Path};
 
@@ -6,7 +7,8 @@ use rustix::process::Signal;
 use serde_json::{Map, Value};
 
 use crate::process::{
-    Program, cluster_flag, ctl_at_last, free_ports, port_flags, quorate, text, wait_logged,
+    Program, cluster, cluster_flag, ctl, ctl_at_last, free_ports, port_flags, quorate, text,
+    wait_logged,
 };
 
 /// Checks the lines of one log. `members` are hexadecimal ids, each with all its valid names.
@@ -141,6 +143,46 @@ fn through_elections_and_changes_of_members_no_line_has_rust_or_a_bare_id() {
     let removed = format!("{}=n{leader}", ids[leader]);
     for wanted in ["lost connection to peer", "member promote", "was removed from its", &removed] {
         assert!(logs.concat().contains(wanted), "no {wanted:?}");
+    }
+}
+
+#[test]
+fn lines_about_requests_name_user_address_and_key_and_no_secret() {
+    let home = tempfile::tempdir().unwrap();
+    let flags = "--bcrypt-cost=4 --log-level=debug --warning-unary-request-duration=1ns \
+                 --max-request-bytes=2000";
+    let (_members, endpoint) = cluster(home.path(), &["a"], |_| flags.to_owned());
+    let run = |line: &str| ctl(&endpoint, &line.split(' ').collect::<Vec<_>>());
+    ctl_at_last(&endpoint, &["user", "add", "root:secret"]);
+    for line in ["user grant-role root root", "user add ann:secret", "auth enable"] {
+        run(line).unwrap();
+    }
+    run("--user=root:secret put slow\n secret").unwrap();
+    run("--user=root:secret role add app").unwrap();
+    run(&format!("--user=root:secret put large {}", "secret".repeat(500))).unwrap_err();
+    for line in ["put write secret", "get read --prefix", "watch watched", "user list"] {
+        run(&format!("--user=ann:secret {line}")).unwrap_err();
+    }
+    run("--user=ann:other-secret get key").unwrap_err();
+    let path = home.path().join("a.log");
+    wait_logged(&path, "log in as ann");
+    let log = fs::read_to_string(path).unwrap();
+    assert!(!log.contains("secret"), "{log}");
+    let lines: Vec<Value> = log.lines().flat_map(serde_json::from_str).collect();
+    for (message, user, field, text) in [
+        ("request stats", Some("root"), "key", r"slow\n"),
+        ("request refused", Some("root"), "key", "large"),
+        ("request refused", Some("ann"), "key", "write"),
+        ("request refused", Some("ann"), "range-end", "reae"),
+        ("request refused", Some("ann"), "key", "watched"),
+        ("audit", Some("root"), "subject", "role add app"),
+        ("audit: refused", Some("ann"), "method", "UserList"),
+        ("audit: refused", None, "subject", "log in as ann"),
+    ] {
+        let line = lines.iter().find(|line| line["msg"] == message && line[field] == text);
+        let line = line.unwrap_or_else(|| panic!("no {message:?} with {text:?} in {log}"));
+        assert_eq!(line["user"].as_str(), user, "{line}");
+        assert!(line["remote"].as_str().unwrap().starts_with("127.0.0.1:"), "{line}");
     }
 }
 

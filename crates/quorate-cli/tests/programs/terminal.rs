@@ -80,12 +80,13 @@ fn a_start_tells_version_addresses_and_flags_that_differ_from_the_first() {
 }
 
 #[test]
-fn the_debug_log_follows_a_call_and_shows_no_data() {
+fn the_debug_log_follows_a_call_and_shows_no_value() {
     let (home, port) = (tempfile::tempdir().unwrap(), free_ports());
     let (mut server, _) = start_with(home.path(), port, &["--log-level=debug"]);
-    ctl(&format!("127.0.0.1:{port}"), &["put", "secret", "secret", "--lease=7"]).unwrap_err();
+    ctl(&format!("127.0.0.1:{port}"), &["put", "door", "secret", "--lease=7"]).unwrap_err();
     let log = lines_until(&mut server.stderr, "refused a call").join("\n");
-    for wanted in ["a client connected", r#""method":"Put""#, "lease not found"] {
+    for wanted in ["a client connected", r#""method":"Put""#, r#""key":"door""#, "lease not found"]
+    {
         assert!(log.contains(wanted) && !log.contains("secret"), "{wanted}: {log}");
     }
 }

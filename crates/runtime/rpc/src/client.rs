@@ -6,6 +6,7 @@ use tokio_rustls::rustls::pki_types::CertificateDer;
 
 use crate::{
     ClientTransport,
+    activity::ClientActivity,
     admission::{ClientId, MemoryAccount},
     spread::Lending,
 };
@@ -55,8 +56,18 @@ pub struct ClientConnection {
     pub info: ClientInfo,
     /// Services charge the memory that they hold for this client here.
     pub account: Arc<MemoryAccount>,
+    /// Its calls so far.
+    pub activity: Arc<ClientActivity>,
     /// The limits, budgets and metrics of all connections.
     pub transport: Arc<ClientTransport>,
     /// `None`: all its work stays on its thread.
     pub(crate) lending: Option<Lending>,
+}
+
+/// The calls that other threads run end after the socket is closed, and may turn out slow. So a
+/// connection is listed as open until the last of them has ended.
+impl Drop for ClientConnection {
+    fn drop(&mut self) {
+        self.transport.metrics.clients.close(&self.activity);
+    }
 }

@@ -6,6 +6,7 @@
 //! - [`grpc`]: framing, compression, deadlines, and the [`GrpcCall`](grpc::GrpcCall) that a service
 //!   gets;
 //! - [`admission`]: the memory budget of all connections, and a semaphore that is fair to clients;
+//! - [`activity`]: each connection's calls, and the log lines about slow and refused ones;
 //! - [`metrics`], [`trace`] and [`sampling`]: counts, spans and samples of calls.
 //!
 //! # Writing a service
@@ -65,6 +66,7 @@
 //!
 //! `tests/it/two_services.rs` also shows server streams and HTTP routes.
 
+pub mod activity;
 pub mod admission;
 mod body;
 mod client;

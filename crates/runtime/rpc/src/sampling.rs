@@ -6,7 +6,7 @@
 //! weights stay unbiased at any rate. A request that is neither sampled nor among the slowest costs
 //! two clock readings and a random number; it takes no lock and writes no shared memory.
 //!
-//! The sampler is off until it is first drained, so a process without a console pays nothing.
+//! The sampler is off until it is first drained, so a process without a console keeps nothing.
 
 use std::{
     net::SocketAddr,
@@ -17,14 +17,15 @@ use std::{
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use crate::ClientConnection;
+use crate::{
+    ClientConnection,
+    activity::{RequestFacts, cut_key, cut_name},
+};
 
 /// The maximum number of samples between two drains.
 const REQUEST_SAMPLES_MAX: usize = 512;
 /// The number of slowest requests kept between two drains.
 const SLOW_REQUESTS_MAX: usize = 8;
-/// The bytes kept of a key, and of a user's name.
-pub const SAMPLED_BYTES_MAX: usize = 128;
 
 /// The API of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -111,7 +112,10 @@ impl RequestSampler {
     }
 
     fn record(&self, took: Duration, describe: impl FnOnce() -> RequestSample) {
-        let stride = self.stride.load(Relaxed).max(1);
+        let stride = self.stride.load(Relaxed);
+        if stride == 0 {
+            return;
+        }
         let is_sampled = fastrand::u32(..) & (stride - 1) == 0;
         let is_slow = nanoseconds(took) > self.slow_ns.load(Relaxed);
         if !is_sampled && !is_slow {
@@ -142,69 +146,106 @@ fn nanoseconds(time: Duration) -> u64 {
     time.as_nanos().try_into().unwrap_or(u64::MAX)
 }
 
-/// A request under way, which is offered to the sampler when it is dropped. Unless it
-/// [`succeed`](Self::succeed)ed, it has failed or was canceled by its client.
+/// A request under way. When it ends, it is offered to the sampler and, if it was slow, logged. One
+/// that is dropped has failed.
 #[derive(Debug)]
 pub struct TimedRequest<'a> {
     connection: &'a ClientConnection,
     begun: Instant,
     api: SampledApi,
     method: &'static str,
-    has_failed: bool,
-    /// The user, if the request names one.
-    pub user: Option<&'a str>,
+    has_ended: bool,
+    /// The user; empty if the request names none.
+    pub user: &'a str,
     /// Its first key.
     pub key: Option<Bytes>,
+    /// The end of that key's range.
+    pub range_end: Option<Bytes>,
     /// Whether it may change something.
     pub is_write: bool,
+    /// Whether it may wait for other clients, and so is never slow.
+    pub may_wait: bool,
+    /// Whether it is offered to the sampler.
+    pub is_sampled: bool,
     /// The size of the request.
     pub bytes: usize,
 }
 
 impl ClientConnection {
-    /// Begins to time a request of this client. `None` while the sampler is off.
-    pub fn time_request(&self, api: SampledApi, method: &'static str) -> Option<TimedRequest<'_>> {
-        (self.transport.metrics.sampler.stride.load(Relaxed) > 0).then(|| TimedRequest {
+    /// Times a request of this client that has `begun`.
+    pub fn time_request(
+        &self,
+        api: SampledApi,
+        method: &'static str,
+        begun: Instant,
+    ) -> TimedRequest<'_> {
+        TimedRequest {
             connection: self,
-            begun: Instant::now(),
+            begun,
             api,
             method,
-            has_failed: true,
-            user: None,
+            has_ended: false,
+            user: "",
             key: None,
+            range_end: None,
             is_write: false,
+            may_wait: false,
+            is_sampled: true,
             bytes: 0,
-        })
+        }
     }
 }
 
 impl TimedRequest<'_> {
-    /// Marks the request as answered with this many bytes.
+    /// The facts that identify it in the log.
+    pub fn facts(&self) -> RequestFacts<'_> {
+        RequestFacts {
+            method: self.method,
+            user: self.user,
+            key: self.key.as_deref().unwrap_or_default(),
+            range_end: self.range_end.as_deref().unwrap_or_default(),
+        }
+    }
+
+    /// Ends the request as answered with this many bytes.
     pub fn succeed(mut self, response_bytes: usize) {
-        self.has_failed = false;
         self.bytes = self.bytes.saturating_add(response_bytes);
+        self.end(None);
+    }
+
+    /// Ends the request with an error, whose text must hold no value.
+    pub fn fail(mut self, error: &str) {
+        self.end(Some(error));
+    }
+
+    fn end(&mut self, error: Option<&str>) {
+        self.has_ended = true;
+        let (took, client) = (self.begun.elapsed(), &self.connection.info);
+        self.connection.report_end(self.facts(), took, error, self.may_wait);
+        if !self.is_sampled {
+            return;
+        }
+        let user = Some(self.user).filter(|name| !name.is_empty());
+        self.connection.transport.metrics.sampler.record(took, || RequestSample {
+            api: self.api,
+            method: self.method,
+            key: self.key.as_deref().map(|key| cut_key(key).into()),
+            user: user.or(client.common_name.as_deref()).map(|name| cut_name(name).into()),
+            remote: client.remote,
+            is_write: self.is_write,
+            has_failed: error.is_some(),
+            bytes: self.bytes,
+            took,
+            weight: 1,
+        });
     }
 }
 
 impl Drop for TimedRequest<'_> {
     fn drop(&mut self) {
-        let (took, client) = (self.begun.elapsed(), &self.connection.info);
-        let user = self.user.filter(|name| !name.is_empty()).or(client.common_name.as_deref());
-        let cut_name = |name: &str| {
-            name.get(..name.floor_char_boundary(SAMPLED_BYTES_MAX)).unwrap_or_default().into()
-        };
-        self.connection.transport.metrics.sampler.record(took, || RequestSample {
-            api: self.api,
-            method: self.method,
-            key: self.key.as_deref().map(|key| key.get(..SAMPLED_BYTES_MAX).unwrap_or(key).into()),
-            user: user.map(cut_name),
-            remote: client.remote,
-            is_write: self.is_write,
-            has_failed: self.has_failed,
-            bytes: self.bytes,
-            took,
-            weight: 1,
-        });
+        if !self.has_ended {
+            self.end(Some("the client canceled the call, or its deadline passed"));
+        }
     }
 }
 
@@ -213,7 +254,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::{ClientInfo, ClientTransport};
+    use crate::{ClientInfo, ClientTransport, activity::NAME_BYTES_MAX};
 
     fn sample(method: &'static str, took: Duration) -> RequestSample {
         RequestSample {
@@ -258,17 +299,18 @@ mod tests {
     fn abandoned_request_is_sampled_with_its_key_and_user_cut() {
         let transport = Arc::new(ClientTransport::default());
         let connection = transport.connect(ClientInfo::default());
-        assert!(connection.time_request(SampledApi::Tikv, "RawGet").is_none());
-        transport.metrics.sampler.drain();
+        let begin = || connection.time_request(SampledApi::Tikv, "RawGet", Instant::now());
+        drop(begin());
+        assert!(transport.metrics.sampler.drain().samples.is_empty());
         let name = "€".repeat(100);
-        let mut request = connection.time_request(SampledApi::Tikv, "RawGet").unwrap();
-        (request.key, request.user) = (Some(vec![7; 1000].into()), Some(name.as_str()));
+        let mut request = begin();
+        (request.key, request.user) = (Some(vec![7; 1000].into()), name.as_str());
         drop(request);
-        connection.time_request(SampledApi::Tikv, "RawGet").unwrap().succeed(9);
+        begin().succeed(9);
         let samples = transport.metrics.sampler.drain().samples;
         let [abandoned, answered] = &samples[..] else { panic!("{samples:?}") };
-        assert_eq!(abandoned.key.as_ref().unwrap().len(), SAMPLED_BYTES_MAX);
-        assert_eq!(abandoned.user.as_ref().unwrap().len(), SAMPLED_BYTES_MAX / 3 * 3);
+        assert_eq!(abandoned.key.as_ref().unwrap().len(), NAME_BYTES_MAX);
+        assert_eq!(abandoned.user.as_ref().unwrap().len(), NAME_BYTES_MAX / 3 * 3);
         assert_eq!((abandoned.has_failed, answered.has_failed, answered.bytes), (true, false, 9));
     }
 }

@@ -8,8 +8,11 @@ use std::{
     time::Duration,
 };
 
+use parking_lot::Mutex;
+
 use crate::{
     ClientConnection, ClientInfo,
+    activity::{ClientActivity, RefusalLogLimit},
     admission::{FairSemaphore, Load, MemoryBudget},
     metrics::TransportMetrics,
     spread::Lending,
@@ -82,6 +85,7 @@ pub struct ClientTransport {
     pub(crate) limits: TransportLimits,
     pub(crate) reporting: CallReporting,
     pub(crate) metrics: TransportMetrics,
+    pub(crate) refusal_lines: Mutex<RefusalLogLimit>,
     memory: Arc<MemoryBudget>,
     partial_bytes: FairSemaphore,
     next_client: AtomicU64,
@@ -99,18 +103,30 @@ impl ClientTransport {
             limits,
             reporting,
             metrics,
+            refusal_lines: Mutex::default(),
             memory: MemoryBudget::new(limits.client_bytes_max),
             partial_bytes: FairSemaphore::shared(partial_max, partial_max / 2, 0),
             next_client: AtomicU64::new(0),
         }
     }
 
-    /// Gives a new client its id and an empty memory account.
+    /// Gives a new in-process client its id and an empty memory account.
     pub fn connect(self: &Arc<Self>, info: ClientInfo) -> Arc<ClientConnection> {
         self.connect_lending(info, None)
     }
 
-    /// The same for a client whose work other threads may do.
+    /// The same for the client of a socket, which operators see in the list of clients.
+    pub(crate) fn connect_listed(
+        self: &Arc<Self>,
+        info: ClientInfo,
+        lending: Option<Lending>,
+    ) -> Arc<ClientConnection> {
+        let connection = self.connect_lending(info, lending);
+        self.metrics.clients.insert(&connection.activity);
+        connection
+    }
+
+    /// With `lending`, other threads may do the client's work.
     pub(crate) fn connect_lending(
         self: &Arc<Self>,
         info: ClientInfo,
@@ -118,7 +134,8 @@ impl ClientTransport {
     ) -> Arc<ClientConnection> {
         let id = self.next_client.fetch_add(1, Relaxed);
         let (account, transport) = (self.memory.open(id), Arc::clone(self));
-        Arc::new(ClientConnection { id, info, account, transport, lending })
+        let activity = Arc::new(ClientActivity::new(id, &info));
+        Arc::new(ClientConnection { id, info, account, activity, transport, lending })
     }
 
     /// The bytes that all connections hold.

@@ -257,6 +257,7 @@ pub(crate) struct Admission {
     pub(crate) cold: Lane,
     pub(crate) passwords: FairSemaphore,
     pub(crate) gateway_calls: FairSemaphore,
+    pub(crate) client_lists: FairSemaphore,
     pub(crate) hashes: FairSemaphore,
     pub(crate) snapshots: FairSemaphore,
     pub(crate) range_streams: FairSemaphore,
@@ -282,6 +283,8 @@ impl Admission {
                 limits.concurrent_streams_max.into(),
                 limits.gateway_calls_waiting_max,
             ),
+            // Waiters here are charged to their connection's memory account.
+            client_lists: FairSemaphore::new(1, u64::MAX),
             hashes: FairSemaphore::new(limits.hashes_max, limits.hashes_waiting_max),
             snapshots: FairSemaphore::new(limits.snapshots_max, limits.snapshots_waiting_max),
             range_streams: FairSemaphore::new(

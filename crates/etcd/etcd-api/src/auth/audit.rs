@@ -3,22 +3,14 @@
 
 use std::sync::{Arc, OnceLock};
 
-use parking_lot::Mutex;
-use quorate_rpc::server::LogThrottle;
-use tokio::time::Instant;
+use quorate_rpc::activity::RequestFacts;
 use tonic::{Code, Status};
 
 use super::policy::MethodPolicy;
-use crate::{front::Front, grpc::method::Method};
+use crate::{errors::refusal_kind, front::Front, grpc::method::Method};
 
 /// The maximum logged length of a subject or a name.
 const TOLD_CHARS_MAX: usize = 512;
-
-/// Unauthenticated clients can cause any number of refusals, so their log lines are throttled.
-#[derive(Debug, Default)]
-pub(crate) struct Audit {
-    refusals: Mutex<LogThrottle>,
-}
 
 /// The subject of a call, once its handler has set it.
 pub(crate) type Subject = OnceLock<String>;
@@ -58,18 +50,36 @@ impl Audited {
 
 impl Drop for Audited {
     fn drop(&mut self) {
-        let method = tracing::field::debug(self.method);
-        let user = self.front.caller.as_ref().map(|caller| cut(&caller.user));
+        let kind = self.error.as_ref().and_then(refusal_kind);
+        let is_invalid = self.error.as_ref().is_some_and(|it| it.code() == Code::InvalidArgument);
         let subject = self.front.subject.get();
+        if kind.is_none() && !is_invalid && subject.is_none() {
+            return;
+        }
+        let connection = &self.front.connection;
+        let (method, user) = (self.method.spec().log_name(), cut(self.front.user()));
+        let common_name = &*connection.activity.common_name;
+        let remote = connection.info.remote.map(tracing::field::display);
         let error = self.error.as_ref().map(Status::message);
-        let refusals = [Code::PermissionDenied, Code::Unauthenticated, Code::InvalidArgument];
-        if self.error.as_ref().is_some_and(|error| refusals.contains(&error.code())) {
-            let due = self.front.authenticator.audit.refusals.lock().due_count(Instant::now());
-            if let Some(count) = due {
-                tracing::warn!(method, user, subject, error, count, "audit: refused");
-            }
-        } else if subject.is_some() {
-            tracing::info!(method, user, subject, error, "audit");
+        if let Some((kind, error)) = kind.zip(error) {
+            let request = RequestFacts { method, user: &user, ..RequestFacts::default() };
+            let error = subject.map_or_else(|| error.to_owned(), |it| format!("{it}: {error}"));
+            connection.activity.record_refusal(kind, request, &error);
+        }
+        if kind.is_none() && !is_invalid {
+            tracing::info!(method, user, common_name, remote, subject, error, "audit");
+        } else if let Some(left_out) = connection.admit_refusal_line(&user) {
+            let lines_left_out = (left_out > 0).then_some(left_out);
+            tracing::warn!(
+                method,
+                user,
+                common_name,
+                remote,
+                subject,
+                error,
+                lines_left_out,
+                "audit: refused"
+            );
         }
     }
 }

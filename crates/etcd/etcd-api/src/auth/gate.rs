@@ -70,6 +70,7 @@ impl Front {
                     let _ = Box::pin(self.backend.read_barrier()).await;
                 }
                 front.caller = Some(self.owner(&self.backend.reader(), &token));
+                self.connection.activity.note_user(front.user());
                 front.token = Some(token);
                 front.reuses_token = method.is_request_stream();
             }

@@ -55,7 +55,6 @@ impl Default for AuthSettings {
 pub(crate) struct Authenticator {
     pub(crate) tokens: tokens::Tokens,
     pub(crate) passwords: passwords::Passwords,
-    pub(crate) audit: audit::Audit,
     guesses: guesses::Guesses,
 }
 

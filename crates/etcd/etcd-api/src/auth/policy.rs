@@ -50,6 +50,7 @@ impl Method {
             | Self::HashKv
             | Self::Snapshot
             | Self::FeedRead
+            | Self::ClientsList
             | Self::MoveLeader
             | Self::AdviceChange
             | Self::Downgrade

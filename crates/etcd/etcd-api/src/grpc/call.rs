@@ -32,7 +32,7 @@ use crate::{
     errors::EtcdError,
     front::Front,
     handle::{
-        advice, auth, cluster, election, get, health, inspect, kv,
+        advice, auth, clients, cluster, election, get, health, inspect, kv,
         lease::{self, KeepAlives},
         lock, maintenance, questions, range_stream,
         reflection::Reflection,
@@ -118,7 +118,10 @@ fn answer(
         // Its message says whether it waits for the member, and whether it needs a user.
         return Box::pin(async move {
             let request = call.message().await?;
-            Ok(done(&advice::read(&front, credentials, needs_leader, request).await?))
+            let answer = advice::read(&front, credentials, needs_leader, request).await;
+            // Any user may read, so a caller that is denied has no name.
+            let report = |status: &Status| front.report_refusal("AdviceRead", "", status);
+            Ok(done(&answer.inspect_err(report)?))
         });
     }
     // A block uses its captures in place, where an `async fn` keeps two copies of each argument.
@@ -127,7 +130,9 @@ fn answer(
             && let Err(error) = front.ready().await
         {
             let lacks_leader = needs_leader && front.backend.leaderless_for().is_some();
-            return Err(if lacks_leader { ServerError::NoLeader } else { error }.into());
+            let status = Status::from(if lacks_leader { ServerError::NoLeader } else { error });
+            sampled::begin(&front, method, &call).fail(status.message());
+            return Err(status);
         }
         let may_be_exempt = is_direct && method == Method::MemberList;
         let exempt = may_be_exempt.then(|| tikv_clients::exempt(&front)).flatten().map(Arc::new);
@@ -138,12 +143,10 @@ fn answer(
             front = Arc::new(front.for_call(method, credentials).await);
         }
         let audited = method.is_audited().then(|| Audited::begin(&front, method));
-        let mut timed = sampled::begin(&front, method, call.method());
-        let answer = EtcdCall { front: &front, kind, call: &mut call, timed: timed.as_mut() };
+        let mut timed = sampled::begin(&front, method, &call);
+        let answer = EtcdCall { front: &front, kind, call: &mut call, timed: &mut timed };
         let answer = answer.run().await;
-        if let (Some(timed), Ok(reply)) = (timed, &answer) {
-            timed.succeed(reply.message_bytes());
-        }
+        sampled::end(&front, method, timed, &answer);
         if let Some(audited) = audited {
             audited.end(answer.as_ref().err());
         }
@@ -157,7 +160,7 @@ struct EtcdCall<'c, 't> {
     front: &'c Arc<Front>,
     kind: CallKind,
     call: &'c mut GrpcCall,
-    timed: Option<&'c mut TimedRequest<'t>>,
+    timed: &'c mut TimedRequest<'t>,
 }
 
 impl EtcdCall<'_, '_> {
@@ -274,6 +277,7 @@ impl EtcdCall<'_, '_> {
                 let pieces = snapshot::snapshot(front, self.message().await?).await?;
                 stream(front, method, pieces, guard)
             }
+            Method::ClientsList => done(&clients::list(front, self.message().await?).await?),
             Method::KeysHistory => {
                 done_roomy(front, questions::history(front, self.message().await?).await?)
             }
@@ -352,14 +356,12 @@ impl EtcdCall<'_, '_> {
     /// The call's only message. A client can delay it indefinitely, so the caller is checked again
     /// if the message was not there at once.
     async fn message<M: Message + Default + 'static>(self) -> Result<M, Status> {
-        let Self { front, kind: CallKind { method, .. }, call, mut timed } = self;
+        let Self { front, kind: CallKind { method, .. }, call, timed } = self;
         let mut has_waited = false;
         let message = {
             let is_txn = method == Method::Txn;
             let mut read = pin!(call.checked_message(|encoded| {
-                if let Some(timed) = &mut timed {
-                    timed.bytes = encoded.len();
-                }
+                timed.bytes = encoded.len();
                 if is_txn { txn_size::decoded_bytes(front, encoded) } else { Ok(0) }
             }));
             let noting_waits = poll_fn(|cx| {
@@ -369,9 +371,7 @@ impl EtcdCall<'_, '_> {
             });
             noting_waits.await?
         };
-        if let Some(timed) = timed {
-            sampled::describe(timed, &message);
-        }
+        sampled::describe(timed, &message);
         has_waited &= !injected!(front.backend.makes(HandlerBug::CheckedAtHeadersOnly));
         if has_waited && front.backend.reader().auth().is_enabled() {
             Box::pin(front.enter_again(method)).await?;

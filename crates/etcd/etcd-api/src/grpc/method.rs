@@ -39,12 +39,13 @@ macro_rules! methods {
             }
 
             /// Its description for the server.
-            fn spec(self) -> MethodSpec {
+            pub(crate) fn spec(self) -> MethodSpec {
                 let (spec, log_name) = match self {
                     $($(Self::$variant => (MethodSpec::$kind(self.path()), stringify!($variant)),)*)*
                 };
                 let is_blocking = matches!(self, Self::Lock | Self::Campaign | Self::FeedRead);
-                MethodSpec { is_blocking, log_name: Some(log_name), ..spec }
+                let is_timed_by_service = self != Self::AdviceRead;
+                MethodSpec { is_blocking, is_timed_by_service, log_name: Some(log_name), ..spec }
             }
         }
     };
@@ -171,6 +172,9 @@ methods! {
     "quorate.Inspect" {
         InspectRaft "Raft" unary;
         InspectNetwork "Network" unary;
+    }
+    "quorate.Clients" {
+        ClientsList "List" unary;
     }
     "quorate.Keys" {
         KeysHistory "History" unary;

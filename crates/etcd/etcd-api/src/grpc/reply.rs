@@ -84,7 +84,11 @@ where
         out: &mut Segments,
     ) -> Poll<Option<Result<(), Status>>> {
         let next = Pin::new(&mut self.messages).poll_next(cx);
-        next.map_ok(|message| out.push_framed(&message)).map_err(Into::into)
+        next.map_ok(|message| out.push_framed(&message)).map_err(|error| {
+            let status: Status = error.into();
+            self.front.report_refusal(self.method.spec().log_name(), self.front.user(), &status);
+            status
+        })
     }
 
     fn poll_abort(&mut self, cx: &mut Context<'_>) -> Poll<Status> {

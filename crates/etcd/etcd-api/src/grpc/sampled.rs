@@ -1,33 +1,36 @@
-//! The description of a call for the request sampler: its size, its first key, and whether it
-//! writes.
+//! The description of a call for the log, the list of clients and the request sampler: its user, its
+//! size, its first key, and whether it writes.
 
 use std::any::Any;
 
 use bytes::Bytes;
 use quorate_etcd_kv::check;
-use quorate_etcd_proto::etcdserverpb::{
-    DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest, request_op::Request,
+use quorate_etcd_proto::{
+    etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest, request_op::Request},
+    inspect::{HistoryRequest, UsageRequest},
+    v3electionpb::{CampaignRequest, LeaderRequest, ProclaimRequest, ResignRequest},
+    v3lockpb::{LockRequest, UnlockRequest},
 };
 use quorate_rpc::{
-    grpc::MethodSpec,
+    Status,
+    grpc::{CallReply, GrpcCall},
     sampling::{SampledApi, TimedRequest},
 };
 
 use super::method::Method;
-use crate::front::Front;
+use crate::{errors::refusal_kind, front::Front};
+
+/// A key, and the end of its range if the request can have one.
+type Keys<'a> = (&'a Bytes, Option<&'a Bytes>);
 
 /// Starts timing a call. Streams and calls that wait for other clients have no meaningful latency,
-/// and are left out.
-pub(super) fn begin<'a>(
-    front: &'a Front,
-    method: Method,
-    spec: &MethodSpec,
-) -> Option<TimedRequest<'a>> {
-    if spec.is_blocking || spec.is_response_stream() {
-        return None;
-    }
-    let mut timed = front.connection.time_request(SampledApi::Etcd, method.names().1)?;
-    timed.user = front.caller.as_ref().map(|caller| caller.user.as_str());
+/// and are not sampled.
+pub(super) fn begin<'a>(front: &'a Front, method: Method, call: &GrpcCall) -> TimedRequest<'a> {
+    let spec = call.method();
+    let mut timed = front.connection.time_request(SampledApi::Etcd, spec.log_name(), call.begun);
+    timed.user = front.user();
+    timed.may_wait = spec.is_blocking || spec.is_response_stream();
+    timed.is_sampled = !timed.may_wait;
     timed.is_write = matches!(
         method,
         Method::Put
@@ -39,33 +42,71 @@ pub(super) fn begin<'a>(
             | Method::Proclaim
             | Method::Resign
     );
-    Some(timed)
+    timed
+}
+
+/// Ends the timing, and reports a refusal unless the audit log does.
+pub(super) fn end(
+    front: &Front,
+    method: Method,
+    timed: TimedRequest<'_>,
+    answer: &Result<CallReply, Status>,
+) {
+    let status = match answer {
+        Ok(reply) => return timed.succeed(reply.message_bytes()),
+        Err(status) => status,
+    };
+    if let Some(kind) = refusal_kind(status).filter(|_| !method.is_audited()) {
+        front.connection.report_refusal(kind, timed.facts(), status.message());
+    }
+    timed.fail(status.message());
 }
 
 /// Records the key of a decoded request, if it has one.
 pub(super) fn describe<M: Any>(timed: &mut TimedRequest<'_>, request: &M) {
     let request: &dyn Any = request;
-    let key = if let Some(range) = request.downcast_ref::<RangeRequest>() {
-        Some(&range.key)
+    let keys = if let Some(range) = request.downcast_ref::<RangeRequest>() {
+        Some((&range.key, Some(&range.range_end)))
     } else if let Some(put) = request.downcast_ref::<PutRequest>() {
-        Some(&put.key)
+        Some((&put.key, None))
     } else if let Some(txn) = request.downcast_ref::<TxnRequest>() {
         timed.is_write = !check::is_read_only(txn);
-        first_key(txn)
+        first_keys(txn)
     } else {
-        request.downcast_ref::<DeleteRangeRequest>().map(|delete| &delete.key)
+        rare_keys(request)
     };
-    timed.key = key.cloned();
+    if let Some((key, range_end)) = keys {
+        timed.key = Some(key.clone());
+        timed.range_end = range_end.filter(|end| !end.is_empty()).cloned();
+    }
+}
+
+/// A lock and an election count by their name.
+fn rare_keys(request: &dyn Any) -> Option<Keys<'_>> {
+    if let Some(delete) = request.downcast_ref::<DeleteRangeRequest>() {
+        return Some((&delete.key, Some(&delete.range_end)));
+    }
+    if let Some(history) = request.downcast_ref::<HistoryRequest>() {
+        return Some((&history.key, Some(&history.range_end)));
+    }
+    let key = (request.downcast_ref::<UsageRequest>().map(|it| &it.prefix))
+        .or_else(|| request.downcast_ref::<LockRequest>().map(|it| &it.name))
+        .or_else(|| request.downcast_ref::<UnlockRequest>().map(|it| &it.key))
+        .or_else(|| request.downcast_ref::<CampaignRequest>().map(|it| &it.name))
+        .or_else(|| request.downcast_ref::<LeaderRequest>().map(|it| &it.name))
+        .or_else(|| Some(&request.downcast_ref::<ProclaimRequest>()?.leader.as_ref()?.key))
+        .or_else(|| Some(&request.downcast_ref::<ResignRequest>()?.leader.as_ref()?.key));
+    Some((key?, None))
 }
 
 /// The key of the first operation, or else of the first comparison. Decoding has bounded the depth.
-fn first_key(txn: &TxnRequest) -> Option<&Bytes> {
+fn first_keys(txn: &TxnRequest) -> Option<Keys<'_>> {
     let operation = txn.success.first().or(txn.failure.first());
-    let key = operation.and_then(|operation| match operation.request.as_ref()? {
-        Request::RequestRange(range) => Some(&range.key),
-        Request::RequestPut(put) => Some(&put.key),
-        Request::RequestDeleteRange(delete) => Some(&delete.key),
-        Request::RequestTxn(nested) => first_key(nested),
+    let keys = operation.and_then(|operation| match operation.request.as_ref()? {
+        Request::RequestRange(range) => Some((&range.key, Some(&range.range_end))),
+        Request::RequestPut(put) => Some((&put.key, None)),
+        Request::RequestDeleteRange(delete) => Some((&delete.key, Some(&delete.range_end))),
+        Request::RequestTxn(nested) => first_keys(nested),
     });
-    key.or(txn.compare.first().map(|compare| &compare.key))
+    keys.or(txn.compare.first().map(|compare| (&compare.key, Some(&compare.range_end))))
 }

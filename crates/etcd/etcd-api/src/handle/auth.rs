@@ -79,10 +79,14 @@ pub async fn authenticate(
         // Truncate an unknown name, so that an unauthenticated client cannot queue long strings.
         user = user.chars().take(UNKNOWN_NAME_CHARS_MAX).collect();
     }
-    if !passwords::fits(front, &user, password, hash).await? {
-        front.audit(format_args!("log in as {user}"));
+    let fits = passwords::fits(front, &user, password, hash).await;
+    if matches!(fits, Ok(false) | Err(ServerError::TooManyRequests)) {
+        front.audit(format_args!("log in as {}", user.escape_debug()));
+    }
+    if !fits? {
         return Err(AuthError::Failed.into());
     }
+    front.connection.activity.note_user(&user);
     let settings = &front.settings.auth;
     if tokens::lacks_key(settings, &front.backend.reader()) {
         let key = AuthChange::TokenKey(random::<32>()?.to_vec().into());

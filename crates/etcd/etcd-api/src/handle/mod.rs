@@ -5,6 +5,7 @@
 
 pub mod advice;
 pub mod auth;
+pub mod clients;
 pub mod cluster;
 pub mod election;
 pub(crate) mod freshness;

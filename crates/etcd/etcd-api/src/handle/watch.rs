@@ -24,14 +24,17 @@ use prost::Message;
 use quorate_etcd_kv::{
     ReadError, Reader,
     auth::Right,
-    watch::{EventPart, WatchMessage, WatchStream},
+    watch::{EventPart, StreamId, WatchMessage, WatchStream},
 };
 use quorate_etcd_proto::etcdserverpb::{
     WatchCreateRequest, WatchRequest, WatchResponse, watch_request::RequestUnion,
 };
 use quorate_etcd_proto::mvccpb::Event;
 use quorate_probe::injected;
-use quorate_rpc::admission::{Charge, MemoryAccount, SHARED_BYTES_MIN, yield_to_io};
+use quorate_rpc::{
+    activity::{RefusalKind, RequestFacts},
+    admission::{Charge, MemoryAccount, SHARED_BYTES_MIN, yield_to_io},
+};
 use tokio::time::Sleep;
 use tokio_stream::Stream;
 
@@ -45,8 +48,7 @@ use crate::{
     backend::ServerError,
     errors::status_of,
     front::Front,
-    watches::WakeSlot,
-    watches::shares::Share,
+    watches::{WakeSlot, listing::StreamSummary, shares::Share},
 };
 
 /// The approximate bytes of events prepared at a time.
@@ -93,7 +95,10 @@ pub struct WatchSession<R> {
     requests_open: bool,
     /// `None` while a reader has it.
     stream: Option<WatchStream>,
+    id: StreamId,
     slot: Arc<WakeSlot>,
+    /// Its entry in the list of clients.
+    summary: Arc<StreamSummary>,
     /// Responses that are prepared and not yet sent.
     ready: VecDeque<WatchMessage>,
     /// The bytes that this client holds across all its streams.
@@ -136,6 +141,8 @@ impl<R> WatchSession<R> {
             requests,
             requests_open: true,
             interval: spread(interval, front.next_stream_number()),
+            id: stream.id(),
+            summary: watches.list(front.client, stream.id()),
             stream: Some(stream),
             slot,
             ready: VecDeque::new(),
@@ -170,7 +177,14 @@ fn refusal(front: &Front, create: &WatchCreateRequest) -> Option<String> {
     let key: &[u8] = if create.key.is_empty() { &[0] } else { &create.key };
     let error = front.permitted(|access| access.keys(Right::Read, key, &create.range_end)).err()?;
     let status = status_of(&error.into());
+    report_refusal(front, RefusalKind::Denied, create, status.message());
     Some(format!("rpc error: code = {:?} desc = {}", status.code(), status.message()))
+}
+
+fn report_refusal(front: &Front, kind: RefusalKind, create: &WatchCreateRequest, error: &str) {
+    let WatchCreateRequest { key, range_end, .. } = create;
+    let request = RequestFacts { method: "Watch", user: front.user(), key, range_end };
+    front.connection.report_refusal(kind, request, error);
 }
 
 /// A token that has only expired ends no watch.
@@ -218,6 +232,7 @@ impl<R> Drop for WatchSession<R> {
         let watches = self.front.backend.watches();
         watches.shares().hold(&self.share, self.held_bytes, 0);
         watches.shares().close(self.front.client);
+        watches.unlist(self.front.client, self.id);
         self.front.metrics.watchers_behind.shift(self.behind, 0);
         self.front.metrics.watch_events_pending.shift(events_in(&self.ready), 0);
         if let Some(stream) = self.stream.take() {
@@ -275,8 +290,19 @@ where
         {
             self.progress = Some(Box::pin(tokio::time::sleep(self.interval)));
         }
-        if let Some(stream) = &mut self.stream {
-            self.front.backend.watches().with_hub(|hub| stream.handle(hub, request));
+        let Some(stream) = &mut self.stream else { return };
+        let living = stream.living_watchers();
+        let limit = self.front.backend.watches().with_hub(|hub| {
+            let limit = stream.reached_limit(hub);
+            stream.handle(hub, request);
+            limit
+        });
+        if stream.living_watchers() != living {
+            self.summary.note_watchers(stream);
+        } else if let Some(RequestUnion::CreateRequest(create)) = &request.request_union
+            && let Some(reason) = limit
+        {
+            report_refusal(&self.front, RefusalKind::TooMany, create, reason);
         }
     }
 
@@ -313,6 +339,7 @@ where
         let early =
             injected!(backend.makes(HandlerBug::WatchViewBeforePull)).then(|| backend.reader());
         watches.with_hub(|hub| stream.pull(hub));
+        self.summary.note_position(stream);
         let reader = early.unwrap_or_else(|| backend.reader());
         let is_checked = reader.auth().is_enabled()
             && !injected!(backend.makes(HandlerBug::WatchOutlivesPermission));
@@ -368,6 +395,9 @@ where
         let Some(stream) = &self.stream else { return Ok(()) };
         let watches = self.front.backend.watches();
         self.ready.extend(messages);
+        if self.ready.is_empty() {
+            self.summary.note_position(stream);
+        }
         let behind = std::mem::replace(&mut self.behind, stream.watchers_behind());
         self.front.metrics.watchers_behind.shift(behind, self.behind);
         self.front.metrics.watch_events_pending.shift(0, events_in(&self.ready));
@@ -388,6 +418,9 @@ where
     /// Takes the next response that is ready.
     fn next_ready(&mut self) -> Option<WatchMessage> {
         let response = self.ready.pop_front()?;
+        if let Some(stream) = self.stream.as_ref().filter(|_| self.ready.is_empty()) {
+            self.summary.note_position(stream);
+        }
         self.front.metrics.watch_events_pending.shift(response.events(), 0);
         self.front.metrics.watch_events.add(response.events() as u64);
         let held_bytes = self.held_bytes.saturating_sub(response.encoded_len());

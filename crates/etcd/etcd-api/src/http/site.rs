@@ -7,6 +7,7 @@
 
 use std::{
     fmt::{Debug, Display},
+    net::SocketAddr,
     pin::{Pin, pin},
     sync::Arc,
     time::Duration,
@@ -53,6 +54,8 @@ pub trait Site: Debug + Send + Sync {
 pub struct SiteVisitor {
     /// `None`: authentication is off.
     pub user: Option<String>,
+    /// The browser's address, over TCP.
+    pub remote: Option<SocketAddr>,
     /// Whether the caller may do what needs the `root` role.
     pub is_root: bool,
     /// For [`Backend::confirm_root`](crate::backend::Backend::confirm_root), which precedes work that needs that role.
@@ -135,7 +138,9 @@ async fn call(
     let body = read(body, front.settings.message_bytes_max(), &mut charge).await?;
     let visitor = admit(front, head).await?;
     let was_root = visitor.is_root;
-    let answer = Arc::clone(site).call(visitor, body).await?;
+    let user = visitor.user.clone().unwrap_or_default();
+    let answer = Arc::clone(site).call(visitor, body).await;
+    let answer = answer.inspect_err(|status| front.report_refusal("Console", &user, status))?;
     if !admit(front, head).await?.is_root && was_root {
         return Err(ServerError::from(AuthError::PermissionDenied).into());
     }
@@ -161,7 +166,12 @@ impl Front {
         let is_root = self.permitted(|access| access.root()).is_ok();
         let caller = self.caller.as_ref().filter(|_| self.backend.reader().auth().is_enabled());
         let user = caller.map(|caller| caller.user.clone());
-        Ok(SiteVisitor { user, is_root, caller: self.caller.clone() })
+        Ok(SiteVisitor {
+            user,
+            remote: self.connection.info.remote,
+            is_root,
+            caller: self.caller.clone(),
+        })
     }
 }
 

@@ -8,6 +8,7 @@
 //! answers the writes of that state. Nothing here waits for a client.
 
 mod history;
+pub(crate) mod listing;
 pub(crate) mod shares;
 
 use std::{
@@ -22,9 +23,11 @@ use quorate_etcd_kv::{
     Reader, RevisionEvents,
     watch::{StreamId, WatchHub, WatchLimits, WatchStats, WatchStream},
 };
+use quorate_rpc::admission::ClientId;
 
 use self::{
     history::{CachedHistory, HistoryCache},
+    listing::{ClientWatches, StreamList, StreamSummary},
     shares::Shares,
 };
 
@@ -34,6 +37,7 @@ pub struct Watches {
     slots: Mutex<BTreeMap<StreamId, Arc<WakeSlot>>>,
     history: HistoryCache,
     shares: Shares,
+    listed: StreamList,
 }
 
 /// The size of the cache shared by watches that read the same previous values or the same part of
@@ -67,6 +71,7 @@ impl Watches {
             shares: Shares::new(HELD_BYTES_MAX, limits.pull_bytes_max as u64),
             hub: Mutex::new(WatchHub::new(revision, limits)),
             slots: Mutex::default(),
+            listed: StreamList::default(),
             history: HistoryCache::new(HISTORY_BYTES_MAX),
         }
     }
@@ -140,6 +145,21 @@ impl Watches {
     pub(crate) fn close(&self, stream: WatchStream) {
         self.slots.lock().remove(&stream.id());
         self.hub.lock().close(stream);
+    }
+
+    /// Lists a stream among those of its client, until [`unlist`](Self::unlist).
+    pub(crate) fn list(&self, client: ClientId, stream: StreamId) -> Arc<StreamSummary> {
+        self.listed.insert(client, stream)
+    }
+
+    /// Takes a stream off that list.
+    pub(crate) fn unlist(&self, client: ClientId, stream: StreamId) {
+        self.listed.remove(client, stream);
+    }
+
+    /// The watches of one client. It takes time in proportion to that client's streams.
+    pub(crate) fn of_client(&self, client: ClientId) -> ClientWatches {
+        self.listed.of_client(client, &self.hub)
     }
 
     /// Runs a short action with the hub locked.

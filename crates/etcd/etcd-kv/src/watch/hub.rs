@@ -182,6 +182,11 @@ impl WatchHub {
         self.pending.keys().copied().collect()
     }
 
+    /// The first revision that concerns `stream` and that it has not fetched.
+    pub fn oldest_pending(&self, stream: StreamId) -> Option<i64> {
+        self.pending.get(&stream).copied().flatten()
+    }
+
     /// The hub's current statistics.
     pub fn stats(&self) -> WatchStats {
         WatchStats {

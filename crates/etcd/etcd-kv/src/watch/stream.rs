@@ -6,8 +6,9 @@ use std::{
 };
 
 use bytes::Bytes;
-use quorate_etcd_proto::etcdserverpb::{
-    WatchCreateRequest, WatchRequest, WatchResponse, watch_request::RequestUnion,
+use quorate_etcd_proto::{
+    etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse, watch_request::RequestUnion},
+    inspect::WatchedRange,
 };
 
 use super::{
@@ -118,6 +119,41 @@ impl WatchStream {
         living.map(|watcher| watcher.keys.to_request())
     }
 
+    /// The number of watchers that have not ended.
+    pub fn living_watchers(&self) -> usize {
+        self.living
+    }
+
+    /// The ranges of the first `count` watchers, but for those that have ended. Longer keys than
+    /// `bytes_max` are cut.
+    pub fn first_ranges(&self, count: usize, bytes_max: usize) -> Vec<WatchedRange> {
+        let cut = |key: &[u8]| Bytes::copy_from_slice(key.get(..bytes_max).unwrap_or(key));
+        let range = |watcher: &Watcher| WatchedRange {
+            key: cut(watcher.keys.start()),
+            range_end: match &watcher.keys {
+                KeySet::Single(_) | KeySet::Prefix(_) => Bytes::new(),
+                KeySet::Range(bounds) => cut(bounds.1.as_deref().unwrap_or(&[0])),
+            },
+            is_prefix: matches!(watcher.keys, KeySet::Prefix(_)),
+        };
+        let first = self.watchers.values().take(count);
+        first.filter(|watcher| watcher.position != Position::Ended).map(range).collect()
+    }
+
+    /// The oldest revision that was pulled and not delivered, or that a watcher reads from history.
+    pub fn oldest_undelivered(&self) -> Option<i64> {
+        let pulled = self.feed.front().map(|events| events.revision);
+        pulled.into_iter().chain(self.behind.first().map(|(cursor, _)| *cursor)).min()
+    }
+
+    /// The reason why a further watcher would be refused, if a limit is reached.
+    pub fn reached_limit(&self, hub: &WatchHub) -> Option<&'static str> {
+        if self.watchers.len() >= self.limits.stream_watchers_max {
+            return Some(TOO_MANY_WATCHERS);
+        }
+        (hub.watchers >= self.limits.watchers_max).then_some(MEMBER_IS_FULL)
+    }
+
     /// The number of watchers that are catching up from history.
     pub fn watchers_behind(&self) -> usize {
         self.behind.len()
@@ -203,11 +239,8 @@ impl WatchStream {
             return Err(COMPACTED);
         }
         let watcher = Watcher::new(request, hub.revision()).ok_or(EMPTY_RANGE)?;
-        if self.watchers.len() >= self.limits.stream_watchers_max {
-            return Err(TOO_MANY_WATCHERS);
-        }
-        if hub.watchers >= self.limits.watchers_max {
-            return Err(MEMBER_IS_FULL);
+        if let Some(reason) = self.reached_limit(hub) {
+            return Err(reason);
         }
         let id = self.pick_id(request.watch_id).ok_or(DUPLICATE_ID)?;
         hub.register(&watcher.keys, self.id);

@@ -17,6 +17,177 @@ pub struct AdviceResponse {
     pub answer: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ClientsRequest {
+    #[prost(enumeration = "clients_request::Order", tag = "1")]
+    pub order: i32,
+    /// The most connections in each list, up to 500; 0: that many.
+    #[prost(uint32, tag = "2")]
+    pub limit: u32,
+}
+/// Nested message and enum types in `ClientsRequest`.
+pub mod clients_request {
+    /// The figure by which open connections are ordered, the largest first.
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Order {
+        Calls = 0,
+        Watches = 1,
+        Lag = 2,
+        Slow = 3,
+        Refused = 4,
+        Age = 5,
+    }
+    impl Order {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Calls => "CALLS",
+                Self::Watches => "WATCHES",
+                Self::Lag => "LAG",
+                Self::Slow => "SLOW",
+                Self::Refused => "REFUSED",
+                Self::Age => "AGE",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "CALLS" => Some(Self::Calls),
+                "WATCHES" => Some(Self::Watches),
+                "LAG" => Some(Self::Lag),
+                "SLOW" => Some(Self::Slow),
+                "REFUSED" => Some(Self::Refused),
+                "AGE" => Some(Self::Age),
+                _ => None,
+            }
+        }
+    }
+}
+/// Times are Unix milliseconds by the member's clock. Names and keys are cut after 128 bytes.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ClientsResponse {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<super::etcdserverpb::ResponseHeader>,
+    #[prost(uint64, tag = "2")]
+    pub time_ms: u64,
+    #[prost(message, repeated, tag = "3")]
+    pub open: ::prost::alloc::vec::Vec<Client>,
+    /// The number of open connections, also of those beyond the limit.
+    #[prost(uint64, tag = "4")]
+    pub open_count: u64,
+    /// Closed connections that had a slow or a refused call, the newest first.
+    #[prost(message, repeated, tag = "5")]
+    pub closed: ::prost::alloc::vec::Vec<Client>,
+    /// The number of those that the member remembers.
+    #[prost(uint64, tag = "6")]
+    pub closed_count: u64,
+}
+/// One connection.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Client {
+    /// Unique until the member restarts.
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    /// The client's address and port. Empty: it did not come over TCP.
+    #[prost(string, tag = "2")]
+    pub address: ::prost::alloc::string::String,
+    /// The user of the last valid token. Empty: it has shown none.
+    #[prost(string, tag = "3")]
+    pub user: ::prost::alloc::string::String,
+    /// The common name of its certificate.
+    #[prost(string, tag = "4")]
+    pub common_name: ::prost::alloc::string::String,
+    /// Of its first request: "etcd", "tikv", "sites" or "http".
+    #[prost(string, tag = "5")]
+    pub api: ::prost::alloc::string::String,
+    #[prost(string, tag = "6")]
+    pub user_agent: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "7")]
+    pub opened_ms: u64,
+    /// 0: it is open.
+    #[prost(uint64, tag = "8")]
+    pub closed_ms: u64,
+    /// A stream counts once, but each request in a batch of TiKV's API counts too.
+    #[prost(uint64, tag = "9")]
+    pub calls: u64,
+    #[prost(uint64, tag = "10")]
+    pub slow_calls: u64,
+    #[prost(message, optional, tag = "11")]
+    pub refusals: ::core::option::Option<ClientRefusals>,
+    #[prost(message, optional, tag = "12")]
+    pub last_slow: ::core::option::Option<ClientCall>,
+    #[prost(message, optional, tag = "13")]
+    pub last_refused: ::core::option::Option<ClientCall>,
+    #[prost(uint64, tag = "14")]
+    pub watches: u64,
+    /// The revisions from the oldest one that a watch still waits for to the member's newest.
+    #[prost(uint64, tag = "15")]
+    pub watch_lag: u64,
+    /// Up to four of the watches, beginning with the stream that lags most.
+    #[prost(message, repeated, tag = "16")]
+    pub watched: ::prost::alloc::vec::Vec<WatchedRange>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ClientRefusals {
+    /// No permission, no valid token, or a wrong password.
+    #[prost(uint64, tag = "1")]
+    pub denied: u64,
+    /// The database or the disk is full.
+    #[prost(uint64, tag = "2")]
+    pub over_quota: u64,
+    /// The request or its answer exceeds a limit.
+    #[prost(uint64, tag = "3")]
+    pub too_large: u64,
+    /// Too many requests, watches or leases.
+    #[prost(uint64, tag = "4")]
+    pub too_many: u64,
+}
+/// A slow or a refused call.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ClientCall {
+    /// When it ended.
+    #[prost(uint64, tag = "1")]
+    pub time_ms: u64,
+    #[prost(string, tag = "2")]
+    pub method: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub user: ::prost::alloc::string::String,
+    /// Its first key or range, if it named one.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "5")]
+    pub range_end: ::prost::bytes::Bytes,
+    /// Of a slow call.
+    #[prost(uint64, tag = "6")]
+    pub took_ms: u64,
+    /// Empty: it succeeded.
+    #[prost(string, tag = "7")]
+    pub error: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WatchedRange {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
+    /// As in etcd's requests; empty for a prefix.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub range_end: ::prost::bytes::Bytes,
+    #[prost(bool, tag = "3")]
+    pub is_prefix: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NetworkRequest {}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NetworkResponse {

@@ -567,6 +567,57 @@ static QUORATE_ADVICERESPONSE: MessageType = MessageType { name: "quorate.Advice
     Field { number: 1, name: "header", json_name: "header", kind: FieldKind::Message(&ETCDSERVERPB_RESPONSEHEADER), is_repeated: false, oneof: None },
     Field { number: 2, name: "answer", json_name: "answer", kind: FieldKind::String, is_repeated: false, oneof: None },
 ] };
+static QUORATE_CLIENTSREQUEST: MessageType = MessageType { name: "quorate.ClientsRequest", fields: &[
+    Field { number: 1, name: "order", json_name: "order", kind: FieldKind::Enum(QUORATE_CLIENTSREQUEST_ORDER), is_repeated: false, oneof: None },
+    Field { number: 2, name: "limit", json_name: "limit", kind: FieldKind::Uint32, is_repeated: false, oneof: None },
+] };
+const QUORATE_CLIENTSREQUEST_ORDER: &[(&str, i32)] = &[("CALLS", 0), ("WATCHES", 1), ("LAG", 2), ("SLOW", 3), ("REFUSED", 4), ("AGE", 5)];
+static QUORATE_CLIENTSRESPONSE: MessageType = MessageType { name: "quorate.ClientsResponse", fields: &[
+    Field { number: 1, name: "header", json_name: "header", kind: FieldKind::Message(&ETCDSERVERPB_RESPONSEHEADER), is_repeated: false, oneof: None },
+    Field { number: 2, name: "time_ms", json_name: "timeMs", kind: FieldKind::Uint64, is_repeated: false, oneof: None },
+    Field { number: 3, name: "open", json_name: "open", kind: FieldKind::Message(&QUORATE_CLIENT), is_repeated: true, oneof: None },
+    Field { number: 4, name: "open_count", json_name: "openCount", kind: FieldKind::Uint64, is_repeated: false, oneof: None },
+    Field { number: 5, name: "closed", json_name: "closed", kind: FieldKind::Message(&QUORATE_CLIENT), is_repeated: true, oneof: None },
+    Field { number: 6, name: "closed_count", json_name: "closedCount", kind: FieldKind::Uint64, is_repeated: false, oneof: None },
+] };
+static QUORATE_CLIENT: MessageType = MessageType { name: "quorate.Client", fields: &[
+    Field { number: 1, name: "id", json_name: "id", kind: FieldKind::Uint64, is_repeated: false, oneof: None },
+    Field { number: 2, name: "address", json_name: "address", kind: FieldKind::String, is_repeated: false, oneof: None },
+    Field { number: 3, name: "user", json_name: "user", kind: FieldKind::String, is_repeated: false, oneof: None },
+    Field { number: 4, name: "common_name", json_name: "commonName", kind: FieldKind::String, is_repeated: false, oneof: None },
+    Field { number: 5, name: "api", json_name: "api", kind: FieldKind::String, is_repeated: false, oneof: None },
+    Field { number: 6, name: "user_agent", json_name: "userAgent", kind: FieldKind::String, is_repeated: false, oneof: None },
+    Field { number: 7, name: "opened_ms", json_name: "openedMs", kind: FieldKind::Uint64, is_repeated: false, oneof: None },
+    Field { number: 8, name: "closed_ms", json_name: "closedMs", kind: FieldKind::Uint64, is_repeated: false, oneof: None },
+    Field { number: 9, name: "calls", json_name: "calls", kind: FieldKind::Uint64, is_repeated: false, oneof: None },
+    Field { number: 10, name: "slow_calls", json_name: "slowCalls", kind: FieldKind::Uint64, is_repeated: false, oneof: None },
+    Field { number: 11, name: "refusals", json_name: "refusals", kind: FieldKind::Message(&QUORATE_CLIENTREFUSALS), is_repeated: false, oneof: None },
+    Field { number: 12, name: "last_slow", json_name: "lastSlow", kind: FieldKind::Message(&QUORATE_CLIENTCALL), is_repeated: false, oneof: None },
+    Field { number: 13, name: "last_refused", json_name: "lastRefused", kind: FieldKind::Message(&QUORATE_CLIENTCALL), is_repeated: false, oneof: None },
+    Field { number: 14, name: "watches", json_name: "watches", kind: FieldKind::Uint64, is_repeated: false, oneof: None },
+    Field { number: 15, name: "watch_lag", json_name: "watchLag", kind: FieldKind::Uint64, is_repeated: false, oneof: None },
+    Field { number: 16, name: "watched", json_name: "watched", kind: FieldKind::Message(&QUORATE_WATCHEDRANGE), is_repeated: true, oneof: None },
+] };
+static QUORATE_CLIENTREFUSALS: MessageType = MessageType { name: "quorate.ClientRefusals", fields: &[
+    Field { number: 1, name: "denied", json_name: "denied", kind: FieldKind::Uint64, is_repeated: false, oneof: None },
+    Field { number: 2, name: "over_quota", json_name: "overQuota", kind: FieldKind::Uint64, is_repeated: false, oneof: None },
+    Field { number: 3, name: "too_large", json_name: "tooLarge", kind: FieldKind::Uint64, is_repeated: false, oneof: None },
+    Field { number: 4, name: "too_many", json_name: "tooMany", kind: FieldKind::Uint64, is_repeated: false, oneof: None },
+] };
+static QUORATE_CLIENTCALL: MessageType = MessageType { name: "quorate.ClientCall", fields: &[
+    Field { number: 1, name: "time_ms", json_name: "timeMs", kind: FieldKind::Uint64, is_repeated: false, oneof: None },
+    Field { number: 2, name: "method", json_name: "method", kind: FieldKind::String, is_repeated: false, oneof: None },
+    Field { number: 3, name: "user", json_name: "user", kind: FieldKind::String, is_repeated: false, oneof: None },
+    Field { number: 4, name: "key", json_name: "key", kind: FieldKind::Bytes, is_repeated: false, oneof: None },
+    Field { number: 5, name: "range_end", json_name: "rangeEnd", kind: FieldKind::Bytes, is_repeated: false, oneof: None },
+    Field { number: 6, name: "took_ms", json_name: "tookMs", kind: FieldKind::Uint64, is_repeated: false, oneof: None },
+    Field { number: 7, name: "error", json_name: "error", kind: FieldKind::String, is_repeated: false, oneof: None },
+] };
+static QUORATE_WATCHEDRANGE: MessageType = MessageType { name: "quorate.WatchedRange", fields: &[
+    Field { number: 1, name: "key", json_name: "key", kind: FieldKind::Bytes, is_repeated: false, oneof: None },
+    Field { number: 2, name: "range_end", json_name: "rangeEnd", kind: FieldKind::Bytes, is_repeated: false, oneof: None },
+    Field { number: 3, name: "is_prefix", json_name: "isPrefix", kind: FieldKind::Bool, is_repeated: false, oneof: None },
+] };
 static QUORATE_NETWORKREQUEST: MessageType = MessageType { name: "quorate.NetworkRequest", fields: &[
 ] };
 static QUORATE_NETWORKRESPONSE: MessageType = MessageType { name: "quorate.NetworkResponse", fields: &[
@@ -976,6 +1027,24 @@ pub(super) static FILES: &[File] = &[
             Rpc { path: "/quorate.Advice/Change", request: &QUORATE_ADVICEREQUEST, response: &QUORATE_ADVICERESPONSE },
         ],
         descriptor: b"\n\x14quorate/advice.proto\x12\x07quorate\x1a\x16etcdserverpb/rpc.proto\";\n\rAdviceRequest\x12\x16\n\x06member\x18\x01 \x01(\x04R\x06member\x12\x12\n\x04call\x18\x02 \x01(\tR\x04call\"^\n\x0eAdviceResponse\x124\n\x06header\x18\x01 \x01(\x0b2\x1c.etcdserverpb.ResponseHeaderR\x06header\x12\x16\n\x06answer\x18\x02 \x01(\tR\x06answer2|\n\x06Advice\x127\n\x04Read\x12\x16.quorate.AdviceRequest\x1a\x17.quorate.AdviceResponse\x129\n\x06Change\x12\x16.quorate.AdviceRequest\x1a\x17.quorate.AdviceResponseb\x06proto3",
+    },
+    File {
+        name: "quorate/clients.proto",
+        imports: &["etcdserverpb/rpc.proto"],
+        services: &["quorate.Clients"],
+        enums: &[],
+        messages: &[
+            &QUORATE_CLIENTSREQUEST,
+            &QUORATE_CLIENTSRESPONSE,
+            &QUORATE_CLIENT,
+            &QUORATE_CLIENTREFUSALS,
+            &QUORATE_CLIENTCALL,
+            &QUORATE_WATCHEDRANGE,
+        ],
+        rpcs: &[
+            Rpc { path: "/quorate.Clients/List", request: &QUORATE_CLIENTSREQUEST, response: &QUORATE_CLIENTSRESPONSE },
+        ],
+        descriptor: b"\n\x15quorate/clients.proto\x12\x07quorate\x1a\x16etcdserverpb/rpc.proto\"\xa5\x01\n\x0eClientsRequest\x123\n\x05order\x18\x01 \x01(\x0e2\x1d.quorate.ClientsRequest.OrderR\x05order\x12\x14\n\x05limit\x18\x02 \x01(\rR\x05limit\"H\n\x05Order\x12\t\n\x05CALLS\x10\x00\x12\x0b\n\x07WATCHES\x10\x01\x12\x07\n\x03LAG\x10\x02\x12\x08\n\x04SLOW\x10\x03\x12\x0b\n\x07REFUSED\x10\x04\x12\x07\n\x03AGE\x10\x05\"\xf0\x01\n\x0fClientsResponse\x124\n\x06header\x18\x01 \x01(\x0b2\x1c.etcdserverpb.ResponseHeaderR\x06header\x12\x17\n\x07time_ms\x18\x02 \x01(\x04R\x06timeMs\x12#\n\x04open\x18\x03 \x03(\x0b2\x0f.quorate.ClientR\x04open\x12\x1d\n\nopen_count\x18\x04 \x01(\x04R\topenCount\x12\'\n\x06closed\x18\x05 \x03(\x0b2\x0f.quorate.ClientR\x06closed\x12!\n\x0cclosed_count\x18\x06 \x01(\x04R\x0bclosedCount\"\x8e\x04\n\x06Client\x12\x0e\n\x02id\x18\x01 \x01(\x04R\x02id\x12\x18\n\x07address\x18\x02 \x01(\tR\x07address\x12\x12\n\x04user\x18\x03 \x01(\tR\x04user\x12\x1f\n\x0bcommon_name\x18\x04 \x01(\tR\ncommonName\x12\x10\n\x03api\x18\x05 \x01(\tR\x03api\x12\x1d\n\nuser_agent\x18\x06 \x01(\tR\tuserAgent\x12\x1b\n\topened_ms\x18\x07 \x01(\x04R\x08openedMs\x12\x1b\n\tclosed_ms\x18\x08 \x01(\x04R\x08closedMs\x12\x14\n\x05calls\x18\t \x01(\x04R\x05calls\x12\x1d\n\nslow_calls\x18\n \x01(\x04R\tslowCalls\x123\n\x08refusals\x18\x0b \x01(\x0b2\x17.quorate.ClientRefusalsR\x08refusals\x120\n\tlast_slow\x18\x0c \x01(\x0b2\x13.quorate.ClientCallR\x08lastSlow\x126\n\x0clast_refused\x18\r \x01(\x0b2\x13.quorate.ClientCallR\x0blastRefused\x12\x18\n\x07watches\x18\x0e \x01(\x04R\x07watches\x12\x1b\n\twatch_lag\x18\x0f \x01(\x04R\x08watchLag\x12/\n\x07watched\x18\x10 \x03(\x0b2\x15.quorate.WatchedRangeR\x07watched\"\x7f\n\x0eClientRefusals\x12\x16\n\x06denied\x18\x01 \x01(\x04R\x06denied\x12\x1d\n\nover_quota\x18\x02 \x01(\x04R\toverQuota\x12\x1b\n\ttoo_large\x18\x03 \x01(\x04R\x08tooLarge\x12\x19\n\x08too_many\x18\x04 \x01(\x04R\x07tooMany\"\xaf\x01\n\nClientCall\x12\x17\n\x07time_ms\x18\x01 \x01(\x04R\x06timeMs\x12\x16\n\x06method\x18\x02 \x01(\tR\x06method\x12\x12\n\x04user\x18\x03 \x01(\tR\x04user\x12\x10\n\x03key\x18\x04 \x01(\x0cR\x03key\x12\x1b\n\trange_end\x18\x05 \x01(\x0cR\x08rangeEnd\x12\x17\n\x07took_ms\x18\x06 \x01(\x04R\x06tookMs\x12\x14\n\x05error\x18\x07 \x01(\tR\x05error\"Z\n\x0cWatchedRange\x12\x10\n\x03key\x18\x01 \x01(\x0cR\x03key\x12\x1b\n\trange_end\x18\x02 \x01(\x0cR\x08rangeEnd\x12\x1b\n\tis_prefix\x18\x03 \x01(\x08R\x08isPrefix2D\n\x07Clients\x129\n\x04List\x12\x17.quorate.ClientsRequest\x1a\x18.quorate.ClientsResponseb\x06proto3",
     },
     File {
         name: "quorate/inspect.proto",

@@ -17,7 +17,10 @@ use quorate_etcd_api::TikvSide;
 use quorate_etcd_server::{ServerConfig, TikvSettings};
 use quorate_rpc::{
     CallFuture, ClientConnection, ClientInfo, HttpFuture, ReplyBody, RequestBody, Service,
-    ServiceSpec, Status, grpc::GrpcCall, metrics::MetricsPage,
+    ServiceSpec, Status,
+    activity::{RefusalKind, RequestFacts},
+    grpc::GrpcCall,
+    metrics::MetricsPage,
 };
 use quorate_tasks::Runtime;
 use quorate_tikv_pd::{PdAccessCheck, PdAgent};
@@ -201,6 +204,11 @@ impl Gated {
             let is_lookup = is_lookup_call(call.method().path);
             let check = move || check_auth(&*cluster, is_lookup);
             if let Err(refusal) = check() {
+                if refusal.code() == quorate_rpc::Code::PermissionDenied {
+                    let method = call.method().log_name();
+                    let request = RequestFacts { method, ..RequestFacts::default() };
+                    call.connection().report_refusal(RefusalKind::Denied, request, REFUSAL);
+                }
                 return Box::pin(std::future::ready(Err(refusal)));
             }
             call.check_each_message(check);

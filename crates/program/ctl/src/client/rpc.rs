@@ -102,6 +102,7 @@ methods! {
     "/etcdserverpb.Auth/RoleRevokePermission":
         pb::AuthRoleRevokePermissionRequest => pb::AuthRoleRevokePermissionResponse;
     "/quorate.Advice/Read": inspect::AdviceRequest => inspect::AdviceResponse;
+    "/quorate.Clients/List": inspect::ClientsRequest => inspect::ClientsResponse;
     "/quorate.Inspect/Raft": inspect::RaftRequest => inspect::RaftResponse;
     "/quorate.Inspect/Network": inspect::NetworkRequest => inspect::NetworkResponse;
     "/quorate.Keys/History": inspect::HistoryRequest => inspect::HistoryResponse;

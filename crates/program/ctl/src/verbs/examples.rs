@@ -37,6 +37,10 @@ pub(super) const LEASE: &str = "Examples:
   quorate ctl lease grant 60
   quorate ctl lease list";
 
+pub(super) const CLIENTS: &str = "Examples:
+  quorate ctl clients --cluster
+  quorate ctl clients --sort-by lag --limit 5";
+
 pub(super) const ENDPOINT: &str = "Examples:
   quorate ctl endpoint health --cluster
   quorate ctl endpoint status --cluster -w table";

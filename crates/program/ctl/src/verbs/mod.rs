@@ -39,7 +39,7 @@ use quorate_cli_common::{
 
 use self::{
     auth::{role, user},
-    cluster::{endpoint, member, move_leader, upgrade},
+    cluster::{clients, endpoint, member, move_leader, upgrade},
     keys::{concurrency, du, history, kv, lease, mirror, txn, undo, watch},
     maintenance::{alarm, check, snapshot},
     remedies::Needs,
@@ -57,7 +57,7 @@ use crate::{
 /// The headings of `--help`.
 const GROUPS: &[Group<'static>] = &[
     ("Keys", &["put", "get", "del", "txn", "watch", "lease", "lock", "elect"]),
-    ("Who and what", &["history", "undo", "du"]),
+    ("Who and what", &["history", "undo", "du", "clients"]),
     ("Cluster", &["member", "endpoint", "move-leader", "upgrade", "downgrade"]),
     ("Maintenance", &["doctor", "support-bundle", "alarm", "compaction", "defrag", "check"]),
     ("Backups", &["backup", "archive", "snapshot", "make-mirror", "standby"]),
@@ -143,6 +143,9 @@ enum Verb {
     /// Show the health, status, hashes and links of endpoints
     #[command(after_help = examples::ENDPOINT)]
     Endpoint(endpoint::EndpointArgs),
+    /// Show who is connected, watching, slow or refused
+    #[command(after_help = examples::CLIENTS)]
+    Clients(clients::ClientsArgs),
     /// Acquire a named lock
     Lock(concurrency::LockArgs),
     /// Campaign in or observe a leader election
@@ -311,6 +314,7 @@ fn dispatch(session: &Session, verb: Verb, restore: RestoreKeys) -> Work<'_> {
         Verb::Lease(verb) => Box::pin(lease::run(session, verb)),
         Verb::Compaction(args) => Box::pin(kv::compaction(session, args)),
         Verb::Endpoint(args) => Box::pin(endpoint::run(session, args)),
+        Verb::Clients(args) => Box::pin(clients::run(session, args)),
         Verb::Lock(args) => Box::pin(concurrency::lock(session, args)),
         Verb::Elect(args) => Box::pin(concurrency::elect(session, args)),
         Verb::Alarm(verb) => Box::pin(alarm::run(session, verb)),

@@ -20,6 +20,7 @@ use super::{
 };
 use crate::{
     CallFuture, ClientConnection, ReplyBody, RequestBody, ServiceLimits,
+    activity::RequestFacts,
     admission::Charge,
     metrics::MethodMetrics,
     trace::{OpenSpan, SpanParent},
@@ -33,6 +34,8 @@ pub struct GrpcCall {
     pub metadata: Arc<HeaderMap>,
     /// The parent for spans of the call's steps, if the call is sampled.
     pub trace: Option<Arc<SpanParent>>,
+    /// When its headers were read.
+    pub begun: Instant,
     reader: MessageReader,
     pub(super) charge: Option<Charge>,
 }
@@ -180,7 +183,7 @@ impl CallScope {
             encoding,
         );
         let scope = Self { method, connection, deadline, begun, span, unsupported };
-        Ok((scope, GrpcCall { metadata, trace, reader, charge: None }))
+        Ok((scope, GrpcCall { metadata, trace, begun, reader, charge: None }))
     }
 
     /// Polls `handler` until it replies or the deadline passes, and makes the response.
@@ -194,7 +197,7 @@ impl CallScope {
     }
 
     fn finish(&mut self, reply: Result<CallReply, Status>) -> Answer {
-        self.time();
+        self.time(reply.as_ref().err());
         if let Some(span) = self.span.take() {
             span.end_call(reply.as_ref().err());
         }
@@ -217,8 +220,6 @@ impl CallScope {
                 response.into()
             }
             Err(status) => {
-                let method = self.method.spec;
-                tracing::debug!(method = %method.log_name(), error = status.message(), "refused a call");
                 self.method.count_handled(status.code());
                 refusal(&status).into()
             }
@@ -226,19 +227,16 @@ impl CallScope {
     }
 
     /// A streamed response is timed when it ends.
-    fn time(&self) {
+    fn time(&self, error: Option<&Status>) {
         let method = &self.method.spec;
-        if method.is_response_stream() {
-            tracing::debug!(method = %method.log_name(), "a stream began");
-            return;
+        if self.connection.transport.reporting.times_calls && !method.is_response_stream() {
+            self.method.observe(self.begun.elapsed());
         }
-        let (reporting, took) = (&self.connection.transport.reporting, self.begun.elapsed());
-        tracing::debug!(method = %method.log_name(), ?took, "answered a call");
-        if reporting.times_calls {
-            self.method.observe(took);
-        }
-        if took > reporting.slow_call && !method.is_blocking {
-            tracing::warn!(method = %method.log_name(), ?took, expected_duration = ?reporting.slow_call, "request stats");
+        if !method.is_timed_by_service {
+            let request = RequestFacts { method: method.log_name(), ..RequestFacts::default() };
+            let (took, error) = (self.begun.elapsed(), error.map(Status::message));
+            let may_wait = method.is_blocking || method.is_response_stream();
+            self.connection.report_end(request, took, error, may_wait);
         }
     }
 }

@@ -24,13 +24,15 @@ pub struct MethodSpec {
     pub kind: MethodKind,
     /// See [`blocking`](Self::blocking).
     pub is_blocking: bool,
+    /// See [`timed_by_service`](Self::timed_by_service).
+    pub is_timed_by_service: bool,
     /// The method's name in the log; `None`: the last part of its path.
     pub log_name: Option<&'static str>,
 }
 
 impl MethodSpec {
     const fn new(path: &'static str, kind: MethodKind) -> Self {
-        Self { path, kind, is_blocking: false, log_name: None }
+        Self { path, kind, is_blocking: false, is_timed_by_service: false, log_name: None }
     }
 
     /// One request, one response.
@@ -60,6 +62,13 @@ impl MethodSpec {
         Self { is_blocking: true, ..self }
     }
 
+    /// Marks a method whose handler [times](crate::ClientConnection::time_request) each call. The
+    /// server then logs no line of its own, which would lack the user and the key.
+    #[must_use]
+    pub const fn timed_by_service(self) -> Self {
+        Self { is_timed_by_service: true, ..self }
+    }
+
     /// `package.Service`.
     pub fn service(&self) -> &'static str {
         split(self.path).unwrap_or_default().0
@@ -80,7 +89,8 @@ impl MethodSpec {
         matches!(self.kind, MethodKind::ServerStream | MethodKind::BidiStream)
     }
 
-    pub(crate) fn log_name(&self) -> &'static str {
+    /// Its name in the log.
+    pub fn log_name(&self) -> &'static str {
         self.log_name.unwrap_or_else(|| self.name())
     }
 

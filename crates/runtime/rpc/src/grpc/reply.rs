@@ -293,7 +293,14 @@ impl Streamed {
             return;
         }
         let took = self.begun.elapsed();
-        tracing::debug!(method = %self.method.spec.log_name(), ?code, ?took, "a stream ended");
+        tracing::debug!(
+            method = self.method.spec.log_name(),
+            user = &*self.connection.activity.read(|record| record.user.clone()),
+            remote = self.connection.info.remote.map(tracing::field::display),
+            ?code,
+            ?took,
+            "a stream ended"
+        );
         self.method.count_handled(code);
         if self.connection.transport.reporting.times_calls {
             self.method.observe(took);

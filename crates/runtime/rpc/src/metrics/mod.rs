@@ -15,7 +15,7 @@ pub use self::{
     text::{Metric, MetricsPage},
     value::{Counter, Gauge, Histogram},
 };
-use crate::{families, sampling::RequestSampler};
+use crate::{activity::ClientList, families, sampling::RequestSampler};
 
 families! {
     /// The server's own metrics. Clones share the counters.
@@ -43,6 +43,8 @@ families! {
         pub grpc: Arc<GrpcMetrics>;
         /// Samples of the requests that services time.
         pub sampler: Arc<RequestSampler>;
+        /// The connections, with their activity.
+        pub clients: Arc<ClientList>;
     }
 }
 

@@ -75,7 +75,7 @@ impl Server {
             Ok(Ok((protocol, first))) => {
                 let io = CountedIo::new(stream, first, metrics);
                 let lending = self.lender.as_ref().map(Lender::for_connection);
-                let connection = self.transport.connect_lending(info, lending);
+                let connection = self.transport.connect_listed(info, lending);
                 let dispatcher = self.router.connect(&connection, &self.unanswered);
                 tokio::select! {
                     // The client must see a lost connection, not ended calls: only then it resumes
@@ -85,7 +85,8 @@ impl Server {
                         metrics.hit("client_bytes");
                         let info = &connection.info;
                         let (remote, common_name) = (info.remote.map(tracing::field::display), info.common_name.as_deref());
-                        tracing::warn!(remote, common_name, held_bytes, "clients hold more than --max-client-bytes: closed the connection that held most");
+                        let user = connection.activity.read(|record| record.user.clone());
+                        tracing::warn!(remote, user = &*user, common_name, held_bytes, "clients hold more than --max-client-bytes: closed the connection that held most");
                     }
                     () = self.serve_http(&dispatcher, protocol, io, stop) => {}
                 }

@@ -219,14 +219,14 @@ impl Listener {
 
 /// Limits the log lines about an event that unauthenticated clients can cause at will.
 #[derive(Debug, Default)]
-pub struct LogThrottle {
+pub(super) struct LogThrottle {
     untold: u64,
     told_at: Option<Instant>,
 }
 
 impl LogThrottle {
     /// Counts an event. Returns the count since the last line, if another line is due.
-    pub fn due_count(&mut self, now: Instant) -> Option<u64> {
+    pub(super) fn due_count(&mut self, now: Instant) -> Option<u64> {
         self.untold += 1;
         if self.told_at.is_some_and(|told| now < told + QUIET_FOR) {
             return None;

@@ -41,7 +41,7 @@ use self::{
     connection::Server, listen::Listener, router::Router, slots::ConnectionSlots, worker::Worker,
 };
 pub use self::{
-    listen::{ListenAddress, LogThrottle, ParseAddressError, tcp_listener},
+    listen::{ListenAddress, ParseAddressError, tcp_listener},
     tls::ClientSocket,
 };
 use crate::{ClientInfo, ClientTransport, ListenerRole, Service, spread::ThreadPool};

@@ -136,6 +136,7 @@ impl Dispatcher<'_> {
         };
         let request = CallRequest { metadata: Arc::clone(&head.headers), timeout, body };
         let spec = &route.method.spec;
+        self.connection.activity.count_request(Some(spec.path), &head.headers);
         if spec.kind == MethodKind::Unary && !spec.is_blocking && batch.has_helper() {
             let call = LendableCall {
                 service: Arc::clone(service),
@@ -155,6 +156,7 @@ impl Dispatcher<'_> {
     /// Starts a plain HTTP request.
     pub(super) fn http(&self, request: Request<RequestBody>) -> Dispatched {
         let (head, body) = request.into_parts();
+        self.connection.activity.count_request(None, &head.headers);
         let role = self.connection.info.role;
         let serves_http = matches!(role, ListenerRole::Clients | ListenerRole::Http);
         let owner = |path: &str| {

@@ -143,6 +143,7 @@ impl BatchStream {
 
     fn take_in(&mut self, batch: EncodedBatch) -> Result<(), Status> {
         let (count, bytes) = (batch.requests.len(), batch.check()?);
+        self.connection.activity.count_calls(count as u64);
         // All requests share the message's buffer, so it is held until the last one ends.
         let charge: Arc<Charge> =
             Arc::new(self.connection.account.charge(bytes + count * REQUEST_OVERHEAD_BYTES));

@@ -81,6 +81,8 @@ pub fn tikv_service_spec() -> ServiceSpec {
     let spec = |(path, handler): &'static (String, Handler)| {
         if matches!(handler, Handler::BatchCommands) {
             MethodSpec::bidi_stream(path).blocking()
+        } else if matches!(handler, Handler::Kv(_)) {
+            MethodSpec::unary(path).timed_by_service()
         } else {
             MethodSpec::unary(path)
         }

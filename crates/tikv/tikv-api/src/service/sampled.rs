@@ -1,9 +1,12 @@
-//! Executes a client's request, and reports it to the request sampler.
+//! Executes a client's request, and reports it to the log, the list of clients and the request
+//! sampler.
+
+use std::time::Instant;
 
 use bytes::Bytes;
-use quorate_rpc::{ClientConnection, sampling::SampledApi};
+use quorate_rpc::{ClientConnection, activity::RefusalKind, sampling::SampledApi};
 use quorate_tikv_pd::LoadRates;
-use quorate_tikv_proto::kvrpcpb as pb;
+use quorate_tikv_proto::{errorpb, kvrpcpb as pb};
 use quorate_tikv_region::RegionId;
 use quorate_tikv_txn::{KvRequest, KvResponse};
 
@@ -20,14 +23,23 @@ impl TikvService {
         budget: &ClientBudget,
     ) -> Result<KvResponse, UnknownOutcome> {
         let method = request.method();
-        let mut timed = connection.time_request(SampledApi::Tikv, method.name());
-        if let Some(timed) = &mut timed {
-            timed.key = first_key(&request).cloned();
-            (timed.is_write, timed.bytes) = (!method.is_read(), request_bytes);
-        }
+        let mut timed = connection.time_request(SampledApi::Tikv, method.name(), Instant::now());
+        timed.key = first_key(&request).cloned();
+        (timed.is_write, timed.bytes) = (!method.is_read(), request_bytes);
+        timed.may_wait = matches!(request, KvRequest::PessimisticLock(_));
         let region = RegionId(request.context().map_or(0, |context| context.region_id));
-        let response = self.store.execute_within(request, Some(budget)).await?;
-        if let Some(client) = connection.info.remote.filter(|_| response.region_error().is_none()) {
+        let Ok(response) = self.store.execute_within(request, Some(budget)).await else {
+            timed.fail("the outcome is unknown");
+            return Err(UnknownOutcome);
+        };
+        if let Some(error) = response.region_error() {
+            if let Some(kind) = refusal_kind(error) {
+                connection.report_refusal(kind, timed.facts(), &error.message);
+            }
+            timed.fail(&error.message);
+            return Ok(response);
+        }
+        if let Some(client) = connection.info.remote {
             self.store.agent.record_origin(region, client.ip(), || {
                 let none = LoadRates::default();
                 if method.is_read() {
@@ -37,10 +49,19 @@ impl TikvService {
                 }
             });
         }
-        if let Some(timed) = timed.filter(|_| response.region_error().is_none()) {
-            timed.succeed(response.encoded_len());
-        }
+        timed.succeed(response.encoded_len());
         Ok(response)
+    }
+}
+
+/// `None` for an error that only makes the client look for the region again.
+fn refusal_kind(error: &errorpb::Error) -> Option<RefusalKind> {
+    if error.disk_full.is_some() {
+        Some(RefusalKind::OverQuota)
+    } else if error.raft_entry_too_large.is_some() {
+        Some(RefusalKind::TooLarge)
+    } else {
+        error.server_is_busy.is_some().then_some(RefusalKind::TooMany)
     }
 }
 

@@ -69,10 +69,14 @@ pub(super) async fn serve(
         return refusal(&Status::unimplemented("Method Not Allowed"));
     }
     let broken = |error| Status::cancelled(format!("the client's stream failed: {error}"));
-    let is_stream = call.method.is_response_stream();
+    let method = call.method.spec();
     match call.start(front, Box::pin(BodyDataStream::new(body).map_err(broken))).await {
-        Ok(answers) => respond(answers, is_stream).await,
-        Err(status) => refusal(&status),
+        Ok(answers) => respond(answers, method.is_response_stream()).await,
+        Err(status) => {
+            // No call was made, so its token was not examined.
+            front.report_refusal(method.log_name(), "", &status);
+            refusal(&status)
+        }
     }
 }
 

@@ -61,6 +61,7 @@ pub(super) fn method(route: &str) -> Option<Method> {
         "election/leader" => Method::Leader,
         "election/observe" => Method::Observe,
         "election/resign" => Method::Resign,
+        "quorate/clients/list" => Method::ClientsList,
         "quorate/keys/history" => Method::KeysHistory,
         "quorate/keys/revision-at" => Method::KeysRevisionAt,
         "quorate/keys/usage" => Method::KeysUsage,

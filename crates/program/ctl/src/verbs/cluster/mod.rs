@@ -1,7 +1,8 @@
 //! The verbs on members: [`member`] with [`member_change`] and [`member_wait`], [`endpoint`],
-//! [`move_leader`] and [`upgrade`].
+//! [`clients`], [`move_leader`] and [`upgrade`].
 
 mod approvals;
+pub(super) mod clients;
 pub(crate) mod endpoint;
 pub(super) mod member;
 mod member_change;

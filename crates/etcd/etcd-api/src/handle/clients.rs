@@ -1,0 +1,178 @@
+//! `quorate.Clients`: who is connected to this member, watching, slow or refused.
+//!
+//! The member answers from memory, without a quorum. It examines every connection, but keeps only
+//! those that the answer may have, and does so beside the serving threads.
+
+use std::{
+    cmp::Reverse,
+    sync::Arc,
+    time::{SystemTime, UNIX_EPOCH},
+};
+
+use bytes::Bytes;
+use prost::Message;
+use quorate_etcd_proto::{
+    inspect::{
+        Client, ClientCall, ClientRefusals, ClientsRequest, ClientsResponse, clients_request::Order,
+    },
+    schema,
+};
+use quorate_rpc::activity::{ActivityRecord, ClientActivity, ClientList, FirstRequest, Incident};
+use serde_json::Value;
+
+use crate::{
+    backend::ServerError,
+    front::Front,
+    grpc::method::Method,
+    json::{self, JsonDialect},
+    metrics::Metrics,
+    watches::{Watches, listing::ClientWatches},
+};
+
+/// The most connections in each list of an answer.
+pub const LISTED_CLIENTS_MAX: u32 = 500;
+/// The most connections in each list of the console.
+const CONSOLE_CLIENTS_MAX: u32 = 50;
+
+const ORDERS: &str = "the order is one of CALLS, WATCHES, LAG, SLOW, REFUSED and AGE";
+
+pub(crate) async fn list(
+    front: &Arc<Front>,
+    request: ClientsRequest,
+) -> Result<ClientsResponse, ServerError> {
+    let order = Order::try_from(request.order).map_err(|_| ServerError::Refused(ORDERS.into()))?;
+    // A state that is known to be old may lack the users.
+    if front.backend.receives_snapshot() {
+        front.confirm_root().await?;
+    }
+    let turn = front.admission.client_lists.acquire(front.client, 1)?.await;
+    let own = Arc::clone(front);
+    let gathering = tokio::task::spawn_blocking(move || {
+        let _turn = turn;
+        gather(&own.metrics.transport.clients, own.backend.watches(), order, request.limit)
+    });
+    let failed = |_| ServerError::Internal("the list of clients was not finished".into());
+    let response = gathering.await.map_err(failed)?;
+    front.enter_again(Method::ClientsList).await?;
+    Ok(ClientsResponse { header: Some(front.header()), ..response })
+}
+
+/// The list as the gateway spells it, for the console. It blocks, and checks no permission.
+///
+/// # Errors
+/// `order` names no order.
+pub fn as_json(metrics: &Metrics, watches: &Watches, order: &str) -> Result<Value, String> {
+    let order = Order::from_str_name(order).ok_or(ORDERS)?;
+    let response = gather(&metrics.transport.clients, watches, order, CONSOLE_CLIENTS_MAX);
+    let kind = schema::message("quorate.ClientsResponse").ok_or("the schema lacks clients")?;
+    let text = json::print(kind, &response.encode_to_vec(), JsonDialect::Declared);
+    serde_json::from_str(&text.map_err(|it| it.to_string())?).map_err(|it| it.to_string())
+}
+
+fn gather(clients: &ClientList, watches: &Watches, order: Order, limit: u32) -> ClientsResponse {
+    let limit = if limit == 0 { LISTED_CLIENTS_MAX } else { limit.min(LISTED_CLIENTS_MAX) };
+    let limit = limit as usize;
+    let mut open_count = 0;
+    let ranked = clients.open().map(|activity| {
+        open_count += 1;
+        let watches = watches.of_client(activity.id);
+        let figure = match order {
+            Order::Calls => activity.calls(),
+            Order::Watches => watches.count,
+            Order::Lag => watches.lag,
+            Order::Slow => activity.read(|record| record.slow_calls),
+            Order::Refused => activity.read(ActivityRecord::refusals),
+            Order::Age => 0,
+        };
+        (figure, (activity, watches))
+    });
+    let open = largest(ranked, limit);
+    let closed = clients.closed();
+    let none = ClientWatches::default();
+    ClientsResponse {
+        header: None,
+        open: open.iter().map(|(_, (activity, watches))| client(activity, watches)).collect(),
+        open_count,
+        closed: closed.iter().take(limit).map(|activity| client(activity, &none)).collect(),
+        closed_count: closed.len() as u64,
+        time_ms: unix_ms(SystemTime::now()),
+    }
+}
+
+/// The items with the largest figures. Equal ones keep their order.
+fn largest<T>(items: impl Iterator<Item = (u64, T)>, limit: usize) -> Vec<(u64, T)> {
+    let trim = |kept: &mut Vec<(u64, T)>| {
+        kept.sort_by_key(|(figure, _)| Reverse(*figure));
+        kept.truncate(limit);
+    };
+    let mut kept = Vec::new();
+    for item in items {
+        kept.push(item);
+        if kept.len() >= 2 * limit {
+            trim(&mut kept);
+        }
+    }
+    trim(&mut kept);
+    kept
+}
+
+fn client(activity: &ClientActivity, watches: &ClientWatches) -> Client {
+    let record = activity.read(ActivityRecord::clone);
+    let ActivityRecord { denied, over_quota, too_large, too_many, .. } = record;
+    let first = activity.first_request();
+    Client {
+        id: activity.id,
+        address: activity.remote.map(|remote| remote.to_string()).unwrap_or_default(),
+        user: record.user.into(),
+        common_name: activity.common_name.to_string(),
+        api: first.map_or("", api).to_owned(),
+        user_agent: first.map(|first| first.user_agent.to_string()).unwrap_or_default(),
+        opened_ms: unix_ms(activity.opened_at),
+        closed_ms: record.closed_at.map_or(0, unix_ms),
+        calls: activity.calls(),
+        slow_calls: record.slow_calls,
+        refusals: Some(ClientRefusals { denied, over_quota, too_large, too_many }),
+        last_slow: record.last_slow.as_deref().map(call),
+        last_refused: record.last_refused.as_deref().map(call),
+        watches: watches.count,
+        watch_lag: watches.lag,
+        watched: watches.ranges(),
+    }
+}
+
+fn api(first: &FirstRequest) -> &'static str {
+    match first.path {
+        None => "http",
+        Some(path) if Method::from_path(path).is_some() => "etcd",
+        Some(path) if path.starts_with("/quorate.SiteLink/") => "sites",
+        Some(_) => "tikv",
+    }
+}
+
+fn call(incident: &Incident) -> ClientCall {
+    ClientCall {
+        time_ms: unix_ms(incident.at),
+        method: incident.method.to_owned(),
+        user: incident.user.to_string(),
+        key: Bytes::copy_from_slice(&incident.key),
+        range_end: Bytes::copy_from_slice(&incident.range_end),
+        took_ms: incident.took.as_millis().try_into().unwrap_or(u64::MAX),
+        error: incident.error.to_string(),
+    }
+}
+
+fn unix_ms(time: SystemTime) -> u64 {
+    time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis().try_into().unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn list_of_many_clients_keeps_only_the_largest() {
+        let kept = largest((0..100_000).map(|id| (id % 1000, id)), 3);
+        assert_eq!(kept, [(999, 999), (999, 1999), (999, 2999)]);
+        assert!(kept.capacity() <= 8);
+    }
+}
