@@ -154,6 +154,25 @@ fn undo_writes_what_was_shown_across_a_compaction_and_refuses_changed_keys() {
 }
 
 #[test]
+fn plan_is_written_only_over_the_connection_that_showed_it() {
+    let member = Member::start("");
+    member.all("put /p/a 1; del /p/a");
+    let flags = "--consistency-level global --max-request-bytes 9000 --insecure-discovery=false";
+    let shown = member.ctl(&format!("undo --prefix /p/ --to 2 {flags}"));
+    assert_has(command_of(&shown), &[flags]);
+    let (endpoint, other) = (
+        &member.endpoint,
+        format!(
+            "http://{}",
+            member.endpoint.trim_start_matches("http://").replace("127.0.0.1", "localhost")
+        ),
+    );
+    let through = |endpoints: &str| command_of(&shown).replace(endpoint, endpoints);
+    assert_has(&member.refusal(&through(&other)), &["a proxy's namespace", endpoint]);
+    assert_has(&member.ctl(&through(&format!("{other},{endpoint}"))), &["Written: 1."]);
+}
+
+#[test]
 fn undo_attaches_living_leases_and_obeys_permissions() {
     let member = Member::start("--bcrypt-cost=4");
     let [alive, gone, ending] = [(); 3].map(|()| member.lease());
@@ -230,6 +249,7 @@ fn archive_has_the_compacted_changes_with_their_authors() {
     assert_has(&member.refusal("history /p/a --from archive"), &["--decrypt-with"]);
     let from = "--from archive --decrypt-with k.key";
     assert_eq!(member.ctl(&format!("history /p/a --values {from}")), changes);
+    assert_eq!(member.ctl(&format!("history /p/a --values --since @1 {from}")), changes);
     assert_eq!(member.ctl(&format!("history /p/a --since 3 {from}")).lines().count(), 2);
     assert_has(&member.refusal(&format!("undo --prefix /p/ {from}")), &["with --to or --copy"]);
     let shown = member.ctl(&format!("undo --prefix /p/ --to 3 {from}"));

@@ -14,6 +14,8 @@ import { consistency, rangeOf } from "./store.js";
  * @typedef {{revision?: string, timeMs?: number}} Moment
  */
 
+/** A change that is this close to a time may fall on either side of it. */
+const DATING_ERROR_MS_MAX = 1000;
 const UNIT_MS = { s: 1000, m: 60_000, h: 3_600_000, d: 86_400_000 };
 
 /**
@@ -70,6 +72,30 @@ export function parseMoment(text) {
  */
 export async function revisionAt({ revision, timeMs }) {
     return revision ?? (await etcd("quorate/keys/revision-at", { time_ms: timeMs, ...consistency() })).revision;
+}
+
+/**
+ * Throws if the times of the spans' own changes contradict a time's revision. One member's wrong clock can lead the search far off.
+ * @type {(spans: string[][], revision: string, timeMs: number, signal: AbortSignal) => Promise<void>}
+ */
+export async function checkDating(spans, revision, timeMs, signal) {
+    for (const span of spans) {
+        // The last key whose version at the revision was seen. Its older ones do not matter.
+        let [settled, from] = ["", undefined];
+        do {
+            signal.throwIfAborted();
+            const { changes, next } = await historyPage(span, { from });
+            for (const { key, revision: made, author } of changes) {
+                if (key === settled) continue;
+                const [isBefore, madeMs] = [BigInt(made) <= BigInt(revision), Number(author?.time_ms ?? timeMs)];
+                if (isBefore) settled = key;
+                if ((isBefore ? madeMs - timeMs : timeMs - madeMs) <= DATING_ERROR_MS_MAX) continue;
+                const found = `That time leads to revision ${whole(revision)}, but revision ${whole(made)} is dated ${dateTime(madeMs)}`;
+                throw new Error(`${found}, as after a member's clock was wrong. Give a revision.`);
+            }
+            from = next && atob(next.key) === settled ? { key: next.key, revision: "0" } : next;
+        } while (from);
+    }
 }
 
 /** @type {(revision: string, moment: Moment) => string} */

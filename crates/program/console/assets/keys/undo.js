@@ -8,7 +8,7 @@ import { checkbox, dialog, go, warning } from "../widgets.js";
 import { checkWritable, lockWarning, review } from "./bulk.js";
 import { decodedChanges, drawn } from "./diff.js";
 import { glimpse } from "./kubernetes.js";
-import { lastChanges, momentField, momentName, parseMoment, revisionAt } from "./past.js";
+import { checkDating, lastChanges, momentField, momentName, parseMoment, revisionAt } from "./past.js";
 import { mayReadAll, readable } from "./rights.js";
 import { bytesOf, each, lookUp, put, remove, unchanged } from "./store.js";
 
@@ -24,6 +24,9 @@ const UNDO_BYTES_MAX = 64 << 20;
 /** More than the console takes on. */
 class TooMany extends Error {}
 
+/** @type {(target: Target) => string[][]} */
+const spansOf = ({ key, isFolder }) => (isFolder ? readable(key) : [[key, `${key}\0`]]);
+
 /**
  * Asks for the moment, which is `at` at first, and for the choices.
  * @type {(target: Target, at?: string, onlyDeleted?: boolean) => Promise<void>}
@@ -35,6 +38,7 @@ export async function undo(target, at = "", onlyDeleted = false) {
         const moment = parseMoment(text);
         try {
             const revision = await revisionAt(moment);
+            if (moment.timeMs !== undefined) await checkDating(spansOf(target), revision, moment.timeMs, signal);
             // An age would mean a later revision at the next attempt.
             /** @type {Element} */ (asking).querySelector("input").value = revision;
             const found = await differences(target, revision, Boolean(deleted), signal);
@@ -77,8 +81,8 @@ async function differences(target, revision, onlyDeleted, signal) {
 }
 
 /** @type {(target: Target, revision: string, onlyDeleted: boolean, signal: AbortSignal) => Promise<import("./past.js").Change[]>} */
-async function changedKeys({ key, isFolder }, revision, onlyDeleted, signal) {
-    const spans = isFolder ? readable(key) : [[key, `${key}\0`]];
+async function changedKeys(target, revision, onlyDeleted, signal) {
+    const spans = spansOf(target);
     if (!spans.length) throw new Error("You may read no key under this prefix.");
     const changed = [];
     for await (const { changes, compacted, present } of lastChanges(spans, { min_revision: String(BigInt(revision) + 1n) })) {

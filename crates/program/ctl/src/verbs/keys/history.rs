@@ -2,6 +2,8 @@
 
 use std::ffi::OsString;
 
+use anyhow::Context;
+use bytes::Bytes;
 use clap::Args;
 use prost::Message;
 use quorate_cli_common::{CliError, output};
@@ -9,7 +11,10 @@ use quorate_etcd_kv::{Budget, Dated, Reader};
 use quorate_etcd_proto::inspect::{Author, HistoryRequest, HistoryResponse, KeyChange};
 use serde::Serialize;
 
-use super::{kv::is_serializable, moment::Moment};
+use super::{
+    kv::is_serializable,
+    moment::{self, Dating, Moment},
+};
 use crate::{
     args::{bytes, prefix_range},
     backup_source::{Reach, RestoreKeys, SourceArgs},
@@ -70,14 +75,21 @@ pub(crate) async fn run(
 }
 
 /// The revision of a time. If a backup does not know it, all its changes may be later.
-fn revision_in(backup: &Reader, moment: Moment) -> anyhow::Result<i64> {
-    Ok(match moment {
-        Moment::Revision(revision) => revision,
-        Moment::Time(time_ms) => match backup.revision_at(time_ms)? {
-            Dated::Known { revision, .. } => revision,
-            Dated::Compacted { .. } | Dated::Unknown { .. } => 0,
-        },
-    })
+async fn revision_in(
+    backup: &Reader,
+    time_ms: u64,
+    (key, range_end): (Bytes, Bytes),
+) -> Result<i64, CliError> {
+    let dated = backup.revision_at(time_ms).context("read the backup")?;
+    let Dated::Known { revision, .. } = dated else { return Ok(0) };
+    let mut dating = Dating::new(time_ms, revision);
+    let mut request = HistoryRequest { key, range_end, ..HistoryRequest::default() };
+    loop {
+        request.from = dating.check_page(page_in(backup, &request).await?)?;
+        if request.from.is_none() {
+            return Ok(revision);
+        }
+    }
 }
 
 async fn page_in(backup: &Reader, request: &HistoryRequest) -> anyhow::Result<HistoryResponse> {
@@ -100,9 +112,13 @@ async fn list(
     let serializable = is_serializable(&args.consistency)?;
     let key = bytes(args.name);
     let (key, range_end) = if args.prefix { prefix_range(&key) } else { (key, <_>::default()) };
+    let range = (key.clone(), range_end.clone());
     let since = match (args.since, &backup) {
-        (Some(moment), Some(backup)) => revision_in(backup, moment)?,
-        (Some(moment), None) => moment.revision(session, serializable).await?,
+        (Some(Moment::Revision(revision)), _) => revision,
+        (Some(Moment::Time(time_ms)), Some(backup)) => revision_in(backup, time_ms, range).await?,
+        (Some(Moment::Time(time_ms)), None) => {
+            moment::revision_at(&session.connect().await?, time_ms, range, serializable).await?
+        }
         (None, _) => 0,
     };
     let mut request = HistoryRequest {

@@ -20,10 +20,7 @@ use quorate_etcd_proto::{
 };
 use serde::Serialize;
 
-use super::{
-    decoded::DecodedRange,
-    moment::{self, Moment},
-};
+use super::{decoded::DecodedRange, moment};
 use crate::{
     args::{bad_arguments, bytes, coded, lease_id, no_end, no_more, no_number, prefix_end},
     client::{
@@ -326,7 +323,10 @@ pub(crate) async fn get(session: &Session, mut args: GetArgs) -> Result<(), CliE
     let at = args.at.take();
     let mut request = args.request()?;
     if let Some(time_ms) = at {
-        request.revision = Moment::Time(time_ms).revision(session, request.serializable).await?;
+        let (channel, range) =
+            (session.connect().await?, (request.key.clone(), request.range_end.clone()));
+        request.revision =
+            moment::revision_at(&channel, time_ms, range, request.serializable).await?;
     }
     let answer = if verify {
         super::verified::range(session, request).await?

@@ -2,11 +2,21 @@
 
 use std::time::SystemTime;
 
+use bytes::Bytes;
 use quorate_cli_common::{CliError, flags::human};
 use quorate_etcd_archive::Goal;
-use quorate_etcd_proto::inspect::RevisionAtRequest;
+use quorate_etcd_proto::inspect::{
+    HistoryCursor, HistoryRequest, HistoryResponse, RevisionAtRequest,
+};
 
-use crate::client::session::Session;
+use crate::{
+    args::coded,
+    client::channel::Channel,
+    print::{shown_text, shown_time},
+};
+
+/// A change that is this close to a time may fall on either side of it.
+const DATING_ERROR_MS_MAX: u64 = 1_000;
 
 /// The value of a flag that takes `REVISION|TIME`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,20 +35,6 @@ impl Moment {
             Err(_) => time_ms(text).map(Self::Time),
         }
     }
-
-    /// The newest revision at this moment.
-    pub(crate) async fn revision(
-        self,
-        session: &Session,
-        serializable: bool,
-    ) -> Result<i64, CliError> {
-        match self {
-            Self::Revision(revision) => Ok(revision),
-            Self::Time(time_ms) => {
-                Ok(session.unary(&RevisionAtRequest { time_ms, serializable }).await?.revision)
-            }
-        }
-    }
 }
 
 impl From<Moment> for Goal {
@@ -47,6 +43,86 @@ impl From<Moment> for Goal {
             Moment::Revision(revision) => Self::Revision(revision),
             Moment::Time(time_ms) => Self::Time(time_ms),
         }
+    }
+}
+
+/// The newest revision at a time, [checked](Dating::check) for a range.
+pub(super) async fn revision_at(
+    channel: &Channel,
+    time_ms: u64,
+    range: (Bytes, Bytes),
+    serializable: bool,
+) -> Result<i64, CliError> {
+    let revision = channel.unary(&RevisionAtRequest { time_ms, serializable }).await?.revision;
+    Dating::new(time_ms, revision).check(channel, range, serializable).await?;
+    Ok(revision)
+}
+
+/// A server's claim that a revision was the newest at a time. It searches the times of all keys'
+/// changes, so one member's wrong clock can lead it far off, even for keys that others wrote.
+pub(super) struct Dating {
+    time_ms: u64,
+    revision: i64,
+    /// The last key whose version at the revision was seen. Its older ones do not matter.
+    settled: Bytes,
+}
+
+impl Dating {
+    pub(super) fn new(time_ms: u64, revision: i64) -> Self {
+        Self { time_ms, revision, settled: Bytes::new() }
+    }
+
+    /// Fails if the times of the range's own changes contradict it.
+    pub(super) async fn check(
+        mut self,
+        channel: &Channel,
+        (key, range_end): (Bytes, Bytes),
+        serializable: bool,
+    ) -> Result<(), CliError> {
+        let mut request = HistoryRequest { key, range_end, serializable, ..<_>::default() };
+        loop {
+            request.from = self.check_page(channel.unary(&request).await?)?;
+            if request.from.is_none() {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Returns where to continue.
+    pub(super) fn check_page(
+        &mut self,
+        page: HistoryResponse,
+    ) -> Result<Option<HistoryCursor>, CliError> {
+        for change in page.changes {
+            if change.key == self.settled {
+                continue;
+            }
+            let is_before = change.revision <= self.revision;
+            let wrong_ms = change.author.map(|it| it.time_ms).filter(|made_ms| {
+                is_before == (*made_ms > self.time_ms)
+                    && made_ms.abs_diff(self.time_ms) > DATING_ERROR_MS_MAX
+            });
+            if let Some(made_ms) = wrong_ms {
+                let text = format!(
+                    "the changes' times are out of order, as after a member's clock was wrong: {} \
+                     leads to revision {}, but revision {} of {} is dated {}. Give a revision: \
+                     `ctl history` lists them, and `ctl doctor` compares the clocks",
+                    shown_time(self.time_ms),
+                    self.revision,
+                    change.revision,
+                    shown_text(&change.key),
+                    shown_time(made_ms)
+                );
+                return Err(coded(1, text));
+            }
+            if is_before {
+                self.settled = change.key;
+            }
+        }
+        // Revision 0 is behind all versions of its key.
+        Ok(page.next.map(|it| {
+            if it.key == self.settled { HistoryCursor { revision: 0, ..it } } else { it }
+        }))
     }
 }
 
@@ -63,7 +139,28 @@ pub(crate) fn time_ms(text: &str) -> Result<u64, String> {
 
 #[cfg(test)]
 mod tests {
+    use quorate_etcd_proto::inspect::{Author, KeyChange};
+
     use super::*;
+
+    #[test]
+    fn revision_of_a_time_is_refused_if_a_change_of_the_range_contradicts_it() {
+        let check = |changes: &[(&'static str, i64, u64)]| {
+            let changes = changes.iter().map(|&(key, revision, time_ms)| KeyChange {
+                key: key.into(),
+                revision,
+                author: Some(Author { time_ms, ..Author::default() }),
+                ..KeyChange::default()
+            });
+            let next = Some(HistoryCursor { key: "a".into(), revision: 2 });
+            let page = HistoryResponse { changes: changes.collect(), next, ..<_>::default() };
+            Dating::new(10_000, 5).check_page(page).ok().map(|next| next.unwrap().revision)
+        };
+        assert_eq!(check(&[("a", 7, 20_000), ("a", 6, 9_000)]), Some(2));
+        assert_eq!(check(&[("a", 5, 11_000), ("a", 4, 90_000)]), Some(0));
+        assert_eq!(check(&[("a", 6, 8_999)]), None);
+        assert_eq!(check(&[("a", 5, 1), ("b", 4, 11_001)]), None);
+    }
 
     #[test]
     fn number_is_a_revision_and_a_time_needs_its_zone() {

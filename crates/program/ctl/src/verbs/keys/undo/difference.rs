@@ -113,8 +113,12 @@ pub(super) async fn find(
     };
     let range = RangeRequest { revision: header.revision, keys_only: args.only_deleted, ..range };
     let mut present = Scan::of_present(channel.clone(), range);
-    let head = Head { cluster_id: header.cluster_id, revision: header.revision };
-    let mut plan = PlanWriter::create(&args.source.scratch_dir(), head)?;
+    let head = Head {
+        cluster_id: header.cluster_id,
+        revision: header.revision,
+        endpoints: session.endpoints(),
+    };
+    let mut plan = PlanWriter::create(&args.source.scratch_dir(), &head)?;
     let name = backup.as_ref().map(|it| it.keys.name.clone());
     let mut difference =
         Difference { header, prefix, to_revision, backup: name, warnings, ..<_>::default() };

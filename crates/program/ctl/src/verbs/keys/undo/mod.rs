@@ -143,7 +143,8 @@ async fn is_confirmed() -> Result<bool, CliError> {
     Ok(answer.trim() == "yes")
 }
 
-/// The command that writes a plan over this session's connection. It has no password.
+/// The command that writes a plan over this session's connection, and no less safely. It has no
+/// password or token.
 fn apply_command(session: &Session, plan: &Path, without_lease: bool) -> String {
     let global = &session.global;
     let name = match global.user.split_once(':') {
@@ -151,11 +152,29 @@ fn apply_command(session: &Session, plan: &Path, without_lease: bool) -> String 
         Some(_) | None => &global.user,
     };
     let endpoints = global.endpoints.join(",");
+    let path = |it: &Option<PathBuf>| it.as_ref().map(|it| it.to_string_lossy().into_owned());
+    let [signing_key, signing_cert, trusted_root, session_file] = [
+        &global.signing_key_file,
+        &global.signing_cert_file,
+        &global.trusted_root_file,
+        &global.session_file,
+    ]
+    .map(path);
+    let request_bytes =
+        (global.max_request_bytes > 0).then(|| global.max_request_bytes.to_string());
     let flags = [
         ("endpoints", Some(endpoints.as_str())),
         ("cacert", global.cacert.as_deref()),
         ("cert", global.cert.as_deref()),
         ("key", global.key.as_deref()),
+        ("discovery-srv", Some(global.discovery_srv.as_str())),
+        ("discovery-srv-name", Some(global.discovery_srv_name.as_str())),
+        ("signing-key-file", signing_key.as_deref()),
+        ("signing-cert-file", signing_cert.as_deref()),
+        ("trusted-root-file", trusted_root.as_deref()),
+        ("consistency-level", global.consistency_level.as_deref()),
+        ("session-file", session_file.as_deref()),
+        ("max-request-bytes", request_bytes.as_deref()),
         // A flag would hide the password in the variable.
         ("user", Some(name).filter(|_| std::env::var("ETCDCTL_USER").as_ref() != Ok(&global.user))),
     ];
@@ -163,6 +182,12 @@ fn apply_command(session: &Session, plan: &Path, without_lease: bool) -> String 
     for (flag, value) in flags {
         words.extend(value.filter(|it| !it.is_empty()).map(|it| format!("--{flag} {}", word(it))));
     }
+    let switches = [
+        ("--insecure-skip-tls-verify", global.insecure_skip_tls_verify),
+        ("--insecure-transport=false", !global.insecure_transport),
+        ("--insecure-discovery=false", !global.insecure_discovery),
+    ];
+    words.extend(switches.into_iter().filter(|it| it.1).map(|it| it.0.to_owned()));
     words.push(format!("undo --apply {}", word(&plan.to_string_lossy())));
     words.extend(without_lease.then(|| "--without-lease".to_owned()));
     words.join(" ")

@@ -11,7 +11,7 @@ use crate::{
     args::{bad_arguments, coded},
     backup_source::{OpenBackup, Origin},
     client::{cause::Cause, channel::Channel},
-    verbs::keys::moment::Moment,
+    verbs::keys::moment::{Dating, Moment},
 };
 
 /// The keys of a range as they were.
@@ -32,7 +32,12 @@ impl Past {
         let revision = match to {
             None => return Err(bad_arguments("give --to REVISION|TIME, or --from BACKUP")),
             Some(Moment::Revision(revision)) => revision,
-            Some(Moment::Time(time_ms)) => revision_at(channel, time_ms).await?,
+            Some(Moment::Time(time_ms)) => {
+                let revision = revision_at(channel, time_ms).await?;
+                let keys = (range.key.clone(), range.range_end.clone());
+                Dating::new(time_ms, revision).check(channel, keys, false).await?;
+                revision
+            }
         };
         if revision > now.revision && to == Some(Moment::Revision(revision)) {
             let text =

@@ -25,12 +25,15 @@ const END: u8 = b'e';
 const RECORD_HEAD_BYTES: u64 = 5;
 
 /// The cluster that the difference was shown for.
-#[derive(Clone, Copy, PartialEq, Eq, Message)]
+#[derive(Clone, PartialEq, Eq, Message)]
 pub(super) struct Head {
     #[prost(uint64, tag = "1")]
     pub(super) cluster_id: u64,
     #[prost(int64, tag = "2")]
     pub(super) revision: i64,
+    /// A proxy's namespace has the cluster's id and revision, and other keys.
+    #[prost(string, repeated, tag = "3")]
+    pub(super) endpoints: Vec<String>,
 }
 
 /// The change of one key.
@@ -67,7 +70,7 @@ pub(super) struct PlanWriter {
 }
 
 impl PlanWriter {
-    pub(super) fn create(dir: &Path, head: Head) -> Result<Self> {
+    pub(super) fn create(dir: &Path, head: &Head) -> Result<Self> {
         let made =
             tempfile::Builder::new().prefix("quorate-undo-").suffix(".plan").tempfile_in(dir);
         let file = made.with_context(|| {
@@ -189,9 +192,9 @@ mod tests {
     #[test]
     fn plan_keeps_its_marks_and_refuses_any_damage() {
         let home = tempfile::tempdir().unwrap();
-        let head = Head { cluster_id: 7, revision: 9 };
+        let head = Head { cluster_id: 7, revision: 9, endpoints: vec!["a:1".to_owned()] };
         let steps = ["a", "b"].map(|key| Step { key: key.into(), lease: 3, ..Step::default() });
-        let mut writer = PlanWriter::create(home.path(), head).unwrap();
+        let mut writer = PlanWriter::create(home.path(), &head).unwrap();
         for step in &steps {
             writer.add(step).unwrap();
         }

@@ -91,6 +91,14 @@ impl<'s> Writer<'s> {
             );
             return Err(coded(1, text));
         }
+        if !session.endpoints().iter().any(|it| plan.head.endpoints.contains(it)) {
+            let text = format!(
+                "the plan was made through {}, and a proxy's namespace may give other endpoints \
+                 other keys: add one of those to --endpoints, or run undo without --apply",
+                shown_text(plan.head.endpoints.join(",").as_bytes())
+            );
+            return Err(coded(1, text));
+        }
         let outcome = Outcome { revision: header.revision, ..Outcome::default() };
         let batch_keys_max = UNDO_BATCH_KEYS_MAX;
         Ok(Self { session, channel, plan, without_lease, batch_keys_max, outcome })
@@ -156,7 +164,10 @@ impl<'s> Writer<'s> {
                         return Err(error.into());
                     }
                     match part.as_mut_slice() {
-                        [only] if !is_lease_gone => self.refuse(&only.step, error.text)?,
+                        [only] if !is_lease_gone => {
+                            let why = "with its comparison it needs a higher --max-request-bytes";
+                            self.refuse(&only.step, format!("{why} ({})", error.text))?;
+                        }
                         [only] if self.without_lease && only.step.lease != 0 => {
                             only.step.lease = 0;
                             parts.push(part);
